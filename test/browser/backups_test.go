@@ -18,7 +18,6 @@ import (
 )
 
 func TestConsoleBackups(t *testing.T) {
-	e2e.Long(t)
 	b := newTab(t, cluster.Options{})
 	t.Run("trouble", func(t *testing.T) { backupTrouble(&tab{t, b.ctx, b.cl, b.axe, b.console}) })
 	t.Run("flow", func(t *testing.T) { backups(&tab{t, b.ctx, b.cl, b.axe, b.console}) })

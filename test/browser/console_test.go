@@ -295,7 +295,6 @@ func users(b *tab) {
 
 // clusterFlow drains a chunkserver while the others hang for a moment, so that a move lasts.
 func clusterFlow(b *tab) {
-	e2e.Long(b.t)
 	b.open("/disks", "chunkserver 4")
 	name := b.eval(`document.querySelector("tbody a[href*='id=4']").textContent`)
 	b.work(b.cl.Portals[0], b.cl.Target, hostName, light)
@@ -326,7 +325,6 @@ func clusterFlow(b *tab) {
 
 // noMetaserver: an open page says that it is old, a new one says why there is none, and both come back by themselves.
 func noMetaserver(b *tab) {
-	e2e.Long(b.t)
 	b.open("/volumes", "demo")
 	e2e.Must(b.t, b.cl.Kill("metaserver-1"))
 	b.see("This page was last updated at", "No metaserver")

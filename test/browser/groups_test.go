@@ -3,7 +3,7 @@
 package browser
 
 import (
-	encoding "encoding/binary"
+	"encoding/binary"
 	"fmt"
 	"os"
 	"regexp"
@@ -23,7 +23,6 @@ func esxHost(n int) string {
 
 // TestConsoleHostGroup attaches 16 hosts to 20 volumes without typing an initiator name.
 func TestConsoleHostGroup(t *testing.T) {
-	e2e.Long(t)
 	b := newTab(t, cluster.Options{Gateways: 3})
 	for n := 1; n <= 20; n++ {
 		b.admin("volume", "create", fmt.Sprintf("datastore-%02d", n), "--size", "64M")
@@ -136,8 +135,8 @@ func (b *tab) logInAs(script, portal, host string) *wire.Host {
 func (b *tab) register(h *wire.Host, key uint64) {
 	const registerIgnoring, reserve, writeExclusiveRegistrantsOnly = 6, 1, 5
 	parameters := make([]byte, 24)
-	encoding.BigEndian.PutUint64(parameters, key)
-	encoding.BigEndian.PutUint64(parameters[8:], key)
+	binary.BigEndian.PutUint64(parameters, key)
+	binary.BigEndian.PutUint64(parameters[8:], key)
 	r, err := h.Do([]byte{0x5f, registerIgnoring, 0, 0, 0, 0, 0, 0, 24, 0}, 0, parameters)
 	e2e.Must(b.t, err)
 	e2e.Must(b.t, r.Err())

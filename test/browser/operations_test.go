@@ -74,7 +74,6 @@ func downloadReport(b *tab) {
 	b.open("/notifications")
 	b.press("Report", "ashlar cluster report")
 	b.check("report")
-	e2e.Long(b.t)
 	dir := b.t.TempDir()
 	_, err := chromedp.Call(b.ctx, cdpbrowser.SetDownloadBehavior, cdpbrowser.SetDownloadBehaviorParams{Behavior: "allow", DownloadPath: dir})
 	e2e.Must(b.t, err)

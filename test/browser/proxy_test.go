@@ -19,7 +19,6 @@ import (
 
 // TestBelowPrefix uses the console below /ashlar/ of a proxy, and follows a link to it from another site.
 func TestBelowPrefix(t *testing.T) {
-	e2e.Long(t)
 	b := newTab(t, cluster.Options{Args: []string{"--closed"}})
 	console, err := url.Parse(b.cl.Console())
 	e2e.Must(t, err)

@@ -40,7 +40,7 @@ type tab struct {
 func newTab(t *testing.T, opt cluster.Options) *tab {
 	axe, err := os.ReadFile("../../bin/tools/axe.min.js")
 	if err != nil {
-		t.Fatalf("run make e2e, which fetches axe-core: %v", err)
+		t.Fatalf("run make test-deps, which fetches axe-core: %v", err)
 	}
 	opt.Dir, opt.Binary = cmp.Or(opt.Dir, filepath.Join(t.TempDir(), "data")), e2e.Binary(t)
 	cl, err := cluster.Start(t.Context(), opt)

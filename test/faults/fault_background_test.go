@@ -98,7 +98,6 @@ func (b *background) sampleShares() {
 // p99 may be backgroundRatio times what it is without. The moves are measured only while they last, so that a fast move
 // cannot hide its harm in the calm after it.
 func TestFaultBackground(t *testing.T) {
-	e2e.Long(t)
 	quiet := os.Getenv("E2E_QUIET") != ""
 	size := 128 << 20
 	least := time.Second

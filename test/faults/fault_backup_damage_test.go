@@ -25,7 +25,6 @@ type objectDamage struct{ kind, how string }
 // TestFaultBackupDamage damages one object of an incremental backup of a group. Whatever reads the backup fails and
 // names the object, the earlier backup stays good, and so is the next one.
 func TestFaultBackupDamage(t *testing.T) {
-	e2e.Long(t)
 	r := newBackupRig(t, uint64(e2e.Number(t, "E2E_SEED", 1)), cluster.Options{Workers: 2})
 	var cases []objectDamage
 	for _, kind := range []string{"backup", "index", "data"} {
@@ -153,7 +152,6 @@ func (r *backupRig) awaitAlarm(id string, texts ...string) {
 // TestFaultBackupAccess uses wrong credentials, a wrong key and a missing bucket: when a repository is added or updated,
 // without a cluster, and between the backups of a schedule.
 func TestFaultBackupAccess(t *testing.T) {
-	e2e.Long(t)
 	r := newBackupRig(t, 1, cluster.Options{Workers: 2})
 	v := r.createSmall()
 	r.change(v)

@@ -73,7 +73,6 @@ var jobOperations = []backupOperation{
 // each new backup with a model, and all of them after each failover and metadata restore. E2E_SEED is the first seed,
 // and E2E_ROUNDS the number of clusters.
 func TestFaultBackupModel(t *testing.T) {
-	e2e.Long(t)
 	first := e2e.Number(t, "E2E_SEED", 1)
 	for seed := first; seed < first+e2e.Number(t, "E2E_ROUNDS", 1); seed++ {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {

@@ -51,7 +51,6 @@ func TestFaultBackupRequests(t *testing.T) {
 
 // TestFaultBackupRefused lets the bucket fill at each kind of write of a backup, refuse deletions, and hang.
 func TestFaultBackupRefused(t *testing.T) {
-	e2e.Long(t)
 	r := newBackupRig(t, uint64(e2e.Number(t, "E2E_SEED", 1)), cluster.Options{Workers: 2})
 	group := []*backupVolume{r.createSparse(), r.createSmall()}
 	r.change(group...)
@@ -213,9 +212,9 @@ type heldJob struct {
 // TestFaultBackupInterrupted finds the kinds of requests that a backup, a restore and a prune send. It holds one job at
 // each kind, and then kills or stops daemons. E2E_SEED selects among the requests of a kind.
 func TestFaultBackupInterrupted(t *testing.T) {
-	for _, fault := range interruptions[:e2e.Sized(1, len(interruptions))] {
+	for _, fault := range interruptions {
 		t.Run(fault.name, func(t *testing.T) {
-			r := newBackupRig(t, uint64(e2e.Number(t, "E2E_SEED", 1)), cluster.Options{Metaservers: e2e.Sized(1, 2), Workers: 2})
+			r := newBackupRig(t, uint64(e2e.Number(t, "E2E_SEED", 1)), cluster.Options{Metaservers: 2, Workers: 2})
 			for _, job := range interruptedJobs {
 				r.interrupt(r.holdAtEachRequest(job), fault)
 				r.checkAll()
@@ -240,16 +239,12 @@ func (r *backupRig) newGroup(n int) (group []*backupVolume) {
 
 // holdAtEachRequest starts a job for each kind of request, on volumes of its own.
 func (r *backupRig) holdAtEachRequest(job interruptedJob) (held []heldJob) {
-	kinds := job.requests[:1]
-	counts := map[string]int{}
-	if !testing.Short() {
-		start := job.prepare(r, r.newGroup(1))
-		counts = r.traps.count(func() { r.succeed(start()) })
-		r.logf("a %s sends %v", job.name, counts)
-		kinds = slices.Concat(job.requests, slices.Collect(maps.Keys(counts)))
-		slices.Sort(kinds)
-		kinds = slices.DeleteFunc(slices.Compact(kinds), func(kind string) bool { return strings.HasSuffix(kind, "documents") })
-	}
+	start := job.prepare(r, r.newGroup(1))
+	counts := r.traps.count(func() { r.succeed(start()) })
+	r.logf("a %s sends %v", job.name, counts)
+	kinds := slices.Concat(job.requests, slices.Collect(maps.Keys(counts)))
+	slices.Sort(kinds)
+	kinds = slices.DeleteFunc(slices.Compact(kinds), func(kind string) bool { return strings.HasSuffix(kind, "documents") })
 	for len(r.cl.Roles("worker")) <= len(kinds)/2 { // each runs two slices or prunes at a time
 		_, err := r.cl.AddWorker(r.t.Context())
 		e2e.Must(r.t, err)
@@ -257,7 +252,7 @@ func (r *backupRig) holdAtEachRequest(job interruptedJob) (held []heldJob) {
 	var groups [][]*backupVolume
 	var starts []func() startedJob
 	for i := range kinds {
-		groups = append(groups, r.newGroup(i+e2e.Sized(0, r.rnd.IntN(3))))
+		groups = append(groups, r.newGroup(i+r.rnd.IntN(3)))
 		starts = append(starts, job.prepare(r, groups[i]))
 	}
 	for i, kind := range kinds {

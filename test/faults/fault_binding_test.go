@@ -92,7 +92,6 @@ func (b boundHosts) registered(h *wire.Host) int {
 // initiator name. The old host is alive, and answers the gateway's pings when that resumes. Nothing that it sends takes effect,
 // whether the gateway gets the new exports at once or has no metaserver and issues its own epochs.
 func TestFaultBindingFence(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	for _, name := range []string{"connected", "isolated"} {
 		t.Run(name, func(t *testing.T) {
@@ -165,7 +164,6 @@ func bindingFence(b boundHosts, isolated bool) {
 
 // TestBindingHandover: a session keeps its binding across a handover of its gateway, and still ends with it.
 func TestBindingHandover(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{})
 	b := newBoundHosts(t, cl, "v")
 	h := b.connect(b.bind("node-1"), 0, 1)
@@ -189,7 +187,6 @@ func TestBindingHandover(t *testing.T) {
 // TestFaultKilledBind kills "volume bind" and "volume unbind" at their first visible change, while they wait for a gateway. Each
 // has then made all its changes.
 func TestFaultKilledBind(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{})
 	b := newBoundHosts(t, cl, "v")
 	const host = "iqn.2026-11.dev.ashlar.test:killed"
@@ -226,7 +223,6 @@ func TestFaultKilledBind(t *testing.T) {
 
 // TestManyBindings binds and unbinds 200 volumes at the same time, and logs how long that takes.
 func TestManyBindings(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	api := adminAPI(t, cl)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

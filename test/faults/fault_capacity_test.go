@@ -21,7 +21,6 @@ import (
 // an administrator who only follows the status's remedies has to reach a healthy cluster, with the right data.
 // E2E_SEED is the first seed, and E2E_ROUNDS the number of clusters.
 func TestFaultCapacityModel(t *testing.T) {
-	e2e.Long(t)
 	first := e2e.Number(t, "E2E_SEED", 1)
 	for seed := first; seed < first+e2e.Number(t, "E2E_ROUNDS", 1); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {

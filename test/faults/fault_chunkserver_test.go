@@ -25,7 +25,7 @@ func TestFaultChunkserver(t *testing.T) {
 	}
 	e2e.AwaitHealthy(t, cl, 30*time.Second)
 	r := e2e.StartLoad(t, cl, e2e.MixedLoad)
-	for _, role := range servers[:e2e.Sized(1, 2)] {
+	for _, role := range servers[:2] {
 		r.Check("before "+role, 0)
 		e2e.Must(t, cl.Kill(role))
 		time.Sleep(e2e.Seconds(t, 5))
@@ -36,14 +36,12 @@ func TestFaultChunkserver(t *testing.T) {
 		r.Flow(50)
 		r.Check("catch-up of "+role, chunkserverPause)
 	}
-	if !testing.Short() {
-		e2e.Must(t, cl.Signal(servers[2], syscall.SIGSTOP))
-		time.Sleep(e2e.Seconds(t, 6))
-		e2e.Must(t, cl.Signal(servers[2], syscall.SIGCONT))
-		awaitCaughtUp(t, cl, 60*time.Second)
-		r.Flow(50)
-		r.Check("SIGSTOP "+servers[2], chunkserverPause)
-	}
+	e2e.Must(t, cl.Signal(servers[2], syscall.SIGSTOP))
+	time.Sleep(e2e.Seconds(t, 6))
+	e2e.Must(t, cl.Signal(servers[2], syscall.SIGCONT))
+	awaitCaughtUp(t, cl, 60*time.Second)
+	r.Flow(50)
+	r.Check("SIGSTOP "+servers[2], chunkserverPause)
 	r.Stop()
 	r.Verify("after the faults")
 	if n := r.Client.Reconnects(); n != 0 {

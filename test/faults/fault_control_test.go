@@ -80,7 +80,6 @@ func awaitOther(t *testing.T, cl *cluster.Cluster, was int) int {
 
 // stopActive stops the active metaserver for longer than its lease: when it runs again it must step down.
 func stopActive(t *testing.T, cl *cluster.Cluster, r *e2e.Workload) {
-	e2e.Long(t)
 	const stopped = 12 * time.Second
 	was := active(t, cl, takeOver)
 	e2e.Must(t, cl.Signal(metaserver(was), syscall.SIGSTOP))
@@ -135,7 +134,7 @@ func stopEtcd(t *testing.T, cl *cluster.Cluster, r *e2e.Workload) {
 		e2e.Must(t, cl.Signal(role, syscall.SIGSTOP))
 	}
 	start := time.Now()
-	away := e2e.Seconds(t, e2e.Sized(9, 20)) // longer than the metaserver's lease of 5 s
+	away := e2e.Seconds(t, 20) // longer than the metaserver's lease of 5 s
 	for _, at := range []time.Duration{away / 10, away / 2, away - time.Second} {
 		time.Sleep(time.Until(start.Add(at)))
 		if err := again(); err != nil {

@@ -25,7 +25,6 @@ const refusedMax = 30 * time.Second
 // TestFaultCopies: the directory of a chunkserver is copied while it runs. The copy is refused beside the original, which goes on; and it is
 // refused in the place of the original, though another replica is away and another metaserver is active: what was written since is missing in it.
 func TestFaultCopies(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Metaservers: 2})
 	e2e.AwaitHealthy(t, cl, 30*time.Second)
 	s := staleHost{t, cl, "iqn.2026-11.dev.ashlar.test:copies"}
@@ -106,7 +105,6 @@ func inPlaceOfOriginal(s staleHost, h *wire.Host, dir, copied string) {
 
 // TestFaultRestartAlone: all chunkservers die while the control plane is away. When they are back I/O goes on, without a metaserver.
 func TestFaultRestartAlone(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{})
 	e2e.AwaitHealthy(t, cl, 30*time.Second)
 	s := staleHost{t, cl, "iqn.2026-11.dev.ashlar.test:alone"}

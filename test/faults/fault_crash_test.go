@@ -57,7 +57,7 @@ const gatewayPause = 8 * time.Second
 func TestFaultGateway(t *testing.T) {
 	cl := e2e.StartCluster(t, cluster.Options{})
 	r := e2e.StartLoad(t, cl, e2e.MixedLoad)
-	rounds := e2e.Sized[int64](1, 2)
+	rounds := int64(2)
 	for range rounds {
 		time.Sleep(e2e.Seconds(t, 1))
 		r.Check("before", 0)
@@ -75,7 +75,6 @@ func TestFaultGateway(t *testing.T) {
 
 // TestFaultGatewayFailover kills one of two gateways for good: the initiator goes on at the other one.
 func TestFaultGatewayFailover(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	r := e2e.StartLoad(t, cl, e2e.MixedLoad)
 	time.Sleep(e2e.Seconds(t, 1))

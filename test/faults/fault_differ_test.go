@@ -42,7 +42,6 @@ func forge(t *testing.T, dir string, copyset layout.CopysetID) {
 // TestFaultReplicaDiffers: a replica that holds something else than the others, with checksums that fit, is found by a
 // comparison, named, ended, and replaced by a new peer.
 func TestFaultReplicaDiffers(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{})
 	type shown struct {
 		Peers []struct{ ID, Chunkserver uint64 }

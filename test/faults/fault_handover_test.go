@@ -38,15 +38,13 @@ func TestFaultHandoverKilled(t *testing.T) {
 	checking := func(g e2e.Upgradable) bool { return len(e2e.ChildrenOf(g.PID)) > 0 }
 	executed := func(g e2e.Upgradable) bool { return g.Runs(g.PID) }
 	steps := []step{{"the check", checking, 0}, {"the exec", executed, 0}}
-	if !testing.Short() {
-		checked := func(g e2e.Upgradable) bool {
-			spin(t, "the check", func() bool { return checking(g) || executed(g) })
-			spin(t, "its end", func() bool { return !checking(g) })
-			return true
-		}
-		for _, ms := range []time.Duration{0, 1, 2, 5, 10, 20, 50} {
-			steps = append(steps, step{"the drain", checked, ms * time.Millisecond}, step{"the resumption", executed, (2*ms + 5) * time.Millisecond})
-		}
+	checked := func(g e2e.Upgradable) bool {
+		spin(t, "the check", func() bool { return checking(g) || executed(g) })
+		spin(t, "its end", func() bool { return !checking(g) })
+		return true
+	}
+	for _, ms := range []time.Duration{0, 1, 2, 5, 10, 20, 50} {
+		steps = append(steps, step{"the drain", checked, ms * time.Millisecond}, step{"the resumption", executed, (2*ms + 5) * time.Millisecond})
 	}
 	for _, s := range steps {
 		g := in.FirstGateway(cl)
@@ -74,7 +72,7 @@ func TestFaultHandoverMovedPath(t *testing.T) {
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2, Env: in.Env()})
 	e2e.AwaitHealthy(t, cl, 30*time.Second)
 	g := in.FirstGateway(cl)
-	for _, name := range e2e.Sized([]string{"silent"}, []string{"silent", "closed", "aborted"}) {
+	for _, name := range []string{"silent", "closed", "aborted"} {
 		t.Run(name, func(t *testing.T) {
 			s := staleHost{t, cl, "iqn.2026-11.dev.ashlar.test:moved-" + name}
 			first, second := s.login(0, 1), s.login(1, 1)
@@ -117,7 +115,6 @@ func TestFaultHandoverMovedPath(t *testing.T) {
 // TestFaultHandoverPreempted: a host is preempted through another gateway while its own is between two builds. Its write, which waits
 // there, is refused.
 func TestFaultHandoverPreempted(t *testing.T) {
-	e2e.Long(t)
 	const keyA, keyB = 0xA, 0xB
 	ctx := t.Context()
 	in := e2e.NewInstallation(t, "")
@@ -160,7 +157,6 @@ func TestFaultHandoverPreempted(t *testing.T) {
 
 // TestFaultHandoverAlone hands over a gateway of a closed cluster: with metaservers, without any, and while no copyset has a quorum.
 func TestFaultHandoverAlone(t *testing.T) {
-	e2e.Long(t)
 	in := e2e.NewInstallation(t, "")
 	f := newFleet(t)
 	p := f.daemons["c3/gateway"]
@@ -204,7 +200,6 @@ func TestFaultHandoverAlone(t *testing.T) {
 // TestFaultHandoverFullDisks hands over while the disks are full. Writes are still refused, and succeed once there is space. No write
 // is in flight: one that finds a disk full can wait for longer than a handover does, which then drops its session.
 func TestFaultHandoverFullDisks(t *testing.T) {
-	e2e.Long(t)
 	in := e2e.NewInstallation(t, "")
 	cl := e2e.OnSmallDisks(t, in.Env()...)
 	g := in.FirstGateway(cl)

@@ -171,7 +171,6 @@ func (h *history) add(client int, o *linearizability.Op) {
 // clients are hosts of their own, and half are one host, which uses both gateways at once. The history of every block
 // must be linearizable.
 func TestFaultHistory(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	h := newHistory()
 	ctx, cancel := context.WithCancel(t.Context())

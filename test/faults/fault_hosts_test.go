@@ -132,7 +132,7 @@ func (s *succession) logout() {
 	for i := range blocks {
 		second.write(b, s.lba(i), 2)
 	}
-	for trial := range e2e.Sized(4, 12) {
+	for trial := range 12 {
 		a := first.login(0, 1)
 		first.write(a, s.lba(0), 1) // its path is there: the next writes go out at once
 		s.start(a, 0xA0+byte(trial))

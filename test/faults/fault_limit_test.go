@@ -14,7 +14,6 @@ import (
 // TestFaultLimit: in a closed cluster, a bandwidth limit holds through a failover, without any metaserver, and through the
 // restart of a gateway.
 func TestFaultLimit(t *testing.T) {
-	e2e.Long(t)
 	const limit, span = 40, 2 * e2e.LimitSpan // 10 MiB/s in reads of 256 KiB
 	f, host := closedFleet(t)
 	host.Stop()

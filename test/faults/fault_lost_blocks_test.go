@@ -236,7 +236,6 @@ func (r *lossRack) freeAll(volumes ...string) {
 // TestFaultLostBlocks: one of two disks of a pool with a single replica is lost. No reader gets bytes for its chunks, the
 // other chunks are intact, and each remedy of the alarm ends it.
 func TestFaultLostBlocks(t *testing.T) {
-	e2e.Long(t)
 	r := newLossRack(t, 2, "replicas: 1")
 	for _, name := range []string{"a", "old"} {
 		r.create(name)
@@ -358,7 +357,6 @@ func (r *lossRack) checkLostCommands(volume, other string, offset int) {
 // TestFaultSurvivorMissedClones: the only survivor has missed snapshots, clones, a rollback, a flatten, an import and a
 // deletion. It keeps what it has, and the rest is lost rather than wrong. Its new replicas agree with it.
 func TestFaultSurvivorMissedClones(t *testing.T) {
-	e2e.Long(t)
 	r := newLossRack(t, 3)
 	all := func(value string) string { return strings.Repeat(value, lossChunks) }
 	r.create("a")

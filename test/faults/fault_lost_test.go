@@ -27,7 +27,6 @@ const copyMax = 40 * time.Second
 // TestFaultRecordsLost loses all of etcd under load, and restores the copy that a chunkserver has. I/O goes on all the time. Hosts move between the
 // gateways before, while nothing is on record, and after the restore: no answered write is missing, and every history is linearizable.
 func TestFaultRecordsLost(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2, Metaservers: 2})
 	e2e.AwaitHealthy(t, cl, 30*time.Second)
 	u := e2e.CreateUnit(t, cl, "256MiB")
@@ -78,7 +77,6 @@ func TestFaultRecordsLost(t *testing.T) {
 // TestFaultRecordsSetBack puts an older copy of etcd's files back, under load, and then has hosts move between the gateways: the records do not know the
 // epochs that were issued since. No answered write is missing, and every history is linearizable.
 func TestFaultRecordsSetBack(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2, Metaservers: 2})
 	e2e.AwaitHealthy(t, cl, 30*time.Second)
 	u := e2e.CreateUnit(t, cl, "256MiB")

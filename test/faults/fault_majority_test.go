@@ -108,7 +108,6 @@ func (o *outage) start(roles ...string) {
 // TestFaultMajority: a whole zone is lost, which costs each copyset one replica: everything goes on. Then two chunkservers of
 // different zones are lost: what has both waits without an error, is named, and goes on when they are back; nothing else waits.
 func TestFaultMajority(t *testing.T) {
-	e2e.Long(t)
 	o := newOutage(t)
 	all := []string{"waits", "same", "other"}
 	var zone []string

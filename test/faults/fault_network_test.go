@@ -45,7 +45,7 @@ func inOwnNetwork(t *testing.T) bool {
 		return true
 	}
 	testenv.Need(t, testenv.Root)
-	cmd := exec.Command(os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout", "8m", fmt.Sprint("-test.short=", testing.Short()))
+	cmd := exec.Command(os.Args[0], "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout", "8m")
 	cmd.Env = append(os.Environ(), "E2E_ROUTER=yes")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()
@@ -208,11 +208,6 @@ func TestFaultNetwork(t *testing.T) {
 	}
 	flows("data port")
 	r.open()
-	if testing.Short() {
-		io.Stop()
-		io.Verify("after the partition")
-		return
-	}
 
 	e2e.Eventually(t, "chunkserver 3 has its share of leaders", func() bool { return r.leaders() >= 2 })
 	r.drop("ip saddr %s ip daddr %s", ip("g1"), ip("c3"))

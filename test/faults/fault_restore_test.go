@@ -55,7 +55,7 @@ type restoreModel struct {
 // abandoned or one from the middle of an operation, and continues. No byte is wrong or lost, no work is stuck, and all space can be
 // freed. E2E_SEED is the first seed, and E2E_ROUNDS the number of clusters.
 func TestFaultRestoreModel(t *testing.T) {
-	restores := e2e.Sized(1, 4)
+	restores := 4
 	steps := 25
 	first := e2e.Number(t, "E2E_SEED", 1)
 	for seed := first; seed < first+e2e.Number(t, "E2E_ROUNDS", 1); seed++ {

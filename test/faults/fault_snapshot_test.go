@@ -94,7 +94,7 @@ func TestFaultSnapshots(t *testing.T) {
 	e2e.Must(t, err)
 	defer r.Close()
 	c := &cutting{t: t, cl: cl, r: r}
-	c.beside("no fault", func() []*ring.Snapshot { return c.take("calm", e2e.Sized(3, 8)) })
+	c.beside("no fault", func() []*ring.Snapshot { return c.take("calm", 8) })
 	c.beside("a gateway hangs", func() []*ring.Snapshot {
 		time.Sleep(100 * time.Millisecond)
 		e2e.Must(t, cl.Signal("gateway-2", syscall.SIGSTOP))
@@ -103,9 +103,7 @@ func TestFaultSnapshots(t *testing.T) {
 	})
 	c.kill("")
 	c.kill("chunkserver-1")
-	if !testing.Short() {
-		c.loseQuorumAndDrain()
-	}
+	c.loseQuorumAndDrain()
 	c.check(c.taken)
 	for id := range copysets(t, cl) {
 		e2e.Admin(t, cl, "copyset", "verify", fmt.Sprint(id))

@@ -98,7 +98,6 @@ func TestFaultFullDisk(t *testing.T) {
 // TestFaultVanishedDisk takes the file system of the chunkserver that leads the most away under load. It says so, others lead, and no
 // operation fails. Then the disk is replaced by an empty one: a new chunkserver comes up on it and takes the replicas.
 func TestFaultVanishedDisk(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.OnSmallDisks(t)
 	e2e.AwaitHealthy(t, cl, 30*time.Second)
 	r := e2e.StartLoad(t, cl, e2e.MixedLoad)

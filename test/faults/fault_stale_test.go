@@ -20,7 +20,6 @@ import (
 // first one goes on, it has no epoch yet, and must not take one for that write: not if the connection is closed by then, and
 // not if nobody is there any more who could close it.
 func TestFaultStaleFirstCommand(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	for name, closes := range map[string]bool{"closed": true, "silent": false} {
 		t.Run(name, func(t *testing.T) { staleFirstCommand(t, cl, "iqn.2026-11.dev.ashlar.test:stale-"+name, closes) })
@@ -136,7 +135,6 @@ func TestFaultStaleAfterReturn(t *testing.T) {
 	for name, closes := range map[string]bool{"closed": true, "silent": false} {
 		t.Run(name, func(t *testing.T) {
 			if closes {
-				e2e.Long(t)
 			}
 			s := staleHost{t, cl, "iqn.2026-11.dev.ashlar.test:return-" + name}
 			first, second := s.login(0, 1), s.login(1, 1)
@@ -166,7 +164,6 @@ func TestFaultStaleAfterReturn(t *testing.T) {
 // TestFaultStaleRegistration: a gateway hangs with a REGISTER in its socket, which the host gives up. When the gateway goes on, the
 // key must not be registered: the host may have been preempted meanwhile, and would get its access back.
 func TestFaultStaleRegistration(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	register := func(key uint64) (cdb, out []byte) {
 		const ignoringKey = 6

@@ -87,7 +87,6 @@ func shifted(t *testing.T) string {
 // TestFaultCertificates: I/O goes on with clocks that are a year off, with thousands of new links, and without a
 // metaserver when renewals are due. One chunkserver is down meanwhile, so each write needs both others.
 func TestFaultCertificates(t *testing.T) {
-	e2e.Long(t)
 	program := shifted(t)
 	f, r := closedFleet(t)
 	crowd(t, f.open("g1", trust.Gateway), f.daemons["c1/chunkserver"].listen, 4096)
@@ -158,7 +157,6 @@ func crowd(t *testing.T, id *trust.Identity, address string, n int) {
 // TestFaultTrustInterrupted interrupts init, join and a rotation, and then loses etcd and the certificates of
 // two machines. The backup is from before a removal and the rotation.
 func TestFaultTrustInterrupted(t *testing.T) {
-	e2e.Long(t)
 	f := newFleet(t)
 	// A command that is killed after the answer leaves the record without the files.
 	f.on("lost", "cluster init --name m1 --seal-key-file "+f.path("seal.key"))

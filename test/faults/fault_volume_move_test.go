@@ -43,7 +43,7 @@ func TestFaultVolumeMove(t *testing.T) {
 	g, err := cl.Gateway(t.Context(), "gateway-2")
 	e2e.Must(t, err)
 
-	for round := range e2e.Number(t, "E2E_ROUNDS", e2e.Sized(1, 5)) {
+	for round := range e2e.Number(t, "E2E_ROUNDS", 5) {
 		movePastStoppedGateway(t, m, first, second, byte(2*round+1))
 		r.Undisturbed("a stopped gateway", e2e.SwitchPause)
 

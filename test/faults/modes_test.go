@@ -52,7 +52,6 @@ func protected(err error) bool {
 // TestWriteProtectionIsForAllGateways sets SWP through one gateway while a host writes through another one: from the answer on
 // no write succeeds there. What was saved outlives a reset and the processes.
 func TestWriteProtectionIsForAllGateways(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	e2e.AwaitHealthy(t, cl, 30*time.Second)
 	ctx, cancel := context.WithTimeout(t.Context(), 120*time.Second)

@@ -32,7 +32,7 @@ func TestPathsAtOnce(t *testing.T) {
 	_, lb, err := paths[0].Capacity(ctx)
 	e2e.Must(t, err)
 	h := newHistory()
-	length := e2e.Sized(500*time.Millisecond, 2*time.Second)
+	length := 2 * time.Second
 	worker := func(ctx context.Context, id int, path func(i int) *initiator.Session) int {
 		rnd := rand.New(rand.NewPCG(uint64(id), uint64(h.begin.UnixNano())))
 		for i := 0; ; i++ {

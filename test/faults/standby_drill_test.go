@@ -228,9 +228,7 @@ func TestFaultStandbyDrill(t *testing.T) {
 
 	e2e.Must(t, first.cl.Restart(t.Context()))
 	chain = failBack(t, chain, second, first)
-	if !testing.Short() {
-		loseDisks(t, bucket, chain, first, second)
-	}
+	loseDisks(t, bucket, chain, first, second)
 }
 
 // failBack returns the volumes to a site that has writes of its own, and checks that only the changes are uploaded.

@@ -3,7 +3,6 @@
 package faults
 
 import (
-	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // postgresMax bounds one boot with PostgreSQL, under emulation on a busy machine.
@@ -40,9 +40,7 @@ func (s *drillSite) postgres(image, step string, progress *atomic.Int64) (first,
 // TestStandbyPostgreSQL runs pgbench with tables, log and indexes on three volumes, which a schedule backs up every
 // minute. The first site is destroyed under that load. PostgreSQL must recover on the second site, and again after a failback.
 func TestStandbyPostgreSQL(t *testing.T) {
-	if os.Getenv("E2E_POSTGRES") == "" {
-		t.Skip("needs PostgreSQL: run make drill")
-	}
+	testenv.Need(t, "/usr/lib/postgresql")
 	image := filepath.Join(t.TempDir(), "postgres")
 	e2e.Tool(t, 5*time.Minute, e2e.VMFile("postgres-image.sh"), image)
 	bucket := newSharedBucket(t)

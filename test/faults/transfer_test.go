@@ -51,7 +51,6 @@ func piped(t *testing.T, cl *cluster.Cluster, line string, pump func(stdin io.Wr
 
 // TestFaultTransfer: an import and an export go on through other workers, metaservers and chunkservers.
 func TestFaultTransfer(t *testing.T) {
-	e2e.Long(t)
 	const step = 40 * e2e.MiB // more than a command has in flight
 	cl := e2e.StartCluster(t, cluster.Options{Metaservers: 2, Workers: 2, Volume: "demo=16MiB"})
 	restart := func(role string) {
@@ -111,7 +110,6 @@ type directImage struct {
 // TestChangesOnChunkservers: copying the changes turns any snapshot of a volume into any other, across rollbacks, a flatten
 // and resizes. The volume is a striped clone, and ends within a block.
 func TestChangesOnChunkservers(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Volume: "demo=16MiB"})
 	id, err := trust.Open(cl.Dir()+"/identity", trust.Worker, nil)
 	e2e.Must(t, err)

@@ -60,7 +60,6 @@ func catch(t *testing.T, cl *cluster.Cluster, state string, done chan error) boo
 
 // TestVMRollback: a Linux host finds its destroyed file system again after a rollback. In the second one its gateway is killed.
 func TestVMRollback(t *testing.T) {
-	e2e.Long(t)
 	t.Parallel() // most of it is waiting
 	cl := e2e.StartCluster(t, cluster.Options{Volume: "demo=16MiB"})
 	u := e2e.CreateUnit(t, cl, "64MiB")

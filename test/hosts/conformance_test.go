@@ -24,11 +24,6 @@ const (
 	sanitizeMax    = 5 * time.Minute
 )
 
-// conformanceLong matches the tests that -short leaves out: those that mostly sleep, the slowest ones, and the
-// suites that repeat another suite with a different CDB size.
-var conformanceLong = regexp.MustCompile(`^(Sanitize|Read(6|12)|Write12|(Write)?Verify1[02]|Prefetch10|WriteSame10)\.` +
-	`|^(Reserve6\.(Target.*Reset|ITNexusLoss)|OrWrite\.Verify|GetLBAStatus\.UnmapSingle)$`)
-
 // verdict is how one test of the suite ended.
 type verdict string
 
@@ -39,18 +34,11 @@ const (
 	vTimeout verdict = "TIMEOUT"
 )
 
-// TestConformance runs every test of libiscsi's iscsi-test-cu alone (RUN=SUITE in E2E_CONFORMANCE narrows them).
+// TestConformance runs every test of libiscsi's iscsi-test-cu alone. A regular expression in E2E_CONFORMANCE selects some.
 // testdata/conformance.txt lists the tests that are expected to fail or to be skipped, each with its reason; any
 // other result than PASS fails, and so does a listed test that passes.
 func TestConformance(t *testing.T) {
-	want := os.Getenv("E2E_CONFORMANCE")
-	if want == "" {
-		t.Skip("runs with make conformance (E2E_CONFORMANCE=1)")
-	}
-	filter := regexp.MustCompile(".")
-	if want != "1" {
-		filter = regexp.MustCompile(want)
-	}
+	filter := regexp.MustCompile(os.Getenv("E2E_CONFORMANCE"))
 	u := newUnit(t, "256MiB")
 	s := scores{table: map[string]map[verdict]int{}}
 	if !e2e.Foreign() {
@@ -59,7 +47,7 @@ func TestConformance(t *testing.T) {
 	var sanitize, rest []string
 	for _, name := range conformanceTests(t) {
 		switch {
-		case !filter.MatchString(name), testing.Short() && conformanceLong.MatchString(name):
+		case !filter.MatchString(name):
 		case u.Cluster != nil && strings.HasPrefix(name, "Sanitize."):
 			sanitize = append(sanitize, name)
 		default:

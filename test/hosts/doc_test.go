@@ -18,7 +18,7 @@
 //
 //	E2E_ORACLE=tgt    run the tests against Debian's tgtd instead
 //	E2E_PORTAL, E2E_TARGET, E2E_LUN   run them against this logical unit, which is ERASED
-//	E2E_CONFORMANCE   1 runs TestConformance; any other value is a regular expression that selects its tests
+//	E2E_CONFORMANCE   regular expression that selects tests of TestConformance
 //	E2E_ROUNDS        handovers of TestHandoverHosts (default 100); rounds of the tests of moves
 //	E2E_OTHER_BINARY  the second build of TestHandoverHosts (default: this source with another version)
 //	CHECKS            regular expression that selects checks of TestChecks by suite/title

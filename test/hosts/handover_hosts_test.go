@@ -38,15 +38,12 @@ type attachedHosts struct {
 }
 
 // TestHandoverHosts hands a gateway over between two builds, 100 times, while libiscsi, QEMU, Linux and the tests' own initiator each
-// write and verify over a single path with their default timeouts. None sees an error, and none logs in again. With -short, there are
-// fewer handovers, and TestVM covers Linux.
+// write and verify over a single path with their default timeouts. None sees an error, and none logs in again.
 func TestHandoverHosts(t *testing.T) {
 	in := e2e.NewInstallation(t, otherBuild(t))
 	cl := e2e.StartCluster(t, cluster.Options{Env: in.Env()})
 	h := &attachedHosts{t: t, cl: cl, g: in.FirstGateway(cl), volumes: map[string]int{}}
-	if !testing.Short() {
-		h.linux(h.unit("linux"))
-	}
+	h.linux(h.unit("linux"))
 	h.libiscsi(h.unit("libiscsi"))
 	h.qemu(h.unit("qemu"))
 	own := e2e.StartLoadOn(t, e2e.Client(h.unit("own"), "own"), e2e.MixedLoad)
@@ -60,7 +57,7 @@ func TestHandoverHosts(t *testing.T) {
 	var footprints []footprint
 	var pauses []int
 	versions := map[string]int{}
-	for round := range e2e.Number(t, "E2E_ROUNDS", e2e.Sized(4, 100)) {
+	for round := range e2e.Number(t, "E2E_ROUNDS", 100) {
 		result, err := in.Upgrade(t.Context(), h.g.Gateway)
 		e2e.Must(t, err)
 		h.awaitIO()
@@ -81,7 +78,7 @@ func TestHandoverHosts(t *testing.T) {
 	}
 	slices.Sort(pauses)
 	t.Logf("handovers by version: %v; the gateway reports a median pause of %d ms, and at most %d ms", versions, pauses[len(pauses)/2], slices.Max(pauses))
-	if !testing.Short() && len(versions) != 2 {
+	if len(versions) != 2 {
 		t.Error("the builds did not alternate")
 	}
 	checkNoGrowth(t, footprints)

@@ -234,7 +234,6 @@ func keepsUnfinishedWrites(t *testing.T, u e2e.Unit) func() {
 // TestHandoverLimit: a host keeps more than a second of writes queued for a volume at its IOPS limit. The handovers drop no session,
 // lose no write, and do not let the host exceed the limit.
 func TestHandoverLimit(t *testing.T) {
-	e2e.Long(t)
 	const limit, depth = 100, 256
 	in := e2e.NewInstallation(t, "")
 	cl := e2e.StartCluster(t, cluster.Options{Env: in.Env()})
@@ -281,7 +280,6 @@ func TestHandoverLimit(t *testing.T) {
 // TestHandoverChanges takes snapshots, resizes a volume, and maps and unmaps a LUN while the gateway hands over again and again. Each
 // change is in effect when its command returns.
 func TestHandoverChanges(t *testing.T) {
-	e2e.Long(t)
 	in := e2e.NewInstallation(t, "")
 	cl := e2e.StartCluster(t, cluster.Options{Env: in.Env()})
 	r := e2e.StartLoad(t, cl, e2e.MixedLoad)

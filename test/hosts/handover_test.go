@@ -15,9 +15,9 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
 )
 
-// otherBuild links the program with another version. With -short it returns "", which saves that time.
+// otherBuild links the program with another version.
 func otherBuild(t *testing.T) string {
-	if path := os.Getenv("E2E_OTHER_BINARY"); path != "" || testing.Short() {
+	if path := os.Getenv("E2E_OTHER_BINARY"); path != "" {
 		return path
 	}
 	path := filepath.Join(t.TempDir(), "ashlar")

@@ -26,7 +26,7 @@ func TestInitiatorLoad(t *testing.T) {
 	}
 	l := load.New(c, cfg)
 	for range 3 {
-		ctx, cancel := context.WithTimeout(t.Context(), e2e.Seconds(t, e2e.Sized(1, 2)))
+		ctx, cancel := context.WithTimeout(t.Context(), e2e.Seconds(t, 2))
 		l.RunUntilCut(ctx)
 		cancel()
 		if err := l.Verify(t.Context()); err != nil {

@@ -26,9 +26,7 @@ func TestLimit(t *testing.T) {
 			return v.Limited > 0.5
 		})
 	})
-	if !testing.Short() {
-		r.Holds("one busy gateway", 100, e2e.LimitSpan)
-	}
+	r.Holds("one busy gateway", 100, e2e.LimitSpan)
 	r.Read(second)
 	r.Holds("two busy gateways", 100, e2e.LimitSpan)
 	e2e.Eventually(t, "top has the limit", func() bool { return strings.Contains(e2e.Admin(t, cl, "top"), "AT LIMIT") })

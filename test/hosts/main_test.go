@@ -26,6 +26,12 @@ var common struct {
 }
 
 func TestMain(m *testing.M) {
+	e2e.SelectSmoke(
+		"TestHostDiscovery", "TestHostInquiry", // libiscsi
+		"TestHostConvert", "TestHostPatterns", "TestHostThin", // QEMU
+		"TestHandoverState",
+		"TestVM", // Linux
+	)
 	code := e2e.RunSuite(m)
 	if err := stopCommon(); err != nil {
 		fmt.Fprintln(os.Stderr, "e2e: stopping the shared cluster:", err)

@@ -50,7 +50,6 @@ func awaitStatesChanged(ctx context.Context, t *testing.T, s *initiator.Session,
 // optimized. One stops in order and comes back, then is killed: the hosts of the other one are told each time, in the first
 // case long before the metaserver would have noticed. A change of the metaserver is nothing that hosts hear of.
 func TestPathsAreToldOf(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	e2e.AwaitHealthy(t, cl, 30*time.Second)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -31,7 +31,7 @@ func TestResetIsForAllGateways(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	defer cancel()
 	const writers = 8
-	rounds := e2e.Sized(4, 10)
+	rounds := 10
 	a := e2e.DemoSession(ctx, t, cl, cl.Portals[0], "resets")
 	b := e2e.DemoSession(ctx, t, cl, cl.Portals[1], "other-path")
 	_, length, err := b.Capacity(ctx)
@@ -103,7 +103,6 @@ func TestResetIsForAllGateways(t *testing.T) {
 
 // TestMultipathIO runs what iscsi-test-cu knows of two paths over two gateways.
 func TestMultipathIO(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	e2e.AwaitHealthy(t, cl, 30*time.Second)
 	u := e2e.CreateUnit(t, cl, "256MiB")
@@ -128,7 +127,6 @@ func TestMultipathIO(t *testing.T) {
 // TestResetDoesNotWaitForADeadGateway stops the other gateway. The reset is answered in time all the same, and a command that was
 // sent after it to the gateway that hung is answered when that goes on: with the unit attention of the reset.
 func TestResetDoesNotWaitForADeadGateway(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	e2e.AwaitHealthy(t, cl, 30*time.Second)
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)

@@ -27,7 +27,6 @@ func sanitizing(err error) bool {
 // gateway hangs, the other one goes on, and in the end all blocks have the pattern. When the first one wakes up it writes nothing
 // over what hosts have written since.
 func TestSanitizeIsTheClusters(t *testing.T) {
-	e2e.Long(t)
 	t.Parallel() // most of it is waiting
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	e2e.AwaitHealthy(t, cl, 30*time.Second)

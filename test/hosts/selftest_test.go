@@ -27,7 +27,7 @@ type selftestReport struct {
 // in milliseconds, for which this machine has too much else to do. With an oracle, what fails is only told.
 func TestSelftest(t *testing.T) {
 	u := newUnit(t, "64MiB")
-	for _, host := range []string{"esxi", "linux", "windows"}[:e2e.Sized(1, 3)] { // Windows last: what a new volume uses is known after some seconds
+	for _, host := range []string{"esxi", "linux", "windows"} { // Windows last: what a new volume uses is known after some seconds
 		t.Run(host, func(t *testing.T) {
 			r, exit := selftest(t, host, u.URL(), "--allow-writes", "0-65535")
 			for _, x := range r.Results {

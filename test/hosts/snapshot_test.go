@@ -15,7 +15,6 @@ import (
 
 // TestVMSnapshot takes a snapshot while a Linux host writes files. Its copy mounts, is clean, and has each file that was synced before the command.
 func TestVMSnapshot(t *testing.T) {
-	e2e.Long(t)
 	t.Parallel() // most of it is waiting
 	const synced = 20
 	cl := e2e.StartCluster(t, cluster.Options{Volume: "demo=16MiB"})

@@ -45,7 +45,6 @@ func printedCommands(t *testing.T, cl *cluster.Cluster, volume, system string, c
 // TestVMBind runs the commands that "volume bind" prints for Linux: three volumes with different CHAP settings, through two
 // gateways. After a reboot the host has all of them again, with both paths.
 func TestVMBind(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	var volumes []string
 	for i, c := range awkwardChap {

@@ -14,7 +14,6 @@ import (
 // TestVMFullPool has another volume fill the pool, with large writes and then with small ones. A host with ext4 and XFS
 // still mounts them, overwrites and deletes files, trims, and then writes new files.
 func TestVMFullPool(t *testing.T) {
-	e2e.Long(t)
 	const target, repliesLUN = "iqn.2026-11.dev.ashlar.test:full", 2
 	cl := e2e.OnSmallDisks(t)
 	e2e.Admin(t, cl, "target", "create", target)

@@ -19,7 +19,6 @@ import (
 // daemons, existing data, killed commands, resizing, new and lost gateways, a revoked binding, a container,
 // the records of release 0.3.0 beside other storage, and a reboot.
 func TestVMHost(t *testing.T) {
-	e2e.Long(t)
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 3})
 	for volume, size := range map[string]string{"a": "64M", "b": "64M", "c": "320M"} {
 		e2e.Admin(t, cl, "volume", "create", volume, "--size", size)

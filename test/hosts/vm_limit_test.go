@@ -15,7 +15,6 @@ import (
 // TestVMLimit has open-iscsi keep deep queues on volumes at the lowest limits. It gets no more than the limits, no command
 // fails or times out, and a LUN without a limit in the same session is not held up.
 func TestVMLimit(t *testing.T) {
-	e2e.Long(t)
 	const own, shared = "iqn.2026-11.dev.ashlar.test:own", "iqn.2026-11.dev.ashlar.test:shared"
 	cl := e2e.StartCluster(t, cluster.Options{})
 	for target, volumes := range map[string][]string{own: {"own"}, shared: {"shared", "neighbour"}} {

@@ -58,7 +58,6 @@ func matchAll(t *testing.T, name string, lines, patterns []string) {
 // defaults, with the settings of docs/linux.md, and with all paths in one group (multibus), which has both gateways in use
 // at once. No write fails, nothing is lost, and the path comes back by itself.
 func TestVMMultipath(t *testing.T) {
-	e2e.Long(t)
 	const target = "iqn.2026-11.dev.ashlar.test:multipath"
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	e2e.Admin(t, cl, "volume", "create", "multipath", "--size", "128MiB")

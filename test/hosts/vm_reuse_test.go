@@ -15,7 +15,6 @@ import (
 // TestVMReusedLUN gives a LUN another volume while Linux still has the old disk. No write for that disk reaches the new
 // volume: not after a scan, a handover, a reconnect, or the restart of a gateway. After a new login, the host has the volume.
 func TestVMReusedLUN(t *testing.T) {
-	e2e.Long(t)
 	const host = "iqn.2026-11.dev.ashlar.test:vm"
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	for _, name := range []string{"old", "new", "signal-1", "signal-2"} {

@@ -15,7 +15,6 @@ import (
 // TestVMScript runs the script that "target script" prints for Linux, beside the host's other storage: after mistakes,
 // again for a new volume, and after a reboot.
 func TestVMScript(t *testing.T) {
-	e2e.Long(t)
 	const target = "iqn.2026-11.dev.ashlar.test:group"
 	chap := chapOf{"-o'neil x,$(id)", `P@s'w"rd\%$x #1`}
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})

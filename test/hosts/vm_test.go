@@ -103,7 +103,6 @@ const (
 
 // TestVMChap logs in with open-iscsi: one-way and mutual CHAP, and every wrong combination is refused.
 func TestVMChap(t *testing.T) {
-	e2e.Long(t)
 	if os.Getenv("E2E_PORTAL") != "" {
 		t.Skip("needs a target whose secrets are known")
 	}
@@ -130,7 +129,6 @@ func TestVMChap(t *testing.T) {
 // TestVMMoved has open-iscsi in the middle of its I/O when its target is redirected to the other gateway: it is asked to log
 // out, logs in again, is sent on, and its I/O goes on.
 func TestVMMoved(t *testing.T) {
-	e2e.Long(t)
 	t.Parallel() // most of it is waiting
 	const target = "iqn.2026-11.dev.ashlar.test:moved"
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
@@ -164,7 +162,6 @@ func TestVMMoved(t *testing.T) {
 // TestVMStopped has open-iscsi in the middle of its I/O when a LUN is mapped, its gateway is stopped and started again, and
 // another LUN is mapped. It sees the LUNs without looking for them, and its I/O goes on.
 func TestVMStopped(t *testing.T) {
-	e2e.Long(t)
 	t.Parallel() // most of it is waiting
 	const target = "iqn.2026-11.dev.ashlar.test:stopped"
 	cl := e2e.StartCluster(t, cluster.Options{})

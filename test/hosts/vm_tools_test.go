@@ -247,7 +247,6 @@ var progressRE = regexp.MustCompile(`Progress indication: ([0-9.]+)% done`)
 
 // TestVMTools goes through the commands of sg3_utils over the kernel's initiator, and looks at what each of them says.
 func TestVMTools(t *testing.T) {
-	e2e.Long(t)
 	t.Parallel() // most of it is waiting
 	e2e.SkipForeign(t)
 	u := newUnit(t, "64MiB")

@@ -67,14 +67,12 @@ func (h *attachedHosts) awaitMoreIO() {
 
 // TestVolumeMoveHosts moves volumes again and again, while Linux, QEMU and the tests' own initiator each write and verify over a
 // single path with their default timeouts. None sees an error, and none logs in again. The last one measures the pause,
-// because the VM is emulated. With -short, there are fewer moves, and TestVM covers Linux.
+// because the VM is emulated.
 func TestVolumeMoveHosts(t *testing.T) {
 	in := e2e.NewInstallation(t, "")
 	cl := e2e.StartCluster(t, cluster.Options{})
 	h := &attachedHosts{t: t, cl: cl, g: in.FirstGateway(cl), volumes: map[string]int{}}
-	if !testing.Short() {
-		h.linux(h.unit("linux"))
-	}
+	h.linux(h.unit("linux"))
 	h.qemu(h.unit("qemu"))
 	own := e2e.StartLoadOn(t, e2e.Client(h.unit("own"), "own"), e2e.MixedLoad)
 	h.awaitIO()
@@ -83,7 +81,7 @@ func TestVolumeMoveHosts(t *testing.T) {
 	own.Check("before the moves", 0)
 
 	var pauses []time.Duration
-	for round := range e2e.Number(t, "E2E_ROUNDS", e2e.Sized(2, 10)) {
+	for round := range e2e.Number(t, "E2E_ROUNDS", 10) {
 		for name := range h.volumes {
 			e2e.Must(t, moveVolume(t.Context(), cl, name))
 			if round == 0 { // later moves have a snapshot to copy
@@ -119,7 +117,7 @@ func TestVolumeMoveLocks(t *testing.T) {
 	e2e.SkipForeign(t)
 	u := newUnit(t, "64MiB")
 	stop := e2e.StartLocks(t, u, u.Portal)
-	for range e2e.Number(t, "E2E_ROUNDS", e2e.Sized(3, 30)) {
+	for range e2e.Number(t, "E2E_ROUNDS", 30) {
 		e2e.Must(t, moveVolume(t.Context(), u.Cluster, u.Volume))
 	}
 	stop()

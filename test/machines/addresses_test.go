@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
 )
 
 // setUpCluster makes a cluster of the machines.
@@ -35,7 +33,6 @@ func (m *machine) awaitPrinted(line string, texts ...string) {
 
 // TestFaultAllMachinesRenumbered: after a power cut, each machine has the address that another one had.
 func TestFaultAllMachinesRenumbered(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1 := s.add("m1")
 	m2 := s.add("m2")
@@ -81,7 +78,6 @@ func TestFaultAllMachinesRenumbered(t *testing.T) {
 
 // TestFaultMetaserverMovedWhileOff: a machine and a context miss the move of the only metaserver.
 func TestFaultMetaserverMovedWhileOff(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1 := s.add("m1")
 	m2 := s.add("m2")

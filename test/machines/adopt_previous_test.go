@@ -278,7 +278,6 @@ func (c *previousCluster) wantLevel(want, format int) {
 // TestFaultPreviousReleaseAdopted upgrades a closed cluster of the previous release by adoption. A host with two paths sees no error,
 // and all snapshots and clones keep their bytes.
 func TestFaultPreviousReleaseAdopted(t *testing.T) {
-	e2e.Long(t)
 	c := startPreviousCluster(t, true)
 	for _, m := range c.machines {
 		m.adopt("")
@@ -296,7 +295,6 @@ func TestFaultPreviousReleaseAdopted(t *testing.T) {
 // TestFaultPreviousReleaseByHand upgrades an open cluster of the previous release by the manual's steps for daemons that were started
 // by hand, goes back, and upgrades it again.
 func TestFaultPreviousReleaseByHand(t *testing.T) {
-	e2e.Long(t)
 	c := startPreviousCluster(t, false)
 	c.restartAll("ashlar")
 	c.restartAll(c.old)

@@ -204,7 +204,6 @@ func TestAdoptOneMachine(t *testing.T) {
 // TestFaultAdoptClosedCluster adopts a closed cluster of the previous release under load, with an interruption. Its etcd then grows
 // to three members.
 func TestFaultAdoptClosedCluster(t *testing.T) {
-	e2e.Long(t)
 	_, m1, m2, m3 := startPreviousRelease(t, true)
 	h := attach(t, adoptedHost, adoptedTarget, m1.address+":3260", m2.address+":3260")
 	h.verify("started by hand")
@@ -264,7 +263,6 @@ func (m *machine) awaitVoters(want int) {
 // TestFaultAdoptOpenCluster adopts an open cluster of the previous release, whose etcd is on a machine that stays as it is. One
 // machine has no metaserver, and one has a chunkserver that is stopped.
 func TestFaultAdoptOpenCluster(t *testing.T) {
-	e2e.Long(t)
 	old := previousRelease(t)
 	s := newSite(t)
 	m1 := s.add("m1")

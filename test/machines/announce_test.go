@@ -5,13 +5,10 @@ package machines
 import (
 	"strings"
 	"testing"
-
-	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
 )
 
 // TestUnannouncedGateways: two hypervisors have gateways at the same loopback address, which no other host learns of.
 func TestUnannouncedGateways(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1 := s.add("m1").setUp(nil)
 	hv1 := s.add("hv1")

@@ -84,7 +84,6 @@ func (v *visitor) signIn(password string) {
 // TestConsoleOfMachines adds and removes machines through their consoles, which follow a rotation of the certificate
 // authority and a change of address.
 func TestConsoleOfMachines(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1 := s.add("m1")
 	m2 := s.add("m2")
@@ -137,7 +136,6 @@ func TestConsoleOfMachines(t *testing.T) {
 // TestConsoleOfPlannedWork upgrades, maintains and shuts down a cluster through the console of a machine that is
 // restarted on the way. One sign-in lasts through all of it.
 func TestConsoleOfPlannedWork(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	all := s.setUpMachines()
 	m1 := all[0]

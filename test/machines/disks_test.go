@@ -88,7 +88,6 @@ func (m *machine) diskCommandFails(line, why string) {
 
 // TestFaultReplacedDisks replaces, moves and removes disks of three machines with one disk each, under verified load.
 func TestFaultReplacedDisks(t *testing.T) {
-	e2e.Long(t)
 	const disk1, disk2 = "/srv/ashlar/disk-1", "/srv/ashlar/disk-2"
 	s := newSite(t)
 	a := s.blankDevice("a")
@@ -155,7 +154,6 @@ func TestFaultReplacedDisks(t *testing.T) {
 
 // TestDiskAddErase: the data of a removed chunkserver is deleted only with --erase, and no other data is.
 func TestDiskAddErase(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1 := s.add("m1")
 	device := s.blankDevice("a")

@@ -66,7 +66,6 @@ func (m *machine) awaitOutput(line, pattern string) (match string) {
 
 // TestFaultEtcdMoves takes etcd from one machine to three and back to another one, without a recovery.
 func TestFaultEtcdMoves(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1 := s.add("m1").setUp(nil)
 	m2 := s.add("m2").setUp(m1)
@@ -101,7 +100,6 @@ func TestFaultEtcdMoves(t *testing.T) {
 
 // TestFaultEtcdRecovery recovers etcd from a member that has missed changes, and then from a backup, under verified load.
 func TestFaultEtcdRecovery(t *testing.T) {
-	e2e.Long(t)
 	const initiator = "iqn.1993-08.org.debian:01:abc"
 	s := newSite(t)
 	m1 := s.add("m1").setUp(nil)

@@ -38,7 +38,6 @@ func (s *site) setUpWithTwoPortals(b build) (machines []*machine, portals []stri
 // downgrade to an earlier release, the upgrade from there, and the loss of the active metaserver's machine.
 // E2E_030_BINARY and E2E_040_BINARY save building the releases.
 func TestFaultHypervisors(t *testing.T) {
-	e2e.Long(t)
 	t.Run("0.3.0", func(t *testing.T) { testHypervisors(t, commit030, "E2E_030_BINARY") })
 	t.Run("0.4.0", func(t *testing.T) { testHypervisors(t, commit040, "E2E_040_BINARY") })
 }

@@ -235,7 +235,6 @@ func testKeptInstallations(t *testing.T, archive string) {
 
 // TestKeptRecovery recovers the cluster of release 0.4.0 from its data disks and its recovery key file alone.
 func TestKeptRecovery(t *testing.T) {
-	e2e.Long(t)
 	in, want := unpackInstallations(t, "level-6", "srv/d1")
 	flags := "--recover --disk /srv/d1 --recovery-key-file " + filepath.Join(in.dir, keptKeyFile)
 	for i, command := range in.primary.setup(flags, "recovered").Commands {

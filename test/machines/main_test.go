@@ -4,7 +4,6 @@ package machines
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,16 +12,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // TestMain runs the tests in a network and a mount namespace of their own, so they leave nothing behind. Without root,
 // each test ends when it creates its site.
 func TestMain(m *testing.M) {
+	e2e.SelectSmoke("TestFaultInstalledCluster", "TestKeptInstallations")
 	if os.Getenv("E2E_ISOLATED") != "" || !testenv.Has(testenv.Root) {
 		os.Exit(m.Run())
 	}
-	flag.Parse()
 	if !testing.Short() {
 		downloadReleaseModules()
 	}

@@ -242,7 +242,6 @@ func TestFaultMaintenance(t *testing.T) {
 // TestFaultMaintenanceOutlastsRecoverAfter keeps a machine off for longer than recover-after, across a failover. A fourth
 // machine could take its replicas, and does so once a maintenance has expired.
 func TestFaultMaintenanceOutlastsRecoverAfter(t *testing.T) {
-	e2e.Long(t)
 	c := newPlannedCluster(t, 4, fmt.Sprintf("recover-after: %v, balance: false", shortRecoverAfter))
 	m1 := c.machines[0]
 	m2 := c.machines[1]
@@ -295,7 +294,6 @@ func TestFaultMaintenanceOutlastsRecoverAfter(t *testing.T) {
 
 // TestFaultDrainAndRemove removes the first of four machines, and never has fewer than three replicas or etcd voters.
 func TestFaultDrainAndRemove(t *testing.T) {
-	e2e.Long(t)
 	c := newPlannedCluster(t, 3, "")
 	m1 := c.machines[0]
 	m2 := c.machines[1]
@@ -343,7 +341,6 @@ func awaitStopped(machines ...*machine) {
 
 // TestFaultShutdown shuts four machines down, and starts the last one long after the others.
 func TestFaultShutdown(t *testing.T) {
-	e2e.Long(t)
 	c := newPlannedCluster(t, 4, fmt.Sprintf("recover-after: %v, balance: false", shortRecoverAfter))
 	m1 := c.machines[0]
 	m2 := c.machines[1]

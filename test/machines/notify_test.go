@@ -49,7 +49,6 @@ func (r *notifyReceiver) await(t *testing.T, want ...string) {
 // TestFaultNotifications: a machine that fails and returns gives one start and one end, although the active metaserver
 // is killed in between.
 func TestFaultNotifications(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	receiver := &notifyReceiver{}
 	l, err := net.Listen("tcp", s.address(100)+":0")

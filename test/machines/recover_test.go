@@ -221,7 +221,6 @@ func TestRecover(t *testing.T) {
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			if x.long {
-				e2e.Long(t)
 			}
 			c := newDoomedCluster(t, x.size, "")
 			c.loseSystemDisks()
@@ -244,7 +243,6 @@ func TestRecover(t *testing.T) {
 
 // TestRecoverMistakes: wrong and damaged files change nothing, and the ways out work. The machine has a new address.
 func TestRecoverMistakes(t *testing.T) {
-	e2e.Long(t)
 	c := newDoomedCluster(t, 1, "")
 	m := c.machines[0]
 	kept := m.site.dir
@@ -280,7 +278,6 @@ func TestRecoverMistakes(t *testing.T) {
 
 // TestRecoverFromStaleCopy: the machine that recovers the cluster had failed before the others, and lacks a volume.
 func TestRecoverFromStaleCopy(t *testing.T) {
-	e2e.Long(t)
 	c := newDoomedCluster(t, 3, "")
 	m1, m2, m3 := c.machines[0], c.machines[1], c.machines[2]
 	cutPower(m1)
@@ -300,7 +297,6 @@ func TestRecoverFromStaleCopy(t *testing.T) {
 // TestRecoverQuestions: on a terminal, the recovery asks for the key and about the other machine. That one has newer
 // metadata.
 func TestRecoverQuestions(t *testing.T) {
-	e2e.Long(t)
 	c := newDoomedCluster(t, 2, "")
 	m1, m2 := c.machines[0], c.machines[1]
 	m1.run("cp -a /srv/d1/records{,.old} && sync -f /srv/d1")
@@ -318,7 +314,6 @@ func TestRecoverQuestions(t *testing.T) {
 
 // TestRecoverWithExternalEtcd: an etcd that still has the metadata keeps it, and an empty one gets the copy.
 func TestRecoverWithExternalEtcd(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m, other := s.add("m1"), s.add("other")
 	startEtcd := func() {
@@ -346,7 +341,6 @@ func TestRecoverWithExternalEtcd(t *testing.T) {
 
 // TestFaultRecoverInterrupted interrupts a recovery at each step in turn. The first attempts lack the key.
 func TestFaultRecoverInterrupted(t *testing.T) {
-	e2e.Long(t)
 	steps := []string{
 		"All checks have passed", "Preparing disk", "Writing /etc", "Starting the service", "Restoring the metadata", "Waiting for the daemons",
 		"Creating the join commands", "The cluster is recovered",

@@ -111,7 +111,6 @@ func TestReinstallFirstOfTwo(t *testing.T) {
 
 // TestReinstallTwoOfThree: two machines get new systems at once. One has a new address, and its join is interrupted.
 func TestReinstallTwoOfThree(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1 := s.add("m1").setUp(nil)
 	m2 := s.add("m2").setUp(m1)

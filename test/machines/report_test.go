@@ -14,8 +14,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
 )
 
 // report runs "ashlar cluster report", and returns the unpacked files, with unpacked profiles.
@@ -80,7 +78,6 @@ func (m *machine) plantSecrets(t *testing.T) map[string]string {
 
 // TestReport collects a report from a context, with a dead machine, and without a metaserver. None has a secret.
 func TestReport(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1, m2 := s.add("m1"), s.add("m2")
 	tokens := joinTokens(t, m1.run(readme(t, "ashlar setup --disk")), 2)

@@ -10,7 +10,6 @@ import (
 
 // TestRecoverAfterNewSealKey: the copies from after a replacement need the new recovery key file.
 func TestRecoverAfterNewSealKey(t *testing.T) {
-	e2e.Long(t)
 	c := newDoomedCluster(t, 1, "")
 	m1 := c.machines[0]
 	oldKeyFile := c.keyFile + ".old"

@@ -36,7 +36,6 @@ func (m *machine) callConsole(method, path, token, body string) (status int, tex
 // TestConsoleLendsNoRights: the console of a machine holds a certificate that may do everything. A visitor has only the rights of
 // their own token, also in a mixed cluster, whose metaservers accept callers without one.
 func TestConsoleLendsNoRights(t *testing.T) {
-	e2e.Long(t)
 	m := newSite(t).add("m1")
 	m.run("ashlar setup --disk /srv/d1")
 	token := func(name, role string) string {
@@ -82,7 +81,6 @@ func TestConsoleLendsNoRights(t *testing.T) {
 
 // TestNewClusterIsLocalUntilClosed stops a first machine just before its certificate is made.
 func TestNewClusterIsLocalUntilClosed(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1, m2 := s.add("m1"), s.add("m2")
 	m1.run("mkdir -p /etc/ashlar /var/lib/ashlar/{identity,etcd}; touch /var/lib/ashlar/etcd/new-cluster; " + writeSealKey +
@@ -104,7 +102,6 @@ func (m *machine) awaitLog(text string) {
 // TestFaultServiceStartsAnyway boots a machine without its address, its disk, a valid file, and free space on its system disk.
 // Once it is removed, it runs nothing.
 func TestFaultServiceStartsAnyway(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1, m2 := s.add("m1"), s.add("m2")
 	m1.run("ashlar setup --disk /srv/d1")

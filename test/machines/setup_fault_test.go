@@ -102,7 +102,6 @@ func peek(t *testing.T, pipe int) string {
 // TestFaultSetupInterrupted interrupts a setup at each step in turn. Each time the same command gets further, and in
 // the end it prints a password that works.
 func TestFaultSetupInterrupted(t *testing.T) {
-	e2e.Long(t)
 	for name, f := range map[string]fault{"Ctrl-C": ctrlC, "kill": kill9, "power cut": powerCut} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t)
@@ -152,7 +151,6 @@ func (m *machine) checkMachines(want ...string) {
 
 // TestFaultSetupLosesCertificate: the cluster has issued a certificate, but the power fails before it is saved.
 func TestFaultSetupLosesCertificate(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1, m2 := s.add("m1"), s.add("m2")
 	const forget = "rm /var/lib/ashlar/identity/{machine.pem,trust.json,addresses.json}; sync /var/lib/ashlar/identity"
@@ -173,7 +171,6 @@ func TestFaultSetupLosesCertificate(t *testing.T) {
 
 // TestFaultResetInterrupted: an unfinished setup can be undone, also if the reset is interrupted in turn.
 func TestFaultResetInterrupted(t *testing.T) {
-	e2e.Long(t)
 	m := newSite(t).add("m1")
 	for _, step := range []string{"Creating the cluster's keys", "Starting the service", "Creating the user"} {
 		m.interrupt("ashlar setup --disk /srv/d1", kill9, step)

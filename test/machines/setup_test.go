@@ -169,7 +169,6 @@ func TestSetupRefusals(t *testing.T) {
 
 // TestSetupNetwork: setup finds a firewall in either direction, and a metaserver that does not respond.
 func TestSetupNetwork(t *testing.T) {
-	e2e.Long(t)
 	testenv.Need(t, "nft")
 	s := newSite(t)
 	m1, m2 := s.add("m1"), s.add("m2")
@@ -190,7 +189,6 @@ func TestSetupNetwork(t *testing.T) {
 
 // TestSetupForgottenJoin: a machine that has created a second cluster finds its way back, unless that has a volume.
 func TestSetupForgottenJoin(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1 := s.add("m1")
 	m2 := s.add("m2")
@@ -224,7 +222,6 @@ func (m *machine) awaitOnlySupervisor() {
 
 // TestSetupAfterRemoval: a removed machine joins again with its disks, and a new machine takes the name of a dead one.
 func TestSetupAfterRemoval(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1 := s.add("m1")
 	m2 := s.add("m2")
@@ -271,7 +268,6 @@ func TestSetupAfterRemoval(t *testing.T) {
 
 // TestSetupAddress: a cluster of one machine moves, and then a whole cluster is renumbered.
 func TestSetupAddress(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1 := s.add("m1")
 	m2 := s.add("m2")
@@ -315,7 +311,6 @@ func TestSetupAddress(t *testing.T) {
 
 // TestSetupExternalEtcd: the join commands name the etcd, and a second cluster cannot take over its keys.
 func TestSetupExternalEtcd(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1 := s.add("m1")
 	m2 := s.add("m2")
@@ -363,7 +358,6 @@ func (m *machine) onTerminal(line string, answers ...string) string {
 
 // TestSetupQuestions: on a terminal, the bare commands are enough.
 func TestSetupQuestions(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1, m2 := s.add("m1"), s.add("m2")
 	want := "ashlar setup --name m1 --zone rack-1 --address " + m1.address + " --disk /srv/d1"

@@ -223,7 +223,6 @@ func (m *machine) watchAlarms() (verify func()) {
 
 // TestFaultUpgradePaused: an upgrade raises no alarm, waits for a maintenance, and can be paused and continued.
 func TestFaultUpgradePaused(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	c := withHosts(s.setUpMachines()...)
 	next := s.variant("x")
@@ -262,7 +261,6 @@ func TestFaultUpgradePaused(t *testing.T) {
 
 // TestFaultUpgradeLosesMachine: the upgrade stops when a machine does not come back, and can be resumed.
 func TestFaultUpgradeLosesMachine(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	c := &installed{t: t, machines: s.setUpMachines()}
 	next := s.variant("x")
@@ -292,7 +290,6 @@ func TestFaultUpgradeLosesMachine(t *testing.T) {
 
 // TestFaultUpgradeToBrokenBuild goes back from each kind of broken package.
 func TestFaultUpgradeToBrokenBuild(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	c := withHosts(s.setUpMachines()...)
 	good := s.current()
@@ -322,7 +319,6 @@ func TestFaultUpgradeToBrokenBuild(t *testing.T) {
 
 // TestFaultUpgradeSmallCluster: with one and with two machines I/O pauses, but hosts stay logged in.
 func TestFaultUpgradeSmallCluster(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1 := s.add("m1").setUp(nil)
 	next := s.variant("x")
@@ -342,7 +338,6 @@ func TestFaultUpgradeSmallCluster(t *testing.T) {
 // TestFaultUpgradeKilledAtEachStep kills the active metaserver at a step of the first machine, and cuts the power of the
 // second at the same step. The same command must finish the upgrade.
 func TestFaultUpgradeKilledAtEachStep(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	c := &installed{t: t, machines: s.setUpMachines()}
 	builds := []build{s.variant("x"), s.current()}
@@ -377,7 +372,6 @@ func TestFaultUpgradeKilledAtEachStep(t *testing.T) {
 // TestFaultUpgradeFullCluster upgrades a cluster with a snapshot and a clone. It waits if a full disk keeps replicas
 // from catching up. The metadata is then restored from a backup that was made in the middle.
 func TestFaultUpgradeFullCluster(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	c := withHosts(s.setUpMachines()...)
 	next := s.variant("x")

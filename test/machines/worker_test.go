@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
 )
 
 // awaitWorkers waits until exactly the named workers are up.
@@ -45,7 +43,6 @@ func (m *machine) backUpAndRestore(name, dir string) {
 // TestBackupInClosedCluster backs up and restores with the worker of a default machine, whose ports other programs have,
 // and then with a machine that has only the role worker.
 func TestBackupInClosedCluster(t *testing.T) {
-	e2e.Long(t)
 	s := newSite(t)
 	m1, m2 := s.add("m1"), s.add("m2")
 	for _, port := range []int{7470, 7475} {

@@ -17,7 +17,6 @@ import (
 // new logins, and not after it has got the volumes back. The third volume stays published to both, and must be overwritten,
 // which shows that the test can fail.
 func TestCSIFence(t *testing.T) {
-	e2e.Long(t)
 	r := newCSIRig(t, 2)
 	r.startController(t)
 	one, two := r.boot(t, "node-1"), r.boot(t, "node-2")

@@ -67,7 +67,6 @@ type csiKiller struct {
 // TestCSINodeKill kills the driver, the only gateway or the only metaserver at a given point of each node call. The retry
 // must succeed, the data and the file system's UUID must stay, and nothing may be left on the node.
 func TestCSINodeKill(t *testing.T) {
-	e2e.Long(t)
 	r := newCSIRig(t, 1)
 	r.startController(t)
 	g := r.boot(t, "node-1")

@@ -21,7 +21,6 @@ var csiSizes = map[string]int64{"ext4": 32 << 20, "xfs": 300 << 20, "block": 4 <
 
 // TestCSINode plays the kubelet of one node with two gateways. Each part must leave nothing on the node.
 func TestCSINode(t *testing.T) {
-	e2e.Long(t)
 	r := newCSIRig(t, 2)
 	r.startController(t)
 	g := r.boot(t, "node-1")
@@ -356,7 +355,6 @@ func csiNodeLostKey(t *testing.T, r *csiRig, g *csiGuest) {
 // TestCSINodeReboot cuts the power of a node with four volumes. Afterwards its pods return, with and without a new
 // NodeStageVolume and with a new binding, or the kubelet only cleans up.
 func TestCSINodeReboot(t *testing.T) {
-	e2e.Long(t)
 	r := newCSIRig(t, 1)
 	r.startController(t)
 	disk := filepath.Join(t.TempDir(), "root.qcow2")

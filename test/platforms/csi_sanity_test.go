@@ -5,14 +5,13 @@ package platforms
 import (
 	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // sanitySkips are the reasons for which csi-sanity may skip a test, each with the capability that the driver must then not claim.
@@ -22,20 +21,16 @@ var sanitySkips = map[string]string{
 	"No MaxVolumesPerNode":                                 "max_volumes_per_node",
 }
 
-// TestCSISanity runs csi-sanity in the VM against the controller and the node: with file systems, and at full size also with
-// raw block volumes.
+// TestCSISanity runs csi-sanity in the VM against the controller and the node: with file systems, and with raw block volumes.
 func TestCSISanity(t *testing.T) {
 	e2e.SkipForeign(t)
-	program := filepath.Join("..", "..", "bin", "tools", "csi-sanity")
-	if _, err := os.Stat(program); err != nil {
-		t.Fatalf("%v: run make tools", err)
-	}
-	r := newCSIRig(t, e2e.Sized(1, 2))
+	program := testenv.Tool(t, "csi-sanity")
+	r := newCSIRig(t, 2)
 	r.share(t, program, "csi-sanity")
 	g := r.boot(t, "node-1")
 	g.startDriver(t, "--controller", "--prefix", "k8s-", "--api", r.cl.Console(), "--token-file", "/mnt/token")
 	claimed := claimedCapabilities(t, g)
-	for _, accessType := range e2e.Sized([]string{"mount"}, []string{"mount", "block"}) {
+	for _, accessType := range []string{"mount", "block"} {
 		out, err := g.try(fmt.Sprintf(`echo 'iops: "5000"' >/run/csi/mutable.yaml
 			/mnt/csi-sanity --csi.endpoint unix:///run/csi/socket --csi.testvolumeaccesstype %s --csi.testnodevolumeattachlimit \
 			--csi.testvolumesize %d --csi.testvolumeexpandsize %d --csi.testvolumemutableparameters /run/csi/mutable.yaml \

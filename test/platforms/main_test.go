@@ -10,5 +10,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	e2e.SelectSmoke() // none
 	os.Exit(e2e.RunSuite(m))
 }

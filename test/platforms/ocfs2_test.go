@@ -9,8 +9,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 )
 
@@ -31,12 +33,14 @@ type ocfsRig struct {
 	shared, raw string
 }
 
+// ocfsBuildMax bounds the build of the VM image with OCFS2.
+const ocfsBuildMax = 30 * time.Minute
+
 // TestOCFS2 runs docs/ocfs2.md in two VMs that the script of "target script" has attached. Both write all the time, while gateways and
 // chunkservers are killed and node2 is fenced. Every acknowledged file must reach the other node, and no write may follow the fence.
 func TestOCFS2(t *testing.T) {
-	if os.Getenv("E2E_OCFS2") == "" {
-		t.Skip("needs its own VM image: run make e2e-ocfs2")
-	}
+	testenv.Need(t, testenv.Root, "mmdebstrap") // to build the VM's image, if it is missing
+	e2e.Tool(t, ocfsBuildMax, e2e.VMFile("build-ocfs2.sh"))
 	r := newOCFSRig(t)
 	one, two := r.one, r.two
 	r.attach()

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
@@ -52,9 +53,7 @@ func TestOpenStackBrick(t *testing.T) {
 
 func needsOpenStack(t *testing.T) {
 	t.Helper()
-	if os.Getenv("E2E_OPENSTACK") == "" {
-		t.Skip("needs Cinder: run make e2e-openstack")
-	}
+	testenv.Need(t, testenv.Root, "/usr/lib/python3/dist-packages/cinder", "/usr/lib/python3/dist-packages/os_brick")
 }
 
 // runCinder starts a closed cluster with two HTTPS consoles, installs the driver, and runs a module of

@@ -24,9 +24,6 @@ func TestProxmox(t *testing.T) {
 	n := r.node("one")
 	prefix := pveConfiguration(r, n)
 	pveDisks(r, n, prefix)
-	if testing.Short() {
-		return
-	}
 	pveSnapshots(r, n, prefix)
 	pveLeftoverBindings(r, n, prefix)
 	pveIsolation(r, n, prefix)
@@ -236,7 +233,6 @@ func pveIsolation(r *pveRig, n *pveNode, prefix string) {
 // TestProxmoxRepeatedRollbacks takes a snapshot and rolls back to it more often than a chain of bases can be long, with a
 // metaserver failover in between. The snapshots must remain usable for clones.
 func TestProxmoxRepeatedRollbacks(t *testing.T) {
-	e2e.Long(t)
 	r := newPVERig(t, cluster.Options{Metaservers: 2})
 	n := r.node("one")
 	prefix := n.add("tank", r.token, "")
@@ -266,7 +262,6 @@ func TestProxmoxRepeatedRollbacks(t *testing.T) {
 
 // TestProxmoxFullPool fills the pool. What needs space must fail clearly, and a rollback and a deletion must work.
 func TestProxmoxFullPool(t *testing.T) {
-	e2e.Long(t)
 	dir := e2e.ClusterDir(t)
 	for i := range 3 {
 		e2e.MountDisk(t, filepath.Join(dir, fmt.Sprint("chunkserver-", i+1)))

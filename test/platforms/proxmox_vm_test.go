@@ -13,7 +13,6 @@ import (
 
 // TestProxmoxVM runs the Proxmox VE storage plugin in a VM, with open-iscsi and multipath-tools, and checks the data of each disk.
 func TestProxmoxVM(t *testing.T) {
-	e2e.Long(t)
 	r := newPVERig(t, cluster.Options{Gateways: 2}, "--quota", "10G")
 	one := r.boot("one")
 	prefix := one.add("tank", r.token, "")
@@ -24,7 +23,6 @@ func TestProxmoxVM(t *testing.T) {
 
 // TestProxmoxDeviceNames: a disk's path works whatever multipathd calls its device, also if release 0.3.0 has activated it.
 func TestProxmoxDeviceNames(t *testing.T) {
-	e2e.Long(t)
 	r := newPVERig(t, cluster.Options{})
 	n := r.boot("one")
 	n.sh(`printf 'overrides {\n user_friendly_names yes\n}\n' >%s`, "/etc/multipath/conf.d/names.conf")
@@ -47,7 +45,6 @@ func TestProxmoxDeviceNames(t *testing.T) {
 
 // TestProxmoxTwoNodes moves a disk between two VMs: in a live migration, and after a node has hung or lost its power.
 func TestProxmoxTwoNodes(t *testing.T) {
-	e2e.Long(t)
 	r := newPVERig(t, cluster.Options{})
 	one, two := r.boot("one"), r.boot("two")
 	prefix := one.add("tank", r.token, "")
@@ -142,7 +139,6 @@ func pveVMTemplates(r *pveRig, n *pveNode, prefix string) {
 
 // TestProxmoxStreams exports a snapshot and imports it: under another name, as a template's disk, and cut short.
 func TestProxmoxStreams(t *testing.T) {
-	e2e.Long(t)
 	r := newPVERig(t, cluster.Options{})
 	n := r.boot("one")
 	prefix := n.add("tank", r.token, "")

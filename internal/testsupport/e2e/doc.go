@@ -2,6 +2,9 @@
 // test/platforms. They start bin/ashlar as a user would, and need the build tag e2e. A test that needs no real process or
 // other program belongs in test/scenario, which runs in virtual time.
 //
+// A suite runs all its tests, except benchmarks. With -short, which CI passes, it runs only those that its TestMain gives to
+// [SelectSmoke].
+//
 // In a new test, wait for a condition with [Eventually]. Sleep only to make a fault last, or to check that something
 // does not happen. Measure a promised time limit with [Elapsed], which discounts stalls of the test machine.
 //

@@ -49,15 +49,7 @@ func SkipForeign(t *testing.T) {
 	}
 }
 
-// Long skips a test under -short. Another test of the same kind must remain.
-func Long(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("long test: run make test-long")
-	}
-}
-
-// Sized returns short under -short, and full otherwise.
+// Sized returns short under -short, and full otherwise. It is for smoke tests: see SelectSmoke.
 func Sized[T any](short, full T) T {
 	if testing.Short() {
 		return short
