@@ -9,14 +9,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 )
 
 // layer runs a shell script as a layer and returns its counts and what was printed.
-func layer(t *testing.T, budget time.Duration, script string) (counts, string) {
+func layer(t *testing.T, script string) (counts, string) {
 	t.Helper()
 	var out strings.Builder
-	c, err := runLayer(t.Context(), &out, "l", budget, []string{"sh", "-c", script})
+	c, err := runLayer(t.Context(), &out, options{name: "l"}, []string{"sh", "-c", script})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +40,7 @@ func TestCounts(t *testing.T) {
 {"Action":"fail","Package":"p"}`, "exit 1", 0, 1, 0, "hello of A"},
 		{"skip", `{"Action":"skip","Package":"p","Test":"TestA"}
 {"Action":"pass","Package":"p","Test":"TestB"}
-{"Action":"pass","Package":"p"}`, "", 1, 0, 1, "skip p TestA: hello of A"},
+{"Action":"pass","Package":"p"}`, "", 1, 0, 1, " 1 skipped "},
 		{"missing tool", `{"Action":"attr","Package":"p","Test":"TestA","Key":"missing","Value":"xz"}
 {"Action":"skip","Package":"p","Test":"TestA"}
 {"Action":"attr","Package":"p","Test":"TestB/sub","Key":"missing","Value":"root"}
@@ -59,7 +58,7 @@ func TestCounts(t *testing.T) {
 {"Action":"pass","Package":"p"}`, "exit 3", 1, 1, 0, "exit status 3"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got, out := layer(t, time.Minute, head+c.events+"\nE\n"+c.after)
+			got, out := layer(t, head+c.events+"\nE\n"+c.after)
 			if got.Passed != c.passed || got.Failed != c.failed || got.Skipped != c.skipped {
 				t.Errorf("got %+v", got)
 			}
@@ -68,19 +67,54 @@ func TestCounts(t *testing.T) {
 			}
 		})
 	}
-	if got, _ := layer(t, time.Minute, "true"); got.Failed != 1 {
+	if got, _ := layer(t, "true"); got.Failed != 1 {
 		t.Errorf("a layer without tests: got %+v, want a failure", got)
 	}
 }
 
-func TestBudget(t *testing.T) {
-	start := time.Now()
-	got, out := layer(t, 300*time.Millisecond, `echo '{"Action":"start","Package":"p"}'; sleep 60`)
-	if got.Failed == 0 || !strings.Contains(out, "time budget") {
-		t.Errorf("got %+v\n%s", got, out)
+// cancelOnFailure ends a context when a layer reports a failed test.
+type cancelOnFailure struct{ cancel func() }
+
+func (c cancelOnFailure) Write(p []byte) (int, error) {
+	if strings.HasPrefix(string(p), "FAIL p TestA") {
+		c.cancel()
 	}
-	if d := time.Since(start); d >= killGrace {
-		t.Errorf("the layer ended after %v", d)
+	return len(p), nil
+}
+
+// TestInterrupted: the layer returns only when the child of its command, which holds the output open, has ended too.
+func TestInterrupted(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	const script = `sleep 600 && echo '{"Action":"pass","Package":"p","Test":"TestB"}' &
+echo '{"Action":"fail","Package":"p","Test":"TestA"}'; wait`
+	got, err := runLayer(ctx, cancelOnFailure{cancel}, options{name: "l"}, []string{"sh", "-c", script})
+	if err != nil || got.Failed == 0 || got.Passed != 0 {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
+func TestDeferred(t *testing.T) {
+	first, _ := layer(t, `cat <<'E'
+{"Action":"attr","Package":"q","Test":"TestB/one","Key":"slow","Value":"true"}
+{"Action":"attr","Package":"q","Test":"TestB/two","Key":"slow","Value":"true"}
+{"Action":"attr","Package":"p","Test":"TestA","Key":"missing","Value":"xz"}
+{"Action":"attr","Package":"r","Test":"TestC","Key":"other","Value":"x"}
+{"Action":"skip","Package":"r","Test":"TestD"}
+E`)
+	dir := t.TempDir()
+	results := filepath.Join(dir, "results")
+	if err := first.appendTo(results); err != nil {
+		t.Fatal(err)
+	}
+	arguments := filepath.Join(dir, "arguments")
+	const script = `echo "$@" >"$0"; echo '{"Action":"pass","Package":"p","Test":"TestA"}'; echo '{"Action":"pass","Package":"p"}'`
+	if err := run(t.Context(), options{name: "rest", results: results, deferred: true}, []string{"sh", "-c", script, arguments}); err != nil {
+		t.Fatal(err)
+	}
+	got, err := os.ReadFile(arguments)
+	if want := "-run ^(TestA|TestB)$ p q\n"; err != nil || string(got) != want {
+		t.Errorf("got %q, %v, want %q", got, err, want)
 	}
 }
 
@@ -124,7 +158,7 @@ func TestSummary(t *testing.T) {
 
 // TestFailureTells: the summary repeats the last messages of a failed test, and not the log that it printed.
 func TestFailureTells(t *testing.T) {
-	c, _ := layer(t, time.Minute, `cat <<'E'
+	c, _ := layer(t, `cat <<'E'
 {"Action":"output","Package":"p","Test":"TestA","Output":"    a_test.go:12: 3 blocks are lost\n"}
 {"Action":"output","Package":"p","Test":"TestA","Output":"    a_test.go:80: --- c1/chunkserver\n"}
 {"Action":"output","Package":"p","Test":"TestA","Output":"        {\"level\":\"info\"}\n"}
@@ -140,7 +174,7 @@ exit 1`)
 
 func TestFailedLayerFails(t *testing.T) {
 	results := filepath.Join(t.TempDir(), "results")
-	if err := run(t.Context(), "l", time.Minute, results, "", []string{"false"}); !errors.Is(err, errFailed) {
+	if err := run(t.Context(), options{name: "l", results: results}, []string{"false"}); !errors.Is(err, errFailed) {
 		t.Errorf("got %v", err)
 	}
 	if err := summarize(io.Discard, results); !errors.Is(err, errFailed) {
@@ -149,13 +183,13 @@ func TestFailedLayerFails(t *testing.T) {
 }
 
 func TestUsage(t *testing.T) {
-	if err := run(context.Background(), "", time.Second, "", "", nil); err == nil {
+	if err := run(context.Background(), options{}, nil); err == nil {
 		t.Error("no arguments: no error")
 	}
 }
 
 func TestSummaryHasTheReasonOfACrash(t *testing.T) {
-	got, _ := layer(t, time.Minute, `cat <<'E'
+	got, _ := layer(t, `cat <<'E'
 {"Action":"output","Package":"p","Test":"TestA","Output":"    a_test.go:3: panic: only a message\n"}
 {"Action":"output","Package":"p","Test":"TestA","Output":"panic: index out of range\n"}
 {"Action":"output","Package":"p","Test":"TestA","Output":"\n"}

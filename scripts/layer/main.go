@@ -1,11 +1,14 @@
-// Command layer runs one layer of the tests within a time budget, or prints a summary of all layers.
+// Command layer runs one layer of the tests, or prints a summary of all layers.
 //
-//	layer -name unit -budget 8m -results FILE -- go test -json ARGS…
+//	layer -name NAME -results FILE [-deferred] [-v] -- go test -json ARGS…
 //	layer -sum FILE
 //
-// The first form runs a command that prints the events of "go test -json", in a process group that is killed when the
-// budget expires. It prints one line per package and the output of failed tests, and appends the counts to FILE as a
-// line of JSON. It ends by naming what skipped tests lacked (see internal/testsupport/testenv), and exits 1 if anything failed.
+// The first form runs a command that prints the events of "go test -json". It prints one line per package and the output
+// of failed tests, and appends the counts to FILE as a line of JSON. It ends by naming what skipped tests lacked, and exits 1
+// if anything failed.
+//
+// With -deferred, it adds the arguments that select the tests which the first layer in FILE has deferred: those that were
+// skipped, wholly or in part, by testenv.Slow or testenv.Need.
 //
 // The second form prints a table and, as its last line, "N passed, N failed, N skipped". It exits 1 if anything failed
 // or nothing ran.
@@ -35,15 +38,23 @@ const killGrace = 10 * time.Second
 // eventMax bounds one line of "go test -json".
 const eventMax = 4 << 20
 
+// options are the flags.
+type options struct {
+	name, results, sum string
+	deferred, verbose  bool
+}
+
 func main() {
-	name := flag.String("name", "", "name of the layer")
-	budget := flag.Duration("budget", 8*time.Minute, "time after which the layer is killed and counts as failed")
-	results := flag.String("results", "", "file to which the counts are appended")
-	sum := flag.String("sum", "", "sum up the counts of FILE instead of running a layer")
+	var o options
+	flag.StringVar(&o.name, "name", "", "name of the layer")
+	flag.StringVar(&o.results, "results", "", "file to which the counts are appended")
+	flag.BoolVar(&o.deferred, "deferred", false, "run the tests that the first layer in the results has deferred")
+	flag.BoolVar(&o.verbose, "v", false, "print the output of all tests while they run")
+	flag.StringVar(&o.sum, "sum", "", "sum up the counts of FILE instead of running a layer")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, *name, *budget, *results, *sum, flag.Args()); err != nil {
+	if err := run(ctx, o, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "layer:", err)
 		stop()
 		os.Exit(1)
@@ -51,18 +62,25 @@ func main() {
 }
 
 // run is main with its inputs named.
-func run(ctx context.Context, name string, budget time.Duration, results, sum string, argv []string) error {
+func run(ctx context.Context, o options, argv []string) error {
 	switch {
-	case sum != "":
-		return summarize(os.Stdout, sum)
-	case name == "" || results == "" || len(argv) == 0:
-		return errors.New("usage: layer -name NAME -budget D -results FILE -- COMMAND…, or layer -sum FILE")
+	case o.sum != "":
+		return summarize(os.Stdout, o.sum)
+	case o.name == "" || o.results == "" || len(argv) == 0:
+		return errors.New("usage: layer -name NAME -results FILE [-deferred] [-v] -- COMMAND…, or layer -sum FILE")
 	}
-	c, err := runLayer(ctx, os.Stdout, name, budget, argv)
+	if o.deferred {
+		layers, err := readResults(o.results)
+		if err != nil {
+			return err
+		}
+		argv = append(argv, layers[0].Deferred.arguments()...)
+	}
+	c, err := runLayer(ctx, os.Stdout, o, argv)
 	if err != nil {
 		return err
 	}
-	if err := c.appendTo(results); err != nil {
+	if err := c.appendTo(o.results); err != nil {
 		return err
 	}
 	if c.Failed > 0 {
@@ -71,12 +89,11 @@ func run(ctx context.Context, name string, budget time.Duration, results, sum st
 	return ctx.Err()
 }
 
-// runLayer executes argv and counts the results in its events.
-func runLayer(ctx context.Context, w io.Writer, name string, budget time.Duration, argv []string) (counts, error) {
-	fmt.Fprintf(w, "\n=== %s (budget %v): %s\n", name, budget, shorten(argv))
+// runLayer executes argv and counts the results in its events. An interruption ends all processes that the tests have started.
+func runLayer(ctx context.Context, w io.Writer, o options, argv []string) (counts, error) {
+	name := o.name
+	fmt.Fprintf(w, "\n=== %s: %s\n", name, shorten(argv))
 	start := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, budget)
-	defer cancel()
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
@@ -95,7 +112,7 @@ func runLayer(ctx context.Context, w io.Writer, name string, budget time.Duratio
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 	})
 	defer kill()
-	t := newTally(w)
+	t := newTally(w, o.verbose)
 	sc := bufio.NewScanner(out)
 	sc.Buffer(make([]byte, 64<<10), eventMax)
 	for sc.Scan() {
@@ -103,14 +120,13 @@ func runLayer(ctx context.Context, w io.Writer, name string, budget time.Duratio
 	}
 	readErr := sc.Err()
 	waitErr := cmd.Wait()
-	timedOut := errors.Is(ctx.Err(), context.DeadlineExceeded)
-	c := t.finish(name, waitErr, readErr, timedOut, budget)
+	c := t.finish(name, waitErr, readErr)
 	c.Seconds = time.Since(start).Seconds()
 	if p := cmd.ProcessState; p != nil {
 		c.CPU = (p.UserTime() + p.SystemTime()).Seconds()
 	}
-	fmt.Fprintf(w, "--- %s: %d passed, %d failed, %d skipped in %.0f s of %v\n",
-		name, c.Passed, c.Failed, c.Skipped, c.Seconds, budget)
+	fmt.Fprintf(w, "--- %s: %d passed, %d failed, %d skipped in %.0f s, with %.0f s of CPU time\n",
+		name, c.Passed, c.Failed, c.Skipped, c.Seconds, c.CPU)
 	if len(c.Missing) > 0 {
 		fmt.Fprintf(w, "--- %s: skipped for lack of %s\n", name, c.missingText())
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -11,34 +12,41 @@ import (
 // errFailed makes the process exit with 1; the failures are printed above.
 var errFailed = errors.New("tests failed")
 
+// readResults returns the layers in a results file. There is at least one.
+func readResults(name string) ([]counts, error) {
+	data, err := os.ReadFile(name)
+	if err != nil {
+		return nil, err
+	}
+	var layers []counts
+	for line := range bytes.Lines(data) {
+		var c counts
+		if err := json.Unmarshal(line, &c); err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		layers = append(layers, c)
+	}
+	if len(layers) == 0 {
+		return nil, fmt.Errorf("%s: no layer left a result", name)
+	}
+	return layers, nil
+}
+
 // summarize prints the table of the layers in the results file and the closing line.
 func summarize(w io.Writer, name string) error {
-	f, err := os.Open(name)
+	layers, err := readResults(name)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
 	var all counts
-	layers := 0
-	d := json.NewDecoder(f)
 	fmt.Fprintf(w, "\n%-12s %7s %7s %8s %8s %8s\n", "layer", "passed", "failed", "skipped", "seconds", "CPU")
-	for {
-		var c counts
-		if err := d.Decode(&c); errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-		layers++
+	for _, c := range layers {
 		fmt.Fprintf(w, "%-12s %7d %7d %8d %8.0f %8.0f\n", c.Layer, c.Passed, c.Failed, c.Skipped, c.Seconds, c.CPU)
 		all.Passed += c.Passed
 		all.Failed += c.Failed
 		all.Skipped += c.Skipped
 		all.Failures = append(all.Failures, c.Failures...)
 		all.Slowest = append(all.Slowest, c.Slowest...)
-	}
-	if layers == 0 {
-		return fmt.Errorf("%s: no layer left a result", name)
 	}
 	fmt.Fprintln(w, "\nslowest:")
 	for _, t := range slowest(all.Slowest) {

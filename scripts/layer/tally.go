@@ -10,7 +10,6 @@ import (
 	"slices"
 	"sort"
 	"strings"
-	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
@@ -41,6 +40,8 @@ type counts struct {
 	CPU      float64  `json:"cpu"` // seconds, of the processes that the layer waited for
 	Failures []string `json:"failures,omitempty"`
 	Slowest  []took   `json:"slowest,omitempty"` // at most slowestMax, the slowest first
+	// Deferred has the tests that were skipped, wholly or in part, because they are slow or lack something.
+	Deferred selection `json:"deferred,omitempty"`
 	// Missing has the number of tests that were skipped for lack of a program or of root, by what they lacked.
 	Missing map[string]int `json:"-"`
 }
@@ -95,14 +96,16 @@ func (p *pkg) noteCrash(line string) {
 
 // tally follows the events of one run of go test.
 type tally struct {
-	w      io.Writer
-	pkgs   map[string]*pkg
-	builds map[string][]byte // compiler output by import path
-	c      counts
+	w       io.Writer
+	verbose bool // print all output at once
+	pkgs    map[string]*pkg
+	builds  map[string][]byte // compiler output by import path
+	c       counts
 }
 
-func newTally(w io.Writer) *tally {
-	return &tally{w: w, pkgs: map[string]*pkg{}, builds: map[string][]byte{}, c: counts{Missing: map[string]int{}}}
+func newTally(w io.Writer, verbose bool) *tally {
+	c := counts{Deferred: selection{}, Missing: map[string]int{}}
+	return &tally{w: w, verbose: verbose, pkgs: map[string]*pkg{}, builds: map[string][]byte{}, c: c}
 }
 
 // line takes one line of output. A line that is no event is passed on as it is.
@@ -128,9 +131,15 @@ func (t *tally) line(b []byte) {
 	case "output":
 		p.output[e.Test] = keep(p.output[e.Test], e.Output)
 		p.noteCrash(e.Output)
+		if t.verbose {
+			fmt.Fprint(t.w, e.Output)
+		}
 	case "attr":
 		if e.Key == testenv.MissingAttr {
 			t.c.Missing[e.Value]++
+		}
+		if e.Key == testenv.MissingAttr || e.Key == testenv.SlowAttr {
+			t.c.Deferred.add(e.Package, e.Test)
 		}
 	case "pass", "fail", "skip":
 		if e.Test == "" {
@@ -164,7 +173,6 @@ func (t *tally) testEnd(p *pkg, e event) {
 	case "skip":
 		if top {
 			p.skipped++
-			fmt.Fprintf(t.w, "skip %s %s: %s\n", short(e.Package), e.Test, reason(p.output[e.Test]))
 		}
 	case "fail":
 		fmt.Fprintf(t.w, "FAIL %s %s (%.2f s)\n%s", short(e.Package), e.Test, e.Elapsed, tail(p.output[e.Test]))
@@ -186,7 +194,8 @@ func (t *tally) packageEnd(p *pkg, e event) {
 	t.c.Failed += p.failed
 	t.c.Skipped += p.skipped
 	if p.passed+p.failed+p.skipped > 0 {
-		fmt.Fprintf(t.w, "%-4s %-44s %3d passed %2d failed %7.2f s\n", e.Action, short(e.Package), p.passed, p.failed, e.Elapsed)
+		fmt.Fprintf(t.w, "%-4s %-44s %3d passed %2d failed %2d skipped %7.2f s\n",
+			e.Action, short(e.Package), p.passed, p.failed, p.skipped, e.Elapsed)
 	}
 	p.output = nil
 }
@@ -210,7 +219,7 @@ func (t *tally) packageFailed(p *pkg, e event) {
 
 // finish closes the run: packages that never ended, and a command that failed without a failed test, are
 // failures.
-func (t *tally) finish(name string, waitErr, readErr error, timedOut bool, budget time.Duration) counts {
+func (t *tally) finish(name string, waitErr, readErr error) counts {
 	t.c.Layer = name
 	open := make([]string, 0, len(t.pkgs))
 	for pkgName, p := range t.pkgs {
@@ -227,8 +236,6 @@ func (t *tally) finish(name string, waitErr, readErr error, timedOut bool, budge
 		t.c.Skipped += p.skipped
 	}
 	switch {
-	case timedOut:
-		t.fail(name, fmt.Sprintf("time budget of %v is spent", budget))
 	case readErr != nil:
 		t.fail(name, readErr.Error())
 	case waitErr != nil && t.c.Failed == 0:
@@ -275,15 +282,4 @@ func remarks(out []byte) string {
 		}
 	}
 	return strings.Join(all[max(len(all)-remarksMax, 0):], "")
-}
-
-// reason returns the line of a skipped test that tells the reason.
-func reason(out []byte) string {
-	for l := range strings.Lines(string(out)) {
-		l = strings.TrimSpace(l)
-		if l != "" && !strings.HasPrefix(l, "===") && !strings.HasPrefix(l, "---") {
-			return l
-		}
-	}
-	return "no reason given"
 }

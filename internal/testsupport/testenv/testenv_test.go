@@ -88,3 +88,12 @@ func TestTool(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestSlow(t *testing.T) {
+	for quick, want := range map[string]string{"": "", "1": "slow=true skip: slow test: make test-all runs it"} {
+		t.Setenv(quickVariable, quick)
+		if got := outcome(t, Slow); got != want {
+			t.Errorf("quick %q: got %q, want %q", quick, got, want)
+		}
+	}
+}
