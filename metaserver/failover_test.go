@@ -20,6 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
@@ -177,6 +178,7 @@ func process(t *testing.T, etcd string) (*exec.Cmd, string) {
 // TestStopped stops the process of the active metaserver, lets another one take over, gives the stopped one a change to
 // make, and resumes it: it must find out that its time is over before it makes the change.
 func TestStopped(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	cfg := testConfig()
 	cfg.Etcd = []string{startMembers(t).endpoints[0]}

@@ -19,6 +19,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
@@ -142,6 +143,7 @@ func (m *processes) addUser(cfg *metaserver.Config) {
 // TestMemberIsLost loses one member of an etcd of three, in three ways, while changes are made: all are made, in the same term.
 // With users, the lost member is the one that the metaserver asks first.
 func TestMemberIsLost(t *testing.T) {
+	testenv.Slow(t)
 	for _, c := range []struct {
 		name          string
 		leader, users bool

@@ -13,6 +13,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // notification is the body of a webhook.
@@ -76,6 +77,7 @@ func (in *inbox) awaitMessages(t *testing.T, c *testcluster.Cluster, count int) 
 // TestOneMessageForADeadMachine: the machine of the active metaserver fails, with a disk and a gateway. There is one message
 // for that and one for its return, although the metaservers fail over twice.
 func TestOneMessageForADeadMachine(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	cfg := testcluster.Small()
 	cfg.Metaservers = 3
@@ -107,6 +109,7 @@ func TestOneMessageForADeadMachine(t *testing.T) {
 
 // TestReasonOfARefusal: the test, the list and the alarm show the receiver's reason, without the URL that it echoes.
 func TestReasonOfARefusal(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	cfg := testcluster.Config{Metaservers: 1} // its alarms give the channel something to send
 	testcluster.Test(t, cfg, func(t *testing.T, c *testcluster.Cluster) {

@@ -194,6 +194,7 @@ func TestPoolRules(t *testing.T) {
 // TestRecommendedRemoval: the status names "chunkserver remove" only when the command is accepted, and later changes of
 // the membership do not make it fail again.
 func TestRecommendedRemoval(t *testing.T) {
+	testenv.Slow(t)
 	simulate(t, func(t *testing.T) {
 		c := threeZones(t)
 		admin := c.Admin

@@ -13,6 +13,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver"
 )
@@ -41,6 +42,7 @@ func TestAllowWritesOneEntry(t *testing.T) {
 
 // TestEtcdFillsUp fills an etcd almost to its quota. The metrics have the quota. The metaserver compacts. The status warns.
 func TestEtcdFillsUp(t *testing.T) {
+	testenv.Slow(t)
 	withEtcd(t, func(t *testing.T, etcd *testetcd.Etcd) {
 		const quota, record = 48 << 20, 256 << 10
 		etcd.SetQuota(quota)

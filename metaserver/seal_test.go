@@ -19,6 +19,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
@@ -65,6 +66,7 @@ func (r *sealRig) allowChosen(n int, secret string) {
 
 // TestEverySealedFieldIsResealed: each call of Seal in the source has a record in this test, and none keeps the old key.
 func TestEverySealedFieldIsResealed(t *testing.T) {
+	testenv.Slow(t)
 	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || filepath.Dir(path) == "internal/seal" {
 			return err
@@ -174,6 +176,7 @@ func (r *sealRig) crash() {
 // TestSealKeyKilledAtEachStep kills the metaservers after each transaction of a replacement, while a host with CHAP
 // logs in and writes. With one metaserver that is a crash, and with two a failover.
 func TestSealKeyKilledAtEachStep(t *testing.T) {
+	testenv.Slow(t)
 	for metaservers := 1; metaservers <= 2; metaservers++ {
 		t.Run(fmt.Sprint(metaservers), func(t *testing.T) {
 			simulate(t, func(t *testing.T) {
@@ -231,6 +234,7 @@ func TestSealKeyKilledAtEachStep(t *testing.T) {
 // TestSealKeyAndMachines: a machine that is removed during a replacement does not have the final key, although it got the
 // first one. A metaserver that is down is awaited, and one that joins later gets all keys.
 func TestSealKeyAndMachines(t *testing.T) {
+	testenv.Slow(t)
 	simulate(t, func(t *testing.T) {
 		r := newSealRig(t, 3, 0)
 		removed, down := r.Machines[1], r.Machines[2]
@@ -343,6 +347,7 @@ func TestSealKeyNextBind(t *testing.T) {
 // TestSealKeyAndRestore: a backup from before the replacement is restored under the new key, by a metaserver that has seen the
 // replacement or has only the recovery key file. A later backup needs the new key.
 func TestSealKeyAndRestore(t *testing.T) {
+	testenv.Slow(t)
 	simulate(t, func(t *testing.T) {
 		r := newSealRig(t, 1, 0)
 		before, _ := save(t, r.Admin)

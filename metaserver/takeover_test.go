@@ -12,6 +12,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -161,6 +162,7 @@ func TestTakeover(t *testing.T) {
 
 // TestTakeoverRules: a token alone takes no machine's place, and neither do the disks of a machine that is running.
 func TestTakeoverRules(t *testing.T) {
+	testenv.Slow(t)
 	simulate(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Config{Chunkservers: 3, Gateways: 2})
 		m2, m3 := c.Machines[1], c.Machines[2]
@@ -219,6 +221,7 @@ func TestTakeoverRules(t *testing.T) {
 
 // TestTakeoverUnderNewAuthority: a machine returns whose certificate is from an authority that the cluster has dropped.
 func TestTakeoverUnderNewAuthority(t *testing.T) {
+	testenv.Slow(t)
 	simulate(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Config{Chunkservers: 3})
 		m3 := c.Machines[2]

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -208,6 +209,7 @@ func TestTrashEnds(t *testing.T) {
 
 // TestFullDiskEmptiesTrash: on a disk beyond 85 % the oldest deleted volumes go for good, as many as are needed, and none of those without data there.
 func TestFullDiskEmptiesTrash(t *testing.T) {
+	testenv.Slow(t)
 	simulate(t, func(t *testing.T) {
 		const kept, each = 32 << 20, 2 << 20
 		c := oneDisk(t)
@@ -289,6 +291,7 @@ type model struct {
 
 // TestTrashRandomly deletes, brings back and purges volumes by chance, under one metaserver after the other, and finds each where it has to be.
 func TestTrashRandomly(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	for _, keep := range []time.Duration{24 * time.Hour, 0} {
 		t.Run(keep.String(), func(t *testing.T) {

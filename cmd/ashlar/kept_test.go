@@ -26,6 +26,7 @@ import (
 // TestKeptClusters: this release opens the clusters that earlier ones wrote, finds everything in them again, finishes the upgrade, and finds it
 // once more. scripts/kept.sh has written them: level-1 with 8d75519, level-4 with 95d1281, level-6 with d12c12e8.
 func TestKeptClusters(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	for _, c := range []struct {
 		archive, suffix string

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -324,6 +325,7 @@ func TestGatherFull(t *testing.T) {
 
 // TestCrashGather: the content survives a crash after any file operation of a defragmentation.
 func TestCrashGather(t *testing.T) {
+	testenv.Slow(t)
 	step := 1
 	if raceEnabled {
 		step = scaled(5, 11)

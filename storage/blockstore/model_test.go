@@ -17,6 +17,7 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -957,6 +958,7 @@ func TestModel(t *testing.T) {
 }
 
 func TestCrash(t *testing.T) {
+	testenv.Slow(t)
 	seeds := uint64(14)
 	if raceEnabled {
 		seeds = uint64(scaled(4, 2))

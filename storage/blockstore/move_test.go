@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -42,6 +43,7 @@ func moveSome(c *Copyset, ch layout.ChunkID, rng *rand.Rand) (moved int, err err
 // TestMoveKeepsContentAndSpace: moves between clones, rollbacks, sweeps and restarts change no content and no digest, and
 // lose no space.
 func TestMoveKeepsContentAndSpace(t *testing.T) {
+	testenv.Slow(t)
 	moved := 0
 	seeds := 4
 	steps := simScaled(200, 80)

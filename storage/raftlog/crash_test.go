@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -25,6 +26,7 @@ type crashRun struct {
 // TestCrashEverywhere crashes at every write, sync and directory operation, recovers, appends once more, crashes
 // again and recovers again.
 func TestCrashEverywhere(t *testing.T) {
+	testenv.Slow(t)
 	points, torn := 0, 0
 	for seed := range uint64(simScaled(20, 2)) {
 		p, n := crashOnce(t, seed, seed%2 == 1)

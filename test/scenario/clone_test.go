@@ -30,7 +30,7 @@ func (r *rack) golden() []byte {
 
 // TestClones goes through the life of clones, as an administrator and a host see it.
 func TestClones(t *testing.T) {
-	scenario(t, func(t *testing.T) {
+	mainScenario(t, func(t *testing.T) {
 		r := newRack(t, threeDisks)
 		golden := r.attach("golden", r.golden())
 		golden.whole("imported")
@@ -84,7 +84,7 @@ func TestClones(t *testing.T) {
 
 // TestRollback: a rollback gives content and size back, tells the host, and can be undone.
 func TestRollback(t *testing.T) {
-	scenario(t, func(t *testing.T) {
+	mainScenario(t, func(t *testing.T) {
 		r := newRack(t, threeDisks)
 		v := r.attach("golden", r.golden())
 		old := v.take("old")

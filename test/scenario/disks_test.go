@@ -73,7 +73,7 @@ func (l *loaded) longestPause(phase string) time.Duration {
 // TestDiskFails breaks three of five disks, each in another way, and each time the one with the most leaders. Others lead
 // within failPause, and no operation fails. The replicas move while there is a disk for them; then the status says so.
 func TestDiskFails(t *testing.T) {
-	scenario(t, func(t *testing.T) {
+	mainScenario(t, func(t *testing.T) {
 		r := newRack(t, threeDisks, "chunkservers=5", quickToAct)
 		host := startLoad(t, r.volume("db", loadVolume))
 		var failed []uint64

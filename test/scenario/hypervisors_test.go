@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
 )
@@ -15,6 +16,7 @@ import (
 // TestHypervisors attaches 16 hosts to 20 volumes with two commands, fewer with -short. They keep their locks and their data while
 // each gateway is restarted, and when the active metaserver's machine is lost. TestFaultHypervisors adds the upgrade, with real processes.
 func TestHypervisors(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		s := transcript.New(t)

@@ -266,7 +266,7 @@ func TestMoveRefusedAndCanceled(t *testing.T) {
 
 // TestMoveUnderLoad moves a volume in the console, and again across a failover, while a host verifies its I/O.
 func TestMoveUnderLoad(t *testing.T) {
-	scenario(t, func(t *testing.T) {
+	mainScenario(t, func(t *testing.T) {
 		r := newRack(t, threeDisks, "metaservers=2")
 		fast := r.addPool(1024)
 		host := startLoad(t, r.volume("db", loadVolume))

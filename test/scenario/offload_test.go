@@ -198,7 +198,7 @@ func (d *disk) unmap(off, length int64) {
 
 // TestUnmapSkipsEmptyChunks: a quick format waits for no disk where a volume is empty, and misses no data.
 func TestUnmapSkipsEmptyChunks(t *testing.T) {
-	scenario(t, func(t *testing.T) {
+	mainScenario(t, func(t *testing.T) {
 		const size, far = 1 << 40, 700<<30 + 8192
 		r := newRack(t, threeDisks)
 		r.volume("base", "1T")

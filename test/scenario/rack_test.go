@@ -17,6 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/admin/cli"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
 )
 
@@ -70,8 +71,14 @@ func (r *rack) second(settings string) *rack {
 	return &rack{Cluster: r.script.Named("b"), t: r.t, script: r.script, on: "on b "}
 }
 
-// scenario runs f in virtual time, in parallel with other tests.
+// scenario runs f in virtual time, in parallel with other tests. "make test" skips it.
 func scenario(t *testing.T, f func(*testing.T)) {
+	testenv.Slow(t)
+	mainScenario(t, f)
+}
+
+// mainScenario is scenario for the few that "make test" runs: one for each common task or fault.
+func mainScenario(t *testing.T, f func(*testing.T)) {
 	t.Parallel()
 	simnet.Test(t, f)
 }

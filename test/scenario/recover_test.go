@@ -152,7 +152,7 @@ func (s *recoverySite) expectRecovered(c *peer.CHAP, naa []byte) {
 // TestRecoverCluster destroys a cluster, and recovers it in a new one that is restarted before the volumes are
 // complete.
 func TestRecoverCluster(t *testing.T) {
-	scenario(t, func(t *testing.T) {
+	mainScenario(t, func(t *testing.T) {
 		old := newRecoverySite(newRack(t, recoverySettings))
 		c, naa := old.populate()
 		old.run("volume create gone --size 8MiB")

@@ -127,7 +127,7 @@ func TestReservationOfFormerHost(t *testing.T) {
 
 // TestNamePassesToAnotherHost: the attachment of a volume's own initiator name is not attributed to the next host.
 func TestNamePassesToAnotherHost(t *testing.T) {
-	scenario(t, func(t *testing.T) {
+	mainScenario(t, func(t *testing.T) {
 		r := reservationRack(t)
 		for _, name := range []string{"first", "second"} {
 			bound, err := r.Admin.BindVolume(t.Context(), &metav1.BindVolumeRequest{Volume: "disk", Host: name})

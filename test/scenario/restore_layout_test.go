@@ -96,7 +96,7 @@ func TestRestoreWhileDiskIsAway(t *testing.T) {
 // TestRestoreFindsNewerVolumes restores metadata from before some volumes. They return with their identity and their LUNs,
 // whenever their disks do.
 func TestRestoreFindsNewerVolumes(t *testing.T) {
-	scenario(t, func(t *testing.T) {
+	mainScenario(t, func(t *testing.T) {
 		r := newRack(t, closed, "metaserver.trash-keep=1h")
 		away := r.addPool(1024)
 		r.run("volume create renamed --size 1MiB")

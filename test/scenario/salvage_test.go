@@ -48,7 +48,7 @@ func (r *rack) salvage(lost string) string {
 // TestSalvageTwoDisksLost loses two of three disks under load, and follows only the printed commands. The survivor has every
 // acknowledged write. A volume in another pool is not disturbed.
 func TestSalvageTwoDisksLost(t *testing.T) {
-	scenario(t, func(t *testing.T) {
+	mainScenario(t, func(t *testing.T) {
 		r := newRack(t, threeDisks, quickDown)
 		host := startLoad(t, r.volume("db", loadVolume))
 		r.run("pool create other --replicas 1")

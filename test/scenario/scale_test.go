@@ -11,6 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // allocations returns the fewest allocations of the whole process in several runs of f. That leaves out periodic work.
@@ -29,6 +30,7 @@ func allocations(f func()) uint64 {
 // TestCostOfManyBindings: other bindings add less than one allocation each to a bind and unbind, in the metaserver and the
 // gateway together, and to the lists of a limited user. It must not run in parallel with other tests.
 func TestCostOfManyBindings(t *testing.T) {
+	testenv.Slow(t)
 	few := 300
 	many := 3000
 	if testing.Short() {

@@ -26,8 +26,7 @@ type watched struct {
 const dbTarget = targetPrefix + "db"
 
 func watch(t *testing.T, f func(*testing.T, *watched)) {
-	t.Parallel()
-	simnet.Test(t, func(t *testing.T) {
+	scenario(t, func(t *testing.T) {
 		s := transcript.New(t)
 		s.Must("cluster chunkservers=3 workers=0")
 		s.Must("ashlar volume create db --size 64MiB")

@@ -15,7 +15,7 @@ func (r *rack) deletedNames() string {
 // TestTrash deletes a volume with data and brings it back: a host reads the same bytes from the same disk. Then it is
 // deleted again, and makes room when the disks are full.
 func TestTrash(t *testing.T) {
-	scenario(t, func(t *testing.T) {
+	mainScenario(t, func(t *testing.T) {
 		r := smallRack(t, 48, 48, 48)
 		const identity = "volume show db -o json | json naa serial"
 		f := &filler{t: t, client: r.volume("db", "32MiB")}

@@ -3,11 +3,13 @@ package sim
 import (
 	"os"
 	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // TestSimChanges changes the membership in every way, under partitions, slow syncs, crashes and read errors that pass.
 func TestSimChanges(t *testing.T) {
-	skipIfRacedAndShort(t)
+	testenv.Slow(t)
 	n := uint64(seedsShort)
 	switch {
 	case testing.Short():

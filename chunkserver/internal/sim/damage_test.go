@@ -3,11 +3,13 @@ package sim
 import (
 	"os"
 	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // TestSimDamage rebuilds replicas from ones with damaged blocks, also from the last one, beside the usual faults.
 func TestSimDamage(t *testing.T) {
-	skipIfRacedAndShort(t)
+	testenv.Slow(t)
 	const seedsFew = 10
 	n := uint64(seedsFew)
 	if os.Getenv("SIM_SEED") != "" && !testing.Short() {

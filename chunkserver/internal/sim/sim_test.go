@@ -13,6 +13,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/loop"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // The environment selects the runs: SIM_SEED is the first seed, SIM_SEEDS their number (500 by default), and SIM_LOG prints the
@@ -68,7 +69,7 @@ func TestSim(t *testing.T) { simulate(t, Options{}, seedsLong) }
 
 // TestSimAllSlow has all disks slow in each run.
 func TestSimAllSlow(t *testing.T) {
-	skipIfRacedAndShort(t)
+	testenv.Slow(t)
 	first := number(t, "SIM_SEED", 1)
 	for seed := first; seed < first+number(t, "SIM_SEEDS", 8); seed++ {
 		if r := run(t, Options{Seed: seed, AllSlow: true}); r.Err != nil || r.Stats.AllSlow == 0 {
@@ -79,32 +80,26 @@ func TestSimAllSlow(t *testing.T) {
 
 // TestSimCuts takes snapshots beside these faults.
 func TestSimCuts(t *testing.T) {
-	skipIfRacedAndShort(t)
+	testenv.Slow(t)
 	simulate(t, Options{Cuts: true}, seedsCuts)
 }
 
 // TestSimClones clones these snapshots, and rolls the clones back and flattens them.
-func TestSimClones(t *testing.T) { simulate(t, Options{Cuts: true, Clones: true}, seedsClones) }
+func TestSimClones(t *testing.T) {
+	testenv.Slow(t)
+	simulate(t, Options{Cuts: true, Clones: true}, seedsClones)
+}
 
 // TestSimLags has replicas repair blocks and catch up while clones are flattened and their bases deleted.
 func TestSimLags(t *testing.T) {
-	skipIfRacedAndShort(t)
+	testenv.Slow(t)
 	simulate(t, Options{Cuts: true, Clones: true, Lags: true}, seedsClones)
 }
 
 // TestSimSalvage loses the quorum of a copyset at a random moment, and salvages it while the lost chunkservers return.
 func TestSimSalvage(t *testing.T) {
-	skipIfRacedAndShort(t)
+	testenv.Slow(t)
 	simulate(t, Options{Salvage: true}, seedsCuts)
-}
-
-// skipIfRacedAndShort skips a test that "make test" runs anyway. A simulation runs one goroutine at a time, so the race
-// detector slows it down and adds little; TestSim and TestSimClones still run under it.
-func skipIfRacedAndShort(t *testing.T) {
-	t.Helper()
-	if raced && testing.Short() {
-		t.Skip("long test: run make test-long")
-	}
 }
 
 // simulate runs the seeds that the environment selects. seeds is their number if only SIM_SEED is set.
@@ -151,7 +146,7 @@ func simulate(t *testing.T, o Options, seeds uint64) {
 // 1798645284: an index with a damaged manifest opened, and hid its newer keys for a while.
 // 1798646412: the check of slow disks did not allow for a new log segment.
 func TestSimFound(t *testing.T) {
-	skipIfRacedAndShort(t)
+	testenv.Slow(t)
 	for _, seed := range []uint64{1240, 1798625916, 1798645284, 1798646412} {
 		if r := run(t, Options{Seed: seed}); r.Err != nil {
 			t.Errorf("seed %d: %v", seed, r.Err)
@@ -164,13 +159,13 @@ func TestSimFound(t *testing.T) {
 
 // TestSimRepeats: a seed reproduces its run exactly, and no run leaks a goroutine.
 func TestSimRepeats(t *testing.T) {
+	if testing.Short() {
+		t.Skip("tests the simulation itself: run make soak PART=bugs")
+	}
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	last := uint64(8)
-	switch {
-	case raced:
+	if raced {
 		last = 1
-	case testing.Short():
-		last = 4
 	}
 	for seed := uint64(1); seed <= last; seed++ {
 		o := Options{Seed: seed, Cuts: seed%4 == 0, Salvage: seed%4 == 3}
@@ -184,7 +179,7 @@ func TestSimRepeats(t *testing.T) {
 // TestSimEveryCrash crashes a chunkserver before and after each change to its disk, from its first start through the founding of a
 // copyset, writes and checkpoints. A random part of the unsynced data survives.
 func TestSimEveryCrash(t *testing.T) {
-	skipIfRacedAndShort(t)
+	testenv.Slow(t)
 	const atMost, few = 2000, 60
 	step := 1
 	switch {
@@ -232,6 +227,9 @@ var seeds = [bugs]uint64{
 
 // TestSimBugs: the simulation finds each deliberate bug.
 func TestSimBugs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("tests the simulation itself: run make soak PART=bugs")
+	}
 	const tries = 200
 	for bug := NoBug + 1; bug < bugs; bug++ {
 		if raced && bug > LogNotSynced {

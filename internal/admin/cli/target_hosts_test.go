@@ -6,6 +6,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
@@ -66,6 +67,7 @@ func TestGeneratedSecrets(t *testing.T) {
 
 // TestHostNames: sessions, questions and alarms use the readable names.
 func TestHostNames(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	transcript.Test(t, "cluster small open workers=0", func(t *testing.T, s *transcript.Script) {
 		expect := func(step, want string) {

@@ -19,6 +19,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -131,6 +132,7 @@ func (c exportSource) exporter(t *testing.T, file string) *exporter {
 
 // TestExport runs all checks on one cluster. It has no worker, so the data passes through the client with the faults.
 func TestExport(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	cfg := testcluster.Small()
 	cfg.Open = true

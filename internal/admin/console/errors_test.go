@@ -17,6 +17,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 func TestSentence(t *testing.T) {
@@ -66,6 +67,7 @@ func TestAdvisedFieldsExist(t *testing.T) {
 
 // TestRefusalsOfACluster checks that a real metaserver's refusals are shown without command-line flags.
 func TestRefusalsOfACluster(t *testing.T) {
+	testenv.Slow(t)
 	testcluster.Test(t, testcluster.Small(), func(t *testing.T, c *testcluster.Cluster) {
 		ctx := t.Context()
 		refused := func(err error, want string) {

@@ -6,9 +6,12 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 func TestShutdown(t *testing.T) {
+	testenv.Slow(t)
 	f := newFake(t)
 	const again = "To start the cluster again"
 	f.reply("ShutdownCluster", `machines: "m1" machines: "m2" by_hand: "gateway g" hosts: "iqn.h"`)

@@ -18,6 +18,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
@@ -506,6 +507,7 @@ const fullPoolCapacity = 32 * mib
 
 // TestFullPool fills the pool from a host.
 func TestFullPool(t *testing.T) {
+	testenv.Slow(t)
 	cfg := smallCluster()
 	cfg.Chunkserver = func(c *chunkserver.Config) {
 		c.Capacity = fullPoolCapacity

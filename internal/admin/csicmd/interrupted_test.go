@@ -19,6 +19,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // interruptedCall is a call whose preparations are done. check verifies the outcome, and deletes what the case has created.
@@ -288,6 +289,7 @@ func (r *rig) readCases() controllerCases {
 //   - metaserver: after the request has taken effect, and the response is lost
 //   - metaserver-during: at a random moment of a request that changes something
 func TestInterrupted(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	for _, victim := range []string{"driver", "gateway", "metaserver", "metaserver-during"} {
 		t.Run(victim, func(t *testing.T) {

@@ -9,10 +9,12 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // TestRestoreBackup follows "Restore a backup" in docs/kubernetes.md.
 func TestRestoreBackup(t *testing.T) {
+	testenv.Slow(t)
 	testRig(t, testcluster.Small(), "", func(r *rig) {
 		id, content := r.written()
 		name := r.show(id).GetName()

@@ -123,6 +123,7 @@ var images = map[string]string{
 // TestFormats: each image gives the disk from a file, a URL and standard input. A truncated one gives an error, unless only bytes
 // that the disk does not need are missing.
 func TestFormats(t *testing.T) {
+	testenv.Slow(t)
 	for name, script := range images {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // zstdFrame stores content uncompressed, in a frame that declares a window of 2^windowLog bytes.
@@ -63,6 +65,7 @@ func TestLayers(t *testing.T) {
 
 // TestExpansion: compression within compression is refused long before its 128 GiB are unpacked.
 func TestExpansion(t *testing.T) {
+	testenv.Slow(t)
 	w := newWorkshop(t)
 	const zeroes = "\x02\x00\x10\x00" // a block that repeats a byte 128 Ki times
 	w.write("inner", []byte("\x28\xb5\x2f\xfd\x00\x58"+strings.Repeat(zeroes, 1<<20)+"\x01\x00\x00"))

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/buckettest"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // scrub returns the ids of the damaged backups.
@@ -67,6 +68,7 @@ func (s *site) checkRescue(ref Ref) (lost Loss) {
 }
 
 func TestDamageCostsOnlyItsBlocks(t *testing.T) {
+	testenv.Slow(t)
 	intact := newSite(t)
 	v, refs := intact.history()
 	for i, name := range slices.Concat(intact.names("/data/"), intact.names("/index/")) {

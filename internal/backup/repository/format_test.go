@@ -10,6 +10,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/backup/bucket"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/buckettest"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // formatOf returns the format of a test's repositories.
@@ -138,6 +139,7 @@ func (s *site) scatteredBackups(v *volume, last Ref, backups, blocks int) (Ref, 
 }
 
 func TestFormat2ScatteredWrites(t *testing.T) {
+	testenv.Slow(t)
 	s := newSite(t)
 	s.pool = NewPool(MemoryDefault)
 	v := newVolume(2 * windowSize)

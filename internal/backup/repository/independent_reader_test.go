@@ -26,9 +26,11 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/ashlar-storage/ashlar/internal/backup/repository"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 func TestReaderFromReference(t *testing.T) {
+	testenv.Slow(t)
 	dirs := []string{"testdata/format-1", "testdata/format-2"}
 	for _, format := range []int{1, 2} {
 		fresh := t.TempDir()

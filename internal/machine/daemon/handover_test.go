@@ -17,12 +17,14 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 var fixture = flag.String("handover.fixture", "", "write the state of a handover to this `file`; see gateway/testdata")
 
 // TestHandover runs its parts in order, on one cluster.
 func TestHandover(t *testing.T) {
+	testenv.Slow(t)
 	r := newRig(t)
 	for _, part := range []struct {
 		name string

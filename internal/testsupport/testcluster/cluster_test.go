@@ -8,6 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
@@ -64,6 +65,7 @@ func TestRoundTrip(t *testing.T) {
 }
 
 func TestTwoClusters(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
 		cfg := Small()
@@ -76,6 +78,7 @@ func TestTwoClusters(t *testing.T) {
 }
 
 func TestKillEachDaemon(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	Test(t, Default(), func(t *testing.T, c *Cluster) {
 		v := newVolume(t, c)
@@ -133,6 +136,7 @@ func TestPowerCutOfAllMachines(t *testing.T) {
 }
 
 func TestPartition(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	Test(t, Default(), func(t *testing.T, c *Cluster) {
 		v := newVolume(t, c)
@@ -150,6 +154,7 @@ func TestPartition(t *testing.T) {
 }
 
 func TestSlowDisks(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	const delay = 2 * time.Second
 	Test(t, Default(), func(t *testing.T, c *Cluster) {
@@ -180,6 +185,7 @@ func TestSlowDisks(t *testing.T) {
 }
 
 func TestFullDisks(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	cfg := Small()
 	cfg.DiskSize = 512 << 20
@@ -203,6 +209,7 @@ func TestFullDisks(t *testing.T) {
 }
 
 func TestFailedDiskIsRebuilt(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	cfg := Default()
 	cfg.Metaserver = func(m *metaserver.Config) { m.RecoverAfter = time.Minute }

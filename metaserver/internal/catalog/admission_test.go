@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -25,6 +26,7 @@ const testInitiator = "iqn.2026-12.dev.ashlar:host"
 
 // TestAdmission records what each operation returns for a volume in each state. Run it with -rewrite to update the file.
 func TestAdmission(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	datadriven.RunTest(t, "testdata/admission.txt", func(t *testing.T, d *datadriven.TestData) (out string) {
 		simnet.Test(t, func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/maintenance"
 )
 
@@ -67,6 +68,7 @@ func (c *cluster) awaitStart() {
 
 // A host is logged in, the metaserver is killed in each phase, and the command is repeated.
 func TestShutdownWithFailovers(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		c.CreateVolume("db", 1<<30)
@@ -109,6 +111,7 @@ func (c *cluster) startWithoutLast(seconds uint64) *machine {
 }
 
 func TestStaggeredStart(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		late := c.startWithoutLast(60)
@@ -123,6 +126,7 @@ func TestStaggeredStart(t *testing.T) {
 }
 
 func TestMachineNeverReturns(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		late := c.startWithoutLast(25)
@@ -137,6 +141,7 @@ func TestMachineNeverReturns(t *testing.T) {
 
 // A machine that has come back and then fails is not what the start is waiting for.
 func TestFailureAfterStart(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		late := c.startWithoutLast(3600)
@@ -150,6 +155,7 @@ func TestFailureAfterStart(t *testing.T) {
 }
 
 func TestShutdownEndsEarly(t *testing.T) {
+	testenv.Slow(t)
 	t.Parallel()
 	for name, end := range map[string]func(*cluster){
 		"canceled":  (*cluster).cancelShutdown,
@@ -174,6 +180,7 @@ func TestShutdownEndsEarly(t *testing.T) {
 }
 
 func TestShutdownWaitsForDaemonsStartedByHand(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
 		m := c.machines[2]

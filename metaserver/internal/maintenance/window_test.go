@@ -7,10 +7,12 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/stopcheck"
 )
 
 func TestMaintenanceSuspendsRebuildsUntilItExpires(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		m := c.machines[0]
@@ -37,6 +39,7 @@ func TestMaintenanceSuspendsRebuildsUntilItExpires(t *testing.T) {
 }
 
 func TestSecondFailureDuringMaintenance(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 4)
 		m := c.machines[0]

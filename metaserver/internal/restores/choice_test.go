@@ -10,7 +10,7 @@ import (
 )
 
 func TestNewStandbyIgnoresBackupOfOldSnapshot(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := twoSites(t)
 		id, want := a.backup("db", "log")
@@ -25,7 +25,7 @@ func TestNewStandbyIgnoresBackupOfOldSnapshot(t *testing.T) {
 }
 
 func TestSeparateBackupsAreReported(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
 		a.backup("db")
@@ -39,7 +39,7 @@ func TestSeparateBackupsAreReported(t *testing.T) {
 
 // One copyset or both lack the snapshot to which a promotion has to return. The volume must not become usable with other data.
 func TestPromotionWithAbortedRollback(t *testing.T) {
-	long(t)
+	slow(t)
 	variants(t, 2, func(t *testing.T, intact int) {
 		a, b := following(t)
 		stalled := b.stall(1)

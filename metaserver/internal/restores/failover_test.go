@@ -92,7 +92,7 @@ func (s *site) checkKept(want image) {
 
 // The metadata is restored to each step of a job. The standby continues.
 func TestMetadataRestoreWhileFollowing(t *testing.T) {
-	long(t)
+	slow(t)
 	variants(t, 16, func(t *testing.T, step int) {
 		a, b := following(t)
 		dump := b.dumpAt(step)
@@ -115,7 +115,7 @@ func TestMetadataRestoreWhileFollowing(t *testing.T) {
 
 // The metadata is restored to each step of a promotion. What hosts have written since is not overwritten.
 func TestMetadataRestoreAfterPromotion(t *testing.T) {
-	long(t)
+	slow(t)
 	variants(t, 16, func(t *testing.T, step int) {
 		a, b := following(t)
 		if step%2 == 0 {
@@ -144,7 +144,7 @@ func TestMetadataRestoreAfterPromotion(t *testing.T) {
 // The metadata is restored to each step of a failback, and to before it. The half-written volume is not usable, and the local
 // writes are not lost.
 func TestMetadataRestoreDuringFailback(t *testing.T) {
-	long(t)
+	slow(t)
 	variants(t, 20, func(t *testing.T, step int) {
 		a, b := following(t)
 		b.must(last(b.promote("db", "log")))
@@ -177,7 +177,7 @@ func TestMetadataRestoreDuringFailback(t *testing.T) {
 
 // A salvage may have lost writes, so the standby compares its volumes with the backup again.
 func TestSalvageOfStandby(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
 		id := b.standby("db").GetApplied()
@@ -193,7 +193,7 @@ func TestSalvageOfStandby(t *testing.T) {
 
 // A volume that joins the group after a metadata restore has an access generation of another era than the others.
 func TestPromoteAfterMetadataRestore(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
 		b.restoreMetadata(b.dump())

@@ -39,7 +39,7 @@ func (s *site) dumpOfLevel(l level.Level) *clientv3.GetResponse {
 // The metadata is from before the level at which a failback is possible. The half-written volume is never usable, whether or not
 // its copysets respond at the start of the term, and even if it has no snapshot left.
 func TestMetadataOfEarlierLevelDuringFailback(t *testing.T) {
-	long(t)
+	slow(t)
 	variants(t, 4, func(t *testing.T, i int) {
 		a, b := following(t)
 		old := a.dumpOfLevel([]level.Level{level.Snapshots, level.Clones}[i%2])
@@ -88,7 +88,7 @@ func TestMetadataOfEarlierLevelDuringFailback(t *testing.T) {
 
 // A cluster that has never left an earlier level gets its volumes back. Without new snapshots, no marks are read.
 func TestMetadataOfEarlierLevel(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, _ := twoSites(t)
 		take := func(name string, volumes ...string) {
@@ -126,7 +126,7 @@ func (s *site) usable() []string {
 // A promotion has marked only db when the metadata is restored to before the failback, to before the promotion, or to that moment.
 // Both volumes become usable with the same backup, or none does.
 func TestMetadataRestoreDuringPromotion(t *testing.T) {
-	long(t)
+	slow(t)
 	variants(t, 10, func(t *testing.T, i int) {
 		from, to := following(t)
 		dumps := []*clientv3.GetResponse{from.dump()}
@@ -180,7 +180,7 @@ func TestMetadataRestoreDuringPromotion(t *testing.T) {
 // A promotion is abandoned after it has marked db complete, and the standby follows again. The metadata is restored while a
 // job has written half of the next backup. No volume becomes usable.
 func TestMetadataRestoreAfterAbandonedPromotion(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		from, to := following(t)
 		old := to.dump()
@@ -219,7 +219,7 @@ func TestMetadataRestoreAfterAbandonedPromotion(t *testing.T) {
 
 // A restore has marked only db when the metadata is restored. Both volumes become usable.
 func TestMetadataRestoreAtEndOfRestore(t *testing.T) {
-	long(t)
+	slow(t)
 	variants(t, 2, func(t *testing.T, i int) {
 		a, b := twoSites(t)
 		id, want := a.backup("db", "log")

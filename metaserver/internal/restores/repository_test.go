@@ -13,7 +13,7 @@ import (
 
 // A standby follows a read-only repository, and is tested and promoted, without any attempt to write there.
 func TestStandbyOnReadOnlyRepository(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := twoSites(t)
 		b.must(b.active().o.Jobs.Repositories.Remove(t.Context(), "r"))
@@ -54,7 +54,7 @@ func (s *site) prune(id string) {
 // A backup is pruned when a part of it has been applied. None of its data remains, whether the standby is promoted at once, applies
 // the next backup, or does so after the backup that it has was pruned too.
 func TestBackupPrunedWhileApplied(t *testing.T) {
-	long(t)
+	slow(t)
 	variants(t, 3, func(t *testing.T, i int) {
 		a, b := following(t)
 		id := b.standby("db").GetApplied()

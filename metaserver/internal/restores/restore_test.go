@@ -7,6 +7,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -20,12 +21,10 @@ func last(results ...any) error {
 	return err
 }
 
-// long skips a test under -short, and otherwise runs it in parallel.
-func long(t *testing.T) {
+// slow keeps a test out of "make test", and otherwise runs it in parallel.
+func slow(t *testing.T) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("takes several seconds")
-	}
+	testenv.Slow(t)
 	t.Parallel()
 }
 
@@ -95,7 +94,7 @@ func TestRestore(t *testing.T) {
 }
 
 func TestRestoreIdentity(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, _ := twoSites(t)
 		id, want := a.backup("db")
@@ -115,7 +114,7 @@ func TestRestoreIdentity(t *testing.T) {
 
 // A restore that does not succeed leaves nothing behind, and its job says why.
 func TestRestoreLeavesNothing(t *testing.T) {
-	long(t)
+	slow(t)
 	all := func(*catalog.VolumeRecord) bool { return true }
 	cases := []struct {
 		disturb     func(*site, *metav1.Job)
@@ -152,7 +151,7 @@ func TestRestoreLeavesNothing(t *testing.T) {
 
 // The metadata is restored to each step of a restore whose volumes hosts have used since. They keep their data.
 func TestMetadataRestoreAfterRestore(t *testing.T) {
-	long(t)
+	slow(t)
 	variants(t, 16, func(t *testing.T, step int) {
 		a, b := twoSites(t)
 		id, _ := a.backup("db", "log")

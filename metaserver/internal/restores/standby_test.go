@@ -75,7 +75,7 @@ func TestStandby(t *testing.T) {
 }
 
 func TestSourceChanges(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
 		ctx := t.Context()
@@ -115,7 +115,7 @@ func TestSourceChanges(t *testing.T) {
 }
 
 func TestGroupSplits(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
 		first := b.standby("db").GetApplied()
@@ -136,7 +136,7 @@ func TestGroupSplits(t *testing.T) {
 
 // A promotion in the middle of a backup that has grown a volume and added another gives the group before it.
 func TestPromoteWhileGroupGrows(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
 		id := b.standby("db").GetApplied()
@@ -156,7 +156,7 @@ func TestPromoteWhileGroupGrows(t *testing.T) {
 }
 
 func TestDamagedBackup(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
 		b.hook.Store(new(func(_ context.Context, w *metav1.RestoreWork) *metav1.WorkFailure {
@@ -175,7 +175,7 @@ func TestDamagedBackup(t *testing.T) {
 }
 
 func TestDeleteStandby(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := twoSites(t)
 		b.refused(b.create(CreateRequest{}), "no backups by another cluster")
@@ -197,7 +197,7 @@ func TestDeleteStandby(t *testing.T) {
 }
 
 func TestClonesAreLimited(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, b := following(t)
 		for i := range testsMax {
@@ -240,7 +240,7 @@ func TestFailback(t *testing.T) {
 }
 
 func TestFailbackAfterLocalWrites(t *testing.T) {
-	long(t)
+	slow(t)
 	variants(t, 3, func(t *testing.T, when int) {
 		a, b := following(t)
 		b.must(last(b.promote("db", "log")))
@@ -279,7 +279,7 @@ func TestFailbackAfterLocalWrites(t *testing.T) {
 
 // The first site is rebuilt empty. Then the roles are swapped again and again, always in the middle of a job.
 func TestSwitchovers(t *testing.T) {
-	long(t)
+	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		old, b := following(t)
 		b.must(last(b.promote("db", "log")))

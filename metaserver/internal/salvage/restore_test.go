@@ -4,10 +4,12 @@ import (
 	"testing"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // The survivor remembers which chunkservers are lost, so they cannot outvote it.
 func TestRestoreFromBeforeSalvage(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 3)
 		restore := c.backUp()
@@ -34,6 +36,7 @@ func TestRestoreFromBeforeSalvage(t *testing.T) {
 
 // Copysets that are closed, and that the restored metadata does not list, are opened without a new plan.
 func TestRestoreWhileClosedWithoutData(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 3)
 		c.kill(1, 2, 3)
@@ -54,6 +57,7 @@ func TestRestoreWhileClosedWithoutData(t *testing.T) {
 
 // A restore cancels the salvage in its backup.
 func TestRestoreFromDuringSalvage(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 3)
 		c.kill(1, 2)
@@ -73,6 +77,7 @@ func TestRestoreFromDuringSalvage(t *testing.T) {
 
 // The only survivor got its replicas after the backup, and holds a volume that the restored metadata lacks.
 func TestSalvageAfterRestore(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 3)
 		c.AddChunkserver(c.Machines[2])

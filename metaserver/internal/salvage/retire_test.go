@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/salvage"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/storetest"
@@ -43,6 +44,7 @@ func newUnbound(t *testing.T) *cluster {
 
 // Copysets that have lost their quorum are retired once no volume uses them, not even one in the trash.
 func TestRetireAfterDeletion(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newUnbound(t)
 		old := c.volume("db").GetRanges()[0].GetCopysets()
@@ -89,6 +91,7 @@ func TestRetireAfterDeletion(t *testing.T) {
 
 // After a restore, a copyset may hold volumes that the metadata lacks.
 func TestNoRetirementAfterRestore(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newUnbound(t)
 		c.disk(2).Kill()
@@ -106,6 +109,7 @@ func TestNoRetirementAfterRestore(t *testing.T) {
 // Older metadata lacks the volume, and the only disk that could reveal that is not mounted. Its copysets are retired, but
 // it keeps their replicas when it returns.
 func TestRetiredByOlderMetadata(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		old, err := c.etcd.Get(c.ctx, storetest.Prefix, clientv3.WithPrefix())

@@ -10,6 +10,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/storetest"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -85,6 +86,7 @@ func TestPlan(t *testing.T) {
 
 // The salvage removes a replica that reports an error, although fixing it would keep the writes that the survivor lacks.
 func TestPlanNamesNewerFailedReplica(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 3)
 		c.kill(1, 2)
@@ -103,6 +105,7 @@ func TestPlanNamesNewerFailedReplica(t *testing.T) {
 
 // The metaserver is killed after each step. The survivors have missed a deletion, and one of them a write.
 func TestSalvageSurvivesFailovers(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 5, 5)
 		c.create("trashed")
@@ -164,6 +167,7 @@ func TestSalvageSurvivesFailovers(t *testing.T) {
 
 // A copyset stays closed while its repair fails. The survivor has missed a snapshot, whose blocks are then lost.
 func TestRepairPrecedesOpening(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 3)
 		c.disk(3).Stop()
@@ -220,6 +224,7 @@ func (c *cluster) acceptAll(names ...string) {
 
 // No survivor is chosen until all of them have stored that they refuse the lost chunkservers.
 func TestChoiceWaitsForFence(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := loseThreeOfFive(t)
 		c.disk(4).Disk.SetSyncDelay(4 * time.Second)
@@ -238,6 +243,7 @@ func TestChoiceWaitsForFence(t *testing.T) {
 
 // The other replicas stay until the chosen one serves, so the next best one can take its place.
 func TestSurvivorDies(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := loseThreeOfFive(t)
 		c.pause()
@@ -256,6 +262,7 @@ func TestSurvivorDies(t *testing.T) {
 }
 
 func TestSurvivorFails(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := loseThreeOfFive(t)
 		logs := c.plan(1, 2, 3)
@@ -296,6 +303,7 @@ func TestLastReplicaFails(t *testing.T) {
 
 // The survivor's disk is set back to before it had replicas. The loss of all data needs a new agreement.
 func TestLastReplicaVanishes(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := startCluster(t, 0, 3)
 		for range 3 {
@@ -359,6 +367,7 @@ func TestSalvageKeepsQuorums(t *testing.T) {
 
 // The lost chunkservers have not reported in this term, and do not block the upgrade.
 func TestSalvageRaisesLevel(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := startCluster(t, 0, 3)
 		c.Metaservers[0].Stop()
@@ -393,6 +402,7 @@ func TestSalvageRaisesLevel(t *testing.T) {
 }
 
 func TestSalvageFailsImport(t *testing.T) {
+	testenv.Slow(t)
 	test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 3)
 		v, err := c.Admin.BeginImport(c.ctx, &metav1.CreateVolumeRequest{Name: "image", Size: 1 << 30})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/hosts/checker"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/hosts/cluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // The environment selects the runs: SIM_SEED is the first seed, SIM_SEEDS their number (500 by default), and SIM_LOG prints the
@@ -57,13 +58,22 @@ func run(t *testing.T, o cluster.Options) (*Run, []checker.Finding) {
 func TestHosts(t *testing.T) { simulate(t, cluster.Options{}) }
 
 // TestHostsHandover is TestHosts with gateways that are also handed over.
-func TestHostsHandover(t *testing.T) { simulate(t, cluster.Options{Handovers: true}) }
+func TestHostsHandover(t *testing.T) {
+	testenv.Slow(t)
+	simulate(t, cluster.Options{Handovers: true})
+}
 
 // TestHostsDiscard is TestHosts with discards, which skip the chunks that they find empty.
-func TestHostsDiscard(t *testing.T) { simulate(t, cluster.Options{Discards: true}) }
+func TestHostsDiscard(t *testing.T) {
+	testenv.Slow(t)
+	simulate(t, cluster.Options{Discards: true})
+}
 
 // TestHostsMove is TestHosts with a volume that moves. Half of the seeds have handovers, and a third discards.
-func TestHostsMove(t *testing.T) { simulate(t, cluster.Options{Moves: true}) }
+func TestHostsMove(t *testing.T) {
+	testenv.Slow(t)
+	simulate(t, cluster.Options{Moves: true})
+}
 
 func simulate(t *testing.T, o cluster.Options) {
 	count := uint64(seedsLong)
@@ -101,13 +111,13 @@ func simulate(t *testing.T, o cluster.Options) {
 
 // TestHostsRepeats: most seeds reproduce their trace, and no run leaks a goroutine.
 func TestHostsRepeats(t *testing.T) {
+	if testing.Short() {
+		t.Skip("tests the simulation itself: run make soak PART=bugs")
+	}
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	n, same := uint64(seedsShort), uint64(0)
-	switch {
-	case raced:
+	if raced {
 		n = 1
-	case testing.Short():
-		n = 40
 	}
 	for seed := uint64(1); seed <= n; seed++ {
 		a, _ := run(t, cluster.Options{Seed: seed})
@@ -132,6 +142,9 @@ var seeds = [cluster.Bugs]uint64{
 
 // TestHostsBugs: the simulation finds each deliberate bug.
 func TestHostsBugs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("tests the simulation itself: run make soak PART=bugs")
+	}
 	const tries = 1000
 	for bug := cluster.NoBug + 1; bug < cluster.Bugs; bug++ {
 		if raced {
