@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# check.sh - the quick check before a commit: the linter and the short unit tests of the packages that differ
+# check.sh - the quick check before a commit: the linter and the quick tests of the packages that differ
 # from BASE (default: the upstream branch if there is one, else the last commit), new files included.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -14,4 +14,7 @@ golangci-lint run --build-tags invariants,e2e,libvirt,lint "${dirs[@]}"
 # The repository's checks have run above, and take too long under the race detector.
 mapfile -t dirs < <(printf '%s\n' "${dirs[@]}" | grep -vx ./scripts/lint)
 [ ${#dirs[@]} -gt 0 ] || exit 0
-CGO_ENABLED=1 go test -short -race -vet=off -shuffle=on -tags invariants -timeout 5m "${dirs[@]}"
+# A directory with only tests of real processes has no files without the tag e2e.
+mapfile -t dirs < <(go list -e -tags invariants -f '{{if or .TestGoFiles .XTestGoFiles}}{{.Dir}}{{end}}' "${dirs[@]}" | grep .)
+[ ${#dirs[@]} -gt 0 ] || exit 0
+ASHLAR_TEST_QUICK=1 CGO_ENABLED=1 go test -short -race -cpu 1 -vet=off -shuffle=on -tags invariants -timeout 1h "${dirs[@]}"

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# test-deps.sh [--check] [GROUP] - install the Debian packages that the tests need, and build the test VM. It changes
+# test-deps.sh [--check] [SUITE] - install the Debian packages that the tests need, and build the test VM. It changes
 # nothing if both are there. It needs root or sudo, and says what it will do first. With --check it installs nothing, and
 # fails if something is missing.
 #
-# GROUP adds what another target needs: package (make test-package and test-encryption), release (make release and
-# test-release), drill (make drill), and kubernetes, openstack, libvirt or ocfs2 (make e2e-GROUP).
+# SUITE adds what that suite of "make test-long" needs. "make release" needs the same as the suite packages. The other names
+# below are those of earlier releases.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 PATH=$PATH:/usr/sbin:/sbin
@@ -14,7 +14,7 @@ if [ "${1-}" = --check ]; then
   check=yes
   shift
 fi
-group=${1-}
+suite=${1-}
 
 # package → a command, or a pattern for a file, that it installs
 declare -A packages=(
@@ -45,32 +45,34 @@ python_modules() {
 }
 
 builders=(build.sh)
-if [ "$group" = package ]; then
-  packages+=([lintian]=lintian)
-  builders+=(build-systemd.sh)
-elif [ "$group" = release ]; then
-  packages+=([gnupg]=gpg-agent [apt-utils]=apt-ftparchive [createrepo-c]=createrepo_c [jq]=jq [binutils]=readelf)
-  python_modules pip setuptools wheel
-  packages+=([dnf]=dnf [skopeo]=skopeo [qemu-user]=qemu-aarch64) # only for the test
-  builders+=(build-systemd.sh)
-elif [ "$group" = drill ]; then
-  packages+=([postgresql]='/usr/lib/postgresql/*/bin/postgres')
-elif [ "$group" = kubernetes ]; then
-  packages+=([jq]=jq [openssl]=openssl [binutils]=readelf)
-elif [ "$group" = openstack ]; then
-  python_modules cinder os_brick pip setuptools wheel
-elif [ "$group" = libvirt ]; then
-  packages+=(
-    [libvirt-daemon]=libvirtd [libvirt-clients]=virsh [qemu-guest-agent]=qemu-ga [jq]=jq
-    [libvirt-daemon-driver-qemu]='/usr/lib/*/libvirt/connection-driver/libvirt_driver_qemu.so'
-    [libvirt-daemon-driver-storage-iscsi-direct]='/usr/lib/*/libvirt/storage-backend/libvirt_storage_backend_iscsi-direct.so'
-  )
-elif [ "$group" = ocfs2 ]; then
-  builders+=(build-ocfs2.sh)
-elif [ -n "$group" ]; then
-  echo "test-deps: unknown group $group: use package, release, drill, kubernetes, openstack, libvirt or ocfs2" >&2
-  exit 2
-fi
+case $suite in
+  '' | hosts | browser) ;;
+  faults | drill)
+    packages+=([postgresql]='/usr/lib/postgresql/*/bin/postgres')
+    ;;
+  machines | libvirt)
+    packages+=(
+      [libvirt-daemon]=libvirtd [libvirt-clients]=virsh [qemu-guest-agent]=qemu-ga [jq]=jq
+      [libvirt-daemon-driver-qemu]='/usr/lib/*/libvirt/connection-driver/libvirt_driver_qemu.so'
+      [libvirt-daemon-driver-storage-iscsi-direct]='/usr/lib/*/libvirt/storage-backend/libvirt_storage_backend_iscsi-direct.so'
+    )
+    ;;
+  platforms | kubernetes | openstack | ocfs2)
+    packages+=([jq]=jq [openssl]=openssl [binutils]=readelf)
+    python_modules cinder os_brick pip setuptools wheel
+    builders+=(build-ocfs2.sh)
+    ;;
+  packages | package | release)
+    packages+=([gnupg]=gpg-agent [apt-utils]=apt-ftparchive [createrepo-c]=createrepo_c [jq]=jq [binutils]=readelf)
+    python_modules pip setuptools wheel
+    packages+=([lintian]=lintian [dnf]=dnf [skopeo]=skopeo [qemu-user]=qemu-aarch64) # only for the tests
+    builders+=(build-systemd.sh)
+    ;;
+  *)
+    echo "test-deps: there is no suite $suite: use faults, hosts, machines, browser, platforms or packages" >&2
+    exit 2
+    ;;
+esac
 
 # package → a service that it starts. The tests start their own, and tgt would occupy the port of "ashlar dev".
 declare -A services=([tgt]=tgt [prometheus]=prometheus [open-isns-server]=isnsd [postgresql]=postgresql)
@@ -97,7 +99,7 @@ as_root() {
 # stop_if_checking ends a run with --check, after the caller has said what is missing.
 stop_if_checking() {
   if [ -n "$check" ]; then
-    echo "test-deps: run 'make test-deps${group:+ FOR=$group}' first. It needs root or sudo." >&2
+    echo "test-deps: run 'make test-deps${suite:+ FOR=$suite}' first. It needs root or sudo." >&2
     exit 1
   fi
 }

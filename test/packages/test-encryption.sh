@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # test-encryption.sh - build the package for amd64, and take encrypted disks through their life in the VM with systemd
-# (guest/encryption.sh). "make test-encryption" runs it.
+# (guest/encryption.sh). TestEncryption runs it.
 set -eEuo pipefail
 trap 'echo "test-encryption.sh: FAIL in line $LINENO: $BASH_COMMAND" >&2' ERR
 cd "$(dirname "$0")/../.."
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-"${MAKE:-make}" --no-print-directory --silent package ARCH=amd64 DIST="$work/share"
+make --no-print-directory --silent package ARCH=amd64 DIST="$work/share"
 
 boot() {
   echo "=== $1"

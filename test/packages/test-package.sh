@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # test-package.sh - build the packages for amd64 in two versions, inspect them, and take one machine through their whole
-# life in the VM with systemd (guest/package.sh). "make test-package" runs it.
+# life in the VM with systemd (guest/package.sh). TestPackage runs it.
 set -eEuo pipefail
 trap 'echo "test-package.sh: FAIL in line $LINENO: $BASH_COMMAND" >&2' ERR
 cd "$(dirname "$0")/../.."
@@ -8,7 +8,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 # The older version is a commit before a release, and the newer one that release. Its hash is lower on purpose.
-build() { "${MAKE:-make}" --no-print-directory --silent package ARCH=amd64 DIST="$work/share/$1" STAMP="$2"; }
+build() { make --no-print-directory --silent package ARCH=amd64 DIST="$work/share/$1" STAMP="$2"; }
 build old "v0.9.0-1-gffffffff,ffffffffffff,$(($(date +%s) - 60))"
 build new "v0.9.1,000000000000,$(date +%s)"
 

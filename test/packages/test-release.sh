@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# test-release.sh - make a release of the working tree with a temporary key, and use each of its parts. "make test-release"
+# test-release.sh - make a release of the working tree with a temporary key, and use each of its parts. TestRelease
 # runs it. With COLD=1, the build that must give the same packages starts with an empty Go build cache.
 set -eEuo pipefail
 trap 'echo "test-release.sh: FAIL in line $LINENO: $BASH_COMMAND" >&2' ERR
 cd "$(dirname "$0")/../.."
+GO=${GO:-go}
 top=$PWD module=$($GO list -m)
 previous=d12c12e8 # release 0.4.0
 work=$(mktemp -d)
@@ -12,7 +13,7 @@ export GNUPGHOME=$work/gnupg IMAGE_CACHE=$top/bin/image-cache MAINTAINER='Test <
 trap '[ -z "$server" ] || kill "$server"; gpgconf --kill all; rm -rf "$work"' EXIT
 
 say() { echo "=== $* ($SECONDS s)"; }
-make_in() { "$MAKE" --no-print-directory --silent -C "$1" TOOLS="$TOOLS" "${@:2}"; }
+make_in() { make --no-print-directory --silent -C "$1" TOOLS="$top/bin/tools" "${@:2}"; }
 version_of() { "$@" version -o json | jq -r .version; }
 
 # refused TEXT COMMAND… checks that the command fails with that text.

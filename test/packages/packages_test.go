@@ -1,0 +1,20 @@
+//go:build e2e
+
+// Package packages builds the packages and uses them in the test VM with systemd. The tests need root, the build tag e2e and
+// "make test-deps FOR=packages". The scripts that run in the VM are in scripts/e2e/vm/guest.
+package packages
+
+import (
+	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
+)
+
+// TestPackage inspects the packages, that for Proxmox VE included. Then it installs, upgrades and removes them, in eight boots.
+func TestPackage(t *testing.T) { e2e.Script(t, "test-package.sh") }
+
+// TestRelease makes a release, uses each of its parts, and upgrades the previous release with apt.
+func TestRelease(t *testing.T) { e2e.Script(t, "test-release.sh") }
+
+// TestEncryption takes encrypted disks through three boots, and searches the raw disks for what the guest has written.
+func TestEncryption(t *testing.T) { e2e.Script(t, "test-encryption.sh") }
