@@ -121,7 +121,7 @@ func login(conn net.Conn, cfg Config) (p params, statSN, cmdSN, maxCmdSN uint32,
 	split := bytes.Index(all, []byte("HeaderDigest"))
 	const security, operational, full = 0, 1, 3
 	stage := byte(security)
-	text := all[:split]
+	text := all[:split:split] // appending its padding must not overwrite the other keys
 	var expStatSN uint32
 	for range loginRoundsMax {
 		next := byte(operational)
