@@ -53,7 +53,7 @@ func newExportsWith(m *metav1.Exports, self uint64, paths []*metav1.Gateway) (*e
 		revision: m.GetRevision(), cluster: m.GetClusterId(),
 		volumes: map[layout.VolumeID]volumes.State{}, accessLists: accessLists{map[layout.VolumeID]map[string]bool{}},
 		limits: map[layout.VolumeID]*metav1.VolumeLimit{}, gatewaysUp: countUp(m.GetGateways(), self),
-		directory: newDirectory(m),
+		directory: volumes.DirectoryOf(m),
 	}
 	e.targets.Volumes = map[uint64]lu.Config{}
 	e.targets.Reservations = map[uint64]*backend.Reservations{}
@@ -65,7 +65,7 @@ func newExportsWith(m *metav1.Exports, self uint64, paths []*metav1.Gateway) (*e
 		if s := v.GetState(); s != metav1.VolumeState_VOLUME_STATE_ACTIVE && s != metav1.VolumeState_VOLUME_STATE_ROLLING_BACK {
 			continue
 		}
-		placement := newMap(v)
+		placement := volumes.MapOf(v)
 		if err := placement.Validate(); err != nil {
 			return nil, fmt.Errorf("volume %s: %w", v.GetName(), err)
 		}
@@ -124,43 +124,6 @@ func countUp(gateways []*metav1.Gateway, self uint64) int {
 		}
 	}
 	return n
-}
-
-func newDirectory(m *metav1.Exports) chunkclient.Directory {
-	d := chunkclient.Directory{
-		Members:   map[layout.CopysetID][]layout.ChunkserverID{},
-		Addresses: map[layout.ChunkserverID]string{},
-	}
-	for _, id := range m.GetLostChunkservers() {
-		d.Lost = append(d.Lost, layout.ChunkserverID(id))
-	}
-	for _, c := range m.GetChunkservers() {
-		d.Addresses[layout.ChunkserverID(c.GetId())] = c.GetAddress()
-	}
-	for _, c := range m.GetCopysets() {
-		for _, p := range c.GetPeers() {
-			if p.GetRole() == metav1.PeerRole_PEER_ROLE_VOTER {
-				id := layout.CopysetID(c.GetId())
-				d.Members[id] = append(d.Members[id], layout.ChunkserverID(p.GetChunkserver()))
-			}
-		}
-	}
-	return d
-}
-
-func newMap(v *metav1.Volume) *layout.Map {
-	m := &layout.Map{
-		Volume: layout.VolumeID(v.GetId()), Size: int64(v.GetSize()), ChunkSize: v.GetChunkSize(),
-		StripeUnit: v.GetStripeUnit(), StripeCount: v.GetStripeCount(), Copy: layout.VolumeID(v.GetCopyId()),
-	}
-	for _, r := range v.GetRanges() {
-		lr := layout.Range{First: r.GetFirst(), Chunks: r.GetChunks()}
-		for _, c := range r.GetCopysets() {
-			lr.Copysets = append(lr.Copysets, layout.CopysetID(c))
-		}
-		m.Ranges = append(m.Ranges, lr)
-	}
-	return m
 }
 
 // productRevision is the product revision level that hosts see. It versions the SCSI behaviour, not the release.

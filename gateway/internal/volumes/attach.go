@@ -18,6 +18,12 @@ type attacher struct {
 	gateway func() uint64
 }
 
+// NewAttacher returns the attacher of the gateway with the given id. Its handles name their initiators by
+// backend.BoundName.
+func NewAttacher(node metav1.NodeClient, gateway uint64) volume.Attacher {
+	return &attacher{node: node, gateway: func() uint64 { return gateway }}
+}
+
 // Attach implements volume.Attacher. It returns volume.ErrAccessRevoked if the metaserver rejects the initiator because
 // its access list entry or binding is gone, or too many names have used the volume. The metaserver client retries until
 // ctx is done.
