@@ -220,6 +220,7 @@ var table = []rule{
 var apiImporters = []string{
 	"api/...",
 	"gateway",
+	"gateway/gotgt",
 	"gateway/internal/handoverstate", // its messages contain the exports and the queued requests
 	"gateway/internal/volumes",
 	"storage/volume",
