@@ -1,5 +1,5 @@
 // Command ramtarget runs the gateway's iSCSI engine (portal, session, scsi) on memory instead of the replicated store,
-// to benchmark the engine alone. "make bench-engine" starts it. It is not part of the product.
+// to benchmark the engine alone. "make bench NAME=engine" starts it. It is not part of the product.
 //
 //	go run ./gateway/ramtarget -listen 127.0.0.1:3260 -mib 256
 //

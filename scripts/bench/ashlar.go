@@ -22,8 +22,18 @@ const gatewayAdminOffset = 80
 // The numbers of chunkservers: normally, and under the condition nineDisks.
 const fewDisks, manyDisks = 3, 9
 
-// startAshlar starts a cluster of separate processes, with as many copysets as an installed one has.
+// startAshlar starts a cluster as a target.
 func startAshlar(ctx context.Context, opt options, name, dir string, disks int) (target, error) {
+	c, env, err := startCluster(ctx, opt, name, dir, disks)
+	if err != nil {
+		return target{}, err
+	}
+	return ashlarTarget(c, env)
+}
+
+// startCluster starts a cluster of separate processes, with as many copysets as an installed one has. It also returns
+// the environment of its daemons.
+func startCluster(ctx context.Context, opt options, name, dir string, disks int) (*cluster.Cluster, []string, error) {
 	program := opt.binary
 	env := []string{fmt.Sprint("ASHLAR_COPYSETS_PER_CHUNKSERVER=", metaserver.Default().CopysetsPerChunkserver)}
 	if name == "other" {
@@ -32,7 +42,7 @@ func startAshlar(ctx context.Context, opt options, name, dir string, disks int) 
 	}
 	bin, err := filepath.Abs(program)
 	if err != nil {
-		return target{}, err
+		return nil, nil, err
 	}
 	if name == "clear" {
 		env = append(env, "ASHLAR_IDENTITY_DIR=")
@@ -40,14 +50,19 @@ func startAshlar(ctx context.Context, opt options, name, dir string, disks int) 
 	volume := fmt.Sprintf("demo=%dMiB", opt.size>>20)
 	c, err := cluster.Start(ctx, cluster.Options{Binary: bin, Dir: dir, Chunkservers: disks, Volume: volume, Env: env})
 	if err != nil {
-		return target{}, err
+		return nil, nil, err
 	}
 	if name == "encrypted" {
 		if _, err := c.Admin(ctx, "cluster", "set", "encrypt-data", "on", "--identity-dir", filepath.Join(dir, "identity")); err != nil {
-			return target{}, errors.Join(err, c.Stop())
+			return nil, nil, errors.Join(err, c.Stop())
 		}
 	}
-	return ashlarTarget(c, env)
+	return c, env, nil
+}
+
+// demoUnit returns the volume of a cluster, at its first gateway.
+func demoUnit(c *cluster.Cluster) initiator.Config {
+	return initiator.Config{Portal: c.Portals[0], Target: c.Target, LUN: c.LUN, Name: initiatorName}
 }
 
 // ashlarTarget describes a running cluster whose daemons normally have env. It stops the cluster if it fails.
@@ -66,8 +81,7 @@ func ashlarTarget(c *cluster.Cluster, env []string) (target, error) {
 		return target{}, errors.Join(err, c.Stop())
 	}
 	t := target{
-		unit: initiator.Config{Portal: c.Portals[0], Target: c.Target, LUN: c.LUN, Name: initiatorName},
-		pids: pids, stop: c.Stop, disks: pids["chunkserver"], replicas: 3, dir: c.Dir(),
+		unit: demoUnit(c), pids: pids, stop: c.Stop, disks: pids["chunkserver"], replicas: 3, dir: c.Dir(),
 		metrics: fmt.Sprintf("http://%s:%d/metrics", meta.Addr(), meta.Port()+gatewayAdminOffset),
 	}
 	t.neighbour = func(ctx context.Context) (target, error) { return addNeighbour(ctx, c, t) }

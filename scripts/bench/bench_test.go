@@ -43,7 +43,7 @@ func TestParse(t *testing.T) {
 
 func TestEngine(t *testing.T) {
 	opt, err := parse([]string{"-engine", "-seconds", "2", "-ramp", "0.5", "-workloads", "rr4k-q128,sw1m-s4q8"})
-	if err != nil || strings.Join(opt.targets, " ") != "ram tgt-ram gotgt" || opt.size != 256<<20 || len(opt.workloads) != 2 {
+	if err != nil || strings.Join(opt.targets, " ") != "ram tgt-ram gotgt gateway gotgt-volume" || opt.size != 256<<20 || len(opt.workloads) != 2 {
 		t.Fatalf("%+v, %v", opt, err)
 	}
 	tg := target{unit: initiator.Config{Portal: "127.0.0.1:1", Target: "iqn.x", LUN: 2}}
@@ -116,6 +116,36 @@ func TestRatios(t *testing.T) {
 		if err != nil || !strings.Contains(text, want) {
 			t.Errorf("no %q (%v) in\n%s", want, err, out.String())
 		}
+	}
+}
+
+func TestMarkdownTable(t *testing.T) {
+	opt, err := parse([]string{"-engine", "-targets", "gateway,gotgt-volume", "-workloads", "rw4k-s4q32,sr1m-q8"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	markdownTable(&out, opt, []result{
+		{Target: "gateway", Workload: "rw4k-s4q32", IOPS: 4000, CPUMicros: 30},
+		{Target: "gotgt-volume", Workload: "rw4k-s4q32", IOPS: 1000, CPUMicros: 120},
+		{Target: "gateway", Workload: "sr1m-q8", MBps: 500, CPUMicros: 700},
+	})
+	want := `
+| workload | ashlar, volume | gotgt, volume |
+|---|---|---|
+| 4 KiB random write, 4 sessions at queue depth 32 | 4000 IOPS, 30.0 µs | 1000 IOPS, 120.0 µs |
+| 1 MiB sequential read, queue depth 8 | 500 MB/s, 700 µs | no result |
+`
+	if out.String() != want {
+		t.Errorf("got%s", out.String())
+	}
+}
+
+func TestGotgtNeedsNamespace(t *testing.T) {
+	t.Setenv(namespaceVar, "")
+	_, err := startGotgt(t.Context(), options{dir: t.TempDir()}, "no-such-program")
+	if err == nil || !strings.Contains(err.Error(), "network namespace") {
+		t.Errorf("got %v", err)
 	}
 }
 

@@ -43,13 +43,24 @@ func startTGTRAM(ctx context.Context, opt options) (target, error) {
 	}, nil
 }
 
-// startProgram starts a target that prints its address on stdout when it is ready.
-func startProgram(ctx context.Context, opt options, program string, args func(port string) []string) (target, error) {
+// isGotgt reports whether a target runs the engine of gotgt.
+func isGotgt(name string) bool { return name == "gotgt" || name == "gotgt-volume" }
+
+// startGotgt starts a program with the engine of gotgt, but only in the benchmark's network namespace.
+func startGotgt(ctx context.Context, opt options, program string, args ...string) (target, error) {
+	if os.Getenv(namespaceVar) == "" {
+		return target{}, errors.New("gotgt listens on all addresses, so it needs a network namespace: run as root")
+	}
+	return startProgram(ctx, opt, program, "-portal", args...)
+}
+
+// startProgram starts a target that takes its address from portalFlag, and prints its URL on stdout when it is ready.
+func startProgram(ctx context.Context, opt options, program, portalFlag string, args ...string) (target, error) {
 	port, err := freeport.Find(1)
 	if err != nil {
 		return target{}, err
 	}
-	all := append(args(strconv.Itoa(port)), "-mib", strconv.FormatInt(opt.size>>20, 10))
+	all := append([]string{portalFlag, fmt.Sprint("127.0.0.1:", port)}, args...)
 	cmd := exec.Command(program, all...) //nolint:noctx // stopped by stop
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	log, err := os.Create(filepath.Join(opt.dir, filepath.Base(program)+".log"))
@@ -63,7 +74,7 @@ func startProgram(ctx context.Context, opt options, program string, args func(po
 		return target{}, err
 	}
 	if err := cmd.Start(); err != nil {
-		return target{}, fmt.Errorf("%w: build it first, as make bench-engine does", err)
+		return target{}, fmt.Errorf("%w: build it first, as make bench NAME=engine does", err)
 	}
 	stop := func() error { return end(cmd) }
 	unit, err := readyUnit(ctx, out)

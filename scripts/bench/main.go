@@ -4,16 +4,18 @@
 //
 // Targets, one running at a time:
 //
-//	ashlar     "ashlar dev --separate" with an installed cluster's defaults: three chunkservers, three synced replicas
-//	other      the same with the binary of -other, such as an earlier build, and the environment of -other-env
-//	clear      the same without certificates
-//	encrypted  the same with encrypt-data on
-//	tgt-sync   tgtd on a local file, write cache off: fdatasync after each write, one copy
-//	tgt-wb     tgtd on a local file, tgt's default: a write is done when it is in the page cache
-//	ram        the gateway's engine alone, over memory (-ramtarget, see gateway/ramtarget)
-//	gotgt      the engine of github.com/gostor/gotgt over the same memory (-gotgt, see scripts/bench/gotgt)
-//	tgt-ram    tgtd on a file in the memory file system (-shm), write cache on
-//	URL        -url iscsi://HOST:PORT/IQN/LUN with -pids: anything else that is running
+//	ashlar        "ashlar dev --separate" with an installed cluster's defaults: three chunkservers, three synced replicas
+//	other         the same with the binary of -other, such as an earlier build, and the environment of -other-env
+//	clear         the same without certificates
+//	encrypted     the same with encrypt-data on
+//	tgt-sync      tgtd on a local file, write cache off: fdatasync after each write, one copy
+//	tgt-wb        tgtd on a local file, tgt's default: a write is done when it is in the page cache
+//	ram           the gateway's engine alone, over memory (-ramtarget, see gateway/ramtarget)
+//	gotgt         the engine of github.com/gostor/gotgt over the same memory (-gotgt, see scripts/bench/gotgt)
+//	tgt-ram       tgtd on a file in the memory file system (-shm), write cache on
+//	gateway       the gateway's engine on the volume of a cluster like that of ashlar
+//	gotgt-volume  the engine of gotgt on the same volume (-gotgt-volume, see gateway/gotgt/example)
+//	URL           -url iscsi://HOST:PORT/IQN/LUN with -pids: anything else that is running
 //
 // Workloads are named by access (s sequential, r random), direction, block size and queue depth. So rw4k-q32 is 4 KiB
 // random writes with 32 outstanding on one session. Each runs for -ramp and then -seconds. A round runs all workloads
@@ -27,11 +29,12 @@
 //	-cold    one pass after a restart, with the target's files evicted from the page cache
 //	-busy    beside a neighbour: a second volume with 4 sessions of 32 writes of 1 MiB. sw1m-s4q32-neighbour is that alone
 //	-1gbit   on a network like 1 Gbit/s Ethernet: the loopback device of a network namespace, limited with tc; needs root
-//	-large   with the smallest cache of extent maps, as on a disk whose maps do not fit in memory; see "make bench-large"
+//	-large   with the smallest cache of extent maps, as on a disk whose maps do not fit in memory; see "make bench NAME=large"
 //	-9disks  on a new cluster with nine chunkservers, in which fewer writes share a sync or a message
 //
-// -engine measures the last three with workloads of their own; "make bench-engine" builds their programs. A target
-// that dies has no results for the remaining workloads, and the run continues.
+// -engine measures the targets from ram to gotgt-volume with workloads of their own, and adds a table in Markdown.
+// "make bench NAME=engine" builds their programs. It needs root, because gotgt runs only in a network namespace. If gotgt
+// dies, it has no results for the remaining workloads of that round, and the run continues.
 //
 // The generator is this process. It is not the fastest; -load PROGRAM uses another one, which is called for each workload as
 //
@@ -59,7 +62,12 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 )
+
+// engineTargets are the default targets of -engine.
+const engineTargets = "ram,tgt-ram,gotgt,gateway,gotgt-volume"
 
 // options are the flags.
 type options struct {
@@ -82,6 +90,11 @@ type options struct {
 	rounds    int
 	keep      bool
 	filled    bool
+
+	engine      bool
+	gotgtVolume string
+	// cluster is not a flag. It has the shared volume while measureAll measures the targets on it.
+	cluster *cluster.Cluster
 }
 
 func main() {
@@ -111,9 +124,10 @@ func parse(args []string) (options, error) {
 	f.StringVar(&opt.otherEnv, "other-env", "", "environment of the target other: NAME=VALUE, separated by spaces")
 	f.StringVar(&opt.dir, "dir", "bin/bench", "folder for data, on the disk to measure; removed at the end")
 	targets := f.String("targets", "", "targets to measure (default: ashlar,tgt-sync)")
-	engine := f.Bool("engine", false, "measure engines over memory: ram,tgt-ram,gotgt")
+	f.BoolVar(&opt.engine, "engine", false, "measure iSCSI engines over memory and on a volume: "+engineTargets)
 	f.StringVar(&opt.ramtarget, "ramtarget", "bin/ramtarget", "the program of target ram")
 	f.StringVar(&opt.gotgt, "gotgt", "bin/gotgt", "the program of target gotgt")
+	f.StringVar(&opt.gotgtVolume, "gotgt-volume", "bin/gotgt-volume", "the program of target gotgt-volume")
 	f.StringVar(&opt.shm, "shm", "/dev/shm", "a memory file system, for target tgt-ram")
 	f.StringVar(&opt.load, "load", "", "another load generator (default: this process)")
 	names := f.String("workloads", "", "only these workloads, comma separated (default: all)")
@@ -130,10 +144,10 @@ func parse(args []string) (options, error) {
 		return opt, err
 	}
 	all := workloads
-	if *engine {
+	if opt.engine {
 		all = engineWorkloads
 	}
-	opt.setDefaults(*engine, targets)
+	opt.setDefaults(targets)
 	opt.size <<= 20
 	opt.seconds = time.Duration(*sec * float64(time.Second))
 	opt.ramp = time.Duration(*ramp * float64(time.Second))
@@ -159,16 +173,16 @@ func parse(args []string) (options, error) {
 }
 
 // setDefaults sets the targets and the size that the flags leave open.
-func (o *options) setDefaults(engine bool, targets *string) {
+func (o *options) setDefaults(targets *string) {
 	if *targets == "" {
 		*targets = "ashlar,tgt-sync"
-		if engine {
-			*targets = "ram,tgt-ram,gotgt"
+		if o.engine {
+			*targets = engineTargets
 		}
 	}
 	if o.size == 0 {
 		o.size = 1024
-		if engine {
+		if o.engine {
 			o.size = 256
 		}
 	}
@@ -216,6 +230,26 @@ func bench(ctx context.Context, opt options, w io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+	all, err := measureAll(ctx, opt, f)
+	if err != nil {
+		return err
+	}
+	if err := table(w, opt, all); err != nil {
+		return err
+	}
+	if opt.engine {
+		markdownTable(w, opt, all)
+	}
+	for _, r := range all {
+		if r.Errors > 0 {
+			return fmt.Errorf("%s %s: %d errors: %q", r.Target, r.Workload, r.Errors, r.FirstErrors)
+		}
+	}
+	return nil
+}
+
+// measureRounds measures the targets in each round, in alternating order, and appends each result to results.
+func measureRounds(ctx context.Context, opt options, results io.Writer) ([]result, error) {
 	var all []result
 	for round := 1; round <= opt.rounds; round++ {
 		order := slices.Clone(opt.targets)
@@ -228,30 +262,22 @@ func bench(ctx context.Context, opt options, w io.Writer) (err error) {
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(os.Stderr, "round %d %-9s %-20s %9.0f IOPS %8.1f MB/s p50 %7.0f us p99 %8.0f us cpu %5.0f us/io errors %d\n",
+				fmt.Fprintf(os.Stderr, "round %d %-12s %-20s %9.0f IOPS %8.1f MB/s p50 %7.0f us p99 %8.0f us cpu %5.0f us/io errors %d\n",
 					r.Round, r.Target, r.Workload, r.IOPS, r.MBps, r.P50Micros, r.P99Micros, r.CPUMicros, r.Errors)
-				_, err = f.Write(append(b, '\n'))
+				_, err = results.Write(append(b, '\n'))
 				return err
 			})
 			all = append(all, got...)
-			if err != nil && name == "gotgt" && ctx.Err() == nil { // it panics now and then
-				fmt.Fprintf(os.Stderr, "round %d: gotgt: %v\n", round, err)
+			if err != nil && isGotgt(name) && ctx.Err() == nil { // it panics now and then
+				fmt.Fprintf(os.Stderr, "round %d: %s: %v\n", round, name, err)
 				continue
 			}
 			if err != nil {
-				return fmt.Errorf("%s: %w", name, err)
+				return nil, fmt.Errorf("%s: %w", name, err)
 			}
 		}
 	}
-	if err := table(w, opt, all); err != nil {
-		return err
-	}
-	for _, r := range all {
-		if r.Errors > 0 {
-			return fmt.Errorf("%s %s: %d errors: %q", r.Target, r.Workload, r.Errors, r.FirstErrors)
-		}
-	}
-	return nil
+	return all, nil
 }
 
 // measureTarget starts a target without data, fills its unit, runs all workloads and stops it. So each round begins
@@ -279,7 +305,7 @@ func measureTarget(ctx context.Context, opt options, name string, round int, eac
 	for _, wl := range opt.workloads {
 		r, err := run.measure(ctx, wl)
 		if errors.Is(err, errSkipped) {
-			fmt.Fprintf(os.Stderr, "round %d %-9s %-20s %v\n", round, name, wl.name, err)
+			fmt.Fprintf(os.Stderr, "round %d %-12s %-20s %v\n", round, name, wl.name, err)
 			continue
 		}
 		if err != nil {

@@ -9,13 +9,15 @@ import (
 	"syscall"
 )
 
-// namespaceVar is set in a process that rerunInNamespace has started. Only there may the loopback device be limited.
+// namespaceVar is set in a process that rerunInNamespace has started. Only there may the loopback device be limited,
+// and may gotgt run.
 const namespaceVar = "BENCH_IN_NAMESPACE"
 
 // needsNamespace reports whether the run has to be repeated in a network namespace of its own, and can be.
 func needsNamespace(opt options) bool {
 	slow := slices.ContainsFunc(opt.workloads, func(w workload) bool { return w.condition == slowNetwork })
-	return slow && opt.url == "" && os.Geteuid() == 0 && os.Getenv(namespaceVar) == ""
+	needed := slow || slices.ContainsFunc(opt.targets, isGotgt)
+	return needed && opt.url == "" && os.Geteuid() == 0 && os.Getenv(namespaceVar) == ""
 }
 
 // rerunInNamespace runs this program again, in a new network namespace.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -90,6 +91,9 @@ func table(w io.Writer, opt options, all []result) error {
 		}
 	}
 	for _, name := range opt.targets[1:] {
+		if onSharedVolume(name) != onSharedVolume(opt.targets[0]) { // the ratio would compare the storage, not the engines
+			continue
+		}
 		fmt.Fprintf(tw, "\n%s divided by %s\n\nworkload\tIOPS\tp50\tp99\tCPU\t\n", opt.targets[0], name)
 		for _, wl := range opt.workloads {
 			if a, b := seriesOf(all, wl.name, opt.targets[0]), seriesOf(all, wl.name, name); len(a) > 0 && len(b) > 0 {
@@ -144,4 +148,36 @@ func roles(rs series) string {
 		}
 	}
 	return strings.Join(out, ", ")
+}
+
+// engineTitles are the column heads of markdownTable.
+var engineTitles = map[string]string{
+	"ram": "ashlar, memory", "tgt-ram": "tgt, memory", "gotgt": "gotgt, memory", "gateway": "ashlar, volume", "gotgt-volume": "gotgt, volume",
+}
+
+// markdownTable prints the medians of the rounds for the manual, with a column for each target.
+func markdownTable(w io.Writer, opt options, all []result) {
+	head := []string{"workload"}
+	for _, name := range opt.targets {
+		head = append(head, cmp.Or(engineTitles[name], name))
+	}
+	fmt.Fprintf(w, "\n| %s |\n|%s\n", strings.Join(head, " | "), strings.Repeat("---|", len(head)))
+	for _, wl := range opt.workloads {
+		cells := []string{wl.title()}
+		for _, name := range opt.targets {
+			cells = append(cells, markdownCell(wl, seriesOf(all, wl.name, name)))
+		}
+		fmt.Fprintf(w, "| %s |\n", strings.Join(cells, " | "))
+	}
+}
+
+// markdownCell formats the rate and the CPU time per request.
+func markdownCell(wl workload, s series) string {
+	switch {
+	case len(s) == 0:
+		return "no result"
+	case wl.random:
+		return fmt.Sprintf("%.0f IOPS, %.1f µs", s.median(iops), s.median(cpu))
+	}
+	return fmt.Sprintf("%.0f MB/s, %.0f µs", s.median(mbps), s.median(cpu))
 }

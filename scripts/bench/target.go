@@ -50,14 +50,18 @@ func startTarget(ctx context.Context, opt options, name string) (target, error) 
 	case "tgt-ram":
 		return startTGTRAM(ctx, opt)
 	case "ram":
-		return startProgram(ctx, opt, opt.ramtarget, func(port string) []string { return []string{"-listen", "127.0.0.1:" + port} })
+		return startProgram(ctx, opt, opt.ramtarget, "-listen", "-mib", fmt.Sprint(opt.size>>20))
 	case "gotgt":
-		return startProgram(ctx, opt, opt.gotgt, func(port string) []string { return []string{"-port", port} })
+		return startGotgt(ctx, opt, opt.gotgt, "-mib", fmt.Sprint(opt.size>>20))
+	case "gateway":
+		return sharedGateway(opt.cluster), nil
+	case "gotgt-volume":
+		return startGotgtVolume(ctx, opt)
 	case "url":
 		unit, err := parseURL(opt.url)
 		return target{unit: unit, pids: map[string][]int{"target": opt.pids}, stop: func() error { return nil }}, err
 	}
-	return target{}, fmt.Errorf("unknown target %q: use ashlar, other, clear, encrypted, tgt-sync, tgt-wb, ram, tgt-ram or gotgt", name)
+	return target{}, fmt.Errorf("unknown target %q: use ashlar, other, clear, encrypted, tgt-sync, tgt-wb, ram, tgt-ram, gotgt, gateway or gotgt-volume", name)
 }
 
 // startTGT starts tgtd on a file. Its neighbour is another tgtd on the same disk.

@@ -51,6 +51,27 @@ func (w workload) under(c condition, baseline string) workload {
 	return w
 }
 
+// title describes the workload in the words of the manual.
+func (w workload) title() string {
+	size := fmt.Sprint(w.block/kib, " KiB")
+	if w.block >= mib {
+		size = fmt.Sprint(w.block/mib, " MiB")
+	}
+	access := "sequential"
+	if w.random {
+		access = "random"
+	}
+	direction := "read"
+	if w.write {
+		direction = "write"
+	}
+	depth := fmt.Sprint("queue depth ", w.depth)
+	if w.sessions > 1 {
+		depth = fmt.Sprintf("%d sessions at %s", w.sessions, depth)
+	}
+	return fmt.Sprintf("%s %s %s, %s", size, access, direction, depth)
+}
+
 // neighbourLoad is what a busy neighbour does.
 var neighbourLoad = sequentialIO("sw1m-s4q32-neighbour", mib, 4, 32).under(onNeighbour, "")
 
@@ -78,7 +99,7 @@ var workloads = []workload{
 	randomIO("rw4k-q32-9disks", 4*kib, 1, 32).under(nineDisks, "rw4k-q32"),
 }
 
-// engineWorkloads are the workloads for targets over memory.
+// engineWorkloads are the workloads of -engine.
 var engineWorkloads = []workload{
 	randomIO("rw4k-q1", 4*kib, 1, 1),
 	randomIO("rr4k-q1", 4*kib, 1, 1),

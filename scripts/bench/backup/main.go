@@ -1,6 +1,6 @@
 // Command backup measures backups, restores, exports, imports and moves on this machine.
 //
-//	go run ./scripts/bench/backup [flags]          make bench-backup ARGS="-other OLD-BINARY"
+//	go run ./scripts/bench/backup [flags]          make bench NAME=backup ARGS="-other OLD-BINARY"
 //
 // Each part starts its own "ashlar dev --separate". The S3 server is versitygw on the same disk. The data alternates
 // between a random MiB and one of text, and no block occurs twice.

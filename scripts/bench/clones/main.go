@@ -1,6 +1,6 @@
 // Command clones measures many clones of one image, on this machine.
 //
-//	go run ./scripts/bench/clones [flags]          make bench-clones ARGS="-gib 1"
+//	go run ./scripts/bench/clones [flags]          make bench NAME=clones ARGS="-gib 1"
 //
 // It starts "ashlar dev --separate", imports an image without zeroes, and clones its snapshot. Each clone gets random writes.
 // Then it measures 4 KiB at depth 32 alternately with volumes without a base: one clone, and all clones together. Reads are

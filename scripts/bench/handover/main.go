@@ -1,6 +1,6 @@
 // Command handover measures the pause of a gateway handover as hosts see it.
 //
-//	go run ./scripts/bench/handover [flags]          make bench-handover ARGS="-rounds 20 -cases load"
+//	go run ./scripts/bench/handover [flags]          make bench NAME=handover ARGS="-rounds 20 -cases load"
 //
 // It starts "ashlar dev --separate" and sends SIGHUP to its gateway, again and again. One host writes 4 KiB at depth 1 all the time.
 // The pause of a handover is the longest gap between two of its completions, from the SIGHUP until 100 ms after every busy host has

@@ -1,6 +1,6 @@
 // Command rebuild measures how fast a replaced disk is rebuilt, and what that costs a host, on this machine.
 //
-//	go run ./scripts/bench/rebuild [flags]          make bench-rebuild ARGS="-binary OTHER"
+//	go run ./scripts/bench/rebuild [flags]          make bench NAME=rebuild ARGS="-binary OTHER"
 //
 // It measures the disk's sequential rate, starts "ashlar dev --separate" with three chunkservers, and fills a volume. For
 // each row it kills the third chunkserver and restarts it with an empty directory. A rebuild lasts from its first

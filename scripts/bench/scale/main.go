@@ -1,6 +1,6 @@
 // Command scale measures a cluster with many volumes and many hosts on this machine.
 //
-//	go run ./scripts/bench/scale [flags]          make bench-scale ARGS="-volumes 1000 -sessions 500"
+//	go run ./scripts/bench/scale [flags]          make bench NAME=scale ARGS="-volumes 1000 -sessions 500"
 //
 // It starts "ashlar dev --separate" with one gateway, three chunkservers and one metaserver. For each number of volumes, a tenth as many
 // targets with ten LUNs each, it has a row:

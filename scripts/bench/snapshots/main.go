@@ -1,6 +1,6 @@
 // Command snapshots measures the pause that a snapshot's write barrier causes and the cost of snapshots, on this machine.
 //
-//	go run ./scripts/bench/snapshots [flags]          make bench-snapshots ARGS="-volumes 1,16"
+//	go run ./scripts/bench/snapshots [flags]          make bench NAME=snapshots ARGS="-volumes 1,16"
 //
 // It starts "ashlar dev --separate" with two gateways, two metaservers and three chunkservers.
 //
