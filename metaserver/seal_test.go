@@ -72,7 +72,7 @@ func TestEverySealedFieldIsResealed(t *testing.T) {
 			return err
 		}
 		source := string(must(os.ReadFile(path))(t))
-		if calls := strings.Count(source, ".Seal(") - strings.Count(source, ".Seal()"); calls != len(sealCalls[path]) {
+		if calls := strings.Count(source, ".Seal("); calls != len(sealCalls[path]) {
 			t.Errorf("%s seals %d fields: describe each in a seal.Table of sealedTables, store one in addSecrets, and list it in sealCalls", path, calls)
 		}
 		return nil

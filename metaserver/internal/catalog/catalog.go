@@ -76,7 +76,7 @@ type Options struct {
 	Revision int64
 	// Replicas reads the state of copysets after a metadata restore. If it is nil, volumes are not reconciled.
 	Replicas Replicas
-	// Fences stores and reads the marks of inbound volumes. It may be nil if there are none.
+	// Fences stores and reads the flags of inbound volumes. It may be nil if there are none.
 	Fences snapshots.Fences
 	// Counter counts the space of versions. It may be nil.
 	Counter *snapshots.SpaceCounter

@@ -174,12 +174,12 @@ func (in *Inbound) AdmitStandby(v *VolumeRecord) error {
 	return in.cat.Admit(v, OpBecomeStandby)
 }
 
-// Mark stores a mark in all copysets of a volume.
-func (in *Inbound) Mark(ctx context.Context, v *VolumeRecord, m snapshots.Mark) error {
+// StoreFlag stores an inbound flag in all copysets of a volume.
+func (in *Inbound) StoreFlag(ctx context.Context, v *VolumeRecord, flag snapshots.InboundFlag) error {
 	if in.cat.o.Fences == nil {
 		return errors.New("this metaserver has no connection to the copysets")
 	}
-	_, err := snapshots.ExchangeMark(ctx, in.cat.o.Fences, v.copysets(), v.CopyID(), v.Access, m)
+	_, err := snapshots.ExchangeInboundFlag(ctx, in.cat.o.Fences, v.copysets(), v.CopyID(), v.Access, flag)
 	return err
 }
 

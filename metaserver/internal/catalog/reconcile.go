@@ -76,7 +76,7 @@ func (rc *Reconciler) reconcile(ctx context.Context, id layout.VolumeID, s *surv
 			}
 		}
 		r.base()
-		if err := r.inbound(ctx, s.completeMarks); err != nil {
+		if err := r.inbound(ctx, s.completeFlags); err != nil {
 			return err
 		}
 		r.next.Clone.Lost = r.states.Lost(0)

@@ -323,7 +323,7 @@ var errChanged = errors.New("the volume has changed during the comparison")
 // attempt reconciles the pending volumes, and reports whether none of them has failed.
 func (rc *Reconciler) attempt(ctx context.Context, s *survey, pending []*VolumeRecord) bool {
 	rc.ask(ctx, s, pending)
-	s.completeMarks = sync.OnceValues(func() (map[uint64]bool, error) { return rc.completeMarks(ctx, s.inv) })
+	s.completeFlags = sync.OnceValues(func() (map[uint64]bool, error) { return rc.completeFlags(ctx, s.inv) })
 	errs := make([]error, len(pending))
 	var g errgroup.Group
 	g.SetLimit(reconcileConcurrency)

@@ -28,8 +28,8 @@ type survey struct {
 	copies    map[layout.VolumeID][]layout.VolumeID
 	// pools has the reason why the reports of a pool are incomplete, or nil.
 	pools map[string]error
-	// completeMarks calls Reconciler.completeMarks at most once.
-	completeMarks func() (map[uint64]bool, error)
+	// completeFlags calls Reconciler.completeFlags at most once.
+	completeFlags func() (map[uint64]bool, error)
 }
 
 func newSurvey() survey {

@@ -157,7 +157,7 @@ func (vs *Volumes) load(ctx context.Context) error {
 // put adds a volume's record to x, in either the volume table or the trash table, and removes it from the other.
 func (vs *Volumes) put(x *metastore.Tx, v *VolumeRecord) {
 	id := key(uint64(v.ID))
-	v.Clone.Seal()
+	v.Clone.DisguiseAsImport()
 	if v.Move.Running() && (v.Deleting || v.Trash != nil && !v.reconciling()) {
 		vs.cat.Moves.abandon(x, v, MoveCanceled, "")
 	}

@@ -90,8 +90,8 @@ type Maintainer struct {
 	log       *zap.Logger
 
 	// Owned by Run.
-	marks        []revisionMark // of the last minutes, oldest first
-	inUse        int64          // the smallest content size since the last compaction
+	samples      []revisionSample // of the last minutes, oldest first
+	inUse        int64            // the smallest content size since the last compaction
 	compacted    int64
 	resting      time.Time // until when nothing is compacted because of its age
 	defragmented time.Time
@@ -102,8 +102,8 @@ type Maintainer struct {
 	full    time.Time // when the alarm was first seen; zero if there is none
 }
 
-// revisionMark is etcd's revision at a point in time.
-type revisionMark struct {
+// revisionSample is etcd's revision at a point in time.
+type revisionSample struct {
 	at       time.Time
 	revision int64
 }
@@ -256,22 +256,22 @@ func (u *Maintainer) compact(ctx context.Context, now time.Time, revision int64)
 	if u.inUse == 0 || inUse < u.inUse {
 		u.inUse = inUse
 	}
-	if n := len(u.marks); revision < u.compacted || n > 0 && revision < u.marks[n-1].revision { // etcd was restored from a backup
+	if n := len(u.samples); revision < u.compacted || n > 0 && revision < u.samples[n-1].revision { // etcd was restored from a backup
 		u.compacted = 0
-		u.marks = nil
+		u.samples = nil
 	}
 	upTo := int64(0)
-	for len(u.marks) > 0 && now.Sub(u.marks[0].at) >= historyKept && now.After(u.resting) {
-		upTo = u.marks[0].revision
-		u.marks = u.marks[1:]
+	for len(u.samples) > 0 && now.Sub(u.samples[0].at) >= historyKept && now.After(u.resting) {
+		upTo = u.samples[0].revision
+		u.samples = u.samples[1:]
 	}
 	if inUse-u.inUse > compactGrowth || full {
 		upTo = revision
 		u.inUse = 0
-		u.marks = nil
+		u.samples = nil
 	}
-	if n := len(u.marks); n == 0 || now.Sub(u.marks[n-1].at) >= historyKept/5 {
-		u.marks = append(u.marks, revisionMark{now, revision})
+	if n := len(u.samples); n == 0 || now.Sub(u.samples[n-1].at) >= historyKept/5 {
+		u.samples = append(u.samples, revisionSample{now, revision})
 	}
 	if upTo <= u.compacted {
 		return

@@ -17,7 +17,7 @@ const autoCompactMax = 3 * time.Hour
 // deniedRights records what etcd has denied to the metaserver's user.
 type deniedRights struct {
 	// wanted is the oldest denied compaction that etcd has not made by itself. It is zero while compaction is allowed.
-	wanted revisionMark
+	wanted revisionSample
 	// overdue is set if etcd does not compact itself.
 	overdue          bool
 	defragmentDenied bool
@@ -36,11 +36,11 @@ func (u *Maintainer) afterCompact(ctx context.Context, now time.Time, revision i
 	switch {
 	case denied(err):
 		if r.wanted.revision == 0 || r.wanted.revision > revision || u.gone(ctx, r.wanted.revision-1) {
-			r.wanted = revisionMark{now, revision}
+			r.wanted = revisionSample{now, revision}
 		}
 		r.overdue = !u.gone(ctx, 1) || now.Sub(r.wanted.at) >= autoCompactMax
 	case err == nil || errors.Is(err, rpctypes.ErrCompacted):
-		r.wanted = revisionMark{}
+		r.wanted = revisionSample{}
 		r.overdue = false
 	}
 }

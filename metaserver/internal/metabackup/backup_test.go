@@ -95,7 +95,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 	h, n, err := Check(&b)
 	want := header
-	want.Mark, want.Format = fileMark, format
+	want.Magic, want.Format = fileMagic, format
 	if h != want || n != 20 || err != nil {
 		t.Errorf("%+v %d %v", h, n, err)
 	}

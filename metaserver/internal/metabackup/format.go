@@ -21,12 +21,12 @@ import (
 // format is the version of the file that this package reads and writes.
 const format = 1
 
-// fileMark is the value that identifies the first line.
-const fileMark = "records"
+// fileMagic is the value that identifies the first line.
+const fileMagic = "records"
 
 // Header is the first line of a backup. It identifies the cluster, and the time and revision of its metadata.
 type Header struct {
-	Mark   string `json:"ashlar"`
+	Magic  string `json:"ashlar"`
 	Format int    `json:"format"`
 	// Cluster is the cluster's id in hexadecimal digits, Name its name in etcd.
 	Cluster string `json:"cluster"`

@@ -46,11 +46,11 @@ func NewReader(r io.Reader) (*Reader, error) {
 	}
 	b.sums = newSums(line)
 	var first struct { // the other fields of a newer format may be of other types
-		Mark   string `json:"ashlar"`
+		Magic  string `json:"ashlar"`
 		Format int    `json:"format"`
 	}
 	switch err := json.Unmarshal(line, &first); {
-	case err != nil || first.Mark != fileMark:
+	case err != nil || first.Magic != fileMagic:
 		return nil, noBackup(&DamagedError{Err: err})
 	case first.Format != format:
 		return nil, &VersionError{Found: first.Format}

@@ -50,13 +50,13 @@ type Writer struct {
 	count int
 }
 
-// NewWriter writes the header, after setting its Mark and Format.
+// NewWriter writes the header, after setting its Magic and Format.
 func NewWriter(w io.Writer, h Header) (*Writer, error) {
 	z, err := gzip.NewWriterLevel(w, gzip.BestSpeed)
 	if err != nil {
 		return nil, err
 	}
-	h.Mark, h.Format = fileMark, format
+	h.Magic, h.Format = fileMagic, format
 	first, err := json.Marshal(h)
 	if err != nil {
 		return nil, err

@@ -31,8 +31,8 @@ const termBits = 28
 type Exports struct {
 	log  *zap.Logger
 	kick chan struct{}
-	// sealed has the grants that could not be unsealed, so that each is logged once. Only Run uses it.
-	sealed map[string]bool
+	// unreadable has the grants that could not be unsealed, so that each is logged once. Only Run uses it.
+	unreadable map[string]bool
 	// recheck names the targets whose messages depend on more than the catalog: those with redirects, or with a grant that
 	// could not be unsealed. Only Run uses it.
 	recheck []string
@@ -68,7 +68,7 @@ type step struct {
 // NewExports returns an Exports without a set. Changed may be called from now on.
 func NewExports(log *zap.Logger) *Exports {
 	e := &Exports{
-		log: log, kick: make(chan struct{}, 1), sealed: map[string]bool{},
+		log: log, kick: make(chan struct{}, 1), unreadable: map[string]bool{},
 		volumes: map[layout.VolumeID]*catalog.VolumeRecord{}, uses: map[layout.CopysetID]int{}, planned: map[layout.CopysetID]int{},
 	}
 	e.mu.next, e.mu.news = make(chan struct{}), make(chan struct{})
@@ -260,11 +260,11 @@ func (e *Exports) target(p *clusterview.View, cat *catalog.Catalog, t *catalog.T
 		o, err := cat.Targets.OpenGrant(t.IQN, g)
 		at := t.IQN + " " + g.Name
 		if err != nil {
-			if !e.sealed[at] {
+			if !e.unreadable[at] {
 				e.log.Error("an initiator is not exported because its secret cannot be unsealed",
 					zap.String("target", t.IQN), zap.String("initiator", g.Name), zap.Error(err))
 			}
-			e.sealed[at] = true
+			e.unreadable[at] = true
 			continue
 		}
 		out.Initiators = append(out.Initiators, &metav1.Initiator{

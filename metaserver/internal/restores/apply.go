@@ -132,8 +132,8 @@ func (m *Manager) prepareApply(ctx context.Context, j *jobs.Job) error {
 		return err
 	}
 	err = each(ctx, volumes, func(ctx context.Context, v *catalog.VolumeRecord) error {
-		if mark := max(v.Clone.Inbound.Mark, s.Superseding); mark != 0 {
-			if err := m.volumes.Mark(ctx, v, snapshots.Mark{Number: mark}); err != nil {
+		if flag := max(v.Clone.Inbound.FlagNumber, s.Superseding); flag != 0 {
+			if err := m.volumes.StoreFlag(ctx, v, snapshots.InboundFlag{Number: flag}); err != nil {
 				return err
 			}
 		}
@@ -180,9 +180,9 @@ func (m *Manager) open(ctx context.Context, j *jobs.Job) (volumes []*catalog.Vol
 			return err
 		}
 		next := s.clone()
-		if s.Mark != 0 { // a promotion was abandoned, and may have marked some volumes complete
+		if s.FlagNumber != 0 { // a promotion was abandoned, and may have flagged some volumes complete
 			next.Superseding = m.o.Catalog.Snapshots.Number(x)
-			next.Mark = 0
+			next.FlagNumber = 0
 		}
 		err := m.changeParts(x, j, func(i int, p *part) {
 			b := &next.Members[i]
@@ -287,11 +287,11 @@ func (m *Manager) commit(ctx context.Context, j *jobs.Job) error {
 	if err := m.read(func() error { _, _, err := m.fromJob(j); return err }); err != nil {
 		return err
 	}
-	sealed, err := m.seal(ctx, j)
+	fenced, err := m.fenceWrites(ctx, j)
 	if err != nil {
 		return err
 	}
-	cut, err := m.takeSnapshot(ctx, sealed, "standby-"+j.Backup, snapshots.StandbyCall)
+	cut, err := m.takeSnapshot(ctx, fenced, "standby-"+j.Backup, snapshots.StandbyCall)
 	if err != nil {
 		return err
 	}
@@ -306,12 +306,12 @@ func (m *Manager) commit(ctx context.Context, j *jobs.Job) error {
 		for i, v := range volumes {
 			b, p := &next.Members[i], decode[part](j.Parts[i].Data)
 			m.follow(x, v, b, p.Name, renamed)
-			if b.Applied.Backup.ID == "" && v.Clone.Inbound.Mark != 0 {
+			if b.Applied.Backup.ID == "" && v.Clone.Inbound.FlagNumber != 0 {
 				m.recordOrigin(then, s.Repository, v.ID, p.Backup, 0) // frees the base of the backups from before the failback
 			}
 			b.Applied = applied{Cut: cut, Backup: p.Backup, TakenUnixMs: p.TakenUnixMs, Salvage: p.Salvage}
 			b.Base = applied{}
-			b.CleanAt = sealed[i].Access
+			b.CleanAt = fenced[i].Access
 		}
 		next.Job = 0
 		m.put(x, next)

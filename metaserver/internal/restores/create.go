@@ -174,7 +174,7 @@ func (m *Manager) takeOver(x *metastore.Tx, s *standby, v *catalog.VolumeRecord,
 		own := local[family]
 		own.Adopting = m.o.Catalog.Snapshots.Number(x)
 		s.Members = append(s.Members, own)
-		next.Clone.Inbound = snapshots.Inbound{Kind: snapshots.InboundStandby, Owner: s.ID, Mark: own.Adopting}
+		next.Clone.Inbound = snapshots.Inbound{Kind: snapshots.InboundStandby, Owner: s.ID, FlagNumber: own.Adopting}
 		next.Clone.Work.StartedUnixMs = time.Now().UnixMilli()
 		next.Promotion = catalog.Promotion{}
 		m.volumes.Fence(x, &next)

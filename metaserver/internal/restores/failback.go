@@ -171,7 +171,7 @@ func (m *Manager) adopt(ctx context.Context, s *standby) error {
 		return err
 	}
 	return m.change(ctx, s, func(x *metastore.Tx, next *standby, all []*catalog.VolumeRecord) error {
-		mark := m.o.Catalog.Snapshots.Number(x)
+		flag := m.o.Catalog.Snapshots.Number(x)
 		then := x.Then()
 		for k, i := range indexes {
 			b := &next.Members[i]
@@ -188,7 +188,7 @@ func (m *Manager) adopt(ctx context.Context, s *standby) error {
 			b.Adopting = 0
 			b.CleanAt = volumes[k].Access
 			b.Applied = applied{Cut: cut, TakenUnixMs: r.CreatedUnixMs, Salvage: v.Salvage.Number}
-			v.Clone.Inbound.Mark = mark
+			v.Clone.Inbound.FlagNumber = flag
 			m.volumes.Put(x, &v)
 		}
 		return nil

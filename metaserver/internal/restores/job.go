@@ -47,9 +47,9 @@ type progress struct {
 	Pruned      bool  `json:"pruned,omitempty"`
 	// AsOfUnixMs is as in Request.
 	AsOfUnixMs int64 `json:"as_of_unix_ms,omitempty"`
-	// Opened means that the fence before the job's writes has been started, and Sealed that after them.
-	Opened bool `json:"opened,omitempty"`
-	Sealed bool `json:"sealed,omitempty"`
+	// Opened means that the fence before the job's writes has been started, and WritesFenced that after them.
+	Opened       bool `json:"opened,omitempty"`
+	WritesFenced bool `json:"sealed,omitempty"`
 }
 
 // encode returns the JSON of a part or a progress.
@@ -160,17 +160,17 @@ func (m *Manager) allWritten(j *jobs.Job) (all []*catalog.VolumeRecord, err erro
 	return all, nil
 }
 
-// seal fences the volumes of a job whose writes are done, and returns them.
-func (m *Manager) seal(ctx context.Context, j *jobs.Job) (all []*catalog.VolumeRecord, err error) {
+// fenceWrites fences the volumes of a job whose writes are done, and returns them.
+func (m *Manager) fenceWrites(ctx context.Context, j *jobs.Job) (all []*catalog.VolumeRecord, err error) {
 	err = m.update(ctx, func(x *metastore.Tx) error {
 		p := decode[progress](m.o.Jobs.Job(j.ID).Data)
-		if all, err = m.allWritten(j); err != nil || p.Sealed {
+		if all, err = m.allWritten(j); err != nil || p.WritesFenced {
 			return err
 		}
 		for _, v := range all {
 			m.volumes.Fence(x, v)
 		}
-		p.Sealed = true
+		p.WritesFenced = true
 		return m.o.Jobs.Change(x, j.ID, func(j *jobs.Job) { j.Data = encode(p) })
 	})
 	if err != nil {
@@ -200,22 +200,22 @@ func (m *Manager) fenced(ctx context.Context, volumes []*catalog.VolumeRecord) (
 	return now, nil
 }
 
-// markComplete stores in the copysets that volumes have their final content.
-func (m *Manager) markComplete(ctx context.Context, volumes []*catalog.VolumeRecord) error {
-	mark := snapshots.Mark{Complete: true}
+// flagComplete stores in the copysets that volumes have their final content.
+func (m *Manager) flagComplete(ctx context.Context, volumes []*catalog.VolumeRecord) error {
+	flag := snapshots.InboundFlag{Complete: true}
 	err := m.update(ctx, func(x *metastore.Tx) error {
-		mark.Number = m.o.Catalog.Snapshots.Number(x)
+		flag.Number = m.o.Catalog.Snapshots.Number(x)
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	return m.mark(ctx, volumes, mark)
+	return m.storeFlag(ctx, volumes, flag)
 }
 
-// mark stores a mark in all copysets of some volumes.
-func (m *Manager) mark(ctx context.Context, volumes []*catalog.VolumeRecord, mark snapshots.Mark) error {
-	return each(ctx, volumes, func(ctx context.Context, v *catalog.VolumeRecord) error { return m.volumes.Mark(ctx, v, mark) })
+// storeFlag stores an inbound flag in all copysets of some volumes.
+func (m *Manager) storeFlag(ctx context.Context, volumes []*catalog.VolumeRecord, flag snapshots.InboundFlag) error {
+	return each(ctx, volumes, func(ctx context.Context, v *catalog.VolumeRecord) error { return m.volumes.StoreFlag(ctx, v, flag) })
 }
 
 // recordOrigin records the backup from which a volume continues, and the snapshot with that content, if any.

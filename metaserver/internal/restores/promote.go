@@ -30,7 +30,7 @@ func (m *Manager) promotable(s *standby) ([]*snapshots.Record, error) {
 		switch {
 		case out[i] != nil || b.Adopting != 0:
 			some = true
-		case v == nil || b.Applied.Cut != 0 || v.Clone.Inbound.Mark != 0:
+		case v == nil || b.Applied.Cut != 0 || v.Clone.Inbound.FlagNumber != 0:
 			return nil, apierr.New(apierr.Precondition, "standby %s has no complete copy of its volumes: wait until it has applied a backup (ashlar standby list)", m.label(s))
 		}
 	}
@@ -179,7 +179,7 @@ func (m *Manager) rewind(ctx context.Context, s *standby) error {
 			next.Promoting = ""
 			return nil //nolint:nilerr // as in fenceForPromotion
 		}
-		next.Promoting, next.Mark = rewinding, m.o.Catalog.Snapshots.Number(x)
+		next.Promoting, next.FlagNumber = rewinding, m.o.Catalog.Snapshots.Number(x)
 		for i, v := range volumes {
 			if s.Members[i].clean(v) {
 				continue
@@ -232,10 +232,10 @@ func (m *Manager) release(ctx context.Context, s *standby) error {
 		return nil
 	})
 	if err == nil {
-		err = m.mark(ctx, volumes, snapshots.Mark{Number: s.Mark})
+		err = m.storeFlag(ctx, volumes, snapshots.InboundFlag{Number: s.FlagNumber})
 	}
 	if err == nil {
-		err = m.mark(ctx, volumes, snapshots.Mark{Number: s.Mark, Complete: true})
+		err = m.storeFlag(ctx, volumes, snapshots.InboundFlag{Number: s.FlagNumber, Complete: true})
 	}
 	if err != nil {
 		return err
@@ -261,7 +261,7 @@ func (m *Manager) release(ctx context.Context, s *standby) error {
 func (m *Manager) promotedRecord(v *catalog.VolumeRecord, b *member, p catalog.Promotion) *catalog.VolumeRecord {
 	next := *v
 	s := &next.Clone
-	s.Unseal()
+	s.EndInbound()
 	s.Rollbacks++ // gateways notify the hosts that the content has changed
 	if r := m.snapshot(v.ID, b.Applied.Cut); r != nil && b.Applied.Backup.ID != "" && r.Cut > s.Replaced.Number {
 		s.Replaced = snapshots.Replacement{Number: r.Cut, Ranges: r.Ranges}

@@ -141,7 +141,7 @@ func (m *Manager) fail(ctx context.Context, j *jobs.Job, why string) error {
 
 // complete makes the volumes of a restore usable. An *apierr.Error means that they never can be.
 func (m *Manager) complete(ctx context.Context, j *jobs.Job) error {
-	volumes, err := m.seal(ctx, j)
+	volumes, err := m.fenceWrites(ctx, j)
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (m *Manager) complete(ctx context.Context, j *jobs.Job) error {
 	if err != nil {
 		return err
 	}
-	if err := m.markRestored(ctx, volumes); err != nil {
+	if err := m.traceRestored(ctx, volumes); err != nil {
 		return err
 	}
 	err = m.update(ctx, func(x *metastore.Tx) error {
@@ -178,8 +178,8 @@ func (m *Manager) complete(ctx context.Context, j *jobs.Job) error {
 	return err
 }
 
-// markRestored stores the end of a restore in the copysets, for a later salvage or metadata restore.
-func (m *Manager) markRestored(ctx context.Context, volumes []*catalog.VolumeRecord) error {
+// traceRestored stores the end of a restore in the copysets, for a later salvage or metadata restore.
+func (m *Manager) traceRestored(ctx context.Context, volumes []*catalog.VolumeRecord) error {
 	if err := m.traceContinued(ctx, volumes); err != nil {
 		return err
 	}
@@ -189,20 +189,20 @@ func (m *Manager) markRestored(ctx context.Context, volumes []*catalog.VolumeRec
 	if err != nil {
 		return err
 	}
-	return m.markComplete(ctx, volumes)
+	return m.flagComplete(ctx, volumes)
 }
 
-// releaseRestored adds to x that a volume becomes usable after markRestored.
+// releaseRestored adds to x that a volume becomes usable after traceRestored.
 func (m *Manager) releaseRestored(x *metastore.Tx, v *catalog.VolumeRecord) {
 	next := *v
-	next.Clone.Unseal()
+	next.Clone.EndInbound()
 	next.Clone.Replaced = m.replacement(v)
 	m.volumes.Put(x, &next)
 }
 
 // abandon deletes the volumes of a restore that has not succeeded.
 //
-// After a metadata restore, their marks may show that it has. The volumes with the mark are usable by then. The others of
+// After a metadata restore, their flags may show that it has. The volumes with the flag are usable by then. The others of
 // the group are complete too, and become usable here.
 func (m *Manager) abandon(ctx context.Context, j *jobs.Job) error {
 	var left []*catalog.VolumeRecord
@@ -222,7 +222,7 @@ func (m *Manager) abandon(ctx context.Context, j *jobs.Job) error {
 	if err != nil || !succeeded {
 		return err
 	}
-	if err := m.markRestored(ctx, left); err != nil {
+	if err := m.traceRestored(ctx, left); err != nil {
 		return err
 	}
 	return m.update(ctx, func(x *metastore.Tx) error {

@@ -55,9 +55,9 @@ type standby struct {
 	// Promoting is empty until a promotion starts. Era is the highest one of the volumes' access generations then.
 	Promoting phase  `json:"promoting,omitempty"`
 	Era       uint64 `json:"era,omitempty"`
-	// Mark is the number of the promotion's snapshots.Mark. It is the same in each attempt to store that.
-	Mark uint64 `json:"mark,omitempty"`
-	// Superseding is the number of an incomplete snapshots.Mark that replaces the marks of an abandoned promotion, or 0.
+	// FlagNumber is the number of the promotion's snapshots.InboundFlag. It is the same in each attempt to store that.
+	FlagNumber uint64 `json:"mark,omitempty"`
+	// Superseding is the number of an incomplete snapshots.InboundFlag that replaces the flags of an abandoned promotion, or 0.
 	Superseding uint64 `json:"superseding,omitempty"`
 	// Call identifies the call that created the standby or, later, that promotes it.
 	Call string `json:"call,omitempty"`
@@ -72,7 +72,7 @@ type member struct {
 	Applied applied `json:"applied,omitzero"`
 	// CleanAt is the access generation at which the volume has the content of Applied, or 0.
 	CleanAt layout.AccessGeneration `json:"clean_at,omitempty"`
-	// Adopting is the volume's Inbound.Mark until a failback has taken the snapshot of its local content, and 0 otherwise.
+	// Adopting is the volume's Inbound.FlagNumber until a failback has taken the snapshot of its local content, and 0 otherwise.
 	Adopting uint64 `json:"adopting,omitempty"`
 	// Base is, until a failback has applied a backup, the last snapshot that equals one. Common means that the followed
 	// cluster has continued from that backup.
@@ -378,7 +378,7 @@ func (m *Manager) repaired(s *standby) *standby {
 		if v == nil || v.Clone.Inbound.Owner != s.ID {
 			continue
 		}
-		if b.Adopting != 0 && b.Adopting != v.Clone.Inbound.Mark { // the failback has written to it since
+		if b.Adopting != 0 && b.Adopting != v.Clone.Inbound.FlagNumber { // the failback has written to it since
 			b.Adopting = 0
 		}
 		if v.Access.Era() > s.Era {
@@ -473,7 +473,7 @@ func (m *Manager) Standbys() (out []*metav1.Standby) {
 func (m *Manager) testClones() map[uint64][]*catalog.VolumeRecord {
 	out := map[uint64][]*catalog.VolumeRecord{}
 	for _, v := range m.volumes.All() {
-		if from := m.volumes.Get(m.o.Catalog.Snapshots.OwnerOf(v.Clone.Origin.Base().Volume)); from != nil && from != v && v.Clone.Origin.Base().Version > from.Clone.Inbound.Mark {
+		if from := m.volumes.Get(m.o.Catalog.Snapshots.OwnerOf(v.Clone.Origin.Base().Volume)); from != nil && from != v && v.Clone.Origin.Base().Version > from.Clone.Inbound.FlagNumber {
 			out[from.Clone.Inbound.Owner] = append(out[from.Clone.Inbound.Owner], v)
 		}
 	}

@@ -105,4 +105,4 @@ func (c *Imports) MoveGrant(id layout.VolumeID, access layout.AccessGeneration) 
 }
 
 // Mover is the initiator id with which a move writes its copy. Release 0.4.0 also used the next lower id.
-const Mover = marker - 1 - grantInitiators
+const Mover = flagInitiator - 1 - grantInitiators

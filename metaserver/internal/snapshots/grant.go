@@ -67,7 +67,7 @@ func (c *Imports) NextGrant(id layout.VolumeID, access layout.AccessGeneration) 
 		n.access = access
 		n.current = 0
 	}
-	out := Grant{Initiator: marker - 1 - layout.InitiatorID(n.current%grantInitiators), Epoch: c.o.Epoch<<grantBits + layout.Epoch(n.all+1), Access: access}
+	out := Grant{Initiator: flagInitiator - 1 - layout.InitiatorID(n.current%grantInitiators), Epoch: c.o.Epoch<<grantBits + layout.Epoch(n.all+1), Access: access}
 	n.all++
 	n.current++
 	g.volumes[id] = n

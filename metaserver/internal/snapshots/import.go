@@ -138,7 +138,7 @@ func (c *Imports) write(ctx context.Context, w *ChunkWrite) (err error) {
 
 // Finish makes an imported volume available to hosts. It does nothing if the volume is not being imported.
 func (c *Imports) Finish(ctx context.Context, id layout.VolumeID) error {
-	marked := c.mark(ctx, id)
+	replaced := c.tryTrace(ctx, id)
 	return c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
 		if v := c.o.Volumes.Get(id); v != nil && v.Work.Kind != WorkImport && v.Inbound.Kind == "" {
 			return nil
@@ -149,15 +149,15 @@ func (c *Imports) Finish(ctx context.Context, id layout.VolumeID) error {
 		}
 		c.o.Snapshots.RaiseNextCut(x, firstNumber+1)
 		v.Work = Work{}
-		v.Replaced = marked
+		v.Replaced = replaced
 		c.o.Volumes.Put(x, id, CloneChange{State: v.CloneState, Fence: true})
 		return nil
 	})
 }
 
-// mark leaves a trace of the end of an import in the logs of all copysets: the DROP of a version that never existed. If
+// tryTrace leaves a trace of the end of an import in the logs of all copysets: the DROP of a version that never existed. If
 // one of them does not respond, the import finishes without it.
-func (c *Imports) mark(ctx context.Context, id layout.VolumeID) Replacement {
+func (c *Imports) tryTrace(ctx context.Context, id layout.VolumeID) Replacement {
 	c.o.Writer.RLock()
 	v, err := c.importing(id)
 	c.o.Writer.RUnlock()
@@ -170,7 +170,7 @@ func (c *Imports) mark(ctx context.Context, id layout.VolumeID) Replacement {
 	return Imported(v.Map)
 }
 
-// Trace sends the DROP that mark describes.
+// Trace sends the DROP that tryTrace describes.
 func (c *Imports) Trace(ctx context.Context, m *layout.Map) error {
 	return askCopysets(ctx, m.Copysets(), reachMax, func(ctx context.Context, in layout.CopysetID) error {
 		return c.o.Copysets.Step(ctx, in, cut.Drop, firstNumber, []layout.VolumeID{m.Volume})

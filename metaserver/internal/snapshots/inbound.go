@@ -30,14 +30,14 @@ type Inbound struct {
 	// Owner is the id of the restore job or of the standby. It is 0 for a standby volume that was found after a
 	// metadata restore, and belongs to no standby.
 	Owner uint64 `json:"owner,omitempty"`
-	// Mark is the number of the volume's last Mark, or a higher number.
-	Mark uint64 `json:"mark,omitempty"`
+	// FlagNumber is the number of the volume's last InboundFlag, or a higher number.
+	FlagNumber uint64 `json:"mark,omitempty"`
 }
 
 // Owns reports whether a snapshot belongs to the volume's standby, which deletes it when it is no longer needed. Nobody
 // else takes snapshots of a standby volume, so that includes those that restored metadata lacked.
 func (in Inbound) Owns(r *Record) bool {
-	return in.Kind == InboundStandby && (strings.HasPrefix(r.Request, StandbyCall) || r.Recovered && r.Cut > in.Mark)
+	return in.Kind == InboundStandby && (strings.HasPrefix(r.Request, StandbyCall) || r.Recovered && r.Cut > in.FlagNumber)
 }
 
 // Refusal returns the error for a call that would use or change the volume.
@@ -54,17 +54,17 @@ func (in Inbound) Refusal(name string) error {
 		"or promote its standby (see ashlar standby list)", name)
 }
 
-// Seal makes an inbound volume look like an import that has failed, unless it is being rolled back. Code that does not
-// know Inbound, also in an older metaserver, then neither writes to the volume nor makes it usable.
-func (s *CloneState) Seal() {
+// DisguiseAsImport makes an inbound volume look like an import that has failed, unless it is being rolled back. Code that
+// does not know Inbound, also in an older metaserver, then neither writes to the volume nor makes it usable.
+func (s *CloneState) DisguiseAsImport() {
 	if s.Inbound.Kind != "" && s.Work.Kind != WorkRollback {
 		s.Work = Work{Kind: WorkImport, StartedUnixMs: s.Work.StartedUnixMs}
 		s.Failure = "it receives its data from a backup"
 	}
 }
 
-// Unseal turns an inbound volume into an ordinary one.
-func (s *CloneState) Unseal() {
+// EndInbound turns an inbound volume into an ordinary one.
+func (s *CloneState) EndInbound() {
 	s.Inbound = (Inbound{})
 	s.Failure = ""
 	if s.Work.Kind == WorkImport {
@@ -72,15 +72,15 @@ func (s *CloneState) Unseal() {
 	}
 }
 
-// marker is the initiator id whose epoch stores the Mark of a volume. It is never assigned to a host.
-const marker = importer - 1
+// flagInitiator is the initiator id whose epoch stores the InboundFlag of a volume. It is never assigned to a host.
+const flagInitiator = importer - 1
 
-// Mark records in the copysets of a volume whether it is inbound, because restored metadata may be wrong about that. The
-// Mark with the highest number counts. A volume that has been inbound since its creation has the zero Mark.
+// InboundFlag records in the copysets of a volume whether it is inbound, because restored metadata may be wrong about that.
+// The flag with the highest number counts. A volume that has been inbound since its creation has the zero flag.
 //
-// A promotion stores one number for all volumes of its group, and only then makes it complete. An incomplete Mark therefore
+// A promotion stores one number for all volumes of its group, and only then makes it complete. An incomplete flag therefore
 // counts as complete if another volume has the complete one.
-type Mark struct {
+type InboundFlag struct {
 	// Number is from Snapshots.Number.
 	Number uint64
 	// Complete means that the volume and all others of its group have their final content.
@@ -93,11 +93,11 @@ type Fences interface {
 	RaiseEpoch(ctx context.Context, c layout.CopysetID, v layout.VolumeID, g Grant) (layout.Epoch, error)
 }
 
-// ExchangeMark stores a Mark in all given copysets, and returns the highest one that any of them has. The zero Mark only
-// reads.
-func ExchangeMark(ctx context.Context, f Fences, copysets []layout.CopysetID, v layout.VolumeID, access layout.AccessGeneration, m Mark) (Mark, error) {
-	g := Grant{Initiator: marker, Epoch: layout.Epoch(m.Number<<1 | 1), Access: access}
-	if m.Complete {
+// ExchangeInboundFlag stores a flag in all given copysets, and returns the highest one that any of them has. The zero flag
+// only reads.
+func ExchangeInboundFlag(ctx context.Context, f Fences, copysets []layout.CopysetID, v layout.VolumeID, access layout.AccessGeneration, flag InboundFlag) (InboundFlag, error) {
+	g := Grant{Initiator: flagInitiator, Epoch: layout.Epoch(flag.Number<<1 | 1), Access: access}
+	if flag.Complete {
 		g.Epoch++
 	}
 	epochs := make(chan layout.Epoch, len(copysets))
@@ -110,7 +110,7 @@ func ExchangeMark(ctx context.Context, f Fences, copysets []layout.CopysetID, v 
 	for has := range epochs {
 		g.Epoch = max(g.Epoch, has)
 	}
-	return Mark{Number: uint64(g.Epoch-1) >> 1, Complete: g.Epoch%2 == 0}, err
+	return InboundFlag{Number: uint64(g.Epoch-1) >> 1, Complete: g.Epoch%2 == 0}, err
 }
 
 // Trim zeroes an inbound volume from size to its end, unless it has been fenced since access. The caller holds neither

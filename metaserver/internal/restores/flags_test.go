@@ -86,7 +86,7 @@ func TestMetadataOfEarlierLevelDuringFailback(t *testing.T) {
 	})
 }
 
-// A cluster that has never left an earlier level gets its volumes back. Without new snapshots, no marks are read.
+// A cluster that has never left an earlier level gets its volumes back. Without new snapshots, no flags are read.
 func TestMetadataOfEarlierLevel(t *testing.T) {
 	slow(t)
 	simnet.Test(t, func(t *testing.T) {
@@ -105,7 +105,7 @@ func TestMetadataOfEarlierLevel(t *testing.T) {
 	})
 }
 
-// withhold keeps the marks of a volume from its copysets: all, or only those that say that it is complete. It returns a function
+// withhold keeps the flags of a volume from its copysets: all, or only those that say that it is complete. It returns a function
 // that waits until that has stopped two attempts.
 func (s *site) withhold(name string, all bool) (await func()) {
 	var refused atomic.Int64
@@ -114,7 +114,7 @@ func (s *site) withhold(name string, all bool) (await func()) {
 		return id == v.ID && (all || g.Epoch%2 == 0) && refused.Add(1) > 0
 	}))
 	return func() {
-		s.until("the marks", func() bool { return refused.Load() > int64(len(v.Content().Map.Copysets())) })
+		s.until("the flags", func() bool { return refused.Load() > int64(len(v.Content().Map.Copysets())) })
 	}
 }
 
@@ -123,7 +123,7 @@ func (s *site) usable() []string {
 	return sortedNames(slices.DeleteFunc(s.volumes(), func(v *catalog.VolumeRecord) bool { return s.checkUsable(v) != nil }))
 }
 
-// A promotion has marked only db when the metadata is restored to before the failback, to before the promotion, or to that moment.
+// A promotion has flagged only db when the metadata is restored to before the failback, to before the promotion, or to that moment.
 // Both volumes become usable with the same backup, or none does.
 func TestMetadataRestoreDuringPromotion(t *testing.T) {
 	slow(t)
@@ -177,7 +177,7 @@ func TestMetadataRestoreDuringPromotion(t *testing.T) {
 	})
 }
 
-// A promotion is abandoned after it has marked db complete, and the standby follows again. The metadata is restored while a
+// A promotion is abandoned after it has flagged db complete, and the standby follows again. The metadata is restored while a
 // job has written half of the next backup. No volume becomes usable.
 func TestMetadataRestoreAfterAbandonedPromotion(t *testing.T) {
 	slow(t)
@@ -217,7 +217,7 @@ func TestMetadataRestoreAfterAbandonedPromotion(t *testing.T) {
 	})
 }
 
-// A restore has marked only db when the metadata is restored. Both volumes become usable.
+// A restore has flagged only db when the metadata is restored. Both volumes become usable.
 func TestMetadataRestoreAtEndOfRestore(t *testing.T) {
 	slow(t)
 	variants(t, 2, func(t *testing.T, i int) {
