@@ -183,7 +183,9 @@ func (ts *Targets) Unbind(ctx context.Context, volume, host string, number uint6
 			return nil
 		}
 		for _, g := range t.Grants {
-			if (host == "" || host == g.Host() || host == g.Name) && (number == 0 || number == g.Binding.Number) {
+			hostMatches := host == "" || host == g.Host() || host == g.Name
+			numberMatches := number == 0 || number == g.Binding.Number
+			if hostMatches && numberMatches {
 				out.Removed = append(out.Removed, g)
 			} else {
 				out.Left = append(out.Left, g)

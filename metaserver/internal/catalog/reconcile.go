@@ -46,12 +46,15 @@ func (rc *Reconciler) reconcile(ctx context.Context, id layout.VolumeID, s *surv
 	if old == nil || err != nil {
 		return err
 	}
+
 	r := &reconciliation{cat: rc.cat, inv: s.inv, old: old, snapshots: map[uint64]*snapshots.Record{}}
 	r.described = s.described[old.CopyID()]
 	r.states, err = s.statesOf(old)
 	if err != nil {
 		return err
 	}
+
+	// repairSalvaged comes before findUnused, which keeps more copies if the volume is withheld.
 	if err := r.repairSalvaged(ctx); err != nil {
 		return err
 	}
@@ -63,31 +66,43 @@ func (rc *Reconciler) reconcile(ctx context.Context, id layout.VolumeID, s *surv
 	rc.mu.RLock()
 	records := slices.Clone(rc.cat.Snapshots.Records(id))
 	rc.mu.RUnlock()
+
 	r.next = *r.old
 	r.next.NeedsConfirmation = ""
 	if r.deleted() {
 		r.lose(records)
-	} else {
-		for _, step := range []func(context.Context) error{
-			r.fence, r.placement, func(ctx context.Context) error { return r.versions(ctx, records) },
-		} {
-			if err := step(ctx); err != nil {
-				return err
-			}
-		}
-		r.base()
-		if err := r.inbound(ctx, s.completeFlags); err != nil {
-			return err
-		}
-		r.next.Clone.Lost = r.states.Lost(0)
-		if r.moved() {
-			r.next.Clone.Replaced = snapshots.Replacement{} // its ranges are those of the old placement
-		}
+	} else if err := r.correct(ctx, records, s); err != nil {
+		return err
 	}
+
 	if err := rc.cat.Snapshots.Replace(ctx, r.changed); err != nil {
 		return err
 	}
 	return rc.cat.w.Update(ctx, r.store)
+}
+
+// correct computes the record and the snapshots of a volume whose data still exists. Each step uses the result of the one
+// before it.
+func (r *reconciliation) correct(ctx context.Context, records []*snapshots.Record, s *survey) error {
+	if err := r.fence(ctx); err != nil {
+		return err
+	}
+	if err := r.placement(ctx); err != nil {
+		return err
+	}
+	if err := r.versions(ctx, records); err != nil {
+		return err
+	}
+	r.base()
+	if err := r.inbound(ctx, s.completeFlags); err != nil {
+		return err
+	}
+
+	r.next.Clone.Lost = r.states.Lost(0)
+	if r.moved() {
+		r.next.Clone.Replaced = snapshots.Replacement{} // its ranges are those of the old placement
+	}
+	return nil
 }
 
 // deleted reports whether the volume's data is gone, in whole or in part.
@@ -132,10 +147,12 @@ func (r *reconciliation) placement(ctx context.Context) error {
 	if r.described == nil {
 		return r.inferPlacement(ctx)
 	}
+
 	if ranges := r.described.Volume.Ranges; !isPrefix(ranges, r.old.Ranges) { // the record has a range that was never used
 		r.next.Ranges = ranges
 		r.next.Size = min(r.next.Size, int64(r.next.chunks())*int64(r.next.ChunkSize))
 	}
+
 	m := r.next.layoutMap()
 	chunks, err := r.cat.o.Replicas.Chunks(ctx, m.CopyID(), m.Copysets(), r.lastStripe())
 	for _, c := range chunks {
@@ -156,6 +173,8 @@ func (r *reconciliation) lastStripe() uint32 {
 // inferPlacement is placement for a volume from before level.Layouts. It derives the ranges from the stored chunks.
 func (r *reconciliation) inferPlacement(ctx context.Context) error {
 	m := r.old.layoutMap()
+
+	// Chunks below first are known to be where the record says, so they are not listed.
 	first := r.lastStripe()
 	switch {
 	case !r.old.Restore.Unsafe:
@@ -168,7 +187,10 @@ func (r *reconciliation) inferPlacement(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	stored := r.locate(m, chunks)
+
+	// The placement must also list the copysets that have only versions or a base of the volume (invariant 3 of Reconciler).
 	var keep []layout.CopysetID
 	for c, in := range r.states {
 		if len(in.Versions) > 0 || in.Rebased > 0 {
@@ -176,12 +198,15 @@ func (r *reconciliation) inferPlacement(ctx context.Context) error {
 		}
 	}
 	slices.Sort(keep)
+
+	// spare gets the chunks that have neither data nor a place in the record.
 	spare := m.Ranges[0].Copysets
 	if len(stored) > 0 {
 		if list, err := r.cat.Volumes.place(r.old.Pool, stored[len(stored)-1].Chunk+1, m.ChunkSize); err == nil { // fails in a full pool
 			spare = list
 		}
 	}
+
 	r.next.Ranges = placement.RecoverMap(m, stored, keep, spare)
 	if sizeOf(r.next.raised()) > metastore.BytesMax {
 		return errors.New("the chunk map is too large for etcd")
@@ -202,8 +227,11 @@ func (r *reconciliation) locate(m *layout.Map, chunks []snapshots.Chunk) (stored
 	slices.SortFunc(chunks, func(a, b snapshots.Chunk) int {
 		return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(rank(b), rank(a)), cmp.Compare(a.Copyset, b.Copyset))
 	})
+
 	for _, c := range slices.CompactFunc(chunks, func(a, b snapshots.Chunk) bool { return a.Index == b.Index }) {
-		if at, placed := m.Copyset(c.Index); placed && at != c.Copyset && !r.old.Restore.Unsafe && m.Offset(c.Index, 0) < m.Size {
+		at, placed := m.Copyset(c.Index)
+		elsewhere := placed && at != c.Copyset
+		if elsewhere && !r.old.Restore.Unsafe && m.Offset(c.Index, 0) < m.Size { // the record is correct, so the chunk is stale
 			continue
 		}
 		stored = append(stored, placement.StoredChunk{Chunk: c.Index, Copyset: c.Copyset})
@@ -229,12 +257,17 @@ func (r *reconciliation) versions(ctx context.Context, records []*snapshots.Reco
 	for _, old := range records {
 		next := *old
 		next.Lost = r.states.Lost(old.Cut)
-		switch whole := r.kept(old.Cut, old.Map(&snapshots.Volume{Map: r.old.layoutMap()}).Copysets()); {
-		case !whole && old.State != snapshots.Incomplete || !r.keptAnywhere(old.Cut):
+
+		whole := r.kept(old.Cut, old.Map(&snapshots.Volume{Map: r.old.layoutMap()}).Copysets())
+		partlyDropped := !whole && old.State != snapshots.Incomplete
+		recordedAsDeleting := old.State == snapshots.Deleting && old.Name != "" && !old.Recovered
+		switch {
+		case partlyDropped || !r.keptAnywhere(old.Cut):
 			next.State = snapshots.Deleting
-		case old.State == snapshots.Deleting && old.Name != "" && !old.Recovered && r.old.Restore.Pending == Restored:
+		case recordedAsDeleting && r.old.Restore.Pending == Restored:
 			next.State = snapshots.Ready // its write barrier succeeded after the backup, or its deletion had not started
 		}
+
 		if r.moved() || old.Ranges > len(r.next.Ranges) {
 			r.place(&next)
 		}
@@ -243,6 +276,8 @@ func (r *reconciliation) versions(ctx context.Context, records []*snapshots.Reco
 			r.changed = append(r.changed, &next)
 		}
 	}
+
+	// A version that no copyset keeps is deleted, or its write barrier did not finish, so its record is not stored.
 	for _, number := range r.states.Numbers() {
 		if r.snapshots[number] != nil {
 			continue
@@ -295,6 +330,8 @@ func (r *reconciliation) recover(ctx context.Context, number uint64) (*snapshots
 		s.Temporary = true
 	}
 	r.place(s)
+
+	// The search for the end of the data covers all chunks of the placement.
 	m := r.next.layoutMap()
 	last := m.Ranges[len(m.Ranges)-1]
 	s.Size = int64(last.First+last.Chunks) * int64(m.ChunkSize)
@@ -313,9 +350,12 @@ func (r *reconciliation) stateOf(version uint64) snapshots.State {
 	state := snapshots.Ready
 	for c, in := range r.states {
 		v, has := in.Versions[version]
+		kept := has && v.Kept
+		joinedLater := !has && in.Last < version
+		inFirstRange := slices.Contains(r.old.Ranges[0].Copysets, c) // it has had the volume from the start
 		switch {
-		case has && v.Kept, !has && in.Last < version:
-		case has, slices.Contains(r.old.Ranges[0].Copysets, c):
+		case kept, joinedLater:
+		case has, inFirstRange:
 			return snapshots.Deleting
 		default:
 			state = snapshots.Incomplete
@@ -333,8 +373,10 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 	if !reflect.DeepEqual(now.Clone, r.old.Clone) || now.Copy != r.old.Copy {
 		return errChanged
 	}
+
 	next := *now
-	if now.Clone.Inbound.Kind == "" && r.next.Clone.Inbound.Kind != "" { // hosts may have been using it
+	becomesInbound := now.Clone.Inbound.Kind == "" && r.next.Clone.Inbound.Kind != ""
+	if becomesInbound { // hosts may have been using it
 		next = *now.raised()
 		next.Rights = next.Access
 	}
@@ -345,15 +387,20 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 	next.Restore.end()
 	next.Salvage.Withheld = next.Salvage.Withheld || r.withhold
 	r.storeMove(x, &next)
+
+	// The copysets that the record lacked have to get the access generation too.
 	if r.moved() {
 		next.Pending = next.copysets()
 	}
+
+	// No number that a copyset has seen may be issued again. That includes the one for a rollback from finishRollback.
 	for _, in := range r.states {
 		r.cat.Snapshots.RaiseNextCut(x, in.Last+1)
 	}
 	if w := &next.Clone.Work; w.Kind == snapshots.WorkRollback && w.To.Number == 0 {
 		w.To.Number = r.cat.Snapshots.Number(x)
 	}
+
 	if r.next.NeedsConfirmation == ConfirmDeleted {
 		next.NeedsConfirmation = ConfirmDeleted
 		if next.Trash != nil {
@@ -362,6 +409,7 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 	}
 	r.cat.Volumes.put(x, &next)
 	x.Apply(r.cat.revoker.wake)
+
 	if r.moved() || len(r.changed) > 0 || !reflect.DeepEqual(r.old.Clone, next.Clone) {
 		r.cat.o.Log.Warn("corrected volume metadata from its copysets", zap.String("volume", next.Name), zap.Bool("placement", r.moved()),
 			zap.Int("snapshots", len(r.changed)), zap.Int64("data_end", next.DataEnd), zap.String("work", string(next.Clone.Work.Kind)))

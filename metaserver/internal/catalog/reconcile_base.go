@@ -14,7 +14,7 @@ const metadataRestored = "the metadata was restored"
 // lastRebase returns the number of a volume's last REBASE, and its base if any copyset still has it.
 func lastRebase(states snapshots.CopysetStates) (number uint64, base layout.Base) {
 	for _, in := range states {
-		if in.Rebased > number || in.Rebased == number && in.Base.Is() {
+		if in.Rebased > number || (in.Rebased == number && in.Base.Is()) {
 			number, base = in.Rebased, in.Base
 		}
 	}
@@ -52,8 +52,10 @@ func halfDone(states snapshots.CopysetStates, number uint64) bool {
 func unfinished(v *VolumeRecord, states snapshots.CopysetStates) bool {
 	w := &v.Clone.Work
 	last, _ := lastRebase(states)
-	ours := w.Kind == snapshots.WorkClone && last <= w.To.Number || w.Kind == snapshots.WorkRollback && last == w.To.Number
-	return ours && slices.ContainsFunc(v.copysets(), func(c layout.CopysetID) bool { return states[c].Rebased < w.To.Number })
+	cloning := w.Kind == snapshots.WorkClone && last <= w.To.Number
+	rollingBack := w.Kind == snapshots.WorkRollback && last == w.To.Number
+	missed := func(c layout.CopysetID) bool { return states[c].Rebased < w.To.Number }
+	return (cloning || rollingBack) && slices.ContainsFunc(v.copysets(), missed)
 }
 
 // cloneLost reports whether the volume is an unfinished clone whose snapshot is gone.
@@ -73,6 +75,8 @@ func (r *reconciliation) cloneLost() bool {
 func (r *reconciliation) base() {
 	s := &r.next.Clone
 	last, base := lastRebase(r.states)
+
+	// A REBASE that has reached only some copysets is completed, whether or not the record has it.
 	switch {
 	case unfinished(r.old, r.states):
 		s.Work.Decided = s.Work.Kind == snapshots.WorkRollback
@@ -84,6 +88,8 @@ func (r *reconciliation) base() {
 		r.finishRollback(last, base)
 		return
 	}
+
+	// Otherwise the last REBASE is the volume's origin.
 	work := s.Work
 	known := s.Origin.Number == last
 	if known {
@@ -91,21 +97,27 @@ func (r *reconciliation) base() {
 	} else {
 		r.adopt(last, base)
 	}
+
+	// The origin has to list exactly the copysets that have the base.
 	based := func(c layout.CopysetID) bool { return r.states[c].Base == base }
+	lacksBase := func(c layout.CopysetID) bool { return !based(c) }
 	switch {
 	case !base.Is():
 		s.Origin = snapshots.Origin{}
-	case !known || r.moved() || len(slices.DeleteFunc(s.Origin.Placed(r.next.layoutMap()).Copysets(), based)) > 0:
+	case !known || r.moved() || slices.ContainsFunc(s.Origin.Placed(r.next.layoutMap()).Copysets(), lacksBase):
 		r.widen(&s.Origin, based)
 	}
+
 	if r.next.DataEnd <= r.next.Size {
 		r.next.DataEnd = 0
 	}
+
+	// The recorded operation may have ended since the backup.
 	switch work.Kind {
 	case snapshots.WorkClone, snapshots.WorkRollback:
 		r.endRebase(&work, last, base, known)
 	case snapshots.WorkFlatten:
-		if !known || !base.Is() {
+		if !known || !base.Is() { // the base that it was copying is no longer the volume's
 			s.Work = snapshots.Work{}
 		}
 	case snapshots.WorkImport:
@@ -119,8 +131,11 @@ func (r *reconciliation) base() {
 func (r *reconciliation) endRebase(work *snapshots.Work, last uint64, base layout.Base, known bool) {
 	s := &r.next.Clone
 	edge := (work.To.Size + layout.BlockSize - 1) / layout.BlockSize * layout.BlockSize
+	applied := work.To.Number == last && base.Is()
+	needsTrim := work.To.DataEnd > work.To.Size
+
 	switch {
-	case work.To.Number == last && base.Is() && work.To.DataEnd > work.To.Size && r.ownEnd <= edge:
+	case applied && needsTrim && r.ownEnd <= edge:
 		// The data beyond the snapshot's size may not be zeroed yet. Hosts have written nothing there, so redo that
 		// step.
 		s.Work.To = s.Origin
@@ -140,6 +155,7 @@ func (r *reconciliation) adopt(number uint64, base layout.Base) {
 	s := &r.next.Clone
 	s.Before = ""
 	r.next.DataEnd = r.ownEnd
+
 	switch {
 	case !base.Is():
 		return
@@ -148,11 +164,13 @@ func (r *reconciliation) adopt(number uint64, base layout.Base) {
 		r.next.Size = max(r.next.Size, s.Origin.Size)
 		return
 	}
+
 	if base.Volume == r.old.CopyID() { // only a clone's first REBASE names another volume's snapshot, and that one is recorded
 		s.Origin = snapshots.OriginOf(r.old.Name, r.snapshots[base.Version])
 	}
 	r.next.Size = max(r.next.Size, s.Origin.Size)
 	r.next.DataEnd = max(r.next.DataEnd, s.Origin.DataEnd)
+
 	// Data beyond the snapshot's size may be inherited, so a flatten has to copy it.
 	s.Origin.Number = number
 	s.Origin.Size = max(s.Origin.Size, s.Origin.DataEnd)
@@ -172,6 +190,7 @@ func (r *reconciliation) finishRollback(number uint64, base layout.Base) {
 	if base.Is() {
 		to = r.snapshots[base.Version]
 	}
+
 	w := snapshots.Work{
 		Kind: snapshots.WorkRollback, StartedUnixMs: r.cat.o.Now().UnixMilli(), To: snapshots.OriginOf(r.old.Name, to),
 		KeepAs: kept.Name, Kept: kept.Cut, Decided: true,

@@ -22,6 +22,7 @@ func (rc *Reconciler) mayBeFlagged(v *VolumeRecord, states snapshots.CopysetStat
 	if rc.cat.o.Fences == nil {
 		return false
 	}
+
 	var known, last uint64
 	for _, r := range rc.cat.Snapshots.Records(v.ID) {
 		if !r.Recovered && rc.cat.o.Store.Level() < level.Workers {
@@ -43,6 +44,8 @@ func (rc *Reconciler) mayBeFlagged(v *VolumeRecord, states snapshots.CopysetStat
 func (rc *Reconciler) failbacks(ctx context.Context, inv snapshots.Inventory) map[layout.VolumeID]bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
+	// A failback begins with a fence, so only copysets with a higher access generation than the record are asked.
 	fenced := map[*VolumeRecord][]layout.CopysetID{}
 	rc.mu.RLock()
 	for v := range rc.cat.Volumes.all() {
@@ -56,6 +59,7 @@ func (rc *Reconciler) failbacks(ctx context.Context, inv snapshots.Inventory) ma
 		}
 	}
 	rc.mu.RUnlock()
+
 	var mu sync.Mutex
 	var g errgroup.Group
 	g.SetLimit(reconcileConcurrency)
@@ -85,11 +89,13 @@ func (rc *Reconciler) completeFlags(ctx context.Context, inv snapshots.Inventory
 	rc.mu.RLock()
 	for v := range rc.cat.Volumes.all() {
 		states, surveyed := inv[v.CopyID()]
-		if !v.Deleting && v.NeedsConfirmation != ConfirmDeleted && (!surveyed || rc.mayBeFlagged(v, states)) {
+		exists := !v.Deleting && v.NeedsConfirmation != ConfirmDeleted
+		if exists && (!surveyed || rc.mayBeFlagged(v, states)) {
 			volumes = append(volumes, v)
 		}
 	}
 	rc.mu.RUnlock()
+
 	var mu sync.Mutex
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(reconcileConcurrency)
@@ -119,6 +125,7 @@ func (r *reconciliation) flag(ctx context.Context, completeFlags func() (map[uin
 	if err != nil || flag.Complete || flag.Number <= r.old.Clone.Inbound.FlagNumber {
 		return flag, err
 	}
+
 	complete, err := completeFlags()
 	if err != nil || !complete[flag.Number] {
 		return flag, err
@@ -134,17 +141,18 @@ func (r *reconciliation) inbound(ctx context.Context, completeFlags func() (map[
 	if !flagged {
 		return nil
 	}
+
 	s := &r.next.Clone
 	flag, err := r.flag(ctx, completeFlags)
 	switch {
-	case err != nil || flag.Number <= s.Inbound.FlagNumber:
+	case err != nil || flag.Number <= s.Inbound.FlagNumber: // the record is not older than the flag
 		return err
-	case flag.Complete && s.Inbound.Kind != "":
+	case flag.Complete && s.Inbound.Kind != "": // its restore or promotion has finished since the backup
 		s.EndInbound()
-		s.Rollbacks++
+		s.Rollbacks++ // gateways notify the hosts that the content has changed
 	case !flag.Complete && s.Inbound.Kind == snapshots.InboundStandby:
 		s.Inbound.FlagNumber = flag.Number
-	case !flag.Complete:
+	case !flag.Complete: // a failback has started since the backup
 		s.Inbound = snapshots.Inbound{Kind: snapshots.InboundStandby, FlagNumber: flag.Number}
 	}
 	return nil

@@ -58,6 +58,8 @@ func replacedBy(states snapshots.CopysetStates) layout.VolumeID {
 // their content, so it counts even if the switch was never stored. The exception is a move that was canceled instead.
 func (s *survey) successorOf(v *VolumeRecord) (next layout.VolumeID, err error) {
 	id := v.CopyID()
+
+	// A copy that was deleted while sealed, or a later copy that is described as complete, proves a switch.
 	next = replacedBy(s.inv[id])
 	for _, other := range s.copies[v.ID] {
 		if other > id && !s.described[other].Partial {
@@ -68,6 +70,7 @@ func (s *survey) successorOf(v *VolumeRecord) (next layout.VolumeID, err error) 
 		return next, nil
 	}
 
+	// Otherwise the seals decide, and only if every copyset has one.
 	states, err := s.statesOf(v)
 	if err != nil {
 		return 0, err
@@ -81,6 +84,7 @@ func (s *survey) successorOf(v *VolumeRecord) (next layout.VolumeID, err error) 
 		}
 		next = states[c].Successor
 	}
+
 	if sealedIn(s.inv[next]) { // it was in use
 		return next, nil
 	}
@@ -111,6 +115,7 @@ func (s *survey) checkCopyExists(v *VolumeRecord, id layout.VolumeID) error {
 	if err := s.awaited(later.copysets()); err != nil {
 		return err
 	}
+
 	if s.described[id] != nil { // repairSalvaged finds what a salvage has lost
 		return nil
 	}
@@ -133,6 +138,8 @@ func (s *survey) follow(v *VolumeRecord) error {
 		if id == 0 {
 			return err
 		}
+
+		// Copies that have been replaced in turn need no layout.
 		for replacedBy(s.inv[id]) != 0 {
 			v.Restore.Former = append(slices.Clone(v.Restore.Former), id)
 			id = replacedBy(s.inv[id])
@@ -209,6 +216,7 @@ func (rc *Reconciler) putRelocated(x *metastore.Tx, old, v *VolumeRecord) {
 	if v.Copy == old.Copy {
 		return
 	}
+
 	switch move := v.Move.ID; {
 	case !v.Move.Running():
 	case move == v.Copy || slices.Contains(v.Restore.Former, move):
@@ -216,6 +224,7 @@ func (rc *Reconciler) putRelocated(x *metastore.Tx, old, v *VolumeRecord) {
 	default:
 		v.Restore.Former = append(slices.Clone(v.Restore.Former), move)
 	}
+
 	if v.Move.ID != v.Copy { // the record has an earlier move
 		v.Move = Move{ID: v.Copy, State: MoveDone, Pool: v.Pool, EndedUnixMs: rc.cat.o.Now().UnixMilli()}
 	}
@@ -235,6 +244,9 @@ func (r *reconciliation) findUnused(s *survey) {
 			r.unused[id] = left
 		}
 	}
+
+	// The other copies are judged by their seals and descriptions, and a salvage may have lost a seal. Without one, a copy
+	// that has replaced the current one would look unfinished.
 	sealsMayBeLost := r.withhold || r.old.Withheld() || r.deleted()
 	if sealsMayBeLost || r.old.Restore.Pending != Restored {
 		return

@@ -19,13 +19,14 @@ func (r *reconciliation) repairSalvaged(ctx context.Context) error {
 	if r.described == nil || r.deleted() || r.old.Restore.Pending != Restored {
 		return nil
 	}
+
 	for _, c := range r.old.copysets() {
 		number, known := r.cat.o.Topology.SalvageOf(c)
 		if !known {
 			return fmt.Errorf("no replica of copyset %d has reported, see ashlar copyset show %[1]d", c)
 		}
 		run := placement.SalvageRun(number)
-		if run <= r.described.LastSalvage {
+		if run <= r.described.LastSalvage { // the metadata knew the volume during that salvage
 			continue
 		}
 		r.withhold = r.withhold || run > r.old.Salvage.Number
@@ -42,10 +43,10 @@ func (r *reconciliation) repairSalvaged(ctx context.Context) error {
 // the volume. It returns errChanged if it has changed the copyset.
 func (r *reconciliation) markLost(ctx context.Context, c layout.CopysetID, number uint64) error {
 	in := r.states[c]
-	marked := in.Last >= r.old.Restore.Above
+	handled := in.Last >= r.old.Restore.Above // the copyset has had a step of the volume since the restore
 	rebased := in.Base.Is() || (in.Rebased != 0 && !in.Lost)
 	versioned := slices.ContainsFunc(slices.Collect(maps.Values(in.Versions)), func(v snapshots.VersionState) bool { return !v.Missed })
-	if marked || rebased || versioned {
+	if handled || rebased || versioned {
 		return nil
 	}
 	chunks, err := r.cat.o.Replicas.Chunks(ctx, r.old.CopyID(), []layout.CopysetID{c}, 0)

@@ -128,6 +128,7 @@ func (rc *Reconciler) safe(ctx context.Context) (out map[layout.VolumeID]bool, i
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
 	used := map[layout.CopysetID]bool{}
 	pools := map[string]bool{}
 	for v := range rc.cat.Volumes.all() {
@@ -142,12 +143,13 @@ func (rc *Reconciler) safe(ctx context.Context) (out map[layout.VolumeID]bool, i
 		}
 		pools[v.Pool] = true
 	}
+
 	inv = snapshots.Inventory{}
 	out = map[layout.VolumeID]bool{}
 	failed := rc.cat.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), inv)
 	for v := range rc.cat.Volumes.all() {
-		out[v.ID] = !v.Restore.Unsafe && servable(v, inv[v.CopyID()], failed) && !rc.mayRollBack(v, inv[v.CopyID()]) &&
-			!outgrown(v, newestDescription(inv[v.CopyID()]))
+		states := inv[v.CopyID()]
+		out[v.ID] = !v.Restore.Unsafe && servable(v, states, failed) && !rc.mayRollBack(v, states) && !outgrown(v, newestDescription(states))
 	}
 	return out, inv
 }
@@ -162,15 +164,16 @@ func (rc *Reconciler) mayRollBack(v *VolumeRecord, states snapshots.CopysetState
 	}
 	newest := numbers[len(numbers)-1]
 	last, _ := lastRebase(states)
-	return newest > last &&
-		!slices.ContainsFunc(rc.cat.Snapshots.Records(v.ID), func(r *snapshots.Record) bool { return r.Cut == newest }) &&
-		slices.ContainsFunc(v.copysets(), func(c layout.CopysetID) bool { return states[c].Access > v.Access })
+	recorded := slices.ContainsFunc(rc.cat.Snapshots.Records(v.ID), func(r *snapshots.Record) bool { return r.Cut == newest })
+	fenced := func(c layout.CopysetID) bool { return states[c].Access > v.Access }
+	return newest > last && !recorded && slices.ContainsFunc(v.copysets(), fenced)
 }
 
 // servable reports whether the copysets in a restored record show that it gives hosts the right data. That is not the
 // case in the middle of a rollback, after a move, or if the volume has grown or moved and another restore may since have
 // placed its chunks elsewhere.
 func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout.CopysetID]error) bool {
+	grownOrMoved := len(v.Ranges) > 1 || v.Copy != 0
 	for _, c := range v.copysets() {
 		if err := failed[c]; err != nil {
 			if errors.Is(err, snapshots.ErrOldChunkserver) {
@@ -178,10 +181,13 @@ func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout
 			}
 			return false
 		}
-		if states[c].Successor != 0 || (len(v.Ranges) > 1 || v.Copy != 0) && states[c].Access.Era() > v.Access.Era() {
+		sealed := states[c].Successor != 0
+		restoredSince := states[c].Access.Era() > v.Access.Era()
+		if sealed || (grownOrMoved && restoredSince) {
 			return false
 		}
 	}
+
 	last, _ := lastRebase(states)
 	return !halfDone(states, last) && !unfinished(v, states)
 }
@@ -198,6 +204,7 @@ func (rc *Reconciler) takesOver(v *VolumeRecord) bool {
 func (rc *Reconciler) begin(old *VolumeRecord, above uint64, safe, failback bool) *VolumeRecord {
 	next := *old
 	inspects := rc.cat.o.Replicas != nil
+
 	if old.Deleting {
 		if !inspects || old.Size == 0 || len(old.Pending) < len(old.copysets()) {
 			return old
@@ -208,12 +215,15 @@ func (rc *Reconciler) begin(old *VolumeRecord, above uint64, safe, failback bool
 		next.Access = layout.AccessGeneration(above)
 		next.Trash = &TrashEntry{DeletedUnixMs: rc.cat.o.Now().UnixMilli()}
 	}
+
+	// The time in the trash starts again, because the volume may have been undeleted since the backup.
 	if next.Trash != nil {
 		discarded := *next.Trash
 		discarded.Until = rc.cat.Trash.clock() + max(rc.cat.o.TrashKeep, restoreGrace)
 		discarded.Restored = true
 		next.Trash = &discarded
 	}
+
 	if failback {
 		next.Clone.Inbound = snapshots.Inbound{Kind: snapshots.InboundStandby}
 	}
@@ -260,6 +270,7 @@ func (rc *Reconciler) skip(v *VolumeRecord) error {
 	if !failed {
 		return apierr.New(apierr.Precondition, "volume %q is still being compared with its copysets, and no action is needed: see ashlar cluster status", v.Name)
 	}
+
 	v.Restore.end()
 	v.Pending = v.copysets()
 	if v.Move.Running() { // its copy stays, because the move may have finished
@@ -324,6 +335,7 @@ var errChanged = errors.New("the volume has changed during the comparison")
 func (rc *Reconciler) attempt(ctx context.Context, s *survey, pending []*VolumeRecord) bool {
 	rc.ask(ctx, s, pending)
 	s.completeFlags = sync.OnceValues(func() (map[uint64]bool, error) { return rc.completeFlags(ctx, s.inv) })
+
 	errs := make([]error, len(pending))
 	var g errgroup.Group
 	g.SetLimit(reconcileConcurrency)
@@ -331,6 +343,8 @@ func (rc *Reconciler) attempt(ctx context.Context, s *survey, pending []*VolumeR
 		g.Go(func() error { errs[i] = rc.reconcile(ctx, v.ID, s); return nil })
 	}
 	_ = g.Wait() // each volume has its own error
+
+	// A volume that leaves s.volumes and is still pending makes Run start a new survey.
 	failed := map[layout.VolumeID]string{}
 	for i, v := range pending {
 		if errs[i] != nil && !errors.Is(errs[i], errChanged) {
@@ -339,6 +353,7 @@ func (rc *Reconciler) attempt(ctx context.Context, s *survey, pending []*VolumeR
 			delete(s.volumes, v.ID)
 		}
 	}
+
 	rc.mu.Lock()
 	first := len(rc.mu.errors) == 0
 	rc.mu.errors = failed

@@ -219,7 +219,8 @@ func (hs *Holds) holder(r *Record, unnamed bool) (oldest *hold) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	for _, h := range hs.mu.all[r.Version()] {
-		if (unnamed || h.Name != "") && !h.expired(hs.s.o.Now()) && (oldest == nil || h.SinceUnixMs < oldest.SinceUnixMs) {
+		counts := (unnamed || h.Name != "") && !h.expired(hs.s.o.Now())
+		if counts && (oldest == nil || h.SinceUnixMs < oldest.SinceUnixMs) {
 			oldest = h
 		}
 	}

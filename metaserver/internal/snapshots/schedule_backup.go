@@ -34,7 +34,9 @@ func (cs *Schedules) setBackup(c *Schedule, p *ScheduleRequest) (err error) {
 		if old == nil || old.Backup == nil {
 			continue
 		}
-		if k := old.Backup; current.Repository != "" && (p.Repository == "" && k.Repository != current.Repository || p.KeepBackups == "" && k.Keep != current.Keep) {
+		repositoryUnclear := p.Repository == "" && old.Backup.Repository != current.Repository
+		keepUnclear := p.KeepBackups == "" && old.Backup.Keep != current.Keep
+		if current.Repository != "" && (repositoryUnclear || keepUnclear) {
 			return apierr.New(apierr.Precondition, "the volumes currently have different backup settings (see ashlar volume snapshot schedule): "+
 				"specify --backup and --keep-backups, or --no-backup")
 		}
