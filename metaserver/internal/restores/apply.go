@@ -29,6 +29,8 @@ func (m *Manager) startApply(ctx context.Context, s *standby, group []*metav1.Vo
 		if s.crossesSalvage(group) {
 			m.keepBeforeSalvage(x, s)
 		}
+
+		// A volume that cannot join does not stop the others from following.
 		if s.Whole {
 			var joined []*catalog.VolumeRecord
 			if joined, skipped = m.planJoining(next, group); skipped == nil {
@@ -38,6 +40,7 @@ func (m *Manager) startApply(ctx context.Context, s *standby, group []*metav1.Vo
 				}
 			}
 		}
+
 		j := jobs.Job{Kind: kindStandby, Repository: s.Repository, Backup: group[0].GetRef().GetId(), Data: encode(progress{})}
 		for i, v := range volumes {
 			b := backupOf(group, next.Members[i].Family)
@@ -47,6 +50,7 @@ func (m *Manager) startApply(ctx context.Context, s *standby, group []*metav1.Vo
 			p := part{Backup: backups.RefOf(b.GetRef()), Name: b.GetVolume(), Size: b.GetSize(), TakenUnixMs: b.GetTakenUnixMs(), Salvage: v.Salvage.Number}
 			j.Parts = append(j.Parts, jobs.Part{Volume: v.Name, VolumeID: v.ID, Key: "standby " + v.ID.String(), Data: encode(p)})
 		}
+
 		started, err := m.o.Jobs.Start(x, j)
 		if err == nil {
 			next.Job = started.ID
@@ -66,6 +70,7 @@ func (m *Manager) planJoining(s *standby, group []*metav1.VolumeBackup) ([]*cata
 		if s.member(b.GetRef().GetFamily()) != nil || err != nil {
 			continue
 		}
+
 		var spec catalog.InboundSpec
 		spec, err = m.specOf(b, b.GetVolume(), s.Pool, true)
 		switch v := m.volumes.WithIdentity(spec.NAA); {
@@ -75,6 +80,7 @@ func (m *Manager) planJoining(s *standby, group []*metav1.VolumeBackup) ([]*cata
 			err = apierr.New(apierr.Exists, "volume %q exists in this cluster, and is not a standby volume", v.Name)
 		}
 	}
+
 	var volumes []*catalog.VolumeRecord
 	if err == nil {
 		volumes, err = m.volumes.Plan(specs)
@@ -91,8 +97,10 @@ func (m *Manager) fromJob(j *jobs.Job) (*standby, []*catalog.VolumeRecord, error
 	if s == nil || s.Promoting != "" || len(s.Members) != len(j.Parts) {
 		return nil, nil, apierr.New(apierr.Precondition, "the standby was promoted, changed or deleted")
 	}
+
 	volumes, err := m.allWritten(j)
-	if err == nil && slices.ContainsFunc(volumes, func(v *catalog.VolumeRecord) bool { return v.Clone.Work.Kind == snapshots.WorkRollback }) {
+	rollingBack := func(v *catalog.VolumeRecord) bool { return v.Clone.Work.Kind == snapshots.WorkRollback }
+	if err == nil && slices.ContainsFunc(volumes, rollingBack) {
 		err = jobs.Wait("the rollback of an interrupted promotion has not finished")
 	}
 	return s, volumes, err
@@ -117,6 +125,8 @@ func (m *Manager) prepareApply(ctx context.Context, j *jobs.Job) error {
 	if err != nil {
 		return err
 	}
+
+	// open has changed the parts. unknown are the volumes that are not empty, and whose content is in no snapshot.
 	j = m.o.Jobs.Job(j.ID)
 	sizes := map[*catalog.VolumeRecord]int64{}
 	var unknown []*catalog.VolumeRecord
@@ -127,10 +137,13 @@ func (m *Manager) prepareApply(ctx context.Context, j *jobs.Job) error {
 			unknown = append(unknown, v)
 		}
 	}
+
 	var s *standby
 	if err := m.read(func() (err error) { s, _, err = m.fromJob(j); return err }); err != nil {
 		return err
 	}
+
+	// The flag is stored before the first write (invariant 6). A volume that shrinks is zeroed beyond its new size first.
 	err = each(ctx, volumes, func(ctx context.Context, v *catalog.VolumeRecord) error {
 		if flag := max(v.Clone.Inbound.FlagNumber, s.Superseding); flag != 0 {
 			if err := m.volumes.StoreFlag(ctx, v, snapshots.InboundFlag{Number: flag}); err != nil {
@@ -145,6 +158,7 @@ func (m *Manager) prepareApply(ctx context.Context, j *jobs.Job) error {
 	if err != nil || len(unknown) == 0 {
 		return err
 	}
+
 	cut, err := m.takeSnapshot(ctx, unknown, "standby-incomplete", snapshots.StandbyCall)
 	if err != nil {
 		return err
@@ -179,14 +193,18 @@ func (m *Manager) open(ctx context.Context, j *jobs.Job) (volumes []*catalog.Vol
 		if s, volumes, err = m.fromJob(j); err != nil || decode[progress](m.o.Jobs.Job(j.ID).Data).Opened {
 			return err
 		}
+
 		next := s.clone()
 		if s.FlagNumber != 0 { // a promotion was abandoned, and may have flagged some volumes complete
 			next.Superseding = m.o.Catalog.Snapshots.Number(x)
 			next.FlagNumber = 0
 		}
+
 		err := m.changeParts(x, j, func(i int, p *part) {
 			b := &next.Members[i]
 			v := volumes[i]
+
+			// A snapshot stands in for its backup only if no salvage can have changed it.
 			base := b.Applied
 			if base.Backup.ID == "" {
 				base = b.Base
@@ -194,10 +212,15 @@ func (m *Manager) open(ctx context.Context, j *jobs.Job) (volumes []*catalog.Vol
 			if r := m.snapshot(v.ID, base.Cut); r != nil && len(r.Lost) == 0 && base.Salvage == v.Salvage.Number {
 				p.Base, p.BaseBackup = base.Cut, base.Backup
 			}
+
+			// The content is known only if the volume is clean (invariant 4), and is not about to be trimmed.
+			last := m.snapshot(v.ID, b.Applied.Cut)
+			ownsLast := last != nil && v.Clone.Inbound.Owns(last)
+			shrinks := int64(p.Size) < v.Size
 			switch {
 			case b.clean(v) && b.Applied.Cut == 0:
 				p.Empty = true
-			case b.clean(v) && int64(p.Size) >= v.Size && m.snapshot(v.ID, b.Applied.Cut) != nil && v.Clone.Inbound.Owns(m.snapshot(v.ID, b.Applied.Cut)):
+			case b.clean(v) && ownsLast && !shrinks:
 				p.Current = b.Applied.Cut
 			default:
 				m.volumes.Fence(x, v)
@@ -248,14 +271,16 @@ func (m *Manager) endApply(ctx context.Context, j *jobs.Job, _ []*metav1.WorkRes
 		}
 		j = m.o.Jobs.Job(j.ID)
 	}
+
 	return m.update(ctx, func(x *metastore.Tx) error {
 		m.o.Jobs.Close(x, j.ID)
 		if s := m.standbyOf(j); s != nil {
 			known := false
 			m.noteUnlocked(s.ID, func(st *status) { _, known = st.failed[j.Backup] })
-			if !known {
+			if !known { // a retry of the backup would report the same damage again
 				m.reportDamage(x, j)
 			}
+
 			next := s.clone()
 			next.Job = 0
 			m.put(x, next)
@@ -273,9 +298,11 @@ func (m *Manager) noteFailure(s *standby, j *jobs.Job) {
 	m.note(s.ID, func(st *status) {
 		maps.DeleteFunc(st.failed, func(_ string, at time.Time) bool { return time.Since(at) > retryMax })
 		st.failed[j.Backup] = time.Now().Add(min(m.o.PollEvery<<min(st.failures, 16), retryMax))
+
 		// A backup that was pruned has a successor, so that is no reason for an alarm unless it happens again.
 		st.failures++
-		if j.Outcome == jobs.Failed && (j.Failure != metav1.FailureKind_FAILURE_KIND_GONE || st.failures > 1) {
+		prunedOnce := j.Failure == metav1.FailureKind_FAILURE_KIND_GONE && st.failures <= 1
+		if j.Outcome == jobs.Failed && !prunedOnce {
 			st.jobError = "cannot apply backup " + j.Backup + ": " + j.Error
 			m.o.Log.Warn("standby cannot apply a backup", zap.String("volumes", m.label(s)), zap.String("backup", j.Backup), zap.String("error", j.Error))
 		}
@@ -287,6 +314,8 @@ func (m *Manager) commit(ctx context.Context, j *jobs.Job) error {
 	if err := m.read(func() error { _, _, err := m.fromJob(j); return err }); err != nil {
 		return err
 	}
+
+	// The fence comes first, so no late write of the job changes a volume after its snapshot (invariant 2).
 	fenced, err := m.fenceWrites(ctx, j)
 	if err != nil {
 		return err
@@ -295,11 +324,14 @@ func (m *Manager) commit(ctx context.Context, j *jobs.Job) error {
 	if err != nil {
 		return err
 	}
+
+	// All members get the new snapshot in one transaction (invariant 3). The older one is dropped later, as garbage.
 	return m.update(ctx, func(x *metastore.Tx) error {
 		s, volumes, err := m.fromJob(j)
 		if err != nil {
 			return err
 		}
+
 		next := s.clone()
 		renamed := map[string]bool{}
 		then := x.Then()
@@ -313,12 +345,15 @@ func (m *Manager) commit(ctx context.Context, j *jobs.Job) error {
 			b.Base = applied{}
 			b.CleanAt = fenced[i].Access
 		}
+
 		next.Job = 0
 		m.put(x, next)
 		m.o.Jobs.Close(x, j.ID)
+
 		x.Apply(func() {
 			m.note(s.ID, func(st *status) {
-				if !slices.ContainsFunc(slices.Collect(maps.Keys(st.failed)), func(id string) bool { return id > j.Backup }) {
+				newerFailed := slices.ContainsFunc(slices.Collect(maps.Keys(st.failed)), func(id string) bool { return id > j.Backup })
+				if !newerFailed {
 					st.jobError = ""
 					st.failures = 0
 				}
@@ -332,11 +367,14 @@ func (m *Manager) commit(ctx context.Context, j *jobs.Job) error {
 // same name and the new one is free. It no longer needs to be accepted, because its content has been replaced.
 func (m *Manager) follow(x *metastore.Tx, v *catalog.VolumeRecord, b *member, name string, renamed map[string]bool) {
 	next := *v
-	if _, err := m.volumes.Named(name); err != nil && v.Name == b.Name && !renamed[name] && names.Volume(name) == nil {
+	_, err := m.volumes.Named(name)
+	free := err != nil && !renamed[name]
+	if free && v.Name == b.Name && names.Volume(name) == nil {
 		next.Name = name
 		b.Name = name
 		renamed[name] = true
 	}
+
 	next.Salvage.Withheld = false
 	if next.Name != v.Name || v.Salvage.Withheld {
 		m.volumes.Put(x, &next)

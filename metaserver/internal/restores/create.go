@@ -41,6 +41,7 @@ func (m *Manager) Create(ctx context.Context, q *CreateRequest) (*metav1.Standby
 	if out := m.createdBy(q.Call); out != nil {
 		return out, nil
 	}
+
 	repository, err := m.o.Jobs.Repositories.Find(q.Repository)
 	if err != nil {
 		return nil, err
@@ -53,12 +54,14 @@ func (m *Manager) Create(ctx context.Context, q *CreateRequest) (*metav1.Standby
 	if err != nil {
 		return nil, err
 	}
+
 	s := &standby{
 		source: source{repository.Name, chosen[0].GetRef().GetCluster()}, Pool: q.Pool, Whole: len(chosen) == len(chosen[0].GetGroup()), Call: q.Call,
 	}
 	if err := m.w.Update(ctx, func(x *metastore.Tx) error { return m.add(x, s, chosen, local) }); err != nil {
 		return nil, err
 	}
+
 	m.w.RLock()
 	out := m.message(s, nil)
 	m.w.RUnlock()
@@ -88,6 +91,8 @@ func (m *Manager) add(x *metastore.Tx, s *standby, chosen []*metav1.VolumeBackup
 	if len(m.records.standbys) >= standbysMax {
 		return apierr.New(apierr.Exhausted, "the cluster has reached the limit of %d standbys: back up volumes in groups, or delete a standby", standbysMax)
 	}
+
+	// A volume with the identity of a backup is taken over, and the others are created.
 	s.ID = m.o.Catalog.Snapshots.Number(x)
 	var specs []catalog.InboundSpec
 	losers := map[uint64]*standby{}
@@ -103,6 +108,7 @@ func (m *Manager) add(x *metastore.Tx, s *standby, chosen []*metav1.VolumeBackup
 			return err
 		}
 	}
+
 	volumes, err := m.volumes.Plan(specs)
 	if apierr.Is(err, apierr.Exists) {
 		return m.nameTaken(specs, err)
@@ -110,6 +116,7 @@ func (m *Manager) add(x *metastore.Tx, s *standby, chosen []*metav1.VolumeBackup
 	if err := cmp.Or(err, m.addMembers(x, s, volumes)); err != nil {
 		return err
 	}
+
 	for _, old := range losers {
 		m.o.Jobs.Cancel(x, old.Job)
 		m.put(x, old)
@@ -118,6 +125,7 @@ func (m *Manager) add(x *metastore.Tx, s *standby, chosen []*metav1.VolumeBackup
 	if x.Len() > metastore.BatchMax-4 {
 		return apierr.New(apierr.Exhausted, "the volumes belong to too many standbys to merge them at once: delete some of those standbys first")
 	}
+
 	x.Apply(func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -152,25 +160,26 @@ func (m *Manager) takeOver(x *metastore.Tx, s *standby, v *catalog.VolumeRecord,
 	if err := m.volumes.AdmitStandby(v); err != nil {
 		return err
 	}
+
 	family := b.GetRef().GetFamily()
 	next := *v
 	next.Clone.Inbound.Owner = s.ID
 	switch old := m.records.standbys[v.Clone.Inbound.Owner]; {
 	case old != nil && old.Promoting != "":
 		return apierr.New(apierr.Precondition, "volume %q is being promoted: try again in a moment", v.Name)
-	case old != nil:
+	case old != nil: // it moves from another standby, with its snapshots
 		if losers[old.ID] == nil {
 			losers[old.ID] = old.clone()
 		}
 		s.Members = append(s.Members, *old.member(family))
 		losers[old.ID].Members = slices.DeleteFunc(losers[old.ID].Members, func(o member) bool { return o.Family == family })
 		m.volumes.Put(x, &next)
-	case v.Clone.Inbound.Kind != "":
+	case v.Clone.Inbound.Kind != "": // it has no standby since a metadata restore, and its content is unknown
 		s.Members = append(s.Members, member{Volume: v.ID, Family: family, Name: b.GetVolume()})
 		m.volumes.Put(x, &next)
 	case local[family].Volume != v.ID:
 		return apierr.New(apierr.Precondition, "volume %q has changed in the meantime: try again", v.Name)
-	default:
+	default: // an ordinary volume, whose failback starts
 		own := local[family]
 		own.Adopting = m.o.Catalog.Snapshots.Number(x)
 		s.Members = append(s.Members, own)
@@ -187,6 +196,7 @@ func (m *Manager) choose(ctx context.Context, repository string, q *CreateReques
 	if len(q.Volumes) > groupMax || len(slices.Compact(slices.Sorted(slices.Values(q.Volumes)))) < len(q.Volumes) {
 		return nil, apierr.New(apierr.Invalid, "specify at most %d volumes, and each only once", groupMax)
 	}
+
 	r, err := m.scan(ctx, repository, &metav1.ScanWork{Newest: 1})
 	if err != nil {
 		return nil, err
@@ -195,6 +205,7 @@ func (m *Manager) choose(ctx context.Context, repository string, q *CreateReques
 	if err != nil {
 		return nil, err
 	}
+
 	var want query
 	var groups []string
 	for _, h := range heads {
@@ -233,6 +244,8 @@ func selectHeads(all []*metav1.VolumeBackup, own, repository string, q *CreateRe
 			clusters[id][name] = b
 		}
 	}
+
+	// Only a cluster that has all requested volumes can be followed.
 	maps.DeleteFunc(clusters, func(_ string, heads map[string]*metav1.VolumeBackup) bool { return len(heads) < len(q.Volumes) })
 	ids := slices.Sorted(maps.Keys(clusters))
 	switch {
@@ -244,6 +257,7 @@ func selectHeads(all []*metav1.VolumeBackup, own, repository string, q *CreateRe
 		return nil, apierr.New(apierr.NotFound, "no other cluster has backups of %s in repository %q. It has backups of: %s",
 			strings.Join(q.Volumes, ","), repository, listed(known, ", "))
 	}
+
 	if err := checkOneSource(clusters, others, q); err != nil {
 		return nil, err
 	}

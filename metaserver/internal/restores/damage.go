@@ -42,6 +42,7 @@ func (m *Manager) endDamaged(ctx context.Context, j *jobs.Job, found jobs.Findin
 	if j.Failure != metav1.FailureKind_FAILURE_KIND_DAMAGED || !found.Finished {
 		return m.abandon(ctx, j)
 	}
+
 	kept, dropped, zeroed := divide(j, found)
 	// The others are deleted first, because a metadata restore takes one usable volume as proof that all are complete.
 	err = m.update(ctx, func(x *metastore.Tx) error {
@@ -60,6 +61,7 @@ func (m *Manager) endDamaged(ctx context.Context, j *jobs.Job, found jobs.Findin
 	if err != nil || len(kept.Parts) == 0 {
 		return err
 	}
+
 	err = m.complete(ctx, kept)
 	if why := new(apierr.Error); errors.As(err, &why) {
 		err = m.update(ctx, func(x *metastore.Tx) error {
@@ -71,6 +73,7 @@ func (m *Manager) endDamaged(ctx context.Context, j *jobs.Job, found jobs.Findin
 		}
 		return m.abandon(ctx, j)
 	}
+
 	if err == nil && len(zeroed) > 0 {
 		m.o.Record(events.Event{
 			Kind: events.Backup, Action: "zeroed", Severity: events.Warning, Subject: j.Repository,
@@ -92,7 +95,8 @@ func divide(j *jobs.Job, found jobs.Findings) (kept, dropped *jobs.Job, zeroed [
 	for i, p := range j.Parts {
 		d := found.Damage[i]
 		amount := format.SizeWithUnit(d.GetLostBytes()) + " of " + p.Volume
-		if d == nil || j.ZeroLost && !d.GetStopped() {
+		canZero := j.ZeroLost && !d.GetStopped()
+		if d == nil || canZero {
 			kept.Parts = append(kept.Parts, p)
 			names = append(names, p.Volume)
 			if d != nil {
@@ -100,6 +104,7 @@ func divide(j *jobs.Job, found jobs.Findings) (kept, dropped *jobs.Job, zeroed [
 			}
 			continue
 		}
+
 		if d.GetStopped() {
 			amount = "an unknown part of " + p.Volume
 		}
@@ -108,6 +113,7 @@ func divide(j *jobs.Job, found jobs.Findings) (kept, dropped *jobs.Job, zeroed [
 		cause = d.GetCause()
 		remedy = remedyFor(d)
 	}
+
 	if len(lost) == 0 {
 		kept.Failure = metav1.FailureKind_FAILURE_KIND_UNSPECIFIED
 		kept.Error = ""

@@ -47,6 +47,7 @@ func (m *Manager) checkFailback(ctx context.Context, repository *jobs.Repository
 				return apierr.New(apierr.Exhausted, "volume %q inherits through %d snapshots: flatten it first (ashlar volume flatten %[1]s --wait)",
 					v.Name, len(v.Clone.Origin.Bases))
 			}
+
 			own := m.localMember(v, repository.ID, b)
 			members = append(members, own)
 			local[own.Family] = own
@@ -54,12 +55,14 @@ func (m *Manager) checkFailback(ctx context.Context, repository *jobs.Repository
 		}
 		return nil
 	})
+
 	if err == nil && len(luns) > 0 {
 		err = q.Unused(ctx, nameList(volumes), luns)
 	}
 	if err != nil || q.ReplaceLocal {
 		return local, err
 	}
+
 	for i, v := range volumes {
 		switch differs, err := m.diverged(ctx, &members[i], v, snapshots.Version{Cut: liveVersion, Map: v.Content().Map}); {
 		case err != nil:
@@ -96,7 +99,8 @@ func (m *Manager) localMember(v *catalog.VolumeRecord, repository string, b *met
 		if match.Repository != repository || m.snapshot(v.ID, match.Cut) == nil {
 			continue
 		}
-		if shared := common(match, b); out.Base.Cut == 0 || shared && !out.Common {
+		shared := common(match, b)
+		if out.Base.Cut == 0 || (shared && !out.Common) {
 			out.Base = applied{Cut: match.Cut, Backup: match.Backup, Salvage: v.Salvage.Number}
 			out.Common = shared
 		}
@@ -112,14 +116,17 @@ func common(local backups.Match, other *metav1.VolumeBackup) bool {
 	if first.ID == "" {
 		first = last
 	}
+
 	switch theirs := backups.RefOf(other.GetRef()); {
 	case first.Cluster == theirs.Cluster && first.ID <= theirs.ID: // nothing was written here since the promotion
 		return true
-	case origin.ID == "" || origin.Family != last.Family:
+	case origin.ID == "" || origin.Family != last.Family: // the other cluster has not continued from a backup of this volume
 		return false
 	case origin.Cluster != last.Cluster:
 		return origin == first
 	}
+
+	// The local content was the same in all backups from first to last, so the origin may be any of them.
 	return origin.ID <= last.ID && (first.Cluster != last.Cluster || first.ID <= origin.ID)
 }
 
@@ -131,6 +138,7 @@ func (m *Manager) diverged(ctx context.Context, b *member, v *catalog.VolumeReco
 	if base == nil || !b.Common || base.Size != now.Map.Size {
 		return true, nil
 	}
+
 	for at := int64(0); at < now.Map.Size; {
 		changes, next, err := m.o.Differ.Diff(ctx, versionOf(v, base), now, at)
 		if err != nil || len(changes) > 0 {
@@ -162,6 +170,8 @@ func (m *Manager) adopt(ctx context.Context, s *standby) error {
 	if err != nil {
 		return err
 	}
+
+	// If one volume has writes of its own, the snapshots of all are kept, because they belong together.
 	cut, err := m.localSnapshot(ctx, s, volumes)
 	keep := false
 	for k := 0; k < len(volumes) && !keep && err == nil; k++ {
@@ -170,6 +180,8 @@ func (m *Manager) adopt(ctx context.Context, s *standby) error {
 	if err != nil {
 		return err
 	}
+
+	// The volumes get a new flag number, which the copysets store before the first write. repaired relies on that.
 	return m.change(ctx, s, func(x *metastore.Tx, next *standby, all []*catalog.VolumeRecord) error {
 		flag := m.o.Catalog.Snapshots.Number(x)
 		then := x.Then()

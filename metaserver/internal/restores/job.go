@@ -106,6 +106,7 @@ func versionOf(v *catalog.VolumeRecord, r *snapshots.Record) snapshots.Version {
 func (m *Manager) spec(_ context.Context, c jobs.Claim) (*metav1.WorkSpec, error) {
 	m.w.RLock()
 	defer m.w.RUnlock()
+
 	p := decode[part](c.Job.Parts[c.Part].Data)
 	v, err := m.written(c.Job, c.Part)
 	if err != nil {
@@ -114,11 +115,14 @@ func (m *Manager) spec(_ context.Context, c jobs.Claim) (*metav1.WorkSpec, error
 	if j := m.o.Jobs.Job(c.Job.ID); j == nil || j.Outcome != "" {
 		return nil, apierr.New(apierr.Precondition, "the job has ended")
 	}
+
 	w := &metav1.RestoreWork{Backup: p.Backup.Message(), Volume: direct.VersionMessage(v.Content().Map, 0)}
 	w.SkipDamage = c.Job.SkipDamage
 	if c.Step == metav1.WorkStep_WORK_STEP_SLICE {
 		w.Grant = m.o.Catalog.Clones.Imports.NextGrant(v.ID, v.Access).Message()
 	}
+
+	// The job cannot continue without Current, which says what the volume held before it. Base only saves work.
 	if p.Current != 0 {
 		r := m.snapshot(v.ID, p.Current)
 		if r == nil {
@@ -167,6 +171,7 @@ func (m *Manager) fenceWrites(ctx context.Context, j *jobs.Job) (all []*catalog.
 		if all, err = m.allWritten(j); err != nil || p.WritesFenced {
 			return err
 		}
+
 		for _, v := range all {
 			m.volumes.Fence(x, v)
 		}

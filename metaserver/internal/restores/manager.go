@@ -122,6 +122,7 @@ func (m *Manager) Run(ctx context.Context) error {
 func (m *Manager) due() map[any]func(context.Context) {
 	m.w.RLock()
 	defer m.w.RUnlock()
+
 	tasks := map[any]func(context.Context){}
 	families := map[source]int{}
 	for id, s := range m.records.standbys {
@@ -130,14 +131,17 @@ func (m *Manager) due() map[any]func(context.Context) {
 			tasks[id] = func(ctx context.Context) { m.advance(ctx, id) }
 		}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for from, n := range families {
-		if !m.mu.running[from] && time.Since(m.mu.polled[from]) >= max(m.o.PollEvery, time.Duration(n)*pollPerFamily) {
+		interval := max(m.o.PollEvery, time.Duration(n)*pollPerFamily)
+		if !m.mu.running[from] && time.Since(m.mu.polled[from]) >= interval {
 			m.mu.polled[from] = time.Now()
 			tasks[from] = func(ctx context.Context) { m.poll(ctx, from) }
 		}
 	}
+
 	for key := range tasks {
 		if m.mu.running[key] {
 			delete(tasks, key)

@@ -43,6 +43,8 @@ func (m *Manager) poll(ctx context.Context, from source) {
 		}
 	}
 	m.w.RUnlock()
+
+	// The names are listed first, because noteChecked needs heads that are not older than that listing.
 	m.listNames(ctx, from, standbys)
 	heads := map[string]*metav1.VolumeBackup{}
 	var warnings []string
@@ -58,6 +60,7 @@ func (m *Manager) poll(ctx context.Context, from source) {
 		}
 		warnings = append(warnings, r.GetWarnings()...)
 	}
+
 	for _, s := range standbys {
 		if failure != nil {
 			m.noteUnlocked(s.ID, func(st *status) {
@@ -70,6 +73,8 @@ func (m *Manager) poll(ctx context.Context, from source) {
 			m.noteChecked(s, heads, began)
 		}
 	}
+
+	// If Poll has removed the entry meanwhile, the next poll is due immediately.
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, ok := m.mu.polled[from]; ok {
@@ -133,6 +138,8 @@ func (m *Manager) check(ctx context.Context, s *standby, heads map[string]*metav
 			})
 		}
 	}
+
+	// The search is skipped if the last one had the same input and found nothing.
 	m.w.RLock()
 	q := m.wanted(s)
 	skip := s.Job != 0 || s.adopting() || m.records.standbys[s.ID] != s
@@ -144,11 +151,13 @@ func (m *Manager) check(ctx context.Context, s *standby, heads map[string]*metav
 		skip = skip || st.settled == key
 	})
 	m.w.RUnlock()
+
 	newest := q.newest(own)
 	defer m.noteUnlocked(s.ID, func(st *status) { st.newest = newest })
 	if skip {
 		return
 	}
+
 	group, pending, err := m.search(ctx, s.source, q, own)
 	switch {
 	case err != nil:
@@ -188,16 +197,20 @@ func (m *Manager) wanted(s *standby) query {
 	if j := m.o.Jobs.Job(s.Job); j != nil {
 		q.tried = j.Backup
 	}
+
 	for _, b := range s.Members {
 		if b.Applied.Backup.Cluster == s.Cluster && b.Applied.Backup.ID > q.after.Backup.ID {
 			q.after = b.Applied
 		}
 	}
+
+	// The last backup is applied again if a member lacks it, or a salvage may have changed its snapshot.
 	for _, b := range s.Members {
 		v := m.volumes.Get(b.Volume)
 		intact := v != nil && m.snapshot(v.ID, b.Applied.Cut) != nil && v.Salvage.Number == b.Applied.Salvage
 		q.again = q.again || !intact || b.Applied.Backup.ID != q.after.Backup.ID
 	}
+
 	m.note(s.ID, func(st *status) {
 		for id, at := range st.failed {
 			if time.Now().Before(at) {
@@ -210,14 +223,16 @@ func (m *Manager) wanted(s *standby) query {
 
 // newer reports whether a backup comes after the one that has been applied.
 func (q *query) newer(b *metav1.VolumeBackup) bool {
-	return b.GetRef().GetId() > q.after.Backup.ID || q.again && b.GetRef().GetId() == q.after.Backup.ID
+	id := b.GetRef().GetId()
+	return id > q.after.Backup.ID || (q.again && id == q.after.Backup.ID)
 }
 
 // wants reports whether a backup is newer, and is of all families. A manual backup of an old snapshot is not wanted, because
 // it would take the standby back in time.
 func (q *query) wants(b *metav1.VolumeBackup) bool {
-	return q.newer(b) && (b.GetScheduled() || b.GetTakenUnixMs() >= q.after.TakenUnixMs) &&
-		!slices.ContainsFunc(q.families, func(f string) bool { return !includes(b, f) })
+	backInTime := !b.GetScheduled() && b.GetTakenUnixMs() < q.after.TakenUnixMs
+	lacks := func(family string) bool { return !includes(b, family) }
+	return q.newer(b) && !backInTime && !slices.ContainsFunc(q.families, lacks)
 }
 
 // includes reports whether the group of a backup has a family.
@@ -250,6 +265,8 @@ func (q *query) candidates(all []*metav1.VolumeBackup) (out [][]*metav1.VolumeBa
 			out = append(out, byID[id])
 		}
 	}
+
+	// Ids give the order of the data, except for backups of earlier snapshots. So the time decides up to the first other one.
 	n := slices.IndexFunc(out, func(g []*metav1.VolumeBackup) bool { return !backups.OfEarlierSnapshot(g[0]) }) + 1
 	slices.SortStableFunc(out[:cmp.Or(n, len(out))], func(a, b []*metav1.VolumeBackup) int {
 		return cmp.Compare(b[0].GetTakenUnixMs(), a[0].GetTakenUnixMs())
@@ -262,6 +279,8 @@ func (q *query) candidates(all []*metav1.VolumeBackup) (out [][]*metav1.VolumeBa
 func (m *Manager) search(ctx context.Context, from source, q query, heads []*metav1.VolumeBackup) (group []*metav1.VolumeBackup, pending bool, err error) {
 	found := heads
 	tried := map[string]bool{}
+
+	// Each round lists more backups of each family: the heads, then searchDepth, then all.
 	for _, depth := range []uint32{1, searchDepth, 0} {
 		if depth != 1 {
 			r, err := m.scan(ctx, from.Repository, &metav1.ScanWork{Cluster: from.Cluster, Families: q.families, Newest: depth})
@@ -270,11 +289,13 @@ func (m *Manager) search(ctx context.Context, from source, q query, heads []*met
 			}
 			found = r.GetBackups()
 		}
+
 		candidates, certain := q.candidates(found)
 		exhausted := depth == 0 || q.exhausted(found, int(depth))
 		if !certain && !exhausted {
 			continue
 		}
+
 		for _, some := range candidates {
 			id := some[0].GetRef().GetId()
 			if tried[id] {

@@ -30,7 +30,7 @@ func (m *Manager) promotable(s *standby) ([]*snapshots.Record, error) {
 		switch {
 		case out[i] != nil || b.Adopting != 0:
 			some = true
-		case v == nil || b.Applied.Cut != 0 || v.Clone.Inbound.FlagNumber != 0:
+		case v == nil || b.Applied.Cut != 0 || v.Clone.Inbound.FlagNumber != 0: // not a new member, so it needs a snapshot
 			return nil, apierr.New(apierr.Precondition, "standby %s has no complete copy of its volumes: wait until it has applied a backup (ashlar standby list)", m.label(s))
 		}
 	}
@@ -50,6 +50,7 @@ func (m *Manager) Promote(ctx context.Context, names []string, call string) (*me
 		if out != nil && call != "" {
 			return nil
 		}
+
 		if s, err = m.find(names, "promote"); err != nil || s.Promoting != "" {
 			return err
 		}
@@ -60,6 +61,8 @@ func (m *Manager) Promote(ctx context.Context, names []string, call string) (*me
 		if _, err := m.promotable(s); err != nil {
 			return err
 		}
+
+		// The era lets repaired recognize a promotion from before a metadata restore.
 		s = s.clone()
 		s.Promoting, s.Call = stopping, call
 		for _, v := range volumes {
@@ -72,6 +75,7 @@ func (m *Manager) Promote(ctx context.Context, names []string, call string) (*me
 	if err != nil {
 		return nil, err
 	}
+
 	if s == nil {
 		return out, nil
 	}
@@ -137,6 +141,7 @@ func (m *Manager) fenceForPromotion(ctx context.Context, s *standby) error {
 			next.Promoting = ""
 			return nil //nolint:nilerr // the caller of Promote gets this error when it tries again
 		}
+
 		next.Promoting = fencing
 		next.Members = nil
 		for i, v := range volumes {
@@ -173,12 +178,14 @@ func (m *Manager) rewind(ctx context.Context, s *standby) error {
 	if _, err := m.fencedVolumes(ctx, s); err != nil {
 		return err
 	}
+
 	return m.change(ctx, s, func(x *metastore.Tx, next *standby, volumes []*catalog.VolumeRecord) error {
 		to, err := m.promotable(s)
 		if err != nil {
 			next.Promoting = ""
 			return nil //nolint:nilerr // as in fenceForPromotion
 		}
+
 		next.Promoting, next.FlagNumber = rewinding, m.o.Catalog.Snapshots.Number(x)
 		for i, v := range volumes {
 			if s.Members[i].clean(v) {
@@ -214,12 +221,14 @@ func (m *Manager) release(ctx context.Context, s *standby) error {
 	if err != nil {
 		return err
 	}
-	if !m.rewound(s, volumes) {
+	if !m.rewound(s, volumes) { // the promotion starts again
 		return m.change(ctx, s, func(_ *metastore.Tx, next *standby, _ []*catalog.VolumeRecord) error {
 			next.Promoting = stopping
 			return nil
 		})
 	}
+
+	// Once the volumes are ordinary ones, nothing would delete the standby's other snapshots.
 	if err := m.collect(ctx, s); err != nil {
 		return err
 	}
@@ -231,6 +240,8 @@ func (m *Manager) release(ctx context.Context, s *standby) error {
 		}
 		return nil
 	})
+
+	// Every volume gets the number before any is flagged complete (invariant 7).
 	if err == nil {
 		err = m.storeFlag(ctx, volumes, snapshots.InboundFlag{Number: s.FlagNumber})
 	}
@@ -240,6 +251,8 @@ func (m *Manager) release(ctx context.Context, s *standby) error {
 	if err != nil {
 		return err
 	}
+
+	// One transaction makes all volumes usable (invariant 1), and notifies the gateways.
 	last := s.oldest()
 	return m.change(ctx, s, func(x *metastore.Tx, next *standby, volumes []*catalog.VolumeRecord) error {
 		x.Quiet = false
@@ -247,6 +260,7 @@ func (m *Manager) release(ctx context.Context, s *standby) error {
 		for i, v := range volumes {
 			m.volumes.Put(x, m.promotedRecord(v, &s.Members[i], catalog.Promotion{Request: s.Call, Backup: last.Backup.ID, TakenUnixMs: last.TakenUnixMs}))
 		}
+
 		names := nameList(volumes)
 		content := "backup " + last.Backup.ID
 		if last.Backup.ID == "" {
@@ -263,9 +277,12 @@ func (m *Manager) promotedRecord(v *catalog.VolumeRecord, b *member, p catalog.P
 	s := &next.Clone
 	s.EndInbound()
 	s.Rollbacks++ // gateways notify the hosts that the content has changed
+
+	// A salvage recognizes a replica that lacks the last backup by the number of its snapshot.
 	if r := m.snapshot(v.ID, b.Applied.Cut); r != nil && b.Applied.Backup.ID != "" && r.Cut > s.Replaced.Number {
 		s.Replaced = snapshots.Replacement{Number: r.Cut, Ranges: r.Ranges}
 	}
+
 	next.Promotion = p
 	if len(s.Origin.Bases) >= flattenDepth {
 		s.Work = snapshots.Work{Kind: snapshots.WorkFlatten, StartedUnixMs: time.Now().UnixMilli()}
@@ -288,6 +305,7 @@ func (m *Manager) Delete(ctx context.Context, names []string, withSnapshots bool
 		case s.Promoting != "" || s.adopting():
 			return apierr.New(apierr.Precondition, "standby %s is being promoted, or its failback is starting: try again in a moment", m.label(s))
 		}
+
 		for _, v := range volumes {
 			if err := m.checkDeletable(s, v, withSnapshots); err != nil {
 				return err
@@ -296,6 +314,7 @@ func (m *Manager) Delete(ctx context.Context, names []string, withSnapshots bool
 				return err
 			}
 		}
+
 		next := s.clone()
 		label := m.label(s)
 		next.Members = nil

@@ -59,6 +59,7 @@ func (m *Manager) planRestore(q *Request) ([]*catalog.VolumeRecord, error) {
 	case len(q.Names) > 0 && len(q.Names) != n:
 		return nil, apierr.New(apierr.Invalid, "specify one name for each volume of the backup (%s), or select a single volume as VOLUME@ID", strings.Join(sources, ","))
 	}
+
 	var specs []catalog.InboundSpec
 	for i, b := range q.Backups {
 		name := b.GetVolume() + q.Suffix
@@ -81,14 +82,16 @@ func (m *Manager) planRestore(q *Request) ([]*catalog.VolumeRecord, error) {
 func (m *Manager) Restore(ctx context.Context, q Request) (*metav1.Job, error) {
 	var id uint64
 	err := m.update(ctx, func(x *metastore.Tx) error {
-		if j := m.o.Jobs.ByCall(q.Call); q.Call != "" && j != nil {
+		if j := m.o.Jobs.ByCall(q.Call); q.Call != "" && j != nil { // an earlier attempt of the call has started it
 			id = j.GetId()
 			return nil
 		}
+
 		volumes, err := m.planRestore(&q)
 		if err != nil {
 			return err
 		}
+
 		j := jobs.Job{
 			Kind: kindRestore, Repository: q.Backups[0].GetRepository(), Backup: q.Backups[0].GetRef().GetId(), Call: q.Call,
 			Data:       encode(progress{Identity: q.KeepIdentity, Latest: q.Latest, TakenUnixMs: q.Backups[0].GetTakenUnixMs(), AsOfUnixMs: q.AsOfUnixMs}),
@@ -101,6 +104,7 @@ func (m *Manager) Restore(ctx context.Context, q Request) (*metav1.Job, error) {
 			}
 			j.Parts = append(j.Parts, jobs.Part{Volume: v.Name, VolumeID: v.ID, Data: encode(part{Backup: backups.RefOf(q.Backups[i].GetRef())})})
 		}
+
 		started, err := m.o.Jobs.Start(x, j)
 		if err == nil {
 			id = started.ID
@@ -116,12 +120,14 @@ func (m *Manager) Restore(ctx context.Context, q Request) (*metav1.Job, error) {
 
 // endRestore makes the volumes of a restore usable, or deletes them.
 func (m *Manager) endRestore(ctx context.Context, j *jobs.Job, _ []*metav1.WorkResult) error {
+	// The outcome of a job from restored metadata proves nothing. abandon decides by what the copysets hold.
 	if found := m.o.Jobs.Findings(j); slices.ContainsFunc(found.Damage, isDamage) && !j.Restored {
 		return m.endDamaged(ctx, j, found)
 	}
 	if j.Outcome != jobs.Done || j.Restored {
 		return m.abandon(ctx, j)
 	}
+
 	err := m.complete(ctx, j)
 	if why := new(apierr.Error); errors.As(err, &why) {
 		if err = m.fail(ctx, j, why.Text); err == nil {
@@ -145,6 +151,8 @@ func (m *Manager) complete(ctx context.Context, j *jobs.Job) error {
 	if err != nil {
 		return err
 	}
+
+	// A volume that keeps its identity continues the history of its backup.
 	err = m.update(ctx, func(x *metastore.Tx) error {
 		if _, err := m.allWritten(j); err != nil || !decode[progress](j.Data).Identity {
 			return err
@@ -157,9 +165,12 @@ func (m *Manager) complete(ctx context.Context, j *jobs.Job) error {
 	if err != nil {
 		return err
 	}
+
+	// The copysets learn of the end before hosts can write, so no metadata restore deletes a volume that was used.
 	if err := m.traceRestored(ctx, volumes); err != nil {
 		return err
 	}
+
 	err = m.update(ctx, func(x *metastore.Tx) error {
 		volumes, err := m.allWritten(j)
 		for _, v := range volumes {
@@ -222,6 +233,8 @@ func (m *Manager) abandon(ctx context.Context, j *jobs.Job) error {
 	if err != nil || !succeeded {
 		return err
 	}
+
+	// The restore had succeeded. The volumes are checked again, because the turn was released in between.
 	if err := m.traceRestored(ctx, left); err != nil {
 		return err
 	}
@@ -249,9 +262,10 @@ func (m *Manager) leftOf(j *jobs.Job) (left []*catalog.VolumeRecord, complete bo
 		case v.Clone.Inbound.Kind == snapshots.InboundRestore || v.NeedsConfirmation == catalog.ConfirmDeleted:
 			left = append(left, v)
 		default:
-			complete = true
+			complete = true // it is usable, so the job had written all volumes
 		}
 	}
+
 	damaged := func(v *catalog.VolumeRecord) bool {
 		return v.Salvage.Number != 0 || v.NeedsConfirmation == catalog.ConfirmDeleted
 	}

@@ -292,8 +292,12 @@ func (m *Manager) protection(r *snapshots.Record) snapshots.Protection {
 
 // nextStep returns the step that a standby has to take apart from its job, or nil.
 func (m *Manager) nextStep(s *standby) func(context.Context, *standby) error {
+	reconciling := func(b member) bool {
+		v := m.volumes.Get(b.Volume)
+		return v != nil && v.Restore.Pending != ""
+	}
 	switch {
-	case slices.ContainsFunc(s.Members, func(b member) bool { v := m.volumes.Get(b.Volume); return v != nil && v.Restore.Pending != "" }):
+	case slices.ContainsFunc(s.Members, reconciling): // only the copysets know whether it is still inbound (invariant 6)
 		return nil
 	case m.repaired(s) != nil:
 		return m.repair
@@ -373,6 +377,7 @@ func (m *Manager) repaired(s *standby) *standby {
 	if s.Job != 0 && m.o.Jobs.Job(s.Job) == nil {
 		next.Job = 0
 	}
+
 	for _, b := range s.Members {
 		v := m.volumes.Get(b.Volume)
 		if v == nil || v.Clone.Inbound.Owner != s.ID {
@@ -381,11 +386,12 @@ func (m *Manager) repaired(s *standby) *standby {
 		if b.Adopting != 0 && b.Adopting != v.Clone.Inbound.FlagNumber { // the failback has written to it since
 			b.Adopting = 0
 		}
-		if v.Access.Era() > s.Era {
+		if v.Access.Era() > s.Era { // the metadata was restored after the promotion began
 			next.Promoting = ""
 		}
 		next.Members = append(next.Members, b)
 	}
+
 	if next.Promoting == s.Promoting && next.Job == s.Job && slices.Equal(next.Members, s.Members) {
 		return nil
 	}
@@ -408,7 +414,8 @@ func (m *Manager) garbage(s *standby) (out []*snapshots.Record) {
 		for _, r := range m.o.Catalog.Snapshots.Records(b.Volume) {
 			done := r.State == snapshots.Ready || r.State == snapshots.Incomplete
 			onlyCopy := r.Recovered && m.snapshot(b.Volume, b.Applied.Cut) == nil // perhaps, until a backup has been applied again
-			if v != nil && done && !onlyCopy && v.Clone.Inbound.Owns(r) && r.Cut != b.Applied.Cut && r.Cut != b.Base.Cut {
+			needed := onlyCopy || r.Cut == b.Applied.Cut || r.Cut == b.Base.Cut
+			if v != nil && done && !needed && v.Clone.Inbound.Owns(r) {
 				out = append(out, r)
 			}
 		}
@@ -437,6 +444,7 @@ func (m *Manager) takeSnapshot(ctx context.Context, volumes []*catalog.VolumeRec
 		Volumes: sortedNames(volumes), Name: wanted, Rollback: true, ForBackup: call == snapshots.StandbyCall,
 		Call: call + rand.Text(), // a failure is remembered under its id
 	}
+
 	taken := func(v *catalog.VolumeRecord) bool {
 		return slices.ContainsFunc(m.o.Catalog.Snapshots.Records(v.ID), func(r *snapshots.Record) bool { return r.Name == q.Name })
 	}
@@ -445,6 +453,7 @@ func (m *Manager) takeSnapshot(ctx context.Context, volumes []*catalog.VolumeRec
 		q.Name = fmt.Sprintf("%s-%d", wanted, n)
 	}
 	m.w.RUnlock()
+
 	all, err := m.o.Catalog.Snapshots.Create(ctx, q)
 	if err != nil {
 		return 0, jobs.Wait("cannot take a snapshot: %v", err)
@@ -473,7 +482,10 @@ func (m *Manager) Standbys() (out []*metav1.Standby) {
 func (m *Manager) testClones() map[uint64][]*catalog.VolumeRecord {
 	out := map[uint64][]*catalog.VolumeRecord{}
 	for _, v := range m.volumes.All() {
-		if from := m.volumes.Get(m.o.Catalog.Snapshots.OwnerOf(v.Clone.Origin.Base().Volume)); from != nil && from != v && v.Clone.Origin.Base().Version > from.Clone.Inbound.FlagNumber {
+		base := v.Clone.Origin.Base()
+		from := m.volumes.Get(m.o.Catalog.Snapshots.OwnerOf(base.Volume))
+		isClone := from != nil && from != v
+		if isClone && base.Version > from.Clone.Inbound.FlagNumber { // an older base is from before the failback
 			out[from.Clone.Inbound.Owner] = append(out[from.Clone.Inbound.Owner], v)
 		}
 	}
@@ -488,6 +500,7 @@ func (m *Manager) message(s *standby, clones []*catalog.VolumeRecord) *metav1.St
 		out.Applied = last.Backup.ID
 		out.AppliedUnixMs = last.TakenUnixMs
 	}
+
 	switch {
 	case s.Promoting != "":
 		out.State = apistate.StandbyPromoting
@@ -498,6 +511,7 @@ func (m *Manager) message(s *standby, clones []*catalog.VolumeRecord) *metav1.St
 	default:
 		out.State = apistate.StandbyFollowing
 	}
+
 	for _, b := range s.Members {
 		v := m.volumes.Get(b.Volume)
 		for _, r := range m.o.Catalog.Snapshots.Records(b.Volume) {
@@ -509,6 +523,7 @@ func (m *Manager) message(s *standby, clones []*catalog.VolumeRecord) *metav1.St
 	for _, v := range volumes {
 		out.SnapshotBytes += m.volumes.KeptBytes(v)
 	}
+
 	stuck := ""
 	if j, err := m.o.Jobs.Show(s.Job); s.Job != 0 && err == nil {
 		out.Done = j.GetDone()

@@ -37,6 +37,7 @@ func (m *Manager) prepareRestore(ctx context.Context, j *jobs.Job) error {
 	if !decode[progress](j.Data).Pruned {
 		return nil
 	}
+
 	volumes, err := m.reopen(ctx, j)
 	if err != nil {
 		return err
@@ -52,6 +53,7 @@ func (m *Manager) prepareRestore(ctx context.Context, j *jobs.Job) error {
 	if err != nil {
 		return err
 	}
+
 	id := group[0].GetRef().GetId()
 	return m.update(ctx, func(x *metastore.Tx) error {
 		x.Apply(func() { m.reportSuccessor(j, nameList(volumes), "backup "+id) })
@@ -98,6 +100,7 @@ func (m *Manager) successor(ctx context.Context, j *jobs.Job) ([]*metav1.VolumeB
 	for _, p := range j.Parts {
 		q.families = append(q.families, decode[part](p.Data).Backup.Family)
 	}
+
 	heads, err := m.scan(ctx, from.Repository, &metav1.ScanWork{Cluster: from.Cluster, Families: q.families, Newest: 1})
 	var found []*metav1.VolumeBackup
 	if err == nil {
@@ -109,6 +112,7 @@ func (m *Manager) successor(ctx context.Context, j *jobs.Job) ([]*metav1.VolumeB
 	case found == nil:
 		return nil, apierr.New(apierr.NotFound, "backup %s was deleted during the restore, and no newer one has all its volumes: see ashlar backup list --scan", j.Backup)
 	}
+
 	group := make([]*metav1.VolumeBackup, len(q.families))
 	for i, family := range q.families {
 		group[i] = backupOf(found, family)
