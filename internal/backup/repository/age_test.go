@@ -144,8 +144,8 @@ func (s *agedSite) backUp(scheduled bool) Ref {
 	return spec.Backup.Ref
 }
 
-func (s *agedSite) pruneOld(markOnly bool, ids ...string) PruneResult {
-	return must(s.Prune(s.t.Context(), PruneSpec{Cluster: clusterA, Family: family, Before: s.id(), Delete: ids, MarkOnly: markOnly}, nil))
+func (s *agedSite) pruneOld(tombstonesOnly bool, ids ...string) PruneResult {
+	return must(s.Prune(s.t.Context(), PruneSpec{Cluster: clusterA, Family: family, Before: s.id(), Delete: ids, TombstonesOnly: tombstonesOnly}, nil))
 }
 
 func (s *agedSite) poll(spec ScanSpec) {
@@ -305,7 +305,7 @@ func TestMarkThenCollect(t *testing.T) {
 	s := newSite(t)
 	_, refs := s.chain(3)
 	spec := s.pruneSpec(clusterA, refs[0])
-	spec.MarkOnly = true
+	spec.TombstonesOnly = true
 	must(s.Prune(t.Context(), spec, nil))
 	if existing := s.checkAll(); !slices.Equal(existing, refs[1:]) || s.mem.Object(refs[0].manifestName()) == nil {
 		t.Fatalf("%v exist", existing)

@@ -252,7 +252,7 @@ func (m *model) startPrune(c *modelCluster) {
 		}
 	}
 	doomed, spec := c.doomed, m.pruneSpec(c.id, c.doomed...)
-	spec.MarkOnly = m.rng.IntN(3) == 0
+	spec.TombstonesOnly = m.rng.IntN(3) == 0
 	for _, ref := range doomed {
 		delete(m.finished, ref)
 	}

@@ -46,7 +46,7 @@ func (r *Repository) Prune(ctx context.Context, s PruneSpec, progress *Progress)
 	if full && p.collect(ctx) == nil { // the objects of earlier deletions may make room
 		err = p.writeTombstones(ctx)
 	}
-	if err == nil && (full || !s.MarkOnly) {
+	if err == nil && (full || !s.TombstonesOnly) {
 		err = p.collect(ctx)
 	}
 	return p.result, err

@@ -165,8 +165,8 @@ type PruneSpec struct {
 	// Before is a backup id. Any other backup with a lower id that has no manifest by now will never exist. The packs and
 	// indexes of all other ids are left alone.
 	Before string
-	// MarkOnly ends the prune after the tombstones, unless the bucket is full. A later prune deletes the objects.
-	MarkOnly bool
+	// TombstonesOnly ends the prune after the tombstones, unless the bucket is full. A later prune deletes the objects.
+	TombstonesOnly bool
 }
 
 // PruneResult counts the packs, indexes and manifests that were deleted, and those that the bucket refused to delete.

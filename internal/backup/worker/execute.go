@@ -225,7 +225,7 @@ func (s *step) verify(ctx context.Context, w *metav1.VerifyWork) (*metav1.WorkRe
 
 func (s *step) prune(ctx context.Context, w *metav1.PruneWork) (*metav1.WorkResult, error) {
 	spec := repository.PruneSpec{Cluster: s.GetCluster(), Family: w.GetFamily(), Delete: w.GetDelete(), Keep: w.GetKeep(), Before: w.GetBefore()}
-	spec.MarkOnly = w.GetMarkOnly()
+	spec.TombstonesOnly = w.GetMarkOnly()
 	r, err := s.repo.Prune(ctx, spec, s.progress)
 	return &metav1.WorkResult{
 		DeletedObjects: uint64(r.DeletedObjects), DeletedBytes: uint64(r.DeletedBytes), Undeleted: uint64(r.Undeleted), Warnings: warningTexts(r.Warnings),

@@ -15,7 +15,7 @@ import (
 const collectEvery = 24 * time.Hour
 
 // hasGarbage reports whether a prune has deleted backups of the family, and left their objects.
-func (f *family) hasGarbage() bool { return f.Marked > f.Collected }
+func (f *family) hasGarbage() bool { return f.Tombstoned > f.Collected }
 
 // collectedWithin reports whether a recent prune has deleted the unused objects of the family.
 func (f *family) collectedWithin(d time.Duration, now time.Time) bool {
@@ -39,9 +39,9 @@ func (b *Backups) collectPause(l *list) time.Duration {
 	return collectEvery
 }
 
-// onlyMarked returns those of the due families that need only tombstones: they were collected lately, and only retention
+// needOnlyTombstones returns those of the due families that need only tombstones: they were collected lately, and only retention
 // has deleted their backups since.
-func (b *Backups) onlyMarked(l *list, due map[string]string) map[string]bool {
+func (b *Backups) needOnlyTombstones(l *list, due map[string]string) map[string]bool {
 	out := map[string]bool{}
 	pause := b.collectPause(l)
 	for name := range due {
@@ -70,8 +70,8 @@ func (b *Backups) recordCollection(ctx context.Context, repository string, d *pr
 					continue
 				}
 				f := b.list(repository).family(name)
-				if d.MarkOnly[name] {
-					f.Marked = max(f.Marked, d.Before)
+				if d.TombstonesOnly[name] {
+					f.Tombstoned = max(f.Tombstoned, d.Before)
 				} else {
 					f.Collected = max(f.Collected, d.Before)
 				}

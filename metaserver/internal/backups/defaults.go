@@ -307,9 +307,9 @@ func (b *Backups) addExpiry(e *Expiry, v *catalog.VolumeRecord, c *snapshots.Sch
 		return
 	}
 	chain, taken := scheduledOf(b.list(c.Backup.Repository).chains[Family(v)], Family(v), anyBackup)
-	goes, isLost := c.ExpiringBackups(schedules.Of(v.ID), taken, b.o.Now())
+	expires, isLost := c.ExpiringBackups(schedules.Of(v.ID), taken, b.o.Now())
 	for i, r := range chain {
-		if !goes[i] || b.beforeSalvage(r) {
+		if !expires[i] || b.beforeSalvage(r) {
 			continue
 		}
 		e.Backups = append(e.Backups, r.ID)

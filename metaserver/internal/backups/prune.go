@@ -36,8 +36,8 @@ type pruneJob struct {
 	Restored bool `json:"restored,omitempty"`
 	// Families are in the order of the job's parts.
 	Families []string `json:"families"`
-	// MarkOnly has the families that only get their tombstones.
-	MarkOnly map[string]bool `json:"mark_only,omitempty"`
+	// TombstonesOnly has the families that only get their tombstones.
+	TombstonesOnly map[string]bool `json:"mark_only,omitempty"`
 }
 
 // pruneRetry is the state of a family whose prune is outstanding. It is not stored.
@@ -166,20 +166,20 @@ func (b *Backups) Prune(ctx context.Context, name, call string) (*metav1.Job, er
 }
 
 // startPrune adds a prune to x. names has the volume name of each family. The families beyond most are pruned later.
-func (b *Backups) startPrune(x *metastore.Tx, j jobs.Job, names map[string]string, markOnly map[string]bool, most int) (*jobs.Job, error) {
+func (b *Backups) startPrune(x *metastore.Tx, j jobs.Job, names map[string]string, tombstonesOnly map[string]bool, most int) (*jobs.Job, error) {
 	all := slices.Sorted(maps.Keys(names))
 	d := pruneJob{Before: b.o.Jobs.NewBackupID(x), Restored: !b.inGrace(b.list(j.Repository), ""), Families: all[:min(len(all), most)]}
-	d.MarkOnly = map[string]bool{}
+	d.TombstonesOnly = map[string]bool{}
 	for _, f := range d.Families {
-		if markOnly[f] {
-			d.MarkOnly[f] = true
+		if tombstonesOnly[f] {
+			d.TombstonesOnly[f] = true
 		}
 		j.Parts = append(j.Parts, jobs.Part{Volume: names[f], Key: jobs.FamilyKey(j.Repository, f)})
 	}
 	x.Apply(func() {
 		l := b.listLocked(j.Repository)
 		for _, f := range all[len(d.Families):] {
-			if !markOnly[f] { // those stay due because of their deleted backups
+			if !tombstonesOnly[f] { // those stay due because of their deleted backups
 				l.prunes[f] = pruneRetry{failures: l.prunes[f].failures}
 			}
 		}
@@ -200,7 +200,7 @@ func (b *Backups) startPrunes(ctx context.Context) error {
 			if len(due) == 0 {
 				return nil
 			}
-			_, err := b.startPrune(x, jobs.Job{Repository: l.repository}, due, b.onlyMarked(l, due), pruneFamiliesMax)
+			_, err := b.startPrune(x, jobs.Job{Repository: l.repository}, due, b.needOnlyTombstones(l, due), pruneFamiliesMax)
 			return err
 		})
 		if err != nil {
@@ -285,7 +285,7 @@ func (b *Backups) pruneSpec(_ context.Context, c jobs.Claim) (*metav1.WorkSpec, 
 		return nil, err
 	}
 	work := &metav1.PruneWork{Family: d.Families[c.Part], Before: d.Before}
-	work.MarkOnly = d.MarkOnly[work.Family]
+	work.MarkOnly = d.TombstonesOnly[work.Family]
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	l := b.list(c.Job.Repository)

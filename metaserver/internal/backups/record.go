@@ -146,9 +146,9 @@ type family struct {
 	// Handled is the cut of the last scheduled snapshot whose backup was finished or canceled.
 	Handled uint64  `json:"handled,omitempty"`
 	Failure failure `json:"failure,omitzero"`
-	// Marked and Collected are the pruneJob.Before of the last prune that only wrote tombstones, and of the last other one.
-	Marked    string `json:"marked,omitempty"`
-	Collected string `json:"collected,omitempty"`
+	// Tombstoned and Collected are the pruneJob.Before of the last prune that only wrote tombstones, and of the last other one.
+	Tombstoned string `json:"marked,omitempty"`
+	Collected  string `json:"collected,omitempty"`
 }
 
 // failure describes the failed backups since the last successful one.

@@ -116,9 +116,9 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 	for _, id := range c.Volumes {
 		family := Family(b.o.Catalog.Volumes.Record(id))
 		all, taken := scheduledOf(l.chains[family], family, anyBackup)
-		goes, isLost := c.ExpiringBackups(schedules.Of(id), taken, b.o.Now())
+		expires, isLost := c.ExpiringBackups(schedules.Of(id), taken, b.o.Now())
 		for i, r := range all {
-			if goes[i] {
+			if expires[i] {
 				votes[r]++
 				lost[r.ID] = lost[r.ID] || isLost[i]
 			}

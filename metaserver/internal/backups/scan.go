@@ -226,7 +226,7 @@ func (b *Backups) scan(ctx context.Context, repository string, all bool) (foreig
 			own[ref.GetId()] = g
 			b.o.Jobs.ObserveBackupID(ref.GetId())
 		} else if complete(g) {
-			foreign = append(foreign, markForeign(g, repository))
+			foreign = append(foreign, asForeign(g, repository))
 		}
 	}
 	if err == nil {

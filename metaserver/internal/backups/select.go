@@ -66,8 +66,8 @@ func (f volumeFilter) pick(g []*metav1.VolumeBackup) (out []*metav1.VolumeBackup
 	return out
 }
 
-// markForeign returns a copy of another cluster's group, as it is shown.
-func markForeign(g []*metav1.VolumeBackup, repository string) (out []*metav1.VolumeBackup) {
+// asForeign returns a copy of another cluster's group, as it is shown.
+func asForeign(g []*metav1.VolumeBackup, repository string) (out []*metav1.VolumeBackup) {
 	for _, m := range g {
 		m = proto.CloneOf(m)
 		m.Repository = repository
@@ -194,7 +194,7 @@ func (b *Backups) foreignCandidates(ctx context.Context, repositories []*jobs.Re
 		}
 		for _, g := range o.s.foreign {
 			if cluster := g[0].GetRef().GetCluster(); cluster != b.cluster && strings.HasPrefix(cluster, sel.GetCluster()) && len(f.pick(g)) > 0 {
-				found = append(found, markForeign(f.pick(g), repositories[i].Name))
+				found = append(found, asForeign(f.pick(g), repositories[i].Name))
 			}
 		}
 	}
