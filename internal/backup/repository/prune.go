@@ -40,12 +40,14 @@ func (r *Repository) Prune(ctx context.Context, s PruneSpec, progress *Progress)
 	if err := checkNames([]string{s.Cluster, s.Family}, slices.Concat([]string{s.Before}, s.Delete, s.Keep)...); err != nil {
 		return PruneResult{}, err
 	}
+
 	p := &prune{r: r, spec: s, progress: progress}
 	err := p.writeTombstones(ctx)
 	full := errors.Is(err, bucket.ErrFull)
 	if full && p.collect(ctx) == nil { // the objects of earlier deletions may make room
 		err = p.writeTombstones(ctx)
 	}
+
 	if err == nil && (full || !s.TombstonesOnly) {
 		err = p.collect(ctx)
 	}
@@ -54,6 +56,7 @@ func (r *Repository) Prune(ctx context.Context, s PruneSpec, progress *Progress)
 
 // collect deletes the objects that nothing needs.
 func (p *prune) collect(ctx context.Context) error {
+	// A new record is written only if the surplus ones can be deleted, so that their number stays bounded.
 	records, err := p.r.readRecords(ctx, p.spec.Cluster, p.spec.Family)
 	if err != nil {
 		return err
@@ -75,6 +78,7 @@ func (p *prune) collect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	used, err := p.r.findUsed(ctx, p.spec)
 	if err != nil {
 		return err
@@ -83,6 +87,8 @@ func (p *prune) collect(ctx context.Context) error {
 	for _, name := range used.own.unreadableRecords {
 		p.result.Warnings = append(p.result.Warnings, fmt.Sprintf("the storage cannot read the prune record %s, which is ignored and kept", name))
 	}
+
+	// cleanState comes last, because a tombstone has to stay as long as its manifest.
 	remaining, err := p.deleteManifests(ctx, used)
 	if err != nil {
 		return err
@@ -123,6 +129,7 @@ func (p *prune) writeRecord(ctx context.Context) error {
 	for _, old := range s.records {
 		record.Before = max(record.Before, old.Before)
 	}
+
 	// This listing is later than those records, so it has all backups that were finished when they were written.
 	list, lost, err := p.r.findManifests(ctx, p.spec, p.spec.Cluster, s)
 	if err != nil {
@@ -134,6 +141,7 @@ func (p *prune) writeRecord(ctx context.Context) error {
 		}
 	}
 	slices.Sort(record.Keep)
+
 	err = p.r.putObject(ctx, familyDir(p.spec.Cluster, p.spec.Family)+"state/pruned/"+record.Before+"."+newToken(), mustJSON(record))
 	p.recorded = err == nil
 	if errors.Is(err, bucket.ErrFull) {
@@ -146,7 +154,8 @@ func (p *prune) writeRecord(ctx context.Context) error {
 func obsoleteRecords(records []*pruneRecord) []string {
 	var names []string
 	for _, p := range records {
-		if slices.ContainsFunc(records, func(q *pruneRecord) bool { return q.includes(p) && (q.name > p.name || !p.includes(q)) }) {
+		replaces := func(q *pruneRecord) bool { return q.includes(p) && (q.name > p.name || !p.includes(q)) }
+		if slices.ContainsFunc(records, replaces) {
 			names = append(names, p.name)
 		}
 	}
@@ -169,6 +178,7 @@ func (p *prune) delete(ctx context.Context, objects []bucket.Object, count bool)
 		if p.succeeded.Load() > 0 || p.refused.Load() < refusalsMax {
 			err = p.r.bucket.Delete(ctx, o.Name)
 		}
+
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		switch {
@@ -216,8 +226,12 @@ func (p *prune) deleteObjects(ctx context.Context, used *usage) error {
 		objects = objects[:0]
 		return err
 	}
+
 	err := p.r.listObjects(ctx, p.spec.Cluster, p.spec.Family, func(o bucket.Object) error {
-		if name, ok := parseObjectName(o.Name); ok && name.ID < p.spec.Before && used.own.settled(name.ID) && !used.mayNeed(name) {
+		// The objects of a backup that may still be running are in no manifest yet.
+		name, ok := parseObjectName(o.Name)
+		ended := ok && name.ID < p.spec.Before && used.own.settled(name.ID)
+		if ended && !used.mayNeed(name) {
 			objects = append(objects, o)
 		}
 		if len(objects) < deletionsMax {
@@ -237,6 +251,8 @@ func (p *prune) cleanState(ctx context.Context, s *state, remaining map[string]b
 	if p.recorded {
 		names = append(names, s.badRecords...)
 	}
+
+	// A pin is needed until its backup is finished or deleted, however old it is.
 	err := p.r.listPins(ctx, p.spec.Cluster, p.spec.Family, func(pin pin) {
 		if s.settled(pin.child.ID) {
 			names = append(names, pin.name())
@@ -245,11 +261,15 @@ func (p *prune) cleanState(ctx context.Context, s *state, remaining map[string]b
 	if err != nil {
 		return err
 	}
+
+	// A tombstone is needed until a record deletes the same backup, and the manifest is gone.
 	for id := range s.tombstones {
 		if s.recorded(id) && !remaining[p.ref(id).manifestName()] {
 			names = append(names, tombstoneName(p.ref(id)))
 		}
 	}
+
+	// A damage report is needed as long as its object may exist.
 	reports, err := p.r.readDamageReports(ctx, p.spec.Cluster, p.spec.Family)
 	if err != nil {
 		return err
@@ -263,6 +283,7 @@ func (p *prune) cleanState(ctx context.Context, s *state, remaining map[string]b
 			names = append(names, damageReportName(p.spec.Cluster, report.object))
 		}
 	}
+
 	_, err = p.delete(ctx, named(names), false)
 	return err
 }

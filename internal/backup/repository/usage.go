@@ -63,6 +63,7 @@ func (u *usage) find(ctx context.Context) error {
 	if !slices.Contains(clusters, u.spec.Cluster) {
 		clusters = append(clusters, u.spec.Cluster)
 	}
+
 	first, err := u.readStates(ctx, clusters)
 	if err != nil {
 		return err
@@ -79,17 +80,21 @@ func (u *usage) find(ctx context.Context) error {
 	if err := u.addOlderPacks(ctx); err != nil {
 		return err
 	}
+
 	last, err := u.readStates(ctx, clusters)
 	if err != nil {
 		return err
 	}
-	// A cluster that has appeared meanwhile may have pinned a backup just before its deletion.
 	now, err := u.r.hexDirs(ctx, "")
-	if err == nil && (slices.ContainsFunc(now, func(c string) bool { return first[c] == nil }) ||
-		!maps.EqualFunc(first, last, (*state).equal)) {
+	if err != nil {
+		return err
+	}
+	// A cluster that has appeared meanwhile may have pinned a backup just before its deletion.
+	newCluster := slices.ContainsFunc(now, func(c string) bool { return first[c] == nil })
+	if newCluster || !maps.EqualFunc(first, last, (*state).equal) {
 		return errRaced
 	}
-	return err
+	return nil
 }
 
 func (u *usage) readStates(ctx context.Context, clusters []string) (map[string]*state, error) {
@@ -115,6 +120,7 @@ func (u *usage) addPinned(ctx context.Context, clusters []string, first map[stri
 			return err
 		}
 	}
+
 	// A backup that exists is a root anyway.
 	refs := slices.DeleteFunc(slices.Collect(maps.Keys(u.pinned)), func(ref Ref) bool {
 		return first[ref.Cluster] == nil || !first[ref.Cluster].deleted(ref.ID)
@@ -133,11 +139,14 @@ func (u *usage) addExisting(ctx context.Context, cluster string, s *state) error
 	if err != nil {
 		return err
 	}
+
+	// A finished backup without a manifest counts as unreadable, so everything that it may refer to stays.
 	for _, l := range lost {
 		if err := u.addRoot(l.Ref, nil, damaged(l.manifestName(), "it does not exist")); err != nil {
 			return err
 		}
 	}
+
 	var roots []listedManifest
 	for _, l := range list {
 		if !s.deleted(l.ID) {
@@ -169,6 +178,7 @@ func (r *Repository) findManifests(ctx context.Context, spec PruneSpec, cluster 
 			}
 		}
 	}
+
 	// expected has the backups that are known to be finished. The caller may have forgotten one that a record keeps.
 	expected := map[string]bool{}
 	for _, record := range s.records {
@@ -181,6 +191,7 @@ func (r *Repository) findManifests(ctx context.Context, spec PruneSpec, cluster 
 			expected[id] = true
 		}
 	}
+
 	unlisted := slices.DeleteFunc(slices.Collect(maps.Keys(expected)), func(id string) bool { return seen[id] || s.deleted(id) })
 	var mu sync.Mutex
 	err = forEach(ctx, requestsMax, unlisted, func(ctx context.Context, id string) error {
@@ -240,10 +251,14 @@ func (u *usage) addOlderPacks(ctx context.Context) error {
 			}
 			continue
 		}
+
 		var todo []sliceRef
 		for _, slice := range m.Slices {
 			name, _ := parseObjectName(slice.Index)
-			if key := u.r.pool.key(slice.Index); !done[key] && slice.NewBytes < slice.DataBytes && (name.Cluster == u.spec.Cluster || slice.Foreign) {
+			key := u.r.pool.key(slice.Index)
+			usesOlderPacks := slice.NewBytes < slice.DataBytes
+			mayUseOurs := name.Cluster == u.spec.Cluster || slice.Foreign
+			if !done[key] && usesOlderPacks && mayUseOurs {
 				todo = append(todo, slice)
 				done[key] = true
 			}

@@ -30,6 +30,7 @@ func (b *Backups) collectPause(l *list) time.Duration {
 	if trouble != "" {
 		return 0
 	}
+
 	since := b.o.Now().Add(-collectEvery).UnixMilli()
 	for _, f := range l.families {
 		if f.Failure.Kind == metav1.FailureKind_FAILURE_KIND_DENIED && f.Failure.UnixMs > since {
@@ -39,8 +40,8 @@ func (b *Backups) collectPause(l *list) time.Duration {
 	return collectEvery
 }
 
-// needOnlyTombstones returns those of the due families that need only tombstones: they were collected lately, and only retention
-// has deleted their backups since.
+// needOnlyTombstones returns those of the due families whose objects can wait: they were collected lately, and only
+// retention has deleted their backups since.
 func (b *Backups) needOnlyTombstones(l *list, due map[string]string) map[string]bool {
 	out := map[string]bool{}
 	pause := b.collectPause(l)
@@ -49,6 +50,8 @@ func (b *Backups) needOnlyTombstones(l *list, due map[string]string) map[string]
 		_, outstanding := l.prunes[name]
 		out[name] = !outstanding && f.collectedWithin(pause, b.o.Now())
 	}
+
+	// The objects of a backup that a user has deleted, or that has failed, are deleted immediately.
 	for id := range l.deleted {
 		r := l.backups[id]
 		if r.Expired {

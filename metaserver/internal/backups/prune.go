@@ -69,6 +69,7 @@ func (b *Backups) Delete(ctx context.Context, sel *metav1.BackupSelector, call s
 	if j := b.retried(call); j != nil {
 		return j, nil
 	}
+
 	repository, id, err := b.resolveOwn(ctx, sel)
 	if err != nil {
 		return nil, err
@@ -76,6 +77,7 @@ func (b *Backups) Delete(ctx context.Context, sel *metav1.BackupSelector, call s
 	if err := b.awaitScanned(ctx, repository); err != nil {
 		return nil, err
 	}
+
 	return b.startCall(ctx, call, func(x *metastore.Tx) (*jobs.Job, error) {
 		r := b.list(repository).backups[id]
 		if r == nil || r.State == deleted {
@@ -84,6 +86,7 @@ func (b *Backups) Delete(ctx context.Context, sel *metav1.BackupSelector, call s
 		if j := b.readers(repository)[id]; j != nil {
 			return nil, apierr.New(apierr.Precondition, "backup %s is in use by %s job %d: wait for the job, or cancel it (ashlar backup cancel %[3]d)", id, j.Kind, j.ID)
 		}
+
 		names := map[string]string{}
 		for i := range r.Members {
 			names[r.Members[i].Family] = r.Members[i].Volume
@@ -96,10 +99,13 @@ func (b *Backups) Delete(ctx context.Context, sel *metav1.BackupSelector, call s
 
 // resolveOwn finds a backup of this cluster, which may be incomplete.
 func (b *Backups) resolveOwn(ctx context.Context, sel *metav1.BackupSelector) (repository, id string, err error) {
+	// Resolve finds only complete backups.
 	b.mu.RLock()
 	for name, l := range b.mu.lists {
 		r := l.backups[sel.GetId()]
-		if r != nil && r.State == incomplete && (sel.GetRepository() == "" || sel.GetRepository() == name) && strings.HasPrefix(b.cluster, sel.GetCluster()) {
+		inRepository := sel.GetRepository() == "" || sel.GetRepository() == name
+		ofCluster := strings.HasPrefix(b.cluster, sel.GetCluster())
+		if r != nil && r.State == incomplete && inRepository && ofCluster {
 			repository = name
 		}
 	}
@@ -107,6 +113,7 @@ func (b *Backups) resolveOwn(ctx context.Context, sel *metav1.BackupSelector) (r
 	if repository != "" {
 		return repository, sel.GetId(), nil
 	}
+
 	found, err := b.Resolve(ctx, sel)
 	if err != nil {
 		return "", "", err
@@ -134,6 +141,7 @@ func (b *Backups) Prune(ctx context.Context, name, call string) (*metav1.Job, er
 	if j := b.retried(call); j != nil {
 		return j, nil
 	}
+
 	repository, err := b.o.Jobs.Repositories.FindWritable(name)
 	if err != nil {
 		return nil, err
@@ -141,6 +149,7 @@ func (b *Backups) Prune(ctx context.Context, name, call string) (*metav1.Job, er
 	if err := b.awaitScanned(ctx, repository.Name); err != nil {
 		return nil, err
 	}
+
 	return b.startCall(ctx, call, func(x *metastore.Tx) (*jobs.Job, error) {
 		l := b.list(repository.Name)
 		names := map[string]string{}
@@ -152,12 +161,14 @@ func (b *Backups) Prune(ctx context.Context, name, call string) (*metav1.Job, er
 				names[r.Members[i].Family] = r.Members[i].Volume
 			}
 		}
+
 		// Metadata that was restored may know nothing of a volume's unfinished backups.
 		for v := range b.o.Catalog.Volumes.Each() {
 			if _, known := names[Family(v)]; known || b.o.Era != 0 {
 				names[Family(v)] = v.Name
 			}
 		}
+
 		if len(names) == 0 {
 			return nil, apierr.New(apierr.Precondition, "this cluster has no backups in repository %q, so there is nothing to prune", repository.Name)
 		}
@@ -167,6 +178,7 @@ func (b *Backups) Prune(ctx context.Context, name, call string) (*metav1.Job, er
 
 // startPrune adds a prune to x. names has the volume name of each family. The families beyond most are pruned later.
 func (b *Backups) startPrune(x *metastore.Tx, j jobs.Job, names map[string]string, tombstonesOnly map[string]bool, most int) (*jobs.Job, error) {
+	// Before is allocated in the transaction that starts the job, so no backup with a lower id runs after it (invariant 6).
 	all := slices.Sorted(maps.Keys(names))
 	d := pruneJob{Before: b.o.Jobs.NewBackupID(x), Restored: !b.inGrace(b.list(j.Repository), ""), Families: all[:min(len(all), most)]}
 	d.TombstonesOnly = map[string]bool{}
@@ -176,6 +188,8 @@ func (b *Backups) startPrune(x *metastore.Tx, j jobs.Job, names map[string]strin
 		}
 		j.Parts = append(j.Parts, jobs.Part{Volume: names[f], Key: jobs.FamilyKey(j.Repository, f)})
 	}
+
+	// The families that did not fit are left to the next automatic prune.
 	x.Apply(func() {
 		l := b.listLocked(j.Repository)
 		for _, f := range all[len(d.Families):] {
@@ -184,6 +198,7 @@ func (b *Backups) startPrune(x *metastore.Tx, j jobs.Job, names map[string]strin
 			}
 		}
 	})
+
 	j.Kind, j.Data = kindPrune, encode(d)
 	return b.o.Jobs.Start(x, j)
 }
@@ -214,6 +229,8 @@ func (b *Backups) startPrunes(ctx context.Context) error {
 func (b *Backups) duePrunes(l *list) map[string]string {
 	now := b.o.Now()
 	due := map[string]string{}
+
+	// A family is due if its last prune is outstanding, if it has unused objects, or if it has a deleted backup.
 	for f := range l.prunes {
 		due[f] = ""
 	}
@@ -224,8 +241,10 @@ func (b *Backups) duePrunes(l *list) map[string]string {
 		}
 	}
 	for id := range l.deleted {
-		// A time far ahead means that the clock has gone back.
-		if r := l.backups[id]; b.prunable(l, r) && (now.UnixMilli() >= r.PruneUnixMs || time.UnixMilli(r.PruneUnixMs).Sub(now) > pruneDelay) {
+		r := l.backups[id]
+		waited := now.UnixMilli() >= r.PruneUnixMs
+		clockWentBack := time.UnixMilli(r.PruneUnixMs).Sub(now) > pruneDelay
+		if b.prunable(l, r) && (waited || clockWentBack) {
 			for i := range r.Members {
 				due[r.Members[i].Family] = r.Members[i].Volume
 			}
@@ -234,6 +253,7 @@ func (b *Backups) duePrunes(l *list) map[string]string {
 	if len(due) == 0 {
 		return nil
 	}
+
 	pruning := map[string]bool{}
 	running := 0
 	for _, j := range b.o.Jobs.Jobs() {
@@ -248,10 +268,12 @@ func (b *Backups) duePrunes(l *list) map[string]string {
 			pruning[p.Key] = true
 		}
 	}
+
+	// A change of the repository's settings may have removed the cause of a failure, so it ends the pause.
 	maps.DeleteFunc(due, func(f, _ string) bool {
 		p := l.prunes[f]
-		return pruning[jobs.FamilyKey(l.repository, f)] ||
-			p.failures > 0 && now.Sub(p.failed) < backoff(p.failures, pruneRetryMin, pruneRetryMax) && !b.changedSince(l.repository, p.failed)
+		pausing := p.failures > 0 && now.Sub(p.failed) < backoff(p.failures, pruneRetryMin, pruneRetryMax)
+		return pruning[jobs.FamilyKey(l.repository, f)] || (pausing && !b.changedSince(l.repository, p.failed))
 	})
 	return due
 }
@@ -261,16 +283,21 @@ func backoff(failures int, least, most time.Duration) time.Duration {
 	return min(least<<min(failures-1, 16), most)
 }
 
-// prunable reports whether the tombstones of a deleted backup may be written.
+// prunable reports whether the tombstones of a deleted backup may be written. A deletion in restored metadata waits for the
+// end of the grace period, in which a user can still extract the backup.
 func (b *Backups) prunable(l *list, r *backup) bool { return r.Era == b.o.Era || !b.inGrace(l, r.ID) }
 
 // canPrune reports whether a prune is expected to write tombstones now.
 func (b *Backups) canPrune(l *list, r *jobs.Repository) bool {
-	if trouble, _ := b.o.Jobs.Repositories.Trouble(r.Name); r.ReadOnly || trouble != "" || !slices.ContainsFunc(b.o.Jobs.Workers.List(), (*metav1.Worker).GetUp) {
+	trouble, _ := b.o.Jobs.Repositories.Trouble(r.Name)
+	writable := !r.ReadOnly && trouble == ""
+	if !writable || !slices.ContainsFunc(b.o.Jobs.Workers.List(), (*metav1.Worker).GetUp) {
 		return false
 	}
+
+	notFailing := func(m member) bool { return l.prunes[m.Family].failures == 0 }
 	for id := range l.deleted {
-		if r := l.backups[id]; b.prunable(l, r) && slices.ContainsFunc(r.Members, func(m member) bool { return l.prunes[m.Family].failures == 0 }) {
+		if r := l.backups[id]; b.prunable(l, r) && slices.ContainsFunc(r.Members, notFailing) {
 			return true
 		}
 	}
@@ -286,6 +313,8 @@ func (b *Backups) pruneSpec(_ context.Context, c jobs.Claim) (*metav1.WorkSpec, 
 	}
 	work := &metav1.PruneWork{Family: d.Families[c.Part], Before: d.Before}
 	work.MarkOnly = d.TombstonesOnly[work.Family]
+
+	// Keep protects the objects of finished backups whose manifests the worker does not find (invariant 10).
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	l := b.list(c.Job.Repository)
@@ -324,6 +353,8 @@ func (b *Backups) endPrune(ctx context.Context, j *jobs.Job, results []*metav1.W
 	if err != nil {
 		return err
 	}
+
+	// A family counts as pruned only with a worker's result, and not in a job from restored metadata.
 	pruned := map[string]bool{}
 	undeleted := uint64(0)
 	for i, f := range d.Families {
@@ -333,12 +364,16 @@ func (b *Backups) endPrune(ctx context.Context, j *jobs.Job, results []*metav1.W
 	if err := b.recordCollection(ctx, j.Repository, &d, pruned); err != nil {
 		return err
 	}
+
+	// A record loses its pruned members, and disappears with the last one. That may take several transactions.
 	for closed := false; !closed; {
 		err := b.update(ctx, func(x *metastore.Tx) error {
 			l := b.list(j.Repository)
 			for id := range l.deleted {
 				r := l.backups[id]
-				if r.Deleted > d.Before || r.Era != b.o.Era && !d.Restored {
+				deletedLater := r.Deleted > d.Before
+				wasInGrace := r.Era != b.o.Era && !d.Restored
+				if deletedLater || wasInGrace {
 					continue
 				}
 				next := r.clone()
@@ -351,6 +386,7 @@ func (b *Backups) endPrune(ctx context.Context, j *jobs.Job, results []*metav1.W
 					return nil
 				}
 			}
+
 			closed = true
 			if b.o.Jobs.Job(j.ID) != nil {
 				b.recordPrune(x, j, d.Families, pruned)
@@ -374,7 +410,8 @@ func (b *Backups) endPrune(ctx context.Context, j *jobs.Job, results []*metav1.W
 func (b *Backups) recordPruneWarning(x *metastore.Tx, j *jobs.Job, results []*metav1.WorkResult) {
 	i := slices.IndexFunc(results, func(r *metav1.WorkResult) bool { return len(r.GetWarnings()) > 0 })
 	now := b.o.Now()
-	if i < 0 || j.Call == "" && now.Sub(b.list(j.Repository).pruneWarned).Abs() < pruneWarningEvery {
+	automatic := j.Call == ""
+	if i < 0 || (automatic && now.Sub(b.list(j.Repository).pruneWarned).Abs() < pruneWarningEvery) {
 		return
 	}
 	b.record(x, j.Repository, "damaged", events.Warning, "A prune of repository %s could not free all space: %s.",
@@ -386,9 +423,11 @@ func (b *Backups) recordPruneWarning(x *metastore.Tx, j *jobs.Job, results []*me
 // the others are not delayed.
 func (b *Backups) recordPrune(x *metastore.Tx, j *jobs.Job, families []string, pruned map[string]bool) {
 	local := j.Failure == metav1.FailureKind_FAILURE_KIND_DAMAGED || j.Failure == metav1.FailureKind_FAILURE_KIND_PERMANENT
-	if j.Outcome == jobs.Failed && !j.Restored && b.list(j.Repository).prunes[families[j.FailedPart]].failures == 0 {
+	failed := j.Outcome == jobs.Failed && !j.Restored
+	if failed && b.list(j.Repository).prunes[families[j.FailedPart]].failures == 0 { // only the first of a series
 		b.record(x, j.Repository, "failed", events.Warning, "A prune of repository %s failed, and will be retried: %s.", j.Repository, j.Error)
 	}
+
 	x.Apply(func() {
 		l := b.listLocked(j.Repository)
 		for i, f := range families {

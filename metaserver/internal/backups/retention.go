@@ -42,6 +42,7 @@ func unkept(c *snapshots.Schedule, chain []*backup, family string) map[*backup]b
 			out[all[i]] = true
 		}
 	}
+
 	good, taken := scheduledOf(chain, family, func(r *backup) bool { return !r.damaged() })
 	for i, stays := range c.RetainedBackups(taken) {
 		if stays {
@@ -53,6 +54,7 @@ func unkept(c *snapshots.Schedule, chain []*backup, family string) map[*backup]b
 
 // expired returns the backups that retention may delete now, oldest first. The caller holds the turn or the lock.
 func (b *Backups) expired(l *list) (out []*backup) {
+	// A backup is deleted as a whole, so the schedule of each of its volumes has to give it up (invariant 9).
 	votes := map[*backup]int{}
 	now := b.o.Now()
 	for c := range b.o.Catalog.Snapshots.Schedules.All() {
@@ -64,15 +66,22 @@ func (b *Backups) expired(l *list) (out []*backup) {
 			chain := l.chains[family]
 			old := unkept(c, chain, family)
 			for i, r := range chain {
-				if old[r] && now.Sub(time.UnixMilli(chain[i+1].member(family).FinishedUnixMs)) >= successorAge {
+				if !old[r] {
+					continue
+				}
+				successor := chain[i+1].member(family) // the rules always keep the newest backup
+				if now.Sub(time.UnixMilli(successor.FinishedUnixMs)) >= successorAge {
 					votes[r]++
 				}
 			}
 		}
 	}
+
 	readers := b.readers(l.repository)
 	for r, n := range votes {
-		if n == len(r.Members) && readers[r.ID] == nil && !b.inGrace(l, r.ID) && !b.beforeSalvage(r) {
+		unanimous := n == len(r.Members)
+		inUse := readers[r.ID] != nil
+		if unanimous && !inUse && !b.inGrace(l, r.ID) && !b.beforeSalvage(r) {
 			out = append(out, r)
 		}
 	}
@@ -111,6 +120,8 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 		return nil, apierr.New(apierr.Precondition, "repository %q has not been read yet, so it is unknown which backups the schedule would delete: "+
 			"see ashlar repository list, or %s", l.repository, deleteBackups)
 	}
+
+	// votes is as in expired. lost has the backups that the current schedules would keep.
 	votes := map[*backup]int{}
 	lost := map[string]bool{}
 	for _, id := range c.Volumes {
@@ -124,6 +135,7 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 			}
 		}
 	}
+
 	// A volume that stays in another schedule for this repository will let its backups go sooner or later.
 	others := map[string]bool{}
 	for other := range schedules.All() {
@@ -142,6 +154,7 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 		}
 	}
 	slices.Sort(expiring)
+
 	if kept := slices.DeleteFunc(slices.Clone(expiring), func(id string) bool { return !lost[id] }); len(kept) > 0 && !force {
 		return nil, apierr.New(apierr.Precondition, "the new schedule would delete backups that are currently kept (%d): %s. Nothing was changed: %s, or %s",
 			len(kept), format.Few(kept, namesMax), action.KeepBackups.Say("specify --keep-backups rules that keep them"), deleteBackups)
@@ -173,6 +186,7 @@ func (b *Backups) setSchedule(
 			return nil, nil, err
 		}
 	}
+
 	p.CheckBackups = func(c *snapshots.Schedule) (err error) {
 		if _, err := find(c.Backup.Repository); err != nil {
 			return err
@@ -184,6 +198,7 @@ func (b *Backups) setSchedule(
 	if expiring, err = b.o.Catalog.Snapshots.Schedules.Set(ctx, p); err != nil {
 		return nil, nil, err
 	}
+
 	after := b.destinations(p.Volumes)
 	ended := map[string][]string{}
 	for _, name := range p.Volumes {

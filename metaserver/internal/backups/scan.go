@@ -77,7 +77,10 @@ func (b *Backups) scanned(l *list) bool { return l.scanned != nil && l.scanned.E
 
 // inGrace reports whether a backup is from before a recent metadata restore.
 func (b *Backups) inGrace(l *list, id string) bool {
-	return !b.scanned(l) || id < l.scanned.KeepBelow && b.o.Now().Before(time.UnixMilli(l.scanned.RestoredUnixMs).Add(restoreGrace))
+	if !b.scanned(l) {
+		return true // only the first scan sets KeepBelow
+	}
+	return id < l.scanned.KeepBelow && b.o.Now().Before(time.UnixMilli(l.scanned.RestoredUnixMs).Add(restoreGrace))
 }
 
 // awaitScanned returns once the list of a repository can be relied on.
@@ -142,8 +145,8 @@ func (b *Backups) joinScan(repository string, all, again bool) (s *scan, enough 
 	s = b.scans.last[repository]
 	switch {
 	case s != nil && s.ended.IsZero():
-		s.all = s.all || all && !s.started
-	case s != nil && (s.all || !all) && (s.abandoned && b.o.Now().Sub(s.ended) < retryWait || again && s.err == nil && b.o.Now().Sub(s.ended) < pagesLife):
+		s.all = s.all || (all && !s.started)
+	case s != nil && s.reusable(b.o.Now(), all, again):
 	default:
 		s = &scan{all: all, done: make(chan struct{})}
 		b.scans.last[repository] = s
@@ -151,6 +154,15 @@ func (b *Backups) joinScan(repository string, all, again bool) (s *scan, enough 
 	}
 	s.abandoned = false
 	return s, s.all || !all
+}
+
+// reusable reports whether the result of a scan that has ended will do for awaitScan.
+func (s *scan) reusable(now time.Time, all, again bool) bool {
+	covers := s.all || !all
+	age := now.Sub(s.ended)
+	forRetry := s.abandoned && age < retryWait
+	forNextPage := again && s.err == nil && age < pagesLife
+	return covers && (forRetry || forNextPage)
 }
 
 // startScans starts the scans that calls wait for, and those that are due.
@@ -163,6 +175,7 @@ func (b *Backups) startScans(ctx context.Context, wg *sync.WaitGroup) {
 	if b.scans.past != nil && now.Sub(b.scans.past.ended) > pagesLife {
 		b.scans.past = nil
 	}
+
 	for _, repository := range b.o.Jobs.Repositories.All() {
 		l := b.list(repository.Name)
 		s := b.scans.last[repository.Name]
@@ -172,10 +185,12 @@ func (b *Backups) startScans(ctx context.Context, wg *sync.WaitGroup) {
 			due = now.Sub(time.UnixMilli(l.scanned.UnixMs)).Abs() >= scanEvery
 			pause = scanRetry
 		}
-		if due && (s == nil || !s.ended.IsZero() && now.Sub(s.ended) >= pause) {
+		rested := s == nil || (!s.ended.IsZero() && now.Sub(s.ended) >= pause)
+		if due && rested {
 			b.scans.last[repository.Name] = &scan{done: make(chan struct{})}
 		}
 	}
+
 	for repository, s := range b.scans.last {
 		switch {
 		case !s.started:
@@ -203,6 +218,7 @@ var errRemoved = apierr.New(apierr.Precondition, "the repository was removed whi
 
 // scan reads a repository and reconciles its list. It returns the complete groups of other clusters.
 func (b *Backups) scan(ctx context.Context, repository string, all bool) (foreign [][]*metav1.VolumeBackup, warnings []string, err error) {
+	// From here on the list notes which backups change, because the scan's result may be stale for those (invariant 4).
 	var l *list
 	err = b.update(ctx, func(x *metastore.Tx) error {
 		_, err := b.o.Jobs.Repositories.Find(repository)
@@ -215,6 +231,7 @@ func (b *Backups) scan(ctx context.Context, repository string, all bool) (foreig
 	if err != nil {
 		return nil, nil, err
 	}
+
 	cluster := b.cluster
 	if all {
 		cluster = ""
@@ -229,6 +246,7 @@ func (b *Backups) scan(ctx context.Context, repository string, all bool) (foreig
 			foreign = append(foreign, asForeign(g, repository))
 		}
 	}
+
 	if err == nil {
 		err = b.learnSalvages(ctx, repository, own)
 	}
@@ -238,6 +256,7 @@ func (b *Backups) scan(ctx context.Context, repository string, all bool) (foreig
 	if err != nil && ctx.Err() == nil && !errors.Is(err, errRemoved) {
 		b.o.Log.Debug("cannot scan repository", zap.String("repository", repository), zap.Error(err))
 	}
+
 	_ = b.update(ctx, func(x *metastore.Tx) error { // fails only at the end of the term
 		x.Apply(func() { l.changed = nil })
 		return nil
@@ -314,6 +333,8 @@ func (b *Backups) ask(ctx context.Context, repository string, work *metav1.ScanW
 func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*metav1.VolumeBackup, result *metav1.WorkResult) error {
 	partial := len(result.GetWarnings()) > 0 // some manifests were unreadable
 	lostMembers := lostMembersOf(result)
+
+	// ids are the backups about which the list and the scan may disagree.
 	ids := slices.Collect(maps.Keys(lostMembers))
 	b.mu.RLock()
 	for id := range l.backups {
@@ -329,22 +350,29 @@ func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*me
 	b.mu.RUnlock()
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
+
 	for done := false; !done; {
 		err := b.update(ctx, func(x *metastore.Tx) error {
 			if b.mu.lists[l.repository] != l {
 				return errRemoved
 			}
+
 			var lost []string
 			for running := b.unfinished(l.repository); len(ids) > 0 && x.Len() < changesMax && x.Bytes() < metastore.BytesMax/2; ids = ids[1:] {
 				id := ids[0]
-				old := l.backups[ids[0]]
-				if l.changed[id] || running[id] || old != nil && old.State == deleted {
+				old := l.backups[id]
+				isDeleted := old != nil && old.State == deleted
+				if l.changed[id] || running[id] || isDeleted { // invariant 4
 					continue
 				}
-				// Forgetting a backup whose manifest has vanished would let the next prune delete its data.
-				known := old != nil && (old.State == listed && b.scanned(l) || old.State == incomplete && old.damaged())
-				next := reconciled(l.repository, old, found[id], partial || known || len(lostMembers[id]) > 0)
-				if next != nil && old != nil && old.State == listed && b.scanned(l) { // after a restore, it may have been deleted on purpose
+
+				// Forgetting a backup whose manifest has vanished would let the next prune delete its data. Before the first scan
+				// after a restore the list proves nothing, because the backup may have been deleted on purpose.
+				wasListed := old != nil && old.State == listed && b.scanned(l)
+				wasDamaged := old != nil && old.State == incomplete && old.damaged()
+				keep := partial || wasListed || wasDamaged || len(lostMembers[id]) > 0
+				next := reconciled(l.repository, old, found[id], keep)
+				if next != nil && wasListed {
 					lost = append(lost, id)
 					markMissing(next, found[id])
 				} else if marked := withLost(cmp.Or(next, old, &backup{Repository: l.repository, ID: id, State: incomplete}), lostMembers[id]); marked != nil {
@@ -355,6 +383,7 @@ func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*me
 					b.put(x, next)
 				}
 			}
+
 			if len(lost) > 0 {
 				b.record(x, l.repository, "missing", events.Warning, "Repository %s no longer has a readable manifest for all volumes of these backups: %s.",
 					l.repository, format.Few(lost, namesMax))
@@ -407,6 +436,8 @@ func reconciled(repository string, old *backup, g []*metav1.VolumeBackup, keep b
 	case old != nil && old.State == listed:
 		return nil
 	}
+
+	// The backup is complete. It keeps what only the list knows, except for the damage that this scan disproves.
 	next := &backup{Repository: repository, ID: g[0].GetRef().GetId(), Scheduled: g[0].GetScheduled()}
 	for _, found := range g {
 		m := memberOf(found)
