@@ -45,11 +45,14 @@ type metadataRestorer struct {
 
 // restore reads a backup from r and returns once it is stored in etcd.
 func (re *metadataRestorer) restore(ctx context.Context, r io.Reader, older bool, progress func(metarpc.RestoreProgress)) error {
+	// A cluster that is in use is never replaced (rule 19 of DESIGN.md). The backup can only add to its metadata.
 	if err := re.vacant(ctx); apierr.Is(err, apierr.Precondition) {
 		return re.supplement(ctx, r, err, progress)
 	} else if err != nil {
 		return err
 	}
+
+	// The whole file is verified before anything changes (rule 18).
 	file, err := re.spool(r)
 	if err != nil {
 		return err
@@ -64,6 +67,8 @@ func (re *metadataRestorer) restore(ctx context.Context, r io.Reader, older bool
 		return err
 	}
 	progress(x)
+
+	// Only the metaserver that is first in the election may write, so the backup is loaded in a term of its own.
 	var stored atomic.Int64
 	done := make(chan error, 1)
 	job := func(lead context.Context, store *metastore.Store) {
@@ -75,6 +80,7 @@ func (re *metadataRestorer) restore(ctx context.Context, r io.Reader, older bool
 	if err := re.submit(ctx, job); err != nil {
 		return err
 	}
+
 	tick := time.NewTicker(progressEvery)
 	defer tick.Stop()
 	for {
@@ -99,6 +105,7 @@ func (re *metadataRestorer) vacant(ctx context.Context) error {
 		}
 		return re.s.rpc.NotActive()
 	}
+
 	if v, n := t.Topology.View(), t.Catalog.View(); len(v.Chunkservers)+len(v.Copysets)+len(n.Volumes)+len(n.Targets) == 0 {
 		return nil
 	}
@@ -149,13 +156,16 @@ func (re *metadataRestorer) checkHeader(h metabackup.Header, older bool) (term i
 	if err != nil {
 		return 0, apierr.New(apierr.Precondition, "%v", err)
 	}
+	// An active metaserver may have another id, because it has created its cluster by mistake.
+	otherCluster := id != (topology.ClusterID{}) && h.Cluster != id.String()
 	switch {
-	case id != (topology.ClusterID{}) && h.Cluster != id.String() && !re.s.rpc.Active(): // an active metaserver has created its cluster by mistake
+	case otherCluster && !re.s.rpc.Active():
 		return 0, apierr.New(apierr.Denied, "the file is a backup of cluster %s, but this metaserver belongs to cluster %v", h.Cluster, id)
 	case h.Level > metastore.Format:
 		return 0, apierr.New(apierr.Precondition, "the backup has feature level %d, but this metaserver supports only level %d: install the release that wrote it, or a newer one",
 			h.Level, metastore.Format)
 	}
+
 	of, err := parseCluster(h.Cluster)
 	if err != nil {
 		return 0, apierr.New(apierr.Invalid, "the file does not contain a cluster id: use a file written by ashlar metadata backup")
@@ -183,6 +193,8 @@ func (re *metadataRestorer) submit(ctx context.Context, job restoration) error {
 			return nil
 		case <-tick.C:
 		}
+
+		// since is the time from which the same other metaserver has been first.
 		c, ok := re.s.election.Active()
 		if !ok || c.Address == re.s.cfg.advertised() || c.Instance != other {
 			other = c.Instance
@@ -214,6 +226,7 @@ func (re *metadataRestorer) load(ctx context.Context, store *metastore.Store, fi
 	if _, err := file.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
+
 	call := ctx
 	ctx = metastore.WithEntry(ctx, nil) // the entry must follow the audit log in the backup
 	err = metabackup.BeginRestore(ctx, store, x.Header)
@@ -226,11 +239,13 @@ func (re *metadataRestorer) load(ctx context.Context, store *metastore.Store, fi
 	if err != nil {
 		return err
 	}
+
 	re.s.log.Warn("restoring the metadata", zap.Stringer("cluster", id), zap.Time("of", x.Header.Time), zap.Int("records", x.Records))
 	if err := metabackup.Restore(ctx, store, file, term, func(done int) { stored.Store(int64(done)) }); err != nil {
 		return fmt.Errorf("the restore is incomplete, run it again: %w", err)
 	}
 	re.s.log.Info("metadata restored")
+
 	if err = store.Audit.Load(ctx); err == nil {
 		err = store.Audit.Note(call)
 	}

@@ -25,9 +25,12 @@ func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error
 	if err != nil {
 		return err
 	}
+
+	// The copysets are asked before any access generation is raised, because a higher one there is the evidence.
 	safe, inv := cat.Reconciler.safe(ctx)
 	reasons := cat.Volumes.confirmReasons(ctx, inv)
 	failbacks := cat.Reconciler.failbacks(ctx, inv)
+
 	all := slices.SortedFunc(cat.Volumes.all(), func(a, b *VolumeRecord) int { return cmp.Compare(a.ID, b.ID) })
 	for len(all) > 0 {
 		err := cat.w.Update(ctx, func(x *metastore.Tx) error {

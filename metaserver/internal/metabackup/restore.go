@@ -73,6 +73,8 @@ func BeginRestore(ctx context.Context, s *metastore.Store, h Header) error {
 	if err != nil {
 		return err
 	}
+
+	// The records that an interrupted restore has left are no sign of use.
 	var b metastore.Batch
 	b.SetFormat(h.Level)
 	for _, t := range tables {
@@ -84,6 +86,8 @@ func BeginRestore(ctx context.Context, s *metastore.Store, h Header) error {
 		}
 	}
 	b.Put(restoreTable, begunKey, restoreRecord{h.Cluster})
+
+	// The other metaservers learn from this record that their empty cluster was replaced.
 	err = metastore.LoadAll(ctx, s, clusterTable, func(_ string, id *[16]byte) error {
 		if old := hex.EncodeToString(id[:]); old != h.Cluster {
 			b.Put(restoreTable, replacedPrefix+old, restoreRecord{h.Cluster})
@@ -109,6 +113,8 @@ func Restore(ctx context.Context, s *metastore.Store, file io.Reader, term int64
 	if err != nil {
 		return err
 	}
+
+	// The cluster id waits in last, so that no metaserver serves a part of the backup.
 	var last, b metastore.Batch
 	for done := 0; ; done++ {
 		rec, err := r.Next()
@@ -116,13 +122,15 @@ func Restore(ctx context.Context, s *metastore.Store, file io.Reader, term int64
 		if err != nil && !whole {
 			return err
 		}
-		if whole || b.Len() >= metastore.BatchMax || b.Bytes()+len(rec.Value) > metastore.BytesMax {
+		batchFull := b.Len() >= metastore.BatchMax || b.Bytes()+len(rec.Value) > metastore.BytesMax
+		if whole || batchFull {
 			if err := errors.Join(s.Commit(ctx, &b), ctx.Err()); err != nil {
 				return err
 			}
 			progress(done)
 			b = metastore.Batch{}
 		}
+
 		switch {
 		case whole:
 			last.Put(historyTable, recoveryKey, PendingRecovery{

@@ -78,6 +78,7 @@ func (r *Recoverer) Recover(ctx context.Context, q *metav1.RecoverClusterRequest
 	if q.GetProgressOnly() {
 		return r.withProgress(&metav1.RecoverClusterReply{AsOfUnixMs: q.GetAsOfUnixMs()}), nil
 	}
+
 	in, err := r.o.Jobs.Repositories.Find(q.GetRepository())
 	if err != nil {
 		return nil, err
@@ -95,10 +96,12 @@ func (r *Recoverer) Recover(ctx context.Context, q *metav1.RecoverClusterRequest
 	for _, b := range src.latest {
 		b.Repository = in.Name
 	}
+
 	var gone map[backups.Ref]error
 	if q.GetAsOfUnixMs() != 0 && !q.GetZeroLost() && !q.GetNoRestore() {
 		gone = r.o.Backups.FindGone(ctx, slices.Collect(maps.Values(src.latest)), q.GetAsOfUnixMs())
 	}
+
 	var p *plan
 	err = r.inTurn(ctx, func() error {
 		p = newPlan(src, r.local(q.GetPool(), gone), q)
@@ -182,11 +185,14 @@ func (r *Recoverer) apply(ctx context.Context, p *plan) error {
 	if slices.ContainsFunc(p.steps, func(s *metav1.RecoveryStep) bool { return s.GetAction() == create }) {
 		r.o.Events.Record(events.Event{Kind: events.Backup, Action: "recovering", Subject: eventSubject, Text: "The recovery of cluster " + p.src.cluster + " started."})
 	}
+
 	for _, t := range p.targets {
 		if err := r.createTarget(ctx, t); err != nil {
 			return err
 		}
 	}
+
+	// The volumes of one backup are restored by one job, so they become usable together.
 	groups := map[string][]*volumePlan{}
 	for _, family := range slices.Sorted(maps.Keys(p.volumes)) {
 		if v := p.volumes[family]; v.backup != nil {
@@ -201,6 +207,7 @@ func (r *Recoverer) apply(ctx context.Context, p *plan) error {
 			return err
 		}
 	}
+
 	for _, s := range p.schedules {
 		next := &pending{Schedule: &s.pendingSchedule}
 		for _, v := range s.volumes {
@@ -245,6 +252,7 @@ func (r *Recoverer) restore(ctx context.Context, group []*volumePlan, asked *met
 	if _, err := r.o.Restores.Restore(ctx, q); err != nil {
 		return rejected(err, steps...)
 	}
+
 	w := r.o.Catalog.Writer()
 	for _, v := range group {
 		w.RLock()
@@ -261,7 +269,8 @@ func (r *Recoverer) restore(ctx context.Context, group []*volumePlan, asked *met
 
 // remember stores what a volume lacks.
 func (r *Recoverer) remember(ctx context.Context, v *volumePlan) error {
-	if v.id == 0 || len(v.luns)+len(v.labels) == 0 && v.limit == (qos.Limit{}) {
+	lacksNothing := len(v.luns)+len(v.labels) == 0 && v.limit == (qos.Limit{})
+	if v.id == 0 || lacksNothing {
 		return nil
 	}
 	return r.put(ctx, &pending{Volumes: []layout.VolumeID{v.id}, LUNs: v.luns, Limit: v.limit, Labels: v.labels})

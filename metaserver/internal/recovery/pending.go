@@ -182,7 +182,7 @@ func (r *Recoverer) setSchedule(ctx context.Context, p *pending, names []string)
 	w.RLock()
 	scheduled := slices.ContainsFunc(p.Volumes, func(id layout.VolumeID) bool { return schedules.Of(id) != nil })
 	w.RUnlock()
-	if scheduled || p.Schedule.Follows && r.o.Backups.HasDefault(p.Volumes[0]) {
+	if scheduled || (p.Schedule.Follows && r.o.Backups.HasDefault(p.Volumes[0])) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, scheduleWait)

@@ -120,6 +120,8 @@ func (s *source) candidates() []candidate {
 	for family, b := range only {
 		out = append(out, candidate{s.undescribed(b, family), b.GetRef().GetId() <= s.LastBackup})
 	}
+
+	// Of the volumes with one name, the one that had it last sorts first.
 	rank := func(c candidate) string {
 		switch {
 		case c.deleted:
@@ -145,6 +147,7 @@ func (p *plan) planVolumes() {
 			here[backups.Family(v)] = v
 		}
 	}
+
 	all := p.src.candidates()
 	for i, c := range all {
 		b := p.src.latest[c.Family]
@@ -175,6 +178,7 @@ func (p *plan) planVolumes() {
 			p.planRestore(v, b)
 		}
 	}
+
 	for _, c := range all {
 		p.planLimit(c, here[c.Family])
 		p.planLabels(c, here[c.Family])
@@ -250,6 +254,7 @@ func (p *plan) planTargets() {
 	for _, t := range p.local.view.Targets {
 		here[t.IQN] = t
 	}
+
 	for _, t := range p.src.Targets {
 		out := &targetPlan{step: p.add("target", t.IQN, keep, "it exists")}
 		old := here[t.IQN]
@@ -258,6 +263,8 @@ func (p *plan) planTargets() {
 			out.step.Action = create
 			out.step.Detail = ""
 		}
+
+		// The lost cluster's hosts must not get access to a volume that the target did not have (invariant 3).
 		foreign := func(id layout.VolumeID) bool {
 			return families[id] != "" && !slices.ContainsFunc(t.LUNs, func(was lun) bool { return was.Family == families[id] })
 		}
@@ -277,6 +284,7 @@ func (p *plan) planTargets() {
 				t.IQN, old.LUNs[i].LUN)
 			continue
 		}
+
 		p.targets = append(p.targets, out)
 		if t.Redirected && out.step.GetAction() == create {
 			p.note("Target %s had redirects, which are not recovered.", t.IQN)
@@ -294,6 +302,7 @@ func (p *plan) planAccess(out *targetPlan, t *target, old *catalog.TargetRecord)
 		extra[g.Name] = true
 		chap[g.Name] = g.ChapUser != ""
 	}
+
 	var lost, added, weaker, replaced []string
 	rebound := t.reboundIn(old)
 	for _, i := range t.Initiators {
@@ -311,6 +320,7 @@ func (p *plan) planAccess(out *targetPlan, t *target, old *catalog.TargetRecord)
 			out.initiators, added = append(out.initiators, i), append(added, i.Name)
 		}
 	}
+
 	if len(added) > 0 {
 		out.access = p.add("access-list", t.IQN, create, format.Few(added, namesMax))
 	} else if len(t.Initiators) > len(lost)+len(replaced) {
@@ -369,7 +379,7 @@ func (p *plan) planSchedules() {
 		failed := false
 		for _, family := range s.Families {
 			v := p.volumes[family]
-			failed = failed || v != nil && v.step.GetAction() == fail
+			failed = failed || (v != nil && v.step.GetAction() == fail)
 			if !v.available() {
 				continue
 			}
@@ -378,6 +388,7 @@ func (p *plan) planSchedules() {
 				scheduled++
 			}
 		}
+
 		subject := strings.Join(members, ",")
 		switch {
 		case len(members) == 0:

@@ -105,8 +105,12 @@ func (p *Publisher) complete(m *metav1.Repository) {
 // due reports whether the description has to be stored, and whether the metadata has to be stored with it.
 func (s *published) due(v version, now time.Time) (description, metadata bool) {
 	age := now.Sub(s.backedUp)
-	metadata = age >= refreshEvery || s.metadata.changes != v.changes && age >= metadataEvery || s.metadata.description != v.description && age >= metadataSoon
-	return metadata || s.description.description != v.description && now.Sub(s.described) >= describeEvery, metadata
+	recordsChanged := s.metadata.changes != v.changes && age >= metadataEvery
+	descriptionChanged := s.metadata.description != v.description && age >= metadataSoon
+	metadata = age >= refreshEvery || recordsChanged || descriptionChanged
+
+	descriptionDue := s.description.description != v.description && now.Sub(s.described) >= describeEvery
+	return metadata || descriptionDue, metadata
 }
 
 // Run publishes the documents until ctx is done.

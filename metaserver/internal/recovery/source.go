@@ -54,6 +54,7 @@ func (r *reader) read(ctx context.Context, prefix string) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s, err := r.choose(strings.ToLower(prefix), documents.GetDocuments(), newest)
 	if apierr.Is(err, apierr.NotFound) {
 		return nil, r.explainNothing(ctx, err, strings.ToLower(prefix), documents.GetDocuments())
@@ -61,6 +62,7 @@ func (r *reader) read(ctx context.Context, prefix string) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	found := manifests{}
 	for _, b := range newest {
 		if ref := b.GetRef(); ref.GetCluster() == s.cluster {
@@ -72,6 +74,7 @@ func (r *reader) read(ctx context.Context, prefix string) (*source, error) {
 	if s.latest, err = r.latest(ctx, s.cluster, found); err != nil {
 		return nil, err
 	}
+
 	err = r.origins(ctx, s)
 	if err == nil && s.onlyDeleted() {
 		if advice := r.adviseAsOf(ctx, s.cluster); advice != "" {
@@ -108,6 +111,7 @@ func (r *reader) choose(prefix string, documents []*metav1.Document, newest []*m
 	if r.asOf == 0 {
 		delete(all, r.own)
 	}
+
 	var list, matches []string
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		list = append(list, "\n  "+id+": "+all[id]+last[id])
@@ -127,6 +131,7 @@ func (r *reader) choose(prefix string, documents []*metav1.Document, newest []*m
 	case unreadable[matches[0]] != nil:
 		return nil, apierr.New(apierr.Precondition, "cannot read the description of cluster %s: %v", matches[0], unreadable[matches[0]])
 	}
+
 	s := &source{cluster: matches[0], elsewhere: map[string][]*metav1.VolumeBackup{}}
 	if d := described[s.cluster]; d != nil {
 		s.description = *d
@@ -160,6 +165,7 @@ func (m manifests) newestComplete(family string) (best *metav1.VolumeBackup, sho
 				complete = false
 			}
 		}
+
 		switch {
 		case complete && len(short) > 0:
 			return nil, short
@@ -167,7 +173,7 @@ func (m manifests) newestComplete(family string) (best *metav1.VolumeBackup, sho
 			if best == nil || b.GetTakenUnixMs() > best.GetTakenUnixMs() {
 				best = b
 			}
-			if !backups.OfEarlierSnapshot(b) {
+			if !backups.OfEarlierSnapshot(b) { // otherwise a backup with a lower id may have newer data
 				return best, nil
 			}
 		}
@@ -195,6 +201,7 @@ func (r *reader) latest(ctx context.Context, cluster string, found manifests) (m
 		if len(short) == 0 {
 			return out, nil
 		}
+
 		slices.Sort(short)
 		short = slices.Compact(short)
 		more, err := r.scan(ctx, &metav1.ScanWork{Cluster: cluster, Families: short, Newest: limit})
@@ -219,12 +226,14 @@ func (r *reader) origins(ctx context.Context, s *source) error {
 	wanted := map[backups.Ref][]string{}
 	for _, v := range s.Volumes {
 		b := s.latest[v.Family]
-		stale := b == nil || backups.RefOf(b.GetOrigin()) != v.Origin && b.GetRef().GetId() <= s.LastBackup
-		if stale && !v.Standby && v.Origin.Family == v.Family && v.Origin.Cluster != s.cluster {
+		stale := b == nil || (backups.RefOf(b.GetOrigin()) != v.Origin && b.GetRef().GetId() <= s.LastBackup)
+		fromOtherCluster := v.Origin.Family == v.Family && v.Origin.Cluster != s.cluster
+		if stale && fromOtherCluster && !v.Standby {
 			group := backups.Ref{Cluster: v.Origin.Cluster, ID: v.Origin.ID}
 			wanted[group] = append(wanted[group], v.Family)
 		}
 	}
+
 	for group, families := range wanted {
 		found, err := r.scan(ctx, &metav1.ScanWork{Cluster: group.Cluster, Id: group.ID, Families: families})
 		if err != nil {
