@@ -455,6 +455,7 @@ func reconciled(repository string, old *backup, g []*metav1.VolumeBackup, keep b
 }
 
 // missingManifest is the damage that a scan finds.
+// This is hidden state: see metaserver/DESIGN.md.
 const missingManifest = "a manifest is missing or unreadable"
 
 // markMissing marks the members of a backup as damaged that are not among the manifests g.

@@ -320,6 +320,7 @@ func (ms *Moves) end(v *VolumeRecord, state MoveState, why string) {
 }
 
 // discard adds the deletion of a copy to x, as a record of its own.
+// Only its size of 0 tells it from a deleted volume. This is hidden state: see metaserver/DESIGN.md.
 func (ms *Moves) discard(x *metastore.Tx, name, pool string, id layout.VolumeID, copysets []layout.CopysetID) {
 	v := &VolumeRecord{
 		ID: ms.cat.Volumes.newID(x), Copy: id, Name: name, Pool: pool, Ranges: []layout.Range{{Chunks: uint32(len(copysets)), Copysets: copysets}},

@@ -8,7 +8,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// metadataRestored is the reason given when a rollback in restored metadata is aborted.
+// metadataRestored is the reason given when a rollback or a move in restored metadata is aborted. gaveUp compares it.
+// This is hidden state: see metaserver/DESIGN.md.
 const metadataRestored = "the metadata was restored"
 
 // lastRebase returns the number of a volume's last REBASE, and its base if any copyset still has it.

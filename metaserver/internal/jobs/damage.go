@@ -20,6 +20,7 @@ import (
 const damagedSlicesMax, lostRangesMax, spansMax = 256, 64, 256
 
 // damagedPrefix starts the name of a step that has found damage. It sorts after the other steps of its job.
+// This is hidden state: see metaserver/DESIGN.md.
 const damagedPrefix = "damaged-"
 
 // recordKey returns the key for the record of a step. A plan that has slices is valid in spite of damage.

@@ -11,6 +11,7 @@ import (
 )
 
 // derivedPrefix begins an iSCSI name that is derived from a short name.
+// This is hidden state: see metaserver/DESIGN.md.
 const derivedPrefix = "iqn.2026-11.dev.ashlar:g."
 
 var (

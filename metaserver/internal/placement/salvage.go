@@ -34,6 +34,7 @@ type SalvageOrder struct {
 
 // LostData reports whether the salvage with this number started without the copyset's data. Such a number is odd, so a
 // closed copyset shows it even if a restore has lost the order.
+// This is hidden state: see metaserver/DESIGN.md.
 func LostData(number uint64) bool { return number%2 == 1 }
 
 // SalvageRun returns the number of the salvage to which an order with this number belongs, or a higher one.

@@ -208,6 +208,7 @@ func (m *Manager) adopt(ctx context.Context, s *standby) error {
 }
 
 // localSnapshot returns the cut of the snapshot for adopt, which an earlier attempt may have taken.
+// The prefix of its call id is hidden state: see metaserver/DESIGN.md.
 func (m *Manager) localSnapshot(ctx context.Context, s *standby, volumes []*catalog.VolumeRecord) (cut uint64, err error) {
 	call := fmt.Sprint("failback ", s.ID, " ")
 	m.w.RLock()

@@ -10,6 +10,7 @@ import (
 )
 
 // salvageCall is the call id of the snapshots that keepBeforeSalvage has kept.
+// This is hidden state: see metaserver/DESIGN.md.
 const salvageCall = "before a salvage"
 
 // crossesSalvage reports whether the followed cluster has salvaged a volume between the standby's content and a backup.

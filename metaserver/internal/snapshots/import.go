@@ -25,6 +25,7 @@ const (
 )
 
 // importer is the initiator id used by imports. It is never assigned to a host.
+// This is hidden state: see metaserver/DESIGN.md.
 const importer = ^layout.InitiatorID(0)
 
 // ErrStaleWrite means that a Write arrived after too many later ones, and had no effect.
@@ -171,6 +172,7 @@ func (c *Imports) tryTrace(ctx context.Context, id layout.VolumeID) Replacement 
 }
 
 // Trace sends the DROP that tryTrace describes.
+// This is hidden state: see metaserver/DESIGN.md.
 func (c *Imports) Trace(ctx context.Context, m *layout.Map) error {
 	return askCopysets(ctx, m.Copysets(), reachMax, func(ctx context.Context, in layout.CopysetID) error {
 		return c.o.Copysets.Step(ctx, in, cut.Drop, firstNumber, []layout.VolumeID{m.Volume})

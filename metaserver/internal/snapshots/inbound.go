@@ -21,6 +21,7 @@ const (
 )
 
 // StandbyCall is the prefix of the call id of the snapshots that a standby takes for itself.
+// This is hidden state: see metaserver/DESIGN.md.
 const StandbyCall = "standby "
 
 // Inbound is the state of a volume that receives backups, and that only package restores may change. Kind is empty for
@@ -56,6 +57,7 @@ func (in Inbound) Refusal(name string) error {
 
 // DisguiseAsImport makes an inbound volume look like an import that has failed, unless it is being rolled back. Code that
 // does not know Inbound, also in an older metaserver, then neither writes to the volume nor makes it usable.
+// This is hidden state: see metaserver/DESIGN.md.
 func (s *CloneState) DisguiseAsImport() {
 	if s.Inbound.Kind != "" && s.Work.Kind != WorkRollback {
 		s.Work = Work{Kind: WorkImport, StartedUnixMs: s.Work.StartedUnixMs}
@@ -73,6 +75,7 @@ func (s *CloneState) EndInbound() {
 }
 
 // flagInitiator is the initiator id whose epoch stores the InboundFlag of a volume. It is never assigned to a host.
+// This is hidden state: see metaserver/DESIGN.md.
 const flagInitiator = importer - 1
 
 // InboundFlag records in the copysets of a volume whether it is inbound, because restored metadata may be wrong about that.

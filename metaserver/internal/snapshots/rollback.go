@@ -16,6 +16,7 @@ import (
 const undecidedMax = 20 * time.Second
 
 // rollbackCall is the prefix of the call id for the snapshot that a rollback takes.
+// This is hidden state: see metaserver/DESIGN.md.
 const rollbackCall = "rollback "
 
 // RollbackRequest asks to roll Volume back to its Snapshot. KeepAs may be empty. Call identifies the call.
