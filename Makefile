@@ -202,9 +202,10 @@ bench-backup: $(TOOLS)/versitygw
 $(addprefix bench-,$(PROGRAM_BENCHMARKS)): bench-%: build
 	$(GO) run ./scripts/bench/$* $(ARGS)
 
-bench-engine:
+bench-engine: build
 	$(GO) build -o bin/ramtarget ./gateway/ramtarget
 	$(GO) build -o bin/gotgt ./scripts/bench/gotgt
+	$(GO) build -o bin/gotgt-volume ./gateway/gotgt/example
 	$(GO) run ./scripts/bench -engine -o bin/bench-engine.jsonl $(ARGS)
 
 PARTS  = ^Benchmark(Append|AppendCPU|Write4K|Write1M|Read4K|Read1M|Checksum)$$
