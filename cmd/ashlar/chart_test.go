@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -18,32 +17,13 @@ const (
 	kubernetesPage = "../../docs/kubernetes.md"
 )
 
-// checkCommand reports a command or flag in args that the program does not have.
-func checkCommand(args []string) error {
-	c, _, err := newRoot().Find(args)
-	if err != nil {
-		return err
-	}
-	if c.HasSubCommands() {
-		return fmt.Errorf("%q is not a whole command", args)
-	}
-	for _, arg := range args {
-		if flag, ok := strings.CutPrefix(arg, "--"); ok {
-			if name, _, _ := strings.Cut(flag, "="); c.Flag(name) == nil {
-				return fmt.Errorf("%s has no flag --%s", c.CommandPath(), name)
-			}
-		}
-	}
-	return nil
-}
-
 // checkDriverArgs checks the arguments of the driver's container in a template, including the conditional ones.
 func checkDriverArgs(template string) error {
 	list := regexp.MustCompile(`args:\n +- csi\n((?: +(?:- |\{\{).*\n)+)`).FindStringSubmatch(template)
 	if list == nil {
 		return errors.New("no container runs ashlar csi")
 	}
-	return checkCommand(append([]string{"csi"}, regexp.MustCompile(`--[a-z-]+`).FindAllString(list[1], -1)...))
+	return checkCommand(newRoot(), append([]string{"csi"}, regexp.MustCompile(`--[a-z-]+`).FindAllString(list[1], -1)...))
 }
 
 func TestChartFlags(t *testing.T) {
@@ -69,18 +49,6 @@ func TestChartSharesMountOptions(t *testing.T) {
 	for _, want := range []string{"{name: mount-options, mountPath: /run/mount}", "name: mount-options\n          hostPath: {path: /run/mount,"} {
 		if !strings.Contains(template, want) {
 			t.Errorf("node.yaml lacks %q", want)
-		}
-	}
-}
-
-func TestKubernetesPageCommands(t *testing.T) {
-	commands := regexp.MustCompile("(?m)(?:^    |; |`)ashlar ([a-z][^`#>\n]*)").FindAllStringSubmatch(readText(t, kubernetesPage), -1)
-	if len(commands) == 0 {
-		t.Fatal("the page has no commands")
-	}
-	for _, c := range commands {
-		if err := checkCommand(strings.Fields(c[1])); err != nil {
-			t.Errorf("ashlar %s: %v", c[1], err)
 		}
 	}
 }

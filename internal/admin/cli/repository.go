@@ -92,6 +92,13 @@ func repositoryUpdate() *cobra.Command {
 			if q.Access, err = a.settings(ctx); err != nil {
 				return err
 			}
+			if a.c.Flag("key-file").Changed {
+				key, err := a.key(ctx)
+				if err != nil {
+					return err
+				}
+				q.Access.Key = key[:]
+			}
 			scrub.fill(a.c, q)
 			if a.c.Flag("read-only").Changed {
 				q.ReadOnly = &readOnly
@@ -115,9 +122,10 @@ func repositoryUpdate() *cobra.Command {
 
 Only the specified settings change, and environment variables are ignored. A
 worker first checks that the new settings lead to the same repository. The
-encryption key cannot be changed.`
+encryption key cannot be changed; --key-file gives it back to a cluster that has
+lost its secrets.`
 	c.Example = "  ashlar repository update offsite --credentials-file s3.env\n  ashlar repository update offsite --read-only=false"
-	a.addBucket(c)
+	a.add(c)
 	c.Flags().StringVar(&a.url, "url", "", "new `LOCATION` of a repository that was moved: s3://BUCKET/PREFIX or a directory")
 	c.Flags().BoolVar(&readOnly, "read-only", false, "never write to the repository; --read-only=false allows it again")
 	scrub.add(c)
