@@ -33,8 +33,8 @@ type Kind struct {
 	Text, Remedy string
 	// Metric is the PromQL expression of an alarm that no metaserver can raise. It is empty for all others.
 	Metric string
-	// advice is Remedy with its commands. It is nil in a Kind that is not in the table.
-	advice *action.Text
+	// steps are Remedy with its commands. The pointer keeps a Kind comparable, and is nil in one that is not in the table.
+	steps *action.Remedy
 }
 
 // Expression returns the PromQL expression that matches while the alarm is raised. It drops the instance
@@ -60,26 +60,34 @@ func (k *Kind) Raise(values With) Alarm { return Alarm{k, values} }
 func (a Alarm) Text() string { return a.fill(a.Kind.Text) }
 
 // Remedy returns what to do about the alarm.
-func (a Alarm) Remedy() string { return a.Advice().Plain() }
+func (a Alarm) Remedy() string { return a.Steps().Plain() }
 
-// Advice returns the remedy with the commands in it.
-func (a Alarm) Advice() action.Text {
+// Advice returns the remedy as one text, with the commands in it.
+func (a Alarm) Advice() action.Text { return a.Steps().Text() }
+
+// Steps returns the steps of the remedy.
+func (a Alarm) Steps() action.Remedy {
 	switch remedy := a.With[remedyKey].(type) {
-	case action.Text:
+	case action.Remedy:
 		return remedy
+	case action.Text:
+		return action.Remedy{remedy}
 	case string:
-		return action.Words(remedy)
+		return action.Remedy{action.Words(remedy)}
 	}
-	if k := a.Kind; k.advice != nil && k.advice.Plain() == k.Remedy { // a program may have changed its copy of a Kind
-		return k.advice.Fill(a.With)
+	if k := a.Kind; k.steps != nil && k.steps.Plain() == k.Remedy { // a program may have changed its copy of a Kind
+		return k.steps.Fill(a.With)
 	}
-	return action.Words(a.fill(a.Kind.Remedy))
+	return action.Remedy{action.Words(a.fill(a.Kind.Remedy))}
 }
 
 // remedyKey is the key in With of a remedy that replaces the Kind's.
 const remedyKey = "remedy"
 
-// WithAdvice returns the alarm with a remedy for its particular cause, in place of the Kind's general one.
+// WithSteps returns the alarm with a remedy for its particular cause, in place of the Kind's general one.
+func (a Alarm) WithSteps(remedy action.Remedy) Alarm { return a.with(remedyKey, remedy) }
+
+// WithAdvice is WithSteps for a remedy of one step.
 func (a Alarm) WithAdvice(remedy action.Text) Alarm { return a.with(remedyKey, remedy) }
 
 // WithRemedy is WithAdvice for a remedy without commands.

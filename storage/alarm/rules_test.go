@@ -1,9 +1,10 @@
 package alarm
 
 import (
-	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 )
 
 // inWords replaces values that a rule or the manual does not know.
@@ -15,18 +16,22 @@ var inWords = strings.NewReplacer(
 	"metaserver at {address}", "metaserver",
 )
 
-var (
-	sentenceForm = regexp.MustCompile(`.+?(\. |$)`)
-	// commandForm matches a command with its operands, where a name in capitals is the usual notation.
-	commandForm = regexp.MustCompile(`ashlar( [a-z-]+| \{\w+\})+`)
-)
+// needsValue reports whether a step has a value outside of its commands. In a command, a name in capitals is the usual
+// notation.
+func needsValue(step action.Text) bool {
+	inCommands := 0
+	for _, a := range step.Actions() {
+		inCommands += len(name.FindAllString(strings.Join(a.Arguments, " "), -1))
+	}
+	return len(name.FindAllString(inWords.Replace(step.Plain()), -1)) > inCommands
+}
 
-// description returns the remedy for a rule. It omits each sentence that needs a value outside of a command.
+// description returns the remedy for a rule. It omits each step that needs a value.
 func description(k *Kind) string {
 	out := ""
-	for _, s := range sentenceForm.FindAllString(inWords.Replace(k.Remedy), -1) {
-		if !name.MatchString(commandForm.ReplaceAllString(s, "")) {
-			out += strings.TrimSuffix(strings.TrimSpace(plain(s)), ".") + ". "
+	for _, step := range *k.steps {
+		if !needsValue(step) {
+			out += strings.TrimSuffix(plain(inWords.Replace(step.Plain())), ".") + ". "
 		}
 	}
 	if k.Metric == "" {
@@ -36,14 +41,14 @@ func description(k *Kind) string {
 }
 
 func TestDescription(t *testing.T) {
-	for remedy, want := range map[string]string{
-		"ask again in {time}.":                            "Ask again shortly. ",
-		"Wait for {count} copysets. Then start it.":       "Then start it. ",
-		"Delete it again: ashlar volume delete {volume}":  "Delete it again: ashlar volume delete VOLUME. ",
-		"see ashlar volume list, and the log of {daemon}": "",
+	for want, steps := range map[string]action.Remedy{
+		"Ask again shortly. ": {action.Words("ask again in {time}.")},
+		"Then start it. ":     {action.Words("Wait for {count} copysets. They are behind."), action.Words("Then start it.")},
+		"Delete it again: ashlar volume delete VOLUME. ": {action.Format("Delete it again: %s", action.VolumeDelete)},
+		"": {action.Format("see %s, and the log of {daemon}", action.VolumeList)},
 	} {
-		if have := description(&Kind{Remedy: remedy}); have != want+"Run ashlar cluster status for the details." {
-			t.Errorf("%q gives %q", remedy, have)
+		if have := description(&Kind{steps: &steps}); have != want+"Run ashlar cluster status for the details." {
+			t.Errorf("%q gives %q", steps.Plain(), have)
 		}
 	}
 }

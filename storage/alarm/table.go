@@ -5,14 +5,16 @@ import "github.com/ashlar-storage/ashlar/internal/base/action"
 // All lists every kind of alarm, in the order of docs/reference/alarms.md.
 //
 // Each remedy has to make sense next to the Title alone, because the manual and the Prometheus rules omit the Text. If
-// the right remedy depends on the cause, the row has the general one, and the status replaces it (Alarm.WithAdvice).
+// the right remedy depends on the cause, the row has the general one, and the status replaces it (Alarm.WithSteps).
 //
 // A row must not refer to another variable of this package, because that would change the order of initialization.
 var All []*Kind
 
-func row(k Kind, remedy action.Text) *Kind {
+// row adds a kind to the table, with the steps of its remedy.
+func row(k Kind, steps ...action.Text) *Kind {
+	remedy := action.Remedy(steps)
 	k.Remedy = remedy.Plain()
-	k.advice = &remedy
+	k.steps = &remedy
 	All = append(All, &k)
 	return &k
 }
@@ -22,13 +24,20 @@ var (
 	MachineDown = row(Kind{
 		ID: "machine-down", Severity: Warning, Title: "A machine is down",
 		Text: "Machine {machine} is down, {since}{daemons}.{effects}",
-	}, action.Format("Start the machine and its service (systemctl start ashlar), and check its network. If only its system disk is lost, "+
-		"reinstall it and join it again with its data disks (%s). If it is permanently lost, remove it (%s) and set up another one (%s).",
-		action.MachineToken.If(action.Otherwise), action.MachineRemove.If(action.Lost), action.MachineToken.If(action.Lost)))
+	},
+		action.Words("Start the machine and its service (systemctl start ashlar), and check its network."),
+		action.Format("If only its system disk is lost, reinstall it and join it again with its data disks (%s).",
+			action.MachineToken.If(action.Otherwise)),
+		action.Format("If it is permanently lost, remove it (%s) and set up another one (%s).",
+			action.MachineRemove.If(action.Lost), action.MachineToken.If(action.Lost)),
+	)
 	Maintenance = row(Kind{
 		ID: "maintenance", Severity: Warning, Title: "A machine is in maintenance",
 		Text: "Machine {machine} is in maintenance, and its replicas are not rebuilt before {until}. {state}.",
-	}, action.Format("When the work is done, end it (%s). To extend it, turn it on again.", action.MaintenanceOff.If(action.Checked)))
+	},
+		action.Format("When the work is done, end it (%s).", action.MaintenanceOff.If(action.Checked)),
+		action.Words("To extend it, turn it on again."),
+	)
 	ClusterShutdown = row(Kind{
 		ID: "cluster-shutdown", Severity: Warning, Title: "The cluster is shutting down",
 		Text: "The cluster is shutting down, and is stopping its {phase}.",
@@ -36,13 +45,17 @@ var (
 	ClusterStarting = row(Kind{
 		ID: "cluster-starting", Severity: Warning, Title: "Machines have not started since the shutdown",
 		Text: "After its shutdown, the cluster is waiting for {missing}, and does not rebuild their replicas before {until}.",
-	}, action.Format("Start them (systemctl start ashlar). If one is lost, stop waiting (%s), and replace it.",
-		action.ShutdownCancel.If(action.Lost)))
+	},
+		action.Words("Start them (systemctl start ashlar)."),
+		action.Format("If one is lost, stop waiting (%s), and replace it.", action.ShutdownCancel.If(action.Lost)),
+	)
 	UpgradeStopped = row(Kind{
 		ID: "upgrade-stopped", Severity: Warning, Title: "A rolling upgrade has stopped",
 		Text: "The upgrade to {version} has stopped. {cause}.",
-	}, action.Format("Fix the problem that %s names, and continue (%s). To go back instead, install the previous package on all machines, and run "+
-		"%s.", action.UpgradeStatus, action.UpgradeResume.If(action.Checked), action.UpgradeStart.If(action.Otherwise)))
+	},
+		action.Format("Fix the problem that %s names, and continue (%s).", action.UpgradeStatus, action.UpgradeResume.If(action.Checked)),
+		action.Format("To go back instead, install the previous package on all machines, and run %s.", action.UpgradeStart.If(action.Otherwise)),
+	)
 	DaemonFailing = row(Kind{
 		ID: "daemon-failing", Severity: Warning, Title: "A daemon keeps failing",
 		Text: "On machine {machine}, {daemon} keeps failing: {cause}.",
@@ -78,7 +91,10 @@ var (
 	ChunkserverDown = row(Kind{
 		ID: "chunkserver-down", Severity: Warning, Title: "A chunkserver is down",
 		Text: "Chunkserver {chunkserver} ({disk}) is down, {since}.",
-	}, action.Format("Restart the chunkserver. If its disk is lost, %s", replaceDisk().If(action.Lost)))
+	},
+		action.Words("Restart the chunkserver."),
+		action.Format("If its disk is lost, %s", replaceDisk().If(action.Lost)),
+	)
 	ChunkserverReplaced = row(Kind{
 		ID: "chunkserver-replaced", Severity: Warning, Title: "A chunkserver has lost its data directory",
 		Text: "Chunkserver {chunkserver} ({disk}) has lost its directory: chunkserver {successor} runs in its place with a different one. " +
@@ -105,8 +121,11 @@ var (
 		ID: "stray-replicas", Severity: Warning, Title: "A chunkserver has replicas that are not in the metadata",
 		Text: "Chunkserver {chunkserver} ({disk}) holds {count} replicas that are not in the cluster's metadata, and keeps them. This " +
 			"happens after etcd is restored from an older backup.",
-	}, action.Words("Start all chunkservers, so that the metadata can be completed. If this is then the only alarm left, restart the chunkserver "+
-		"with an empty directory, and keep the old one until you have checked your volumes."))
+	},
+		action.Words("Start all chunkservers, so that the metadata can be completed."),
+		action.Words("If this is then the only alarm left, restart the chunkserver with an empty directory, and keep the old one until you "+
+			"have checked your volumes."),
+	)
 	DiskFailed = row(Kind{
 		ID: "disk-failed", Severity: Warning, Title: "A disk has failed",
 		Text: "The disk of chunkserver {chunkserver} ({disk}) has failed: {cause}. {progress}.",
@@ -114,8 +133,10 @@ var (
 	DiskSlow = row(Kind{
 		ID: "disk-slow", Severity: Warning, Title: "A disk is slow",
 		Text: "The disk of chunkserver {chunkserver} ({disk}) is slow: {cause}. Faster disks, if there are any, lead its copysets.",
-	}, action.Format("Check the disk, its controller and other processes that use it. If it stays slower than the others, add a chunkserver to its "+
-		"zone and drain the slow one (%s).", action.Drain.If(action.Checked)))
+	},
+		action.Words("Check the disk, its controller and other processes that use it."),
+		action.Format("If it stays slower than the others, add a chunkserver to its zone and drain the slow one (%s).", action.Drain.If(action.Checked)),
+	)
 	DiskFilling = row(Kind{
 		ID: "disk-filling", Severity: Warning, Title: "A disk is 85 % full",
 		Text: "The disk of chunkserver {chunkserver} ({disk}) is {percent} % full and gets no new copysets.",
@@ -135,14 +156,19 @@ var (
 	BlocksDamaged = row(Kind{
 		ID: "blocks-damaged", Severity: Critical, Title: "Damaged blocks cannot be repaired",
 		Text: "Chunkserver {chunkserver} ({disk}) has damaged blocks that no replica could repair: {count}.",
-	}, action.Format("Start any chunkservers that are down: they may have good copies. Otherwise overwrite the damaged ranges from a host, for "+
-		"example with the data of a backup, and delete the damaged snapshots. List the damage with %s.", action.ChunkserverShow))
+	},
+		action.Words("Start any chunkservers that are down: they may have good copies."),
+		action.Words("Otherwise overwrite the damaged ranges from a host, for example with the data of a backup, and delete the damaged snapshots."),
+		action.Format("List the damage with %s.", action.ChunkserverShow),
+	)
 	ReplicaKept = row(Kind{
 		ID: "replica-kept", Severity: Warning, Title: "A replica may have blocks that the others lack",
 		Text: "Chunkserver {chunkserver} ({disk}) keeps {count} replicas that would be deleted or overwritten, because they may have blocks " +
 			"that the others lack. {cause}.",
-	}, action.Words("If the disk's read errors pass, this ends by itself. Otherwise overwrite the damaged ranges from a host, and delete the "+
-		"damaged snapshots."))
+	},
+		action.Words("If the disk's read errors pass, this ends by itself."),
+		action.Words("Otherwise overwrite the damaged ranges from a host, and delete the damaged snapshots."),
+	)
 	IndexDamaged = row(Kind{
 		ID: "index-damaged", Severity: Warning, Title: "A chunkserver's index is damaged",
 		Text: "The index of chunkserver {chunkserver} ({disk}) is damaged: {count} chunks cannot be read.",
@@ -164,12 +190,12 @@ var (
 		ID: "list-lacks-active", Severity: Warning, Title: "Daemons are not configured with the active metaserver",
 		Text: "{daemons} the list of metaservers [{list}], which lacks the active one, {name}. No heartbeat comes from " +
 			"there.{gateways} That alone does not stop I/O.",
-	}, listRemedy())
+	}, listRemedy()...)
 	ListLacks = row(Kind{
 		ID: "list-lacks-metaserver", Severity: Warning, Title: "Daemons are not configured with every metaserver",
 		Text: "{daemons} the list of metaservers [{list}], which lacks {name}. A daemon that restarts while that metaserver is active may " +
 			"not find it.",
-	}, listRemedy())
+	}, listRemedy()...)
 	GatewayCutOff = row(Kind{
 		ID: "gateway-cut-off", Severity: Critical, Title: "A gateway cannot reach some copysets",
 		Text: "Gateway {gateway} cannot reach {chunkservers}, and the leaders cannot be moved to chunkservers that it reaches. {effect}.",
@@ -185,8 +211,11 @@ var (
 	NoQuorum = row(Kind{
 		ID: "no-quorum", Severity: Critical, Title: "Copysets have no quorum",
 		Text: "{copysets} without quorum, so reads and writes there wait. For example {example}.",
-	}, action.Format("Restart the chunkservers that are down, with their original disks. If a majority of the disks is permanently lost, run the "+
-		"salvage command that %s names (docs/disaster-recovery.md).", action.Status.If(action.Lost)))
+	},
+		action.Words("Restart the chunkservers that are down, with their original disks."),
+		action.Format("If a majority of the disks is permanently lost, run the salvage command that %s names (docs/disaster-recovery.md).",
+			action.Status.If(action.Lost)),
+	)
 	SalvageRunning = row(Kind{
 		ID: "salvage-running", Severity: Critical, Title: "Copysets are being salvaged",
 		Text: "A salvage is in progress, and hosts cannot use its volumes: {done} of {count} copysets are done.",
@@ -202,12 +231,17 @@ var (
 	ZoneShared = row(Kind{
 		ID: "zone-shared", Severity: Warning, Title: "Copysets have several replicas in one zone",
 		Text: "{copysets} more than one replica in a zone, so the loss of that zone may stop I/O. For example copyset {copyset} in zone {zone}.",
-	}, action.Words("The replicas move automatically if the pool has a chunkserver in a free zone. Otherwise add one, or correct the zone setting."))
+	},
+		action.Words("The replicas move automatically if the pool has a chunkserver in a free zone."),
+		action.Words("Otherwise add one, or correct the zone setting."),
+	)
 	WrongPool = row(Kind{
 		ID: "wrong-pool", Severity: Warning, Title: "Copysets have replicas outside their pool",
 		Text: "{copysets} a replica outside their pool. For example chunkserver {chunkserver} is in pool \"{other}\", and has replicas of pool \"{pool}\".",
-	}, action.Words("The replicas move automatically if their pool has a chunkserver in a free zone. Otherwise add one, or correct the pool "+
-		"setting."))
+	},
+		action.Words("The replicas move automatically if their pool has a chunkserver in a free zone."),
+		action.Words("Otherwise add one, or correct the pool setting."),
+	)
 	Surplus = row(Kind{
 		ID: "surplus-replicas", Severity: Warning, Title: "Copysets have more replicas than their pool",
 		Text: "{copysets} more replicas than their pool's count, which is {count} for pool \"{pool}\".",
@@ -219,8 +253,10 @@ var (
 	NoRedundancy = row(Kind{
 		ID: "no-redundancy", Severity: Warning, Title: "A pool has no redundancy",
 		Text: "Pool {pool} has no redundancy: it keeps one replica, so a failed disk loses data.",
-	}, action.Format("Add machines until three zones have disks with enough space: the pool then goes to three replicas by itself. To stay at one "+
-		"replica, run %s.", action.PoolOneReplica.If(action.Otherwise)))
+	},
+		action.Words("Add machines until three zones have disks with enough space: the pool then goes to three replicas by itself."),
+		action.Format("To stay at one replica, run %s.", action.PoolOneReplica.If(action.Otherwise)),
+	)
 	PoolGrowing = row(Kind{
 		ID: "pool-growing", Severity: Warning, Title: "A pool is gaining its replicas",
 		Text: "Pool {pool} is going to {count} replicas. Until it is done, a failed disk may stop I/O or lose data.",
@@ -241,12 +277,18 @@ var (
 	DiskKeyMissing = row(Kind{
 		ID: "disk-key-missing", Severity: Warning, Title: "The cluster has lost the key of its encrypted disks",
 		Text: "The cluster has encrypted disks, but their key is not in the metadata, or the seal key does not decrypt it.",
-	}, action.Format("Restore the key from the recovery key file (%s). Without that file, see docs/encryption.md.", action.RestoreDiskKey))
+	},
+		action.Format("Restore the key from the recovery key file (%s).", action.RestoreDiskKey),
+		action.Words("Without that file, see docs/encryption.md."),
+	)
 	Lagging = row(Kind{
 		ID: "replicas-lagging", Severity: Warning, Title: "Replicas are lagging",
 		Text: "{copysets} a replica that is behind: data is safe, but one more failure may stop I/O. For example copyset {copyset}: " +
 			"{example}.",
-	}, action.Words("A restarted chunkserver catches up automatically. Otherwise, check the network and the disk of {chunkservers}."))
+	},
+		action.Words("A restarted chunkserver catches up automatically."),
+		action.Words("Otherwise, check the network and the disk of {chunkservers}."),
+	)
 	MoveWaits = row(Kind{
 		ID: "move-waits", Severity: Warning, Title: "A replica move is waiting for a chunkserver that is down",
 		Text: "{copysets} due to get a replica on chunkserver {chunkserver}, which is down.",
@@ -277,18 +319,25 @@ var (
 	PathLost = row(Kind{
 		ID: "path-lost", Severity: Warning, Title: "A host has lost a path",
 		Text: "{hosts} stopped responding at {gateways}, without a logout. I/O to {volumes} continues on other paths.",
-	}, action.Format("Check the host's cable and the switches between the host and the gateway (%s has the lost paths). If the path was removed "+
-		"on purpose, the alarm ends after a day.", action.SessionList))
+	},
+		action.Format("Check the host's cable and the switches between the host and the gateway (%s has the lost paths).", action.SessionList),
+		action.Words("If the path was removed on purpose, the alarm ends after a day."),
+	)
 	LoginRefused = row(Kind{
 		ID: "login-refused", Severity: Warning, Title: "A host that has access cannot log in",
 		Text: "{hosts} access to {targets}, but CHAP authentication fails. The last attempt came from {address}: {cause}.",
-	}, action.Format("Correct the CHAP user and secret on the host (%s has the refused logins). If the address is not the host's, another "+
-		"machine is using its name.", action.SessionList))
+	},
+		action.Format("Correct the CHAP user and secret on the host (%s has the refused logins).", action.SessionList),
+		action.Words("If the address is not the host's, another machine is using its name."),
+	)
 	HostWithoutPath = row(Kind{
 		ID: "host-without-path", Severity: Critical, Title: "A host has lost its last path",
 		Text: "{hosts} last path to {volumes}: {cause}.",
-	}, action.Format("Bring the gateway back, or log the host in at another one (%s has the portals). Use multipath to survive the loss of a "+
-		"gateway (docs/hosts.md). If the host no longer needs a volume, unbind it.", action.GatewayList.If(action.Otherwise)))
+	},
+		action.Format("Bring the gateway back, or log the host in at another one (%s has the portals).", action.GatewayList.If(action.Otherwise)),
+		action.Words("Use multipath to survive the loss of a gateway (docs/hosts.md)."),
+		action.Words("If the host no longer needs a volume, unbind it."),
+	)
 	NoGateway = row(Kind{
 		ID: "no-gateway", Severity: Critical, Title: "No gateway is up",
 		Text: "All gateways are down: no host can reach its volumes.",
@@ -347,15 +396,20 @@ var (
 		ID: "volume-unreconciled", Severity: Critical, Title: "A restored volume cannot be compared with its copysets",
 		Text: "After the metadata restore, {volumes} cannot be compared with the copysets: {cause}. Snapshots, clones and resizes are refused, " +
 			"and hosts may wait.",
-	}, action.Format("Fix the cause of the failed comparison. If that is impossible, use the volume as the backup describes it: %s",
-		action.VolumeAccept.If(action.Otherwise)))
+	},
+		action.Words("Fix the cause of the failed comparison."),
+		action.Format("If that is impossible, use the volume as the backup describes it: %s", action.VolumeAccept.If(action.Otherwise)),
+	)
 	VolumeUnrecorded = row(Kind{
 		ID: "volume-unrecorded", Severity: Warning, Title: "Copysets have data of unknown volumes",
 		Text: "Volumes that are not in the metadata hold {amount} per replica: {ids}. They were created after the metadata backup, and no " +
 			"copyset has reported their layout. They may also be copies that a move has left behind.",
-	}, action.Format("Start all machines, and the volumes return by themselves. Those from before feature level 7 need a later metadata "+
-		"backup, such as a copy in DIR/records of a chunkserver: %s. To give a volume up and free its space: %s",
-		action.RestoreAny.If(action.Checked), action.VolumePurgeAnyID.If(action.Otherwise)))
+	},
+		action.Words("Start all machines, and the volumes return by themselves."),
+		action.Format("Those from before feature level 7 need a later metadata backup, such as a copy in DIR/records of a chunkserver: %s.",
+			action.RestoreAny.If(action.Checked)),
+		action.Format("To give a volume up and free its space: %s", action.VolumePurgeAnyID.If(action.Otherwise)),
+	)
 	VolumeTruncated = row(Kind{
 		ID: "volume-truncated", Severity: Critical, Title: "A restored volume has data beyond its size",
 		Text: "Volume {volume} was enlarged after the metadata backup, and hosts cannot reach its data beyond the old size.",
@@ -363,8 +417,11 @@ var (
 	VolumeLostBlocks = row(Kind{
 		ID: "volume-lost-blocks", Severity: Critical, Title: "A volume has lost blocks",
 		Text: "{amount} of volume {volume} was lost in a salvage, and reads there fail.",
-	}, action.Format("List the lost ranges with %s. Overwrite or discard them on a host, for example by restoring a backup, roll back to a "+
-		"snapshot without lost blocks, or delete the volume (docs/snapshots.md, Lost blocks).", action.VolumeShow))
+	},
+		action.Format("List the lost ranges with %s.", action.VolumeShow),
+		action.Words("Overwrite or discard them on a host, for example by restoring a backup, roll back to a snapshot without lost blocks, "+
+			"or delete the volume (docs/snapshots.md, Lost blocks)."),
+	)
 	VolumesLostBlocks = row(Kind{
 		ID: "volumes-lost-blocks", Severity: Critical, Title: "More volumes have lost blocks",
 		Text: "{count} more volumes have blocks that were lost in a salvage.",
@@ -372,7 +429,10 @@ var (
 	ImportUnknown = row(Kind{
 		ID: "import-unknown", Severity: Warning, Title: "A restored import may have finished",
 		Text: "Volume {volume} was being imported at the time of the metadata backup.",
-	}, action.Format("Delete the volume if its import failed. If it succeeded: %s", action.VolumeAccept.If(action.Checked)))
+	},
+		action.Words("Delete the volume if its import failed."),
+		action.Format("If it succeeded: %s", action.VolumeAccept.If(action.Checked)),
+	)
 	VolumeCrowded = row(Kind{
 		ID: "volume-crowded", Severity: Warning, Title: "A volume was used under too many initiator names",
 		Text: "Volume {volume} is open to any initiator and was used under so many names that new ones are refused.",
@@ -428,18 +488,26 @@ var (
 	BackupFailing = row(Kind{
 		ID: "backup-failing", Severity: Warning, Title: "Backups are failing",
 		Text: "Backups of {volumes} to repository {repository} are failing: {cause}. {last}.",
-	}, action.Format("Fix the cause. The schedule keeps retrying, or you can start a backup now (%s).", action.BackupCreate.If(action.Checked)))
+	},
+		action.Words("Fix the cause."),
+		action.Format("The schedule keeps retrying, or you can start a backup now (%s).", action.BackupCreate.If(action.Checked)),
+	)
 	BackupOverdue = row(Kind{
 		ID: "backup-overdue", Severity: Warning, Title: "A scheduled backup is overdue",
 		Text: "The scheduled backup of {volumes} to repository {repository} is overdue. {last}.{cause}",
-	}, action.Format("See whether its job is waiting or only slow (%s). If there is no job, start a backup now (%s).",
-		action.BackupJobs, action.BackupCreate.If(action.Checked)))
+	},
+		action.Format("See whether its job is waiting or only slow (%s).", action.BackupJobs),
+		action.Format("If there is no job, start a backup now (%s).", action.BackupCreate.If(action.Checked)),
+	)
 	BackupDamaged = row(Kind{
 		ID: "backup-damaged", Severity: Warning, Title: "A backup is damaged",
 		Text: "Repository {repository} has damaged backups ({backups}): {cause}.",
-	}, action.Format("The cluster uploads the data again if it still has the snapshot of the last backup. Otherwise make a new backup (%s). "+
-		"Then delete the damaged backups (%s), or keep them and end this alarm (%s).",
-		action.BackupCreateAny, action.BackupDeleteAny.If(action.Checked), action.RepositoryAcceptDamage.If(action.Checked)))
+	},
+		action.Words("The cluster uploads the data again if it still has the snapshot of the last backup."),
+		action.Format("Otherwise make a new backup (%s).", action.BackupCreateAny),
+		action.Format("Then delete the damaged backups (%s), or keep them and end this alarm (%s).",
+			action.BackupDeleteAny.If(action.Checked), action.RepositoryAcceptDamage.If(action.Checked)),
+	)
 	StandbyFailing = row(Kind{
 		ID: "standby-failing", Severity: Warning, Title: "Standby volumes cannot follow their backups",
 		Text: "The standby of {volumes} cannot follow its backups: {cause}. {last}.",
@@ -447,14 +515,19 @@ var (
 	StandbyBehind = row(Kind{
 		ID: "standby-behind", Severity: Warning, Title: "Standby volumes are behind",
 		Text: "The standby of {volumes} is behind: {cause}. {last}.",
-	}, action.Format("Follow its progress (%s). If the transfer is too slow, check the network to the repository, or add a worker. "+
-		"If there is no newer backup, check the schedule in the other cluster.", action.StandbyList))
+	},
+		action.Format("Follow its progress (%s).", action.StandbyList),
+		action.Words("If the transfer is too slow, check the network to the repository, or add a worker."),
+		action.Words("If there is no newer backup, check the schedule in the other cluster."),
+	)
 )
 
 // listRemedy is the remedy for a daemon whose configuration lacks a metaserver.
-func listRemedy() action.Text {
-	return action.Format("Give all machines a certificate (%s), and their daemons store the addresses by themselves. Or add "+
-		"{address} to metaservers in the daemons' configuration, and restart them one at a time.", action.MachineJoinAny)
+func listRemedy() action.Remedy {
+	return action.Remedy{
+		action.Format("Give all machines a certificate (%s), and their daemons store the addresses by themselves.", action.MachineJoinAny),
+		action.Words("Or add {address} to metaservers in the daemons' configuration, and restart them one at a time."),
+	}
 }
 
 // Metaservers, etcd and certificates.
@@ -466,8 +539,10 @@ var (
 	MetaserverDown = row(Kind{
 		ID: "metaserver-down", Severity: Warning, Title: "A metaserver is down",
 		Text: "Metaserver {name} ({address}) on machine {machine} is down or cannot reach etcd, so it cannot take over.",
-	}, action.Format("Restart the metaserver, or check its log. If it is permanently gone, remove it (%s).",
-		action.MetaserverRemove.If(action.Lost)))
+	},
+		action.Words("Restart the metaserver, or check its log."),
+		action.Format("If it is permanently gone, remove it (%s).", action.MetaserverRemove.If(action.Lost)),
+	)
 	Hindered = row(Kind{
 		ID: "metaserver-hindered", Severity: Warning, Title: "A metaserver cannot take over",
 		Text: "Metaserver {name} cannot take over: {cause}.",
@@ -484,14 +559,20 @@ var (
 	EtcdSilent = row(Kind{
 		ID: "etcd-member-down", Severity: Warning, Title: "An etcd member is not responding",
 		Text: "The etcd member {member} is not responding.",
-	}, action.Words("Restart the etcd member. If you run it yourself and it has moved, correct etcd in the metaservers' configuration. "+
-		"Administration continues while more than half of the members respond."))
+	},
+		action.Words("Restart the etcd member."),
+		action.Words("If you run it yourself and it has moved, correct etcd in the metaservers' configuration. Administration continues "+
+			"while more than half of the members respond."),
+	)
 	EtcdSlow = row(Kind{
 		ID: "etcd-slow", Severity: Warning, Title: "The disk of an etcd member is slow",
 		Text: "The disk of the etcd member {member} is slow: {measured}. Administration, reservations, the first I/O of a new host and " +
 			"the failover of the metaserver can take much longer.",
-	}, action.Words("Find out what keeps that disk busy (iostat -x 1), and stop or move it. The built-in etcd uses the disk of /var/lib/ashlar, "+
-		"which should be an SSD without guests or data. Meanwhile, give commands a longer --timeout."))
+	},
+		action.Words("Find out what keeps that disk busy (iostat -x 1), and stop or move it. The built-in etcd uses the disk of "+
+			"/var/lib/ashlar, which should be an SSD without guests or data."),
+		action.Words("Meanwhile, give commands a longer --timeout."),
+	)
 	EtcdNotRedundant = row(Kind{
 		ID: "etcd-not-redundant", Severity: Warning, Title: "The built-in etcd has fewer than three voters",
 		Text: "Etcd has fewer than three voters, so administration stops if {machines} fails.",
@@ -504,8 +585,10 @@ var (
 	EtcdDenied = row(Kind{
 		ID: "etcd-not-compacted", Severity: Warning, Title: "The metaservers are not permitted to compact etcd",
 		Text: "The etcd user of the metaservers lacks the role root, so they cannot compact or defragment etcd. It grows until it refuses every change.",
-	}, action.Words("Run etcdctl user grant-role USER root for the etcd-user of the metaservers. Unless etcd is full already, you can instead "+
-		"start each member with --auto-compaction-retention=5m."))
+	},
+		action.Words("Run etcdctl user grant-role USER root for the etcd-user of the metaservers."),
+		action.Words("Unless etcd is full already, you can instead start each member with --auto-compaction-retention=5m."),
+	)
 	EtcdFull = row(Kind{
 		ID: "etcd-full", Severity: Critical, Title: "Etcd is full",
 		Text: "Etcd is full and refuses every change: nothing can be created or changed, and a host that uses a gateway for the first time " +
@@ -515,12 +598,17 @@ var (
 		ID: "audit-log-filling", Severity: Warning, Title: "The audit log is filling up",
 		Text: "The audit log is {percent} % full, and the entries of {caller} take {share} % of its capacity. A caller whose entries take more than " +
 			"the free space cannot make changes, except for root on a metaserver.",
-	}, action.Format("Check the calls with %s. If they are legitimate, raise audit-max-bytes on each metaserver and restart them.", action.Audit))
+	},
+		action.Format("Check the calls with %s.", action.Audit),
+		action.Words("If they are legitimate, raise audit-max-bytes on each metaserver and restart them."),
+	)
 	ChannelFailing = row(Kind{
 		ID: "channel-failing", Severity: Warning, Title: "Notifications cannot be delivered",
 		Text: "Notifications to channel {channel} ({destination}) have been failing since {time} (UTC): {cause}.",
-	}, action.Format("Check the receiver, and that the metaservers can reach it (%s). If the channel's settings are wrong, remove it (%s) and add "+
-		"it again.", action.NotifyTest, action.NotifyRemove.If(action.Checked)))
+	},
+		action.Format("Check the receiver, and that the metaservers can reach it (%s).", action.NotifyTest),
+		action.Format("If the channel's settings are wrong, remove it (%s) and add it again.", action.NotifyRemove.If(action.Checked)),
+	)
 	MetaserverClock = row(Kind{
 		ID: "metaserver-clock", Severity: Warning, Title: "The active metaserver's clock is off",
 		Text: "The clock of the active metaserver shows {time} (UTC), and most machines disagree. No certificates are renewed.",
@@ -548,12 +636,17 @@ var (
 	LostSecretsAccepted = row(Kind{
 		ID: "lost-secrets-accepted", Severity: Warning, Title: "A metaserver accepts the loss of all secrets",
 		Text: "Metaserver {name} has the setting accept-lost-secrets.",
-	}, action.Format("Set the lost secrets again (%s). Then remove the setting, and restart the metaserver.", action.SealKeyStatus))
+	},
+		action.Format("Set the lost secrets again (%s).", action.SealKeyStatus),
+		action.Words("Then remove the setting, and restart the metaserver."),
+	)
 	StandbyUncertified = row(Kind{
 		ID: "standby-uncertified", Severity: Warning, Title: "A standby metaserver has no certificate",
 		Text: "Standby metaserver {name} ({address}) has not presented a certificate with the role metaserver.",
-	}, action.Format("Check in the standby's log that it reaches the active metaserver, and fix the network if not. Otherwise join its "+
-		"machine with the roles of all its daemons (%s).", action.MachineTokenAll.If(action.Checked)))
+	},
+		action.Words("Check in the standby's log that it reaches the active metaserver, and fix the network if not."),
+		action.Format("Otherwise join its machine with the roles of all its daemons (%s).", action.MachineTokenAll.If(action.Checked)),
+	)
 )
 
 // Alarms that no active metaserver raises.

@@ -46,7 +46,9 @@ type Incident struct {
 	Hosts     []string `protobuf:"bytes,10,rep,name=hosts,proto3" json:"hosts,omitempty"`
 	HostCount uint32   `protobuf:"varint,11,opt,name=host_count,json=hostCount,proto3" json:"host_count,omitempty"`
 	// alarms are indexes into ClusterStatusReply.alarms. The first is that of the cause.
-	Alarms        []uint32 `protobuf:"varint,12,rep,packed,name=alarms,proto3" json:"alarms,omitempty"`
+	Alarms []uint32 `protobuf:"varint,12,rep,packed,name=alarms,proto3" json:"alarms,omitempty"`
+	// steps are remedy and actions, divided into steps, as in Alarm.
+	Steps         []*RemedyStep `protobuf:"bytes,13,rep,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -165,11 +167,18 @@ func (x *Incident) GetAlarms() []uint32 {
 	return nil
 }
 
+func (x *Incident) GetSteps() []*RemedyStep {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
 var File_api_meta_v1_incident_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_incident_proto_rawDesc = "" +
 	"\n" +
-	"\x1aapi/meta/v1/incident.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/watch.proto\"\xcc\x02\n" +
+	"\x1aapi/meta/v1/incident.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/watch.proto\"\xfe\x02\n" +
 	"\bIncident\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x14\n" +
@@ -184,7 +193,8 @@ const file_api_meta_v1_incident_proto_rawDesc = "" +
 	" \x03(\tR\x05hosts\x12\x1d\n" +
 	"\n" +
 	"host_count\x18\v \x01(\rR\thostCount\x12\x16\n" +
-	"\x06alarms\x18\f \x03(\rR\x06alarmsB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\x06alarms\x18\f \x03(\rR\x06alarms\x120\n" +
+	"\x05steps\x18\r \x03(\v2\x1a.ashlar.meta.v1.RemedyStepR\x05stepsB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_incident_proto_rawDescOnce sync.Once
@@ -200,16 +210,18 @@ func file_api_meta_v1_incident_proto_rawDescGZIP() []byte {
 
 var file_api_meta_v1_incident_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
 var file_api_meta_v1_incident_proto_goTypes = []any{
-	(*Incident)(nil), // 0: ashlar.meta.v1.Incident
-	(*Action)(nil),   // 1: ashlar.meta.v1.Action
+	(*Incident)(nil),   // 0: ashlar.meta.v1.Incident
+	(*Action)(nil),     // 1: ashlar.meta.v1.Action
+	(*RemedyStep)(nil), // 2: ashlar.meta.v1.RemedyStep
 }
 var file_api_meta_v1_incident_proto_depIdxs = []int32{
 	1, // 0: ashlar.meta.v1.Incident.actions:type_name -> ashlar.meta.v1.Action
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	2, // 1: ashlar.meta.v1.Incident.steps:type_name -> ashlar.meta.v1.RemedyStep
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_incident_proto_init() }

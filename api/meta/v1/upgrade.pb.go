@@ -250,7 +250,9 @@ type UpgradeProgress struct {
 	StartedUnixMs int64 `protobuf:"varint,7,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`
 	EndedUnixMs   int64 `protobuf:"varint,8,opt,name=ended_unix_ms,json=endedUnixMs,proto3" json:"ended_unix_ms,omitempty"`
 	// accept_pause is as in StartUpgradeRequest.
-	AcceptPause   bool `protobuf:"varint,9,opt,name=accept_pause,json=acceptPause,proto3" json:"accept_pause,omitempty"`
+	AcceptPause bool `protobuf:"varint,9,opt,name=accept_pause,json=acceptPause,proto3" json:"accept_pause,omitempty"`
+	// remedy_steps are remedy, divided into steps. There are none if a release up to 0.4.0 has stopped the upgrade.
+	RemedySteps   []*RemedyStep `protobuf:"bytes,10,rep,name=remedy_steps,json=remedySteps,proto3" json:"remedy_steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -346,6 +348,13 @@ func (x *UpgradeProgress) GetAcceptPause() bool {
 		return x.AcceptPause
 	}
 	return false
+}
+
+func (x *UpgradeProgress) GetRemedySteps() []*RemedyStep {
+	if x != nil {
+		return x.RemedySteps
+	}
+	return nil
 }
 
 type StartUpgradeRequest struct {
@@ -523,7 +532,7 @@ var File_api_meta_v1_upgrade_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_upgrade_proto_rawDesc = "" +
 	"\n" +
-	"\x19api/meta/v1/upgrade.proto\x12\x0eashlar.meta.v1\"\x14\n" +
+	"\x19api/meta/v1/upgrade.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/watch.proto\"\x14\n" +
 	"\x12PlanUpgradeRequest\"\xaf\x01\n" +
 	"\vUpgradePlan\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12:\n" +
@@ -537,7 +546,7 @@ const file_api_meta_v1_upgrade_proto_rawDesc = "" +
 	"\arunning\x18\x03 \x01(\tR\arunning\x12\x1c\n" +
 	"\tinstalled\x18\x04 \x01(\tR\tinstalled\x12&\n" +
 	"\x0fstarted_unix_ms\x18\x05 \x01(\x03R\rstartedUnixMs\x12\"\n" +
-	"\rended_unix_ms\x18\x06 \x01(\x03R\vendedUnixMs\"\xb2\x02\n" +
+	"\rended_unix_ms\x18\x06 \x01(\x03R\vendedUnixMs\"\xf1\x02\n" +
 	"\x0fUpgradeProgress\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12:\n" +
@@ -547,7 +556,9 @@ const file_api_meta_v1_upgrade_proto_rawDesc = "" +
 	"\x06remedy\x18\x06 \x01(\tR\x06remedy\x12&\n" +
 	"\x0fstarted_unix_ms\x18\a \x01(\x03R\rstartedUnixMs\x12\"\n" +
 	"\rended_unix_ms\x18\b \x01(\x03R\vendedUnixMs\x12!\n" +
-	"\faccept_pause\x18\t \x01(\bR\vacceptPause\"\x8a\x01\n" +
+	"\faccept_pause\x18\t \x01(\bR\vacceptPause\x12=\n" +
+	"\fremedy_steps\x18\n" +
+	" \x03(\v2\x1a.ashlar.meta.v1.RemedyStepR\vremedySteps\"\x8a\x01\n" +
 	"\x13StartUpgradeRequest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12!\n" +
 	"\faccept_pause\x18\x02 \x01(\bR\vacceptPause\x126\n" +
@@ -578,15 +589,17 @@ var file_api_meta_v1_upgrade_proto_goTypes = []any{
 	(*PauseUpgradeRequest)(nil),  // 5: ashlar.meta.v1.PauseUpgradeRequest
 	(*ResumeUpgradeRequest)(nil), // 6: ashlar.meta.v1.ResumeUpgradeRequest
 	(*CancelUpgradeRequest)(nil), // 7: ashlar.meta.v1.CancelUpgradeRequest
+	(*RemedyStep)(nil),           // 8: ashlar.meta.v1.RemedyStep
 }
 var file_api_meta_v1_upgrade_proto_depIdxs = []int32{
 	2, // 0: ashlar.meta.v1.UpgradePlan.machines:type_name -> ashlar.meta.v1.UpgradeMachine
 	2, // 1: ashlar.meta.v1.UpgradeProgress.machines:type_name -> ashlar.meta.v1.UpgradeMachine
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	8, // 2: ashlar.meta.v1.UpgradeProgress.remedy_steps:type_name -> ashlar.meta.v1.RemedyStep
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_upgrade_proto_init() }
@@ -594,6 +607,7 @@ func file_api_meta_v1_upgrade_proto_init() {
 	if File_api_meta_v1_upgrade_proto != nil {
 		return
 	}
+	file_api_meta_v1_watch_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

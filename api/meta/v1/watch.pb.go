@@ -49,7 +49,11 @@ type Alarm struct {
 	// leave actions and objects empty.
 	Actions []*Action `protobuf:"bytes,231,rep,name=actions,proto3" json:"actions,omitempty"`
 	// objects are what the alarm is about. An alarm about the whole cluster has none.
-	Objects       []*AlarmObject `protobuf:"bytes,232,rep,name=objects,proto3" json:"objects,omitempty"`
+	Objects []*AlarmObject `protobuf:"bytes,232,rep,name=objects,proto3" json:"objects,omitempty"`
+	// steps are remedy and actions, divided into steps. Releases up to 0.4.0 send none: show remedy as one step then.
+	Steps []*RemedyStep `protobuf:"bytes,233,rep,name=steps,proto3" json:"steps,omitempty"`
+	// role is the role of the daemon that keeps failing, such as etcd, in an alarm daemon-failing. Otherwise it is empty.
+	Role          string `protobuf:"bytes,234,opt,name=role,proto3" json:"role,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -161,6 +165,83 @@ func (x *Alarm) GetObjects() []*AlarmObject {
 	return nil
 }
 
+func (x *Alarm) GetSteps() []*RemedyStep {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+func (x *Alarm) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+// RemedyStep is an instruction or an alternative to the ones before it, with the sentences that explain it.
+type RemedyStep struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Text  string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	// actions are the ashlar commands in text, in the same order.
+	Actions []*Action `protobuf:"bytes,2,rep,name=actions,proto3" json:"actions,omitempty"`
+	// caption is text without its command, for a client that shows commands separately. It is empty if text needs its commands.
+	Caption       string `protobuf:"bytes,3,opt,name=caption,proto3" json:"caption,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemedyStep) Reset() {
+	*x = RemedyStep{}
+	mi := &file_api_meta_v1_watch_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemedyStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemedyStep) ProtoMessage() {}
+
+func (x *RemedyStep) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_watch_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemedyStep.ProtoReflect.Descriptor instead.
+func (*RemedyStep) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RemedyStep) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *RemedyStep) GetActions() []*Action {
+	if x != nil {
+		return x.Actions
+	}
+	return nil
+}
+
+func (x *RemedyStep) GetCaption() string {
+	if x != nil {
+		return x.Caption
+	}
+	return ""
+}
+
 // Action is an ashlar command that a remedy or a note proposes.
 type Action struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -185,7 +266,7 @@ type Action struct {
 
 func (x *Action) Reset() {
 	*x = Action{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[1]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -197,7 +278,7 @@ func (x *Action) String() string {
 func (*Action) ProtoMessage() {}
 
 func (x *Action) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[1]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -210,7 +291,7 @@ func (x *Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Action.ProtoReflect.Descriptor instead.
 func (*Action) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{1}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Action) GetCommand() string {
@@ -268,7 +349,7 @@ type AlarmObject struct {
 
 func (x *AlarmObject) Reset() {
 	*x = AlarmObject{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[2]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -280,7 +361,7 @@ func (x *AlarmObject) String() string {
 func (*AlarmObject) ProtoMessage() {}
 
 func (x *AlarmObject) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[2]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -293,7 +374,7 @@ func (x *AlarmObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlarmObject.ProtoReflect.Descriptor instead.
 func (*AlarmObject) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{2}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *AlarmObject) GetKind() string {
@@ -321,7 +402,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[3]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -333,7 +414,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[3]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -346,7 +427,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{3}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Note) GetText() string {
@@ -377,7 +458,7 @@ type Links struct {
 
 func (x *Links) Reset() {
 	*x = Links{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -389,7 +470,7 @@ func (x *Links) String() string {
 func (*Links) ProtoMessage() {}
 
 func (x *Links) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -402,7 +483,7 @@ func (x *Links) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Links.ProtoReflect.Descriptor instead.
 func (*Links) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{4}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Links) GetReached() []uint64 {
@@ -438,7 +519,7 @@ type BrokenLink struct {
 
 func (x *BrokenLink) Reset() {
 	*x = BrokenLink{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -450,7 +531,7 @@ func (x *BrokenLink) String() string {
 func (*BrokenLink) ProtoMessage() {}
 
 func (x *BrokenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -463,7 +544,7 @@ func (x *BrokenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenLink.ProtoReflect.Descriptor instead.
 func (*BrokenLink) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{5}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *BrokenLink) GetChunkserver() uint64 {
@@ -504,7 +585,7 @@ type Scrubbing struct {
 
 func (x *Scrubbing) Reset() {
 	*x = Scrubbing{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -516,7 +597,7 @@ func (x *Scrubbing) String() string {
 func (*Scrubbing) ProtoMessage() {}
 
 func (x *Scrubbing) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -529,7 +610,7 @@ func (x *Scrubbing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbing.ProtoReflect.Descriptor instead.
 func (*Scrubbing) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{6}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Scrubbing) GetUnrepairable() uint64 {
@@ -581,7 +662,7 @@ type DamagedBlock struct {
 
 func (x *DamagedBlock) Reset() {
 	*x = DamagedBlock{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -593,7 +674,7 @@ func (x *DamagedBlock) String() string {
 func (*DamagedBlock) ProtoMessage() {}
 
 func (x *DamagedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -606,7 +687,7 @@ func (x *DamagedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DamagedBlock.ProtoReflect.Descriptor instead.
 func (*DamagedBlock) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{7}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DamagedBlock) GetVolume() uint64 {
@@ -664,7 +745,7 @@ type Figures struct {
 
 func (x *Figures) Reset() {
 	*x = Figures{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -676,7 +757,7 @@ func (x *Figures) String() string {
 func (*Figures) ProtoMessage() {}
 
 func (x *Figures) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -689,7 +770,7 @@ func (x *Figures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Figures.ProtoReflect.Descriptor instead.
 func (*Figures) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{8}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Figures) GetReadsPerSecond() float64 {
@@ -767,7 +848,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -779,7 +860,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -792,7 +873,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{9}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Traffic) GetSpanMs() uint64 {
@@ -827,7 +908,7 @@ type VolumeTraffic struct {
 
 func (x *VolumeTraffic) Reset() {
 	*x = VolumeTraffic{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -839,7 +920,7 @@ func (x *VolumeTraffic) String() string {
 func (*VolumeTraffic) ProtoMessage() {}
 
 func (x *VolumeTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -852,7 +933,7 @@ func (x *VolumeTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeTraffic.ProtoReflect.Descriptor instead.
 func (*VolumeTraffic) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{10}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *VolumeTraffic) GetVolume() uint64 {
@@ -929,7 +1010,7 @@ type ShowFiguresRequest struct {
 
 func (x *ShowFiguresRequest) Reset() {
 	*x = ShowFiguresRequest{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -941,7 +1022,7 @@ func (x *ShowFiguresRequest) String() string {
 func (*ShowFiguresRequest) ProtoMessage() {}
 
 func (x *ShowFiguresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -954,7 +1035,7 @@ func (x *ShowFiguresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowFiguresRequest.ProtoReflect.Descriptor instead.
 func (*ShowFiguresRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{11}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ShowFiguresRequest) GetVolume() string {
@@ -980,7 +1061,7 @@ type ShowFiguresReply struct {
 
 func (x *ShowFiguresReply) Reset() {
 	*x = ShowFiguresReply{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -992,7 +1073,7 @@ func (x *ShowFiguresReply) String() string {
 func (*ShowFiguresReply) ProtoMessage() {}
 
 func (x *ShowFiguresReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1005,7 +1086,7 @@ func (x *ShowFiguresReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowFiguresReply.ProtoReflect.Descriptor instead.
 func (*ShowFiguresReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{12}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ShowFiguresReply) GetVolumes() []*NamedFigures {
@@ -1054,7 +1135,7 @@ type NamedFigures struct {
 
 func (x *NamedFigures) Reset() {
 	*x = NamedFigures{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1066,7 +1147,7 @@ func (x *NamedFigures) String() string {
 func (*NamedFigures) ProtoMessage() {}
 
 func (x *NamedFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1079,7 +1160,7 @@ func (x *NamedFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedFigures.ProtoReflect.Descriptor instead.
 func (*NamedFigures) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{13}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *NamedFigures) GetId() uint64 {
@@ -1132,7 +1213,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1144,7 +1225,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1157,7 +1238,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{14}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{15}
 }
 
 type ListTasksReply struct {
@@ -1171,7 +1252,7 @@ type ListTasksReply struct {
 
 func (x *ListTasksReply) Reset() {
 	*x = ListTasksReply{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1183,7 +1264,7 @@ func (x *ListTasksReply) String() string {
 func (*ListTasksReply) ProtoMessage() {}
 
 func (x *ListTasksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1196,7 +1277,7 @@ func (x *ListTasksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksReply.ProtoReflect.Descriptor instead.
 func (*ListTasksReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{15}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListTasksReply) GetTasks() []*Task {
@@ -1233,7 +1314,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1245,7 +1326,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1258,7 +1339,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{16}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Task) GetKind() string {
@@ -1352,7 +1433,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1364,7 +1445,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1377,7 +1458,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{17}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Transfer) GetDoneBytes() uint64 {
@@ -1419,7 +1500,7 @@ var File_api_meta_v1_watch_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/watch.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/limit.proto\"\xd2\x02\n" +
+	"\x17api/meta/v1/watch.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/limit.proto\"\x9a\x03\n" +
 	"\x05Alarm\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x14\n" +
@@ -1431,7 +1512,14 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\apart_of\x18\x83\x01 \x01(\tR\x06partOf\x12\x19\n" +
 	"\asubject\x18\xe6\x01 \x01(\tR\asubject\x121\n" +
 	"\aactions\x18\xe7\x01 \x03(\v2\x16.ashlar.meta.v1.ActionR\aactions\x126\n" +
-	"\aobjects\x18\xe8\x01 \x03(\v2\x1b.ashlar.meta.v1.AlarmObjectR\aobjects\"\xb2\x01\n" +
+	"\aobjects\x18\xe8\x01 \x03(\v2\x1b.ashlar.meta.v1.AlarmObjectR\aobjects\x121\n" +
+	"\x05steps\x18\xe9\x01 \x03(\v2\x1a.ashlar.meta.v1.RemedyStepR\x05steps\x12\x13\n" +
+	"\x04role\x18\xea\x01 \x01(\tR\x04role\"l\n" +
+	"\n" +
+	"RemedyStep\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x120\n" +
+	"\aactions\x18\x02 \x03(\v2\x16.ashlar.meta.v1.ActionR\aactions\x12\x18\n" +
+	"\acaption\x18\x03 \x01(\tR\acaption\"\xb2\x01\n" +
 	"\x06Action\x12\x18\n" +
 	"\acommand\x18\x01 \x01(\tR\acommand\x12\x1c\n" +
 	"\targuments\x18\x02 \x03(\tR\targuments\x12\x1e\n" +
@@ -1543,48 +1631,51 @@ func file_api_meta_v1_watch_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_watch_proto_rawDescData
 }
 
-var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_api_meta_v1_watch_proto_goTypes = []any{
 	(*Alarm)(nil),              // 0: ashlar.meta.v1.Alarm
-	(*Action)(nil),             // 1: ashlar.meta.v1.Action
-	(*AlarmObject)(nil),        // 2: ashlar.meta.v1.AlarmObject
-	(*Note)(nil),               // 3: ashlar.meta.v1.Note
-	(*Links)(nil),              // 4: ashlar.meta.v1.Links
-	(*BrokenLink)(nil),         // 5: ashlar.meta.v1.BrokenLink
-	(*Scrubbing)(nil),          // 6: ashlar.meta.v1.Scrubbing
-	(*DamagedBlock)(nil),       // 7: ashlar.meta.v1.DamagedBlock
-	(*Figures)(nil),            // 8: ashlar.meta.v1.Figures
-	(*Traffic)(nil),            // 9: ashlar.meta.v1.Traffic
-	(*VolumeTraffic)(nil),      // 10: ashlar.meta.v1.VolumeTraffic
-	(*ShowFiguresRequest)(nil), // 11: ashlar.meta.v1.ShowFiguresRequest
-	(*ShowFiguresReply)(nil),   // 12: ashlar.meta.v1.ShowFiguresReply
-	(*NamedFigures)(nil),       // 13: ashlar.meta.v1.NamedFigures
-	(*ListTasksRequest)(nil),   // 14: ashlar.meta.v1.ListTasksRequest
-	(*ListTasksReply)(nil),     // 15: ashlar.meta.v1.ListTasksReply
-	(*Task)(nil),               // 16: ashlar.meta.v1.Task
-	(*Transfer)(nil),           // 17: ashlar.meta.v1.Transfer
-	(*VolumeLimit)(nil),        // 18: ashlar.meta.v1.VolumeLimit
+	(*RemedyStep)(nil),         // 1: ashlar.meta.v1.RemedyStep
+	(*Action)(nil),             // 2: ashlar.meta.v1.Action
+	(*AlarmObject)(nil),        // 3: ashlar.meta.v1.AlarmObject
+	(*Note)(nil),               // 4: ashlar.meta.v1.Note
+	(*Links)(nil),              // 5: ashlar.meta.v1.Links
+	(*BrokenLink)(nil),         // 6: ashlar.meta.v1.BrokenLink
+	(*Scrubbing)(nil),          // 7: ashlar.meta.v1.Scrubbing
+	(*DamagedBlock)(nil),       // 8: ashlar.meta.v1.DamagedBlock
+	(*Figures)(nil),            // 9: ashlar.meta.v1.Figures
+	(*Traffic)(nil),            // 10: ashlar.meta.v1.Traffic
+	(*VolumeTraffic)(nil),      // 11: ashlar.meta.v1.VolumeTraffic
+	(*ShowFiguresRequest)(nil), // 12: ashlar.meta.v1.ShowFiguresRequest
+	(*ShowFiguresReply)(nil),   // 13: ashlar.meta.v1.ShowFiguresReply
+	(*NamedFigures)(nil),       // 14: ashlar.meta.v1.NamedFigures
+	(*ListTasksRequest)(nil),   // 15: ashlar.meta.v1.ListTasksRequest
+	(*ListTasksReply)(nil),     // 16: ashlar.meta.v1.ListTasksReply
+	(*Task)(nil),               // 17: ashlar.meta.v1.Task
+	(*Transfer)(nil),           // 18: ashlar.meta.v1.Transfer
+	(*VolumeLimit)(nil),        // 19: ashlar.meta.v1.VolumeLimit
 }
 var file_api_meta_v1_watch_proto_depIdxs = []int32{
-	1,  // 0: ashlar.meta.v1.Alarm.actions:type_name -> ashlar.meta.v1.Action
-	2,  // 1: ashlar.meta.v1.Alarm.objects:type_name -> ashlar.meta.v1.AlarmObject
-	1,  // 2: ashlar.meta.v1.Note.actions:type_name -> ashlar.meta.v1.Action
-	5,  // 3: ashlar.meta.v1.Links.broken:type_name -> ashlar.meta.v1.BrokenLink
-	7,  // 4: ashlar.meta.v1.Scrubbing.damaged:type_name -> ashlar.meta.v1.DamagedBlock
-	10, // 5: ashlar.meta.v1.Traffic.volumes:type_name -> ashlar.meta.v1.VolumeTraffic
-	13, // 6: ashlar.meta.v1.ShowFiguresReply.volumes:type_name -> ashlar.meta.v1.NamedFigures
-	13, // 7: ashlar.meta.v1.ShowFiguresReply.gateways:type_name -> ashlar.meta.v1.NamedFigures
-	13, // 8: ashlar.meta.v1.ShowFiguresReply.disks:type_name -> ashlar.meta.v1.NamedFigures
-	8,  // 9: ashlar.meta.v1.ShowFiguresReply.total:type_name -> ashlar.meta.v1.Figures
-	8,  // 10: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
-	18, // 11: ashlar.meta.v1.NamedFigures.limit:type_name -> ashlar.meta.v1.VolumeLimit
-	16, // 12: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
-	17, // 13: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	2,  // 0: ashlar.meta.v1.Alarm.actions:type_name -> ashlar.meta.v1.Action
+	3,  // 1: ashlar.meta.v1.Alarm.objects:type_name -> ashlar.meta.v1.AlarmObject
+	1,  // 2: ashlar.meta.v1.Alarm.steps:type_name -> ashlar.meta.v1.RemedyStep
+	2,  // 3: ashlar.meta.v1.RemedyStep.actions:type_name -> ashlar.meta.v1.Action
+	2,  // 4: ashlar.meta.v1.Note.actions:type_name -> ashlar.meta.v1.Action
+	6,  // 5: ashlar.meta.v1.Links.broken:type_name -> ashlar.meta.v1.BrokenLink
+	8,  // 6: ashlar.meta.v1.Scrubbing.damaged:type_name -> ashlar.meta.v1.DamagedBlock
+	11, // 7: ashlar.meta.v1.Traffic.volumes:type_name -> ashlar.meta.v1.VolumeTraffic
+	14, // 8: ashlar.meta.v1.ShowFiguresReply.volumes:type_name -> ashlar.meta.v1.NamedFigures
+	14, // 9: ashlar.meta.v1.ShowFiguresReply.gateways:type_name -> ashlar.meta.v1.NamedFigures
+	14, // 10: ashlar.meta.v1.ShowFiguresReply.disks:type_name -> ashlar.meta.v1.NamedFigures
+	9,  // 11: ashlar.meta.v1.ShowFiguresReply.total:type_name -> ashlar.meta.v1.Figures
+	9,  // 12: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
+	19, // 13: ashlar.meta.v1.NamedFigures.limit:type_name -> ashlar.meta.v1.VolumeLimit
+	17, // 14: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
+	18, // 15: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_watch_proto_init() }
@@ -1599,7 +1690,7 @@ func file_api_meta_v1_watch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_watch_proto_rawDesc), len(file_api_meta_v1_watch_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -14,6 +14,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -86,14 +87,10 @@ func newActionsOut(all []*metav1.Action) []actionOut {
 // damageAlarm converts an alarm that the CLI has raised about a chunkserver.
 func damageAlarm(a alarm.Alarm, chunkserver uint64) *metav1.Alarm {
 	out := &metav1.Alarm{
-		Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Remedy: a.Remedy(), Chunkserver: chunkserver,
+		Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Chunkserver: chunkserver,
 		Objects: []*metav1.AlarmObject{{Kind: "chunkserver", Name: strconv.FormatUint(chunkserver, 10)}},
 	}
-	for _, x := range a.Advice().Actions() {
-		out.Actions = append(out.Actions, &metav1.Action{
-			Command: x.Command, Arguments: x.Arguments, Incomplete: x.Incomplete, Changes: x.Changes, Condition: string(x.Condition), Machine: x.Machine,
-		})
-	}
+	apistate.SetRemedy(out, apistate.NewSteps(a.Steps()))
 	return out
 }
 

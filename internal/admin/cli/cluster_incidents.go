@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -28,6 +29,8 @@ type incidentOut struct {
 	Hosts       []string    `json:"hosts"`
 	HostCount   uint32      `json:"host_count"`
 	Alarms      []uint32    `json:"alarms"`
+
+	steps apistate.Steps
 }
 
 func newIncidentsOut(r *metav1.ClusterStatusReply) []incidentOut {
@@ -42,7 +45,7 @@ func newIncidentOut(i *metav1.Incident) incidentOut {
 	return incidentOut{
 		ID: i.GetId(), Severity: i.GetSeverity(), Title: i.GetTitle(), Text: i.GetText(), Impact: i.GetImpact(), Remedy: i.GetRemedy(),
 		Actions: newActionsOut(i.GetActions()), Volumes: orEmpty(i.GetVolumes()), VolumeCount: i.GetVolumeCount(),
-		Hosts: orEmpty(i.GetHosts()), HostCount: i.GetHostCount(), Alarms: orEmpty(i.GetAlarms()),
+		Hosts: orEmpty(i.GetHosts()), HostCount: i.GetHostCount(), Alarms: orEmpty(i.GetAlarms()), steps: apistate.StepsOf(i),
 	}
 }
 
@@ -110,11 +113,11 @@ func (i *incidentOut) write(w io.Writer) {
 	writeLabeled(w, "Hosts", listAffected(i.Hosts, i.HostCount))
 	writeLabeled(w, "Details", i.Text)
 	label := "Next"
-	for _, s := range remedySteps(i.Remedy, i.Actions) {
-		writeLabeled(w, label, s.sentence)
+	for _, step := range i.steps {
+		writeLabeled(w, label, cmp.Or(step.GetCaption(), step.GetText()))
 		label = ""
-		for _, command := range s.commands {
-			writeLabeled(w, "", "    "+command)
+		for _, a := range step.GetActions() {
+			writeLabeled(w, "", "    "+action.Line(a.GetCommand(), a.GetArguments()))
 		}
 	}
 }
@@ -137,62 +140,4 @@ func listAffected(names []string, count uint32) string {
 		return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), more)
 	}
 	return strings.Join(names, ", ")
-}
-
-// remedyStep is a sentence of a remedy, with its commands. The sentence says when they apply.
-type remedyStep struct {
-	sentence string
-	commands []string
-}
-
-// remedySteps splits a remedy into its sentences. actions are its commands, in their order.
-func remedySteps(remedy string, actions []actionOut) (steps []remedyStep) {
-	var commands []string
-	start := 0
-	for at := 0; at < len(remedy); {
-		if command := commandAt(remedy[at:], actions); command != "" {
-			commands = append(commands, command)
-			actions = actions[1:]
-			at += len(command)
-		} else {
-			at++
-		}
-		if at == len(remedy) || strings.HasSuffix(remedy[:at], ". ") {
-			steps = append(steps, newRemedyStep(strings.TrimSpace(remedy[start:at]), commands))
-			commands = nil
-			start = at
-		}
-	}
-	return steps
-}
-
-// commandAt returns the command line of the first action, if text begins with it.
-func commandAt(text string, actions []actionOut) string {
-	if len(actions) == 0 || !strings.HasPrefix(text, "ashlar ") {
-		return ""
-	}
-	plain := []string{"ashlar", actions[0].Command}
-	quoted := slices.Clone(plain)
-	for _, argument := range actions[0].Arguments {
-		plain = append(plain, argument)
-		quoted = append(quoted, action.Quote(argument))
-	}
-	for _, line := range []string{strings.Join(quoted, " "), strings.Join(plain, " ")} { // placeholders are not quoted
-		if strings.HasPrefix(text, line) {
-			return line
-		}
-	}
-	return ""
-}
-
-// newRemedyStep takes the only command out of a sentence that reads well without it. Several commands stay, because the
-// sentence says which is for what.
-func newRemedyStep(sentence string, commands []string) remedyStep {
-	if len(commands) == 1 {
-		sentence = strings.Replace(sentence, " ("+commands[0]+")", "", 1)
-		if before, ends := strings.CutSuffix(strings.TrimSuffix(sentence, "."), ": "+commands[0]); ends {
-			sentence = before + ":"
-		}
-	}
-	return remedyStep{sentence, commands}
 }

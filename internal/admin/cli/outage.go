@@ -14,6 +14,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/control/outage"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
@@ -134,10 +135,12 @@ func describeOutage(i *metav1.Incident) string {
 		}
 		writeLine("Volumes:", text)
 	}
-	steps := outage.Steps(i)
-	writeLine("Next:", steps[0])
-	for _, step := range steps[1:] {
-		b.WriteString("\n" + step)
+	for n, step := range apistate.StepsOf(i).Texts() {
+		if n == 0 {
+			writeLine("Next:", step)
+		} else {
+			b.WriteString("\n" + step)
+		}
 	}
 	return strings.TrimSpace(b.String())
 }

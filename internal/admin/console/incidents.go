@@ -2,7 +2,6 @@ package console
 
 import (
 	"slices"
-	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
@@ -38,10 +37,8 @@ func (i incident) AffectedVolumes() affected {
 // AffectedHosts returns the hosts to name.
 func (i incident) AffectedHosts() affected { return firstAffected(i.GetHosts(), i.GetHostCount()) }
 
-// Steps splits the remedy into the next action and the ones that apply under a condition.
-func (i incident) Steps() []string {
-	return strings.Split(strings.ReplaceAll(i.GetRemedy(), ". If ", ".\nIf "), "\n")
-}
+// RemedySteps returns the steps of the remedy, the next one first.
+func (i incident) RemedySteps() apistate.Steps { return apistate.StepsOf(i.Incident) }
 
 // incidents returns the incidents of a status, the most urgent first.
 func incidents(s *metav1.ClusterStatusReply) (out []incident) {

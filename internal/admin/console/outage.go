@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/control/outage"
 )
 
@@ -25,7 +26,7 @@ func (c *Console) updateOutage(ctx context.Context, err error) {
 	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
 		incident, _ := outage.Find(ctx, c.own, c.o.Identity)
 		if incident != nil {
-			view = &outageView{Incident: outage.Public(incident), Steps: outage.Steps(incident)}
+			view = &outageView{Incident: outage.Public(incident), Steps: apistate.StepsOf(incident).Texts()}
 		}
 	}
 	c.outage.Store(view)

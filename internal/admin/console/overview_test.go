@@ -21,6 +21,7 @@ func TestIncidentAppearsOnce(t *testing.T) {
 		alarms { id: "no-quorum" severity: "critical" text: "No quorum." remedy: "Start them." }
 		incidents {
 			id: "machine-down" severity: "critical" title: "Machines m1 and m2 are down" impact: "I/O has stopped." remedy: "Start them. If not, wait."
+			steps { text: "Start them." } steps { text: "If not, wait." }
 			volumes: "db" volume_count: 12 hosts: "iqn.h" host_count: 1 alarms: [0, 1, 99]
 		}`)
 	for _, target := range []string{"/", "/machine?name=m1"} {
@@ -35,6 +36,22 @@ func TestIncidentAppearsOnce(t *testing.T) {
 	}
 	f.see("/", "", "Volumes 12 of 20 affected", "Machines 1 of 2 up", "Open machine m1", "!salvage", "!Healthy")
 	f.see("/machine?name=m3", "", "!m1 and m2 are down")
+}
+
+// TestWordingDoesNotChangeSteps: a step is one paragraph, and so is the whole remedy of an earlier release.
+func TestWordingDoesNotChangeSteps(t *testing.T) {
+	const (
+		text    = `"Start it. If it hums, wait. See ashlar cluster tasks."`
+		actions = `actions { command: "cluster tasks" }`
+	)
+	for _, steps := range []string{"steps { text: " + text + actions + "}", ""} {
+		f := newFake(t)
+		f.reply("ClusterStatus", `incidents { id: "machine-down" severity: "warning" title: "Down" remedy: `+text+actions+steps+"}")
+		page := f.see("/", "", "Show the tasks").Body.String()
+		if !strings.Contains(page, `<p>Start it. If it hums, wait. See <code class="command">`) {
+			t.Errorf("with %q:\n%s", steps, page)
+		}
+	}
 }
 
 func TestUnknownIsNotZero(t *testing.T) {

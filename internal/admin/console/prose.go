@@ -83,10 +83,7 @@ func (v *visit) Prose(s string, actions ...[]*metav1.Action) []piece {
 func findCommand(s string, actions []*metav1.Action) (start, end int, found piece) {
 	spans := proposedForm().FindAllStringIndex(s, -1)
 	for _, a := range actions {
-		line := "ashlar " + a.GetCommand()
-		for _, argument := range a.GetArguments() {
-			line += " " + action.Quote(argument)
-		}
+		line := action.Line(a.GetCommand(), a.GetArguments())
 		if at := strings.Index(s, line); at >= 0 {
 			spans = append(spans, []int{at, at + len(line)})
 		}

@@ -2,7 +2,8 @@
 // that they propose. It does no I/O.
 //
 // A Text has exactly the actions that it prints, in the same order. The only source of an action is the table in
-// commands.go, and a test fails if a remedy spells out a command instead.
+// commands.go, and a test fails if a remedy spells out a command instead. A Remedy is a list of such texts, one
+// for each step.
 package action
 
 import (
@@ -33,16 +34,14 @@ type Action struct {
 	Machine    string
 }
 
-// line returns the command line, with each argument passed through quote.
-func (a Action) line(quote func(string) string) string {
-	words := []string{"ashlar", a.Command}
-	for _, argument := range a.Arguments {
-		words = append(words, quote(argument))
+// Line returns an action's command line, quoted for a shell.
+func Line(command string, arguments []string) string {
+	words := []string{"ashlar", command}
+	for _, argument := range arguments {
+		words = append(words, Quote(argument))
 	}
 	return strings.Join(words, " ")
 }
-
-func unquoted(word string) string { return word }
 
 // Quote quotes a text as one POSIX shell word, if it needs that.
 func Quote(word string) string { return QuoteUnless(word, "_.:,-") }

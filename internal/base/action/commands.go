@@ -1,10 +1,13 @@
 package action
 
+import "strings"
+
 // All lists every command that a remedy or a note can propose. A test of the CLI parses each one.
 var All []Text
 
 func define(a Action) Text {
-	t := Text{a.line(unquoted), []Action{a}}
+	words := append([]string{"ashlar", a.Command}, a.Arguments...) // a {name} is quoted when it is filled in
+	t := Text{[]part{{strings.Join(words, " "), &a}}}
 	All = append(All, t)
 	return t
 }

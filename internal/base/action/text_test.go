@@ -1,6 +1,7 @@
 package action
 
 import (
+	"fmt"
 	"reflect"
 	"testing"
 )
@@ -28,8 +29,25 @@ func TestOnlyTheTextIsQuoted(t *testing.T) {
 		Action{Command: "gateway remove", Arguments: []string{"a b"}, Changes: true, Machine: "m 1"})
 }
 
-func TestFind(t *testing.T) {
-	const stored = "Run ashlar machine remove m1.b. Accept (ashlar cluster upgrade start --accept-pause), not ashlar machine remove m10"
-	expect(t, Find(stored, UpgradeStart, UpgradeWithPause, MachineRemove.With("m1"), MachineRemove.With("m1.b")), stored,
-		MachineRemove.With("m1.b").Actions()[0], UpgradeWithPause.Actions()[0])
+func TestFormatPrintsAsSprintf(t *testing.T) {
+	const format = "%d %% of %q, %.1f or %03d: %[2]s, %v."
+	operands := []any{85, "a%sb", 0.25, 7}
+	expect(t, Format(format, operands...), fmt.Sprintf(format, operands...))
+	expect(t, Format("Start %s."), "Start %s(MISSING).")
+}
+
+func TestCaption(t *testing.T) {
+	for want, text := range map[string]Text{
+		"Wait. It takes a minute.": Format("Wait (%s). It takes a minute.", Tasks),
+		"Accept it:":               Format("Accept it: %s", VolumeAccept.With("v")),
+		"Remove it:":               Format("Remove it: %s.", DiskRemove.With("/srv/a. b")),
+
+		"Join it (ashlar machine token prints the command).":         Format("Join it (%s prints the command).", MachineToken),
+		"Wait (ashlar cluster tasks) or free (ashlar cluster space)": Format("Wait (%s) or free (%s)", Tasks, Space),
+		"It said (ashlar cluster tasks). Wait.":                      Format("It said (%s). Wait (%s).", "ashlar cluster tasks", Tasks),
+	} {
+		if got := text.Caption(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
 }

@@ -9,6 +9,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -51,11 +52,13 @@ type Data struct {
 	Gateway bool
 }
 
-// Incident returns the incident that follows from the facts. Its remedy has one step in each line, the safest first.
+// Incident returns the incident that follows from the facts. The safest step of its remedy comes first.
 func (f *Facts) Incident() *metav1.Incident {
+	steps := apistate.NewSteps(f.steps())
 	incident := &metav1.Incident{
 		Id: alarm.NoMetaserver.ID, Severity: string(alarm.Critical),
-		Title: f.title(), Text: f.text(), Impact: f.impact(), Remedy: strings.Join(f.steps(), "\n"),
+		Title: f.title(), Text: f.text(), Impact: f.impact(), Steps: steps, Actions: steps.Actions(),
+		Remedy: strings.Join(steps.Texts(), "\n"), // clients of 0.4.0 show each line as a step
 	}
 	if f.Data != nil {
 		incident.Volumes = f.Data.Stopped[:min(len(f.Data.Stopped), namesMax)]
@@ -69,7 +72,10 @@ func Public(i *metav1.Incident) *metav1.Incident {
 	if i == nil {
 		return nil
 	}
-	return &metav1.Incident{Id: i.GetId(), Severity: i.GetSeverity(), Title: i.GetTitle(), Text: i.GetText(), Impact: i.GetImpact(), Remedy: i.GetRemedy()}
+	return &metav1.Incident{
+		Id: i.GetId(), Severity: i.GetSeverity(), Title: i.GetTitle(), Text: i.GetText(), Impact: i.GetImpact(),
+		Remedy: i.GetRemedy(), Actions: i.GetActions(), Steps: i.GetSteps(),
+	}
 }
 
 // Headline returns the title of an incident as the start of an error message.
@@ -83,9 +89,6 @@ func Headline(i *metav1.Incident) string {
 func Short(i *metav1.Incident) string {
 	return Headline(i) + ". " + i.GetImpact() + " Run ashlar status to see what to do"
 }
-
-// Steps returns the steps of an incident's remedy.
-func Steps(i *metav1.Incident) []string { return strings.Split(i.GetRemedy(), "\n") }
 
 // names returns the sorted names of the machines with one of the given results.
 func (f *Facts) names(results ...Reach) (out []string) {
@@ -177,23 +180,24 @@ func (f *Facts) stoppedImpact() string {
 }
 
 // steps returns what to do, from the harmless to the destructive.
-func (f *Facts) steps() []string {
-	steps := []string{strings.Join(f.restart(), " ") + " The cluster then resumes by itself, and no data is lost."}
+func (f *Facts) steps() action.Remedy {
+	steps := action.Remedy{action.Words(strings.Join(f.restart(), " ") + " The cluster then resumes by itself, and no data is lost.")}
 	switch {
 	case f.Etcd == nil:
-		steps = append(steps, "If a machine no longer boots, keep its data disks, and see docs/tasks/reinstall-a-machine.md.")
+		steps = append(steps, action.Words("If a machine no longer boots, keep its data disks, and see docs/tasks/reinstall-a-machine.md."))
 	case f.Etcd.External:
-		return append(steps, "If etcd is lost for good, restore the metadata (docs/disaster-recovery.md).")
+		return append(steps, action.Words("If etcd is lost for good, restore the metadata (docs/disaster-recovery.md)."))
 	case f.Etcd.Survivor == "":
-		return append(steps, "Only if all etcd members are lost for good, run "+action.RecoverEmptyEtcd.Plain()+" as root on "+f.self()+
-			", and restore a backup (docs/disaster-recovery.md).")
+		return append(steps, action.Format("Only if all etcd members are lost for good, run %s as root on %s, and restore a backup "+
+			"(docs/disaster-recovery.md).", action.RecoverEmptyEtcd.On(f.Self), f.self()).If(action.Lost))
 	case f.Etcd.Needed <= 0:
 		return steps
 	default:
-		steps = append(steps, "If a machine no longer boots, keep its data disks. Run "+action.RecoverEtcd.Plain()+" as root on "+f.Etcd.Survivor+
-			". Then reinstall the machine, and run the command there that "+action.MachineToken.Plain()+" prints (docs/tasks/reinstall-a-machine.md).")
+		steps = append(steps, action.Format("If a machine no longer boots, keep its data disks. Run %s as root on %s. Then reinstall the machine, "+
+			"and run the command there that %s prints (docs/tasks/reinstall-a-machine.md).",
+			action.RecoverEtcd.On(f.Etcd.Survivor), f.Etcd.Survivor, action.MachineToken).If(action.Lost))
 	}
-	return append(steps, "Only if the data disks are lost too, see docs/disaster-recovery.md: a salvage can lose the last writes.")
+	return append(steps, action.Words("Only if the data disks are lost too, see docs/disaster-recovery.md: a salvage can lose the last writes."))
 }
 
 // restart returns the sentences of the harmless step.

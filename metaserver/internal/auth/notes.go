@@ -1,14 +1,14 @@
 package auth
 
 import (
-	"fmt"
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
 
 // Notes returns the notes about users for the cluster status.
-func (us *Users) Notes() (notes []string) {
+func (us *Users) Notes() (notes []action.Text) {
 	if r := us.Restored(); r != nil {
 		notes = append(notes, us.restoreNote(r))
 	}
@@ -22,30 +22,30 @@ func (us *Users) Notes() (notes []string) {
 		}
 	}
 	if exposed > 0 {
-		notes = append(notes, fmt.Sprintf("Passwords that an earlier release stored unsealed: %d. Old backups and copies on chunkservers have their "+
-			"hashes, so change them. ashlar user list names the users.", exposed))
+		notes = append(notes, action.Format("Passwords that an earlier release stored unsealed: %d. Old backups and copies on chunkservers have their "+
+			"hashes, so change them. %s names the users.", exposed, action.UserList))
 	}
 	if unreadable > 0 {
-		notes = append(notes, fmt.Sprintf("Passwords that the active metaserver cannot unseal: %d. Give it the correct seal-key-file, "+
+		notes = append(notes, action.Format("Passwords that the active metaserver cannot unseal: %d. Give it the correct seal-key-file, "+
 			"or have the users sign in with their tokens and set new passwords.", unreadable))
 	}
 	return notes
 }
 
-func (us *Users) restoreNote(r *Restored) string {
+func (us *Users) restoreNote(r *Restored) action.Text {
 	list := func(names []string) string {
 		return awaited.List("user", names, func(name string) string { return name })
 	}
-	text := fmt.Sprintf("A restore of the metadata on %s (UTC) revoked all sign-ins and machine tokens.", date(r.TimeUnixMs))
+	text := action.Format("A restore of the metadata on %s (UTC) revoked all sign-ins and machine tokens.", date(r.TimeUnixMs))
 	back := slices.DeleteFunc(slices.Clone(r.Kept), func(name string) bool { return us.Named(name) == nil })
 	if len(back) > 0 {
-		text += " It brought back " + list(back) + ": check ashlar user list."
+		text = action.Format("%s It brought back %s: check %s.", text, list(back), action.UserList)
 	}
 	if len(r.Removed) > 0 {
-		text += " It removed " + list(r.Removed) + " (removed or given a new token after the backup)."
+		text = action.Format("%s It removed %s (removed or given a new token after the backup).", text, list(r.Removed))
 	}
 	if len(r.PasswordsRemoved) > 0 {
-		text += " It removed the outdated password of " + list(r.PasswordsRemoved) + "."
+		text = action.Format("%s It removed the outdated password of %s.", text, list(r.PasswordsRemoved))
 	}
 	return text
 }

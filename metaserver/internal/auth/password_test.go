@@ -61,7 +61,7 @@ func TestPasswordsAcrossReleases(t *testing.T) {
 		if u := b.Users.Named("anna"); u.Unsealed != nil || !u.PasswordExposed() || b.signsIn("anna", firstPassword) || !b.signsIn("anna", secondPassword) {
 			t.Errorf("after a new password at the earlier release: %+v", u)
 		}
-		if notes := b.Users.Notes(); len(notes) != 1 || !strings.Contains(notes[0], "unsealed: 1") {
+		if notes := b.Users.Notes(); len(notes) != 1 || !strings.Contains(notes[0].Plain(), "unsealed: 1") {
 			t.Errorf("%q", notes)
 		}
 		b.earlierRelease("anna", func(u *User) { u.Token = trust.SecretSum("another") })
@@ -81,7 +81,7 @@ func TestPasswordsWithoutKey(t *testing.T) {
 		b.o.Sealer = b.sealer(2)
 		b.restart(&State{}, false)
 		_, _, err := b.Users.SignInByToken(t.Context(), token)
-		if notes := b.Users.Notes(); err != nil || b.signsIn("anna", firstPassword) || len(notes) != 1 || !strings.Contains(notes[0], "cannot unseal: 1") {
+		if notes := b.Users.Notes(); err != nil || b.signsIn("anna", firstPassword) || len(notes) != 1 || !strings.Contains(notes[0].Plain(), "cannot unseal: 1") {
 			t.Errorf("%v, %q", err, notes)
 		}
 		b.o.Sealer = nil

@@ -5,6 +5,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -12,15 +13,24 @@ import (
 // addAlarms adds alarms to a cluster's status.
 func addAlarms(out *metav1.ClusterStatusReply, alarms []alarm.Alarm) {
 	for _, a := range alarms {
-		id, _ := a.With["chunkserver"].(layout.ChunkserverID)
-		text, remedy := a.Text(), a.Advice()
-		out.Problems = append(out.Problems, text+" "+remedy.Plain())
-		out.Alarms = append(out.Alarms, &metav1.Alarm{
-			Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: text, Remedy: remedy.Plain(), Chunkserver: uint64(id),
-			Machine: a.Machine(), Subject: a.Subject(), Actions: actions(remedy), Objects: objects(a),
-		})
+		addAlarm(out, a, apistate.NewSteps(a.Steps()))
 	}
 	out.Healthy = len(out.Problems) == 0
+}
+
+// addAlarm adds an alarm to a cluster's status, with the given remedy.
+func addAlarm(out *metav1.ClusterStatusReply, a alarm.Alarm, remedy apistate.Steps) {
+	id, _ := a.With["chunkserver"].(layout.ChunkserverID)
+	role, _ := a.With[roleKey].(string)
+	m := &metav1.Alarm{
+		Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Chunkserver: uint64(id),
+		Machine: a.Machine(), Role: role, Subject: a.Subject(), Objects: objects(a),
+	}
+	apistate.SetRemedy(m, remedy)
+
+	out.Alarms = append(out.Alarms, m)
+	out.Problems = append(out.Problems, m.GetText()+" "+m.GetRemedy())
+	out.Healthy = false
 }
 
 // addNotes adds notes to a cluster's status.
@@ -28,7 +38,7 @@ func addNotes(out *metav1.ClusterStatusReply, notes ...action.Text) {
 	for _, n := range notes {
 		out.Notes = append(out.Notes, n.Plain())
 		if len(n.Actions()) > 0 {
-			out.NotesWithActions = append(out.NotesWithActions, &metav1.Note{Text: n.Plain(), Actions: actions(n)})
+			out.NotesWithActions = append(out.NotesWithActions, &metav1.Note{Text: n.Plain(), Actions: apistate.Actions(n)})
 		}
 	}
 }
@@ -37,17 +47,6 @@ func addNotes(out *metav1.ClusterStatusReply, notes ...action.Text) {
 func removeNote(out *metav1.ClusterStatusReply, note action.Text) {
 	out.Notes = slices.DeleteFunc(out.Notes, func(text string) bool { return text == note.Plain() })
 	out.NotesWithActions = slices.DeleteFunc(out.NotesWithActions, func(n *metav1.Note) bool { return n.GetText() == note.Plain() })
-}
-
-// actions converts the commands in a text to their API messages.
-func actions(t action.Text) (out []*metav1.Action) {
-	for _, a := range t.Actions() {
-		out = append(out, &metav1.Action{
-			Command: a.Command, Arguments: slices.Clone(a.Arguments), Incomplete: a.Incomplete, Changes: a.Changes,
-			Condition: string(a.Condition), Machine: a.Machine,
-		})
-	}
-	return out
 }
 
 // objectKeys has the kind of object that each of these keys of alarm.With names.
@@ -67,6 +66,8 @@ var objectKeys = []struct{ key, kind string }{
 const (
 	// listedKey is the key in alarm.With of the objects that problems.about has added.
 	listedKey = "objects"
+	// roleKey is the key in alarm.With of the role of a daemon that keeps failing.
+	roleKey = "role"
 	// objectsMax bounds the objects of one kind in an alarm.
 	objectsMax = 100
 )

@@ -15,6 +15,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -86,7 +87,7 @@ func actionName(e ast.Expr) string {
 
 // remedySources are the files with remedies and notes. The texts of notInStatus are for other calls.
 var (
-	remedySources = []string{"*.go", "../../../storage/alarm/table.go"}
+	remedySources = []string{"*.go", "../../../storage/alarm/table.go", "../auth/notes.go", "../stopcheck/*.go", "../upgrade/problem.go"}
 	notInStatus   = []string{"maintenance.go", "salvage_plan.go", "space_disks.go", "space_volumes.go", "upgrade.go"}
 )
 
@@ -139,26 +140,21 @@ func TestRemediesHaveTheirOperands(t *testing.T) {
 	})
 }
 
-// TestStoredTextsHaveActions: each command is found in the texts that reach the status as plain strings.
-func TestStoredTextsHaveActions(t *testing.T) {
-	check := func(find func(string) action.Text, sources ...string) {
-		seen := 0
-		inspectSources(t, sources, nil, func(at token.Position, n ast.Node) {
-			text, _ := constantText(n)
-			text = strings.NewReplacer("%s", "m1", "%[1]s", "m1").Replace(text)
-			seen += countCommands(text)
-			if found := find(text).Actions(); len(found) != countCommands(text) {
-				t.Errorf("%s: %q has the actions %v", at, text, found)
-			}
-		})
-		if seen == 0 {
-			t.Errorf("%v have no commands", sources)
+// TestStoppedUpgrade: the alarm has the stored steps, or the whole text that an earlier release has stored.
+func TestStoppedUpgrade(t *testing.T) {
+	const text = "Start m1. Then continue (ashlar cluster upgrade resume)."
+	steps := apistate.NewSteps(action.Remedy{action.Words("Start m1."), action.Format("Then continue (%s).", action.UpgradeResume)})
+	for _, c := range []struct {
+		stored         apistate.Steps
+		steps, actions int
+	}{{steps, 2, 1}, {nil, 1, 0}} {
+		status := &metav1.ClusterStatusReply{Healthy: true}
+		AddUpgrade(status, &metav1.UpgradeProgress{State: apistate.UpgradeStopped, Remedy: text, RemedySteps: c.stored})
+		a := status.GetAlarms()[0]
+		if a.GetRemedy() != text || len(a.GetSteps()) != c.steps || len(a.GetActions()) != c.actions || status.GetHealthy() {
+			t.Errorf("the status is %v", status)
 		}
 	}
-	check(func(text string) action.Text {
-		return stoppedRemedy(&metav1.UpgradeProgress{Remedy: text, Machines: []*metav1.UpgradeMachine{{Name: "m1"}}})
-	}, "../upgrade/problem.go", "../stopcheck/*.go")
-	check(userNote, "../auth/notes.go")
 }
 
 // describe formats the objects and actions of an alarm, one per line.

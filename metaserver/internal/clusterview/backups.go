@@ -68,14 +68,18 @@ func lastBackup(b backups.Problem) string {
 	return "The last backup is from " + clockTime(b.LastUnixMs)
 }
 
-func damageRemedy(b backups.Problem) action.Text {
-	end := action.Format("All but the damaged blocks can be restored with --zero-lost. Delete each damaged backup (%s), or keep them and end this alarm (%s).",
-		action.BackupDelete.With(b.Backups[0]).If(action.Checked), action.RepositoryAcceptDamage.With(b.Repository).If(action.Checked))
-	if len(b.Volumes) == 0 {
-		return end
+func damageRemedy(b backups.Problem) (steps action.Remedy) {
+	if len(b.Volumes) > 0 {
+		create := action.BackupCreate.With(volumeList(first(b.Volumes, 64)), b.Repository)
+		steps = action.Remedy{
+			action.Format("The latest backup is damaged. The cluster uploads its data again if it still has the snapshot (%s).", action.BackupJobs),
+			action.Format("Otherwise make a new backup (%s).", create.If(action.Checked)),
+		}
 	}
-	return action.Format("The latest backup is damaged. The cluster uploads its data again if it still has the snapshot (%s). Otherwise make a new backup (%s). %s",
-		action.BackupJobs, action.BackupCreate.With(volumeList(first(b.Volumes, 64)), b.Repository).If(action.Checked), end)
+	return append(steps,
+		action.Words("All but the damaged blocks can be restored with --zero-lost."),
+		action.Format("Delete each damaged backup (%s), or keep them and end this alarm (%s).",
+			action.BackupDelete.With(b.Backups[0]).If(action.Checked), action.RepositoryAcceptDamage.With(b.Repository).If(action.Checked)))
 }
 
 // workersPaused reports whether a worker is down because of planned work.
@@ -88,13 +92,13 @@ func hasWorker(m *metav1.Machine, workers []*metav1.Worker) bool {
 }
 
 // workerRemedy returns the remedy for workers that are down, or nothing for the general one.
-func (p *problems) workerRemedy(workers []*metav1.Worker) action.Text {
+func (p *problems) workerRemedy(workers []*metav1.Worker) action.Remedy {
 	for _, m := range p.Machines() {
 		if hasWorker(m, workers) && p.supervised() {
-			return action.Words(capital(checkService(m)) + ".")
+			return action.Remedy{action.Words(capital(checkService(m)) + ".")}
 		}
 	}
-	return action.Text{}
+	return nil
 }
 
 // nameFailingWorker names the machine of a worker that keeps failing in the alarm that no worker is up.

@@ -9,12 +9,12 @@ import (
 )
 
 // failingRemedy returns the remedy for a backup whose job waits after an error, or nothing for the general one.
-func failingRemedy(b backups.Problem) action.Text {
+func failingRemedy(b backups.Problem) action.Remedy {
 	if b.Job.GetError() == "" {
-		return action.Text{}
+		return nil
 	}
-	return action.Format("Fix the cause, and job %d continues where it stopped. It keeps its snapshot until it ends or you cancel it (see %s).",
-		b.Job.GetId(), action.BackupJobs)
+	return action.Remedy{action.Format("Fix the cause, and job %d continues where it stopped. It keeps its snapshot until it ends or you cancel it (see %s).",
+		b.Job.GetId(), action.BackupJobs)}
 }
 
 // overdueCause returns a sentence about the job of an overdue backup, after a space, or "".
@@ -29,16 +29,21 @@ func overdueCause(b backups.Problem) string {
 }
 
 // overdueRemedy returns the remedy for a backup that is only slow, or nothing for the general one.
-func overdueRemedy(b backups.Problem) action.Text {
+func overdueRemedy(b backups.Problem) action.Remedy {
 	switch {
 	case b.Job == nil || b.Cause != "":
-		return action.Text{}
+		return nil
 	case b.LastUnixMs == 0:
-		return action.Format("The first backup copies all data, so it may only need more time. Follow its progress (%s). If it is too slow, "+
-			"check the network to the repository, or add a worker.", action.BackupJobs)
+		return action.Remedy{
+			action.Format("The first backup copies all data, so it may only need more time. Follow its progress (%s).", action.BackupJobs),
+			action.Words("If it is too slow, check the network to the repository, or add a worker."),
+		}
 	}
-	return action.Format("The backup is running, but takes longer than the schedule allows. Follow its progress (%s). If this keeps happening, "+
-		"check the network to the repository, add a worker, raise the pool's --backup-share, or give the schedule a longer interval.", action.BackupJobs)
+	return action.Remedy{
+		action.Format("The backup is running, but takes longer than the schedule allows. Follow its progress (%s).", action.BackupJobs),
+		action.Words("If this keeps happening, check the network to the repository, add a worker, raise the pool's --backup-share, or " +
+			"give the schedule a longer interval."),
+	}
 }
 
 // behindCause says at which site a standby's backups are delayed.
@@ -50,10 +55,13 @@ func behindCause(b backups.Problem) string {
 }
 
 // behindRemedy returns the remedy for a standby that has applied all there is, or nothing for the general one.
-func behindRemedy(b backups.Problem) action.Text {
+func behindRemedy(b backups.Problem) action.Remedy {
 	if len(b.Backups) > 0 {
-		return action.Text{}
+		return nil
 	}
-	return action.Words("Check the other cluster's status, its schedule for these volumes, and the clocks of both clusters. If the schedule was " +
-		"removed or given a longer interval on purpose, back the volumes up there once by hand. If that cluster is lost, promote the standby.")
+	return action.Remedy{
+		action.Words("Check the other cluster's status, its schedule for these volumes, and the clocks of both clusters."),
+		action.Words("If the schedule was removed or given a longer interval on purpose, back the volumes up there once by hand."),
+		action.Words("If that cluster is lost, promote the standby."),
+	}
 }

@@ -42,8 +42,12 @@ func (p *problems) etcdMemberProblems(v *etcdmembers.View) {
 			if m.MachineName != "" {
 				remove = action.MachineRemove.With(m.MachineName)
 			}
-			a = a.WithAdvice(action.Format("Start the service ashlar on %s, and read the log of etcd there. %s If it is lost with its disks, "+
-				"remove it: %s. Administration continues while more than half of the voters respond.", name, rejoinRemedy(1), remove.If(action.Lost)))
+			a = a.WithSteps(action.Remedy{
+				action.Format("Start the service ashlar on %s, and read the log of etcd there.", name),
+				rejoinRemedy(1),
+				action.Format("If it is lost with its disks, remove it: %s.", remove.If(action.Lost)),
+				action.Words("Administration continues while more than half of the voters respond."),
+			})
 		}
 		p.out = append(p.out, a)
 	}

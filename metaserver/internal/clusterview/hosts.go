@@ -159,17 +159,22 @@ func (p *problems) hostProblems(down []string) {
 }
 
 // lastPathRemedy returns the remedy for hosts without a path. It is empty if the general one applies.
-func (p *View) lastPathRemedy(l loss) action.Text {
+func (p *View) lastPathRemedy(l loss) action.Remedy {
 	switch {
 	case len(l.byCause[apistate.PathNoLink]) > 0:
 		return p.linkRemedy(l.byCause[apistate.PathNoLink]...)
 	case len(l.byCause[apistate.PathGatewayDown]) == 0:
-		return action.Words("Check that the host is running, and the cables and switches between it and the gateways. If it was switched off, the " +
-			"alarm ends when it logs in again, when you unbind its volumes, or after a day.")
+		return action.Remedy{
+			action.Words("Check that the host is running, and the cables and switches between it and the gateways."),
+			action.Words("If it was switched off, the alarm ends when it logs in again, when you unbind its volumes, or after a day."),
+		}
 	case !slices.ContainsFunc(p.Cluster.Gateways, func(g topology.Gateway) bool { return g.Announced() && slices.Contains(l.gateways, g.Name) }):
-		return action.Words("Bring the gateway back. If its machine is lost, fence each guest before you start it elsewhere (docs/libvirt.md, A lost hypervisor).")
+		return action.Remedy{
+			action.Words("Bring the gateway back."),
+			action.Words("If its machine is lost, fence each guest before you start it elsewhere (docs/libvirt.md, A lost hypervisor)."),
+		}
 	}
-	return action.Text{}
+	return nil
 }
 
 // volumesOf returns the names of the volumes that some targets map. targets must be sorted.

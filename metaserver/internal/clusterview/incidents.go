@@ -240,7 +240,10 @@ func (g *grouping) incident(members alarmList) *metav1.Incident {
 	}
 	out.Title = g.title(causes)
 	out.Text = g.text(causes)
-	g.addRemedies(out, advising)
+	steps := g.steps(advising)
+	out.Steps = steps
+	out.Remedy = steps.Plain()
+	out.Actions = steps.Actions()
 	g.addImpact(out, members)
 	return out
 }
@@ -262,13 +265,12 @@ func (g *grouping) text(causes alarmList) string {
 	return strings.Join(sentences, " ")
 }
 
-// addRemedies gives an incident the distinct remedies of some alarms.
-func (g *grouping) addRemedies(out *metav1.Incident, advising alarmList) {
+// steps returns the remedy of an incident: the distinct remedies of some alarms.
+func (g *grouping) steps(advising alarmList) (out apistate.Steps) {
 	if remedy := g.spaceRemedy(advising).Or(g.linksRemedy(advising)); !remedy.Empty() {
-		out.Remedy = remedy.Plain()
-		out.Actions = actions(remedy)
-		return
+		return apistate.NewSteps(remedy)
 	}
+
 	// Restoring a quorum comes first, because most other remedies need one.
 	advising = slices.Concat(advising.of(alarm.NoQuorum), advising)
 	seen := map[string]bool{}
@@ -277,44 +279,46 @@ func (g *grouping) addRemedies(out *metav1.Incident, advising alarmList) {
 		seen[a.GetRemedy()] = true
 		return repeated
 	})
-	var sentences []string
+
 	shown, omitted := fewOfEach(advising)
-	for i, a := range shown {
-		if n := len(sentences); n > 0 && !strings.HasSuffix(sentences[n-1], ".") { // it ends with a command
-			sentences[n-1] += "."
-		}
-		remedy := a.GetRemedy()
-		if i > 0 {
-			remedy = withoutOpeningOf(shown[i-1].GetRemedy(), a.Alarm)
-		}
-		sentences = append(sentences, remedy)
-		out.Actions = append(out.Actions, a.GetActions()...)
-	}
 	if omitted > 0 {
-		sentences = slices.Insert(sentences, 0, fmt.Sprintf("Begin as follows; the status then shows what to do about %d more.", omitted))
+		out = append(out, &metav1.RemedyStep{Text: fmt.Sprintf("Begin as follows; the status then shows what to do about %d more.", omitted)})
 	}
-	out.Remedy = strings.Join(sentences, " ")
+	var previous apistate.Steps
+	for _, a := range shown {
+		if n := len(out); n > 0 {
+			out[n-1] = withFullStop(out[n-1])
+		}
+		out = append(out, withoutOpeningOf(previous, a.GetSteps())...)
+		previous = a.GetSteps()
+	}
+	return out
 }
 
-// withoutOpeningOf returns an alarm's remedy without the first sentences that it shares with the previous remedy. Those with a
-// command stay, because each has an action.
-func withoutOpeningOf(previous string, a *metav1.Alarm) string {
-	remedy := a.GetRemedy()
-	for {
-		sentence, rest, found := strings.Cut(remedy, ". ")
-		hasCommand := slices.ContainsFunc(a.GetActions(), func(c *metav1.Action) bool { return strings.Contains(sentence, c.GetCommand()) })
-		if !found || hasCommand || !strings.HasPrefix(previous, sentence+". ") {
-			return remedy
-		}
-		previous = previous[len(sentence+". "):]
-		remedy = rest
+// withFullStop returns a step that another can follow. The last step of a remedy may end with a command instead.
+func withFullStop(step *metav1.RemedyStep) *metav1.RemedyStep {
+	if strings.HasSuffix(step.GetText(), ".") {
+		return step
 	}
+	return &metav1.RemedyStep{Text: step.GetText() + ".", Actions: step.GetActions(), Caption: step.GetCaption()}
+}
+
+// withoutOpeningOf returns a remedy without the first steps that it shares with the previous one. A step with a command
+// stays, and so does the last step.
+func withoutOpeningOf(previous, steps apistate.Steps) apistate.Steps {
+	for len(previous) > 1 && len(steps) > 1 {
+		if steps[0].GetText() != previous[0].GetText() || len(steps[0].GetActions()) > 0 {
+			break
+		}
+		previous, steps = previous[1:], steps[1:]
+	}
+	return steps
 }
 
 // spaceRemedy returns one remedy for several disks that lack space. It is empty for any other alarms.
-func (g *grouping) spaceRemedy(advising alarmList) action.Text {
+func (g *grouping) spaceRemedy(advising alarmList) action.Remedy {
 	if len(advising) < 2 || len(advising.of(spaceAlarms...)) < len(advising) {
-		return action.Text{}
+		return nil
 	}
 	var zones []string
 	for _, a := range advising {
@@ -325,14 +329,14 @@ func (g *grouping) spaceRemedy(advising alarmList) action.Text {
 	if d, managed := g.managed(g.Servers[chunkserverOf(advising[0])]); managed {
 		add = action.Format("%s (%s)", add, d.add.On("").If(action.Otherwise))
 	}
-	return action.Format("Free space with the commands that %s lists, or %s.", action.Space, add)
+	return action.Remedy{action.Format("Free space with the commands that %s lists, or %s.", action.Space, add)}
 }
 
 // linksRemedy returns one remedy for gateways that have lost links. It is empty if there is any other cause.
-func (g *grouping) linksRemedy(advising alarmList) action.Text {
+func (g *grouping) linksRemedy(advising alarmList) action.Remedy {
 	other := func(a *alarmNode) bool { return a.follows == nil && !lacksLink(g, a) }
 	if slices.ContainsFunc(advising, other) {
-		return action.Text{}
+		return nil
 	}
 	return g.linkRemedy(advising.names("gateway")...)
 }

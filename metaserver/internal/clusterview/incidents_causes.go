@@ -2,7 +2,6 @@ package clusterview
 
 import (
 	"slices"
-	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
@@ -123,11 +122,8 @@ func (g *grouping) failingDaemon(a *alarmNode) alarmList {
 }
 
 func (g *grouping) failingRole(machine, role string) alarmList {
-	return slices.DeleteFunc(g.about("machine", machine, alarm.DaemonFailing), func(a *alarmNode) bool { return !hasRole(a, role) })
+	return slices.DeleteFunc(g.about("machine", machine, alarm.DaemonFailing), func(a *alarmNode) bool { return a.GetRole() != role })
 }
-
-// hasRole reports whether an alarm about a failing daemon is about one with a role.
-func hasRole(a *alarmNode, role string) bool { return strings.HasPrefix(a.GetSubject(), role+" ") }
 
 // workerMachines finds the machines with a worker that are down.
 func (g *grouping) workerMachines(*alarmNode) alarmList {
@@ -154,7 +150,7 @@ func (g *grouping) etcdMachines(*alarmNode) (out alarmList) {
 
 // etcdSystemDisk finds the full system disk below an etcd member that does not work.
 func (g *grouping) etcdSystemDisk(a *alarmNode) alarmList {
-	if a.is(alarm.DaemonFailing) && !hasRole(a, roleEtcd) {
+	if a.is(alarm.DaemonFailing) && a.GetRole() != roleEtcd {
 		return nil
 	}
 	return g.about("machine", a.GetMachine(), alarm.SystemDiskFull)

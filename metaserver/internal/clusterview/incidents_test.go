@@ -9,6 +9,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -111,8 +112,8 @@ func TestUnrelatedAlarmsStayApart(t *testing.T) {
 		p.about("volume", volume)
 	}
 	p.raise(alarm.SystemDiskFull, alarm.With{"machine": "m3"})
-	p.raise(alarm.DaemonFailing, alarm.With{"machine": "m3", "daemon": roleEtcd})
-	p.raise(alarm.DaemonFailing, alarm.With{"machine": "m4", "daemon": roleEtcd})
+	p.daemonFailing(p.machineNamed("m3"), &metav1.MachineDaemon{Role: roleEtcd})
+	p.daemonFailing(p.machineNamed("m4"), &metav1.MachineDaemon{Role: roleEtcd})
 	want := []string{
 		"Machines m1 and m2 are down", "The system disk of m3 is running out of space", "The backups of volume v3 are failing",
 		"A daemon on m4 keeps failing",
@@ -168,16 +169,50 @@ func BenchmarkIncidents(b *testing.B) {
 	}
 }
 
-// TestSharedOpeningOfRemedies: an incident does not repeat the general advice for each disk, and keeps each command.
+// stepsOfIncident returns the steps of the incident that consists of one alarm for each remedy.
+func stepsOfIncident(t *testing.T, remedies ...action.Remedy) []string {
+	t.Helper()
+	p := twoDown(3, 0)
+	p.out = nil
+	for n, remedy := range remedies {
+		p.raise(alarm.VolumeDoubted, alarm.With{"volume": fmt.Sprint("v", n)})
+		p.advise(remedy)
+	}
+	incidents := p.group().GetIncidents()
+	steps := apistate.Steps(incidents[0].GetSteps())
+	if len(incidents) != 1 || incidents[0].GetRemedy() != steps.Plain() {
+		t.Fatalf("the incidents are %v", incidents)
+	}
+	return steps.Texts()
+}
+
+// TestSharedOpeningOfRemedies: an incident does not repeat the general advice for each alarm, and keeps each command.
 func TestSharedOpeningOfRemedies(t *testing.T) {
-	for _, c := range []struct{ previous, remedy, want string }{
-		{"Start them. Wait. See ashlar chunkserver show 1.", "Start them. Wait. See ashlar chunkserver show 2.", "See ashlar chunkserver show 2."},
-		{"Run ashlar status. Start m1.", "Run ashlar status. Start m2.", "Run ashlar status. Start m2."},
-		{"Start m1. Wait. Check it.", "Start m2. Wait. Check it.", "Start m2. Wait. Check it."},
+	wait := action.Words("Wait.")
+	run := action.Format("Run %s.", action.Status)
+	start1 := action.Words("Start m1.")
+	start2 := action.Words("Start m2.")
+	accept := action.Format("Accept it: %s", action.VolumeAccept.With("v"))
+	for want, remedies := range map[string][]action.Remedy{
+		"Wait.|Start m1.|Start m2.": {{wait, start1}, {wait, start2}},
+		"Run ashlar cluster status.|Start m1.|Run ashlar cluster status.|Start m2.": {{run, start1}, {run, start2}},
+		"Start m1.|Wait.|Start m2.|Wait.":                                           {{start1, wait}, {start2, wait}},
+		"Accept it: ashlar volume accept v.|Wait.":                                  {{accept}, {wait}},
 	} {
-		a := &metav1.Alarm{Remedy: c.remedy, Actions: []*metav1.Action{{Command: "status"}, {Command: "chunkserver show"}}}
-		if got := withoutOpeningOf(c.previous, a); got != c.want {
-			t.Errorf("after %q: %q, want %q", c.previous, got, c.want)
+		if got := strings.Join(stepsOfIncident(t, remedies...), "|"); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+// TestWordingDoesNotChangeSteps: the sentences of a step stay together, also if another step begins with the same ones.
+func TestWordingDoesNotChangeSteps(t *testing.T) {
+	for _, wording := range []string{"Start m%d.", "Wait. Start m%d.", "Wait. If that fails, start m%d.", "See e.g. the log.\nStart m%d."} {
+		got := stepsOfIncident(t,
+			action.Remedy{action.Format(wording, 1), action.Words("Check it.")},
+			action.Remedy{action.Format(wording, 2), action.Words("Check it.")})
+		if want := []string{fmt.Sprintf(wording, 1), "Check it.", fmt.Sprintf(wording, 2), "Check it."}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

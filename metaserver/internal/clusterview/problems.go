@@ -23,10 +23,10 @@ type problems struct {
 func (p *problems) raise(k *alarm.Kind, values alarm.With) { p.out = append(p.out, k.Raise(values)) }
 
 // advise replaces the general remedy of the last alarm, unless remedy is empty.
-func (p *problems) advise(remedy action.Text) {
+func (p *problems) advise(remedy action.Remedy) {
 	last := &p.out[len(p.out)-1]
 	if !remedy.Empty() {
-		*last = last.WithAdvice(remedy)
+		*last = last.WithSteps(remedy)
 	}
 }
 

@@ -39,7 +39,7 @@ func (p *problems) chunkserverProblems() {
 			p.upProblems(c, kept[c.ID])
 		case retired(c) && p.lacksVoteOf(c):
 			p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "since": lastHeard(c.Seen)})
-			p.advise(action.Format("%s. It was drained, but a copyset without a quorum may still need its vote.", p.restart(c.ID)))
+			p.advise(action.Remedy{action.Format("%s. It was drained, but a copyset without a quorum may still need its vote.", p.restart(c.ID))})
 		case retired(c) || c.Silent || c.Orphaned: // the alarms about its copysets cover an orphan
 		case c.Successor == 0:
 			p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "since": lastHeard(c.Seen)})
@@ -60,11 +60,11 @@ func (p *View) lacksVoteOf(c topology.Chunkserver) bool {
 }
 
 // downRemedy returns the remedy for a chunkserver that is down.
-func (p *View) downRemedy(c topology.Chunkserver) action.Text {
+func (p *View) downRemedy(c topology.Chunkserver) action.Remedy {
 	if c.Copysets == 0 && p.removable(c) {
-		return action.Format("%s or, if it is permanently gone, remove it (%s).", p.restart(c.ID), p.ifLost(c, action.ChunkserverRemove))
+		return action.Remedy{action.Format("%s or, if it is permanently gone, remove it (%s).", p.restart(c.ID), p.ifLost(c, action.ChunkserverRemove))}
 	}
-	return p.remedy(p.violationsOn(c.ID)).Or(action.Format("%s.", p.restart(c.ID)))
+	return p.remedy(p.violationsOn(c.ID)).Or(action.Remedy{action.Format("%s.", p.restart(c.ID))})
 }
 
 // removable reports whether "chunkserver remove" accepts a chunkserver that is down.
@@ -189,8 +189,10 @@ func (p *problems) gatewayDown(g topology.Gateway) {
 	}
 	p.out[len(p.out)-1] = p.out[len(p.out)-1].On(m.GetName())
 	if m.GetSupervised() {
-		p.advise(action.Format("%s. If the machine no longer runs this gateway, remove it (%s).", capital(checkService(m)),
-			action.GatewayRemove.With(g.Name).If(action.Lost)))
+		p.advise(action.Remedy{
+			action.Format("%s.", capital(checkService(m))),
+			action.Format("If the machine no longer runs this gateway, remove it (%s).", action.GatewayRemove.With(g.Name).If(action.Lost)),
+		})
 	}
 }
 
@@ -214,7 +216,7 @@ func (p *problems) diskProblems() {
 		switch {
 		case c.DiskError != "" && c.Up:
 			p.raise(alarm.DiskFailed, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.DiskError, "progress": p.moving(c)})
-			p.advise(action.Format("%s.", p.replaceDisk(c).Capital()))
+			p.advise(action.Remedy{action.Format("%s.", p.replaceDisk(c).Capital())})
 		case c.Slow != "" && c.Up:
 			p.raise(alarm.DiskSlow, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.Slow})
 			p.adviseManaged(c, managedDisk.slowRemedy)

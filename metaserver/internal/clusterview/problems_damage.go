@@ -37,7 +37,7 @@ func (p *problems) damageProblems(storedCopies func() map[layout.VolumeID]*catal
 }
 
 // unrecordedDamageRemedy returns the remedy for damaged blocks of a volume that is not in the metadata, if there are any.
-func (p *View) unrecordedDamageRemedy(scrub *metav1.Scrubbing) action.Text {
+func (p *View) unrecordedDamageRemedy(scrub *metav1.Scrubbing) action.Remedy {
 	unrecorded := p.unrecordedVolumes()
 	for i, id := range unrecorded {
 		inVolume := func(b *metav1.DamagedBlock) bool { return b.GetVolume() == uint64(id) }
@@ -54,14 +54,20 @@ func (p *View) unrecordedDamageRemedy(scrub *metav1.Scrubbing) action.Text {
 			}
 		}
 		if len(purges) == 0 {
-			return action.Format("%s If no newer metadata backup has it, free its space (%s).", owner, action.VolumePurge.With(id).If(action.Checked))
+			return action.Remedy{
+				action.Words(owner),
+				action.Format("If no newer metadata backup has it, free its space (%s).", action.VolumePurge.With(id).If(action.Checked)),
+			}
 		}
 		purges = append(purges, action.VolumePurge.With(id))
-		return action.Format("%s Its clones keep its blocks. Some clones are not in the metadata either, but they may be clones of other volumes. "+
-			"If no newer metadata backup has them, free their space one at a time until this alarm ends (%s).",
-			owner, action.Join(first(purges, listMax), ", then ").If(action.Checked))
+		return action.Remedy{
+			action.Words(owner + " Its clones keep its blocks. " +
+				"Some clones are not in the metadata either, but they may be clones of other volumes."),
+			action.Format("If no newer metadata backup has them, free their space one at a time until this alarm ends (%s).",
+				action.Join(first(purges, listMax), ", then ").If(action.Checked)),
+		}
 	}
-	return action.Text{}
+	return nil
 }
 
 // DamagedRanges returns the damaged blocks of a report as ranges of volumes and snapshots. The owners are in descending

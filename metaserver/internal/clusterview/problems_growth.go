@@ -28,27 +28,27 @@ func (p *problems) redundancyProblems() {
 }
 
 // growthRemedy says what a pool that is below its goal needs for two more replicas.
-func (p *View) growthRemedy(pool topology.Pool) action.Text {
+func (p *View) growthRemedy(pool topology.Pool) action.Remedy {
 	g := placement.Grow(p.Cluster.Placement, pool.Name)
 	next := pool.Replicas + 2
 	switch lack := next - len(g.Zones); {
 	case lack > 0:
-		text := action.Format("Add %s (%s prints the command): the pool then goes to %d replicas by itself.",
+		steps := action.Remedy{action.Format("Add %s (%s prints the command): the pool then goes to %d replicas by itself.",
 			one(lack, "one more machine with a disk, in a zone of its own", fmt.Sprintf("%d more machines with disks, each in a zone of its own", lack)),
-			action.MachineToken, next)
+			action.MachineToken, next)}
 		if pool.Name != defaultPool {
-			text = action.Format("%s Give the disks --pool %s.", text, names.Shell(pool.Name))
+			steps = append(steps, action.Format("Give the disks --pool %s.", names.Shell(pool.Name)))
 		}
 		if spare := p.spareZones(pool.Name); len(spare) > 0 {
-			text = action.Format("%s Until then the disks in zone %s stay empty, so that their failure loses nothing.", text, strings.Join(spare, ", "))
+			steps = append(steps, action.Format("Until then the disks in zone %s stay empty, so that their failure loses nothing.", strings.Join(spare, ", ")))
 		}
-		return action.Format("%s To stay at %d %s instead, run %s.", text,
-			pool.Replicas, one(pool.Replicas, "replica", "replicas"), action.PoolReplicas.With(pool.Name, pool.Replicas).If(action.Otherwise))
+		return append(steps, action.Format("To stay at %d %s instead, run %s.",
+			pool.Replicas, one(pool.Replicas, "replica", "replicas"), action.PoolReplicas.With(pool.Name, pool.Replicas).If(action.Otherwise)))
 	case g.Stored > g.Fits:
-		return action.Format("Add disks to the smallest zones, or delete data: the pool stores %s, but with %d replicas only %s fit below %d %% of its disks. "+
-			"It goes to %d replicas by itself when they fit.", format.RoundedSize(g.Stored), next, format.RoundedSize(g.Fits), placement.GrowShare, next)
+		return action.Remedy{action.Format("Add disks to the smallest zones, or delete data: the pool stores %s, but with %d replicas only %s fit below %d %% of its disks. "+
+			"It goes to %d replicas by itself when they fit.", format.RoundedSize(g.Stored), next, format.RoundedSize(g.Fits), placement.GrowShare, next)}
 	}
-	return action.Format("Wait a few seconds: the pool has disks in %d zones, and is about to go to %d replicas.", len(g.Zones), next)
+	return action.Remedy{action.Format("Wait a few seconds: the pool has disks in %d zones, and is about to go to %d replicas.", len(g.Zones), next)}
 }
 
 // defaultPool is the pool of a chunkserver that names none.

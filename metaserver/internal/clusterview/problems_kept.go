@@ -52,20 +52,23 @@ func (p *problems) checkProblems(c topology.Chunkserver) {
 	}
 
 	p.raise(alarm.Draining, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": c.FormerCopysets})
-	p.advise(action.Words("Wait before you stop the chunkserver. Other replicas are being read, to make sure that they have all its blocks."))
+	p.advise(action.Remedy{action.Words("Wait before you stop the chunkserver. Other replicas are being read, to make sure that they have all its blocks.")})
 }
 
-func keptRemedy(k keptReplica) action.Text {
+func keptRemedy(k keptReplica) action.Remedy {
 	if !k.Unreadable {
-		return action.Format("Start the chunkservers of the copyset that are down, and upgrade those of an older release (%s).",
-			action.CopysetShow.With(k.copyset))
+		return action.Remedy{action.Format("Start the chunkservers of the copyset that are down, and upgrade those of an older release (%s).",
+			action.CopysetShow.With(k.copyset))}
 	}
 
-	remedy := action.Words("If the read errors pass, this ends by itself. Otherwise the blocks are lost: overwrite the damaged ranges " +
-		"from a host and delete the damaged snapshots. The alarm blocks-damaged names them.")
-	if !k.Lagging {
-		return remedy
+	steps := action.Remedy{
+		action.Words("If the read errors pass, this ends by itself."),
+		action.Words("Otherwise the blocks are lost: overwrite the damaged ranges from a host and delete the damaged snapshots. " +
+			"The alarm blocks-damaged names them."),
 	}
-	return action.Format("%s Until then the replica cannot catch up. If another disk can take it, rebuild it there (%s).",
-		remedy, action.CopysetReplacePeer.With(k.copyset, k.Peer.ID).If(action.Otherwise))
+	if !k.Lagging {
+		return steps
+	}
+	return append(steps, action.Format("Until then the replica cannot catch up. If another disk can take it, rebuild it there (%s).",
+		action.CopysetReplacePeer.With(k.copyset, k.Peer.ID).If(action.Otherwise)))
 }

@@ -36,7 +36,7 @@ func (p *problems) machineProblems() {
 			if d.GetRole() == roleMetaserver && p.Cluster.Age >= p.grace && p.machines().missing(d) && !blocked {
 				p.raise(alarm.MetaserverDown, alarm.With{"name": action.Name(d.GetName()), "address": d.GetAddress(), "machine": m.GetName()})
 				if m.GetSupervised() {
-					p.advise(action.Words(capital(checkService(m)) + "."))
+					p.advise(action.Remedy{action.Words(capital(checkService(m)) + ".")})
 				}
 			}
 		}
@@ -70,6 +70,7 @@ func (p *problems) daemonFailing(m *metav1.Machine, d *metav1.MachineDaemon) {
 	p.raise(alarm.DaemonFailing, alarm.With{
 		"machine": m.GetName(), "daemon": name, "cause": sentence(cmp.Or(d.GetError(), "it has exited several times within minutes")),
 	})
+	p.out[len(p.out)-1].With[roleKey] = d.GetRole()
 	if d.GetChunkserver() != 0 {
 		p.about("chunkserver", fmt.Sprint(d.GetChunkserver()))
 	} else if d.GetName() != "" && (d.GetRole() == roleGateway || d.GetRole() == roleMetaserver) {
@@ -109,39 +110,45 @@ func (p *problems) machineDown(m *metav1.Machine) {
 }
 
 // machineRemedy returns the remedy for a machine that is down. vs are the violations of its replicas.
-func (p *View) machineRemedy(m *metav1.Machine, vs []placement.Violation) action.Text {
-	start := action.Format("Start %s and its daemons, and check its network.", m.GetName())
-	if m.GetSupervised() {
-		start = action.Format("Start %s and check its network. If it is running, start the service there (systemctl start ashlar; journalctl -u ashlar has its log).",
-			m.GetName())
-	}
+func (p *View) machineRemedy(m *metav1.Machine, vs []placement.Violation) action.Remedy {
 	if q := p.lostQuorum(); slices.ContainsFunc(q.missing, func(id layout.ChunkserverID) bool { return p.MachineOf(id) == m }) {
 		return q.remedy
 	}
-	if len(m.GetDisks()) > 0 {
-		start = action.Format("%s %s", start, rejoinRemedy(1))
+
+	steps := action.Remedy{action.Format("Start %s and its daemons, and check its network.", m.GetName())}
+	if m.GetSupervised() {
+		steps = action.Remedy{
+			action.Format("Start %s and check its network.", m.GetName()),
+			action.Words("If it is running, start the service there (systemctl start ashlar; journalctl -u ashlar has its log)."),
+		}
 	}
+	if len(m.GetDisks()) > 0 {
+		steps = append(steps, rejoinRemedy(1))
+	}
+
 	remove := action.Format("If it is permanently lost, remove it (%s)", action.MachineRemove.With(m.GetName()).If(action.Lost))
 	if len(vs) == 0 {
-		return action.Format("%s %s.", start, remove)
+		return append(steps, action.Format("%s.", remove))
 	}
 	switch v := mostUrgent(vs); v.Blocker {
 	case placement.NoZone, placement.NoSpace:
 		if m.GetSupervised() {
-			return action.Format("%s %s and replace it (%s).", start, remove, newMachine.If(action.Lost))
+			return append(steps, action.Format("%s and replace it (%s).", remove, newMachine.If(action.Lost)))
 		}
-		return action.Format("%s %s and %s.", start, remove, p.addChunkserver(v).If(action.Lost))
+		return append(steps, action.Format("%s and %s.", remove, p.addChunkserver(v).If(action.Lost)))
 	case placement.Waiting:
 		wait := p.Cluster.Placement.Limits.RecoverAfter - p.Cluster.Placement.Servers[v.Chunkserver].Down
-		return action.Format("%s Otherwise its replicas are rebuilt in %s. %s, which rebuilds them now.", start, roughly(wait), remove)
+		return append(steps,
+			action.Format("Otherwise its replicas are rebuilt in %s.", roughly(wait)),
+			action.Format("%s, which rebuilds them now.", remove))
 	case placement.Unblocked:
-		return action.Format("%s %s. Its replicas are being rebuilt (%s).", start, remove, action.Tasks)
+		return append(steps, action.Format("%s.", remove), action.Format("Its replicas are being rebuilt (%s).", action.Tasks))
 	}
-	return action.Format("%s %s.", start, remove)
+	return append(steps, action.Format("%s.", remove))
 }
 
 // startAll says how to bring some chunkservers back that are down.
-func (p *View) startAll(ids []layout.ChunkserverID) (out []action.Text) {
+func (p *View) startAll(ids []layout.ChunkserverID) (out action.Remedy) {
 	var machines []string
 	var others, orphans []layout.ChunkserverID
 	service := ""

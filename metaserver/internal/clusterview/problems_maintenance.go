@@ -33,7 +33,7 @@ func (p *problems) plannedProblems() {
 	case p.planned.Shutdown.Stopping():
 		p.raise(alarm.ClusterShutdown, alarm.With{"phase": s.GetPhase()})
 		if len(s.GetByHand()) > 0 {
-			p.advise(action.Format("Stop %s by hand, or cancel the shutdown (%s).", format.Few(s.GetByHand(), listMax), action.ShutdownCancel.If(action.Otherwise)))
+			p.advise(action.Remedy{action.Format("Stop %s by hand, or cancel the shutdown (%s).", format.Few(s.GetByHand(), listMax), action.ShutdownCancel.If(action.Otherwise))})
 		}
 	case len(s.GetPending()) > 0:
 		p.raise(alarm.ClusterStarting, alarm.With{"missing": format.Few(s.GetPending(), listMax), "until": clockTime(s.GetUntilUnixMs())})

@@ -89,7 +89,7 @@ func (p *View) volumeNames(ids []layout.VolumeID) (out []string) {
 }
 
 // moveRemedy proposes the moves of templates, and the first of the other moves.
-func moveRemedy(moves, templates []string) action.Text {
+func moveRemedy(moves, templates []string) action.Remedy {
 	commands := func(names []string) action.Text {
 		var all []action.Text
 		for _, name := range first(names, listMax) {
@@ -101,9 +101,10 @@ func moveRemedy(moves, templates []string) action.Text {
 	if rest := len(moves) - listMax; rest > 0 {
 		text = action.Format("%s The status then names the next ones, about %d more.", text, rest)
 	}
+	steps := action.Remedy{text}
 	if len(templates) > 0 {
-		text = action.Format("%s New clones of %s would use the same copysets, so move %s too: %s.",
-			text, phrase("volume", templates), one(len(templates), "it", "them"), commands(templates))
+		steps = append(steps, action.Format("New clones of %s would use the same copysets, so move %s too: %s.",
+			phrase("volume", templates), one(len(templates), "it", "them"), commands(templates)))
 	}
-	return text
+	return steps
 }

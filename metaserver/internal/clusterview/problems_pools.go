@@ -40,8 +40,10 @@ func (p *problems) poolProblems() {
 	for _, pool := range p.Cluster.Pools {
 		if p.belowSetting(pool) {
 			p.raise(alarm.PoolBelowSetting, alarm.With{"pool": action.Name(pool.Name), "count": pool.Replicas, "replicas": p.Cluster.Replicas})
-			p.advise(action.Format("Add the replicas (%s). To keep the count, set replicas: %d on the metaservers.",
-				action.PoolReplicas.With(pool.Name, p.Cluster.Replicas), pool.Replicas))
+			p.advise(action.Remedy{
+				action.Format("Add the replicas (%s).", action.PoolReplicas.With(pool.Name, p.Cluster.Replicas)),
+				action.Format("To keep the count, set replicas: %d on the metaservers.", pool.Replicas),
+			})
 		}
 	}
 }
@@ -71,14 +73,16 @@ func (p *problems) drainProblems(c topology.Chunkserver) {
 }
 
 // noCopysetsRemedy returns what a cluster without copysets lacks, or nothing if they are about to be created.
-func (p *View) noCopysetsRemedy() action.Text {
+func (p *View) noCopysetsRemedy() action.Remedy {
 	for _, pool := range p.Cluster.Pools {
 		if have := len(p.zones(pool.Name)); have > 0 && have < pool.Replicas {
-			return action.Format("%s Or lower the replica count (%s).",
-				zonesLacking(pool.Name, have, pool.Replicas), action.PoolReplicas.With(pool.Name, have-1+have%2).If(action.Otherwise))
+			return action.Remedy{
+				action.Words(zonesLacking(pool.Name, have, pool.Replicas)),
+				action.Format("Or lower the replica count (%s).", action.PoolReplicas.With(pool.Name, have-1+have%2).If(action.Otherwise)),
+			}
 		}
 	}
-	return action.Text{}
+	return nil
 }
 
 // poolNotes returns notes about pools whose count differs from the metaserver's setting, or that lack zones for their
@@ -92,7 +96,7 @@ func (p *View) poolNotes() (out []action.Text) {
 		switch {
 		case unreplicated(pool): // an alarm
 		case pool.Replicas < pool.Goal:
-			out = append(out, action.Format("Pool %q has %d of %d replicas. %s", pool.Name, pool.Replicas, pool.Goal, p.growthRemedy(pool)))
+			out = append(out, action.Format("Pool %q has %d of %d replicas. %s", pool.Name, pool.Replicas, pool.Goal, p.growthRemedy(pool).Text()))
 		case pool.Replicas != p.Cluster.Replicas && !p.belowSetting(pool):
 			out = append(out, action.Format("Pool %q has a replica count of %d. The metaserver's setting replicas: %d applies only to new pools; "+
 				"change a pool with %s.", pool.Name, pool.Replicas, p.Cluster.Replicas, action.PoolSetAny))

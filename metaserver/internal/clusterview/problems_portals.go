@@ -40,7 +40,7 @@ func (p *problems) portalProblems(g topology.Gateway) {
 }
 
 // linkRemedy says how to repair the portals of those of some gateways that are running. It is empty if none has a fault.
-func (p *View) linkRemedy(gateways ...string) action.Text {
+func (p *View) linkRemedy(gateways ...string) action.Remedy {
 	var unplugged, vanished []string
 	for _, g := range p.Cluster.Gateways {
 		if !slices.Contains(gateways, g.Name) {
@@ -58,14 +58,14 @@ func (p *View) linkRemedy(gateways ...string) action.Text {
 			}
 		}
 	}
-	var steps []string
+	var steps action.Remedy
 	if len(unplugged) > 0 {
-		steps = append(steps, fmt.Sprintf("Check the cable and the switch at %s (ip link shows the state).", format.Few(distinct(unplugged), listMax)))
+		steps = append(steps, action.Format("Check the cable and the switch at %s (ip link shows the state).", format.Few(distinct(unplugged), listMax)))
 	}
 	if len(vanished) > 0 {
-		steps = append(steps, fmt.Sprintf("Restore the portal's address on %s (ip address lists the present ones).", format.Few(distinct(vanished), listMax)))
+		steps = append(steps, action.Format("Restore the portal's address on %s (ip address lists the present ones).", format.Few(distinct(vanished), listMax)))
 	}
-	return action.Words(strings.Join(steps, " "))
+	return steps
 }
 
 // downPortals converts the portals without a link to API messages.

@@ -17,7 +17,7 @@ type lostQuorum struct {
 	// members are the chunkservers of their peers, and missing those that are down or have a failed disk. Both ascend.
 	members, missing []layout.ChunkserverID
 	// remedy is the one remedy for all consequences. It is empty if there are no such copysets.
-	remedy action.Text
+	remedy action.Remedy
 }
 
 // usedCopysets returns the copysets in which a volume is placed.
@@ -43,7 +43,7 @@ func (p *View) lostQuorum() (q lostQuorum) {
 	}
 	q.members, q.missing = ascending(q.members), ascending(q.missing)
 	if v.Run != nil {
-		q.remedy = p.salvageStuck().Or(alarm.SalvageRunning.Raise(nil).Advice())
+		q.remedy = p.salvageStuck().Or(alarm.SalvageRunning.Raise(nil).Steps())
 	}
 	without = slices.DeleteFunc(without, func(c topology.Copyset) bool { return v.Run.Has(c.Record.ID) })
 	if len(without) > 0 {
@@ -53,7 +53,7 @@ func (p *View) lostQuorum() (q lostQuorum) {
 }
 
 // regainQuorum returns the remedy for copysets without a quorum that are not being salvaged.
-func (p *View) regainQuorum(copysets []topology.Copyset, missing []layout.ChunkserverID) action.Text {
+func (p *View) regainQuorum(copysets []topology.Copyset, missing []layout.ChunkserverID) action.Remedy {
 	v, used := &p.Cluster.Salvage, p.usedCopysets()
 	data, abandoned := false, true
 	for _, c := range copysets {
@@ -63,24 +63,26 @@ func (p *View) regainQuorum(copysets []topology.Copyset, missing []layout.Chunks
 	hopeless := func(c topology.Copyset) bool { return v.Remains(p.Cluster.Placement, c.CopysetState).Hopeless }
 	switch {
 	case !data && abandoned:
-		return action.Words("The copysets without a quorum hold no data, and are retired automatically.")
+		return action.Remedy{action.Words("The copysets without a quorum hold no data, and are retired automatically.")}
 	case !data && len(missing) > 0:
 		return p.bringBackOr(missing, action.Format("run %s: the copysets without a quorum hold no data.", drainCommands(missing)))
 	case len(missing) > 0:
 		return p.bringBackOrSalvage(missing, nil)
 	case slices.ContainsFunc(copysets, hopeless):
-		return action.Format("Too many replicas are lost or do not work. Fix any errors that their chunkservers report, or see what a salvage can "+
-			"recover: %s", salvageCommand().If(action.Otherwise))
+		return action.Remedy{
+			action.Format("Too many replicas are lost or do not work. "+
+				"Fix any errors that their chunkservers report, or see what a salvage can recover: %s", salvageCommand().If(action.Otherwise)),
+		}
 	}
-	return action.Words("Fix the errors that the chunkservers report, and check the network between them.")
+	return action.Remedy{action.Words("Fix the errors that the chunkservers report, and check the network between them.")}
 }
 
 // QuorumRemedy returns what to do if a chunkserver has peers of copysets without a quorum, and nothing otherwise.
-func (p *View) QuorumRemedy(id layout.ChunkserverID) action.Text {
+func (p *View) QuorumRemedy(id layout.ChunkserverID) action.Remedy {
 	if q := p.lostQuorum(); slices.Contains(q.members, id) {
 		return q.remedy
 	}
-	return action.Text{}
+	return nil
 }
 
 // salvageProblems raises the alarms about salvages. It also gives one remedy to all alarms that follow from a lost
@@ -89,7 +91,7 @@ func (p *problems) salvageProblems() {
 	if q := p.lostQuorum(); !q.remedy.Empty() {
 		for i, a := range p.out {
 			if q.causes(a) {
-				p.out[i] = a.WithAdvice(q.remedy)
+				p.out[i] = a.WithSteps(q.remedy)
 			}
 		}
 	}

@@ -107,7 +107,10 @@ func (p *problems) workProblems(cat *catalog.Catalog) {
 			p.raise(alarm.WorkStuck, alarm.With{"work": v.Clone.Work.Kind, "volume": v.Name, "cause": why})
 		default:
 			p.raise(alarm.WorkStuck, alarm.With{"work": "move", "volume": v.Name, "cause": move.Text})
-			p.advise(action.Format("The metaserver keeps retrying. To give up the move: %s", action.VolumeMoveCancel.With(v.Name).If(action.Checked)))
+			p.advise(action.Remedy{
+				action.Words("The metaserver keeps retrying."),
+				action.Format("To give up the move: %s", action.VolumeMoveCancel.With(v.Name).If(action.Checked)),
+			})
 		}
 	}
 	if stuck > listMax {

@@ -46,9 +46,9 @@ func obstacle(v placement.Violation) string {
 }
 
 // remedy returns what to do about some violations, or nothing if there are none.
-func (p *View) remedy(vs []placement.Violation) action.Text {
+func (p *View) remedy(vs []placement.Violation) action.Remedy {
 	if len(vs) == 0 {
-		return action.Text{}
+		return nil
 	}
 	unplanned := slices.DeleteFunc(slices.Clone(vs), func(v placement.Violation) bool { return p.pausedReplica(v.Copyset, v.Chunkserver) })
 	if len(unplanned) > 0 {
@@ -63,24 +63,29 @@ func (p *View) remedy(vs []placement.Violation) action.Text {
 	case placement.NoSpace:
 		text := action.Format("%s, or free space (%s): %s.", p.addChunkserver(v), action.Space.If(action.Otherwise), obstacle(v))
 		if down && !s.Draining {
-			return action.Format("%s. If its disk is lost, %s", p.restart(s.ID), text.If(action.Lost))
+			return action.Remedy{
+				action.Format("%s.", p.restart(s.ID)),
+				action.Format("If its disk is lost, %s", text.If(action.Lost)),
+			}
 		}
-		return text.Capital()
+		return action.Remedy{text.Capital()}
 	case placement.LevelTooLow:
-		return action.Format("Finish the upgrade, which lets copysets gain and lose replicas (%s).", action.UpgradeFinish)
+		return action.Remedy{action.Format("Finish the upgrade, which lets copysets gain and lose replicas (%s).", action.UpgradeFinish)}
 	case placement.NotExplicit:
 		return p.surplusRemedy(v)
 	case placement.InMaintenance:
-		return action.Format("Wait for the end of the maintenance (%s): %s.", action.MachineList, obstacle(v))
+		return action.Remedy{action.Format("Wait for the end of the maintenance (%s): %s.", action.MachineList, obstacle(v))}
 	case placement.RecoveryOff:
-		return action.Format("%s or, if its disk is lost, drain it (%s).", p.restart(s.ID), p.ifLost(s, action.Drain))
+		return action.Remedy{action.Format("%s or, if its disk is lost, drain it (%s).", p.restart(s.ID), p.ifLost(s, action.Drain))}
 	case placement.Waiting:
 		if !down {
-			return action.Words("If the replicas do not recover within a minute, they are rebuilt automatically.")
+			return action.Remedy{action.Words("If the replicas do not recover within a minute, they are rebuilt automatically.")}
 		}
 		wait := p.Cluster.Placement.Limits.RecoverAfter - p.Cluster.Placement.Servers[s.ID].Down
-		return action.Format("%s. Otherwise its replicas are rebuilt in %s. If its disk is lost, drain it to rebuild them now "+
-			"(%s).", p.restart(s.ID), roughly(wait), p.ifLost(s, action.Drain))
+		return action.Remedy{
+			action.Format("%s. Otherwise its replicas are rebuilt in %s.", p.restart(s.ID), roughly(wait)),
+			action.Format("If its disk is lost, drain it to rebuild them now (%s).", p.ifLost(s, action.Drain)),
+		}
 	case placement.Unblocked:
 		if c, ok := p.firstStalled(vs); ok {
 			return stallRemedy(c)
@@ -89,11 +94,11 @@ func (p *View) remedy(vs []placement.Violation) action.Text {
 	}
 	switch {
 	case down:
-		return action.Format("%s.", p.restart(s.ID))
+		return action.Remedy{action.Format("%s.", p.restart(s.ID))}
 	case v.Blocker == placement.NoQuorum:
-		return action.Words("Restore the quorum of the copysets first.")
+		return action.Remedy{action.Words("Restore the quorum of the copysets first.")}
 	}
-	return action.Words("Wait until the other replicas of the copysets are up and have caught up.")
+	return action.Remedy{action.Words("Wait until the other replicas of the copysets are up and have caught up.")}
 }
 
 // newMachine says how to add a machine to a cluster of supervised ones.
@@ -114,7 +119,7 @@ func (p *View) restartClause(id layout.ChunkserverID) action.Text {
 }
 
 // zoneRemedy returns the remedy for a violation whose replica no chunkserver can take.
-func (p *View) zoneRemedy(v placement.Violation) action.Text {
+func (p *View) zoneRemedy(v placement.Violation) action.Remedy {
 	add := p.addChunkserver(v)
 	s, known := p.Servers[v.Chunkserver]
 	switch d, managed := p.managed(s); {
@@ -122,26 +127,32 @@ func (p *View) zoneRemedy(v placement.Violation) action.Text {
 		pool, n := p.Cluster.Placement.Pools[v.Pool], max(p.copysets[v.Copyset].Voters, len(p.zones(v.Pool)))
 		n -= 1 - n%2
 		if n < pool.Replicas && pool.Explicit && n >= p.mostVoters(v.Pool) {
-			return action.Format("%s, or lower the replica count (%s).", add.Capital(), action.PoolReplicas.With(v.Pool, n).If(action.Otherwise))
+			return action.Remedy{action.Format("%s, or lower the replica count (%s).", add.Capital(), action.PoolReplicas.With(v.Pool, n).If(action.Otherwise))}
 		}
 	case !known || s.Successor != 0:
 	case s.Draining && s.Up && s.DiskError == "":
-		return action.Format("%s, or cancel the drain (%s).", add.Capital(), action.DrainCancel.With(s.ID).If(action.Otherwise))
+		return action.Remedy{action.Format("%s, or cancel the drain (%s).", add.Capital(), action.DrainCancel.With(s.ID).If(action.Otherwise))}
 	case managed && (s.DiskError != "" || !s.Up && (s.Draining || d.dir == "")):
-		return action.Format("%s.", p.replaceDisk(s).Capital())
+		return action.Remedy{action.Format("%s.", p.replaceDisk(s).Capital())}
 	case !s.Up && s.Draining:
 	case !s.Up:
-		return action.Format("%s. If its disk is lost, %s: %s.", p.restart(s.ID), p.replaceDisk(s).If(action.Lost), obstacle(v))
+		return action.Remedy{
+			action.Format("%s.", p.restart(s.ID)),
+			action.Format("If its disk is lost, %s: %s.", p.replaceDisk(s).If(action.Lost), obstacle(v)),
+		}
 	case s.DiskError != "":
-		return action.Format("Replace the disk, and start chunkserver %d with an empty directory.", s.ID)
+		return action.Remedy{action.Format("Replace the disk, and start chunkserver %d with an empty directory.", s.ID)}
 	case v.Rule == placement.RuleZones:
-		return action.Format("%s. If a chunkserver's zone is wrong, correct the setting and restart it.", add.Capital())
+		return action.Remedy{
+			action.Format("%s.", add.Capital()),
+			action.Words("If a chunkserver's zone is wrong, correct the setting and restart it."),
+		}
 	case v.Rule == placement.RulePool && d.dir != "":
-		return action.Format("Set pool: %s for the disk %s in machine.yaml on %s, or %s.", v.Pool, d.dir, d.machine, add.If(action.Otherwise))
+		return action.Remedy{action.Format("Set pool: %s for the disk %s in machine.yaml on %s, or %s.", v.Pool, d.dir, d.machine, add.If(action.Otherwise))}
 	case v.Rule == placement.RulePool:
-		return action.Format("Restart chunkserver %d with the setting pool: %s, or %s.", s.ID, v.Pool, add.If(action.Otherwise))
+		return action.Remedy{action.Format("Restart chunkserver %d with the setting pool: %s, or %s.", s.ID, v.Pool, add.If(action.Otherwise))}
 	}
-	return action.Format("%s.", add.Capital())
+	return action.Remedy{action.Format("%s.", add.Capital())}
 }
 
 // addChunkserver says how to get a chunkserver that can take a violation's replica.
@@ -184,17 +195,17 @@ func (p *View) mostVoters(pool string) (most int) {
 }
 
 // surplusRemedy returns the remedy for replicas whose removal no administrator has asked for.
-func (p *View) surplusRemedy(v placement.Violation) action.Text {
+func (p *View) surplusRemedy(v placement.Violation) action.Remedy {
 	count, most := p.Cluster.Placement.Pools[v.Pool].Replicas, p.mostVoters(v.Pool)
 	remove := action.Format("delete the surplus replicas (%s).", action.PoolReplicasForce.With(v.Pool, count))
 	if most%2 == 0 {
-		return remove.Capital()
+		return action.Remedy{remove.Capital()}
 	}
-	return action.Format("Raise the replica count (%s), or %s", action.PoolReplicas.With(v.Pool, most), remove.If(action.Otherwise))
+	return action.Remedy{action.Format("Raise the replica count (%s), or %s", action.PoolReplicas.With(v.Pool, most), remove.If(action.Otherwise))}
 }
 
 // progress describes the task that is repairing a violation.
-func (p *View) progress(v placement.Violation) action.Text {
+func (p *View) progress(v placement.Violation) action.Remedy {
 	id, _ := topology.TaskOf(p.Cluster.Placement, v)
 	x := p.transfer(id)
 	text := fmt.Sprintf("%d %s left", x.GetReplicasLeft(), one(int(x.GetReplicasLeft()), "replica", "replicas"))
@@ -208,7 +219,7 @@ func (p *View) progress(v placement.Violation) action.Text {
 	if task == topology.TaskReplicas {
 		task = "change of the replica count"
 	}
-	return action.Format("Wait for the %s: %s (%s).", task, text, action.Tasks)
+	return action.Remedy{action.Format("Wait for the %s: %s (%s).", task, text, action.Tasks)}
 }
 
 // roughly formats a duration in one unit.

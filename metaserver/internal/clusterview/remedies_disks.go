@@ -63,7 +63,7 @@ func (p *View) ifLost(c topology.Chunkserver, byHand action.Text) action.Text {
 }
 
 // adviseManaged replaces the remedy of the last alarm if a supervisor manages the disk.
-func (p *problems) adviseManaged(c topology.Chunkserver, remedy func(managedDisk) action.Text) {
+func (p *problems) adviseManaged(c topology.Chunkserver, remedy func(managedDisk) action.Remedy) {
 	if d, _ := p.managed(c); d.dir != "" {
 		p.advise(remedy(d))
 	}
@@ -74,18 +74,22 @@ func (d managedDisk) swap() action.Text {
 	return action.Format("add a disk on %s (%s), and then remove this one (%s).", d.machine, d.add, d.remove().If(action.Checked))
 }
 
-func (d managedDisk) straysRemedy() action.Text {
-	return action.Format("Bring all chunkservers up, so that the metadata can be completed. If this is then the only alarm left, %s "+
-		"Keep the old disk until you have checked your volumes.", d.swap().If(action.Checked))
+func (d managedDisk) straysRemedy() action.Remedy {
+	return action.Remedy{
+		action.Words("Bring all chunkservers up, so that the metadata can be completed."),
+		action.Format("If this is then the only alarm left, %s Keep the old disk until you have checked your volumes.", d.swap().If(action.Checked)),
+	}
 }
 
-func (d managedDisk) slowRemedy() action.Text {
-	return action.Format("Check the disk, its controller and other processes that use it. If it stays slower than the others, %s",
-		d.swap().If(action.Checked))
+func (d managedDisk) slowRemedy() action.Remedy {
+	return action.Remedy{
+		action.Words("Check the disk, its controller and other processes that use it."),
+		action.Format("If it stays slower than the others, %s", d.swap().If(action.Checked)),
+	}
 }
 
-func (d managedDisk) indexRemedy() action.Text { return d.swap().Capital() }
+func (d managedDisk) indexRemedy() action.Remedy { return action.Remedy{d.swap().Capital()} }
 
-func (d managedDisk) spaceRemedy() action.Text {
-	return action.Format("Free space with the commands that %s lists, or add a disk on %s (%s).", action.Space, d.machine, d.add.If(action.Otherwise))
+func (d managedDisk) spaceRemedy() action.Remedy {
+	return action.Remedy{action.Format("Free space with the commands that %s lists, or add a disk on %s (%s).", action.Space, d.machine, d.add.If(action.Otherwise))}
 }

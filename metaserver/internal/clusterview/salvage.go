@@ -72,7 +72,7 @@ func drainCommands(ids []layout.ChunkserverID) action.Text {
 }
 
 // bringBack says how chunkservers that do not work can return with their data.
-func (p *View) bringBack(ids []layout.ChunkserverID) action.Text {
+func (p *View) bringBack(ids []layout.ChunkserverID) action.Remedy {
 	var replaced, failed, down []layout.ChunkserverID
 	for _, id := range ids {
 		switch s := p.Servers[id]; {
@@ -84,7 +84,7 @@ func (p *View) bringBack(ids []layout.ChunkserverID) action.Text {
 			down = append(down, id)
 		}
 	}
-	var out []action.Text
+	var out action.Remedy
 	if n := len(replaced); n > 0 {
 		out = append(out, action.Format("Mount the original %s of %s, and restart %s.", one(n, "disk", "disks"), chunkserverList(replaced),
 			one(n, "the chunkserver that runs in its place", "the chunkservers that run in their place")))
@@ -93,12 +93,11 @@ func (p *View) bringBack(ids []layout.ChunkserverID) action.Text {
 		out = append(out, action.Format("Try to fix the %s of %s without erasing %s, and restart %[3]s.", one(n, "disk", "disks"),
 			chunkserverList(failed), one(n, "it", "them")))
 	}
-	out = append(out, p.startAll(down)...)
-	return action.Join(out, " ")
+	return append(out, p.startAll(down)...)
 }
 
 // bringBackOr is the remedy for chunkservers whose replicas are needed. giveUp ends the sentence about their loss.
-func (p *View) bringBackOr(ids []layout.ChunkserverID, giveUp action.Text) action.Text {
+func (p *View) bringBackOr(ids []layout.ChunkserverID, giveUp action.Text) action.Remedy {
 	if up := slices.DeleteFunc(slices.Clone(ids), func(id layout.ChunkserverID) bool { return !p.Servers[id].Up }); len(up) > 0 {
 		stop := action.Words("stop " + chunkserverList(up))
 		for _, id := range up {
@@ -108,25 +107,29 @@ func (p *View) bringBackOr(ids []layout.ChunkserverID, giveUp action.Text) actio
 		}
 		giveUp = action.Format("%s and %s", stop, giveUp)
 	}
-	return action.Format("%s If %s permanently lost, %s", p.bringBack(ids), one(len(ids), "that disk is", "those disks are"), giveUp.If(action.Lost))
+	return append(p.bringBack(ids), action.Format("If %s permanently lost, %s", one(len(ids), "that disk is", "those disks are"), giveUp.If(action.Lost)))
 }
 
 // bringBackOrSalvage is the remedy for chunkservers whose data is needed. named are given up in any case.
-func (p *View) bringBackOrSalvage(ids, named []layout.ChunkserverID) action.Text {
+func (p *View) bringBackOrSalvage(ids, named []layout.ChunkserverID) action.Remedy {
 	return p.bringBackOr(ids, action.Format("see what a salvage can recover: %s", salvageCommand(ids, named)))
 }
 
 // salvageWaits returns why the salvage of a copyset needs an administrator, or nothing if it proceeds by itself. o is its
 // order, or nil. named are the chunkservers that a command has to name besides.
-func (p *View) salvageWaits(l *placement.Loss, c topology.Copyset, r *placement.Remains, o *placement.SalvageOrder, named []layout.ChunkserverID) action.Text {
+func (p *View) salvageWaits(l *placement.Loss, c topology.Copyset, r *placement.Remains, o *placement.SalvageOrder, named []layout.ChunkserverID) action.Remedy {
 	id := c.Record.ID
-	needs := func(ids ...layout.ChunkserverID) action.Text {
-		return action.Format("Copyset %d is waiting for %s. %s", id, chunkserverList(ids), p.bringBackOrSalvage(ids, named))
+	needs := func(ids ...layout.ChunkserverID) action.Remedy {
+		steps := p.bringBackOrSalvage(ids, named)
+		steps[0] = action.Format("Copyset %d is waiting for %s. %s", id, chunkserverList(ids), steps[0])
+		return steps
 	}
-	failing := func(on layout.ChunkserverID, why string) action.Text {
-		return action.Format("The last replica of copyset %d, on chunkserver %d, does not work: %s. Fix that and restart the chunkserver. "+
-			"Otherwise drain it (%s), stop it when no other replicas are left, and give up this one: %s",
-			id, on, why, action.Drain.With(on), salvageCommand(named, []layout.ChunkserverID{on})).If(action.Otherwise)
+	failing := func(on layout.ChunkserverID, why string) action.Remedy {
+		return action.Remedy{
+			action.Format("The last replica of copyset %d, on chunkserver %d, does not work: %s. Fix that and restart the chunkserver.", id, on, why),
+			action.Format("Otherwise drain it (%s), stop it when no other replicas are left, and give up this one: %s",
+				action.Drain.With(on), salvageCommand(named, []layout.ChunkserverID{on})).If(action.Otherwise),
+		}
 	}
 	switch {
 	case c.Salvaged(p.Cluster.Placement, o):
@@ -142,16 +145,16 @@ func (p *View) salvageWaits(l *placement.Loss, c topology.Copyset, r *placement.
 	case len(r.Survivors) == 0 && len(r.Failed) > 0:
 		return failing(r.Failed[0].Chunkserver, r.Failed[0].Error)
 	case r.Nothing() && l.Destination(p.Cluster.Placement, c.Record.Pool, nil) == 0:
-		return action.Format("No chunkserver of pool %q can take copyset %d. Start one with a new disk.", c.Record.Pool, id)
+		return action.Remedy{action.Format("No chunkserver of pool %q can take copyset %d. Start one with a new disk.", c.Record.Pool, id)}
 	}
-	return action.Text{}
+	return nil
 }
 
 // salvageStuck returns why the salvage in progress needs an administrator, or nothing if it does not.
-func (p *View) salvageStuck() action.Text {
+func (p *View) salvageStuck() action.Remedy {
 	v := &p.Cluster.Salvage
 	if p.young {
-		return action.Text{}
+		return nil
 	}
 	for _, id := range v.Run.Copysets {
 		c, ok := p.copysets[id]
@@ -164,13 +167,13 @@ func (p *View) salvageStuck() action.Text {
 			return why
 		}
 		if r.Nothing() && !slices.Contains(v.Run.Empty, id) && (o == nil || v.Superseded(c.CopysetState, &r, o)) {
-			return action.Format("Copyset %d has lost its last replica. See what it means to continue without its data: %s", id, salvageCommand())
+			return action.Remedy{action.Format("Copyset %d has lost its last replica. See what it means to continue without its data: %s", id, salvageCommand())}
 		}
 	}
 	if v.Failure != "" {
-		return action.Words(capital(v.Failure) + ". The metaserver keeps retrying.")
+		return action.Remedy{action.Words(capital(v.Failure) + ". The metaserver keeps retrying.")}
 	}
-	return action.Text{}
+	return nil
 }
 
 // withSalvage adds the salvage in progress to the tasks, and corrects the drains that copysets without a quorum block.

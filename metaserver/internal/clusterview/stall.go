@@ -39,11 +39,11 @@ func (p *View) firstStalled(vs []placement.Violation) (topology.Copyset, bool) {
 }
 
 // stallRemedy says what to do about a stalled operation.
-func stallRemedy(c topology.Copyset) action.Text {
+func stallRemedy(c topology.Copyset) action.Remedy {
 	op := c.Record.Op
 	where := fmt.Sprintf("the log of chunkserver %d", c.LeaderOn)
 	if op.NewChunkserver != 0 && op.NewChunkserver != c.LeaderOn {
 		where = fmt.Sprintf("the logs of chunkservers %d and %d", c.LeaderOn, op.NewChunkserver)
 	}
-	return action.Format("Check %s: copyset %d has made %s. It is retried, and other copysets continue (%s).", where, c.Record.ID, stall(c), action.Tasks)
+	return action.Remedy{action.Format("Check %s: copyset %d has made %s. It is retried, and other copysets continue (%s).", where, c.Record.ID, stall(c), action.Tasks)}
 }

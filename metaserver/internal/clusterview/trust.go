@@ -103,9 +103,7 @@ func AddTrust(out *metav1.ClusterStatusReply, c *auth.Credentials, clearEtcd []s
 		}
 	}
 	addAlarms(out, alarms)
-	for _, note := range c.Users.Notes() {
-		addNotes(out, userNote(note))
-	}
+	addNotes(out, c.Users.Notes()...)
 	if p := c.Rotation.Progress(); p != "" {
 		addNotes(out, action.Format("The certificate authority is being replaced: %s. See %s.", p, action.RotateCAHelp))
 	}
@@ -114,9 +112,6 @@ func AddTrust(out *metav1.ClusterStatusReply, c *auth.Credentials, clearEtcd []s
 			"see docs/security.md.", strings.Join(clearEtcd, ", ")))
 	}
 }
-
-// userNote adds the actions to a note of package auth.
-func userNote(text string) action.Text { return action.Find(text, action.UserList) }
 
 // Machine converts a machine to its API message.
 func Machine(m *auth.Machine) *metav1.Machine {

@@ -5,6 +5,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -29,7 +30,7 @@ func AddUpgrade(out *metav1.ClusterStatusReply, u *metav1.UpgradeProgress) {
 	removeNote(out, mixedVersionsNote)
 	if u.GetState() == upgrade.Stopped {
 		a := alarm.UpgradeStopped.Raise(alarm.With{"version": u.GetVersion(), "cause": sentence(u.GetProblem())})
-		addAlarms(out, []alarm.Alarm{a.WithAdvice(stoppedRemedy(u))})
+		addAlarm(out, a, stoppedRemedy(u))
 		return
 	}
 	done := len(slices.DeleteFunc(slices.Clone(u.GetMachines()), func(m *metav1.UpgradeMachine) bool { return m.GetState() != upgrade.Done }))
@@ -37,16 +38,10 @@ func AddUpgrade(out *metav1.ClusterStatusReply, u *metav1.UpgradeProgress) {
 		u.GetVersion(), u.GetState(), done, len(u.GetMachines()), action.UpgradeStatus))
 }
 
-// stoppedRemedy returns the remedy of a stopped upgrade. The metadata has it as plain text, possibly from an older
-// release. The commands are those of upgrade/problem.go and package stopcheck.
-func stoppedRemedy(u *metav1.UpgradeProgress) action.Text {
-	commands := []action.Text{
-		action.Status, action.Tasks, action.PoolList, action.GatewayList, action.MachineList, action.MachineToken,
-		action.UpgradeWithPause, action.DiskRemoveAny.If(action.Checked), action.UpgradeResume.If(action.Checked),
-		action.UpgradeStart.If(action.Otherwise), action.Shutdown.If(action.Otherwise),
+// stoppedRemedy returns the remedy of a stopped upgrade. Releases up to 0.4.0 have stored only its text.
+func stoppedRemedy(u *metav1.UpgradeProgress) apistate.Steps {
+	if len(u.GetRemedySteps()) == 0 {
+		return apistate.Steps{{Text: u.GetRemedy()}}
 	}
-	for _, m := range u.GetMachines() {
-		commands = append(commands, action.MachineOKToStop.With(m.GetName()), action.MachineRemove.With(m.GetName()).If(action.Lost))
-	}
-	return action.Find(u.GetRemedy(), commands...)
+	return u.GetRemedySteps()
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -38,7 +39,7 @@ func (k *check) copysets() {
 		k.out = append(k.out, Reason{
 			ID: CopysetQuorum, Inherent: true,
 			Text:   list("copyset", inherent) + " would stop serving I/O, because no majority of the replicas is on other machines.",
-			Remedy: k.fewerOr("Give the pool three replicas in three zones (ashlar pool list)."),
+			Remedy: k.fewerOr(action.Format("Give the pool three replicas in three zones (%s).", action.PoolList)),
 		})
 	}
 	for _, f := range order {
@@ -47,7 +48,7 @@ func (k *check) copysets() {
 	if len(changing) > 0 {
 		k.out = append(k.out, Reason{
 			ID: CopysetChange, Temporary: true, Text: list("copyset", changing) + " might stop serving I/O, because replicas are being moved.",
-			Remedy: "Wait until the rebuild, drain or rebalance has ended (ashlar cluster tasks).",
+			Remedy: action.Remedy{action.Format("Wait until the rebuild, drain or rebalance has ended (%s).", action.Tasks)},
 		})
 	}
 }
@@ -99,16 +100,15 @@ func (k *check) copyset(s *placement.CopysetState) (few bool, faults []fault) {
 
 // replicaFault returns why a replica does not work.
 func (k *check) replicaFault(s *placement.CopysetState, p placement.Peer) fault {
-	const rebuild = "Wait until it is rebuilt (ashlar cluster status)."
 	d, known := k.Chunkservers[p.Chunkserver]
 	if !known {
-		return fault{cause: fmt.Sprintf("chunkserver %d is not in the metadata", p.Chunkserver), remedy: rebuild}
+		return fault{cause: fmt.Sprintf("chunkserver %d is not in the metadata", p.Chunkserver), remedy: rebuildRemedy}
 	}
 	if f := k.fault(d); f != (fault{}) {
 		return f
 	}
 	if r := s.Reports[p.Chunkserver]; r == nil || r.Peer != p.ID || r.Error != "" {
-		return fault{cause: fmt.Sprintf("the replica on %s is missing or has failed", d.Name), remedy: rebuild, temporary: true}
+		return fault{cause: fmt.Sprintf("the replica on %s is missing or has failed", d.Name), remedy: rebuildRemedy, temporary: true}
 	}
 	return fault{}
 }
@@ -125,7 +125,7 @@ func (k *check) progressFault(s *placement.CopysetState, p placement.Peer, other
 		if l.From.Chunkserver == p.Chunkserver && slices.ContainsFunc(others, func(o placement.Peer) bool { return o.Chunkserver == l.To }) {
 			return fault{
 				cause:  fmt.Sprintf("chunkserver %d cannot reach chunkserver %d", p.Chunkserver, l.To),
-				remedy: "Repair the network first (ashlar cluster status).",
+				remedy: networkRemedy,
 			}
 		}
 	}

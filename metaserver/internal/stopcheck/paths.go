@@ -51,12 +51,12 @@ func (k *check) paths() {
 			unknown = append(unknown, host)
 		}
 	}
-	k.hosts(guests, fault{cause: "the gateway serves only its own machine", remedy: "Migrate the machine's guests, or shut them down."})
+	k.hosts(guests, fault{cause: "the gateway serves only its own machine", remedy: guestsRemedy})
 	k.hosts(only, fault{
 		cause:  "no other gateway that stays in service has a session",
-		remedy: "On each host, log in at another gateway (ashlar gateway list has the portals), or log out.",
+		remedy: onlyPathRemedy,
 	})
-	k.hosts(young, fault{cause: fmt.Sprintf("the other path is less than %v old", apistate.PathAgeMin), remedy: "Wait a moment.", temporary: true})
+	k.hosts(young, fault{cause: fmt.Sprintf("the other path is less than %v old", apistate.PathAgeMin), remedy: youngPathRemedy, temporary: true})
 	k.hosts(unknown, fault{"another gateway has not reported its sessions just now", waitRemedy, true, true})
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -33,15 +34,16 @@ const reportMax = 3 * time.Second
 // Reason is a reason not to stop.
 type Reason struct {
 	ID string
-	// Text and Remedy are sentences.
-	Text, Remedy string
+	// Text is a sentence.
+	Text   string
+	Remedy action.Remedy
 	// Temporary is true if the reason is expected to end by itself.
 	Temporary bool
 	// Inherent is true if the reason would hold even if everything were healthy.
 	Inherent bool
 }
 
-func (r Reason) String() string { return r.Text + " " + r.Remedy }
+func (r Reason) String() string { return r.Text + " " + r.Remedy.Plain() }
 
 // Daemon is what is known of any daemon.
 type Daemon struct {
@@ -142,25 +144,20 @@ func (k *check) recent(at time.Time) bool {
 
 // fault is why something cannot be relied on. The zero value means that it can.
 type fault struct {
-	// cause completes "because", and remedy is a sentence.
-	cause, remedy string
+	// cause completes "because".
+	cause  string
+	remedy *action.Remedy
 	// unknown is true if a report is missing. temporary is as in Reason.
 	unknown, temporary bool
 }
-
-// The remedies of several reasons.
-const (
-	waitRemedy     = "Wait a moment. If this persists, see ashlar cluster status."
-	shutdownRemedy = "To stop the whole cluster, use ashlar cluster shutdown."
-)
 
 // fault returns why a daemon on a machine that stays cannot be relied on.
 func (k *check) fault(d Daemon) fault {
 	switch away := k.Away[d.Machine]; {
 	case away != "":
-		return fault{cause: d.Machine + " is " + away, remedy: "Finish that first (ashlar machine list)."}
+		return fault{cause: d.Machine + " is " + away, remedy: finishRemedy}
 	case d.Down:
-		return fault{cause: fmt.Sprintf("%s on %s is not working", d.Name, d.Machine), remedy: "Repair that first (ashlar cluster status)."}
+		return fault{cause: fmt.Sprintf("%s on %s is not working", d.Name, d.Machine), remedy: repairRemedy}
 	case !k.recent(d.Last):
 		return silent(d)
 	}
@@ -178,7 +175,7 @@ func (k *check) add(id, subject, loss string, f fault) {
 		id = Unknown
 		would = "might"
 	}
-	k.out = append(k.out, Reason{ID: id, Text: fmt.Sprintf("%s %s %s, because %s.", subject, would, loss, f.cause), Remedy: f.remedy, Temporary: f.temporary})
+	k.out = append(k.out, Reason{ID: id, Text: fmt.Sprintf("%s %s %s, because %s.", subject, would, loss, f.cause), Remedy: *f.remedy, Temporary: f.temporary})
 }
 
 // etcd checks the quorum of etcd.
@@ -191,7 +188,7 @@ func (k *check) etcd() {
 		return
 	}
 	if k.EtcdChanging {
-		k.out = append(k.out, Reason{ID: EtcdChange, Text: "The members of etcd are changing.", Remedy: waitRemedy, Temporary: true})
+		k.out = append(k.out, Reason{ID: EtcdChange, Text: "The members of etcd are changing.", Remedy: *waitRemedy, Temporary: true})
 	}
 	voters, staying := 0, 0
 	var faults []fault
@@ -215,20 +212,12 @@ func (k *check) etcd() {
 		k.out = append(k.out, Reason{
 			ID: EtcdQuorum, Inherent: true,
 			Text:   fmt.Sprintf("Etcd would lose its quorum, because %d of %s would remain.", staying, count(voters, "voter")),
-			Remedy: k.fewerOr("Give the cluster three machines with the role metaserver (ashlar machine token)."),
+			Remedy: k.fewerOr(action.Format("Give the cluster three machines with the role metaserver (%s).", action.MachineToken)),
 		})
 	}
 	for _, f := range faults {
 		k.add(EtcdQuorum, "Etcd", "lose its quorum", f)
 	}
-}
-
-// fewerOr returns the remedy for an inherent reason.
-func (k *check) fewerOr(remedy string) string {
-	if len(k.machines) > 1 {
-		remedy = "Stop one zone at a time."
-	}
-	return remedy + " " + shutdownRemedy
 }
 
 // metaservers checks that one remains.
@@ -240,7 +229,7 @@ func (k *check) metaservers() {
 	if len(others) == 0 {
 		k.out = append(k.out, Reason{
 			ID: LastMetaserver, Inherent: true, Text: "The cluster would have no metaserver, because no other machine runs one.",
-			Remedy: k.fewerOr("Add a machine with the role metaserver (ashlar machine token)."),
+			Remedy: k.fewerOr(action.Format("Add a machine with the role metaserver (%s).", action.MachineToken)),
 		})
 	}
 	for _, d := range others {

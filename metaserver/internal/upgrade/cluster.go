@@ -7,6 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -50,8 +51,9 @@ type Machine struct {
 
 // Risk is a reason against restarting a machine.
 type Risk struct {
-	// Text and Remedy are sentences.
-	Text, Remedy string
+	// Text is a sentence.
+	Text   string
+	Remedy action.Remedy
 	// Inherent means that the cluster lacks the redundancy even when it is healthy. Temporary means that the reason is
 	// expected to end by itself.
 	Inherent, Temporary bool

@@ -66,7 +66,7 @@ func resume(r *Record) (*Record, error) {
 	return r.with(func(n *Record) {
 		n.State = Running
 		n.Problem = ""
-		n.Remedy = ""
+		n.setRemedy(nil)
 		n.Attempts++
 	}), nil
 }
@@ -81,7 +81,7 @@ func cancel(r *Record, nowUnixMs int64) (*Record, error) {
 	return r.with(func(n *Record) {
 		n.State = Canceled
 		n.Problem = ""
-		n.Remedy = ""
+		n.setRemedy(nil)
 		n.EndedUnixMs = nowUnixMs
 	}), nil
 }

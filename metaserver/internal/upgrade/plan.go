@@ -155,7 +155,7 @@ func progress(r *Record, c *Cluster, step string) *metav1.UpgradeProgress {
 	}
 	return &metav1.UpgradeProgress{
 		State: r.State, Version: r.Version, Machines: machines(r, c), Step: step, Problem: r.Problem, Remedy: r.Remedy,
-		StartedUnixMs: r.StartedUnixMs, EndedUnixMs: r.EndedUnixMs, AcceptPause: r.AcceptPause,
+		StartedUnixMs: r.StartedUnixMs, EndedUnixMs: r.EndedUnixMs, AcceptPause: r.AcceptPause, RemedySteps: r.remedySteps(),
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -43,9 +44,11 @@ func TestPlan(t *testing.T) {
 			c.Machines[1].TakesOrders = false
 			c.Machines[1].Installed = nil
 		}, "systemctl restart ashlar", ""},
-		"invalid file":     {func(c *Cluster) { c.Machines[1].ConfigError = "line 3" }, "m2 is invalid: line 3.", ""},
-		"down":             {func(c *Cluster) { c.Machines[1].Reporting = false }, "m2 is not reporting", ""},
-		"degraded":         {func(c *Cluster) { c.Risks = risks(Risk{Text: "No quorum.", Remedy: "Repair."}) }, "No quorum. Repair.", ""},
+		"invalid file": {func(c *Cluster) { c.Machines[1].ConfigError = "line 3" }, "m2 is invalid: line 3.", ""},
+		"down":         {func(c *Cluster) { c.Machines[1].Reporting = false }, "m2 is not reporting", ""},
+		"degraded": {func(c *Cluster) {
+			c.Risks = risks(Risk{Text: "No quorum.", Remedy: action.Remedy{action.Words("Repair.")}})
+		}, "No quorum. Repair.", ""},
 		"rebuild":          {func(c *Cluster) { c.Risks = risks(Risk{Text: "A rebuild.", Temporary: true}) }, "", "wait before it restarts m2. A rebuild."},
 		"crashing":         {func(c *Cluster) { c.Machines[0].Crashing = "etcd keeps failing" }, "", "Machine m1 goes first"},
 		"all by hand":      {func(c *Cluster) { c.Machines = nil }, "SIGHUP", ""},

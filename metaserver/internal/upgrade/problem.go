@@ -4,31 +4,41 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// problem is a reason why an upgrade cannot start or continue. text and fix are sentences.
-type problem struct{ text, fix string }
+// problem is a reason why an upgrade cannot start or continue.
+type problem struct {
+	// text is one or more sentences.
+	text string
+	fix  action.Remedy
+}
 
-func (p problem) String() string { return p.text + " " + p.fix }
+func (p problem) String() string { return p.text + " " + p.fix.Plain() }
 
 // proceed ends the remedy of a stopped upgrade.
-const proceed = "Then continue (ashlar cluster upgrade resume). To go back instead, install the previous package on all machines, and run " +
-	"ashlar cluster upgrade start."
+var proceed = action.Remedy{
+	action.Format("Then continue (%s).", action.UpgradeResume.If(action.Checked)),
+	action.Format("To go back instead, install the previous package on all machines, and run %s.", action.UpgradeStart.If(action.Otherwise)),
+}
 
 // phrase returns text without a full stop.
 func phrase(text string) string { return strings.TrimRight(text, ". ") }
 
-func readLog(m *Machine) string {
-	return fmt.Sprintf("Read the log on %s (journalctl -u ashlar), and fix the cause.", m.Name)
+func readLog(m *Machine) action.Remedy {
+	return action.Remedy{action.Format("Read the log on %s (journalctl -u ashlar), and fix the cause.", m.Name)}
 }
 
 func silent(m *Machine) problem {
 	return problem{
 		fmt.Sprintf("Machine %s is not reporting.", m.Name),
-		fmt.Sprintf("Start %s, or the service there (systemctl restart ashlar; journalctl -u ashlar has its log). If it has lost only its "+
-			"system disk, reinstall it and join it again with its data disks (ashlar machine token prints the command). If it is permanently lost, "+
-			"remove it (ashlar machine remove %[1]s).", m.Name),
+		action.Remedy{
+			action.Format("Start %s, or the service there (systemctl restart ashlar; journalctl -u ashlar has its log).", m.Name),
+			action.Format("If it has lost only its system disk, reinstall it and join it again with its data disks (%s prints the command).",
+				action.MachineToken),
+			action.Format("If it is permanently lost, remove it (%s).", action.MachineRemove.With(m.Name).If(action.Lost)),
+		},
 	}
 }
 
@@ -45,12 +55,14 @@ func orderFailed(m *Machine) problem {
 }
 
 func crashing(m *Machine) problem {
-	return problem{fmt.Sprintf("On machine %s, %s.", m.Name, phrase(m.Crashing)), readLog(m) + " A failed disk has to be removed (ashlar machine disk remove)."}
+	remove := action.Format("A failed disk has to be removed (%s).", action.DiskRemoveAny.If(action.Checked))
+	return problem{fmt.Sprintf("On machine %s, %s.", m.Name, phrase(m.Crashing)), append(readLog(m), remove)}
 }
 
 func otherInstalled(m *Machine, version string) problem {
 	return problem{
-		fmt.Sprintf("Machine %s has version %s installed.", m.Name, m.Installed.GetVersion()), fmt.Sprintf("Install version %s there.", version),
+		fmt.Sprintf("Machine %s has version %s installed.", m.Name, m.Installed.GetVersion()),
+		action.Remedy{action.Format("Install version %s there.", version)},
 	}
 }
 
@@ -62,7 +74,7 @@ func unsafe(m *Machine, k Risk) string {
 func risky(m *Machine, k Risk) problem {
 	p := problem{fmt.Sprintf("Machine %s cannot restart safely. %s", m.Name, k.Text), k.Remedy}
 	if k.Inherent {
-		p.fix = "Accept the pause (ashlar cluster upgrade start --accept-pause), or add redundancy."
+		p.fix = action.Remedy{action.Format("Accept the pause (%s), or add redundancy.", action.UpgradeWithPause)}
 	}
 	return p
 }
@@ -73,24 +85,27 @@ func unfit(m *Machine, version string, cluster level.Level) (_ problem, found bo
 	case m.Reporting && !m.TakesOrders:
 		return problem{
 			fmt.Sprintf("The service on %s is too old for a rolling upgrade.", m.Name),
-			fmt.Sprintf("Install the new package there, check that it may stop (ashlar machine ok-to-stop %s), and restart it (systemctl restart ashlar).", m.Name),
+			action.Remedy{action.Format("Install the new package there, check that it may stop (%s), and restart it (systemctl restart ashlar).",
+				action.MachineOKToStop.With(m.Name))},
 		}, true
 	case !m.known():
 	case b.GetError() != "":
 		return problem{
-			fmt.Sprintf("Machine %s cannot switch to its installed binary: %s.", m.Name, phrase(b.GetError())), "Install a working package there.",
+			fmt.Sprintf("Machine %s cannot switch to its installed binary: %s.", m.Name, phrase(b.GetError())),
+			action.Remedy{action.Words("Install a working package there.")},
 		}, true
 	case b.GetLevel() != 0 && level.Level(b.GetLevel()) < cluster:
 		return problem{
 			fmt.Sprintf("Version %s, which is installed on %s, supports feature level %d, but the cluster is at level %d, and cannot go back.",
 				b.GetVersion(), m.Name, b.GetLevel(), cluster),
-			fmt.Sprintf("Install version %s there again before its service restarts.", strings.Join(m.Running, " or ")),
+			action.Remedy{action.Format("Install version %s there again before its service restarts.", strings.Join(m.Running, " or "))},
 		}, true
 	case version != "" && b.GetVersion() != version:
 		return otherInstalled(m, version), true
 	case m.ConfigError != "" && !m.settled():
 		return problem{
-			fmt.Sprintf("The configuration of %s is invalid: %s.", m.Name, phrase(m.ConfigError)), "Correct /etc/ashlar/machine.yaml there.",
+			fmt.Sprintf("The configuration of %s is invalid: %s.", m.Name, phrase(m.ConfigError)),
+			action.Remedy{action.Words("Correct /etc/ashlar/machine.yaml there.")},
 		}, true
 	case m.Crashing != "" && m.settled():
 		return crashing(m), true

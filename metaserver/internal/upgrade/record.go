@@ -6,6 +6,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
@@ -46,6 +47,8 @@ type Record struct {
 	// Problem and Remedy are set in the state Stopped.
 	Problem string `json:"problem"`
 	Remedy  string `json:"remedy"`
+	// RemedySteps are the steps of Remedy. Read them with remedySteps.
+	RemedySteps apistate.Steps `json:"remedy_steps"`
 
 	// Machine is the id of the current machine, and Phase its state. Both are empty between two machines.
 	Machine string `json:"machine"`
@@ -95,6 +98,19 @@ func (r *Record) Busy() bool { return r.Phase != "" && r.Phase != Failed }
 
 func (r *Record) timeout() time.Duration {
 	return cmp.Or(time.Duration(r.TimeoutSeconds)*time.Second, timeoutDefault)
+}
+
+func (r *Record) setRemedy(remedy action.Remedy) {
+	r.RemedySteps = apistate.NewSteps(remedy)
+	r.Remedy = r.RemedySteps.Plain()
+}
+
+// remedySteps returns the steps of Remedy, or nil. Releases up to 0.4.0 change only Remedy, and keep any earlier steps.
+func (r *Record) remedySteps() apistate.Steps {
+	if r.RemedySteps.Plain() != r.Remedy {
+		return nil
+	}
+	return r.RemedySteps
 }
 
 // with returns a modified copy.

@@ -3,6 +3,7 @@ package upgrade
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -247,7 +248,7 @@ func (s *stepper) stop(p problem) {
 		if n.Open() {
 			n.State = Stopped
 			n.Problem = p.text
-			n.Remedy = p.fix + " " + proceed
+			n.setRemedy(slices.Concat(p.fix, proceed))
 		}
 	})
 }

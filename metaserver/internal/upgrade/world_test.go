@@ -10,6 +10,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -255,7 +256,7 @@ func (w *world) cluster() *Cluster {
 		for _, b := range w.boxes {
 			fresh := b.report != nil && w.tick-b.reportedAt <= 3*second && w.time(b.reportedAt).After(since)
 			if b.name != m.ID && (!fresh || b.report.Unready != "") {
-				out = append(out, Risk{Text: b.name + " is missing.", Remedy: "Wait.", Temporary: b.report == nil || b.report.Crashing == ""})
+				out = append(out, Risk{Text: b.name + " is missing.", Remedy: action.Remedy{action.Words("Wait.")}, Temporary: b.report == nil || b.report.Crashing == ""})
 			}
 		}
 		return out
