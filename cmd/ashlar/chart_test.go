@@ -10,7 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/hosts/csi"
 )
 
-// These tests check the Helm chart and its page without helm. "make e2e-kubernetes" installs the chart.
+// These tests check the Helm chart and its page without helm. The suite platforms installs the chart.
 const (
 	chartTemplates = packagingDir + "/helm/ashlar-csi/templates"
 	chartExamples  = packagingDir + "/helm/examples"

@@ -15,7 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
-// These tests check the files in packaging/ without building a package. "make test-package" installs one in a VM.
+// These tests check the files in packaging/ without building a package. The suite packages installs one in a VM.
 const packagingDir = "../../packaging"
 
 func readText(t *testing.T, path ...string) string {

@@ -79,7 +79,7 @@ func fillRandomly(t *testing.T, session *initiator.Session, size int) {
 // the data of the standby must never be older than lagMax. E2E_FORMAT is the format of the repository.
 func TestStandbyLag(t *testing.T) {
 	if os.Getenv("E2E_RATE") == "" {
-		t.Skip("takes five minutes: run make drill, or set E2E_RATE")
+		t.Skip("takes five minutes: set E2E_RATE to run it")
 	}
 	rate := e2e.Number(t, "E2E_RATE", 0)
 	size := e2e.Number(t, "E2E_MIB", 1024) * e2e.MiB

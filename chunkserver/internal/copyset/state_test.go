@@ -184,7 +184,7 @@ func TestScenarios(t *testing.T) {
 	})
 }
 
-// seedBase is added to the seeds of the random tests: 0, or what the environment has as SIM_SEED (make sim).
+// seedBase is added to the seeds of the random tests: 0, or what the environment has as SIM_SEED (make soak).
 func seedBase(t *testing.T) uint64 {
 	t.Helper()
 	text := os.Getenv("SIM_SEED")

@@ -14,7 +14,7 @@
 //
 //	SIM_SEED=1240 SIM_SEEDS=1 SIM_LOG=1 go test -tags invariants -run 'TestSim$' -v ./chunkserver/internal/sim
 //
-// SIM_SEED alone runs 500 seeds from that one on, or fewer with -short. "make sim" runs more.
+// SIM_SEED alone runs 500 seeds from that one on, or fewer with -short. "make soak" runs more.
 //
 // # Reading a trace
 //

@@ -13,7 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
-// These tests need no device mapper, so they never open a disk. "make test-encryption" does.
+// These tests need no device mapper, so they never open a disk. The suite packages does.
 
 var labDiskKey = bytes.Repeat([]byte{1}, recoverykey.DiskKeySize)
 

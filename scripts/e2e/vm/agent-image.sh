@@ -3,7 +3,7 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 agent=/usr/sbin/qemu-ga
-[ -x $agent ] || { echo "agent-image.sh: qemu-guest-agent is missing: run make test-deps FOR=libvirt" >&2; exit 1; }
+[ -x $agent ] || { echo "agent-image.sh: qemu-guest-agent is missing: run make test-deps FOR=machines" >&2; exit 1; }
 image=$("$here/build.sh")
 version=$(debugfs -R 'ls -p /lib/modules' "$image/root.img" 2>/dev/null | awk -F/ '$6 ~ /^[0-9]/ { print $6 }')
 root=$(mktemp -d)

@@ -19,7 +19,7 @@ if [ "${1-}" = --check ]; then
   exec test -e "$out/done"
 fi
 if [ ! -e "$out/done" ]; then
-  [ "$(id -u)" = 0 ] || { echo "build-systemd.sh: building the VM needs root: run make test-deps FOR=package" >&2; exit 1; }
+  [ "$(id -u)" = 0 ] || { echo "build-systemd.sh: building the VM needs root: run make test-deps FOR=packages" >&2; exit 1; }
   exec 9>"$cache/lock"
   flock -w 600 9
 fi

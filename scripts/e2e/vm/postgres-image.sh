@@ -2,7 +2,7 @@
 # postgres-image.sh FILE - write an ext4 image with this machine's PostgreSQL and its libraries, for guest/postgres.sh.
 set -euo pipefail
 bin=$(printf '%s\n' /usr/lib/postgresql/*/bin/postgres | sort -V | tail -1)
-[ -x "$bin" ] || { echo "postgres-image.sh: PostgreSQL is missing: run make test-deps FOR=drill" >&2; exit 1; }
+[ -x "$bin" ] || { echo "postgres-image.sh: PostgreSQL is missing: run make test-deps FOR=faults" >&2; exit 1; }
 home=${bin%/bin/postgres}
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT

@@ -19,7 +19,7 @@ fail() {
 [ "$(id -u)" = 0 ] || fail "the Kubernetes tests need root, for namespaces and to build a VM"
 [ -x "$top/bin/ashlar" ] || fail "bin/ashlar is missing: run make build"
 for tool in qemu-system-x86_64 qemu-img mmdebstrap mkfs.ext4 ip jq openssl readelf; do
-  command -v $tool >/dev/null || fail "$tool is missing: run make test-deps FOR=kubernetes"
+  command -v $tool >/dev/null || fail "$tool is missing: run make test-deps FOR=platforms"
 done
 mkdir -p "$built"/{bin,crd,images}
 

@@ -27,7 +27,7 @@ func dir(t *testing.T) string {
 	t.Helper()
 	name := os.Getenv("E2E_DIR")
 	if name == "" {
-		t.Skip("needs Kubernetes: run make e2e-kubernetes")
+		t.Skip("needs Kubernetes: run make test-long SUITE=platforms RUN=TestKubernetes")
 	}
 	return name
 }
