@@ -17,6 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
 )
 
@@ -67,7 +68,7 @@ type localDiskOut struct {
 }
 
 // newLocalDiskOut joins what the disk, the service and the cluster report. service and cluster may be nil.
-func newLocalDiskOut(cfg *machine.Config, d machine.Disk, disk setup.DiskState, service *machine.State, cluster *metav1.ClusterStatusReply) localDiskOut {
+func newLocalDiskOut(cfg *machine.Config, d machine.Disk, disk disks.State, service *machine.State, cluster *metav1.ClusterStatusReply) localDiskOut {
 	c := setup.ChunkserverOfDisk(cluster, cfg, d, uint64(disk.Owner.ID))
 	l := disk.Location
 	if disk.Owner.ID == 0 && c.GetLocation() != nil && (disk.Err != nil && l.Device == "" || disk.Err == nil) {
@@ -182,14 +183,14 @@ func machineDiskList() *cobra.Command {
 				inv.Err.Note("The cluster's status is not available, so this list has only what the machine knows.")
 			}
 			for _, d := range cfg.Disks {
-				disk := setup.InspectDisk(d.Dir)
+				disk := disks.Inspect(d.Dir)
 				o.Disks = append(o.Disks, newLocalDiskOut(cfg, d, disk, service, cluster))
 				used = append(used, disk.Location.Device)
 			}
 		} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		devices, err := setup.FreeDevices(ctx)
+		devices, err := disks.FreeDevices(ctx)
 		if err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
 )
 
@@ -19,7 +20,7 @@ type diskAddOut struct {
 const encryptUsage = "encrypt the devices that are formatted, and refuse disks that are not encrypted (default: encrypt if the cluster does)"
 
 func machineDiskAdd() *cobra.Command {
-	var request setup.DiskRequest
+	var request disks.Request
 	var erase, encrypt bool
 	var c *cobra.Command
 	c = newCommand("add DISK...", "Add disks to this machine", cobra.MinimumNArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
@@ -34,7 +35,7 @@ func machineDiskAdd() *cobra.Command {
 		o := diskAddOut{Warnings: orEmpty(plan.Warnings)}
 		service, _ := machine.Status(cfg) // nil shows as unknown
 		for _, d := range plan.Disks {
-			o.Disks = append(o.Disks, newLocalDiskOut(cfg, d.Disk, setup.InspectDisk(d.Dir), service, nil))
+			o.Disks = append(o.Disks, newLocalDiskOut(cfg, d.Disk, disks.Inspect(d.Dir), service, nil))
 		}
 		return inv.Print(o, func(w io.Writer) { localDiskTable(w, o.Disks) })
 	})

@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
 )
 
@@ -59,9 +60,9 @@ func TestListedDisk(t *testing.T) {
 	cluster := &metav1.ClusterStatusReply{Chunkservers: []*metav1.Chunkserver{chunkserverAt(4, "192.0.2.1:7500", "m1", "/srv/d1")}}
 	running := &machine.State{Running: true, Daemons: []*metav1.DaemonStatus{{Name: d.Name(), State: apistate.ProcessRunning}}}
 	present := blockdev.Location{Device: "/dev/sdc", Drives: []blockdev.Drive{{Serial: "NOW"}}}
-	sound := setup.DiskState{Location: present, Owner: chunkserver.DirOwner{ID: 4}}
+	sound := disks.State{Location: present, Owner: chunkserver.DirOwner{ID: 4}}
 	for _, c := range []struct {
-		disk          setup.DiskState
+		disk          disks.State
 		service       *machine.State
 		cluster       *metav1.ClusterStatusReply
 		state, serial string
@@ -69,9 +70,9 @@ func TestListedDisk(t *testing.T) {
 		{sound, running, nil, "up", "NOW"},
 		{sound, &machine.State{}, cluster, "stopped", "NOW"},
 		{sound, nil, cluster, "unknown", "NOW"},
-		{setup.DiskState{Missing: true}, running, cluster, "missing", "OLD"},
-		{setup.DiskState{Err: syscall.EIO}, running, cluster, "failed", "OLD"},
-		{setup.DiskState{Err: syscall.EIO, Location: present}, running, cluster, "failed", "NOW"},
+		{disks.State{Missing: true}, running, cluster, "missing", "OLD"},
+		{disks.State{Err: syscall.EIO}, running, cluster, "failed", "OLD"},
+		{disks.State{Err: syscall.EIO, Location: present}, running, cluster, "failed", "NOW"},
 	} {
 		if o := newLocalDiskOut(cfg, d, c.disk, c.service, c.cluster); o.Chunkserver != 4 || o.State != c.state || o.Serial != c.serial {
 			t.Errorf("%+v, want %s with serial %s", o, c.state, c.serial)

@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -25,7 +26,7 @@ import (
 // allows deleting the data of chunkservers that the cluster has removed.
 //
 // After an interruption, the same request finishes the work.
-func AddDisks(ctx context.Context, cluster Cluster, request DiskRequest, erase bool, note func(format string, args ...any)) (*machine.Config, *DiskPlan, error) {
+func AddDisks(ctx context.Context, cluster Cluster, request disks.Request, erase bool, note func(format string, args ...any)) (*machine.Config, *disks.Plan, error) {
 	unlock, err := Lock()
 	if err != nil {
 		return nil, nil, err
@@ -50,7 +51,7 @@ type diskAddition struct {
 	note    func(format string, args ...any)
 	cfg     *machine.Config
 	service *Service
-	plan    *DiskPlan
+	plan    *disks.Plan
 	// status is nil if the caller may not ask for it. Adding a disk needs only the machine's own certificate.
 	status *metav1.ClusterStatusReply
 	// erase has the directories of the chunkservers that membership lists as removed.
@@ -61,7 +62,7 @@ type diskAddition struct {
 }
 
 // check changes nothing.
-func (a *diskAddition) check(ctx context.Context, request DiskRequest) (err error) {
+func (a *diskAddition) check(ctx context.Context, request disks.Request) (err error) {
 	a.cfg, err = loadSetUpMachine()
 	if err != nil {
 		return err
@@ -130,27 +131,27 @@ func (a *diskAddition) call(ctx context.Context, timeout time.Duration, f func(c
 }
 
 // planDisks asks the cluster whether it encrypts its disks, and checks the request.
-func (a *diskAddition) planDisks(ctx context.Context, request DiskRequest) (err error) {
+func (a *diskAddition) planDisks(ctx context.Context, request disks.Request) (err error) {
 	a.membershipErr = a.call(ctx, membershipWait, func(ctx context.Context, cluster metav1.TrustClient) (err error) {
 		a.membership, err = cluster.CheckJoin(ctx, &metav1.CheckJoinRequest{})
 		return err
 	})
 	request.ClusterEncrypts = a.membership.GetEncrypted()
-	host := thisHost
-	host.source = fromCluster(func(ctx context.Context, q *metav1.DiskPassphraseRequest) (reply *metav1.DiskPassphraseReply, err error) {
+	host := disks.ThisHost()
+	host.Source = fromCluster(func(ctx context.Context, q *metav1.DiskPassphraseRequest) (reply *metav1.DiskPassphraseReply, err error) {
 		err = a.call(ctx, a.cluster.Timeout, func(ctx context.Context, cluster metav1.TrustClient) (err error) {
 			reply, err = cluster.DiskPassphrase(ctx, q)
 			return err
 		})
 		return reply, err
 	})
-	a.plan, err = host.check(ctx, request)
+	a.plan, err = host.Check(ctx, request)
 	if err != nil {
 		return err
 	}
 	// Only a cluster that knows the machine by its certificate can have a disk key.
 	unknown := a.membershipErr != nil && status.Code(a.membershipErr) != codes.Unimplemented && identity(a.cfg).Machine().ID != ""
-	if unknown && request.Encrypt == nil && slices.ContainsFunc(a.plan.Disks, func(d PlannedDisk) bool { return d.Format }) {
+	if unknown && request.Encrypt == nil && slices.ContainsFunc(a.plan.Disks, func(d disks.Planned) bool { return d.Format }) {
 		return fmt.Errorf("nothing was formatted, because the cluster has not said whether it encrypts its disks: %w", callError(a.membershipErr))
 	}
 	return nil
@@ -158,12 +159,12 @@ func (a *diskAddition) planDisks(ctx context.Context, request DiskRequest) (err 
 
 // apply prepares the disks, starts their chunkservers, and waits for them.
 func (a *diskAddition) apply(ctx context.Context) error {
-	if a.plan.needsNewKey() {
+	if a.plan.NeedsNewKey() {
 		if err := a.call(ctx, a.cluster.Timeout, createDiskKey); err != nil {
 			return err
 		}
 		if a.membership != nil {
-			a.plan.warn(saveRecoveryKey)
+			a.plan.Warnings = append(a.plan.Warnings, saveRecoveryKey)
 		}
 	}
 	for _, warning := range a.plan.Warnings {
@@ -200,7 +201,7 @@ func (a *diskAddition) apply(ctx context.Context) error {
 var errChunkserverExited = errors.New("the chunkserver has exited")
 
 // await waits until the chunkserver of a disk serves. If a new one exits, it takes the disk off the machine again.
-func (a *diskAddition) await(ctx context.Context, d PlannedDisk) error {
+func (a *diskAddition) await(ctx context.Context, d disks.Planned) error {
 	starting, cancel := context.WithTimeout(ctx, a.cluster.Timeout)
 	defer cancel()
 	reason := "the service has not started it"
@@ -218,7 +219,7 @@ func (a *diskAddition) await(ctx context.Context, d PlannedDisk) error {
 			return daemon.GetState() == apistate.ProcessRunning, nil
 		}
 		r, _ := a.cluster.Status(starting, a.cfg, metaclient.AdminTimeout) // retried
-		c := ChunkserverOfDisk(r, a.cfg, d.Disk, uint64(InspectDisk(d.Dir).Owner.ID))
+		c := ChunkserverOfDisk(r, a.cfg, d.Disk, uint64(disks.Inspect(d.Dir).Owner.ID))
 		return c != nil && !IsDown(c), nil
 	})
 	switch {

@@ -13,6 +13,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -59,7 +60,7 @@ func ownClusterID(cfg *machine.Config) []byte {
 		return id.State().GetClusterId()
 	}
 	for _, d := range cfg.Disks {
-		if owner := InspectDisk(d.Dir).Owner; owner.ID != 0 {
+		if owner := disks.Inspect(d.Dir).Owner; owner.ID != 0 {
 			return owner.Cluster[:]
 		}
 	}

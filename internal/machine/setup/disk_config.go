@@ -10,6 +10,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/internal/machine/systemd"
 )
 
@@ -66,7 +67,7 @@ func dropDisk(ctx context.Context, cfg *machine.Config, service *Service, d mach
 	if err != nil {
 		return err
 	}
-	if err := thisHost.release(ctx, d.Dir); err != nil {
+	if err := disks.ThisHost().Release(ctx, d.Dir); err != nil {
 		return err
 	}
 	return systemd.SetDisks(ctx, DiskDirs(cfg))

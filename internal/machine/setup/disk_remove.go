@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -63,7 +64,7 @@ func BeginDiskRemoval(ctx context.Context, cluster Cluster, path string, force b
 	if err != nil {
 		return nil, err
 	}
-	disk, err := FindDisk(cfg.Disks, path)
+	disk, err := disks.Find(cfg.Disks, path)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +96,7 @@ func (r *DiskRemoval) Advance(ctx context.Context) (Drain, error) {
 	if r.mayStop {
 		return Drain{}, nil
 	}
-	disk := InspectDisk(r.Disk.Dir)
+	disk := disks.Inspect(r.Disk.Dir)
 	cluster, err := r.cluster.Status(ctx, r.cfg, r.cluster.Timeout)
 	if err != nil {
 		return Drain{}, err
@@ -178,7 +179,7 @@ func (r *DiskRemoval) Finish(ctx context.Context) (next string, err error) {
 }
 
 // diskIsDead reports whether a disk cannot serve its data. A chunkserver that is merely stopped or restarting can.
-func diskIsDead(cfg *machine.Config, d machine.Disk, disk DiskState, c *metav1.Chunkserver) bool {
+func diskIsDead(cfg *machine.Config, d machine.Disk, disk disks.State, c *metav1.Chunkserver) bool {
 	if !IsDown(c) {
 		return c.GetDiskError() != ""
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -75,8 +76,8 @@ func checkDataDir(dir string) error {
 
 // removedDisks returns the directories whose chunkservers the cluster has removed, which can never register again. It
 // fails unless they may be erased.
-func removedDisks(disks *DiskPlan, cluster *metav1.CheckJoinReply, erase bool) (dirs []string, err error) {
-	for _, d := range disks.Disks {
+func removedDisks(p *disks.Plan, cluster *metav1.CheckJoinReply, erase bool) (dirs []string, err error) {
+	for _, d := range p.Disks {
 		switch {
 		case !slices.Contains(cluster.GetRemovedChunkservers(), d.Chunkserver):
 		case !erase:

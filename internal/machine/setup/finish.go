@@ -69,7 +69,7 @@ func (r *run) finishAsAdmin(ctx context.Context, cfg *machine.Config, result *Re
 		if result.Password, err = createAdmin(ctx, client.Trust()); err != nil {
 			return callError(err)
 		}
-		if err := r.host.handOverKey(ctx, client.Trust()); err != nil {
+		if err := r.handOverKey(ctx, client.Trust()); err != nil {
 			return err
 		}
 		if err := writeRecoveryKey(ctx, client.Trust(), result); err != nil {

@@ -34,7 +34,7 @@ type Options struct {
 	Disks         []string
 	Pool          string
 	Format, Erase bool
-	// Encrypt is as in DiskRequest.
+	// Encrypt is as in disks.Request.
 	Encrypt *bool
 
 	Etcd ExternalEtcd

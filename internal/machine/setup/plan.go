@@ -12,13 +12,14 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // plan is a setup that has passed its checks.
 type plan struct {
 	cfg   *machine.Config
-	disks *DiskPlan
+	disks *disks.Plan
 	// erase has the directories of chunkservers that the cluster has removed.
 	erase []string
 	// cluster is nil on the first machine. member is set if an interrupted setup has already joined it.
@@ -181,7 +182,7 @@ func (r *run) planDisks(ctx context.Context, p *plan, questions bool) (err error
 	if err != nil {
 		return err
 	}
-	p.disks, err = r.host.check(ctx, DiskRequest{
+	p.disks, err = r.host.Check(ctx, disks.Request{
 		Paths: r.Disks, Format: r.Format, Encrypt: r.Encrypt, Pool: r.Pool, Existing: cfg.Disks, Systemd: r.service.Systemd,
 		Cluster: p.cluster.GetClusterId(), ClusterEncrypts: p.cluster.GetEncrypted() || p.diskKey != nil, Former: formerDisks(p.cluster.GetDisks(), r.Name),
 	})
@@ -193,7 +194,7 @@ func (r *run) planDisks(ctx context.Context, p *plan, questions bool) (err error
 		cfg.Disks = append(cfg.Disks, d.Disk)
 	}
 	p.returned = slices.DeleteFunc(p.returned, func(d returnedDisk) bool { // an answer may have left it out
-		return !slices.ContainsFunc(p.disks.Disks, func(o PlannedDisk) bool { return o.Chunkserver == uint64(d.ID) })
+		return !slices.ContainsFunc(p.disks.Disks, func(o disks.Planned) bool { return o.Chunkserver == uint64(d.ID) })
 	})
 	for _, warning := range p.disks.Warnings {
 		r.warn(warning)

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -55,7 +56,7 @@ func (r *run) askDisks(ctx context.Context, returned returnedDisks) error {
 	}
 	devices := slices.DeleteFunc(slices.Clone(r.Disks), func(path string) bool {
 		info, err := os.Stat(path)
-		return err != nil || info.Mode()&fs.ModeDevice == 0 || len(r.host.encryptedDisks([]string{path})) > 0 || len(r.host.identify(ctx, []string{path})) > 0
+		return err != nil || info.Mode()&fs.ModeDevice == 0 || len(r.host.EncryptedDisks([]string{path})) > 0 || len(r.host.Identify(ctx, []string{path})) > 0
 	})
 	if len(devices) == 0 || r.Format {
 		return nil
@@ -84,7 +85,7 @@ func noDisk(ctx context.Context) error {
 }
 
 // blankDevices returns the devices that could be formatted.
-func blankDevices(ctx context.Context) []Device {
-	devices, _ := FreeDevices(ctx) // they are only suggestions
-	return slices.DeleteFunc(devices, func(d Device) bool { return d.Unusable != "" || d.Formatted })
+func blankDevices(ctx context.Context) []disks.Device {
+	devices, _ := disks.FreeDevices(ctx) // they are only suggestions
+	return slices.DeleteFunc(devices, func(d disks.Device) bool { return d.Unusable != "" || d.Formatted })
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -94,7 +95,7 @@ func (r *run) recoverCluster(ctx context.Context) error {
 // revisitRecovered handles a machine that is set up.
 func (r *run) revisitRecovered(ctx context.Context) error {
 	own := ownClusterID(r.current)
-	for _, d := range r.host.identify(ctx, r.Disks) {
+	for _, d := range r.host.Identify(ctx, r.Disks) {
 		if !bytes.Equal(d.Cluster[:], own) {
 			return fmt.Errorf(`%s is a disk of cluster %x, but this machine is set up in another one: undo that with "ashlar setup --reset", `+
 				"which keeps this disk as it is, and run this command again", d.Path, d.Cluster)
@@ -113,19 +114,19 @@ func (r *run) planRecovery(ctx context.Context) (*recoveryPlan, error) {
 		return nil, err
 	}
 	r.Note("Reading the metadata on the disks")
-	disks, err := r.recoveryDisks(ctx)
+	found, err := r.recoveryDisks(ctx)
 	if err != nil {
 		return nil, err
 	}
-	p.Cluster = disks[0].Cluster
+	p.Cluster = found[0].Cluster
 	if j := r.journal; j != nil && j.Recovery.Cluster != p.Cluster {
 		return nil, fmt.Errorf(`this machine has begun to recover another cluster: run "%s" again, or undo it with "ashlar setup --reset"`, j.Command)
 	}
-	if p.source, err = r.chooseCopy(ctx, disks); err != nil {
+	if p.source, err = r.chooseCopy(ctx, found); err != nil {
 		return nil, err
 	}
 	p.Time = p.source.Time
-	own, err := r.formerSelf(p.source.BackupInfo, disks)
+	own, err := r.formerSelf(p.source.BackupInfo, found)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +135,7 @@ func (r *run) planRecovery(ctx context.Context) (*recoveryPlan, error) {
 		return nil, err
 	}
 	r.Note("Checking this machine")
-	if err := r.describeRecovered(ctx, p, own, disks); err != nil {
+	if err := r.describeRecovered(ctx, p, own, found); err != nil {
 		return nil, err
 	}
 	if err := r.checkRecoveryEtcd(ctx, p); err != nil {
@@ -150,7 +151,7 @@ func (r *run) planRecovery(ctx context.Context) (*recoveryPlan, error) {
 }
 
 // describeRecovered completes the configuration with the settings that the machine had.
-func (r *run) describeRecovered(ctx context.Context, p *recoveryPlan, own *metaserver.BackupMachine, disks []FoundDisk) error {
+func (r *run) describeRecovered(ctx context.Context, p *recoveryPlan, own *metaserver.BackupMachine, found []disks.Found) error {
 	warning, err := checkOwnClock(time.Now())
 	if err != nil {
 		return err
@@ -176,7 +177,7 @@ func (r *run) describeRecovered(ctx context.Context, p *recoveryPlan, own *metas
 			p.Others = append(p.Others, newLostMachine(m))
 		}
 	}
-	p.disks, err = r.host.check(ctx, DiskRequest{
+	p.disks, err = r.host.Check(ctx, disks.Request{
 		Paths: r.Disks, Format: r.Format, Encrypt: r.Encrypt, Pool: r.Pool, Systemd: r.service.Systemd,
 		Cluster: p.Cluster[:], ClusterEncrypts: p.diskKey != nil, Former: formerDisks(known, own.Name),
 	})
@@ -187,7 +188,7 @@ func (r *run) describeRecovered(ctx context.Context, p *recoveryPlan, own *metas
 	for _, warning := range p.disks.Warnings {
 		r.warn(warning)
 	}
-	for _, id := range absentDisks(own, disks) {
+	for _, id := range absentDisks(own, found) {
 		r.warn(fmt.Sprintf("the disk of chunkserver %d of %s is not among the disks, and may have newer metadata. If it is intact, "+
 			"ashlar machine disk add brings back its data afterwards", id, own.Name))
 	}
@@ -214,33 +215,33 @@ func (r *run) checkUnrecovered(cfg *machine.Config) error {
 }
 
 // recoveryDisks returns the named disks that hold data. There is at least one, and all are of one cluster.
-func (r *run) recoveryDisks(ctx context.Context) ([]FoundDisk, error) {
-	disks := r.host.identify(ctx, r.Disks)
-	for _, d := range disks {
-		if d.Cluster != disks[0].Cluster {
-			return nil, fmt.Errorf("%s and %s are disks of different clusters: name only the disks of one", disks[0].Path, d.Path)
+func (r *run) recoveryDisks(ctx context.Context) ([]disks.Found, error) {
+	found := r.host.Identify(ctx, r.Disks)
+	for _, d := range found {
+		if d.Cluster != found[0].Cluster {
+			return nil, fmt.Errorf("%s and %s are disks of different clusters: name only the disks of one", found[0].Path, d.Path)
 		}
 	}
-	if len(disks) > 0 {
-		return disks, nil
+	if len(found) > 0 {
+		return found, nil
 	}
-	if _, err := r.host.check(ctx, DiskRequest{Paths: r.Disks, Format: true, Systemd: r.service.Systemd}); err != nil {
+	if _, err := r.host.Check(ctx, disks.Request{Paths: r.Disks, Format: true, Systemd: r.service.Systemd}); err != nil {
 		return nil, err
 	}
-	if found := r.host.search(ctx); len(found) > 0 {
+	if found := r.host.Search(ctx); len(found) > 0 {
 		return nil, fmt.Errorf("name the disks that hold the cluster's data: %s", diskFlags(found))
 	}
-	if paths := r.host.unusedEncryptedDisks(ctx); len(paths) > 0 {
+	if paths := r.host.UnusedEncryptedDisks(ctx); len(paths) > 0 {
 		return nil, fmt.Errorf("name the encrypted disks and the key of their cluster: %s --recovery-key-file FILE", pathFlags(paths))
 	}
 	return nil, errors.New("found no disk with the data of a cluster: mount the disks that you had given as directories, and name each disk with --disk")
 }
 
 // diskFlags returns the flags that name the disks of the first one's cluster.
-func diskFlags(disks []FoundDisk) string {
+func diskFlags(found []disks.Found) string {
 	var line commandLine
-	for _, d := range disks {
-		if d.Cluster == disks[0].Cluster {
+	for _, d := range found {
+		if d.Cluster == found[0].Cluster {
 			line.add("disk", d.Path)
 		}
 	}
@@ -255,11 +256,11 @@ func pathFlags(paths []string) string {
 }
 
 // formerSelf returns the machine whose place this one takes: the one that had its disks.
-func (r *run) formerSelf(b *metaserver.BackupInfo, disks []FoundDisk) (*metaserver.BackupMachine, error) {
+func (r *run) formerSelf(b *metaserver.BackupInfo, found []disks.Found) (*metaserver.BackupMachine, error) {
 	var names []string
 	var owners []*metaserver.BackupMachine
 	for _, m := range b.Machines {
-		if len(absentDisks(m, disks)) < len(m.Disks) {
+		if len(absentDisks(m, found)) < len(m.Disks) {
 			names = append(names, m.Name)
 			owners = append(owners, m)
 		}
@@ -279,9 +280,9 @@ func (r *run) formerSelf(b *metaserver.BackupInfo, disks []FoundDisk) (*metaserv
 }
 
 // absentDisks returns the chunkservers of a machine that are on none of the disks.
-func absentDisks(m *metaserver.BackupMachine, disks []FoundDisk) (ids []uint64) {
+func absentDisks(m *metaserver.BackupMachine, found []disks.Found) (ids []uint64) {
 	for _, known := range m.Disks {
-		if !slices.ContainsFunc(disks, func(d FoundDisk) bool { return uint64(d.ID) == known.GetChunkserver() }) {
+		if !slices.ContainsFunc(found, func(d disks.Found) bool { return uint64(d.ID) == known.GetChunkserver() }) {
 			ids = append(ids, known.GetChunkserver())
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
@@ -68,7 +69,7 @@ func readLimited(file string, limit int64) ([]byte, error) {
 
 // eachCopy calls use for each intact copy in the directory of a disk, and warns of the others. It reads all of them,
 // because a name is no proof of the content.
-func (r *run) eachCopy(d FoundDisk, dir string, use func(*metadataCopy)) error {
+func (r *run) eachCopy(d disks.Found, dir string, use func(*metadataCopy)) error {
 	entries, err := os.ReadDir(filepath.Join(dir, "records"))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -91,10 +92,10 @@ func (r *run) eachCopy(d FoundDisk, dir string, use func(*metadataCopy)) error {
 }
 
 // newestCopy returns the newest of the intact copies on the disks, or nil.
-func (r *run) newestCopy(ctx context.Context, disks []FoundDisk) (newest *metadataCopy, err error) {
+func (r *run) newestCopy(ctx context.Context, found []disks.Found) (newest *metadataCopy, err error) {
 	use := func(c *metadataCopy) { newest = newer(newest, c) }
-	for _, d := range disks {
-		if err := r.host.read(ctx, d.Path, true, func(dir string) error { return r.eachCopy(d, dir, use) }); err != nil {
+	for _, d := range found {
+		if err := r.host.Read(ctx, d.Path, true, func(dir string) error { return r.eachCopy(d, dir, use) }); err != nil {
 			return nil, fmt.Errorf("cannot read the metadata on %s: %w", d.Path, err)
 		}
 	}
@@ -102,13 +103,13 @@ func (r *run) newestCopy(ctx context.Context, disks []FoundDisk) (newest *metada
 }
 
 // chooseCopy returns the newest metadata, from the disks or from --metadata-file.
-func (r *run) chooseCopy(ctx context.Context, disks []FoundDisk) (*metadataCopy, error) {
-	newest, err := r.newestCopy(ctx, disks)
+func (r *run) chooseCopy(ctx context.Context, found []disks.Found) (*metadataCopy, error) {
+	newest, err := r.newestCopy(ctx, found)
 	if err != nil {
 		return nil, err
 	}
 	if file := r.Recover.MetadataFile; file != "" {
-		given, err := readCopy(file, disks[0].Cluster)
+		given, err := readCopy(file, found[0].Cluster)
 		if err != nil {
 			return nil, fmt.Errorf(`cannot use %s (%w): name a file that "ashlar metadata backup" has written, or leave out --metadata-file`, file, err)
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 )
 
 // parseKeyFile reads a recovery key file. It reads each file only once, because it may be a pipe.
@@ -31,7 +32,7 @@ func (r *run) parseKeyFile(file string) (recoverykey.Key, error) {
 // readDiskKey takes the disk key from the recovery key file, and checks that it opens the named disks. It comes first,
 // because the metadata is on those disks.
 func (r *run) readDiskKey(ctx context.Context, p *recoveryPlan) (err error) {
-	encrypted := r.host.encryptedDisks(r.Disks)
+	encrypted := r.host.EncryptedDisks(r.Disks)
 	if len(encrypted) > 0 && r.Recover.KeyFile == "" {
 		if r.Ask == nil {
 			return fmt.Errorf("%s is an encrypted disk, and only the recovery key file of its cluster opens it: add --recovery-key-file FILE", encrypted[0])
@@ -56,6 +57,6 @@ func (r *run) readDiskKey(ctx context.Context, p *recoveryPlan) (err error) {
 		return errors.New("--encrypt needs a recovery key file with a disk key: leave it out, and add encrypted disks afterwards " +
 			"with ashlar machine disk add")
 	}
-	r.host.source = derivedFrom(p.diskKey)
-	return r.host.checkKeys(ctx, r.Disks)
+	r.host.Source = disks.DerivedFrom(p.diskKey)
+	return r.host.CheckKeys(ctx, r.Disks)
 }

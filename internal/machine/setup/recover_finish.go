@@ -47,7 +47,7 @@ func (r *run) finishRecovery(ctx context.Context, cfg *machine.Config) error {
 		result.Redundancy = state.redundancy(cfg)
 	}
 	err = r.step(ctx, "Creating the join commands and the recovery key file", func(ctx context.Context) error {
-		if err := r.host.handOverKey(ctx, client.Trust()); err != nil {
+		if err := r.handOverKey(ctx, client.Trust()); err != nil {
 			return err
 		}
 		return addCredentials(ctx, client, cfg, rec, result)

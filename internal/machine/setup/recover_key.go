@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -55,7 +56,7 @@ func (r *run) chooseKey(ctx context.Context, p *recoveryPlan) (err error) {
 		switch {
 		case err == nil:
 			return nil
-		case !slices.ContainsFunc(p.disks.Disks, func(d PlannedDisk) bool { return d.Encrypted && !d.Format }):
+		case !slices.ContainsFunc(p.disks.Disks, func(d disks.Planned) bool { return d.Encrypted && !d.Format }):
 			return fmt.Errorf("%w; if the cluster's key is lost, leave out --recovery-key-file, and the volumes come back without the secrets", err)
 		case !r.Force:
 			return fmt.Errorf("%w, although it opens the disks; use the newest recovery key file or, if that is lost, "+

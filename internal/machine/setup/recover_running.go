@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -104,29 +105,29 @@ func (r *run) checkLostCluster(ctx context.Context) error {
 	if r.Token != nil || r.journal != nil {
 		return nil
 	}
-	found := r.host.search(ctx)
-	named := r.host.identify(ctx, r.Disks)
-	disks := slices.Clone(named)
+	found := r.host.Search(ctx)
+	named := r.host.Identify(ctx, r.Disks)
+	all := slices.Clone(named)
 	for _, d := range found {
-		if !slices.ContainsFunc(named, func(o FoundDisk) bool { return o.DirOwner == d.DirOwner }) {
-			disks = append(disks, d)
+		if !slices.ContainsFunc(named, func(o disks.Found) bool { return o.DirOwner == d.DirOwner }) {
+			all = append(all, d)
 		}
 	}
 	const choices = `if one of its machines still has its system disk, run "ashlar machine token" there, ` +
 		`and "ashlar setup --join TOKEN" here; if none has, run "ashlar setup --recover %s`
 	var advice, otherwise string
-	switch encrypted := r.host.unusedEncryptedDisks(ctx); {
+	switch encrypted := r.host.UnusedEncryptedDisks(ctx); {
 	case len(encrypted) > 0:
-		flags := strings.TrimSpace(pathFlags(encrypted) + " " + diskFlags(slices.DeleteFunc(disks, func(d FoundDisk) bool { return slices.Contains(encrypted, d.Path) })))
+		flags := strings.TrimSpace(pathFlags(encrypted) + " " + diskFlags(slices.DeleteFunc(all, func(d disks.Found) bool { return slices.Contains(encrypted, d.Path) })))
 		advice = fmt.Sprintf("%s is an encrypted disk of an existing cluster: "+choices+` --recovery-key-file FILE"`, encrypted[0], flags)
-	case len(disks) > 0:
+	case len(all) > 0:
 		advice = fmt.Sprintf("%s holds the data of cluster %x: "+choices+`", with --recovery-key-file FILE if you have the key`,
-			disks[0].Path, disks[0].Cluster, diskFlags(disks))
+			all[0].Path, all[0].Cluster, diskFlags(all))
 		otherwise = ", or these emptied"
 	default:
 		return nil
 	}
-	if len(named) > 0 || len(r.host.encryptedDisks(r.Disks)) > 0 || len(r.Disks) == 0 && r.Ask == nil {
+	if len(named) > 0 || len(r.host.EncryptedDisks(r.Disks)) > 0 || len(r.Disks) == 0 && r.Ask == nil {
 		return errors.New(advice + ". Both keep the data. A new cluster needs other disks" + otherwise)
 	}
 	r.warn(advice)

@@ -18,6 +18,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -26,7 +27,7 @@ import (
 
 // returnedDisk is a disk of this machine with data that the cluster can use.
 type returnedDisk struct {
-	FoundDisk
+	disks.Found
 	// known is nil if restored metadata lacks the chunkserver, or if the metaserver is of an older release.
 	known *metav1.KnownDisk
 }
@@ -37,12 +38,12 @@ type returnedDisks []returnedDisk
 // presented returns the disks as a request has them.
 func (all returnedDisks) presented() (out []*metav1.PresentedDisk) {
 	for _, d := range all {
-		out = append(out, d.presented())
+		out = append(out, present(d.Found))
 	}
 	return out
 }
 
-func (d FoundDisk) presented() *metav1.PresentedDisk {
+func present(d disks.Found) *metav1.PresentedDisk {
 	return &metav1.PresentedDisk{Chunkserver: uint64(d.ID), Secret: d.UUID[:]}
 }
 
@@ -108,9 +109,9 @@ func (r *run) recognize(ctx context.Context, p *plan, questions bool) (err error
 			paths = append(paths, d.Dir)
 		}
 	}
-	found := r.host.identify(ctx, paths)
+	found := r.host.Identify(ctx, paths)
 	if len(paths) == 0 {
-		found = r.host.search(ctx)
+		found = r.host.Search(ctx)
 	}
 	if p.returned, err = r.askOwners(ctx, p, own, found); err != nil {
 		return err
@@ -134,13 +135,13 @@ func (r *run) recognize(ctx context.Context, p *plan, questions bool) (err error
 }
 
 // askOwners returns those of the disks that belong to the cluster.
-func (r *run) askOwners(ctx context.Context, p *plan, name string, found []FoundDisk) (all returnedDisks, err error) {
+func (r *run) askOwners(ctx context.Context, p *plan, name string, found []disks.Found) (all returnedDisks, err error) {
 	if len(found) == 0 {
 		return nil, nil
 	}
 	request := &metav1.CheckJoinRequest{Name: name, Identify: true}
 	for _, d := range found {
-		request.Disks = append(request.Disks, d.presented())
+		request.Disks = append(request.Disks, present(d))
 	}
 	reply, _, err := r.callCheckJoin(ctx, p, "", request)
 	if status.Code(err) == codes.AlreadyExists { // only a metaserver that ignores Identify checks the name
@@ -155,7 +156,7 @@ func (r *run) askOwners(ctx context.Context, p *plan, name string, found []Found
 		if !bytes.Equal(d.Cluster[:], reply.GetClusterId()) || slices.Contains(reply.GetRemovedChunkservers(), uint64(d.ID)) {
 			continue
 		}
-		returned := returnedDisk{FoundDisk: d}
+		returned := returnedDisk{Found: d}
 		if at := slices.IndexFunc(reply.GetDisks(), func(k *metav1.KnownDisk) bool { return k.GetChunkserver() == uint64(d.ID) }); at >= 0 {
 			returned.known = reply.GetDisks()[at]
 		}
@@ -260,7 +261,7 @@ func (r *run) inherit(cfg *machine.Config, former *metav1.FormerMachine) error {
 	return setAddresses(cfg, cfg.Address, r.Portals)
 }
 
-// formerDisks returns DiskRequest.Former for the machine with a name. A disk of another machine keeps only its pool.
+// formerDisks returns disks.Request.Former for the machine with a name. A disk of another machine keeps only its pool.
 func formerDisks(known []*metav1.KnownDisk, name string) map[uint64]machine.Disk {
 	all := map[uint64]machine.Disk{}
 	for _, k := range known {

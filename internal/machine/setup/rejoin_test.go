@@ -2,23 +2,21 @@ package setup
 
 import (
 	"fmt"
-	"os"
-	"slices"
+	"reflect"
 	"strings"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // returned returns a disk of a machine. One named "up" is running, and "" is one that was removed.
 func returned(path string, id uint64, owner string) returnedDisk {
 	return returnedDisk{
-		FoundDisk{Path: path, DirOwner: chunkserver.DirOwner{ID: layout.ChunkserverID(id)}},
+		disks.Found{Path: path, DirOwner: chunkserver.DirOwner{ID: layout.ChunkserverID(id)}},
 		&metav1.KnownDisk{Chunkserver: id, Machine: owner, MachineDown: owner != "up" && owner != ""},
 	}
 }
@@ -88,39 +86,13 @@ func TestInheritGateway(t *testing.T) {
 	}
 }
 
-// TestDiskReturnsAfterPowerCut: a disk is identified although its identity is only in the log of its file system. It keeps
-// its number, its pool and its data, also beside a blank device that is formatted.
-func TestDiskReturnsAfterPowerCut(t *testing.T) {
-	l := newDiskLab(t)
-	if l == nil {
-		return
-	}
-	old, blank := l.loop("old"), l.loop("blank")
-	dir := l.add(nil, old).Disks[0].Dir
-	l.register(dir, labCluster, 5)
-	l.sh("sync %s/CHUNKSERVER %[1]s", dir)
-	f, err := os.Open(dir)
-	l.must(err)
-	const fsShutdown, noLogFlush = 0x8004587d, 2
-	l.must(unix.IoctlSetPointerInt(int(f.Fd()), fsShutdown, noLogFlush))
-	l.must(f.Close())
-	l.must(l.release(t.Context(), dir))
-
-	if found := l.identify(t.Context(), []string{blank, old}); len(found) != 1 || found[0].Path != old || found[0].ID != 5 {
-		t.Fatalf("identified %+v", found)
-	}
-	known := []*metav1.KnownDisk{{Chunkserver: 5, Machine: "m1", Pool: "ssd", Address: "10.0.0.1:7500"}}
-	p, err := l.check(t.Context(), DiskRequest{Paths: []string{blank, old}, Format: true, Cluster: labCluster, Former: formerDisks(known, "m1")})
-	l.must(err)
-	l.must(p.Apply(t.Context(), -1, -1))
-	want := []string{"2  " + l.mountPoint(2) + " 0", "1 ssd " + l.mountPoint(1) + " 5"}
-	var got []string
-	for _, d := range p.Disks {
-		owner, err := chunkserver.ReadDir(d.Dir)
-		l.must(err)
-		got = append(got, fmt.Sprintf("%d %s %s %d", d.Number, d.Pool, d.Dir, owner.ID))
-	}
-	if !slices.Equal(got, want) {
-		t.Errorf("the disks are %q, want %q", got, want)
+func TestFormerDisks(t *testing.T) {
+	got := formerDisks([]*metav1.KnownDisk{
+		{Chunkserver: 5, Machine: "m1", Pool: "ssd", Address: "10.0.0.1:7500"},
+		{Chunkserver: 6, Machine: "m2", Pool: "ssd", Address: "10.0.0.2:7501"},
+	}, "m1")
+	want := map[uint64]machine.Disk{5: {Number: 1, Pool: "ssd"}, 6: {Pool: "ssd"}}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

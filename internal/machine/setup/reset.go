@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/internal/machine/systemd"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -131,7 +132,7 @@ func (r *run) beginReset(ctx context.Context, cfg *machine.Config) (file string,
 func (r *run) checkReset(ctx context.Context, cfg *machine.Config) (erase bool, err error) {
 	id := identity(cfg)
 	used := slices.ContainsFunc(cfg.Disks, func(d machine.Disk) bool {
-		s := InspectDisk(d.Dir)
+		s := disks.Inspect(d.Dir)
 		return s.Missing || s.Err != nil || s.Owner.ID != 0
 	})
 	// The journal alone proves nothing: a machine works with it, and may lose its certificate much later. A machine that
@@ -203,14 +204,14 @@ func (r *run) reset(ctx context.Context, cfg *machine.Config, file string) error
 		switch held, err := chunkserver.ReadDir(d.Dir); {
 		case err == nil && held.ID == 0:
 		case err == nil && erase && own(held):
-			if err := eraseDisk(d.Dir, own); err != nil {
+			if err := disks.Erase(d.Dir, own); err != nil {
 				return err
 			}
-		case mappingUUID(r.host.sys.Locate(d.Dir).Device) == "":
+		case !r.host.IsEncrypted(d.Dir):
 			result.Next = append(result.Next, d.Dir+" keeps its data. Empty it before you use it in another cluster.")
 		}
 	}
-	kept, err := r.host.forgetKeys(ctx)
+	kept, err := r.host.ForgetKeys(ctx)
 	if err != nil {
 		return err
 	}

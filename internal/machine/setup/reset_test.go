@@ -7,6 +7,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/disklab"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
@@ -14,35 +16,35 @@ import (
 
 // resetLab is a machine with a certificate, metadata and a disk, but without a file in /etc/ashlar.
 type resetLab struct {
-	*diskLab
+	*disklab.Lab
 	cfg     *machine.Config
 	options *Options
 }
 
-// newResetLab is like newDiskLab, and hides the directories that setup uses.
+// newResetLab is like disklab.New, and hides the directories that setup uses.
 func newResetLab(t *testing.T) *resetLab {
 	t.Helper()
-	l := &resetLab{diskLab: newDiskLab(t), cfg: machine.Default()}
-	if l.diskLab == nil {
+	l := &resetLab{Lab: disklab.New(t), cfg: machine.Default()}
+	if l.Lab == nil {
 		return nil
 	}
 	l.cfg.Name = "m1"
 	l.cfg.Zone = "m1"
 	l.cfg.Address = "127.0.0.1"
-	l.cfg.Disks = []machine.Disk{{Number: 1, Dir: l.dir + "/d1"}}
+	l.cfg.Disks = []machine.Disk{{Number: 1, Dir: l.Dir + "/d1"}}
 	l.options = &Options{Timeout: time.Minute, Note: t.Logf, Print: func(*Result) error { return nil }}
-	l.sh(`for d in /etc /run /var/lib; do mount -n -t tmpfs none $d; done; mkdir -p /etc/ashlar /var/lib/ashlar/run %s/d1/store
+	l.Sh(`for d in /etc /run /var/lib; do mount -n -t tmpfs none $d; done; mkdir -p /etc/ashlar /var/lib/ashlar/run %s/d1/store
 		cd /var/lib/ashlar; mkdir -p etcd/member/wal; touch etcd/member/wal/0.wal; cp -r %s identity`,
-		l.dir, trusttest.Closed(t).Dir(t, time.Now(), trust.Roles...))
-	l.register(l.dir+"/d1", identity(l.cfg).State().GetClusterId(), 1)
+		l.Dir, trusttest.Closed(t).Dir(t, time.Now(), trust.Roles...))
+	l.Register(l.Dir+"/d1", identity(l.cfg).State().GetClusterId(), 1)
 	return l
 }
 
-func (l *resetLab) reset() error { return Reset(l.t.Context(), l.options) }
+func (l *resetLab) reset() error { return Reset(l.T.Context(), l.options) }
 
 func (l *resetLab) checkKept() {
-	l.t.Helper()
-	l.sh("ls /var/lib/ashlar/etcd/member/wal/0.wal /var/lib/ashlar/identity %s/d1/store", l.dir)
+	l.T.Helper()
+	l.Sh("ls /var/lib/ashlar/etcd/member/wal/0.wal /var/lib/ashlar/identity %s/d1/store", l.Dir)
 }
 
 // The administrator gave up on a setup before it started the service, and then ran daemons by hand or restored their files.
@@ -51,14 +53,14 @@ func TestUnfinishedSetupDoesNotOwnLaterData(t *testing.T) {
 	if l == nil {
 		return
 	}
-	l.sh("rm /var/lib/ashlar/identity/*")
-	l.must((&journal{}).write())
+	l.Sh("rm /var/lib/ashlar/identity/*")
+	l.Must((&journal{}).write())
 	again := *l.options
 	again.Name = "localhost"
-	again.Disks = []string{l.dir + "/d1"} // the name is refused later, so nothing can start
-	l.says(Run(t.Context(), &again), "ashlar setup --adopt")
-	l.says(Adopt(t.Context(), l.options, nil), "ashlar setup --reset")
-	l.must(l.reset())
+	again.Disks = []string{l.Dir + "/d1"} // the name is refused later, so nothing can start
+	l.Says(Run(t.Context(), &again), "ashlar setup --adopt")
+	l.Says(Adopt(t.Context(), l.options, nil), "ashlar setup --reset")
+	l.Must(l.reset())
 	l.checkKept()
 	if holdsData(setupFile) {
 		t.Error("the setup is still unfinished")
@@ -71,11 +73,11 @@ func TestResetWithOldJournal(t *testing.T) {
 	if l == nil {
 		return
 	}
-	l.must(l.cfg.Save(machine.DefaultFile))
-	l.sh("rm /var/lib/ashlar/identity/machine.pem %s/d1/CHUNKSERVER", l.dir) // and its disk is not mounted
+	l.Must(l.cfg.Save(machine.DefaultFile))
+	l.Sh("rm /var/lib/ashlar/identity/machine.pem %s/d1/CHUNKSERVER", l.Dir) // and its disk is not mounted
 	for _, join := range []bool{true, false} {
-		l.must((&journal{Join: join}).write())
-		l.says(l.reset(), "cannot check that its cluster holds no data")
+		l.Must((&journal{Join: join}).write())
+		l.Says(l.reset(), "cannot check that its cluster holds no data")
 		l.checkKept()
 	}
 }
@@ -86,21 +88,21 @@ func TestAbandonedResetIsNotContinued(t *testing.T) {
 		return
 	}
 	// After the interruption, machine.yaml was restored, the service ran, and the file was lost.
-	l.must(l.cfg.Save(resetErasing))
-	l.sh("touch /var/lib/ashlar/run/status")
-	l.says(l.reset(), "the service has run since")
+	l.Must(l.cfg.Save(resetErasing))
+	l.Sh("touch /var/lib/ashlar/run/status")
+	l.Says(l.reset(), "the service has run since")
 	l.checkKept()
 
-	l.sh("cp %s %s", resetErasing, machine.DefaultFile)
+	l.Sh("cp %s %s", resetErasing, machine.DefaultFile)
 	l.options.Timeout = time.Millisecond // there is no cluster to ask
 	if l.reset() == nil || holdsData(resetErasing) {
 		t.Error("the abandoned reset is still recorded")
 	}
 	l.checkKept()
 
-	l.sh("rm /var/lib/ashlar/run/status; mv %s %s", machine.DefaultFile, resetErasing)
-	l.must(l.reset())
-	if left := l.sh("find /etc/ashlar /var/lib/ashlar %s/d1 -mindepth 1", l.dir); left != "" {
+	l.Sh("rm /var/lib/ashlar/run/status; mv %s %s", machine.DefaultFile, resetErasing)
+	l.Must(l.reset())
+	if left := l.Sh("find /etc/ashlar /var/lib/ashlar %s/d1 -mindepth 1", l.Dir); left != "" {
 		t.Errorf("the reset has left %s", left)
 	}
 }
@@ -121,10 +123,10 @@ func TestResetKeepsForeignIdentityDir(t *testing.T) {
 	if l == nil {
 		return
 	}
-	l.cfg.IdentityDir = l.dir
-	l.must(l.cfg.Save(resetKeeping))
-	l.must(l.reset())
-	l.sh("ls %s/d1/store", l.dir)
+	l.cfg.IdentityDir = l.Dir
+	l.Must(l.cfg.Save(resetKeeping))
+	l.Must(l.reset())
+	l.Sh("ls %s/d1/store", l.Dir)
 }
 
 // The check of a device does not replay its log, so it can see the chunkserver that the disk had before.
@@ -133,14 +135,14 @@ func TestEraseChecksOwnerAgain(t *testing.T) {
 	if l == nil {
 		return
 	}
-	dir := l.dir + "/d1"
+	dir := l.Dir + "/d1"
 	r := &run{Options: l.options, service: &Service{Owner: Owner{-1, -1}}}
-	p := &plan{cfg: l.cfg, disks: &DiskPlan{}, erase: []string{dir}, cluster: &metav1.CheckJoinReply{ClusterId: labCluster, RemovedChunkservers: []uint64{3}}}
-	l.register(dir, labCluster, 7)
-	l.must(r.prepareDisks(t.Context(), p))
+	p := &plan{cfg: l.cfg, disks: &disks.Plan{}, erase: []string{dir}, cluster: &metav1.CheckJoinReply{ClusterId: disklab.Cluster, RemovedChunkservers: []uint64{3}}}
+	l.Register(dir, disklab.Cluster, 7)
+	l.Must(r.prepareDisks(t.Context(), p))
 	l.checkKept()
-	l.register(dir, labCluster, 3)
-	l.must(r.prepareDisks(t.Context(), p))
+	l.Register(dir, disklab.Cluster, 3)
+	l.Must(r.prepareDisks(t.Context(), p))
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 		t.Errorf("%v, %v", left, err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -78,14 +79,14 @@ func (r *run) checkSame(ctx context.Context) error {
 	case !slices.Equal(etcdOf(given).flags(), etcdOf(cfg).flags()):
 		return fmt.Errorf("this machine is already set up with other settings for etcd: leave them out, or edit %s", machine.DefaultFile)
 	}
-	disks, err := CheckDisks(ctx, DiskRequest{
+	planned, err := disks.ThisHost().Check(ctx, disks.Request{
 		Paths: r.Disks, Format: r.Format, Encrypt: r.Encrypt, Pool: r.Pool, Existing: cfg.Disks,
 		Cluster: identity(cfg).State().GetClusterId(), Systemd: r.service.Systemd,
 	})
 	if err != nil {
 		return err
 	}
-	for _, d := range disks.Disks {
+	for _, d := range planned.Disks {
 		if !d.Known {
 			add := "ashlar machine disk add " + quote(d.Path)
 			if d.Format {

@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/internal/machine/systemd"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -23,7 +24,7 @@ import (
 type run struct {
 	*Options
 	service *Service
-	host    diskHost
+	host    disks.Host
 	// current is the content of machine.yaml, and journal that of setup.json. Each is nil without its file.
 	current *machine.Config
 	journal *journal
@@ -33,7 +34,7 @@ type run struct {
 
 // start reads the state of the machine. The caller holds the lock.
 func start(ctx context.Context, o *Options) (r *run, err error) {
-	r = &run{Options: o, host: thisHost}
+	r = &run{Options: o, host: disks.ThisHost()}
 	if r.service, err = FindService(ctx); err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-package setup
+package disks
 
 import (
 	"bytes"
@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ashlar-storage/ashlar/chunkserver"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/machine"
@@ -35,7 +36,7 @@ var hiddenDirs = []string{"/boot", "/efi", "/etc", "/home", "/root", "/run/user"
 
 // checkDirectory checks the directory d.Dir. One that does not exist is accepted only on a disk of its own, so that a
 // typing error does not fill the system disk.
-func (p *DiskPlan) checkDirectory(d *PlannedDisk, exists bool) error {
+func (p *Plan) checkDirectory(d *Planned, exists bool) error {
 	m := p.mounts.Of(d.Dir)
 	if point := p.fstab.missing(d.Dir, m); point != "" {
 		if line, _ := p.fstab.at(point); mappingUUID(line.source) != "" {
@@ -66,7 +67,7 @@ func (p *DiskPlan) checkDirectory(d *PlannedDisk, exists bool) error {
 }
 
 // checkPlace refuses a new directory because of where it is.
-func (p *DiskPlan) checkPlace(dir string, m blockdev.Mount) error {
+func (p *Plan) checkPlace(dir string, m blockdev.Mount) error {
 	if i := slices.IndexFunc(hiddenDirs, func(h string) bool { return blockdev.Within(dir, h) }); i >= 0 && p.request.Systemd {
 		return fmt.Errorf("the service cannot write below %s: mount the disk elsewhere, for example below /srv", hiddenDirs[i])
 	}
@@ -92,7 +93,7 @@ func (p *DiskPlan) checkPlace(dir string, m blockdev.Mount) error {
 
 // checkContent accepts a directory that is empty, or that holds the data of a chunkserver of this cluster. dir is where
 // the disk can be read now.
-func (p *DiskPlan) checkContent(d *PlannedDisk, dir string) error {
+func (p *Plan) checkContent(d *Planned, dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return fmt.Errorf("cannot read %s: %w. Check the disk, or use another one", d.Path, err)
@@ -108,7 +109,7 @@ func (p *DiskPlan) checkContent(d *PlannedDisk, dir string) error {
 	if owner.ID != 0 && !bytes.Equal(owner.Cluster[:], p.request.Cluster) {
 		return fmt.Errorf("%s holds the data of chunkserver %d of another cluster (%x). To keep it, join that cluster with this disk "+
 			"(ashlar machine token on one of its machines prints the command) or, if none of them is left, run ashlar setup --recover --disk %s. "+
-			"Otherwise use another disk or, if that data is no longer needed, %s", d.Path, owner.ID, owner.Cluster, quote(d.Path), d.HowToErase())
+			"Otherwise use another disk or, if that data is no longer needed, %s", d.Path, owner.ID, owner.Cluster, action.QuoteUnless(d.Path, "/._-:,@=+"), d.HowToErase())
 	}
 	if !d.Known && inUse(dir) {
 		return fmt.Errorf("a chunkserver is running in %s: stop it first", d.Path)
@@ -135,7 +136,7 @@ func holdsContent(e fs.DirEntry) bool {
 }
 
 // HowToErase tells an administrator how to make the disk usable as a new one.
-func (d PlannedDisk) HowToErase() string {
+func (d Planned) HowToErase() string {
 	if d.Device != "" {
 		return fmt.Sprintf("erase it (wipefs --all %s) and add it with --format", d.Device)
 	}
@@ -153,7 +154,7 @@ func inUse(dir string) bool {
 }
 
 // checkFileSystem tests what a chunkserver needs, with a file that has no name and so cannot be left behind.
-func (p *DiskPlan) checkFileSystem(d *PlannedDisk, dir string, m blockdev.Mount) error {
+func (p *Plan) checkFileSystem(d *Planned, dir string, m blockdev.Mount) error {
 	space, err := vfs.OS().Space(dir)
 	if err != nil {
 		return fmt.Errorf("cannot use %s: %w", d.Path, err)
@@ -207,7 +208,7 @@ func measureSync(dir string) (time.Duration, error) {
 }
 
 // warnPlace warns about a directory whose data will be missing after a reboot, or that competes with the system.
-func (p *DiskPlan) warnPlace(dir string, m blockdev.Mount) {
+func (p *Plan) warnPlace(dir string, m blockdev.Mount) {
 	device, _ := p.host.sys.DeviceOf(m)
 	line, listed := p.fstab.at(m.Point)
 	switch {
@@ -234,14 +235,14 @@ func inMemory(d blockdev.Device) bool {
 }
 
 // storage returns the names of the physical disks of a mount, or its number if it has none.
-func (p *DiskPlan) storage(m blockdev.Mount) []string {
+func (p *Plan) storage(m blockdev.Mount) []string {
 	if d, ok := p.host.sys.DeviceOf(m); ok {
 		return p.host.drives(d)
 	}
 	return []string{m.Number}
 }
 
-func (h diskHost) drives(d blockdev.Device) (names []string) {
+func (h Host) drives(d blockdev.Device) (names []string) {
 	for _, b := range h.sys.Below(d) {
 		names = append(names, b.Name)
 	}
@@ -252,12 +253,12 @@ func overlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(name string) bool { return slices.Contains(b, name) })
 }
 
-func (p *DiskPlan) onSystemDisk(m blockdev.Mount) bool {
+func (p *Plan) onSystemDisk(m blockdev.Mount) bool {
 	return overlap(p.storage(m), p.storage(p.mounts.Of("/")))
 }
 
 // warnShared warns about each new disk that shares a physical disk with another chunkserver.
-func (p *DiskPlan) warnShared() {
+func (p *Plan) warnShared() {
 	var dirs []string
 	var storage [][]string
 	for _, e := range p.request.Existing {

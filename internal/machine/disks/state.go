@@ -1,4 +1,4 @@
-package setup
+package disks
 
 import (
 	"cmp"
@@ -18,8 +18,8 @@ import (
 // inspectTimeout is the time after which a disk that is being read counts as not responding.
 const inspectTimeout = 5 * time.Second
 
-// DiskState is what the machine itself knows about one of its disks.
-type DiskState struct {
+// State is what the machine itself knows about one of its disks.
+type State struct {
 	// Missing means that the disk is not mounted, or that its directory does not exist. Nothing else is set then.
 	Missing  bool
 	Location blockdev.Location
@@ -29,26 +29,26 @@ type DiskState struct {
 	Space vfs.Space
 }
 
-// InspectDisk reads the state of a data directory. It returns even if the disk does not respond.
-func InspectDisk(dir string) DiskState { return thisHost.inspect(dir) }
+// Inspect reads the state of a data directory. It returns even if the disk does not respond.
+func Inspect(dir string) State { return ThisHost().inspect(dir) }
 
-func (h diskHost) inspect(dir string) DiskState {
+func (h Host) inspect(dir string) State {
 	mounts, _ := h.sys.Mounts() // without them, a missing disk looks empty
 	t, _ := readFstab(h.fstab)
 	resolved := blockdev.Resolve(dir)
 	if t.missing(resolved, mounts.Of(resolved)) != "" {
-		return DiskState{Missing: true}
+		return State{Missing: true}
 	}
 	location := h.sys.Locate(dir)
-	done := make(chan DiskState, 1)
+	done := make(chan State, 1)
 	go func() { // on a disk that hangs, it ends with the process
-		s := DiskState{Location: location}
+		s := State{Location: location}
 		s.Owner, s.Err = chunkserver.ReadDir(dir)
 		if s.Err == nil {
 			s.Space, s.Err = vfs.OS().Space(dir)
 		}
 		if errors.Is(s.Err, fs.ErrNotExist) {
-			s = DiskState{Missing: true}
+			s = State{Missing: true}
 		}
 		done <- s
 	}()
@@ -56,17 +56,17 @@ func (h diskHost) inspect(dir string) DiskState {
 	case s := <-done:
 		return s
 	case <-time.After(inspectTimeout):
-		return DiskState{Location: location, Err: errors.New("the disk does not respond")}
+		return State{Location: location, Err: errors.New("the disk does not respond")}
 	}
 }
 
-// FindDisk returns the disk that a directory or a device names. If an interrupted command has left a disk mounted that
+// Find returns the disk that a directory or a device names. If an interrupted command has left a disk mounted that
 // is not among disks, the result has only its Dir.
-func FindDisk(disks []machine.Disk, path string) (machine.Disk, error) {
-	return thisHost.find(disks, path)
+func Find(disks []machine.Disk, path string) (machine.Disk, error) {
+	return ThisHost().find(disks, path)
 }
 
-func (h diskHost) find(disks []machine.Disk, path string) (machine.Disk, error) {
+func (h Host) find(disks []machine.Disk, path string) (machine.Disk, error) {
 	abs, err1 := filepath.Abs(path)
 	mounts, err2 := h.sys.Mounts()
 	t, err3 := readFstab(h.fstab)
@@ -107,3 +107,6 @@ func (h diskHost) find(disks []machine.Disk, path string) (machine.Disk, error) 
 	}
 	return machine.Disk{}, fmt.Errorf("%s is not a disk of this machine, or was removed already: see ashlar machine disk list", path)
 }
+
+// IsEncrypted reports whether a directory is on a disk that ashlar has encrypted.
+func (h Host) IsEncrypted(dir string) bool { return mappingUUID(h.sys.Locate(dir).Device) != "" }

@@ -1,4 +1,4 @@
-package setup
+package disks
 
 import (
 	"context"
@@ -13,22 +13,22 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 )
 
-// FoundDisk is a disk with the data of a chunkserver.
-type FoundDisk struct {
+// Found is a disk with the data of a chunkserver.
+type Found struct {
 	// Path is a device or a directory, as --disk takes it.
 	Path string
 	chunkserver.DirOwner
 	UUID [16]byte
 }
 
-// identify returns those of some devices and directories that hold the data of a chunkserver. It leaves out what it
-// cannot read: CheckDisks reports that.
-func (h diskHost) identify(ctx context.Context, paths []string) (found []FoundDisk) {
+// Identify returns those of some devices and directories that hold the data of a chunkserver. It leaves out what it
+// cannot read: Check reports that.
+func (h Host) Identify(ctx context.Context, paths []string) (found []Found) {
 	for _, path := range paths {
-		d := FoundDisk{Path: path}
+		d := Found{Path: path}
 		// After a power cut, a recent identity may be only in the log of the file system.
 		for _, replay := range []bool{false, true} {
-			if err := h.read(ctx, path, replay, d.readIdentity); err == nil && d.ID != 0 {
+			if err := h.Read(ctx, path, replay, d.readIdentity); err == nil && d.ID != 0 {
 				found = append(found, d)
 				break
 			}
@@ -37,7 +37,7 @@ func (h diskHost) identify(ctx context.Context, paths []string) (found []FoundDi
 	return found
 }
 
-func (d *FoundDisk) readIdentity(dir string) (err error) {
+func (d *Found) readIdentity(dir string) (err error) {
 	if d.DirOwner, err = chunkserver.ReadDir(dir); err != nil {
 		return err
 	}
@@ -45,9 +45,9 @@ func (d *FoundDisk) readIdentity(dir string) (err error) {
 	return err
 }
 
-// search searches the machine for the data of chunkservers: on the unused devices that ashlar has formatted, and in
+// Search searches the machine for the data of chunkservers: on the unused devices that ashlar has formatted, and in
 // the top two levels of the mounted disks.
-func (h diskHost) search(ctx context.Context) []FoundDisk {
+func (h Host) Search(ctx context.Context) []Found {
 	var paths []string
 	devices, _ := h.freeDevices(ctx) // the administrator can still name the disks
 	for _, d := range devices {
@@ -74,7 +74,7 @@ func (h diskHost) search(ctx context.Context) []FoundDisk {
 			paths = append(paths, dir)
 		}
 	}
-	return h.identify(ctx, paths)
+	return h.Identify(ctx, paths)
 }
 
 // dataDirs returns the mount point, or else its subdirectories, if they have the identity of a chunkserver. It returns
@@ -102,9 +102,9 @@ func dataDirs(m blockdev.Mount) []string {
 	}
 }
 
-// read calls f with a directory that shows a disk. A device must be one that ashlar has formatted. Unless it is
+// Read calls f with a directory that shows a disk. A device must be one that ashlar has formatted. Unless it is
 // mounted, it gets a read-only mount that is in no mount table, as from mountHidden.
-func (h diskHost) read(ctx context.Context, path string, replay bool, f func(dir string) error) error {
+func (h Host) Read(ctx context.Context, path string, replay bool, f func(dir string) error) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
@@ -112,7 +112,7 @@ func (h diskHost) read(ctx context.Context, path string, replay bool, f func(dir
 	if info.Mode().Type() != fs.ModeDevice {
 		return f(path)
 	}
-	d := PlannedDisk{Path: path}
+	d := Planned{Path: path}
 	if d.device, err = h.device(info); err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package setup
+package disks
 
 import (
 	"cmp"
@@ -18,32 +18,27 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/machine/systemd"
 )
 
-// The files disk*.go prepare the disks of chunkservers. Their invariants:
-//
-//  1. CheckDisks changes nothing. Identifying a disk can replay the log of its file system, as any mount does, and
-//     cryptsetup repairs one copy of a LUKS header from the other.
-//  2. A device is formatted only on request, and only if every probe has succeeded and found it unused and without a
-//     signature. The one exception is a format of our own that did not finish; see disk_format.go and disk_luks.go.
-//  3. Nothing else erases data.
-//  4. After an interruption at any point, CheckDisks and Apply with the same request finish the work.
-
-// diskHost is the machine whose disks are prepared. Tests use their own paths.
-type diskHost struct {
+// Host is the machine whose disks are prepared. Tests use their own paths.
+type Host struct {
 	sys             blockdev.System
 	fstab, crypttab string
 	// units holds the administrator's systemd units, which may mount file systems too.
 	units string
 	// mounts holds the mount points of formatted devices.
 	mounts string
-	// keys holds the passphrases of encrypted disks. source, unless it is nil, replaces those files for opening a disk.
-	keys   string
-	source passphraseSource
+	// keys holds the passphrases of encrypted disks.
+	keys string
+	// Source, unless it is nil, replaces the files in keys for opening a disk.
+	Source PassphraseSource
 }
 
-var thisHost = diskHost{fstab: "/etc/fstab", crypttab: "/etc/crypttab", units: "/etc/systemd/system", mounts: "/srv/ashlar", keys: "/etc/ashlar/keys"}
+// ThisHost returns the machine that the process runs on.
+func ThisHost() Host {
+	return Host{fstab: "/etc/fstab", crypttab: "/etc/crypttab", units: "/etc/systemd/system", mounts: "/srv/ashlar", keys: "/etc/ashlar/keys"}
+}
 
-// DiskRequest names the disks to add to a machine.
-type DiskRequest struct {
+// Request names the disks to add to a machine.
+type Request struct {
 	// Paths are directories and block devices.
 	Paths []string
 	// Format permits formatting blank devices.
@@ -64,15 +59,15 @@ type DiskRequest struct {
 	Systemd bool
 }
 
-func (r DiskRequest) encrypts() bool {
+func (r Request) encrypts() bool {
 	if r.Encrypt != nil {
 		return *r.Encrypt
 	}
 	return r.ClusterEncrypts
 }
 
-// PlannedDisk is a disk that has passed the checks.
-type PlannedDisk struct {
+// Planned is a disk that has passed the checks.
+type Planned struct {
 	machine.Disk
 	// Path is the name in the request.
 	Path string
@@ -80,7 +75,7 @@ type PlannedDisk struct {
 	Device string
 	// Format means that the device will be formatted.
 	Format bool
-	// Encrypted means that the device has, or will get, the encryption of disk_luks.go.
+	// Encrypted means that the device has, or will get, the encryption of luks.go.
 	Encrypted bool
 	// Known means that the machine already has the disk.
 	Known bool
@@ -92,7 +87,7 @@ type PlannedDisk struct {
 }
 
 // String says what Apply does with the disk.
-func (d PlannedDisk) String() string {
+func (d Planned) String() string {
 	text := "use " + d.Dir
 	switch {
 	case d.Format && d.Encrypted:
@@ -110,26 +105,24 @@ func (d PlannedDisk) String() string {
 	return text
 }
 
-// DiskPlan is the result of CheckDisks.
-type DiskPlan struct {
+// Plan is the result of Check.
+type Plan struct {
 	// Disks has an entry for each distinct disk of the request.
-	Disks []PlannedDisk
+	Disks []Planned
 	// Warnings are sentences about disks that work, but probably not as the administrator intends.
 	Warnings []string
 
-	host    diskHost
-	request DiskRequest
+	host    Host
+	request Request
 	mounts  blockdev.Mounts
 	fstab   fstab
 	// former is request.Former by path. No two of its disks, and none of the existing ones, share a number.
 	former map[string]machine.Disk
 }
 
-// CheckDisks checks the disks of a request, and assigns their numbers and directories. It changes nothing.
-func CheckDisks(ctx context.Context, r DiskRequest) (*DiskPlan, error) { return thisHost.check(ctx, r) }
-
-func (h diskHost) check(ctx context.Context, r DiskRequest) (_ *DiskPlan, err error) {
-	p := &DiskPlan{host: h, request: r}
+// Check checks the disks of a request, and assigns their numbers and directories. It changes nothing.
+func (h Host) Check(ctx context.Context, r Request) (_ *Plan, err error) {
+	p := &Plan{host: h, request: r}
 	if p.mounts, err = h.sys.Mounts(); err != nil {
 		return nil, fmt.Errorf("cannot list the mounted file systems: %w", err)
 	}
@@ -147,12 +140,12 @@ func (h diskHost) check(ctx context.Context, r DiskRequest) (_ *DiskPlan, err er
 }
 
 // reserveFormer sets p.former. A chunkserver that keeps its number keeps its ports, and does not seem to replace another.
-func (p *DiskPlan) reserveFormer(ctx context.Context) {
+func (p *Plan) reserveFormer(ctx context.Context) {
 	p.former = map[string]machine.Disk{}
 	if len(p.request.Former) == 0 {
 		return
 	}
-	for _, found := range p.host.identify(ctx, p.request.Paths) {
+	for _, found := range p.host.Identify(ctx, p.request.Paths) {
 		d := p.request.Former[uint64(found.ID)]
 		if p.taken(d.Number) {
 			d.Number = 0
@@ -164,7 +157,7 @@ func (p *DiskPlan) reserveFormer(ctx context.Context) {
 }
 
 // add plans one path, unless an earlier path names the same disk.
-func (p *DiskPlan) add(ctx context.Context, path string) error {
+func (p *Plan) add(ctx context.Context, path string) error {
 	if path == "" {
 		return errors.New("the name of a disk is empty: specify a directory or a block device")
 	}
@@ -172,7 +165,7 @@ func (p *DiskPlan) add(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	d := PlannedDisk{Path: path, Disk: p.former[path]}
+	d := Planned{Path: path, Disk: p.former[path]}
 	d.Pool = cmp.Or(p.request.Pool, d.Pool)
 	info, err := os.Stat(abs)
 	switch {
@@ -188,7 +181,7 @@ func (p *DiskPlan) add(ctx context.Context, path string) error {
 		if d.device, err = p.host.device(info); err != nil {
 			return fmt.Errorf("the kernel does not know the device %s: see ashlar machine disk list", path)
 		}
-		if slices.ContainsFunc(p.Disks, func(o PlannedDisk) bool { return o.device.Number == d.device.Number }) {
+		if slices.ContainsFunc(p.Disks, func(o Planned) bool { return o.device.Number == d.device.Number }) {
 			return nil
 		}
 		d.Device, d.location = d.device.Path, p.host.sys.Describe(d.device)
@@ -196,7 +189,7 @@ func (p *DiskPlan) add(ctx context.Context, path string) error {
 	default:
 		return fmt.Errorf("%s is neither a directory nor a block device: specify a directory on a mounted disk, or a device such as /dev/sdb", path)
 	}
-	if err != nil || slices.ContainsFunc(p.Disks, func(o PlannedDisk) bool { return p.sameDir(o.Dir, d.Dir) }) {
+	if err != nil || slices.ContainsFunc(p.Disks, func(o Planned) bool { return p.sameDir(o.Dir, d.Dir) }) {
 		return err
 	}
 	if err := p.checkEncryption(ctx, &d); err != nil {
@@ -214,13 +207,13 @@ func (p *DiskPlan) add(ctx context.Context, path string) error {
 }
 
 // device returns the device of a node. For the mapping of an encrypted disk, that is the disk.
-func (h diskHost) device(node fs.FileInfo) (blockdev.Device, error) {
+func (h Host) device(node fs.FileInfo) (blockdev.Device, error) {
 	d, err := h.sys.ByNumber(deviceNumber(node))
 	return h.outer(d), err
 }
 
 // recognize fills in d if the machine already has a disk in its directory.
-func (p *DiskPlan) recognize(d *PlannedDisk) {
+func (p *Plan) recognize(d *Planned) {
 	for _, e := range p.request.Existing {
 		if p.sameDir(e.Dir, d.Dir) {
 			d.Disk = e
@@ -230,20 +223,20 @@ func (p *DiskPlan) recognize(d *PlannedDisk) {
 }
 
 // place returns the file system of a directory and its path within it, which are the same through all links and mounts.
-func (p *DiskPlan) place(dir string) (fileSystem, path string) {
+func (p *Plan) place(dir string) (fileSystem, path string) {
 	dir = blockdev.Resolve(dir)
 	m := p.mounts.Of(dir)
 	return m.Number, filepath.Join("/", m.Root, strings.TrimPrefix(dir, m.Point))
 }
 
-func (p *DiskPlan) sameDir(a, b string) bool {
+func (p *Plan) sameDir(a, b string) bool {
 	fsA, pathA := p.place(a)
 	fsB, pathB := p.place(b)
 	return fsA == fsB && pathA == pathB
 }
 
 // freeNumber returns the lowest number that no disk has and that ok accepts.
-func (p *DiskPlan) freeNumber(ok func(int) bool) int {
+func (p *Plan) freeNumber(ok func(int) bool) int {
 	for n := 1; ; n++ {
 		if !p.taken(n) && ok(n) {
 			return n
@@ -251,17 +244,17 @@ func (p *DiskPlan) freeNumber(ok func(int) bool) int {
 	}
 }
 
-func (p *DiskPlan) taken(number int) bool {
+func (p *Plan) taken(number int) bool {
 	all := slices.AppendSeq(p.Config(), maps.Values(p.former))
 	return slices.ContainsFunc(all, func(d machine.Disk) bool { return d.Number == number })
 }
 
-func (h diskHost) mountPoint(number int) string {
+func (h Host) mountPoint(number int) string {
 	return filepath.Join(blockdev.Resolve(h.mounts), "disk-"+strconv.Itoa(number))
 }
 
 // mountNumber is the inverse of mountPoint. It returns 0 for any other directory.
-func (h diskHost) mountNumber(dir string) int {
+func (h Host) mountNumber(dir string) int {
 	n, _ := strconv.Atoi(strings.TrimPrefix(filepath.Base(dir), "disk-")) // 0 on error
 	if n <= 0 || dir != h.mountPoint(n) {
 		return 0
@@ -270,7 +263,7 @@ func (h diskHost) mountNumber(dir string) int {
 }
 
 // Config returns the machine's disks with the new ones.
-func (p *DiskPlan) Config() []machine.Disk {
+func (p *Plan) Config() []machine.Disk {
 	all := slices.Clone(p.request.Existing)
 	for _, d := range p.Disks {
 		if !d.Known {
@@ -280,7 +273,7 @@ func (p *DiskPlan) Config() []machine.Disk {
 	return all
 }
 
-func (p *DiskPlan) warn(format string, args ...any) {
+func (p *Plan) warn(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(p.Warnings, text) {
 		p.Warnings = append(p.Warnings, text)
 	}
@@ -288,7 +281,7 @@ func (p *DiskPlan) warn(format string, args ...any) {
 
 // Apply formats and mounts the devices, creates the directories, and gives them to a user. A uid of -1 keeps the owner.
 // All changes are durable when it returns. It may be called again after an error.
-func (p *DiskPlan) Apply(ctx context.Context, uid, gid int) error {
+func (p *Plan) Apply(ctx context.Context, uid, gid int) error {
 	for i := range p.Disks {
 		d := &p.Disks[i]
 		if d.Device != "" {

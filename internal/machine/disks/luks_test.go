@@ -1,4 +1,4 @@
-package setup
+package disks
 
 import (
 	"bytes"
@@ -25,16 +25,16 @@ func newLUKSLab(t *testing.T) (l *diskLab, d blockdev.Device, uuid string) {
 	if l == nil {
 		return nil, d, ""
 	}
-	info, err := os.Stat(l.loop("a"))
-	l.must(err)
+	info, err := os.Stat(l.Loop("a"))
+	l.Must(err)
 	d, err = l.device(info)
-	l.must(err)
-	l.source = derivedFrom(labDiskKey)
+	l.Must(err)
+	l.Source = DerivedFrom(labDiskKey)
 	undo := l.tool("cryptsetup", `$real "$@"; exit 1`)
 	_, err = l.formatEncrypted(t.Context(), d)
 	undo()
-	l.says(err, "exit status 1")
-	return l, d, strings.TrimSpace(l.sh("cryptsetup luksUUID %s", d.Path))
+	l.Says(err, "exit status 1")
+	return l, d, strings.TrimSpace(l.Sh("cryptsetup luksUUID %s", d.Path))
 }
 
 func TestEncryptedDiskIsNeverFormatted(t *testing.T) {
@@ -42,21 +42,21 @@ func TestEncryptedDiskIsNeverFormatted(t *testing.T) {
 	if l == nil {
 		return
 	}
-	l.sh("cryptsetup config --label %s %s", diskLabel, d.Path)
-	l.must(l.checkKeys(t.Context(), []string{d.Path, l.dir}))
-	l.source = nil // the key file
-	l.must(l.checkKeys(t.Context(), []string{d.Path}))
-	l.must(os.Remove(l.keyFile(uuid)))
+	l.Sh("cryptsetup config --label %s %s", diskLabel, d.Path)
+	l.Must(l.CheckKeys(t.Context(), []string{d.Path, l.Dir}))
+	l.Source = nil // the key file
+	l.Must(l.CheckKeys(t.Context(), []string{d.Path}))
+	l.Must(os.Remove(l.keyFile(uuid)))
 
 	for _, c := range []struct {
-		source passphraseSource
+		source PassphraseSource
 		why    string
-	}{{nil, "its key is missing"}, {derivedFrom(nil), "its key is missing"}, {derivedFrom(recoverykey.NewDiskKey()), "the key does not open it"}} {
-		l.source = c.source
+	}{{nil, "its key is missing"}, {DerivedFrom(nil), "its key is missing"}, {DerivedFrom(recoverykey.NewDiskKey()), "the key does not open it"}} {
+		l.Source = c.source
 		l.refuses(d.Path, c.why)
-		_, err := l.check(t.Context(), DiskRequest{Paths: []string{d.Path}})
-		for _, err := range []error{err, l.checkKeys(t.Context(), []string{d.Path})} {
-			l.says(err, c.why)
+		_, err := l.Check(t.Context(), Request{Paths: []string{d.Path}})
+		for _, err := range []error{err, l.CheckKeys(t.Context(), []string{d.Path})} {
+			l.Says(err, c.why)
 			if err != nil && regexp.MustCompile("format|wipefs|erase").MatchString(err.Error()) {
 				t.Errorf("an offer to destroy the disk: %v", err)
 			}
@@ -64,20 +64,20 @@ func TestEncryptedDiskIsNeverFormatted(t *testing.T) {
 	}
 
 	// One copy of the header is enough, even if the other one has the label of an unfinished disk.
-	l.sh("printf %s | dd of=%s bs=1 seek=24 conv=fsync status=none", unfinishedLabel, d.Path)
+	l.Sh("printf %s | dd of=%s bs=1 seek=24 conv=fsync status=none", unfinishedLabel, d.Path)
 	if c, err := l.probe(t.Context(), d); err != nil || c != (deviceContent{uuid: uuid, encrypted: true}) {
 		t.Errorf("with a torn header: %+v, %v", c, err)
 	}
-	l.sh("dd if=/dev/zero of=%s bs=4096 count=1 conv=fsync status=none", d.Path)
-	if !slices.Contains(l.unusedEncryptedDisks(t.Context()), d.Path) {
+	l.Sh("dd if=/dev/zero of=%s bs=4096 count=1 conv=fsync status=none", d.Path)
+	if !slices.Contains(l.UnusedEncryptedDisks(t.Context()), d.Path) {
 		t.Error("the disk is not found without its first header")
 	}
 	_, err := l.plan(nil, d.Path) // cryptsetup restores the first copy
-	l.says(err, "is an encrypted disk")
-	l.source = derivedFrom(labDiskKey)
-	l.must(l.checkKeys(t.Context(), []string{d.Path}))
+	l.Says(err, "is an encrypted disk")
+	l.Source = DerivedFrom(labDiskKey)
+	l.Must(l.CheckKeys(t.Context(), []string{d.Path}))
 
-	l.sh("printf x | cryptsetup luksFormat -q --pbkdf pbkdf2 --pbkdf-force-iterations 1000 --key-file - %s", d.Path)
+	l.Sh("printf x | cryptsetup luksFormat -q --pbkdf pbkdf2 --pbkdf-force-iterations 1000 --key-file - %s", d.Path)
 	l.refuses(d.Path, "has a signature (crypto_LUKS)")
 }
 
@@ -86,32 +86,32 @@ func TestInterruptedEncryption(t *testing.T) {
 	if l == nil {
 		return
 	}
-	dump := l.sh("cryptsetup luksDump %s", d.Path)
+	dump := l.Sh("cryptsetup luksDump %s", d.Path)
 	for _, want := range []string{"aes-xts-plain64", "512 [bytes]", "512 bits"} {
-		l.says(dump, want)
+		l.Says(dump, want)
 	}
-	l.says(l.sh("stat -c %%a %s %s", l.keys, l.keyFile(uuid)), "700\n400\n")
-	_, err := l.check(t.Context(), DiskRequest{Paths: []string{d.Path}})
-	l.says(err, "add --format")
+	l.Says(l.Sh("stat -c %%a %s %s", l.keys, l.keyFile(uuid)), "700\n400\n")
+	_, err := l.Check(t.Context(), Request{Paths: []string{d.Path}})
+	l.Says(err, "add --format")
 
 	// The next attempt needs no key of the first, and this one does not encrypt.
-	l.source = derivedFrom(nil)
+	l.Source = DerivedFrom(nil)
 	dir := l.add(nil, d.Path).Disks[0].Dir
-	if got := l.sh("wipefs -i -O TYPE %s; ls -A %s", d.Path, l.keys); got != "xfs\n" {
+	if got := l.Sh("wipefs -i -O TYPE %s; ls -A %s", d.Path, l.keys); got != "xfs\n" {
 		t.Errorf("signatures and keys: %q", got)
 	}
 
 	for path, why := range map[string]string{d.Path: "cannot be encrypted in place", dir: "on a disk that is not encrypted"} {
-		_, err = l.check(t.Context(), DiskRequest{Paths: []string{path}, Format: true, Encrypt: new(true)})
-		l.says(err, why)
-		p, err := l.check(t.Context(), DiskRequest{Paths: []string{path}, Format: true, ClusterEncrypts: true})
-		l.must(err)
-		l.says(p.Warnings, "is not encrypted, although")
+		_, err = l.Check(t.Context(), Request{Paths: []string{path}, Format: true, Encrypt: new(true)})
+		l.Says(err, why)
+		p, err := l.Check(t.Context(), Request{Paths: []string{path}, Format: true, ClusterEncrypts: true})
+		l.Must(err)
+		l.Says(p.Warnings, "is not encrypted, although")
 	}
 }
 
 func TestCrypttab(t *testing.T) {
-	h := diskHost{crypttab: t.TempDir() + "/crypttab", keys: "/keys"}
+	h := Host{crypttab: t.TempDir() + "/crypttab", keys: "/keys"}
 	uuid := newUUID()
 	other := "# " + mappingName(uuid) + "\nroot UUID=1 none luks"
 	if err := os.WriteFile(h.crypttab, []byte(other), 0o600); err != nil {

@@ -1,4 +1,4 @@
-package setup
+package disks
 
 import (
 	"bytes"
@@ -58,7 +58,7 @@ type deviceContent struct {
 }
 
 // probe returns the content of a device, or an *unusableError unless the device is unused and either blank or ours.
-func (h diskHost) probe(ctx context.Context, d blockdev.Device) (deviceContent, error) {
+func (h Host) probe(ctx context.Context, d blockdev.Device) (deviceContent, error) {
 	if mapping := h.inner(d); mapping.Number != d.Number {
 		return h.probeOpen(d, mapping)
 	}
@@ -75,7 +75,7 @@ func (h diskHost) probe(ctx context.Context, d blockdev.Device) (deviceContent, 
 }
 
 // probeOpen is probe for an encrypted disk that is open.
-func (h diskHost) probeOpen(d, mapping blockdev.Device) (deviceContent, error) {
+func (h Host) probeOpen(d, mapping blockdev.Device) (deviceContent, error) {
 	for _, check := range []func(blockdev.Device) error{h.checkUnclaimed, h.checkUnopened, checkExclusive} {
 		if err := check(mapping); err != nil {
 			return deviceContent{}, probeError(err)
@@ -92,7 +92,7 @@ func (h diskHost) probeOpen(d, mapping blockdev.Device) (deviceContent, error) {
 }
 
 // checkWhole refuses a blank partition if its disk is used as a whole. The kernel may still have a former partition table.
-func (h diskHost) checkWhole(ctx context.Context, partition blockdev.Device) error {
+func (h Host) checkWhole(ctx context.Context, partition blockdev.Device) error {
 	whole, err := h.sys.Device(partition.Parent)
 	if err != nil {
 		return err
@@ -134,12 +134,12 @@ func probeError(err error) error {
 }
 
 // isVolume reports whether a device is stored in an ashlar cluster. A chunkserver on it could end up waiting for itself.
-func (h diskHost) isVolume(d blockdev.Device) bool {
+func (h Host) isVolume(d blockdev.Device) bool {
 	return slices.ContainsFunc(h.sys.Below(d), func(b blockdev.Device) bool { return b.Vendor == volumeVendor })
 }
 
 // checkKind refuses devices that cannot be disks, whatever they hold.
-func (h diskHost) checkKind(d blockdev.Device) error {
+func (h Host) checkKind(d blockdev.Device) error {
 	switch {
 	case h.isVolume(d):
 		return unusable("use a local disk", "is an ashlar volume")
@@ -154,7 +154,7 @@ func (h diskHost) checkKind(d blockdev.Device) error {
 }
 
 // checkUnclaimed refuses a device that the kernel uses, under this name or another.
-func (h diskHost) checkUnclaimed(d blockdev.Device) error {
+func (h Host) checkUnclaimed(d blockdev.Device) error {
 	mounts, err1 := h.sys.Mounts()
 	all, err2 := h.sys.Devices()
 	if err := errors.Join(err1, err2); err != nil {
@@ -186,7 +186,7 @@ func (h diskHost) checkUnclaimed(d blockdev.Device) error {
 }
 
 // mountPoints returns where a device is mounted.
-func (h diskHost) mountPoints(mounts blockdev.Mounts, d blockdev.Device) (points []string) {
+func (h Host) mountPoints(mounts blockdev.Mounts, d blockdev.Device) (points []string) {
 	for _, m := range mounts {
 		if m.Number == d.Number || strings.HasPrefix(m.Number, "0:") && m.Source == d.Path {
 			points = append(points, m.Point)
@@ -196,7 +196,7 @@ func (h diskHost) mountPoints(mounts blockdev.Mounts, d blockdev.Device) (points
 }
 
 // checkUnopened refuses a device that a process has open. A virtual machine, for example, does not claim its disk.
-func (diskHost) checkUnopened(d blockdev.Device) error {
+func (Host) checkUnopened(d blockdev.Device) error {
 	processes, err := os.ReadDir("/proc")
 	if err != nil {
 		return err
@@ -245,7 +245,7 @@ func checkExclusive(d blockdev.Device) error {
 }
 
 // readContent searches a device for signatures.
-func (h diskHost) readContent(ctx context.Context, d blockdev.Device) (deviceContent, error) {
+func (h Host) readContent(ctx context.Context, d blockdev.Device) (deviceContent, error) {
 	f, err := openDevice(d, 0)
 	if err != nil {
 		return deviceContent{}, err
@@ -347,9 +347,9 @@ type Device struct {
 
 // FreeDevices returns the machine's block devices, and says which of them can be added. It leaves out those that ashlar
 // has mounted, and those without a medium.
-func FreeDevices(ctx context.Context) ([]Device, error) { return thisHost.freeDevices(ctx) }
+func FreeDevices(ctx context.Context) ([]Device, error) { return ThisHost().freeDevices(ctx) }
 
-func (h diskHost) freeDevices(ctx context.Context) ([]Device, error) {
+func (h Host) freeDevices(ctx context.Context) ([]Device, error) {
 	mounts, err1 := h.sys.Mounts()
 	all, err2 := h.sys.Devices()
 	if err := errors.Join(err1, err2); err != nil {

@@ -1,4 +1,4 @@
-package setup
+package disks
 
 import (
 	"bytes"
@@ -78,15 +78,15 @@ func uuidText(b []byte) string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
 }
 
-func (h diskHost) marker(uuid string) string { return filepath.Join(h.mounts, ".formatting-"+uuid) }
+func (h Host) marker(uuid string) string { return filepath.Join(h.mounts, ".formatting-"+uuid) }
 
-func (h diskHost) isFormatting(uuid string) bool {
+func (h Host) isFormatting(uuid string) bool {
 	_, err := os.Lstat(h.marker(uuid))
 	return err == nil
 }
 
 // ownMount returns the directory disk-N at which a device, or its mapping, is mounted, or "".
-func (h diskHost) ownMount(mounts blockdev.Mounts, d blockdev.Device) string {
+func (h Host) ownMount(mounts blockdev.Mounts, d blockdev.Device) string {
 	d = h.inner(d)
 	for _, point := range h.mountPoints(mounts, d) {
 		if h.mountNumber(point) != 0 && mounts.Of(point).Number == d.Number {
@@ -97,7 +97,7 @@ func (h diskHost) ownMount(mounts blockdev.Mounts, d blockdev.Device) string {
 }
 
 // examine is like probe, but also accepts a device that ashlar has mounted, and returns its mount point.
-func (h diskHost) examine(ctx context.Context, mounts blockdev.Mounts, d *PlannedDisk) (c deviceContent, mounted string, err error) {
+func (h Host) examine(ctx context.Context, mounts blockdev.Mounts, d *Planned) (c deviceContent, mounted string, err error) {
 	if point := h.ownMount(mounts, d.device); point != "" {
 		if uuid := mappingUUID(h.inner(d.device).Path); uuid != "" {
 			return deviceContent{uuid: uuid, encrypted: true}, point, nil
@@ -138,7 +138,7 @@ func retryWhileBusy(probe func() (deviceContent, error)) (deviceContent, error) 
 const busyMax = time.Second
 
 // checkDevice checks the device of d, and chooses its mount point.
-func (p *DiskPlan) checkDevice(ctx context.Context, d *PlannedDisk) error {
+func (p *Plan) checkDevice(ctx context.Context, d *Planned) error {
 	c, mounted, err := p.host.examine(ctx, p.mounts, d)
 	if err != nil {
 		return err
@@ -192,7 +192,7 @@ func (p *DiskPlan) checkDevice(ctx context.Context, d *PlannedDisk) error {
 }
 
 // vacant reports whether nothing claims the mount point with a number, and a mount there would hide nothing.
-func (p *DiskPlan) vacant(number int) bool {
+func (p *Plan) vacant(number int) bool {
 	point := p.host.mountPoint(number)
 	if _, listed := p.fstab.at(point); listed || p.mounts.Of(point).Point == point {
 		return false
@@ -238,7 +238,7 @@ func mountHidden(device string, replay bool) (dir string, release func(), err er
 }
 
 // applyDevice formats and mounts the device of d. It probes the device again, because much time may have passed.
-func (p *DiskPlan) applyDevice(ctx context.Context, d *PlannedDisk) error {
+func (p *Plan) applyDevice(ctx context.Context, d *Planned) error {
 	h := p.host
 	now, err := h.sys.ByNumber(d.device.Number)
 	before := d.location
@@ -287,7 +287,7 @@ func (p *DiskPlan) applyDevice(ctx context.Context, d *PlannedDisk) error {
 }
 
 // format formats a device that is blank, or that has the content c of an interrupted attempt. It returns the UUID.
-func (h diskHost) format(ctx context.Context, d *PlannedDisk, c deviceContent) (uuid string, err error) {
+func (h Host) format(ctx context.Context, d *Planned, c deviceContent) (uuid string, err error) {
 	if c.encrypted {
 		if err := h.detach(ctx, c.unfinished); err != nil {
 			return "", err
@@ -327,7 +327,7 @@ func syncDevice(d blockdev.Device) error {
 
 // mark durably creates the marker for a blank device. It removes those of earlier attempts on that device, which were
 // interrupted before they wrote a superblock.
-func (h diskHost) mark(uuid string, d blockdev.Device) error {
+func (h Host) mark(uuid string, d blockdev.Device) error {
 	if err := makeDiskDir(h.mounts); err != nil {
 		return err
 	}
@@ -341,7 +341,7 @@ func (h diskHost) mark(uuid string, d blockdev.Device) error {
 }
 
 // unmark durably removes the marker of a file system, if there is one.
-func (h diskHost) unmark(uuid string) error {
+func (h Host) unmark(uuid string) error {
 	if err := os.Remove(h.marker(uuid)); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
@@ -352,7 +352,7 @@ func (h diskHost) unmark(uuid string) error {
 
 // mount mounts the file system of d, which is on device, unless its content is refused. The mount point belongs to root, so the service cannot
 // write to it while the disk is missing.
-func (p *DiskPlan) mount(d *PlannedDisk, device string) error {
+func (p *Plan) mount(d *Planned, device string) error {
 	if err := makeDiskDir(d.Dir); err != nil {
 		return err
 	}
@@ -366,9 +366,9 @@ func (p *DiskPlan) mount(d *PlannedDisk, device string) error {
 	return nil
 }
 
-// release unmounts the directory of a stopped chunkserver and removes its line from fstab, if ashlar has mounted it. An
+// Release unmounts the directory of a stopped chunkserver and removes its line from fstab, if ashlar has mounted it. An
 // encrypted disk is closed, and its key file is deleted. It erases nothing, and works if the disk has failed or is missing.
-func (h diskHost) release(ctx context.Context, dir string) error {
+func (h Host) Release(ctx context.Context, dir string) error {
 	t, err := readFstab(h.fstab)
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-package setup
+package disks
 
 import (
 	"errors"
@@ -76,7 +76,7 @@ func (t fstab) missing(dir string, m blockdev.Mount) string {
 }
 
 // addToFstab makes the machine mount a file system at boot, unless a line already does.
-func (h diskHost) addToFstab(uuid, source, point string) error {
+func (h Host) addToFstab(uuid, source, point string) error {
 	t, err := readFstab(h.fstab)
 	if err != nil {
 		return err
@@ -92,7 +92,7 @@ func (h diskHost) addToFstab(uuid, source, point string) error {
 }
 
 // dropFromFstab removes the line that ashlar has written for a mount point, and the empty directory.
-func (h diskHost) dropFromFstab(point string) error {
+func (h Host) dropFromFstab(point string) error {
 	t, err := readFstab(h.fstab)
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func (h diskHost) dropFromFstab(point string) error {
 }
 
 // writeFstab replaces the file atomically and durably, and keeps its owner and mode.
-func (h diskHost) writeFstab(t fstab) error {
+func (h Host) writeFstab(t fstab) error {
 	var text []byte
 	for _, l := range t {
 		text = append(text, l.text...)
@@ -117,7 +117,7 @@ func (h diskHost) writeFstab(t fstab) error {
 }
 
 // hasMountUnit reports whether a systemd unit mounts a file system at point.
-func (h diskHost) hasMountUnit(point string) bool {
+func (h Host) hasMountUnit(point string) bool {
 	units, _ := filepath.Glob(filepath.Join(h.units, "*.mount")) // the pattern is valid
 	return slices.ContainsFunc(units, func(unit string) bool {
 		text, _ := os.ReadFile(unit) // an unreadable unit only causes a warning

@@ -1,4 +1,4 @@
-package setup
+package disks
 
 import (
 	"bytes"
@@ -20,7 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 )
 
-// An encrypted disk has LUKS2 below XFS. It is made in these steps, in place of steps 1 to 3 of disk_format.go:
+// An encrypted disk has LUKS2 below XFS. It is made in these steps, in place of steps 1 to 3 of format.go:
 //
 //  1. The passphrase is stored in a key file, named after a random UUID.
 //  2. cryptsetup writes a header with that UUID and the label unfinishedLabel, and opens the device as ashlar-UUID.
@@ -105,7 +105,7 @@ func mappingUUID(path string) string {
 func mappingName(uuid string) string { return filepath.Base(mappingPrefix + uuid) }
 
 // inner returns the mapping of an encrypted device that is open, and otherwise the device itself.
-func (h diskHost) inner(d blockdev.Device) blockdev.Device {
+func (h Host) inner(d blockdev.Device) blockdev.Device {
 	now, _ := h.sys.Device(d.Name) // a device that is gone has no holders
 	for _, name := range now.Holders {
 		if holder, err := h.sys.Device(name); err == nil && mappingUUID(holder.Path) != "" {
@@ -116,7 +116,7 @@ func (h diskHost) inner(d blockdev.Device) blockdev.Device {
 }
 
 // outer is the inverse of inner.
-func (h diskHost) outer(d blockdev.Device) blockdev.Device {
+func (h Host) outer(d blockdev.Device) blockdev.Device {
 	if mappingUUID(d.Path) == "" || len(d.Members) != 1 {
 		return d
 	}
@@ -134,7 +134,7 @@ func cryptsetup(ctx context.Context, passphrase string, args ...string) error {
 }
 
 // checkCryptsetup returns an error unless this machine can open encrypted disks, now and at boot.
-func (p *DiskPlan) checkCryptsetup() error {
+func (p *Plan) checkCryptsetup() error {
 	if _, err := findTool("cryptsetup", "cryptsetup"); err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func (p *DiskPlan) checkCryptsetup() error {
 }
 
 // checkEncryption checks that a disk is encrypted if the request demands it, and that the encryption protects it.
-func (p *DiskPlan) checkEncryption(ctx context.Context, d *PlannedDisk) error {
+func (p *Plan) checkEncryption(ctx context.Context, d *Planned) error {
 	h := p.host
 	device := d.device
 	if d.Device == "" {
@@ -189,10 +189,10 @@ func (p *DiskPlan) checkEncryption(ctx context.Context, d *PlannedDisk) error {
 }
 
 // keyFile returns the file with the passphrase of a disk.
-func (h diskHost) keyFile(uuid string) string { return filepath.Join(h.keys, uuid) }
+func (h Host) keyFile(uuid string) string { return filepath.Join(h.keys, uuid) }
 
 // storeKey durably writes a file in the directory of the keys, which only root can read.
-func (h diskHost) storeKey(file string, key []byte) error {
+func (h Host) storeKey(file string, key []byte) error {
 	if err := atomicfile.MakeDir(filepath.Dir(h.keys)); err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func (h diskHost) storeKey(file string, key []byte) error {
 }
 
 // testedPassphrase returns the passphrase of an encrypted device, if it opens it.
-func (h diskHost) testedPassphrase(ctx context.Context, d blockdev.Device, uuid string) (string, error) {
+func (h Host) testedPassphrase(ctx context.Context, d blockdev.Device, uuid string) (string, error) {
 	passphrase, err := h.passphrase(ctx, uuid)
 	if err != nil {
 		return "", fmt.Errorf("%s is an encrypted disk, and its key is missing: %w", d.Path, err)
@@ -223,7 +223,7 @@ func (h diskHost) testedPassphrase(ctx context.Context, d blockdev.Device, uuid 
 }
 
 // openMapping opens an encrypted device unless it is open, and returns its mapping.
-func (h diskHost) openMapping(ctx context.Context, d blockdev.Device, uuid, passphrase string) (blockdev.Device, error) {
+func (h Host) openMapping(ctx context.Context, d blockdev.Device, uuid, passphrase string) (blockdev.Device, error) {
 	if mapping := h.inner(d); mappingUUID(mapping.Path) == uuid {
 		return mapping, nil
 	}
@@ -241,7 +241,7 @@ func (h diskHost) openMapping(ctx context.Context, d blockdev.Device, uuid, pass
 }
 
 // closeMapping closes an encrypted device, if it is open.
-func (h diskHost) closeMapping(ctx context.Context, uuid string) error {
+func (h Host) closeMapping(ctx context.Context, uuid string) error {
 	if !h.isOpen(uuid) {
 		return nil
 	}
@@ -252,14 +252,14 @@ func (h diskHost) closeMapping(ctx context.Context, uuid string) error {
 	return nil
 }
 
-func (h diskHost) isOpen(uuid string) bool {
+func (h Host) isOpen(uuid string) bool {
 	all, err := h.sys.Devices()
 	return err != nil || slices.ContainsFunc(all, func(d blockdev.Device) bool { return d.Path == mappingPrefix+uuid })
 }
 
 // withFileSystem calls f with the path of the device that has the file system of d. It leaves an encrypted device closed
 // if it was.
-func (h diskHost) withFileSystem(ctx context.Context, d blockdev.Device, c deviceContent, f func(device string) error) error {
+func (h Host) withFileSystem(ctx context.Context, d blockdev.Device, c deviceContent, f func(device string) error) error {
 	if !c.encrypted || h.inner(d).Number != d.Number {
 		return f(h.inner(d).Path)
 	}
@@ -276,7 +276,7 @@ func (h diskHost) withFileSystem(ctx context.Context, d blockdev.Device, c devic
 }
 
 // formatEncrypted takes steps 1 to 3 on a blank device.
-func (h diskHost) formatEncrypted(ctx context.Context, d blockdev.Device) (uuid string, err error) {
+func (h Host) formatEncrypted(ctx context.Context, d blockdev.Device) (uuid string, err error) {
 	uuid = newUUID()
 	passphrase, err := h.passphrase(ctx, uuid)
 	if err != nil {
@@ -314,7 +314,7 @@ func logicalSector(d blockdev.Device) (int, error) {
 }
 
 // attach opens an encrypted device for good, takes step 4, and returns the path to mount.
-func (h diskHost) attach(ctx context.Context, d blockdev.Device, uuid string) (string, error) {
+func (h Host) attach(ctx context.Context, d blockdev.Device, uuid string) (string, error) {
 	passphrase, err := h.testedPassphrase(ctx, d, uuid)
 	if err != nil {
 		return "", err
@@ -341,7 +341,7 @@ func (h diskHost) attach(ctx context.Context, d blockdev.Device, uuid string) (s
 }
 
 // setCrypttab makes the machine open a disk at boot, or no longer. It keeps a line that the administrator has edited.
-func (h diskHost) setCrypttab(uuid string, open bool) error {
+func (h Host) setCrypttab(uuid string, open bool) error {
 	file := blockdev.Resolve(h.crypttab)
 	text, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -366,7 +366,7 @@ func (h diskHost) setCrypttab(uuid string, open bool) error {
 }
 
 // detach closes an encrypted disk that is not mounted, and removes its line from crypttab and its key file.
-func (h diskHost) detach(ctx context.Context, uuid string) error {
+func (h Host) detach(ctx context.Context, uuid string) error {
 	if err := h.closeMapping(ctx, uuid); err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package setup
+package disks
 
 import (
 	"errors"
@@ -34,8 +34,8 @@ func openDiskDir(dir string) (*os.File, error) {
 // descriptorPath returns a path that leads to an open file, whatever becomes of its name.
 func descriptorPath(f *os.File) string { return fmt.Sprintf("/proc/self/fd/%d", f.Fd()) }
 
-// eraseDisk deletes the data in a directory if expendable accepts its present owner.
-func eraseDisk(dir string, expendable func(chunkserver.DirOwner) bool) error {
+// Erase deletes the data in a directory if expendable accepts its present owner.
+func Erase(dir string, expendable func(chunkserver.DirOwner) bool) error {
 	f, err := openDiskDir(dir)
 	if err != nil {
 		return err

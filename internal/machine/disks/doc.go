@@ -1,0 +1,22 @@
+// Package disks finds, checks, formats, encrypts and mounts the disks of a machine's chunkservers. Host.Check turns a
+// Request into a Plan, and Plan.Apply carries it out. The package neither calls the cluster nor controls the machine's
+// service: the commands in package setup do.
+//
+// Invariants:
+//
+//  1. Check changes nothing. Identifying a disk can replay the log of its file system, as any mount does, and
+//     cryptsetup repairs one copy of a LUKS header from the other.
+//  2. A device is formatted only on request, and only if every probe has succeeded and found it unused and without a
+//     signature. The one exception is a format of our own that did not finish; see format.go and luks.go.
+//  3. Nothing else erases data, except Erase, whose caller names the owner. ForgetKeys wipes only disks without data.
+//  4. After an interruption at any point, Check and Apply with the same request finish the work.
+//
+// The files:
+//
+//	plan.go             the request and the plan; the numbers of disks
+//	dir.go probe.go     whether a directory or a device can be used
+//	format.go fstab.go  formatting and mounting a device, also at boot
+//	luks.go keys.go     encryption; passphrases and key files
+//	owner.go            changing a directory that the service's user owns
+//	find.go state.go    searching for the data of chunkservers; the state of a disk that the machine has
+package disks

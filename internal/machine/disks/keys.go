@@ -1,0 +1,183 @@
+package disks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
+	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
+)
+
+// PassphraseSource returns the passphrase of the disk with a LUKS UUID.
+type PassphraseSource func(ctx context.Context, uuid string) (string, error)
+
+var errNoKey = errors.New(`add the disk to a machine of its cluster with "ashlar machine disk add", join that cluster with "ashlar setup --join TOKEN" ` +
+	`or, if none of its machines is left, run "ashlar setup --recover" with --recovery-key-file FILE`)
+
+// passphrase asks the source of the host, or else reads the key file.
+func (h Host) passphrase(ctx context.Context, uuid string) (string, error) {
+	if h.Source != nil {
+		return h.Source(ctx, uuid)
+	}
+	text, err := os.ReadFile(h.keyFile(uuid))
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", errNoKey
+	}
+	return string(text), err
+}
+
+// DerivedFrom returns the source for a disk key, which may be nil.
+func DerivedFrom(key []byte) PassphraseSource {
+	return func(_ context.Context, uuid string) (string, error) {
+		if key == nil {
+			return "", errNoKey
+		}
+		return recoverykey.DiskPassphrase(key, uuid), nil
+	}
+}
+
+// pendingKeyFile holds the disk key during a setup that creates or recovers a cluster.
+func (h Host) pendingKeyFile() string { return filepath.Join(h.keys, "cluster") }
+
+// PendingKey returns the disk key that SetPendingKey has stored, or nil.
+func (h Host) PendingKey() ([]byte, error) {
+	key, err := os.ReadFile(h.pendingKeyFile())
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err == nil && len(key) != recoverykey.DiskKeySize:
+		return nil, fmt.Errorf(`%s is damaged: undo the setup with "ashlar setup --reset", and run it again`, h.pendingKeyFile())
+	}
+	return key, err
+}
+
+// SetPendingKey stores a disk key until the cluster has it. nil removes it.
+func (h Host) SetPendingKey(key []byte) error {
+	if key == nil {
+		return atomicfile.Remove(h.pendingKeyFile())
+	}
+	return h.storeKey(h.pendingKeyFile(), key)
+}
+
+// NeedsNewKey reports whether the request asks for encryption in a cluster without a disk key.
+func (p *Plan) NeedsNewKey() bool {
+	return len(p.Disks) > 0 && p.request.encrypts() && !p.request.ClusterEncrypts
+}
+
+// encryptedDisk returns the device at a path and its UUID, if it is an encrypted disk that may hold data.
+func (h Host) encryptedDisk(path string) (d blockdev.Device, uuid string) {
+	info, err := os.Stat(path)
+	if err != nil || info.Mode().Type() != fs.ModeDevice {
+		return d, ""
+	}
+	d, err = h.device(info)
+	if err != nil || h.checkKind(d) != nil {
+		return d, ""
+	}
+	header, _ := readLUKSHeader(d) // Check reports an unreadable device
+	return d, header.content().uuid
+}
+
+// CheckKeys returns an error if one of the paths is an encrypted disk that cannot be opened. Without this check, such a
+// disk would seem to have no data.
+func (h Host) CheckKeys(ctx context.Context, paths []string) error {
+	for _, path := range paths {
+		if d, uuid := h.encryptedDisk(path); uuid != "" {
+			if _, err := h.testedPassphrase(ctx, d, uuid); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// EncryptedDisks returns those of the paths that are encrypted disks.
+func (h Host) EncryptedDisks(paths []string) []string {
+	return slices.DeleteFunc(slices.Clone(paths), func(path string) bool {
+		_, uuid := h.encryptedDisk(path)
+		return uuid == ""
+	})
+}
+
+// UnusedEncryptedDisks returns the paths of the machine's encrypted disks that are not mounted.
+func (h Host) UnusedEncryptedDisks(ctx context.Context) (paths []string) {
+	devices, _ := h.freeDevices(ctx) // the administrator can still name the disks
+	for _, d := range devices {
+		if d.Encrypted {
+			paths = append(paths, d.Path)
+		}
+	}
+	return paths
+}
+
+// ForgetKeys closes the machine's encrypted disks, and deletes their keys. It makes those without data blank, because their
+// cluster may no longer exist. It returns the devices that keep their data.
+func (h Host) ForgetKeys(ctx context.Context) (kept []string, err error) {
+	files, err := os.ReadDir(h.keys)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	devices, err2 := h.sys.Devices()
+	t, err3 := readFstab(h.fstab)
+	if err := errors.Join(err, err2, err3); err != nil {
+		return nil, err
+	}
+	for _, device := range devices {
+		d, uuid := h.encryptedDisk(device.Path)
+		if d.Number != device.Number || !slices.ContainsFunc(files, func(f fs.DirEntry) bool { return f.Name() == uuid }) {
+			continue
+		}
+		if h.Read(ctx, d.Path, true, checkNoFiles) != nil {
+			kept = append(kept, d.Path)
+		} else if err := wipe(ctx, d); err != nil {
+			return nil, err
+		}
+	}
+	for _, f := range files {
+		uuid := f.Name()
+		if !recoverykey.ValidDiskUUID(uuid) {
+			continue
+		}
+		if err := h.forgetDisk(ctx, t, uuid); err != nil {
+			return nil, err
+		}
+	}
+	return kept, h.SetPendingKey(nil)
+}
+
+// forgetDisk undoes whichever of its steps Apply has taken to mount an encrypted disk. The key file goes last, so that an
+// interrupted reset finds the disk again.
+func (h Host) forgetDisk(ctx context.Context, t fstab, uuid string) error {
+	mounts, err := h.sys.Mounts()
+	if err != nil {
+		return err
+	}
+	for _, m := range mounts {
+		if mappingUUID(m.Source) == uuid && h.mountNumber(m.Point) != 0 {
+			if err := unmount(m.Point); err != nil {
+				return err
+			}
+		}
+	}
+	if line, listed := t.of(uuid); listed {
+		if err := h.dropFromFstab(line.point); err != nil {
+			return err
+		}
+	}
+	return h.detach(ctx, uuid)
+}
+
+// checkNoFiles returns an error unless a directory is empty, apart from what a chunkserver creates before it registers.
+func checkNoFiles(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if slices.ContainsFunc(entries, holdsContent) {
+		return fs.ErrExist
+	}
+	return err
+}
