@@ -127,7 +127,9 @@ func (c *Config) validatePorts(specs []*spec) error {
 func overlap(a, b string) bool {
 	hostA, portA, _ := net.SplitHostPort(a)
 	hostB, portB, _ := net.SplitHostPort(b)
-	return portA == portB && portA != "0" && (hostA == hostB || configs.Wildcard(a) || configs.Wildcard(b))
+	samePort := portA == portB && portA != "0"
+	sameHost := hostA == hostB || configs.Wildcard(a) || configs.Wildcard(b)
+	return samePort && sameHost
 }
 
 // sets reports whether overrides have a key such as "scrub.interval".

@@ -180,7 +180,8 @@ func (inv *invocation) planUpgrade(ctx context.Context) (plan *metav1.UpgradePla
 		defer cancel()
 		plan, err = inv.Admin.PlanUpgrade(ask, &metav1.PlanUpgradeRequest{})
 		pending := slices.ContainsFunc(plan.GetMachines(), func(m *metav1.UpgradeMachine) bool { return m.GetState() != apistate.UpgradeMachineDone })
-		return pending && len(plan.GetObstacles()) == 0 || len(plan.GetMachines()) == 0 || time.Now().After(until), err
+		canStart := pending && len(plan.GetObstacles()) == 0
+		return canStart || len(plan.GetMachines()) == 0 || time.Now().After(until), err
 	})
 	return plan, asCallError(err)
 }

@@ -146,7 +146,10 @@ func (w *caller) explain(err error, addresses []string) error {
 		return &callError{fmt.Sprintf("%s\nThe token is from the context %q. To use this machine's certificate instead, specify --identity-dir DIR.",
 			st.Message(), w.context), err}
 	}
-	if w.ifMoved == "" && !w.knowsNoCluster || st.Code() != codes.DeadlineExceeded && st.Code() != codes.Unavailable || len(st.Details()) > 0 || errors.As(err, new(*callError)) {
+	hasAdvice := w.ifMoved != "" || w.knowsNoCluster
+	unreachable := st.Code() == codes.DeadlineExceeded || st.Code() == codes.Unavailable
+	explained := len(st.Details()) > 0 || errors.As(err, new(*callError))
+	if !hasAdvice || !unreachable || explained {
 		return err
 	}
 	if w.knowsNoCluster {

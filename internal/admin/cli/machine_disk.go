@@ -71,7 +71,8 @@ type localDiskOut struct {
 func newLocalDiskOut(cfg *machine.Config, d machine.Disk, disk disks.State, service *machine.State, cluster *metav1.ClusterStatusReply) localDiskOut {
 	c := setup.ChunkserverOfDisk(cluster, cfg, d, uint64(disk.Owner.ID))
 	l := disk.Location
-	if disk.Owner.ID == 0 && c.GetLocation() != nil && (disk.Err != nil && l.Device == "" || disk.Err == nil) {
+	failingDevice := disk.Err != nil && l.Device != "" // it is still there, so its own location is current
+	if disk.Owner.ID == 0 && c.GetLocation() != nil && !failingDevice {
 		l = blockdev.Location{Device: c.GetLocation().GetDevice(), Encrypted: c.GetLocation().GetEncrypted()} // where the disk was
 		for _, drive := range c.GetLocation().GetDrives() {
 			l.Drives = append(l.Drives, blockdev.Drive{Model: drive.GetModel(), Serial: drive.GetSerial()})

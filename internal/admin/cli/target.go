@@ -130,7 +130,8 @@ func (o *targetOut) absentHosts() []string {
 	var absent []string
 	for _, i := range o.Initiators {
 		loggedIn := slices.ContainsFunc(o.Sessions, func(s sessionOut) bool { return s.Initiator == i.Name })
-		if len(o.Sessions) > 0 && !loggedIn && i.Name != "*" && (o.Name != "" || i.Host != "") {
+		inGroup := i.Name != "*" && (o.Name != "" || i.Host != "")
+		if len(o.Sessions) > 0 && inGroup && !loggedIn {
 			absent = append(absent, cmp.Or(i.Host, i.Name))
 		}
 	}

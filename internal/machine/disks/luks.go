@@ -66,7 +66,9 @@ func parseLUKSHeader(b []byte) (h luksHeader) {
 		}
 		label := text(header[24:72])
 		uuid := text(header[168:208])
-		if label != diskLabel && label != unfinishedLabel || !recoverykey.ValidDiskUUID(uuid) || h.uuid != "" && h.uuid != uuid {
+		ours := (label == diskLabel || label == unfinishedLabel) && recoverykey.ValidDiskUUID(uuid)
+		copiesDiffer := h.uuid != "" && h.uuid != uuid
+		if !ours || copiesDiffer {
 			return luksHeader{}
 		}
 		h.uuid = uuid

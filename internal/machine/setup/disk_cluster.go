@@ -90,10 +90,14 @@ func ChunkserverOfDisk(r *metav1.ClusterStatusReply, cfg *machine.Config, d mach
 	dir := blockdev.Location{Dir: d.Dir}.Clean().Dir
 	ports := diskPorts(cfg, d)
 	for _, c := range slices.Backward(r.GetChunkservers()) { // the newest first
-		// A chunkserver that is down may have the machine's former address. One without a certificate has the host name.
-		address := len(ports) > 0 && c.GetAddress() == ports[0].Address || d.Overrides["advertise"] == c.GetAddress()
+		if id != 0 && id != c.GetId() {
+			continue
+		}
+		sameAddress := len(ports) > 0 && c.GetAddress() == ports[0].Address || d.Overrides["advertise"] == c.GetAddress()
 		l := c.GetLocation()
-		if (id == 0 || id == c.GetId()) && (l == nil && address || l.GetDir() == dir && (address || l.GetMachine() == cfg.Name)) {
+		// A chunkserver that is down may have the machine's former address. One without a certificate has the host name.
+		sameMachine := sameAddress || l.GetMachine() == cfg.Name
+		if (l == nil && sameAddress) || (l.GetDir() == dir && sameMachine) {
 			return c
 		}
 	}

@@ -137,8 +137,11 @@ func (r *run) checkReset(ctx context.Context, cfg *machine.Config) (erase bool, 
 	})
 	// The journal alone proves nothing: a machine works with it, and may lose its certificate much later. A machine that
 	// joins gets its certificate before machine.yaml.
-	if id.Machine().ID == "" && r.journal != nil && (r.current == nil || !r.journal.Join && !used && len(id.State().GetClusterId()) == 0) {
-		return false, nil
+	if id.Machine().ID == "" && r.journal != nil {
+		neverFounded := !r.journal.Join && !used && len(id.State().GetClusterId()) == 0
+		if r.current == nil || neverFounded {
+			return false, nil
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()

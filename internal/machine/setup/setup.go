@@ -82,7 +82,7 @@ func (r *run) dispatch(ctx context.Context) error {
 		return r.recoverCluster(ctx)
 	case j != nil && !j.Join && r.Token != nil:
 		return errors.New(`this machine has begun to create a cluster of its own: undo that with "ashlar setup --reset", then run this command again`)
-	case j != nil && r.current == nil && (j.Join && r.Token == nil || !j.Join && len(r.Disks) == 0 && r.Ask == nil):
+	case j != nil && r.current == nil && !r.canContinue(j):
 		return fmt.Errorf(`the setup of this machine is unfinished: run "%s" again, or undo it with "ashlar setup --reset"`, j.Command)
 	case r.current != nil && (r.Token == nil || r.isMember(ctx, r.current)):
 		return r.revisit(ctx)
@@ -96,6 +96,15 @@ func (r *run) dispatch(ctx context.Context) error {
 		return r.unfinished(err)
 	}
 	return r.unfinished(r.finish(ctx, p.cfg))
+}
+
+// canContinue reports whether the command has what an unfinished setup needs: the token to join a cluster, or a way to
+// learn the disks of a new one.
+func (r *run) canContinue(j *journal) bool {
+	if j.Join {
+		return r.Token != nil
+	}
+	return len(r.Disks) > 0 || r.Ask != nil
 }
 
 // unfinished adds the next step to an error that leaves the setup unfinished.
