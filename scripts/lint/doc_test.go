@@ -1,6 +1,7 @@
 // Package lint checks the repository's own rules.
 //
-//	imports_test.go        which package may import which
+//	layers_test.go         the order of the folders
+//	imports_test.go        stricter rules for the imports of single packages
 //	purity_test.go         pure packages use no clock, timer or goroutine
 //	shape_test.go          package comments and names, init functions, function and file length, open notes, local paths
 //	dependencies_test.go   go.mod against docs/dependencies.md

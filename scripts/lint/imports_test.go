@@ -28,7 +28,10 @@ var general = []string{"internal/base/format", "internal/base/wait"}
 // sessionState has the messages of a gateway's handover. Each package that has such state fills in its own.
 const sessionState = "gateway/internal/sessionstate"
 
-// table is the import direction of the whole repository. To let a package import more, edit its row and
+// belowDaemons is what every daemon may import of the lower layers.
+var belowDaemons = []string{"internal/base/...", "api/...", "storage/...", "configs", "internal/control/..."}
+
+// table has the rules that are stricter than the order of the layers. To let a package import more, edit its row and
 // say why in the commit.
 var table = []rule{
 	{from: "storage/layout", inside: none, only: "std", ban: noIO, why: "layout is arithmetic"},
@@ -42,9 +45,8 @@ var table = []rule{
 	{from: "storage/protofield", inside: none, ban: noIO, why: "a codec"},
 	{from: "storage/chunkwire", inside: []string{"storage/layout", "storage/protofield", "storage/stream"}, ban: noIO, why: "a codec"},
 	{from: "internal/base/atomicfile", inside: none, only: "std", why: "it writes files, for daemons and commands alike"},
-	{from: "internal/base/blockdev", inside: none, why: "it reads sysfs, for daemons and commands alike"},
 	{
-		from: "internal/backup/bucket", inside: []string{"internal/base/action", "internal/base/blockdev", "internal/base/network"}, ban: []string{"github.com/aws/aws-sdk-go-v2/config"},
+		from: "internal/backup/bucket", inside: []string{"internal/base/..."}, ban: []string{"github.com/aws/aws-sdk-go-v2/config"},
 		why: "a bucket uses only the settings and credentials that it is given",
 	},
 	{from: "internal/backup/backuporder", inside: none, only: "std", ban: noIO, why: "an order of ids and times"},
@@ -68,7 +70,6 @@ var table = []rule{
 		ban:    []string{"google.golang.org/grpc"}, why: "streams know no batch",
 	},
 	{from: "storage/linearizability", inside: none, ban: noIO, why: "answers are judged by their text"},
-	{from: "storage/...", inside: []string{"storage/...", "api/...", "internal/base/action", "internal/base/iolock", "internal/base/network", "internal/base/payload"}, why: "the library never knows a daemon"},
 
 	{from: "gateway/internal/iscsi/pdu", inside: none, only: "std", ban: noIO, why: "pdu is a codec"},
 	{
@@ -124,7 +125,7 @@ var table = []rule{
 		from: "gateway/internal/...", except: []string{"gateway/internal/volumes"}, ban: []string{module + "/storage/volume"},
 		why: "only package volumes joins SCSI to storage/volume",
 	},
-	{from: "gateway/...", inside: []string{"gateway/...", "storage/...", "api/...", "configs", "internal/control/apistate", "internal/control/naa", "internal/base/network"}, why: "daemons meet through api/"},
+	{from: "gateway/...", inside: append([]string{"gateway/..."}, belowDaemons...), why: "daemons meet through api/"},
 
 	{from: "chunkserver/internal/copyset", ban: noIO, why: "copyset is pure"},
 	{
@@ -170,36 +171,26 @@ var table = []rule{
 		ban:  []string{module + "/chunkserver/internal/sim/hosts/nemesis", module + "/chunkserver/internal/sim/hosts/checker"},
 		why:  "hosts know neither their faults nor their checks",
 	},
-	{
-		from: "chunkserver/...",
-		inside: []string{
-			"chunkserver/...", "storage/...", "api/...", "configs", "internal/base/action", "internal/base/blockdev", "internal/base/iolock", "internal/base/network",
-			"internal/base/payload", "internal/base/bulkcodec",
-		},
-		why: "daemons meet through api/",
-	},
+	{from: "chunkserver/...", inside: append([]string{"chunkserver/..."}, belowDaemons...), why: "daemons meet through api/"},
 
 	{
 		from: "metaserver/internal/placement", inside: []string{"metaserver/internal/apierr", "storage/layout", "storage/level"}, only: "std", ban: noIO,
 		why: "placement is pure",
 	},
 	{
-		from: "metaserver/...",
-		inside: []string{
-			"metaserver/...", "storage/...", "api/...", "configs", "internal/base/action", "internal/control/apistate",
-			"internal/base/atomicfile", "internal/backup/backuporder", "internal/base/blockdev", "internal/backup/bucket",
-			"internal/control/etcdwire", "internal/base/iolock", "internal/control/labels", "internal/control/naa", "internal/base/network", "internal/control/outage",
-			"internal/control/recoverykey", "internal/backup/volumeio/...", "internal/base/bulkcodec",
-		},
-		why: "daemons meet through api/",
+		from:   "metaserver/...",
+		inside: append([]string{"metaserver/...", "internal/backup/backuporder", "internal/backup/bucket", "internal/backup/volumeio/..."}, belowDaemons...),
+		why:    "daemons meet through api/",
 	},
 
 	{from: "api/...", inside: []string{"api/..."}, why: "api holds generated code and nothing else"},
-	{from: "cmd/...", ban: []string{module + "/scripts"}, why: "the product knows no script"},
-	{from: "internal/...", except: []string{"internal/testsupport/..."}, ban: []string{module + "/scripts"}, why: "the product knows no script"},
 	{
 		from: "cmd/ashlar/initiator/...", inside: []string{"internal/base/network"}, only: "std",
 		why: "the initiator shares no code with the target",
+	},
+	{
+		from: "internal/machine/disks", ban: []string{module + "/api", module + "/storage/metaclient"},
+		why: "disks never calls the cluster",
 	},
 	{
 		from: "internal/admin/console", ban: []string{module + "/internal/admin/cli", "github.com/spf13/cobra"},
@@ -408,7 +399,6 @@ func TestImportTableCatches(t *testing.T) {
 		{"layout uses os", "storage/layout/x.go", []string{"os", "fmt"}, []string{"layout is arithmetic"}},
 		{"layout uses x/sys", "storage/layout/x.go", []string{"golang.org/x/sys/unix"}, []string{"standard library only", "layout is arithmetic"}},
 		{"layout uses vfs", "storage/layout/x.go", []string{module + "/storage/vfs"}, []string{"layout is arithmetic"}},
-		{"storage knows a daemon", "storage/raftlog/x.go", []string{module + "/chunkserver/internal/copyset"}, []string{"never knows a daemon"}},
 		{"pdu uses zap", "gateway/internal/iscsi/pdu/x.go", []string{"go.uber.org/zap"}, []string{"pdu is a codec"}},
 		{"scsi knows pdu", "gateway/internal/scsi/x.go", []string{module + "/gateway/internal/iscsi/pdu"}, []string{"scsi never knows iSCSI"}},
 		{"volumes knows iSCSI", "gateway/internal/volumes/x.go", []string{module + "/gateway/internal/iscsi/session"}, []string{"every front end"}},
@@ -421,14 +411,13 @@ func TestImportTableCatches(t *testing.T) {
 		{"copyset uses net", "chunkserver/internal/copyset/x.go", []string{"net"}, []string{"copyset is pure"}},
 		{"placement uses os", "metaserver/internal/placement/x.go", []string{"os"}, []string{"placement is pure"}},
 		{"api imports code", "api/meta/v1/x.go", []string{module + "/storage/layout"}, []string{"nothing else"}},
-		{"a command runs a script", "cmd/ashlar/x.go", []string{module + "/scripts/e2e/cluster"}, []string{"knows no script"}},
-		{"a daemon runs a script", "metaserver/x.go", []string{module + "/scripts/e2e/cluster"}, []string{"daemons meet through api/"}},
-		{"the library runs a script", "storage/volume/x.go", []string{module + "/scripts/e2e/load"}, []string{"never knows a daemon"}},
 		{"initiator shares the codec", "cmd/ashlar/initiator/wire/x.go", []string{module + "/gateway/internal/iscsi/pdu"}, []string{"shares no code"}},
 		{"test initiator shares the codec", "scripts/e2e/initiator/x.go", []string{module + "/storage/layout"}, []string{"share no code"}},
-		{"selftest uses the tests", "internal/hosts/selftest/x.go", []string{module + "/scripts/e2e/initiator/peer"}, []string{"knows no script", "knows no target"}},
+		{"selftest uses the tests", "internal/hosts/selftest/x.go", []string{module + "/scripts/e2e/initiator/peer"}, []string{"knows no target"}},
 		{"selftest shares a package", "internal/hosts/selftest/x.go", []string{module + "/storage/layout"}, []string{"knows no target"}},
 		{"metaserver imports cmd", "metaserver/x.go", []string{module + "/cmd/ashlar"}, []string{"daemons meet through api/"}},
+		{"metaserver imports the worker", "metaserver/x.go", []string{module + "/internal/backup/worker"}, []string{"daemons meet through api/"}},
+		{"gateway imports a driver", "gateway/x.go", []string{module + "/internal/hosts/host"}, []string{"daemons meet through api/"}},
 		{"fine", "gateway/x.go", []string{"net", module + "/storage/volume", module + "/api/meta/v1", module + "/gateway/internal/iscsi/pdu"}, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
