@@ -33,27 +33,19 @@ type rackDisk struct {
 	zone      string
 	// size is that of the file system, in bytes.
 	size int64
-	// settings are further lines of the configuration.
-	settings []string
 }
 
-// newRack starts a rack without chunkservers. The settings are further lines of the metaservers' configuration; one of
-// them may replace the default of 6 copysets per chunkserver.
-func newRack(t *testing.T, settings ...string) *rack {
+// newRack starts a rack without chunkservers.
+func newRack(t *testing.T) *rack {
 	r := &rack{fleet: planFleet(t)}
-	r.configureMetaservers(settings...)
+	for _, name := range []string{"m1/metaserver", "m2/metaserver"} {
+		r.configure(name, []string{"copyset-settle: 2s"})
+	}
 	for _, name := range control {
 		r.start(name)
 	}
 	r.start("g1/gateway")
 	return r
-}
-
-// configureMetaservers sets the further lines of the metaservers' configuration, for their next start.
-func (r *rack) configureMetaservers(settings ...string) {
-	for _, name := range []string{"m1/metaserver", "m2/metaserver"} {
-		r.configure(name, append([]string{"copyset-settle: 2s"}, settings...))
-	}
 }
 
 // configure writes the configuration of a daemon. A setting replaces an earlier line with the same key.
@@ -67,10 +59,10 @@ func (r *rack) configure(name string, settings []string) {
 }
 
 // addDisk starts a chunkserver on a new machine, with a file system of size bytes. e2e.DiskSize is a good size.
-func (r *rack) addDisk(zone string, size int64, settings ...string) *rackDisk {
+func (r *rack) addDisk(zone string, size int64) *rackDisk {
 	r.t.Helper()
 	machine := fmt.Sprintf("d%d", len(r.disks)+1)
-	d := &rackDisk{name: machine + "/chunkserver", dir: r.path(machine + "/chunkserver"), zone: zone, size: size, settings: settings}
+	d := &rackDisk{name: machine + "/chunkserver", dir: r.path(machine + "/chunkserver"), zone: zone, size: size}
 	r.daemons[d.name] = &process{
 		machine: machine, kind: "chunkserver", listen: freeport.Address(r.t), admin: freeport.Address(r.t), binary: e2e.Binary(r.t),
 	}
@@ -80,12 +72,12 @@ func (r *rack) addDisk(zone string, size int64, settings ...string) *rackDisk {
 	return d
 }
 
-// startDisk starts a chunkserver with its current zone and settings, and waits until it is ready.
+// startDisk starts a chunkserver with its current zone, and waits until it is ready.
 func (r *rack) startDisk(d *rackDisk) {
 	r.t.Helper()
-	r.configure(d.name, append([]string{
+	r.configure(d.name, []string{
 		"zone: " + d.zone, "log-bytes: 268435456", "reserve-bytes: 100663296", "capacity-bytes: 1073741824", "checkpoint-every: 1s",
-	}, d.settings...))
+	})
 	r.start(d.name)
 }
 

@@ -31,11 +31,16 @@ func (r *rack) protect(name, secret string) {
 // disk logs in to the target of a volume at the first gateway.
 func (r *rack) disk(name, host, secret string, isid byte) *disk {
 	r.t.Helper()
-	h, err := wire.Open(r.t.Context(), r.Gateways[0].Address, wire.Login{
-		Initiator: host, Target: targetPrefix + name, ISID: [6]byte{0x80, 5: isid}, User: "user", Secret: secret,
-	})
+	return r.diskAt(0, 0, wire.Login{Initiator: host, Target: targetPrefix + name, ISID: [6]byte{0x80, 5: isid}, User: "user", Secret: secret})
+}
+
+// diskAt logs in at a gateway, and uses the given LUN.
+func (r *rack) diskAt(gateway int, lun uint16, login wire.Login) *disk {
+	r.t.Helper()
+	h, err := wire.Open(r.t.Context(), r.Gateways[gateway].Address, login)
 	must(r.t, err)
 	r.t.Cleanup(h.Close)
+	h.LUN = wire.LUN(lun)
 	h.Timeout = time.Minute
 	must(r.t, h.Ready())
 	d := &disk{Host: h, t: r.t}
@@ -87,20 +92,31 @@ func xcopy(from, to *disk, length uint32) (cdb, list []byte) {
 	return cdb16(0x83, 0, 0, uint32(len(list))), list
 }
 
-// odx copies the first 4 KiB of a volume to d with a token.
-func (d *disk) odx(from *disk) error {
+// populateToken returns a token for the first bytes of the volume.
+func (d *disk) populateToken(length uint32) []byte {
+	d.t.Helper()
 	ranges := make([]byte, 32)
 	ranges[1] = 30
 	ranges[15] = 16
-	ranges[27] = 8
-	must(d.t, from.put(cdb16(0x83, 0x10, 1, 32), ranges))
+	binary.BigEndian.PutUint32(ranges[24:], length/512)
+	must(d.t, d.put(cdb16(0x83, 0x10, 1, 32), ranges))
+	return d.get(550, cdb16(0x84, 7, 1<<32, 550)...)[38:]
+}
+
+// writeUsingToken writes the first bytes of a token's data at an LBA.
+func (d *disk) writeUsingToken(token []byte, lba uint64, length uint32) error {
+	d.t.Helper()
 	list := make([]byte, 536+16)
 	binary.BigEndian.PutUint16(list, uint16(len(list)-2))
-	copy(list[16:], from.get(550, cdb16(0x84, 7, 1<<32, 550)...)[38:])
+	copy(list[16:], token)
 	list[535] = 16
-	list[547] = 8
+	binary.BigEndian.PutUint64(list[536:], lba)
+	binary.BigEndian.PutUint32(list[544:], length/512)
 	return d.put(cdb16(0x83, 0x11, 1, uint32(len(list))), list)
 }
+
+// odx copies the first 4 KiB of a volume to d with a token.
+func (d *disk) odx(from *disk) error { return d.writeUsingToken(from.populateToken(4096), 0, 4096) }
 
 func wantSense(t *testing.T, err error, sense string) {
 	t.Helper()
