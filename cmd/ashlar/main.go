@@ -14,27 +14,8 @@
 //	ashlar csi --controller|--node               the CSI driver for Kubernetes
 //	ashlar fsck DIR                              checks the disk of a stopped chunkserver
 //
-// This package only wires the commands together, groups them in the help, and handles signals. The rest is in:
-//
-//	internal/cli        the administrative commands, one file per noun; console, selftest and fsck
-//	internal/daemon     a daemon as a process: configuration, log, metrics and health
-//	internal/dev        a whole cluster on one machine
-//	internal/setup      the checks and steps that prepare a machine and its disks
-//	internal/machine    machine.yaml, and the supervisor of a machine's daemons
-//	internal/child      a daemon as a child process, for dev and machine
-//	internal/console    the web console
-//	internal/adminapi   the HTTP API, contexts and bindings, shared by cli and console
-//	internal/csicmd     the flags of the CSI driver, and its connection to the cluster
-//	internal/proxmox    the operations of the Proxmox VE storage plugin
-//	internal/report     the archive of "cluster report", shared by cli and console
-//	internal/flagrepeat flags that are given more than once
-//	internal/base/format     parsing and formatting of sizes, durations and text
-//	internal/imagefile  the disk image formats that a volume can be created from
-//	internal/manpage    manual pages from the help texts
-//	internal/systemd    the connection to the packages' systemd unit
-//	internal/selftest   the checks of an iSCSI target
-//	internal/transcript runs commands against a cluster in virtual time, for tests
-//	internal/scenario   tests of an administrator's tasks on such a cluster
+// This package only wires the commands together, groups them in the help, and handles signals. The commands are in
+// internal/admin and internal/machine; docs/architecture.md has the map.
 package main
 
 import (

@@ -12,5 +12,5 @@
 //
 // A binding gives a host access to a volume. It consists of a dedicated target, in which the volume is LUN 0, and an
 // access list entry for the host. The target is named after the volume's NAA, which does not change when the volume is
-// renamed; see Bind.
+// renamed; see Bind. Package hostscript has the commands that attach it on the host.
 package adminapi

@@ -1,5 +1,5 @@
-// Package apistate has the values of the fields that report a state in the metaserver's API. They are part of the API
-// and of stored records, so none may change. A client must expect further values from a later release.
+// Package apistate has the values of the state fields in the metaserver's API, and the conclusions from its messages that the
+// metaserver and its clients share. Stored records have the values too, so none may change. A later release may add some.
 package apistate
 
 // The values of Job.State.

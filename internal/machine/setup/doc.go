@@ -12,7 +12,7 @@
 //
 // A machine that recovers a cluster from its disks takes other steps (recover.go).
 //
-// Package disks prepares the disks. Devices can be encrypted, with passphrases from the cluster's disk key (disk_keys.go).
+// The disks are prepared by package disks. The passphrases of encrypted ones come from the cluster's disk key (disk_keys.go).
 //
 // AddDisks (disk_add.go) and DiskRemoval (disk_remove.go) change the disks of a machine that is set up.
 //
