@@ -189,7 +189,8 @@ func (inv *invocation) planUpgrade(ctx context.Context) (plan *metav1.UpgradePla
 // showUpgradePlan prints a plan, and returns its obstacles as an error. JSON has the plan only if nothing follows.
 func (inv *invocation) showUpgradePlan(p *metav1.UpgradePlan, last bool) error {
 	o := &upgradePlanOut{p.GetVersion(), newUpgradeMachinesOut(p.GetMachines()), orEmpty(p.GetObstacles()), orEmpty(p.GetPauses()), orEmpty(p.GetNotes())}
-	if !inv.JSON && len(o.Machines) > 0 || inv.JSON && (last || len(o.Obstacles) > 0) {
+	nothingFollows := last || len(o.Obstacles) > 0
+	if (inv.JSON && nothingFollows) || (!inv.JSON && len(o.Machines) > 0) {
 		if err := inv.Print(o, func(w io.Writer) { o.table(w); writeRow(w) }); err != nil {
 			return err
 		}
