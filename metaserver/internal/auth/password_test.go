@@ -52,7 +52,7 @@ func TestPasswordsAcrossReleases(t *testing.T) {
 		b.must(b.Users.SetPassword(t.Context(), "anna", firstPassword, ""))
 		b.earlierRelease("anna", func(u *User) { u.SignIns = nil })
 		if !b.signsIn("anna", firstPassword) || len(b.Users.Notes()) > 0 {
-			t.Errorf("after a sign-out at the earlier release: notes %q", b.Users.Notes())
+			t.Errorf("after a sign-out at the earlier release: notes %v", b.Users.Notes())
 		}
 		hash, err := new(passwordGuard).hash(t.Context(), secondPassword)
 		b.must(err)
@@ -62,7 +62,7 @@ func TestPasswordsAcrossReleases(t *testing.T) {
 			t.Errorf("after a new password at the earlier release: %+v", u)
 		}
 		if notes := b.Users.Notes(); len(notes) != 1 || !strings.Contains(notes[0].Plain(), "unsealed: 1") {
-			t.Errorf("%q", notes)
+			t.Errorf("%v", notes)
 		}
 		b.earlierRelease("anna", func(u *User) { u.Token = trust.SecretSum("another") })
 		if b.Users.Named("anna").HasPassword() {
@@ -82,7 +82,7 @@ func TestPasswordsWithoutKey(t *testing.T) {
 		b.restart(&State{}, false)
 		_, _, err := b.Users.SignInByToken(t.Context(), token)
 		if notes := b.Users.Notes(); err != nil || b.signsIn("anna", firstPassword) || len(notes) != 1 || !strings.Contains(notes[0].Plain(), "cannot unseal: 1") {
-			t.Errorf("%v, %q", err, notes)
+			t.Errorf("%v, %v", err, notes)
 		}
 		b.o.Sealer = nil
 		b.restart(&State{}, false)

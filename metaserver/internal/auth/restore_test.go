@@ -66,7 +66,7 @@ func TestWrongBackupFirst(t *testing.T) {
 		}
 		b.now = b.now.Add(restoredShown)
 		if len(b.Users.Notes()) > 0 {
-			t.Errorf("after a week: %q", b.Users.Notes())
+			t.Errorf("after a week: %v", b.Users.Notes())
 		}
 	})
 }
