@@ -178,6 +178,10 @@ var table = []rule{
 		why: "placement is pure",
 	},
 	{
+		from: "metaserver/internal/clusterview", ban: []string{module + "/metaserver/internal/health", module + "/storage/alarm"},
+		why: "a view describes the cluster, and health judges it",
+	},
+	{
 		from:   "metaserver/...",
 		inside: append([]string{"metaserver/...", "internal/backup/backuporder", "internal/backup/bucket", "internal/backup/volumeio/..."}, belowDaemons...),
 		why:    "daemons meet through api/",
@@ -247,6 +251,7 @@ var apiImporters = []string{
 	"metaserver/internal/noquorum",
 	"metaserver/internal/metastore",
 	"metaserver/internal/clusterview",
+	"metaserver/internal/health",
 	"metaserver/internal/backups",
 	"metaserver/internal/restores",
 	"metaserver/internal/addresses",

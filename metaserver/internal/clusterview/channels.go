@@ -5,7 +5,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/notify"
-	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
 // Channel converts a notification channel to its API message.
@@ -15,16 +14,5 @@ func Channel(c notify.Info) *metav1.Channel {
 		Name: c.Name, Kind: c.Kind, Destination: c.Destination, Severity: string(c.Severity), HeartbeatSeconds: uint32(c.Heartbeat / time.Second),
 		CreatedUnixMs: ms(c.Created), LastDeliveryUnixMs: ms(c.Delivered), LastError: c.Error, LastErrorUnixMs: ms(c.Failed), Failing: c.Failing,
 		Queued: uint32(c.Queued),
-	}
-}
-
-// AddChannels adds an alarm to the status for each channel that keeps failing.
-func AddChannels(out *metav1.ClusterStatusReply, channels []notify.Info) {
-	for _, c := range channels {
-		if c.Broken {
-			addAlarms(out, []alarm.Alarm{alarm.ChannelFailing.Raise(alarm.With{
-				"channel": c.Name, "destination": c.Destination, "time": c.FailingSince.UTC().Format(time.DateTime), "cause": sentence(c.Error),
-			})})
-		}
 	}
 }

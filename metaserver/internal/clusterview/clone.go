@@ -4,8 +4,6 @@ import (
 	"cmp"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/base/action"
-	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -57,18 +55,4 @@ func Clones(names *catalog.View, b layout.Base) (out []string) {
 		}
 	}
 	return out
-}
-
-// clones adds a note to the status about the space that clones still use from deleted volumes.
-func (p *View) clones(out *metav1.ClusterStatusReply) {
-	var held uint64
-	for id, s := range p.Catalog.Snapshots {
-		if s.Gone {
-			held += p.Cluster.Kept[id].Bytes
-		}
-	}
-	if held > 0 {
-		addNotes(out, action.Format("Clones still use %s per replica from deleted or moved volumes. Clones in the trash count too. "+
-			"To see which they are and how to free the space: %s", format.EstimatedSize(held), action.Space))
-	}
 }

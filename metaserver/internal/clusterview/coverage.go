@@ -2,8 +2,6 @@ package clusterview
 
 import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/base/action"
-	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 )
@@ -25,16 +23,5 @@ func AddDefaults(out *metav1.ListSchedulesReply, all []backups.DefaultInfo) {
 		if selector, ok := followed[m.GetVolumes()[0]]; ok {
 			m.Selector = selector.Message()
 		}
-	}
-}
-
-// AddCoverage adds notes to a cluster's status about the volumes that no schedule backs up.
-func AddCoverage(out *metav1.ClusterStatusReply, c backups.Coverage) {
-	if len(c.Uncovered) > 0 {
-		addNotes(out, action.Format("No schedule backs up %s. To see why: %s. A default schedule also covers future volumes: %s",
-			format.Few(c.Uncovered, listMax), action.VolumeListUnscheduled, action.DefaultScheduleHelp))
-	}
-	if len(c.Blocked) > 0 {
-		addNotes(out, action.Format("A default schedule cannot be applied to %s. To see why: %s", format.Few(c.Blocked, listMax), action.DefaultSchedules))
 	}
 }

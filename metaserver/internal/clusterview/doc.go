@@ -1,4 +1,5 @@
 // Package clusterview converts the state of the cluster at one moment into the messages of the API: volumes, snapshots,
-// targets, chunkservers, copysets and gateways. It also builds the cluster status (status.go), which lists each problem with
-// its cause and remedy (problems*.go), and decodes the reports in heartbeats (reports.go).
+// targets, machines, chunkservers, copysets and gateways. It also decodes the reports in heartbeats (reports.go).
+//
+// A View describes the cluster. Package health judges it, and has all alarms and their remedies.
 package clusterview

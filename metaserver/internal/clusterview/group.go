@@ -30,12 +30,3 @@ func (p *View) findHostNames() map[string]string {
 
 // HostName returns the readable name of an initiator, or "".
 func (p *View) HostName(initiator string) string { return p.hostNames()[initiator] }
-
-// readable returns initiators as a message names them: by their readable names, where they have one.
-func (p *View) readable(initiators []string) []string {
-	out := make([]string, len(initiators))
-	for i, initiator := range initiators {
-		out[i] = cmp.Or(p.HostName(initiator), initiator)
-	}
-	return out
-}

@@ -3,7 +3,6 @@ package clusterview
 import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
 // DiskLocation decodes and cleans the location that a chunkserver reports. It returns nil if there is none.
@@ -27,12 +26,4 @@ func locationMessage(l *blockdev.Location) *metav1.DiskLocation {
 		m.Drives = append(m.Drives, &metav1.Drive{Device: d.Device, Model: d.Model, Serial: d.Serial})
 	}
 	return m
-}
-
-// diskName says where the disk of a chunkserver is. For a chunkserver of an earlier release, only its address is known.
-func diskName(c topology.Chunkserver) string {
-	if c.Location == nil {
-		return c.Address
-	}
-	return c.Address + ", " + c.Location.String()
 }

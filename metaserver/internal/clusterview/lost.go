@@ -2,9 +2,7 @@ package clusterview
 
 import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
-	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -22,26 +20,4 @@ func LostBlocks(in []layout.CopysetID, counted *snapshots.Loss) *metav1.LostBloc
 		out.Ranges = append(out.Ranges, &metav1.LostRange{Offset: uint64(r.Offset), Length: uint64(r.Length)})
 	}
 	return out
-}
-
-// lostProblems raises the alarms about volumes with lost blocks.
-func (p *problems) lostProblems() {
-	count := 0
-	for _, v := range p.Catalog.Volumes {
-		lost := LostBlocks(v.Clone.Lost, p.Catalog.Losses[v.ID])
-		if lost == nil || v.Deleting {
-			continue
-		}
-		amount := "Part"
-		if lost.GetBytes() > 0 {
-			amount = format.ExactSize(lost.GetBytes())
-		}
-		count++
-		if count <= listMax {
-			p.raise(alarm.VolumeLostBlocks, alarm.With{"volume": v.Name, "amount": amount})
-		}
-	}
-	if count > listMax {
-		p.raise(alarm.VolumesLostBlocks, alarm.With{"count": count - listMax})
-	}
 }

@@ -2,6 +2,8 @@ package clusterview
 
 import (
 	"cmp"
+	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -17,16 +19,16 @@ import (
 
 // The roles of daemons.
 const (
-	roleEtcd        = "etcd"
-	roleMetaserver  = "metaserver"
-	roleChunkserver = "chunkserver"
-	roleGateway     = "gateway"
-	roleWorker      = "worker"
-	roleConsole     = "console"
+	RoleEtcd        = "etcd"
+	RoleMetaserver  = "metaserver"
+	RoleChunkserver = "chunkserver"
+	RoleGateway     = "gateway"
+	RoleWorker      = "worker"
+	RoleConsole     = "console"
 )
 
 // roleOrder is the order in which a machine's daemons are listed.
-var roleOrder = []string{roleEtcd, roleMetaserver, roleChunkserver, roleGateway, roleWorker, roleConsole}
+var roleOrder = []string{RoleEtcd, RoleMetaserver, RoleChunkserver, RoleGateway, RoleWorker, RoleConsole}
 
 const (
 	// silenceMin is the shortest silence after which a machine is down. Its daemons call once a second.
@@ -46,13 +48,6 @@ type machineIndex struct {
 	ordered []string
 }
 
-// missing reports whether a metaserver has been a candidate, and is none now.
-func (x *machineIndex) missing(d *metav1.MachineDaemon) bool {
-	return slices.ContainsFunc(x.downMetaservers, func(m *metav1.Metaserver) bool {
-		return m.GetName() == d.GetName() && m.GetAddress() == d.GetAddress()
-	})
-}
-
 // WithInventory adds the machines and the hosts' paths to the view, and returns it.
 func (p *View) WithInventory(v *inventory.Inventory, candidates func() []election.Candidate) *View {
 	p.machines = sync.OnceValue(func() *machineIndex { return p.indexMachines(v.Machines(), candidates()) })
@@ -69,6 +64,16 @@ func (p *View) MachineOf(id layout.ChunkserverID) *metav1.Machine {
 	return p.machines().byChunkserver[id]
 }
 
+// MachineByID returns the machine with an id, or nil.
+func (p *View) MachineByID(id string) *metav1.Machine { return p.machines().byID[id] }
+
+// MetaserverMissing reports whether a metaserver has been a candidate, and is none now.
+func (p *View) MetaserverMissing(d *metav1.MachineDaemon) bool {
+	return slices.ContainsFunc(p.machines().downMetaservers, func(m *metav1.Metaserver) bool {
+		return m.GetName() == d.GetName() && m.GetAddress() == d.GetAddress()
+	})
+}
+
 // Leaving reports whether the machine with an id is being removed.
 func (p *View) Leaving(machine string) bool { return p.machines().byID[machine].GetLeaving() }
 
@@ -76,14 +81,9 @@ func (p *View) Leaving(machine string) bool { return p.machines().byID[machine].
 func (p *View) HasStandbyBesides(machine string) bool {
 	return slices.ContainsFunc(p.Machines(), func(m *metav1.Machine) bool {
 		return m.GetId() != machine && !m.GetLeaving() && slices.ContainsFunc(m.GetKnownDaemons(), func(d *metav1.MachineDaemon) bool {
-			return d.GetRole() == roleMetaserver && d.GetState() == apistate.DaemonUp && d.GetName() != "" // only a candidate has a name
+			return d.GetRole() == RoleMetaserver && d.GetState() == apistate.DaemonUp && d.GetName() != "" // only a candidate has a name
 		})
 	})
-}
-
-// supervised reports whether any machine was set up with "ashlar setup".
-func (p *View) supervised() bool {
-	return slices.ContainsFunc(p.Machines(), (*metav1.Machine).GetSupervised)
 }
 
 func (p *View) indexMachines(all []*inventory.Machine, candidates []election.Candidate) *machineIndex {
@@ -159,7 +159,7 @@ func (b *machineBuilder) add(d *metav1.MachineDaemon, up bool, version string, l
 func (b *machineBuilder) addMetaservers(candidates []election.Candidate) (missing []*metav1.Metaserver) {
 	for _, s := range b.in.Metaservers {
 		at := slices.IndexFunc(candidates, s.Is)
-		b.add(&metav1.MachineDaemon{Role: roleMetaserver, Name: s.Name, Address: s.Address, Active: at == 0}, at >= 0, s.Version, time.Time{}, time.Time{})
+		b.add(&metav1.MachineDaemon{Role: RoleMetaserver, Name: s.Name, Address: s.Address, Active: at == 0}, at >= 0, s.Version, time.Time{}, time.Time{})
 		if at < 0 {
 			missing = append(missing, &metav1.Metaserver{Name: s.Name, Address: s.Address, Version: s.Version})
 		}
@@ -181,8 +181,8 @@ func (b *machineBuilder) addChunkservers() {
 			Chunkserver: uint64(id), Pool: c.Pool, State: b.diskState(c), Capacity: c.Capacity, Used: c.Used, Location: locationMessage(c.Location),
 			UsageUnknown: usageUnknown(c),
 		})
-		if !retired(c) && c.Successor == 0 {
-			b.add(&metav1.MachineDaemon{Role: roleChunkserver, Chunkserver: uint64(id), Address: c.Address}, c.Up || c.Silent, c.Version, c.Last, c.Seen)
+		if !Retired(c) && c.Successor == 0 {
+			b.add(&metav1.MachineDaemon{Role: RoleChunkserver, Chunkserver: uint64(id), Address: c.Address}, c.Up || c.Silent, c.Version, c.Last, c.Seen)
 		}
 	}
 	slices.Sort(zones)
@@ -209,7 +209,7 @@ func (p *View) diskState(c topology.Chunkserver) string {
 
 func (b *machineBuilder) addGateways(all []topology.Gateway) {
 	for _, g := range all {
-		b.add(&metav1.MachineDaemon{Role: roleGateway, Name: g.Name, Address: strings.Join(g.Addresses(), ",")}, g.Up, g.Version, g.Last, g.Seen)
+		b.add(&metav1.MachineDaemon{Role: RoleGateway, Name: g.Name, Address: strings.Join(g.Addresses(), ",")}, g.Up, g.Version, g.Last, g.Seen)
 	}
 }
 
@@ -248,8 +248,8 @@ func (b *machineBuilder) addSupervised() {
 		}
 	}
 	for _, name := range b.in.Following {
-		if address, ok := strings.CutPrefix(name, roleEtcd+" "); ok && !b.in.Supervised {
-			b.out.KnownDaemons = append(b.out.KnownDaemons, &metav1.MachineDaemon{Role: roleEtcd, Address: address, State: apistate.DaemonUp})
+		if address, ok := strings.CutPrefix(name, RoleEtcd+" "); ok && !b.in.Supervised {
+			b.out.KnownDaemons = append(b.out.KnownDaemons, &metav1.MachineDaemon{Role: RoleEtcd, Address: address, State: apistate.DaemonUp})
 		}
 	}
 	slices.SortStableFunc(b.out.KnownDaemons, func(x, y *metav1.MachineDaemon) int {
@@ -262,7 +262,7 @@ func (b *machineBuilder) addSupervised() {
 func match(registered []*metav1.MachineDaemon, s inventory.Daemon) *metav1.MachineDaemon {
 	port := func(address string) string { return address[strings.LastIndex(address, ":")+1:] }
 	for _, d := range slices.Backward(registered) {
-		if d.GetRole() == s.Role && (s.Role != roleChunkserver || port(d.GetAddress()) == port(s.Address)) {
+		if d.GetRole() == s.Role && (s.Role != RoleChunkserver || port(d.GetAddress()) == port(s.Address)) {
 			return d
 		}
 	}
@@ -312,4 +312,30 @@ func (b *machineBuilder) setState(down bool) {
 	default:
 		m.State = apistate.MachineUp
 	}
+}
+
+// DaemonName formats a daemon as "gateway m2", "chunkserver 3" or "etcd".
+func DaemonName(d *metav1.MachineDaemon) string {
+	switch {
+	case d.GetChunkserver() != 0:
+		return fmt.Sprint(d.GetRole(), " ", d.GetChunkserver())
+	case d.GetRole() == RoleChunkserver:
+		return "the chunkserver for " + d.GetDir()
+	}
+	return strings.TrimSpace(d.GetRole() + " " + d.GetName())
+}
+
+// MachineAt returns the only machine at the host of an address or URL, or nil.
+func (p *View) MachineAt(address string) (found *metav1.Machine) {
+	host, _, _ := net.SplitHostPort(address[strings.LastIndex(address, "/")+1:])
+	for _, m := range p.Machines() {
+		if m.GetAddress() != host {
+			continue
+		}
+		if found != nil {
+			return nil
+		}
+		found = m
+	}
+	return found
 }

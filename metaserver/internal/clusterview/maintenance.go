@@ -27,6 +27,9 @@ func (p *View) WithMaintenance(work *maintenance.Controller, etcd *etcdmembers.C
 	return p
 }
 
+// Planned returns the planned work.
+func (p *View) Planned() maintenance.State { return p.planned.State }
+
 // addPlanned adds a machine's maintenance and drain to its message.
 func (p *View) addPlanned(m *metav1.Machine) {
 	if w := p.planned.Maintenance[m.GetId()]; w != nil {
@@ -54,7 +57,7 @@ func (p *View) pendingLeaders(m *metav1.Machine) []string {
 	n := 0
 	for _, c := range p.Cluster.Copysets {
 		// A copyset without a leader is in the middle of a transfer, which may yet fail.
-		moving := c.Leader == nil && c.Leaderless <= electing && slices.ContainsFunc(c.Record.Peers, func(v placement.Peer) bool { return here[v.Chunkserver] })
+		moving := c.Leader == nil && c.Leaderless <= Electing && slices.ContainsFunc(c.Record.Peers, func(v placement.Peer) bool { return here[v.Chunkserver] })
 		if (moving || c.Leader != nil && here[c.LeaderOn]) && c.HasSuccessor(p.Cluster.Placement) {
 			n++
 		}
@@ -83,7 +86,7 @@ func (p *View) drain(m *metav1.Machine) *metav1.MachineDrain {
 	for _, d := range m.GetDisks() {
 		c := p.Servers[layout.ChunkserverID(d.GetChunkserver())]
 		id := topology.TaskID{Kind: topology.TaskDrain, Chunkserver: c.ID}
-		x := p.transfer(id)
+		x := p.Transfer(id)
 		out.DoneBytes = out.GetDoneBytes() + x.GetDoneBytes()
 		out.TotalBytes = out.GetTotalBytes() + x.GetTotalBytes()
 		out.BytesPerSecond = out.GetBytesPerSecond() + x.GetBytesPerSecond()
@@ -92,9 +95,9 @@ func (p *View) drain(m *metav1.Machine) *metav1.MachineDrain {
 		case !c.Draining:
 			out.Pending = append(out.Pending, fmt.Sprintf("chunkserver %d", c.ID))
 			out.Error = fmt.Sprintf("chunkserver %d is not being drained: run ashlar machine drain %s again", c.ID, names.Shell(m.GetName()))
-		case len(vs) > 0 && !proceeds(vs):
-			out.Error = cmp.Or(out.GetError(), obstacle(mostUrgent(vs)))
-		case c.Copysets == 0 && (!p.removable(c) || c.FormerCopysets > 0):
+		case len(vs) > 0 && !Proceeds(vs):
+			out.Error = cmp.Or(out.GetError(), Obstacle(MostUrgent(vs)))
+		case c.Copysets == 0 && (!p.Removable(c) || c.FormerCopysets > 0):
 			out.Pending = append(out.Pending, fmt.Sprintf("former replicas on chunkserver %d", c.ID))
 		}
 	}

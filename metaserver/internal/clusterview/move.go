@@ -1,15 +1,9 @@
 package clusterview
 
 import (
-	"time"
-
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 )
-
-// failedMoveNoted is how long the status has a note about a move that has failed.
-const failedMoveNoted = 24 * time.Hour
 
 var moveStates = map[catalog.MoveState]metav1.MoveState{
 	catalog.MoveRunning:  metav1.MoveState_MOVE_STATE_RUNNING,
@@ -41,25 +35,4 @@ func (p *View) move(v *catalog.VolumeRecord) *metav1.VolumeMove {
 		out.Copysets = uint32(len(v.Ranges[0].Copysets))
 	}
 	return out
-}
-
-// moveNotes adds notes about the moves that are waiting or have failed recently. One that is stuck has an alarm instead.
-func (p *View) moveNotes(out *metav1.ClusterStatusReply) {
-	var notes []action.Text
-	for _, v := range p.Catalog.Volumes {
-		m := &v.Move
-		trouble := p.Catalog.MoveTroubles[m.ID]
-		failedRecently := m.State == catalog.MoveFailed && time.Since(time.UnixMilli(m.EndedUnixMs)) < failedMoveNoted
-		switch {
-		case trouble.Text != "" && !trouble.Stuck:
-			notes = append(notes, action.Format("The move of volume %s is waiting: %s.", v.Name, trouble.Text))
-		case failedRecently && !v.Deleting:
-			notes = append(notes, action.Format("The move of volume %s to pool %s has failed, and the volume is unchanged: %s.", v.Name, m.Pool, m.Failure))
-		}
-	}
-
-	addNotes(out, first(notes, listMax)...)
-	if len(notes) > listMax {
-		addNotes(out, action.Format("The moves of %d more volumes are waiting or have failed.", len(notes)-listMax))
-	}
 }

@@ -4,8 +4,6 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/base/action"
-	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 )
 
@@ -49,21 +47,4 @@ func Schedules(all []snapshots.ScheduleInfo) *metav1.ListSchedulesReply {
 		out.Schedules = append(out.Schedules, m)
 	}
 	return out
-}
-
-// reportsLate is how long copysets may keep reporting the old versions after a volume's snapshots have changed.
-const reportsLate = 15 * time.Second
-
-// snapshots adds a note to the status about snapshots that copysets hold and the metadata lacks.
-func (p *View) snapshots(out *metav1.ClusterStatusReply) {
-	var unrecorded []string
-	for _, v := range p.Catalog.Volumes {
-		if s := p.Catalog.Snapshots[v.CopyID()]; !v.Deleting && p.Cluster.Kept[v.CopyID()].Versions > s.Records+s.Retained && time.Since(s.Changed) > reportsLate {
-			unrecorded = append(unrecorded, v.Name)
-		}
-	}
-	if len(unrecorded) > 0 {
-		addNotes(out, action.Format("Copysets hold snapshots of %s that are not in the metadata. They were taken after the "+
-			"metadata backup that was restored, and cannot be read. To free their space: %s", format.Few(unrecorded, listMax), action.DeleteUnrecordedAny))
-	}
 }

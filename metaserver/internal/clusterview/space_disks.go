@@ -74,7 +74,7 @@ func (p *View) PoolSpace(u *metav1.UsableSpace, storedCopies map[layout.VolumeID
 	var missing []string
 	for _, d := range p.Cluster.Chunkservers {
 		switch {
-		case d.Pool != u.GetPool() || retired(d):
+		case d.Pool != u.GetPool() || Retired(d):
 		case d.Up && d.DiskError == "":
 			r.disks = append(r.disks, d)
 		default:

@@ -6,9 +6,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
-	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
 const (
@@ -78,16 +76,13 @@ func (f *Forecasts) trend(pool string, free uint64) *metav1.SpaceTrend {
 	return out
 }
 
-// forecastProblems raises the alarms about pools that will soon be full. A pool that is full has the alarms of its
-// disks instead.
-func (p *problems) forecastProblems() {
+// FillingPools returns the usable space of the pools that will soon be full, without those that already are.
+func (p *View) FillingPools(forecasts *Forecasts) (out []*metav1.UsableSpace) {
 	trash := p.trashByPool()
-	for _, u := range p.Usable(p.m.Forecasts) {
-		if forecast := p.m.Forecasts.of(u.GetPool()); u.GetFree() > 0 && forecast.Warning(u.GetFree()+trash[u.GetPool()]) {
-			p.raise(alarm.PoolFilling, alarm.With{
-				"pool": u.GetPool(), "free": format.EstimatedSize(u.GetFree()), "growth": format.EstimatedSize(u.GetTrend().GetBytesPerDay()),
-				"time": hours(time.Duration(u.GetTrend().GetFullInSeconds()) * time.Second),
-			})
+	for _, u := range p.Usable(forecasts) {
+		if forecast := forecasts.of(u.GetPool()); u.GetFree() > 0 && forecast.Warning(u.GetFree()+trash[u.GetPool()]) {
+			out = append(out, u)
 		}
 	}
+	return out
 }

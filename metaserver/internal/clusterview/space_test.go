@@ -60,31 +60,6 @@ func TestSpaces(t *testing.T) {
 	}
 }
 
-// TestPoolFilling: steady growth raises the warning after three and a half hours, unless the trash makes up for it.
-func TestPoolFilling(t *testing.T) {
-	const gib = 1 << 30
-	for _, trash := range []uint64{0, 100 * gib} {
-		var forecasts Forecasts
-		for minute := range uint64(240) {
-			used := trash + minute*gib/60
-			disk := [2]uint64{trash + 14*gib, used}
-			cluster := spaceView([][2]uint64{disk, disk, disk}, []layout.ChunkserverID{1, 2, 3})
-			cluster.Copysets[0].Allocated = used
-			cluster.Usage = map[layout.VolumeID]uint64{1: trash}
-			view := New(cluster, &catalog.View{Trash: []*catalog.VolumeRecord{{ID: 1}}}, 0)
-			forecasts.Observe(view, time.Unix(int64(minute)*60, 0))
-			p := &problems{View: view, m: &Metaserver{Forecasts: &forecasts}}
-			p.forecastProblems()
-			if len(p.out) > 0 != (trash == 0 && minute >= 210) {
-				t.Fatalf("%d bytes in the trash, minute %d: %v", trash, minute, p.out)
-			}
-			if minute == 210 && trash == 0 && !strings.Contains(p.out[0].Text(), "10.5 GiB of usable space left and grows by 24.0 GiB a day, so it will be full in 11h") {
-				t.Error(p.out[0])
-			}
-		}
-	}
-}
-
 // TestSpaceOfSharedFileSystem: chunkservers on one file system count it once, and an earlier release does without it.
 func TestSpaceOfSharedFileSystem(t *testing.T) {
 	const k = layout.BlockSize

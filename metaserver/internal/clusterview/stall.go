@@ -3,19 +3,19 @@ package clusterview
 import (
 	"fmt"
 	"slices"
+	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
-// stall describes a stalled operation and its last error, or returns "".
-func stall(c topology.Copyset) string {
+// Stall describes a stalled operation and its last error, or returns "".
+func Stall(c topology.Copyset) string {
 	if !c.Stalled() {
 		return ""
 	}
 	op := c.Record.Op
-	text := fmt.Sprintf("no progress for %s in the step %q", roughly(c.NoProgress), c.Step)
+	text := fmt.Sprintf("no progress for %s in the step %q", Roughly(c.NoProgress), c.Step)
 	kept := c.KeptReplicas()
 	i := slices.IndexFunc(kept, func(k placement.KeptReplica) bool { return op.Moves(k.Peer.Chunkserver) })
 	switch rep := c.Reports[op.NewChunkserver]; {
@@ -29,8 +29,8 @@ func stall(c topology.Copyset) string {
 	return text
 }
 
-// firstStalled returns the first copyset whose repair of one of the violations has stalled.
-func (p *View) firstStalled(vs []placement.Violation) (topology.Copyset, bool) {
+// FirstStalled returns the first copyset whose repair of one of the violations has stalled.
+func (p *View) FirstStalled(vs []placement.Violation) (topology.Copyset, bool) {
 	i := slices.IndexFunc(vs, func(v placement.Violation) bool { return v.Running && p.copysets[v.Copyset].Stalled() })
 	if i < 0 {
 		return topology.Copyset{}, false
@@ -38,12 +38,13 @@ func (p *View) firstStalled(vs []placement.Violation) (topology.Copyset, bool) {
 	return p.copysets[vs[i].Copyset], true
 }
 
-// stallRemedy says what to do about a stalled operation.
-func stallRemedy(c topology.Copyset) action.Remedy {
-	op := c.Record.Op
-	where := fmt.Sprintf("the log of chunkserver %d", c.LeaderOn)
-	if op.NewChunkserver != 0 && op.NewChunkserver != c.LeaderOn {
-		where = fmt.Sprintf("the logs of chunkservers %d and %d", c.LeaderOn, op.NewChunkserver)
+// Roughly formats a duration in one unit.
+func Roughly(d time.Duration) string {
+	switch {
+	case d >= 2*time.Hour:
+		return fmt.Sprintf("%.0f h", d.Hours())
+	case d >= 2*time.Minute:
+		return fmt.Sprintf("%.0f min", d.Minutes())
 	}
-	return action.Remedy{action.Format("Check %s: copyset %d has made %s. It is retried, and other copysets continue (%s).", where, c.Record.ID, stall(c), action.Tasks)}
+	return fmt.Sprintf("%.0f s", max(d.Seconds(), 1))
 }

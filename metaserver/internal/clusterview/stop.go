@@ -57,7 +57,7 @@ func (p *View) StopState(m *Metaserver, sessions func(gateway uint64) ([]*metav1
 // placeOf returns the name of a daemon's machine. If m is nil, that is the only machine at its address, or else the host.
 func (p *View) placeOf(m *metav1.Machine, address string) string {
 	host, _, _ := net.SplitHostPort(address[strings.LastIndex(address, "/")+1:])
-	return cmp.Or(m.GetName(), p.machineAt(address).GetName(), host, address)
+	return cmp.Or(m.GetName(), p.MachineAt(address).GetName(), host, address)
 }
 
 func (p *View) stopGateway(g topology.Gateway, sessions []*metav1.Session, at time.Time) stopcheck.Gateway {
@@ -103,11 +103,11 @@ func (p *View) stopMetaservers(m *Metaserver) (out []stopcheck.Daemon) {
 	places := map[[2]string]place{}
 	for _, machine := range p.Machines() {
 		for _, d := range machine.GetKnownDaemons() {
-			if d.GetRole() != roleMetaserver || d.GetName() == "" {
+			if d.GetRole() != RoleMetaserver || d.GetName() == "" {
 				continue
 			}
 			places[[2]string{d.GetName(), d.GetAddress()}] = (place{machine, d})
-			if p.machines().missing(d) {
+			if p.MetaserverMissing(d) {
 				out = append(out, stopcheck.Daemon{Name: "metaserver " + d.GetName(), Machine: machine.GetName(), Down: p.Cluster.Age >= p.grace})
 			}
 		}
@@ -141,7 +141,7 @@ func (p *View) addStopEtcd(c *stopcheck.Cluster, m *Metaserver) {
 	}
 	c.EtcdChanging = v.Changing()
 	for _, e := range v.Members {
-		d := stopcheck.Daemon{Name: "etcd", Machine: cmp.Or(e.MachineName, e.Name), Down: e.Gone || e.Down >= memberDownAfter}
+		d := stopcheck.Daemon{Name: "etcd", Machine: cmp.Or(e.MachineName, e.Name), Down: e.Gone || e.Down >= MemberDownAfter}
 		if e.Healthy {
 			d.Last = v.At
 			if machine := p.machines().byID[e.Machine]; machine != nil && p.lastSeen(machine).Before(v.At) {

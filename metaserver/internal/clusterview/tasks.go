@@ -8,8 +8,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Tasks builds the response to ListTasks.
-func Tasks(p *View, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav1.ListTasksReply {
+// Tasks returns the running tasks. health.Tasks adds a salvage, and what a lost quorum means for them.
+func (p *View) Tasks(scrubs map[layout.ChunkserverID]*metav1.Scrubbing) []*metav1.Task {
 	out := p.transfers()
 	for _, c := range p.Cluster.Chunkservers {
 		subject := fmt.Sprintf("chunkserver %d", c.ID)
@@ -50,5 +50,5 @@ func Tasks(p *View, scrubs map[layout.ChunkserverID]*metav1.Scrubbing) *metav1.L
 			out = append(out, t)
 		}
 	}
-	return &metav1.ListTasksReply{Tasks: p.withSalvage(out)}
+	return out
 }

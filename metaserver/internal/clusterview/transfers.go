@@ -44,7 +44,7 @@ func (p *View) backlogs() map[topology.TaskID]backlog {
 		out[id] = b
 	}
 	for id, b := range out { // a replica that cannot be rebuilt, as during a restart with no spare disk, starts no task
-		if _, started := p.Cluster.Progress[id]; id.Kind == topology.TaskRebuild && !started && !proceeds(b.violations) {
+		if _, started := p.Cluster.Progress[id]; id.Kind == topology.TaskRebuild && !started && !Proceeds(b.violations) {
 			delete(out, id)
 		}
 	}
@@ -56,8 +56,8 @@ func (p *View) backlogs() map[topology.TaskID]backlog {
 	return out
 }
 
-// proceeds reports whether any of the violations is being repaired, or only waits for its turn.
-func proceeds(vs []placement.Violation) bool {
+// Proceeds reports whether any of the violations is being repaired, or only waits for its turn.
+func Proceeds(vs []placement.Violation) bool {
 	return slices.ContainsFunc(vs, func(v placement.Violation) bool { return v.Blocker == placement.Unblocked })
 }
 
@@ -67,7 +67,7 @@ func (p *View) transfers() (out []*metav1.Task) {
 	for _, id := range slices.SortedFunc(maps.Keys(work), func(a, b topology.TaskID) int {
 		return cmp.Or(slices.Index(topology.TaskKinds, a.Kind)-slices.Index(topology.TaskKinds, b.Kind), cmp.Compare(a.Pool, b.Pool), cmp.Compare(a.Chunkserver, b.Chunkserver))
 	}) {
-		b, x := work[id], p.transfer(id)
+		b, x := work[id], p.Transfer(id)
 		t := &metav1.Task{Kind: id.Kind, Subject: "pool " + id.Pool, Done: x.GetDoneBytes(), Total: x.GetTotalBytes(), Transfer: x}
 		if progress, ok := p.Cluster.Progress[id]; ok {
 			t.StartedUnixMs = progress.Started.UnixMilli()
@@ -75,12 +75,12 @@ func (p *View) transfers() (out []*metav1.Task) {
 		if id.Kind == topology.TaskDrain {
 			describeDrain(t, p.Servers[id.Chunkserver])
 		}
-		if c, ok := p.firstStalled(b.violations); ok {
-			t.Error = fmt.Sprintf("copyset %d: %s", c.Record.ID, stall(c))
+		if c, ok := p.FirstStalled(b.violations); ok {
+			t.Error = fmt.Sprintf("copyset %d: %s", c.Record.ID, Stall(c))
 			x.SecondsLeft = 0
 		}
-		if len(b.violations) > 0 && b.moves == 0 && !proceeds(b.violations) {
-			t.Error = obstacle(mostUrgent(b.violations))
+		if len(b.violations) > 0 && b.moves == 0 && !Proceeds(b.violations) {
+			t.Error = Obstacle(MostUrgent(b.violations))
 			x.BytesPerSecond = 0
 			x.SecondsLeft = 0
 		}
@@ -106,8 +106,8 @@ func describeDrain(t *metav1.Task, c topology.Chunkserver) {
 	t.StartedUnixMs = c.DrainUnixMs
 }
 
-// transfer returns the progress of a task.
-func (p *View) transfer(id topology.TaskID) *metav1.Transfer {
+// Transfer returns the progress of a task.
+func (p *View) Transfer(id topology.TaskID) *metav1.Transfer {
 	b := p.work()[id]
 	progress := p.Cluster.Progress[id]
 	x := &metav1.Transfer{

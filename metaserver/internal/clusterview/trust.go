@@ -2,14 +2,10 @@ package clusterview
 
 import (
 	"slices"
-	"strings"
-	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
-	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -89,28 +85,6 @@ func AccessOf(a auth.Access) metav1.Access { return accesses[a] }
 // Joined builds the response to a machine that has been issued a certificate.
 func Joined(cluster [16]byte, s *auth.State, m *auth.Signed) *metav1.JoinReply {
 	return &metav1.JoinReply{Certificate: m.Certificate, Lineage: m.Lineage, Trust: MachineTrust(cluster, s, m.Machine.Roles), Machine: Machine(m.Machine)}
-}
-
-// AddTrust adds the cluster's access mode to its status, with the related alarms and notes. clearEtcd lists the etcd
-// members that are reached without TLS.
-func AddTrust(out *metav1.ClusterStatusReply, c *auth.Credentials, clearEtcd []string) {
-	access := c.State().Access
-	out.Access = access.String()
-	alarms := c.Followers.Problems()
-	for _, m := range out.GetMetaservers() {
-		if !m.GetActive() && c.Followers.Uncertified(m.GetAddress(), time.UnixMilli(m.GetSinceUnixMs())) {
-			alarms = append(alarms, alarm.StandbyUncertified.Raise(alarm.With{"name": m.GetName(), "address": m.GetAddress()}))
-		}
-	}
-	addAlarms(out, alarms)
-	addNotes(out, c.Users.Notes()...)
-	if p := c.Rotation.Progress(); p != "" {
-		addNotes(out, action.Format("The certificate authority is being replaced: %s. See %s.", p, action.RotateCAHelp))
-	}
-	if access == auth.AccessClosed && len(clearEtcd) > 0 {
-		addNotes(out, action.Format("The cluster is closed, but etcd (%s) does not use TLS. Any etcd client can change the metadata: "+
-			"see docs/security.md.", strings.Join(clearEtcd, ", ")))
-	}
 }
 
 // Machine converts a machine to its API message.

@@ -27,6 +27,6 @@ func usageUnknown(c topology.Chunkserver) bool { return !c.Up || !c.Heard || c.C
 // usableUnknown reports whether a pool has no usable capacity only because its disks are not reporting.
 func (p *View) usableUnknown(pool string, capacity uint64) bool {
 	return capacity == 0 && slices.ContainsFunc(p.Cluster.Chunkservers, func(c topology.Chunkserver) bool {
-		return c.Pool == pool && usageUnknown(c) && !deadDisk(c)
+		return c.Pool == pool && usageUnknown(c) && !DeadDisk(c)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
@@ -13,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // UpgradeCluster returns the input of a rolling upgrade, without its Risks. It needs m's Level, Candidates and
@@ -40,7 +42,7 @@ func (p *View) UpgradeCluster(m Metaserver, all []*inventory.Machine) *upgrade.C
 		}
 		out.Machines = append(out.Machines, u)
 	}
-	out.ByHand = slices.DeleteFunc(p.daemons(m), func(d *metav1.UpgradeDaemon) bool {
+	out.ByHand = slices.DeleteFunc(p.Daemons(m), func(d *metav1.UpgradeDaemon) bool {
 		return !d.GetUp() || supervised[[2]string{d.GetKind(), d.GetName()}]
 	})
 	return out
@@ -63,13 +65,13 @@ func upgradeMachine(in *inventory.Machine, state *metav1.Machine) *upgrade.Machi
 	u.Running = slices.Compact(u.Running)
 	for _, d := range state.GetKnownDaemons() {
 		u.Active = u.Active || d.GetActive()
-		switch managed := d.GetDir() != "" || d.GetRole() != roleChunkserver; {
+		switch managed := d.GetDir() != "" || d.GetRole() != RoleChunkserver; {
 		case d.GetFailing() && d.GetState() != apistate.DaemonUp: // one that is up may have been repaired since
-			u.Crashing = cmp.Or(u.Crashing, daemonName(d)+" keeps failing: "+cmp.Or(d.GetError(), "it has exited several times"))
+			u.Crashing = cmp.Or(u.Crashing, DaemonName(d)+" keeps failing: "+cmp.Or(d.GetError(), "it has exited several times"))
 			fallthrough
 		case d.GetState() != apistate.DaemonUp && managed:
-			u.Unready = cmp.Or(u.Unready, daemonName(d)+" is not up")
-		case d.GetRole() == roleMetaserver && d.GetName() == "": // only a candidate has a name
+			u.Unready = cmp.Or(u.Unready, DaemonName(d)+" is not up")
+		case d.GetRole() == RoleMetaserver && d.GetName() == "": // only a candidate has a name
 			u.Unready = cmp.Or(u.Unready, "its metaserver has not joined the election")
 		}
 	}
@@ -117,7 +119,28 @@ func (p *View) replicasBehind() map[string]arrears {
 func (p *View) caughtUp(c topology.Copyset, peer placement.Peer) bool {
 	if c.Leader == nil {
 		r := c.Reports[peer.Chunkserver]
-		return c.Leaderless <= electing && r != nil && r.Error == ""
+		return c.Leaderless <= Electing && r != nil && r.Error == ""
 	}
 	return c.Near(peer.ID) && !slices.ContainsFunc(p.Cluster.Links.Behind[c.Record.ID], func(l placement.Lag) bool { return l.Chunkserver == peer.Chunkserver })
+}
+
+// Daemons returns all daemons with their versions.
+func (p *View) Daemons(m Metaserver) []*metav1.UpgradeDaemon {
+	var out []*metav1.UpgradeDaemon
+	for _, c := range m.Candidates {
+		out = append(out, &metav1.UpgradeDaemon{
+			Kind: "metaserver", Name: c.Name, Address: c.Address, Version: c.Version, Level: uint32(level.Told(c.Level)), Up: true,
+		})
+	}
+	for _, c := range p.Cluster.Chunkservers {
+		out = append(out, &metav1.UpgradeDaemon{
+			Kind: "chunkserver", Name: strconv.FormatUint(uint64(c.ID), 10), Address: c.Address, Version: c.Version, Level: uint32(c.Level), Up: c.Up,
+		})
+	}
+	for _, g := range p.Cluster.Gateways {
+		out = append(out, &metav1.UpgradeDaemon{
+			Kind: "gateway", Name: g.Name, Address: strings.Join(g.Addresses(), ", "), Version: g.Version, Level: uint32(g.Level), Up: g.Up,
+		})
+	}
+	return out
 }

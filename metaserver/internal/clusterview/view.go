@@ -3,7 +3,6 @@ package clusterview
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -88,6 +87,9 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 // Young reports whether the metaserver became active too recently to tell which daemons are down.
 func (p *View) Young() bool { return p.young }
 
+// Grace returns how long a metaserver must have been active to tell which daemons are down.
+func (p *View) Grace() time.Duration { return p.grace }
+
 // Exported converts a volume to its API message, without the statistics that change with every heartbeat.
 func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 	out := &metav1.Volume{
@@ -134,7 +136,7 @@ func (p *View) Volume(v *catalog.VolumeRecord, paths []*catalog.Attachment) *met
 	addRestore(out, v)
 	out.MappedTo = p.Catalog.Mapped[v.ID]
 	out.Bindings = p.Bindings(v)
-	out.Stalled = p.stalled(v)
+	out.Stalled = p.Stalled(v)
 	out.Sanitize = Sanitize(p.Catalog.Sanitizing[v.ID])
 	for _, a := range paths {
 		gw := p.gateways[a.Gateway]
@@ -151,68 +153,6 @@ func (p *View) Volume(v *catalog.VolumeRecord, paths []*catalog.Attachment) *met
 
 // listMax bounds the number of items that a message lists.
 const listMax = 5
-
-// stalled returns why I/O to part of a volume is stalled, or "" if it is not.
-func (p *View) stalled(v *catalog.VolumeRecord) string {
-	if p.young || v.Deleting || v.Trash != nil {
-		return ""
-	}
-	var waiting []layout.CopysetID
-	for _, r := range v.Ranges {
-		for _, id := range r.Copysets {
-			if c, ok := p.copysets[id]; !ok || p.health(c) == stopped {
-				waiting = append(waiting, id)
-			}
-		}
-	}
-	slices.Sort(waiting)
-	waiting = slices.Compact(waiting)
-	var out []string
-	for _, id := range first(waiting, listMax) {
-		c, ok := p.copysets[id]
-		out = append(out, p.whyStalled(id, c, ok))
-	}
-	if n := len(waiting) - len(out); n > 0 {
-		out = append(out, fmt.Sprintf("and %d more %s", n, one(n, "copyset", "copysets")))
-	}
-	return strings.Join(out, "; ")
-}
-
-func (p *View) whyStalled(id layout.CopysetID, c topology.Copyset, known bool) string {
-	if !known {
-		return fmt.Sprintf("copyset %d is not in the metadata", id)
-	}
-	if c.Live > c.Voters/2 {
-		return fmt.Sprintf("copyset %d has had no leader for %v", id, c.Leaderless.Round(time.Second))
-	}
-	return fmt.Sprintf("copyset %d has no quorum (%s)", id, p.dead(c))
-}
-
-// dead describes why a copyset is missing replicas.
-func (p *View) dead(c topology.Copyset) string {
-	var out []string
-	for _, m := range c.Record.Peers {
-		rep := c.Reports[m.Chunkserver]
-		switch s, ok := p.Servers[m.Chunkserver]; {
-		case slices.Contains(p.Cluster.Salvage.Lost, m.Chunkserver):
-			out = append(out, fmt.Sprintf("chunkserver %d is lost", m.Chunkserver))
-		case !ok:
-			out = append(out, fmt.Sprintf("chunkserver %d is not in the metadata", m.Chunkserver))
-		case s.Silent:
-		case !s.Up:
-			out = append(out, fmt.Sprintf("chunkserver %d is down", m.Chunkserver))
-		case rep == nil || rep.Peer != m.ID:
-			out = append(out, fmt.Sprintf("chunkserver %d does not have peer %d", m.Chunkserver, m.ID))
-		case rep.Error != "":
-			out = append(out, fmt.Sprintf("chunkserver %d: peer %d: %s", m.Chunkserver, m.ID, rep.Error))
-		}
-	}
-	if c.Record.Lacks() {
-		op := c.Record.Op.Last()
-		out = append(out, fmt.Sprintf("peer %d on chunkserver %d does not have the data yet", op.NewPeer, op.NewChunkserver))
-	}
-	return strings.Join(out, ", ")
-}
 
 // Target converts a target to its API message, without secrets.
 func (p *View) Target(t *catalog.TargetRecord) *metav1.Target {
@@ -291,7 +231,7 @@ func (p *View) Copyset(c topology.Copyset) *metav1.Copyset {
 		op := c.Record.Op.Last() // its first step is to remove the new peer of the previous replacement
 		out.Operation = &metav1.Operation{
 			Kind: op.Kind, Step: c.Step, OldPeer: uint64(op.OldPeer), NewPeer: uint64(op.NewPeer),
-			NewChunkserver: uint64(op.NewChunkserver), StartedUnixMs: op.StartedUnixMs, Error: op.Error, Stalled: stall(c),
+			NewChunkserver: uint64(op.NewChunkserver), StartedUnixMs: op.StartedUnixMs, Error: op.Error, Stalled: Stall(c),
 		}
 		if c.Leader != nil && c.Leader.SnapshotPeer == op.NewPeer {
 			out.Operation.DoneBytes = c.Leader.SnapshotDone
@@ -313,4 +253,20 @@ func Gateway(g topology.Gateway) *metav1.Gateway {
 		out.LastHeartbeatUnixMs = g.Seen.UnixMilli()
 	}
 	return out
+}
+
+// downPortals converts the portals without a link to API messages.
+func downPortals(g topology.Gateway) (out []*metav1.DownPortal) {
+	for _, d := range g.DownPortals {
+		out = append(out, &metav1.DownPortal{Address: d.Address, Interface: d.Interface})
+	}
+	return out
+}
+
+// one returns singular if n is 1, else plural.
+func one(n int, singular, plural string) string {
+	if n == 1 {
+		return singular
+	}
+	return plural
 }

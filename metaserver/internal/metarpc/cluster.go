@@ -12,37 +12,32 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/health"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 func (a *adminServer) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatusRequest) (*metav1.ClusterStatusReply, error) {
 	t := termOf(ctx)
-	m := clusterview.Metaserver{
-		Version: a.s.o.Version, Level: t.Level, Candidates: a.s.o.Candidates(), Blocked: a.s.o.Blocked(ctx), EtcdProblem: t.EtcdProblem(),
-		Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.stats.lastScrubs(), Forecasts: &t.forecasts,
-		Oversized: &t.oversized,
+	in := &health.Input{
+		Metaserver: clusterview.Metaserver{
+			Version: a.s.o.Version, Level: t.Level, Candidates: a.s.o.Candidates(), Blocked: a.s.o.Blocked(ctx),
+			EtcdMembers: t.EtcdMembers.View(), Forecasts: &t.forecasts,
+		},
+		ClusterID: t.Topology.Cluster(), Catalog: t.Catalog,
+		EtcdProblem: t.EtcdProblem(), EtcdWriteTime: a.s.o.EtcdWriteTime(), ClearEtcd: a.s.o.ClearEtcd(),
+		Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.stats.lastScrubs(), Oversized: &t.oversized,
+		Backups: t.VolumeBackups.Health(), Coverage: t.VolumeBackups.Coverage(),
+		Credentials: t.Credentials, SealKeys: t.SealKeys, Audit: t.Audit.Usage(), Channels: t.Notifier.List(),
 	}
-	m.Etcd, m.EtcdFull = a.s.o.Etcd()
-	m.EtcdWriteTime = a.s.o.EtcdWriteTime()
-	m.EtcdMembers, m.Backups = t.EtcdMembers.View(), t.VolumeBackups.Health()
+	in.Etcd, in.EtcdFull = a.s.o.Etcd()
 	if t.Unreachable != nil {
-		m.Unreachable = t.Unreachable()
+		in.Unreachable = t.Unreachable()
 	}
-	view := a.s.view(ctx)
-	out := view.Status(t.Topology.Cluster(), t.Catalog, m)
-	clusterview.AddTrust(out, t.Credentials, a.s.o.ClearEtcd())
-	clusterview.AddSealKey(out, t.SealKeys, m.Candidates)
-	clusterview.AddEtcd(out, m.Etcd)
-	clusterview.AddAudit(out, t.Audit.Usage())
-	view.AddDiskKey(out, t.Credentials)
-	clusterview.AddChannels(out, t.Notifier.List())
-	clusterview.AddCoverage(out, t.VolumeBackups.Coverage())
 	if t.Upgrades.Record().Open() {
-		clusterview.AddUpgrade(out, t.Upgrades.Progress(a.s.observer(ctx)))
+		in.Upgrade = t.Upgrades.Progress(a.s.observer(ctx))
 	}
-	view.AddIncidents(out, t.Catalog.Attachments.Of)
-	return out, nil
+	return health.Status(a.s.view(ctx), in), nil
 }
 
 // Status returns the cluster status for the metrics, or nil outside a term.
@@ -76,7 +71,7 @@ func (a *adminServer) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequ
 
 func (a *adminServer) ListTasks(ctx context.Context, _ *metav1.ListTasksRequest) (*metav1.ListTasksReply, error) {
 	t := termOf(ctx)
-	out := clusterview.Tasks(a.s.view(ctx), t.stats.lastScrubs())
+	out := health.Tasks(a.s.view(ctx), t.stats.lastScrubs())
 	out.Tasks = append(out.Tasks, t.Jobs.Tasks()...)
 	return out, nil
 }
@@ -121,7 +116,7 @@ func (s *Server) requireLevel(ctx context.Context, l level.Level, feature string
 		return err
 	}
 	to := level.Raised(l)
-	if r := s.view(ctx).UpgradeTo(clusterview.Metaserver{Level: t.Level, Candidates: s.o.Candidates()}, to); len(r.GetObstacles()) > 0 {
+	if r := health.Upgrade(s.view(ctx), clusterview.Metaserver{Level: t.Level, Candidates: s.o.Candidates()}, to); len(r.GetObstacles()) > 0 {
 		return apierr.New(apierr.Precondition, "%s require the new release on all daemons. %s\n%s", feature, strings.Join(r.GetObstacles(), " "), r.GetNext())
 	}
 	return s.raiseLevelFirst(ctx, to)

@@ -1,5 +1,5 @@
 // Package metarpc is the gRPC server of the metaserver. Each handler turns a request into a call of package catalog,
-// snapshots, topology or auth, and builds the response with package clusterview.
+// snapshots, topology or auth, and builds the response with package clusterview or health.
 //
 //	Admin   volume.go, trash.go, target.go, snapshot.go, clone.go, topology.go, cluster.go, backup.go
 //	Node    node.go, reservation.go: the calls of chunkservers and gateways

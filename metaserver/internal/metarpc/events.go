@@ -8,8 +8,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/health"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -45,7 +45,7 @@ func (s *Server) StatusAndTasks(ctx context.Context) (*metav1.ClusterStatusReply
 	ctx = context.WithValue(ctx, termKey{}, t)
 	status, _ := s.admin.ClusterStatus(ctx, nil) // it does not fail
 	// Jobs are left out: a schedule starts them too often for the history.
-	tasks := clusterview.Tasks(s.view(ctx), t.stats.lastScrubs())
+	tasks := health.Tasks(s.view(ctx), t.stats.lastScrubs())
 	if !t.Valid() || ctx.Err() != nil { // the process may have been stopped meanwhile, so that everything seems to be down
 		return nil, nil
 	}

@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/health"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -25,7 +26,7 @@ func (s *Server) pools(ctx context.Context) []*metav1.Pool {
 	brief, cancel := context.WithTimeout(ctx, heardWait)
 	defer cancel()
 	_ = wait.Until(brief, heardPoll, func() (bool, error) { return termOf(ctx).Topology.Heard(), nil })
-	return s.view(ctx).Pools()
+	return health.Pools(s.view(ctx))
 }
 
 func (a *adminServer) ListPools(ctx context.Context, _ *metav1.ListPoolsRequest) (*metav1.ListPoolsReply, error) {

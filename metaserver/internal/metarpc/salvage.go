@@ -8,6 +8,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/health"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
@@ -21,7 +22,7 @@ func chunkserverIDs(numbers []uint64) (out []layout.ChunkserverID) {
 
 func (a *adminServer) PlanSalvage(ctx context.Context, r *metav1.PlanSalvageRequest) (*metav1.SalvagePlan, error) {
 	t := termOf(ctx)
-	plan, err := a.s.view(ctx).SalvagePlan(chunkserverIDs(r.GetLost()), clusterview.Metaserver{Level: t.Level, Candidates: a.s.o.Candidates()})
+	plan, err := health.SalvagePlan(a.s.view(ctx), chunkserverIDs(r.GetLost()), clusterview.Metaserver{Level: t.Level, Candidates: a.s.o.Candidates()})
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +71,7 @@ func (s *Server) beginSalvage(ctx context.Context, plan *metav1.SalvagePlan, agr
 // explainRemoval replaces the advice to drain a chunkserver if copysets without a quorum would block the drain.
 func (s *Server) explainRemoval(ctx context.Context, id layout.ChunkserverID, err error) error {
 	if apierr.Is(err, apierr.Precondition) {
-		if remedy := s.view(ctx).QuorumRemedy(id).Plain(); remedy != "" {
+		if remedy := health.QuorumRemedy(s.view(ctx), id).Plain(); remedy != "" {
 			return apierr.New(apierr.Precondition, "chunkserver %d has peers of copysets without a quorum, which cannot be moved. %s", id, remedy)
 		}
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/health"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/maintenance"
@@ -97,7 +98,7 @@ type Term struct {
 	Counter  *snapshots.SpaceCounter
 	// forecasts is kept up to date by Forecast.
 	forecasts clusterview.Forecasts
-	oversized clusterview.OversizedPools
+	oversized health.OversizedPools
 	sessions  sessionTable
 	// Valid reports whether the term is certain not to have ended. It may be false for a while and then true again.
 	Valid func() bool

@@ -8,6 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/health"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/stopcheck"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -41,7 +42,7 @@ func (s *Server) observer(ctx context.Context) func() *upgrade.Cluster {
 func (a *adminServer) UpgradeStatus(ctx context.Context, _ *metav1.UpgradeStatusRequest) (*metav1.UpgradeStatusReply, error) {
 	t := termOf(ctx)
 	observe := sync.OnceValue(a.s.observer(ctx))
-	out := a.s.view(ctx).Upgrade(clusterview.Metaserver{Level: t.Level, Candidates: a.s.o.Candidates()})
+	out := health.Upgrade(a.s.view(ctx), clusterview.Metaserver{Level: t.Level, Candidates: a.s.o.Candidates()}, level.Newest)
 	out.Progress = t.Upgrades.Progress(observe)
 	if why, remedy := upgrade.Unfinished(t.Upgrades.Record(), observe(), level.Newest); why != "" {
 		out.Obstacles = slices.Insert(out.Obstacles, 0, why)

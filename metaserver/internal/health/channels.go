@@ -1,0 +1,20 @@
+package health
+
+import (
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/notify"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+// addChannels adds an alarm to the status for each channel that keeps failing.
+func addChannels(out *metav1.ClusterStatusReply, channels []notify.Info) {
+	for _, c := range channels {
+		if c.Broken {
+			addAlarms(out, []alarm.Alarm{alarm.ChannelFailing.Raise(alarm.With{
+				"channel": c.Name, "destination": c.Destination, "time": c.FailingSince.UTC().Format(time.DateTime), "cause": sentence(c.Error),
+			})})
+		}
+	}
+}

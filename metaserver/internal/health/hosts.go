@@ -1,0 +1,163 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+// hostAlarmsMax bounds the hosts that get an alarm of their own. One more alarm covers the others.
+const hostAlarmsMax = 10
+
+// otherPaths returns the sentence that the hosts of a gateway that is down have other paths, if it had hosts and all of
+// them do.
+func (p *cluster) otherPaths(gateway string) (text string) {
+	for _, l := range p.lost() {
+		switch {
+		case l.GetGateway() != gateway:
+		case l.GetLast():
+			return ""
+		default:
+			text = " Its hosts use their other paths."
+		}
+	}
+	return text
+}
+
+// hostGroups splits hosts into those of each alarm: the first ones alone, and the others together.
+func hostGroups(hosts []string) [][]string {
+	groups := slices.Collect(slices.Chunk(first(hosts, hostAlarmsMax), 1))
+	if len(hosts) > hostAlarmsMax {
+		groups = append(groups, hosts[hostAlarmsMax:])
+	}
+	return groups
+}
+
+// aboutHosts adds the objects of the last alarm. The first host is its subject.
+func (p *problems) aboutHosts(hosts, volumes, gateways []string) {
+	p.out[len(p.out)-1].With["initiator"] = hosts[0]
+	p.about("initiator", hosts[1:]...)
+	p.about("volume", volumes...)
+	p.about("gateway", gateways...)
+}
+
+// loss describes the lost paths of one alarm. Its lists are sorted.
+type loss struct {
+	hosts, volumes, gateways []string
+	// byCause has the gateways for each cause of a lost path.
+	byCause map[string][]string
+}
+
+// losses groups the lost paths that match into alarms.
+func (p *cluster) losses(match func(*metav1.LostPath) bool) (out []loss) {
+	byHost := map[string][]*metav1.LostPath{}
+	for _, l := range p.lost() {
+		if match(l) {
+			byHost[l.GetInitiator()] = append(byHost[l.GetInitiator()], l)
+		}
+	}
+	for _, hosts := range hostGroups(slices.Sorted(maps.Keys(byHost))) {
+		var targets, gateways []string
+		byCause := map[string][]string{}
+		for _, host := range hosts {
+			for _, l := range byHost[host] {
+				targets = append(targets, l.GetTarget())
+				gateways = append(gateways, l.GetGateway())
+				byCause[l.GetCause()] = append(byCause[l.GetCause()], l.GetGateway())
+			}
+		}
+		for cause, names := range byCause {
+			byCause[cause] = distinct(names)
+		}
+		out = append(out, loss{hosts, p.volumesOf(distinct(targets)), distinct(gateways), byCause})
+	}
+	return out
+}
+
+// causes says why the paths were lost.
+func (l loss) causes() string {
+	var out []string
+	say := func(cause, singular, plural string) {
+		if names := l.byCause[cause]; len(names) > 0 {
+			out = append(out, fmt.Sprintf(one(len(names), singular, plural), format.Few(names, listMax)))
+		}
+	}
+	say(apistate.PathGatewayDown, "gateway %s is down", "gateways %s are down")
+	say(apistate.PathNoLink, "the portal at gateway %s has no link", "the portals at gateways %s have no link")
+	say(apistate.PathTimeout, "the session at gateway %s has timed out", "the sessions at gateways %s have timed out")
+	return strings.Join(out, ", and ")
+}
+
+// hostProblems raises the alarms about hosts that have lost a path. down are the gateways that are reported as down.
+func (p *problems) hostProblems(down []string) {
+	last := func(l *metav1.LostPath) bool {
+		return l.GetLast() && (l.GetCause() != apistate.PathGatewayDown || slices.Contains(down, l.GetGateway()))
+	}
+	for _, l := range p.losses(last) {
+		p.raise(alarm.HostWithoutPath, alarm.With{
+			"hosts":   fmt.Sprintf(one(len(l.hosts), "Host %s has lost its", "Hosts %s have lost their"), format.Few(p.readable(l.hosts), listMax)),
+			"volumes": one(len(l.volumes), "volume ", "volumes ") + format.Few(l.volumes, listMax),
+			"cause":   l.causes(),
+		})
+		p.aboutHosts(l.hosts, l.volumes, l.gateways)
+		p.advise(p.lastPathRemedy(l))
+	}
+	// The alarm of a gateway or a portal covers the other causes.
+	for _, l := range p.losses(func(l *metav1.LostPath) bool { return !l.GetLast() && l.GetCause() == apistate.PathTimeout }) {
+		p.raise(alarm.PathLost, alarm.With{
+			"hosts":    fmt.Sprintf(one(len(l.hosts), "Host %s has", "Hosts %s have"), format.Few(p.readable(l.hosts), listMax)),
+			"volumes":  one(len(l.volumes), "volume ", "volumes ") + format.Few(l.volumes, listMax),
+			"gateways": one(len(l.gateways), "gateway ", "gateways ") + format.Few(l.gateways, listMax),
+		})
+		p.aboutHosts(l.hosts, l.volumes, l.gateways)
+	}
+}
+
+// lastPathRemedy returns the remedy for hosts without a path. It is empty if the general one applies.
+func (p *cluster) lastPathRemedy(l loss) action.Remedy {
+	switch {
+	case len(l.byCause[apistate.PathNoLink]) > 0:
+		return p.linkRemedy(l.byCause[apistate.PathNoLink]...)
+	case len(l.byCause[apistate.PathGatewayDown]) == 0:
+		return action.Remedy{
+			action.Words("Check that the host is running, and the cables and switches between it and the gateways."),
+			action.Words("If it was switched off, the alarm ends when it logs in again, when you unbind its volumes, or after a day."),
+		}
+	case !slices.ContainsFunc(p.Cluster.Gateways, func(g topology.Gateway) bool { return g.Announced() && slices.Contains(l.gateways, g.Name) }):
+		return action.Remedy{
+			action.Words("Bring the gateway back."),
+			action.Words("If its machine is lost, fence each guest before you start it elsewhere (docs/libvirt.md, A lost hypervisor)."),
+		}
+	}
+	return nil
+}
+
+// volumesOf returns the names of the volumes that some targets map. targets must be sorted.
+func (p *cluster) volumesOf(targets []string) (out []string) {
+	for _, t := range p.Catalog.Targets {
+		if _, ok := slices.BinarySearch(targets, t.IQN); ok {
+			for _, l := range p.LUNs(t) {
+				out = append(out, l.GetVolume())
+			}
+		}
+	}
+	return distinct(out)
+}
+
+// readable returns initiators as a message names them: by their readable names, where they have one.
+func (p *cluster) readable(initiators []string) []string {
+	out := make([]string, len(initiators))
+	for i, initiator := range initiators {
+		out[i] = cmp.Or(p.HostName(initiator), initiator)
+	}
+	return out
+}

@@ -1,0 +1,307 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// The impact of an incident comes from the state of the cluster, because alarms name only the first few volumes.
+
+// outageAlarms are those after which an administrator wants to know whether I/O continues.
+var outageAlarms = kinds{
+	alarm.MachineDown, alarm.Maintenance, alarm.DaemonFailing, alarm.ChunkserverDown, alarm.ChunkserverReplaced, alarm.DiskFailed,
+	alarm.DiskSlow, alarm.Unreached, alarm.Degraded, alarm.Lagging, alarm.GatewayDown, alarm.PortalDown, alarm.MetaserverDown,
+	alarm.EtcdSilent,
+}
+
+// doubtAlarms are the warnings during which some I/O may wait.
+var doubtAlarms = kinds{alarm.Young, alarm.ClusterShutdown, alarm.ClusterStarting, alarm.LoginRefused, alarm.WorkStuck, alarm.VolumeGone}
+
+// fixedImpacts are the impacts that need no names.
+var fixedImpacts = []struct {
+	kind *alarm.Kind
+	text string
+}{
+	{alarm.GatewayCutOff, "Hosts without a path through another gateway have to wait."},
+	{alarm.BlocksDamaged, "Reads of the damaged blocks fail."},
+	{alarm.CopysetsOversized, "As the volumes grow, some disks fill before the others, and a rebuild may find no disk with enough space."},
+	{alarm.RepositoryUnreachable, "Its backups, restores and standbys make no progress."},
+	{alarm.NoWorker, "Backups, restores and standbys wait."},
+	{alarm.BackupFailing, "Changes since the last backup are not backed up."},
+	{alarm.BackupOverdue, "Changes since the last backup are not backed up."},
+}
+
+// impact collects what an incident means for hosts.
+type impact struct {
+	*grouping
+	alarms    alarmList
+	sentences []string
+	// described has the volumes that a sentence is about. Each is in the first that applies, which is the worst.
+	described         map[layout.VolumeID]bool
+	volumes, affected []string
+}
+
+// addImpact sets the impact of an incident, and its volumes and hosts.
+func (g *grouping) addImpact(out *metav1.Incident, alarms alarmList) {
+	x := &impact{grouping: g, alarms: alarms, described: map[layout.VolumeID]bool{}, volumes: alarms.names("volume"), affected: alarms.names("initiator")}
+	if alarms.has(outageAlarms...) && g.serving() {
+		x.say("I/O continues.")
+	}
+	x.addUnavailable()
+	x.addLastPaths()
+	x.addFull()
+	x.addWeakened()
+	x.addOtherPaths()
+	for _, fixed := range fixedImpacts {
+		if alarms.has(fixed.kind) {
+			x.say(fixed.text)
+		}
+	}
+	out.Impact = strings.Join(slices.Compact(x.sentences), " ")
+	apistate.SetAffected(out, x.volumes, x.readable(x.affected))
+}
+
+func (x *impact) say(sentence string) { x.sentences = append(x.sentences, sentence) }
+
+// describe adds a sentence about the volumes that no earlier one is about. The formats have one verb, for the volumes.
+func (x *impact) describe(volumes []*catalog.VolumeRecord, singular, plural string) {
+	var names []string
+	for _, v := range volumes {
+		if !x.described[v.ID] {
+			x.described[v.ID] = true
+			names = append(names, v.Name)
+			x.affected = append(x.affected, x.hosts()[v.ID]...)
+		}
+	}
+	if len(names) > 0 {
+		x.volumes = append(x.volumes, names...)
+		x.say(capital(fmt.Sprintf(one(len(names), singular, plural), phrase("volume", names))))
+	}
+}
+
+// phrase formats objects as "volume a", "volumes a and b" or "12 volumes".
+func phrase(noun string, names []string) string {
+	if len(names) > titleNamesMax {
+		return fmt.Sprintf("%d %ss", len(names), noun)
+	}
+	return one(len(names), noun, noun+"s") + " " + enumerate(names, titleNamesMax)
+}
+
+// addUnavailable adds the volumes that hosts cannot use, or not completely.
+func (x *impact) addUnavailable() {
+	run := x.Cluster.Salvage.Run
+	if x.alarms.has(alarm.SalvageRunning, alarm.SalvageStuck) {
+		x.describe(x.volumesWhere(func(v *catalog.VolumeRecord) bool { return v.Uses(run.Has) }),
+			"hosts cannot use %s until you accept it after the salvage.", "hosts cannot use %s until you accept them after the salvage.")
+	}
+	if x.alarms.has(alarm.NoQuorum, alarm.VolumeWaits) {
+		x.describe(x.stalled(), "I/O to %s is stalled.", "I/O to %s is stalled.")
+	}
+	if x.alarms.has(alarm.VolumeSalvaged) {
+		x.describe(x.volumesWhere(func(v *catalog.VolumeRecord) bool { return v.Withheld() && !v.Uses(run.Has) }),
+			"hosts cannot use %s until you accept it.", "hosts cannot use %s until you accept them.")
+	}
+	if x.alarms.has(alarm.VolumeDoubted) {
+		x.describe(x.volumesWhere(func(v *catalog.VolumeRecord) bool { return v.NeedsConfirmation == catalog.ConfirmReserved }),
+			"hosts cannot use %s until you accept it.", "hosts cannot use %s until you accept them.")
+	}
+	if x.alarms.has(alarm.VolumeLostBlocks) {
+		x.describe(x.volumesWhere(func(v *catalog.VolumeRecord) bool {
+			return clusterview.LostBlocks(v.Clone.Lost, x.Catalog.Losses[v.ID]) != nil
+		}),
+			"reads of the lost blocks of %s fail.", "reads of the lost blocks of %s fail.")
+	}
+}
+
+// addLastPaths adds the hosts that cannot reach their volumes.
+func (x *impact) addLastPaths() {
+	var hosts, targets []string
+	for _, l := range x.lostPathsOf(x.alarms.of(alarm.HostWithoutPath)) {
+		if l.GetLast() {
+			hosts = append(hosts, l.GetInitiator())
+			targets = append(targets, l.GetTarget())
+		}
+	}
+	var volumes []string
+	if len(hosts) > 0 {
+		hosts = distinct(hosts)
+		volumes = x.volumesOf(distinct(targets))
+	}
+	x.affected = append(x.affected, hosts...)
+	x.volumes = append(x.volumes, volumes...)
+	switch {
+	case x.alarms.has(alarm.NoGateway):
+		mapped := x.volumesWhere(func(v *catalog.VolumeRecord) bool { return len(x.Catalog.Mapped[v.ID]) > 0 })
+		x.describe(mapped, "no host can reach %s.", "no host can reach %s.")
+	case x.alarms.has(alarm.NoAnnouncedGateway):
+		x.say("Only machines with a gateway of their own can reach their volumes.")
+	case len(volumes) > 0:
+		x.say(capital(fmt.Sprintf("%s %s no path to %s.", phrase("host", x.readable(hosts)), one(len(hosts), "has", "have"), phrase("volume", volumes))))
+	}
+}
+
+// addOtherPaths adds the hosts that have lost a path through a gateway of the incident, but not their last.
+func (x *impact) addOtherPaths() {
+	gateways := x.alarms.of(alarm.GatewayDown, alarm.PortalDown, alarm.PathLost).names("gateway")
+	var hosts []string
+	for _, l := range x.lost() {
+		ownCause := (l.GetCause() == apistate.PathTimeout) == x.alarms.has(alarm.PathLost)
+		if !l.GetLast() && ownCause && slices.Contains(gateways, l.GetGateway()) {
+			hosts = append(hosts, l.GetInitiator())
+		}
+	}
+	hosts = distinct(hosts)
+	x.affected = append(x.affected, hosts...)
+	if len(hosts) > 0 && !x.alarms.has(alarm.NoQuorum) {
+		x.say(capital(phrase("host", x.readable(hosts))) + one(len(hosts), " has lost a path, and has another.", " have lost a path, and have another."))
+	}
+}
+
+// addFull adds the volumes on disks that reject writes, or soon will.
+func (x *impact) addFull() {
+	const fail, willFail = "writes to %s that need new space may fail.", "writes to %s that need new space will soon fail."
+	x.describe(x.volumesOn(x.Cluster.Copysets, x.chunkserversOf(x.alarms.of(alarm.DiskFull))), fail, fail)
+	x.describe(x.volumesOn(x.Cluster.Copysets, x.chunkserversOf(x.alarms.of(alarm.DiskNearlyFull))), willFail, willFail)
+}
+
+// addWeakened adds the volumes that are served with fewer replicas, or by slow disks.
+func (x *impact) addWeakened() {
+	const (
+		lacks  = "%s has fewer working replicas than it should, so another failure may stop its I/O."
+		lack   = "%s have fewer working replicas than they should, so another failure may stop their I/O."
+		slower = "I/O to %s may be slower."
+	)
+	if !x.alarms.has(outageAlarms...) {
+		return
+	}
+	weak := x.copysetsIn(clusterview.Lacking, clusterview.BelowCount, clusterview.Lagging)
+	disks := x.chunkserversOf(x.alarms.of(alarm.ChunkserverDown, alarm.ChunkserverReplaced, alarm.DiskFailed, alarm.Unreached))
+	for _, name := range x.alarms.of(alarm.Maintenance).names("machine") {
+		for _, d := range x.machineNamed(name).GetDisks() {
+			if d.GetState() == apistate.DiskDown {
+				disks = append(disks, layout.ChunkserverID(d.GetChunkserver()))
+			}
+		}
+	}
+	if x.alarms[0].is(alarm.Degraded, alarm.Lagging) { // no other alarm names the disks
+		x.describe(x.volumesIn(weak), lacks, lack)
+	}
+	x.describe(x.volumesOn(weak, disks), lacks, lack)
+	x.describe(x.volumesOn(x.Cluster.Copysets, x.chunkserversOf(x.alarms.of(alarm.DiskSlow))), slower, slower)
+}
+
+// servesAll reports whether nothing in the status suggests that any host has to wait.
+func (g *grouping) servesAll() bool {
+	if slices.ContainsFunc(g.all, (*alarmNode).critical) || g.all.has(doubtAlarms...) {
+		return false
+	}
+	// A machine is found to be down shortly before the last of its daemons, whose loss may be the one that stops I/O.
+	for _, c := range g.Cluster.Chunkservers {
+		if c.Up && g.MachineOf(c.ID).GetState() == apistate.MachineDown {
+			return false
+		}
+	}
+	for _, x := range g.Cluster.Gateways {
+		if x.Up && g.MachineByID(x.Machine).GetState() == apistate.MachineDown {
+			return false
+		}
+	}
+	return len(g.volumesWhere(func(v *catalog.VolumeRecord) bool { return v.Restore.Hold })) == 0
+}
+
+// volumesWhere returns the volumes that meet a condition, except for those that are being deleted.
+func (p *cluster) volumesWhere(f func(*catalog.VolumeRecord) bool) (out []*catalog.VolumeRecord) {
+	for _, v := range p.Catalog.Volumes {
+		if !v.Deleting && f(v) {
+			out = append(out, v)
+		}
+	}
+	return out
+}
+
+// stalledVolumes returns the volumes with a copyset that serves no I/O.
+func (g *grouping) stalledVolumes() []*catalog.VolumeRecord {
+	serves := map[layout.CopysetID]bool{}
+	for _, c := range g.Cluster.Copysets {
+		serves[c.Record.ID] = g.Condition(c) != clusterview.Stopped
+	}
+	return g.volumesWhere(func(v *catalog.VolumeRecord) bool {
+		return v.Uses(func(id layout.CopysetID) bool { return !serves[id] })
+	})
+}
+
+// placeVolumes returns the volumes of each copyset, as indexes into Catalog.Volumes.
+func (g *grouping) placeVolumes() map[layout.CopysetID][]int {
+	out := map[layout.CopysetID][]int{}
+	for i, v := range g.Catalog.Volumes {
+		for _, r := range v.Ranges {
+			for _, id := range r.Copysets {
+				out[id] = append(out[id], i)
+			}
+		}
+	}
+	return out
+}
+
+// volumesIn returns the volumes that are placed in some copysets, sorted by name.
+func (g *grouping) volumesIn(copysets []topology.Copyset) (out []*catalog.VolumeRecord) {
+	if len(copysets) == 0 {
+		return nil
+	}
+	placed := make([]bool, len(g.Catalog.Volumes))
+	for _, c := range copysets {
+		for _, i := range g.placed()[c.Record.ID] {
+			placed[i] = true
+		}
+	}
+	for i, v := range g.Catalog.Volumes {
+		if placed[i] && !v.Deleting {
+			out = append(out, v)
+		}
+	}
+	return out
+}
+
+// volumesOn is volumesIn for those of the copysets that have a replica on one of the disks.
+func (g *grouping) volumesOn(copysets []topology.Copyset, disks []layout.ChunkserverID) []*catalog.VolumeRecord {
+	if len(disks) == 0 {
+		return nil
+	}
+	var on []topology.Copyset
+	for _, c := range copysets {
+		if slices.ContainsFunc(c.Record.Peers, func(m placement.Peer) bool { return slices.Contains(disks, m.Chunkserver) }) {
+			on = append(on, c)
+		}
+	}
+	return g.volumesIn(on)
+}
+
+// hostsByVolume returns the initiators that have access to each volume. For a target that is open to all, these are the
+// ones that have used it.
+func (g *grouping) hostsByVolume() map[layout.VolumeID][]string {
+	out := map[layout.VolumeID][]string{}
+	for _, t := range g.Catalog.Targets {
+		for _, l := range t.LUNs {
+			for _, grant := range t.Grants {
+				if grant.Name != "*" {
+					out[l.Volume] = append(out[l.Volume], grant.Name)
+					continue
+				}
+				for _, a := range g.attachments(l.Volume) {
+					out[l.Volume] = append(out[l.Volume], a.Initiator)
+				}
+			}
+		}
+	}
+	return out
+}

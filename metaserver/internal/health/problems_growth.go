@@ -1,0 +1,91 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// unreplicated reports whether a pool has one replica, and is waiting for the zones for more.
+func unreplicated(pool topology.Pool) bool { return pool.Replicas == 1 && pool.Goal > 1 }
+
+// redundancyProblems raises the alarm about each pool that is waiting for more than one replica.
+func (p *problems) redundancyProblems() {
+	for _, pool := range p.Cluster.Pools {
+		if unreplicated(pool) && slices.ContainsFunc(p.Cluster.Chunkservers, func(c topology.Chunkserver) bool { return c.Pool == pool.Name }) {
+			p.raise(alarm.NoRedundancy, alarm.With{"pool": pool.Name})
+			p.advise(p.growthRemedy(pool))
+		}
+	}
+}
+
+// growthRemedy says what a pool that is below its goal needs for two more replicas.
+func (p *cluster) growthRemedy(pool topology.Pool) action.Remedy {
+	g := placement.Grow(p.Cluster.Placement, pool.Name)
+	next := pool.Replicas + 2
+	switch lack := next - len(g.Zones); {
+	case lack > 0:
+		steps := action.Remedy{action.Format("Add %s (%s prints the command): the pool then goes to %d replicas by itself.",
+			one(lack, "one more machine with a disk, in a zone of its own", fmt.Sprintf("%d more machines with disks, each in a zone of its own", lack)),
+			action.MachineToken, next)}
+		if pool.Name != defaultPool {
+			steps = append(steps, action.Format("Give the disks --pool %s.", names.Shell(pool.Name)))
+		}
+		if spare := p.spareZones(pool.Name); len(spare) > 0 {
+			steps = append(steps, action.Format("Until then the disks in zone %s stay empty, so that their failure loses nothing.", strings.Join(spare, ", ")))
+		}
+		return append(steps, action.Format("To stay at %d %s instead, run %s.",
+			pool.Replicas, one(pool.Replicas, "replica", "replicas"), action.PoolReplicas.With(pool.Name, pool.Replicas).If(action.Otherwise)))
+	case g.Stored > g.Fits:
+		return action.Remedy{action.Format("Add disks to the smallest zones, or delete data: the pool stores %s, but with %d replicas only %s fit below %d %% of its disks. "+
+			"It goes to %d replicas by itself when they fit.", format.RoundedSize(g.Stored), next, format.RoundedSize(g.Fits), placement.GrowShare, next)}
+	}
+	return action.Remedy{action.Format("Wait a few seconds: the pool has disks in %d zones, and is about to go to %d replicas.", len(g.Zones), next)}
+}
+
+// defaultPool is the pool of a chunkserver that names none.
+const defaultPool = "default"
+
+// spareZones returns the zones of a pool whose disks stay empty, sorted by name.
+func (p *cluster) spareZones(pool string) (zones []string) {
+	for _, s := range p.Cluster.Placement.Servers {
+		if s.Pool == pool && s.Spare && s.Up && !s.Draining {
+			zones = append(zones, s.Zone)
+		}
+	}
+	slices.Sort(zones)
+	return slices.Compact(zones)
+}
+
+// growthProblems raises the alarm about each pool that is gaining its replicas unhindered. It returns those of the
+// degraded copysets that the alarms do not cover.
+func (p *problems) growthProblems(degraded []layout.CopysetID) []layout.CopysetID {
+	for _, pool := range p.Cluster.Pools {
+		if pool.Goal == 0 {
+			continue
+		}
+		vs := p.violationsWhere(func(v placement.Violation) bool {
+			return v.Pool == pool.Name && v.Rule == placement.RuleReplicas && v.Peer == 0
+		})
+		growing := func(id layout.CopysetID) bool {
+			c := p.copysets[id]
+			return c.Record.Pool == pool.Name && c.Live == c.Voters && (c.Record.Op == nil || c.Record.Op.OldPeer == 0)
+		}
+		if len(vs) == 0 || !slices.ContainsFunc(degraded, growing) || clusterview.MostUrgent(vs).Blocker != placement.Unblocked {
+			continue
+		}
+		p.raise(alarm.PoolGrowing, alarm.With{"pool": pool.Name, "count": pool.Replicas})
+		p.advise(p.remedy(vs))
+		degraded = slices.DeleteFunc(degraded, growing)
+	}
+	return degraded
+}

@@ -1,0 +1,204 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// machineProblems raises the alarms about machines and their supervised daemons.
+func (p *problems) machineProblems() {
+	for _, m := range p.Machines() {
+		switch m.GetState() {
+		case apistate.MachineLeaving:
+			continue
+		case apistate.MachineDown:
+			p.machineDown(m)
+		}
+		if m.GetConfigError() != "" {
+			p.raise(alarm.MachineConfig, alarm.With{"machine": m.GetName(), "cause": sentence(m.GetConfigError())})
+		}
+		for _, d := range m.GetKnownDaemons() {
+			if d.GetFailing() && m.GetState() != apistate.MachineDown {
+				p.daemonFailing(m, d)
+			}
+			blocked := slices.ContainsFunc(p.m.Blocked, func(b clusterview.Blocked) bool { return b.Name == d.GetName() })
+			if d.GetRole() == clusterview.RoleMetaserver && p.Cluster.Age >= p.grace && p.MetaserverMissing(d) && !blocked {
+				p.raise(alarm.MetaserverDown, alarm.With{"name": action.Name(d.GetName()), "address": d.GetAddress(), "machine": m.GetName()})
+				if m.GetSupervised() {
+					p.advise(action.Remedy{action.Words(capital(checkService(m)) + ".")})
+				}
+			}
+		}
+	}
+}
+
+// checkService says where to find the reason why a supervised daemon is not working.
+func checkService(m *metav1.Machine) string {
+	return fmt.Sprintf("check the service on %s (systemctl status ashlar; journalctl -u ashlar)", m.GetName())
+}
+
+func (p *problems) daemonFailing(m *metav1.Machine, d *metav1.MachineDaemon) {
+	name := clusterview.DaemonName(d)
+	if c := p.Servers[layout.ChunkserverID(d.GetChunkserver())]; c.Location != nil {
+		name += " (" + diskName(c) + ")"
+	}
+	p.raise(alarm.DaemonFailing, alarm.With{
+		"machine": m.GetName(), "daemon": name, "cause": sentence(cmp.Or(d.GetError(), "it has exited several times within minutes")),
+	})
+	p.out[len(p.out)-1].With[roleKey] = d.GetRole()
+	if d.GetChunkserver() != 0 {
+		p.about("chunkserver", fmt.Sprint(d.GetChunkserver()))
+	} else if d.GetName() != "" && (d.GetRole() == clusterview.RoleGateway || d.GetRole() == clusterview.RoleMetaserver) {
+		p.about(d.GetRole(), d.GetName())
+	}
+	if c, ok := p.Servers[layout.ChunkserverID(d.GetChunkserver())]; ok && !c.Up && !p.young {
+		p.advise(p.quorumRemedy(c.ID).Or(p.downRemedy(c)))
+	}
+}
+
+// daemonsMax bounds the daemons that the alarm of a machine lists.
+const daemonsMax = 30
+
+func (p *problems) machineDown(m *metav1.Machine) {
+	var daemons []string
+	effects := ""
+	for _, d := range first(m.GetKnownDaemons(), daemonsMax) {
+		if d.GetRole() == clusterview.RoleGateway && d.GetName() != "" {
+			effects += fmt.Sprintf(" Gateway %s (%s) is down too.%s", d.GetName(), d.GetAddress(), p.otherPaths(d.GetName()))
+		} else {
+			daemons = append(daemons, clusterview.DaemonName(d))
+		}
+	}
+	if n := len(m.GetKnownDaemons()) - daemonsMax; n > 0 {
+		daemons = append(daemons, fmt.Sprintf("%d more daemons", n))
+	}
+	with := ""
+	if n := len(daemons); n > 0 {
+		with = ", with " + strings.TrimPrefix(strings.Join(daemons[:n-1], ", ")+" and "+daemons[n-1], " and ")
+	}
+	vs := p.violationsWhere(func(v placement.Violation) bool { return p.MachineOf(v.Chunkserver) == m })
+	if n := len(slices.DeleteFunc(slices.Clone(vs), func(v placement.Violation) bool { return p.Condition(p.copysets[v.Copyset]) != clusterview.Lacking })); n > 0 {
+		effects += fmt.Sprintf(" %d %s missing a replica: data is safe, but one more failure may stop I/O.", n, one(n, "copyset is", "copysets are"))
+	}
+	p.raise(alarm.MachineDown, alarm.With{"machine": m.GetName(), "since": lastHeard(lastSeen(m)), "daemons": with, "effects": effects})
+	p.advise(p.machineRemedy(m, vs))
+}
+
+// machineRemedy returns the remedy for a machine that is down. vs are the violations of its replicas.
+func (p *cluster) machineRemedy(m *metav1.Machine, vs []placement.Violation) action.Remedy {
+	if q := p.lostQuorum(); slices.ContainsFunc(q.missing, func(id layout.ChunkserverID) bool { return p.MachineOf(id) == m }) {
+		return q.remedy
+	}
+
+	steps := action.Remedy{action.Format("Start %s and its daemons, and check its network.", m.GetName())}
+	if m.GetSupervised() {
+		steps = action.Remedy{
+			action.Format("Start %s and check its network.", m.GetName()),
+			action.Words("If it is running, start the service there (systemctl start ashlar; journalctl -u ashlar has its log)."),
+		}
+	}
+	if len(m.GetDisks()) > 0 {
+		steps = append(steps, rejoinRemedy(1))
+	}
+
+	remove := action.Format("If it is permanently lost, remove it (%s)", action.MachineRemove.With(m.GetName()).If(action.Lost))
+	if len(vs) == 0 {
+		return append(steps, action.Format("%s.", remove))
+	}
+	switch v := clusterview.MostUrgent(vs); v.Blocker {
+	case placement.NoZone, placement.NoSpace:
+		if m.GetSupervised() {
+			return append(steps, action.Format("%s and replace it (%s).", remove, newMachine.If(action.Lost)))
+		}
+		return append(steps, action.Format("%s and %s.", remove, p.addChunkserver(v).If(action.Lost)))
+	case placement.Waiting:
+		wait := p.Cluster.Placement.Limits.RecoverAfter - p.Cluster.Placement.Servers[v.Chunkserver].Down
+		return append(steps,
+			action.Format("Otherwise its replicas are rebuilt in %s.", clusterview.Roughly(wait)),
+			action.Format("%s, which rebuilds them now.", remove))
+	case placement.Unblocked:
+		return append(steps, action.Format("%s.", remove), action.Format("Its replicas are being rebuilt (%s).", action.Tasks))
+	}
+	return append(steps, action.Format("%s.", remove))
+}
+
+// startAll says how to bring some chunkservers back that are down.
+func (p *cluster) startAll(ids []layout.ChunkserverID) (out action.Remedy) {
+	var machines []string
+	var others, orphans []layout.ChunkserverID
+	service := ""
+	for _, id := range ids {
+		switch m := p.MachineOf(id); {
+		case p.Servers[id].Orphaned:
+			orphans = append(orphans, id)
+		case m.GetState() == apistate.MachineDown:
+			machines = append(machines, m.GetName())
+			if m.GetSupervised() {
+				service = " (systemctl start ashlar)"
+			}
+		case m.GetSupervised():
+			out = append(out, action.Format("%s.", p.restart(id)))
+		default:
+			others = append(others, id)
+		}
+	}
+	machines = distinct(machines)
+	if len(machines) > 0 {
+		out = append(out, action.Format(one(len(machines), "Start machine %s and its daemons%s.", "Start machines %s and their daemons%s."), format.Few(machines, listMax), service))
+		out = append(out, rejoinRemedy(len(machines)))
+	}
+	if len(others) > 0 {
+		out = append(out, action.Format("Start %s.", chunkserverList(others)))
+	}
+	if len(orphans) > 0 {
+		out = append(out, action.Format("Join a machine with the data of %s again (%s).", chunkserverList(orphans), action.MachineToken))
+	}
+	return out
+}
+
+// nameMachines names the machine in each alarm about a chunkserver. The alarm about degraded copysets
+// gets a machine that is down, if such machines are its only cause.
+func (p *problems) nameMachines() {
+	for i, a := range p.out {
+		var m *metav1.Machine
+		switch id, ok := a.With["chunkserver"].(layout.ChunkserverID); {
+		case ok:
+			m = p.MachineOf(id)
+		case a.Kind == alarm.Degraded:
+			m = p.degradedBy()
+		}
+		if m != nil {
+			p.out[i] = a.On(m.GetName())
+		}
+	}
+}
+
+// degradedBy returns a machine that is down, if all missing replicas are on such machines.
+func (p *cluster) degradedBy() (m *metav1.Machine) {
+	for _, v := range p.Violations() {
+		if h := p.Condition(p.copysets[v.Copyset]); v.Rule != placement.RuleReplicas || h != clusterview.Lacking && h != clusterview.BelowCount {
+			continue
+		}
+		m = p.MachineOf(v.Chunkserver)
+		if m.GetState() != apistate.MachineDown {
+			return nil
+		}
+	}
+	return m
+}
+
+// supervised reports whether any machine was set up with "ashlar setup".
+func (p *cluster) supervised() bool {
+	return slices.ContainsFunc(p.Machines(), (*metav1.Machine).GetSupervised)
+}

@@ -1,0 +1,136 @@
+package health
+
+import (
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// lostQuorum describes the copysets that have too few working replicas for a quorum.
+type lostQuorum struct {
+	// members are the chunkservers of their peers, and missing those that are down or have a failed disk. Both ascend.
+	members, missing []layout.ChunkserverID
+	// remedy is the one remedy for all consequences. It is empty if there are no such copysets.
+	remedy action.Remedy
+}
+
+// usedCopysets returns the copysets in which a volume is placed.
+func (p *cluster) usedCopysets() map[layout.CopysetID]bool {
+	return catalog.UsedCopysets(slices.Concat(p.Catalog.Volumes, p.Catalog.Trash))
+}
+
+func (p *cluster) lostQuorum() (q lostQuorum) {
+	v := &p.Cluster.Salvage
+	var without []topology.Copyset
+	for _, c := range p.Cluster.Copysets {
+		if p.young || p.Condition(c) != clusterview.Stopped || c.Live > c.Voters/2 {
+			continue
+		}
+		without = append(without, c)
+		for _, m := range c.Record.Peers {
+			q.members = append(q.members, m.Chunkserver)
+			s := p.Servers[m.Chunkserver]
+			if m.Role == placement.Voter && (!s.Up && !s.Silent || s.DiskError != "") && !slices.Contains(v.Lost, m.Chunkserver) {
+				q.missing = append(q.missing, m.Chunkserver)
+			}
+		}
+	}
+	q.members, q.missing = ascending(q.members), ascending(q.missing)
+	if v.Run != nil {
+		q.remedy = p.salvageStuck().Or(alarm.SalvageRunning.Raise(nil).Steps())
+	}
+	without = slices.DeleteFunc(without, func(c topology.Copyset) bool { return v.Run.Has(c.Record.ID) })
+	if len(without) > 0 {
+		q.remedy = p.regainQuorum(without, q.missing)
+	}
+	return q
+}
+
+// regainQuorum returns the remedy for copysets without a quorum that are not being salvaged.
+func (p *cluster) regainQuorum(copysets []topology.Copyset, missing []layout.ChunkserverID) action.Remedy {
+	v, used := &p.Cluster.Salvage, p.usedCopysets()
+	data, abandoned := false, true
+	for _, c := range copysets {
+		data = data || used[c.Record.ID] || v.Restored(c.Record.ID)
+		abandoned = abandoned && v.Abandoned(p.Cluster.Placement, c.CopysetState)
+	}
+	hopeless := func(c topology.Copyset) bool { return v.Remains(p.Cluster.Placement, c.CopysetState).Hopeless }
+	switch {
+	case !data && abandoned:
+		return action.Remedy{action.Words("The copysets without a quorum hold no data, and are retired automatically.")}
+	case !data && len(missing) > 0:
+		return p.bringBackOr(missing, action.Format("run %s: the copysets without a quorum hold no data.", drainCommands(missing)))
+	case len(missing) > 0:
+		return p.bringBackOrSalvage(missing, nil)
+	case slices.ContainsFunc(copysets, hopeless):
+		return action.Remedy{
+			action.Format("Too many replicas are lost or do not work. "+
+				"Fix any errors that their chunkservers report, or see what a salvage can recover: %s", salvageCommand().If(action.Otherwise)),
+		}
+	}
+	return action.Remedy{action.Words("Fix the errors that the chunkservers report, and check the network between them.")}
+}
+
+// QuorumRemedy returns what to do if a chunkserver has peers of copysets without a quorum, and nothing otherwise.
+func QuorumRemedy(v *clusterview.View, id layout.ChunkserverID) action.Remedy {
+	return newCluster(v).quorumRemedy(id)
+}
+
+func (p *cluster) quorumRemedy(id layout.ChunkserverID) action.Remedy {
+	if q := p.lostQuorum(); slices.Contains(q.members, id) {
+		return q.remedy
+	}
+	return nil
+}
+
+// salvageProblems raises the alarms about salvages. It also gives one remedy to all alarms that follow from a lost
+// quorum, because their usual remedies need a quorum. It therefore runs after those alarms were raised.
+func (p *problems) salvageProblems() {
+	if q := p.lostQuorum(); !q.remedy.Empty() {
+		for i, a := range p.out {
+			if q.causes(a) {
+				p.out[i] = a.WithSteps(q.remedy)
+			}
+		}
+	}
+	run := p.Cluster.Salvage.Run
+	if run != nil {
+		if why := p.salvageStuck(); why.Empty() {
+			p.raise(alarm.SalvageRunning, alarm.With{"done": run.Total - len(run.Copysets), "count": run.Total})
+		} else {
+			p.raise(alarm.SalvageStuck, alarm.With{"done": run.Total - len(run.Copysets), "count": run.Total})
+			p.advise(why)
+		}
+	}
+	var withheld []string
+	for _, v := range p.Catalog.Volumes {
+		if v.Withheld() && !v.Uses(run.Has) {
+			withheld = append(withheld, v.Name)
+		}
+	}
+	if len(withheld) > 0 {
+		p.raise(alarm.VolumeSalvaged, alarm.With{"volumes": one(len(withheld), "volume ", "volumes ") + format.Few(withheld, listMax)})
+		p.about("volume", withheld...)
+	}
+}
+
+// causes reports whether an alarm follows from the lost quorum.
+func (q *lostQuorum) causes(a alarm.Alarm) bool {
+	id, _ := a.With["chunkserver"].(layout.ChunkserverID)
+	switch a.Kind {
+	case alarm.NoQuorum, alarm.VolumeWaits, alarm.DeletionWaits, alarm.AccessWaits, alarm.VolumeUnreconciled:
+		return true
+	case alarm.ChunkserverDown, alarm.ChunkserverReplaced, alarm.DiskFailed:
+		return slices.Contains(q.missing, id)
+	case alarm.DrainStuck:
+		return slices.Contains(q.members, id)
+	}
+	return false
+}

@@ -1,0 +1,86 @@
+package health
+
+import (
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/notify"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/sealkey"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Input is what Status needs besides a view.
+type Input struct {
+	clusterview.Metaserver
+	ClusterID topology.ClusterID
+	Catalog   *catalog.Catalog
+
+	// EtcdFull is true if etcd is full and rejects every change.
+	EtcdFull bool
+	// EtcdProblem is the reason why etcd rejects changes, or empty if none is known.
+	EtcdProblem string
+	// EtcdWriteTime is how long the latest writes to etcd took at least.
+	EtcdWriteTime time.Duration
+	// ClearEtcd lists the etcd members that are reached without TLS.
+	ClearEtcd []string
+
+	// Address is this metaserver's address. Lacks reports whether no entry of list resolves to address.
+	Address string
+	Lacks   func(list []string, address string) bool
+	// Unreachable lists the chunkservers that are up but unreachable, with the reason for each.
+	Unreachable map[layout.ChunkserverID]string
+	// Scrubs are the chunkservers' reports about their scrubs.
+	Scrubs map[layout.ChunkserverID]*metav1.Scrubbing
+	// Oversized has the pools for which the alarm about oversized copysets is raised. It may be nil.
+	Oversized *OversizedPools
+
+	// Backups has the problems of backups and standbys, and Coverage the volumes that no schedule backs up.
+	Backups  backups.Health
+	Coverage backups.Coverage
+
+	Credentials *auth.Credentials
+	SealKeys    *sealkey.Keys
+	Audit       metastore.AuditUsage
+	Channels    []notify.Info
+	// Upgrade is nil unless a rolling upgrade is running, paused or stopped.
+	Upgrade *metav1.UpgradeProgress
+}
+
+// Status builds the response to ClusterStatus.
+func Status(v *clusterview.View, in *Input) *metav1.ClusterStatusReply {
+	p := newCluster(v)
+	out := v.Status(in.ClusterID, in.Metaserver)
+	addAlarms(out, p.problems(in.Catalog, in))
+
+	etcdNotes(out, in.EtcdMembers)
+	p.snapshotNotes(out)
+	p.cloneNotes(out)
+	p.moveNotes(out)
+	addNotes(out, p.retiredNotes()...)
+	addNotes(out, p.poolNotes()...)
+	p.loginNotes(out)
+	p.trashNotes(out, in.Catalog)
+	p.restoreNotes(out)
+	p.upgradeNotes(out, in.Metaserver)
+	p.standbyNotes(out)
+
+	addTrust(out, in.Credentials, in.ClearEtcd)
+	addSealKey(out, in.SealKeys, in.Candidates)
+	addEtcd(out, in.Etcd)
+	addAudit(out, in.Audit)
+	p.addDiskKey(out, in.Credentials)
+	addChannels(out, in.Channels)
+	addCoverage(out, in.Coverage)
+	if in.Upgrade != nil {
+		addUpgrade(out, in.Upgrade)
+	}
+
+	p.addIncidents(out, in.Catalog.Attachments.Of)
+	return out
+}
