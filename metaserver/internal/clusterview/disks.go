@@ -16,7 +16,8 @@ func Retired(c topology.Chunkserver) bool {
 // DeadDisk reports whether a disk no longer counts towards the capacity: it has failed or was replaced, its machine
 // was removed, or its chunkserver is down and has no replicas.
 func DeadDisk(c topology.Chunkserver) bool {
-	return c.DiskError != "" || c.Successor != 0 || c.Orphaned || !c.Up && !c.Silent && c.Copysets == 0
+	downAndEmpty := !c.Up && !c.Silent && c.Copysets == 0
+	return c.DiskError != "" || c.Successor != 0 || c.Orphaned || downAndEmpty
 }
 
 // Removable reports whether "chunkserver remove" accepts a chunkserver that is down.

@@ -52,7 +52,8 @@ func (p *View) Pools() []*metav1.Pool {
 // a term, every chunkserver counts as up.
 func (p *View) Zones(pool string) (zones []string) {
 	for _, c := range p.Cluster.Chunkservers {
-		if c.Pool == pool && (c.Up || p.young) && !c.Draining && c.DiskError == "" {
+		working := (c.Up || p.young) && c.DiskError == ""
+		if c.Pool == pool && working && !c.Draining {
 			zones = append(zones, c.Zone)
 		}
 	}

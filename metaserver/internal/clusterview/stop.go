@@ -40,9 +40,11 @@ func (p *View) StopState(m *Metaserver, sessions func(gateway uint64) ([]*metav1
 		}
 	}
 	for _, s := range p.Cluster.Chunkservers {
+		stateKnown := s.Heard || p.Cluster.Age >= p.grace
+		down := stateKnown && !s.Up && !s.Silent
 		c.Chunkservers[s.ID] = stopcheck.Daemon{
 			Name: fmt.Sprintf("chunkserver %d", s.ID), Machine: p.placeOf(p.MachineOf(s.ID), s.Address), Last: s.Last,
-			Down: s.DiskError != "" || !s.Up && !s.Silent && (s.Heard || p.Cluster.Age >= p.grace),
+			Down: s.DiskError != "" || down,
 		}
 	}
 	for _, g := range p.Cluster.Gateways {

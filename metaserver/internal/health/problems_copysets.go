@@ -55,7 +55,9 @@ func (p *problems) degradedProblem(ids []layout.CopysetID) {
 	vs := p.violationsWhere(func(v placement.Violation) bool {
 		_, degraded := slices.BinarySearch(ids, v.Copyset)
 		s, known := p.Servers[v.Chunkserver]
-		return degraded && !s.Silent && (v.Rule == placement.RuleReplicas || v.Rule == placement.RuleSurplus && (!known || !s.Up))
+		surplusDown := v.Rule == placement.RuleSurplus && (!known || !s.Up)
+		missing := v.Rule == placement.RuleReplicas || surplusDown
+		return degraded && missing && !s.Silent
 	})
 	c := p.copysets[ids[0]]
 	if len(vs) > 0 {

@@ -98,6 +98,13 @@ func (p *cluster) expected(id layout.ChunkserverID) bool {
 
 // pausedReplica reports whether a replica is unavailable only because its chunkserver is down as planned.
 func (p *cluster) pausedReplica(copyset layout.CopysetID, id layout.ChunkserverID) bool {
-	return p.expected(id) && (!p.Servers[id].Up || p.Servers[id].DiskError == "" && p.copysets[copyset].Reports[id] == nil &&
-		p.copysets[copyset].Missing[id] <= clusterview.Electing) // it is still opening its replicas
+	if !p.expected(id) {
+		return false
+	}
+	s, c := p.Servers[id], p.copysets[copyset]
+	if !s.Up {
+		return true
+	}
+	// The chunkserver may still be opening its replicas.
+	return s.DiskError == "" && c.Reports[id] == nil && c.Missing[id] <= clusterview.Electing
 }

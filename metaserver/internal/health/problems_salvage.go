@@ -37,7 +37,9 @@ func (p *cluster) lostQuorum() (q lostQuorum) {
 		for _, m := range c.Record.Peers {
 			q.members = append(q.members, m.Chunkserver)
 			s := p.Servers[m.Chunkserver]
-			if m.Role == placement.Voter && (!s.Up && !s.Silent || s.DiskError != "") && !slices.Contains(v.Lost, m.Chunkserver) {
+			down := !s.Up && !s.Silent
+			unavailable := down || s.DiskError != ""
+			if m.Role == placement.Voter && unavailable && !slices.Contains(v.Lost, m.Chunkserver) {
 				q.missing = append(q.missing, m.Chunkserver)
 			}
 		}

@@ -93,7 +93,9 @@ func (p *cluster) restartClause(id layout.ChunkserverID) action.Text {
 func (p *cluster) zoneRemedy(v placement.Violation) action.Remedy {
 	add := p.addChunkserver(v)
 	s, known := p.Servers[v.Chunkserver]
-	switch d, managed := p.managed(s); {
+	d, managed := p.managed(s)
+	givenUp := !s.Up && (s.Draining || d.dir == "")
+	switch {
 	case !known && v.Peer == 0:
 		pool, n := p.Cluster.Placement.Pools[v.Pool], max(p.copysets[v.Copyset].Voters, len(p.Zones(v.Pool)))
 		n -= 1 - n%2
@@ -103,7 +105,7 @@ func (p *cluster) zoneRemedy(v placement.Violation) action.Remedy {
 	case !known || s.Successor != 0:
 	case s.Draining && s.Up && s.DiskError == "":
 		return action.Remedy{action.Format("%s, or cancel the drain (%s).", add.Capital(), action.DrainCancel.With(s.ID).If(action.Otherwise))}
-	case managed && (s.DiskError != "" || !s.Up && (s.Draining || d.dir == "")):
+	case managed && (s.DiskError != "" || givenUp):
 		return action.Remedy{action.Format("%s.", p.replaceDisk(s).Capital())}
 	case !s.Up && s.Draining:
 	case !s.Up:
