@@ -90,3 +90,16 @@ type Reservations struct {
 	Rights uint64
 	State  *reservation.State
 }
+
+// Supersedes reports whether r is newer than old. Versions are comparable only within an era, the upper half of the access
+// generation: restored metadata may lack a volume's reservations, whose versions then start again.
+func (r *Reservations) Supersedes(old *Reservations) bool {
+	const eraShift = 32
+	if r.Access>>eraShift > old.Access>>eraShift {
+		return true
+	}
+	if r.State.Version < old.State.Version || r.Access < old.Access {
+		return false
+	}
+	return r.State.Version > old.State.Version || r.Access > old.Access
+}

@@ -16,8 +16,7 @@ func (u *Unit) SetReservations(r *backend.Reservations) {
 	if old != nil && r.Rights > old.Access {
 		r = &backend.Reservations{Access: old.Access, State: r.State}
 	}
-	if old != nil && (r.State.Version < old.State.Version || r.Access < old.Access ||
-		r.State.Version == old.State.Version && r.Access == old.Access) {
+	if old != nil && !r.Supersedes(old) {
 		u.mu.Unlock()
 		return
 	}
