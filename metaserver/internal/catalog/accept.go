@@ -68,6 +68,12 @@ func (vs *Volumes) fencesHosts(v *VolumeRecord) bool {
 	return vs.cat.Reservations.registered(v.ID) || vs.cat.Targets.passesNamesOn(v)
 }
 
+// registeredSinceBackup reports whether a description, which may be nil, shows registered hosts that the restored metadata
+// lacks. Without their reservation, a host that was preempted could write again.
+func (vs *Volumes) registeredSinceBackup(v *VolumeRecord, d *Description) bool {
+	return d != nil && d.Reserved && !vs.cat.Reservations.registered(v.ID)
+}
+
 // movedReason is confirmReason for a volume that may have moved, so that its recorded copysets prove nothing.
 func (vs *Volumes) movedReason(v *VolumeRecord) ConfirmReason {
 	if vs.fencesHosts(v) {
@@ -80,7 +86,7 @@ func (vs *Volumes) confirmReason(ctx context.Context, v *VolumeRecord, states sn
 	if sealedIn(states) {
 		return vs.movedReason(v)
 	}
-	reserved := vs.fencesHosts(v)
+	reserved := vs.fencesHosts(v) || vs.registeredSinceBackup(v, newestDescription(states))
 	copysets := v.copysets()
 	mrand.Shuffle(len(copysets), func(i, j int) { copysets[i], copysets[j] = copysets[j], copysets[i] })
 	for _, c := range copysets[:min(len(copysets), probeCopysets)] {

@@ -401,6 +401,11 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 		w.To.Number = r.cat.Snapshots.Number(x)
 	}
 
+	// confirmReason has not seen the description if the volume has moved, or its copysets did not respond. Hosts have waited then.
+	hostsWaited := now.Restore.Pending == Restored && now.Restore.Unsafe
+	if hostsWaited && next.NeedsConfirmation == "" && r.cat.Volumes.registeredSinceBackup(now, r.described) {
+		next.NeedsConfirmation = ConfirmReserved
+	}
 	if r.next.NeedsConfirmation == ConfirmDeleted {
 		next.NeedsConfirmation = ConfirmDeleted
 		if next.Trash != nil {
