@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -16,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 )
 
@@ -73,17 +75,28 @@ func StartProxy(t testing.TB, s *Server) *Proxy {
 		t.Fatal(err)
 	}
 	p := &Proxy{
-		Server: *s, target: target, transport: &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 64},
-		timeout: 200 * time.Millisecond, actions: map[Action]int{},
+		Server: *s, target: target, timeout: 200 * time.Millisecond, actions: map[Action]int{},
+		transport: &http.Transport{DialContext: network.HTTPDialer(new(net.Dialer)), DisableCompression: true, MaxIdleConnsPerHost: 64},
 	}
-	front := httptest.NewServer(http.HandlerFunc(p.serve))
-	p.Endpoint = front.URL
-	t.Cleanup(func() {
-		front.CloseClientConnections()
-		front.Close()
-		p.transport.CloseIdleConnections()
-	})
+	t.Cleanup(p.transport.CloseIdleConnections)
+	p.Endpoint = serve(t, http.HandlerFunc(p.serve))
 	return p
+}
+
+// serve runs an HTTP server on loopback until the test ends, and returns its URL. It also works in virtual time.
+func serve(t testing.TB, handler http.Handler) string {
+	t.Helper()
+	listener, err := network.Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: handler}}
+	server.Start()
+	t.Cleanup(func() {
+		server.CloseClientConnections()
+		server.Close()
+	})
+	return server.URL
 }
 
 func (p *Proxy) locked(f func()) {

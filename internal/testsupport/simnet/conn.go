@@ -96,6 +96,9 @@ func (c *conn) do(w *waiter, try func(fd uintptr) bool) error {
 		}
 		select {
 		case <-w.woken:
+			if w == c.reading {
+				time.Sleep(c.node.network.delay(c.node, c.peer.node))
+			}
 		case <-blocked:
 		case <-w.timeout():
 		}

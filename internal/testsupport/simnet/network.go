@@ -29,6 +29,7 @@ type Network struct {
 	owners    map[netip.AddrPort]*Node
 	conns     map[*conn]struct{}
 	cuts      map[[2]*Node]bool
+	delays    map[[2]*Node]time.Duration
 	lastPort  uint16
 	ended     bool
 	// changed is closed and replaced when a link or a node changes.
@@ -49,6 +50,7 @@ func newNetwork() *Network {
 		owners:    map[netip.AddrPort]*Node{},
 		conns:     map[*conn]struct{}{},
 		cuts:      map[[2]*Node]bool{},
+		delays:    map[[2]*Node]time.Duration{},
 		lastPort:  firstFreePort - 1,
 		changed:   make(chan struct{}),
 	}
@@ -73,6 +75,20 @@ func (n *Network) Cut(a, b *Node) {
 		n.cuts[[2]*Node{a, b}] = true
 		n.cuts[[2]*Node{b, a}] = true
 	})
+}
+
+// Delay makes the packets between two nodes late: a reader that has to wait for them waits that much longer.
+func (n *Network) Delay(a, b *Node, d time.Duration) {
+	n.change(func() {
+		n.delays[[2]*Node{a, b}] = d
+		n.delays[[2]*Node{b, a}] = d
+	})
+}
+
+func (n *Network) delay(a, b *Node) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.delays[[2]*Node{a, b}]
 }
 
 // Firewall drops the packets of the connections that one node opens to another. Those in the other direction work.
@@ -105,8 +121,13 @@ func (n *Network) Links() (map[netip.Addr]network.Link, error) {
 	return links, nil
 }
 
-// Heal undoes Cut and Firewall for all nodes.
-func (n *Network) Heal() { n.change(func() { clear(n.cuts) }) }
+// Heal undoes Cut, Delay and Firewall for all nodes.
+func (n *Network) Heal() {
+	n.change(func() {
+		clear(n.cuts)
+		clear(n.delays)
+	})
+}
 
 // SetIsolated drops all packets from and to the node, or delivers them again.
 func (node *Node) SetIsolated(isolated bool) {

@@ -104,7 +104,7 @@ func (h *Host) DoContext(ctx context.Context, command func(context.Context, *ini
 		if err == nil || responded && !initiator.Retryable(err) && !initiator.Aborted(err) {
 			return err
 		}
-		if !responded {
+		if !responded || isPathUnavailable(err) {
 			h.Close()
 			h.path++
 		}
@@ -112,6 +112,12 @@ func (h *Host) DoContext(ctx context.Context, command func(context.Context, *ini
 			return fmt.Errorf("no success within %v: %w", h.Patience, err)
 		}
 	}
+}
+
+// isPathUnavailable reports whether a gateway has sent the host to another one, with TARGET PORT IN UNAVAILABLE STATE.
+func isPathUnavailable(err error) bool {
+	status, ok := errors.AsType[*initiator.StatusError](err)
+	return ok && status.Key == 0x02 && status.ASC == 0x04 && status.ASCQ == 0x0C
 }
 
 func (h *Host) attempt(ctx context.Context, command func(context.Context, *initiator.Session) error) error {

@@ -30,13 +30,15 @@
 //	stop|start|kill DAEMON...              meta-1, chunkserver-1, gateway-1, worker-1, etcd; active is the active metaserver
 //	power-off|power-on|partition MACHINE...
 //	isolate DAEMON..., cut DAEMON DAEMON, heal
+//	delay DAEMON DAEMON DURATION           makes the packets between them late, until heal
 //	unplug GATEWAY...                      takes the link from its portal, until heal
 //	cut-hosts GATEWAY...                   drops the packets of hosts, until heal; the portal keeps its link
 //	system-disk MACHINE PERCENT            makes the machine report that usage; 0 ends the reports
 //	wipe etcd|METASERVER...                ends it, and deletes its data
 //	slow-etcd DURATION                     delays each write
 //	disk CHUNKSERVER FAULT                 slow DURATION, fail, fail-reads (of blocks), repair, fill [LEAVE], unfill, resize SIZE,
-//	                                       damage PATTERN OFFSET, encrypt MAPPING, lose, or put-back; the last two kill the chunkserver
+//	                                       damage PATTERN OFFSET, encrypt MAPPING, zone ZONE (restarts the chunkserver there), lose,
+//	                                       or put-back; the last two kill the chunkserver
 //	add machine [metaserver]
 //	add gateway|worker|metaserver MACHINE
 //	add disk MACHINE [KEY=VALUE...]        starts another chunkserver

@@ -41,6 +41,11 @@ func cut(c *Call) error {
 	return nil
 }
 
+func delay(c *Call) error {
+	c.daemon(c.Args[0]).Delay(c.daemon(c.Args[1]), c.Duration(2))
+	return nil
+}
+
 func heal(c *Call) error {
 	c.Cluster().Heal()
 	return nil
@@ -107,6 +112,10 @@ func diskFault(c *Call) error {
 		return err
 	case "encrypt":
 		s.Encrypt(c.arg(2))
+	case "zone":
+		s.Stop()
+		s.Config.Zone = c.arg(2)
+		s.Start()
 	case "lose":
 		c.site.lost[s.Name] = s.LoseDisk()
 	case "put-back":

@@ -50,6 +50,7 @@ var verbs = map[string]Verb{
 	"partition": {1, partition},
 	"isolate":   {1, isolate},
 	"cut":       {2, cut},
+	"delay":     {3, delay},
 	"heal":      {0, heal},
 	"slow-etcd": {1, slowEtcd},
 	"disk":      {2, diskFault},
