@@ -131,10 +131,10 @@ test-all: ## what CI runs: make test, slow tests, race detector, linters and rea
 	+@$(call each,test test-others)
 
 # The layers after "make test". The summary includes that one.
-.PHONY: test-others test-deferred test-race-core test-smoke lint
+.PHONY: test-others test-deferred test-race-core test-smoke-and-lint test-smoke lint
 test-others: export ASHLAR_TEST_STRICT = 1
 test-others: test-deps $(LAYER)
-	+@$(call each,test-deferred test-race-core lint test-smoke)
+	+@$(call each,test-deferred test-race-core test-smoke-and-lint)
 
 # The tests that "make test" has skipped because they are slow or lacked a program.
 test-deferred: $(LAYER)
@@ -146,8 +146,12 @@ RACE_CORE = $(addprefix ./storage/,stream chunkclient volume) $(addprefix ./gate
 test-race-core: $(LAYER)
 	@$(call layer,race) $(RACE) -short $(RACE_CORE)
 
+# The smoke tests wait most of the time, so the linters run beside them.
+test-smoke-and-lint:
+	@$(MAKE) -k -j2 test-smoke lint
+
 lint: tools
-	@$(call layer,lint) $(GO_TEST) -count=1 -tags lint ./scripts/lint
+	@$(call layer,lint) nice $(GO_TEST) -count=1 -tags lint ./scripts/lint
 
 # With -short, each suite of real processes runs only its few smoke tests.
 test-smoke: build $(LAYER) $(TEST_TOOLS)
