@@ -5,6 +5,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
 )
 
@@ -16,6 +17,12 @@ func TestMain(m *testing.M) {
 
 // TestTranscripts runs the commands against real clusters. To update a file, add -rewrite, and read the diff.
 func TestTranscripts(t *testing.T) { transcript.Run(t, "testdata/*.txt") }
+
+// TestSlowTranscripts is TestTranscripts for the files that take seconds of CPU time.
+func TestSlowTranscripts(t *testing.T) {
+	testenv.Slow(t)
+	transcript.Run(t, "testdata/slow/*.txt")
+}
 
 // TestLongTranscripts is TestTranscripts for the files that wait for many minutes of virtual time.
 func TestLongTranscripts(t *testing.T) {
