@@ -72,9 +72,10 @@ func (c *Credentials) CreateDiskKey(ctx context.Context, given []byte, inUse boo
 		}
 		old := c.storedDiskKey()
 		usable := c.unseal(old) != nil
+		differs := len(given) > 0 && old != nil && !bytes.Equal(old.Sum, sum[:])
 		var k *DiskKey
 		switch {
-		case len(given) > 0 && old != nil && (usable || inUse) && !bytes.Equal(old.Sum, sum[:]):
+		case differs && (usable || inUse):
 			return apierr.New(apierr.Exists, "the cluster's disks are encrypted with another disk key: use the newest recovery key file")
 		case usable:
 			return nil

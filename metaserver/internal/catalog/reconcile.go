@@ -352,10 +352,9 @@ func (r *reconciliation) stateOf(version uint64) snapshots.State {
 		v, has := in.Versions[version]
 		kept := has && v.Kept
 		joinedLater := !has && in.Last < version
-		inFirstRange := slices.Contains(r.old.Ranges[0].Copysets, c) // it has had the volume from the start
 		switch {
 		case kept, joinedLater:
-		case has, inFirstRange:
+		case has, slices.Contains(r.old.Ranges[0].Copysets, c): // a copyset of the first range cannot have joined later
 			return snapshots.Deleting
 		default:
 			state = snapshots.Incomplete

@@ -142,7 +142,8 @@ func removeGone(v *View) Step {
 // removeStuck removes a learner that does not catch up, if its own machine or another one can try again.
 func removeStuck(v *View) Step {
 	for _, m := range v.Members {
-		if m.Learner && !m.Expected && m.Down >= learnerMax && (m.Responds || len(v.Spares) > 0) {
+		stuck := m.Learner && !m.Expected && m.Down >= learnerMax
+		if stuck && (m.Responds || len(v.Spares) > 0) {
 			return Step{Remove, m.Name}
 		}
 	}
@@ -186,12 +187,14 @@ func shrink(v *View) Step {
 		return Step{}
 	}
 	draining := slices.ContainsFunc(voters, func(m Member) bool { return m.Draining })
-	if len(voters) > Wanted || len(voters) == 2 && (v.Pair >= pairMax || draining) && !v.thirdIsNear() && !v.paused() {
+	pairEnds := len(voters) == 2 && (v.Pair >= pairMax || draining)
+	if len(voters) > Wanted || (pairEnds && !v.thirdIsNear() && !v.paused()) {
 		worst := slices.MaxFunc(voters, func(a, b Member) int { return v.dispensable(&a) - v.dispensable(&b) })
 		return v.remove(&worst)
 	}
 	for _, m := range v.Members {
-		if m.Learner && len(voters) == Wanted && (m.Draining || !draining && !v.addsZone(m.Zone)) {
+		extra := m.Learner && len(voters) == Wanted
+		if extra && (m.Draining || (!draining && !v.addsZone(m.Zone))) {
 			return Step{Remove, m.Name}
 		}
 	}

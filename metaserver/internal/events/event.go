@@ -139,6 +139,8 @@ type Filter struct {
 }
 
 func (f *Filter) matches(e *Event) bool {
-	return e.ID > f.After && (f.Before == 0 || e.ID < f.Before) && !e.Time.Before(f.Since) && e.Severity.AtLeast(f.Severity) &&
-		(f.Machine == "" || e.Machine == f.Machine) && (len(f.Kinds) == 0 || slices.Contains(f.Kinds, e.Kind))
+	inRange := e.ID > f.After && (f.Before == 0 || e.ID < f.Before) && !e.Time.Before(f.Since)
+	ofMachine := f.Machine == "" || e.Machine == f.Machine
+	ofKind := len(f.Kinds) == 0 || slices.Contains(f.Kinds, e.Kind)
+	return inRange && ofMachine && ofKind && e.Severity.AtLeast(f.Severity)
 }

@@ -187,7 +187,9 @@ func (e *Engine) nextQuestionLocked(w *worker, r *metav1.ClaimWorkRequest) *ques
 		}
 	}
 	for _, q := range e.mu.questions {
-		if r.GetOthers() && !q.answered && q.claim == nil && !q.tried[w.Name] && (q.call != "" || !busy[q.in.Name]) {
+		open := !q.answered && q.claim == nil
+		heldBack := q.call == "" && busy[q.in.Name]
+		if r.GetOthers() && open && !q.tried[w.Name] && !heldBack {
 			return q
 		}
 	}
@@ -253,7 +255,8 @@ func (e *Engine) expireQuestionsLocked() {
 		if q.claim != nil {
 			trouble = q.claim.trouble
 		}
-		late := age > questionLife || q.call != "" && age > callWait && (trouble != "" || q.spec.GetOpen() != nil)
+		callOverdue := q.call != "" && age > callWait
+		late := age > questionLife || (callOverdue && (trouble != "" || q.spec.GetOpen() != nil))
 		switch {
 		case q.answered:
 		case q.claim == nil && q.last != nil && (late || e.Workers.allUpLocked(q.tried)):

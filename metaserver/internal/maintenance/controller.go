@@ -219,7 +219,11 @@ func (c *Controller) State() State {
 
 // Expected reports whether the machine with an id may be down as planned.
 func (s *State) Expected(machine string) bool {
-	return machine != "" && (s.Maintenance[machine] != nil || s.Upgrading == machine || s.Shutdown != nil && slices.Contains(s.Shutdown.Machines, machine))
+	if machine == "" {
+		return false
+	}
+	shutDown := s.Shutdown != nil && slices.Contains(s.Shutdown.Machines, machine)
+	return s.Maintenance[machine] != nil || s.Upgrading == machine || shutDown
 }
 
 // Avoided reports whether the machine with an id should hand over its work.

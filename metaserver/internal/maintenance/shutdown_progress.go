@@ -111,7 +111,9 @@ func (n *nodes) missing(s *Shutdown) *Shutdown {
 	next.Gateways = nil
 	for _, m := range n.machines {
 		idle := slices.ContainsFunc(m.Processes, func(p inventory.Process) bool { return p.State != apistate.ProcessRunning && !p.Failing })
-		if slices.Contains(s.Machines, m.ID) && !m.Leaving && (!m.Heard || m.Silent > silenceMax || idle || n.obeys(s, m)) {
+		expected := slices.Contains(s.Machines, m.ID) && !m.Leaving
+		silent := !m.Heard || m.Silent > silenceMax
+		if expected && (silent || idle || n.obeys(s, m)) {
 			next.Machines = append(next.Machines, m.ID)
 		}
 	}

@@ -82,7 +82,10 @@ func (t *activeTerm) checkCopysets(p *clusterview.View, m *auth.Machine) error {
 	stays := map[layout.ChunkserverID]bool{}
 	for _, c := range p.Cluster.Chunkservers {
 		on := t.Credentials.Find(s.Chunkservers[uint64(c.ID)])
-		stays[c.ID] = c.Up && c.DiskError == "" && !c.Orphaned && (on == nil && s.Access != auth.AccessClosed || on != nil && !on.Leaving)
+		works := c.Up && c.DiskError == "" && !c.Orphaned
+		needsNoMachine := on == nil && s.Access != auth.AccessClosed
+		machineStays := on != nil && !on.Leaving
+		stays[c.ID] = works && (needsNoMachine || machineStays)
 	}
 	var needed []layout.ChunkserverID
 	copysets := 0

@@ -161,13 +161,14 @@ func reserveRequest(m *metav1.ReserveRequest) (*reservation.Request, error) {
 
 // sanitize decodes a SANITIZE operation.
 func sanitize(m *metav1.Sanitize, a reservation.Action) (*reservation.Sanitize, error) {
+	badSize := m.GetSize() == 0 || m.GetSize() > math.MaxInt64/maxPasses
+	badPattern := len(m.GetPattern()) > patternMax || (m.GetPasses() > 0 && len(m.GetPattern()) == 0)
 	switch {
 	case a != reservation.SanitizeBegin && a != reservation.SanitizeReport && a != reservation.SanitizeClaim:
 		return nil, nil
 	case m == nil:
 		return nil, apierr.New(apierr.Invalid, "the request does not specify a SANITIZE operation")
-	case a == reservation.SanitizeBegin && (m.GetSize() == 0 || m.GetSize() > math.MaxInt64/maxPasses || m.GetPasses() > maxPasses ||
-		len(m.GetPattern()) > patternMax || m.GetPasses() > 0 && len(m.GetPattern()) == 0):
+	case a == reservation.SanitizeBegin && (badSize || badPattern || m.GetPasses() > maxPasses):
 		return nil, apierr.New(apierr.Invalid, "invalid SANITIZE: %d bytes, %d passes, a pattern of %d bytes", m.GetSize(), m.GetPasses(),
 			len(m.GetPattern()))
 	}

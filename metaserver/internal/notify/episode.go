@@ -70,7 +70,8 @@ func (c comparison) follow(g group, least events.Severity) *episode {
 	}
 	news := g.keys(func(h held) bool {
 		newCause := h.dueAsCause && !isKnown(h.key()) && !isMilder(h)
-		return h.Severity.AtLeast(least) && (newCause || h.due && isCritical(h) && critical == nil)
+		firstCritical := h.due && isCritical(h) && critical == nil
+		return h.Severity.AtLeast(least) && (newCause || firstCritical)
 	})
 	e := cmp.Or(critical, oldest)
 	if e != nil {

@@ -114,7 +114,8 @@ func (c comparison) queueStarts(least events.Severity) {
 		}
 		e := c.follow(g, least)
 		for _, h := range g {
-			if e != nil && h.Severity.AtLeast(least) && (h.dueAsCause || h.due && h.Severity == events.Critical) && c.takesNotices() {
+			due := h.dueAsCause || (h.due && h.Severity == events.Critical)
+			if e != nil && due && h.Severity.AtLeast(least) && c.takesNotices() {
 				c.startAlarm(h, e)
 			}
 		}

@@ -208,7 +208,8 @@ func headerSafe(text string) bool {
 
 func (w *Webhook) complete(s Secrets, ca string) error {
 	u, err := url.Parse(s.URL)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || strings.Contains(s.URL, " ") {
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP || u.Hostname() == "" || strings.Contains(s.URL, " ") {
 		return invalid("the webhook is not a valid URL: expected https://HOST/PATH or http://HOST/PATH, without spaces")
 	}
 	address := net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "80"))

@@ -106,8 +106,8 @@ func (p *planner) newBalancer(pool *poolLoad) *balancer {
 		}
 	}
 	b.spread = max(most-least, 0)
-	b.active = p.c.Limits.Balance && !pool.unsure && !pool.queued &&
-		(b.spread >= startSpread || b.spread > stopSpread && p.c.Balancing[pool.name])
+	uneven := b.spread >= startSpread || (b.spread > stopSpread && p.c.Balancing[pool.name])
+	b.active = p.c.Limits.Balance && !pool.unsure && !pool.queued && uneven
 	if b.active {
 		for most -= stopSpread; most-least > 1e-9; {
 			b.lo = (least + most) / 2
@@ -241,8 +241,12 @@ func partners(r *ranking[*diskLoad], d *diskLoad) []*diskLoad {
 // movable reports whether a replica can move for rebalancing. All replicas must work, because the old one is freed only
 // when all voters know of its removal.
 func (b *balancer) movable(s *setLoad, from, to *diskLoad) bool {
-	return !s.busy && s.pool == b.pool && s.live == len(s.voters) && s.leader != nil && s.Record.Founded &&
-		(!b.limited || b.idle(s.leader) && b.idle(to)) && s.accepts(to, s.peerOn(from))
+	allWork := s.live == len(s.voters) && s.leader != nil && s.Record.Founded
+	if s.busy || s.pool != b.pool || !allWork {
+		return false
+	}
+	withinLimits := !b.limited || (b.idle(s.leader) && b.idle(to))
+	return withinLimits && s.accepts(to, s.peerOn(from))
 }
 
 // outliers returns the disks outside the band, the farthest first.

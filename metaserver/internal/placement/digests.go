@@ -82,7 +82,8 @@ func newestDigests(digests []Digest) []Digest {
 		at[p] = append(at[p], d)
 	}
 	for p, all := range at {
-		if len(all) >= 2 && (best == nil || p.index > best[0].Index || p.index == best[0].Index && len(all) > len(best)) {
+		better := best == nil || p.index > best[0].Index || (p.index == best[0].Index && len(all) > len(best))
+		if len(all) >= 2 && better {
 			best = all
 		}
 	}

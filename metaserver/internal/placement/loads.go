@@ -103,7 +103,8 @@ func newLoads(c *Cluster) *loads {
 		size := 0.0
 		for _, d := range p.disks {
 			d.peak = max(d.peak, d.stored) // Used may be a second old
-			p.unsure = p.unsure || (d.Expected || !d.Up && d.Down < awayMax) && d.count > 0 && d.Successor == 0
+			mayReturn := d.Expected || (!d.Up && d.Down < awayMax)
+			p.unsure = p.unsure || (mayReturn && d.count > 0 && d.Successor == 0)
 			if d.member() {
 				members++
 				count += float64(d.count)

@@ -140,7 +140,8 @@ func slotsOf(c *Cluster, pool string, a CopysetTargets) []*slot {
 	var in []*Server
 	var sum, members float64
 	for _, s := range sorted(c) {
-		if s.Pool != pool || s.Draining || s.Spare || s.Capacity == 0 && !s.Up {
+		unknown := s.Capacity == 0 && !s.Up
+		if s.Pool != pool || s.Draining || s.Spare || unknown {
 			continue
 		}
 		// Average over all known capacities, so that the result does not change while a chunkserver is down.

@@ -89,7 +89,10 @@ func PlanReplacements(c *Cluster) Plan {
 		b := p.newBalancer(pool)
 		pending := b.plan(true)
 		// Rebalancing ends at its goal, or when no move helps although every copyset could move.
-		if b.active && pending || c.Balancing[name] && (pool.unsure || pool.queued || pool.moves > 0 || b.active && pool.hindered) {
+		waits := pool.unsure || pool.queued || pool.moves > 0
+		hindered := b.active && pool.hindered
+		continues := c.Balancing[name] && (waits || hindered)
+		if (b.active && pending) || continues {
 			plan.Balancing[name] = true
 		}
 		if pending || pool.repairing || c.Limits.Balance && pool.unsure {
@@ -206,8 +209,16 @@ func (p *planner) destination(r *repair) *diskLoad {
 		if d.stalled && !best.stalled {
 			return false
 		}
-		return p.idle(d) && (!d.Maintenance || best.Maintenance) && (!d.Spare || best.Spare && d.Zone == best.Zone) && (d.fullness(bytes, 1) <= most ||
-			r.Rule == RuleReplicas && (s.live == 1 && r.kind == KindRecover || d.deviation()+bytes/d.size() <= stopSpread/2))
+		needlessMaintenance := d.Maintenance && !best.Maintenance
+		needlessSpare := d.Spare && (!best.Spare || d.Zone != best.Zone)
+		if !p.idle(d) || needlessMaintenance || needlessSpare {
+			return false
+		}
+		if d.fullness(bytes, 1) <= most {
+			return true
+		}
+		lastReplica := s.live == 1 && r.kind == KindRecover
+		return r.Rule == RuleReplicas && (lastReplica || d.deviation()+bytes/d.size() <= stopSpread/2)
 	})
 }
 
@@ -251,7 +262,8 @@ func (s *setLoad) accepts(d *diskLoad, old layout.PeerID) bool {
 			return false
 		}
 	}
-	return d.healthy() && holds(d.free(), s.CopysetState) && !s.occupied(d.ID, old) && (!d.Maintenance || s.rebuilds(old))
+	fits := d.healthy() && holds(d.free(), s.CopysetState) && !s.occupied(d.ID, old)
+	return fits && (!d.Maintenance || s.rebuilds(old))
 }
 
 // fitsInPlace reports whether the copyset's replica on a disk, which may be nil, can be replaced on that disk.
@@ -347,5 +359,7 @@ func (p *planner) giveUp(s *setLoad, why string) {
 func Stuck(c *Cluster, s *CopysetState) bool {
 	op := s.Record.Op
 	srv := c.Servers[op.NewChunkserver]
-	return op.NewPeer != 0 && !s.Record.votes(op.NewPeer) && (op.Abort || s.Stalled() || srv == nil || !srv.usable())
+	joining := op.NewPeer != 0 && !s.Record.votes(op.NewPeer)
+	unusable := srv == nil || !srv.usable()
+	return joining && (op.Abort || s.Stalled() || unusable)
 }

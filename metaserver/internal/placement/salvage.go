@@ -83,7 +83,8 @@ type Remains struct {
 
 // Ready reports whether a salvage can choose: every replica that is not lost is accounted for.
 func (r *Remains) Ready() bool {
-	return r.Hopeless && !r.Unsettled && len(r.Absent) == 0 && (len(r.Survivors) > 0 || len(r.Failed) == 0)
+	onlyFailed := len(r.Survivors) == 0 && len(r.Failed) > 0
+	return r.Hopeless && !r.Unsettled && len(r.Absent) == 0 && !onlyFailed
 }
 
 // Nothing reports whether it is certain that no replica is left.
@@ -182,7 +183,8 @@ func (s *CopysetState) outvoted(peers []Peer, gone func(layout.ChunkserverID) bo
 		if p.Role != Voter {
 			continue
 		}
-		failed := (s.Leader == nil || s.Leader.Error != "") && (s.failed(p.Chunkserver) || p.Seen && s.lost(p.Chunkserver))
+		leaderless := s.Leader == nil || s.Leader.Error != ""
+		failed := leaderless && (s.failed(p.Chunkserver) || (p.Seen && s.lost(p.Chunkserver)))
 		voters++
 		if !gone(p.Chunkserver) && !failed {
 			left++
@@ -210,7 +212,11 @@ func (r *Copyset) next() []Peer {
 func (l *Loss) Abandoned(c *Cluster, s *CopysetState) bool {
 	return !l.Restored(s.Record.ID) && !s.Quorum(c) && s.outvoted(s.Record.Peers, func(id layout.ChunkserverID) bool {
 		srv := c.Servers[id]
-		return l.has(id) || srv == nil || srv.Successor != 0 || srv.Draining && (!srv.Up || srv.DiskError != "")
+		if l.has(id) || srv == nil {
+			return true
+		}
+		broken := !srv.Up || srv.DiskError != ""
+		return srv.Successor != 0 || (srv.Draining && broken)
 	})
 }
 
@@ -223,7 +229,9 @@ func (s *CopysetState) Salvaged(c *Cluster, o *SalvageOrder) bool {
 // Superseded reports whether another peer has to be chosen: the chunkserver of the order is lost, its replica is gone,
 // or the replica has failed permanently and there is another survivor.
 func (l *Loss) Superseded(s *CopysetState, r *Remains, o *SalvageOrder) bool {
-	return l.has(o.Chunkserver) || !o.Empty && s.lost(o.Chunkserver) || len(r.Survivors) > 0 && s.failed(o.Chunkserver)
+	replicaGone := !o.Empty && s.lost(o.Chunkserver)
+	replaceable := len(r.Survivors) > 0 && s.failed(o.Chunkserver)
+	return l.has(o.Chunkserver) || replicaGone || replaceable
 }
 
 // Destination returns the chunkserver for the first peer of a copyset that has no survivor, or 0 if there is none. load

@@ -176,10 +176,18 @@ func EvacuateLeaders(c *Cluster) map[layout.CopysetID]layout.PeerID {
 			leads[s.LeaderOn]++
 		}
 	}
+	better := func(a, b *Server) bool {
+		if a.leads() != b.leads() {
+			return a.leads()
+		}
+		return leads[a.ID] < leads[b.ID]
+	}
+
 	out := map[layout.CopysetID]layout.PeerID{}
 	for _, s := range c.Copysets {
 		from := c.Servers[s.LeaderOn]
-		if s.Leader == nil || from == nil || !from.Slow && !from.Avoided && !from.Maintenance {
+		mustLeave := from != nil && (from.Slow || from.Avoided || from.Maintenance)
+		if s.Leader == nil || !mustLeave {
 			continue
 		}
 		var best Member
@@ -188,10 +196,12 @@ func EvacuateLeaders(c *Cluster) map[layout.CopysetID]layout.PeerID {
 			if to == nil || !ready(c, s, m) {
 				continue
 			}
-			if !to.leads() && (!from.Avoided || to.Avoided || to.DiskError != "") && (!from.Maintenance || !to.leadsForMaintenance()) {
+			beatsAvoided := from.Avoided && !to.Avoided && to.DiskError == ""
+			beatsMaintenance := from.Maintenance && to.leadsForMaintenance()
+			if !to.leads() && !beatsAvoided && !beatsMaintenance {
 				continue
 			}
-			if was := c.Servers[best.Chunkserver]; was == nil || to.leads() && !was.leads() || to.leads() == was.leads() && leads[to.ID] < leads[was.ID] {
+			if was := c.Servers[best.Chunkserver]; was == nil || better(to, was) {
 				best = m
 			}
 		}

@@ -366,9 +366,10 @@ func (a *audit) blocker(r *repair) Blocker {
 // changeable reports whether the copyset can commit a change of its membership. To replace a lost replica, a healthy
 // leader is enough if a majority is running, because a replica that is stuck still votes.
 func (s *setLoad) changeable(lost bool) bool {
+	leaderWorks := s.Leader != nil && s.Leader.Error == ""
 	running := 0
 	for _, v := range s.voters {
-		if v.live || lost && s.Leader != nil && s.Leader.Error == "" && s.has(v.Chunkserver, v.ID) {
+		if v.live || (lost && leaderWorks && s.has(v.Chunkserver, v.ID)) {
 			running++
 		}
 	}

@@ -56,9 +56,10 @@ func (k *check) copysets() {
 // concerns reports whether a copyset has or is getting a replica on the machines.
 func (k *check) concerns(s *placement.CopysetState) bool {
 	on := func(id layout.ChunkserverID) bool { return id != 0 && k.stops(k.Chunkservers[id]) }
-	return slices.ContainsFunc(s.Record.Peers, func(p placement.Peer) bool { return on(p.Chunkserver) }) ||
-		s.Record.Op != nil && on(s.Record.Op.NewChunkserver) ||
-		s.Leader != nil && slices.ContainsFunc(s.Leader.Members, func(m placement.Member) bool { return on(m.Chunkserver) })
+	recorded := slices.ContainsFunc(s.Record.Peers, func(p placement.Peer) bool { return on(p.Chunkserver) })
+	arriving := s.Record.Op != nil && on(s.Record.Op.NewChunkserver)
+	reported := s.Leader != nil && slices.ContainsFunc(s.Leader.Members, func(m placement.Member) bool { return on(m.Chunkserver) })
+	return recorded || arriving || reported
 }
 
 // copyset reports whether too few of a copyset's voters are on other machines. If it would have no quorum, it also

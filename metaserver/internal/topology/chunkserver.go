@@ -499,8 +499,9 @@ func (ss *Chunkservers) moved(ctx context.Context, b *Heartbeat) error {
 	var err error
 	if s != nil {
 		err = ss.claim(s, &b.DirReport, b.Address)
-		same = (b.Address == "" || b.Address == s.rec.Address && (b.AdminAddress == "" || b.AdminAddress == s.rec.AdminAddress)) &&
-			b.Generation < s.rec.Generation+generationStep
+		sameAdmin := b.AdminAddress == "" || b.AdminAddress == s.rec.AdminAddress
+		sameAddresses := b.Address == "" || (b.Address == s.rec.Address && sameAdmin)
+		same = sameAddresses && b.Generation < s.rec.Generation+generationStep
 	}
 	ss.mu.Unlock()
 	switch {

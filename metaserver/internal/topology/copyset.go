@@ -177,7 +177,9 @@ func (cs *Copysets) lead(c *copyset) bool {
 	var leader layout.ChunkserverID
 	var term uint64
 	for id, r := range c.reports {
-		if s := cs.t.Chunkservers.get(id); r.Leader && s != nil && s.up && (r.Term > term || leader == 0) {
+		s := cs.t.Chunkservers.get(id)
+		leads := r.Leader && s != nil && s.up
+		if leads && (r.Term > term || leader == 0) {
 			leader = id
 			term = r.Term
 		}

@@ -159,7 +159,9 @@ func (d *DataDir) CheckClaim(c DirClaim) error {
 	if seen.Before(c.Began) {
 		seen = c.Began
 	}
-	if c.Address == "" || same || c.Run != 0 && c.Run == d.Run || c.Now.Sub(seen) > c.DownAfter {
+	sameProcess := c.Run != 0 && c.Run == d.Run
+	ownerSilent := c.Now.Sub(seen) > c.DownAfter
+	if c.Address == "" || same || sameProcess || ownerSilent {
 		return nil
 	}
 	r := &d.rival

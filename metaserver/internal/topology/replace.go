@@ -30,10 +30,11 @@ func (cs *Copysets) ReplacePeer(ctx context.Context, id layout.CopysetID, peer l
 		if op := st.Record.Op; op != nil {
 			last := op.Last()
 			hangs := placement.Stuck(cl, st)
+			sameDestination := to == last.NewChunkserver || (to == 0 && (!hangs || last != op))
 			switch {
 			case last.OldPeer == 0 || last.NewPeer == 0:
 				return apierr.New(apierr.Precondition, "copyset %d is changing its number of replicas: wait for it to finish (ashlar copyset show %d)", id, id)
-			case last.OldPeer == peer && (to == last.NewChunkserver || to == 0 && (!hangs || last != op)):
+			case last.OldPeer == peer && sameDestination:
 				return nil
 			case !hangs || st.Record.Lacks():
 				return apierr.New(apierr.Precondition, "copyset %d is already replacing peer %d: wait for it to finish (ashlar copyset show %d)",

@@ -25,7 +25,8 @@ func start(r *Record, c *Cluster, q *metav1.StartUpgradeRequest, id string) (*Re
 			"Hosts stay logged in, and their commands wait. To accept that: ashlar cluster upgrade start --accept-pause", strings.Join(p.GetPauses(), "\n"))
 	case continues:
 		next, err := resume(r)
-		if err != nil || next == r && (r.AcceptPause || !q.GetAcceptPause()) && q.GetMachineTimeoutSeconds() == 0 {
+		newChoices := (q.GetAcceptPause() && !r.AcceptPause) || q.GetMachineTimeoutSeconds() != 0
+		if err != nil || (next == r && !newChoices) {
 			return next, err
 		}
 		return next.with(func(n *Record) {
