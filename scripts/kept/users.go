@@ -77,7 +77,11 @@ func (c Closed) checkUsers(ctx context.Context) error {
 	var errs []error
 	for _, u := range users {
 		name, role, err := c.caller(ctx, u.name, "")
-		if u.name == "expired" && status.Code(err) != codes.Unauthenticated || u.name != "expired" && (name != u.name || role != u.role) {
+		correct := name == u.name && role == u.role
+		if u.name == "expired" {
+			correct = status.Code(err) == codes.Unauthenticated
+		}
+		if !correct {
 			errs = append(errs, errors.Join(fmt.Errorf("the token of %s is taken for %q with the role %q", u.name, name, role), err))
 		}
 	}

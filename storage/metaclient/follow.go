@@ -75,7 +75,8 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 		}
 		ended := code == codes.DeadlineExceeded || code == codes.Canceled // without a response
 		// A metaserver's later response replaces its earlier one, whose advice may no longer apply.
-		if last == nil || !ended && (why(last) == "" || why(err) != "" || addr == from) {
+		hidesReason := last != nil && addr != from && why(last) != "" && why(err) == ""
+		if last == nil || (!ended && !hidesReason) {
 			from, last = addr, err
 		}
 		doubt = doubt || code == codes.Unavailable || ended

@@ -129,7 +129,12 @@ type State struct {
 
 // same reports whether a registration of a also covers b.
 func (s *State) same(a, b Nexus) bool {
-	return a.Port == b.Port && a.Initiator == b.Initiator && (a.Target == b.Target || a.Target == "" || b.Target == "") && (s.IgnoreISID || a.AnyISID || a.ISID == b.ISID && !b.AnyISID)
+	if a.Port != b.Port || a.Initiator != b.Initiator {
+		return false
+	}
+	sameTarget := a.Target == b.Target || a.Target == "" || b.Target == ""
+	coversISID := s.IgnoreISID || a.AnyISID || (a.ISID == b.ISID && !b.AnyISID)
+	return sameTarget && coversISID
 }
 
 // find returns the index of n's registration, or -1. A registration with n's own ISID takes precedence over one for any
@@ -224,7 +229,10 @@ func (s *State) Valid() bool {
 		return false
 	}
 	for i, r := range s.Registrations {
-		if r.Key == 0 || r.Port == 0 || r.Initiator == "" || i > 0 && (s.Registrations[i-1].compare(r.Nexus) >= 0 || s.Registrations[i-1].Is(r.Nexus)) {
+		incomplete := r.Key == 0 || r.Port == 0 || r.Initiator == ""
+		outOfOrder := i > 0 && s.Registrations[i-1].compare(r.Nexus) >= 0
+		duplicate := i > 0 && s.Registrations[i-1].Is(r.Nexus)
+		if incomplete || outOfOrder || duplicate {
 			return false
 		}
 	}

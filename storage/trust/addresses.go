@@ -86,7 +86,9 @@ func MergeAddresses(kept, got *metav1.ClusterAddresses, removed []string) *metav
 	if bytes.Equal(kept.GetClusterId(), got.GetClusterId()) {
 		for _, m := range kept.GetMachines() {
 			other, listed := byID[m.GetId()]
-			if !listed && !names[m.GetName()] || listed && !other.GetConfirmed() && other.GetChangedUnixMs() < m.GetChangedUnixMs() {
+			omitted := !listed && !names[m.GetName()]
+			newerHere := listed && !other.GetConfirmed() && other.GetChangedUnixMs() < m.GetChangedUnixMs()
+			if omitted || newerHere {
 				byID[m.GetId()] = m
 			}
 		}

@@ -143,7 +143,9 @@ func machineOf(c *x509.Certificate) Machine {
 // CheckName validates the name of a machine or user.
 func CheckName(name string) error {
 	bad := func(r rune) bool {
-		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._-@", r))
+		letter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+		digit := r >= '0' && r <= '9'
+		return !letter && !digit && !strings.ContainsRune("._-@", r)
 	}
 	if name == "" || len(name) > nameMax || strings.ContainsFunc(name, bad) || strings.HasPrefix(name, "-") {
 		return fmt.Errorf("%q is not a valid name: use at most %d letters, digits, '.', '_', '-' and '@'", name, nameMax)

@@ -341,7 +341,8 @@ func Etcd() *Right { return new(metaservers) }
 
 // Allows reports whether a machine or a user has the right.
 func (r *Right) Allows(m *Machine, rank Rank) bool {
-	return r.BySecret || m.Has(Metaserver) || slices.ContainsFunc(r.Machines, m.Has) || r.Least > NoRank && rank >= r.Least
+	byRank := r.Least > NoRank && rank >= r.Least
+	return r.BySecret || m.Has(Metaserver) || slices.ContainsFunc(r.Machines, m.Has) || byRank
 }
 
 // String names the callers that have the right.

@@ -145,7 +145,8 @@ func (c *crasher) crashData(d *memData) memData {
 	style := c.styleOfNext()
 	keep, torn := c.survivors(style, len(d.changes))
 	for i, ch := range d.changes {
-		if ch.resized && keep[i] && (style != sectors && i != torn || c.rng.IntN(loseHalf) == 0) {
+		intact := style != sectors && i != torn
+		if ch.resized && keep[i] && (intact || c.rng.IntN(loseHalf) == 0) {
 			out.size = ch.size
 		}
 	}

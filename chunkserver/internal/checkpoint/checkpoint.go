@@ -254,7 +254,8 @@ func (c *Checkpointer[P]) poll(ctx context.Context) (next time.Duration) {
 	var due []P
 	for _, p := range peers {
 		requested := slices.ContainsFunc(requests, func(r request) bool { return r.id == p.ID() })
-		if all || forced[p.ID()] || requested || changed && p.Dirty() {
+		demanded := all || forced[p.ID()] || requested
+		if demanded || (changed && p.Dirty()) {
 			due = append(due, p)
 		}
 	}

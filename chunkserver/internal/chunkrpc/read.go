@@ -39,10 +39,12 @@ func (se *session) read(g group, p *chunkwire.Request, weight int) {
 		chunk: p.Chunk, access: multiraft.Access{Initiator: p.Initiator, Access: p.AccessGeneration, Fence: p.Fence},
 	}
 	err := r.checkRange()
+	unfenced := r.access.Fence.Epoch == 0 || r.access.Initiator == 0
+	noVolume := r.chunk.Volume == 0 || r.access.Access == layout.DeletedAccess
 	switch {
 	case err == nil && r.op == chunkwire.Read && r.n > readMax:
 		err = fmt.Errorf("read of %d bytes", r.n)
-	case err == nil && (r.access.Fence.Epoch == 0 || r.access.Initiator == 0 || r.chunk.Volume == 0 || r.access.Access == layout.DeletedAccess):
+	case err == nil && (unfenced || noVolume):
 		err = errors.New("no volume, fence or access generation")
 	}
 	if err != nil {

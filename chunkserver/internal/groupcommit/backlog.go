@@ -33,7 +33,8 @@ func (l backlog) add(u *raftlog.Update) {
 // passes reports whether an update may be written ahead of the backlog.
 func (l backlog) passes(u *raftlog.Update) bool {
 	first, ok := l[u.Copyset]
-	return !ok || len(u.Entries) == 0 && u.HardState == nil && u.Reset == nil && !u.Remove && u.TruncateTo < first
+	onlyTruncates := len(u.Entries) == 0 && u.HardState == nil && u.Reset == nil && !u.Remove
+	return !ok || (onlyTruncates && u.TruncateTo < first)
 }
 
 // wait parks requests until there is space.

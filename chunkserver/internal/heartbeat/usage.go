@@ -54,8 +54,9 @@ func (u *usages) due(g *multiraft.Report) bool {
 	}
 	now := reportedUsage{g.Peer, g.Term, g.QuietPeriod, g.Usage, g.Versions}
 	t, ok := u.reported[g.Copyset]
-	if ok && t.peer == now.peer && t.term == now.term &&
-		(t.still != 0 && t.still == now.still || maps.Equal(t.usage, now.usage) && maps.Equal(t.kept, now.kept)) {
+	sameLeader := ok && t.peer == now.peer && t.term == now.term
+	stayedQuiet := t.still != 0 && t.still == now.still
+	if sameLeader && (stayedQuiet || (maps.Equal(t.usage, now.usage) && maps.Equal(t.kept, now.kept))) {
 		return false
 	}
 	if u.room <= 0 {

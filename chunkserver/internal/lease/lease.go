@@ -101,7 +101,8 @@ type received struct {
 
 // newer replaces r with t if t is from a later term, or is a later stamp from the same leader.
 func (r *received) newer(t received) {
-	if t.at != 0 && (t.term > r.term || t.term == r.term && t.from == r.from && t.at > r.at) {
+	laterStamp := t.term == r.term && t.from == r.from && t.at > r.at
+	if t.at != 0 && (t.term > r.term || laterStamp) {
 		*r = t
 	}
 }

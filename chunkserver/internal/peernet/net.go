@@ -131,7 +131,8 @@ func (n *Net) SetAddresses(addresses map[layout.ChunkserverID]string) {
 	var next map[layout.ChunkserverID]*peer
 	for id, address := range addresses {
 		have := old[id]
-		if id == n.cfg.Self || address == "" || n.lost.has(id) || have != nil && have.address == address {
+		unchanged := have != nil && have.address == address
+		if id == n.cfg.Self || address == "" || n.lost.has(id) || unchanged {
 			continue
 		}
 		p, err := n.dial(id, address)

@@ -425,7 +425,8 @@ func survey(b []byte) (entries, general int, err error) {
 
 // isNumber reports whether set knows the field.
 func isNumber(num protowire.Number) bool {
-	return num >= fieldMsgType && num <= fieldCommit && num != fieldEntries || num == fieldReject || num == fieldRejectHint || num == fieldVote
+	leading := num >= fieldMsgType && num <= fieldCommit && num != fieldEntries
+	return leading || num == fieldReject || num == fieldRejectHint || num == fieldVote
 }
 
 // set sets a number of m.

@@ -167,7 +167,9 @@ func (q *quiescence) wakeOnEvent(ev *event) {
 		return
 	case evMessage:
 		t := ev.msg.GetType()
-		if q.quiet && t == raftpb.MsgHeartbeatResp && ev.quiet != 0 || !q.quiet && (t == raftpb.MsgHeartbeatResp || t == raftpb.MsgAppResp) {
+		agreement := q.quiet && t == raftpb.MsgHeartbeatResp && ev.quiet != 0
+		response := !q.quiet && (t == raftpb.MsgHeartbeatResp || t == raftpb.MsgAppResp)
+		if agreement || response {
 			return // an agreement or a heartbeat response is not work
 		}
 	}

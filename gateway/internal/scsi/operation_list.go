@@ -66,10 +66,12 @@ func (x *operationList) appendReport(p []byte, option, opcode byte, action uint1
 		return appendAllCommands(p, x.all, timeouts), true
 	}
 	e := x.entries[opcode]
+	lacksAction := e != nil && e.actions != nil && option == reportOpcode
+	needlessAction := e != nil && e.actions == nil && option == reportAction
 	switch {
 	case option > reportOpcodeAction:
 		return p, false
-	case e != nil && (e.actions != nil && option == reportOpcode || e.actions == nil && option == reportAction):
+	case lacksAction || needlessAction:
 		return p, false
 	}
 	if o := e.find(action, option == reportOpcode); o != nil {

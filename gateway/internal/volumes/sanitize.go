@@ -139,7 +139,8 @@ func (e *sanitizeState) apply(state *reservation.State) {
 	}
 	old := e.mu.now
 	now := state.Sanitize
-	if now != nil && (old == nil || now.ID != old.ID || now.Claim != old.Claim || now.Beat != old.Beat) {
+	same := now != nil && old != nil && now.ID == old.ID && now.Claim == old.Claim && now.Beat == old.Beat
+	if now != nil && !same {
 		e.mu.renewed = time.Now()
 	}
 	e.mu.version = state.Version

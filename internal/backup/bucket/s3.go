@@ -215,7 +215,9 @@ func (b *s3Bucket) get(ctx context.Context, a *attempt, dst []byte, name string,
 func parseContentRange(header string, offset, length int64) (start, end int64, err error) {
 	var last, size int64
 	n, _ := fmt.Sscanf(header, "bytes %d-%d/%d", &start, &last, &size) // the size may be "*"
-	if n < 2 || start < 0 || start > offset || last < start || last == math.MaxInt64 || last+1 < offset+length && last+1 != size {
+	malformed := n < 2 || start < 0 || last < start || last == math.MaxInt64
+	endsEarly := last+1 < offset+length && last+1 != size
+	if malformed || start > offset || endsEarly {
 		return 0, 0, fmt.Errorf("the server sent the range %.60q instead of %d bytes at offset %d", header, length, offset)
 	}
 	return start, last + 1, nil

@@ -88,7 +88,9 @@ func (im *Image) unpack(ctx context.Context) error {
 		if c != nil {
 			inner, named = c.strip(im.inner)
 		}
-		if c == nil && !isTar(im.head) || !named && im.verbatim() || im.isFixedVHD() {
+		unpacked := c == nil && !isTar(im.head)
+		raw := !named && im.verbatim()
+		if unpacked || raw || im.isFixedVHD() {
 			return nil
 		}
 		if im.file != nil {

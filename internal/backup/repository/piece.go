@@ -53,7 +53,10 @@ func (e *extent) patched(number int, keep uint64, more ...piece) *extent {
 
 // blocksNotIn returns the blocks of e that old is not known to have. Both may be nil.
 func (e *extent) blocksNotIn(old *extent) uint64 {
-	if e == nil || e == old || old != nil && e.hashed() && e.fingerprint == old.fingerprint {
+	if e == nil || e == old {
+		return 0
+	}
+	if old != nil && e.hashed() && e.fingerprint == old.fingerprint {
 		return 0
 	}
 	blocks := e.blocks

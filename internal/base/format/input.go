@@ -83,7 +83,8 @@ func CheckText(text string) error {
 		return errors.New("is not valid UTF-8")
 	}
 	for _, r := range text {
-		if r != ' ' && r != '\t' && (unicode.IsControl(r) || unicode.Is(unicode.Cf, r)) && strayChars[r] == "" {
+		invisible := unicode.IsControl(r) || unicode.Is(unicode.Cf, r)
+		if invisible && r != ' ' && r != '\t' && strayChars[r] == "" {
 			return fmt.Errorf("has an invisible character (%U): retype it", r)
 		}
 	}

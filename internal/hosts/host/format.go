@@ -42,7 +42,9 @@ type content struct {
 // blank reports whether a volume may be formatted. That blkid finds nothing is not enough: it says the same about a damaged
 // file system, and about the data of a program that uses the raw device.
 func (c content) blank() bool {
-	return c.signature == "" && (c.zeros || c.marked) || c.signature == "xfs" && c.unfinished && c.marked
+	empty := c.signature == "" && (c.zeros || c.marked)
+	halfFormatted := c.signature == "xfs" && c.unfinished && c.marked
+	return empty || halfFormatted
 }
 
 // withDisk calls f with the open device and a buffer of edgeBytes that is aligned for direct I/O.
@@ -142,7 +144,8 @@ func (v *volume) awaitExclusive(ctx context.Context, d *device) error {
 func (v *volume) prepare(ctx context.Context, d *device, format bool) (string, error) {
 	c, err := v.inspect(ctx, d)
 	writable := !v.Mount.readOnly()
-	if err == nil && writable && (c.marked || c.blank() && format) {
+	mayWrite := c.marked || (c.blank() && format)
+	if err == nil && writable && mayWrite {
 		if err = v.awaitExclusive(ctx, d); err == nil {
 			c, err = v.inspect(ctx, d)
 		}

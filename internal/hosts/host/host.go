@@ -155,7 +155,9 @@ func (v *volume) clearFor(ctx context.Context, s *Spec) error {
 		return errorf(ErrConflict, "volume %s is already attached to this host in another way: "+
 			`log out of its sessions first (see "iscsiadm -m session -P 3")`, s.Name)
 	}
-	if v.known && v.sameBinding(s) && !v.Force && !v.stale(&v.record) || !v.known && d == nil && len(v.own()) == 0 {
+	reusable := v.known && v.sameBinding(s) && !v.Force && !v.stale(&v.record)
+	absent := !v.known && d == nil && len(v.own()) == 0
+	if reusable || absent {
 		return nil
 	}
 	gone := !v.known && len(v.own()) == 0
@@ -262,7 +264,8 @@ func (m *Manager) Detach(ctx context.Context, naa string, o DetachOptions) error
 // teardown undoes the steps of an attachment, the last first.
 func (v *volume) teardown(ctx context.Context, force bool) error {
 	d, own := v.multipath(), v.own()
-	if !v.known && v.damaged == nil && len(own) == 0 && (d == nil || len(d.disks) > 0) {
+	unattached := !v.known && v.damaged == nil && len(own) == 0
+	if unattached && (d == nil || len(d.disks) > 0) {
 		return v.deleteRecords(ctx)
 	}
 	// A device that also has somebody else's paths stays, and only a detach by force takes ours from it.

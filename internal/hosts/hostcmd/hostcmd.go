@@ -146,7 +146,9 @@ func (h *Host) Find(ctx context.Context, arg string) (*host.Attachment, error) {
 	}
 	naa, isNAA := strings.CutPrefix(strings.ToLower(arg), "naa:")
 	found := slices.DeleteFunc(slices.Clone(all), func(a *host.Attachment) bool {
-		return a.Name != arg && (!isNAA || a.NAA != naa) && a.Device != arg && a.MountPoint != filepath.Clean(arg)
+		byNAA := isNAA && a.NAA == naa
+		byPath := a.Device == arg || a.MountPoint == filepath.Clean(arg)
+		return a.Name != arg && !byNAA && !byPath
 	})
 	switch {
 	case len(found) == 1:

@@ -69,7 +69,9 @@ func NewProbe(ctx context.Context, o HostOptions) (*Probe, error) {
 		p.Writes.Count = p.Blocks
 	}
 	w := p.Writes
-	if w.Count != 0 && (p.BlockLen == 0 || w.First >= p.Blocks || w.Count > p.Blocks-w.First || w.Count < writesMin/uint64(p.BlockLen)) {
+	outside := w.First >= p.Blocks || w.Count > p.Blocks-w.First
+	tooSmall := p.BlockLen == 0 || w.Count < writesMin/uint64(p.BlockLen)
+	if w.Count != 0 && (outside || tooSmall) {
 		h.Close()
 		return nil, fmt.Errorf("blocks %d to %d of %d: %w", w.First, w.First+w.Count-1, p.Blocks, errRangeSmall)
 	}
@@ -220,7 +222,8 @@ func (p *Probe) Sense(cdb []byte, in int, out []byte, key, asc byte) (string, er
 // isUnsupported reports whether a command failed because the target does not support it.
 func isUnsupported(err error) bool {
 	var s *wire.StatusError
-	return errors.As(err, &s) && s.Status == wire.CheckCondition && s.Sense.Key == 5 && (s.Sense.ASC == 0x20 || s.Sense.ASC == 0x24)
+	illegalRequest := errors.As(err, &s) && s.Status == wire.CheckCondition && s.Sense.Key == 5
+	return illegalRequest && (s.Sense.ASC == 0x20 || s.Sense.ASC == 0x24)
 }
 
 // skipIfUnsupported turns the error of an unsupported command into a skip.

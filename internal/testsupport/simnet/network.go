@@ -165,7 +165,10 @@ func (n *Network) blocked(a, b *Node) <-chan struct{} {
 }
 
 func (n *Network) blockedLocked(a, b *Node) <-chan struct{} {
-	if a != b && !n.ended && (a.isolated || b.isolated || b.unplugged || n.cuts[[2]*Node{a, b}]) {
+	if a == b || n.ended {
+		return nil
+	}
+	if a.isolated || b.isolated || b.unplugged || n.cuts[[2]*Node{a, b}] {
 		return n.changed
 	}
 	return nil

@@ -107,7 +107,7 @@ func (k *Checker) Check() {
 		k.rest()
 	case !k.Plan.Destroys() && k.Plan.Damages() && k.spoiled():
 		k.Find("a block is unreadable on all replicas, although no disk has damaged it")
-	case !k.Plan.Hopeless && (k.Plan.Salvage || !k.Meta.Doomed()) && !(k.Plan.Sick > 1 && k.spoiled()):
+	case k.mustRecover():
 		k.Find("no %s within %v after the last fault", missing, progressMax)
 	default: // some blocks, or most replicas, are lost: the answers given must still be right
 		k.Stats.Hopeless++
@@ -239,9 +239,18 @@ func (k *Checker) compare(s *cluster.Copyset) {
 	}
 }
 
+// mustRecover reports whether the faults have left enough for the cluster to recover.
+func (k *Checker) mustRecover() bool {
+	replicasLeft := !k.Plan.Hopeless && (k.Plan.Salvage || !k.Meta.Doomed())
+	return replicasLeft && !(k.Plan.Sick > 1 && k.spoiled())
+}
+
 // account checks that a disk has no other space in use than the content of its copysets needs.
 func (k *Checker) account(n *cluster.Node) {
-	if k.Finding != nil || n.Lost != nil || n.Process != nil && n.Process.Store != nil && n.Process.Store.Err() != nil {
+	if k.Finding != nil || n.Lost != nil {
+		return
+	}
+	if n.Process != nil && n.Process.Store != nil && n.Process.Store.Err() != nil {
 		return
 	}
 	if n.Process == nil || n.Process.Store == nil || n.Process.Host == nil {

@@ -338,9 +338,20 @@ func (p *Process) delay(op vfs.Op) {
 		cl.Sleep(1 + time.Duration(p.Node.Rand.Int64N(int64(slowSync))))
 		p.syncing--
 	case cl.Plan.Lags: // the cloner reads after each step, and has to outrun a replica that lags
-	case op.Kind == vfs.OpReadAt && (t.Name() == taskRead && p.Node.Rand.IntN(4) == 0 || t.Name() == taskGather && p.Node.Rand.IntN(64) == 0):
+	case op.Kind == vfs.OpReadAt && p.drawSlowRead(t.Name()):
 		cl.Sleep(1 + time.Duration(p.Node.Rand.Int64N(int64(slowRead))))
 	}
+}
+
+// drawSlowRead decides at random whether a read of a task is slow.
+func (p *Process) drawSlowRead(task string) bool {
+	switch task {
+	case taskRead:
+		return p.Node.Rand.IntN(4) == 0
+	case taskGather:
+		return p.Node.Rand.IntN(64) == 0
+	}
+	return false
 }
 
 // slowRead and slowSync are the most that a read and a sync of the data file take.

@@ -185,7 +185,8 @@ func (v *Salvage) force() {
 			break
 		}
 		// A healthy disk with data has no lasting reason to refuse.
-		unusable := v.Survivor.Lost != nil || v.Survivor.serves() && g == nil || r.Err != nil && (v.Survivor.Sick() || r.LastIndex == 0)
+		gone := v.Survivor.Lost != nil || (v.Survivor.serves() && g == nil)
+		unusable := gone || (r.Err != nil && (v.Survivor.Sick() || r.LastIndex == 0))
 		if v.Empty || !unusable {
 			since = v.Now
 		} else if v.Now-since > refusalMax {

@@ -130,13 +130,14 @@ func (t *dataOut) claim(p *pdu.DataOut, n int, first uint32) (buf *bufferpool.Bu
 		return nil, err
 	}
 	end := uint64(p.BufferOffset) + uint64(n)
+	endsEarly := p.Final && end != limit && !p.TTT.IsReserved()
 	switch {
 	case end > limit:
 		return nil, protocolError("Data-Out up to %d, beyond %d", end, limit)
 	case t.spoiled:
 	case !p.Final && end == limit:
 		return nil, protocolError("Data-Out up to %d, the end of the sequence, without F", end)
-	case p.DataSN != sn || p.BufferOffset != t.received || p.Final && end != limit && !p.TTT.IsReserved():
+	case p.DataSN != sn || p.BufferOffset != t.received || endsEarly:
 		t.spoiled = true
 	}
 	if t.spoiled || n == 0 {

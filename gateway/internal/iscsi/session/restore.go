@@ -218,9 +218,10 @@ func (s *Session) restoreRequest(state *sessionstate.Request) (held, error) {
 	r := held{conn: c, head: *h, place: Place{refuse: pdu.RejectReason(state.GetReject())}}
 	op := h.Opcode()
 	n := len(state.GetData())
+	mayHaveData := r.place.refuse == 0 && (op == pdu.OpNOPOut || op == pdu.OpTextRequest)
 	switch {
 	case op == pdu.OpSCSICommand && r.place.refuse == 0 && !s.discovery,
-		n > 0 && (n != h.DataSegmentLen() || r.place.refuse != 0 || op != pdu.OpNOPOut && op != pdu.OpTextRequest):
+		n > 0 && (n != h.DataSegmentLen() || !mayHaveData):
 		return held{}, fmt.Errorf("a %v with %d bytes of data cannot have been held", op, n)
 	case n == 0:
 		return r, nil

@@ -60,7 +60,8 @@ func (o otherTargets) Find(naa []byte) *scsi.OtherUnit {
 		}
 		for _, l := range t.luns {
 			id := t.volumes[l.Volume].Identity.NAA
-			better := at == nil || found.ReadOnly && !l.ReadOnly || found.ReadOnly == l.ReadOnly && t.name < at.name
+			moreWritable := found.ReadOnly && !l.ReadOnly
+			better := at == nil || moreWritable || (found.ReadOnly == l.ReadOnly && t.name < at.name)
 			if !better || !bytes.Equal(id[:], naa) {
 				continue
 			}

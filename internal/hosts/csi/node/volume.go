@@ -119,8 +119,10 @@ func (s *Server) claim(v *volume, path string, file bool) error {
 		return occupiedError(v, path)
 	}
 	stat, err := os.Lstat(path)
+	isFile := err == nil && stat.Mode().IsRegular()
+	isDir := err == nil && stat.IsDir()
 	switch {
-	case err == nil && (file && stat.Mode().IsRegular() || !file && stat.IsDir()):
+	case file && isFile, !file && isDir:
 		return nil
 	case err == nil && stat.Mode()&fs.ModeSymlink != 0:
 		return status.Errorf(codes.FailedPrecondition, "%s is a symbolic link", path)

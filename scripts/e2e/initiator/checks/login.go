@@ -350,8 +350,10 @@ func answers(g *peer.Target, t peer.T, key string, offers map[string]string, mor
 	for offer, want := range offers {
 		v, err := negotiated(g, t, key, offer, more...)
 		var refused *wire.LoginError
+		loginRefused := errors.As(err, &refused) && refused.Class == 2
+		keyRejected := err == nil && v == "Reject"
 		switch {
-		case want == "" && (errors.As(err, &refused) && refused.Class == 2 || err == nil && v == "Reject"):
+		case want == "" && (loginRefused || keyRejected):
 		case want == "" || err != nil:
 			t.Errorf("%s=%s: answered with %q, %v", key, offer, v, err)
 		case !slices.Contains(strings.Split(want, "|"), v):

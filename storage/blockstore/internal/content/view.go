@@ -119,7 +119,8 @@ func (v *view) leaf(id extent.LeafID) (extent.LeafID, *extent.Leaf, error) {
 	}
 	better := func(is extent.LeafID) bool {
 		changed := v.changed[is]
-		return changed != nil && !changed.Empty() && is.Compare(id) >= 0 && (l == nil || is.Compare(at) < 0)
+		hasBlocks := changed != nil && !changed.Empty()
+		return hasBlocks && is.Compare(id) >= 0 && (l == nil || is.Compare(at) < 0)
 	}
 	is := id
 	for _, is.Version = range v.versions {

@@ -187,8 +187,12 @@ func parseBase(b []byte) layout.Base {
 func ParseVersions(b []byte) (Versions, error) {
 	header := versionsHeader
 	each := 8
-	if len(b) >= 2 && (b[0] < versionsPlain || b[0] > versionsBased || b[1] != 0 && (b[1] != flagLost || b[0] != versionsBased)) {
-		return Versions{}, &VersionError{What: "versions", Have: uint32(b[0]) | uint32(b[1])<<8, Knows: versionsBased}
+	if len(b) >= 2 {
+		knownFormat := b[0] >= versionsPlain && b[0] <= versionsBased
+		knownFlags := b[1] == 0 || (b[1] == flagLost && b[0] == versionsBased)
+		if !knownFormat || !knownFlags {
+			return Versions{}, &VersionError{What: "versions", Have: uint32(b[0]) | uint32(b[1])<<8, Knows: versionsBased}
+		}
 	}
 	based := len(b) > 0 && b[0] == versionsBased
 	if based {
@@ -205,7 +209,8 @@ func ParseVersions(b []byte) (Versions, error) {
 	before := uint64(0)
 	for b = b[header:]; len(b) > 0; b = b[each:] {
 		n := binary.LittleEndian.Uint64(b)
-		if n <= before || n > v.Last || len(v.Numbers) == VersionsMax && !(based && parseBase(b[8:]).OfLostVersion()) {
+		tooMany := len(v.Numbers) == VersionsMax && !(based && parseBase(b[8:]).OfLostVersion())
+		if n <= before || n > v.Last || tooMany {
 			return Versions{}, &CorruptError{What: fmt.Sprintf("versions: version %d follows version %d", n, before)}
 		}
 		v.Numbers = append(v.Numbers, n)

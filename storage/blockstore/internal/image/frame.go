@@ -166,7 +166,8 @@ func parseLeaf(p []byte, before extent.LeafID, older *extent.Leaf) (id extent.Le
 	l = extent.NewLeaf(0, 0)
 	l.Born = binary.LittleEndian.Uint64(p[24:])
 	shared := binary.LittleEndian.Uint64(p[32:])
-	if id.Index >= chunkBlocksMax/extent.LeafBlocks || shared != 0 && (older == nil || before.Head() != id.Head() || shared&^older.Allocated != 0) {
+	canShare := older != nil && before.Head() == id.Head() && shared&^older.Allocated == 0
+	if id.Index >= chunkBlocksMax/extent.LeafBlocks || (shared != 0 && !canShare) {
 		return id, nil, &Error{What: fmt.Sprintf("chunk %v leaf %d shares blocks that the previous leaf does not have", id.Chunk, id.Index)}
 	}
 	for m := shared; m != 0; m &= m - 1 {

@@ -186,7 +186,9 @@ func (in *Receiver) begin(p []byte) error {
 		return err
 	}
 	n := in.Map.Versions[id.Chunk.Volume]
-	if in.older != nil && in.olderID.Compare(id) >= 0 || l.Born > n.Last || id.Version != 0 && (l.Born >= id.Version || !n.Has(id.Version)) {
+	outOfOrder := in.older != nil && in.olderID.Compare(id) >= 0
+	badVersion := id.Version != 0 && (l.Born >= id.Version || !n.Has(id.Version))
+	if outOfOrder || badVersion || l.Born > n.Last {
 		return &Error{What: fmt.Sprintf("unexpected leaf frame: chunk %v leaf %d of version %d, created after version %d", id.Chunk, id.Index, id.Version, l.Born)}
 	}
 	in.leaf, in.leafID = l, id

@@ -164,7 +164,8 @@ func (j *Journal) replay(n uint64, v []byte) error {
 		r := extent.Run{Start: end + extent.Addr(head>>flagBits), N: uint32(blocks)}
 		used := head&flagUsed != 0
 		end = r.Start + extent.Addr(r.N)
-		if k <= 0 || uint64(r.N) != blocks || end < r.Start || used && end > size {
+		damaged := k <= 0 || uint64(r.N) != blocks || end < r.Start
+		if damaged || (used && end > size) {
 			return errors.New("a journal entry is damaged or beyond the data file")
 		}
 		r.N = uint32(min(end, size) - min(r.Start, size))

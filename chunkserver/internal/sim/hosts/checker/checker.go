@@ -147,7 +147,8 @@ func (k *Checker) registers() *registers {
 	for _, c := range k.Commands {
 		mutation := c.Kind != 0
 		answered := c.Fate == cluster.Answered && c.Out.Status != cluster.Unsure
-		if !mutation && !answered || answered && c.Out.Status == cluster.Conflict && c.Tries == 0 {
+		refused := answered && c.Out.Status == cluster.Conflict && c.Tries == 0
+		if (!mutation && !answered) || refused {
 			continue
 		}
 		ret, banned := k.bound(c)

@@ -315,7 +315,11 @@ func (r *blockRegister) twin(c *course, a *access) bool {
 		return false
 	}
 	for i, b := range r.pending[:r.top] {
-		if b != nil && b != a && b.Maybe && !c.done.has(i) && a.alike(b) && (b.Ret < a.Ret || b.Ret == a.Ret && b.Call < a.Call) {
+		if b == nil || b == a || !b.Maybe || c.done.has(i) {
+			continue
+		}
+		sooner := b.Ret < a.Ret || (b.Ret == a.Ret && b.Call < a.Call)
+		if sooner && a.alike(b) {
 			return true
 		}
 	}
