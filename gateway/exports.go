@@ -143,8 +143,8 @@ func newUnit(v *metav1.Volume) lu.Config {
 		Content: lu.Content{Rollbacks: v.GetRollbacks(), Changing: v.GetState() == metav1.VolumeState_VOLUME_STATE_ROLLING_BACK},
 	}
 	copy(u.Identity.NAA[:], v.GetNaa())
-	if naa.Marked(u.Identity.NAA) {
-		u.Limits = lu.MarkedLimits()
+	if naa.HasLargeUnmap(u.Identity.NAA) {
+		u.Limits = lu.LargeUnmapLimits()
 	}
 	// An atomic write stays within one stripe unit, and so within one chunk.
 	unit := int64(v.GetStripeUnit())

@@ -44,7 +44,7 @@ func greet(ctx context.Context, nc *trust.Conn, h *Hello, limit int) (*Conn, err
 	if _, err := nc.Write(h.append(nil)); err != nil {
 		return nil, fmt.Errorf("stream: %w", err)
 	}
-	b, err := readSealed(nc, nil)
+	b, err := readGreeting(nc, nil)
 	if err != nil {
 		return nil, fmt.Errorf("stream: no answer to the hello: %w", err)
 	}

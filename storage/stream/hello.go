@@ -107,15 +107,15 @@ func (h *Hello) append(b []byte) []byte {
 	b = append(b, h.Cluster[:]...)
 	b = le.AppendUint64(b, uint64(h.From))
 	b = le.AppendUint64(b, uint64(h.To))
-	return seal(b)
+	return appendChecksum(b)
 }
 
-// seal appends the checksum of a hello or answer.
-func seal(b []byte) []byte { return le.AppendUint32(b, crc32.Checksum(b, castagnoli)) }
+// appendChecksum appends the checksum of a hello or answer.
+func appendChecksum(b []byte) []byte { return le.AppendUint32(b, crc32.Checksum(b, castagnoli)) }
 
 // parse parses a hello.
 func (h *Hello) parse(b []byte) error {
-	if err := checkSealed(b, helloSize); err != nil {
+	if err := checkGreeting(b, helloSize); err != nil {
 		return err
 	}
 	*h = Hello{
@@ -125,8 +125,8 @@ func (h *Hello) parse(b []byte) error {
 	return nil
 }
 
-// checkSealed checks magic, length and checksum of a hello or answer of at least size bytes.
-func checkSealed(b []byte, size int) error {
+// checkGreeting checks magic, length and checksum of a hello or answer of at least size bytes.
+func checkGreeting(b []byte, size int) error {
 	switch {
 	case len(b) < size || int(le.Uint16(b[8:])) != len(b):
 		return fmt.Errorf("%w: %d bytes", errHello, len(b))
@@ -166,11 +166,11 @@ func (a *answer) append(b []byte) []byte {
 	b = le.AppendUint16(b, uint16(answerSize+len(text)))
 	b = append(b, byte(a.code), a.version)
 	b = le.AppendUint32(b, a.flags)
-	return seal(append(b, text...))
+	return appendChecksum(append(b, text...))
 }
 
 func (a *answer) parse(b []byte) error {
-	if err := checkSealed(b, answerSize); err != nil {
+	if err := checkGreeting(b, answerSize); err != nil {
 		return err
 	}
 	*a = answer{Code(b[10]), b[11], le.Uint32(b[12:]), readable(b[16 : len(b)-4])}
@@ -191,8 +191,8 @@ func (a *answer) err(known uint32) error {
 // readable converts bytes from a peer to valid UTF-8.
 func readable(b []byte) string { return strings.ToValidUTF8(string(b), "\uFFFD") }
 
-// readSealed reads a hello or an answer. known holds up to prefixSize bytes of it that were already read.
-func readSealed(r io.Reader, known []byte) ([]byte, error) {
+// readGreeting reads a hello or an answer. known holds up to prefixSize bytes of it that were already read.
+func readGreeting(r io.Reader, known []byte) ([]byte, error) {
 	b := append(make([]byte, 0, helloSize), known...)
 	if len(b) < prefixSize {
 		b = b[:prefixSize]

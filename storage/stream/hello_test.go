@@ -20,7 +20,7 @@ func sampleHello() Hello {
 func resealed(b []byte, change func(b []byte) []byte) []byte {
 	b = change(bytes.Clone(b[:len(b)-4]))
 	le.PutUint16(b[8:], uint16(len(b)+4))
-	return seal(b)
+	return appendChecksum(b)
 }
 
 func TestHello(t *testing.T) {
@@ -49,7 +49,7 @@ func TestHello(t *testing.T) {
 		if err := got.parse(b); err != nil || got != want {
 			t.Errorf("%v: %+v", err, got)
 		}
-		read, err := readSealed(bytes.NewReader(b[8:]), b[:8])
+		read, err := readGreeting(bytes.NewReader(b[8:]), b[:8])
 		if err != nil || !bytes.Equal(read, b) {
 			t.Errorf("read %x: %v", read, err)
 		}
@@ -114,7 +114,7 @@ func FuzzHello(f *testing.F) {
 	f.Add(a.append(nil))
 	f.Add([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		read, err := readSealed(bytes.NewReader(b), nil)
+		read, err := readGreeting(bytes.NewReader(b), nil)
 		if err != nil {
 			return
 		}

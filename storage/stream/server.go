@@ -147,7 +147,7 @@ func (s *Server) hello(ctx context.Context, nc *trust.Conn) (*Conn, func(context
 		s.others.give(ctx, nc)
 		return nil, nil, nil
 	}
-	b, err := readSealed(nc, first[:n])
+	b, err := readGreeting(nc, first[:n])
 	if err != nil {
 		return nil, nil, err
 	}

@@ -137,7 +137,7 @@ func TestNewerPeer(t *testing.T) {
 		if _, err := nc.Write(resealed(c.h.append(nil), func(b []byte) []byte { return append(b, c.more...) })); err != nil {
 			t.Fatal(err)
 		}
-		b, err := readSealed(nc, nil)
+		b, err := readGreeting(nc, nil)
 		if err != nil {
 			t.Fatal(name, err)
 		}

@@ -219,7 +219,7 @@ func TestUnmapSkipsEmptyChunks(t *testing.T) {
 		r := newRack(t, threeDisks)
 		r.volume("base", "1T")
 		base := r.disk("base", hostName, "", 1)
-		if !naa.Marked([16]byte(base.naa)) {
+		if !naa.HasLargeUnmap([16]byte(base.naa)) {
 			t.Errorf("the NAA %x of a new volume is not marked", base.naa)
 		}
 		base.write(far, 1)

@@ -72,7 +72,7 @@ func Compute(ctx context.Context, id layout.CopysetID, peer layout.PeerID, c Con
 	if err := r.versions(ctx, c); err != nil {
 		return nil, err
 	}
-	r.seal()
+	r.computeSum()
 	return r, nil
 }
 
@@ -166,8 +166,8 @@ func (c *Chunk) end(h hash.Hash) {
 	h.Reset()
 }
 
-// seal computes the overall sum.
-func (r *Result) seal() {
+// computeSum computes the overall sum.
+func (r *Result) computeSum() {
 	le := binary.LittleEndian
 	h := sha256.New()
 	b := le.AppendUint32(nil, r.Format)

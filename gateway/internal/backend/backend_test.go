@@ -211,14 +211,14 @@ func TestBoundName(t *testing.T) {
 }
 
 func TestProofKeepsItsFirstMark(t *testing.T) {
-	var marks Marks
+	var clock LogicalClock
 	var first, second Proof
-	mark := first.Mark(&marks)
-	if later := second.Mark(&marks); mark == 0 || later <= mark || marks.Now() != later || first.Mark(&marks) != mark {
-		t.Errorf("the marks are %d, %d and then %d", mark, later, first.Mark(&marks))
+	at := first.Time(&clock)
+	if later := second.Time(&clock); at == 0 || later <= at || clock.Now() != later || first.Time(&clock) != at {
+		t.Errorf("the times are %d, %d and then %d", at, later, first.Time(&clock))
 	}
-	if got := (&Proof{Arrival: true}).Mark(&marks); got != 0 {
-		t.Errorf("a proof by arrival has the mark %d", got)
+	if got := (&Proof{Arrival: true}).Time(&clock); got != 0 {
+		t.Errorf("a proof by arrival has the time %d", got)
 	}
 	if err := first.Await(t.Context()); !errors.Is(err, ErrNoCommand) {
 		t.Errorf("without a command: %v", err)

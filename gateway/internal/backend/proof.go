@@ -31,9 +31,9 @@ var ErrNoCommand = errors.New("backend: context does not belong to a running com
 // A Proof stands for a point in time, which its first Await sets. A command may proceed once its initiator has shown,
 // at or after that point, that it is still waiting for the command. The front end decides how; iSCSI uses a ping.
 //
-// The zero value is ready to use. All sessions whose commands use the same Proof must share one Marks.
+// The zero value is ready to use. All sessions whose commands use the same Proof must share one LogicalClock.
 type Proof struct {
-	mark atomic.Uint64
+	at atomic.Uint64
 	// Arrival puts the point in time before all connections, for a gateway that has never hung. The arrival of a
 	// command is then proof enough, unless the command has been delayed.
 	Arrival bool
@@ -49,25 +49,25 @@ func (p *Proof) Await(ctx context.Context) error {
 	return c.AwaitProof(ctx, p)
 }
 
-// Mark returns the point in time of p. The first call takes it from marks.
-func (p *Proof) Mark(marks *Marks) Mark {
-	if !p.Arrival && p.mark.Load() == 0 {
-		p.mark.CompareAndSwap(0, uint64(marks.Next()))
+// Time returns the point in time of p. The first call takes it from clock.
+func (p *Proof) Time(clock *LogicalClock) LogicalTime {
+	if !p.Arrival && p.at.Load() == 0 {
+		p.at.CompareAndSwap(0, uint64(clock.Next()))
 	}
-	return Mark(p.mark.Load())
+	return LogicalTime(p.at.Load())
 }
 
-// Mark is a point in the logical time of a Marks. 0 precedes all others.
-type Mark uint64
+// LogicalTime is a reading of a LogicalClock. 0 precedes all others.
+type LogicalTime uint64
 
-// Marks is a logical clock that orders proofs and pings. The zero value is ready to use. It is safe for concurrent use.
-type Marks struct{ last atomic.Uint64 }
+// LogicalClock orders proofs and pings. The zero value is ready to use. It is safe for concurrent use.
+type LogicalClock struct{ last atomic.Uint64 }
 
-// Next returns a Mark that is later than all previous ones.
-func (m *Marks) Next() Mark { return Mark(m.last.Add(1)) }
+// Next returns a LogicalTime that is later than all previous ones.
+func (c *LogicalClock) Next() LogicalTime { return LogicalTime(c.last.Add(1)) }
 
-// Now returns the latest Mark.
-func (m *Marks) Now() Mark { return Mark(m.last.Load()) }
+// Now returns the latest LogicalTime.
+func (c *LogicalClock) Now() LogicalTime { return LogicalTime(c.last.Load()) }
 
 // OnReceipt registers a callback for the status of the command of ctx, which is the context passed to the Backend or
 // derived from it. received is true when the initiator has acknowledged the status, and false if the status is

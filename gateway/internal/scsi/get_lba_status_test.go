@@ -19,7 +19,7 @@ func TestLBAStatusInSlabs(t *testing.T) {
 		length := uint64(512 << (round % 2 * 3))
 		total := 4<<20/length + 3
 		config := testConfig(int64(total), int(length))
-		config.Limits = lu.MarkedLimits()
+		config.Limits = lu.LargeUnmapLimits()
 		r := newRig(t, config)
 		slab := uint64(binary.BigEndian.Uint32(r.good("12 01 B0 00FF 00")[28:]))
 		if slab*length != 64<<10 {

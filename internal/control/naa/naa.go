@@ -1,8 +1,9 @@
-// Package naa marks the NAA designators of volumes that announce the larger UNMAP limits.
+// Package naa stores in the NAA designator of a volume that it announces the larger UNMAP limits.
 //
-// A host must see the same limits for as long as it knows a disk, and it knows the disk by its designator. The mark is
+// A host must see the same limits for as long as it knows a disk, and it knows the disk by its designator. The choice is
 // therefore part of the designator, which every backup and every release preserves: bytes 4 to 7 are the CRC32C of bytes
-// 8 to 15. Releases up to 0.3.0 chose all of them at random, so one in 2^32 of their volumes has the mark by chance.
+// 8 to 15. Releases up to 0.3.0 chose all of them at random, so one in 2^32 of their volumes has that checksum by chance.
+// This is hidden state: see metaserver/DESIGN.md.
 package naa
 
 import (
@@ -10,11 +11,11 @@ import (
 	"hash/crc32"
 )
 
-// Mark returns a designator with the mark. Its serial number, the last 8 bytes, is unchanged.
-func Mark(id [16]byte) [16]byte {
+// WithLargeUnmap returns a designator with the checksum. Its serial number, the last 8 bytes, is unchanged.
+func WithLargeUnmap(id [16]byte) [16]byte {
 	binary.BigEndian.PutUint32(id[4:], crc32.Checksum(id[8:], crc32.MakeTable(crc32.Castagnoli)))
 	return id
 }
 
-// Marked reports whether a designator has the mark.
-func Marked(id [16]byte) bool { return id == Mark(id) }
+// HasLargeUnmap reports whether a designator has the checksum.
+func HasLargeUnmap(id [16]byte) bool { return id == WithLargeUnmap(id) }

@@ -54,7 +54,7 @@
 //	4 bits   6
 //	24 bits  company id 02A51A: ashlar has no registered one. The bit that marks locally administered addresses is set,
 //	         so that it cannot be that of a company registered with the IEEE
-//	100 bits random, chosen when the volume is created; 32 of them may be the mark of package naa
+//	100 bits random, chosen when the volume is created; 32 of them may be the checksum of package naa
 //
 // Its serial number is the last 8 bytes of the designator as 16 hexadecimal digits. Neither ever changes. A volume that is
 // restored from a backup may have those of its source, unless another volume has them, even in the trash.

@@ -371,8 +371,8 @@ func (vs *Volumes) identity() ([16]byte, string) {
 		_, _ = rand.Read(id[:]) // crypto/rand.Read never fails: it crashes the process instead
 		head := uint32(6)<<28 | companyID<<4 | uint32(id[3]&0x0f)
 		binary.BigEndian.PutUint32(id[:4], head)
-		if mark := vs.cat.o.MarkNAA; mark != nil && mark() {
-			id = naa.Mark(id)
+		if large := vs.cat.o.LargeUnmap; large != nil && large() {
+			id = naa.WithLargeUnmap(id)
 		}
 		serial := hex.EncodeToString(id[8:])
 		taken := false

@@ -160,7 +160,7 @@ func registerGateway(ctx context.Context, r *metav1.RegisterGatewayRequest, unan
 	g, err := t.Topology.Gateways.Register(ctx, topology.GatewayRegistration{
 		Name: r.GetName(), Portals: r.GetPortals(), AdminAddress: r.GetAdminAddress(), Version: r.GetVersion(),
 		Level: level.Told(r.GetLevel()), From: callerAddress(ctx), Machine: trust.CallerOf(ctx).ID, Unannounced: unannounced,
-		ReadsNAAMark: r.GetReadsNaaMark(),
+		KnowsLargeUnmap: r.GetReadsNaaMark(),
 	})
 	if err != nil {
 		return nil, err
@@ -206,7 +206,7 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 	if err := t.Topology.Gateways.Bind(ctx, r.GetId(), trust.CallerOf(ctx).ID); err != nil { // the next heartbeat retries
 		n.s.o.Log.Debug("cannot store the machine of a gateway yet", zap.Error(err))
 	}
-	if err := t.Topology.Gateways.SetReadsNAAMark(ctx, r.GetId(), r.GetReadsNaaMark()); err != nil { // likewise
+	if err := t.Topology.Gateways.SetKnowsLargeUnmap(ctx, r.GetId(), r.GetReadsNaaMark()); err != nil { // likewise
 		n.s.o.Log.Debug("cannot store what a gateway supports yet", zap.Error(err))
 	}
 	reply := &metav1.GatewayHeartbeatReply{IntervalMs: uint32(interval.Milliseconds()), History: t.History.Mark(), Level: uint32(t.Level)}

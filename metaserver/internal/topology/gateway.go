@@ -42,8 +42,8 @@ type GatewayRecord struct {
 	// UnannouncedPortals replaces Portals if the gateway serves only its own machine, so that code which offers Portals to
 	// hosts cannot offer these. It needs level.Unannounced.
 	UnannouncedPortals []string `json:"unannounced_portals,omitempty"`
-	// ReadsNAAMark is false for releases up to 0.3.0; see package naa. If it is lost, the next heartbeat restores it.
-	ReadsNAAMark bool `json:"reads_naa_mark,omitempty"`
+	// KnowsLargeUnmap is false for releases up to 0.3.0; see package naa. If it is lost, the next heartbeat restores it.
+	KnowsLargeUnmap bool `json:"reads_naa_mark,omitempty"`
 }
 
 // Announced reports whether the gateway is offered to hosts.
@@ -114,8 +114,8 @@ type GatewayRegistration struct {
 	From, Machine string
 	// Unannounced means that the gateway serves only its own machine.
 	Unannounced bool
-	// ReadsNAAMark is as in GatewayRecord.
-	ReadsNAAMark bool
+	// KnowsLargeUnmap is as in GatewayRecord.
+	KnowsLargeUnmap bool
 }
 
 // taken rejects the name of another gateway that is up, because hosts would lose their reservations there. A gateway
@@ -186,7 +186,7 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 		rec.Portals = slices.Clone(r.Portals)
 		rec.AdminAddress = r.AdminAddress
 		rec.Machine = r.Machine
-		rec.ReadsNAAMark = r.ReadsNAAMark
+		rec.KnowsLargeUnmap = r.KnowsLargeUnmap
 		rec.UnannouncedPortals = nil
 		if r.Unannounced {
 			rec.UnannouncedPortals = rec.Portals

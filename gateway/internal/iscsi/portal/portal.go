@@ -36,9 +36,9 @@ type Portal struct {
 	refusals  refusals
 	timeouts  timeouts
 	takeovers takeovers
-	marks     backend.Marks  // of all sessions
-	served    sync.WaitGroup // serve of each connection
-	stopped   chan struct{}  // closed by shut
+	clock     backend.LogicalClock // of all sessions
+	served    sync.WaitGroup       // serve of each connection
+	stopped   chan struct{}        // closed by shut
 
 	mu struct {
 		sync.Mutex

@@ -108,7 +108,7 @@ func (r *runner) engineConfig(c *conn) session.Config {
 	return session.Config{
 		Login: r.login, Window: p.cfg.Window, Bytes: p.cfg.SessionMemoryMax, Pool: p.pool, Nexus: r.nexus,
 		Env: r.entry, Targets: p.registry.At(c.localHost(), p.cfg.Port.Group), Wake: r.wake, Resets: &r.resets,
-		Marks: &p.marks, Prove: r.prove,
+		Clock: &p.clock, Prove: r.prove,
 	}
 }
 
@@ -236,7 +236,7 @@ func (r *runner) Numbers() (exp, last pdu.CmdSN) {
 
 // prove implements session.Config.Prove. In a broken session it returns nil, and the command waits only for its
 // cancellation.
-func (r *runner) prove(e *session.Conn, m backend.Mark) (answered <-chan struct{}) {
+func (r *runner) prove(e *session.Conn, m backend.LogicalTime) (answered <-chan struct{}) {
 	r.locked("proof", func() {
 		if c, _ := e.Owner.(*conn); c != nil && !e.Pinging() {
 			c.pinged = sinceEpoch()

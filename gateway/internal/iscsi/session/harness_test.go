@@ -85,7 +85,7 @@ type peer struct {
 	woken   bool
 	wants   map[*Conn]bool // in Effects.Write since its last take
 	e       Effects
-	marks   backend.Marks
+	clock   backend.LogicalClock
 	asks    chan ask          // of the tasks that run; nil: none of them has to show anything
 	waits   []<-chan struct{} // of the transcript
 }
@@ -93,12 +93,12 @@ type peer struct {
 // ask is a call of Config.Prove.
 type ask struct {
 	c     *Conn
-	m     backend.Mark
+	m     backend.LogicalTime
 	reply chan (<-chan struct{})
 }
 
 // prove is Config.Prove: the goroutine that the session belongs to answers it.
-func (p *peer) prove(c *Conn, m backend.Mark) <-chan struct{} {
+func (p *peer) prove(c *Conn, m backend.LogicalTime) <-chan struct{} {
 	a := ask{c, m, make(chan (<-chan struct{}))}
 	p.asks <- a
 	return <-a.reply
@@ -211,7 +211,7 @@ func newPeer(t testing.TB, o options) *peer {
 	}
 	p.s, err = New(Config{
 		Login: result(o, 0), Window: o.window, Bytes: o.bytes, Pool: p.pool, Nexus: p.nexus, Env: p, Targets: p,
-		Wake: func() { p.woken = true }, Marks: &p.marks, Prove: p.prove,
+		Wake: func() { p.woken = true }, Clock: &p.clock, Prove: p.prove,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -43,9 +43,9 @@ func (s *Session) Pause() {
 // ping before a command passes a liveness check.
 func (s *Session) Continue() {
 	if s.pause.mode == paused {
-		mark := s.cfg.Marks.Next()
+		at := s.cfg.Clock.Next()
 		for _, c := range s.conns {
-			c.resumed.Store(uint64(mark))
+			c.resumed.Store(uint64(at))
 		}
 	}
 	s.pause.mode = unpaused

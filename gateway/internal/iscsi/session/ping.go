@@ -12,15 +12,15 @@ import (
 // and to learn that a status has arrived (see backend.OnReceipt).
 type pinger struct {
 	conn     *Conn
-	ping     pdu.TTT       // tag of the outstanding NOP-In, or reserved
-	pinged   backend.Mark  // when it was first queued
-	age      int           // ticks since it was last queued
-	heard    bool          // a PDU has arrived since it was last queued
-	asked    int           // 0 if no ping is waiting in pingWhenIdle, else 1 plus the ticks it has waited
-	heldBack []*Task       // tasks whose R2Ts were held back for the ping; they may have ended
-	answered chan struct{} // closed when the reply arrives; nil if no command is waiting for it
-	proven   atomic.Uint64 // see provenAt
-	resumed  atomic.Uint64 // the mark of the end of the last pause; no earlier reply is a liveness check
+	ping     pdu.TTT             // tag of the outstanding NOP-In, or reserved
+	pinged   backend.LogicalTime // when it was first queued
+	age      int                 // ticks since it was last queued
+	heard    bool                // a PDU has arrived since it was last queued
+	asked    int                 // 0 if no ping is waiting in pingWhenIdle, else 1 plus the ticks it has waited
+	heldBack []*Task             // tasks whose R2Ts were held back for the ping; they may have ended
+	answered chan struct{}       // closed when the reply arrives; nil if no command is waiting for it
+	proven   atomic.Uint64       // see provenAt
+	resumed  atomic.Uint64       // the logical time of the end of the last pause; no earlier reply is a liveness check
 }
 
 // nopIn builds an unsolicited NOP-In: a ping, or a window update if ttt is reserved.
@@ -32,14 +32,14 @@ func nopIn(ttt pdu.TTT) pdu.Header {
 }
 
 // Ping queues a NOP-In that requests a reply. It does nothing if the connection is closing, or if another ping is
-// outstanding and not due to be resent. A resent ping keeps its tag and mark, because the reply may be to either copy.
+// outstanding and not due to be resent. A resent ping keeps its tag and logical time, because the reply may be to either copy.
 func (p *pinger) Ping() {
 	if p.conn.closing || p.Pinging() && !p.resendDue() {
 		return
 	}
 	if !p.Pinging() {
 		p.ping = p.conn.s.tags.next()
-		p.pinged = p.conn.s.cfg.Marks.Now()
+		p.pinged = p.conn.s.cfg.Clock.Now()
 	}
 	p.age = 0
 	p.heard = false
@@ -74,14 +74,14 @@ func (p *pinger) pong() {
 	}
 }
 
-// provenAt returns the latest mark at or after which the initiator is known to have responded on this connection. It
+// provenAt returns the latest logical time at or after which the initiator is known to have responded on this connection. It
 // may be called without the mutex.
-func (p *pinger) provenAt() backend.Mark { return backend.Mark(p.proven.Load()) }
+func (p *pinger) provenAt() backend.LogicalTime { return backend.LogicalTime(p.proven.Load()) }
 
 // Prove pings the initiator so that provenAt reaches m. The channel is closed when this ping, or an earlier outstanding
 // one, gets its reply; the caller then checks provenAt and calls Prove again if needed. On a closing connection the
 // channel is never closed.
-func (p *pinger) Prove(m backend.Mark) <-chan struct{} {
+func (p *pinger) Prove(m backend.LogicalTime) <-chan struct{} {
 	if p.provenAt() >= m {
 		done := make(chan struct{})
 		close(done)

@@ -10,30 +10,30 @@ import (
 // time it may wait for memory or for earlier commands, and may be restarted.
 const lateTicks = 4
 
-// AwaitProof implements backend.Command. The command proceeds if its connection was established at or after the mark
+// AwaitProof implements backend.Command. The command proceeds if its connection was established at or after the logical time
 // of p, or has responded to a ping sent at or after it. Otherwise the connection is pinged:
 //
-//	AwaitProof ─► connection established, or ping acknowledged, since the mark? ──► proceed
+//	AwaitProof ─► connection established, or ping acknowledged, since the logical time? ──► proceed
 //	                 │ no                                                              ▲
 //	                 └──► NOP-In on the command's connection ──► … ──► NOP-Out ────────┘
 //
 // The connection is still read in the meantime. If the initiator aborts the command, logs out or closes the
 // connection before it responds, that is seen first and cancels the command. PDUs that follow the response were sent
-// after the mark. A command older than lateTicks needs a new ping regardless of p.
+// after the logical time. A command older than lateTicks needs a new ping regardless of p.
 func (t *Task) AwaitProof(ctx context.Context, p *backend.Proof) error {
 	if t.stage != stageRunning {
 		return backend.ErrNoCommand
 	}
-	mark := max(p.Mark(t.s.cfg.Marks), backend.Mark(t.conn.resumed.Load()))
+	at := max(p.Time(t.s.cfg.Clock), backend.LogicalTime(t.conn.resumed.Load()))
 	if t.s.ticks.Load()-t.wanted.Load() >= lateTicks {
-		mark = t.s.cfg.Marks.Next()
+		at = t.s.cfg.Clock.Next()
 	}
-	if t.conn.provenAt() >= mark {
+	if t.conn.provenAt() >= at {
 		return nil
 	}
-	for t.conn.provenAt() < mark {
+	for t.conn.provenAt() < at {
 		select {
-		case <-t.s.cfg.Prove(t.conn, mark):
+		case <-t.s.cfg.Prove(t.conn, at):
 		case <-ctx.Done():
 		}
 		if ctx.Err() != nil { // even if both are ready: the response came after the event that ended the command

@@ -232,7 +232,7 @@ func (i *initiator) step(t *rapid.T, p *peer, c *Conn) {
 		case 0:
 			c.Ping()
 		case 8:
-			c.Prove(p.marks.Next())
+			c.Prove(p.clock.Next())
 		case 1:
 			p.s.AbortUnit(0, p.s.cfg.Resets.Add(1))
 			p.settle()

@@ -80,7 +80,7 @@ func (s *Session) restoreConn(state *sessionstate.Connection, l *login.Result) e
 	c.sentMax = pdu.CmdSN(state.GetSentMaxCmdSn())
 	c.maxSend = int(state.GetSegmentLength())
 	if state != nil && state.Ping != nil {
-		c.ping = pdu.TTT(state.GetPing()) // with mark 0: its reply is no liveness check
+		c.ping = pdu.TTT(state.GetPing()) // with logical time 0: its reply is no liveness check
 	}
 	return c.text.Restore(state.GetText(), state.GetSegmentLength())
 }

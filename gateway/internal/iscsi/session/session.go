@@ -70,12 +70,12 @@ type Config struct {
 	// commands. Nil means that there are no such resets.
 	Resets *atomic.Uint32
 
-	// Marks orders the liveness checks of all sessions of the gateway; see backend.Proof. If nil, the session uses its
+	// Clock orders the liveness checks of all sessions of the gateway; see backend.Proof. If nil, the session uses its
 	// own.
-	Marks *backend.Marks
+	Clock *backend.LogicalClock
 	// Prove is called by Task.AwaitProof on the task's goroutine. It must call Conn.Prove with the mutex held, carry
 	// out the resulting Effects, and return the channel. It may be nil if no command uses a backend.Proof.
-	Prove func(*Conn, backend.Mark) <-chan struct{}
+	Prove func(*Conn, backend.LogicalTime) <-chan struct{}
 
 	// Wake is called when the session has been granted memory, a throttled command may continue, or a fence or reset has
 	// completed. The owner then calls Poll. Wake runs on any goroutine and must not block or call into the Session.
@@ -168,8 +168,8 @@ func newSession(cfg Config) (*Session, error) {
 	if cfg.Resets == nil {
 		cfg.Resets = new(atomic.Uint32)
 	}
-	if cfg.Marks == nil {
-		cfg.Marks = new(backend.Marks)
+	if cfg.Clock == nil {
+		cfg.Clock = new(backend.LogicalClock)
 	}
 	s := &Session{
 		cfg:       cfg,
@@ -254,7 +254,7 @@ func (s *Session) addConn(r *login.Result) (*Conn, error) {
 	c.sendQueue.conn = c
 	c.pinger.conn = c
 	c.ping = pdu.ReservedTag
-	c.proven.Store(uint64(s.cfg.Marks.Now())) // its PDUs will be sent after the Login Response
+	c.proven.Store(uint64(s.cfg.Clock.Now())) // its PDUs will be sent after the Login Response
 	s.conns = append(s.conns, c)
 	return c, nil
 }

@@ -171,9 +171,9 @@ func (p *peer) step(t *testing.T, d *datadriven.TestData, o options, keep *bool,
 	case "ping":
 		c.Ping()
 	case "moment":
-		fmt.Fprintf(b, "%d\n", p.marks.Next())
+		fmt.Fprintf(b, "%d\n", p.clock.Next())
 	case "prove":
-		p.waits = append(p.waits, c.Prove(p.marks.Now()))
+		p.waits = append(p.waits, c.Prove(p.clock.Now()))
 	case "proven":
 		fmt.Fprintf(b, "at %d\n", c.provenAt())
 	case "grow":

@@ -46,8 +46,8 @@ func DefaultLimits() Limits {
 	}
 }
 
-// MarkedLimits returns the limits of a volume whose NAA designator is marked; see package naa.
-func MarkedLimits() Limits {
+// LargeUnmapLimits returns the limits of a volume whose NAA designator has the checksum; see package naa.
+func LargeUnmapLimits() Limits {
 	l := DefaultLimits()
 	l.MaxUnmap = 512 << 20 // 2^20 blocks of 512 bytes, the most that libiscsi's conformance tests accept
 	l.UnmapGranularity = 64 << 10
