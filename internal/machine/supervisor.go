@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -201,7 +200,10 @@ func (s *supervisor) use(c *Config) {
 	s.specs, _ = c.plan() // Validate has made the same plan
 	s.log.Info("using the configuration", zap.String("file", s.source.file), zap.String("version", s.version))
 	text, err := encode(c)
-	if err = cmp.Or(err, updateFile(c.runFile("machine.yaml"), text)); err != nil {
+	if err == nil {
+		err = updateFile(c.runFile("machine.yaml"), text)
+	}
+	if err != nil {
 		_ = os.Remove(c.runFile("machine.yaml")) // an older one must not come back
 		s.log.Warn("cannot keep a copy of the configuration", zap.Error(err))
 	}

@@ -94,7 +94,10 @@ func (j *Joiner) initCommand(ctx context.Context, inv *invocation, addresses []s
 		return err
 	}
 	id, err := trust.Open(j.Dir, trust.Metaserver, nil)
-	if err = cmp.Or(err, inv.Connect(addresses, id)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := inv.Connect(addresses, id); err != nil {
 		return err
 	}
 	next := "For each other machine, run ashlar machine token here and ashlar machine join there."

@@ -1,7 +1,6 @@
 package metabackup
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -94,7 +93,10 @@ func BeginRestore(ctx context.Context, s *metastore.Store, h Header) error {
 		}
 		return nil
 	})
-	return cmp.Or(err, s.Commit(ctx, &b))
+	if err != nil {
+		return err
+	}
+	return s.Commit(ctx, &b)
 }
 
 // Replaced reports whether a restore has replaced the given empty cluster.

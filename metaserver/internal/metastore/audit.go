@@ -1,7 +1,6 @@
 package metastore
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -217,6 +216,9 @@ func (a *Audit) Expire(ctx context.Context, now time.Time) error {
 	}
 	for {
 		page, err := a.read(ctx, 0, a.last.Load())
+		if err != nil {
+			return err
+		}
 		var b Batch
 		for _, e := range page {
 			if b.Len() == BatchMax || now.Sub(time.UnixMilli(e.TimeUnixMs)) <= auditLife {
@@ -224,7 +226,7 @@ func (a *Audit) Expire(ctx context.Context, now time.Time) error {
 			}
 			b.Delete(auditTable, entryKey(e.Number))
 		}
-		if err = cmp.Or(err, a.s.Commit(ctx, &b)); err != nil {
+		if err := a.s.Commit(ctx, &b); err != nil {
 			return err
 		}
 		for _, e := range page[:b.Len()] {

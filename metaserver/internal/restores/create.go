@@ -113,7 +113,10 @@ func (m *Manager) add(x *metastore.Tx, s *standby, chosen []*metav1.VolumeBackup
 	if apierr.Is(err, apierr.Exists) {
 		return m.nameTaken(specs, err)
 	}
-	if err := cmp.Or(err, m.addMembers(x, s, volumes)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := m.addMembers(x, s, volumes); err != nil {
 		return err
 	}
 
