@@ -1,6 +1,8 @@
 package life
 
 import (
+	"errors"
+	"io"
 	"os"
 	"regexp"
 	"slices"
@@ -22,6 +24,8 @@ type command struct {
 	args []string
 	// changes are what the command does to the content of volumes.
 	changes []*change
+	// ended, if set, is called with the result.
+	ended func(transcript.Result)
 }
 
 // flag returns the value of a flag, or "".
@@ -40,9 +44,13 @@ var effects = map[string]func(*life, *command){
 	"volume rename":          func(l *life, c *command) { l.planned[c.args[1]] = l.planned[c.args[0]] },
 	"volume rollback":        (*life).rollBack,
 	"volume flatten":         func(l *life, c *command) { l.named(c.args[0]).reshaped = time.Now() },
-	"volume unbind":          func(l *life, c *command) { l.unbind(l.named(c.args[0])) },
-	"volume delete":          func(l *life, c *command) { l.named(c.args[0]).mayVanish = true },
-	"volume accept":          func(l *life, _ *command) { l.acceptSalvage() },
+	"volume unbind":          (*life).unbindHosts,
+	"volume delete":          (*life).deleteVolume,
+	"volume undelete":        func(l *life, _ *command) { l.undeleted = time.Now() },
+	"volume move":            func(l *life, c *command) { l.named(c.args[0]).moving = time.Now() },
+	"volume snapshot create": (*life).takeSnapshot,
+	"backup create":          (*life).takeSnapshot,
+	"volume accept":          (*life).accept,
 	"volume snapshot delete": (*life).deleteSnapshot,
 	"backup restore":         (*life).planRestore,
 	"backup delete":          (*life).deleteBackup,
@@ -50,7 +58,7 @@ var effects = map[string]func(*life, *command){
 	"metadata restore":       (*life).restoreMetadata,
 	"metadata backup":        func(l *life, c *command) { l.saved[c.args[0]] = time.Now() },
 	"pool set":               func(l *life, c *command) { l.setReplicas(number(c.flag("--replicas"))) },
-	"chunkserver drain":      func(l *life, _ *command) { l.disturbed = true },
+	"chunkserver drain":      func(l *life, _ *command) { l.setDrained() },
 }
 
 var backupWord = regexp.MustCompile(`backup~\d+`)
@@ -58,6 +66,7 @@ var backupWord = regexp.MustCompile(`backup~\d+`)
 // do runs a command or a fault, and lets the model follow.
 func (l *life) do(line string) transcript.Result {
 	line = backupWord.ReplaceAllStringFunc(line, func(word string) string { return l.backupNamed(word, strings.Contains(line, " restore ")) })
+	l.recordIO()
 	var c command
 	for name, effect := range effects {
 		if args, ok := strings.CutPrefix(line, "ashlar "+name+" "); ok {
@@ -68,9 +77,16 @@ func (l *life) do(line string) transcript.Result {
 	l.truth.update()
 	l.truth.follow(strings.Fields(line))
 	l.countOverlap(strings.Fields(line))
+	l.hurry(line)
 	began := time.Now()
 	r := l.run("%s", line)
 	l.truth.update()
+	if c.ended != nil {
+		c.ended(r)
+	}
+	if r.Err == nil {
+		l.count(kindOf(strings.Fields(line)))
+	}
 	for _, ch := range c.changes {
 		ch.end = time.Now()
 		ch.certain = r.Err == nil && ch.accepted.IsZero()
@@ -82,6 +98,25 @@ func (l *life) do(line string) transcript.Result {
 		l.note("failed after %v: %s", time.Since(began).Round(time.Second), r.Stderr)
 	}
 	return r
+}
+
+// kindOf returns the words of a step that name no daemon or volume, such as "disk fail".
+func kindOf(words []string) string {
+	switch {
+	case words[0] == "ashlar":
+		return strings.Join(words[1:min(3, len(words))], " ")
+	case words[0] == "disk":
+		return "disk " + words[2]
+	case words[0] == "add":
+		return "add " + words[1]
+	case words[0] == "on":
+		return words[2] + " at the standby"
+	case words[0] == "kill" && len(words) > 2:
+		return "kill all"
+	case slices.Contains(words, "etcd"):
+		return words[0] + " etcd"
+	}
+	return words[0]
 }
 
 // backupNamed returns the id of the backup that a word such as backup~2 stands for, optionally as VOLUME@ID.
@@ -112,7 +147,7 @@ func (l *life) named(name string) *volume {
 			return v
 		}
 	}
-	return &volume{}
+	return newVolume()
 }
 
 // planVolume also writes the file of an import, whose name ends in its size.
@@ -126,20 +161,20 @@ func (l *life) planVolume(c *command) {
 	if err != nil {
 		l.script.TB().Fatalf("the name %s must end in a size, as in image-64KiB: %v", file, err)
 	}
-	l.writes++
-	l.planned[c.args[0]] = imageOf(l.writes, blocksIn(uint64(size)))
-	if err := os.WriteFile(file, contentOf(l.writes, 0, blocksIn(uint64(size))), 0o600); err != nil {
+	written := l.journal.newStamp()
+	l.planned[c.args[0]] = imageOf(written, blocksIn(uint64(size)))
+	if err := os.WriteFile(file, contentOf(written, 0, blocksIn(uint64(size))), 0o600); err != nil {
 		l.script.TB().Fatal(err)
 	}
 }
 
 // snapshotContent returns what a volume gets from the snapshot VOLUME@NAME. A snapshot that no listing has shown may be
 // from any time.
-func (l *life) snapshotContent(name string) *image {
+func (l *life) snapshotContent(name string) image {
 	listed := l.seen.snapshot(name)
 	if listed == nil {
 		owner, _, _ := strings.Cut(name, "@")
-		return l.named(owner).during(time.Time{}, never, never).or(zeros)
+		return append(l.named(owner).during(time.Time{}, never, never), nil).or(zeros)
 	}
 	v := l.volumes[listed.GetVolumeId()]
 	return v.content(v.snapshots[listed.GetCut()]).cut(blocksIn(listed.GetSize()))
@@ -150,8 +185,26 @@ func (l *life) planClone(c *command) { l.planned[c.args[1]] = l.snapshotContent(
 func (l *life) rollBack(c *command) {
 	v := l.named(c.args[0])
 	v.reshaped = time.Now()
-	v.unusable = time.Now()
-	c.changes = append(c.changes, v.begin(0, blocksMax, l.snapshotContent(c.args[0]+"@"+c.flag("--to"))))
+	c.ended = func(transcript.Result) {
+		v.unusable = time.Now()
+		v.snapshotted = time.Now()
+	}
+	c.changes = append(c.changes, v.replace(l.snapshotContent(c.args[0]+"@"+c.flag("--to"))))
+}
+
+func (l *life) deleteVolume(c *command) {
+	v := l.named(c.args[0])
+	v.deleted = true
+	v.mayVanish = true
+}
+
+// takeSnapshot notes that the blocks of some volumes are shared from now on, even if no listing shows the snapshot.
+func (l *life) takeSnapshot(c *command) {
+	c.ended = func(transcript.Result) {
+		for name := range strings.SplitSeq(c.args[0], ",") {
+			l.named(name).snapshotted = time.Now()
+		}
+	}
 }
 
 func (l *life) deleteSnapshot(c *command) {
@@ -182,6 +235,11 @@ func (l *life) salvage(c *command) {
 	if l.losses <= l.tolerated() && !l.restored {
 		violated("remedies", "the status leads to a salvage, although only %d of at least %d replicas are lost\n%s", l.losses, l.replicasMin, l.describe())
 	}
+	c.ended = func(transcript.Result) {
+		for _, v := range l.volumes {
+			v.unusable = time.Now()
+		}
+	}
 	l.salvaged = true
 	l.lastSalvage = time.Now()
 	l.salvagedLosses = l.losses
@@ -191,10 +249,9 @@ func (l *life) salvage(c *command) {
 		if allLost || v.reshaped.After(l.settled) {
 			earlier = earlier.or(unreadable)
 		}
-		back := v.begin(0, blocksMax, earlier)
+		back := v.replace(earlier)
 		back.accepted = never
 		c.changes = append(c.changes, back)
-		v.unusable = time.Now()
 		for _, s := range v.snapshots {
 			s.mayBeLost = s.mayBeLost || allLost || s.to.After(l.settled) || v.moved.After(l.settled)
 			s.mayVanish = s.mayVanish || l.restored
@@ -203,6 +260,18 @@ func (l *life) salvage(c *command) {
 	for name, content := range l.planned {
 		if content != nil {
 			l.planned[name] = content.or(unreadable) // for a volume that no listing has shown yet
+		}
+	}
+}
+
+// accept also releases a volume whose restored reservation admits a host that has been preempted since.
+func (l *life) accept(*command) {
+	l.acceptSalvage()
+	for _, v := range l.volumes {
+		for _, h := range v.hosts {
+			if l.restored {
+				h.endBans(byPreempt)
+			}
 		}
 	}
 }
@@ -226,11 +295,37 @@ func (l *life) restoreMetadata(c *command) {
 	for _, v := range l.volumes {
 		newer := time.UnixMilli(v.listed.GetCreatedUnixMs()).After(l.saved[c.args[0]].Add(-noticeMax))
 		v.unrecorded = v.unrecorded || newer || l.restored
-		l.unbind(v)
+		changed := latest(v.accessChanged, v.reshaped, v.resized, v.moving)
+		v.outdated = l.restored || changed.After(l.saved[c.args[0]].Add(-lookEvery))
+		v.restoreAccess()
 		for _, s := range v.snapshots {
 			s.mayVanish = s.mayVanish || l.salvaged
 		}
 	}
 	l.restored = true
 	l.restoredAt = time.Now()
+	c.ended = func(transcript.Result) {
+		for _, v := range l.volumes {
+			v.reconciling = time.Now()
+		}
+	}
+}
+
+// saveMetadataAfter takes a metadata backup in the background, so that it can show the next command half done.
+func (l *life) saveMetadataAfter(delay time.Duration, file string) {
+	l.saved[file] = time.Now()
+	time.AfterFunc(delay, func() {
+		ctx, cancel := l.within(listMax)
+		defer cancel()
+		var content []byte
+		stream, err := l.cluster.Admin.Backup(ctx, &metav1.BackupRequest{})
+		for err == nil {
+			var reply *metav1.BackupReply
+			reply, err = stream.Recv()
+			content = append(content, reply.GetData()...)
+		}
+		if errors.Is(err, io.EOF) {
+			os.WriteFile(file, content, 0o600) // without the file, the administrator restores another one
+		}
+	})
 }

@@ -14,21 +14,20 @@ func (l *life) mayFail(block int, stamps []stamp) bool {
 }
 
 // compare checks blocks that were read, from the block first on.
-func (l *life) compare(what string, first int, got []stamp, want *image) {
-	l.truth.update()
+func (l *life) compare(what string, first int, got []stamp, want image) {
 	for n, s := range got {
 		block := first + n
-		if !slices.Contains(want[block], s) && (s != unreadable || !l.mayFail(block, want[block])) {
-			violated("data", "block %d of %s has %v, but should have one of %v", block, what, s, want[block])
+		if !slices.Contains(want.at(block), s) && (s != unreadable || !l.mayFail(block, want.at(block))) {
+			violated("data", "block %d of %s has %v, but should have one of %v", block, what, s, want.at(block))
 		}
 	}
 }
 
 // checkSize checks that a volume or a snapshot is large enough for its data.
-func checkSize(what string, blocks int, want *image) {
-	for block := blocks; block < blocksMax; block++ {
-		if !slices.Contains(want[block], zeros) && !slices.Contains(want[block], unreadable) {
-			violated("data", "%s has %d blocks, but block %d should have one of %v", what, blocks, block, want[block])
+func checkSize(what string, blocks int, want image) {
+	for block := blocks; block <= max(blocks, len(want)); block++ {
+		if !slices.Contains(want.at(block), zeros) && !slices.Contains(want.at(block), unreadable) {
+			violated("data", "%s has %d blocks, but block %d should have one of %v", what, blocks, block, want.at(block))
 		}
 	}
 }
@@ -54,17 +53,18 @@ func (l *life) checkData() {
 
 // readVolume compares a whole volume with the model. From then on the volume must keep what was read.
 func (l *life) readVolume(v *volume) ([]stamp, error) {
-	o, err := l.completeIO(v, "read", 0, blocksIn(v.listed.GetSize()))
-	if err != nil {
+	o := newOperation(opRead, 0, blocksIn(v.listed.GetSize()))
+	if err := l.complete(l.nextHost(v), o); err != nil {
 		return nil, err
 	}
-	read := v.now()
+	l.checkRead(o)
+	read := o.possible()
 	for block, s := range o.read {
 		if s != unreadable {
 			read[block] = []stamp{s}
 		}
 	}
-	v.history = append(v.history, &change{count: o.count, to: read, start: o.start, end: o.end, certain: true})
+	v.add(&change{count: o.count, to: read, start: o.start, end: o.end, certain: true, observed: true})
 	return o.read, nil
 }
 
@@ -119,11 +119,12 @@ func (l *life) checkSnapshot(listed *metav1.Snapshot) {
 	if r.Err == nil {
 		got := stampsOf([]byte(r.Stdout), 0)
 		for block := range got {
-			if got[block] == zeros && listed.GetLost() != nil && slices.Contains(want[block], unreadable) {
+			if got[block] == zeros && listed.GetLost() != nil && slices.Contains(want.at(block), unreadable) {
 				got[block] = unreadable
 			}
 		}
 		l.compareWhole(what, listed.GetSize(), got, want)
+		v.checkInstant(what, s, got)
 		return
 	}
 	for block, stamps := range want {
@@ -137,7 +138,22 @@ func (l *life) checkSnapshot(listed *metav1.Snapshot) {
 	}
 }
 
-func (l *life) compareWhole(what string, size uint64, got []stamp, want *image) {
+// checkInstant checks that the blocks of a snapshot are from one instant: with a write, it has all that were acknowledged before.
+func (v *volume) checkInstant(what string, s *snapshot, got []stamp) {
+	newest := v.newestWrite(got)
+	if newest == nil || newest.start.Before(s.from) {
+		return
+	}
+	want := v.during(newest.start, s.to, never)
+	for block, has := range got {
+		if has != unreadable && !slices.Contains(want.at(block), has) {
+			violated("data", "%s is torn: block %d has %v from %s, but block %d still has %v instead of one of %v",
+				what, newest.first, newest.to.at(0)[0], clock(newest.start), block, has, want.at(block))
+		}
+	}
+}
+
+func (l *life) compareWhole(what string, size uint64, got []stamp, want image) {
 	if len(got) != blocksIn(size) {
 		violated("data", "%s has %d blocks, but is listed with %d", what, len(got), blocksIn(size))
 	}
@@ -156,7 +172,12 @@ func (l *life) checkBackup(listed *metav1.VolumeBackup) (damaged bool) {
 	r := l.run("ashlar backup extract %s - --repository-url $DIR/repository --key-file $DIR/key --zero-lost", name)
 	if r.Err == nil {
 		want, lost := l.withoutLost(listed, r.Stderr)
-		l.compareWhole("backup "+name, listed.GetSize(), stampsOf([]byte(r.Stdout), 0), want)
+		got := stampsOf([]byte(r.Stdout), 0)
+		l.compareWhole("backup "+name, listed.GetSize(), got, want)
+		if !lost {
+			source, taken := l.sourceOf(listed)
+			source.checkInstant("backup "+name, taken, got)
+		}
 		if !lost && listed.GetDamage() != "" {
 			violated("status", "backup %s is intact, but is marked: %s", name, listed.GetDamage())
 		}

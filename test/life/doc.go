@@ -3,44 +3,72 @@
 // A seed selects some kinds of operations and faults, and mixes them in a few incidents. After each incident an
 // administrator who knows only the status repairs the cluster. The test checks four properties:
 //
-//	data      volumes, snapshots, backups and standbys equal a model, and I/O completes while the faults are tolerable;
-//	          a damaged backup yields zeroes only in the ranges that it lists, and gets a mark
+//	data      volumes, snapshots, backups and standbys equal a model, and each copy is from one instant; a COMPARE AND WRITE
+//	          is atomic and takes effect once; a fenced host changes nothing; a command fails, or waits for more than 10 s,
+//	          only where the manual says so; a damaged backup yields zeroes only in the ranges that it lists, and gets a mark
 //	status    "healthy" means that a write succeeds, redundancy is complete and backups are on time; no alarm is false;
 //	          each alarm is in one incident, and what an incident says about I/O is true
 //	remedies  following the incidents ends in a healthy cluster, and discards no data that was recoverable
 //	work      all work ends, and all space comes back
 //
-// "make soak-life" runs seeds for a given time. A failing seed leaves its output, the daemons' log, and a transcript
-// (see package transcript) with what happened in comments. To make that a test, copy it to testdata and delete the steps
-// that it does not need. The order of goroutines varies, so a failure may need several runs to return:
+// Each volume has two hosts, which prefer different gateways. They run from its creation to its deletion, also while they
+// are unbound or preempted, and through metadata restores. They write blocks in several chunks in a fixed order, and share a
+// counter (workload_test.go). A command that names their volume makes them write faster.
+//
+// excuses_test.go lists all reasons for which their commands may wait or fail, each with its place in the manual, and the
+// expected failures. alarms_test.go lists the causes of each alarm. Do not add an excuse that the manual does not give.
+//
+// # Running it
+//
+// Seeds 1 to 8 share all kinds of faults among them, and each checks that its share has really happened. "make test" runs one
+// of them, and CI all of them and the transcripts in testdata. "make soak PART=life" runs new seeds for a given time.
+//
+// A failing seed leaves its output, the daemons' log, and a transcript (see package transcript) with what happened in
+// comments. To make that a test, copy it to testdata and delete the steps that it does not need. The order of goroutines
+// varies, so a failure may need several runs to return:
 //
 //	go test -tags invariants -run 'TestSeed$' -count 5 ./test/life -life.seed 17
 //
-// A seed with the feature "moves" also logs how its moves have ended, and which faults have met one that was running.
+// A seed that passes logs how its moves have ended, which faults have met one that was running, and its expected failures.
+//
+// "make soak PART=bugs" tests the test. It builds the daemons with each bug of bugs_test.go, and runs seeds until one finds it.
 //
 // # Steps
 //
-// These steps print nothing, and fail only if a property is violated.
+// These steps print nothing, and fail only if a property is violated. A HOST is host-1 or host-2.
 //
 //	life SETTING...        starts the cluster, as the step "cluster" does, and its model
 //	second-pool            adds the pool "second", with a disk in each of the first three machines
 //	do STEP                runs a command or a fault of package transcript, which may fail. The word backup~N stands for
 //	                       one of the listed backups; 0 is the newest
 //	io write|unmap|read VOLUME BLOCK COUNT
-//	                       I/O in blocks of 4 KiB. After a second, it continues in the background
-//	io path VOLUME         makes the host use its next gateway
+//	                       I/O in blocks of 4 KiB, by the hosts in turn. After a second, it continues in the background
 //	io burst VOLUME SEED COUNT
 //	                       runs that many random reads, writes and unmaps, one after the other
+//	io fill VOLUME         writes the volume from its start, until there is no space
+//	io path VOLUME         makes the hosts swap their gateways
+//	lock VOLUME HOST       sends a COMPARE AND WRITE, and does not wait for the response
+//	reserve VOLUME HOST    registers both hosts, and lets one take a reservation that admits only registered hosts
+//	fence preempt|preempt-and-abort VOLUME HOST
+//	                       lets the other host remove its registration
+//	fence unbind VOLUME HOST...
+//	                       runs "volume unbind". After each fence, the first host tries to write
+//	readmit VOLUME         binds and registers the hosts again
 //	latency DURATION       makes each sync of a healthy disk take that long, until the next settle, so that a move takes time
 //	damage VOLUME BLOCK CHUNKSERVER...
 //	                       flips a bit in the copies of a block
+//	bucket add             adds the repository offsite, on an S3 server that stores its objects in $DIR/repository
+//	bucket fail SEED       makes a fifth of its requests fail, time out or take effect late, until the next settle
 //	repository away|back   unmounts or mounts the directory $DIR/repository
 //	spoil flip|remove data|index N
 //	                       flips a bit in a pack or an index, or removes it. N selects the object and the bit
+//	save-metadata DELAY FILE
+//	                       takes a metadata backup in the background, during the next steps
 //	lose-metadata [FILE]   wipes etcd. The administrator restores FILE, or else the copy that the status names
 //	pause DURATION         watches the status
 //	remedy                 follows one remedy of an incident
 //	repair                 follows the remedies until the status is healthy, and checks that it is true
-//	settle                 repairs, ends the remaining faults, waits for all work, and compares all data with the model
+//	settle                 repairs, ends the remaining faults, waits for all work, readmits the hosts, and compares all data
+//	                       with the model
 //	free-all               deletes all volumes and backups, and waits for their space
 package life

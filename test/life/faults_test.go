@@ -9,32 +9,55 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 )
 
-var faults = []move{
-	{"", 1, func(g *generator) { g.withDaemon("do "+pick(g, "kill", "kill", "stop")+" %s", "") }},
-	{"restarts", 3, (*generator).restart},
-	{"power cuts", 2, func(g *generator) { g.step("do power-off %s", pick(g, g.cluster.Machines...).Name) }},
-	{"power cuts", 1, (*generator).blackout},
-	{"partitions", 2, func(g *generator) { g.step("do partition %s", pick(g, g.cluster.Machines...).Name) }},
-	{"partitions", 1, func(g *generator) { g.withDaemon("do isolate %s", "") }},
-	{"partitions", 1, (*generator).cutLink},
-	{"partitions", 1, func(g *generator) { g.step("do heal") }},
-	{"slow disks", 3, func(g *generator) { g.withDisks("do disk %s slow " + pick(g, "50ms", "500ms", "2s", "3s")) }},
-	{"full disks", 2, func(g *generator) { g.withDisks("do disk %s fill") }},
-	{"failed disks", 2, func(g *generator) { g.withDaemon("do disk %s fail", "chunkserver-") }},
-	{"lost disks", 4, (*generator).loseDisks},
-	{"damage", 2, (*generator).damage},
-	{"etcd", 1, func(g *generator) { g.step("do slow-etcd %s", pick(g, "100ms", "700ms", "2s")) }},
-	{"etcd", 1, func(g *generator) { g.step("do %s etcd", pick(g, "stop", "isolate")) }},
-	{"metadata", 3, (*generator).wipeEtcd},
-	{"schedules", 1, func(g *generator) { g.step("repository away") }},
-	{"backups", 1, (*generator).restartStandby},
-	{"host network", 2, (*generator).unplug},
-	{"host network", 2, (*generator).cutHosts},
-	{"system disks", 1, func(g *generator) {
+// fault is a kind of fault that the generator can draw.
+type fault struct {
+	// kind is what life.count gets once the fault has really happened.
+	kind string
+	// features are those that a seed needs for it, separated by commas.
+	features string
+	weight   int
+	run      func(*generator)
+}
+
+var faults = []fault{
+	{"kill", "", 1, func(g *generator) { g.withDaemon("do kill %s", "") }},
+	{"stop", "restarts", 1, func(g *generator) { g.withDaemon("do stop %s", "") }},
+	{"start", "restarts", 3, (*generator).restart},
+	{"power-off", "power cuts", 2, func(g *generator) { g.step("do power-off %s", pick(g, g.cluster.Machines...).Name) }},
+	{"kill all", "power cuts", 1, (*generator).blackout},
+	{"partition", "partitions", 2, func(g *generator) { g.step("do partition %s", pick(g, g.cluster.Machines...).Name) }},
+	{"isolate", "partitions", 1, func(g *generator) { g.withDaemon("do isolate %s", "") }},
+	{"cut", "partitions", 1, (*generator).cutLink},
+	{"heal", "partitions", 1, func(g *generator) { g.step("do heal") }},
+	{"disk slow", "slow disks", 3, func(g *generator) { g.withDisks("do disk %s slow " + pick(g, "50ms", "500ms", "2s", "3s")) }},
+	{"disk fill", "full disks", 2, func(g *generator) { g.withDisks("do disk %s fill") }},
+	{"pool filled by a host", "small disks", 6, (*generator).fillPool},
+	{"disk fail", "failed disks", 2, func(g *generator) { g.withDaemon("do disk %s fail", "chunkserver-") }},
+	{"disk fail-reads", "read errors", 3, (*generator).failReads},
+	{"disk lose", "lost disks", 4, (*generator).loseDisks},
+	{"disk zone", "pool", 2, (*generator).changeZone},
+	{"add disk", "pool", 1, (*generator).addDisk},
+	{"damage", "damage", 2, (*generator).damage},
+	{"slow-etcd", "etcd", 1, func(g *generator) { g.step("do slow-etcd %s", pick(g, "100ms", "700ms", "2s")) }},
+	{"stop etcd", "etcd", 1, func(g *generator) { g.step("do stop etcd") }},
+	{"isolate etcd", "etcd", 1, func(g *generator) { g.step("do isolate etcd") }},
+	{"metadata restore", "metadata", 6, (*generator).wipeEtcd},
+	{"repository away", "schedules", 1, func(g *generator) { g.step("repository away") }},
+	{"failed bucket request", "backups,bucket", 4, (*generator).failRequests},
+	{"kill at the standby", "backups,standby", 1, (*generator).restartStandby},
+	{"spoil", "backups,spoiled objects", 8, (*generator).spoil},
+	{"unplug", "host network", 2, (*generator).unplug},
+	{"cut-hosts", "host network", 2, (*generator).cutHosts},
+	{"retry of COMPARE AND WRITE", "host network", 3, (*generator).loseResponse},
+	{"fence unbind", "fencing", 2, func(g *generator) { g.fence("unbind") }},
+	{"fence " + opPreempt, "fencing", 2, func(g *generator) { g.fence(opPreempt) }},
+	{"fence " + opAbort, "fencing", 1, func(g *generator) { g.fence(opAbort) }},
+	{"system-disk", "system disks", 1, func(g *generator) {
 		g.step("do system-disk %s %d", pick(g, g.cluster.Machines...).Name, pick(g, 90, 99))
 	}},
-	{"spoiled objects", 8, (*generator).spoil},
 }
+
+func (f fault) needs() []string { return splitFeatures(f.features) }
 
 // withDaemon chooses a working daemon whose name has a prefix.
 func (g *generator) withDaemon(format, prefix string) {
@@ -96,6 +119,49 @@ func (g *generator) cutHosts() {
 	}
 }
 
+// loseResponse takes a host's path while its COMPARE AND WRITE is in flight. The volume may move before the retry.
+func (g *generator) loseResponse() {
+	listed := g.someVolume()
+	if listed == nil || len(g.working("gateway-")) < 2 {
+		return
+	}
+	v := g.volumes[listed.GetId()]
+	h := pick(g, v.hosts[:]...)
+	g.step("latency 30ms")
+	g.step("lock %s %s", v.name(), h.name)
+	g.step("do %s %s", pick(g, "cut-hosts", "cut-hosts", "kill"), g.ownGateway(v, h).Name)
+	if g.features["moves"] {
+		g.ashlar("volume move %s --pool %s", v.name(), pick(g, g.pools...))
+	}
+	g.step("pause %s", pick(g, "3s", "40s"))
+}
+
+// cutFromMetaservers leaves a daemon all its other links.
+func (g *generator) cutFromMetaservers(name string) {
+	for _, m := range g.cluster.Metaservers {
+		g.step("do cut %s %s", name, m.Name)
+	}
+}
+
+// failReads lets disks fail their reads for a moment, as after a link reset, while something copies their data.
+func (g *generator) failReads() {
+	names := g.someChunkservers()
+	for _, name := range names {
+		g.step("do disk %s fail-reads", name)
+	}
+	pick(g, (*generator).drain, (*generator).addDisk, (*generator).moveVolume, (*generator).restart)(g)
+	g.io(opRead)
+	g.step("pause %s", pick(g, "2s", "10s"))
+	for _, name := range names {
+		g.step("do disk %s repair", name)
+	}
+}
+
+// changeZone moves a disk to the zone of another machine, or to a new one.
+func (g *generator) changeZone() {
+	g.withDaemon("do disk %s zone "+pick(g, pick(g, g.cluster.Machines...).Zone, g.newName("rack-")), "chunkserver-")
+}
+
 func (g *generator) loseDisks() {
 	for _, d := range some(g, pick(g, 1, 2, 2), g.working("chunkserver-")) {
 		g.step("do disk %s lose", d.Name)
@@ -121,10 +187,18 @@ func (g *generator) damage() {
 	g.step("damage %s %d %s", listed.GetName(), pick(g, written...), strings.Join(names, " "))
 }
 
-// wipeEtcd also chooses the metadata backup that will be restored.
+// wipeEtcd also chooses the metadata backup that will be restored. Often a disk of the newest pool does not report afterwards.
 func (g *generator) wipeEtcd() {
 	saved := those(slices.Sorted(maps.Keys(g.saved)), func(file string) bool { return filepath.Dir(file) == g.script.Dir })
-	g.step("lose-metadata %s", pick(g, append(saved, "")...))
+	if !g.chance(3) {
+		newest := g.cluster.Chunkservers[len(g.cluster.Chunkservers)-3:]
+		g.cutFromMetaservers(pick(g, newest...).Name)
+	}
+	file := pick(g, append(saved, "")...)
+	if g.beforeSecondPool != "" && g.chance(2) {
+		file = g.beforeSecondPool
+	}
+	g.step("lose-metadata %s", file)
 }
 
 func (g *generator) restartStandby() {

@@ -10,8 +10,12 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
 )
 
-// incidents is the number of incidents in a life.
-const incidents = 2
+const (
+	// incidents is the number of incidents in a life. A fixed seed has up to incidentsMax, until all its faults have happened.
+	incidents, incidentsMax = 2, 8
+	// fixedSeeds is the number of seeds that CI runs, from 1 on. They share all kinds of faults among them.
+	fixedSeeds = 8
+)
 
 // generator chooses the steps of a life. It looks at the cluster only to find names.
 type generator struct {
@@ -19,52 +23,81 @@ type generator struct {
 	rnd *rand.Rand
 	// features are the kinds of operations and faults that this seed uses.
 	features map[string]bool
+	// due are the faults that a fixed seed has to draw.
+	due []fault
 	// followed are the volumes that the standby follows. They keep their names, and are backed up together.
 	followed []string
 	pools    []string
 	names    int
+	// beforeSecondPool is the last metadata backup that knows nothing of the second pool, or empty.
+	beforeSecondPool string
 	// beforeStep is called when the script has recorded a step.
 	beforeStep func()
 	// failure is the violation that has ended the life.
 	failure error
 }
 
-// move is an operation or a fault. Its function runs no step if it does not apply.
+// move is an operation. Its function runs no step if it does not apply.
 type move struct {
 	feature string
 	weight  int
 	run     func(*generator)
 }
 
-// allFeatures returns the kinds of operations and faults.
+func splitFeatures(list string) []string {
+	return strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
+}
+
+// allFeatures returns the groups of operations and faults.
 func allFeatures() (all []string) {
-	for _, m := range slices.Concat(operations, faults, volumeMoves) {
-		if m.feature != "" && !slices.Contains(all, m.feature) {
-			all = append(all, m.feature)
+	for _, m := range slices.Concat(operations, volumeMoves) {
+		all = append(all, splitFeatures(m.feature)...)
+	}
+	for _, f := range faults {
+		all = append(all, f.needs()...)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(all)))
+}
+
+// dueFaults returns the share of a fixed seed, and nothing for other seeds.
+func dueFaults(seed uint64) (due []fault) {
+	for n, f := range faults {
+		if uint64(n%fixedSeeds)+1 == seed {
+			due = append(due, f)
 		}
 	}
-	return all
+	return due
 }
 
 // featuresOf returns the features that a seed uses. With a few at a time, their rare combinations come up in short runs.
 func featuresOf(seed uint64) []string {
 	rnd := rand.New(rand.NewPCG(seed, 1))
-	return those(allFeatures(), func(string) bool { return rnd.IntN(5) < 2 })
+	return those(allFeatures(), func(feature string) bool {
+		drawn := rnd.IntN(5) < 2
+		return drawn || slices.ContainsFunc(dueFaults(seed), func(f fault) bool { return slices.Contains(f.needs(), feature) })
+	})
 }
 
 // live runs a life, and returns the first violation.
 func live(s *transcript.Script, seed uint64, beforeStep func()) error {
-	g := &generator{life: &life{script: s}, rnd: rand.New(rand.NewPCG(seed, 0)), features: map[string]bool{"": true}, beforeStep: beforeStep}
+	g := &generator{
+		life: &life{script: s}, rnd: rand.New(rand.NewPCG(seed, 0)), features: map[string]bool{"": true}, due: dueFaults(seed), beforeStep: beforeStep,
+	}
 	for _, feature := range featuresOf(seed) {
 		g.features[feature] = true
 	}
 	s.Comment("Seed %d: %s", seed, strings.Join(featuresOf(seed), ", "))
 	g.setUp(seed)
-	for range incidents {
+	for n := 0; n < incidents || n < incidentsMax && len(g.owed()) > 0; n++ {
 		g.incident()
 	}
 	g.step("free-all")
 	return g.failure
+}
+
+// owed returns the due faults that have not happened yet.
+func (g *generator) owed() []fault {
+	return those(g.due, func(f fault) bool { return g.counts[f.kind] == 0 })
 }
 
 // step runs a step, unless one has failed. The transcript gets what has happened as comments.
@@ -117,24 +150,20 @@ func (g *generator) newName(prefix string) string {
 
 func (g *generator) setUp(seed uint64) {
 	replicas := 3
-	if g.features["pool"] && g.chance(3) {
+	if g.features["pool"] && len(g.due) == 0 && g.chance(3) {
 		replicas = 1
 	}
 	checkpoints := pick(g, "2s", "30s")
 	if g.features["damage"] {
 		checkpoints = "2s" // small writes reach the data file only then
 	}
-	g.step("life metaservers=%d chunkservers=%d gateways=%d seed=%d metaserver.replicas=%d metaserver.recover-after=%s chunkserver.checkpoint-every=%s",
-		pick(g, 1, 1, 2), pick(g, 3, 3, 4), pick(g, 1, 1, 2), seed, replicas, pick(g, "20s", "10m"), checkpoints)
+	g.step("life metaservers=%d chunkservers=%d gateways=2 seed=%d metaserver.replicas=%d metaserver.recover-after=%s chunkserver.checkpoint-every=%s%s",
+		pick(g, 1, 1, 2), pick(g, 3, 3, 4), seed, replicas, pick(g, "20s", "10m"), checkpoints, when(g.features["small disks"], smallDisks))
 	if g.failure != nil {
 		g.script.TB().Fatal(g.failure)
 	}
 	g.life = lifeOf(g.script)
 	g.pools = []string{"default"}
-	if g.features["moves"] && g.chance(3) {
-		g.step("second-pool")
-		g.pools = append(g.pools, secondPool)
-	}
 	for range pick(g, 1, 2) {
 		g.createVolume()
 	}
@@ -142,12 +171,12 @@ func (g *generator) setUp(seed uint64) {
 		g.write()
 	}
 	if g.features["backups"] || g.features["schedules"] {
-		g.ashlar("repository add offsite $DIR/repository --key-file $DIR/key")
+		g.addRepository()
 	}
 	if g.features["schedules"] {
 		g.schedule()
 	}
-	if g.features["backups"] && g.chance(3) {
+	if g.features["backups"] && g.features["standby"] {
 		g.createStandby()
 	}
 	if g.features["damage"] {
@@ -164,13 +193,13 @@ func (g *generator) incident() {
 		g.move(operations)
 	}
 	g.move(volumeMoves)
-	if g.chance(2) { // most disasters begin with a cluster that lacks a replica
+	if len(g.owed()) == 0 && g.chance(2) { // most disasters begin with a cluster that lacks a replica
 		g.withDaemon("do kill %s", "chunkserver-")
 		g.write()
 	}
 	for range 1 + g.rnd.IntN(3) {
 		g.move(volumeMoves)
-		g.move(faults)
+		g.fault()
 		g.write()
 		for range g.rnd.IntN(4) {
 			g.move(operations)
@@ -182,10 +211,26 @@ func (g *generator) incident() {
 		g.step("remedy")
 		g.move(operations)
 		if g.chance(6) {
-			g.move(faults)
+			g.fault()
 		}
 	}
 	g.step("settle")
+	g.deleteLargeVolumes()
+}
+
+// fault runs one of the faults that the seed still owes, or else any that its features allow.
+func (g *generator) fault() {
+	weighted := g.owed()
+	if len(weighted) == 0 {
+		for _, f := range faults {
+			if !slices.ContainsFunc(f.needs(), func(feature string) bool { return !g.features[feature] }) {
+				weighted = append(weighted, slices.Repeat([]fault{f}, f.weight)...)
+			}
+		}
+	}
+	if g.failure == nil {
+		pick(g, weighted...).run(g)
+	}
 }
 
 func (g *generator) wait() {

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -17,241 +19,269 @@ const (
 	// foregroundMax is how long a step waits for its I/O.
 	foregroundMax = time.Second
 	// bindMax limits the wait for a binding.
-	bindMax = 10 * time.Second
-	// The sense keys of SPC-4 4.5.6.
-	mediumError = 0x03
+	bindMax = 3 * time.Second
 )
 
-// host is the host of one volume.
+// host is one of the two hosts of a volume. Only the test's goroutine changes it.
 type host struct {
-	initiator *testcluster.Host // nil while the volume is not known to be bound
-	path      int
-	running   *operation
+	name  string
+	index int
+	// workload runs from the first binding until the volume is deleted. It is nil otherwise.
+	workload *workload
+	// requested is closed when the work of the host's last step is done.
+	requested chan struct{}
+	// served has the time of the host's last successful command at each portal.
+	served map[string]time.Time
+	// bindTried is the time of the last attempt to bind the volume.
+	bindTried time.Time
+	access
 }
 
-// operation is a read, a write or an unmap. Its goroutine sets the results, and then closes done.
-type operation struct {
-	kind         string
-	first, count int
-	change       *change // nil for a read
-	start        time.Time
-	stop         context.CancelFunc
-	done         chan struct{}
-
-	end  time.Time
-	read []stamp
-	err  error
-}
-
-// errBeyondEnd means that the volume has become smaller since the step was chosen.
-var errBeyondEnd = errors.New("the range is beyond the end of the volume")
-
-func (o *operation) String() string {
-	return fmt.Sprintf("the %s of %d blocks at block %d", o.kind, o.count, o.first)
-}
-
-func contentOf(s stamp, first, count int) (data []byte) {
-	for block := first; block < first+count; block++ {
-		data = append(data, s.content(block)...)
+func newHosts() (hosts [2]*host) {
+	for index := range hosts {
+		hosts[index] = &host{name: fmt.Sprint("host-", index+1), index: index, served: map[string]time.Time{}, requested: make(chan struct{})}
+		close(hosts[index].requested)
 	}
-	return data
+	return hosts
 }
 
-func (l *life) ioStep(c *transcript.Call) {
-	v := l.named(c.Args[1])
+// key returns the host's reservation key.
+func (h *host) key() uint64 { return uint64(h.index) + 1 }
+
+func (v *volume) other(h *host) *host { return v.hosts[1-h.index] }
+
+// ownGateway returns the gateway that a host uses while it works.
+func (l *life) ownGateway(v *volume, h *host) *testcluster.Gateway {
+	return l.cluster.Gateways[(v.pathChanges+h.index)%len(l.cluster.Gateways)]
+}
+
+// tendHosts binds the volumes that lack a binding, which also happens after a metadata restore, and keeps their hosts running.
+func (l *life) tendHosts() {
+	for id, v := range l.volumes {
+		listed := slices.ContainsFunc(l.seen.volumes, func(listed *metav1.Volume) bool { return listed.GetId() == id })
+		for _, h := range v.hosts {
+			switch {
+			case listed:
+				l.tend(v, h)
+			case v.deleted && h.workload != nil:
+				h.workload.stop()
+				h.workload = nil
+			}
+		}
+	}
+}
+
+func (l *life) tend(v *volume, h *host) {
+	binding := first(v.listed.GetBindings(), func(b *metav1.Binding) bool { return b.GetHost() == h.name })
+	if binding == nil || !h.bound {
+		h.barred = time.Now()
+	}
+	h.bound = binding != nil
 	switch {
-	case v.running != nil:
-		l.note("skipped: %v is still running", v.running)
-	case l.bind(v) != nil:
-		l.note("skipped: the volume cannot be bound")
-	case c.Args[0] == "path":
-		v.path++
-		v.initiator.Use(l.cluster.Gateways[v.path%len(l.cluster.Gateways)])
-	case c.Args[0] == "burst":
-		l.burst(v, number(c.Args[2]), number(c.Args[3]))
-	default:
-		l.startIO(v, c.Args[0], number(c.Args[2]), number(c.Args[3])).endsSoon()
+	case h.unbound || !isUsable(v.listed):
+	case h.bound:
+		l.startHost(v, h, binding)
+	case time.Since(h.bindTried) > 2*bindMax:
+		l.bind(v, h)
 	}
 }
 
-// endsSoon waits for an operation for up to foregroundMax, and reports whether it has ended.
-func (o *operation) endsSoon() bool {
+// bind gives a host access to a volume, and starts the host unless it is running.
+func (l *life) bind(v *volume, h *host) {
+	h.unbound = false
+	h.endBans(byUnbind)
+	binding, err := l.bindAt(l.cluster, v.name(), h.name)
+	h.bindTried = time.Now()
+	h.barred = time.Now()
+	v.accessChanged = time.Now()
+	if err != nil {
+		l.note("%s cannot be bound to %s: %v", v.name(), h.name, err)
+		return
+	}
+	h.bound = true
+	l.startHost(v, h, binding)
+}
+
+func (l *life) bindAt(c *testcluster.Cluster, volume, host string) (*metav1.Binding, error) {
+	ctx, cancel := l.within(bindMax)
+	defer cancel()
+	bound, err := c.Admin.BindVolume(ctx, &metav1.BindVolumeRequest{
+		Volume: volume, Host: host, Initiator: "iqn.2026-01.example.test:" + host, Shared: true, Credentials: &metav1.BindingCredentials{},
+	})
+	if err == nil && bound.GetBinding() == nil {
+		err = errors.New("an earlier revocation is pending")
+	}
+	return bound.GetBinding(), err
+}
+
+func hostOf(c *testcluster.Cluster, binding *metav1.Binding) *testcluster.Host {
+	return c.NewHost(initiator.Config{Target: binding.GetTarget(), Name: binding.GetInitiator()})
+}
+
+func (l *life) startHost(v *volume, h *host, binding *metav1.Binding) {
+	if h.workload != nil {
+		return
+	}
+	h.workload = &workload{
+		volume: v, host: h, journal: &l.journal, iscsi: hostOf(l.cluster, binding),
+		blocks: orderedBlocks(h.index, blocksIn(v.listed.GetSize()), blocksIn(uint64(v.listed.GetChunkSize()))),
+	}
+	h.requested = make(chan struct{})
+	close(h.requested)
+	h.workload.iscsi.Use(l.ownGateway(v, h))
+	h.workload.start()
+	l.script.TB().Cleanup(h.workload.stop)
+}
+
+// steerHosts sends each host back to its own gateway once that works, as a multipath driver does.
+func (l *life) steerHosts() {
+	for _, v := range l.volumes {
+		for _, h := range v.hosts {
+			if h.workload == nil {
+				continue
+			}
+			gateway := l.ownGateway(v, h)
+			if l.hadTrouble(gateway.Daemon) {
+				gateway = nil
+			}
+			h.workload.gateway.Store(gateway)
+		}
+	}
+}
+
+// hurry makes the hosts of the volumes that a command names write quickly for a moment, so that it meets their writes.
+func (l *life) hurry(line string) {
+	words := strings.FieldsFunc(line, func(r rune) bool { return r == ' ' || r == ',' })
+	for _, v := range l.volumes {
+		for _, h := range v.hosts {
+			if h.workload != nil && slices.Contains(words, v.name()) {
+				h.workload.hurry()
+			}
+		}
+	}
+}
+
+func (h *host) isIdle() bool { return h.workload != nil && isClosed(h.requested) }
+
+// request gives an idle host some work.
+func (h *host) request(work func(context.Context, *workload)) {
+	w := h.workload
+	done := make(chan struct{})
+	h.requested = done
+	w.requests <- func(ctx context.Context) {
+		defer close(done)
+		work(ctx, w)
+	}
+}
+
+// begin gives an idle host an operation.
+func (h *host) begin(o *operation) *operation {
+	h.request(func(ctx context.Context, w *workload) { w.perform(ctx, o) })
+	return o
+}
+
+// endsWithin waits for a channel to be closed, and reports whether that has happened in time.
+func endsWithin(limit time.Duration, done <-chan struct{}) bool {
 	select {
-	case <-o.done:
+	case <-done:
 		return true
-	case <-time.After(foregroundMax):
+	case <-time.After(limit):
 		return false
 	}
 }
 
-// bind gives a volume a host, unless it has one.
-func (l *life) bind(v *volume) (err error) {
-	if v.initiator == nil {
-		v.initiator, err = l.attach(l.cluster, v.name())
+// nextHost returns the hosts of a volume in turn, but none that is fenced. If both are unbound, it binds one.
+func (l *life) nextHost(v *volume) *host {
+	v.turns++
+	h := v.hosts[v.turns%2]
+	if h.isFenced() && !v.other(h).isFenced() {
+		h = v.other(h)
 	}
-	return err
+	if h.unbound || !h.bound {
+		l.bind(v, h)
+	}
+	return h
 }
 
-func (l *life) attach(c *testcluster.Cluster, name string) (*testcluster.Host, error) {
-	ctx, cancel := l.within(bindMax)
-	defer cancel()
-	bound, err := c.Admin.BindVolume(ctx, &metav1.BindVolumeRequest{
-		Volume: name, Host: "host-1", Initiator: "iqn.2026-01.example.test:host-1", Credentials: &metav1.BindingCredentials{},
-	})
-	if err != nil {
-		return nil, err
+func (l *life) newIO(kind string, first, count int) *operation {
+	if kind == opWrite {
+		return l.journal.newWrite(first, count)
 	}
-	return c.NewHost(initiator.Config{Target: bound.GetBinding().GetTarget(), Name: bound.GetBinding().GetInitiator()}), nil
+	return newOperation(kind, first, count)
 }
 
-// unbind shuts a volume's host down. The next I/O binds the volume again.
-func (l *life) unbind(v *volume) {
-	v.unusable = time.Now()
-	if v.running != nil {
-		v.running.stop()
-		<-v.running.done
-		l.collect(v)
+func (l *life) ioStep(c *transcript.Call) {
+	v := l.named(c.Args[1])
+	if v.listed == nil {
+		l.note("skipped: there is no such volume")
+		return
 	}
-	if v.initiator != nil {
-		v.initiator.Close()
-		v.initiator = nil
+	if c.Args[0] == "path" {
+		v.pathChanges++
+		return
 	}
-}
-
-func (l *life) stopHosts() {
-	for _, v := range l.volumes {
-		if v.running != nil {
-			v.running.stop()
-			<-v.running.done
-		}
-	}
-}
-
-// startIO starts an operation on a volume that has an idle host.
-func (l *life) startIO(v *volume, kind string, first, count int) *operation {
-	time.Sleep(tick)
-	ctx, stop := context.WithCancel(context.Background())
-	o := &operation{kind: kind, first: first, count: count, start: time.Now(), stop: stop, done: make(chan struct{})}
-	written := zeros
-	if kind == "write" {
-		l.writes++
-		written = l.writes
-		l.note("%v", written)
-	}
-	if kind != "read" {
-		o.change = v.begin(first, count, imageOf(written, blocksMax))
-	}
-	v.running = o
-	h := v.initiator
-	go func() {
-		defer close(o.done)
-		defer stop()
-		if kind == "read" {
-			o.read, o.err = readBlocks(ctx, h, first, count)
-		} else {
-			o.err = transfer(ctx, h, kind, first, contentOf(written, first, count))
-		}
-		o.end = time.Now()
-	}()
-	return o
-}
-
-// transfer runs one command. Like a real host, it retries a command that the target has aborted.
-func transfer(ctx context.Context, h *testcluster.Host, kind string, first int, data []byte) error {
-	beyondEnd := false
-	err := h.DoContext(ctx, func(ctx context.Context, s *initiator.Session) error {
-		sectors, sectorSize, err := s.Capacity(ctx)
-		if err != nil {
-			return err
-		}
-		lba := uint64(first * blockSize / sectorSize)
-		beyondEnd = lba+uint64(len(data)/sectorSize) > sectors
-		switch {
-		case beyondEnd:
-			return nil
-		case kind == "read":
-			return s.Read(ctx, lba, sectorSize, data)
-		case kind == "unmap":
-			return s.Unmap(ctx, lba, uint32(len(data)/sectorSize))
-		}
-		return s.Write(ctx, lba, sectorSize, data)
-	})
-	if err == nil && beyondEnd {
-		return errBeyondEnd
-	}
-	return err
-}
-
-// readBlocks reads a range, and finds the blocks in it that are unreadable.
-func readBlocks(ctx context.Context, h *testcluster.Host, first, count int) ([]stamp, error) {
-	data := make([]byte, count*blockSize)
-	err := transfer(ctx, h, "read", first, data)
-	var status *initiator.StatusError
+	h := l.nextHost(v)
 	switch {
-	case err == nil:
-		return stampsOf(data, first), nil
-	case !errors.As(err, &status) || status.Key != mediumError:
-		return nil, err
-	case count == 1:
-		return []stamp{unreadable}, nil
+	case !h.isIdle():
+		l.note("skipped: %s is not bound, or still busy", h.name)
+	case c.Args[0] == "burst":
+		l.burst(v, h, number(c.Args[2]), number(c.Args[3]))
+	case c.Args[0] == "fill":
+		l.fill(v, h)
+	default:
+		o := h.begin(l.newIO(c.Args[0], number(c.Args[2]), number(c.Args[3])))
+		l.note("%s: %v", h.name, o.written)
+		endsWithin(foregroundMax, h.requested)
 	}
-	left, err := readBlocks(ctx, h, first, count/2)
-	if err != nil {
-		return nil, err
-	}
-	right, err := readBlocks(ctx, h, first+count/2, count-count/2)
-	return slices.Concat(left, right), err
 }
 
-// collectIO checks the operations that have ended.
-func (l *life) collectIO() {
-	for _, v := range l.volumes {
-		if v.running == nil {
-			continue
+// lockStep returns while the host's COMPARE AND WRITE is in flight, if that takes time.
+func (l *life) lockStep(c *transcript.Call) {
+	h := l.named(c.Args[0]).host(c.Args[1])
+	if !h.isIdle() {
+		l.note("skipped: %s is not bound, or still busy", h.name)
+		return
+	}
+	sending := make(chan struct{})
+	h.request(func(ctx context.Context, w *workload) { w.seizeLock(ctx, func() { close(sending) }) })
+	endsWithin(foregroundMax, sending)
+}
+
+// host returns the host with a name such as host-1.
+func (v *volume) host(name string) *host { return v.hosts[number(strings.TrimPrefix(name, "host-"))-1] }
+
+// burst runs random operations back to back. It ends early with one that continues in the background.
+func (l *life) burst(v *volume, h *host, seed, operations int) {
+	rnd := rand.New(rand.NewPCG(uint64(seed), 0))
+	blocks := min(blocksIn(v.listed.GetSize()), smallBlocksMax)
+	kinds := []string{opWrite, opWrite, opWrite, opRead, opRead, opUnmap}
+	for range operations {
+		count := 1 + rnd.IntN(min(20, blocks))
+		h.begin(l.newIO(kinds[rnd.IntN(len(kinds))], rnd.IntN(blocks-count+1), count))
+		if !endsWithin(foregroundMax, h.requested) {
+			return
 		}
-		select {
-		case <-v.running.done:
-			l.collect(v)
-		default:
-		}
 	}
 }
 
-func (l *life) collect(v *volume) {
-	o := v.running
-	v.running = nil
-	if o.change != nil {
-		o.change.end = o.end
-		o.change.certain = o.err == nil
+// awaitIdle looks at the cluster until the work of a host's last step is done. Its patience limits the wait.
+func (l *life) awaitIdle(h *host) {
+	for h.workload != nil && !endsWithin(lookEvery, h.requested) {
+		l.look()
 	}
-	if o.err != nil || o.end.Sub(o.start) > foregroundMax {
-		l.note("%v of %s from %s ended at %s with the error %v", o, v.name(), clock(o.start), clock(o.end), o.err)
-	}
-	l.truth.update() // a step may have waited for I/O during a fault that still lasts
-	excused := o.start.Before(l.hampered.Add(noticeMax)) || o.start.Before(v.unusable.Add(noticeMax))
-	switch {
-	case o.err == nil && o.kind == "read":
-		l.compare("volume "+v.name(), o.first, o.read, v.during(o.start, o.end, never))
-	case o.err != nil && !errors.Is(o.err, errBeyondEnd) && !excused:
-		violated("data", "%v of %s has failed, although the faults are tolerable: %v\n%s", o, v.name(), o.err, l.describe())
-	}
+	l.recordIO()
 }
 
-// finishIO waits for a volume's running operation, if there is one.
-func (l *life) finishIO(v *volume) {
-	if v.running != nil {
-		<-v.running.done
-		l.collect(v)
+// complete runs an operation to its end.
+func (l *life) complete(h *host, o *operation) error {
+	l.awaitIdle(h)
+	if h.workload == nil {
+		return fmt.Errorf("%s is not bound", h.name)
 	}
-}
-
-// completeIO runs an operation to its end. The operation is nil if the volume cannot be bound.
-func (l *life) completeIO(v *volume, kind string, first, count int) (*operation, error) {
-	l.finishIO(v)
-	if err := l.bind(v); err != nil {
-		return nil, err
+	h.begin(o)
+	l.awaitIdle(h)
+	if !isClosed(o.done) {
+		return errors.New("the volume has been deleted")
 	}
-	o := l.startIO(v, kind, first, count)
-	l.finishIO(v)
-	return o, o.err
+	return o.err
 }

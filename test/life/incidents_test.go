@@ -94,23 +94,21 @@ func (l *life) isSaidToStall(name string) bool {
 
 // checkIOStalls reads a whole volume. That may succeed only if the status then withdraws its claim.
 func (l *life) checkIOStalls(v *volume, listed *metav1.Volume) {
-	if v.running != nil || v.initiator == nil {
+	h := v.hosts[0]
+	if !h.isIdle() {
 		return
 	}
 	l.note("checking that I/O to %s is stalled", v.name())
-	o := l.startIO(v, "read", 0, blocksIn(listed.GetSize()))
-	select {
-	case <-o.done:
-	case <-time.After(foregroundMax):
-		o.stop()
-		<-o.done
-	}
-	v.running = nil // a read changes nothing, and its failure is expected
-	if o.err != nil {
+	o := h.begin(newOperation(opRead, 0, blocksIn(listed.GetSize())))
+	if !endsWithin(foregroundMax, h.requested) || o.err != nil {
 		return
 	}
 	l.pause(steady)
-	if l.look() == nil && l.isSaidToStall(listed.GetName()) {
+	switch {
+	case l.look() != nil || !l.isSaidToStall(listed.GetName()):
+	case recent(l.filled):
+		l.count(knownForeignFill)
+	default:
 		violated("status", "the status says that I/O to %s is stalled, but all of it can be read\n%s", v.name(), l.describe())
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/buckettest"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
@@ -29,6 +30,13 @@ type life struct {
 	cluster *testcluster.Cluster
 	model
 	truth
+	journal journal
+	// running has the operations of the hosts that have not ended, and ended those that have yet to be checked.
+	running, ended []*operation
+	// bucket is the S3 server of the repository, or nil if that is only a directory.
+	bucket *buckettest.Proxy
+	// counts says how often each kind of fault or command has really happened.
+	counts map[string]int
 	// seen is the last complete listing.
 	seen listing
 	// impactChecked is the last time at which checkImpact has tried I/O.
@@ -66,6 +74,12 @@ func registerSteps() {
 	register("second-pool", 0, func(l *life, _ *transcript.Call) { l.addSecondPool() })
 	register("do", 1, func(l *life, c *transcript.Call) { l.do(strings.Join(c.Args, " ")) })
 	register("io", 2, (*life).ioStep)
+	register("lock", 2, (*life).lockStep)
+	register("reserve", 2, func(l *life, c *transcript.Call) { l.reserve(l.named(c.Args[0]), c.Args[1]) })
+	register("fence", 3, (*life).fenceStep)
+	register("readmit", 1, func(l *life, c *transcript.Call) { l.readmit(l.named(c.Args[0])) })
+	register("bucket", 1, (*life).bucketStep)
+	register("save-metadata", 2, func(l *life, c *transcript.Call) { l.saveMetadataAfter(c.Duration(0), c.Args[1]) })
 	register("damage", 3, (*life).damageStep)
 	register("latency", 1, func(l *life, c *transcript.Call) { l.setLatency(c.Duration(0)) })
 	register("repository", 1, func(l *life, c *transcript.Call) { l.setRepositoryAway(c.Args[0] == "away") })
@@ -82,13 +96,12 @@ func start(c *transcript.Call) error {
 	if r := c.Try("cluster " + strings.Join(c.Args, " ")); r.Err != nil {
 		return r.Err
 	}
-	l := &life{script: c.Script, cluster: c.Cluster(), model: newModel()}
+	l := &life{script: c.Script, cluster: c.Cluster(), model: newModel(), counts: map[string]int{}}
 	l.truth = newTruth(l.cluster)
 	l.cluster.AwaitHealthy(time.Minute)
 	lives.Store(c.Script, l)
 	c.TB().Cleanup(func() {
 		lives.Delete(c.Script)
-		l.stopHosts()
 		if c.TB().Failed() && len(l.notes) > 0 {
 			c.TB().Logf("what happened:\n%s", strings.Join(l.notes, "\n"))
 		}
@@ -123,6 +136,8 @@ func (l *life) note(format string, args ...any) {
 	l.notes = append(l.notes, clock(time.Now())+" "+strings.TrimSpace(fmt.Sprintf(format, args...)))
 }
 
+func (l *life) count(kind string) { l.counts[kind]++ }
+
 // clock formats a time as the daemons' logs do.
 func clock(t time.Time) string { return t.UTC().Format("15:04:05.000") }
 
@@ -135,8 +150,8 @@ func (l *life) run(format string, args ...any) transcript.Result {
 
 // pause looks at the cluster for some time.
 func (l *life) pause(d time.Duration) {
-	for end := time.Now().Add(d); time.Now().Before(end); l.look() {
-		time.Sleep(min(time.Until(end), max(lookEvery, d/30)))
+	for began := time.Now(); time.Since(began) < d; l.look() {
+		time.Sleep(min(d-time.Since(began), max(lookEvery, time.Since(began)/10)))
 	}
 }
 

@@ -23,6 +23,7 @@ type listing struct {
 	deleting       int
 	snapshots      []*metav1.Snapshot
 	schedules      []*metav1.Schedule
+	jobs           []*metav1.Job
 	// backups are sorted by id.
 	backups []*metav1.VolumeBackup
 }
@@ -32,16 +33,20 @@ type listing struct {
 func (l *life) look() error {
 	time.Sleep(tick)
 	l.truth.update()
+	l.recordIO()
 	registered := l.registeredDisks()
 	all, err := l.list()
 	if err == nil {
 		l.seen = all
 		l.learn(&all)
+		l.learnSpace(&all)
+		l.tendHosts()
 		l.identify(registered, all.status)
 		l.checkAlarms(all.status)
 		checkIncidents(all.status)
 	}
-	l.collectIO()
+	l.checkIO()
+	l.steerHosts()
 	time.Sleep(tick)
 	return err
 }
@@ -61,6 +66,7 @@ func (l *life) list() (all listing, err error) {
 	snapshots, snapshotsErr := admin.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{})
 	schedules, schedulesErr := admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
 	backups, backupsErr := admin.ListBackups(ctx, &metav1.ListBackupsRequest{})
+	jobs, jobsErr := admin.ListJobs(ctx, &metav1.ListJobsRequest{})
 	for _, v := range volumes.GetVolumes() {
 		if v.GetState() == metav1.VolumeState_VOLUME_STATE_DELETING {
 			all.deleting++
@@ -72,7 +78,8 @@ func (l *life) list() (all listing, err error) {
 	all.snapshots = snapshots.GetSnapshots()
 	all.schedules = schedules.GetSchedules()
 	all.backups = backups.GetBackups()
-	return all, errors.Join(volumesErr, trashErr, snapshotsErr, schedulesErr, backupsErr)
+	all.jobs = jobs.GetJobs()
+	return all, errors.Join(volumesErr, trashErr, snapshotsErr, schedulesErr, backupsErr, jobsErr)
 }
 
 // volume returns the volume with a name, or nil.

@@ -13,20 +13,25 @@ import (
 type model struct {
 	volumes map[uint64]*volume
 	// planned has the content of the volumes that commands have tried to create, by name. Names are not reused.
-	planned map[string]*image
+	planned map[string]image
 	backups map[backupKey]*backup
 	// schedules has the time since which a volume's backup schedule has been listed without a change, by volume id.
 	schedules map[uint64]schedule
-	writes    stamp
 	// salvaged and restored report whether there has been a salvage, or a metadata restore.
 	salvaged, restored bool
 	// restoredAt is the time of the last metadata restore.
 	restoredAt time.Time
+	// undeleted is the last time at which a volume has left the trash, where it may have missed an acceptance.
+	undeleted time.Time
 	// lastSalvage is the time of the last salvage, and salvagedLosses the number of lost disks that it gave up.
 	lastSalvage    time.Time
 	salvagedLosses int
 	// everDamaged reports whether a block on a disk has been damaged.
 	everDamaged bool
+	// hasLarge is set while a volume exists that can fill the disks, and everFull once a disk may have been full.
+	hasLarge, everFull bool
+	// freed is the time of the last remedy for full disks.
+	freed time.Time
 	// moveCounts counts the results of moves, and the faults that they have met.
 	moveCounts map[string]int
 }
@@ -36,9 +41,25 @@ type volume struct {
 	listed *metav1.Volume
 	history
 	snapshots map[uint64]*snapshot // by write barrier
-	host
-	// mayVanish is set once a command has tried to delete the volume.
-	mayVanish bool
+	hosts     [2]*host
+	// turns counts the choices of a host for a step, and pathChanges how often the hosts have swapped their gateways.
+	turns, pathChanges int
+	// exchanged has the COMPARE AND WRITE that has replaced each value of the counter.
+	exchanged map[stamp]*operation
+	// reserved is set once a host has tried to reserve the volume, and heldSince is when one has last succeeded.
+	reserved  bool
+	heldSince time.Time
+	// deleted is set once a command has tried to delete the volume, and mayVanish also while its creation may fail.
+	deleted, mayVanish bool
+	// trimmed is set once a host has discarded most of the volume to free space.
+	trimmed bool
+	// absent is set if the last listing has not shown the volume.
+	absent bool
+	// outdated is set if the last metadata restore may have lacked a change of the volume's layout or access.
+	outdated bool
+	// These are the last times of a change of the volume's access or size, of a running move, of a command that takes a
+	// snapshot, and at which hosts may have waited for a reconciliation.
+	accessChanged, resized, moving, snapshotted, reconciling time.Time
 	// unrecorded is set once restored metadata may have lacked the volume. A salvage can then lose its description.
 	unrecorded bool
 	// reshaped is the last time of a creation, rollback, flatten or move, which a replica that lags may lack.
@@ -75,7 +96,11 @@ type schedule struct {
 }
 
 func newModel() model {
-	return model{volumes: map[uint64]*volume{}, planned: map[string]*image{}, backups: map[backupKey]*backup{}, moveCounts: map[string]int{}}
+	return model{volumes: map[uint64]*volume{}, planned: map[string]image{}, backups: map[backupKey]*backup{}, moveCounts: map[string]int{}}
+}
+
+func newVolume() *volume {
+	return &volume{snapshots: map[uint64]*snapshot{}, hosts: newHosts(), exchanged: map[stamp]*operation{}, reshaped: time.Now()}
 }
 
 func (v *volume) name() string { return v.listed.GetName() }
@@ -100,6 +125,14 @@ func (m *model) learn(all *listing) {
 		}
 	}
 	m.learnSchedules(all)
+	for id, v := range m.volumes {
+		// A volume that restored metadata lacks returns later.
+		absent := !slices.ContainsFunc(all.volumes, func(listed *metav1.Volume) bool { return listed.GetId() == id })
+		if absent || v.absent {
+			v.unusable = time.Now()
+		}
+		v.absent = absent
+	}
 }
 
 func (m *model) learnVolume(listed *metav1.Volume) {
@@ -109,8 +142,8 @@ func (m *model) learnVolume(listed *metav1.Volume) {
 		if content == nil {
 			violated("data", "volume %s is listed, but no command has created it", listed.GetName())
 		}
-		v = &volume{snapshots: map[uint64]*snapshot{}, reshaped: time.Now()}
-		v.history = history{{count: blocksMax, to: content, certain: true}}
+		v = newVolume()
+		v.history = history{{count: allBlocks, to: content, certain: true}}
 		// The cluster deletes a volume whose restore or import fails.
 		v.mayVanish = true
 		m.volumes[listed.GetId()] = v
@@ -121,8 +154,18 @@ func (m *model) learnVolume(listed *metav1.Volume) {
 	if listed.GetSalvage() > v.listed.GetSalvage() {
 		v.salvages = append(v.salvages, time.Now())
 	}
-	if !isUsable(listed) {
+	// A state of the last listing may have lasted until now.
+	if isWithheld(listed) || isWithheld(v.listed) {
 		v.unusable = time.Now()
+	}
+	if listed.GetReconciling() || v.listed.GetReconciling() {
+		v.reconciling = time.Now()
+	}
+	if isMoving(listed) || isMoving(v.listed) {
+		v.moving = time.Now()
+	}
+	if listed.GetSize() != v.listed.GetSize() {
+		v.resized = time.Now()
 	}
 	if listed.GetWork() != nil {
 		v.reshaped = time.Now()
@@ -171,7 +214,7 @@ func keyOf(b *metav1.VolumeBackup) backupKey {
 func isUsable(v *metav1.Volume) bool { return v.GetState() == metav1.VolumeState_VOLUME_STATE_ACTIVE }
 
 // content returns what a snapshot may contain.
-func (v *volume) content(s *snapshot) *image {
+func (v *volume) content(s *snapshot) image {
 	im := v.during(s.from, s.to, never)
 	if s.mayBeLost {
 		return im.or(unreadable)
@@ -181,7 +224,15 @@ func (v *volume) content(s *snapshot) *image {
 
 // contentOfBackup returns what a backup may contain. It replaces the latest one, so it must not go back in time unless
 // the administrator has accepted that.
-func (m *model) contentOfBackup(b *metav1.VolumeBackup) *image {
+func (m *model) contentOfBackup(b *metav1.VolumeBackup) image {
+	source, taken := m.sourceOf(b)
+	return source.during(taken.from, taken.to, finishOf(b)).cut(blocksIn(b.GetSize()))
+}
+
+func finishOf(b *metav1.VolumeBackup) time.Time { return time.UnixMilli(b.GetFinishedUnixMs() + 1) }
+
+// sourceOf returns the volume and the snapshot of a backup.
+func (m *model) sourceOf(b *metav1.VolumeBackup) (*volume, *snapshot) {
 	var source *volume
 	for _, v := range m.volumes {
 		if v.family() == b.GetRef().GetFamily() {
@@ -191,13 +242,12 @@ func (m *model) contentOfBackup(b *metav1.VolumeBackup) *image {
 	if source == nil {
 		violated("data", "backup %s is of the unknown volume %s", b.GetRef().GetId(), b.GetVolume())
 	}
-	finished := time.UnixMilli(b.GetFinishedUnixMs() + 1)
-	taken := &snapshot{from: time.UnixMilli(b.GetTakenUnixMs()), to: finished}
+	taken := &snapshot{from: time.UnixMilli(b.GetTakenUnixMs()), to: finishOf(b)}
 	for _, s := range source.snapshots {
 		if s.from.Equal(taken.from) || isRecovered(b.GetSnapshot()) && s.names[b.GetSnapshot()] {
 			taken = s
 			break
 		}
 	}
-	return source.during(taken.from, taken.to, finished).cut(blocksIn(b.GetSize()))
+	return source, taken
 }

@@ -3,7 +3,6 @@ package life
 import (
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -20,18 +19,36 @@ var volumeMoves = []move{
 	{"moves", 6, (*generator).moveVolume},
 	{"moves", 1, (*generator).cancelMove},
 	{"moves", 2, (*generator).failOverDuringMove},
+	{"moves", 2, (*generator).loseResponse},
+	{"moves", 5, (*generator).addSecondPool},
 }
 
 // addSecondPool waits until the pool has its copysets, as the start of the cluster does for the default one.
 func (l *life) addSecondPool() {
 	for _, m := range l.cluster.Machines[:3] {
-		l.script.Try(fmt.Sprintf("add disk %s pool=%s", m.Name, secondPool))
+		l.script.Try(fmt.Sprintf("add disk %s pool=%s capacity-bytes=%d", m.Name, secondPool, 1<<30))
 	}
-	l.cluster.Await("the copysets of the second pool", time.Minute, func() error {
-		return l.script.Try("ashlar copyset list | grep " + secondPool).Err
-	})
-	time.Sleep(steady)
-	l.cluster.AwaitHealthy(time.Minute)
+	l.setReconfigured()
+	l.await("work", workMax, func() error { return l.script.Try("ashlar copyset list | grep " + secondPool).Err })
+	l.pause(steady)
+	l.count("second pool")
+}
+
+// addSecondPool often leaves a metadata backup that knows nothing of the pool, and moves a volume there.
+func (g *generator) addSecondPool() {
+	if len(g.pools) > 1 || !g.isWhole() {
+		return
+	}
+	if g.features["metadata"] {
+		g.beforeSecondPool = "$DIR/" + g.newName("metadata")
+		g.ashlar("metadata backup %s", g.beforeSecondPool)
+	}
+	g.step("second-pool")
+	g.pools = append(g.pools, secondPool)
+	if v := g.someVolume(); v != nil && !g.chance(3) {
+		g.ashlar("volume move %s --pool %s", v.GetName(), secondPool)
+		g.step("pause 3s")
+	}
 }
 
 // moveVolume starts a move, and lets the host work for a part of it.
@@ -80,22 +97,6 @@ func (l *life) setLatency(d time.Duration) {
 	}
 }
 
-// burst runs random operations back to back. It ends early with one that continues in the background.
-func (l *life) burst(v *volume, seed, operations int) {
-	rnd := rand.New(rand.NewPCG(uint64(seed), 0))
-	blocks := blocksIn(v.listed.GetSize())
-	kinds := []string{"write", "write", "write", "read", "read", "unmap"}
-	for range operations {
-		count := 1 + rnd.IntN(min(20, blocks))
-		o := l.startIO(v, kinds[rnd.IntN(len(kinds))], rnd.IntN(blocks-count+1), count)
-		if !o.endsSoon() {
-			return
-		}
-		l.truth.update()
-		l.collect(v)
-	}
-}
-
 // learnMove follows the moves of a volume from one listing to the next.
 func (m *model) learnMove(v *volume, listed *metav1.Volume) {
 	if v.listed != nil && listed.GetCopyId() != v.listed.GetCopyId() {
@@ -120,7 +121,7 @@ func (m *model) learnMove(v *volume, listed *metav1.Volume) {
 		m.moveCounts["canceled"]++
 	case metav1.MoveState_MOVE_STATE_FAILED:
 		m.moveCounts["failed"]++
-		gaveWay := strings.Contains(now.GetError(), "% full") // the volumes are too small to fill a disk
+		gaveWay := strings.Contains(now.GetError(), "% full") && m.everFull
 		if !m.salvaged && !m.restored && !m.everDamaged && !gaveWay {
 			violated("work", "the move of volume %s has failed without a salvage, a metadata restore, damage or a full disk: %s", v.name(), now.GetError())
 		}

@@ -8,7 +8,11 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-const volumesMax = 4
+const (
+	volumesMax = 4
+	// smallBlocksMax is the largest size of a volume that is not meant to fill the disks, in blocks.
+	smallBlocksMax = 256
+)
 
 var operations = []move{
 	{"", 5, (*generator).write},
@@ -24,18 +28,19 @@ var operations = []move{
 	{"snapshots", 1, func(g *generator) { g.withSnapshot("volume snapshot delete %s@%s") }},
 	{"clones", 2, (*generator).snapshot},
 	{"clones", 2, (*generator).clone},
-	{"clones", 2, func(g *generator) {
-		g.withSnapshot("volume rollback %s --to %s --attached --keep-as " + g.newName("s"))
-	}},
+	{"clones", 2, (*generator).rollBack},
 	{"clones", 2, (*generator).flatten},
 	{"backups", 4, (*generator).backUp},
 	{"backups", 2, (*generator).restore},
 	{"backups", 1, func(g *generator) { g.withBackup("backup delete %s --yes") }},
+	{"backups", 1, (*generator).cancelBackup},
 	{"schedules", 1, (*generator).schedule},
 	{"pool", 1, func(g *generator) { g.ashlar("pool set default --replicas %d --force", pick(g, 1, 3, 3)) }},
 	{"pool", 1, (*generator).addDisk},
 	{"pool", 1, (*generator).drain},
 	{"metadata", 2, func(g *generator) { g.ashlar("metadata backup $DIR/%s", g.newName("metadata")) }},
+	{"metadata", 2, (*generator).saveMetadataDuringCommand},
+	{"fencing", 2, func(g *generator) { g.fence(pick(g, "unbind", opPreempt, opAbort)) }},
 	{"damage", 4, (*generator).damage}, // disks also rot between incidents
 }
 
@@ -119,7 +124,8 @@ func (g *generator) resize() {
 	if v == nil {
 		return
 	}
-	blocks := min(blocksIn(v.GetSize())+1+g.rnd.IntN(64), blocksMax)
+	blocks := blocksIn(v.GetSize())
+	blocks = max(blocks, min(blocks+1+g.rnd.IntN(64), smallBlocksMax))
 	g.ashlar("volume resize %s --size %dKiB", v.GetName(), 4*blocks)
 	g.step("io write %s %d 2", v.GetName(), blocks-2)
 }
@@ -132,7 +138,40 @@ func (g *generator) rename() {
 
 func (g *generator) snapshot() {
 	if group := g.someGroup(); group != "" {
+		g.skewCopysets()
 		g.ashlar("volume snapshot create %s --name %s", group, g.newName("s"))
+	}
+}
+
+// skewCopysets sometimes makes the steps of a write barrier reach one chunkserver later than the others. Otherwise a
+// snapshot takes no virtual time, and meets no write.
+func (g *generator) skewCopysets() {
+	if g.delayed || g.chance(2) {
+		return
+	}
+	s := pick(g, g.cluster.Chunkservers...)
+	for _, m := range g.cluster.Metaservers {
+		g.step("do delay %s %s 25ms", m.Name, s.Name)
+	}
+}
+
+// saveMetadataDuringCommand slows the disks down, so that the backup can fall between two steps of the command.
+func (g *generator) saveMetadataDuringCommand() {
+	g.step("latency 30ms")
+	g.step("save-metadata %dms $DIR/%s", 10+g.rnd.IntN(150), g.newName("metadata"))
+	pick(g, (*generator).snapshot, (*generator).resize, (*generator).createVolume, (*generator).clone, (*generator).rollBack, (*generator).flatten)(g)
+}
+
+func (g *generator) rollBack() {
+	g.withSnapshot("volume rollback %s --to %s --attached --keep-as " + g.newName("s"))
+}
+
+// cancelBackup slows the disks down, so that the job is still running.
+func (g *generator) cancelBackup() {
+	g.step("latency 30ms")
+	g.backUp()
+	if job := pick(g, g.seen.jobs...); job != nil {
+		g.ashlar("backup cancel %d", job.GetId())
 	}
 }
 
@@ -152,6 +191,7 @@ func (g *generator) backUp() {
 	if len(g.followed) == 0 && g.chance(5) {
 		g.withSnapshot("backup create %s --snapshot %s")
 	} else if group := g.someGroup(); group != "" {
+		g.skewCopysets()
 		g.ashlar("backup create %s%s", group, pick(g, "", "", "", " --full"))
 	}
 }
@@ -183,7 +223,7 @@ func (g *generator) createStandby() {
 
 // addDisk adds a disk to a zone, or a zone.
 func (g *generator) addDisk() {
-	if len(g.cluster.Chunkservers) >= 6 || !g.administrable() || len(g.cutOff) > 0 || g.slowEtcd {
+	if len(g.cluster.Chunkservers) >= 3+3*len(g.pools) || !g.administrable() || len(g.cutOff) > 0 || g.slowEtcd {
 		return // the step would wait for the chunkserver to register
 	}
 	if g.chance(2) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
 )
 
@@ -17,17 +18,39 @@ var (
 	reportDir = flag.String("life.dir", "", "the directory in which TestSeed and TestSoak leave transcripts and logs")
 )
 
-// fixedSeeds are the seeds of "make test".
-var fixedSeeds = []uint64{2, 10, 14}
+func TestTranscripts(t *testing.T) {
+	testenv.Slow(t)
+	transcript.Run(t, "testdata/*.txt")
+}
 
-func TestTranscripts(t *testing.T) { transcript.Run(t, "testdata/*.txt") }
+// quickSeed is the fixed seed that "make test" runs. It takes little CPU time, and has a metadata restore.
+const quickSeed = 6
 
-func TestFixedSeeds(t *testing.T) {
-	for _, seed := range fixedSeeds {
+func TestQuickSeed(t *testing.T) { runSeed(t, quickSeed) }
+
+func TestOtherFixedSeeds(t *testing.T) {
+	testenv.Slow(t)
+	for seed := uint64(1); seed <= fixedSeeds; seed++ {
+		if seed == quickSeed {
+			continue
+		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			runSeed(t, seed)
 		})
+	}
+}
+
+// TestFixedSeedsShareAllFaults checks the shares. runSeed checks that each share has really happened.
+func TestFixedSeedsShareAllFaults(t *testing.T) {
+	due := map[string]bool{}
+	for seed := uint64(1); seed <= fixedSeeds; seed++ {
+		for _, f := range dueFaults(seed) {
+			due[f.kind] = true
+		}
+	}
+	if len(due) != len(faults) {
+		t.Errorf("the fixed seeds have %d different kinds of faults, but there are %d", len(due), len(faults))
 	}
 }
 
@@ -52,13 +75,18 @@ func runSeed(t *testing.T, seed uint64) {
 				t.Logf("the steps:\n%s", s)
 			}
 		})
-		err := live(s, seed, saveSteps)
-		if err == nil {
-			t.Logf("passed %v of virtual time%s", age(), lifeOf(s).moveSummary())
-			return
+		if err := live(s, seed, saveSteps); err != nil {
+			headline, _, _ := strings.Cut(err.Error(), "\n")
+			t.Fatalf("violated the property %s", headline)
 		}
-		headline, _, _ := strings.Cut(err.Error(), "\n")
-		t.Errorf("violated the property %s", headline)
+
+		l := lifeOf(s)
+		for _, f := range dueFaults(seed) {
+			if l.counts[f.kind] == 0 {
+				t.Fatalf("the fault %q has not happened, only %v", f.kind, l.counts)
+			}
+		}
+		t.Logf("passed %v of virtual time with %d writes%s%s", age(), l.journal.writes.Load(), l.moveSummary(), l.knownFailures())
 	})
 }
 

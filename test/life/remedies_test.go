@@ -1,8 +1,11 @@
 package life
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -12,6 +15,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
 // The administrator does what the incidents of the status say, and nothing else.
@@ -92,18 +96,21 @@ func (l *life) reviveMetadata() bool {
 	if l.cutOff["etcd"] {
 		return l.act(why, "heal")
 	}
-	if slices.ContainsFunc(l.cluster.Metaservers, func(m *testcluster.Metaserver) bool { return l.revive(why, m.Daemon) }) {
-		return true
+	// A metaserver needs a few seconds to find out that etcd is empty.
+	if l.metadataLost && (l.restoreAsTold(why) || time.Since(l.changed) < noticeMax) {
+		return !l.metadataLost
 	}
-	if !l.metadataLost {
-		return false
-	}
+	return slices.ContainsFunc(l.cluster.Metaservers, func(m *testcluster.Metaserver) bool { return l.revive(why, m.Daemon) })
+}
+
+// restoreAsTold restores the metadata if the status says that etcd has none.
+func (l *life) restoreAsTold(why string) bool {
 	named := metadataCopy.FindStringSubmatch(l.run("ashlar cluster status").Stderr)
 	if named == nil {
 		return false
 	}
 	file := l.restoreFrom
-	if _, ok := l.saved[file]; !ok {
+	if _, err := os.Stat(file); err != nil {
 		file = named[2]
 		l.saved[file], _ = time.Parse(time.DateTime, named[1])
 	}
@@ -148,7 +155,7 @@ func (l *life) bringBack(a *metav1.Alarm) bool {
 	case "repository-unreachable", "backup-failing", "backup-overdue":
 		away := l.repositoryAway
 		l.setRepositoryAway(false)
-		return away || l.reconnectNamed(a)
+		return away || l.repairBucket() || l.reconnectNamed(a)
 	}
 	for _, daemon := range daemons {
 		s := l.chunkserver(daemon.Name)
@@ -160,6 +167,8 @@ func (l *life) bringBack(a *metav1.Alarm) bool {
 			return l.act(id, "disk %s slow 0s", s.Name)
 		case d.full && slices.Contains([]string{"disk-filling", "disk-nearly-full", "disk-full"}, id):
 			return l.act(id, "disk %s unfill", s.Name)
+		case d.readErrors && (id == "blocks-damaged" || id == "replica-kept" || id == "drain-stuck"):
+			return l.act(id, "disk %s repair", s.Name)
 		case id == "disk-failed" && d.failed:
 			return l.act(id, "disk %s repair", s.Name) && l.act(id, "stop %s", s.Name) && l.act(id, "start %s", s.Name)
 		}
@@ -254,7 +263,7 @@ func (l *life) applies(action *metav1.Action) bool {
 	return false
 }
 
-var asksForDisk = regexp.MustCompile(`(?i)add (a chunkserver to|machines until)|start one with a new disk|replace the disk|start chunkservers in one zone`)
+var asksForDisk = regexp.MustCompile(`(?i)add (a chunkserver (to|in)|machines until)|start one with a new disk|replace the disk|start chunkservers in one zone`)
 
 // followWords follows the remedies that need a new disk, or a host.
 func (l *life) followWords(a *metav1.Alarm) bool {
@@ -262,6 +271,10 @@ func (l *life) followWords(a *metav1.Alarm) bool {
 	case a.GetId() == "volume-lost-blocks" || a.GetId() == "blocks-damaged":
 		defer l.pause(steady) // these alarms are slow to change
 		return l.overwriteUnreadable(a.GetId()) || l.deleteDamaged(a)
+	case strings.HasPrefix(a.GetRemedy(), "Free space") || a.GetId() == "copysets-oversized":
+		return l.freeSpace(a)
+	case a.GetId() == "volume-unrecorded":
+		return l.purgeLeftCopies(a)
 	case a.GetId() == "backup-damaged":
 		return l.endDamage(a)
 	case a.GetId() == "path-lost" || a.GetId() == "host-without-path":
@@ -282,24 +295,38 @@ func (l *life) followWords(a *metav1.Alarm) bool {
 	return l.act(a.GetId(), "add machine") && l.act(a.GetId(), "add disk machine-%d pool=%s", len(l.cluster.Machines), pool)
 }
 
-// logInAgain restores the paths that have timed out, as a real host does by itself. It starts a host that was shut
-// down, but only if its volume is still bound.
+var unrecordedIDs = regexp.MustCompile(`per replica: ([\d, ]*\d)`)
+
+// purgeLeftCopies gives up the copies that moves have left behind, once all machines have run for a while, as
+// docs/disaster-recovery.md says. If one was a volume's only copy, the comparison with the model fails.
+func (l *life) purgeLeftCopies(a *metav1.Alarm) (acted bool) {
+	moved := slices.ContainsFunc(slices.Collect(maps.Values(l.volumes)), func(v *volume) bool { return !v.moving.IsZero() })
+	ids := unrecordedIDs.FindStringSubmatch(a.GetText())
+	if !moved || ids == nil || time.Since(l.changed) < checking {
+		return false
+	}
+	for id := range strings.SplitSeq(ids[1], ", ") {
+		acted = l.act(a.GetId(), "ashlar volume purge %s", id)
+	}
+	return acted
+}
+
+// logInAgain restores the paths that have timed out, as a real host does by itself.
 func (l *life) logInAgain(why string) (acted bool) {
 	for _, path := range l.seen.status.GetLostPaths() {
 		gateway := first(l.cluster.Gateways, func(g *testcluster.Gateway) bool { return g.Name == path.GetGateway() })
 		for _, listed := range those(l.seen.volumes, isUsable) {
 			v := l.volumes[listed.GetId()]
-			if path.GetCause() != apistate.PathTimeout || !slices.Contains(listed.GetMappedTo(), path.GetTarget()+"/0") {
+			h := first(v.hosts[:], func(h *host) bool { return strings.HasSuffix(path.GetInitiator(), h.name) })
+			if path.GetCause() != apistate.PathTimeout || !slices.Contains(listed.GetMappedTo(), path.GetTarget()+"/0") || !h.isIdle() {
 				continue
 			}
-			if err := l.bind(v); err != nil {
-				l.note("%s: the host of %s cannot start: %v", why, v.name(), err)
-				continue
-			}
-			l.note("%s: logging in to %s at %s", why, v.name(), gateway.Name)
-			l.finishIO(v)
-			v.initiator.Use(gateway)
-			l.completeIO(v, "read", 0, 1)
+			l.note("%s: logging %s in to %s at %s", why, h.name, v.name(), gateway.Name)
+			h.request(func(ctx context.Context, w *workload) {
+				w.iscsi.Use(gateway)
+				w.iscsi.DoContext(ctx, func(context.Context, *initiator.Session) error { return nil }) // the alarm stays if it fails
+			})
+			l.awaitIdle(h)
 			acted = true
 		}
 	}
@@ -313,6 +340,7 @@ func (l *life) logInAgain(why string) (acted bool) {
 func (l *life) overwriteUnreadable(why string) (acted bool) {
 	for _, listed := range those(l.seen.volumes, isUsable) {
 		v := l.volumes[listed.GetId()]
+		l.readmit(v)
 		stamps, _ := l.readVolume(v)
 		for block := 0; block < len(stamps); block++ {
 			start := block
@@ -321,7 +349,7 @@ func (l *life) overwriteUnreadable(why string) (acted bool) {
 			}
 			if block > start {
 				l.note("%s: zeroing %d blocks at block %d of %s", why, block-start, start, v.name())
-				l.completeIO(v, "unmap", start, block-start)
+				l.complete(l.nextHost(v), newOperation(opUnmap, start, block-start))
 				acted = true
 			}
 		}

@@ -27,9 +27,9 @@ const seedMax = 15 * time.Minute
 // TestSoak runs seeds on all cores. Each has a process of its own, so that a panic ends only that seed.
 func TestSoak(t *testing.T) {
 	if *seedFlag == 0 || *soakTime == 0 || *reportDir == "" {
-		t.Skip("make soak-life runs it")
+		t.Skip("make soak runs it")
 	}
-	features := strings.FieldsFunc(*required, func(r rune) bool { return r == ',' })
+	features := splitFeatures(*required)
 	if !containsAll(allFeatures(), features) {
 		t.Fatalf("the features are: %s", strings.Join(allFeatures(), ", "))
 	}
@@ -44,7 +44,7 @@ func TestSoak(t *testing.T) {
 					continue
 				}
 				ran.Add(1)
-				if !runProcess(t, seed) {
+				if !soakSeed(t, seed) {
 					failed.Add(1)
 				}
 			}
@@ -61,13 +61,18 @@ func containsAll(all, wanted []string) bool {
 // outcome matches the line of a seed's output that says how it has ended.
 var outcome = regexp.MustCompile(`(?m)(violated the property|passed \S+ of virtual time|^panic:|^fatal error:).*`)
 
-// runProcess runs a seed, and reports whether it has passed. It keeps the files of one that has not.
-func runProcess(t *testing.T, seed uint64) bool {
-	process := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestSeed$", "-test.v", fmt.Sprint("-test.timeout=", seedMax),
-		fmt.Sprint("-life.seed=", seed), "-life.dir="+*reportDir, "-cluster.log=0")
+// runProcess runs a seed in a test binary. It returns the output, and the line of it that says how the seed has ended.
+func runProcess(t *testing.T, binary string, seed uint64, dir string) (output []byte, summary string, err error) {
+	process := exec.CommandContext(t.Context(), binary, "-test.run=^TestSeed$", "-test.v", fmt.Sprint("-test.timeout=", seedMax),
+		fmt.Sprint("-life.seed=", seed), "-life.dir="+dir, "-cluster.log=0")
 	process.Env = append(os.Environ(), "GOMAXPROCS=1")
-	output, err := process.CombinedOutput()
-	summary := cmp.Or(string(outcome.Find(output)), "a step has ended the test")
+	output, err = process.CombinedOutput()
+	return output, cmp.Or(string(outcome.Find(output)), "a step has ended the test"), err
+}
+
+// soakSeed runs a seed, and reports whether it has passed. It keeps the files of one that has not.
+func soakSeed(t *testing.T, seed uint64) bool {
+	output, summary, err := runProcess(t, os.Args[0], seed, *reportDir)
 	if err == nil {
 		t.Logf("seed %d: %s", seed, summary)
 		os.Remove(reportFile(seed, ".txt"))

@@ -17,9 +17,6 @@ import (
 
 // spoil damages an object of the repository, and lets it have one first.
 func (g *generator) spoil() {
-	if !g.features["backups"] && !g.features["schedules"] {
-		return
-	}
 	if group := g.someGroup(); group != "" && (len(g.seen.backups) == 0 || g.chance(2)) {
 		g.ashlar("backup create %s", group)
 		g.step("pause 3s")
@@ -36,6 +33,7 @@ func (l *life) spoilStep(c *transcript.Call) {
 	name := all[n%len(all)]
 	l.note("%s: %s", c.Args[0], name)
 	l.spoiled = true
+	l.count("spoil")
 	for _, b := range l.backups {
 		b.compared = false
 	}
@@ -55,8 +53,8 @@ func (l *life) spoilStep(c *transcript.Call) {
 var lostRange = regexp.MustCompile(`offset (\d+), length (\d+)`)
 
 // withoutLost returns the content of a backup with zeroes in the ranges that a command has listed, and whether there are any.
-func (l *life) withoutLost(listed *metav1.VolumeBackup, stderr string) (*image, bool) {
-	want := *l.contentOfBackup(listed)
+func (l *life) withoutLost(listed *metav1.VolumeBackup, stderr string) (image, bool) {
+	want := l.contentOfBackup(listed)
 	ranges := lostRange.FindAllStringSubmatch(stderr, -1)
 	if len(ranges) > 0 && !l.spoiled {
 		violated("data", "backup %s has lost data, although no object was damaged: %s", listed.GetRef().GetId(), stderr)
@@ -66,7 +64,7 @@ func (l *life) withoutLost(listed *metav1.VolumeBackup, stderr string) (*image, 
 			want[number(r[1])/blockSize+block] = []stamp{zeros}
 		}
 	}
-	return &want, len(ranges) > 0
+	return want, len(ranges) > 0
 }
 
 // listedNow returns the last listing of a backup, or nil.

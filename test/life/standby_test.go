@@ -93,12 +93,13 @@ func (l *life) compareStandby(s *metav1.Standby, original, name string) {
 	if err != nil {
 		violated("data", "volume %s of the second cluster: %v", name, err)
 	}
-	h, err := l.attach(site, name)
+	binding, err := l.bindAt(site, name, "host-1")
 	if err != nil {
 		violated("data", "volume %s of the second cluster cannot be bound: %v", name, err)
 	}
+	h := hostOf(site, binding)
 	defer h.Close()
-	got, err := readBlocks(ctx, h, 0, blocksIn(listed.GetSize()))
+	got, err := newOperation(opRead, 0, 0).readBlocks(ctx, h, 0, blocksIn(listed.GetSize()))
 	if err != nil {
 		violated("data", "volume %s of the second cluster cannot be read: %v", name, err)
 	}
@@ -107,6 +108,8 @@ func (l *life) compareStandby(s *metav1.Standby, original, name string) {
 	if b := l.backups[backupKey{s.GetApplied(), source.family()}]; b != nil {
 		want = l.contentOfBackup(b.listed)
 		checkSize("the standby of "+original, len(got), want)
+		_, taken := l.sourceOf(b.listed)
+		source.checkInstant("the standby of "+original, taken, got)
 	}
 	l.compare("the standby of "+original+", with backup "+s.GetApplied()+",", 0, got, want)
 }

@@ -17,9 +17,14 @@ import (
 type truth struct {
 	world *testcluster.Cluster
 	disks map[*testcluster.Disk]*disk
-	// cutOff has the daemons, and etcd, that have lost a part of their network.
-	cutOff                   map[string]bool
-	slowEtcd, repositoryAway bool
+	// cutOff has the daemons, and etcd, that have lost a part of their network. isolated has those of them that reach no
+	// daemon of another machine, and unreachable the gateways that no host reaches.
+	cutOff, isolated, unreachable map[string]bool
+	// dataLinks is set while a link of a chunkserver to another one or to a gateway is cut, and delayed while any link is slow.
+	dataLinks, delayed                    bool
+	slowEtcd, repositoryAway, bucketFails bool
+	// drained and rezoned are set once a chunkserver has been drained, or has changed its zone.
+	drained, rezoned bool
 	// spoiled is set once an object of the repository has been damaged.
 	spoiled bool
 	// hostsCut is set while the packets between the hosts and a gateway are dropped.
@@ -30,8 +35,9 @@ type truth struct {
 	metadataLost bool
 	restoreFrom  string
 	// saved has the time of each metadata backup, by its file name.
-	saved    map[string]time.Time
-	replicas int
+	saved map[string]time.Time
+	// replicas is the lowest replica count of a pool, and replicasEverMin the lowest that one has ever had.
+	replicas, replicasEverMin int
 	// damaged counts the damaged copies of blocks. doomed has the blocks that may have been left without a good copy.
 	damaged map[blockCopy]int
 	doomed  map[blockCopy]bool
@@ -40,20 +46,61 @@ type truth struct {
 	troubled map[string]time.Time
 	// changed is the time of the last step that was a fault or a repair.
 	changed time.Time
-	// These are the last times of faults that may stop I/O, that may hide a daemon from the active metaserver, and of a
-	// slow disk.
-	hampered, obscured, slowed time.Time
-	// These are the last times at which etcd was slow or unavailable, and at which a part of the network was cut.
-	etcdTroubled, networkCut time.Time
+	// stopped has the last time at which each daemon was not running.
+	stopped map[string]time.Time
+	// These are the last times at which a copyset may have had no majority, or has waited for all its replicas because they
+	// have restarted without a metaserver, and at which hosts could use no gateway.
+	quorumLost, restartedAlone, gatewaysLost time.Time
+	// These are the last times at which any part of the network was cut, a part of a gateway's network, a link that dataLinks
+	// stands for, and one that may hide a daemon from the active metaserver.
+	networkCut, gatewayCut, dataLinkCut, obscured time.Time
+	// These are the last times at which a disk was slow, had failed, was filled by another program, and may have been filled by
+	// volumes.
+	slowed, diskFailed, filled, crowded time.Time
+	// These are the last times at which a disk had read errors, and at which they may have left no good copy of a block.
+	readErrors, readsFailed time.Time
+	// These are the last times at which etcd was slow or unavailable, at which the repository had a fault, and of a change of
+	// pools or zones.
+	etcdTroubled, repositoryTroubled, reconfigured time.Time
+	// unmanaged is the last outage of the active metaserver, or of a gateway's connection to it.
+	unmanaged outage
 
 	period
+}
+
+// outage is a time in which gateways may not learn of changes.
+type outage struct {
+	start, end time.Time
+	// checked is the time of the last update, and lasts its result.
+	checked time.Time
+	lasts   bool
+}
+
+// update extends the outage to the checks before and after it, because it may begin and end by itself.
+func (o *outage) update(lasts bool) {
+	if lasts && !o.lasts && time.Since(o.end) > pauseMax {
+		o.start = o.checked
+	}
+	if lasts || o.lasts {
+		o.end = time.Now()
+	}
+	o.checked = time.Now()
+	o.lasts = lasts
+}
+
+// learned returns the time by which all gateways know of a change.
+func (o *outage) learned(changed time.Time) time.Time {
+	if changed.Before(o.start.Add(-lookEvery)) || changed.After(o.end.Add(pauseMax)) {
+		return changed.Add(time.Second)
+	}
+	return latest(changed, o.end).Add(pauseMax)
 }
 
 // period is the time since the cluster was last known to be complete.
 type period struct {
 	settled time.Time
-	// disturbed is set after a change of the pool, or another fault than the outage of a daemon.
-	disturbed bool
+	// slowestSync is the longest time that a sync has been made to take.
+	slowestSync time.Duration
 	// losses counts the disks that were destroyed, and hit has the chunkservers that had any fault.
 	losses      int
 	hit         map[string]bool
@@ -63,10 +110,10 @@ type period struct {
 // disk is a disk that a chunkserver has, or once had.
 type disk struct {
 	// id is that of its chunkserver, or 0 if no status has shown it.
-	id                 uint64
-	server             *testcluster.Chunkserver
-	slow, failed, full bool
-	destroyed          bool
+	id                    uint64
+	server                *testcluster.Chunkserver
+	slow, failed, full    bool
+	readErrors, destroyed bool
 	// These are the last times at which it was slow or failed, and at which it was full.
 	faulty, filled time.Time
 }
@@ -81,7 +128,9 @@ func newTruth(c *testcluster.Cluster) truth {
 	t := truth{
 		world: c, disks: map[*testcluster.Disk]*disk{}, cutOff: map[string]bool{}, saved: map[string]time.Time{}, systemDisks: map[string]bool{},
 		replicas: c.Metaservers[0].Config.Replicas, damaged: map[blockCopy]int{}, doomed: map[blockCopy]bool{}, troubled: map[string]time.Time{},
+		isolated: map[string]bool{}, unreachable: map[string]bool{}, stopped: map[string]time.Time{},
 	}
+	t.replicasEverMin = t.replicas
 	t.beginPeriod()
 	return t
 }
@@ -93,7 +142,17 @@ func (t *truth) beginPeriod() {
 // setReplicas notes a command that may change the replica count.
 func (t *truth) setReplicas(n int) {
 	t.replicasMin = min(t.replicasMin, n)
-	t.disturbed = true
+	t.replicasEverMin = min(t.replicasEverMin, n)
+	t.setReconfigured()
+}
+
+func (t *truth) setDrained() {
+	t.drained = true
+	t.reconfigured = time.Now()
+}
+
+func (t *truth) setReconfigured() {
+	t.reconfigured = time.Now()
 	t.changed = time.Now()
 }
 
@@ -143,20 +202,40 @@ func (t *truth) follow(words []string) {
 	switch words[0] {
 	case "ashlar", "on":
 		return
-	case "isolate", "cut", "unplug", "cut-hosts":
+	case "delay": // no fault
+		t.delayed = true
+		return
+	case "cut":
+		t.cutOff[words[1]] = true
+		t.cutOff[words[2]] = true
+		t.dataLinks = t.dataLinks || isDataLink(words[1], words[2]) || isDataLink(words[2], words[1])
+	case "isolate":
+		for _, name := range words[1:] {
+			t.cutOff[name] = true
+			t.isolated[name] = true
+		}
+	case "unplug", "cut-hosts":
 		t.hostsCut = t.hostsCut || words[0] == "cut-hosts"
 		for _, name := range words[1:] {
 			t.cutOff[name] = true
+			t.unreachable[name] = true
 		}
+	case "add":
+		t.reconfigured = time.Now()
 	case "partition", "power-off":
 		for _, d := range t.world.Daemons() {
 			if slices.Contains(words[1:], d.Machine.Name) {
 				t.cutOff[d.Name] = true
+				t.isolated[d.Name] = true
 			}
 		}
 	case "heal":
 		clear(t.cutOff)
+		clear(t.isolated)
+		clear(t.unreachable)
 		t.hostsCut = false
+		t.dataLinks = false
+		t.delayed = false
 	case "system-disk":
 		t.systemDisks[words[1]] = words[2] != "0"
 	case "slow-etcd":
@@ -164,16 +243,31 @@ func (t *truth) follow(words []string) {
 	case "disk":
 		t.followDisk(t.diskOf(t.chunkserver(words[1])), words[2:])
 	}
-	t.disturbed = t.disturbed || !slices.Contains([]string{"kill", "stop", "start", "isolate", "power-off", "heal"}, words[0])
 	t.changed = time.Now()
+}
+
+func isDataLink(from, to string) bool {
+	return strings.HasPrefix(to, "chunkserver-") && (strings.HasPrefix(from, "chunkserver-") || strings.HasPrefix(from, "gateway-"))
 }
 
 func (t *truth) followDisk(d *disk, fault []string) {
 	switch fault[0] {
 	case "slow":
 		d.slow = fault[1] != "0s"
-	case "fail", "repair":
-		d.failed = fault[0] == "fail"
+		delay, _ := time.ParseDuration(fault[1]) // the step checks it
+		t.slowestSync = max(t.slowestSync, delay)
+	case "fail":
+		d.failed = true
+	case "fail-reads":
+		d.readErrors = true
+	case "repair":
+		d.failed = false
+		d.readErrors = false
+	case "zone":
+		t.rezoned = true
+		t.reconfigured = time.Now()
+		t.troubled[d.server.Name] = time.Now()
+		t.stopped[d.server.Name] = time.Now()
 	case "fill", "unfill":
 		d.full = fault[0] == "fill"
 	case "lose":
@@ -199,66 +293,117 @@ func (t *truth) administrable() bool {
 	return t.world.Etcd.Running() && !t.cutOff["etcd"] && !t.metadataLost && len(t.working("meta-")) > 0
 }
 
+// isWhole reports whether all daemons work.
+func (t *truth) isWhole() bool {
+	return len(t.working("")) == len(t.world.Daemons()) && t.administrable() && !t.slowEtcd && t.losses == 0 && !recent(t.slowed) && !recent(t.filled)
+}
+
+// mark sets a time to now if a condition holds.
+func mark(last *time.Time, condition bool) {
+	if condition {
+		*last = time.Now()
+	}
+}
+
 // update notes the faults that are present now.
 func (t *truth) update() {
-	now := time.Now()
 	for _, d := range t.world.Daemons() {
 		if !t.works(d) || d.Ready() != nil {
-			t.troubled[d.Name] = now
+			t.troubled[d.Name] = time.Now()
+		}
+		if !d.Running() {
+			t.stopped[d.Name] = time.Now()
 		}
 		if d.Err() != nil && t.chunkserver(d.Name) == nil {
 			violated("work", "%s has exited: %v", d.Name, d.Err())
 		}
 	}
-	missing := t.losses
-	full := false
+	t.updateNetwork()
+	t.updateDisks()
+	t.updateQuorum()
+	mark(&t.repositoryTroubled, t.repositoryAway || t.bucketFails)
+}
+
+func (t *truth) updateNetwork() {
+	serves := func(g *testcluster.Gateway) bool {
+		return g.Ready() == nil && !t.isolated[g.Name] && !t.unreachable[g.Name]
+	}
+	gatewayCut := slices.ContainsFunc(t.world.Gateways, func(g *testcluster.Gateway) bool { return t.cutOff[g.Name] })
+	gatewayAlone := slices.ContainsFunc(t.world.Gateways, func(g *testcluster.Gateway) bool { return g.Running() && t.isolated[g.Name] })
+	active := slices.ContainsFunc(t.world.Metaservers, func(m *testcluster.Metaserver) bool { return m.Active() && !t.cutOff[m.Name] })
+	etcdTroubled := t.slowEtcd || !t.administrable()
+
+	t.unmanaged.update(!active || etcdTroubled || gatewayAlone)
+	mark(&t.etcdTroubled, etcdTroubled)
+	mark(&t.gatewaysLost, !slices.ContainsFunc(t.world.Gateways, serves))
+	mark(&t.gatewayCut, gatewayCut)
+	mark(&t.dataLinkCut, t.dataLinks)
+	mark(&t.networkCut, len(t.cutOff) > 0)
+	mark(&t.obscured, slices.ContainsFunc(t.world.Metaservers, func(m *testcluster.Metaserver) bool { return t.cutOff[m.Name] }))
+}
+
+func (t *truth) updateDisks() {
+	unreadableDisks := 0
 	for _, s := range t.world.Chunkservers {
 		d := t.diskOf(s)
-		full = full || d.full
-		if d.slow {
-			t.slowed = now
-		}
-		if d.slow || d.failed {
-			d.faulty = now
-		}
-		if d.full {
-			d.filled = now
-		}
-		if !t.works(s.Daemon) && d.id != 0 {
-			missing++
+		mark(&d.faulty, d.slow || d.failed)
+		mark(&d.filled, d.full)
+		mark(&t.slowed, d.slow)
+		mark(&t.diskFailed, d.failed)
+		mark(&t.filled, d.full)
+		mark(&t.readErrors, d.readErrors)
+		if d.readErrors {
+			unreadableDisks++
 		}
 		if !t.works(s.Daemon) || d.full {
 			t.hit[s.Name] = true
 		}
 	}
-	if missing > t.tolerated() || full || !t.administrable() || len(t.working("gateway-")) == 0 {
-		t.hampered = now
-	}
-	if t.slowEtcd || !t.administrable() {
-		t.etcdTroubled = now
-	}
-	if len(t.cutOff) > 0 {
-		t.networkCut = now
-	}
-	if slices.ContainsFunc(t.world.Metaservers, func(m *testcluster.Metaserver) bool { return t.cutOff[m.Name] }) {
-		t.obscured = now
-	}
+	noGoodCopy := len(t.damaged) > 0 || unreadableDisks+len(t.hit) >= t.replicasMin
+	mark(&t.readsFailed, unreadableDisks > 0 && noGoodCopy)
 	for b, copies := range t.damaged {
 		t.doomed[b] = t.doomed[b] || copies+len(t.hit) >= t.replicasMin
 	}
 }
 
+// updateQuorum counts the missing zones of each pool. A destroyed disk counts until the cluster is settled.
+func (t *truth) updateQuorum() {
+	missing := map[string][]string{}
+	restarted := false
+	for _, s := range t.world.Chunkservers {
+		d := t.diskOf(s)
+		restarted = restarted || t.stopped[s.Name].After(t.unmanaged.start) && s.Running()
+		if d.id == 0 || s.Running() && !d.failed && !t.isolated[s.Name] {
+			continue
+		}
+		zone := s.Config.Zone
+		if t.rezoned { // a copyset may have several replicas in a zone
+			zone = s.Name
+		}
+		if !slices.Contains(missing[s.Config.Pool], zone) {
+			missing[s.Config.Pool] = append(missing[s.Config.Pool], zone)
+		}
+	}
+	most := t.losses
+	for _, zones := range missing {
+		most = max(most, t.losses+len(zones))
+	}
+	mark(&t.quorumLost, most > t.tolerated())
+	mark(&t.restartedAlone, t.unmanaged.lasts && restarted && (most > 0 || t.dataLinks))
+}
+
 func (l *life) damageStep(c *transcript.Call) {
 	block := number(c.Args[1])
-	for _, s := range l.named(c.Args[0]).now()[block] {
-		if s == zeros || s == unreadable {
+	l.recordIO()
+	for _, s := range l.named(c.Args[0]).now().at(block) {
+		if s == zeros || s == unreadable || block == counterBlock {
 			continue
 		}
 		for _, name := range c.Args[2:] {
 			n, err := l.chunkserver(name).Disk.Damage(s.content(block))
 			if err == nil && n > 0 {
 				l.damaged[blockCopy{s, block}]++
-				l.disturbed = true
+				l.count("damage")
 				l.everDamaged = true
 				l.note("damaged %v on %s", s, name)
 			}
@@ -278,8 +423,9 @@ func (l *life) setRepositoryAway(away bool) {
 	if err := os.Rename(from, to); err != nil {
 		l.script.TB().Fatal(err)
 	}
+	l.repositoryTroubled = time.Now()
 	l.repositoryAway = away
-	l.disturbed = true
+	l.count("repository away")
 }
 
 func (l *life) loseMetadata(restoreFrom string) {

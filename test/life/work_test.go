@@ -15,9 +15,6 @@ const workMax = 7 * time.Minute
 
 // settle ends an incident, and checks the cluster.
 func (l *life) settle() {
-	if !recent(l.hampered) {
-		l.checkProbes() // collect decides whether a failure has an excuse
-	}
 	l.repair()
 	l.endFaults()
 	if len(l.damaged) > 0 {
@@ -28,6 +25,7 @@ func (l *life) settle() {
 		l.repair()
 		return l.checkWorkHasEnded()
 	})
+	l.readmitAll()
 	l.checkData()
 	l.checkStandby()
 	l.repair() // reading may have revealed damage
@@ -41,10 +39,11 @@ func (l *life) endFaults() {
 	const why = "without an alarm"
 	l.setRepositoryAway(false)
 	l.setLatency(0)
+	l.repairBucket()
 	if l.slowEtcd {
 		l.act(why, "slow-etcd 0s")
 	}
-	if len(l.cutOff) > 0 {
+	if len(l.cutOff) > 0 || l.delayed {
 		l.act(why, "heal")
 	}
 	for _, m := range l.cluster.Machines {
@@ -59,6 +58,9 @@ func (l *life) endFaults() {
 		}
 		if d.full {
 			l.act(why, "disk %s unfill", s.Name)
+		}
+		if d.readErrors && !d.failed {
+			l.act(why, "disk %s repair", s.Name)
 		}
 		if d.failed {
 			l.act(why, "disk %s repair", s.Name)
