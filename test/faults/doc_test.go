@@ -9,8 +9,8 @@
 //
 // Environment, besides that of internal/testsupport/e2e:
 //
-//	E2E_ROUNDS   rounds of TestFaultKillAll (default 4) and TestFaultVolumeMove (5); clusters of the random models (1)
-//	E2E_SEED     first seed of the random models and of the tests of backups (default 1)
+//	E2E_ROUNDS   rounds of TestFaultKillAll (default 4) and TestFaultVolumeMove (5)
+//	E2E_SEED     seed of the tests of backups (default 1)
 //	E2E_RATE     runs TestStandbyLag with that many writes a second; E2E_MIB is the size of its volume (default 1024),
 //	             and E2E_FORMAT the format of its repository (default 2)
 //	E2E_QUIET=1  the machine is otherwise idle: TestFaultBackground uses a larger volume and also checks p99

@@ -55,8 +55,6 @@ type backupRig struct {
 	// backups are finished and not deleted, oldest first.
 	backups []*expectedBackup
 	names   int
-	// metadataRestored is the time of the last metadata restore. The cluster keeps earlier snapshots for a day.
-	metadataRestored time.Time
 }
 
 func newBackupRig(t *testing.T, seed uint64, opt cluster.Options) *backupRig {
@@ -464,7 +462,7 @@ func (r *backupRig) checkNoLeftovers() {
 			}
 		}
 		for _, s := range backupCall(r, r.api.ListSnapshots, &metav1.ListSnapshotsRequest{}).GetSnapshots() {
-			kept := s.GetName() == base[s.GetVolume()] || s.GetCreatedUnixMs() < r.metadataRestored.UnixMilli()
+			kept := s.GetName() == base[s.GetVolume()]
 			if s.GetForBackup() && !kept && s.GetState() != metav1.SnapshotState_SNAPSHOT_STATE_DELETING {
 				left[s.GetVolume()+"@"+s.GetName()] = true
 			}

@@ -113,16 +113,6 @@ func (s *requestTraps) setFaults(faults func(buckettest.Request) buckettest.Acti
 	s.faults = faults
 }
 
-// withoutFaults suspends the faults while f runs.
-func (s *requestTraps) withoutFaults(f func()) {
-	s.mu.Lock()
-	faults := s.faults
-	s.faults = nil
-	s.mu.Unlock()
-	defer s.setFaults(faults)
-	f()
-}
-
 // count returns how many requests of each kind arrive while f runs.
 func (s *requestTraps) count(f func()) map[string]int {
 	s.mu.Lock()

@@ -101,15 +101,6 @@ func (r *rack) unmount(d *rackDisk) (mount func()) {
 	}
 }
 
-// replaceDisk kills a chunkserver, destroys its data, and starts it on an empty disk.
-func (r *rack) replaceDisk(d *rackDisk) {
-	r.t.Helper()
-	r.kill(d.name)
-	e2e.Must(r.t, syscall.Unmount(d.dir, syscall.MNT_DETACH))
-	e2e.MountSized(r.t, d.dir, d.size)
-	r.startDisk(d)
-}
-
 // run runs a command that has to succeed, and returns its stdout.
 func (r *rack) run(format string, args ...any) string {
 	r.t.Helper()
