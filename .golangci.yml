@@ -74,9 +74,9 @@ linters:
         linters: [errcheck, errorlint, forbidigo, noctx, nolintlint, predeclared, revive]
       - path: /metatest/ # for tests
         linters: [errcheck, revive]
-      - path: ^scripts/
+      - path: ^(scripts|test)/
         linters: [forbidigo]
-      - path: ^scripts/
+      - path: ^(scripts|test)/
         text: Close` is not checked
         linters: [errcheck]
       # These return at once; a context would say nothing.

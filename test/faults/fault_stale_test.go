@@ -134,8 +134,6 @@ func TestFaultStaleAfterReturn(t *testing.T) {
 	e2e.AwaitHealthy(t, cl, 30*time.Second)
 	for name, closes := range map[string]bool{"closed": true, "silent": false} {
 		t.Run(name, func(t *testing.T) {
-			if closes {
-			}
 			s := staleHost{t, cl, "iqn.2026-11.dev.ashlar.test:return-" + name}
 			first, second := s.login(0, 1), s.login(1, 1)
 			const here, there = 8 * chunks, 9 * chunks // in two copysets

@@ -210,18 +210,16 @@ func (c *doomedCluster) setSecretsAgain(r setupResult) {
 // TestRecover: after the loss of all system disks, the commands that ashlar prints bring back everything.
 func TestRecover(t *testing.T) {
 	for _, x := range []struct {
-		name          string
-		size          int
-		keyLost, long bool
+		name    string
+		size    int
+		keyLost bool
 	}{
-		{name: "one machine", size: 1, long: true},
+		{name: "one machine", size: 1},
 		{name: "one machine without the key", size: 1, keyLost: true},
-		{name: "three machines", size: 3, long: true},
-		{name: "three machines without the key", size: 3, keyLost: true, long: true},
+		{name: "three machines", size: 3},
+		{name: "three machines without the key", size: 3, keyLost: true},
 	} {
 		t.Run(x.name, func(t *testing.T) {
-			if x.long {
-			}
 			c := newDoomedCluster(t, x.size, "")
 			c.loseSystemDisks()
 			m1 := c.machines[0]

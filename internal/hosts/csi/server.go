@@ -124,7 +124,7 @@ func serveCalls(ctx context.Context, server *grpc.Server, socket net.Listener, w
 		}
 	case <-ctx.Done():
 		select {
-		case <-served: //nolint:errcheck // Serve fails only if the stop came before it started
+		case <-served: //nolint:errcheck,nolintlint // Serve fails only if the stop came before it started
 		case <-time.After(wait):
 		}
 	}

@@ -12,8 +12,11 @@ import (
 
 // Service actions of PERSISTENT RESERVE OUT, and the type that the tests use.
 const (
-	PRRegister, PRReserve, PRPreemptAndAbort = 0, 1, 5
-	PRRegistrantsOnly                        = 5 // write exclusive, registrants only
+	PRRegister        = 0
+	PRReserve         = 1
+	PRPreemptAndAbort = 5
+
+	PRRegistrantsOnly = 5 // write exclusive, registrants only
 )
 
 // ReserveOut sends PERSISTENT RESERVE OUT (SPC-4 6.16). A unit attention is taken and the command sent again.

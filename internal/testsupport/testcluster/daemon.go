@@ -211,7 +211,9 @@ func (d *Daemon) Isolate() { d.Node.SetIsolated(true) }
 func (d *Daemon) Cut(other *Daemon) { simnet.Current().Cut(d.Node, other.Node) }
 
 // Delay makes the packets between two daemons late, until Cluster.Heal.
-func (d *Daemon) Delay(other *Daemon, by time.Duration) { simnet.Current().Delay(d.Node, other.Node, by) }
+func (d *Daemon) Delay(other *Daemon, by time.Duration) {
+	simnet.Current().Delay(d.Node, other.Node, by)
+}
 
 // Metrics returns the metrics of the daemon's latest run.
 func (d *Daemon) Metrics() prometheus.Gatherer { return d.process.registry }
