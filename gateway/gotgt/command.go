@@ -3,6 +3,7 @@ package gotgt
 import (
 	"encoding/binary"
 	"errors"
+	"math"
 
 	"github.com/gostor/gotgt/pkg/api"
 	"github.com/gostor/gotgt/pkg/scsi"
@@ -43,6 +44,11 @@ func (s *store) perform(engine api.CommandFunc, target int, cmd *api.SCSICommand
 // transfer runs a command that reads or writes. gotgt responds to a failed read with GOOD and zeroes, and to a failed
 // write with BUSY, which hosts retry. So the command gets a copy of the logical unit, whose store records the error.
 func (s *store) transfer(engine api.CommandFunc, target int, cmd *api.SCSICommand) api.SAMStat {
+	// gotgt keeps the length in bytes in 32 bits. It would acknowledge a longer command after transferring only a part.
+	if longTransferLength(cmd.SCB)<<s.blockShift > math.MaxUint32 {
+		return checkCondition(cmd, scsi.ILLEGAL_REQUEST, scsi.ASC_INVALID_FIELD_IN_CDB)
+	}
+
 	own := &commandStore{store: s, cmd: cmd}
 	unit := *cmd.Device
 	unit.Storage = own
@@ -56,6 +62,18 @@ func (s *store) transfer(engine api.CommandFunc, target int, cmd *api.SCSIComman
 		return api.SAMStatCheckCondition
 	}
 	return status
+}
+
+// longTransferLength returns the number of blocks in a CDB of 12 or 16 bytes. It returns 0 for the shorter CDBs, which
+// cannot name more than 65,535 blocks.
+func longTransferLength(cdb []byte) uint64 {
+	switch api.SCSICommandType(cdb[0]) {
+	case api.READ_12, api.WRITE_12, api.WRITE_VERIFY_12, api.VERIFY_12:
+		return uint64(binary.BigEndian.Uint32(cdb[6:]))
+	case api.READ_16, api.WRITE_16, api.WRITE_VERIFY_16, api.VERIFY_16:
+		return uint64(binary.BigEndian.Uint32(cdb[10:]))
+	}
+	return 0
 }
 
 // commandStore is the store of one command.

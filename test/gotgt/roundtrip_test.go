@@ -49,6 +49,7 @@ func TestRoundTrip(t *testing.T) {
 			r.readAndWrite()
 			r.unmap()
 			r.invalidCommands()
+			r.oversizedTransfers()
 			r.lostQuorum()
 			r.unbind()
 		})
@@ -130,6 +131,15 @@ func (r *rig) invalidCommands() {
 	must(r.t, r.gotgt.do(tooMuch))
 	copy(want, tooMuch.Out[:sector])
 	r.expect(0, want)
+}
+
+// oversizedTransfers sends commands for 4 GiB, whose length in bytes gotgt would take for 0.
+func (r *rig) oversizedTransfers() {
+	invalidField := sense{key: 0x05, asc: 0x24}
+	write16 := &initiator.Command{CDB: [16]byte{0: 0x8a, 11: 0x80}, Out: r.data(sector)}
+	r.expectSense("WRITE (16) of 4 GiB", r.gotgt.do(write16), invalidField)
+	read12 := &initiator.Command{CDB: [16]byte{0: 0xa8, 7: 0x80}, In: make([]byte, sector)}
+	r.expectSense("READ (12) of 4 GiB", r.gotgt.do(read12), invalidField)
 }
 
 // lostQuorum checks that commands time out without a quorum, and succeed again afterwards.
