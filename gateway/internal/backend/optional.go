@@ -91,11 +91,16 @@ type Reservations struct {
 	State  *reservation.State
 }
 
-// Supersedes reports whether r is newer than old. Versions are comparable only within an era, the upper half of the access
-// generation: restored metadata may lack a volume's reservations, whose versions then start again.
-func (r *Reservations) Supersedes(old *Reservations) bool {
+// RestoredSince reports whether r has a later era than old. The era is the upper half of the access generation.
+func (r *Reservations) RestoredSince(old *Reservations) bool {
 	const eraShift = 32
-	if r.Access>>eraShift > old.Access>>eraShift {
+	return r.Access>>eraShift > old.Access>>eraShift
+}
+
+// Supersedes reports whether r is newer than old. Versions are comparable only within an era: if a metaserver of release 0.4.0
+// restores metadata without a volume's reservations, their versions start again.
+func (r *Reservations) Supersedes(old *Reservations) bool {
+	if r.RestoredSince(old) {
 		return true
 	}
 	if r.State.Version < old.State.Version || r.Access < old.Access {

@@ -7,13 +7,18 @@ import (
 )
 
 // SetReservations stores r unless the known reservations are newer. If the mappings of r are not known here yet, it
-// stores only the state. Affected nexuses get unit attentions, and Peer.Aborted is called for those whose commands
-// were aborted. Nothing waits for the end of these commands: the copysets refuse them by the access generation of
-// r.
+// stores only the state, or nothing after a metadata restore. Affected nexuses get unit attentions, and Peer.Aborted is
+// called for those whose commands were aborted. Nothing waits for the end of these commands: the copysets refuse them by
+// the access generation of r.
 func (u *Unit) SetReservations(r *backend.Reservations) {
 	u.mu.Lock()
 	old := u.reservations.Load()
 	if old != nil && r.Rights > old.Access {
+		// Restored reservations may admit a host that was preempted. Only the exports say whether the volume may be used.
+		if r.RestoredSince(old) {
+			u.mu.Unlock()
+			return
+		}
 		r = &backend.Reservations{Access: old.Access, State: r.State}
 	}
 	if old != nil && !r.Supersedes(old) {

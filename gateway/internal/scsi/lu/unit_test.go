@@ -151,3 +151,31 @@ func TestReservations(t *testing.T) {
 	}
 	wantTold(t, other)
 }
+
+// TestRestoredReservationsWaitForExports: restored reservations may admit a host that was preempted. They must not be used
+// under the old access generation, which the copysets may still accept.
+func TestRestoredReservationsWaitForExports(t *testing.T) {
+	u := newUnit(t)
+	fenced := &backend.Reservations{Access: 7, State: &reservation.State{Version: 5}}
+	u.SetReservations(fenced)
+	u.SetReservations(&backend.Reservations{Access: 1 << 32, Rights: 1 << 32, State: &reservation.State{Version: 1 << 32}})
+	if now := u.Reservations(); now != fenced {
+		t.Fatalf("version %d is used under access generation %d", now.State.Version, now.Access)
+	}
+}
+
+// TestReservationsOfLaterEra: the era decides between reservations, whatever their versions.
+func TestReservationsOfLaterEra(t *testing.T) {
+	u := newUnit(t)
+	lost := &backend.Reservations{Access: 7, State: &reservation.State{Version: 5}}
+	u.SetReservations(lost)
+	restored := &backend.Reservations{Access: 1 << 32, State: &reservation.State{}}
+	u.SetReservations(restored)
+	if u.Reservations() != restored {
+		t.Fatal("the reservations of a later era were ignored")
+	}
+	u.SetReservations(lost)
+	if u.Reservations() != restored {
+		t.Fatal("the reservations of an earlier era were taken")
+	}
+}
