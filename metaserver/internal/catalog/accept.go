@@ -71,7 +71,11 @@ func (vs *Volumes) fencesHosts(v *VolumeRecord) bool {
 // registeredSinceBackup reports whether a description, which may be nil, shows registered hosts that the restored metadata
 // lacks. Without their reservation, a host that was preempted could write again.
 func (vs *Volumes) registeredSinceBackup(v *VolumeRecord, d *Description) bool {
-	return d != nil && d.Reserved && !vs.cat.Reservations.registered(v.ID)
+	if d == nil || vs.cat.Reservations.registered(v.ID) {
+		return false
+	}
+	// An earlier restore may have dropped the registrations, and nobody has accepted the volume since.
+	return d.Reserved || d.Volume.NeedsConfirmation == ConfirmReserved
 }
 
 // movedReason is confirmReason for a volume that may have moved, so that its recorded copysets prove nothing.

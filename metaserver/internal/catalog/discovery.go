@@ -198,7 +198,7 @@ func (d *Discovery) take(ctx context.Context, found *Description, wasRecorded bo
 		if old == nil && !wasRecorded {
 			v := d.newRecord(found)
 			v.Restore.Unmapped = true
-			d.cat.Volumes.put(x, v)
+			d.add(x, v)
 			return nil
 		}
 		if old == nil || old.Deleting || !outgrown(old, found) {
@@ -220,6 +220,12 @@ func (d *Discovery) take(ctx context.Context, found *Description, wasRecorded bo
 		d.cat.Reconciler.putRelocated(x, old, next)
 		return nil
 	})
+}
+
+// add adds a result of newRecord to x. A gateway that was cut off may still know the volume's former reservations.
+func (d *Discovery) add(x *metastore.Tx, v *VolumeRecord) {
+	d.cat.Volumes.put(x, v)
+	d.cat.Reservations.raiseVersion(x, v, d.cat.o.RestoredBelow)
 }
 
 // reconcileAgain returns a record whose hosts wait for another reconciliation.

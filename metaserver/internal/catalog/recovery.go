@@ -63,9 +63,7 @@ func (cat *Catalog) recoverVolume(x *metastore.Tx, old *VolumeRecord, above uint
 		next.NeedsConfirmation = reason
 	}
 	cat.Volumes.put(x, next)
-	if rec := cat.Reservations.mu.records[old.ID]; rec != nil {
-		state := rec.State
-		state.Version = max(state.Version+1, above)
-		cat.Reservations.put(x, rec.with(old.ID, &state))
+	if !next.Deleting {
+		cat.Reservations.raiseVersion(x, next, above)
 	}
 }

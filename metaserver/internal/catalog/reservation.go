@@ -51,7 +51,7 @@ type Reservations struct {
 
 	mu struct {
 		*sync.RWMutex // the Writer's
-		// records has an entry for each volume that ever had reservations.
+		// records has an entry for each volume that ever had reservations, or is older than a metadata restore.
 		records map[layout.VolumeID]*reservationRecord
 	}
 }
@@ -90,6 +90,14 @@ func (rs *Reservations) put(x *metastore.Tx, rec *reservationRecord) {
 		rs.cat.changes.volumes[rec.Volume] = true
 		rs.cat.Describer.changed(rec.Volume)
 	})
+}
+
+// raiseVersion adds a version of at least above to x, after a restore. A volume without a record gets one, because gateways may
+// know reservations, a reset or a SANITIZE from after the backup, and ignore lower versions.
+func (rs *Reservations) raiseVersion(x *metastore.Tx, v *VolumeRecord, above uint64) {
+	state := *rs.of(v).State
+	state.Version = max(state.Version+1, above)
+	rs.put(x, rs.mu.records[v.ID].with(v.ID, &state))
 }
 
 // forget adds the removal of a deleted volume's record to x.
