@@ -109,7 +109,7 @@ var plantedBugs = []plantedBug{
 				`,
 			},
 		},
-		seed: 116, features: "moves,metadata", finding: "has zeros, but should have",
+		seed: 126, features: "moves,metadata", finding: "has zeros, but should have",
 	},
 }
 

@@ -20,7 +20,7 @@ var volumeMoves = []move{
 	{"moves", 1, (*generator).cancelMove},
 	{"moves", 2, (*generator).failOverDuringMove},
 	{"moves", 2, (*generator).loseResponse},
-	{"moves", 5, (*generator).addSecondPool},
+	{"moves", 5, (*generator).moveToNewPool},
 }
 
 // addSecondPool waits until the pool has its copysets, as the start of the cluster does for the default one.
@@ -34,10 +34,10 @@ func (l *life) addSecondPool() {
 	l.count("second pool")
 }
 
-// addSecondPool often leaves a metadata backup that knows nothing of the pool, and moves a volume there.
-func (g *generator) addSecondPool() {
+// addSecondPool leaves a metadata backup that knows nothing of the pool. It reports whether it has added the pool.
+func (g *generator) addSecondPool() bool {
 	if len(g.pools) > 1 || !g.isWhole() {
-		return
+		return false
 	}
 	if g.features["metadata"] {
 		g.beforeSecondPool = "$DIR/" + g.newName("metadata")
@@ -45,9 +45,19 @@ func (g *generator) addSecondPool() {
 	}
 	g.step("second-pool")
 	g.pools = append(g.pools, secondPool)
-	if v := g.someVolume(); v != nil && !g.chance(3) {
-		g.ashlar("volume move %s --pool %s", v.GetName(), secondPool)
-		g.step("pause 3s")
+	return true
+}
+
+// moveToNewPool sometimes loses the metadata soon afterwards, while most backups are older than the pool.
+func (g *generator) moveToNewPool() {
+	v := g.someVolume()
+	if v == nil || !g.addSecondPool() {
+		return
+	}
+	g.ashlar("volume move %s --pool %s", v.GetName(), secondPool)
+	g.step("pause 3s")
+	if g.features["metadata"] && g.chance(2) {
+		g.wipeEtcd()
 	}
 }
 
