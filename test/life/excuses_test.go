@@ -62,7 +62,7 @@ var delays = []delay{
 	{`reliability.md: "a gateway hangs" and "a gateway cannot reach any chunkserver" cost the host's timeout`, func(l *life, o *operation) time.Duration {
 		return when(l.gatewayCut.After(o.start), hostTimeout)
 	}},
-	{`gateway/DESIGN.md, "Reservations": a command that PREEMPT AND ABORT ends gets no status, so the host times out`, func(_ *life, o *operation) time.Duration {
+	{`gateway/DESIGN.md, "Reservations": PREEMPT AND ABORT ends commands without a status`, func(_ *life, o *operation) time.Duration {
 		return when(!o.host.aborted.Before(o.start), hostTimeout)
 	}},
 	{`reliability.md, "all disks are slow": five syncs for a write, and three or more for an election`, func(l *life, o *operation) time.Duration {
@@ -91,7 +91,10 @@ var refusals = []struct {
 		return !isNoSpace(o.err) && !l.lastUnusable(o).Before(o.start)
 	}},
 	{`snapshots.md, "Lost blocks", and maintenance.md, "Blocks without a good copy"`, func(l *life, o *operation) bool {
-		return isMediumError(o.err) && o.kind == opExchange && (l.mayFail(o.first, o.possible().at(o.first)) || l.readsFailed.After(o.start))
+		if !isMediumError(o.err) || o.kind != opExchange {
+			return false
+		}
+		return l.mayFail(o.first, o.possible().at(o.first)) || !l.readsFailed.Before(o.start)
 	}},
 	{`maintenance.md, "Full disks": writing to new or shared blocks fails`, func(l *life, o *operation) bool {
 		return l.isRefusedOnFullDisk(o) && o.kind == opWrite && !o.volume.isOverwrite(o.change, l.lastShared(o.volume))

@@ -159,7 +159,11 @@ func (g *generator) failReads() {
 
 // changeZone moves a disk to the zone of another machine, or to a new one.
 func (g *generator) changeZone() {
-	g.withDaemon("do disk %s zone "+pick(g, pick(g, g.cluster.Machines...).Zone, g.newName("rack-")), "chunkserver-")
+	zone := pick(g, pick(g, g.cluster.Machines...).Zone, g.newName("rack-"))
+	if d := pick(g, g.working("chunkserver-")...); d != nil {
+		g.step("do stop %s", d.Name)
+		g.step("do disk %s zone %s", d.Name, zone)
+	}
 }
 
 func (g *generator) loseDisks() {

@@ -266,8 +266,6 @@ func (t *truth) followDisk(d *disk, fault []string) {
 	case "zone":
 		t.rezoned = true
 		t.reconfigured = time.Now()
-		t.troubled[d.server.Name] = time.Now()
-		t.stopped[d.server.Name] = time.Now()
 	case "fill", "unfill":
 		d.full = fault[0] == "fill"
 	case "lose":
