@@ -65,7 +65,7 @@ var plantedBugs = []plantedBug{
 			"if !j.exchanges.update(all, first) {",
 			"if true {",
 		}},
-		seed: 104, features: "moves", finding: "reports a miscompare",
+		seed: 112, features: "moves", finding: "reports a miscompare",
 	},
 	{
 		// A move starts and continues on full disks, so that every overwrite needs new space.
