@@ -48,6 +48,7 @@ var stalls = []stall{
 	{`disaster-recovery.md, "After a restore": hosts wait if they could get wrong data`, func(l *life, o *operation) time.Time {
 		return when(o.volume.outdated || len(l.hit) > 0 || l.networkCut.After(l.settled), l.unmanaged.learned(o.volume.reconciling))
 	}},
+	{`maintenance.md, "Full disks": another program has taken the last free blocks`, func(l *life, _ *operation) time.Time { return l.filled }},
 	{`hosts.md, "A host is refused": the host is not bound`, (*life).lastBarred},
 	{`disaster-recovery.md, "After a restore", and clones.md, "Rollback": the volume awaits its acceptance, or a rollback`, (*life).lastUnusable},
 }
@@ -62,7 +63,7 @@ var delays = []delay{
 	{`reliability.md: "a gateway hangs" and "a gateway cannot reach any chunkserver" cost the host's timeout`, func(l *life, o *operation) time.Duration {
 		return when(l.gatewayCut.After(o.start), hostTimeout)
 	}},
-	{`gateway/DESIGN.md, "Reservations": PREEMPT AND ABORT ends commands without a status`, func(_ *life, o *operation) time.Duration {
+	{`hosts.md, "Reservations": PREEMPT AND ABORT ends commands without a status`, func(_ *life, o *operation) time.Duration {
 		return when(!o.host.aborted.Before(o.start), hostTimeout)
 	}},
 	{`reliability.md, "all disks are slow": five syncs for a write, and three or more for an election`, func(l *life, o *operation) time.Duration {
@@ -102,6 +103,9 @@ var refusals = []struct {
 	{`maintenance.md, "Full disks": overwrites fail if checkpoints free too little for 20 s`, func(l *life, o *operation) bool {
 		return l.isRefusedOnFullDisk(o) && o.kind == opWrite && o.end.Sub(o.start) >= checkpointWait
 	}},
+	{`maintenance.md, "Full disks": another program has taken the last free blocks`, func(l *life, o *operation) bool {
+		return isNoSpace(o.err) && o.kind != opUnmap && l.filled.Add(pauseMax).After(o.start)
+	}},
 	{`volumes.md, "Leave a full pool": without a metaserver, a move keeps its space`, func(l *life, o *operation) bool {
 		return l.isRefusedOnFullDisk(o) && o.kind == opWrite && o.volume.moving.After(l.unmanaged.start) && recent(l.unmanaged.end)
 	}},
@@ -111,11 +115,8 @@ var refusals = []struct {
 const (
 	// A gateway or a chunkserver that responds, but cannot reach a chunkserver, is not always routed around.
 	knownLinkStall = "I/O waits for a cut link between two daemons that both work"
-	// docs/reliability.md says "as for a full disk". But without a free block, nothing can be copied on write. The status
-	// then reports stalled I/O even for volumes that can be read.
-	knownForeignFill = "overwrites fail, or replicas stop, when another program has filled a disk"
-	// The initiator has a new id after the restore, so the copyset does not recognize its retry.
-	knownMiscompare = "a COMPARE AND WRITE that is retried across a metadata restore reports a false miscompare"
+	// The status infers the impact on I/O from the alarms, instead of measuring it.
+	knownFalseStall = "the status reports stalled I/O for a readable volume, when another program has filled a disk"
 )
 
 // when returns a value if a condition holds, and otherwise zero.
@@ -147,17 +148,13 @@ func (l *life) checkWait(o *operation, until time.Time) {
 		l.count(knownLinkStall)
 		return
 	}
-	if until.Sub(l.filled) <= limit {
-		l.count(knownForeignFill)
-		return
-	}
 	violated("data", "%v has waited until %s, which is %v longer than the faults allow\nits attempts: %v\n%s",
 		o, clock(until), (until.Sub(since) - limit).Round(time.Millisecond), o.attempts(), l.describe())
 }
 
 // knownFailures names the expected failures that have happened.
 func (l *life) knownFailures() (text string) {
-	for _, name := range []string{knownLinkStall, knownForeignFill, knownMiscompare} {
+	for _, name := range []string{knownLinkStall, knownFalseStall} {
 		if l.counts[name] > 0 {
 			text += "; expected failure: " + name
 		}
@@ -170,10 +167,6 @@ func (l *life) checkRefusal(o *operation) {
 		if r.applies(l, o) {
 			return
 		}
-	}
-	if isNoSpace(o.err) && o.kind != opUnmap && l.filled.Add(pauseMax).After(o.start) {
-		l.count(knownForeignFill)
-		return
 	}
 	violated("data", "%v has failed at %s, although no fault allows that: %v\n%s", o, clock(o.end), o.err, l.describe())
 }

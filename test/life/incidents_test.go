@@ -107,7 +107,7 @@ func (l *life) checkIOStalls(v *volume, listed *metav1.Volume) {
 	switch {
 	case l.look() != nil || !l.isSaidToStall(listed.GetName()):
 	case recent(l.filled):
-		l.count(knownForeignFill)
+		l.count(knownFalseStall)
 	default:
 		violated("status", "the status says that I/O to %s is stalled, but all of it can be read\n%s", v.name(), l.describe())
 	}
