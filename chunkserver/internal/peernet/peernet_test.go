@@ -143,7 +143,8 @@ func TestTimeoutNowBehindEntries(t *testing.T) {
 	a.SetAddresses(map[layout.ChunkserverID]string{2: b.addr, 1: a.addr})
 	a.awaitStreams(t, 2)
 	a.awaitLarge(t, 2)
-	const rounds, size = 16, 4 << 20
+	const size = 4 << 20
+	const rounds = queueBytes/size - 1 // a full queue drops messages, and the stream may not start before the last round
 	before, _ := b.sink.count()
 	for i := range uint64(rounds) {
 		a.Send(2, []multiraft.Message{entries(i+2, size)})
