@@ -1,7 +1,7 @@
 """Runs Cinder's API, scheduler and volume manager in this process, on SQLite.
 
-test/platforms/openstack_test.go starts the cluster and installs the driver. The services
-use oslo.messaging's in-memory transport. Keystone, Nova and Glance are absent.
+test/platforms/openstack_test.go starts the cluster and installs the driver. The
+services use oslo.messaging's in-memory transport. Keystone, Nova and Glance are absent.
 """
 
 import eventlet
