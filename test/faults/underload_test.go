@@ -87,7 +87,7 @@ func placement(t *testing.T, cl *cluster.Cluster, volume string) *layout.Map {
 }
 
 // scrubState is what the chunkservers say of their scrubs: how many run, how many blocks the last ones found and repaired, and how
-// many can not be repaired.
+// many cannot be repaired.
 type scrubState struct{ chunkservers, running, damaged, repaired, left int }
 
 // readScrubs sums up what "chunkserver scrub --all" printed.

@@ -16,7 +16,7 @@ import (
 )
 
 // TestPreemptedWritesDoNotLand stops the gateway of a host that writes, has its reservation preempted through another
-// gateway, and writes there. What the stopped gateway still has under way, and what it takes when it goes on, changes nothing.
+// gateway, and writes there. The commands that the stopped gateway has in flight, or receives after it resumes, change nothing.
 func TestPreemptedWritesDoNotLand(t *testing.T) {
 	cl := e2e.StartCluster(t, cluster.Options{Gateways: 2})
 	e2e.AwaitHealthy(t, cl, 30*time.Second)
@@ -67,7 +67,7 @@ func TestPreemptedWritesDoNotLand(t *testing.T) {
 		return written >= blocks
 	})
 	e2e.Must(t, cl.Signal("gateway-1", syscall.SIGSTOP))
-	defer cl.Signal("gateway-1", syscall.SIGCONT) //nolint:errcheck // it goes on below
+	defer cl.Signal("gateway-1", syscall.SIGCONT) //nolint:errcheck // it resumes below
 	start := time.Now()
 	e2e.Must(t, e2e.ReserveOut(ctx, b, e2e.PRPreemptAndAbort, e2e.PRRegistrantsOnly, keyB, keyA))
 	t.Logf("PREEMPT AND ABORT answered after %v", time.Since(start).Round(time.Millisecond))

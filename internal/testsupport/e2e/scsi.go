@@ -47,7 +47,7 @@ func ReservationKeys(ctx context.Context, t *testing.T, s *initiator.Session) []
 	return out
 }
 
-// Conflicted tells whether a command ended with RESERVATION CONFLICT.
+// Conflicted reports whether a command ended with RESERVATION CONFLICT.
 func Conflicted(err error) bool {
 	var s *initiator.StatusError
 	return errors.As(err, &s) && s.Status == initiator.StatusReservationConflict
@@ -82,7 +82,7 @@ func AccessStates(ctx context.Context, t *testing.T, s *initiator.Session) []byt
 	return states
 }
 
-// IsFull tells whether a write was refused with SPACE ALLOCATION FAILED WRITE PROTECT.
+// IsFull reports whether a write was refused with SPACE ALLOCATION FAILED WRITE PROTECT.
 func IsFull(err error) bool {
 	var s *initiator.StatusError
 	return errors.As(err, &s) && s.Key == 0x07 && s.ASC == 0x27 && s.ASCQ == 0x07

@@ -38,7 +38,7 @@ func Binary(t testing.TB) string {
 	return abs
 }
 
-// Foreign tells whether the tests run against something else than ashlar.
+// Foreign reports whether the tests run against a target other than ashlar.
 func Foreign() bool { return os.Getenv("E2E_ORACLE") != "" || os.Getenv("E2E_PORTAL") != "" }
 
 // SkipForeign skips a test that needs ashlar's own administration or processes.

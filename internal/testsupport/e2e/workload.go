@@ -46,7 +46,7 @@ func StartLoadOn(t *testing.T, c *load.Client, cfg load.Config) *Workload {
 	return r
 }
 
-// Begin starts the load with one of its Run methods; it goes on until stop.
+// Begin starts the load with one of its Run methods; it continues until stop.
 func (r *Workload) Begin(run func(*load.Load, context.Context)) {
 	ctx, cancel := context.WithCancel(context.Background())
 	r.cancel = cancel
