@@ -68,6 +68,8 @@ func TestFormatCatches(t *testing.T) {
 // runLinter runs golangci-lint in dir with the repository's configuration, which includes go vet and gofumpt.
 func runLinter(t *testing.T, dir string) (string, error) {
 	t.Helper()
+	// Cached findings name the files of the clone that was checked first, and the exclusions would not match those.
+	t.Setenv("GOLANGCI_LINT_CACHE", filepath.Join(root(t), "bin", "lint-cache"))
 	return run(t, dir, "golangci-lint", "run", "--allow-parallel-runners", "--config", filepath.Join(root(t), ".golangci.yml"), "./...")
 }
 
