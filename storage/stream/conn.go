@@ -45,7 +45,7 @@ func (e *EndError) Error() string { return "stream: ended by the other end: " + 
 type Conn struct {
 	// From is the id of the peer, if the peer is a chunkserver that dialed this end.
 	From layout.ChunkserverID
-	// Version is the negotiated protocol version. It is set on the dialing side.
+	// Version is the negotiated protocol version.
 	Version uint8
 	// Gate checks the operations of a stream with the purpose Chunk, on the server's side.
 	Gate trust.Gate
@@ -75,10 +75,16 @@ type Conn struct {
 	}
 	// reads is odd while recv is waiting for the peer.
 	reads atomic.Uint64
+	// taking is set while Run delivers a batch, and therefore does not read.
+	taking atomic.Bool
 	// silent is the number of ticks for which the peer has been silent.
 	silent atomic.Int32
-	ended  atomic.Pointer[error]
-	sender sender
+	echoes echoes
+	// contact learns when the stream is late, and suspect when it nearly is. Both may be nil.
+	contact atomic.Pointer[Contact]
+	suspect func()
+	ended   atomic.Pointer[error]
+	sender  sender
 }
 
 func newConn(nc network.Conn, limit int) (*Conn, error) {
@@ -151,7 +157,10 @@ func (c *Conn) takeAll(take func([]byte) error) error {
 		if err != nil {
 			return err
 		}
-		if err := take(b); err != nil {
+		c.taking.Store(true)
+		err = take(b)
+		c.taking.Store(false)
+		if err != nil {
 			return err
 		}
 	}
@@ -171,6 +180,13 @@ func (c *Conn) recv() ([]byte, error) {
 				return nil, errLate
 			}
 			return b, nil
+		case kindAlive:
+			if c.Version < VersionEcho {
+				continue
+			}
+			if err := c.echoes.receive(b); err != nil {
+				return nil, err
+			}
 		case kindEnd:
 			return nil, &EndError{readable(b)}
 		}
@@ -192,7 +208,7 @@ func (c *Conn) next() (kind byte, b []byte, err error) {
 		return 0, nil, err
 	}
 	in.header = header(in.buf[in.start:])
-	n, err := in.header.check(c.max)
+	n, err := in.header.check(c.max, c.Version)
 	if err != nil {
 		return 0, nil, err
 	}

@@ -7,14 +7,20 @@ import (
 	"net"
 	"os"
 	"sync"
+	"syscall"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/storage/linkquality"
 )
 
 // doubtTicks is the number of silent ticks after which an established stream is reported as broken.
 const doubtTicks = 3
 
-// noAnswer is the cause reported for a silent peer.
-const noAnswer = "no answer"
+// The causes reported for a silent peer, and for a late stream.
+const (
+	noAnswer = "no answer"
+	tooSlow  = "the link is slow or loses packets"
+)
 
 // Break describes an unreachable chunkserver.
 type Break struct {
@@ -31,10 +37,53 @@ type Contact struct {
 	conn  *Conn     // nil while there is none
 	since time.Time // when last heard from, or the first failed attempt
 	cause string
+	// lateAt is when a stream was last late, and lateSince when that began. They are zero if none was.
+	lateAt, lateSince time.Time
+}
+
+const (
+	// downAfter is how long a link may take to reconnect.
+	downAfter = time.Second
+	// lateFor is how long a link counts as Late after a tick has found it so. It bridges the time until the next tick.
+	lateFor = tick + tick/2
+)
+
+// Quality returns the quality of the link.
+func (c *Contact) Quality() linkquality.Level {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	sinceLate := time.Since(c.lateAt)
+	switch {
+	case c.conn == nil && time.Since(c.since) >= downAfter:
+		return linkquality.Down
+	case sinceLate < lateFor:
+		return linkquality.Late
+	case c.conn == nil || sinceLate < linkquality.RecoveryTime:
+		return linkquality.Recovering
+	}
+	return linkquality.Good
+}
+
+// Impaired reports whether the link is anything but Good.
+func (c *Contact) Impaired() bool { return c.Quality() != linkquality.Good }
+
+// Watch makes a further stream to the same chunkserver count for the quality while it is late.
+func (c *Contact) Watch(conn *Conn) { conn.contact.Store(c) }
+
+// late records that a stream is late.
+func (c *Contact) late() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	if now.Sub(c.lateAt) >= lateFor {
+		c.lateSince = now
+	}
+	c.lateAt = now
 }
 
 // Made records that a stream is established.
 func (c *Contact) Made(conn *Conn) {
+	c.Watch(conn)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.conn = conn
@@ -51,6 +100,12 @@ func (c *Contact) Lost(err error) {
 	}
 	c.cause = Cause(err)
 	c.conn = nil
+	switch {
+	case isTimeout(err):
+		c.lateAt = time.Now().Add(-lateFor)
+	case errors.Is(err, syscall.ECONNREFUSED): // the network works; it was the chunkserver that did not respond
+		c.lateAt = time.Time{}
+	}
 }
 
 // Broken returns nil while the chunkserver is responsive.
@@ -62,11 +117,20 @@ func (c *Contact) Broken() *Break {
 		if n := c.conn.silent.Load(); n >= doubtTicks {
 			return &Break{For: time.Duration(n) * tick, Cause: noAnswer}
 		}
+		if time.Since(c.lateAt) < lateFor {
+			return &Break{For: time.Since(c.lateSince), Cause: tooSlow}
+		}
 		return nil
 	case c.since.IsZero():
 		return &Break{Cause: noAnswer}
 	}
 	return &Break{For: time.Since(c.since), Cause: c.cause}
+}
+
+// isTimeout reports whether a stream or Dial has failed because nothing arrived.
+func isTimeout(err error) bool {
+	var op *net.OpError
+	return errors.Is(err, errSilent) || errors.Is(err, context.DeadlineExceeded) || errors.As(err, &op) && op.Timeout()
 }
 
 // Cause summarizes an error of a stream or of Dial in a few words.
@@ -81,7 +145,9 @@ func Cause(err error) string {
 		return "another chunkserver answers there"
 	case errors.As(err, &refused):
 		return refused.Reason
-	case errors.Is(err, errSilent), errors.Is(err, context.DeadlineExceeded), errors.As(err, &op) && op.Timeout():
+	case errors.Is(err, errLarge):
+		return errLarge.Error()
+	case isTimeout(err):
 		return noAnswer
 	case errors.As(err, &call):
 		return call.Err.Error()

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// dialMax bounds the TCP connect, and answerMax the wait for the response to the hello.
+	// dialMax bounds the TCP connect, and answerMax the waits for the answer and for the large message.
 	dialMax   = time.Second
 	answerMax = 2 * time.Second
 )
@@ -55,9 +55,17 @@ func greet(ctx context.Context, nc *trust.Conn, h *Hello, limit int) (*Conn, err
 	if err := a.err(knownFlags(nc)); err != nil {
 		return nil, err
 	}
-	c, err := afterHello(nc, a.flags, limit)
-	if err == nil {
-		c.Version = a.version
+	if a.version >= VersionEcho {
+		_ = nc.SetDeadline(time.Now().Add(answerMax))
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		if err := writeLarge(nc); err != nil {
+			return nil, err
+		}
+		if err := readLarge(nc); err != nil {
+			return nil, err
+		}
 	}
-	return c, err
+	return afterHello(nc, &a, limit)
 }

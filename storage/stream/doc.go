@@ -7,13 +7,18 @@
 //	answer   0 magic "ashlar/s"  8 length u16  10 code u8  11 version u8  12 flags u32  16 text …  length-4 CRC32C u32
 //	frame    0 length u32 of all after the header  4 kind u8  5 spans u8  6 zero×2  8 CRC32C u32 of the 8 bytes before and
 //	        all after the header, less the spans  12 for each span its offset in the payload u32, its length u32  … payload
+//	keepalive, as a payload  0 the sender's tick u32  4 the receiver's last tick u32  8 flags u8  9 padding …
 //
 // Numbers are little endian. In hello and answer, length covers the whole message. The answer selects the highest
 // protocol version that both ends support. An unknown flag is refused and named in the error, while unknown trailing
 // fields are ignored. A newer peer can therefore connect, and uses a flag to mark any field that must not be ignored.
 // Streams and gRPC share one server address: HTTP/2 starts with "PRI * HT" instead of the magic.
 //
-// A frame holds a protobuf batch, as documented in api/. An empty frame is a keepalive, and a final frame carries the
+// From version 3 on, the dialing end sends 16 KiB after the answer, and the server then does the same. A stream thus
+// never opens on a link that drops large packets. Keepalives measure the delay of the network (keepalive.go), and a
+// Contact rates the link from that. In earlier versions, keepalives are empty, and only idle streams send them.
+//
+// A frame holds a protobuf batch, as documented in api/, or a keepalive. A final frame carries the
 // sender's reason for closing the stream. The frame's checksum skips only blocks that have their own end-to-end
 // checksum, from the gateway to the disk. Without it, the address of a block and raft's terms and indexes would be
 // protected only by TCP's 16 bits.

@@ -2,20 +2,23 @@ package stream
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
+	"os"
 	"strings"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// The protocol versions. Both have the same encoding. A chunkserver with VersionExact supports exactly-once compare and
-// writes (package copyset).
+// The protocol versions. A chunkserver with VersionExact supports exactly-once compare and writes (package copyset).
+// VersionEcho adds the large message after the answer, and the payload of keepalives.
 const (
 	VersionMin   = 1
 	VersionExact = 2
-	VersionMax   = VersionExact
+	VersionEcho  = 3
+	VersionMax   = VersionEcho
 )
 
 // Purpose selects the messages that a stream carries.
@@ -90,6 +93,8 @@ const (
 	helloMax   = 1024
 	// prefixSize is the size of their magic and length fields, in bytes.
 	prefixSize = 10
+	// largeSize is the size of the message that both ends send after the answer, in bytes. It exceeds a jumbo frame.
+	largeSize = 16 << 10
 )
 
 var (
@@ -186,6 +191,26 @@ func (a *answer) err(known uint32) error {
 		return fmt.Errorf("%w: an answer of version %d with flags %#x", errHello, a.version, a.flags)
 	}
 	return nil
+}
+
+// errLarge means that a connection carried the hello and the answer, but not the large message.
+var errLarge = errors.New("large packets do not pass")
+
+func writeLarge(w io.Writer) error {
+	_, err := w.Write(padding[:largeSize])
+	return largeError(err)
+}
+
+func readLarge(r io.Reader) error {
+	_, err := io.CopyN(io.Discard, r, largeSize)
+	return largeError(err)
+}
+
+func largeError(err error) error {
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return fmt.Errorf("stream: %w: %w", errLarge, err)
+	}
+	return err
 }
 
 // readable converts bytes from a peer to valid UTF-8.

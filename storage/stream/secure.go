@@ -28,8 +28,8 @@ func wantedFlags(id *trust.Identity, nc *trust.Conn, p Purpose) uint32 {
 	return 0
 }
 
-// afterHello creates the stream for a connection whose hello was accepted with flags.
-func afterHello(nc *trust.Conn, flags uint32, limit int) (*Conn, error) {
+// afterHello creates the stream for a connection whose hello was accepted with a.
+func afterHello(nc *trust.Conn, a *answer, limit int) (*Conn, error) {
 	tcp, err := nc.Socket()
 	if err != nil {
 		return nil, fmt.Errorf("stream: %w", err)
@@ -40,7 +40,8 @@ func afterHello(nc *trust.Conn, flags uint32, limit int) (*Conn, error) {
 		return nil, err
 	}
 	c.closer = nc
-	if flags&flagEncrypt != 0 {
+	c.Version = a.version
+	if a.flags&flagEncrypt != 0 {
 		c.cipher = &cipher{tls: nc, in: bufio.NewReaderSize(readerFunc(c.readSocket), readSize)}
 		nc.Detach(c.cipher.in)
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// tick is the keepalive interval of an idle stream.
+	// tick is the keepalive interval.
 	tick = 500 * time.Millisecond
 	// silentTicks is the number of ticks for which the peer may be silent.
 	silentTicks = 8
@@ -143,6 +143,9 @@ func (s *sender) load() bool {
 	}
 	clear(s.pieces)
 	if s.due.CompareAndSwap(true, false) {
+		if s.c.Version >= VersionEcho {
+			s.c.echoes.encode(s.alive)
+		}
 		s.rest = s.alive.finish(kindAlive, s.pieces[:0])
 	} else if f := s.source.Next(); f != nil {
 		s.rest = f.finish(kindBatch, s.pieces[:0])
@@ -251,12 +254,13 @@ func (c *Conn) send(ctx context.Context, source Source) {
 	var heard watch
 	onTick := func() {
 		timer.Reset(toTick())
-		if !s.wrote.Swap(false) {
+		alive := heard.tick(c.reads.Load())
+		c.silent.Store(int32(heard.silent))
+		due := c.measure(heard.silent)
+		if !s.wrote.Swap(false) || due {
 			s.due.Store(true)
 			c.Flush()
 		}
-		alive := heard.tick(c.reads.Load())
-		c.silent.Store(int32(heard.silent))
 		if !alive {
 			c.fail(errSilent)
 		}

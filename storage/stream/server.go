@@ -18,6 +18,8 @@ import (
 const (
 	// helloWait bounds the time from accepting a connection to its hello.
 	helloWait = 5 * time.Second
+	// stalledAfter is the time after which a handshake that fails has stalled.
+	stalledAfter = time.Second
 	// strangersMax bounds the connections without a complete hello.
 	strangersMax = 1024
 	// acceptPause is the backoff after a temporary accept error, such as running out of file descriptors.
@@ -47,6 +49,9 @@ type Config struct {
 	Services map[Purpose]Service
 	// Identity authenticates callers. If nil, all are accepted, without TLS.
 	Identity *trust.Identity
+	// Suspect is called when the stream of a client is nearly late, or a handshake has stalled. The network of either end
+	// may be at fault. It must not block, and may be nil.
+	Suspect func()
 	// Logger may be nil.
 	Logger *zap.Logger
 }
@@ -107,7 +112,8 @@ func (s *Server) Run(ctx context.Context) error {
 
 // meet reads a connection's hello and serves its stream.
 func (s *Server) meet(ctx context.Context, nc net.Conn) {
-	_ = nc.SetDeadline(time.Now().Add(helloWait)) // a failure shows up below
+	began := time.Now()
+	_ = nc.SetDeadline(began.Add(helloWait)) // a failure shows up below
 	stop := context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) })
 	var c *Conn
 	var serve func(context.Context, *Conn)
@@ -123,6 +129,9 @@ func (s *Server) meet(ctx context.Context, nc net.Conn) {
 	case err != nil:
 		s.cfg.Logger.Debug("connection refused", zap.Stringer("from", nc.RemoteAddr()), zap.Error(err))
 		_ = nc.Close()
+		if time.Since(began) >= stalledAfter && s.cfg.Suspect != nil {
+			s.cfg.Suspect()
+		}
 	case c != nil:
 		serve(ctx, c)
 		c.Close()
@@ -170,13 +179,24 @@ func (s *Server) hello(ctx context.Context, nc *trust.Conn) (*Conn, func(context
 	if _, werr := nc.Write(a.append(nil)); err != nil || werr != nil {
 		return nil, nil, errors.Join(err, werr)
 	}
-	c, err := afterHello(nc, a.flags, service.Max)
+	if a.version >= VersionEcho {
+		if err := readLarge(nc); err != nil {
+			return nil, nil, err
+		}
+		if err := writeLarge(nc); err != nil {
+			return nil, nil, err
+		}
+	}
+	c, err := afterHello(nc, &a, service.Max)
 	if err != nil {
 		return nil, nil, err
 	}
 	c.From = h.From
 	c.Gate = gate
 	c.late = service.LateMax
+	if h.From == 0 {
+		c.suspect = s.cfg.Suspect
+	}
 	return c, service.Serve, nil
 }
 
