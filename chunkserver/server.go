@@ -241,6 +241,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	mcfg.Transport = p.net
 	mcfg.Logger = s.log
 	mcfg.Exact = p.net.Exact
+	mcfg.Link = p.net.Quality
 	mcfg.Clock = clock.New().Now
 	mcfg.Appended = p.pace.appended
 	mcfg.Pace = p.pace.beginCheck
@@ -271,7 +272,9 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	p.rpc.Observe(p.pace)
 	services := p.net.Streams()
 	services[stream.Chunk] = p.rpc.Service()
-	p.streams = stream.NewServer(lis, stream.Config{Cluster: cluster, Self: id, Services: services, Identity: s.opts.Identity, Logger: s.log})
+	p.streams = stream.NewServer(lis, stream.Config{
+		Cluster: cluster, Self: id, Services: services, Identity: s.opts.Identity, Suspect: p.net.TestLinks, Logger: s.log,
+	})
 	p.grpc = newGRPCServer(s.opts.Identity)
 	raftv1.RegisterRaftServer(p.grpc, p.net.Service())
 	chunkv1.RegisterVersionsServer(p.grpc, newVersionService(p))

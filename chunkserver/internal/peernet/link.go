@@ -23,8 +23,10 @@ type link struct {
 	purpose stream.Purpose
 	cancel  context.CancelFunc
 	// conn is the stream, nil while there is none.
-	conn    atomic.Pointer[stream.Conn]
-	contact stream.Contact
+	conn atomic.Pointer[stream.Conn]
+	// contact is shared by all links to the chunkserver. Only the main one tells it when a stream opens or ends.
+	contact *stream.Contact
+	main    bool
 	// version is the protocol version of the last stream, or 0 before the first.
 	version atomic.Uint32
 	// ended is set when runOnce has returned.
@@ -41,11 +43,11 @@ type link struct {
 	out   outgoing
 }
 
-// newLink starts a link with run or runOnce.
-func newLink(n *Net, to layout.ChunkserverID, address string, purpose stream.Purpose, run func(*link, context.Context)) *link {
-	ctx, cancel := context.WithCancel(n.ctx)
-	l := &link{net: n, to: to, address: address, purpose: purpose, cancel: cancel}
-	n.wg.Go(func() { run(l, ctx) })
+// begin starts the link with run or runOnce, and returns it.
+func (l *link) begin(run func(*link, context.Context)) *link {
+	ctx, cancel := context.WithCancel(l.net.ctx)
+	l.cancel = cancel
+	l.net.wg.Go(func() { run(l, ctx) })
 	return l
 }
 
@@ -133,7 +135,9 @@ func (l *link) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		began := time.Now()
 		opened, err := l.session(ctx)
-		l.contact.Lost(err)
+		if l.main {
+			l.contact.Lost(err)
+		}
 		if time.Since(began) > redialMax {
 			pause = redialMin
 			told = told && !opened // an attempt to reach a dead machine takes long too
@@ -173,7 +177,11 @@ func (l *link) session(ctx context.Context) (opened bool, err error) {
 	}
 	l.version.Store(uint32(conn.Version))
 	l.conn.Store(conn)
-	l.contact.Made(conn)
+	if l.main {
+		l.contact.Made(conn)
+	} else {
+		l.contact.Watch(conn)
+	}
 	err = conn.Run(ctx, l, func([]byte) error { return errAnswered }, nil)
 	l.conn.Store(nil)
 	return true, err

@@ -94,7 +94,8 @@ func TestDeadPeerIsLoggedOnce(t *testing.T) {
 	core, logs := observer.New(zap.InfoLevel)
 	n := New(Config{Self: 1, Logger: zap.New(core)})
 	defer n.Close()
-	newLink(n, 2, lis.Addr().String(), stream.RaftControl, (*link).run)
+	p := &peer{net: n, id: 2, address: lis.Addr().String()}
+	p.newLink(stream.RaftControl).begin((*link).run)
 	for range 3 {
 		conn, err := lis.Accept()
 		if err != nil {

@@ -103,6 +103,8 @@ type Net struct {
 	peersMax int
 	// rejections counts the MsgAppResp that were rejections.
 	rejections atomic.Uint64
+	// tested is when TestLinks last sent something, or nil.
+	tested atomic.Pointer[time.Time]
 }
 
 // New returns a Net that drops everything until Bind and SetAddresses are called. The caller must Close it.
@@ -208,16 +210,6 @@ func (n *Net) received(from layout.ChunkserverID, msgs []multiraft.Message) {
 
 // Rejections returns how many MsgApp followers have rejected because they lacked the preceding entry.
 func (n *Net) Rejections() uint64 { return n.rejections.Load() }
-
-// Links returns the state of the connection to each other chunkserver, nil if it is reachable. It uses the control
-// stream, because a data stream may be busy for a long time.
-func (n *Net) Links() map[layout.ChunkserverID]*stream.Break {
-	out := map[layout.ChunkserverID]*stream.Break{}
-	for id, p := range *n.peers.Load() {
-		out[id] = p.control.contact.Broken()
-	}
-	return out
-}
 
 // Exact reports whether a chunkserver supports exact compare and writes; see multiraft.Config.
 func (n *Net) Exact(cs layout.ChunkserverID) bool {

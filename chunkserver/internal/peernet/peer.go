@@ -19,7 +19,10 @@ const routeTick = 100 * time.Millisecond
 // peer is the connections to one chunkserver. control and data are always maintained. The other data streams are
 // opened when they are first needed, because most pairs of a large cluster share no copyset.
 type peer struct {
+	net           *Net
+	id            layout.ChunkserverID
 	address       string
+	contact       stream.Contact
 	control, data *link
 	bulk          *grpc.ClientConn
 	// mu is taken before the lock of a link. It makes routing and queueing one step.
@@ -35,13 +38,18 @@ type peer struct {
 }
 
 func newPeer(n *Net, id layout.ChunkserverID, address string, bulk *grpc.ClientConn) *peer {
-	p := &peer{
-		address: address, bulk: bulk,
-		control: newLink(n, id, address, stream.RaftControl, (*link).run), data: newLink(n, id, address, stream.RaftData, (*link).run),
-	}
+	p := &peer{net: n, id: id, address: address, bulk: bulk}
+	p.control = p.newLink(stream.RaftControl).begin((*link).run)
+	p.data = p.newLink(stream.RaftData)
+	p.data.main = true
+	p.data.begin((*link).run)
 	p.mu.router = newRouter(p)
 	p.mu.links[0] = p.data
 	return p
+}
+
+func (p *peer) newLink(purpose stream.Purpose) *link {
+	return &link{net: p.net, to: p.id, address: p.address, purpose: purpose, contact: &p.contact}
 }
 
 func (p *peer) close() {
@@ -134,7 +142,7 @@ func (p *peer) open(s int) bool {
 	case s == 0 || l != nil && l.conn.Load() != nil:
 		return true
 	case !p.mu.closed && (l == nil || l.ended.Load()):
-		p.mu.links[s] = newLink(p.data.net, p.data.to, p.address, stream.RaftData, (*link).runOnce)
+		p.mu.links[s] = p.newLink(stream.RaftData).begin((*link).runOnce)
 	}
 	return false
 }

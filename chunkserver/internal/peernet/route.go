@@ -75,7 +75,7 @@ func newRouter(out outlets) router { return router{out: out, routes: map[layout.
 // entries, which names the last entry sent.
 func ordered(m *multiraft.Message) bool {
 	t := m.Raft.GetType()
-	return t == raftpb.MsgApp || t == raftpb.MsgTimeoutNow
+	return t == raftpb.MsgApp || t == raftpb.MsgTimeoutNow && !m.Overtakes
 }
 
 func isLarge(m multiraft.Message) bool {

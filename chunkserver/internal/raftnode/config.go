@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/linkquality"
 )
 
 // Config holds the timings and limits of the nodes.
@@ -34,6 +36,8 @@ type Config struct {
 	// Appended receives the payload and the duration of each append of commands on a voting follower, which hosts may
 	// wait for. It must not block, and may be nil.
 	Appended func(bytes int64, took time.Duration)
+	// Link returns the quality of the link to another chunkserver (links.go). It must not block. Nil means that all are good.
+	Link func(layout.ChunkserverID) linkquality.Level
 }
 
 // workersMax limits the default number of workers. Three saturate the disk's log writer, and each further one would

@@ -24,6 +24,8 @@ type Message struct {
 	Space diskspace.Report
 	// ImageBytes, in a MsgSnap, is the space that the raft snapshot needs, or 0 if it is unknown.
 	ImageBytes int64
+	// Overtakes, in an outgoing message, lets it pass the entries that were sent before it.
+	Overtakes bool
 	// Lent, in an outgoing message, has references to the buffers of its entries. The network may release them once,
 	// when it no longer reads the entries. It need not, for example if it drops the message.
 	Lent []*payload.Buffer

@@ -90,6 +90,7 @@ type owned struct {
 	largeProposals
 	readLease
 	leaderTransfer
+	linkState
 	quiescence
 	installation
 	salvaging

@@ -87,6 +87,7 @@ func (w *worker) drain(n *Node) {
 			case m.GetType() == raftpb.MsgSnap:
 				w.claimImage(n, m)
 			case n.dirCheck != nil && !n.dirCheck.Sends(m, n.position()):
+			case n.defersCampaign(m):
 			case agrees && m.GetType() == raftpb.MsgHeartbeatResp:
 				n.agree(m)
 			case w.ticked && m.GetType() == raftpb.MsgHeartbeat && n.inTouch(m):
@@ -135,6 +136,7 @@ func (w *worker) observe(n *Node, rd *raft.Ready) {
 		n.commits.Drop()
 		n.retries.Forget()
 		n.timed = timedEntry{}
+		n.staysUntil = n.ticks + stayTicks
 		n.commitTime.Store(0)
 	}
 	if n.state == raft.StateLeader {

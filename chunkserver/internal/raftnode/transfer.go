@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/linkquality"
 )
 
 // Leadership transfer. No write succeeds during a transfer: the new leader needs the whole log, an election, and an
@@ -23,6 +25,8 @@ type follower struct {
 	Peer layout.PeerID
 	// Reachable is set if the voter has responded recently.
 	Reachable bool
+	// Impaired is set if the link to the voter is not good, although the links to a quorum are.
+	Impaired bool
 	// Match is the last log entry that the voter is known to have.
 	Match uint64
 	// Answered is the newest stamp that the voter has acknowledged.
@@ -36,6 +40,8 @@ func checkSuccessor(followers []follower, to layout.PeerID, commit uint64) error
 		case f.Peer != to:
 		case !f.Reachable:
 			return fmt.Errorf("peer %d cannot become leader: it has not responded recently", to)
+		case f.Impaired:
+			return fmt.Errorf("peer %d cannot become leader yet: the link to it was slow or broken within the last %v", to, linkquality.RecoveryTime)
 		case f.Match+LagMax < commit:
 			return fmt.Errorf("peer %d cannot become leader yet: it is %d entries behind", to, commit-f.Match)
 		default:
@@ -47,8 +53,17 @@ func checkSuccessor(followers []follower, to layout.PeerID, commit uint64) error
 
 // bestSuccessor returns the reachable follower with the longest log, or 0 if there is none. Ties go to the one that
 // responded last. tried is the target of a failed transfer, or 0; it is returned only if no other follower is
-// reachable.
+// reachable. So is one with an impaired link.
 func bestSuccessor(followers []follower, tried layout.PeerID) layout.PeerID {
+	unimpaired := slices.DeleteFunc(slices.Clone(followers), func(f follower) bool { return f.Impaired })
+	if best := longestLog(unimpaired, tried); best != 0 && best != tried {
+		return best
+	}
+	return longestLog(followers, tried)
+}
+
+// longestLog is bestSuccessor without regard to links.
+func longestLog(followers []follower, tried layout.PeerID) layout.PeerID {
 	var best follower
 	for _, f := range followers {
 		switch {
@@ -124,10 +139,12 @@ func (s *leaderTransfer) successors(last bool) (all []follower) {
 	if n.state != raft.StateLeader {
 		return nil
 	}
+	connected := n.hasQuorum(linkquality.Good)
 	n.raw.WithProgress(func(id uint64, _ raft.ProgressType, pr progress) {
 		if p := layout.PeerID(id); p != n.peer && n.members.Voter(p) {
 			there := s.reachable(p) || last && (n.answers.Within(p, election, w.now) || w.all.liveness.Alive(n.members.Chunkservers[p]))
-			all = append(all, follower{Peer: p, Reachable: there, Match: pr.Match, Answered: n.answers.Of(p)})
+			impaired := connected && n.link(p) != linkquality.Good
+			all = append(all, follower{Peer: p, Reachable: there, Impaired: impaired, Match: pr.Match, Answered: n.answers.Of(p)})
 		}
 	})
 	return all
@@ -140,6 +157,11 @@ func (s *leaderTransfer) resign() {
 	n := s.n
 	w := s.n.w
 	if best := bestSuccessor(s.successors(true), 0); best != 0 {
-		w.send(n, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(n.peer)), To: new(uint64(best)), Term: new(n.term)})
+		w.send(n, n.timeoutNow(best))
 	}
+}
+
+// timeoutNow returns the message that makes a follower campaign immediately.
+func (n *Node) timeoutNow(to layout.PeerID) *raftpb.Message {
+	return &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(n.peer)), To: new(uint64(to)), Term: new(n.term)}
 }

@@ -333,6 +333,7 @@ func (w *worker) tick(n *Node) {
 		n.tickRaft()
 	}
 	n.ticks++
+	n.watchLinks()
 	if n.ticks%reportTicks == 0 {
 		w.publishReport(n)
 	}

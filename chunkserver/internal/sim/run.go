@@ -10,6 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/nemesis"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/linkquality"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -36,6 +37,8 @@ type Options struct {
 	Changes bool
 	// AllSlow makes all disks slow for a while. Some other runs without a bug, a salvage, damage or changes draw that too.
 	AllSlow bool
+	// Links makes the quality of the links change at random, so that leaders step down at any moment.
+	Links bool
 	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. The run
 	// has no other faults. With CrashLate, the crash follows the modification.
 	CrashAt   int
@@ -105,7 +108,7 @@ func (o *Options) choose() *cluster.Plan {
 	if o.Bug.changes() {
 		p.ReadOutages = false
 	}
-	if o.Bug == NoBug && o.CrashAt == 0 && !o.Uneven && !o.Damage && !p.Salvage && !p.Changes {
+	if o.Bug == NoBug && o.CrashAt == 0 && !o.Uneven && !o.Damage && !o.Links && !p.Salvage && !p.Changes {
 		p.WithSlowDisks(o.Seed, o.AllSlow)
 	}
 	if o.Bug == CommitForgotten { // the bug shows only when members change
@@ -143,6 +146,9 @@ func newSimulation(o Options) *simulation {
 		}
 		if o.Steady {
 			cfg.TailEntries, cfg.TailBytes = steadyTailEntries, steadyTailBytes
+		}
+		if o.Links {
+			cfg.Link = func(to layout.ChunkserverID) linkquality.Level { return s.nemesis.LinkQuality(p.Node.ID, to) }
 		}
 		b.configure(p, cfg)
 	}
@@ -223,6 +229,9 @@ func (s *simulation) live() {
 	}
 	if s.Plan.AllSlow > 0 {
 		s.Spawn(nil, "slow", s.SlowDownDisks)
+	}
+	if s.opts.Links {
+		s.Spawn(nil, "links", s.nemesis.RateLinks)
 	}
 	if s.Plan.ReadOutages {
 		s.Spawn(nil, "outages", s.disks.ReadOutages)

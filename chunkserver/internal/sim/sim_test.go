@@ -78,6 +78,12 @@ func TestSimAllSlow(t *testing.T) {
 	}
 }
 
+// TestSimLinks makes leaders step down because of their links, beside these faults.
+func TestSimLinks(t *testing.T) {
+	testenv.Slow(t)
+	simulate(t, Options{Links: true}, seedsLong)
+}
+
 // TestSimCuts takes snapshots beside these faults.
 func TestSimCuts(t *testing.T) {
 	testenv.Slow(t)

@@ -3,6 +3,7 @@
 //   - Chunkservers crash before or after a write or sync, or at any other moment, alone or all together. Some unsynced
 //     writes are lost, or torn at sector boundaries.
 //   - Packets are lost, duplicated, delayed and reordered. Links are cut in one or both directions, or flap.
+//   - In some runs the links of chunkservers are rated as late or down, so that leaders step down (links.go).
 //   - Processes are suspended and resumed. Clocks drift within the lease's allowance, and jump forward.
 //   - Disks are slow, or temporarily full (full.go). In some runs all take seconds for a sync (cluster/slow.go).
 //   - Leadership moves, and peers are replaced. Followers fall so far behind that they need raft snapshots.
@@ -27,6 +28,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/linkquality"
 )
 
 const (
@@ -55,6 +57,8 @@ type Nemesis struct {
 	disturbances int
 	// appendsLeft counts the messages with entries that a link may carry before it fails.
 	appendsLeft map[link]int
+	// ratings has the quality of the links of each chunkserver.
+	ratings [cluster.NodesMax + 1]linkquality.Level
 }
 
 // New returns the nemesis of a cluster. Disks fail by themselves.
