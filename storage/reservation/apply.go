@@ -86,8 +86,8 @@ type Result struct {
 	// State is the next state; the same as before unless Changed.
 	State  *State
 	Status Status
-	// Changed means that the state has to be stored. Narrowed means that some nexus may do less than before, or must
-	// not finish commands that it has started.
+	// Changed means that the state has to be stored. Narrowed means that some nexus may do less than before, must
+	// not finish commands that it has started, or has lost its key or the reservation through another nexus.
 	Changed, Narrowed bool
 }
 
@@ -104,7 +104,8 @@ func (s *State) Apply(r *Request) Result {
 		l.Since = next.Version
 		next.Legacy = &l
 	}
-	return Result{State: &next, Changed: true, Narrowed: r.outdates() || s.protects(&next) || s.narrows(&next)}
+	narrowed := r.outdates() || s.protects(&next) || s.narrows(&next) || s.takesFromOthers(r.Nexus, &next)
+	return Result{State: &next, Changed: true, Narrowed: narrowed}
 }
 
 // outdates reports whether the request invalidates the commands in flight of all nexuses.

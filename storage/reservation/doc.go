@@ -36,5 +36,8 @@
 // must then increase together with the state. The store thus rejects commands that were checked against the previous
 // state, and they are checked again.
 //
+// It is also Narrowed if a nexus loses its key or the reservation through another nexus, even if it may do as much as
+// before. The store can thus tell a gateway whether a host still has what the gateway's state says.
+//
 // A State is immutable. Apply copies the parts that it changes, and its result may share the rest.
 package reservation

@@ -407,6 +407,12 @@ func check(t *testing.T, s *State, r Request) *State {
 	if less && !res.Narrowed {
 		t.Fatalf("%+v takes access away unnoticed: %+v to %+v", r, s, next)
 	}
+	for i, g := range s.Registrations {
+		lost := next.KeyOf(g.Nexus) != g.Key || s.Holds(g) && !next.Holds(g)
+		if lost && i != s.find(r.Nexus) && res.Changed && !res.Narrowed {
+			t.Fatalf("%+v takes from %+v unnoticed", r, g)
+		}
+	}
 	several := 0 // a nexus without a target may match several
 	for _, g := range s.Registrations {
 		if g.Is(r.Nexus) {

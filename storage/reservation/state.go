@@ -220,6 +220,23 @@ func (s *State) narrows(next *State) bool {
 	})
 }
 
+// takesFromOthers reports whether a nexus other than by has a key or holds the reservation in s, but not in next.
+func (s *State) takesFromOthers(by Nexus, next *State) bool {
+	own := s.find(by)
+	for i, r := range s.Registrations {
+		if i == own {
+			continue
+		}
+		_, registered := slices.BinarySearchFunc(next.Registrations, r, func(a, b Registration) int {
+			return cmp.Or(a.compare(b.Nexus), cmp.Compare(a.Key, b.Key))
+		})
+		if !registered || s.Holds(r) && !next.Holds(r) {
+			return true
+		}
+	}
+	return false
+}
+
 // noTarget is a name that matches no real target.
 const noTarget = "*"
 

@@ -10,6 +10,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
 // restoreMetadata replaces the metadata with a backup in $DIR, and waits until a volume has been reconciled.
@@ -42,19 +43,24 @@ func (v *snapped) moveUntilSealed(pool string) {
 	v.whole("before the move")
 	v.rack.Etcd.SetWriteDelay(400 * time.Millisecond)
 	v.run("volume move VOL --pool " + pool)
-	s := v.session()
+	awaitSeal(v.t, v.session())
+}
+
+// awaitSeal returns when a read has to wait.
+func awaitSeal(t *testing.T, s *initiator.Session) {
+	t.Helper()
 	for range 1000 {
 		done := make(chan error, 1)
-		go func() { done <- s.Read(v.t.Context(), 0, 512, make([]byte, 512)) }()
+		go func() { done <- s.Read(t.Context(), 0, 512, make([]byte, 512)) }()
 		select {
 		case err := <-done:
-			must(v.t, err)
+			must(t, err)
 			time.Sleep(50 * time.Millisecond)
 		case <-time.After(100 * time.Millisecond):
 			return
 		}
 	}
-	v.t.Fatal("the volume was never sealed")
+	t.Fatal("the volume was never sealed")
 }
 
 // startSlowMove starts a move to the pool "fast", and returns when a part is copied. finish lets it go on at full speed.

@@ -24,7 +24,6 @@ func (r *rack) backUpWithHosts() (first, second clusterNode) {
 // fence registers two hosts, and lets n reserve the volume and preempt the other.
 func (n clusterNode) fence(other clusterNode) {
 	n.t.Helper()
-	const prPreempt = 4
 	other.send(prRegisterAndIgnore)
 	n.send(prRegisterAndIgnore, prReserve, prPreempt)
 	if err := other.write(); !conflicts(err) {

@@ -39,6 +39,8 @@ type volumeBackend struct {
 	mu struct {
 		sync.Mutex
 		access layout.AccessGeneration
+		// inForce are the newest reservations that all copysets are known to enforce, or nil.
+		inForce *backend.Reservations
 		// refreshes counts the refreshes that have started.
 		refreshes uint64
 		// handle is nil once the backend has been removed from the table.

@@ -53,6 +53,13 @@ func (s *inflightChanges) setMessage(w *inflightChange, m *metav1.ReserveRequest
 	w.message = m
 }
 
+// has reports whether a change of a backend may still take effect.
+func (s *inflightChanges) has(of backendKey) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.all[of]) > 0
+}
+
 // messages returns the requests that may have been sent.
 func (s *inflightChanges) messages() (out []*metav1.ReserveRequest) {
 	s.mu.Lock()

@@ -205,6 +205,13 @@ func (r *reserver) queueLocked(id layout.VolumeID, e *queuedRequest) {
 	}
 }
 
+// hasQueued reports whether a request for a volume is queued.
+func (r *reserver) hasQueued(id layout.VolumeID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.mu.queue[id]) > 0
+}
+
 // flush waits until the requests now queued for a volume have been sent.
 func (r *reserver) flush(ctx context.Context, id layout.VolumeID) error {
 	r.mu.Lock()
@@ -386,6 +393,9 @@ func (r *reserver) retry(ctx context.Context, call func(context.Context) error) 
 // Once sent, a change may be stored at any later time, so its command cannot end without a response. Reserve therefore
 // first checks with a read that the metaserver and etcd are responding. Until then the command can end with BUSY.
 func (b *volumeBackend) Reserve(ctx context.Context, q *reservation.Request) (reservation.Status, error) {
+	if st, ok, err := b.repeat(ctx, q); ok || err != nil {
+		return st, err
+	}
 	if _, err := b.readOrBusy(ctx, &metav1.ShowReservationsRequest{BeforeChange: true}); err != nil {
 		return 0, err
 	}
@@ -394,12 +404,8 @@ func (b *volumeBackend) Reserve(ctx context.Context, q *reservation.Request) (re
 		return 0, err
 	}
 	b.adoptAccess(now)
+	b.setInForce(now)
 	return st, nil
-}
-
-// Reservations implements backend.Reserver.
-func (b *volumeBackend) Reservations(ctx context.Context) (*backend.Reservations, error) {
-	return b.readOrBusy(ctx, &metav1.ShowReservationsRequest{InForce: true})
 }
 
 // readOrBusy is like read, but fails with backend.ErrBusy after readTimeout.

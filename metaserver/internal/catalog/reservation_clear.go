@@ -44,8 +44,9 @@ func (rs *Reservations) report(name string) (*ReservationReport, error) {
 // Clear removes the reservation and the registrations of a volume, and returns them. Unless expected is empty, it fails
 // if an initiator that is not in that list would lose one.
 //
-// It takes its turn like the request of a host, which therefore applies to the state either before or after it. No host
-// loses a right, so the access generation stays and no copyset is needed.
+// It takes its turn like the request of a host, which therefore applies to the state either before or after it. It raises
+// the access generation, so that a gateway that misses the change stops confirming the old reservation. Clear does not
+// wait for the copysets, but hosts do (Await).
 func (rs *Reservations) Clear(ctx context.Context, name string, expected []string) (*ReservationReport, error) {
 	var before *ReservationReport
 	err := rs.cat.w.Update(ctx, func(x *metastore.Tx) (err error) {
@@ -63,6 +64,11 @@ func (rs *Reservations) Clear(ctx context.Context, name string, expected []strin
 		}
 		if next := before.State.Cleared(); next != before.State {
 			rs.put(x, rs.mu.records[v.ID].with(v.ID, next))
+			rs.cat.Volumes.put(x, v.raised())
+			x.Apply(func() {
+				rs.cat.revoker.reserve(v.ID)
+				rs.cat.revoker.wake()
+			})
 		}
 		return nil
 	})
