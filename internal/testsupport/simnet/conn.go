@@ -56,29 +56,26 @@ func (w *waiter) timeout() <-chan time.Time {
 // conn implements network.Conn. While its link is cut, it does not read, and Close leaves the socket open. What the
 // peer writes meanwhile stays in the socket, like data that TCP has yet to deliver.
 type conn struct {
-	node             *Node
-	address          netip.AddrPort
-	peer             *conn
-	dialed           bool // not accepted
-	reading, writing *waiter
-	released         atomic.Bool
+	node               *Node
+	address            netip.AddrPort
+	peer               *conn
+	dialed             bool // not accepted
+	reading, writing   *waiter
+	released, noLinger atomic.Bool
+	out                outbox
 
 	mu sync.RWMutex // held shared during system calls
 	fd int          // -1 after Close
 }
 
 func newConn(node *Node, fd int, address netip.AddrPort) *conn {
-	return &conn{node: node, fd: fd, address: address, reading: newWaiter(), writing: newWaiter()}
+	return &conn{node: node, fd: fd, address: address, reading: newWaiter(), writing: newWaiter(), out: outbox{woken: newWaiter()}}
 }
 
 // do calls try until it returns true, and waits for a change between two calls.
 func (c *conn) do(w *waiter, try func(fd uintptr) bool) error {
 	w.turn <- struct{}{}
 	defer func() { <-w.turn }()
-	other := c.peer.reading
-	if w == c.reading {
-		other = c.peer.writing
-	}
 	for !w.late() {
 		var blocked <-chan struct{}
 		if w == c.reading {
@@ -86,9 +83,12 @@ func (c *conn) do(w *waiter, try func(fd uintptr) bool) error {
 		}
 		done := false
 		err := c.control(func(fd uintptr) {
-			if blocked == nil {
+			if w == c.writing {
+				done = c.send(fd, try)
+			} else if blocked == nil {
 				done = try(fd)
-				other.wake()
+				c.peer.writing.wake()
+				c.peer.out.woken.wake()
 			}
 		})
 		if done || err != nil {
@@ -169,9 +169,17 @@ func (c *conn) Close() error {
 		return c.opError("close", net.ErrClosed)
 	}
 	c.wakeAll()
+	c.endOutput(fd, func() { c.releaseAfterCut(fd) })
+	if c.noLinger.Load() {
+		c.out.abort()
+	}
+	return nil
+}
+
+func (c *conn) releaseAfterCut(fd int) {
 	if c.blocked() == nil {
 		c.release(fd)
-		return nil
+		return
 	}
 	go func() { // the end of the test heals all links
 		for changed := c.blocked(); changed != nil; changed = c.blocked() {
@@ -179,7 +187,6 @@ func (c *conn) Close() error {
 		}
 		c.release(fd)
 	}()
-	return nil
 }
 
 // release closes the socket, which tells the peer.
@@ -206,10 +213,12 @@ func (c *conn) blocked() <-chan struct{} {
 }
 
 func (c *conn) CloseWrite() error {
-	defer c.wakeAll()
-	var failed error
-	err := c.control(func(fd uintptr) { failed = syscall.Shutdown(int(fd), syscall.SHUT_WR) })
-	return c.opError("close", errors.Join(err, failed))
+	return c.opError("close", c.control(func(fd uintptr) {
+		c.endOutput(int(fd), func() {
+			_ = syscall.Shutdown(int(fd), syscall.SHUT_WR) // cannot fail on an open Unix socket
+			c.wakeAll()
+		})
+	}))
 }
 
 func (c *conn) wakeAll() {
@@ -217,6 +226,7 @@ func (c *conn) wakeAll() {
 	c.writing.wake()
 	c.peer.reading.wake()
 	c.peer.writing.wake()
+	c.peer.out.woken.wake()
 }
 
 func (c *conn) SetDeadline(t time.Time) error {
@@ -231,8 +241,11 @@ func (c *conn) SetWriteDeadline(t time.Time) error {
 	return c.opError("set", c.control(func(uintptr) { c.writing.setDeadline(t) }))
 }
 
-// SetLinger has no effect: the peer always reads what was written before Close.
-func (c *conn) SetLinger(int) error { return nil }
+// SetLinger with 0 makes Close discard the data that a Fault has held up, and send a reset. It has no effect on other links.
+func (c *conn) SetLinger(seconds int) error {
+	c.noLinger.Store(seconds == 0)
+	return nil
+}
 
 func (c *conn) LocalAddr() net.Addr  { return net.TCPAddrFromAddrPort(c.address) }
 func (c *conn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.peer.address) }

@@ -1,6 +1,7 @@
 package simnet
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net"
@@ -24,14 +25,15 @@ var loopback = netip.MustParseAddr("127.0.0.1")
 type Network struct {
 	test *Node
 
-	mu        sync.Mutex
-	listeners map[netip.AddrPort]*listener
-	owners    map[netip.AddrPort]*Node
-	conns     map[*conn]struct{}
-	cuts      map[[2]*Node]bool
-	delays    map[[2]*Node]time.Duration
-	lastPort  uint16
-	ended     bool
+	mu          sync.Mutex
+	listeners   map[netip.AddrPort]*listener
+	owners      map[netip.AddrPort]*Node
+	conns       map[*conn]struct{}
+	cuts        map[[2]*Node]bool
+	delays      map[[2]*Node]time.Duration
+	impairments []*impairment
+	lastPort    uint16
+	ended       bool
 	// changed is closed and replaced when a link or a node changes.
 	changed chan struct{}
 }
@@ -121,11 +123,12 @@ func (n *Network) Links() (map[netip.Addr]network.Link, error) {
 	return links, nil
 }
 
-// Heal undoes Cut, Delay and Firewall for all nodes.
+// Heal undoes Cut, Delay, Firewall and Impair for all nodes.
 func (n *Network) Heal() {
 	n.change(func() {
 		clear(n.cuts)
 		clear(n.delays)
+		n.impairments = nil
 	})
 }
 
@@ -254,19 +257,33 @@ func (node *Node) Dial(ctx context.Context, d *net.Dialer, address string) (net.
 	if d.Timeout > 0 {
 		timeout = time.After(d.Timeout)
 	}
-	for ctx.Err() == nil {
-		c, blocked, err := node.connect(from, to)
-		if blocked == nil {
-			return c, err
+	for backoff := handshakeMin; ctx.Err() == nil; backoff = min(2*backoff, retransmitMax) {
+		var retry <-chan time.Time
+		lost, changed := node.losesHandshake(to)
+		if lost {
+			retry = time.After(backoff)
+		} else {
+			c, blocked, err := node.connect(from, to)
+			if blocked == nil {
+				return c, err
+			}
+			changed = blocked
 		}
 		select {
-		case <-blocked:
+		case <-retry:
+		case <-changed:
 		case <-ctx.Done():
 		case <-timeout:
 			return nil, opError("dial", to, os.ErrDeadlineExceeded)
 		}
 	}
 	return nil, opError("dial", to, ctx.Err())
+}
+
+func (n *Network) ownerLocked(address netip.AddrPort) *Node { return cmp.Or(n.owners[address], n.test) }
+
+func socketPair() ([2]int, error) {
+	return syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_NONBLOCK|syscall.SOCK_CLOEXEC, 0)
 }
 
 // connect makes one attempt. If the link is cut, it returns only the channel of blocked.
@@ -278,10 +295,7 @@ func (node *Node) connect(from netip.Addr, to netip.AddrPort) (net.Conn, <-chan 
 	if node.killed {
 		return nil, nil, refused
 	}
-	owner := n.owners[to]
-	if owner == nil {
-		owner = n.test
-	}
+	owner := n.ownerLocked(to)
 	if blocked := n.blockedLocked(node, owner); blocked != nil {
 		return nil, blocked, nil
 	}
@@ -292,7 +306,7 @@ func (node *Node) connect(from netip.Addr, to netip.AddrPort) (net.Conn, <-chan 
 	if l == nil || owner.killed || len(l.backlog) == cap(l.backlog) {
 		return nil, nil, refused
 	}
-	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_NONBLOCK|syscall.SOCK_CLOEXEC, 0)
+	fds, err := socketPair()
 	if err != nil {
 		return nil, nil, opError("dial", to, os.NewSyscallError("socketpair", err))
 	}

@@ -39,7 +39,7 @@ type Config struct {
 	Open bool
 	// DiskSize is the size of each disk in bytes.
 	DiskSize int64
-	// Seed selects what a kill does to the unsynced data of a disk.
+	// Seed selects what a kill does to the unsynced data of a disk, and which packets a link loses.
 	Seed uint64
 	// These functions, if set, adjust the configuration of each new daemon.
 	Metaserver  func(*metaserver.Config)
@@ -197,7 +197,7 @@ func (c *Cluster) Active() *Metaserver {
 	return active
 }
 
-// Heal ends all partitions, also those of other clusters, and restores the links of portals.
+// Heal ends all partitions and faults of links, also those of other clusters, and restores the links of portals.
 func (c *Cluster) Heal() {
 	simnet.Current().Heal()
 	c.Etcd.Node.SetIsolated(false)

@@ -17,6 +17,7 @@
 //	roles.go       the configuration of each kind of daemon
 //	disk.go        slow, full, damaged and lost disks
 //	systemdisk.go  full system disks
+//	links.go       half-broken links of machines and hosts
 //	portal.go      portals without a link, and dead paths
 //	host.go        an iSCSI host with several paths
 //	log.go         the daemons' logs

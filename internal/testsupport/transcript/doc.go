@@ -31,6 +31,10 @@
 //	power-off|power-on|partition MACHINE...
 //	isolate DAEMON..., cut DAEMON DAEMON, heal
 //	delay DAEMON DAEMON DURATION           makes the packets between them late, until heal
+//	impair MACHINE FAULT [MACHINE|port]    half breaks its links to all machines and etcd, or to one machine, until heal; port
+//	                                       includes its hosts. A FAULT is large-packets, no-send, no-receive, loss, slow,
+//	                                       flap-fast, flap or flap-slow: see simnet.Fault
+//	impair GATEWAY FAULT                   half breaks the link to its hosts, until heal
 //	unplug GATEWAY...                      takes the link from its portal, until heal
 //	cut-hosts GATEWAY...                   drops the packets of hosts, until heal; the portal keeps its link
 //	system-disk MACHINE PERCENT            makes the machine report that usage; 0 ends the reports

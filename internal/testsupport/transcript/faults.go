@@ -2,8 +2,11 @@ package transcript
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
+	"strings"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 )
 
@@ -46,6 +49,23 @@ func delay(c *Call) error {
 	return nil
 }
 
+func impair(c *Call) error {
+	name, fault := c.Args[0], simnet.Fault(c.Args[1])
+	switch {
+	case !slices.Contains(simnet.Faults, fault):
+		return mistakef("unknown fault %q", fault)
+	case strings.HasPrefix(name, "gateway-"):
+		c.gateway(name).ImpairHosts(fault)
+	case len(c.Args) == 2:
+		c.machine(name).Impair(fault)
+	case c.Args[2] == "port":
+		c.machine(name).ImpairPort(fault)
+	default:
+		c.machine(name).ImpairLink(c.machine(c.Args[2]), fault)
+	}
+	return nil
+}
+
 func heal(c *Call) error {
 	c.Cluster().Heal()
 	return nil
@@ -67,9 +87,13 @@ func powerOff(c *Call) error  { return eachMachine(c, (*testcluster.Machine).Pow
 func powerOn(c *Call) error   { return eachMachine(c, (*testcluster.Machine).PowerOn) }
 func partition(c *Call) error { return eachMachine(c, (*testcluster.Machine).Partition) }
 
+func (c *Call) gateway(name string) *testcluster.Gateway {
+	return find(c.Script, name, c.Cluster().Gateways, func(g *testcluster.Gateway) string { return g.Name })
+}
+
 func eachGateway(c *Call, f func(*testcluster.Gateway)) error {
 	for _, name := range c.Args {
-		f(find(c.Script, name, c.Cluster().Gateways, func(g *testcluster.Gateway) string { return g.Name }))
+		f(c.gateway(name))
 	}
 	return nil
 }

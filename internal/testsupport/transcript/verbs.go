@@ -51,6 +51,7 @@ var verbs = map[string]Verb{
 	"isolate":   {1, isolate},
 	"cut":       {2, cut},
 	"delay":     {3, delay},
+	"impair":    {2, impair},
 	"heal":      {0, heal},
 	"slow-etcd": {1, slowEtcd},
 	"disk":      {2, diskFault},
