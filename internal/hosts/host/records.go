@@ -208,6 +208,8 @@ func (v *volume) settings() [][2]string {
 		{"node.session.scan", "auto"},
 		{"node.session.initial_login_retry_max", "1"},   // a dead gateway must not hold up the boot
 		{"node.session.timeo.replacement_timeout", "5"}, // fail over quickly: the multipath device queues
+		{"node.conn[0].timeo.noop_out_interval", "2"},   // with the 5 s above, a silent path is given up after 9 s
+		{"node.conn[0].timeo.noop_out_timeout", "2"},
 		{"node.session.auth.authmethod", method},
 		{"node.session.auth.username", v.CHAP.User},
 		{"node.session.auth.password", v.CHAP.Secret},
