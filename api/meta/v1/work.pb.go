@@ -253,7 +253,10 @@ type ReportWorkerRequest struct {
 	// transfers is the number of exports and imports in progress.
 	Transfers uint32 `protobuf:"varint,3,opt,name=transfers,proto3" json:"transfers,omitempty"`
 	// stopping gives up all claims.
-	Stopping      bool `protobuf:"varint,4,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	Stopping bool `protobuf:"varint,4,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	// waiting_ms has the age of the oldest call that has not returned, by the RepositoryAccess.url of a directory. It
+	// includes the calls of steps that have ended. Releases up to 0.4.0 leave it empty.
+	WaitingMs     map[string]uint64 `protobuf:"bytes,5,rep,name=waiting_ms,json=waitingMs,proto3" json:"waiting_ms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -314,6 +317,13 @@ func (x *ReportWorkerRequest) GetStopping() bool {
 		return x.Stopping
 	}
 	return false
+}
+
+func (x *ReportWorkerRequest) GetWaitingMs() map[string]uint64 {
+	if x != nil {
+		return x.WaitingMs
+	}
+	return nil
 }
 
 type ClaimProgress struct {
@@ -2696,12 +2706,17 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\x14\n" +
 	"\x05level\x18\x05 \x01(\rR\x05level\x12,\n" +
-	"\x11repository_format\x18\xac\x02 \x01(\rR\x10repositoryFormat\"\xbe\x01\n" +
+	"\x11repository_format\x18\xac\x02 \x01(\rR\x10repositoryFormat\"\xcf\x02\n" +
 	"\x13ReportWorkerRequest\x126\n" +
 	"\x06worker\x18\x01 \x01(\v2\x1e.ashlar.meta.v1.WorkerIdentityR\x06worker\x125\n" +
 	"\x06claims\x18\x02 \x03(\v2\x1d.ashlar.meta.v1.ClaimProgressR\x06claims\x12\x1c\n" +
 	"\ttransfers\x18\x03 \x01(\rR\ttransfers\x12\x1a\n" +
-	"\bstopping\x18\x04 \x01(\bR\bstopping\"u\n" +
+	"\bstopping\x18\x04 \x01(\bR\bstopping\x12Q\n" +
+	"\n" +
+	"waiting_ms\x18\x05 \x03(\v22.ashlar.meta.v1.ReportWorkerRequest.WaitingMsEntryR\twaitingMs\x1a<\n" +
+	"\x0eWaitingMsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"u\n" +
 	"\rClaimProgress\x12\x14\n" +
 	"\x05claim\x18\x01 \x01(\x04R\x05claim\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x04R\x04done\x12 \n" +
@@ -2917,7 +2932,7 @@ func file_api_meta_v1_work_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_work_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_api_meta_v1_work_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_api_meta_v1_work_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_api_meta_v1_work_proto_goTypes = []any{
 	(WorkStep)(0),               // 0: ashlar.meta.v1.WorkStep
 	(FailureKind)(0),            // 1: ashlar.meta.v1.FailureKind
@@ -2953,64 +2968,66 @@ var file_api_meta_v1_work_proto_goTypes = []any{
 	(*ShowRoutesRequest)(nil),   // 31: ashlar.meta.v1.ShowRoutesRequest
 	(*ShowRoutesReply)(nil),     // 32: ashlar.meta.v1.ShowRoutesReply
 	(*CopysetRoute)(nil),        // 33: ashlar.meta.v1.CopysetRoute
-	nil,                         // 34: ashlar.meta.v1.ShowRoutesReply.AddressesEntry
-	(*RepositoryAccess)(nil),    // 35: ashlar.meta.v1.RepositoryAccess
-	(*BackupRef)(nil),           // 36: ashlar.meta.v1.BackupRef
-	(*VolumeBackup)(nil),        // 37: ashlar.meta.v1.VolumeBackup
-	(*BackupDamage)(nil),        // 38: ashlar.meta.v1.BackupDamage
+	nil,                         // 34: ashlar.meta.v1.ReportWorkerRequest.WaitingMsEntry
+	nil,                         // 35: ashlar.meta.v1.ShowRoutesReply.AddressesEntry
+	(*RepositoryAccess)(nil),    // 36: ashlar.meta.v1.RepositoryAccess
+	(*BackupRef)(nil),           // 37: ashlar.meta.v1.BackupRef
+	(*VolumeBackup)(nil),        // 38: ashlar.meta.v1.VolumeBackup
+	(*BackupDamage)(nil),        // 39: ashlar.meta.v1.BackupDamage
 }
 var file_api_meta_v1_work_proto_depIdxs = []int32{
 	2,  // 0: ashlar.meta.v1.ReportWorkerRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
 	4,  // 1: ashlar.meta.v1.ReportWorkerRequest.claims:type_name -> ashlar.meta.v1.ClaimProgress
-	2,  // 2: ashlar.meta.v1.ClaimWorkRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
-	8,  // 3: ashlar.meta.v1.ClaimWorkReply.assignment:type_name -> ashlar.meta.v1.Assignment
-	35, // 4: ashlar.meta.v1.Assignment.access:type_name -> ashlar.meta.v1.RepositoryAccess
-	0,  // 5: ashlar.meta.v1.Assignment.step:type_name -> ashlar.meta.v1.WorkStep
-	9,  // 6: ashlar.meta.v1.Assignment.spec:type_name -> ashlar.meta.v1.WorkSpec
-	26, // 7: ashlar.meta.v1.Assignment.slices:type_name -> ashlar.meta.v1.SliceResult
-	11, // 8: ashlar.meta.v1.WorkSpec.open:type_name -> ashlar.meta.v1.OpenWork
-	12, // 9: ashlar.meta.v1.WorkSpec.scan:type_name -> ashlar.meta.v1.ScanWork
-	15, // 10: ashlar.meta.v1.WorkSpec.backup:type_name -> ashlar.meta.v1.BackupWork
-	17, // 11: ashlar.meta.v1.WorkSpec.restore:type_name -> ashlar.meta.v1.RestoreWork
-	18, // 12: ashlar.meta.v1.WorkSpec.verify:type_name -> ashlar.meta.v1.VerifyWork
-	21, // 13: ashlar.meta.v1.WorkSpec.prune:type_name -> ashlar.meta.v1.PruneWork
-	22, // 14: ashlar.meta.v1.WorkSpec.put_document:type_name -> ashlar.meta.v1.PutDocumentWork
-	23, // 15: ashlar.meta.v1.WorkSpec.get_document:type_name -> ashlar.meta.v1.GetDocumentWork
-	19, // 16: ashlar.meta.v1.WorkSpec.scrub:type_name -> ashlar.meta.v1.ScrubWork
-	10, // 17: ashlar.meta.v1.WorkSpec.as_of:type_name -> ashlar.meta.v1.AsOfWork
-	12, // 18: ashlar.meta.v1.AsOfWork.scan:type_name -> ashlar.meta.v1.ScanWork
-	23, // 19: ashlar.meta.v1.AsOfWork.get_document:type_name -> ashlar.meta.v1.GetDocumentWork
-	17, // 20: ashlar.meta.v1.AsOfWork.restore:type_name -> ashlar.meta.v1.RestoreWork
-	36, // 21: ashlar.meta.v1.AsOfWork.check:type_name -> ashlar.meta.v1.BackupRef
-	12, // 22: ashlar.meta.v1.AsOfWork.deletions:type_name -> ashlar.meta.v1.ScanWork
-	36, // 23: ashlar.meta.v1.ScanWork.known:type_name -> ashlar.meta.v1.BackupRef
-	14, // 24: ashlar.meta.v1.VolumeVersion.ranges:type_name -> ashlar.meta.v1.ChunkRange
-	37, // 25: ashlar.meta.v1.BackupWork.backup:type_name -> ashlar.meta.v1.VolumeBackup
-	13, // 26: ashlar.meta.v1.BackupWork.snapshot:type_name -> ashlar.meta.v1.VolumeVersion
-	13, // 27: ashlar.meta.v1.BackupWork.base:type_name -> ashlar.meta.v1.VolumeVersion
-	36, // 28: ashlar.meta.v1.RestoreWork.backup:type_name -> ashlar.meta.v1.BackupRef
-	13, // 29: ashlar.meta.v1.RestoreWork.volume:type_name -> ashlar.meta.v1.VolumeVersion
-	16, // 30: ashlar.meta.v1.RestoreWork.grant:type_name -> ashlar.meta.v1.WriteGrant
-	13, // 31: ashlar.meta.v1.RestoreWork.current:type_name -> ashlar.meta.v1.VolumeVersion
-	13, // 32: ashlar.meta.v1.RestoreWork.base:type_name -> ashlar.meta.v1.VolumeVersion
-	36, // 33: ashlar.meta.v1.RestoreWork.base_backup:type_name -> ashlar.meta.v1.BackupRef
-	36, // 34: ashlar.meta.v1.VerifyWork.backup:type_name -> ashlar.meta.v1.BackupRef
-	2,  // 35: ashlar.meta.v1.FinishClaimRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
-	29, // 36: ashlar.meta.v1.FinishClaimRequest.result:type_name -> ashlar.meta.v1.WorkResult
-	30, // 37: ashlar.meta.v1.FinishClaimRequest.failure:type_name -> ashlar.meta.v1.WorkFailure
-	25, // 38: ashlar.meta.v1.WorkResult.slices:type_name -> ashlar.meta.v1.PlannedSlice
-	37, // 39: ashlar.meta.v1.WorkResult.backups:type_name -> ashlar.meta.v1.VolumeBackup
-	24, // 40: ashlar.meta.v1.WorkResult.documents:type_name -> ashlar.meta.v1.Document
-	38, // 41: ashlar.meta.v1.WorkResult.damage:type_name -> ashlar.meta.v1.BackupDamage
-	36, // 42: ashlar.meta.v1.WorkResult.lost:type_name -> ashlar.meta.v1.BackupRef
-	1,  // 43: ashlar.meta.v1.WorkFailure.kind:type_name -> ashlar.meta.v1.FailureKind
-	33, // 44: ashlar.meta.v1.ShowRoutesReply.copysets:type_name -> ashlar.meta.v1.CopysetRoute
-	34, // 45: ashlar.meta.v1.ShowRoutesReply.addresses:type_name -> ashlar.meta.v1.ShowRoutesReply.AddressesEntry
-	46, // [46:46] is the sub-list for method output_type
-	46, // [46:46] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	34, // 2: ashlar.meta.v1.ReportWorkerRequest.waiting_ms:type_name -> ashlar.meta.v1.ReportWorkerRequest.WaitingMsEntry
+	2,  // 3: ashlar.meta.v1.ClaimWorkRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
+	8,  // 4: ashlar.meta.v1.ClaimWorkReply.assignment:type_name -> ashlar.meta.v1.Assignment
+	36, // 5: ashlar.meta.v1.Assignment.access:type_name -> ashlar.meta.v1.RepositoryAccess
+	0,  // 6: ashlar.meta.v1.Assignment.step:type_name -> ashlar.meta.v1.WorkStep
+	9,  // 7: ashlar.meta.v1.Assignment.spec:type_name -> ashlar.meta.v1.WorkSpec
+	26, // 8: ashlar.meta.v1.Assignment.slices:type_name -> ashlar.meta.v1.SliceResult
+	11, // 9: ashlar.meta.v1.WorkSpec.open:type_name -> ashlar.meta.v1.OpenWork
+	12, // 10: ashlar.meta.v1.WorkSpec.scan:type_name -> ashlar.meta.v1.ScanWork
+	15, // 11: ashlar.meta.v1.WorkSpec.backup:type_name -> ashlar.meta.v1.BackupWork
+	17, // 12: ashlar.meta.v1.WorkSpec.restore:type_name -> ashlar.meta.v1.RestoreWork
+	18, // 13: ashlar.meta.v1.WorkSpec.verify:type_name -> ashlar.meta.v1.VerifyWork
+	21, // 14: ashlar.meta.v1.WorkSpec.prune:type_name -> ashlar.meta.v1.PruneWork
+	22, // 15: ashlar.meta.v1.WorkSpec.put_document:type_name -> ashlar.meta.v1.PutDocumentWork
+	23, // 16: ashlar.meta.v1.WorkSpec.get_document:type_name -> ashlar.meta.v1.GetDocumentWork
+	19, // 17: ashlar.meta.v1.WorkSpec.scrub:type_name -> ashlar.meta.v1.ScrubWork
+	10, // 18: ashlar.meta.v1.WorkSpec.as_of:type_name -> ashlar.meta.v1.AsOfWork
+	12, // 19: ashlar.meta.v1.AsOfWork.scan:type_name -> ashlar.meta.v1.ScanWork
+	23, // 20: ashlar.meta.v1.AsOfWork.get_document:type_name -> ashlar.meta.v1.GetDocumentWork
+	17, // 21: ashlar.meta.v1.AsOfWork.restore:type_name -> ashlar.meta.v1.RestoreWork
+	37, // 22: ashlar.meta.v1.AsOfWork.check:type_name -> ashlar.meta.v1.BackupRef
+	12, // 23: ashlar.meta.v1.AsOfWork.deletions:type_name -> ashlar.meta.v1.ScanWork
+	37, // 24: ashlar.meta.v1.ScanWork.known:type_name -> ashlar.meta.v1.BackupRef
+	14, // 25: ashlar.meta.v1.VolumeVersion.ranges:type_name -> ashlar.meta.v1.ChunkRange
+	38, // 26: ashlar.meta.v1.BackupWork.backup:type_name -> ashlar.meta.v1.VolumeBackup
+	13, // 27: ashlar.meta.v1.BackupWork.snapshot:type_name -> ashlar.meta.v1.VolumeVersion
+	13, // 28: ashlar.meta.v1.BackupWork.base:type_name -> ashlar.meta.v1.VolumeVersion
+	37, // 29: ashlar.meta.v1.RestoreWork.backup:type_name -> ashlar.meta.v1.BackupRef
+	13, // 30: ashlar.meta.v1.RestoreWork.volume:type_name -> ashlar.meta.v1.VolumeVersion
+	16, // 31: ashlar.meta.v1.RestoreWork.grant:type_name -> ashlar.meta.v1.WriteGrant
+	13, // 32: ashlar.meta.v1.RestoreWork.current:type_name -> ashlar.meta.v1.VolumeVersion
+	13, // 33: ashlar.meta.v1.RestoreWork.base:type_name -> ashlar.meta.v1.VolumeVersion
+	37, // 34: ashlar.meta.v1.RestoreWork.base_backup:type_name -> ashlar.meta.v1.BackupRef
+	37, // 35: ashlar.meta.v1.VerifyWork.backup:type_name -> ashlar.meta.v1.BackupRef
+	2,  // 36: ashlar.meta.v1.FinishClaimRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
+	29, // 37: ashlar.meta.v1.FinishClaimRequest.result:type_name -> ashlar.meta.v1.WorkResult
+	30, // 38: ashlar.meta.v1.FinishClaimRequest.failure:type_name -> ashlar.meta.v1.WorkFailure
+	25, // 39: ashlar.meta.v1.WorkResult.slices:type_name -> ashlar.meta.v1.PlannedSlice
+	38, // 40: ashlar.meta.v1.WorkResult.backups:type_name -> ashlar.meta.v1.VolumeBackup
+	24, // 41: ashlar.meta.v1.WorkResult.documents:type_name -> ashlar.meta.v1.Document
+	39, // 42: ashlar.meta.v1.WorkResult.damage:type_name -> ashlar.meta.v1.BackupDamage
+	37, // 43: ashlar.meta.v1.WorkResult.lost:type_name -> ashlar.meta.v1.BackupRef
+	1,  // 44: ashlar.meta.v1.WorkFailure.kind:type_name -> ashlar.meta.v1.FailureKind
+	33, // 45: ashlar.meta.v1.ShowRoutesReply.copysets:type_name -> ashlar.meta.v1.CopysetRoute
+	35, // 46: ashlar.meta.v1.ShowRoutesReply.addresses:type_name -> ashlar.meta.v1.ShowRoutesReply.AddressesEntry
+	47, // [47:47] is the sub-list for method output_type
+	47, // [47:47] is the sub-list for method input_type
+	47, // [47:47] is the sub-list for extension type_name
+	47, // [47:47] is the sub-list for extension extendee
+	0,  // [0:47] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_work_proto_init() }
@@ -3046,7 +3063,7 @@ func file_api_meta_v1_work_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_work_proto_rawDesc), len(file_api_meta_v1_work_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   33,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
