@@ -11,6 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/linkquality"
+	"github.com/ashlar-storage/ashlar/storage/raftlog"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -95,6 +96,9 @@ func (o *Options) choose() *cluster.Plan {
 	}
 	if o.Uneven {
 		p.WithUneven(o.Seed)
+	}
+	if o.Steady { // a single spare is the log's reserve, so each new segment would take space that an accepted write may need
+		p.LogSpares = raftlog.DefaultOptions().Spares
 	}
 	if o.Salvage || o.Bug.salvage() {
 		p.WithSalvage()

@@ -142,7 +142,7 @@ func (p *Process) run() (err error) {
 	n := p.Node
 	id := byte(n.ID)
 	p.Log, err = raftlog.Open(p.fs, "log", raftlog.Options{
-		Identity: [16]byte{id}, SegmentSize: segmentSize, CacheBytes: n.Cluster.Plan.CacheBytes, Spares: 1,
+		Identity: [16]byte{id}, SegmentSize: segmentSize, CacheBytes: n.Cluster.Plan.CacheBytes, Spares: n.Cluster.Plan.LogSpares,
 	})
 	if err != nil {
 		return fmt.Errorf("log: %w", err)

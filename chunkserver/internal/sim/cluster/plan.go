@@ -70,6 +70,8 @@ type Plan struct {
 	Changes, DisturbChanges bool
 	// Sizes are those of the first chunkservers' disks, in bytes. The other disks are large.
 	Sizes []int64
+	// LogSpares is the number of spare segments that each raft log keeps on a full disk.
+	LogSpares int
 	// Moves: peers are replaced, if there is a chunkserver for that. Versions: replicas have versions of their own.
 	Moves, Versions bool
 	// Copies: a chunkserver's disk is copied and later restored, and chunkservers also start without a metaserver.
@@ -87,7 +89,7 @@ type Plan struct {
 // NewPlan returns the plan of a seed.
 func NewPlan(seed uint64) *Plan {
 	r := random(seed, planStream, 0)
-	p := &Plan{Nodes: 3, Copysets: 1 + r.IntN(2), Replicas: 3, Moves: true, ThinkMax: 60 * time.Millisecond}
+	p := &Plan{Nodes: 3, Copysets: 1 + r.IntN(2), Replicas: 3, Moves: true, ThinkMax: 60 * time.Millisecond, LogSpares: 1}
 	if r.IntN(3) == 0 {
 		p.Nodes = 4 + r.IntN(2)
 	}
