@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -59,6 +60,8 @@ type Daemon struct {
 	unready int
 	// tick is the interval of raft's clock in the running etcd.
 	tick time.Duration
+	// crashReport is the file for a crash of the running etcd, or nil.
+	crashReport *os.File
 	// failed is an error of an action that ends Run.
 	failed error
 
@@ -119,8 +122,12 @@ func (d *Daemon) Run(ctx context.Context) (err error) {
 	defer stopControl()
 	defer d.peers.close()
 	defer d.proxy.serve(d.serveCaller, d.serveRemoved)()
+	var others []*metav1.EtcdState
 	if len(d.saved.GetMembers()) > 1 {
-		d.peers.greet(ctx, nil, searchMax) // a member of a replaced cluster must not even start
+		others = d.peers.greet(ctx, nil, searchMax) // a member of a replaced cluster must not even start
+	}
+	if err := d.retireIfDamaged(others); err != nil {
+		return err
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -134,15 +141,19 @@ func (d *Daemon) Run(ctx context.Context) (err error) {
 	return errors.Join(err, d.stopEtcd()) // first, because a leader needs its peers to hand over
 }
 
-// ifDamaged adds the remedy for a damaged directory to an error of etcd, unless the disk is full: etcd then also fails
-// to open or repair an intact log. Its errors have their cause only as text.
+// ifDamaged counts an error of etcd as a crash and says what follows, unless the disk is full: etcd then also fails to
+// open or repair an intact log. Its errors have their cause only as text.
 func (d *Daemon) ifDamaged(err error) error {
-	var fs syscall.Statfs_t
-	full := syscall.Statfs(d.o.Dir, &fs) == nil && fs.Bavail*uint64(fs.Bsize) < logFileBytes
-	if full || strings.Contains(err.Error(), syscall.ENOSPC.Error()) || strings.Contains(err.Error(), syscall.EDQUOT.Error()) {
+	if d.diskFull() || strings.Contains(err.Error(), syscall.ENOSPC.Error()) || strings.Contains(err.Error(), syscall.EDQUOT.Error()) {
 		return fmt.Errorf("%w. The file system of %s is full: delete other files from it, or enlarge it. Keep that directory", err, d.o.Dir)
 	}
-	return fmt.Errorf("%w. If %s is damaged and the other members have a quorum, remove it: this machine then gets a new member", err, d.o.Dir)
+	d.recordCrash(err)
+	return fmt.Errorf("%w. %s may be damaged. If this repeats while the other members have a quorum, this machine gets a new member", err, d.o.Dir)
+}
+
+func (d *Daemon) diskFull() bool {
+	var fs syscall.Statfs_t
+	return syscall.Statfs(d.o.Dir, &fs) == nil && fs.Bavail*uint64(fs.Bsize) < logFileBytes
 }
 
 func (d *Daemon) loop(ctx context.Context) error {
@@ -253,6 +264,7 @@ func (d *Daemon) startEtcd() error {
 	if s.GetPhase() == etcdwire.Member && !HasData(d.o.Dir) { // etcd would join with the old id
 		return fmt.Errorf("the raft log in %s has been removed", d.dir.join(memberDir))
 	}
+	d.watchCrashes()
 	e, err := startEtcd(cfg, d.fatal)
 	switch {
 	case errors.Is(err, ErrFatal):

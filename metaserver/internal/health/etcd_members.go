@@ -59,6 +59,16 @@ func (p *problems) etcdMemberProblems(v *etcdmembers.View) {
 	}
 }
 
+// failingEtcdRemedy returns the remedy for a machine whose etcd daemon keeps failing.
+func failingEtcdRemedy(m *metav1.Machine) action.Remedy {
+	return action.Remedy{
+		action.Words("If etcd crashes, wait. After three crashes in a row, the daemon sets its member aside and gets a new one, " +
+			"as soon as the other members have a quorum."),
+		action.Format("Otherwise fix the cause, and check the system disk of %s (dmesg). The log of etcd is on that machine (journalctl -u ashlar).",
+			m.GetName()),
+	}
+}
+
 // etcdSpeedProblems raises the alarms about slow disks of etcd. Only the built-in members report their syncs. Of any other
 // etcd, only the duration of its writes is known.
 func (p *problems) etcdSpeedProblems() {

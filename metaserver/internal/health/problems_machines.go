@@ -65,6 +65,9 @@ func (p *problems) daemonFailing(m *metav1.Machine, d *metav1.MachineDaemon) {
 	if c, ok := p.Servers[layout.ChunkserverID(d.GetChunkserver())]; ok && !c.Up && !p.young {
 		p.advise(p.quorumRemedy(c.ID).Or(p.downRemedy(c)))
 	}
+	if d.GetRole() == clusterview.RoleEtcd {
+		p.advise(failingEtcdRemedy(m))
+	}
 }
 
 // daemonsMax bounds the daemons that the alarm of a machine lists.
