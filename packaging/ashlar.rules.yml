@@ -658,6 +658,14 @@ groups:
         annotations:
           summary: "A repository cannot be accessed"
           description: "Restore the workers' access to the bucket or directory, or correct its address or credentials (see ashlar repository update --help). Scheduled backups and standbys then resume by themselves. Run ashlar cluster status for the details."
+      - alert: AshlarWorkerStalled
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"worker-stalled\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: worker-stalled, severity: warning}
+        annotations:
+          summary: "A repository does not respond to some workers"
+          description: "If you have mounted it again and the alarm stays, restart those workers (systemctl restart ashlar), one machine at a time. Run ashlar cluster status for the details."
       - alert: AshlarBackupFailing
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"backup-failing\"}) > 0"
         for: 2m

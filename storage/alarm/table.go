@@ -485,6 +485,13 @@ var (
 		Text: "Workers cannot access repository {repository}: {cause}.",
 	}, action.Format("Restore the workers' access to the bucket or directory, or correct its address or credentials (see %s). Scheduled backups "+
 		"and standbys then resume by themselves.", action.RepositoryUpdateHelp.If(action.Otherwise)))
+	WorkerStalled = row(Kind{
+		ID: "worker-stalled", Severity: Warning, Title: "A repository does not respond to some workers",
+		Text: "The directory of repository {repository} hangs or is very slow on {machines}. Its jobs go to other workers, if it responds to any.",
+	},
+		action.Words("Check the mount on {machines}, the network and the file server. The workers resume by themselves when it responds."),
+		action.Words("If you have mounted it again and the alarm stays, restart those workers (systemctl restart ashlar), one machine at a time."),
+	)
 	BackupFailing = row(Kind{
 		ID: "backup-failing", Severity: Warning, Title: "Backups are failing",
 		Text: "Backups of {volumes} to repository {repository} are failing: {cause}. {last}.",

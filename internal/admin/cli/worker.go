@@ -19,6 +19,18 @@ type workerOut struct {
 	Version string   `json:"version"`
 	Up      bool     `json:"up"`
 	Jobs    []uint64 `json:"jobs"`
+	// Stalled has the repositories that do not respond to the worker.
+	Stalled []string `json:"stalled"`
+}
+
+func (o *workerOut) state() string {
+	switch {
+	case !o.Up:
+		return "down"
+	case len(o.Stalled) > 0:
+		return "stalled (" + format.List(o.Stalled) + ")"
+	}
+	return "up"
 }
 
 func workerCommand() *cobra.Command { return newGroup("worker", "Show backup workers", workerList()) }
@@ -31,23 +43,20 @@ func workerList() *cobra.Command {
 		}
 		out := []workerOut{}
 		for _, k := range r.GetWorkers() {
-			out = append(out, workerOut{k.GetName(), k.GetMachine(), k.GetAddress(), k.GetVersion(), k.GetUp(), orEmpty(k.GetJobs())})
+			out = append(out, workerOut{k.GetName(), k.GetMachine(), k.GetAddress(), k.GetVersion(), k.GetUp(), orEmpty(k.GetJobs()), orEmpty(k.GetStalled())})
 		}
 		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "NAME", "STATE", "MACHINE", "ADDRESS", "VERSION", "JOBS")
 			for _, o := range out {
-				state := "down"
-				if o.Up {
-					state = "up"
-				}
 				jobs := collect(o.Jobs, func(id uint64) string { return strconv.FormatUint(id, 10) })
-				writeRow(w, o.Name, state, format.OrDash(o.Machine), format.OrDash(o.Address), format.OrDash(o.Version), format.List(jobs))
+				writeRow(w, o.Name, o.state(), format.OrDash(o.Machine), format.OrDash(o.Address), format.OrDash(o.Version), format.List(jobs))
 			}
 		})
 	})
 	c.Long = c.Short + `.
 
 Workers transfer the data of backups, restores, exports and imports. See
-"ashlar backup jobs" for their jobs.`
+"ashlar backup jobs" for their jobs. A worker is stalled while the directory
+of the named repository has not responded to it for 30 s.`
 	return c
 }

@@ -73,10 +73,12 @@ func (d *directory) call(ctx context.Context, verb, name string, f func(context.
 	case d.slots <- struct{}{}:
 		go func() {
 			defer func() { <-d.slots }()
+			end := observeCall(ctx)
 			err := context.Cause(ctx)
 			for i := 0; i == 0 && err == nil || i < staleAttempts && errors.Is(err, unix.ESTALE); i++ {
 				err = f(ctx)
 			}
+			end()
 			done <- err
 		}()
 	case <-ctx.Done():

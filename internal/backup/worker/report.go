@@ -58,7 +58,7 @@ func (w *Worker) report(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callMax)
 	defer cancel()
 	held := w.claims.held()
-	q := &metav1.ReportWorkerRequest{Worker: w.identity(), Transfers: uint32(w.transfers())}
+	q := &metav1.ReportWorkerRequest{Worker: w.identity(), Transfers: uint32(w.transfers()), WaitingMs: w.calls.waitingMs()}
 	for _, c := range held {
 		p := &metav1.ClaimProgress{Claim: c.id, Done: uint64(c.progress.work.Done.Load()), Transferred: c.progress.transferred.Load()}
 		if trouble := c.progress.trouble.Load(); trouble != nil {

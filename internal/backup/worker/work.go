@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/backup/bucket"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 )
 
@@ -125,6 +126,7 @@ func (w *Worker) runStep(ctx context.Context, c *claim, a *metav1.Assignment) (*
 			return nil, ctx.Err()
 		}
 	}
+	ctx = bucket.WithCallObserver(ctx, func() func() { return w.calls.begin(a.GetAccess().GetUrl()) })
 	return w.step(ctx, a, &c.progress)
 }
 

@@ -51,6 +51,7 @@ type Worker struct {
 	node    metav1.NodeClient
 	step    stepFunc
 	claims  *claimSet
+	calls   callSet
 	metrics *metrics
 	// services run beside the claims until their context is done, and closers release what New has opened.
 	services []func(context.Context)

@@ -22,6 +22,7 @@ import (
 // their effects, so that an effect is not reported shortly before its cause.
 const (
 	noWorkerAfter    = time.Minute
+	stalledAfter     = 30 * time.Second
 	unreachableAfter = 2 * time.Minute
 	alarmAfter       = 5 * time.Minute
 	// assumedInterval is for a standby whose backups have no interval.
@@ -36,7 +37,7 @@ type Health struct {
 	NoWorker string
 	Workers  []*metav1.Worker
 	// All lists are sorted.
-	Unreachable, Failing, Overdue, Damaged, StandbyFailing, StandbyBehind []Problem
+	Unreachable, Stalled, Failing, Overdue, Damaged, StandbyFailing, StandbyBehind []Problem
 }
 
 // Problem is a problem of a repository, or of a group of volumes in it.
@@ -44,6 +45,8 @@ type Problem struct {
 	Repository string
 	// Volumes are current names. Backups are the ids of damaged backups, or that of the backup that a standby lacks, if any.
 	Volumes, Backups []string
+	// Machines are those whose workers are stalled. A worker without a machine has its own name.
+	Machines []string
 	// Cause may be empty for an overdue backup, and is empty for a standby that is behind.
 	Cause string
 	// Job is the unfinished job of an overdue or failing backup, or nil.
@@ -128,6 +131,10 @@ func (b *Backups) Health() (h Health) {
 		if cause, _ := b.o.Jobs.Repositories.Trouble(r.Name); o.held("unreachable "+r.Name, cause != "" && h.NoWorker == "", unreachableAfter) {
 			h.Unreachable = append(h.Unreachable, Problem{Repository: r.Name, Cause: cause})
 		}
+		machines := stalledMachines(workers, r.Name)
+		if o.held("stalled "+r.Name, len(machines) > 0, stalledAfter) && !h.explains(r.Name) {
+			h.Stalled = append(h.Stalled, Problem{Repository: r.Name, Machines: machines})
+		}
 	}
 	for _, c := range schedules {
 		o.schedule(&h, c)
@@ -144,6 +151,17 @@ func (b *Backups) Health() (h Health) {
 // so they are not reported while the work resumes.
 func (h *Health) explains(repository string) bool {
 	return h.NoWorker != "" || slices.ContainsFunc(h.Unreachable, func(p Problem) bool { return p.Repository == repository })
+}
+
+// stalledMachines returns Problem.Machines for a repository.
+func stalledMachines(workers []*metav1.Worker, repository string) (machines []string) {
+	for _, w := range workers {
+		if slices.Contains(w.GetStalled(), repository) {
+			machines = append(machines, cmp.Or(w.GetMachine(), w.GetName()))
+		}
+	}
+	slices.Sort(machines)
+	return slices.Compact(machines)
 }
 
 // needsWorker names what needs a worker, or returns "".

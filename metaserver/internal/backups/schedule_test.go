@@ -40,7 +40,7 @@ func (r *rig) observe(d time.Duration) Health {
 }
 
 func (h *Health) count() int {
-	return len(h.Unreachable) + len(h.Failing) + len(h.Overdue) + len(h.Damaged) + len(h.NoWorker)
+	return len(h.Unreachable) + len(h.Stalled) + len(h.Failing) + len(h.Overdue) + len(h.Damaged) + len(h.NoWorker)
 }
 
 func TestNothingPilesUp(t *testing.T) {

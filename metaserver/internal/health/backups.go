@@ -31,6 +31,9 @@ func (p *problems) backupProblems() {
 	for _, b := range h.Unreachable {
 		p.raise(alarm.RepositoryUnreachable, alarm.With{"repository": action.Name(b.Repository), "cause": sentence(b.Cause)})
 	}
+	for _, b := range h.Stalled {
+		p.raise(alarm.WorkerStalled, alarm.With{"repository": action.Name(b.Repository), "machines": format.Few(b.Machines, listMax)})
+	}
 	for _, b := range h.Failing[:min(len(h.Failing), backupAlarmsMax)] {
 		p.raise(alarm.BackupFailing, alarm.With{
 			"volumes": volumeList(b.Volumes), "repository": action.Name(b.Repository), "last": lastBackup(b), "cause": sentence(b.Cause),

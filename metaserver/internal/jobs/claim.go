@@ -30,6 +30,8 @@ type claim struct {
 	renewed, moved time.Time
 	progress       progress
 	trouble        string
+	// reassigned is that of the job or question when the claim was made.
+	reassigned int
 	// finishing counts the calls that are storing the result. The claim cannot be lost meanwhile.
 	finishing int
 }
@@ -132,7 +134,7 @@ func (e *Engine) assign(r *metav1.ClaimWorkRequest) (c *claim, a *metav1.Assignm
 	}
 	var in *repository
 	if q := e.nextQuestionLocked(w, r); q != nil {
-		c = &claim{Claim: Claim{Step: metav1.WorkStep_WORK_STEP_SINGLE}, question: q}
+		c = &claim{Claim: Claim{Step: metav1.WorkStep_WORK_STEP_SINGLE}, question: q, reassigned: q.reassigned}
 		in = q.in
 	} else {
 		c = e.nextStepLocked(w, r)
@@ -239,6 +241,8 @@ func (e *Engine) runnableLocked(s *state, w *worker) bool {
 		return false
 	case now.Before(s.retry.until) || now.Before(s.avoid[w.Name].until):
 		return false
+	case e.Workers.replaceableLocked(w, in, s.declined):
+		return false
 	}
 	return k.Steps == Single || e.blockerLocked(s) == 0
 }
@@ -251,7 +255,7 @@ func (e *Engine) stepOfLocked(s *state, r *metav1.ClaimWorkRequest) *claim {
 	for i := range s.parts {
 		p := &s.parts[i]
 		at := func(step metav1.WorkStep) *claim {
-			return &claim{Claim: Claim{Job: s.job, Part: i, Step: step}, state: s}
+			return &claim{Claim: Claim{Job: s.job, Part: i, Step: step}, state: s, reassigned: s.reassigned}
 		}
 		switch {
 		case p.claimed || p.ended():

@@ -106,10 +106,10 @@ func TestClaimsReturnAtOnce(t *testing.T) {
 		w.claim("w")
 		restarted := identity("w")
 		restarted.Run++
-		_, err := w.e.Workers.Report(&metav1.ReportWorkerRequest{Worker: restarted}, "")
+		_, err := w.e.Workers.Report(&metav1.ReportWorkerRequest{Worker: restarted}, machineOf("w"))
 		w.must(err)
 		w.claim("v")
-		_, err = w.e.Workers.Report(&metav1.ReportWorkerRequest{Worker: identity("v"), Stopping: true}, "")
+		_, err = w.e.Workers.Report(&metav1.ReportWorkerRequest{Worker: identity("v"), Stopping: true}, machineOf("v"))
 		w.must(err)
 		w.idle("v")
 		w.claim("u")

@@ -59,6 +59,9 @@ func (e *Engine) beginFinish(r *metav1.FinishClaimRequest) (*claim, *step) {
 	if f != nil || r.GetResult() == nil {
 		f = &metav1.WorkFailure{Kind: f.GetKind(), Full: f.GetFull(), Text: cmp.Or(names.Clean(f.GetText(), errorMax), "worker "+c.Worker+" gave no reason")}
 	}
+	if w, _ := e.stalledWorkerLocked(c); w != nil && f.GetKind() == metav1.FailureKind_FAILURE_KIND_TEMPORARY {
+		f.Text = w.describe() + ": " + f.GetText()
+	}
 	if c.question != nil {
 		e.finishQuestionLocked(c, r.GetResult(), f)
 		return nil, nil

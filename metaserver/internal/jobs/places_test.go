@@ -31,7 +31,7 @@ func (w *world) planned(repository, volume string, sizes ...uint64) (id uint64) 
 func (w *world) request(r *metav1.ClaimWorkRequest) *metav1.Assignment {
 	r.Worker = identity("w")
 	r.Held = w.held["w"]
-	a, err := w.e.ClaimWork(context.WithoutCancel(w.t.Context()), r, "")
+	a, err := w.e.ClaimWork(context.WithoutCancel(w.t.Context()), r, machineOf("w"))
 	w.must(err)
 	if a != nil {
 		w.held["w"] = append(w.held["w"], a.GetClaim())

@@ -46,6 +46,8 @@ type question struct {
 	tried    map[string]bool
 	last     *metav1.WorkFailure
 	failures int
+	// reassigned counts how often it was taken from a stalled worker.
+	reassigned int
 
 	// done is closed when result or err is set.
 	done     chan struct{}
@@ -189,7 +191,7 @@ func (e *Engine) nextQuestionLocked(w *worker, r *metav1.ClaimWorkRequest) *ques
 	for _, q := range e.mu.questions {
 		open := !q.answered && q.claim == nil
 		heldBack := q.call == "" && busy[q.in.Name]
-		if r.GetOthers() && open && !q.tried[w.Name] && !heldBack {
+		if r.GetOthers() && open && !q.tried[w.Name] && !heldBack && !e.Workers.replaceableLocked(w, q.in, q.tried) {
 			return q
 		}
 	}

@@ -146,7 +146,7 @@ func (e *Engine) hookFailedLocked(s *state, k *Kind, part int, err error) {
 	}
 }
 
-// expireClaimsLocked releases the claims that were not renewed, and gives up jobs whose workers retry in vain.
+// expireClaimsLocked releases the claims that were not renewed or are stalled, and gives up jobs whose workers retry in vain.
 func (e *Engine) expireClaimsLocked() {
 	now := e.o.Now()
 	for _, c := range e.mu.claims {
@@ -155,6 +155,8 @@ func (e *Engine) expireClaimsLocked() {
 			e.loseLocked(c, "has stopped reporting")
 		case c.state != nil && c.trouble != "" && now.Sub(c.moved) > c.state.patience(e.kinds[c.Job.Kind]):
 			c.state.giveUp(verdict{text: c.trouble, failure: metav1.FailureKind_FAILURE_KIND_TEMPORARY, part: c.Part}, e.kinds[c.Job.Kind].Patience)
+		default:
+			e.reassignStalledLocked(c)
 		}
 	}
 }

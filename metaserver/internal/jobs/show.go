@@ -112,6 +112,9 @@ func (e *Engine) messageLocked(s *state) *metav1.Job {
 	for _, c := range s.claims {
 		m.Workers = append(m.Workers, c.Worker)
 		m.Error = cmp.Or(c.trouble, m.GetError())
+		if w, in := e.stalledWorkerLocked(c); w != nil {
+			m.Error = w.stallText(in)
+		}
 	}
 	slices.Sort(m.GetWorkers())
 	m.Workers = slices.Compact(m.GetWorkers())

@@ -63,6 +63,8 @@ type state struct {
 	avoid map[string]backoff
 	// declined has the workers that did not find the repository.
 	declined map[string]bool
+	// reassigned counts how often steps were taken from stalled workers. Steps that ran at the same time count once.
+	reassigned int
 	// waiting is the reason from Wait. failures counts the failures since the last progress; the first was at failing, and
 	// the last had the text lastError.
 	waiting   string

@@ -53,6 +53,8 @@ type worker struct {
 	runs      []uint64
 	stopped   *uint64
 	transfers uint32
+	// overdue has the age of the oldest call of each directory in which one is overdue, by URL.
+	overdue map[string]time.Duration
 }
 
 func (w *worker) stoppedRun(run uint64) bool { return w.stopped != nil && *w.stopped == run }
@@ -108,6 +110,7 @@ func (ws *Workers) heardLocked(id *metav1.WorkerIdentity, machine string) (*work
 	}
 	if !slices.Contains(w.runs, id.GetRun()) {
 		w.runs = append(w.runs[max(len(w.runs)+1-runsMax, 0):], id.GetRun())
+		w.overdue = nil
 		e.o.Log.Info("worker is up", zap.String("worker", name))
 		for _, c := range e.mu.claims {
 			if c.Worker == name {
@@ -134,6 +137,7 @@ func (ws *Workers) Report(r *metav1.ReportWorkerRequest, machine string) (lost [
 		return nil, err
 	}
 	w.transfers = r.GetTransfers()
+	w.noteWaits(r)
 	if r.GetStopping() && !w.stoppedRun(r.GetWorker().GetRun()) {
 		run := r.GetWorker().GetRun()
 		w.stopped = &run
@@ -216,6 +220,7 @@ func (ws *Workers) List() []*metav1.Worker {
 		slices.Sort(jobs[w.Name])
 		out = append(out, &metav1.Worker{
 			Name: w.Name, Machine: w.Machine, Address: w.Address, Version: w.Version, Up: ws.upLocked(w), Jobs: slices.Compact(jobs[w.Name]),
+			Stalled: ws.stalledLocked(w),
 		})
 	}
 	return out

@@ -201,6 +201,8 @@ func identity(name string) *metav1.WorkerIdentity {
 	return &metav1.WorkerIdentity{Name: name, Run: 1, Address: name + ":1", Level: uint32(level.Newest)}
 }
 
+func machineOf(worker string) string { return "m-" + worker }
+
 // report renews all claims of a worker, and returns those that are lost.
 func (w *world) report(name string, progress ...*metav1.ClaimProgress) []uint64 {
 	for _, id := range w.held[name] {
@@ -208,7 +210,7 @@ func (w *world) report(name string, progress ...*metav1.ClaimProgress) []uint64 
 			progress = append(progress, &metav1.ClaimProgress{Claim: id})
 		}
 	}
-	lost, err := w.e.Workers.Report(&metav1.ReportWorkerRequest{Worker: identity(name), Claims: progress}, "")
+	lost, err := w.e.Workers.Report(&metav1.ReportWorkerRequest{Worker: identity(name), Claims: progress}, machineOf(name))
 	w.must(err)
 	return lost
 }
@@ -219,7 +221,7 @@ func (w *world) try(name string, wait time.Duration) *metav1.Assignment {
 	ctx, cancel := context.WithTimeout(w.t.Context(), wait)
 	defer cancel()
 	for ctx.Err() == nil {
-		a, err := w.e.ClaimWork(ctx, &metav1.ClaimWorkRequest{Worker: identity(name), Slices: true, Others: true, Held: w.held[name]}, "")
+		a, err := w.e.ClaimWork(ctx, &metav1.ClaimWorkRequest{Worker: identity(name), Slices: true, Others: true, Held: w.held[name]}, machineOf(name))
 		if !errors.Is(err, context.DeadlineExceeded) {
 			w.must(err)
 		}
