@@ -33,6 +33,14 @@ func (z *Sanitize) Total() int64 { return int64(max(z.Passes, 1)) * z.Size }
 // Runs reports whether a SANITIZE is in progress.
 func (z *Sanitize) Runs() bool { return z != nil && !z.Failed }
 
+// Order returns the operation of z without its progress and its claim, or nil if z is nil.
+func (z *Sanitize) Order() *Sanitize {
+	if z == nil {
+		return nil
+	}
+	return &Sanitize{ID: z.ID, Passes: z.Passes, Pattern: z.Pattern, Invert: z.Invert, Size: z.Size}
+}
+
 // sanitize is SANITIZE (SBC-4 5.34), and the reports of gateways about one.
 func (s *State) sanitize(r *Request) Status {
 	z := s.Sanitize

@@ -1,7 +1,6 @@
 package scenario
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"testing"
@@ -31,16 +30,15 @@ func (n clusterNode) fence(other clusterNode) {
 	}
 }
 
-// overwrite sends SANITIZE with OVERWRITE, and waits for its end.
-func (n clusterNode) overwrite(pattern byte) {
-	n.t.Helper()
-	must(n.t, again(n.t, func(ctx context.Context) error {
+// sanitize sends SANITIZE with OVERWRITE, and waits for its end.
+func (n clusterNode) sanitize(pattern byte) error {
+	return again(n.t, func(ctx context.Context) error {
 		c := &initiator.Command{Out: []byte{1, 0, 0, 1, pattern}} // one pass, and a pattern of one byte
 		copy(c.CDB[:], []byte{0x48, 1})
 		binary.BigEndian.PutUint16(c.CDB[7:], uint16(len(c.Out)))
 		_, err := n.Do(ctx, c)
 		return err
-	}))
+	})
 }
 
 // TestRestoreTwiceKeepsHostOut: the metadata is from before the first reservation, and is restored again before the
@@ -72,21 +70,13 @@ func TestRestoreTwiceKeepsHostOut(t *testing.T) {
 // before its end, or it overwrites what the host writes next.
 func TestSanitizeAfterRestore(t *testing.T) {
 	scenario(t, func(t *testing.T) {
-		const lastBlock = 16*mib/512 - 1
 		r := reservationRack(t)
 		host, _ := r.backUpWithHosts()
-		host.overwrite(1)
+		must(t, host.sanitize(1))
 		r.loseMetadata("before")
 		r.awaitBack("disk")
 
-		host.overwrite(2)
-		written := bytes.Repeat([]byte{3}, 512)
-		must(t, again(t, func(ctx context.Context) error { return host.Write(ctx, lastBlock, 512, written) }))
-		time.Sleep(10 * time.Second)
-		read := make([]byte, 512)
-		must(t, again(t, func(ctx context.Context) error { return host.Read(ctx, lastBlock, 512, read) }))
-		if !bytes.Equal(read, written) {
-			t.Errorf("a block that was written after the SANITIZE has %d, not %d", read[0], written[0])
-		}
+		must(t, host.sanitize(2))
+		host.keepsLastBlock(func() {})
 	})
 }

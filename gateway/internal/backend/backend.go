@@ -76,6 +76,9 @@ var (
 	// ErrSanitizing: the volume is being sanitized. NOT READY, SANITIZE IN PROGRESS (02/04/1B).
 	ErrSanitizing = errors.New("scsi: volume is being sanitized")
 
+	// ErrSanitizeInterrupted: the SANITIZE may be incomplete. MEDIUM ERROR, SANITIZE COMMAND FAILED (03/31/03).
+	ErrSanitizeInterrupted = errors.New("scsi: a metadata restore has interrupted the SANITIZE")
+
 	// ErrSnapshots: a SANITIZE would leave old data in snapshots. ILLEGAL REQUEST, COMMAND SEQUENCE ERROR (05/2C/00).
 	ErrSnapshots = errors.New("scsi: volume has snapshots")
 

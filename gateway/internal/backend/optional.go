@@ -43,9 +43,10 @@ type Sanitizer interface {
 	// Sanitizing returns the state of the volume. Every command calls it, so it must not block.
 	Sanitizing() sanitize.Status
 
-	// Sanitize starts the operation o on the size bytes of the volume. done is closed when it has ended. ErrSanitizing
-	// means that an earlier operation is still running. ctx is the command's, and limits only the preparation.
-	Sanitize(ctx context.Context, by reservation.Nexus, o sanitize.Order, size int64) (done <-chan struct{}, err error)
+	// Sanitize starts the operation o on the size bytes of the volume. done is closed when it has ended, and first
+	// yields ErrSanitizeInterrupted if Sanitizing cannot tell how. ErrSanitizing means that an earlier operation is still
+	// running. ctx is the command's, and limits only the preparation.
+	Sanitize(ctx context.Context, by reservation.Nexus, o sanitize.Order, size int64) (done <-chan error, err error)
 
 	// ExitSanitize makes the volume usable again after Sanitizing reported a failure.
 	ExitSanitize(ctx context.Context, by reservation.Nexus) error

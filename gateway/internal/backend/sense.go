@@ -13,6 +13,7 @@ var codes = []struct {
 	code sense.Code
 }{
 	{ErrSanitizing, sense.SanitizeInProgress},
+	{ErrSanitizeInterrupted, sense.SanitizeFailed},
 	{ErrRollback, sense.BecomingReady},
 	{ErrSnapshots, sense.CommandSequenceError},
 	{ErrStaleEpoch, sense.CommandsClearedByServer},

@@ -496,7 +496,7 @@ type sanitizable struct {
 
 func (s *sanitizable) Sanitizing() sanitize.Status { return s.status }
 
-func (*sanitizable) Sanitize(context.Context, reservation.Nexus, sanitize.Order, int64) (<-chan struct{}, error) {
+func (*sanitizable) Sanitize(context.Context, reservation.Nexus, sanitize.Order, int64) (<-chan error, error) {
 	return nil, backend.ErrSanitizing
 }
 

@@ -49,9 +49,12 @@ func (a *attachment) sanitize(ctx context.Context, c *Command, o sanitize.Order)
 		return
 	}
 	select {
-	case <-done:
+	case err = <-done:
 	case <-ctx.Done():
-		c.failBackend(ctx, ctx.Err(), true)
+		err = ctx.Err()
+	}
+	if err != nil {
+		c.failBackend(ctx, err, true)
 		return
 	}
 	if a.sanitizer.Sanitizing().State == sanitize.Failed {

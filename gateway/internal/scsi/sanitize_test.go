@@ -18,7 +18,7 @@ type erasable struct {
 	status sanitize.Status
 	orders []sanitize.Order
 	size   int64
-	done   chan struct{}
+	done   chan error
 	exits  int
 }
 
@@ -28,7 +28,7 @@ func (e *erasable) ExitSanitize(context.Context, reservation.Nexus) error {
 	return nil
 }
 
-func (e *erasable) Sanitize(_ context.Context, _ reservation.Nexus, o sanitize.Order, size int64) (<-chan struct{}, error) {
+func (e *erasable) Sanitize(_ context.Context, _ reservation.Nexus, o sanitize.Order, size int64) (<-chan error, error) {
 	if e.status.State == sanitize.Running {
 		return nil, backend.ErrSanitizing
 	}
@@ -39,7 +39,7 @@ func (e *erasable) Sanitize(_ context.Context, _ reservation.Nexus, o sanitize.O
 
 func erasableRig(t *testing.T) (*rig, *erasable) {
 	r := disk512(t)
-	e := &erasable{memory: r.mem, done: make(chan struct{})}
+	e := &erasable{memory: r.mem, done: make(chan error)}
 	close(e.done)
 	if err := r.luns.Update(Mapping{Unit: r.unit, Backend: e}); err != nil {
 		t.Fatal(err)
@@ -158,7 +158,7 @@ func TestSanitizeFails(t *testing.T) {
 // TestSanitizeAborted: an aborted command ends without a status, and does not stop the operation.
 func TestSanitizeAborted(t *testing.T) {
 	r, e := erasableRig(t)
-	e.done = make(chan struct{})
+	e.done = make(chan error)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
 	c := &Command{CDB: fromHex(t, "48 02 0000000000 0000 00")}

@@ -740,7 +740,7 @@ func (e *erased) Sanitizing() sanitize.Status {
 
 func (*erased) ExitSanitize(context.Context, reservation.Nexus) error { return nil }
 
-func (*erased) Sanitize(context.Context, reservation.Nexus, sanitize.Order, int64) (<-chan struct{}, error) {
+func (*erased) Sanitize(context.Context, reservation.Nexus, sanitize.Order, int64) (<-chan error, error) {
 	return nil, backend.ErrSanitizing
 }
 

@@ -52,8 +52,8 @@ type sanitizeState struct {
 		now     *reservation.Sanitize
 		// renewed is when the claim was last seen to be renewed.
 		renewed time.Time
-		// ended is open only while the SANITIZE in now is running.
-		ended chan struct{}
+		// ended is open only while the SANITIZE in now is running. It has room for the error of backend.Sanitizer.
+		ended chan error
 		// here is set while this process is starting, claiming or running the SANITIZE.
 		here bool
 	}
@@ -99,7 +99,7 @@ func (s *sanitizer) of(id layout.VolumeID) *sanitizeState {
 	if e == nil {
 		e = &sanitizeState{volume: id}
 		e.status.Store(&sanitize.Status{})
-		e.mu.ended = make(chan struct{})
+		e.mu.ended = make(chan error)
 		close(e.mu.ended)
 		s.all[id] = e
 	}
@@ -143,14 +143,18 @@ func (e *sanitizeState) apply(state *reservation.State) {
 	if now != nil && !same {
 		e.mu.renewed = time.Now()
 	}
+	restored := state.RestoredSince(e.mu.version)
 	e.mu.version = state.Version
 	e.mu.now = now
 	e.status.Store(statusOf(now)) // before ended is closed: the next command must see the new status
 	if old.Runs() && !(now.Runs() && now.ID == old.ID) {
+		if restored { // the record may be missing because the metadata is older than it
+			e.mu.ended <- backend.ErrSanitizeInterrupted
+		}
 		close(e.mu.ended)
 	}
 	if now.Runs() && !(old.Runs() && now.ID == old.ID) {
-		e.mu.ended = make(chan struct{})
+		e.mu.ended = make(chan error, 1)
 	}
 }
 
@@ -197,7 +201,7 @@ func (b *volumeBackend) ExitSanitize(ctx context.Context, by reservation.Nexus) 
 }
 
 // Sanitize implements backend.Sanitizer. The initiator must pass a liveness check before the operation starts.
-func (b *volumeBackend) Sanitize(ctx context.Context, by reservation.Nexus, o sanitize.Order, size int64) (<-chan struct{}, error) {
+func (b *volumeBackend) Sanitize(ctx context.Context, by reservation.Nexus, o sanitize.Order, size int64) (<-chan error, error) {
 	h, err := b.open()
 	if err != nil {
 		return nil, err

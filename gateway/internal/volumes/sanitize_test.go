@@ -127,7 +127,7 @@ func (f *fakeStore) hold(keep func(*chunkclient.Call) bool) {
 }
 
 // begin starts an overwrite of size bytes.
-func begin(t *testing.T, m *volumeBackend, passes int, size int64) <-chan struct{} {
+func begin(t *testing.T, m *volumeBackend, passes int, size int64) <-chan error {
 	t.Helper()
 	done, err := m.Sanitize(t.Context(), sanitizeNexus, sanitize.Order{Passes: passes, Block: make([]byte, 512), Exit: true}, size)
 	must(t, err)
@@ -136,11 +136,14 @@ func begin(t *testing.T, m *volumeBackend, passes int, size int64) <-chan struct
 
 var sanitizeNexus = reservation.Nexus{Initiator: "iqn.a", Port: 1}
 
-// awaitDone waits for the end of a SANITIZE.
-func awaitDone(t *testing.T, done <-chan struct{}) {
+// awaitDone waits for the successful end of a SANITIZE or a fence.
+func awaitDone[T any](t *testing.T, done <-chan T) {
 	t.Helper()
 	select {
-	case <-done:
+	case result := <-done:
+		if err, failed := any(result).(error); failed {
+			t.Fatal(err)
+		}
 	case <-time.After(10 * time.Second):
 		t.Fatal("does not end")
 	}

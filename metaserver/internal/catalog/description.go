@@ -7,6 +7,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
 const (
@@ -31,6 +32,8 @@ type Description struct {
 	// Reserved means that hosts had registered with the volume. The reservations are not described.
 	Reserved bool           `json:"reserved,omitempty"`
 	LUNs     []DescribedLUN `json:"luns,omitempty"`
+	// Sanitize is the SANITIZE that was running or had failed, without its progress.
+	Sanitize *reservation.Sanitize `json:"sanitize,omitempty"`
 	// LastSalvage is the number of the cluster's last salvage when the description was stored.
 	LastSalvage uint64 `json:"last_salvage,omitempty"`
 }
@@ -53,7 +56,7 @@ func (cat *Catalog) describe(v *VolumeRecord) []*Description {
 	plain.Clone.Work.Done = 0
 	own := &Description{
 		Format: descriptionFormat, Volume: &plain, InTrash: v.Trash != nil, Reserved: cat.Reservations.registered(v.ID),
-		LUNs: describeLUNs(v.ID, cat.Targets.mapping(v.ID)),
+		LUNs: describeLUNs(v.ID, cat.Targets.mapping(v.ID)), Sanitize: cat.Reservations.sanitizeOf(v.ID).Order(),
 	}
 	if !v.Move.Running() {
 		return []*Description{own}
@@ -108,6 +111,16 @@ func newestDescription(states snapshots.CopysetStates) *Description {
 		return nil
 	}
 	if d.Volume.layoutMap().Validate() != nil {
+		return nil
+	}
+	return d
+}
+
+// currentDescription returns the newest description of a volume's copy, or nil if there is none with at least the access
+// generation of its record.
+func currentDescription(v *VolumeRecord, inv snapshots.Inventory) *Description {
+	d := newestDescription(inv[v.CopyID()])
+	if d == nil || d.Volume.Access < v.Access {
 		return nil
 	}
 	return d

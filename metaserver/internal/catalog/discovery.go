@@ -198,7 +198,7 @@ func (d *Discovery) take(ctx context.Context, found *Description, wasRecorded bo
 		if old == nil && !wasRecorded {
 			v := d.newRecord(found)
 			v.Restore.Unmapped = true
-			d.add(x, v)
+			d.add(x, v, found)
 			return nil
 		}
 		if old == nil || old.Deleting || !outgrown(old, found) {
@@ -223,9 +223,9 @@ func (d *Discovery) take(ctx context.Context, found *Description, wasRecorded bo
 }
 
 // add adds a result of newRecord to x. A gateway that was cut off may still know the volume's former reservations.
-func (d *Discovery) add(x *metastore.Tx, v *VolumeRecord) {
+func (d *Discovery) add(x *metastore.Tx, v *VolumeRecord, found *Description) {
 	d.cat.Volumes.put(x, v)
-	d.cat.Reservations.raiseVersion(x, v, d.cat.o.RestoredBelow)
+	d.cat.Reservations.restore(x, v, d.cat.o.RestoredBelow, found)
 }
 
 // reconcileAgain returns a record whose hosts wait for another reconciliation.

@@ -82,7 +82,7 @@ func (d *Discovery) Supplement(ctx context.Context, b *Backup) (taken int, err e
 			switch old := d.cat.Volumes.any(v.ID); {
 			case old == nil:
 				added = true
-				d.add(x, d.newRecord(found))
+				d.add(x, d.newRecord(found), found)
 			case !old.Deleting && v.CopyID() > old.CopyID():
 				next := d.reconcileAgain(old)
 				next.moveTo(v)

@@ -41,7 +41,8 @@ func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error
 					x.Apply(func() { cat.revoker.forget(v.ID) })
 					continue
 				}
-				cat.recoverVolume(x, cat.Reconciler.begin(v, above, safe[v.ID], failbacks[v.ID]), above, reasons[v.ID])
+				begun := cat.Reconciler.begin(v, above, safe[v.ID], failbacks[v.ID])
+				cat.recoverVolume(x, begun, above, reasons[v.ID], currentDescription(v, inv))
 			}
 			return nil
 		})
@@ -52,7 +53,7 @@ func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error
 	return nil
 }
 
-func (cat *Catalog) recoverVolume(x *metastore.Tx, old *VolumeRecord, above uint64, reason ConfirmReason) {
+func (cat *Catalog) recoverVolume(x *metastore.Tx, old *VolumeRecord, above uint64, reason ConfirmReason, described *Description) {
 	next := old.raised()
 	next.Access = max(next.Access, layout.AccessGeneration(above))
 	if old.Deleting {
@@ -64,6 +65,6 @@ func (cat *Catalog) recoverVolume(x *metastore.Tx, old *VolumeRecord, above uint
 	}
 	cat.Volumes.put(x, next)
 	if !next.Deleting {
-		cat.Reservations.raiseVersion(x, next, above)
+		cat.Reservations.restore(x, next, above, described)
 	}
 }

@@ -92,12 +92,18 @@ func (rs *Reservations) put(x *metastore.Tx, rec *reservationRecord) {
 	})
 }
 
-// raiseVersion adds a version of at least above to x, after a restore. A volume without a record gets one, because gateways may
-// know reservations, a reset or a SANITIZE from after the backup, and ignore lower versions.
-func (rs *Reservations) raiseVersion(x *metastore.Tx, v *VolumeRecord, above uint64) {
-	state := *rs.of(v).State
-	state.Version = max(state.Version+1, above)
-	rs.put(x, rs.mu.records[v.ID].with(v.ID, &state))
+// restore adds a volume's state after a metadata restore to x, with a version of at least above. A volume without a record gets
+// one, because gateways may know reservations, a reset or a SANITIZE from after the backup, and ignore lower versions.
+//
+// described is nil or at least as new as the volume's access generation in the backup. The start of a SANITIZE raises that
+// generation, so a description without one proves that the SANITIZE in the backup has ended.
+func (rs *Reservations) restore(x *metastore.Tx, v *VolumeRecord, above uint64, described *Description) {
+	state := rs.of(v).State
+	sanitize := state.Sanitize
+	if described != nil {
+		sanitize = described.Sanitize
+	}
+	rs.put(x, rs.mu.records[v.ID].with(v.ID, state.Restored(above, sanitize)))
 }
 
 // forget adds the removal of a deleted volume's record to x.
@@ -119,8 +125,15 @@ func (rs *Reservations) end(x *metastore.Tx, volume layout.VolumeID, initiators 
 
 // sanitizes reports whether a SANITIZE of a volume is in progress. The caller holds the turn or the lock.
 func (rs *Reservations) sanitizes(volume layout.VolumeID) bool {
-	rec := rs.mu.records[volume]
-	return rec != nil && rec.State.Sanitize.Runs()
+	return rs.sanitizeOf(volume).Runs()
+}
+
+// sanitizeOf returns the running or failed SANITIZE of a volume, or nil. The caller holds the turn or the lock.
+func (rs *Reservations) sanitizeOf(volume layout.VolumeID) *reservation.Sanitize {
+	if rec := rs.mu.records[volume]; rec != nil {
+		return rec.State.Sanitize
+	}
+	return nil
 }
 
 // registered reports whether a host is registered with a volume or has reserved it. The caller holds the turn or the
