@@ -238,6 +238,7 @@ func (t *term) volumeWork(ctx context.Context) error {
 	g.Go(func() error { return t.catalog.Discovery.Run(ctx) })
 	g.Go(func() error { return t.catalog.Describer.Run(ctx) })
 	g.Go(func() error { return t.salvager().Run(ctx) })
+	g.Go(func() error { return t.endLostReservations(ctx) })
 	return g.Wait()
 }
 

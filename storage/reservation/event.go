@@ -105,7 +105,7 @@ func (e *Event) knows(n Nexus) bool {
 	return n.Port == e.Except
 }
 
-// resets reports whether e is a reset that applies to a target port.
+// resets reports whether e is a reset that applies to a target port. Port 0 stands for any.
 func (e *Event) resets(port uint16) bool {
-	return e.Attention == UnitWasReset && e.Everybody && e.Except != port
+	return e.Attention == UnitWasReset && e.Everybody && (port == 0 || e.Except != port)
 }

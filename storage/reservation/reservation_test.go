@@ -486,6 +486,16 @@ func TestEventsAreBounded(t *testing.T) {
 	}
 }
 
+// TestResetWithoutNexus: the metaserver's own reset ends a RESERVE, and is reported to every port, also the holder's.
+func TestResetWithoutNexus(t *testing.T) {
+	s := steps(t, &State{}, Request{Nexus: nexusA, Action: LegacyReserve}, Request{Action: UnitReset, Since: 1})
+	var told Attention
+	s.Told(nexusA, 1, func(a Attention, _ bool) { told = a })
+	if s.Legacy != nil || told != UnitWasReset || s.ResetSince(1, nexusA.Port) != 2 || s.ResetSince(1, 0) != 2 {
+		t.Errorf("attention %d, %+v", told, s)
+	}
+}
+
 // TestResetSince: a reset is reported to the nexuses of other target ports, and aborts their commands where it is known to have
 // arrived in time.
 func TestResetSince(t *testing.T) {

@@ -53,6 +53,8 @@ type Reservations struct {
 		*sync.RWMutex // the Writer's
 		// records has an entry for each volume that ever had reservations, or is older than a metadata restore.
 		records map[layout.VolumeID]*reservationRecord
+		// legacy has the volumes whose record has an SPC-2 reservation.
+		legacy map[layout.VolumeID]bool
 	}
 }
 
@@ -60,6 +62,7 @@ func newReservations(cat *Catalog) *Reservations {
 	rs := &Reservations{cat: cat}
 	rs.mu.RWMutex = &cat.w.RWMutex
 	rs.mu.records = map[layout.VolumeID]*reservationRecord{}
+	rs.mu.legacy = map[layout.VolumeID]bool{}
 	return rs
 }
 
@@ -68,9 +71,19 @@ func newReservations(cat *Catalog) *Reservations {
 func (rs *Reservations) load(ctx context.Context) error {
 	rs.cat.revoker.reserveAll()
 	return metastore.LoadAll(ctx, rs.cat.o.Store, reservationTable, func(_ string, v *reservationRecord) error {
-		rs.mu.records[v.Volume] = v
+		rs.set(v)
 		return nil
 	})
+}
+
+// set keeps a stored record in memory. The caller holds the lock.
+func (rs *Reservations) set(rec *reservationRecord) {
+	rs.mu.records[rec.Volume] = rec
+	if rec.State.Legacy != nil {
+		rs.mu.legacy[rec.Volume] = true
+	} else {
+		delete(rs.mu.legacy, rec.Volume)
+	}
 }
 
 // of returns the reservations of a volume. The caller holds the turn or the lock.
@@ -86,9 +99,19 @@ func (rs *Reservations) of(v *VolumeRecord) ReservationState {
 func (rs *Reservations) put(x *metastore.Tx, rec *reservationRecord) {
 	x.Put(reservationTable, key(uint64(rec.Volume)), rec)
 	x.Apply(func() {
-		rs.mu.records[rec.Volume] = rec
+		rs.set(rec)
 		rs.cat.changes.volumes[rec.Volume] = true
 		rs.cat.Describer.changed(rec.Volume)
+	})
+}
+
+// putFenced adds a state that no host has requested to x, with the next access generation. Hosts wait for that in Await.
+func (rs *Reservations) putFenced(x *metastore.Tx, v *VolumeRecord, next *reservation.State) {
+	rs.put(x, rs.mu.records[v.ID].with(v.ID, next))
+	rs.cat.Volumes.put(x, v.raised())
+	x.Apply(func() {
+		rs.cat.revoker.reserve(v.ID)
+		rs.cat.revoker.wake()
 	})
 }
 
@@ -110,7 +133,10 @@ func (rs *Reservations) restore(x *metastore.Tx, v *VolumeRecord, above uint64, 
 func (rs *Reservations) forget(x *metastore.Tx, volume layout.VolumeID) {
 	if rs.mu.records[volume] != nil {
 		x.Delete(reservationTable, key(uint64(volume)))
-		x.Apply(func() { delete(rs.mu.records, volume) })
+		x.Apply(func() {
+			delete(rs.mu.records, volume)
+			delete(rs.mu.legacy, volume)
+		})
 	}
 }
 

@@ -63,12 +63,7 @@ func (rs *Reservations) Clear(ctx context.Context, name string, expected []strin
 			}
 		}
 		if next := before.State.Cleared(); next != before.State {
-			rs.put(x, rs.mu.records[v.ID].with(v.ID, next))
-			rs.cat.Volumes.put(x, v.raised())
-			x.Apply(func() {
-				rs.cat.revoker.reserve(v.ID)
-				rs.cat.revoker.wake()
-			})
+			rs.putFenced(x, v, next)
 		}
 		return nil
 	})
