@@ -272,9 +272,13 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	p.rpc.Observe(p.pace)
 	services := p.net.Streams()
 	services[stream.Chunk] = p.rpc.Service()
-	p.streams = stream.NewServer(lis, stream.Config{
+	streams := stream.Config{
 		Cluster: cluster, Self: id, Services: services, Identity: s.opts.Identity, Suspect: p.net.TestLinks, Logger: s.log,
-	})
+	}
+	if !s.opts.NoRelay {
+		streams.Peer = p.net.Peer
+	}
+	p.streams = stream.NewServer(lis, streams)
 	p.grpc = newGRPCServer(s.opts.Identity)
 	raftv1.RegisterRaftServer(p.grpc, p.net.Service())
 	chunkv1.RegisterVersionsServer(p.grpc, newVersionService(p))

@@ -37,6 +37,7 @@ func (r *reports) links() *metav1.Links {
 	for id, b := range r.router.Broken() {
 		out.Broken = append(out.Broken, &metav1.BrokenLink{
 			Chunkserver: uint64(id), ForMs: uint64(b.For.Milliseconds()), Cause: strings.ToValidUTF8(b.Cause, "\uFFFD"),
+			Relayed: b.Relayed,
 		})
 	}
 	return out

@@ -203,6 +203,10 @@ func (a *Attempt) Wait(ctx context.Context, stop <-chan struct{}) (resp chunkwir
 		n.timeout.Add(1)
 		a.open = true
 		a.avoid(fmt.Errorf("chunkserver %d did not answer within %v", a.cs, a.router.opts.Attempt))
+	case errors.Is(c.Err, errRerouted): // the chunkserver is probably still the leader
+		n.link.Add(1)
+		a.open = true
+		a.err = c.Err
 	default:
 		n.link.Add(1)
 		a.open = true

@@ -91,10 +91,7 @@ func TestDataIsCopied(t *testing.T) {
 	address, _ := serve(t, e, "127.0.0.1:0")
 	r := NewRouter(Options{})
 	defer r.Close()
-	l, err := r.opts.Dial(address)
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := r.dial(1, address, false)
 	defer l.Close()
 	var wg sync.WaitGroup
 	for w := range byte(callers) {

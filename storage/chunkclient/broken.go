@@ -5,8 +5,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/stream"
 )
 
-// Broken returns the unreachable members of the directory's copysets. It connects to every member that has no link yet,
-// so that a fault is detected before a request needs the link.
+// Broken returns the members of the directory's copysets that cannot be reached directly. Break.Relayed is set for those
+// that are reached through a relay. It connects to every member that has no link yet, so that a fault is detected before
+// a request needs the link.
 //
 // The result includes a member until its stream is established, except in the call that creates the link. The metaserver
 // therefore takes two results in a row that lack a member as proof that it was reached.
@@ -30,8 +31,9 @@ func (r *Router) Broken() map[layout.ChunkserverID]stream.Break {
 			if address != "" {
 				_, _ = r.connect(cs, address) // the next call checks the link
 			}
-		} else if s, ok := l.Link.(*pair); ok {
-			if b := s.small.contact.Broken(); b != nil {
+		} else if s, ok := l.Link.(*routes); ok {
+			if b := s.direct.broken(); b != nil {
+				b.Relayed = s.relayed.Load() != nil
 				out[cs] = *b
 			}
 		}

@@ -7,6 +7,7 @@
 //
 // Each link has a congestion window that is sized by the measured delay. Requests that do not fit wait in a queue, where
 // volumes take turns by weight and small requests pass large ones. Small and large requests have separate streams.
+// While those are broken or impaired, the link uses streams through another chunkserver instead (route.go).
 //
 // The goroutine that starts a request encodes it into the pending batch, using package chunkwire. Responses are parsed
 // in place in the stream's buffer. If no other request is in flight, the caller writes the batch itself. Otherwise the

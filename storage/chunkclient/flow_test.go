@@ -145,7 +145,7 @@ func TestSmallHasItsOwnStream(t *testing.T) {
 	if _, err := r.Do(ctx, &write, nil); err != nil {
 		t.Fatal(err)
 	}
-	testenv.Eventually(t, "the second stream is up", func() bool { return r.mu.links[1].Link.(*pair).large.conn.Load() != nil })
+	testenv.Eventually(t, "the second stream is up", func() bool { return r.mu.links[1].Link.(*routes).direct.large.Load().conn.Load() != nil })
 	var a Attempt
 	write.Seq = 1
 	r.Begin(&a, &write, nil)

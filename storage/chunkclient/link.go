@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
+	"github.com/ashlar-storage/ashlar/storage/linkquality"
 	"github.com/ashlar-storage/ashlar/storage/stream"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -18,6 +19,9 @@ var ErrClosed = errors.New("chunkclient: the link is closed")
 
 // ErrStopped is returned for an attempt whose stop channel was closed.
 var ErrStopped = errors.New("chunkclient: the attempt was stopped")
+
+// errRerouted is the error of a call whose stream was given up for a better route.
+var errRerouted = errors.New("chunkclient: the link is impaired")
 
 const (
 	// payloadMax limits a batch of responses, in bytes. It fits the largest response and many small ones.
@@ -30,15 +34,18 @@ const (
 	queuedMax = 16 << 10
 	// redialMin and redialMax bound the backoff before reconnecting a broken stream.
 	redialMin, redialMax = 10 * time.Millisecond, 500 * time.Millisecond
+	// firstDialWait is how long a new link may lack a stream before it counts as down.
+	firstDialWait = time.Second
 )
 
 // streamLink is a Link over a stream. The goroutine that starts a request encodes it, and writes it if no other is in
 // flight. Otherwise the stream's goroutine writes all requests started by then. The goroutine of run receives. When the
-// stream breaks, all calls in flight fail with its error and the link reconnects.
+// stream breaks, all calls in flight fail with its error, and a direct link reconnects.
 type streamLink struct {
 	id      *trust.Identity
 	address string
 	hello   stream.Hello
+	created time.Time // zero for a relayed link, which starts with a stream
 	cancel  context.CancelFunc
 	stopped chan struct{}
 	// conn is the stream, nil while there is none.
@@ -73,12 +80,26 @@ type batch struct {
 	requests int
 }
 
-// newLink starts a link.
+// newLink starts a direct link.
 func newLink(id *trust.Identity, address string, h stream.Hello) *streamLink {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &streamLink{id: id, address: address, hello: h, cancel: cancel, stopped: make(chan struct{})}
+	l := &streamLink{id: id, address: address, hello: h, created: time.Now(), cancel: cancel, stopped: make(chan struct{})}
 	l.mu.flight = map[uint64]*Call{}
 	go l.run(ctx)
+	return l
+}
+
+// newRelayedLink starts a link that uses only the given stream.
+func newRelayedLink(conn *stream.Conn) *streamLink {
+	ctx, cancel := context.WithCancel(context.Background())
+	l := &streamLink{cancel: cancel, stopped: make(chan struct{})}
+	l.mu.flight = map[uint64]*Call{}
+	l.attach(conn)
+	go func() { // Close waits for it
+		defer close(l.stopped)
+		l.contact.Lost(l.serve(ctx, conn))
+		l.fail(ErrClosed)
+	}()
 	return l
 }
 
@@ -195,13 +216,23 @@ func (l *streamLink) session(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	l.attach(conn)
+	return l.serve(ctx, conn)
+}
+
+// attach makes conn the link's stream. The caller must then call serve.
+func (l *streamLink) attach(conn *stream.Conn) {
 	l.mu.Lock()
 	l.mu.down = nil
 	l.mu.Unlock()
 	l.conn.Store(conn)
 	l.contact.Made(conn)
+}
+
+// serve runs the attached stream until it breaks.
+func (l *streamLink) serve(ctx context.Context, conn *stream.Conn) error {
 	in := chunkwire.Responses{Take: l.answered}
-	err = conn.Run(ctx, l, in.Parse, nil)
+	err := conn.Run(ctx, l, in.Parse, nil)
 	l.conn.Store(nil)
 	l.taken = nil
 	l.next = 0
@@ -225,13 +256,52 @@ func (l *streamLink) answered(p *chunkwire.Response) {
 // fail fails all calls with err, including new ones until the next stream is up.
 func (l *streamLink) fail(err error) {
 	l.mu.Lock()
+	l.mu.down = err
+	l.mu.Unlock()
+	l.failStarted(err)
+}
+
+// failStarted fails the calls that have been started, and drops the requests that are still queued.
+func (l *streamLink) failStarted(err error) {
+	l.mu.Lock()
 	flight := l.mu.flight
 	l.mu.flight = map[uint64]*Call{}
 	l.mu.queue = nil
 	l.mu.queued = 0
-	l.mu.down = err
 	l.mu.Unlock()
 	for _, c := range flight {
 		c.fail(err)
 	}
+}
+
+// busy reports whether any call waits for its response.
+func (l *streamLink) busy() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.mu.flight) > 0
+}
+
+// abort fails the link's calls, if it has any. It then resets the stream, so that their requests stop loading the network.
+func (l *streamLink) abort() {
+	if !l.busy() {
+		return
+	}
+	conn := l.conn.Load()
+	l.failStarted(errRerouted)
+	if conn != nil {
+		conn.Abort()
+	}
+}
+
+// silent reports whether the link has a stream on which nothing arrives.
+func (l *streamLink) silent() bool {
+	conn := l.conn.Load()
+	return conn != nil && conn.Silent()
+}
+
+func (l *streamLink) quality() linkquality.Level {
+	if time.Since(l.created) < firstDialWait {
+		return linkquality.Good
+	}
+	return l.contact.Quality()
 }

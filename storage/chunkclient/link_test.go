@@ -142,7 +142,9 @@ func TestFollowsTheLeader(t *testing.T) {
 	addresses := map[layout.ChunkserverID]string{}
 	for i := range 3 {
 		e := &echo{answer: func(r *chunkv1.Request) *chunkv1.Response {
-			counts[i].Add(1)
+			if r.GetOp() == chunkv1.Op_OP_WRITE { // a slow machine also causes confirmations
+				counts[i].Add(1)
+			}
 			if i != 2 {
 				return &chunkv1.Response{Status: chunkv1.Status_STATUS_NOT_LEADER, Leader: 3}
 			}

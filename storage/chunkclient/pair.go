@@ -2,8 +2,9 @@ package chunkclient
 
 import (
 	"sync"
+	"sync/atomic"
 
-	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/linkquality"
 	"github.com/ashlar-storage/ashlar/storage/stream"
 )
 
@@ -11,25 +12,17 @@ import (
 // the chunkserver they are two clients. The order of requests never matters, because each carries its fence.
 type pair struct {
 	small *streamLink
-	// large is dialed for the first large request, and is nil if Close came first. While it is down, small carries all
-	// requests: one that has been stamped must not wait for a connection.
-	large *streamLink
+	// large is dialed for the first large request unless it is relayed, and is nil if Close came first. While it is down,
+	// small carries all requests: one that has been stamped must not wait for a connection.
+	large atomic.Pointer[streamLink]
 	once  sync.Once
-}
-
-// dial creates a link. It connects in the background, and keeps retrying while the chunkserver is down. If cs is not 0,
-// any other chunkserver at the address refuses the streams.
-func (r *Router) dial(cs layout.ChunkserverID, address string) (Link, error) {
-	h := stream.Hello{Purpose: stream.Chunk, To: cs}
-	copy(h.Cluster[:], r.opts.Cluster)
-	return &pair{small: newLink(r.opts.Identity, address, h)}, nil
 }
 
 func (p *pair) Start(c *Call) {
 	if large(&c.Request) {
-		p.once.Do(func() { p.large = newLink(p.small.id, p.small.address, p.small.hello) })
-		if p.large != nil && p.large.conn.Load() != nil {
-			p.large.Start(c)
+		p.once.Do(func() { p.large.Store(newLink(p.small.id, p.small.address, p.small.hello)) })
+		if l := p.large.Load(); l != nil && l.conn.Load() != nil {
+			l.Start(c)
 			return
 		}
 	}
@@ -39,7 +32,46 @@ func (p *pair) Start(c *Call) {
 func (p *pair) Close() {
 	p.once.Do(func() {})
 	p.small.Close()
-	if p.large != nil {
-		p.large.Close()
+	if l := p.large.Load(); l != nil {
+		l.Close()
+	}
+}
+
+// quality returns that of the worse stream.
+func (p *pair) quality() linkquality.Level {
+	if l := p.large.Load(); l != nil {
+		return max(p.small.quality(), l.quality())
+	}
+	return p.small.quality()
+}
+
+// broken returns nil while the chunkserver responds on both streams.
+func (p *pair) broken() *stream.Break {
+	b := p.small.contact.Broken()
+	if l := p.large.Load(); b == nil && l != nil && l.quality() >= linkquality.Late {
+		return l.contact.Broken()
+	}
+	return b
+}
+
+// busy reports whether any call waits for its response.
+func (p *pair) busy() bool {
+	l := p.large.Load()
+	return p.small.busy() || l != nil && l.busy()
+}
+
+// abort fails the calls of both streams.
+func (p *pair) abort() {
+	p.small.abort()
+	if l := p.large.Load(); l != nil {
+		l.abort()
+	}
+}
+
+// dropSilent fails the calls of the large stream if only that one is silent. The leader's confirmations use the small
+// stream, and would keep them waiting.
+func (p *pair) dropSilent() {
+	if l := p.large.Load(); l != nil && l.silent() && p.small.quality() == linkquality.Good {
+		l.abort()
 	}
 }

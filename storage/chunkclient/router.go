@@ -49,9 +49,7 @@ type Directory struct {
 
 // Router sends requests to the leaders of copysets.
 type Router struct {
-	opts Options
-	// streams is set unless the caller has replaced Options.Dial.
-	streams  bool
+	opts     Options
 	calls    sync.Pool // of cleared *Call
 	created  time.Time
 	sharing  sharing
@@ -84,11 +82,7 @@ func NewRouter(opts Options) *Router {
 	if opts.WindowMax == 0 {
 		opts.WindowMax = math.MaxInt64
 	}
-	r := &Router{opts: opts, streams: opts.Dial == nil, created: time.Now()}
-	if r.streams {
-		r.opts.Dial = func(address string) (Link, error) { return r.dial(0, address) }
-	}
-
+	r := &Router{opts: opts, created: time.Now()}
 	if opts.Below == nil {
 		r.opts.Below = rand.N[time.Duration]
 	}
@@ -190,8 +184,8 @@ func (r *Router) connect(cs layout.ChunkserverID, address string) (*link, error)
 	l := &link{flow: flow{router: r}, address: address, named: len(r.mu.lost) > 0}
 	r.mu.RUnlock()
 	var err error
-	if l.named && r.streams {
-		l.Link, err = r.dial(cs, address)
+	if r.opts.Dial == nil {
+		l.Link = r.dial(cs, address, l.named)
 	} else {
 		l.Link, err = r.opts.Dial(address)
 	}

@@ -28,6 +28,8 @@ type Break struct {
 	For time.Duration
 	// Cause is a human-readable reason.
 	Cause string
+	// Relayed is set by a client that reaches the chunkserver through a Relay instead.
+	Relayed bool
 }
 
 // Contact tracks the successive streams that a daemon dials to one chunkserver. The zero value has had none. It is safe

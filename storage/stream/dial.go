@@ -24,6 +24,11 @@ func Dial(ctx context.Context, id *trust.Identity, address string, h Hello, limi
 	if err != nil {
 		return nil, fmt.Errorf("stream: %w", err)
 	}
+	return establish(ctx, id, nc, h, limit)
+}
+
+// establish opens a stream on a connection, which it closes on failure.
+func establish(ctx context.Context, id *trust.Identity, nc *trust.Conn, h Hello, limit int) (*Conn, error) {
 	h.lowest = VersionMin
 	h.highest = VersionMax
 	h.flags |= wantedFlags(id, nc, h.Purpose)
@@ -41,18 +46,8 @@ func greet(ctx context.Context, nc *trust.Conn, h *Hello, limit int) (*Conn, err
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	if _, err := nc.Write(h.append(nil)); err != nil {
-		return nil, fmt.Errorf("stream: %w", err)
-	}
-	b, err := readGreeting(nc, nil)
+	a, err := exchange(nc, h, knownFlags(nc))
 	if err != nil {
-		return nil, fmt.Errorf("stream: no answer to the hello: %w", err)
-	}
-	var a answer
-	if err := a.parse(b); err != nil {
-		return nil, err
-	}
-	if err := a.err(knownFlags(nc)); err != nil {
 		return nil, err
 	}
 	if a.version >= VersionEcho {
@@ -67,5 +62,21 @@ func greet(ctx context.Context, nc *trust.Conn, h *Hello, limit int) (*Conn, err
 			return nil, err
 		}
 	}
-	return afterHello(nc, &a, limit)
+	return afterHello(nc, a, limit)
+}
+
+// exchange sends a hello, and returns the answer if that accepts it. known are the flags that the answer may have.
+func exchange(nc *trust.Conn, h *Hello, known uint32) (*answer, error) {
+	if _, err := nc.Write(h.append(nil)); err != nil {
+		return nil, fmt.Errorf("stream: %w", err)
+	}
+	b, err := readGreeting(nc, nil)
+	if err != nil {
+		return nil, fmt.Errorf("stream: no answer to the hello: %w", err)
+	}
+	var a answer
+	if err := a.parse(b); err != nil {
+		return nil, err
+	}
+	return &a, a.err(known)
 }

@@ -182,6 +182,14 @@ func (a *answer) parse(b []byte) error {
 	return nil
 }
 
+// refuse makes the answer a refusal because of err.
+func (a *answer) refuse(err error) {
+	a.code, a.text = NotReady, err.Error()
+	if r := (*RefusedError)(nil); errors.As(err, &r) {
+		a.code, a.text = r.Code, r.Reason
+	}
+}
+
 // err returns the error of a refused or invalid answer. known are the flags that the answer may have.
 func (a *answer) err(known uint32) error {
 	switch {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -52,6 +53,9 @@ type Config struct {
 	// Suspect is called when the stream of a client is nearly late, or a handshake has stalled. The network of either end
 	// may be at fault. It must not block, and may be nil.
 	Suspect func()
+	// Peer returns the address of another chunkserver and the state of the link to it, which is nil if there is none. If
+	// Peer is set, the server is a relay for clients (relay.go).
+	Peer func(layout.ChunkserverID) (address string, contact *Contact)
 	// Logger may be nil.
 	Logger *zap.Logger
 }
@@ -65,6 +69,7 @@ type Server struct {
 	wg     sync.WaitGroup
 	// strangers is a semaphore for the connections without a complete hello.
 	strangers chan struct{}
+	relays    atomic.Int32 // connections being relayed
 }
 
 // NewServer returns a server for the connections of lis, which Run closes.
@@ -139,7 +144,7 @@ func (s *Server) meet(ctx context.Context, nc net.Conn) {
 }
 
 // hello reads the first bytes. It returns a stream and the function that serves it, or neither when the connection went
-// to Others.
+// to Others or is relayed.
 func (s *Server) hello(ctx context.Context, nc *trust.Conn) (*Conn, func(context.Context, *Conn), error) {
 	first := make([]byte, prefixSize)
 	n := 0
@@ -164,6 +169,9 @@ func (s *Server) hello(ctx context.Context, nc *trust.Conn) (*Conn, func(context
 	if err := h.parse(b); err != nil {
 		return nil, nil, err
 	}
+	if h.flags&flagRelay != 0 && s.cfg.Peer != nil {
+		return nil, nil, s.relay(ctx, nc, &h)
+	}
 	var a answer
 	var service Service
 	gate, err := s.admit(&nc.Caller, &h) // first, because the other errors reveal details of the cluster
@@ -171,10 +179,7 @@ func (s *Server) hello(ctx context.Context, nc *trust.Conn) (*Conn, func(context
 		service, err = s.check(nc, &h, &a)
 	}
 	if err != nil {
-		a.code, a.text = NotReady, err.Error()
-		if r := (*RefusedError)(nil); errors.As(err, &r) {
-			a.code, a.text = r.Code, r.Reason
-		}
+		a.refuse(err)
 	}
 	if _, werr := nc.Write(a.append(nil)); err != nil || werr != nil {
 		return nil, nil, errors.Join(err, werr)

@@ -133,20 +133,25 @@ func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 // Dial connects to a machine with the given role at address, HOST:PORT. It uses TLS if the Identity knows a certificate
 // authority. Unless the cluster is closed, it falls back to plaintext if the machine does not support TLS.
 func (i *Identity) Dial(ctx context.Context, d *net.Dialer, address string, role Role) (*Conn, error) {
-	return i.dial(ctx, d, address, role, true)
+	return i.DialOver(ctx, func() (net.Conn, error) { return i.DialTCP(ctx, d, address) }, address, role)
+}
+
+// DialOver is like Dial, but gets its connections from open. address appears only in errors.
+func (i *Identity) DialOver(ctx context.Context, open func() (net.Conn, error), address string, role Role) (*Conn, error) {
+	return i.dial(ctx, open, address, role, true)
 }
 
 // DialTLS is like Dial, but an Identity that knows a certificate authority never falls back to plaintext. It is for
 // learned addresses, which may belong to another cluster by now.
 func (i *Identity) DialTLS(ctx context.Context, d *net.Dialer, address string, role Role) (*Conn, error) {
-	return i.dial(ctx, d, address, role, false)
+	return i.dial(ctx, func() (net.Conn, error) { return i.DialTCP(ctx, d, address) }, address, role, false)
 }
 
-func (i *Identity) dial(ctx context.Context, d *net.Dialer, address string, role Role, fallBack bool) (*Conn, error) {
+func (i *Identity) dial(ctx context.Context, open func() (net.Conn, error), address string, role Role, fallBack bool) (*Conn, error) {
 	i.refresh()
 	k := i.now()
 	for secure := k.trusts(); ; secure = false {
-		nc, err := i.DialTCP(ctx, d, address)
+		nc, err := open()
 		if err != nil {
 			return nil, err
 		}

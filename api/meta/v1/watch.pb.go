@@ -511,8 +511,10 @@ type BrokenLink struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Chunkserver uint64                 `protobuf:"varint,1,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	// for_ms is the time since the chunkserver was last heard from.
-	ForMs         uint64 `protobuf:"varint,2,opt,name=for_ms,json=forMs,proto3" json:"for_ms,omitempty"`
-	Cause         string `protobuf:"bytes,3,opt,name=cause,proto3" json:"cause,omitempty"`
+	ForMs uint64 `protobuf:"varint,2,opt,name=for_ms,json=forMs,proto3" json:"for_ms,omitempty"`
+	Cause string `protobuf:"bytes,3,opt,name=cause,proto3" json:"cause,omitempty"`
+	// relayed is set if a gateway reaches the chunkserver through another one.
+	Relayed       bool `protobuf:"varint,4,opt,name=relayed,proto3" json:"relayed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -566,6 +568,13 @@ func (x *BrokenLink) GetCause() string {
 		return x.Cause
 	}
 	return ""
+}
+
+func (x *BrokenLink) GetRelayed() bool {
+	if x != nil {
+		return x.Relayed
+	}
+	return false
 }
 
 // Scrubbing is a chunkserver's report about its scrub.
@@ -1538,12 +1547,13 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\x05Links\x12\x18\n" +
 	"\areached\x18\x01 \x03(\x04R\areached\x122\n" +
 	"\x06broken\x18\x02 \x03(\v2\x1a.ashlar.meta.v1.BrokenLinkR\x06broken\x12 \n" +
-	"\vmetaservers\x18\x03 \x03(\tR\vmetaservers\"[\n" +
+	"\vmetaservers\x18\x03 \x03(\tR\vmetaservers\"u\n" +
 	"\n" +
 	"BrokenLink\x12 \n" +
 	"\vchunkserver\x18\x01 \x01(\x04R\vchunkserver\x12\x15\n" +
 	"\x06for_ms\x18\x02 \x01(\x04R\x05forMs\x12\x14\n" +
-	"\x05cause\x18\x03 \x01(\tR\x05cause\"\xca\x01\n" +
+	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x18\n" +
+	"\arelayed\x18\x04 \x01(\bR\arelayed\"\xca\x01\n" +
 	"\tScrubbing\x12\"\n" +
 	"\funrepairable\x18\x01 \x01(\x04R\funrepairable\x12\x1e\n" +
 	"\n" +

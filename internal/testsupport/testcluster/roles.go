@@ -80,6 +80,8 @@ type Chunkserver struct {
 	*Daemon
 	Config chunkserver.Config
 	Disk   *Disk
+	// NoRelay is chunkserver.Options.NoRelay, from the next start on.
+	NoRelay bool
 
 	// systemRoot has the sysfs of an encrypted disk, or none. The drives of the machine that runs the test stay hidden.
 	systemRoot string
@@ -112,7 +114,7 @@ func (c *Cluster) AddChunkserver(on *Machine, adjust ...func(*Chunkserver)) *Chu
 		fs, index := s.Disk.mount()
 		server, err := chunkserver.New(s.Config, chunkserver.Options{
 			Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version,
-			FS: fs, IndexFS: index, SegmentSize: segmentSize, GrowStep: growStep, SystemRoot: s.systemRoot,
+			FS: fs, IndexFS: index, SegmentSize: segmentSize, GrowStep: growStep, SystemRoot: s.systemRoot, NoRelay: s.NoRelay,
 		})
 		return service{server, "chunkserver " + s.Address, s.Config.Metaservers}, err
 	}

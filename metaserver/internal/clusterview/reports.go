@@ -70,7 +70,7 @@ func Links(m *metav1.Links, run uint64) placement.LinkReport {
 	}
 	for _, b := range first(m.GetBroken(), linksMax) {
 		out.Broken = append(out.Broken, placement.BrokenLink{
-			To: layout.ChunkserverID(b.GetChunkserver()), Cause: short(b.GetCause()),
+			To: layout.ChunkserverID(b.GetChunkserver()), Cause: short(b.GetCause()), Relayed: b.GetRelayed(),
 			For: time.Duration(min(b.GetForMs(), uint64(time.Hour.Milliseconds()))) * time.Millisecond,
 		})
 	}

@@ -13,12 +13,14 @@ import (
 // A heartbeat only proves the path from a daemon to the metaserver, so each daemon also reports the chunkservers that
 // it cannot reach. A restart breaks streams too, and must not look like a network fault. Hence these rules:
 //
-//   1. A pair is broken if its stream was dead for 4 s during which both daemons sent heartbeats without a gap.
+//   1. A pair is broken if its stream was dead for 4 s during which both daemons sent heartbeats without a gap. For a
+//     silent chunkserver, its signs of life count as heartbeats.
 //   2. A chunkserver without heartbeats is silent rather than down if others have seen signs of life from it for 2 s,
 //     and later than its last heartbeat can explain.
 //   3. A replica is behind if it lacks an entry that its leader committed 4 s earlier, or if the two are a broken pair.
-//   4. No copyset has its leader on a chunkserver that a gateway cannot reach. If that would leave a copyset without a
-//     leader, the gateway is cut off instead, and hosts are directed to the other gateways.
+//   4. No copyset has its leader on a chunkserver that a gateway reaches neither directly nor through a relay. If that
+//     would leave a copyset without a leader, the gateway is cut off instead, and hosts are directed to the other
+//     gateways. Gateways and chunkservers up to release 0.4.0 have no relays.
 
 const (
 	// gapMax is the longest interval between two reports that does not count as a gap.
@@ -45,6 +47,8 @@ type BrokenLink struct {
 	To    layout.ChunkserverID
 	For   time.Duration
 	Cause string
+	// Relayed is set if a gateway reaches the chunkserver through another one.
+	Relayed bool
 }
 
 // LinkReport is the part of a heartbeat about links. It is empty if the daemon's release does not report links.
@@ -87,6 +91,11 @@ type daemonLinks struct {
 	list   []string
 	// beats is the span of its heartbeats, and signs the span in which others saw signs of life from it.
 	beats, signs span
+}
+
+// silent applies rule 2 to a chunkserver that is not up.
+func (d *daemonLinks) silent(now time.Time) bool {
+	return now.Sub(d.signs.to) <= gapMax && overlap(d.signs) >= signsFor && d.signs.to.Sub(d.beats.to) > signsAfter
 }
 
 // Links holds the last report of each daemon. The zero value is ready to use. It is safe for concurrent use.

@@ -31,7 +31,7 @@ func (t *Links) Check(c *Cluster, now time.Time) (changed bool) {
 		}
 	}
 	for _, p := range t.pairs(c, now) {
-		if p.From.Gateway != 0 {
+		if p.From.Gateway != 0 && !p.Relayed {
 			misses[p.From.Gateway][p.To] = true
 		}
 	}

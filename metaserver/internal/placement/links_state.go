@@ -13,6 +13,8 @@ type BrokenPair struct {
 	From  Daemon
 	To    layout.ChunkserverID
 	Cause string
+	// Relayed is set if a gateway reaches the chunkserver through another one.
+	Relayed bool
 }
 
 // Lag is a replica that is behind its leader.
@@ -45,7 +47,7 @@ func (t *Links) State(c *Cluster, now time.Time) NetworkState {
 	}
 	for name, d := range t.daemons {
 		s := c.Servers[name.Chunkserver]
-		if s != nil && !s.Up && now.Sub(d.signs.to) <= gapMax && overlap(d.signs) >= signsFor && d.signs.to.Sub(d.beats.to) > signsAfter {
+		if s != nil && !s.Up && d.silent(now) {
 			v.Silent[s.ID] = true
 		}
 		if len(d.list) > 0 && (v.Silent[name.Chunkserver] || now.Sub(d.beats.to) <= linkReportTTL) {
@@ -72,8 +74,8 @@ func (t *Links) pairs(c *Cluster, now time.Time) (out []BrokenPair) {
 		}
 		for _, b := range d.broken {
 			dead := span{d.beats.to.Add(-b.For), d.beats.to}
-			if s := c.Servers[b.To]; s != nil && s.Up && overlap(dead, d.beats, t.beats(b.To)) >= brokenFor {
-				out = append(out, BrokenPair{name, b.To, b.Cause})
+			if s := c.Servers[b.To]; s != nil && overlap(dead, d.beats, t.running(s, now)) >= brokenFor {
+				out = append(out, BrokenPair{name, b.To, b.Cause, b.Relayed})
 			}
 		}
 	}
@@ -81,6 +83,17 @@ func (t *Links) pairs(c *Cluster, now time.Time) (out []BrokenPair) {
 		return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.From.Gateway, b.From.Gateway), cmp.Compare(a.From.Chunkserver, b.From.Chunkserver))
 	})
 	return out
+}
+
+// running returns the span in which a chunkserver is known to have run, or the zero span if it is down.
+func (t *Links) running(s *Server, now time.Time) span {
+	if s.Up {
+		return t.beats(s.ID)
+	}
+	if d := t.daemons[Daemon{Chunkserver: s.ID}]; d != nil && d.silent(now) {
+		return d.signs
+	}
+	return span{}
 }
 
 // commits holds the commit indexes that one leader reported in one term, oldest first.
