@@ -8206,9 +8206,11 @@ type GatewayHeartbeatRequest struct {
 	// name_conflicts are those of the last minute, at most 16.
 	NameConflicts []*NameConflict `protobuf:"bytes,11,rep,name=name_conflicts,json=nameConflicts,proto3" json:"name_conflicts,omitempty"`
 	// down_portals and no_link are as in Gateway.
-	DownPortals   []*DownPortal `protobuf:"bytes,250,rep,name=down_portals,json=downPortals,proto3" json:"down_portals,omitempty"`
-	NoLink        bool          `protobuf:"varint,251,opt,name=no_link,json=noLink,proto3" json:"no_link,omitempty"`
-	ReadsNaaMark  bool          `protobuf:"varint,420,opt,name=reads_naa_mark,json=readsNaaMark,proto3" json:"reads_naa_mark,omitempty"` // as in RegisterGatewayRequest
+	DownPortals  []*DownPortal `protobuf:"bytes,250,rep,name=down_portals,json=downPortals,proto3" json:"down_portals,omitempty"`
+	NoLink       bool          `protobuf:"varint,251,opt,name=no_link,json=noLink,proto3" json:"no_link,omitempty"`
+	ReadsNaaMark bool          `protobuf:"varint,420,opt,name=reads_naa_mark,json=readsNaaMark,proto3" json:"reads_naa_mark,omitempty"` // as in RegisterGatewayRequest
+	// waits is in every heartbeat, even if it is empty. Releases up to 0.4.0 omit it.
+	Waits         *Waits `protobuf:"bytes,750,opt,name=waits,proto3" json:"waits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8369,6 +8371,150 @@ func (x *GatewayHeartbeatRequest) GetReadsNaaMark() bool {
 	return false
 }
 
+func (x *GatewayHeartbeatRequest) GetWaits() *Waits {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+// Waits are the commands that have waited at a gateway for a second or more without progress. The time for which a
+// command waits for its host or for its volume's I/O limit does not count.
+type Waits struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// commands has the oldest command for each combination of volume, read and aborted. It has at most 4096, oldest first.
+	Commands      []*WaitingCommand `protobuf:"bytes,1,rep,name=commands,proto3" json:"commands,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Waits) Reset() {
+	*x = Waits{}
+	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Waits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Waits) ProtoMessage() {}
+
+func (x *Waits) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Waits.ProtoReflect.Descriptor instead.
+func (*Waits) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{92}
+}
+
+func (x *Waits) GetCommands() []*WaitingCommand {
+	if x != nil {
+		return x.Commands
+	}
+	return nil
+}
+
+type WaitingCommand struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// volume is the id of the volume.
+	Volume uint64 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// read is true if the command does not modify the volume.
+	Read bool `protobuf:"varint,2,opt,name=read,proto3" json:"read,omitempty"`
+	// age_ms is the time since the command began to wait.
+	AgeMs uint64 `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
+	// aborted is true if the host has given up the command, which it may retry through any gateway. aborted_ms is the
+	// time since then, at most 15 s.
+	Aborted   bool   `protobuf:"varint,4,opt,name=aborted,proto3" json:"aborted,omitempty"`
+	AbortedMs uint64 `protobuf:"varint,5,opt,name=aborted_ms,json=abortedMs,proto3" json:"aborted_ms,omitempty"`
+	// copyset is the one that the command waits for, or 0 if that is not known.
+	Copyset       uint64 `protobuf:"varint,6,opt,name=copyset,proto3" json:"copyset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WaitingCommand) Reset() {
+	*x = WaitingCommand{}
+	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WaitingCommand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WaitingCommand) ProtoMessage() {}
+
+func (x *WaitingCommand) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WaitingCommand.ProtoReflect.Descriptor instead.
+func (*WaitingCommand) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{93}
+}
+
+func (x *WaitingCommand) GetVolume() uint64 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+func (x *WaitingCommand) GetRead() bool {
+	if x != nil {
+		return x.Read
+	}
+	return false
+}
+
+func (x *WaitingCommand) GetAgeMs() uint64 {
+	if x != nil {
+		return x.AgeMs
+	}
+	return 0
+}
+
+func (x *WaitingCommand) GetAborted() bool {
+	if x != nil {
+		return x.Aborted
+	}
+	return false
+}
+
+func (x *WaitingCommand) GetAbortedMs() uint64 {
+	if x != nil {
+		return x.AbortedMs
+	}
+	return 0
+}
+
+func (x *WaitingCommand) GetCopyset() uint64 {
+	if x != nil {
+		return x.Copyset
+	}
+	return 0
+}
+
 // NameConflict is an initiator name with which two hosts keep replacing each other's session.
 type NameConflict struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -8381,7 +8527,7 @@ type NameConflict struct {
 
 func (x *NameConflict) Reset() {
 	*x = NameConflict{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8393,7 +8539,7 @@ func (x *NameConflict) String() string {
 func (*NameConflict) ProtoMessage() {}
 
 func (x *NameConflict) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8406,7 +8552,7 @@ func (x *NameConflict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameConflict.ProtoReflect.Descriptor instead.
 func (*NameConflict) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{92}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *NameConflict) GetInitiator() string {
@@ -8433,7 +8579,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8445,7 +8591,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8458,7 +8604,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{93}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Refused) GetVolume() uint64 {
@@ -8490,7 +8636,7 @@ type GatewayHeartbeatReply struct {
 
 func (x *GatewayHeartbeatReply) Reset() {
 	*x = GatewayHeartbeatReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8502,7 +8648,7 @@ func (x *GatewayHeartbeatReply) String() string {
 func (*GatewayHeartbeatReply) ProtoMessage() {}
 
 func (x *GatewayHeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8515,7 +8661,7 @@ func (x *GatewayHeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHeartbeatReply.ProtoReflect.Descriptor instead.
 func (*GatewayHeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{94}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *GatewayHeartbeatReply) GetIntervalMs() uint32 {
@@ -8561,7 +8707,7 @@ type VolumeSpace struct {
 
 func (x *VolumeSpace) Reset() {
 	*x = VolumeSpace{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8573,7 +8719,7 @@ func (x *VolumeSpace) String() string {
 func (*VolumeSpace) ProtoMessage() {}
 
 func (x *VolumeSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8586,7 +8732,7 @@ func (x *VolumeSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSpace.ProtoReflect.Descriptor instead.
 func (*VolumeSpace) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{95}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *VolumeSpace) GetVolume() uint64 {
@@ -8633,7 +8779,7 @@ type ReportSessionsRequest struct {
 
 func (x *ReportSessionsRequest) Reset() {
 	*x = ReportSessionsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8645,7 +8791,7 @@ func (x *ReportSessionsRequest) String() string {
 func (*ReportSessionsRequest) ProtoMessage() {}
 
 func (x *ReportSessionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8658,7 +8804,7 @@ func (x *ReportSessionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSessionsRequest.ProtoReflect.Descriptor instead.
 func (*ReportSessionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{96}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ReportSessionsRequest) GetGateway() uint64 {
@@ -8697,7 +8843,7 @@ type ReportSessionsReply struct {
 
 func (x *ReportSessionsReply) Reset() {
 	*x = ReportSessionsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8709,7 +8855,7 @@ func (x *ReportSessionsReply) String() string {
 func (*ReportSessionsReply) ProtoMessage() {}
 
 func (x *ReportSessionsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8722,7 +8868,7 @@ func (x *ReportSessionsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSessionsReply.ProtoReflect.Descriptor instead.
 func (*ReportSessionsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{97}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{99}
 }
 
 type WatchExportsRequest struct {
@@ -8738,7 +8884,7 @@ type WatchExportsRequest struct {
 
 func (x *WatchExportsRequest) Reset() {
 	*x = WatchExportsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8750,7 +8896,7 @@ func (x *WatchExportsRequest) String() string {
 func (*WatchExportsRequest) ProtoMessage() {}
 
 func (x *WatchExportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8763,7 +8909,7 @@ func (x *WatchExportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchExportsRequest.ProtoReflect.Descriptor instead.
 func (*WatchExportsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{98}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *WatchExportsRequest) GetGateway() uint64 {
@@ -8816,7 +8962,7 @@ type Exports struct {
 
 func (x *Exports) Reset() {
 	*x = Exports{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8828,7 +8974,7 @@ func (x *Exports) String() string {
 func (*Exports) ProtoMessage() {}
 
 func (x *Exports) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8841,7 +8987,7 @@ func (x *Exports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exports.ProtoReflect.Descriptor instead.
 func (*Exports) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{99}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Exports) GetRevision() int64 {
@@ -8949,7 +9095,7 @@ type HostPaths struct {
 
 func (x *HostPaths) Reset() {
 	*x = HostPaths{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8961,7 +9107,7 @@ func (x *HostPaths) String() string {
 func (*HostPaths) ProtoMessage() {}
 
 func (x *HostPaths) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8974,7 +9120,7 @@ func (x *HostPaths) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostPaths.ProtoReflect.Descriptor instead.
 func (*HostPaths) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{100}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *HostPaths) GetTarget() string {
@@ -9014,7 +9160,7 @@ type ExportsGone struct {
 
 func (x *ExportsGone) Reset() {
 	*x = ExportsGone{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9026,7 +9172,7 @@ func (x *ExportsGone) String() string {
 func (*ExportsGone) ProtoMessage() {}
 
 func (x *ExportsGone) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9039,7 +9185,7 @@ func (x *ExportsGone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportsGone.ProtoReflect.Descriptor instead.
 func (*ExportsGone) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{101}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ExportsGone) GetTargets() []string {
@@ -9109,7 +9255,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9121,7 +9267,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9134,7 +9280,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{102}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *AttachRequest) GetGateway() uint64 {
@@ -9190,7 +9336,7 @@ type AttachReply struct {
 
 func (x *AttachReply) Reset() {
 	*x = AttachReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9202,7 +9348,7 @@ func (x *AttachReply) String() string {
 func (*AttachReply) ProtoMessage() {}
 
 func (x *AttachReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9215,7 +9361,7 @@ func (x *AttachReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
 func (*AttachReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{103}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *AttachReply) GetInitiatorId() uint64 {
@@ -9252,7 +9398,7 @@ type NumberRequest struct {
 
 func (x *NumberRequest) Reset() {
 	*x = NumberRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9264,7 +9410,7 @@ func (x *NumberRequest) String() string {
 func (*NumberRequest) ProtoMessage() {}
 
 func (x *NumberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9277,7 +9423,7 @@ func (x *NumberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberRequest.ProtoReflect.Descriptor instead.
 func (*NumberRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{104}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *NumberRequest) GetGateway() uint64 {
@@ -9319,7 +9465,7 @@ type NumberReply struct {
 
 func (x *NumberReply) Reset() {
 	*x = NumberReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9331,7 +9477,7 @@ func (x *NumberReply) String() string {
 func (*NumberReply) ProtoMessage() {}
 
 func (x *NumberReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9344,7 +9490,7 @@ func (x *NumberReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberReply.ProtoReflect.Descriptor instead.
 func (*NumberReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{105}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *NumberReply) GetInitiatorId() uint64 {
@@ -9383,7 +9529,7 @@ type BackupFile struct {
 
 func (x *BackupFile) Reset() {
 	*x = BackupFile{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9395,7 +9541,7 @@ func (x *BackupFile) String() string {
 func (*BackupFile) ProtoMessage() {}
 
 func (x *BackupFile) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9408,7 +9554,7 @@ func (x *BackupFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupFile.ProtoReflect.Descriptor instead.
 func (*BackupFile) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{106}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *BackupFile) GetClusterId() string {
@@ -9475,7 +9621,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[107]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9487,7 +9633,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[107]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9500,7 +9646,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{107}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{109}
 }
 
 type BackupReply struct {
@@ -9514,7 +9660,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[108]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9526,7 +9672,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[108]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9539,7 +9685,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{108}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -9568,7 +9714,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[109]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9580,7 +9726,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[109]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9593,7 +9739,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{109}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *RestoreRequest) GetData() []byte {
@@ -9621,7 +9767,7 @@ type RestoreReply struct {
 
 func (x *RestoreReply) Reset() {
 	*x = RestoreReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[110]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9633,7 +9779,7 @@ func (x *RestoreReply) String() string {
 func (*RestoreReply) ProtoMessage() {}
 
 func (x *RestoreReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[110]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9646,7 +9792,7 @@ func (x *RestoreReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreReply.ProtoReflect.Descriptor instead.
 func (*RestoreReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{110}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RestoreReply) GetFile() *BackupFile {
@@ -9673,7 +9819,7 @@ type FetchRecordsRequest struct {
 
 func (x *FetchRecordsRequest) Reset() {
 	*x = FetchRecordsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[111]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9685,7 +9831,7 @@ func (x *FetchRecordsRequest) String() string {
 func (*FetchRecordsRequest) ProtoMessage() {}
 
 func (x *FetchRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[111]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9698,7 +9844,7 @@ func (x *FetchRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRecordsRequest.ProtoReflect.Descriptor instead.
 func (*FetchRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{111}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *FetchRecordsRequest) GetContent() []byte {
@@ -9719,7 +9865,7 @@ type FetchRecordsReply struct {
 
 func (x *FetchRecordsReply) Reset() {
 	*x = FetchRecordsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[112]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9731,7 +9877,7 @@ func (x *FetchRecordsReply) String() string {
 func (*FetchRecordsReply) ProtoMessage() {}
 
 func (x *FetchRecordsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[112]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9744,7 +9890,7 @@ func (x *FetchRecordsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRecordsReply.ProtoReflect.Descriptor instead.
 func (*FetchRecordsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{112}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *FetchRecordsReply) GetFile() *BackupFile {
@@ -10452,7 +10598,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x04tpgt\x18\x02 \x01(\rR\x04tpgt\x12#\n" +
 	"\rrelative_port\x18\x03 \x01(\rR\frelativePort\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x04 \x01(\fR\tclusterId\"\xa7\x05\n" +
+	"cluster_id\x18\x04 \x01(\fR\tclusterId\"\xd5\x05\n" +
 	"\x17GatewayHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12 \n" +
 	"\ftime_unix_ms\x18\x02 \x01(\x03R\n" +
@@ -10473,7 +10619,18 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x0ename_conflicts\x18\v \x03(\v2\x1c.ashlar.meta.v1.NameConflictR\rnameConflicts\x12>\n" +
 	"\fdown_portals\x18\xfa\x01 \x03(\v2\x1a.ashlar.meta.v1.DownPortalR\vdownPortals\x12\x18\n" +
 	"\ano_link\x18\xfb\x01 \x01(\bR\x06noLink\x12%\n" +
-	"\x0ereads_naa_mark\x18\xa4\x03 \x01(\bR\freadsNaaMark\"J\n" +
+	"\x0ereads_naa_mark\x18\xa4\x03 \x01(\bR\freadsNaaMark\x12,\n" +
+	"\x05waits\x18\xee\x05 \x01(\v2\x15.ashlar.meta.v1.WaitsR\x05waits\"C\n" +
+	"\x05Waits\x12:\n" +
+	"\bcommands\x18\x01 \x03(\v2\x1e.ashlar.meta.v1.WaitingCommandR\bcommands\"\xa6\x01\n" +
+	"\x0eWaitingCommand\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
+	"\x04read\x18\x02 \x01(\bR\x04read\x12\x15\n" +
+	"\x06age_ms\x18\x03 \x01(\x04R\x05ageMs\x12\x18\n" +
+	"\aaborted\x18\x04 \x01(\bR\aaborted\x12\x1d\n" +
+	"\n" +
+	"aborted_ms\x18\x05 \x01(\x04R\tabortedMs\x12\x18\n" +
+	"\acopyset\x18\x06 \x01(\x04R\acopyset\"J\n" +
 	"\fNameConflict\x12\x1c\n" +
 	"\tinitiator\x18\x01 \x01(\tR\tinitiator\x12\x1c\n" +
 	"\taddresses\x18\x02 \x03(\tR\taddresses\"N\n" +
@@ -10751,7 +10908,7 @@ func file_api_meta_v1_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_api_meta_v1_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 116)
+var file_api_meta_v1_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 118)
 var file_api_meta_v1_meta_proto_goTypes = []any{
 	(VolumeState)(0),                      // 0: ashlar.meta.v1.VolumeState
 	(ChunkserverState)(0),                 // 1: ashlar.meta.v1.ChunkserverState
@@ -10849,209 +11006,211 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*RegisterGatewayRequest)(nil),        // 93: ashlar.meta.v1.RegisterGatewayRequest
 	(*RegisterGatewayReply)(nil),          // 94: ashlar.meta.v1.RegisterGatewayReply
 	(*GatewayHeartbeatRequest)(nil),       // 95: ashlar.meta.v1.GatewayHeartbeatRequest
-	(*NameConflict)(nil),                  // 96: ashlar.meta.v1.NameConflict
-	(*Refused)(nil),                       // 97: ashlar.meta.v1.Refused
-	(*GatewayHeartbeatReply)(nil),         // 98: ashlar.meta.v1.GatewayHeartbeatReply
-	(*VolumeSpace)(nil),                   // 99: ashlar.meta.v1.VolumeSpace
-	(*ReportSessionsRequest)(nil),         // 100: ashlar.meta.v1.ReportSessionsRequest
-	(*ReportSessionsReply)(nil),           // 101: ashlar.meta.v1.ReportSessionsReply
-	(*WatchExportsRequest)(nil),           // 102: ashlar.meta.v1.WatchExportsRequest
-	(*Exports)(nil),                       // 103: ashlar.meta.v1.Exports
-	(*HostPaths)(nil),                     // 104: ashlar.meta.v1.HostPaths
-	(*ExportsGone)(nil),                   // 105: ashlar.meta.v1.ExportsGone
-	(*AttachRequest)(nil),                 // 106: ashlar.meta.v1.AttachRequest
-	(*AttachReply)(nil),                   // 107: ashlar.meta.v1.AttachReply
-	(*NumberRequest)(nil),                 // 108: ashlar.meta.v1.NumberRequest
-	(*NumberReply)(nil),                   // 109: ashlar.meta.v1.NumberReply
-	(*BackupFile)(nil),                    // 110: ashlar.meta.v1.BackupFile
-	(*BackupRequest)(nil),                 // 111: ashlar.meta.v1.BackupRequest
-	(*BackupReply)(nil),                   // 112: ashlar.meta.v1.BackupReply
-	(*RestoreRequest)(nil),                // 113: ashlar.meta.v1.RestoreRequest
-	(*RestoreReply)(nil),                  // 114: ashlar.meta.v1.RestoreReply
-	(*FetchRecordsRequest)(nil),           // 115: ashlar.meta.v1.FetchRecordsRequest
-	(*FetchRecordsReply)(nil),             // 116: ashlar.meta.v1.FetchRecordsReply
-	nil,                                   // 117: ashlar.meta.v1.Volume.LabelsEntry
-	nil,                                   // 118: ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
-	nil,                                   // 119: ashlar.meta.v1.Session.KeysEntry
-	(*Incident)(nil),                      // 120: ashlar.meta.v1.Incident
-	(*Sanitize)(nil),                      // 121: ashlar.meta.v1.Sanitize
-	(*Base)(nil),                          // 122: ashlar.meta.v1.Base
-	(*Work)(nil),                          // 123: ashlar.meta.v1.Work
-	(*LostBlocks)(nil),                    // 124: ashlar.meta.v1.LostBlocks
-	(*VolumeLimit)(nil),                   // 125: ashlar.meta.v1.VolumeLimit
-	(*BackupStatus)(nil),                  // 126: ashlar.meta.v1.BackupStatus
-	(*Binding)(nil),                       // 127: ashlar.meta.v1.Binding
-	(*BackupGap)(nil),                     // 128: ashlar.meta.v1.BackupGap
-	(*ReservationStatus)(nil),             // 129: ashlar.meta.v1.ReservationStatus
-	(*VolumeMove)(nil),                    // 130: ashlar.meta.v1.VolumeMove
-	(*BindingCredentials)(nil),            // 131: ashlar.meta.v1.BindingCredentials
-	(*DiskLocation)(nil),                  // 132: ashlar.meta.v1.DiskLocation
-	(*LostPath)(nil),                      // 133: ashlar.meta.v1.LostPath
-	(*RefusedLogin)(nil),                  // 134: ashlar.meta.v1.RefusedLogin
-	(*Alarm)(nil),                         // 135: ashlar.meta.v1.Alarm
-	(*Note)(nil),                          // 136: ashlar.meta.v1.Note
-	(*Task)(nil),                          // 137: ashlar.meta.v1.Task
-	(*UsableSpace)(nil),                   // 138: ashlar.meta.v1.UsableSpace
-	(*Machine)(nil),                       // 139: ashlar.meta.v1.Machine
-	(*Shutdown)(nil),                      // 140: ashlar.meta.v1.Shutdown
-	(*UpgradeProgress)(nil),               // 141: ashlar.meta.v1.UpgradeProgress
-	(*DownPortal)(nil),                    // 142: ashlar.meta.v1.DownPortal
-	(*Links)(nil),                         // 143: ashlar.meta.v1.Links
-	(*Figures)(nil),                       // 144: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                     // 145: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                       // 146: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),            // 147: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),            // 148: ashlar.meta.v1.LimitVolumeRequest
-	(*LabelVolumeRequest)(nil),            // 149: ashlar.meta.v1.LabelVolumeRequest
-	(*ShowVolumeReservationRequest)(nil),  // 150: ashlar.meta.v1.ShowVolumeReservationRequest
-	(*ClearVolumeReservationRequest)(nil), // 151: ashlar.meta.v1.ClearVolumeReservationRequest
-	(*CreateSnapshotRequest)(nil),         // 152: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 153: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),           // 154: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 155: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),            // 156: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),          // 157: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),          // 158: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),           // 159: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),            // 160: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),          // 161: ashlar.meta.v1.FlattenVolumeRequest
-	(*MoveVolumeRequest)(nil),             // 162: ashlar.meta.v1.MoveVolumeRequest
-	(*RollbackVolumeRequest)(nil),         // 163: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),            // 164: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),           // 165: ashlar.meta.v1.FinishImportRequest
-	(*OpenTransferRequest)(nil),           // 166: ashlar.meta.v1.OpenTransferRequest
-	(*AddRepositoryRequest)(nil),          // 167: ashlar.meta.v1.AddRepositoryRequest
-	(*UpdateRepositoryRequest)(nil),       // 168: ashlar.meta.v1.UpdateRepositoryRequest
-	(*ListRepositoriesRequest)(nil),       // 169: ashlar.meta.v1.ListRepositoriesRequest
-	(*RemoveRepositoryRequest)(nil),       // 170: ashlar.meta.v1.RemoveRepositoryRequest
-	(*ListWorkersRequest)(nil),            // 171: ashlar.meta.v1.ListWorkersRequest
-	(*ListJobsRequest)(nil),               // 172: ashlar.meta.v1.ListJobsRequest
-	(*ShowJobRequest)(nil),                // 173: ashlar.meta.v1.ShowJobRequest
-	(*CancelJobRequest)(nil),              // 174: ashlar.meta.v1.CancelJobRequest
-	(*CreateBackupRequest)(nil),           // 175: ashlar.meta.v1.CreateBackupRequest
-	(*ListBackupsRequest)(nil),            // 176: ashlar.meta.v1.ListBackupsRequest
-	(*ShowBackupRequest)(nil),             // 177: ashlar.meta.v1.ShowBackupRequest
-	(*VerifyBackupRequest)(nil),           // 178: ashlar.meta.v1.VerifyBackupRequest
-	(*DeleteBackupRequest)(nil),           // 179: ashlar.meta.v1.DeleteBackupRequest
-	(*PruneRepositoryRequest)(nil),        // 180: ashlar.meta.v1.PruneRepositoryRequest
-	(*RestoreBackupRequest)(nil),          // 181: ashlar.meta.v1.RestoreBackupRequest
-	(*CreateStandbyRequest)(nil),          // 182: ashlar.meta.v1.CreateStandbyRequest
-	(*ListStandbysRequest)(nil),           // 183: ashlar.meta.v1.ListStandbysRequest
-	(*TestStandbyRequest)(nil),            // 184: ashlar.meta.v1.TestStandbyRequest
-	(*PromoteStandbyRequest)(nil),         // 185: ashlar.meta.v1.PromoteStandbyRequest
-	(*DeleteStandbyRequest)(nil),          // 186: ashlar.meta.v1.DeleteStandbyRequest
-	(*RecoverClusterRequest)(nil),         // 187: ashlar.meta.v1.RecoverClusterRequest
-	(*BindVolumeRequest)(nil),             // 188: ashlar.meta.v1.BindVolumeRequest
-	(*UnbindVolumeRequest)(nil),           // 189: ashlar.meta.v1.UnbindVolumeRequest
-	(*ClusterSpaceRequest)(nil),           // 190: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),            // 191: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),              // 192: ashlar.meta.v1.ListTasksRequest
-	(*ListEventsRequest)(nil),             // 193: ashlar.meta.v1.ListEventsRequest
-	(*AddChannelRequest)(nil),             // 194: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),           // 195: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),          // 196: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),            // 197: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),              // 198: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),               // 199: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),             // 200: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),                // 201: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),             // 202: ashlar.meta.v1.DeletePoolRequest
-	(*PlanSalvageRequest)(nil),            // 203: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),                // 204: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),       // 205: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),              // 206: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),         // 207: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),           // 208: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),        // 209: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),            // 210: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),           // 211: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),           // 212: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),          // 213: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),          // 214: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),           // 215: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),            // 216: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),                // 217: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),       // 218: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),             // 219: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),           // 220: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),           // 221: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),              // 222: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),            // 223: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),             // 224: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),        // 225: ashlar.meta.v1.ResolveTransferRequest
-	(*ClearVolumeReservationReply)(nil),   // 226: ashlar.meta.v1.ClearVolumeReservationReply
-	(*CreateSnapshotReply)(nil),           // 227: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),            // 228: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                      // 229: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),           // 230: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),            // 231: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),            // 232: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),             // 233: ashlar.meta.v1.ReadSnapshotReply
-	(*MoveVolumeReply)(nil),               // 234: ashlar.meta.v1.MoveVolumeReply
-	(*WriteImportReply)(nil),              // 235: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),             // 236: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                    // 237: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),         // 238: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),         // 239: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),              // 240: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),                 // 241: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                           // 242: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),              // 243: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),               // 244: ashlar.meta.v1.ShowBackupReply
-	(*Standby)(nil),                       // 245: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),             // 246: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),              // 247: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),           // 248: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),            // 249: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),           // 250: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),               // 251: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),             // 252: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),             // 253: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),              // 254: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),                // 255: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),               // 256: ashlar.meta.v1.ListEventsReply
-	(*Channel)(nil),                       // 257: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),             // 258: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),            // 259: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),              // 260: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),                // 261: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                          // 262: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),               // 263: ashlar.meta.v1.DeletePoolReply
-	(*SalvagePlan)(nil),                   // 264: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),         // 265: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),                // 266: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),           // 267: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),             // 268: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),          // 269: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                   // 270: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),             // 271: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),              // 272: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                  // 273: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),               // 274: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),             // 275: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),             // 276: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),                // 277: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),              // 278: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),               // 279: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),          // 280: ashlar.meta.v1.ResolveTransferReply
+	(*Waits)(nil),                         // 96: ashlar.meta.v1.Waits
+	(*WaitingCommand)(nil),                // 97: ashlar.meta.v1.WaitingCommand
+	(*NameConflict)(nil),                  // 98: ashlar.meta.v1.NameConflict
+	(*Refused)(nil),                       // 99: ashlar.meta.v1.Refused
+	(*GatewayHeartbeatReply)(nil),         // 100: ashlar.meta.v1.GatewayHeartbeatReply
+	(*VolumeSpace)(nil),                   // 101: ashlar.meta.v1.VolumeSpace
+	(*ReportSessionsRequest)(nil),         // 102: ashlar.meta.v1.ReportSessionsRequest
+	(*ReportSessionsReply)(nil),           // 103: ashlar.meta.v1.ReportSessionsReply
+	(*WatchExportsRequest)(nil),           // 104: ashlar.meta.v1.WatchExportsRequest
+	(*Exports)(nil),                       // 105: ashlar.meta.v1.Exports
+	(*HostPaths)(nil),                     // 106: ashlar.meta.v1.HostPaths
+	(*ExportsGone)(nil),                   // 107: ashlar.meta.v1.ExportsGone
+	(*AttachRequest)(nil),                 // 108: ashlar.meta.v1.AttachRequest
+	(*AttachReply)(nil),                   // 109: ashlar.meta.v1.AttachReply
+	(*NumberRequest)(nil),                 // 110: ashlar.meta.v1.NumberRequest
+	(*NumberReply)(nil),                   // 111: ashlar.meta.v1.NumberReply
+	(*BackupFile)(nil),                    // 112: ashlar.meta.v1.BackupFile
+	(*BackupRequest)(nil),                 // 113: ashlar.meta.v1.BackupRequest
+	(*BackupReply)(nil),                   // 114: ashlar.meta.v1.BackupReply
+	(*RestoreRequest)(nil),                // 115: ashlar.meta.v1.RestoreRequest
+	(*RestoreReply)(nil),                  // 116: ashlar.meta.v1.RestoreReply
+	(*FetchRecordsRequest)(nil),           // 117: ashlar.meta.v1.FetchRecordsRequest
+	(*FetchRecordsReply)(nil),             // 118: ashlar.meta.v1.FetchRecordsReply
+	nil,                                   // 119: ashlar.meta.v1.Volume.LabelsEntry
+	nil,                                   // 120: ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
+	nil,                                   // 121: ashlar.meta.v1.Session.KeysEntry
+	(*Incident)(nil),                      // 122: ashlar.meta.v1.Incident
+	(*Sanitize)(nil),                      // 123: ashlar.meta.v1.Sanitize
+	(*Base)(nil),                          // 124: ashlar.meta.v1.Base
+	(*Work)(nil),                          // 125: ashlar.meta.v1.Work
+	(*LostBlocks)(nil),                    // 126: ashlar.meta.v1.LostBlocks
+	(*VolumeLimit)(nil),                   // 127: ashlar.meta.v1.VolumeLimit
+	(*BackupStatus)(nil),                  // 128: ashlar.meta.v1.BackupStatus
+	(*Binding)(nil),                       // 129: ashlar.meta.v1.Binding
+	(*BackupGap)(nil),                     // 130: ashlar.meta.v1.BackupGap
+	(*ReservationStatus)(nil),             // 131: ashlar.meta.v1.ReservationStatus
+	(*VolumeMove)(nil),                    // 132: ashlar.meta.v1.VolumeMove
+	(*BindingCredentials)(nil),            // 133: ashlar.meta.v1.BindingCredentials
+	(*DiskLocation)(nil),                  // 134: ashlar.meta.v1.DiskLocation
+	(*LostPath)(nil),                      // 135: ashlar.meta.v1.LostPath
+	(*RefusedLogin)(nil),                  // 136: ashlar.meta.v1.RefusedLogin
+	(*Alarm)(nil),                         // 137: ashlar.meta.v1.Alarm
+	(*Note)(nil),                          // 138: ashlar.meta.v1.Note
+	(*Task)(nil),                          // 139: ashlar.meta.v1.Task
+	(*UsableSpace)(nil),                   // 140: ashlar.meta.v1.UsableSpace
+	(*Machine)(nil),                       // 141: ashlar.meta.v1.Machine
+	(*Shutdown)(nil),                      // 142: ashlar.meta.v1.Shutdown
+	(*UpgradeProgress)(nil),               // 143: ashlar.meta.v1.UpgradeProgress
+	(*DownPortal)(nil),                    // 144: ashlar.meta.v1.DownPortal
+	(*Links)(nil),                         // 145: ashlar.meta.v1.Links
+	(*Figures)(nil),                       // 146: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                     // 147: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                       // 148: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),            // 149: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),            // 150: ashlar.meta.v1.LimitVolumeRequest
+	(*LabelVolumeRequest)(nil),            // 151: ashlar.meta.v1.LabelVolumeRequest
+	(*ShowVolumeReservationRequest)(nil),  // 152: ashlar.meta.v1.ShowVolumeReservationRequest
+	(*ClearVolumeReservationRequest)(nil), // 153: ashlar.meta.v1.ClearVolumeReservationRequest
+	(*CreateSnapshotRequest)(nil),         // 154: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 155: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),           // 156: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 157: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),            // 158: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),          // 159: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),          // 160: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),           // 161: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),            // 162: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),          // 163: ashlar.meta.v1.FlattenVolumeRequest
+	(*MoveVolumeRequest)(nil),             // 164: ashlar.meta.v1.MoveVolumeRequest
+	(*RollbackVolumeRequest)(nil),         // 165: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),            // 166: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),           // 167: ashlar.meta.v1.FinishImportRequest
+	(*OpenTransferRequest)(nil),           // 168: ashlar.meta.v1.OpenTransferRequest
+	(*AddRepositoryRequest)(nil),          // 169: ashlar.meta.v1.AddRepositoryRequest
+	(*UpdateRepositoryRequest)(nil),       // 170: ashlar.meta.v1.UpdateRepositoryRequest
+	(*ListRepositoriesRequest)(nil),       // 171: ashlar.meta.v1.ListRepositoriesRequest
+	(*RemoveRepositoryRequest)(nil),       // 172: ashlar.meta.v1.RemoveRepositoryRequest
+	(*ListWorkersRequest)(nil),            // 173: ashlar.meta.v1.ListWorkersRequest
+	(*ListJobsRequest)(nil),               // 174: ashlar.meta.v1.ListJobsRequest
+	(*ShowJobRequest)(nil),                // 175: ashlar.meta.v1.ShowJobRequest
+	(*CancelJobRequest)(nil),              // 176: ashlar.meta.v1.CancelJobRequest
+	(*CreateBackupRequest)(nil),           // 177: ashlar.meta.v1.CreateBackupRequest
+	(*ListBackupsRequest)(nil),            // 178: ashlar.meta.v1.ListBackupsRequest
+	(*ShowBackupRequest)(nil),             // 179: ashlar.meta.v1.ShowBackupRequest
+	(*VerifyBackupRequest)(nil),           // 180: ashlar.meta.v1.VerifyBackupRequest
+	(*DeleteBackupRequest)(nil),           // 181: ashlar.meta.v1.DeleteBackupRequest
+	(*PruneRepositoryRequest)(nil),        // 182: ashlar.meta.v1.PruneRepositoryRequest
+	(*RestoreBackupRequest)(nil),          // 183: ashlar.meta.v1.RestoreBackupRequest
+	(*CreateStandbyRequest)(nil),          // 184: ashlar.meta.v1.CreateStandbyRequest
+	(*ListStandbysRequest)(nil),           // 185: ashlar.meta.v1.ListStandbysRequest
+	(*TestStandbyRequest)(nil),            // 186: ashlar.meta.v1.TestStandbyRequest
+	(*PromoteStandbyRequest)(nil),         // 187: ashlar.meta.v1.PromoteStandbyRequest
+	(*DeleteStandbyRequest)(nil),          // 188: ashlar.meta.v1.DeleteStandbyRequest
+	(*RecoverClusterRequest)(nil),         // 189: ashlar.meta.v1.RecoverClusterRequest
+	(*BindVolumeRequest)(nil),             // 190: ashlar.meta.v1.BindVolumeRequest
+	(*UnbindVolumeRequest)(nil),           // 191: ashlar.meta.v1.UnbindVolumeRequest
+	(*ClusterSpaceRequest)(nil),           // 192: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),            // 193: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),              // 194: ashlar.meta.v1.ListTasksRequest
+	(*ListEventsRequest)(nil),             // 195: ashlar.meta.v1.ListEventsRequest
+	(*AddChannelRequest)(nil),             // 196: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),           // 197: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),          // 198: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),            // 199: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),              // 200: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),               // 201: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),             // 202: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),                // 203: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),             // 204: ashlar.meta.v1.DeletePoolRequest
+	(*PlanSalvageRequest)(nil),            // 205: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),                // 206: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),       // 207: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),              // 208: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),         // 209: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),           // 210: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),        // 211: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),            // 212: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),           // 213: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),           // 214: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),          // 215: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),          // 216: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),           // 217: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),            // 218: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),                // 219: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),       // 220: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),             // 221: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),           // 222: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),           // 223: ashlar.meta.v1.ReportWorkerRequest
+	(*ClaimWorkRequest)(nil),              // 224: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),            // 225: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),             // 226: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),        // 227: ashlar.meta.v1.ResolveTransferRequest
+	(*ClearVolumeReservationReply)(nil),   // 228: ashlar.meta.v1.ClearVolumeReservationReply
+	(*CreateSnapshotReply)(nil),           // 229: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),            // 230: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                      // 231: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),           // 232: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),            // 233: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),            // 234: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),             // 235: ashlar.meta.v1.ReadSnapshotReply
+	(*MoveVolumeReply)(nil),               // 236: ashlar.meta.v1.MoveVolumeReply
+	(*WriteImportReply)(nil),              // 237: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),             // 238: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                    // 239: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),         // 240: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),         // 241: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),              // 242: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),                 // 243: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                           // 244: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),              // 245: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),               // 246: ashlar.meta.v1.ShowBackupReply
+	(*Standby)(nil),                       // 247: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),             // 248: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),              // 249: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),           // 250: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),            // 251: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),           // 252: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),               // 253: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),             // 254: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),             // 255: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),              // 256: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),                // 257: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),               // 258: ashlar.meta.v1.ListEventsReply
+	(*Channel)(nil),                       // 259: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),             // 260: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),            // 261: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),              // 262: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),                // 263: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                          // 264: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),               // 265: ashlar.meta.v1.DeletePoolReply
+	(*SalvagePlan)(nil),                   // 266: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),         // 267: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),                // 268: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),           // 269: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),             // 270: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),          // 271: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                   // 272: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),             // 273: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),              // 274: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                  // 275: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),               // 276: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),             // 277: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),             // 278: ashlar.meta.v1.ReportWorkerReply
+	(*ClaimWorkReply)(nil),                // 279: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),              // 280: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),               // 281: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),          // 282: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
-	120, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
+	122, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
 	7,   // 1: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
 	0,   // 2: ashlar.meta.v1.Volume.state:type_name -> ashlar.meta.v1.VolumeState
 	8,   // 3: ashlar.meta.v1.Volume.attachments:type_name -> ashlar.meta.v1.Attachment
-	121, // 4: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
-	122, // 5: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
-	123, // 6: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
-	124, // 7: ashlar.meta.v1.Volume.lost:type_name -> ashlar.meta.v1.LostBlocks
-	125, // 8: ashlar.meta.v1.Volume.limit:type_name -> ashlar.meta.v1.VolumeLimit
-	126, // 9: ashlar.meta.v1.Volume.backups:type_name -> ashlar.meta.v1.BackupStatus
-	127, // 10: ashlar.meta.v1.Volume.bindings:type_name -> ashlar.meta.v1.Binding
-	117, // 11: ashlar.meta.v1.Volume.labels:type_name -> ashlar.meta.v1.Volume.LabelsEntry
-	128, // 12: ashlar.meta.v1.Volume.backup_gap:type_name -> ashlar.meta.v1.BackupGap
-	129, // 13: ashlar.meta.v1.Volume.reservation:type_name -> ashlar.meta.v1.ReservationStatus
-	130, // 14: ashlar.meta.v1.Volume.move:type_name -> ashlar.meta.v1.VolumeMove
-	118, // 15: ashlar.meta.v1.CreateVolumeRequest.labels:type_name -> ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
+	123, // 4: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
+	124, // 5: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
+	125, // 6: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
+	126, // 7: ashlar.meta.v1.Volume.lost:type_name -> ashlar.meta.v1.LostBlocks
+	127, // 8: ashlar.meta.v1.Volume.limit:type_name -> ashlar.meta.v1.VolumeLimit
+	128, // 9: ashlar.meta.v1.Volume.backups:type_name -> ashlar.meta.v1.BackupStatus
+	129, // 10: ashlar.meta.v1.Volume.bindings:type_name -> ashlar.meta.v1.Binding
+	119, // 11: ashlar.meta.v1.Volume.labels:type_name -> ashlar.meta.v1.Volume.LabelsEntry
+	130, // 12: ashlar.meta.v1.Volume.backup_gap:type_name -> ashlar.meta.v1.BackupGap
+	131, // 13: ashlar.meta.v1.Volume.reservation:type_name -> ashlar.meta.v1.ReservationStatus
+	132, // 14: ashlar.meta.v1.Volume.move:type_name -> ashlar.meta.v1.VolumeMove
+	120, // 15: ashlar.meta.v1.CreateVolumeRequest.labels:type_name -> ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
 	6,   // 16: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
 	21,  // 17: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
 	22,  // 18: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
@@ -11059,13 +11218,13 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	19,  // 20: ashlar.meta.v1.ListTargetsReply.targets:type_name -> ashlar.meta.v1.Target
 	22,  // 21: ashlar.meta.v1.AllowInitiatorRequest.initiator:type_name -> ashlar.meta.v1.Initiator
 	34,  // 22: ashlar.meta.v1.AllowHostsRequest.hosts:type_name -> ashlar.meta.v1.Host
-	131, // 23: ashlar.meta.v1.AllowHostsRequest.credentials:type_name -> ashlar.meta.v1.BindingCredentials
+	133, // 23: ashlar.meta.v1.AllowHostsRequest.credentials:type_name -> ashlar.meta.v1.BindingCredentials
 	22,  // 24: ashlar.meta.v1.ShowHostSecretsReply.initiators:type_name -> ashlar.meta.v1.Initiator
 	20,  // 25: ashlar.meta.v1.RedirectTargetRequest.redirect:type_name -> ashlar.meta.v1.Redirect
 	1,   // 26: ashlar.meta.v1.Chunkserver.state:type_name -> ashlar.meta.v1.ChunkserverState
 	40,  // 27: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
 	41,  // 28: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
-	132, // 29: ashlar.meta.v1.Chunkserver.location:type_name -> ashlar.meta.v1.DiskLocation
+	134, // 29: ashlar.meta.v1.Chunkserver.location:type_name -> ashlar.meta.v1.DiskLocation
 	2,   // 30: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
 	42,  // 31: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
 	45,  // 32: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
@@ -11077,36 +11236,36 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	72,  // 38: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
 	43,  // 39: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
 	66,  // 40: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
-	133, // 41: ashlar.meta.v1.ListSessionsReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	134, // 42: ashlar.meta.v1.ListSessionsReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	135, // 41: ashlar.meta.v1.ListSessionsReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
+	136, // 42: ashlar.meta.v1.ListSessionsReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
 	67,  // 43: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
-	119, // 44: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
+	121, // 44: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
 	71,  // 45: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
 	39,  // 46: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
 	72,  // 47: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
 	70,  // 48: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
-	135, // 49: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
-	120, // 50: ashlar.meta.v1.ClusterStatusReply.incidents:type_name -> ashlar.meta.v1.Incident
-	136, // 51: ashlar.meta.v1.ClusterStatusReply.notes_with_actions:type_name -> ashlar.meta.v1.Note
-	137, // 52: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
-	138, // 53: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
-	139, // 54: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
+	137, // 49: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
+	122, // 50: ashlar.meta.v1.ClusterStatusReply.incidents:type_name -> ashlar.meta.v1.Incident
+	138, // 51: ashlar.meta.v1.ClusterStatusReply.notes_with_actions:type_name -> ashlar.meta.v1.Note
+	139, // 52: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
+	140, // 53: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
+	141, // 54: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
 	71,  // 55: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
-	133, // 56: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	140, // 57: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
-	141, // 58: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
-	134, // 59: ashlar.meta.v1.ClusterStatusReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	142, // 60: ashlar.meta.v1.Gateway.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	135, // 56: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
+	142, // 57: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
+	143, // 58: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
+	136, // 59: ashlar.meta.v1.ClusterStatusReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	144, // 60: ashlar.meta.v1.Gateway.down_portals:type_name -> ashlar.meta.v1.DownPortal
 	76,  // 61: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	141, // 62: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
-	132, // 63: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	143, // 62: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
+	134, // 63: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
 	80,  // 64: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
 	40,  // 65: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
 	41,  // 66: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	143, // 67: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	144, // 68: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	145, // 69: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	132, // 70: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	145, // 67: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	146, // 68: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	147, // 69: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	134, // 70: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
 	42,  // 71: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
 	82,  // 72: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
 	81,  // 73: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
@@ -11122,281 +11281,283 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	89,  // 83: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
 	3,   // 84: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
 	81,  // 85: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	143, // 86: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	146, // 87: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	97,  // 88: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	96,  // 89: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	142, // 90: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
-	99,  // 91: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	66,  // 92: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	133, // 93: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
-	134, // 94: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	19,  // 95: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	6,   // 96: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	43,  // 97: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	84,  // 98: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	72,  // 99: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	147, // 100: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	105, // 101: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	104, // 102: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
-	110, // 103: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	110, // 104: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	110, // 105: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	9,   // 106: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	10,  // 107: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	12,  // 108: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	13,  // 109: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	16,  // 110: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	18,  // 111: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	15,  // 112: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	148, // 113: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	149, // 114: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
-	14,  // 115: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	150, // 116: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
-	151, // 117: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
-	152, // 118: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	153, // 119: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	154, // 120: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	155, // 121: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	156, // 122: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	157, // 123: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	158, // 124: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	159, // 125: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	160, // 126: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	161, // 127: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	162, // 128: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
-	163, // 129: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	9,   // 130: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	164, // 131: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	165, // 132: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	166, // 133: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
-	167, // 134: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
-	168, // 135: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
-	169, // 136: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
-	170, // 137: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
-	171, // 138: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
-	172, // 139: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
-	173, // 140: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
-	174, // 141: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
-	175, // 142: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
-	176, // 143: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
-	177, // 144: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
-	178, // 145: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
-	179, // 146: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
-	180, // 147: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
-	181, // 148: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
-	182, // 149: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
-	183, // 150: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
-	184, // 151: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
-	185, // 152: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
-	186, // 153: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
-	187, // 154: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
-	188, // 155: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
-	189, // 156: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
-	23,  // 157: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	24,  // 158: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	26,  // 159: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	27,  // 160: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	29,  // 161: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	30,  // 162: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
-	31,  // 163: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	32,  // 164: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	33,  // 165: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
-	35,  // 166: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
-	37,  // 167: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	38,  // 168: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	64,  // 169: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	68,  // 170: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	190, // 171: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	191, // 172: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	192, // 173: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	193, // 174: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	194, // 175: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	195, // 176: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	196, // 177: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	197, // 178: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	198, // 179: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	199, // 180: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	200, // 181: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	201, // 182: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	202, // 183: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	46,  // 184: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	48,  // 185: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	51,  // 186: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	52,  // 187: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	203, // 188: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	204, // 189: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	54,  // 190: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	56,  // 191: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	205, // 192: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	206, // 193: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	207, // 194: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	208, // 195: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	209, // 196: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	60,  // 197: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	62,  // 198: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	63,  // 199: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	58,  // 200: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	73,  // 201: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	74,  // 202: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	210, // 203: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	211, // 204: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	212, // 205: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	213, // 206: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	214, // 207: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	215, // 208: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	111, // 209: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	113, // 210: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	77,  // 211: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	79,  // 212: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	93,  // 213: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	93,  // 214: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	95,  // 215: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	100, // 216: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	216, // 217: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	102, // 218: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	106, // 219: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	108, // 220: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	217, // 221: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	218, // 222: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	219, // 223: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	220, // 224: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	115, // 225: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	221, // 226: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	222, // 227: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	223, // 228: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	224, // 229: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	225, // 230: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	6,   // 231: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	11,  // 232: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	6,   // 233: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 234: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	17,  // 235: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	6,   // 236: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 237: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 238: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 239: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 240: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	129, // 241: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
-	226, // 242: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
-	227, // 243: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	228, // 244: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	229, // 245: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	230, // 246: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	231, // 247: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	231, // 248: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	232, // 249: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	233, // 250: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	6,   // 251: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 252: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	234, // 253: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
-	6,   // 254: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 255: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	235, // 256: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	6,   // 257: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	236, // 258: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	237, // 259: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	237, // 260: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	238, // 261: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	239, // 262: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	240, // 263: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	241, // 264: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	242, // 265: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	242, // 266: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	242, // 267: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	243, // 268: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	244, // 269: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	242, // 270: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	242, // 271: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	242, // 272: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	242, // 273: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	245, // 274: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	246, // 275: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	247, // 276: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	248, // 277: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	249, // 278: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	250, // 279: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	251, // 280: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	252, // 281: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	19,  // 282: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	25,  // 283: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	19,  // 284: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	28,  // 285: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	19,  // 286: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 287: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
-	19,  // 288: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 289: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 290: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
-	36,  // 291: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
-	19,  // 292: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 293: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	65,  // 294: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	69,  // 295: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	253, // 296: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	254, // 297: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	255, // 298: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	256, // 299: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	257, // 300: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	258, // 301: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	259, // 302: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	260, // 303: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	261, // 304: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	262, // 305: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	262, // 306: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	262, // 307: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	263, // 308: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	47,  // 309: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	49,  // 310: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	39,  // 311: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	53,  // 312: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	264, // 313: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	264, // 314: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	55,  // 315: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	57,  // 316: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	265, // 317: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	266, // 318: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	267, // 319: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	268, // 320: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	269, // 321: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	61,  // 322: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	43,  // 323: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	43,  // 324: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	59,  // 325: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	75,  // 326: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	75,  // 327: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	270, // 328: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	141, // 329: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	141, // 330: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	141, // 331: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	141, // 332: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	271, // 333: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	112, // 334: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	114, // 335: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	78,  // 336: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	83,  // 337: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	94,  // 338: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	94,  // 339: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	98,  // 340: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	101, // 341: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	272, // 342: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	103, // 343: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	107, // 344: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	109, // 345: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	273, // 346: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	147, // 347: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	274, // 348: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	275, // 349: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	116, // 350: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	276, // 351: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	277, // 352: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	278, // 353: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	279, // 354: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	280, // 355: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	231, // [231:356] is the sub-list for method output_type
-	106, // [106:231] is the sub-list for method input_type
-	106, // [106:106] is the sub-list for extension type_name
-	106, // [106:106] is the sub-list for extension extendee
-	0,   // [0:106] is the sub-list for field type_name
+	145, // 86: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	148, // 87: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	99,  // 88: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	98,  // 89: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	144, // 90: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	96,  // 91: ashlar.meta.v1.GatewayHeartbeatRequest.waits:type_name -> ashlar.meta.v1.Waits
+	97,  // 92: ashlar.meta.v1.Waits.commands:type_name -> ashlar.meta.v1.WaitingCommand
+	101, // 93: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	66,  // 94: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	135, // 95: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
+	136, // 96: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	19,  // 97: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	6,   // 98: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	43,  // 99: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	84,  // 100: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	72,  // 101: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	149, // 102: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	107, // 103: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	106, // 104: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
+	112, // 105: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	112, // 106: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	112, // 107: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	9,   // 108: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	10,  // 109: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	12,  // 110: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	13,  // 111: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	16,  // 112: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	18,  // 113: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	15,  // 114: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	150, // 115: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	151, // 116: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
+	14,  // 117: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	152, // 118: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
+	153, // 119: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
+	154, // 120: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	155, // 121: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	156, // 122: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	157, // 123: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	158, // 124: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	159, // 125: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	160, // 126: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	161, // 127: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	162, // 128: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	163, // 129: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	164, // 130: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
+	165, // 131: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	9,   // 132: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	166, // 133: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	167, // 134: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	168, // 135: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
+	169, // 136: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
+	170, // 137: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
+	171, // 138: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
+	172, // 139: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
+	173, // 140: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
+	174, // 141: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
+	175, // 142: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
+	176, // 143: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
+	177, // 144: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
+	178, // 145: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
+	179, // 146: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
+	180, // 147: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
+	181, // 148: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
+	182, // 149: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
+	183, // 150: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
+	184, // 151: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
+	185, // 152: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
+	186, // 153: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
+	187, // 154: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
+	188, // 155: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
+	189, // 156: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
+	190, // 157: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
+	191, // 158: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
+	23,  // 159: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	24,  // 160: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	26,  // 161: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	27,  // 162: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	29,  // 163: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	30,  // 164: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
+	31,  // 165: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	32,  // 166: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	33,  // 167: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
+	35,  // 168: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
+	37,  // 169: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	38,  // 170: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	64,  // 171: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	68,  // 172: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	192, // 173: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	193, // 174: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	194, // 175: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	195, // 176: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
+	196, // 177: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	197, // 178: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	198, // 179: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	199, // 180: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	200, // 181: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	201, // 182: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	202, // 183: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	203, // 184: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	204, // 185: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	46,  // 186: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	48,  // 187: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	51,  // 188: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	52,  // 189: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	205, // 190: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	206, // 191: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	54,  // 192: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	56,  // 193: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	207, // 194: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	208, // 195: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	209, // 196: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	210, // 197: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	211, // 198: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	60,  // 199: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	62,  // 200: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	63,  // 201: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	58,  // 202: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	73,  // 203: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	74,  // 204: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	212, // 205: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	213, // 206: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	214, // 207: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	215, // 208: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	216, // 209: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	217, // 210: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	113, // 211: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	115, // 212: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	77,  // 213: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	79,  // 214: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	93,  // 215: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	93,  // 216: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	95,  // 217: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	102, // 218: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	218, // 219: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	104, // 220: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	108, // 221: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	110, // 222: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	219, // 223: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	220, // 224: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	221, // 225: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	222, // 226: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	117, // 227: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	223, // 228: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	224, // 229: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	225, // 230: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	226, // 231: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	227, // 232: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	6,   // 233: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	11,  // 234: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	6,   // 235: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 236: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	17,  // 237: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	6,   // 238: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 239: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 240: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 241: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 242: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	131, // 243: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
+	228, // 244: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
+	229, // 245: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	230, // 246: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	231, // 247: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	232, // 248: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	233, // 249: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	233, // 250: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	234, // 251: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	235, // 252: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	6,   // 253: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 254: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	236, // 255: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
+	6,   // 256: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 257: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	237, // 258: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	6,   // 259: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	238, // 260: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	239, // 261: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	239, // 262: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	240, // 263: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	241, // 264: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	242, // 265: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	243, // 266: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	244, // 267: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	244, // 268: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	244, // 269: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	245, // 270: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	246, // 271: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	244, // 272: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	244, // 273: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	244, // 274: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	244, // 275: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	247, // 276: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	248, // 277: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	249, // 278: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	250, // 279: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	251, // 280: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	252, // 281: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	253, // 282: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	254, // 283: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	19,  // 284: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	25,  // 285: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	19,  // 286: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	28,  // 287: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	19,  // 288: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 289: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
+	19,  // 290: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 291: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 292: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
+	36,  // 293: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
+	19,  // 294: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 295: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	65,  // 296: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	69,  // 297: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	255, // 298: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	256, // 299: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	257, // 300: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	258, // 301: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	259, // 302: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	260, // 303: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	261, // 304: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	262, // 305: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	263, // 306: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	264, // 307: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	264, // 308: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	264, // 309: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	265, // 310: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	47,  // 311: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	49,  // 312: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	39,  // 313: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	53,  // 314: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	266, // 315: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	266, // 316: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	55,  // 317: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	57,  // 318: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	267, // 319: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	268, // 320: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	269, // 321: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	270, // 322: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	271, // 323: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	61,  // 324: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	43,  // 325: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	43,  // 326: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	59,  // 327: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	75,  // 328: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	75,  // 329: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	272, // 330: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	143, // 331: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	143, // 332: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	143, // 333: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	143, // 334: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	273, // 335: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	114, // 336: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	116, // 337: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	78,  // 338: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	83,  // 339: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	94,  // 340: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	94,  // 341: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	100, // 342: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	103, // 343: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	274, // 344: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	105, // 345: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	109, // 346: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	111, // 347: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	275, // 348: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	149, // 349: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	276, // 350: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	277, // 351: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	118, // 352: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	278, // 353: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	279, // 354: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	280, // 355: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	281, // 356: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	282, // 357: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	233, // [233:358] is the sub-list for method output_type
+	108, // [108:233] is the sub-list for method input_type
+	108, // [108:108] is the sub-list for extension type_name
+	108, // [108:108] is the sub-list for extension extendee
+	0,   // [0:108] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -11448,7 +11609,7 @@ func file_api_meta_v1_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_meta_proto_rawDesc), len(file_api_meta_v1_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   116,
+			NumMessages:   118,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
