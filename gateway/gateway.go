@@ -341,7 +341,7 @@ func (g *Gateway) heartbeat(ctx context.Context) error {
 			Id: g.id.Load(), TimeUnixMs: time.Now().UnixMilli(), Sessions: uint32(g.stats().Sessions), Version: g.opts.Version, Level: uint32(level.Newest),
 			ExportsRevision: applied, Space: askSpace, Refusing: g.refusing(), History: *g.history.Load(),
 			Refused: g.volumes.Refused(), Links: reports.links(), Traffic: reports.traffic(), NameConflicts: g.nameConflicts(),
-			DownPortals: links.messages(), NoLink: links.none, SpaceVolumes: spaceVolumes, ReadsNaaMark: true,
+			DownPortals: links.messages(), NoLink: links.none, SpaceVolumes: spaceVolumes, ReadsNaaMark: true, Waits: g.volumes.Waits(),
 		})
 		cancel()
 		gone := status.Code(err) == codes.NotFound

@@ -498,6 +498,14 @@ groups:
         annotations:
           summary: "I/O to more volumes is stalled"
           description: "Find the stalled volumes with ashlar volume list. Run ashlar cluster status for the details."
+      - alert: AshlarCommandsWait
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"commands-wait\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: commands-wait, severity: critical}
+        annotations:
+          summary: "Commands are not completing"
+          description: "Read the log of the gateway, and check its network to the other machines, also with large packets. If you find nothing, see docs/troubleshooting.md, Commands are not completing. Run ashlar cluster status for the details."
       - alert: AshlarVolumeDoubted
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-doubted\"}) > 0"
         for: 30s

@@ -64,6 +64,7 @@ var effects = map[string]string{
 	"initiator-name-conflict": "They keep replacing each other's session, and both can write to the same volumes.",
 	"path-moves":              "Each move delays I/O by a few milliseconds, and writes to etcd.",
 	"volume-waits":            "I/O to part of the volume waits, without an error.",
+	"commands-wait":           "Commands have waited at a gateway for 10 s or more, without an error.",
 	"volumes-wait":            "I/O to parts of these volumes waits, without an error.",
 	"volume-doubted":          "No host can access it. A host may have been fenced after the metadata backup, so both sides of its cluster could write.",
 	"volume-salvaged":         "No host can access them, because their last writes may be missing. Their schedules are paused: a backup or a standby may be newer.",

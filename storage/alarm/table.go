@@ -376,6 +376,13 @@ var (
 		ID: "volumes-wait", Severity: Critical, Title: "I/O to more volumes is stalled",
 		Text: "I/O to parts of {count} more volumes is stalled.",
 	}, action.Format("Find the stalled volumes with %s.", action.VolumeList))
+	CommandsWait = row(Kind{
+		ID: "commands-wait", Severity: Critical, Title: "Commands are not completing",
+		Text: "Commands for {volumes} make no progress: {example}.",
+	},
+		action.Words("Read the log of the gateway, and check its network to the other machines, also with large packets."),
+		action.Words("If you find nothing, see docs/troubleshooting.md, Commands are not completing."),
+	)
 	VolumeDoubted = row(Kind{
 		ID: "volume-doubted", Severity: Critical, Title: "A restored volume needs confirmation",
 		Text: "Hosts cannot access volume {volume}: a host may have been fenced off after the metadata backup, and the restore would have " +

@@ -99,6 +99,7 @@ func (o *operation) findChunks(ctx context.Context, extents []layout.Extent) ([]
 		if failure != nil {
 			return nil, failure
 		}
+		o.restartWaiting()
 	}
 	return slices.DeleteFunc(extents, func(e layout.Extent) bool {
 		result := &results[position[e.Copyset]]

@@ -65,6 +65,9 @@ type operation struct {
 	// later are the pieces that have begun and that nobody is finishing yet. helpers is nil until they are delegated.
 	later   []piece
 	helpers *helpers
+	// parent is the operation that a helper works for, or nil.
+	parent *operation
+	waiter waiter
 }
 
 var operations = sync.Pool{New: func() any { return &operation{} }}
@@ -148,6 +151,8 @@ func (o *operation) do(ctx context.Context, op chunkwire.Op, data []byte, off, l
 		return nil, fmt.Errorf("%w: %d bytes at %d are not whole sectors", ErrOutOfRange, length, off)
 	}
 	o.wanted = h.wantedNow()
+	o.startWaiting(!mutates(op), off, length)
+	defer o.stopWaiting(ctx)
 	if err := o.enter(ctx); err != nil {
 		return nil, err
 	}
@@ -184,6 +189,9 @@ func (o *operation) runPieces(ctx context.Context, op chunkwire.Op, data []byte,
 		o.pieces = make([]piece, piecesAtOnce)
 	}
 	for at := 0; at < len(o.extents) && firstErr == nil; at += piecesAtOnce {
+		if at > 0 {
+			o.restartWaiting()
+		}
 		extents := o.extents[at:min(at+piecesAtOnce, len(o.extents))]
 		pieces := o.pieces[:len(extents)]
 		started := 0

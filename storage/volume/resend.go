@@ -46,7 +46,7 @@ func (o *operation) delegate(ctx context.Context) {
 		p := &o.later[i]
 		helper := &operation{
 			handle: o.handle, tenancy: o.tenancy, wanted: o.wanted, volume: o.volume, waited: o.waited,
-			bytes: min(o.bytes, int64(p.request.Length)),
+			bytes: min(o.bytes, int64(p.request.Length)), parent: o,
 		}
 		o.helpers.all = append(o.helpers.all, helper)
 		o.helpers.done.Go(func() {

@@ -127,7 +127,7 @@ func (o *operation) enter(ctx context.Context) error {
 		case h.late(o.wanted):
 			return o.checkLiveness(ctx)
 		case proof != nil:
-			if err := proof.Await(ctx); err != nil { // not earlier: the check has to follow the epoch
+			if err := o.awaitProof(ctx, proof); err != nil { // not earlier: the check has to follow the epoch
 				return err
 			}
 		}
@@ -143,7 +143,7 @@ func (o *operation) checkLiveness(ctx context.Context) error {
 	h.usableLocked()
 	t, hangs := h.mu.tenancy, h.mu.hangs
 	h.mu.Unlock()
-	if err := h.newProof().Await(ctx); err != nil {
+	if err := o.awaitProof(ctx, h.newProof()); err != nil {
 		return err
 	}
 	o.tenancy, o.wanted = t, wanted{h.client.hangs.now(), hangs}

@@ -167,6 +167,8 @@ type Handle struct {
 		exchanges []exchange
 		// receipts are the compare and writes whose acknowledgements are being sent.
 		receipts []exchange
+
+		waiters waiters
 	}
 }
 

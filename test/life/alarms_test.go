@@ -80,6 +80,8 @@ func (l *life) explains(a *metav1.Alarm) bool {
 	// Copysets.
 	case "no-quorum", "volume-waits", "volumes-wait":
 		return l.mayLackQuorum(noticeMax)
+	case "commands-wait": // checkWait decides whether a command may wait
+		return l.mayLackQuorum(noticeMax) || recent(l.networkCut) || lately(l.crowded, l.filled, l.slowed)
 	case "target-untold", "access-late", "access-waits", "deletion-waits":
 		return l.mayLackQuorum(calmMax)
 	case "copysets-degraded", "replicas-lagging", "move-waits":

@@ -115,8 +115,6 @@ var refusals = []struct {
 const (
 	// A gateway or a chunkserver that responds, but cannot reach a chunkserver, is not always routed around.
 	knownLinkStall = "I/O waits for a cut link between two daemons that both work"
-	// The status infers the impact on I/O from the alarms, instead of measuring it.
-	knownFalseStall = "the status reports stalled I/O for a readable volume, when another program has filled a disk"
 )
 
 // when returns a value if a condition holds, and otherwise zero.
@@ -154,7 +152,7 @@ func (l *life) checkWait(o *operation, until time.Time) {
 
 // knownFailures names the expected failures that have happened.
 func (l *life) knownFailures() (text string) {
-	for _, name := range []string{knownLinkStall, knownFalseStall} {
+	for _, name := range []string{knownLinkStall} {
 		if l.counts[name] > 0 {
 			text += "; expected failure: " + name
 		}

@@ -104,11 +104,7 @@ func (l *life) checkIOStalls(v *volume, listed *metav1.Volume) {
 		return
 	}
 	l.pause(steady)
-	switch {
-	case l.look() != nil || !l.isSaidToStall(listed.GetName()):
-	case recent(l.filled):
-		l.count(knownFalseStall)
-	default:
+	if l.look() == nil && l.isSaidToStall(listed.GetName()) {
 		violated("status", "the status says that I/O to %s is stalled, but all of it can be read\n%s", v.name(), l.describe())
 	}
 }

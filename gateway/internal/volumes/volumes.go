@@ -11,7 +11,7 @@
 //	reservation_check.go                commands that read or repeat the reservations, also without a metaserver
 //	inflight.go proof.go                aborts and liveness checks of reservation changes
 //	sanitize.go sanitize_worker.go      SANITIZE
-//	space.go                            space usage
+//	space.go waits.go                   space usage; commands that make no progress
 //	limits.go                           limits and weights; shares from the metaserver
 //	handover.go handover_message.go     the state for a successor
 package volumes

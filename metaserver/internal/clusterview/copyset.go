@@ -18,13 +18,15 @@ type Condition int
 // The conditions, from the best to the worst.
 const (
 	Whole Condition = iota
+	// Unknown means that no leader reports, but a silent chunkserver may have one.
+	Unknown
 	// Lagging means that all replicas are working, but one is behind.
 	Lagging
 	// BelowCount means that all replicas are working, but the pool's count is higher.
 	BelowCount
 	// Lacking means that the copyset serves I/O, but one of its replicas does not work.
 	Lacking
-	// Stopped means that the copyset serves no I/O, and not just for the duration of an election.
+	// Stopped means that the copyset completes no writes, and not just for the duration of an election.
 	Stopped
 )
 
@@ -39,10 +41,11 @@ func (p *View) Condition(c topology.Copyset) Condition {
 			live++
 		}
 	}
+	leaderless := c.Leader == nil && c.Leaderless > Electing
 	switch {
 	case c.Age <= Electing && len(p.volumes) > 0: // a new copyset is still starting; only a cluster's first copysets are waited for
 		return Whole
-	case !c.Quorum && (live <= c.Voters/2 || live == c.Live && c.Leaderless > Electing):
+	case !c.Quorum && live <= c.Voters/2, leaderless && (live == c.Live || !p.mayFollowSilent(c)), p.cannotCommit(c):
 		return Stopped
 	case live < c.Voters || c.Record.Lacks():
 		return Lacking
@@ -50,12 +53,82 @@ func (p *View) Condition(c topology.Copyset) Condition {
 		return BelowCount
 	case len(p.Cluster.Links.Behind[c.Record.ID]) > 0:
 		return Lagging
+	case leaderless:
+		return Unknown
 	}
 	return Whole
 }
 
-// Stalled returns why I/O to part of a volume is stalled, or "" if it is not.
-func (p *View) Stalled(v *catalog.VolumeRecord) string {
+// countVoters returns the number of voters that meet a condition. Its report is nil for a voter on a silent chunkserver,
+// and voters that are down or missing never count.
+func (p *View) countVoters(c topology.Copyset, meets func(placement.Peer, *placement.ReplicaReport) bool) (n int) {
+	for _, m := range c.Record.Peers {
+		rep := c.Reports[m.Chunkserver]
+		runs := p.Servers[m.Chunkserver].Silent || rep != nil && rep.Peer == m.ID
+		if m.Role == placement.Voter && runs && meets(m, rep) {
+			n++
+		}
+	}
+	return n
+}
+
+// mayFollowSilent reports whether a leader on a silent chunkserver may have a majority, as far as the other voters say.
+func (p *View) mayFollowSilent(c topology.Copyset) bool {
+	follows := func(_ placement.Peer, rep *placement.ReplicaReport) bool {
+		return rep == nil || rep.Leaderless <= Electing
+	}
+	return p.countVoters(c, follows) > c.Voters/2
+}
+
+// cannotCommit reports whether a copyset has a leader, but too few of its working voters can append. Such a voter is
+// behind, so the others need no check.
+func (p *View) cannotCommit(c topology.Copyset) bool {
+	if c.Leader == nil || c.Quorum && len(p.Cluster.Links.Behind[c.Record.ID]) == 0 {
+		return false
+	}
+	appends := func(m placement.Peer, rep *placement.ReplicaReport) bool {
+		return (rep == nil || rep.Error == "") && !p.isUnreached(c, m) && !p.isOutdated(c, m)
+	}
+	return p.countVoters(c, appends) <= c.Voters/2
+}
+
+// MayServeReads reports whether reads from a copyset may work. A leader serves them while a majority responds to it, even
+// if those voters lack the space or the earlier entries to append.
+func (p *View) MayServeReads(c topology.Copyset) bool {
+	responds := func(m placement.Peer, rep *placement.ReplicaReport) bool {
+		return (rep == nil || rep.Error == "" || rep.OutOfSpace) && !p.isUnreached(c, m)
+	}
+	return p.Condition(c) != Stopped || c.Leader != nil && p.countVoters(c, responds) > c.Voters/2
+}
+
+// isUnreached reports whether the link between a copyset's leader and a peer is broken.
+func (p *View) isUnreached(c topology.Copyset, m placement.Peer) bool {
+	return p.unreached[[2]layout.ChunkserverID{c.LeaderOn, m.Chunkserver}]
+}
+
+func unreachedPairs(pairs []placement.BrokenPair) map[[2]layout.ChunkserverID]bool {
+	out := map[[2]layout.ChunkserverID]bool{}
+	for _, pair := range pairs {
+		if pair.From.Gateway == 0 {
+			out[[2]layout.ChunkserverID{pair.From.Chunkserver, pair.To}] = true
+			out[[2]layout.ChunkserverID{pair.To, pair.From.Chunkserver}] = true
+		}
+	}
+	return out
+}
+
+// isOutdated reports whether a voter has to receive a raft snapshot before it can append, and does not get it at once.
+func (p *View) isOutdated(c topology.Copyset, m placement.Peer) bool {
+	if c.Leader == nil {
+		return false
+	}
+	member, _ := c.Leader.Member(m.ID)
+	behind := slices.ContainsFunc(p.Cluster.Links.Behind[c.Record.ID], func(l placement.Lag) bool { return l.Chunkserver == m.Chunkserver })
+	return c.Leader.AwaitsSnapshot(member) && (behind || p.Servers[m.Chunkserver].Silent)
+}
+
+// StoppedCopysets describes the copysets of a volume that have stopped, or returns "" if there are none.
+func (p *View) StoppedCopysets(v *catalog.VolumeRecord) string {
 	if p.young || v.Deleting || v.Trash != nil {
 		return ""
 	}
@@ -80,12 +153,12 @@ func (p *View) Stalled(v *catalog.VolumeRecord) string {
 	return strings.Join(out, "; ")
 }
 
-// WhyStalled returns why a copyset serves no I/O. known is false if it is not in the metadata.
+// WhyStalled returns why a copyset has stopped. known is false if it is not in the metadata.
 func (p *View) WhyStalled(id layout.CopysetID, c topology.Copyset, known bool) string {
 	if !known {
 		return fmt.Sprintf("copyset %d is not in the metadata", id)
 	}
-	if c.Live > c.Voters/2 {
+	if c.Leader == nil && c.Live > c.Voters/2 {
 		return fmt.Sprintf("copyset %d has had no leader for %v", id, c.Leaderless.Round(time.Second))
 	}
 	return fmt.Sprintf("copyset %d has no quorum (%s)", id, p.MissingReplicas(c))
@@ -101,6 +174,10 @@ func (p *View) MissingReplicas(c topology.Copyset) string {
 			out = append(out, fmt.Sprintf("chunkserver %d is lost", m.Chunkserver))
 		case !ok:
 			out = append(out, fmt.Sprintf("chunkserver %d is not in the metadata", m.Chunkserver))
+		case p.isOutdated(c, m):
+			out = append(out, fmt.Sprintf("chunkserver %d needs a new copy of the data", m.Chunkserver))
+		case p.isUnreached(c, m):
+			out = append(out, fmt.Sprintf("chunkserver %d has lost contact with the leader", m.Chunkserver))
 		case s.Silent:
 		case !s.Up:
 			out = append(out, fmt.Sprintf("chunkserver %d is down", m.Chunkserver))

@@ -15,7 +15,7 @@ import (
 type backlog struct {
 	violations []placement.Violation
 	bytes      uint64
-	// moves is the number of running moves that repair no violation.
+	// moves is the number of running copies that repair no violation.
 	moves int
 }
 
@@ -48,12 +48,29 @@ func (p *View) backlogs() map[topology.TaskID]backlog {
 			delete(out, id)
 		}
 	}
+	p.addOutdated(out)
 	for pool, r := range placement.Rebalancing(p.Cluster.Placement) {
 		if id := (topology.TaskID{Kind: topology.TaskRebalance, Pool: pool}); r.Pending {
 			out[id] = backlog{out[id].violations, out[id].bytes + r.Bytes, r.Moves}
 		}
 	}
 	return out
+}
+
+// addOutdated adds the voters that need a raft snapshot to the rebuilds of their pools.
+func (p *View) addOutdated(work map[topology.TaskID]backlog) {
+	for _, c := range p.Cluster.Copysets {
+		id := topology.TaskID{Kind: topology.TaskRebuild, Pool: c.Record.Pool}
+		for _, m := range c.Outdated() {
+			b := work[id]
+			b.moves++
+			b.bytes += c.Bytes
+			if c.Leader.SnapshotPeer == m.ID {
+				b.bytes -= min(c.Leader.SnapshotDone, c.Bytes)
+			}
+			work[id] = b
+		}
+	}
 }
 
 // Proceeds reports whether any of the violations is being repaired, or only waits for its turn.

@@ -32,6 +32,10 @@ type View struct {
 	// violations and work are computed on first use, because most responses need neither.
 	violations func() []placement.Violation
 	work       func() map[topology.TaskID]backlog
+	// waits is findWaits, computed once.
+	waits func() map[layout.VolumeID]Wait
+	// unreached has the broken links between chunkservers, in both directions.
+	unreached map[[2]layout.ChunkserverID]bool
 	// machines and lostPaths are computed on first use too. They are empty without WithInventory.
 	machines  func() *machineIndex
 	lostPaths func(stopping ...uint64) []inventory.LostPath
@@ -59,6 +63,8 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	p.violations = sync.OnceValue(p.findViolations)
 	p.hostNames = sync.OnceValue(p.findHostNames)
 	p.work = sync.OnceValue(p.backlogs)
+	p.waits = sync.OnceValue(p.findWaits)
+	p.unreached = unreachedPairs(c.Links.Pairs)
 	p.machines = func() *machineIndex { return &machineIndex{} }
 	p.lostPaths = func(...uint64) []inventory.LostPath { return nil }
 	p.refusals = &inventory.Refusals{}
@@ -210,7 +216,7 @@ func Chunkserver(c topology.Chunkserver) *metav1.Chunkserver {
 func (p *View) Copyset(c topology.Copyset) *metav1.Copyset {
 	out := &metav1.Copyset{
 		Id: uint64(c.Record.ID), Pool: c.Record.Pool, ConfVersion: c.Record.ConfVersion, Leader: uint64(c.LeaderOn),
-		Quorum: c.Quorum, Allocated: c.Allocated, AllocatedUnknown: c.Usage == nil,
+		Quorum: c.Quorum && !p.cannotCommit(c), Allocated: c.Allocated, AllocatedUnknown: c.Usage == nil,
 	}
 	if c.Leader != nil {
 		out.Term, out.Commit = c.Leader.Term, c.Leader.Commit

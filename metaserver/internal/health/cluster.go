@@ -29,7 +29,12 @@ type facts interface {
 	Condition(topology.Copyset) clusterview.Condition
 	MissingReplicas(topology.Copyset) string
 	WhyStalled(id layout.CopysetID, c topology.Copyset, known bool) string
-	Stalled(*catalog.VolumeRecord) string
+	MayServeReads(topology.Copyset) bool
+	StoppedCopysets(*catalog.VolumeRecord) string
+
+	// Commands that wait at the gateways.
+	Wait(layout.VolumeID) clusterview.Wait
+	DescribeWait(clusterview.Wait) string
 
 	// Broken rules of placement, and their repair.
 	Violations() []placement.Violation

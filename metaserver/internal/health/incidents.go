@@ -17,12 +17,14 @@ import (
 
 // An incident is one cause with its consequences. incidents_causes.go says which alarms follow from which,
 // incidents_titles.go which causes count as one and what they are called, and incidents_impact.go what they mean for hosts.
+// incidents_io.go decides whether I/O continues.
 //
 // Invariants:
 //  1. Each alarm is in exactly one incident.
 //  2. The remedies of the incidents are enough to end all alarms. An alarm is folded only if the remedy of its cause ends
 //     it too, or if its own remedy becomes part of the incident's.
-//  3. An incident says that I/O continues only if nothing in the whole status says otherwise.
+//  3. An incident says that I/O continues only if the gateways have measured that no command waits, and each copyset
+//     has a leader and a majority that can append.
 
 // remediesMax bounds the alarms of one kind whose texts and remedies an incident repeats.
 const remediesMax = 3
@@ -105,10 +107,10 @@ type grouping struct {
 	// attachments returns the paths to a volume.
 	attachments func(layout.VolumeID) []*catalog.Attachment
 	// The others are computed on first use, because most alarms need none of them.
-	placed  func() map[layout.CopysetID][]int
-	stalled func() []*catalog.VolumeRecord
-	hosts   func() map[layout.VolumeID][]string
-	serving func() bool
+	placed     func() map[layout.CopysetID][]int
+	stalled    func() []*catalog.VolumeRecord
+	hosts      func() map[layout.VolumeID][]string
+	continuity func() string
 }
 
 // addIncidents groups the alarms of a status by their causes. Call it when the status has all its alarms. attachments
@@ -137,7 +139,7 @@ func (p *cluster) newGrouping(status *metav1.ClusterStatusReply, attachments fun
 	g.placed = sync.OnceValue(g.placeVolumes)
 	g.stalled = sync.OnceValue(g.stalledVolumes)
 	g.hosts = sync.OnceValue(g.hostsByVolume)
-	g.serving = sync.OnceValue(g.servesAll)
+	g.continuity = sync.OnceValue(p.continuity)
 	for i, a := range status.GetAlarms() {
 		node := &alarmNode{Alarm: a, index: i}
 		g.all = append(g.all, node)

@@ -48,7 +48,7 @@ var consequences = []consequence{
 	{effects: kinds{alarm.Lagging}, causes: (*grouping).laggingReplicas},
 	{
 		effects: kinds{alarm.NoQuorum}, causes: (*grouping).missingVoters, joint: true,
-		advises: func(g *grouping, _ *alarmNode) bool { return !g.lostQuorum().remedy.Empty() },
+		advises: func(g *grouping, _ *alarmNode) bool { return !g.lostQuorum().remedy.Or(g.outdatedRemedy()).Empty() },
 	},
 	{effects: kinds{alarm.VolumeWaits, alarm.VolumesWait, alarm.AccessWaits, alarm.DeletionWaits}, causes: raised(alarm.NoQuorum)},
 	{effects: kinds{alarm.DrainStuck, alarm.VolumeUnreconciled}, causes: (*grouping).quorumWithItsRemedy},
@@ -59,6 +59,7 @@ var consequences = []consequence{
 		},
 		causes: (*grouping).quorumOfItsVolumes,
 	},
+	{effects: kinds{alarm.CommandsWait}, causes: (*grouping).waitCauses, advises: always},
 	{effects: kinds{alarm.PoolFilling}, causes: (*grouping).fullDisks},
 
 	{effects: kinds{alarm.NoGateway, alarm.NoAnnouncedGateway}, causes: (*grouping).downGateways, joint: true},
@@ -213,7 +214,7 @@ func (g *grouping) missingVoters(*alarmNode) alarmList {
 			return g.raised(alarm.SalvageRunning, alarm.SalvageStuck)
 		}
 		find := g.diskOutage
-		if c.Live > c.Voters/2 { // they run, but elect no leader
+		if c.Live > c.Voters/2 { // they run, but elect no leader or cannot append
 			find = g.diskTrouble
 		}
 		for _, m := range c.Record.Peers {

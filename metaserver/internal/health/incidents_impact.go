@@ -21,11 +21,8 @@ import (
 var outageAlarms = kinds{
 	alarm.MachineDown, alarm.Maintenance, alarm.DaemonFailing, alarm.ChunkserverDown, alarm.ChunkserverReplaced, alarm.DiskFailed,
 	alarm.DiskSlow, alarm.Unreached, alarm.Degraded, alarm.Lagging, alarm.GatewayDown, alarm.PortalDown, alarm.MetaserverDown,
-	alarm.EtcdSilent,
+	alarm.EtcdSilent, alarm.Silent,
 }
-
-// doubtAlarms are the warnings during which some I/O may wait.
-var doubtAlarms = kinds{alarm.Young, alarm.ClusterShutdown, alarm.ClusterStarting, alarm.LoginRefused, alarm.WorkStuck, alarm.VolumeGone}
 
 // fixedImpacts are the impacts that need no names.
 var fixedImpacts = []struct {
@@ -54,8 +51,8 @@ type impact struct {
 // addImpact sets the impact of an incident, and its volumes and hosts.
 func (g *grouping) addImpact(out *metav1.Incident, alarms alarmList) {
 	x := &impact{grouping: g, alarms: alarms, described: map[layout.VolumeID]bool{}, volumes: alarms.names("volume"), affected: alarms.names("initiator")}
-	if alarms.has(outageAlarms...) && g.serving() {
-		x.say("I/O continues.")
+	if alarms.has(outageAlarms...) && g.continuity() != "" {
+		x.say(g.continuity())
 	}
 	x.addUnavailable()
 	x.addLastPaths()
@@ -105,7 +102,10 @@ func (x *impact) addUnavailable() {
 			"hosts cannot use %s until you accept it after the salvage.", "hosts cannot use %s until you accept them after the salvage.")
 	}
 	if x.alarms.has(alarm.NoQuorum, alarm.VolumeWaits) {
-		x.describe(x.stalled(), "I/O to %s is stalled.", "I/O to %s is stalled.")
+		x.addStalled(x.stalled())
+	}
+	if x.alarms.has(alarm.CommandsWait) {
+		x.addStalled(x.waitingVolumes())
 	}
 	if x.alarms.has(alarm.VolumeSalvaged) {
 		x.describe(x.volumesWhere(func(v *catalog.VolumeRecord) bool { return v.Withheld() && !v.Uses(run.Has) }),
@@ -197,26 +197,8 @@ func (x *impact) addWeakened() {
 		x.describe(x.volumesIn(weak), lacks, lack)
 	}
 	x.describe(x.volumesOn(weak, disks), lacks, lack)
-	x.describe(x.volumesOn(x.Cluster.Copysets, x.chunkserversOf(x.alarms.of(alarm.DiskSlow))), slower, slower)
-}
-
-// servesAll reports whether nothing in the status suggests that any host has to wait.
-func (g *grouping) servesAll() bool {
-	if slices.ContainsFunc(g.all, (*alarmNode).critical) || g.all.has(doubtAlarms...) {
-		return false
-	}
-	// A machine is found to be down shortly before the last of its daemons, whose loss may be the one that stops I/O.
-	for _, c := range g.Cluster.Chunkservers {
-		if c.Up && g.MachineOf(c.ID).GetState() == apistate.MachineDown {
-			return false
-		}
-	}
-	for _, x := range g.Cluster.Gateways {
-		if x.Up && g.MachineByID(x.Machine).GetState() == apistate.MachineDown {
-			return false
-		}
-	}
-	return len(g.volumesWhere(func(v *catalog.VolumeRecord) bool { return v.Restore.Hold })) == 0
+	slowed := x.volumesOn(x.Cluster.Copysets, x.chunkserversOf(x.alarms.of(alarm.DiskSlow)))
+	x.describe(slices.DeleteFunc(slowed, func(v *catalog.VolumeRecord) bool { return x.Wait(v.ID).Stalled() }), slower, slower)
 }
 
 // volumesWhere returns the volumes that meet a condition, except for those that are being deleted.
@@ -227,17 +209,6 @@ func (p *cluster) volumesWhere(f func(*catalog.VolumeRecord) bool) (out []*catal
 		}
 	}
 	return out
-}
-
-// stalledVolumes returns the volumes with a copyset that serves no I/O.
-func (g *grouping) stalledVolumes() []*catalog.VolumeRecord {
-	serves := map[layout.CopysetID]bool{}
-	for _, c := range g.Cluster.Copysets {
-		serves[c.Record.ID] = g.Condition(c) != clusterview.Stopped
-	}
-	return g.volumesWhere(func(v *catalog.VolumeRecord) bool {
-		return v.Uses(func(id layout.CopysetID) bool { return !serves[id] })
-	})
 }
 
 // placeVolumes returns the volumes of each copyset, as indexes into Catalog.Volumes.

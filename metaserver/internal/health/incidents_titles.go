@@ -82,6 +82,7 @@ var plainTitles = map[string]string{
 	alarm.NoChunkservers.ID:   "the cluster has no disks",
 	alarm.NoCopysets.ID:       "the cluster has too few disks to store volumes",
 	alarm.NoQuorum.ID:         "too few replicas of some data are available",
+	alarm.CommandsWait.ID:     "commands are not completing, and the cause is not known",
 	alarm.SalvageRunning.ID:   "a salvage is running",
 	alarm.Degraded.ID:         "some data has too few replicas",
 	alarm.ZoneShared.ID:       "some data has several replicas in one zone",

@@ -45,6 +45,7 @@ func (p *cluster) problems(cat *catalog.Catalog, m *Input) []alarm.Alarm {
 		out.poolProblems()
 		out.oversizeProblems()
 		out.volumeProblems()
+		out.waitProblems()
 		out.pendingProblems(cat.Access.Pending())
 	}
 	out.linkProblems()

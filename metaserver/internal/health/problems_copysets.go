@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -32,6 +33,7 @@ func (p *problems) copysetProblems() {
 	}
 	if c, ok := examples[clusterview.Stopped]; ok {
 		p.raise(alarm.NoQuorum, alarm.With{"copysets": copysetList(ids[clusterview.Stopped]), "example": p.WhyStalled(c.Record.ID, c, true)})
+		p.advise(p.outdatedRemedy())
 	}
 	if degraded := p.growthProblems(slices.Concat(ids[clusterview.Lacking], ids[clusterview.BelowCount])); len(degraded) > 0 {
 		p.degradedProblem(degraded)
@@ -46,6 +48,17 @@ func (p *problems) copysetProblems() {
 	}
 	p.moveProblems()
 	p.digestProblems()
+}
+
+// outdatedRemedy returns the remedy for stopped copysets that resume when a voter has its raft snapshot, if there are any.
+func (p *cluster) outdatedRemedy() action.Remedy {
+	if !slices.ContainsFunc(p.copysetsIn(clusterview.Stopped), func(c topology.Copyset) bool { return len(c.Outdated()) > 0 }) {
+		return nil
+	}
+	return action.Remedy{
+		action.Format("Writes resume when the missing replicas are back, or when the outdated ones have been copied again (%s shows the progress).",
+			action.Tasks),
+	}
 }
 
 // degradedProblem raises the alarm about copysets that serve I/O with too few replicas. Its example is the copyset to

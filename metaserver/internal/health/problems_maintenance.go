@@ -84,7 +84,7 @@ func (p *problems) explained(a alarm.Alarm) bool {
 			}
 		}
 		return true
-	case alarm.NoQuorum, alarm.NoGateway, alarm.HostWithoutPath, alarm.VolumeWaits, alarm.VolumesWait:
+	case alarm.NoQuorum, alarm.NoGateway, alarm.HostWithoutPath, alarm.VolumeWaits, alarm.VolumesWait, alarm.CommandsWait:
 		return p.planned.Shutdown.Stopping() // at any other time, hosts may be waiting
 	}
 	return false

@@ -31,7 +31,7 @@ func (p *problems) volumeProblems() {
 		case catalog.ConfirmDeleted:
 			p.raise(alarm.VolumeGone, alarm.With{"volume": v.Name})
 		}
-		if why := p.Stalled(v); why != "" {
+		if why := p.StoppedCopysets(v); why != "" {
 			waiting++
 			if waiting <= listMax {
 				p.raise(alarm.VolumeWaits, alarm.With{"volume": v.Name, "cause": why})

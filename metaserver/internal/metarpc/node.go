@@ -193,6 +193,7 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 	interval, err := t.Topology.Gateways.Heartbeat(r.GetId(), wallTime(r.GetTimeUnixMs()), topology.GatewayHeartbeat{
 		Sessions: r.GetSessions(), Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Refusing: r.GetRefusing(), From: callerAddress(ctx),
 		Conflicts: nameConflicts(r.GetNameConflicts()), DownPortals: downPortals(r.GetDownPortals()), NoLink: r.GetNoLink(),
+		Waits: clusterview.WaitingCommands(r.GetWaits()), ReportsWaits: r.GetWaits() != nil,
 	})
 	if err != nil {
 		return nil, err

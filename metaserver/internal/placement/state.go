@@ -202,6 +202,12 @@ func (r *ReplicaReport) Member(id layout.PeerID) (Member, bool) {
 	return Member{}, false
 }
 
+// AwaitsSnapshot reports whether a voter in a leader's report can append no entry until it has received a raft snapshot.
+// NeedsSnapshot alone does not prove that: a new leader does not know yet how much its followers have.
+func (r *ReplicaReport) AwaitsSnapshot(m Member) bool {
+	return m.Role == Voter && m.NeedsSnapshot && (r.SnapshotPeer != 0 || r.SnapshotQueued || r.SnapshotError != "")
+}
+
 // Server is a chunkserver.
 type Server struct {
 	ID     layout.ChunkserverID
@@ -343,7 +349,21 @@ func (s *CopysetState) Voters(c *Cluster) (voters, live int) {
 	return voters, live
 }
 
-// Quorum reports whether the copyset can serve I/O: it has a leader, and a majority of its voters are healthy.
+// Outdated returns the healthy voters that wait for a raft snapshot, or are receiving one.
+func (s *CopysetState) Outdated() (out []Member) {
+	if s.Leader == nil {
+		return nil
+	}
+	for _, m := range s.Leader.Members {
+		if s.Leader.AwaitsSnapshot(m) && s.works(m.Chunkserver, m.ID) {
+			out = append(out, m)
+		}
+	}
+	return out
+}
+
+// Quorum reports whether the copyset has a leader, and a majority of its voters are healthy. Writes still wait if that
+// majority needs an outdated voter, but the copyset then recovers by itself.
 func (s *CopysetState) Quorum(c *Cluster) bool {
 	voters, live := s.Voters(c)
 	return s.Leader != nil && live > voters/2

@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -250,6 +251,17 @@ type GatewayHeartbeat struct {
 	// DownPortals are the portals without a link, and are never modified. NoLink means that the gateway has no others.
 	DownPortals []DownPortal
 	NoLink      bool
+	// Waits are the commands that make no progress, and are never modified. ReportsWaits is false for releases up to 0.4.0.
+	Waits        []WaitingCommand
+	ReportsWaits bool
+}
+
+// WaitingCommand is a command that makes no progress. See metav1.WaitingCommand for the fields.
+type WaitingCommand struct {
+	Volume          layout.VolumeID
+	Copyset         layout.CopysetID
+	Read, Aborted   bool
+	Age, AbortedFor time.Duration
 }
 
 // DownPortal is a portal without a link. Interface is empty if its address has vanished.

@@ -77,8 +77,8 @@ const rateWindow = time.Minute
 // also changes when hosts write. A task starts with its first operation, and ends when it has no work left.
 type meter struct {
 	tasks map[TaskID]*metered
-	// copies are the running operations that copy a replica.
-	copies map[layout.CopysetID]*replicaCopy
+	// copies are the running operations that copy a replica, and updates the raft snapshots for outdated voters.
+	copies, updates map[layout.CopysetID]*replicaCopy
 }
 
 // metered is a task of a meter.
@@ -130,6 +130,7 @@ func (m *meter) observe(c *placement.Cluster, now time.Time) {
 		copies[st.Record.ID] = known
 	}
 	m.copies = copies
+	m.observeUpdates(c, running, now)
 	if len(running) < len(m.tasks) {
 		pending := pendingTasks(c)
 		maps.DeleteFunc(m.tasks, func(id TaskID, _ *metered) bool { return !running[id] && !pending[id] })
@@ -137,6 +138,30 @@ func (m *meter) observe(c *placement.Cluster, now time.Time) {
 	for _, t := range m.tasks {
 		t.sample(now)
 	}
+}
+
+// observeUpdates counts the raft snapshots for outdated voters as a rebuild, and adds its task to running.
+func (m *meter) observeUpdates(c *placement.Cluster, running map[TaskID]bool, now time.Time) {
+	updates := map[layout.CopysetID]*replicaCopy{}
+	for _, st := range c.Copysets {
+		id := TaskID{Kind: TaskRebuild, Pool: st.Record.Pool}
+		for _, voter := range st.Outdated() {
+			running[id] = true
+			if m.tasks[id] == nil {
+				m.tasks[id] = &metered{Progress: Progress{Started: now}}
+			}
+			if st.Leader.SnapshotPeer != voter.ID {
+				continue
+			}
+			update := m.updates[st.Record.ID]
+			if update == nil || update.peer != voter.ID {
+				update = &replicaCopy{task: m.tasks[id], peer: voter.ID}
+			}
+			update.advance(st.Leader.SnapshotDone)
+			updates[st.Record.ID] = update
+		}
+	}
+	m.updates = updates
 }
 
 // pendingTasks returns the tasks that have work left.
@@ -160,12 +185,16 @@ func (r *replicaCopy) count(st *placement.CopysetState) {
 	if r == nil {
 		return
 	}
-	copied := r.counted
 	if p, ok := st.Record.Peer(r.peer); ok && p.Role == placement.Voter {
-		copied = max(copied, st.Bytes)
+		r.advance(st.Bytes)
 	} else if st.Leader != nil && st.Leader.SnapshotPeer == r.peer {
-		copied = max(copied, min(st.Leader.SnapshotDone, st.Bytes))
+		r.advance(min(st.Leader.SnapshotDone, st.Bytes))
 	}
+}
+
+// advance records that at least so many bytes have been copied.
+func (r *replicaCopy) advance(copied uint64) {
+	copied = max(copied, r.counted)
 	r.task.Done += copied - r.counted
 	r.counted = copied
 }
@@ -220,10 +249,10 @@ func (t *Topology) measure() {
 	t.meter.observe(c, now)
 }
 
-// changing reports whether any copyset has an operation. The caller holds the lock.
+// changing reports whether any copyset has an operation, or sends a raft snapshot. The caller holds the lock.
 func (cs *Copysets) changing() bool {
 	for _, c := range cs.mu.copysets {
-		if c.rec.Op != nil {
+		if leader := c.reports[c.leader]; c.rec.Op != nil || leader != nil && leader.SnapshotPeer != 0 {
 			return true
 		}
 	}

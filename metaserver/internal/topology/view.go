@@ -182,6 +182,7 @@ func (t *Topology) ViewOf(volumes ...layout.VolumeID) *View {
 		if !g.up {
 			said.DownPortals = nil
 			said.NoLink = false
+			said.Waits = nil
 		}
 		v.Gateways = append(v.Gateways, Gateway{
 			GatewayRecord: *g.rec, Up: g.up, MayServe: t.Gateways.mayServe(g, now), Last: g.wall, Seen: last.seen(), GatewayHeartbeat: said,

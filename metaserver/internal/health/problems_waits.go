@@ -1,0 +1,71 @@
+package health
+
+import (
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+// waitingVolumes returns the volumes whose commands are stalled although no copyset of theirs is known to have stopped.
+func (p *cluster) waitingVolumes() []*catalog.VolumeRecord {
+	return p.volumesWhere(func(v *catalog.VolumeRecord) bool { return p.Wait(v.ID).Stalled() && p.StoppedCopysets(v) == "" })
+}
+
+// waitProblems raises the alarm about those volumes. Its example is the longest wait.
+func (p *problems) waitProblems() {
+	var names []string
+	var longest clusterview.Wait
+	var example string
+	for _, v := range p.waitingVolumes() {
+		names = append(names, v.Name)
+		if w := p.Wait(v.ID); w.For > longest.For {
+			longest = w
+			example = v.Name
+		}
+	}
+	if len(names) == 0 {
+		return
+	}
+	where := p.DescribeWait(longest)
+	if len(names) > 1 {
+		where = "for " + example + ", " + where
+	}
+	p.raise(alarm.CommandsWait, alarm.With{"volumes": phrase("volume", names), "example": where})
+	p.about("volume", names...)
+	p.advise(p.waitRemedy(longest))
+}
+
+// waitRemedy returns the steps that find the cause of a wait, along the path of the command.
+func (p *cluster) waitRemedy(w clusterview.Wait) action.Remedy {
+	c, known := p.copysets[w.Copyset]
+	if !known || c.Leader == nil {
+		return nil
+	}
+	return action.Remedy{
+		action.Format("Look for a replica that is behind (%s), and check the leader's disk (%s).",
+			action.CopysetShow.With(w.Copyset), action.ChunkserverShow.With(c.LeaderOn)),
+		action.Format("Read the logs of gateway %s and chunkserver %d, and check the network between their machines, also with large packets.",
+			w.Gateway, c.LeaderOn),
+		action.Words("If you find nothing, see docs/troubleshooting.md, Commands are not completing."),
+	}
+}
+
+// waitCauses finds the trouble on the paths of the stalled commands.
+func (g *grouping) waitCauses(*alarmNode) alarmList {
+	return explainAll(g.waitingVolumes(), func(v *catalog.VolumeRecord) alarmList {
+		w := g.Wait(v.ID)
+		causes := g.about("gateway", w.Gateway, alarm.GatewayCutOff)
+		var peers []placement.Peer
+		if c, known := g.copysets[w.Copyset]; known {
+			peers = c.Record.Peers
+		}
+		for _, m := range peers {
+			causes = slices.Concat(causes, g.about("chunkserver", m.Chunkserver.String(), alarm.Unreached, alarm.Silent, alarm.DiskSlow, alarm.DiskFull))
+		}
+		return causes
+	})
+}
