@@ -202,6 +202,14 @@ groups:
         annotations:
           summary: "A chunkserver's index is damaged"
           description: "Add a chunkserver to the same zone, and drain the damaged one (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
+      - alert: AshlarNetworkFault
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"network-fault\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: network-fault, severity: warning}
+        annotations:
+          summary: "The network between machines is faulty"
+          description: "Run ashlar cluster status for the details."
       - alert: AshlarChunkserverUnreached
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-unreached\"}) > 0"
         for: 2m

@@ -16,6 +16,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
+	"github.com/ashlar-storage/ashlar/internal/control/prober"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -141,6 +143,8 @@ func (s *supervisor) sendReports(ctx context.Context, cluster metav1.TrustClient
 	var warned time.Time
 	files := &fileSender{s: s, cluster: cluster}
 	defer files.wg.Wait()
+	probes := &prober.Prober{Dial: network.Dial}
+	defer probes.Wait()
 	for pause := tickEvery; ctx.Err() == nil; pause = reportEvery {
 		select {
 		case <-ctx.Done():
@@ -153,6 +157,7 @@ func (s *supervisor) sendReports(ctx context.Context, cluster metav1.TrustClient
 		}
 		report := proto.CloneOf(state.report)
 		report.SystemDisks = systemDisks(dirs...)
+		report.Probes = probes.Take()
 		call, cancel := context.WithTimeout(ctx, reportMax)
 		var from peer.Peer
 		reply, err := cluster.ReportMachine(call, report, grpc.Peer(&from))
@@ -163,6 +168,7 @@ func (s *supervisor) sendReports(ctx context.Context, cluster metav1.TrustClient
 			if trust.CallerOf(peer.NewContext(ctx, &from)).Secure {
 				s.obey(ctx, reply)
 				files.send(ctx, reply.GetWanted())
+				probes.Start(ctx, reply.GetProbes())
 			}
 		case ctx.Err() != nil || status.Code(err) == codes.Unimplemented: // a metaserver of an earlier release
 		case time.Since(warned) > warnEvery:

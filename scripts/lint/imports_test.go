@@ -252,6 +252,7 @@ var apiImporters = []string{
 
 	"internal/control/etcdwire",
 	"internal/control/outage",
+	"internal/control/prober",
 	"metaserver/internal/noquorum",
 	"metaserver/internal/metastore",
 	"metaserver/internal/clusterview",

@@ -28,6 +28,7 @@ var effects = map[string]string{
 	"blocks-damaged":          "Reads of those blocks fail. Other I/O continues.",
 	"replica-kept":            "The replica keeps its space. If it lags or is replaced on its own disk, its copyset has one working replica fewer.",
 	"index-damaged":           "Some chunks cannot be read on that chunkserver.",
+	"network-fault":           "Large packets are lost, or the link is slow, lossy or broken. Running daemons behind it may be reported as down or unreachable.",
 	"chunkserver-unreached":   "If other chunkservers cannot reach it, its replicas fall behind. If a gateway cannot, another chunkserver relays its requests. If none can, I/O through that gateway pauses until leadership has moved.",
 	"chunkserver-silent":      "I/O continues. The chunkserver receives no instructions, and after recover-after its replicas are rebuilt elsewhere.",
 	"list-lacks-active":       "I/O continues, but these daemons send no heartbeats.",

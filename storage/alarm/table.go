@@ -177,6 +177,10 @@ var (
 
 // The network between daemons.
 var (
+	NetworkFault = row(Kind{
+		ID: "network-fault", Severity: Warning, Title: "The network between machines is faulty",
+		Text: "{fault}. {evidence}",
+	}, action.Words("Check the MTU, the cables, the switch ports and the firewalls between {machine} and the other machines."))
 	Unreached = row(Kind{
 		ID: "chunkserver-unreached", Severity: Warning, Title: "A chunkserver is unreachable",
 		Text: "Chunkserver {chunkserver} is up, but {daemons} not reach it at {address}: {cause}.",

@@ -16,11 +16,11 @@ import (
 // doubtTicks is the number of silent ticks after which an established stream is reported as broken.
 const doubtTicks = 3
 
-// The causes reported for a silent peer, and for a late stream.
-const (
-	noAnswer = "no answer"
-	tooSlow  = "the link is slow or loses packets"
-)
+// noAnswer is the cause reported for a silent peer.
+const noAnswer = "no answer"
+
+// TooSlow is the cause reported for a late stream.
+const TooSlow = "the link is slow or loses packets"
 
 // Break describes an unreachable chunkserver.
 type Break struct {
@@ -120,7 +120,7 @@ func (c *Contact) Broken() *Break {
 			return &Break{For: time.Duration(n) * tick, Cause: noAnswer}
 		}
 		if time.Since(c.lateAt) < lateFor {
-			return &Break{For: time.Since(c.lateSince), Cause: tooSlow}
+			return &Break{For: time.Since(c.lateSince), Cause: TooSlow}
 		}
 		return nil
 	case c.since.IsZero():

@@ -2,6 +2,7 @@ package trust
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/network"
+	"github.com/ashlar-storage/ashlar/internal/base/probe"
 )
 
 const (
@@ -84,7 +86,8 @@ func (k *known) tls() *tls.Config {
 }
 
 // Accept performs a TLS handshake if the caller starts one, and identifies the caller's machine by its certificate. It
-// reads the first byte, so nc needs a deadline. It does not close nc on failure.
+// reads the first byte, so nc needs a deadline. It does not close nc on failure. If the caller is a probe of the network,
+// Accept serves it and fails.
 func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 	if err := i.checkLocal(nc); err != nil {
 		return nil, err
@@ -92,6 +95,9 @@ func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 	first := make([]byte, 1)
 	if _, err := io.ReadFull(nc, first); err != nil {
 		return nil, err
+	}
+	if first[0] == probe.FirstByte {
+		return nil, cmp.Or(probe.Respond(nc), io.EOF)
 	}
 	if first[0] == handshakeByte {
 		i.refresh()

@@ -57,6 +57,8 @@ func (l *life) explains(a *metav1.Alarm) bool {
 		return l.unsettled(l.networkCut) || l.anyHadTrouble("gateway-")
 	case "chunkserver-silent", "gateway-cut-off", "chunkserver-unreached":
 		return recent(l.networkCut) || l.anyHadTrouble("") || recent(l.etcdTroubled)
+	case "network-fault":
+		return lately(l.networkCut) || l.anyHadTrouble("")
 	case "etcd-slow", "etcd-member-down", "etcd-refuses":
 		return lately(l.etcdTroubled)
 

@@ -145,7 +145,7 @@ func (l *life) bringBack(a *metav1.Alarm) bool {
 		return slices.ContainsFunc(daemons, func(d *testcluster.Daemon) bool { return !l.hasEmptyDisk(d) && l.revive(id, d) })
 	case "no-worker":
 		return slices.ContainsFunc(l.cluster.Workers, func(w *testcluster.Worker) bool { return l.revive(id, w.Daemon) })
-	case "chunkserver-silent", "chunkserver-unreached", "gateway-cut-off", "replicas-lagging", "copysets-degraded",
+	case "network-fault", "chunkserver-silent", "chunkserver-unreached", "gateway-cut-off", "replicas-lagging", "copysets-degraded",
 		"no-quorum", "metaserver-hindered", "standby-uncertified", "path-lost", "host-without-path":
 		return len(l.cutOff) > 0 && l.act(id, "heal")
 	case "system-disk-filling", "system-disk-full":

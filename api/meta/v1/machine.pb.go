@@ -50,7 +50,9 @@ type ReportMachineRequest struct {
 	// if the supervisor is too old to take orders.
 	Run string `protobuf:"bytes,202,opt,name=run,proto3" json:"run,omitempty"`
 	// system_disks are the file systems with the machine's keys and its etcd member.
-	SystemDisks   []*SystemDisk `protobuf:"bytes,250,rep,name=system_disks,json=systemDisks,proto3" json:"system_disks,omitempty"`
+	SystemDisks []*SystemDisk `protobuf:"bytes,250,rep,name=system_disks,json=systemDisks,proto3" json:"system_disks,omitempty"`
+	// probes are the results of the probes that have ended since the previous report.
+	Probes        []*ProbeResult `protobuf:"bytes,300,rep,name=probes,proto3" json:"probes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -162,6 +164,140 @@ func (x *ReportMachineRequest) GetSystemDisks() []*SystemDisk {
 	return nil
 }
 
+func (x *ReportMachineRequest) GetProbes() []*ProbeResult {
+	if x != nil {
+		return x.Probes
+	}
+	return nil
+}
+
+// ProbeTarget asks a supervisor to test the network to another machine.
+type ProbeTarget struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// machine is the id of the other machine.
+	Machine string `protobuf:"bytes,1,opt,name=machine,proto3" json:"machine,omitempty"`
+	// address is the HOST:PORT of one of its daemons.
+	Address       string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbeTarget) Reset() {
+	*x = ProbeTarget{}
+	mi := &file_api_meta_v1_machine_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbeTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbeTarget) ProtoMessage() {}
+
+func (x *ProbeTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_machine_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbeTarget.ProtoReflect.Descriptor instead.
+func (*ProbeTarget) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ProbeTarget) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *ProbeTarget) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+// ProbeResult is what a probe of another machine has found.
+type ProbeResult struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// machine is as in ProbeTarget.
+	Machine string `protobuf:"bytes,1,opt,name=machine,proto3" json:"machine,omitempty"`
+	// result is silent, refused, accepted, small-only, slow or works.
+	Result string `protobuf:"bytes,2,opt,name=result,proto3" json:"result,omitempty"`
+	// mtu is that of the route to the other machine, and peer_mtu that of the route back. Each is 0 if it is unknown.
+	Mtu           uint32 `protobuf:"varint,3,opt,name=mtu,proto3" json:"mtu,omitempty"`
+	PeerMtu       uint32 `protobuf:"varint,4,opt,name=peer_mtu,json=peerMtu,proto3" json:"peer_mtu,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbeResult) Reset() {
+	*x = ProbeResult{}
+	mi := &file_api_meta_v1_machine_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbeResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbeResult) ProtoMessage() {}
+
+func (x *ProbeResult) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_machine_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbeResult.ProtoReflect.Descriptor instead.
+func (*ProbeResult) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ProbeResult) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *ProbeResult) GetResult() string {
+	if x != nil {
+		return x.Result
+	}
+	return ""
+}
+
+func (x *ProbeResult) GetMtu() uint32 {
+	if x != nil {
+		return x.Mtu
+	}
+	return 0
+}
+
+func (x *ProbeResult) GetPeerMtu() uint32 {
+	if x != nil {
+		return x.PeerMtu
+	}
+	return 0
+}
+
 // SystemDisk is a file system with a machine's keys, its etcd member, or both.
 type SystemDisk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -176,7 +312,7 @@ type SystemDisk struct {
 
 func (x *SystemDisk) Reset() {
 	*x = SystemDisk{}
-	mi := &file_api_meta_v1_machine_proto_msgTypes[1]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -188,7 +324,7 @@ func (x *SystemDisk) String() string {
 func (*SystemDisk) ProtoMessage() {}
 
 func (x *SystemDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_machine_proto_msgTypes[1]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -201,7 +337,7 @@ func (x *SystemDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SystemDisk.ProtoReflect.Descriptor instead.
 func (*SystemDisk) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{1}
+	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *SystemDisk) GetDir() string {
@@ -232,14 +368,16 @@ type ReportMachineReply struct {
 	// order is unset if there is nothing to do.
 	Order *MachineOrder `protobuf:"bytes,200,opt,name=order,proto3" json:"order,omitempty"`
 	// wanted are the files that an administrator waits for.
-	Wanted        []*WantedFiles `protobuf:"bytes,201,rep,name=wanted,proto3" json:"wanted,omitempty"`
+	Wanted []*WantedFiles `protobuf:"bytes,201,rep,name=wanted,proto3" json:"wanted,omitempty"`
+	// probes are the machines to probe now.
+	Probes        []*ProbeTarget `protobuf:"bytes,300,rep,name=probes,proto3" json:"probes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportMachineReply) Reset() {
 	*x = ReportMachineReply{}
-	mi := &file_api_meta_v1_machine_proto_msgTypes[2]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -251,7 +389,7 @@ func (x *ReportMachineReply) String() string {
 func (*ReportMachineReply) ProtoMessage() {}
 
 func (x *ReportMachineReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_machine_proto_msgTypes[2]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -264,7 +402,7 @@ func (x *ReportMachineReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportMachineReply.ProtoReflect.Descriptor instead.
 func (*ReportMachineReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{2}
+	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ReportMachineReply) GetLeave() bool {
@@ -284,6 +422,13 @@ func (x *ReportMachineReply) GetOrder() *MachineOrder {
 func (x *ReportMachineReply) GetWanted() []*WantedFiles {
 	if x != nil {
 		return x.Wanted
+	}
+	return nil
+}
+
+func (x *ReportMachineReply) GetProbes() []*ProbeTarget {
+	if x != nil {
+		return x.Probes
 	}
 	return nil
 }
@@ -318,7 +463,7 @@ type DaemonStatus struct {
 
 func (x *DaemonStatus) Reset() {
 	*x = DaemonStatus{}
-	mi := &file_api_meta_v1_machine_proto_msgTypes[3]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -330,7 +475,7 @@ func (x *DaemonStatus) String() string {
 func (*DaemonStatus) ProtoMessage() {}
 
 func (x *DaemonStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_machine_proto_msgTypes[3]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -343,7 +488,7 @@ func (x *DaemonStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DaemonStatus.ProtoReflect.Descriptor instead.
 func (*DaemonStatus) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{3}
+	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DaemonStatus) GetName() string {
@@ -444,7 +589,7 @@ type MachineDaemon struct {
 
 func (x *MachineDaemon) Reset() {
 	*x = MachineDaemon{}
-	mi := &file_api_meta_v1_machine_proto_msgTypes[4]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -456,7 +601,7 @@ func (x *MachineDaemon) String() string {
 func (*MachineDaemon) ProtoMessage() {}
 
 func (x *MachineDaemon) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_machine_proto_msgTypes[4]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -469,7 +614,7 @@ func (x *MachineDaemon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MachineDaemon.ProtoReflect.Descriptor instead.
 func (*MachineDaemon) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{4}
+	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *MachineDaemon) GetRole() string {
@@ -566,7 +711,7 @@ type MachineDisk struct {
 
 func (x *MachineDisk) Reset() {
 	*x = MachineDisk{}
-	mi := &file_api_meta_v1_machine_proto_msgTypes[5]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -578,7 +723,7 @@ func (x *MachineDisk) String() string {
 func (*MachineDisk) ProtoMessage() {}
 
 func (x *MachineDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_machine_proto_msgTypes[5]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -591,7 +736,7 @@ func (x *MachineDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MachineDisk.ProtoReflect.Descriptor instead.
 func (*MachineDisk) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{5}
+	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *MachineDisk) GetChunkserver() uint64 {
@@ -672,7 +817,7 @@ type LostPath struct {
 
 func (x *LostPath) Reset() {
 	*x = LostPath{}
-	mi := &file_api_meta_v1_machine_proto_msgTypes[6]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -684,7 +829,7 @@ func (x *LostPath) String() string {
 func (*LostPath) ProtoMessage() {}
 
 func (x *LostPath) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_machine_proto_msgTypes[6]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -697,7 +842,7 @@ func (x *LostPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostPath.ProtoReflect.Descriptor instead.
 func (*LostPath) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{6}
+	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LostPath) GetInitiator() string {
@@ -752,7 +897,7 @@ type RemoveMetaserverRequest struct {
 
 func (x *RemoveMetaserverRequest) Reset() {
 	*x = RemoveMetaserverRequest{}
-	mi := &file_api_meta_v1_machine_proto_msgTypes[7]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -764,7 +909,7 @@ func (x *RemoveMetaserverRequest) String() string {
 func (*RemoveMetaserverRequest) ProtoMessage() {}
 
 func (x *RemoveMetaserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_machine_proto_msgTypes[7]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -777,7 +922,7 @@ func (x *RemoveMetaserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMetaserverRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMetaserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{7}
+	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RemoveMetaserverRequest) GetName() string {
@@ -795,7 +940,7 @@ type RemoveMetaserverReply struct {
 
 func (x *RemoveMetaserverReply) Reset() {
 	*x = RemoveMetaserverReply{}
-	mi := &file_api_meta_v1_machine_proto_msgTypes[8]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -807,7 +952,7 @@ func (x *RemoveMetaserverReply) String() string {
 func (*RemoveMetaserverReply) ProtoMessage() {}
 
 func (x *RemoveMetaserverReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_machine_proto_msgTypes[8]
+	mi := &file_api_meta_v1_machine_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -820,14 +965,14 @@ func (x *RemoveMetaserverReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMetaserverReply.ProtoReflect.Descriptor instead.
 func (*RemoveMetaserverReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{8}
+	return file_api_meta_v1_machine_proto_rawDescGZIP(), []int{10}
 }
 
 var File_api_meta_v1_machine_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\n" +
-	"\x19api/meta/v1/machine.proto\x12\x0eashlar.meta.v1\x1a\x16api/meta/v1/disk.proto\x1a\x16api/meta/v1/etcd.proto\x1a\x17api/meta/v1/order.proto\x1a\x18api/meta/v1/report.proto\"\xd0\x03\n" +
+	"\x19api/meta/v1/machine.proto\x12\x0eashlar.meta.v1\x1a\x16api/meta/v1/disk.proto\x1a\x16api/meta/v1/etcd.proto\x1a\x17api/meta/v1/order.proto\x1a\x18api/meta/v1/report.proto\"\x86\x04\n" +
 	"\x14ReportMachineRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\x18\n" +
@@ -840,16 +985,26 @@ const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\tinstalled\x18\xc8\x01 \x01(\v2\x1f.ashlar.meta.v1.InstalledBinaryR\tinstalled\x122\n" +
 	"\x05order\x18\xc9\x01 \x01(\v2\x1b.ashlar.meta.v1.OrderStatusR\x05order\x12\x11\n" +
 	"\x03run\x18\xca\x01 \x01(\tR\x03run\x12>\n" +
-	"\fsystem_disks\x18\xfa\x01 \x03(\v2\x1a.ashlar.meta.v1.SystemDiskR\vsystemDisks\"N\n" +
+	"\fsystem_disks\x18\xfa\x01 \x03(\v2\x1a.ashlar.meta.v1.SystemDiskR\vsystemDisks\x124\n" +
+	"\x06probes\x18\xac\x02 \x03(\v2\x1b.ashlar.meta.v1.ProbeResultR\x06probes\"A\n" +
+	"\vProbeTarget\x12\x18\n" +
+	"\amachine\x18\x01 \x01(\tR\amachine\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"l\n" +
+	"\vProbeResult\x12\x18\n" +
+	"\amachine\x18\x01 \x01(\tR\amachine\x12\x16\n" +
+	"\x06result\x18\x02 \x01(\tR\x06result\x12\x10\n" +
+	"\x03mtu\x18\x03 \x01(\rR\x03mtu\x12\x19\n" +
+	"\bpeer_mtu\x18\x04 \x01(\rR\apeerMtu\"N\n" +
 	"\n" +
 	"SystemDisk\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\x04R\bcapacity\x12\x12\n" +
-	"\x04used\x18\x03 \x01(\x04R\x04used\"\x95\x01\n" +
+	"\x04used\x18\x03 \x01(\x04R\x04used\"\xcb\x01\n" +
 	"\x12ReportMachineReply\x12\x14\n" +
 	"\x05leave\x18\x01 \x01(\bR\x05leave\x123\n" +
 	"\x05order\x18\xc8\x01 \x01(\v2\x1c.ashlar.meta.v1.MachineOrderR\x05order\x124\n" +
-	"\x06wanted\x18\xc9\x01 \x03(\v2\x1b.ashlar.meta.v1.WantedFilesR\x06wanted\"\xa7\x02\n" +
+	"\x06wanted\x18\xc9\x01 \x03(\v2\x1b.ashlar.meta.v1.WantedFilesR\x06wanted\x124\n" +
+	"\x06probes\x18\xac\x02 \x03(\v2\x1b.ashlar.meta.v1.ProbeTargetR\x06probes\"\xa7\x02\n" +
 	"\fDaemonStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x14\n" +
@@ -905,40 +1060,44 @@ func file_api_meta_v1_machine_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_machine_proto_rawDescData
 }
 
-var file_api_meta_v1_machine_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_api_meta_v1_machine_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_api_meta_v1_machine_proto_goTypes = []any{
 	(*ReportMachineRequest)(nil),    // 0: ashlar.meta.v1.ReportMachineRequest
-	(*SystemDisk)(nil),              // 1: ashlar.meta.v1.SystemDisk
-	(*ReportMachineReply)(nil),      // 2: ashlar.meta.v1.ReportMachineReply
-	(*DaemonStatus)(nil),            // 3: ashlar.meta.v1.DaemonStatus
-	(*MachineDaemon)(nil),           // 4: ashlar.meta.v1.MachineDaemon
-	(*MachineDisk)(nil),             // 5: ashlar.meta.v1.MachineDisk
-	(*LostPath)(nil),                // 6: ashlar.meta.v1.LostPath
-	(*RemoveMetaserverRequest)(nil), // 7: ashlar.meta.v1.RemoveMetaserverRequest
-	(*RemoveMetaserverReply)(nil),   // 8: ashlar.meta.v1.RemoveMetaserverReply
-	(*EtcdOffer)(nil),               // 9: ashlar.meta.v1.EtcdOffer
-	(*InstalledBinary)(nil),         // 10: ashlar.meta.v1.InstalledBinary
-	(*OrderStatus)(nil),             // 11: ashlar.meta.v1.OrderStatus
-	(*MachineOrder)(nil),            // 12: ashlar.meta.v1.MachineOrder
-	(*WantedFiles)(nil),             // 13: ashlar.meta.v1.WantedFiles
-	(*GatewayHandover)(nil),         // 14: ashlar.meta.v1.GatewayHandover
-	(*DiskLocation)(nil),            // 15: ashlar.meta.v1.DiskLocation
+	(*ProbeTarget)(nil),             // 1: ashlar.meta.v1.ProbeTarget
+	(*ProbeResult)(nil),             // 2: ashlar.meta.v1.ProbeResult
+	(*SystemDisk)(nil),              // 3: ashlar.meta.v1.SystemDisk
+	(*ReportMachineReply)(nil),      // 4: ashlar.meta.v1.ReportMachineReply
+	(*DaemonStatus)(nil),            // 5: ashlar.meta.v1.DaemonStatus
+	(*MachineDaemon)(nil),           // 6: ashlar.meta.v1.MachineDaemon
+	(*MachineDisk)(nil),             // 7: ashlar.meta.v1.MachineDisk
+	(*LostPath)(nil),                // 8: ashlar.meta.v1.LostPath
+	(*RemoveMetaserverRequest)(nil), // 9: ashlar.meta.v1.RemoveMetaserverRequest
+	(*RemoveMetaserverReply)(nil),   // 10: ashlar.meta.v1.RemoveMetaserverReply
+	(*EtcdOffer)(nil),               // 11: ashlar.meta.v1.EtcdOffer
+	(*InstalledBinary)(nil),         // 12: ashlar.meta.v1.InstalledBinary
+	(*OrderStatus)(nil),             // 13: ashlar.meta.v1.OrderStatus
+	(*MachineOrder)(nil),            // 14: ashlar.meta.v1.MachineOrder
+	(*WantedFiles)(nil),             // 15: ashlar.meta.v1.WantedFiles
+	(*GatewayHandover)(nil),         // 16: ashlar.meta.v1.GatewayHandover
+	(*DiskLocation)(nil),            // 17: ashlar.meta.v1.DiskLocation
 }
 var file_api_meta_v1_machine_proto_depIdxs = []int32{
-	3,  // 0: ashlar.meta.v1.ReportMachineRequest.daemons:type_name -> ashlar.meta.v1.DaemonStatus
-	9,  // 1: ashlar.meta.v1.ReportMachineRequest.etcd:type_name -> ashlar.meta.v1.EtcdOffer
-	10, // 2: ashlar.meta.v1.ReportMachineRequest.installed:type_name -> ashlar.meta.v1.InstalledBinary
-	11, // 3: ashlar.meta.v1.ReportMachineRequest.order:type_name -> ashlar.meta.v1.OrderStatus
-	1,  // 4: ashlar.meta.v1.ReportMachineRequest.system_disks:type_name -> ashlar.meta.v1.SystemDisk
-	12, // 5: ashlar.meta.v1.ReportMachineReply.order:type_name -> ashlar.meta.v1.MachineOrder
-	13, // 6: ashlar.meta.v1.ReportMachineReply.wanted:type_name -> ashlar.meta.v1.WantedFiles
-	14, // 7: ashlar.meta.v1.DaemonStatus.handover:type_name -> ashlar.meta.v1.GatewayHandover
-	15, // 8: ashlar.meta.v1.MachineDisk.location:type_name -> ashlar.meta.v1.DiskLocation
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	5,  // 0: ashlar.meta.v1.ReportMachineRequest.daemons:type_name -> ashlar.meta.v1.DaemonStatus
+	11, // 1: ashlar.meta.v1.ReportMachineRequest.etcd:type_name -> ashlar.meta.v1.EtcdOffer
+	12, // 2: ashlar.meta.v1.ReportMachineRequest.installed:type_name -> ashlar.meta.v1.InstalledBinary
+	13, // 3: ashlar.meta.v1.ReportMachineRequest.order:type_name -> ashlar.meta.v1.OrderStatus
+	3,  // 4: ashlar.meta.v1.ReportMachineRequest.system_disks:type_name -> ashlar.meta.v1.SystemDisk
+	2,  // 5: ashlar.meta.v1.ReportMachineRequest.probes:type_name -> ashlar.meta.v1.ProbeResult
+	14, // 6: ashlar.meta.v1.ReportMachineReply.order:type_name -> ashlar.meta.v1.MachineOrder
+	15, // 7: ashlar.meta.v1.ReportMachineReply.wanted:type_name -> ashlar.meta.v1.WantedFiles
+	1,  // 8: ashlar.meta.v1.ReportMachineReply.probes:type_name -> ashlar.meta.v1.ProbeTarget
+	16, // 9: ashlar.meta.v1.DaemonStatus.handover:type_name -> ashlar.meta.v1.GatewayHandover
+	17, // 10: ashlar.meta.v1.MachineDisk.location:type_name -> ashlar.meta.v1.DiskLocation
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_machine_proto_init() }
@@ -956,7 +1115,7 @@ func file_api_meta_v1_machine_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_machine_proto_rawDesc), len(file_api_meta_v1_machine_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

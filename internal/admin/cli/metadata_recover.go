@@ -44,7 +44,9 @@ machines get new members when they return.
 
 First try to bring the other machines back, which loses nothing. Changes that
 had not reached this member are lost. The command is refused while most voters
-are running, or if a member that responds has more recent metadata.`
+are running, or if a member that responds has more recent metadata. It is also
+refused while another machine's etcd is running but does not report its state,
+for example behind a faulty network. Repair that, or stop the service there.`
 	c.Example = "  ashlar metadata recover\n  ashlar metadata recover --empty"
 	c.Flags().StringVar(&file, "config", machine.DefaultFile, "the machine's configuration `FILE`")
 	c.Flags().BoolVar(&empty, "empty", false, "all members are lost: start an empty etcd, for ashlar metadata restore")

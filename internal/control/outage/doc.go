@@ -3,6 +3,7 @@
 //
 //	probe.go     which machines respond
 //	incident.go  the incident that follows from the facts; it does no I/O
+//	network.go   the incident of a machine behind a network that works only in part
 //	find.go      how a client gets that incident
 //
 // Invariants:
@@ -12,4 +13,5 @@
 //  2. A silent machine may be running behind a broken network. An incident says so if that would change the impact.
 //  3. The texts name machines, but no address, volume, host or user, because callers cannot be authenticated without
 //     etcd. Public removes the fields that do.
+//  4. An incident proposes no recovery while a missing voter is running behind a network that works only in part.
 package outage

@@ -9,6 +9,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/base/probe"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
@@ -54,17 +55,24 @@ type Data struct {
 
 // Incident returns the incident that follows from the facts. The safest step of its remedy comes first.
 func (f *Facts) Incident() *metav1.Incident {
-	steps := apistate.NewSteps(f.steps())
-	incident := &metav1.Incident{
-		Id: alarm.NoMetaserver.ID, Severity: string(alarm.Critical),
-		Title: f.title(), Text: f.text(), Impact: f.impact(), Steps: steps, Actions: steps.Actions(),
-		Remedy: strings.Join(steps.Texts(), "\n"), // clients of 0.4.0 show each line as a step
+	if fault := f.fault(); fault != nil {
+		return f.cutOff(fault)
 	}
+	incident := newIncident(f.title(), f.text(), f.impact(), f.steps())
 	if f.Data != nil {
 		incident.Volumes = f.Data.Stopped[:min(len(f.Data.Stopped), namesMax)]
 		incident.VolumeCount = uint32(len(f.Data.Stopped))
 	}
 	return incident
+}
+
+func newIncident(title, text, impact string, remedy action.Remedy) *metav1.Incident {
+	steps := apistate.NewSteps(remedy)
+	return &metav1.Incident{
+		Id: alarm.NoMetaserver.ID, Severity: string(alarm.Critical),
+		Title: title, Text: text, Impact: impact, Steps: steps, Actions: steps.Actions(),
+		Remedy: strings.Join(steps.Texts(), "\n"), // clients of 0.4.0 show each line as a step
+	}
 }
 
 // Public returns the part of an incident that anybody may see, or nil for nil.
@@ -90,10 +98,13 @@ func Short(i *metav1.Incident) string {
 	return Headline(i) + ". " + i.GetImpact() + " Run ashlar status to see what to do"
 }
 
+// listening are the results of a machine on which a daemon is running.
+var listening = []probe.Result{probe.Accepted, probe.SmallOnly, probe.Slow, probe.Works}
+
 // names returns the sorted names of the machines with one of the given results.
-func (f *Facts) names(results ...Reach) (out []string) {
+func (f *Facts) names(results ...probe.Result) (out []string) {
 	for _, m := range f.Machines {
-		if slices.Contains(results, m.Reach) {
+		if slices.Contains(results, m.Result) {
 			out = append(out, m.Name)
 		}
 	}
@@ -120,7 +131,7 @@ func (f *Facts) title() string {
 	case f.Etcd.External:
 		title = "Etcd is unavailable"
 	}
-	switch down := f.names(Silent, Stopped); len(down) {
+	switch down := f.names(probe.Silent, probe.Refused); len(down) {
 	case 0:
 		return title
 	case 1:
@@ -131,8 +142,8 @@ func (f *Facts) title() string {
 }
 
 func (f *Facts) text() string {
-	reached := slices.DeleteFunc(f.names(Running, Stopped), func(name string) bool { return name == f.Self })
-	silent := f.names(Silent)
+	reached := slices.DeleteFunc(f.names(append(listening, probe.Refused)...), func(name string) bool { return name == f.Self })
+	silent := f.names(probe.Silent)
 	text := "This machine"
 	if f.Self != "" {
 		text = "Machine " + f.Self
@@ -147,7 +158,7 @@ func (f *Facts) text() string {
 	default:
 		text += " reaches " + list(reached) + ", but not " + list(silent) + "."
 	}
-	if stopped := f.names(Stopped); len(stopped) > 0 {
+	if stopped := f.names(probe.Refused); len(stopped) > 0 {
 		text += " The ashlar service is not running on " + list(stopped) + "."
 	}
 	return text + " Nothing can be changed, and nobody can sign in."
@@ -202,10 +213,10 @@ func (f *Facts) steps() action.Remedy {
 
 // restart returns the sentences of the harmless step.
 func (f *Facts) restart() (sentences []string) {
-	if silent := f.names(Silent); len(silent) > 0 {
+	if silent := f.names(probe.Silent); len(silent) > 0 {
 		sentences = append(sentences, "Start "+list(silent)+", or repair the network.")
 	}
-	if stopped := f.names(Stopped); len(stopped) > 0 {
+	if stopped := f.names(probe.Refused); len(stopped) > 0 {
 		sentences = append(sentences, "Run systemctl start ashlar on "+list(stopped)+".")
 	}
 	if f.Etcd == nil {
@@ -214,7 +225,7 @@ func (f *Facts) restart() (sentences []string) {
 		}
 		return sentences
 	}
-	running := f.names(Running)
+	running := f.names(listening...)
 	idle := slices.DeleteFunc(slices.Clone(f.Etcd.Missing), func(name string) bool { return !slices.Contains(running, name) })
 	switch {
 	case f.Etcd.External:

@@ -2,16 +2,19 @@ package outage
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
+
+	"github.com/ashlar-storage/ashlar/internal/base/probe"
 )
 
 // machines returns m1, m2 and so on with the given results.
-func machines(results ...Reach) (out []*Machine) {
+func machines(results ...probe.Result) (out []*Machine) {
 	for i, reach := range results {
-		out = append(out, &Machine{Name: fmt.Sprint("m", i+1), Reach: reach})
+		out = append(out, &Machine{Name: fmt.Sprint("m", i+1), Outcome: probe.Outcome{Result: reach, MTU: 9000, PeerMTU: 9000}})
 	}
 	return out
 }
@@ -24,30 +27,34 @@ func TestIncident(t *testing.T) {
 		want []string
 	}{
 		"two are off": {
-			Facts{Machines: machines(Silent, Silent, Running), Etcd: twoMissing, Data: &Data{All: true, Elsewhere: true}},
+			Facts{Machines: machines(probe.Silent, probe.Silent, probe.Works), Etcd: twoMissing, Data: &Data{All: true, Elsewhere: true}},
 			[]string{
 				"The cluster has no quorum: m1 and m2 do not respond", "Machine m3 reaches no other machine.", "I/O has stopped for all volumes, unless",
 				"Start m1 and m2", "ashlar metadata recover as root on m3", "ashlar machine token", "salvage",
 			},
 		},
 		"two are stopped": {
-			Facts{Machines: machines(Stopped, Stopped, Running), Etcd: twoMissing, Data: &Data{All: true}},
+			Facts{Machines: machines(probe.Refused, probe.Refused, probe.Works), Etcd: twoMissing, Data: &Data{All: true}},
 			[]string{"reaches all machines. The ashlar service is not running on m1 and m2.", "all volumes.\n", "Run systemctl start ashlar on m1 and m2."},
 		},
 		"some volumes": {
-			Facts{Machines: machines(Silent, Silent, Running, Running, Running), Etcd: twoMissing, Data: &Data{Stopped: []string{"db"}, Gateway: true}},
+			Facts{Machines: machines(probe.Silent, probe.Silent, probe.Works, probe.Works, probe.Works), Etcd: twoMissing, Data: &Data{Stopped: []string{"db"}, Gateway: true}},
 			[]string{"reaches m4 and m5, but not m1 and m2.", "I/O has stopped for some volumes."},
 		},
 		"only etcd fails": {
-			Facts{Machines: machines(Running, Running, Running), Etcd: twoMissing, Data: &Data{Gateway: true}},
+			Facts{Machines: machines(probe.Works, probe.Works, probe.Works), Etcd: twoMissing, Data: &Data{Gateway: true}},
 			[]string{"The cluster has no quorum\n", "I/O continues", "why etcd does not respond on m1 and m2"},
 		},
 		"no gateway": {
-			Facts{Machines: machines(Silent, Silent, Running), Etcd: twoMissing, Data: &Data{}},
+			Facts{Machines: machines(probe.Silent, probe.Silent, probe.Works), Etcd: twoMissing, Data: &Data{}},
 			[]string{"is unknown", "no gateway responds"},
 		},
+		"the fault of a machine that is no voter": {
+			Facts{Machines: machines(probe.Silent, probe.Silent, probe.Works, probe.SmallOnly), Etcd: twoMissing},
+			[]string{"The cluster has no quorum: m1 and m2 do not respond", "ashlar metadata recover"},
+		},
 		"no member": {
-			Facts{Machines: machines(Running, Running, Running), Etcd: &Etcd{}},
+			Facts{Machines: machines(probe.Works, probe.Works, probe.Works), Etcd: &Etcd{}},
 			[]string{"is unknown", "etcd port", "Only if all etcd members are lost for good, run ashlar metadata recover --empty as root on m3"},
 		},
 	} {
@@ -69,9 +76,33 @@ func TestIncident(t *testing.T) {
 	}
 }
 
+// TestCutOff: a machine whose network works only in part names that fault. It neither blames the others nor proposes a recovery.
+func TestCutOff(t *testing.T) {
+	for result, wanted := range map[probe.Result][]string{
+		probe.SmallOnly: {"Large packets do not pass between m3 and m1, m2", "The MTU is 9000 on m3", "ping -c 3 -M do -s 8972", "ashlar cluster status on m1"},
+		probe.Slow:      {"The network between m3 and m1, m2 is slow or loses packets"},
+	} {
+		for _, etcd := range []*Etcd{nil, {}, {External: true}, {Missing: []string{"m1", "m2"}, Needed: 1, Survivor: "m3"}} {
+			facts := Facts{Self: "m3", Machines: machines(result, result, probe.Works), Etcd: etcd, Data: &Data{All: true, Stopped: []string{"db"}}}
+			i := facts.Incident()
+			all := strings.Join([]string{i.GetTitle(), i.GetText(), i.GetImpact(), i.GetRemedy()}, "\n")
+			for _, text := range wanted {
+				if !strings.Contains(all, text) {
+					t.Errorf("%q is missing in:\n%s", text, all)
+				}
+			}
+			for _, text := range []string{"recover", "no quorum", "has stopped", "Start "} {
+				if strings.Contains(all, text) || len(i.GetVolumes()) > 0 {
+					t.Errorf("%q or a volume is in:\n%s", text, all)
+				}
+			}
+		}
+	}
+}
+
 // TestLargeIncident: an incident fits into the headers of a response, and its public part names no volume.
 func TestLargeIncident(t *testing.T) {
-	facts := Facts{Machines: machines(make([]Reach, 500)...), Etcd: &Etcd{Needed: 1, Survivor: "m3"}, Data: &Data{}}
+	facts := Facts{Machines: machines(slices.Repeat([]probe.Result{probe.Silent}, 500)...), Etcd: &Etcd{Needed: 1, Survivor: "m3"}, Data: &Data{}}
 	for i := range 10000 {
 		facts.Data.Stopped = append(facts.Data.Stopped, fmt.Sprint("payroll-", i))
 	}

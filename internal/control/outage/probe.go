@@ -2,49 +2,36 @@ package outage
 
 import (
 	"context"
-	"errors"
 	"net"
 	"slices"
-	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/probe"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 const (
-	// probeMax is how long the probes may take. It allows for one lost packet.
-	probeMax = 1500 * time.Millisecond
 	// probesMax bounds the concurrent probes.
 	probesMax = 512
+	// surveyProbesMax bounds all probes of a survey, if there are more.
+	surveyProbesMax = 4 * time.Second
 	// anyPort is probed on a machine with no known daemon. A refusal shows that the machine is on.
 	anyPort = "7400"
-)
-
-// Reach is the result of a probe. A higher value is a better one.
-type Reach int
-
-// The results of a probe.
-const (
-	// Silent means that the machine is off, or that the network to it is broken.
-	Silent Reach = iota
-	// Stopped means that the machine refuses the connection, so the daemon is not running.
-	Stopped
-	// Running means that the daemon accepts the connection.
-	Running
 )
 
 // Machine is a machine of the cluster.
 type Machine struct {
 	// ID is empty if the machine has no certificate.
 	ID, Name string
-	// Host is the machine's IP address or host name, and Daemons are the HOST:PORT addresses of its known daemons.
-	Host    string
-	Daemons []string
-	// Reach is set by Probe.
-	Reach Reach
+	// Host is the machine's IP address or host name. Daemons and Portals are the HOST:PORT addresses of its known daemons,
+	// and of its gateway.
+	Host             string
+	Daemons, Portals []string
+	// Outcome is set by Probe.
+	probe.Outcome
 }
 
 // Machines returns the machines in a list of stored addresses.
@@ -59,49 +46,45 @@ func Machines(stored *metav1.ClusterAddresses) (out []*Machine) {
 	return out
 }
 
-// Probe connects to all daemons, and sets the Reach of each machine to that of its best one. It returns the result for
-// each daemon's address. id may be nil.
-func Probe(ctx context.Context, id *trust.Identity, machines []*Machine) map[string]Reach {
-	ctx, cancel := context.WithTimeout(ctx, probeMax)
+// Probe probes all daemons and portals, and sets the Outcome of each machine to its best one. It returns the result for
+// each address. id may be nil.
+func Probe(ctx context.Context, id *trust.Identity, machines []*Machine) map[string]probe.Result {
+	ctx, cancel := context.WithTimeout(ctx, surveyProbesMax)
 	defer cancel()
-	results := make([][]Reach, len(machines))
+	outcomes := make([][]probe.Outcome, len(machines))
 	var g errgroup.Group
 	g.SetLimit(probesMax)
 	for i, m := range machines {
-		addresses := m.Daemons
+		addresses := slices.Concat(m.Daemons, m.Portals)
 		if len(addresses) == 0 {
 			addresses = []string{net.JoinHostPort(m.Host, anyPort)}
 		}
-		results[i] = make([]Reach, len(addresses))
+		outcomes[i] = make([]probe.Outcome, len(addresses))
 		for j, address := range addresses {
+			run := probe.Run
+			if j >= len(m.Daemons) {
+				run = probe.Connect
+			}
 			g.Go(func() error {
-				results[i][j] = connect(ctx, id, address)
+				outcomes[i][j] = run(ctx, id.DialTCP, address)
+				if ctx.Err() != nil && outcomes[i][j].Result.Impaired() { // it was cut short
+					outcomes[i][j].Result = probe.Accepted
+				}
 				return nil
 			})
 		}
 	}
 	_ = g.Wait() // no probe returns an error
-	daemons := map[string]Reach{}
+	results := map[string]probe.Result{}
 	for i, m := range machines {
-		m.Reach = slices.Max(results[i])
-		if len(m.Daemons) == 0 && m.Reach == Stopped {
-			m.Reach = Running
+		m.Outcome = slices.MaxFunc(outcomes[i], func(a, b probe.Outcome) int { return probe.Compare(a.Result, b.Result) })
+		addresses := slices.Concat(m.Daemons, m.Portals)
+		if len(addresses) == 0 && m.Result == probe.Refused {
+			m.Result = probe.Accepted
 		}
-		for j, address := range m.Daemons {
-			daemons[address] = results[i][j]
+		for j, address := range addresses {
+			results[address] = outcomes[i][j].Result
 		}
 	}
-	return daemons
-}
-
-func connect(ctx context.Context, id *trust.Identity, address string) Reach {
-	conn, err := id.DialTCP(ctx, &net.Dialer{}, address)
-	if errors.Is(err, syscall.ECONNREFUSED) {
-		return Stopped
-	}
-	if err != nil {
-		return Silent
-	}
-	_ = conn.Close() // nothing was sent
-	return Running
+	return results
 }

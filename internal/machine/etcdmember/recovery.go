@@ -49,7 +49,10 @@ func (d *Daemon) serveControl(ctx context.Context, c net.Conn) {
 	var err error
 	if r := q.GetRecovery(); r != nil {
 		others := d.peers.greet(ctx, etcdwire.Addresses(d.state().GetMembers()), recoverySearchMax)
-		err = d.do(ctx, func() error { return d.recover(r, others) })
+		err = checkUnheard(ctx, d.o.Identity, d.state(), others)
+		if err == nil {
+			err = d.do(ctx, func() error { return d.recover(r, others) })
+		}
 	}
 	d.reply(c, err)
 }

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -177,17 +178,33 @@ func (r *run) callAsJoiner(ctx context.Context, p *plan, from string, call joine
 		secret = r.Token.Secret
 		kept = trust.KeptRequest(r.Token, p.cfg.IdentityDir)
 	}
-	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	limited, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
-	if err := reach(ctx, from, r.metaservers(), id); err != nil {
-		return err
+	if err := reach(limited, from, r.metaservers(), id); err != nil {
+		return r.blameNetwork(ctx, from, err)
 	}
 	client, err := dialFrom(from, r.metaservers(), id)
 	if err != nil {
 		return err
 	}
 	defer client.Close() //nolint:errcheck // nothing to flush
-	return call(ctx, client.Trust(), secret, kept)
+	err = call(limited, client.Trust(), secret, kept)
+	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
+		return r.blameNetwork(ctx, from, err)
+	}
+	return err
+}
+
+// blameNetwork replaces the error of a call if the link to a metaserver is impaired.
+func (r *run) blameNetwork(ctx context.Context, from string, err error) error {
+	if untrusted(err) {
+		return err
+	}
+	outcomes := probeAll(ctx, from, r.metaservers())
+	if ctx.Err() != nil {
+		return err
+	}
+	return cmp.Or(impairedLink(r.metaservers(), outcomes), err)
 }
 
 // callCheckJoin adds the machine's credentials to a request, and sends it from the given address, which may be empty.
@@ -295,7 +312,7 @@ func clusterPorts(ports []machine.Port) (numbers []uint32) {
 	return numbers
 }
 
-// checkConnections evaluates the metaserver's connections to the machine, and connects to the cluster's daemons.
+// checkConnections evaluates the metaserver's connections to the machine, and probes the cluster's daemons.
 func checkConnections(ctx context.Context, address string, c *metav1.CheckJoinReply) error {
 	if c.GetCallerAddress() != address {
 		return fmt.Errorf("connections from %s arrive at the cluster from %s: choose an --address on a network without address translation",
@@ -308,11 +325,15 @@ func checkConnections(ctx context.Context, address string, c *metav1.CheckJoinRe
 	if len(closed) > 0 {
 		return fmt.Errorf("the cluster cannot connect to this machine at %s: open these TCP ports in its firewall: %s", address, strings.Join(closed, ", "))
 	}
-	for n, err := range connectAll(ctx, address, c.GetDaemons()) {
-		if err != nil {
+	outcomes := probeAll(ctx, address, c.GetDaemons())
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	for n, o := range outcomes {
+		if !o.Result.Listens() {
 			return fmt.Errorf("this machine cannot connect to the cluster's daemon at %s (%s): open that port in the firewalls, and check the route",
-				c.GetDaemons()[n], reason(err))
+				c.GetDaemons()[n], reason(o.Err))
 		}
 	}
-	return nil
+	return impairedLink(c.GetDaemons(), outcomes)
 }

@@ -27,7 +27,7 @@ type sighting int
 const (
 	// nobody includes a metaserver of another cluster.
 	nobody sighting = iota
-	// uncertified is a program without a certificate, such as a metaserver that is recovering.
+	// uncertified is a program that has presented no certificate, such as a metaserver that is recovering.
 	uncertified
 	ownMetaserver
 )
@@ -40,15 +40,21 @@ func (r *run) checkClusterGone(ctx context.Context, b *metaserver.BackupInfo) er
 			addresses = append(addresses, net.JoinHostPort(m.Address, strconv.Itoa(machine.PortMetaserver)))
 		}
 	}
+	outcomes := probeAll(ctx, "", addresses)
 	seen := make([]sighting, len(addresses))
 	var wg sync.WaitGroup
 	for n, address := range addresses {
-		wg.Go(func() { seen[n] = sight(ctx, address, b.Cluster) })
+		if outcomes[n].Result.Listens() {
+			wg.Go(func() { seen[n] = sight(ctx, address, b.Cluster) })
+		}
 	}
 	wg.Wait()
 	if n := slices.Index(seen, ownMetaserver); n >= 0 {
 		return fmt.Errorf(`the cluster is still running at %s, and needs no recovery: run "ashlar machine token" there, `+
 			`and then "ashlar setup --join TOKEN" here, which keeps the data on the disks`, addresses[n])
+	}
+	if err := impairedLink(addresses, outcomes); err != nil && ctx.Err() == nil {
+		return fmt.Errorf("the cluster may still be running, because a program listens where it had a metaserver, but %w", err)
 	}
 	if n := slices.Index(seen, uncertified); n >= 0 && !r.Force {
 		return fmt.Errorf("a program listens at %s, where the cluster had a metaserver: if that machine is recovering the cluster, "+
@@ -57,13 +63,13 @@ func (r *run) checkClusterGone(ctx context.Context, b *metaserver.BackupInfo) er
 	return ctx.Err()
 }
 
-// sight looks at the certificate at an address. It cannot verify it, because a recovery may have replaced the authority.
+// sight looks at the certificate of a program that listens. It cannot verify it, because a recovery may have replaced the authority.
 func sight(ctx context.Context, address string, cluster [16]byte) sighting {
 	ctx, cancel := context.WithTimeout(ctx, searchMax)
 	defer cancel()
 	conn, err := dialer("").DialContext(ctx, "tcp", address)
 	if err != nil {
-		return nobody
+		return uncertified
 	}
 	defer conn.Close() //nolint:errcheck // no data was sent
 	secure := tls.Client(conn, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13})

@@ -16,6 +16,7 @@
 //	daemon.go      start, stop, kill and partitions of any daemon
 //	roles.go       the configuration of each kind of daemon
 //	disk.go        slow, full, damaged and lost disks
+//	supervisor.go  the reports and probes of a supervisor
 //	systemdisk.go  full system disks
 //	links.go       half-broken links of machines and hosts
 //	portal.go      portals without a link, and dead paths

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/probe"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
@@ -64,6 +65,8 @@ type cluster struct {
 	planned maintenance.State
 	// lost returns the hosts' lost paths. They are computed on first use.
 	lost func() []*metav1.LostPath
+	// network has the faults between machines, once their alarms are raised.
+	network []*probe.Fault
 
 	copysets map[layout.CopysetID]topology.Copyset
 	// volumes has the volumes by their ids, and copies by the ids of their copies.

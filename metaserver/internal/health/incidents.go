@@ -35,6 +35,8 @@ type alarmNode struct {
 	index int
 	// follows is the rule by which the alarm follows from others. It is nil for a cause.
 	follows *consequence
+	// cause is the alarm whose remedy alone ends this one, or nil.
+	cause *alarmNode
 	// parent leads to the node that stands for the incident, which has none.
 	parent *alarmNode
 }
@@ -119,6 +121,7 @@ func (p *cluster) addIncidents(out *metav1.ClusterStatusReply, attachments func(
 	nameFailingWorker(out)
 	g := p.newGrouping(out, attachments)
 	g.link()
+	g.adoptNetworkRemedies()
 	var roots alarmList
 	members := map[*alarmNode]alarmList{}
 	for _, a := range g.all {
@@ -207,6 +210,9 @@ func (g *grouping) fold(a *alarmNode) {
 			a.join(cause)
 		}
 		a.follows = rule
+		if len(causes) == 1 && rule.advises == nil {
+			a.cause = causes[0]
+		}
 		return
 	}
 }

@@ -30,13 +30,20 @@ type consequence struct {
 
 // consequences are tried in this order. No alarm may be among the causes of its own causes.
 var consequences = []consequence{
+	{effects: kinds{alarm.ChunkserverDown, alarm.GatewayDown, alarm.MetaserverDown, alarm.EtcdSilent, alarm.NoWorker}, causes: (*grouping).failingDaemon},
+	{
+		effects: kinds{
+			alarm.MachineDown, alarm.ChunkserverDown, alarm.GatewayDown, alarm.MetaserverDown, alarm.EtcdSilent, alarm.Unreached, alarm.Silent,
+			alarm.GatewayCutOff, alarm.Hindered, alarm.StandbyUncertified,
+		},
+		causes: (*grouping).networkFault,
+	},
 	{
 		effects: kinds{
 			alarm.ChunkserverDown, alarm.GatewayDown, alarm.MetaserverDown, alarm.EtcdSilent, alarm.Unreached, alarm.CertificateEnds,
 		},
 		causes: onItsMachine(alarm.MachineDown),
 	},
-	{effects: kinds{alarm.ChunkserverDown, alarm.GatewayDown, alarm.MetaserverDown, alarm.EtcdSilent, alarm.NoWorker}, causes: (*grouping).failingDaemon},
 	{effects: kinds{alarm.NoWorker}, causes: (*grouping).workerMachines},
 	{effects: kinds{alarm.EtcdNotRedundant}, causes: (*grouping).etcdMachines},
 	{effects: kinds{alarm.EtcdSilent, alarm.DaemonFailing}, causes: (*grouping).etcdSystemDisk},
@@ -179,7 +186,8 @@ func (g *grouping) machineOutage(m *metav1.Machine) alarmList {
 
 // diskTrouble finds why a chunkserver does not work, or does not keep up.
 func (g *grouping) diskTrouble(id layout.ChunkserverID) alarmList {
-	return first(append(g.diskOutage(id), g.about("chunkserver", id.String(), alarm.Unreached, alarm.DiskSlow, alarm.DiskFull)...), 1)
+	own := g.about("chunkserver", id.String(), alarm.Unreached, alarm.DiskSlow, alarm.DiskFull)
+	return first(slices.Concat(g.diskOutage(id), own, g.faultAt(g.MachineOf(id).GetName())), 1)
 }
 
 // missingReplicas finds why copysets lack replicas. A rebuild that has stalled needs a remedy of its own.

@@ -52,6 +52,7 @@ var families = []family{
 	{kinds: kinds{alarm.DrainStuck}, key: machineOf, title: naming("chunkserver", "the drain of disk %s is stuck", "the drains of disks %s are stuck")},
 	{kinds: kinds{alarm.ChunkserverClock, alarm.GatewayClock}, key: together, title: saying("the machines' clocks differ")},
 
+	{kinds: kinds{alarm.NetworkFault}, key: together, title: (*grouping).networkFaultTitle},
 	{kinds: kinds{alarm.Unreached, alarm.Silent, alarm.GatewayCutOff}, key: together, title: (*grouping).networkTitle},
 	{kinds: kinds{alarm.GatewayDown, alarm.PortalDown}, only: lacksLink, key: together, title: naming("gateway",
 		"gateway %s has lost a link to the hosts' network", "gateways %s have lost links to the hosts' network")},

@@ -33,6 +33,7 @@ func (p *problems) advise(remedy action.Remedy) {
 // problems returns the alarms of the cluster.
 func (p *cluster) problems(cat *catalog.Catalog, m *Input) []alarm.Alarm {
 	out := &problems{cluster: p, m: m}
+	out.networkProblems()
 	out.machineProblems()
 	if p.young {
 		out.raise(alarm.Young, alarm.With{

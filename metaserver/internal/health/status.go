@@ -8,6 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/notify"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/sealkey"
@@ -35,6 +36,8 @@ type Input struct {
 	Lacks   func(list []string, address string) bool
 	// Unreachable lists the chunkservers that are up but unreachable, with the reason for each.
 	Unreachable map[layout.ChunkserverID]string
+	// LinkFaults are what the probes between the machines have found.
+	LinkFaults []inventory.LinkFault
 	// Scrubs are the chunkservers' reports about their scrubs.
 	Scrubs map[layout.ChunkserverID]*metav1.Scrubbing
 	// Oversized has the pools for which the alarm about oversized copysets is raised. It may be nil.

@@ -51,6 +51,7 @@ type Inventory struct {
 	w     *metastore.Writer
 
 	transfers transfers
+	links     links
 
 	mu struct {
 		*sync.RWMutex // the Writer's

@@ -27,7 +27,7 @@ func (a *adminServer) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatus
 		ClusterID: t.Topology.Cluster(), Catalog: t.Catalog,
 		EtcdProblem: t.EtcdProblem(), EtcdWriteTime: a.s.o.EtcdWriteTime(), ClearEtcd: a.s.o.ClearEtcd(),
 		Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.stats.lastScrubs(), Oversized: &t.oversized,
-		Backups: t.VolumeBackups.Health(), Coverage: t.VolumeBackups.Coverage(),
+		Backups: t.VolumeBackups.Health(), Coverage: t.VolumeBackups.Coverage(), LinkFaults: t.Inventory.LinkFaults(),
 		Credentials: t.Credentials, SealKeys: t.SealKeys, Audit: t.Audit.Usage(), Channels: t.Notifier.List(),
 	}
 	in.Etcd, in.EtcdFull = a.s.o.Etcd()

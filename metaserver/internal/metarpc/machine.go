@@ -134,7 +134,10 @@ func (ts *trustServer) ReportMachine(ctx context.Context, r *metav1.ReportMachin
 	if err := t.Inventory.Report(from, r); err != nil {
 		return nil, err
 	}
-	return &metav1.ReportMachineReply{Leave: t.Credentials.Removals.Stopping(t.Credentials.Find(from.ID)), Order: t.Inventory.Pending(from.ID), Wanted: t.Inventory.Wanted(from.ID)}, nil
+	return &metav1.ReportMachineReply{
+		Leave: t.Credentials.Removals.Stopping(t.Credentials.Find(from.ID)), Order: t.Inventory.Pending(from.ID), Wanted: t.Inventory.Wanted(from.ID),
+		Probes: t.Inventory.Probes(from.ID, r),
+	}, nil
 }
 
 // RemoveMetaserver implements metav1.AdminServer.

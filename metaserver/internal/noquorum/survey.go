@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/probe"
 	"github.com/ashlar-storage/ashlar/internal/control/outage"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -35,21 +36,23 @@ func survey(ctx context.Context, id *trust.Identity, m *metadata) ([]*outage.Mac
 	addresses := map[layout.ChunkserverID]string{}
 	for _, c := range m.chunkservers {
 		addresses[c.ID] = c.Address
-		machines = addDaemon(machines, "", c.Server, c.Address)
+		machine := findOrAdd(&machines, "", c.Server, c.Address)
+		machine.Daemons = append(machine.Daemons, c.Address)
 	}
 	var portals []string
 	for _, g := range m.gateways {
 		for _, portal := range g.Portals {
 			portals = append(portals, portal)
-			machines = addDaemon(machines, g.Machine, g.Name, portal)
+			machine := findOrAdd(&machines, g.Machine, g.Name, portal)
+			machine.Portals = append(machine.Portals, portal)
 		}
 	}
 	reach := outage.Probe(ctx, id, machines)
-	data := judge(m, func(c layout.ChunkserverID) outage.Reach { return reach[addresses[c]] })
-	data.Gateway = slices.ContainsFunc(portals, func(portal string) bool { return reach[portal] == outage.Running })
+	data := judge(m, func(c layout.ChunkserverID) probe.Result { return reach[addresses[c]] })
+	data.Gateway = slices.ContainsFunc(portals, func(portal string) bool { return reach[portal].Listens() })
 	if !data.All && len(data.Stopped) == 0 {
 		for c, address := range addresses {
-			if reach[address] != outage.Running {
+			if !usable(reach[address]) {
 				delete(addresses, c)
 			}
 		}
@@ -58,37 +61,46 @@ func survey(ctx context.Context, id *trust.Identity, m *metadata) ([]*outage.Mac
 	return machines, data
 }
 
-// addDaemon adds a daemon to the machine with its id, name or host. Without certificates, that may be a new machine.
-func addDaemon(machines []*outage.Machine, id, name, address string) []*outage.Machine {
+// usable reports whether a daemon with a result may be able to serve this machine.
+func usable(r probe.Result) bool { return r.Listens() && r != probe.SmallOnly }
+
+// findOrAdd returns the machine with a daemon's id, name or host. Without certificates, that may be a new machine.
+func findOrAdd(machines *[]*outage.Machine, id, name, address string) *outage.Machine {
 	host, _, _ := net.SplitHostPort(address)
 	for _, same := range []func(*outage.Machine) bool{
 		func(m *outage.Machine) bool { return id != "" && m.ID == id },
 		func(m *outage.Machine) bool { return m.Name == name },
 		func(m *outage.Machine) bool { return m.Host == host },
 	} {
-		if i := slices.IndexFunc(machines, same); i >= 0 {
-			machines[i].Daemons = append(machines[i].Daemons, address)
-			return machines
+		if i := slices.IndexFunc(*machines, same); i >= 0 {
+			return (*machines)[i]
 		}
 	}
-	return append(machines, &outage.Machine{Name: name, Host: host, Daemons: []string{address}})
+	added := &outage.Machine{Name: name, Host: host}
+	*machines = append(*machines, added)
+	return added
 }
 
 // judge returns the volumes that have a copyset without a running majority.
-func judge(m *metadata, reach func(layout.ChunkserverID) outage.Reach) *outage.Data {
+func judge(m *metadata, reach func(layout.ChunkserverID) probe.Result) *outage.Data {
 	data := &outage.Data{}
 	stopped := map[layout.CopysetID]bool{}
 	used := usedCopysets(m)
 	for _, c := range used {
 		voters := votersOf(&c)
-		count := map[outage.Reach]int{}
+		running, refusing := 0, 0
 		for _, chunkserver := range voters {
-			count[reach(chunkserver)]++
+			switch result := reach(chunkserver); {
+			case usable(result):
+				running++
+			case result == probe.Refused:
+				refusing++
+			}
 		}
 		majority := len(voters)/2 + 1
-		if count[outage.Running] < majority {
+		if running < majority {
 			stopped[c.ID] = true
-			data.Elsewhere = data.Elsewhere || count[outage.Running]+count[outage.Silent] >= majority
+			data.Elsewhere = data.Elsewhere || len(voters)-refusing >= majority
 		}
 	}
 	volumes := 0

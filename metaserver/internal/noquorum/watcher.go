@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/probe"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/outage"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
@@ -38,6 +39,9 @@ const (
 	// turnEvery is the delay between the turns of two metaservers to notify. It is longer than a round, and than the
 	// difference between the times at which they notice an outage.
 	turnEvery = 20 * time.Second
+	// impairedFor is how long a link counts as impaired after a probe has found it so. One that loses packets also has probes
+	// that succeed, and others that get no response.
+	impairedFor = 30 * time.Second
 )
 
 // Options configure a Watcher.
@@ -79,12 +83,20 @@ type Watcher struct {
 	// metadata is nil outside an outage, and without a usable backup. path is the file from which it was read.
 	metadata *metadata
 	path     string
+	// impaired has the last probe of each machine that found the link impaired, by the machine's name.
+	impaired map[string]sighting
 	// messenger is nil unless this metaserver notifies.
 	messenger *messenger
 }
 
+// sighting is the outcome of a probe with its time.
+type sighting struct {
+	probe.Outcome
+	at time.Time
+}
+
 // New returns a Watcher that does nothing until Run is called.
-func New(o Options) *Watcher { return &Watcher{o: o} }
+func New(o Options) *Watcher { return &Watcher{o: o, impaired: map[string]sighting{}} }
 
 // Incident returns the current outage, or nil. The caller must not modify it.
 func (w *Watcher) Incident() *metav1.Incident {
@@ -176,11 +188,24 @@ func (w *Watcher) describe(ctx context.Context) *metav1.Incident {
 		facts.Self = w.o.Name
 	}
 	facts.Machines, facts.Data = survey(ctx, w.o.Identity, w.metadata)
+	w.rememberImpaired(facts.Machines)
 	facts.Etcd = w.etcdFacts()
 	if facts.Etcd == nil || facts.Etcd.External && time.Since(w.since) < externalMax {
 		return nil
 	}
 	return facts.Incident()
+}
+
+// rememberImpaired gives each machine the outcome of a recent probe that found its link impaired, unless its service has stopped.
+func (w *Watcher) rememberImpaired(machines []*outage.Machine) {
+	for _, m := range machines {
+		switch last := w.impaired[m.Name]; {
+		case m.Result.Impaired():
+			w.impaired[m.Name] = sighting{m.Outcome, time.Now()}
+		case m.Result != probe.Refused && time.Since(last.at) < impairedFor:
+			m.Outcome = last.Outcome
+		}
+	}
 }
 
 // etcdFacts returns what an etcd that does not respond lacks. It returns nil if it has a leader or refuses this
@@ -256,6 +281,7 @@ func (w *Watcher) end() {
 	w.incident.Store(nil)
 	w.since = time.Time{}
 	w.taken = false
+	clear(w.impaired)
 	w.metadata = nil
 	w.path = ""
 	if w.messenger == nil || !w.messenger.end() {
