@@ -14,6 +14,7 @@
 //	space.go                 the space usage of volumes
 //	sessions.go reports.go   reports on sessions, links and traffic
 //	links.go                 portals without a link
+//	isolation.go             sending hosts away when the chunkservers are out of reach
 //	handover.go resume.go    passing the sockets and the state to another build, and taking them over
 //	metrics.go               metrics
 //	isns.go                  registration of the targets with an iSNS server
@@ -93,7 +94,7 @@ type Gateway struct {
 	level   atomic.Uint32
 	// restored holds the predecessor's backends from Resume until Run.
 	restored *volumes.Restored
-	// handing is held during a handover and during the shutdown.
+	// handing is held during a handover and during the shutdown, and keeps them apart from checkIsolation.
 	handing sync.Mutex
 
 	// mu is held while exports or a space report are applied, and while the state is passed to a successor.
@@ -168,6 +169,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	first := make(chan struct{})
 	group.Go(func() error { return g.watch(gctx, first) })
 	group.Go(func() error { return g.heartbeat(gctx) })
+	group.Go(func() error { return g.watchIsolation(gctx) })
 	group.Go(func() error { return g.reportSessions(gctx, g.meta.Node()) })
 	group.Go(func() error {
 		if g.portal.Load() == nil {

@@ -68,9 +68,10 @@ func (g *Gateway) reportSessions(ctx context.Context, node metav1.NodeClient) er
 				reported = counts
 				sessions := newSessions(list, links)
 				g.addAccessStates(sessions)
+				lost := append(newTimedOut(p.Timeouts(), links), newStalled(p.Stalls())...)
 				attempt, cancel := context.WithTimeout(ctx, registerTimeout)
 				_, err := node.ReportSessions(attempt, &metav1.ReportSessionsRequest{
-					Gateway: g.id.Load(), Sessions: sessions, TimedOut: newTimedOut(p.Timeouts(), links), RefusedLogins: newRefusedLogins(p.Refusals()),
+					Gateway: g.id.Load(), Sessions: sessions, TimedOut: lost, RefusedLogins: newRefusedLogins(p.Refusals()),
 				})
 				cancel()
 				failures.note(g.log, err)
@@ -134,6 +135,17 @@ func newTimedOut(list []portal.Timeout, links *portalLinks) (out []*metav1.LostP
 	return out
 }
 
+// newStalled converts stalls to API messages. They follow the timeouts in a report, and so take precedence.
+func newStalled(list []portal.Stall) (out []*metav1.LostPath) {
+	for _, s := range list {
+		out = append(out, &metav1.LostPath{
+			Initiator: s.Initiator, Target: s.Target, SinceUnixMs: s.Since.UnixMilli(), Cause: apistate.PathStalled,
+			Address: s.Host, Portal: s.Portal, Mtu: s.MTU,
+		})
+	}
+	return out
+}
+
 // refusalReasons has the values of RefusedLogin.reason, except for apistate.RefusedOther.
 var refusalReasons = map[login.Status]string{
 	login.StatusSuccess:               apistate.RefusedDiscoveryOnly,
@@ -165,7 +177,7 @@ func newSessions(list []portal.SessionInfo, links *portalLinks) []*metav1.Sessio
 			User: l.User, SinceUnixMs: s.Since.UnixMilli(), Keys: keysOf(&l.Params),
 			InFlight: uint32(s.InFlight), Window: uint32(s.Window),
 			Commands: s.Stats.Commands, Failed: s.Stats.Failed, Aborted: s.Stats.Aborted, Rejected: s.Stats.Rejected,
-			ReadBytes: s.Stats.ReadBytes, WriteBytes: s.Stats.WriteBytes,
+			ReadBytes: s.Stats.ReadBytes, WriteBytes: s.Stats.WriteBytes, Avoided: s.Avoided,
 		}
 		m.Unresponsive, m.NoLink = sessionFaults(s, links)
 		for _, lun := range s.HiddenLUNs {

@@ -322,7 +322,7 @@ var (
 	}, action.Words("Check the cable, the switch port and the address of the portal's network interface (ip address)."))
 	PathLost = row(Kind{
 		ID: "path-lost", Severity: Warning, Title: "A host has lost a path",
-		Text: "{hosts} stopped responding at {gateways}, without a logout. I/O to {volumes} continues on other paths.",
+		Text: "{hosts} {event}. I/O to {volumes} continues on other paths.",
 	},
 		action.Format("Check the host's cable and the switches between the host and the gateway (%s has the lost paths).", action.SessionList),
 		action.Words("If the path was removed on purpose, the alarm ends after a day."),

@@ -66,6 +66,17 @@ func (c *Contact) Quality() linkquality.Level {
 	return linkquality.Good
 }
 
+// Network is like Quality, but returns Good if the network is not to blame, as for a chunkserver that is stopped.
+func (c *Contact) Network() linkquality.Level {
+	quality := c.Quality()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.lateAt) >= linkquality.RecoveryTime {
+		return linkquality.Good
+	}
+	return quality
+}
+
 // Impaired reports whether the link is anything but Good.
 func (c *Contact) Impaired() bool { return c.Quality() != linkquality.Good }
 
@@ -103,7 +114,7 @@ func (c *Contact) Lost(err error) {
 	c.cause = Cause(err)
 	c.conn = nil
 	switch {
-	case isTimeout(err):
+	case isTimeout(err), errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
 		c.lateAt = time.Now().Add(-lateFor)
 	case errors.Is(err, syscall.ECONNREFUSED): // the network works; it was the chunkserver that did not respond
 		c.lateAt = time.Time{}

@@ -808,9 +808,14 @@ type LostPath struct {
 	Last bool `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
 	// since_unix_ms is the time of the gateway's last heartbeat, or when the path stopped working. It is 0 if it is not known.
 	SinceUnixMs int64 `protobuf:"varint,5,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
-	// cause is gateway-down, no-link (the gateway's portal has no link) or timeout (the host has stopped responding). Releases
-	// up to 0.3.0 leave it empty, and know only the first.
-	Cause         string `protobuf:"bytes,250,opt,name=cause,proto3" json:"cause,omitempty"`
+	// cause is gateway-down, no-link (the gateway's portal has no link), timeout (the host has stopped responding) or stalled
+	// (the host responds, but data does not get through). Releases up to 0.3.0 leave it empty, and know only the first.
+	Cause string `protobuf:"bytes,250,opt,name=cause,proto3" json:"cause,omitempty"`
+	// address is the host's IP address, portal the gateway's HOST:PORT, and mtu that of their connection. They are set only
+	// for a path that has stalled.
+	Address       string `protobuf:"bytes,520,opt,name=address,proto3" json:"address,omitempty"`
+	Portal        string `protobuf:"bytes,521,opt,name=portal,proto3" json:"portal,omitempty"`
+	Mtu           uint32 `protobuf:"varint,522,opt,name=mtu,proto3" json:"mtu,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -885,6 +890,27 @@ func (x *LostPath) GetCause() string {
 		return x.Cause
 	}
 	return ""
+}
+
+func (x *LostPath) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *LostPath) GetPortal() string {
+	if x != nil {
+		return x.Portal
+	}
+	return ""
+}
+
+func (x *LostPath) GetMtu() uint32 {
+	if x != nil {
+		return x.Mtu
+	}
+	return 0
 }
 
 type RemoveMetaserverRequest struct {
@@ -1036,14 +1062,17 @@ const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\bcapacity\x18\x05 \x01(\x04R\bcapacity\x12\x12\n" +
 	"\x04used\x18\x06 \x01(\x04R\x04used\x129\n" +
 	"\blocation\x18\xaa\x01 \x01(\v2\x1c.ashlar.meta.v1.DiskLocationR\blocation\x12$\n" +
-	"\rusage_unknown\x18\xfa\x01 \x01(\bR\fusageUnknown\"\xa9\x01\n" +
+	"\rusage_unknown\x18\xfa\x01 \x01(\bR\fusageUnknown\"\xf0\x01\n" +
 	"\bLostPath\x12\x1c\n" +
 	"\tinitiator\x18\x01 \x01(\tR\tinitiator\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12\x18\n" +
 	"\agateway\x18\x03 \x01(\tR\agateway\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\bR\x04last\x12\"\n" +
 	"\rsince_unix_ms\x18\x05 \x01(\x03R\vsinceUnixMs\x12\x15\n" +
-	"\x05cause\x18\xfa\x01 \x01(\tR\x05cause\"-\n" +
+	"\x05cause\x18\xfa\x01 \x01(\tR\x05cause\x12\x19\n" +
+	"\aaddress\x18\x88\x04 \x01(\tR\aaddress\x12\x17\n" +
+	"\x06portal\x18\x89\x04 \x01(\tR\x06portal\x12\x11\n" +
+	"\x03mtu\x18\x8a\x04 \x01(\rR\x03mtu\"-\n" +
 	"\x17RemoveMetaserverRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x17\n" +
 	"\x15RemoveMetaserverReplyB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"

@@ -5030,7 +5030,10 @@ type Session struct {
 	Host string `protobuf:"bytes,400,opt,name=host,proto3" json:"host,omitempty"`
 	// hidden_luns are the LUNs that the session cannot use, because it has had another volume there. The host gets them when
 	// it has logged out and in again.
-	HiddenLuns    []uint32 `protobuf:"varint,500,rep,packed,name=hidden_luns,json=hiddenLuns,proto3" json:"hidden_luns,omitempty"`
+	HiddenLuns []uint32 `protobuf:"varint,500,rep,packed,name=hidden_luns,json=hiddenLuns,proto3" json:"hidden_luns,omitempty"`
+	// avoided means that the host should prefer its other paths: the gateway cannot reach the chunkservers. Such a session
+	// does not make its gateway the optimized one.
+	Avoided       bool `protobuf:"varint,520,opt,name=avoided,proto3" json:"avoided,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5224,6 +5227,13 @@ func (x *Session) GetHiddenLuns() []uint32 {
 		return x.HiddenLuns
 	}
 	return nil
+}
+
+func (x *Session) GetAvoided() bool {
+	if x != nil {
+		return x.Avoided
+	}
+	return false
 }
 
 // Connection is a TCP connection of a session.
@@ -10285,7 +10295,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"lost_paths\x18\x82\x01 \x03(\v2\x18.ashlar.meta.v1.LostPathR\tlostPaths\x12D\n" +
 	"\x0erefused_logins\x18\xfa\x01 \x03(\v2\x1c.ashlar.meta.v1.RefusedLoginR\rrefusedLogins\x12\x13\n" +
 	"\x04next\x18\xb8\x03 \x01(\tR\x04next\x12\x15\n" +
-	"\x05after\x18\xb9\x03 \x01(\tR\x05after\"\xf6\x05\n" +
+	"\x05after\x18\xb9\x03 \x01(\tR\x05after\"\x91\x06\n" +
 	"\aSession\x12\x18\n" +
 	"\agateway\x18\x01 \x01(\tR\agateway\x12\x12\n" +
 	"\x04tsih\x18\x02 \x01(\rR\x04tsih\x12\x12\n" +
@@ -10313,7 +10323,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\faccess_state\x18\xae\x03 \x01(\tR\vaccessState\x12\x13\n" +
 	"\x04host\x18\x90\x03 \x01(\tR\x04host\x12 \n" +
 	"\vhidden_luns\x18\xf4\x03 \x03(\rR\n" +
-	"hiddenLuns\x1a7\n" +
+	"hiddenLuns\x12\x19\n" +
+	"\aavoided\x18\x88\x04 \x01(\bR\aavoided\x1a7\n" +
 	"\tKeysEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9a\x01\n" +

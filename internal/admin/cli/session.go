@@ -122,6 +122,8 @@ func lossCause(l *metav1.LostPath) string {
 	switch l.GetCause() {
 	case apistate.PathNoLink:
 		return fmt.Sprintf("its portal at gateway %s has no link", l.GetGateway())
+	case apistate.PathStalled:
+		return fmt.Sprintf("data does not get through between %s and portal %s (MTU %d)", l.GetAddress(), l.GetPortal(), l.GetMtu())
 	case apistate.PathTimeout:
 		return fmt.Sprintf("its session at gateway %s has timed out", l.GetGateway())
 	}
@@ -172,7 +174,7 @@ func sessionList() *cobra.Command {
 		}
 		out := inv.sessionsOf(reply)
 		for _, l := range reply.GetLostPaths() {
-			if !l.GetLast() && l.GetCause() == apistate.PathTimeout {
+			if !l.GetLast() && (l.GetCause() == apistate.PathTimeout || l.GetCause() == apistate.PathStalled) {
 				inv.Err.Note("Host %s has lost a path to %s: %s.", l.GetInitiator(), l.GetTarget(), lossCause(l))
 			}
 		}

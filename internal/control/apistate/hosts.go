@@ -4,6 +4,7 @@ package apistate
 const (
 	PathGatewayDown = "gateway-down"
 	PathNoLink      = "no-link"
+	PathStalled     = "stalled"
 	PathTimeout     = "timeout"
 )
 

@@ -34,6 +34,8 @@ type outbox struct {
 	end func()
 	// reset means that the queue is to be discarded.
 	reset bool
+	// delivered counts the bytes that have left the queue, and acknowledged those of which the sender knows that.
+	delivered, acknowledged uint64
 }
 
 // flight is what the link carries next. One without bytes is the end of the connection.
@@ -213,6 +215,7 @@ func (c *conn) deliver(fd, bytes int) {
 		}
 		o.mu.Lock()
 		o.queue = o.queue[n:]
+		o.delivered += uint64(n)
 		o.small = max(o.small-n, 0)
 		o.mu.Unlock()
 		bytes -= n

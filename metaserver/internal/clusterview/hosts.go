@@ -23,6 +23,7 @@ func (p *View) LostPaths(stopping ...uint64) (out []*metav1.LostPath) {
 		if name := p.gateways[l.Gateway]; name != "" {
 			out = append(out, &metav1.LostPath{
 				Initiator: l.Initiator, Target: l.Target, Gateway: name, Last: l.Last, SinceUnixMs: l.SinceUnixMs, Cause: l.Cause,
+				Address: l.Stall.Address, Portal: l.Stall.Portal, Mtu: l.Stall.MTU,
 			})
 		}
 	}

@@ -55,6 +55,8 @@ type loss struct {
 	hosts, volumes, gateways []string
 	// byCause has the gateways for each cause of a lost path.
 	byCause map[string][]string
+	// stalled are the paths with that cause.
+	stalled []*metav1.LostPath
 }
 
 // losses groups the lost paths that match into alarms.
@@ -67,18 +69,22 @@ func (p *cluster) losses(match func(*metav1.LostPath) bool) (out []loss) {
 	}
 	for _, hosts := range hostGroups(slices.Sorted(maps.Keys(byHost))) {
 		var targets, gateways []string
+		var stalled []*metav1.LostPath
 		byCause := map[string][]string{}
 		for _, host := range hosts {
 			for _, l := range byHost[host] {
 				targets = append(targets, l.GetTarget())
 				gateways = append(gateways, l.GetGateway())
 				byCause[l.GetCause()] = append(byCause[l.GetCause()], l.GetGateway())
+				if l.GetCause() == apistate.PathStalled {
+					stalled = append(stalled, l)
+				}
 			}
 		}
 		for cause, names := range byCause {
 			byCause[cause] = distinct(names)
 		}
-		out = append(out, loss{hosts, p.volumesOf(distinct(targets)), distinct(gateways), byCause})
+		out = append(out, loss{hosts, p.volumesOf(distinct(targets)), distinct(gateways), byCause, stalled})
 	}
 	return out
 }
@@ -94,6 +100,9 @@ func (l loss) causes() string {
 	say(apistate.PathGatewayDown, "gateway %s is down", "gateways %s are down")
 	say(apistate.PathNoLink, "the portal at gateway %s has no link", "the portals at gateways %s have no link")
 	say(apistate.PathTimeout, "the session at gateway %s has timed out", "the sessions at gateways %s have timed out")
+	if len(l.stalled) > 0 {
+		out = append(out, l.stalledLinks())
+	}
 	return strings.Join(out, ", and ")
 }
 
@@ -112,13 +121,19 @@ func (p *problems) hostProblems(down []string) {
 		p.advise(p.lastPathRemedy(l))
 	}
 	// The alarm of a gateway or a portal covers the other causes.
-	for _, l := range p.losses(func(l *metav1.LostPath) bool { return !l.GetLast() && l.GetCause() == apistate.PathTimeout }) {
+	for _, l := range p.losses(func(l *metav1.LostPath) bool { return !l.GetLast() && isHostSide(l) }) {
+		gateways := one(len(l.gateways), "gateway ", "gateways ") + format.Few(l.gateways, listMax)
+		event := "stopped responding at " + gateways + ", without a logout"
+		if len(l.stalled) > 0 {
+			event = "lost a path at " + gateways + ": " + l.causes()
+		}
 		p.raise(alarm.PathLost, alarm.With{
-			"hosts":    fmt.Sprintf(one(len(l.hosts), "Host %s has", "Hosts %s have"), format.Few(p.readable(l.hosts), listMax)),
-			"volumes":  one(len(l.volumes), "volume ", "volumes ") + format.Few(l.volumes, listMax),
-			"gateways": one(len(l.gateways), "gateway ", "gateways ") + format.Few(l.gateways, listMax),
+			"hosts":   fmt.Sprintf(one(len(l.hosts), "Host %s has", "Hosts %s have"), format.Few(p.readable(l.hosts), listMax)),
+			"volumes": one(len(l.volumes), "volume ", "volumes ") + format.Few(l.volumes, listMax),
+			"event":   event,
 		})
 		p.aboutHosts(l.hosts, l.volumes, l.gateways)
+		p.advise(l.stallRemedy())
 	}
 }
 
@@ -127,6 +142,8 @@ func (p *cluster) lastPathRemedy(l loss) action.Remedy {
 	switch {
 	case len(l.byCause[apistate.PathNoLink]) > 0:
 		return p.linkRemedy(l.byCause[apistate.PathNoLink]...)
+	case len(l.stalled) > 0:
+		return l.stallRemedy()
 	case len(l.byCause[apistate.PathGatewayDown]) == 0:
 		return action.Remedy{
 			action.Words("Check that the host is running, and the cables and switches between it and the gateways."),

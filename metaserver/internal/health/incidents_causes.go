@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
@@ -298,9 +297,9 @@ func (g *grouping) downGateways(a *alarmNode) alarmList {
 	return explainAll(names, g.gatewayOutage)
 }
 
-// itsGateways finds why hosts have lost their last paths. A session that has timed out is no fault of its gateway.
+// itsGateways finds why hosts have lost their last paths. A session that has timed out or stalled is no fault of its gateway.
 func (g *grouping) itsGateways(a *alarmNode) alarmList {
-	timedOut := func(l *metav1.LostPath) bool { return l.GetLast() && l.GetCause() == apistate.PathTimeout }
+	timedOut := func(l *metav1.LostPath) bool { return l.GetLast() && isHostSide(l) }
 	if slices.ContainsFunc(g.lostPathsOf(alarmList{a}), timedOut) {
 		return nil
 	}

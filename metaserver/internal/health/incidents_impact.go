@@ -155,7 +155,7 @@ func (x *impact) addOtherPaths() {
 	gateways := x.alarms.of(alarm.GatewayDown, alarm.PortalDown, alarm.PathLost).names("gateway")
 	var hosts []string
 	for _, l := range x.lost() {
-		ownCause := (l.GetCause() == apistate.PathTimeout) == x.alarms.has(alarm.PathLost)
+		ownCause := isHostSide(l) == x.alarms.has(alarm.PathLost)
 		if !l.GetLast() && ownCause && slices.Contains(gateways, l.GetGateway()) {
 			hosts = append(hosts, l.GetInitiator())
 		}

@@ -83,3 +83,17 @@ func TestLegacyGateways(t *testing.T) {
 		v.is("after a handover", v.Paths.Candidates(), "[{{host db} [1 2] []}]")
 	})
 }
+
+// A gateway that has sent a host away is no candidate when the host logs in there again, but it still is a path.
+func TestAvoidedPath(t *testing.T) {
+	test(t, func(t *testing.T, v *bench) {
+		v.loggedIn(1, true)
+		v.loggedIn(2, true)
+		v.during(4, "at first", "[none [1 2]]")
+		v.Paths.Report(1, []*metav1.Session{{Initiator: "host", Target: "db", AccessState: apistate.AccessNonOptimized, Avoided: true}}, nil)
+		v.during(20, "while it is avoided", "[[1 2] [2]]")
+		v.is("the other path is the last", v.Paths.Lost(2)[0].Last, "false")
+		v.loggedIn(1, true)
+		v.during(14, "afterwards", "[[2] [1 2]]")
+	})
+}

@@ -40,6 +40,10 @@ type path struct {
 	// lost is the cause for which the path has failed, as in metav1.LostPath, or empty.
 	lost        string
 	sinceUnixMs int64
+	// stall is set if lost is apistate.PathStalled.
+	stall Stall
+	// avoided means that the gateway has asked the host to prefer its other paths.
+	avoided bool
 	// unresponsive means that the host is late to respond. The path is not lost yet, but nothing may rely on it.
 	unresponsive bool
 	// ended means that the host has ended another session since this one last worked.
@@ -48,6 +52,12 @@ type path struct {
 	worksSince time.Time
 	// legacy means that the gateway runs release 0.3.0 or earlier, and ignores the candidates.
 	legacy bool
+}
+
+// Stall describes a connection on which data does not get through, as in metav1.LostPath.
+type Stall struct {
+	Address, Portal string
+	MTU             uint32
 }
 
 func (s path) works() bool { return s.lost == "" && !s.unresponsive }
@@ -147,13 +157,16 @@ func reportedPaths(sessions []*metav1.Session, timedOut []*metav1.LostPath) map[
 		case s.GetNoLink():
 			out[l] = path{lost: apistate.PathNoLink}
 		case !s.GetUnresponsive() || !seen:
-			out[l] = path{unresponsive: s.GetUnresponsive()}
+			out[l] = path{unresponsive: s.GetUnresponsive(), avoided: s.GetAvoided()}
 		}
 	}
 	for _, t := range timedOut {
 		l := newLogin(t.GetInitiator(), t.GetTarget())
 		if old, seen := out[l]; !seen || !old.works() {
-			out[l] = path{lost: cmp.Or(names.Clean(t.GetCause(), wordMax), apistate.PathTimeout), sinceUnixMs: t.GetSinceUnixMs()}
+			out[l] = path{
+				lost: cmp.Or(names.Clean(t.GetCause(), wordMax), apistate.PathTimeout), sinceUnixMs: t.GetSinceUnixMs(),
+				stall: Stall{names.Clean(t.GetAddress(), textMax), names.Clean(t.GetPortal(), textMax), t.GetMtu()},
+			}
 		}
 	}
 	return out
@@ -186,7 +199,7 @@ func (p *Paths) Report(gateway uint64, sessions []*metav1.Session, timedOut []*m
 		if !known && s.lost != "" { // a lost path that was dropped stays so
 			continue
 		}
-		if s.works() {
+		if s.works() && !s.avoided {
 			s.worksSince = cmp.Or(old.worksSince, p.o.Now())
 		}
 		s.legacy = legacy
@@ -245,9 +258,10 @@ type LostPath struct {
 	Gateway uint64
 	// Last is true if the login has no working path through a gateway that may be serving.
 	Last bool
-	// Cause is as in metav1.LostPath. SinceUnixMs is set only after a timeout.
+	// Cause is as in metav1.LostPath. SinceUnixMs is set only after a timeout or a stall.
 	Cause       string
 	SinceUnixMs int64
+	Stall       Stall
 }
 
 // Lost returns the lost paths, sorted by initiator, target and gateway. The gateways in stopping count as down too, but
@@ -268,7 +282,7 @@ func (p *Paths) Lost(stopping ...uint64) (out []LostPath) {
 				s = path{lost: apistate.PathGatewayDown}
 			}
 			works := func(g uint64) bool { return serves(g) && p.mu.logins[g][l].works() }
-			out = append(out, LostPath{l, gateway, !slices.ContainsFunc(p.mu.gateways[l], works), s.lost, s.sinceUnixMs})
+			out = append(out, LostPath{l, gateway, !slices.ContainsFunc(p.mu.gateways[l], works), s.lost, s.sinceUnixMs, s.stall})
 		}
 	}
 	slices.SortFunc(out, func(a, b LostPath) int {

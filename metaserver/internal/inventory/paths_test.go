@@ -24,9 +24,9 @@ func TestLostPaths(t *testing.T) {
 		v.sessions(1, "Both", "one")
 		v.sessions(2, "both")
 		v.is("with all gateways", v.Paths.Lost(), "[]")
-		v.is("if both stop", v.Paths.Lost(1, 2), "[{{both db} 1 true gateway-down 0} {{both db} 2 true gateway-down 0} {{one db} 1 true gateway-down 0}]")
+		v.is("if both stop", v.Paths.Lost(1, 2), "[{{both db} 1 true gateway-down 0 {  0}} {{both db} 2 true gateway-down 0 {  0}} {{one db} 1 true gateway-down 0 {  0}}]")
 
-		const lost = "[{{both db} 1 false gateway-down 0} {{one db} 1 true gateway-down 0}]"
+		const lost = "[{{both db} 1 false gateway-down 0 {  0}} {{one db} 1 true gateway-down 0 {  0}}]"
 		v.gateways[1] = false
 		v.sessions(1) // a gateway that is stopping has asked its hosts to log out
 		v.is("without gateway 1", v.Paths.Lost(), lost)
@@ -34,7 +34,7 @@ func TestLostPaths(t *testing.T) {
 		v.is("in the next term", v.Paths.Lost(), lost)
 
 		v.unbound = "one"
-		v.is("after an unbind", v.Paths.Lost(), "[{{both db} 1 false gateway-down 0}]")
+		v.is("after an unbind", v.Paths.Lost(), "[{{both db} 1 false gateway-down 0 {  0}}]")
 		delete(v.gateways, 1)
 		v.is("after the gateway's removal", v.Paths.Lost(), "[]")
 		v.sessions(2)
@@ -54,7 +54,7 @@ func TestLogoutDropsLostPaths(t *testing.T) {
 		v.sessions(2, "late")
 		v.gateways[1] = false
 		v.sessions(2)
-		v.is("the lost paths", v.Paths.Lost(), "[{{stays db} 1 true gateway-down 0}]")
+		v.is("the lost paths", v.Paths.Lost(), "[{{stays db} 1 true gateway-down 0 {  0}}]")
 	})
 }
 
@@ -86,10 +86,10 @@ func TestDeadPaths(t *testing.T) {
 		v.sessions(2, "host")
 		v.Paths.Report(1, []*metav1.Session{{Initiator: "host", Target: "db", Unresponsive: true}}, nil)
 		v.is("with an overdue ping", v.Paths.Lost(), "[]")
-		v.is("if the other gateway stops", v.Paths.Lost(2), "[{{host db} 2 true gateway-down 0}]")
+		v.is("if the other gateway stops", v.Paths.Lost(2), "[{{host db} 2 true gateway-down 0 {  0}}]")
 
 		timedOut := []*metav1.LostPath{{Initiator: "host", Target: "db", Cause: "timeout", SinceUnixMs: 7}}
-		const lost = "[{{host db} 1 false timeout 7}]"
+		const lost = "[{{host db} 1 false timeout 7 {  0}}]"
 		v.Paths.Report(1, nil, timedOut)
 		v.is("after the timeout", v.Paths.Lost(), lost)
 		v.is("if its own gateway stops", v.Paths.Lost(1), "[]")

@@ -47,6 +47,7 @@ type conn struct {
 	locked bool  // the reader holds runner.mu
 	unsent bool  // the engine has PDUs for the connection that the reader has neither sent nor left to the writer
 	pinged int64 // when the last ping was requested, since epoch; guarded by runner.mu
+	watch  stallWatch
 	why    atomic.Pointer[error]
 	todo   session.Effects
 }
@@ -83,6 +84,7 @@ func (c *conn) serve() {
 	c.noteLogin()
 	c.p.timeouts.forget(c.login)
 	c.log.Log(sessionLevel(r.entry), "logged in", zap.String("initiator", r.entry.Initiator()), zap.String("target", r.entry.Target()))
+	c.probeIfStalled()
 	c.serveSession()
 }
 

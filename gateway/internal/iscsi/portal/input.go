@@ -50,7 +50,8 @@ type input struct {
 	err  error
 	try  func(fd uintptr) bool // tryRead, kept so that a read allocates nothing
 
-	last     atomic.Int64 // time of the last successful read, since epoch
+	last     atomic.Int64  // time of the last successful read, since epoch
+	total    atomic.Uint64 // bytes read
 	counters *counters
 }
 
@@ -119,6 +120,7 @@ func (in *input) read(p []byte) (int, error) {
 	}
 	if in.got > 0 {
 		in.last.Store(sinceEpoch())
+		in.total.Add(uint64(in.got))
 		in.counters.bytesIn.Add(uint64(in.got))
 		in.counters.reads.Add(1)
 	}

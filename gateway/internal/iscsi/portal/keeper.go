@@ -125,6 +125,14 @@ func (c *conn) checkTime() {
 		return
 	}
 	cfg := &c.p.cfg
+	interval := cfg.PingInterval
+	if c.watch.path != (pathKey{}) {
+		multipath := c.p.isMultipath(c.watch.path.Login)
+		c.checkStall(multipath)
+		if multipath {
+			interval = min(interval, multipathPingInterval)
+		}
+	}
 	now := sinceEpoch()
 	if since := c.out.since.Load(); since != 0 {
 		if now-since > int64(cfg.SendTimeout) {
@@ -132,7 +140,7 @@ func (c *conn) checkTime() {
 		}
 		return
 	}
-	if cfg.PingInterval == 0 {
+	if interval == 0 {
 		return
 	}
 	last := c.in.last.Load()
@@ -141,7 +149,7 @@ func (c *conn) checkTime() {
 		switch {
 		case c.engine.Pinging():
 			silent = now-max(last, c.pinged) >= int64(cfg.PingTimeout)
-		case now-last >= int64(cfg.PingInterval):
+		case now-last >= int64(interval):
 			c.engine.Ping()
 			c.pinged = now
 		}

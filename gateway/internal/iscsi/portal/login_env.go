@@ -17,18 +17,21 @@ import (
 type loginEnv struct {
 	*target.Env
 	p      *Portal
+	host   string // the peer's IP address
 	from   string // the key under which the peer's failures are counted; see backoffKey
 	local  string // the connection's local address, formatted as in TargetAddress
 	target string // the name that the initiator has requested; empty for discovery
 	// initiator is empty until the login has looked up its rights. heldOff is set if it was refused for earlier failures.
 	initiator string
 	heldOff   bool
+	// sentAway is set if the host is refused so that it uses its other paths.
+	sentAway bool
 }
 
 func newLoginEnv(c *conn) *loginEnv {
 	return &loginEnv{
 		Env: c.p.registry.NewEnv(c.p.cfg.Port), p: c.p,
-		from: backoffKey(c.host), local: c.nc.LocalAddr().String(),
+		host: c.host, from: backoffKey(c.host), local: c.nc.LocalAddr().String(),
 	}
 }
 
@@ -69,6 +72,9 @@ func (e *loginEnv) LookupTarget(initiator, name string) login.TargetInfo {
 	if info.Redirect != nil && info.Redirect.Address == e.local {
 		info.Redirect = nil
 	}
+	l := target.Login{Target: name, Initiator: initiator}
+	e.sentAway = e.p.stalls.noteLogin(pathKey{l, e.host, e.local}) || e.p.evictions.refuses(l)
+	info.Unavailable = info.Unavailable || e.sentAway
 	return info
 }
 

@@ -45,7 +45,7 @@ type output struct {
 	dataDigest   bool
 
 	pdus  []session.PDU
-	arena []byte // headers, trailers and short data; never grows, so that slices of it stay valid
+	arena []byte // headers, trailers and short data; only a probe can make it grow
 	parts [][]byte
 	dead  bool     // the writer has stopped, so no goroutine sends
 	rest  [][]byte // the tail of parts that was left to the writer
@@ -179,6 +179,9 @@ func (o *output) assemble() {
 		o.arena = append(o.arena, p.Header[:]...)
 		if o.headerDigest {
 			o.arena = pdu.AppendHeaderDigest(o.arena, o.arena[at:])
+		}
+		for header, n := o.arena[at:], p.Repeats; n > 0; n-- {
+			o.arena = append(o.arena, header...)
 		}
 		data := p.Data()
 		if len(data) <= inlineMax {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"net"
 	"os"
 	"slices"
@@ -36,6 +37,8 @@ type Portal struct {
 	refusals  refusals
 	timeouts  timeouts
 	takeovers takeovers
+	evictions evictions
+	stalls    stalls
 	clock     backend.LogicalClock // of all sessions
 	served    sync.WaitGroup       // serve of each connection
 	stopped   chan struct{}        // closed by shut
@@ -96,6 +99,7 @@ func newPortal(cfg Config, registry *target.Registry, log *zap.Logger) (*Portal,
 		cfg: cfg, registry: registry, pool: bufferpool.New(cfg.MemoryMax), log: log, stopped: make(chan struct{}),
 		backoff: login.NewBackoff(cfg.Backoff),
 	}
+	p.evictions.seed = maphash.MakeSeed()
 	p.pool.ReserveBases(cfg.Sessions, session.BaseBytes)
 	p.mu.conns = map[*conn]struct{}{}
 	p.mu.hosts = map[string]hostCount{}

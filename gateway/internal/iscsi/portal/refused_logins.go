@@ -43,7 +43,7 @@ type refusals struct {
 // noteRefusal records a login that has failed with err, if the portal has refused it.
 func (c *conn) noteRefusal(e *loginEnv, err error) {
 	s, ok := errors.AsType[*login.StatusError](err)
-	if !ok || s.Address != "" { // not a redirection either
+	if !ok || s.Address != "" || e.sentAway { // the host is only meant to go elsewhere
 		return
 	}
 	r := Refusal{

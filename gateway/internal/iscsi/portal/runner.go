@@ -174,6 +174,9 @@ func (c *conn) bind(r *runner, engine *session.Conn, done *login.Result) {
 	c.r = r
 	c.login = done
 	c.log = r.log.With(zap.Stringer("peer", peerOf(c.nc)))
+	if !r.entry.Discovery() {
+		c.watchPath(r.hostLogin())
+	}
 	r.conns = append(r.conns, c)
 	c.out = newOutput(c.nc, &c.p.counters)
 	c.out.headerDigest = done.Params.HeaderDigest == login.DigestCRC32C

@@ -19,6 +19,8 @@ type SessionInfo struct {
 	Stats            session.Stats
 	// HiddenLUNs are those of scsi.Nexus.HiddenLUNs.
 	HiddenLUNs []uint16
+	// Avoided means that the host should prefer its other paths, because the gateway is isolated.
+	Avoided bool
 }
 
 // ConnInfo describes a connection of a session.
@@ -47,6 +49,7 @@ func (r *runner) info() SessionInfo {
 	s := SessionInfo{
 		Login: r.login, Since: r.since, InFlight: r.engine.Busy(), Window: r.engine.Window(), Stats: r.engine.Stats(),
 	}
+	s.Avoided = r.p.registry.Avoids(r.hostLogin())
 	if r.nexus != nil {
 		s.HiddenLUNs = r.nexus.HiddenLUNs()
 	}

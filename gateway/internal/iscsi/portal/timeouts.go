@@ -66,8 +66,12 @@ func (c *conn) heard() time.Time {
 	return time.Now().Add(time.Duration(c.in.last.Load() - sinceEpoch()))
 }
 
-// overdue reports whether the initiator is on its way to one of the timeouts of checkTime. The caller holds runner.mu.
+// overdue reports whether the initiator is on its way to one of the timeouts of checkTime, or its path has stalled. The
+// caller holds runner.mu.
 func (c *conn) overdue() bool {
+	if c.watch.repairedAt != 0 {
+		return true
+	}
 	waited := c.out.since.Load()
 	if waited == 0 && !c.engine.Pinging() {
 		return false

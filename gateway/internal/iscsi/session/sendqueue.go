@@ -43,6 +43,7 @@ type item struct {
 	task    *Task
 	head    pdu.Header // without serial numbers
 	stat    statMode
+	repeats uint8 // see PDU.Repeats
 	data    []byte
 	buf     *bufferpool.Buffer // holds data, if it is from the pool
 }
@@ -61,6 +62,8 @@ const senseInline = 2 + sense.Max
 type PDU struct {
 	// Header is the basic header segment; PDUs to an initiator have no additional ones.
 	Header pdu.Header
+	// Repeats is the number of further copies to send in the same write. Such a PDU has no data.
+	Repeats uint8
 
 	data   []byte
 	buf    *bufferpool.Buffer // a reference, if data is from the pool
@@ -181,6 +184,7 @@ func (q *sendQueue) Take(dst []PDU, maxBytes int) []PDU {
 		p := &dst[len(dst)-1]
 		if i.task == nil {
 			p.Header = i.head
+			p.Repeats = i.repeats
 			p.data = i.data
 			p.buf = i.buf
 			q.stamp(p, i.stat)

@@ -50,6 +50,8 @@ type Task struct {
 
 	wanted atomic.Uint32 // Session.ticks when the task had all its data, or at its last liveness check
 
+	started uint32 // Session.ticks when it began to run
+
 	passage    passage // see gate
 	arrived    uint32  // Session.ticks when its turn came, if a limit applies
 	inHost     uint32  // ticks for which it may have waited in the host before that
@@ -271,6 +273,9 @@ func (t *Task) ready() {
 	s := t.s
 	if t.stage != stageReady {
 		t.wanted.Store(s.ticks.Load())
+		if t.write {
+			t.conn.writes++
+		}
 	}
 	t.stage = stageReady
 	if t.waits || s.gate.holds(t) || s.pause.holds(t) {
@@ -331,6 +336,7 @@ func (t *Task) prepare() {
 func (t *Task) start() {
 	t.prepare()
 	t.stage = stageRunning
+	t.started = t.s.ticks.Load()
 	t.s.tasks.running++
 	t.s.effects.Start = append(t.s.effects.Start, t)
 }

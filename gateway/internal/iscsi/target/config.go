@@ -106,6 +106,8 @@ type view struct {
 	gateways  []Gateway
 	hostPaths map[Login][]uint64
 	targets   map[string]*target
+	// isolated is the target port group of this gateway while it is isolated, or 0.
+	isolated uint16
 	// byName is filled by the first call of sorted.
 	byName   []*target
 	sortOnce sync.Once

@@ -37,6 +37,7 @@ func (v *view) groups(t *target, initiator string) []scsi.PortGroup {
 			cmp.Compare(iscsiname.Rank(initiator, a), iscsiname.Rank(initiator, b)),
 		)
 	}
+	avoided := v.avoids(Login{t.name, initiator})
 	best := -1
 	for i, g := range v.gateways {
 		out[i] = scsi.PortGroup{Tag: g.Port.Group, Port: g.Port.RelativeID, State: scsi.Unavailable}
@@ -44,6 +45,9 @@ func (v *view) groups(t *target, initiator string) []scsi.PortGroup {
 			continue
 		}
 		out[i].State = scsi.ActiveNonOptimized
+		if avoided && g.Port.Group == v.isolated {
+			continue
+		}
 		if best < 0 || compare(g.ID, v.gateways[best].ID) > 0 {
 			best = i
 		}
@@ -77,4 +81,36 @@ func (r *Registry) AccessState(l Login, group uint16) scsi.AccessState {
 		}
 	}
 	return scsi.Unavailable
+}
+
+// hasOtherPath reports whether a host is logged in at a running gateway other than that of a target port group.
+func (v *view) hasOtherPath(l Login, group uint16) bool {
+	loggedIn, listed := v.hostPaths[l]
+	return l.Target != "" && slices.ContainsFunc(v.gateways, func(g Gateway) bool {
+		return g.Up && g.Port.Group != group && (!listed || slices.Contains(loggedIn, g.ID))
+	})
+}
+
+// HasOtherPath reports whether a host could fail over from a target port group. That is also true of a host whose first
+// login has not reached the exports yet.
+func (r *Registry) HasOtherPath(l Login, group uint16) bool {
+	return r.now.Load().hasOtherPath(l, group)
+}
+
+func (v *view) avoids(l Login) bool { return v.isolated != 0 && v.hasOtherPath(l, v.isolated) }
+
+// Avoids reports whether a host is told to prefer other gateways; see SetIsolated.
+func (r *Registry) Avoids(l Login) bool { return r.now.Load().avoids(l) }
+
+// SetIsolated makes a target port group non-optimized for all hosts that have another path. 0 ends that. Sessions whose
+// states change get 2A/06.
+func (r *Registry) SetIsolated(group uint16) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	old := r.now.Load()
+	next := &view{portals: old.portals, gateways: old.gateways, hostPaths: old.hostPaths, targets: old.targets, isolated: group}
+	r.now.Store(next)
+	for key, m := range r.mu.maps {
+		r.remapLocked(key, m, next) // the LUNs stay, so there are no notifications
+	}
 }

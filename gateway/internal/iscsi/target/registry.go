@@ -155,6 +155,7 @@ func (r *Registry) Update(c Config, scope Scope) error {
 	shrunk := r.resizeLocked(&c)
 	maps.Copy(r.mu.configs, c.Volumes)
 	replaced := next.inherit(r.now.Load(), scope)
+	next.isolated = r.now.Load().isolated
 	r.now.Store(next)
 	for key, m := range r.mu.maps {
 		if replaced[key.target] {

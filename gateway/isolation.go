@@ -1,0 +1,66 @@
+package gateway
+
+import (
+	"context"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/portal"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
+	"github.com/ashlar-storage/ashlar/storage/linkquality"
+)
+
+const (
+	// isolationEvery is how often the gateway checks whether it is isolated.
+	isolationEvery = 250 * time.Millisecond
+	// testLinksEvery is the shortest time between two tests of the links.
+	testLinksEvery = time.Second
+	// readmitAfter is how long the links must work before hosts may return early. Linux has failed over by then.
+	readmitAfter = 6 * time.Second
+)
+
+// isolation is the state of a gateway that cannot reach the chunkservers: see DESIGN.md, A gateway that cannot serve.
+type isolation struct {
+	// avoided means that a command has waited, and that hosts are told to prefer other gateways.
+	avoided bool
+	// failedAt is when a link was last late or down, and testedAt when the links were last tested.
+	failedAt, testedAt time.Time
+}
+
+// watchIsolation sends multipath hosts away while the gateway is isolated, until ctx ends.
+func (g *Gateway) watchIsolation(ctx context.Context) error {
+	var state isolation
+	for {
+		if err := wait.Sleep(ctx, isolationEvery); err != nil {
+			return err
+		}
+		if p := g.portal.Load(); p != nil && g.handing.TryLock() {
+			g.checkIsolation(&state, p)
+			g.handing.Unlock()
+		}
+	}
+}
+
+func (g *Gateway) checkIsolation(state *isolation, p *portal.Portal) {
+	if time.Since(state.testedAt) >= testLinksEvery && p.HasSlowCommand() {
+		state.testedAt = time.Now()
+		g.router.TestLinks()
+	}
+	switch quality := g.router.Isolation(); {
+	case quality >= linkquality.Late:
+		state.failedAt = time.Now()
+		waiting := p.EvictWaiting()
+		if waiting && !state.avoided {
+			g.log.Warn("the gateway cannot reach most chunkservers: hosts are told to prefer other gateways")
+			g.registry.SetIsolated(uint16(g.registration.GetTpgt()))
+			state.avoided = true
+		}
+	case !state.avoided:
+	case quality == linkquality.Good:
+		g.log.Info("the gateway reaches the chunkservers again")
+		g.registry.SetIsolated(0)
+		p.ForgetEvictions()
+		state.avoided = false
+	case time.Since(state.failedAt) >= readmitAfter:
+		p.Readmit()
+	}
+}
