@@ -334,6 +334,7 @@ func (g *Gateway) heartbeat(ctx context.Context) error {
 	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
 	unknown := false
+	outage := false
 	for {
 		applied := g.applied.Load()
 		links := g.links.Load()
@@ -345,6 +346,10 @@ func (g *Gateway) heartbeat(ctx context.Context) error {
 			Refused: g.volumes.Refused(), Links: reports.links(), Traffic: reports.traffic(), NameConflicts: g.nameConflicts(),
 			DownPortals: links.messages(), NoLink: links.none, SpaceVolumes: spaceVolumes, ReadsNaaMark: true, Waits: g.volumes.Waits(),
 		})
+		if silent := err != nil && attempt.Err() != nil; silent != outage {
+			outage = silent
+			g.volumes.SetOutage(outage)
+		}
 		cancel()
 		gone := status.Code(err) == codes.NotFound
 		if gone && !unknown {

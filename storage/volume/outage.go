@@ -31,7 +31,7 @@ const owedTimeout = time.Minute
 
 // outage is the client's state while the attacher does not respond.
 type outage struct {
-	// lasts is set if the last optional call timed out.
+	// lasts is set if the last optional call timed out, or by SetOutage.
 	lasts atomic.Bool
 	// open is done once the client is closed.
 	open  context.Context
@@ -49,6 +49,10 @@ type outage struct {
 
 // errSilent means that there was no response, or that the client did not wait for one.
 var errSilent = errors.New("volume: the metaserver does not answer")
+
+// SetOutage tells the client that the metaserver has stopped responding to other calls, or responds again. During an outage,
+// an operation that can do without the metaserver does not wait for it.
+func (c *Client) SetOutage(lasts bool) { c.outage.lasts.Store(lasts) }
 
 // ask calls the attacher. If the operation can do without the response, it waits at most optionalTimeout, and not at
 // all during an outage.

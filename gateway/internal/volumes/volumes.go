@@ -83,6 +83,9 @@ func (v *Volumes) Stop() { v.sanitizer.stop() }
 // Wait waits for outstanding requests to the store.
 func (v *Volumes) Wait() { v.client.Wait() }
 
+// SetOutage is that of volume.Client.
+func (v *Volumes) SetOutage(lasts bool) { v.client.SetOutage(lasts) }
+
 // CheckResets determines whether the resets in new reservations abort commands of this gateway's sessions.
 func (v *Volumes) CheckResets(ctx context.Context, all map[uint64]*backend.Reservations) {
 	v.reserver.checkResets(ctx, all)
