@@ -89,7 +89,7 @@ func (p *Portal) EvictWaiting() (waiting bool) {
 			continue
 		}
 		waiting = true
-		if p.isMultipath(l) {
+		if p.registry.MayHaveOtherPath(l, p.cfg.Port.Group) {
 			p.evict(l, runners)
 		}
 	}

@@ -3,6 +3,7 @@ package target
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 
@@ -102,10 +103,11 @@ func (t *target) find(initiator string) (Access, bool) {
 
 // view is an immutable Config prepared for lookups.
 type view struct {
-	portals   []Portal
-	gateways  []Gateway
-	hostPaths map[Login][]uint64
-	targets   map[string]*target
+	portals []Portal
+	pathSet
+	// remembered are the last paths in which this gateway was not the only one left.
+	remembered pathSet
+	targets    map[string]*target
 	// isolated is the target port group of this gateway while it is isolated, or 0.
 	isolated uint16
 	// byName is filled by the first call of sorted.
@@ -125,10 +127,9 @@ func (v *view) binding(target, initiator string) uint64 {
 // newView validates and indexes c.
 func newView(c Config) (*view, error) {
 	s := &view{
-		portals:   append([]Portal(nil), c.Portals...),
-		gateways:  append([]Gateway(nil), c.Gateways...),
-		targets:   make(map[string]*target, len(c.Targets)),
-		hostPaths: c.HostPaths,
+		portals: append([]Portal(nil), c.Portals...),
+		pathSet: pathSet{slices.Clone(c.Gateways), c.HostPaths},
+		targets: make(map[string]*target, len(c.Targets)),
 	}
 	volumes := maps.Clone(c.Volumes)
 	for id, v := range c.Volumes {

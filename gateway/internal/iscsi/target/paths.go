@@ -19,6 +19,23 @@ type Gateway struct {
 // Login is a host and a target that it is logged in to, by their folded names.
 type Login struct{ Target, Initiator string }
 
+// pathSet has the gateways, and those of them at which each host is logged in: see Config.
+type pathSet struct {
+	gateways  []Gateway
+	hostPaths map[Login][]uint64
+}
+
+// isLastGateway reports whether there are several gateways, and at most one is up.
+func (p pathSet) isLastGateway() bool {
+	up := 0
+	for _, g := range p.gateways {
+		if g.Up {
+			up++
+		}
+	}
+	return len(p.gateways) > 1 && up <= 1
+}
+
 // groups returns an initiator's paths to a target, one per gateway. One is active/optimized, the other running gateways
 // are active/non-optimized, and the rest are unavailable.
 //
@@ -84,9 +101,9 @@ func (r *Registry) AccessState(l Login, group uint16) scsi.AccessState {
 }
 
 // hasOtherPath reports whether a host is logged in at a running gateway other than that of a target port group.
-func (v *view) hasOtherPath(l Login, group uint16) bool {
-	loggedIn, listed := v.hostPaths[l]
-	return l.Target != "" && slices.ContainsFunc(v.gateways, func(g Gateway) bool {
+func (p pathSet) hasOtherPath(l Login, group uint16) bool {
+	loggedIn, listed := p.hostPaths[l]
+	return l.Target != "" && slices.ContainsFunc(p.gateways, func(g Gateway) bool {
 		return g.Up && g.Port.Group != group && (!listed || slices.Contains(loggedIn, g.ID))
 	})
 }
@@ -97,7 +114,15 @@ func (r *Registry) HasOtherPath(l Login, group uint16) bool {
 	return r.now.Load().hasOtherPath(l, group)
 }
 
-func (v *view) avoids(l Login) bool { return v.isolated != 0 && v.hasOtherPath(l, v.isolated) }
+// MayHaveOtherPath is HasOtherPath for an isolated gateway, which does not believe that all others are down. A metaserver
+// that it still reaches is probably isolated too.
+func (r *Registry) MayHaveOtherPath(l Login, group uint16) bool {
+	return r.now.Load().remembered.hasOtherPath(l, group)
+}
+
+func (v *view) avoids(l Login) bool {
+	return v.isolated != 0 && v.remembered.hasOtherPath(l, v.isolated)
+}
 
 // Avoids reports whether a host is told to prefer other gateways; see SetIsolated.
 func (r *Registry) Avoids(l Login) bool { return r.now.Load().avoids(l) }
@@ -108,7 +133,7 @@ func (r *Registry) SetIsolated(group uint16) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	old := r.now.Load()
-	next := &view{portals: old.portals, gateways: old.gateways, hostPaths: old.hostPaths, targets: old.targets, isolated: group}
+	next := &view{portals: old.portals, pathSet: old.pathSet, remembered: old.remembered, targets: old.targets, isolated: group}
 	r.now.Store(next)
 	for key, m := range r.mu.maps {
 		r.remapLocked(key, m, next) // the LUNs stay, so there are no notifications

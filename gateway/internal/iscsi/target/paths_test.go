@@ -205,3 +205,27 @@ func TestPathsOfSessions(t *testing.T) {
 		t.Fatalf("%+v, was %+v", now, both)
 	}
 }
+
+// TestIsolatedGatewayRemembersPaths: exports in which all other gateways are down keep no host at an isolated one.
+func TestIsolatedGatewayRemembersPaths(t *testing.T) {
+	r := New(nil, Limits{})
+	both, single := Login{"target", "both"}, Login{"target", "single"}
+	export := func(otherIsUp bool, hostPaths map[Login][]uint64) {
+		gateways := []Gateway{{ID: 1, Port: Port{Group: 1, RelativeID: 1}, Up: true}, {ID: 2, Port: Port{Group: 2, RelativeID: 2}, Up: otherIsUp}}
+		if err := r.Update(Config{Gateways: gateways, HostPaths: hostPaths}, Scope{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	export(true, map[Login][]uint64{single: {1}})
+	export(false, nil)
+	r.SetIsolated(1)
+	if !r.MayHaveOtherPath(both, 1) || !r.Avoids(both) {
+		t.Error("the multipath host is kept")
+	}
+	if r.MayHaveOtherPath(single, 1) || r.Avoids(single) {
+		t.Error("the host with one path is sent away")
+	}
+	if r.HasOtherPath(both, 1) {
+		t.Error("a gateway that is down counts as a path")
+	}
+}

@@ -156,6 +156,10 @@ func (r *Registry) Update(c Config, scope Scope) error {
 	maps.Copy(r.mu.configs, c.Volumes)
 	replaced := next.inherit(r.now.Load(), scope)
 	next.isolated = r.now.Load().isolated
+	next.remembered = next.pathSet
+	if next.isLastGateway() {
+		next.remembered = r.now.Load().remembered
+	}
 	r.now.Store(next)
 	for key, m := range r.mu.maps {
 		if replaced[key.target] {
