@@ -22,6 +22,8 @@ type Config struct {
 	ISID   [6]byte // zero: a random-format ISID made from the name
 	// LoginTimeout bounds connecting and logging in; zero means 5 s.
 	LoginTimeout time.Duration
+	// PingInterval, unless it is zero, is the silence after which the target is pinged. PingTimeout bounds the reply.
+	PingInterval, PingTimeout time.Duration
 	// NoImmediateData makes every write wait for R2T.
 	NoImmediateData bool
 	// ChapUser, unless it is empty, logs in with CHAP and ChapSecret.

@@ -46,6 +46,8 @@ type connection struct {
 	p    params
 	wg   sync.WaitGroup
 	dead chan struct{}
+	// heard is signaled when a PDU arrives. It is nil in a session without pings.
+	heard chan struct{}
 
 	mu struct {
 		sync.Mutex
@@ -73,6 +75,10 @@ func newSession(conn net.Conn, cfg Config, p params, statSN, cmdSN, maxCmdSN uin
 	s.mu.cmdSN = cmdSN
 	s.mu.maxCmdSN = maxCmdSN
 	s.mu.expStatSN = statSN
+	if cfg.PingInterval > 0 {
+		s.heard = make(chan struct{}, 1)
+		s.wg.Go(func() { s.fail(s.pingLoop()) })
+	}
 	s.wg.Add(2)
 	go func() { defer s.wg.Done(); s.fail(s.readLoop()) }()
 	go func() { defer s.wg.Done(); s.fail(s.writeLoop()) }()
@@ -237,6 +243,10 @@ func (s *Session) readLoop() error {
 	for {
 		if _, err := io.ReadFull(r, h[:]); err != nil {
 			return err
+		}
+		select {
+		case s.heard <- struct{}{}:
+		default:
 		}
 		if h[4] != 0 {
 			if _, err := r.Discard(int(h[4]) * 4); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,6 +25,9 @@ type Client struct {
 	portals    []string
 	timeout    atomic.Int64 // time.Duration
 	reconnects atomic.Int64
+	// multipath, if not nil, provides the sessions instead, until stopPaths is called.
+	multipath *multipath
+	stopPaths func()
 
 	mu struct {
 		channelLock // held while connecting
@@ -49,6 +53,26 @@ func NewClient(cfg initiator.Config, portals ...string) *Client {
 	return c
 }
 
+// NewMultipathClient makes a client with a session at each portal, which fails over like Linux with the settings of
+// "ashlar host attach". Unlike that of NewClient, it cannot be used after Close.
+func NewMultipathClient(name, target string, portals ...string) *Client {
+	c := NewClient(initiator.Config{})
+	c.multipath = newMultipath(name, target, portals)
+	c.multipath.failAfter = linuxFailAfter
+	ctx, cancel := context.WithCancel(context.Background())
+	var paths sync.WaitGroup
+	for _, p := range c.multipath.paths {
+		p.cfg.PingInterval = linuxPing
+		p.cfg.PingTimeout = linuxPing
+		paths.Go(func() { c.multipath.maintain(ctx, p) })
+	}
+	c.stopPaths = func() {
+		cancel()
+		paths.Wait()
+	}
+	return c
+}
+
 // SetTimeout sets how long a command may take before its session is dropped, starting with the next command. The
 // default is CommandTimeout.
 func (c *Client) SetTimeout(d time.Duration) { c.timeout.Store(int64(d)) }
@@ -60,6 +84,13 @@ func (c *Client) Reconnects() int64 { return c.reconnects.Load() }
 func (c *Client) Session(ctx context.Context) (*initiator.Session, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.multipath != nil {
+		s, err := c.multipath.session(ctx)
+		if err == nil && c.mu.blockLen == 0 {
+			err = c.learnGeometryLocked(ctx, s)
+		}
+		return s, err
+	}
 	if s := c.mu.sess; s != nil {
 		select {
 		case <-s.Done():
@@ -101,19 +132,24 @@ func (c *Client) dialLocked(ctx context.Context) (*initiator.Session, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := c.learnGeometryLocked(ctx, s); err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+func (c *Client) learnGeometryLocked(ctx context.Context, s *initiator.Session) error {
 	ready, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	if err = s.Ready(ready); err == nil {
+	err := s.Ready(ready)
+	if err == nil {
 		c.mu.blocks, c.mu.blockLen, err = s.Capacity(ready)
 	}
 	if err == nil && (c.mu.blockLen == 0 || BlockLen%c.mu.blockLen != 0) {
 		err = fmt.Errorf("logical blocks of %d bytes", c.mu.blockLen)
 	}
-	if err != nil {
-		s.Close()
-		return nil, err
-	}
-	return s, nil
+	return err
 }
 
 // Capacity connects and returns the size of the logical unit in blocks of BlockLen.
@@ -147,6 +183,9 @@ func (c *Client) Use(portal string) {
 
 // Close drops the session.
 func (c *Client) Close() {
+	if c.multipath != nil {
+		c.stopPaths()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.sess != nil {

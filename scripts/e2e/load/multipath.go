@@ -17,6 +17,9 @@ import (
 // A multipath host checks each path every pathCheckEvery, and gives a path up when a command takes pathTimeout.
 const pathCheckEvery, pathTimeout = 2 * time.Second, 8 * time.Second
 
+// These are the timings of Linux with the settings of "ashlar host attach".
+const linuxPing, linuxFailAfter = 2 * time.Second, 5 * time.Second
+
 // activeOptimized is the asymmetric access state of the preferred paths (SPC-4 6.37).
 const activeOptimized = 0
 
@@ -26,6 +29,8 @@ type multipath struct {
 	paths  []*hostPath
 	turn   atomic.Uint32
 	logins atomic.Int64
+	// failAfter is how long commands wait for a lost session to log in again, before they take another path.
+	failAfter time.Duration
 }
 
 // hostPath is the session of a multipath host at one portal.
@@ -34,6 +39,8 @@ type hostPath struct {
 	// session is nil while the path has failed.
 	session   atomic.Pointer[initiator.Session]
 	optimized atomic.Bool
+	// failsAt is when commands stop waiting for a lost session, or nil before the first loss.
+	failsAt atomic.Pointer[time.Time]
 	// loss says when and why the path last failed, or is nil.
 	loss atomic.Pointer[string]
 }
@@ -53,7 +60,7 @@ func (m *multipath) maintain(ctx context.Context, p *hostPath) {
 		s, err := initiator.Dial(ctx, p.cfg)
 		if err == nil {
 			m.logins.Add(1)
-			err = p.watch(ctx, s)
+			err = m.watch(ctx, p, s)
 			p.loss.Store(new(fmt.Sprintf("%s %s at %s: %v", time.Now().UTC().Format(time.StampMilli), m.name, p.cfg.Portal, err)))
 		}
 		_ = wait.Sleep(ctx, pathCheckEvery) // the loop checks ctx
@@ -61,9 +68,14 @@ func (m *multipath) maintain(ctx context.Context, p *hostPath) {
 }
 
 // watch follows the state of a path until its session fails, closes that, and returns the reason.
-func (p *hostPath) watch(ctx context.Context, s *initiator.Session) error {
+func (m *multipath) watch(ctx context.Context, p *hostPath, s *initiator.Session) error {
 	defer s.Close()
-	defer p.session.Store(nil)
+	defer func() {
+		if p.session.Load() != nil {
+			p.failsAt.Store(new(time.Now().Add(m.failAfter)))
+			p.session.Store(nil)
+		}
+	}()
 	group, err := portGroup(ctx, s)
 	for err == nil {
 		var states map[uint16]byte
@@ -73,9 +85,24 @@ func (p *hostPath) watch(ctx context.Context, s *initiator.Session) error {
 		}
 		p.optimized.Store(states[group] == activeOptimized)
 		p.session.Store(s)
-		err = wait.Sleep(ctx, pathCheckEvery)
+		select {
+		case <-ctx.Done():
+			err = ctx.Err()
+		case <-s.Done():
+			err = initiator.ErrClosed
+		case <-time.After(pathCheckEvery):
+		}
 	}
 	return err
+}
+
+// usable reports whether commands go to the path, or wait for it.
+func (p *hostPath) usable() bool {
+	if p.session.Load() != nil {
+		return true
+	}
+	failsAt := p.failsAt.Load()
+	return failsAt != nil && time.Now().Before(*failsAt)
 }
 
 // live returns the session of a path, or nil.
@@ -92,24 +119,39 @@ func (p *hostPath) live() *initiator.Session {
 	}
 }
 
-// choose returns the session for the next command: an optimized one in turn, otherwise the first that works, or nil.
+// choose returns the session for the next command: an optimized one in turn, otherwise the first that works. It returns
+// nil if the command has to wait.
 func (m *multipath) choose() *initiator.Session {
-	var optimized []*initiator.Session
-	var first *initiator.Session
+	var optimized []*hostPath
+	var first *hostPath
 	for _, p := range slices.Backward(m.paths) {
-		s := p.live()
-		if s == nil {
+		if !p.usable() {
 			continue
 		}
-		first = s
+		first = p
 		if p.optimized.Load() {
-			optimized = append(optimized, s)
+			optimized = append(optimized, p)
 		}
 	}
-	if len(optimized) == 0 {
-		return first
+	switch {
+	case len(optimized) > 0:
+		return optimized[m.turn.Add(1)%uint32(len(optimized))].live()
+	case first != nil:
+		return first.live()
 	}
-	return optimized[m.turn.Add(1)%uint32(len(optimized))]
+	return nil
+}
+
+// session waits for a path until ctx ends.
+func (m *multipath) session(ctx context.Context) (*initiator.Session, error) {
+	for {
+		if s := m.choose(); s != nil {
+			return s, nil
+		}
+		if err := wait.Sleep(ctx, busyPause); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // do runs a command until it has a final status, on another path if necessary.
