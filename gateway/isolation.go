@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/portal"
+	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
-	"github.com/ashlar-storage/ashlar/storage/linkquality"
 )
 
 const (

@@ -42,7 +42,7 @@ var table = []rule{
 	{from: "internal/base/action", inside: none, only: "std", ban: noIO, why: "texts and a table"},
 	{from: "storage/alarm", inside: []string{"internal/base/action"}, only: "std", ban: noIO, why: "a table"},
 	{from: "storage/latency", inside: none, only: "std", ban: noIO, why: "buckets are arithmetic"},
-	{from: "storage/linkquality", inside: none, only: "std", ban: noIO, why: "constants"},
+	{from: "internal/base/linkquality", inside: none, only: "std", ban: noIO, why: "constants"},
 	{from: "storage/protofield", inside: none, ban: noIO, why: "a codec"},
 	{from: "storage/chunkwire", inside: []string{"storage/layout", "storage/protofield", "storage/stream"}, ban: noIO, why: "a codec"},
 	{from: "internal/base/atomicfile", inside: none, only: "std", why: "it writes files, for daemons and commands alike"},
@@ -68,7 +68,7 @@ var table = []rule{
 	{
 		from: "storage/stream",
 		inside: []string{
-			"internal/base/network", "internal/base/payload", "storage/clock", "storage/layout", "storage/linkquality", "storage/socket",
+			"internal/base/network", "internal/base/payload", "storage/clock", "storage/layout", "internal/base/linkquality", "storage/socket",
 			"storage/trust", "storage/vfs",
 		},
 		ban: []string{"google.golang.org/grpc"}, why: "streams know no batch",
@@ -147,7 +147,7 @@ var table = []rule{
 		inside: []string{
 			"chunkserver/internal/copyset", "chunkserver/internal/groupcommit", "chunkserver/internal/raftsnap", "chunkserver/internal/lease",
 			"chunkserver/internal/quiesce", "chunkserver/internal/sched", "chunkserver/internal/sideload", "storage/layout", "storage/raftlog",
-			"chunkserver/internal/diskspace", "internal/base/payload", "storage/linkquality",
+			"chunkserver/internal/diskspace", "internal/base/payload", "internal/base/linkquality",
 		},
 		ban: noIO, why: "a raft node reaches the data through its Replica",
 	},

@@ -1,8 +1,8 @@
 package chunkclient
 
 import (
+	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/linkquality"
 )
 
 // testBytes is the padding that one test sends to all chunkservers together.

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/storage/linkquality"
+	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
 )
 
 // doubtTicks is the number of silent ticks after which an established stream is reported as broken.

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
 	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
-	"github.com/ashlar-storage/ashlar/storage/linkquality"
 )
 
 const ratedAddress = "10.0.0.1:7000"

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
 	"github.com/ashlar-storage/ashlar/internal/base/network"
-	"github.com/ashlar-storage/ashlar/storage/linkquality"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 

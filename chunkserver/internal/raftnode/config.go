@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
+	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/linkquality"
 )
 
 // Config holds the timings and limits of the nodes.

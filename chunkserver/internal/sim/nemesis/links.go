@@ -3,8 +3,8 @@ package nemesis
 import (
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/linkquality"
 )
 
 // ratingMax is the longest time between two changes of a rating.

@@ -27,8 +27,8 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
+	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/linkquality"
 )
 
 const (
