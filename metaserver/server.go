@@ -290,6 +290,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return store.Run(gctx) })
 	g.Go(func() error { return store.Audit.Run(gctx) })
 	g.Go(func() error { return t.watch(gctx, store, e.Valid) })
+	g.Go(func() error { return s.stepDownIfIsolated(gctx, e) })
 	g.Go(func() error { return t.topology.Run(gctx) })
 	g.Go(func() error { return t.catalog.Run(gctx) })
 	g.Go(func() error { return t.volumeWork(gctx) })

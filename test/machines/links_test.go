@@ -199,8 +199,12 @@ func measurePauses(t *testing.T, all []*machine, begin func() (end func())) {
 
 	end := begin()
 	time.Sleep(linkFaultTime)
-	text, notes, _ := all[1].try("ashlar cluster status --timeout 5s")
-	t.Logf("the status on m2:\n%s%s", text, notes)
+	text, notes, _ := all[1].try("ashlar cluster status --timeout 20s")
+	incidents, _, responded := strings.Cut(text, "Cluster:")
+	t.Logf("the status on m2:\n%s", incidents)
+	if !responded {
+		t.Errorf("no metaserver responds to m2: %s", notes)
+	}
 	end()
 
 	var pauses []time.Duration

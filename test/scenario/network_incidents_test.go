@@ -101,3 +101,25 @@ func TestMachineThatIsOffIsNoNetworkFault(t *testing.T) {
 		}
 	})
 }
+
+// TestIsolatedMetaserverStepsDown: its lease is still renewed, but no other machine's calls arrive. One bad link is no reason.
+func TestIsolatedMetaserverStepsDown(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r, machines := supervisedRack(t)
+		isActive := func() bool {
+			return slices.ContainsFunc(r.status().GetMetaservers(), func(s *metav1.Metaserver) bool {
+				return s.GetActive() && strings.HasPrefix(s.GetAddress(), machines[0].IP+":")
+			})
+		}
+		machines[0].ImpairLink(machines[1], simnet.LargePackets)
+		time.Sleep(15 * time.Second)
+		if !isActive() {
+			t.Fatal("the metaserver has stepped down because of one link")
+		}
+		machines[0].ImpairLink(machines[2], simnet.LargePackets)
+		time.Sleep(15 * time.Second)
+		if isActive() {
+			t.Error("the isolated metaserver is still active")
+		}
+	})
+}

@@ -135,6 +135,7 @@ func (d *Daemon) Run(ctx context.Context) (err error) {
 	defer cancel()
 	wg.Go(func() { d.peers.run(ctx) })
 	wg.Go(func() { d.measureSyncs(ctx) })
+	wg.Go(func() { d.restartIfIsolated(ctx) })
 	if err = d.loop(ctx); errors.Is(err, ErrFatal) {
 		return d.ifDamaged(err)
 	}
