@@ -20,7 +20,8 @@
 //	systemdisk.go  full system disks
 //	links.go       half-broken links of machines and hosts
 //	portal.go      portals without a link, and dead paths
-//	host.go        an iSCSI host with several paths
+//	host.go        an iSCSI host that uses one gateway after the other
+//	multipath.go   a Linux host that is logged in at all gateways
 //	log.go         the daemons' logs
 //
 // The machines are as in docs/manual-setup.md: the supervisor, the built-in etcd and gateway handovers need real

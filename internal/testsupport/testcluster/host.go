@@ -100,11 +100,10 @@ func (h *Host) Do(command func(context.Context, *initiator.Session) error) error
 func (h *Host) DoContext(ctx context.Context, command func(context.Context, *initiator.Session) error) error {
 	for began := time.Now(); ; time.Sleep(retryPause) {
 		err := h.attempt(ctx, command)
-		responded := errors.As(err, new(*initiator.StatusError))
-		if err == nil || responded && !initiator.Retryable(err) && !initiator.Aborted(err) {
+		if err == nil || isFinal(err) {
 			return err
 		}
-		if !responded || isPathUnavailable(err) {
+		if !hasResponse(err) || isPathUnavailable(err) {
 			h.Close()
 			h.path++
 		}
@@ -112,6 +111,13 @@ func (h *Host) DoContext(ctx context.Context, command func(context.Context, *ini
 			return fmt.Errorf("no success within %v: %w", h.Patience, err)
 		}
 	}
+}
+
+func hasResponse(err error) bool { return errors.As(err, new(*initiator.StatusError)) }
+
+// isFinal reports whether a command has failed with a response after which a host does not retry it.
+func isFinal(err error) bool {
+	return hasResponse(err) && !initiator.Retryable(err) && !initiator.Aborted(err)
 }
 
 // isPathUnavailable reports whether a gateway has sent the host to another one, with TARGET PORT IN UNAVAILABLE STATE.
