@@ -82,8 +82,8 @@ func (l *life) explains(a *metav1.Alarm) bool {
 	// Copysets.
 	case "no-quorum", "volume-waits", "volumes-wait":
 		return l.mayLackQuorum(noticeMax)
-	case "commands-wait": // checkWait decides whether a command may wait
-		return l.mayLackQuorum(noticeMax) || recent(l.networkCut) || lately(l.crowded, l.filled, l.slowed)
+	case "commands-wait":
+		return l.haveWaited(a)
 	case "target-untold", "access-late", "access-waits", "deletion-waits":
 		return l.mayLackQuorum(calmMax)
 	case "copysets-degraded", "replicas-lagging", "move-waits":
@@ -122,7 +122,7 @@ func (l *life) explains(a *metav1.Alarm) bool {
 func (l *life) mayLackQuorum(within time.Duration) bool {
 	// An election takes several syncs, and a new metaserver has yet to hear of the leaders. A replica stops if another
 	// program takes the space for the entries that it has accepted.
-	return time.Since(latest(l.quorumLost, l.restartedAlone, l.dataLinkCut, l.filled, l.slowed, l.obscured, l.unmanaged.end)) < within
+	return time.Since(latest(l.quorumLost, l.restartedAlone, l.filled, l.slowed, l.obscured, l.unmanaged.end)) < within
 }
 
 // mayLackReplicas reports whether a replica may be down, behind, or not yet rebuilt.

@@ -107,6 +107,10 @@ func kindOf(words []string) string {
 		return strings.Join(words[1:min(3, len(words))], " ")
 	case words[0] == "disk":
 		return "disk " + words[2]
+	case words[0] == "impair" && len(words) > 3 && words[3] != "port":
+		return "impair pair"
+	case words[0] == "impair":
+		return "impair machine"
 	case words[0] == "add":
 		return "add " + words[1]
 	case words[0] == "on":

@@ -7,16 +7,19 @@
 //	          is atomic and takes effect once; a fenced host changes nothing; a command fails, or waits for more than 10 s,
 //	          only where the manual says so; a damaged backup yields zeroes only in the ranges that it lists, and gets a mark
 //	status    "healthy" means that a write succeeds, redundancy is complete and backups are on time; no alarm is false;
-//	          each alarm is in one incident, and what an incident says about I/O is true
+//	          each alarm is in one incident; what an incident says about I/O is what the hosts experience, and a stalled
+//	          command is a critical incident
 //	remedies  following the incidents ends in a healthy cluster, and discards no data that was recoverable
 //	work      all work ends, and all space comes back
 //
 // Each volume has two hosts, which prefer different gateways. They run from its creation to its deletion, also while they
 // are unbound or preempted, and through metadata restores. They write blocks in several chunks in a fixed order, and share a
-// counter (workload_test.go). A command that names their volume makes them write faster.
+// counter (workload_test.go). A command that names their volume makes them write faster. A host has one session at a time,
+// and waits 30 s for a gateway that does not respond. In the seeds with half-broken links (links_test.go), the first host of
+// each volume is a Linux multipath host instead.
 //
-// excuses_test.go lists all reasons for which their commands may wait or fail, each with its place in the manual, and the
-// expected failures. alarms_test.go lists the causes of each alarm. Do not add an excuse that the manual does not give.
+// excuses_test.go lists all reasons for which their commands may wait or fail, each with its place in the manual.
+// alarms_test.go lists the causes of each alarm. Do not add an excuse that the manual does not give.
 //
 // # Running it
 //
@@ -29,7 +32,7 @@
 //
 //	go test -tags invariants -run 'TestSeed$' -count 5 ./test/life -life.seed 17
 //
-// A seed that passes logs how its moves have ended, which faults have met one that was running, and its expected failures.
+// A seed that passes logs how its moves have ended, and which faults have met one that was running.
 //
 // "make soak PART=bugs" tests the test. It builds the daemons with each bug of bugs_test.go, and runs seeds until one finds it.
 //
@@ -39,6 +42,7 @@
 //
 //	life SETTING...        starts the cluster, as the step "cluster" does, and its model
 //	second-pool            adds the pool "second", with a disk in each of the first three machines
+//	multipath              makes host-1 of each later volume a multipath host
 //	do STEP                runs a command or a fault of package transcript, which may fail. The word backup~N stands for
 //	                       one of the listed backups; 0 is the newest
 //	io write|unmap|read VOLUME BLOCK COUNT
@@ -46,7 +50,7 @@
 //	io burst VOLUME SEED COUNT
 //	                       runs that many random reads, writes and unmaps, one after the other
 //	io fill VOLUME         writes the volume from its start, until there is no space
-//	io path VOLUME         makes the hosts swap their gateways
+//	io path VOLUME         makes the hosts with one session change their gateways
 //	lock VOLUME HOST       sends a COMPARE AND WRITE, and does not wait for the response
 //	reserve VOLUME HOST    registers both hosts, and lets one take a reservation that admits only registered hosts
 //	fence preempt|preempt-and-abort VOLUME HOST
@@ -66,6 +70,7 @@
 //	                       takes a metadata backup in the background, during the next steps
 //	lose-metadata [FILE]   wipes etcd. The administrator restores FILE, or else the copy that the status names
 //	pause DURATION         watches the status
+//	impact                 tries the I/O that the status says continues, or is stalled
 //	remedy                 follows one remedy of an incident
 //	repair                 follows the remedies until the status is healthy, and checks that it is true
 //	settle                 repairs, ends the remaining faults, waits for all work, readmits the hosts, and compares all data

@@ -13,7 +13,7 @@ import (
 const (
 	// pauseMax is the longest pause after a fault, or after its end, in docs/reliability.md, "Faults and their effects".
 	pauseMax = 10 * time.Second
-	// hostTimeout is the time in which a host gives up a command, and then a login, at a gateway that does not respond.
+	// hostTimeout is the time in which a host with one session gives up a command, and then a login, at a gateway that does not respond.
 	hostTimeout = 35 * time.Second
 	// checkpointWait is how long an overwrite on a full disk waits for space before it may fail, and overwriteMax how long
 	// it may wait at all: see docs/maintenance.md, "Full disks".
@@ -60,8 +60,14 @@ type delay struct {
 }
 
 var delays = []delay{
-	{`reliability.md: "a gateway hangs" and "a gateway cannot reach any chunkserver" cost the host's timeout`, func(l *life, o *operation) time.Duration {
-		return when(l.gatewayCut.After(o.start), hostTimeout)
+	{`reliability.md: "a gateway hangs" costs the timeout of a host with one path`, func(l *life, o *operation) time.Duration {
+		return when(!o.host.isMultipath() && l.gatewayCut.After(o.start), hostTimeout)
+	}},
+	{`linux.md, "Timeouts": a path that has failed returns with its next check`, func(l *life, o *operation) time.Duration {
+		return when(o.host.isMultipath() && latest(l.gatewaysLost, l.quorumLost).After(o.start), testcluster.PathReturnMax)
+	}},
+	{`linux.md, "Timeouts": "A path that loses many packets"`, func(l *life, o *operation) time.Duration {
+		return when(o.host.isMultipath() && l.pathLossy.After(o.start), 5*time.Second)
 	}},
 	{`hosts.md, "Reservations": PREEMPT AND ABORT ends commands without a status`, func(_ *life, o *operation) time.Duration {
 		return when(!o.host.aborted.Before(o.start), hostTimeout)
@@ -86,7 +92,7 @@ var refusals = []struct {
 		excluded := o.host.unregistered || !l.unmanaged.learned(o.host.registered).Before(o.start)
 		// The other host may be the holder, and the retry of a preemption finds no key.
 		pointless := o.kind == opReserve || o.isReservation() && len(o.attempts()) > 1
-		return isConflict(o.err) && o.kind != opRead && (excluded || pointless)
+		return isConflict(o.err) && o.kind != opRead && o.kind != opReadKeys && (excluded || pointless)
 	}},
 	{`disaster-recovery.md, "When a majority of the disks is lost" and "After a restore": the volume awaits its acceptance`, func(l *life, o *operation) bool {
 		return !isNoSpace(o.err) && !l.lastUnusable(o).Before(o.start)
@@ -110,12 +116,6 @@ var refusals = []struct {
 		return l.isRefusedOnFullDisk(o) && o.kind == opWrite && o.volume.moving.After(l.unmanaged.start) && recent(l.unmanaged.end)
 	}},
 }
-
-// These are the expected failures. The manual does not excuse them, so a seed that meets one says so.
-const (
-	// A gateway or a chunkserver that responds, but cannot reach a chunkserver, is not always routed around.
-	knownLinkStall = "I/O waits for a cut link between two daemons that both work"
-)
 
 // when returns a value if a condition holds, and otherwise zero.
 func when[T any](condition bool, value T) (zero T) {
@@ -141,23 +141,8 @@ func (l *life) checkWait(o *operation, until time.Time) {
 	if until.Sub(since) <= limit {
 		return
 	}
-
-	if until.Sub(l.dataLinkCut) <= limit {
-		l.count(knownLinkStall)
-		return
-	}
 	violated("data", "%v has waited until %s, which is %v longer than the faults allow\nits attempts: %v\n%s",
 		o, clock(until), (until.Sub(since) - limit).Round(time.Millisecond), o.attempts(), l.describe())
-}
-
-// knownFailures names the expected failures that have happened.
-func (l *life) knownFailures() (text string) {
-	for _, name := range []string{knownLinkStall} {
-		if l.counts[name] > 0 {
-			text += "; expected failure: " + name
-		}
-	}
-	return text
 }
 
 func (l *life) checkRefusal(o *operation) {

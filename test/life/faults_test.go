@@ -55,6 +55,8 @@ var faults = []fault{
 	{"system-disk", "system disks", 1, func(g *generator) {
 		g.step("do system-disk %s %d", pick(g, g.cluster.Machines...).Name, pick(g, 90, 99))
 	}},
+	{"impair machine", weakLinks, 8, (*generator).impairMachine},
+	{"impair pair", weakLinks, 6, (*generator).impairPair},
 }
 
 func (f fault) needs() []string { return splitFeatures(f.features) }
@@ -129,7 +131,7 @@ func (g *generator) loseResponse() {
 	h := pick(g, v.hosts[:]...)
 	g.step("latency 30ms")
 	g.step("lock %s %s", v.name(), h.name)
-	g.step("do %s %s", pick(g, "cut-hosts", "cut-hosts", "kill"), g.ownGateway(v, h).Name)
+	g.step("do %s %s", pick(g, "cut-hosts", "cut-hosts", "kill"), g.gatewayOf(v, h).Name)
 	if g.features["moves"] {
 		g.ashlar("volume move %s --pool %s", v.name(), pick(g, g.pools...))
 	}

@@ -76,6 +76,14 @@ func (a *access) checkBans(o *operation) {
 	}
 }
 
+// checkKeys checks that a preempted host is not told that it is registered. Restored metadata may have its key again.
+func (l *life) checkKeys(o *operation) {
+	preempted := func(b *ban) bool { return b.cause == byPreempt && o.start.After(b.from) && o.end.Before(b.to) }
+	if b := first(o.host.bans, preempted); b != nil && slices.Contains(o.keys, o.host.key()) && l.restoredAt.Before(b.from) {
+		violated("data", "%v lists the key of the host, although that was preempted at %s", o, clock(b.from))
+	}
+}
+
 // unbindHosts is the effect of "volume unbind". The hosts continue to write.
 func (l *life) unbindHosts(c *command) {
 	v := l.named(c.args[0])
@@ -141,6 +149,7 @@ func (l *life) tryReservation(h *host, kind string) bool {
 	}
 	if kind == opRegister {
 		h.endBans(byPreempt)
+		h.workload.checksKeys.Store(true)
 	}
 	o := h.begin(newOperation(kind, 0, 0))
 	if !endsWithin(reservationMax, h.requested) {
@@ -216,7 +225,7 @@ func (g *generator) fence(how string) {
 		victims += " " + v.other(victim).name
 	}
 	if g.chance(2) {
-		g.cutFromMetaservers(g.ownGateway(v, victim).Name)
+		g.cutFromMetaservers(g.gatewayOf(v, victim).Name)
 	}
 	g.step("fence %s %s %s", how, v.name(), victims)
 	if g.chance(2) {

@@ -164,6 +164,9 @@ func (g *generator) setUp(seed uint64) {
 	}
 	g.life = lifeOf(g.script)
 	g.pools = []string{"default"}
+	if g.features[weakLinks] {
+		g.step("multipath")
+	}
 	for range pick(g, 1, 2) {
 		g.createVolume()
 	}

@@ -28,9 +28,11 @@ type host struct {
 	index int
 	// workload runs from the first binding until the volume is deleted. It is nil otherwise.
 	workload *workload
+	// multipath is the initiator of a multipath host, and otherwise nil.
+	multipath *testcluster.Multipath
 	// requested is closed when the work of the host's last step is done.
 	requested chan struct{}
-	// served has the time of the host's last successful command at each portal.
+	// served has the time of the host's last successful command or path check at each portal.
 	served map[string]time.Time
 	// bindTried is the time of the last attempt to bind the volume.
 	bindTried time.Time
@@ -50,7 +52,18 @@ func (h *host) key() uint64 { return uint64(h.index) + 1 }
 
 func (v *volume) other(h *host) *host { return v.hosts[1-h.index] }
 
-// ownGateway returns the gateway that a host uses while it works.
+// isMultipath reports whether a host is logged in at all gateways. The others have one session at a time.
+func (h *host) isMultipath() bool { return h.multipath != nil }
+
+// gatewayOf returns the gateway that a host's next command is expected to go to.
+func (l *life) gatewayOf(v *volume, h *host) *testcluster.Gateway {
+	if h.isMultipath() {
+		return h.multipath.Gateway()
+	}
+	return l.ownGateway(v, h)
+}
+
+// ownGateway returns the gateway that a host with one session uses while it works.
 func (l *life) ownGateway(v *volume, h *host) *testcluster.Gateway {
 	return l.cluster.Gateways[(v.pathChanges+h.index)%len(l.cluster.Gateways)]
 }
@@ -114,8 +127,8 @@ func (l *life) bindAt(c *testcluster.Cluster, volume, host string) (*metav1.Bind
 	return bound.GetBinding(), err
 }
 
-func hostOf(c *testcluster.Cluster, binding *metav1.Binding) *testcluster.Host {
-	return c.NewHost(initiator.Config{Target: binding.GetTarget(), Name: binding.GetInitiator()})
+func loginOf(binding *metav1.Binding) initiator.Config {
+	return initiator.Config{Target: binding.GetTarget(), Name: binding.GetInitiator()}
 }
 
 func (l *life) startHost(v *volume, h *host, binding *metav1.Binding) {
@@ -123,28 +136,45 @@ func (l *life) startHost(v *volume, h *host, binding *metav1.Binding) {
 		return
 	}
 	h.workload = &workload{
-		volume: v, host: h, journal: &l.journal, iscsi: hostOf(l.cluster, binding),
+		volume: v, host: h, journal: &l.journal,
 		blocks: orderedBlocks(h.index, blocksIn(v.listed.GetSize()), blocksIn(uint64(v.listed.GetChunkSize()))),
 	}
 	h.requested = make(chan struct{})
 	close(h.requested)
-	h.workload.iscsi.Use(l.ownGateway(v, h))
+	if l.multipath && h.index == 0 {
+		h.multipath = l.cluster.NewMultipath(loginOf(binding))
+		h.workload.iscsi = h.multipath
+	} else {
+		h.workload.single = l.cluster.NewHost(loginOf(binding))
+		h.workload.single.Use(l.ownGateway(v, h))
+		h.workload.iscsi = h.workload.single
+	}
 	h.workload.start()
 	l.script.TB().Cleanup(h.workload.stop)
 }
 
-// steerHosts sends each host back to its own gateway once that works, as a multipath driver does.
+// steerHosts sends each host with one session back to its own gateway once that works. A multipath host does that itself.
 func (l *life) steerHosts() {
 	for _, v := range l.volumes {
 		for _, h := range v.hosts {
-			if h.workload == nil {
-				continue
+			switch gateway := l.ownGateway(v, h); {
+			case h.workload == nil:
+			case h.isMultipath():
+				l.notePaths(h)
+			case l.hadTrouble(gateway.Daemon):
+				h.workload.gateway.Store(nil)
+			default:
+				h.workload.gateway.Store(gateway)
 			}
-			gateway := l.ownGateway(v, h)
-			if l.hadTrouble(gateway.Daemon) {
-				gateway = nil
-			}
-			h.workload.gateway.Store(gateway)
+		}
+	}
+}
+
+// notePaths notes the gateways at which a multipath host is logged in while there is a metaserver.
+func (l *life) notePaths(h *host) {
+	for _, g := range l.cluster.Gateways {
+		if !l.unmanaged.lasts && h.multipath.HasPath(g) {
+			h.served[g.Address] = time.Now()
 		}
 	}
 }

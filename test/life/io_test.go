@@ -11,7 +11,7 @@ import (
 // recordIO brings the model up to date with the operations that the hosts have started and ended.
 func (l *life) recordIO() {
 	for _, o := range l.journal.take() {
-		if o.kind != opRead && !o.isReservation() {
+		if o.kind != opRead && o.kind != opReadKeys && !o.isReservation() {
 			o.change = o.volume.add(&change{first: o.first, count: o.count, to: image{{o.written}}, start: o.start, end: never, byHost: true})
 		}
 		l.running = append(l.running, o)
@@ -21,6 +21,7 @@ func (l *life) recordIO() {
 			o.volume.accessChanged = time.Now()
 			mark(&o.volume.other(o.host).aborted, o.kind == opAbort)
 		}
+		mark(&o.volume.waited, o.waited() >= pauseMax)
 		if !isClosed(o.done) {
 			return false
 		}
@@ -28,6 +29,14 @@ func (l *life) recordIO() {
 		l.ended = append(l.ended, o)
 		return true
 	})
+}
+
+// waited returns the time that an operation has taken so far.
+func (o *operation) waited() time.Duration {
+	if isClosed(o.done) {
+		return o.end.Sub(o.start)
+	}
+	return time.Since(o.start)
 }
 
 func (l *life) recordEnd(o *operation) {
@@ -93,11 +102,13 @@ func (l *life) checkEnded(o *operation) {
 	case o.err != nil: // the host has given up, or the volume has shrunk
 	case o.kind == opRead:
 		l.checkRead(o)
+	case o.kind == opReadKeys:
+		l.checkKeys(o)
 	case o.kind == opExchange:
 		l.checkExchange(o)
 	}
 	if o.err == nil && !o.isReservation() {
-		o.host.served[o.attempts()[len(o.attempts())-1]] = o.end
+		o.host.served[o.lastPortal()] = o.end
 	}
 }
 

@@ -33,6 +33,8 @@ type life struct {
 	journal journal
 	// running has the operations of the hosts that have not ended, and ended those that have yet to be checked.
 	running, ended []*operation
+	// multipath is set if the first host of each new volume is a multipath host.
+	multipath bool
 	// bucket is the S3 server of the repository, or nil if that is only a directory.
 	bucket *buckettest.Proxy
 	// counts says how often each kind of fault or command has really happened.
@@ -72,6 +74,7 @@ func TestMain(m *testing.M) {
 func registerSteps() {
 	transcript.Register("life", transcript.Verb{Run: start})
 	register("second-pool", 0, func(l *life, _ *transcript.Call) { l.addSecondPool() })
+	register("multipath", 0, func(l *life, _ *transcript.Call) { l.multipath = true })
 	register("do", 1, func(l *life, c *transcript.Call) { l.do(strings.Join(c.Args, " ")) })
 	register("io", 2, (*life).ioStep)
 	register("lock", 2, (*life).lockStep)
@@ -86,6 +89,7 @@ func registerSteps() {
 	register("spoil", 3, (*life).spoilStep)
 	register("lose-metadata", 0, func(l *life, c *transcript.Call) { l.loseMetadata(strings.Join(c.Args, "")) })
 	register("pause", 1, func(l *life, c *transcript.Call) { l.pause(c.Duration(0)) })
+	register("impact", 0, func(l *life, _ *transcript.Call) { l.impactStep() })
 	register("remedy", 0, func(l *life, _ *transcript.Call) { l.remedy() })
 	register("repair", 0, func(l *life, _ *transcript.Call) { l.repair() })
 	register("settle", 0, func(l *life, _ *transcript.Call) { l.settle() })

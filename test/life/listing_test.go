@@ -18,6 +18,8 @@ const scanWait = 2 * time.Second
 // listing is what the cluster says about itself.
 type listing struct {
 	status *metav1.ClusterStatusReply
+	// asked is the time of the call for the status.
+	asked time.Time
 	// volumes lacks those whose space is being freed, and deleting counts them.
 	volumes, trash []*metav1.Volume
 	deleting       int
@@ -46,6 +48,9 @@ func (l *life) look() error {
 		checkIncidents(all.status)
 	}
 	l.checkIO()
+	if err == nil {
+		l.checkWaitsAreReported()
+	}
 	l.steerHosts()
 	time.Sleep(tick)
 	return err
@@ -55,6 +60,7 @@ func (l *life) list() (all listing, err error) {
 	ctx, cancel := l.within(listMax)
 	defer cancel()
 	admin := l.cluster.Admin
+	all.asked = time.Now()
 	all.status, err = admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 	if err != nil {
 		return all, err

@@ -60,6 +60,8 @@ type volume struct {
 	// These are the last times of a change of the volume's access or size, of a running move, of a command that takes a
 	// snapshot, and at which hosts may have waited for a reconciliation.
 	accessChanged, resized, moving, snapshotted, reconciling time.Time
+	// waited is the last time at which a command of a host had waited for pauseMax.
+	waited time.Time
 	// unrecorded is set once restored metadata may have lacked the volume. A salvage can then lose its description.
 	unrecorded bool
 	// reshaped is the last time of a creation, rollback, flatten or move, which a replica that lags may lack.

@@ -86,7 +86,7 @@ func runSeed(t *testing.T, seed uint64) {
 				t.Fatalf("the fault %q has not happened, only %v", f.kind, l.counts)
 			}
 		}
-		t.Logf("passed %v of virtual time with %d writes%s%s", age(), l.journal.writes.Load(), l.moveSummary(), l.knownFailures())
+		t.Logf("passed %v of virtual time with %d writes%s", age(), l.journal.writes.Load(), l.moveSummary())
 	})
 }
 

@@ -311,19 +311,19 @@ func (l *life) purgeLeftCopies(a *metav1.Alarm) (acted bool) {
 	return acted
 }
 
-// logInAgain restores the paths that have timed out, as a real host does by itself.
+// logInAgain restores the paths that have timed out, as a multipath host does by itself.
 func (l *life) logInAgain(why string) (acted bool) {
 	for _, path := range l.seen.status.GetLostPaths() {
 		gateway := first(l.cluster.Gateways, func(g *testcluster.Gateway) bool { return g.Name == path.GetGateway() })
 		for _, listed := range those(l.seen.volumes, isUsable) {
 			v := l.volumes[listed.GetId()]
 			h := first(v.hosts[:], func(h *host) bool { return strings.HasSuffix(path.GetInitiator(), h.name) })
-			if path.GetCause() != apistate.PathTimeout || !slices.Contains(listed.GetMappedTo(), path.GetTarget()+"/0") || !h.isIdle() {
+			if path.GetCause() != apistate.PathTimeout || !slices.Contains(listed.GetMappedTo(), path.GetTarget()+"/0") || !h.isIdle() || h.isMultipath() {
 				continue
 			}
 			l.note("%s: logging %s in to %s at %s", why, h.name, v.name(), gateway.Name)
 			h.request(func(ctx context.Context, w *workload) {
-				w.iscsi.Use(gateway)
+				w.single.Use(gateway)
 				w.iscsi.DoContext(ctx, func(context.Context, *initiator.Session) error { return nil }) // the alarm stays if it fails
 			})
 			l.awaitIdle(h)

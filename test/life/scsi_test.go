@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
@@ -20,6 +19,7 @@ const (
 	opWrite    = "write"
 	opUnmap    = "unmap"
 	opExchange = "COMPARE AND WRITE"
+	opReadKeys = "READ KEYS"
 	opRegister = "register"
 	opReserve  = "reserve"
 	opPreempt  = "preempt"
@@ -45,9 +45,12 @@ type operation struct {
 	start  time.Time
 	// portals has the gateway of each attempt.
 	portals atomic.Pointer[[]string]
+	// sent is the start of the attempt that is in flight, or nil.
+	sent atomic.Pointer[time.Time]
 	// The host sets these before it closes done.
 	end  time.Time
 	read []stamp
+	keys []uint64
 	err  error
 	done chan struct{}
 
@@ -63,15 +66,21 @@ func newOperation(kind string, first, count int) *operation {
 
 func (o *operation) String() string {
 	what := fmt.Sprintf("the %s of %d blocks at block %d", o.kind, o.count, o.first)
-	if o.isReservation() {
+	if o.count == 0 {
 		what = "the command " + o.kind
 	}
 	return fmt.Sprintf("%s of %s by %s from %s", what, o.volume.name(), o.host.name, clock(o.start))
 }
 
+// isReservation reports whether an operation may change the reservation.
 func (o *operation) isReservation() bool { return serviceActions[o.kind] != 0 }
 
 func (o *operation) attempts() []string { return *o.portals.Load() }
+
+func (o *operation) lastPortal() string {
+	attempts := o.attempts()
+	return attempts[len(attempts)-1]
+}
 
 func isClosed(done <-chan struct{}) bool {
 	select {
@@ -115,11 +124,17 @@ func (j *journal) take() []*operation {
 // errBeyondEnd means that the volume has become smaller since the range was chosen.
 var errBeyondEnd = errors.New("the range is beyond the end of the volume")
 
+// driver is the initiator of a host, which chooses a path and retries.
+type driver interface {
+	DoContext(ctx context.Context, command func(context.Context, *initiator.Session) error) error
+	Close()
+}
+
 // scsiCommand sends a command whose range starts at lba, in logical blocks of the given size.
 type scsiCommand func(ctx context.Context, s *initiator.Session, lba uint64, size int) error
 
 // retry runs a command on a range. Like a real host, it retries the command until the target's response is final.
-func (o *operation) retry(ctx context.Context, h *testcluster.Host, first, count int, command scsiCommand) error {
+func (o *operation) retry(ctx context.Context, h driver, first, count int, command scsiCommand) error {
 	var final error
 	err := h.DoContext(ctx, func(ctx context.Context, s *initiator.Session) error {
 		blocks, size, err := s.Capacity(ctx)
@@ -131,7 +146,9 @@ func (o *operation) retry(ctx context.Context, h *testcluster.Host, first, count
 			return nil
 		}
 		o.portals.Store(new(append(slices.Clone(o.attempts()), s.Portal())))
+		o.sent.Store(new(time.Now()))
 		err = command(ctx, s, uint64(first*blockSize/size), size)
+		o.sent.Store(nil)
 		if errors.Is(err, initiator.ErrMiscompare) {
 			final = err
 			return nil
@@ -142,19 +159,31 @@ func (o *operation) retry(ctx context.Context, h *testcluster.Host, first, count
 }
 
 // send runs any operation but a read.
-func (o *operation) send(ctx context.Context, h *testcluster.Host) error {
+func (o *operation) send(ctx context.Context, h driver) error {
 	return o.retry(ctx, h, o.first, o.count, func(ctx context.Context, s *initiator.Session, lba uint64, size int) error {
 		switch o.kind {
 		case opWrite:
 			return s.Write(ctx, lba, size, contentOf(o.written, o.first, o.count))
 		case opUnmap:
 			return s.Unmap(ctx, lba, uint32(o.count*blockSize/size))
+		case opReadKeys:
+			return o.readKeys(ctx, s)
 		case opExchange:
 			return s.CompareAndWrite(ctx, lba, o.expected.content(o.first)[:size], o.written.content(o.first)[:size])
 		}
 		_, err := s.Do(ctx, o.reserveOut())
 		return err
 	})
+}
+
+// readKeys sends PERSISTENT RESERVE IN (SPC-4 6.15.2).
+func (o *operation) readKeys(ctx context.Context, s *initiator.Session) error {
+	c := &initiator.Command{CDB: [16]byte{0x5E, 7: 1}, In: make([]byte, 256)}
+	_, err := s.Do(ctx, c)
+	for key := range slices.Chunk(c.In[8:], 8) {
+		o.keys = append(o.keys, binary.BigEndian.Uint64(key))
+	}
+	return err
 }
 
 // reserveOut returns a command for a reservation that lets only registered hosts write. A host registers all its paths.
@@ -173,7 +202,7 @@ func (o *operation) reserveOut() *initiator.Command {
 }
 
 // readBlocks reads a range, and finds the blocks in it that are unreadable.
-func (o *operation) readBlocks(ctx context.Context, h *testcluster.Host, first, count int) ([]stamp, error) {
+func (o *operation) readBlocks(ctx context.Context, h driver, first, count int) ([]stamp, error) {
 	if count <= transferMax {
 		data := make([]byte, count*blockSize)
 		err := o.retry(ctx, h, first, count, func(ctx context.Context, s *initiator.Session, lba uint64, size int) error {

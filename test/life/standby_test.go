@@ -97,7 +97,7 @@ func (l *life) compareStandby(s *metav1.Standby, original, name string) {
 	if err != nil {
 		violated("data", "volume %s of the second cluster cannot be bound: %v", name, err)
 	}
-	h := hostOf(site, binding)
+	h := site.NewHost(loginOf(binding))
 	defer h.Close()
 	got, err := newOperation(opRead, 0, 0).readBlocks(ctx, h, 0, blocksIn(listed.GetSize()))
 	if err != nil {

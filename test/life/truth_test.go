@@ -20,8 +20,10 @@ type truth struct {
 	// cutOff has the daemons, and etcd, that have lost a part of their network. isolated has those of them that reach no
 	// daemon of another machine, and unreachable the gateways that no host reaches.
 	cutOff, isolated, unreachable map[string]bool
-	// dataLinks is set while a link of a chunkserver to another one or to a gateway is cut, and delayed while any link is slow.
-	dataLinks, delayed                    bool
+	// links has both directions of each faulty link.
+	links map[link]bool
+	// delayed is set while any link has a latency.
+	delayed                               bool
 	slowEtcd, repositoryAway, bucketFails bool
 	// drained and rezoned are set once a chunkserver has been drained, or has changed its zone.
 	drained, rezoned bool
@@ -29,6 +31,9 @@ type truth struct {
 	spoiled bool
 	// hostsCut is set while the packets between the hosts and a gateway are dropped.
 	hostsCut bool
+	// losesHostPackets is set while a gateway's link to the hosts has simnet.Loss, and pathLossy is the last time of that.
+	losesHostPackets bool
+	pathLossy        time.Time
 	// systemDisks has the machines whose system disks were ever filled. The value is true while they are.
 	systemDisks map[string]bool
 	// metadataLost is set from the loss of etcd's data until the restore. restoreFrom is the file for that, or empty.
@@ -51,9 +56,9 @@ type truth struct {
 	// These are the last times at which a copyset may have had no majority, or has waited for all its replicas because they
 	// have restarted without a metaserver, and at which hosts could use no gateway.
 	quorumLost, restartedAlone, gatewaysLost time.Time
-	// These are the last times at which any part of the network was cut, a part of a gateway's network, a link that dataLinks
-	// stands for, and one that may hide a daemon from the active metaserver.
-	networkCut, gatewayCut, dataLinkCut, obscured time.Time
+	// These are the last times at which any part of the network was cut, a gateway was isolated or unreachable, and a daemon
+	// may have been hidden from the active metaserver.
+	networkCut, gatewayCut, obscured time.Time
 	// These are the last times at which a disk was slow, had failed, was filled by another program, and may have been filled by
 	// volumes.
 	slowed, diskFailed, filled, crowded time.Time
@@ -128,7 +133,7 @@ func newTruth(c *testcluster.Cluster) truth {
 	t := truth{
 		world: c, disks: map[*testcluster.Disk]*disk{}, cutOff: map[string]bool{}, saved: map[string]time.Time{}, systemDisks: map[string]bool{},
 		replicas: c.Metaservers[0].Config.Replicas, damaged: map[blockCopy]int{}, doomed: map[blockCopy]bool{}, troubled: map[string]time.Time{},
-		isolated: map[string]bool{}, unreachable: map[string]bool{}, stopped: map[string]time.Time{},
+		isolated: map[string]bool{}, unreachable: map[string]bool{}, stopped: map[string]time.Time{}, links: map[link]bool{},
 	}
 	t.replicasEverMin = t.replicas
 	t.beginPeriod()
@@ -206,13 +211,12 @@ func (t *truth) follow(words []string) {
 		t.delayed = true
 		return
 	case "cut":
-		t.cutOff[words[1]] = true
-		t.cutOff[words[2]] = true
-		t.dataLinks = t.dataLinks || isDataLink(words[1], words[2]) || isDataLink(words[2], words[1])
+		t.cut(t.world.Daemon(words[1]), t.world.Daemon(words[2]))
+	case "impair":
+		t.followImpair(words[1:])
 	case "isolate":
 		for _, name := range words[1:] {
-			t.cutOff[name] = true
-			t.isolated[name] = true
+			t.isolate(name)
 		}
 	case "unplug", "cut-hosts":
 		t.hostsCut = t.hostsCut || words[0] == "cut-hosts"
@@ -225,16 +229,16 @@ func (t *truth) follow(words []string) {
 	case "partition", "power-off":
 		for _, d := range t.world.Daemons() {
 			if slices.Contains(words[1:], d.Machine.Name) {
-				t.cutOff[d.Name] = true
-				t.isolated[d.Name] = true
+				t.isolate(d.Name)
 			}
 		}
 	case "heal":
 		clear(t.cutOff)
 		clear(t.isolated)
 		clear(t.unreachable)
+		clear(t.links)
 		t.hostsCut = false
-		t.dataLinks = false
+		t.losesHostPackets = false
 		t.delayed = false
 	case "system-disk":
 		t.systemDisks[words[1]] = words[2] != "0"
@@ -244,10 +248,6 @@ func (t *truth) follow(words []string) {
 		t.followDisk(t.diskOf(t.chunkserver(words[1])), words[2:])
 	}
 	t.changed = time.Now()
-}
-
-func isDataLink(from, to string) bool {
-	return strings.HasPrefix(to, "chunkserver-") && (strings.HasPrefix(from, "chunkserver-") || strings.HasPrefix(from, "gateway-"))
 }
 
 func (t *truth) followDisk(d *disk, fault []string) {
@@ -326,7 +326,7 @@ func (t *truth) updateNetwork() {
 	serves := func(g *testcluster.Gateway) bool {
 		return g.Ready() == nil && !t.isolated[g.Name] && !t.unreachable[g.Name]
 	}
-	gatewayCut := slices.ContainsFunc(t.world.Gateways, func(g *testcluster.Gateway) bool { return t.cutOff[g.Name] })
+	gatewayCut := slices.ContainsFunc(t.world.Gateways, func(g *testcluster.Gateway) bool { return t.isolated[g.Name] || t.unreachable[g.Name] })
 	gatewayAlone := slices.ContainsFunc(t.world.Gateways, func(g *testcluster.Gateway) bool { return g.Running() && t.isolated[g.Name] })
 	active := slices.ContainsFunc(t.world.Metaservers, func(m *testcluster.Metaserver) bool { return m.Active() && !t.cutOff[m.Name] })
 	etcdTroubled := t.slowEtcd || !t.administrable()
@@ -334,8 +334,8 @@ func (t *truth) updateNetwork() {
 	t.unmanaged.update(!active || etcdTroubled || gatewayAlone)
 	mark(&t.etcdTroubled, etcdTroubled)
 	mark(&t.gatewaysLost, !slices.ContainsFunc(t.world.Gateways, serves))
+	mark(&t.pathLossy, t.losesHostPackets)
 	mark(&t.gatewayCut, gatewayCut)
-	mark(&t.dataLinkCut, t.dataLinks)
 	mark(&t.networkCut, len(t.cutOff) > 0)
 	mark(&t.obscured, slices.ContainsFunc(t.world.Metaservers, func(m *testcluster.Metaserver) bool { return t.cutOff[m.Name] }))
 }
@@ -367,27 +367,33 @@ func (t *truth) updateDisks() {
 // updateQuorum counts the missing zones of each pool. A destroyed disk counts until the cluster is settled.
 func (t *truth) updateQuorum() {
 	missing := map[string][]string{}
+	present := map[string][]*testcluster.Chunkserver{}
 	restarted := false
 	for _, s := range t.world.Chunkservers {
 		d := t.diskOf(s)
+		pool := s.Config.Pool
 		restarted = restarted || t.stopped[s.Name].After(t.unmanaged.start) && s.Running()
-		if d.id == 0 || s.Running() && !d.failed && !t.isolated[s.Name] {
-			continue
-		}
-		zone := s.Config.Zone
-		if t.rezoned { // a copyset may have several replicas in a zone
-			zone = s.Name
-		}
-		if !slices.Contains(missing[s.Config.Pool], zone) {
-			missing[s.Config.Pool] = append(missing[s.Config.Pool], zone)
+		switch {
+		case s.Running() && !d.failed && !t.isolated[s.Name]:
+			present[pool] = append(present[pool], s)
+		case d.id != 0 && !slices.Contains(missing[pool], t.zoneOf(s)):
+			missing[pool] = append(missing[pool], t.zoneOf(s))
 		}
 	}
 	most := t.losses
-	for _, zones := range missing {
-		most = max(most, t.losses+len(zones))
+	for _, s := range t.world.Chunkservers {
+		most = max(most, t.losses+len(missing[s.Config.Pool])+t.linkFaults(present[s.Config.Pool]))
 	}
 	mark(&t.quorumLost, most > t.tolerated())
-	mark(&t.restartedAlone, t.unmanaged.lasts && restarted && (most > 0 || t.dataLinks))
+	mark(&t.restartedAlone, t.unmanaged.lasts && restarted && (most > 0 || t.hasDataLinkFault()))
+}
+
+// zoneOf returns what fails together with a chunkserver, as far as a copyset is concerned.
+func (t *truth) zoneOf(s *testcluster.Chunkserver) string {
+	if t.rezoned { // a copyset may have several replicas in a zone
+		return s.Name
+	}
+	return s.Config.Zone
 }
 
 func (l *life) damageStep(c *transcript.Call) {

@@ -29,14 +29,18 @@ type workload struct {
 	volume  *volume
 	host    *host
 	journal *journal
-	iscsi   *testcluster.Host
+	iscsi   driver
+	// single is iscsi for a host with one session, and otherwise nil.
+	single *testcluster.Host
 	// blocks are those that it writes in turn.
 	blocks []int
 
 	// requests has the work of a step, which goes first.
 	requests chan func(context.Context)
 	hurried  chan struct{}
-	// gateway is the path to return to, or nil.
+	// checksKeys is set if the host checks its reservation, as a node of a failover cluster does.
+	checksKeys atomic.Bool
+	// gateway is the path that single returns to, or nil.
 	gateway atomic.Pointer[testcluster.Gateway]
 	cancel  context.CancelFunc
 	done    chan struct{}
@@ -100,6 +104,9 @@ func (w *workload) run(ctx context.Context) {
 			if writes%3 == 0 {
 				w.takeTurn(ctx)
 			}
+			if writes%3 == 1 && w.checksKeys.Load() {
+				w.perform(ctx, newOperation(opReadKeys, 0, 0))
+			}
 		}
 	}
 }
@@ -146,8 +153,8 @@ func (w *workload) newExchange(old stamp, counter uint32) *operation {
 
 // perform runs an operation, and puts it into the journal.
 func (w *workload) perform(ctx context.Context, o *operation) {
-	if g := w.gateway.Load(); g != nil && g.Address != w.iscsi.Config.Portal {
-		w.iscsi.Use(g)
+	if g := w.gateway.Load(); g != nil && g.Address != w.single.Config.Portal {
+		w.single.Use(g)
 	}
 	time.Sleep(tick)
 	o.volume = w.volume
