@@ -55,6 +55,8 @@ type waiter struct {
 	// began is on hangs.clock. slow is true once Waits has found the operation running for waitMin.
 	began int64
 	slow  bool
+	// checking is true if the last call to Waits found the operation waiting for a liveness check.
+	checking bool
 	// checks counts the liveness checks for which the operation and its helpers are waiting.
 	checks atomic.Int32
 }
@@ -77,6 +79,7 @@ func (o *operation) startWaiting(read bool, off, length int64) {
 	o.waiter.pending = pending{read: read, off: off, length: length, since: o.wanted.at}
 	o.waiter.began = o.wanted.at
 	o.waiter.slow = false
+	o.waiter.checking = false
 	o.waiter.index = len(all.running)
 	all.running = append(all.running, &o.waiter)
 }
@@ -151,9 +154,7 @@ func (h *Handle) Waits() (out []Wait) {
 	now := h.client.hangs.now()
 	for _, w := range all.running {
 		w.slow = now-w.began >= int64(waitMin)
-		if w.checks.Load() > 0 {
-			w.since += now - max(all.sampled, w.since)
-		}
+		w.discountInitiator(all.sampled, now)
 		if now-w.since >= int64(waitMin) {
 			out = append(out, h.waitLocked(w.pending, now))
 		}
@@ -165,6 +166,19 @@ func (h *Handle) Waits() (out []Wait) {
 		}
 	}
 	return out
+}
+
+// discountInitiator takes the time since the last sample off the wait, if the operation is waiting for its initiator. If it
+// was then too, the wait starts again, because the host may have completed the command on another path.
+func (w *waiter) discountInitiator(sampled, now int64) {
+	checking := w.checks.Load() > 0
+	switch {
+	case checking && w.checking:
+		w.since = now
+	case checking:
+		w.since += now - max(sampled, w.since)
+	}
+	w.checking = checking
 }
 
 func (h *Handle) waitLocked(p pending, now int64) Wait {

@@ -100,6 +100,24 @@ func TestSilentInitiatorIsNoWait(t *testing.T) {
 	})
 }
 
+// TestWaitEndsWithItsInitiator: a host has left a stalled command behind, whose retry waits for a liveness check.
+func TestWaitEndsWithItsInitiator(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, gigabit, 256*mib)
+		g := newGate()
+		h := n.open(1, g.proof)
+		n.dropCopyset(2)
+		ctx, cancel := context.WithCancel(n.ctx)
+		n.wg.Go(func() { h.WriteAt(ctx, zeroes[:4096], in(2)) })
+		waitsAfter(t, h, 12, volume.Wait{Age: 12 * time.Second, Copyset: 2})
+		g.close()
+		n.client.CountHang()
+		waitsAfter(t, h, 20)
+		cancel()
+		waitsAfter(t, h, 1)
+	})
+}
+
 // TestLongOperationIsNoWait: an operation with many pieces makes progress with each batch.
 func TestLongOperationIsNoWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
