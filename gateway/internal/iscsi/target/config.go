@@ -105,7 +105,7 @@ func (t *target) find(initiator string) (Access, bool) {
 type view struct {
 	portals []Portal
 	pathSet
-	// remembered are the last paths in which this gateway was not the only one left.
+	// remembered are the last paths in which this gateway was neither isolated nor the only one left.
 	remembered pathSet
 	targets    map[string]*target
 	// isolated is the target port group of this gateway while it is isolated, or 0.

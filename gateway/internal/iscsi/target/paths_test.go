@@ -228,4 +228,8 @@ func TestIsolatedGatewayRemembersPaths(t *testing.T) {
 	if r.HasOtherPath(both, 1) {
 		t.Error("a gateway that is down counts as a path")
 	}
+	export(true, map[Login][]uint64{both: {1}}) // the other gateway has yet to become a candidate again
+	if !r.Avoids(both) {
+		t.Error("the multipath host is called back")
+	}
 }

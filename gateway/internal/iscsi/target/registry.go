@@ -157,7 +157,7 @@ func (r *Registry) Update(c Config, scope Scope) error {
 	replaced := next.inherit(r.now.Load(), scope)
 	next.isolated = r.now.Load().isolated
 	next.remembered = next.pathSet
-	if next.isLastGateway() {
+	if next.isolated != 0 || next.isLastGateway() {
 		next.remembered = r.now.Load().remembered
 	}
 	r.now.Store(next)
