@@ -61,6 +61,9 @@ func (p *Paths) legacyLocked(l Login) (out []uint64) {
 // to qualify again when it returns.
 func (p *Paths) updateCandidates() {
 	serving := p.o.Gateways()
+	if mostAreDown(serving) {
+		return
+	}
 	down := func(g uint64) bool { return !serving[g] }
 	now := p.o.Now()
 	p.mu.Lock()
@@ -91,6 +94,18 @@ func (p *Paths) updateCandidates() {
 			delete(p.mu.candidates, l)
 		}
 	}
+}
+
+// mostAreDown reports whether a majority of several gateways is silent. The metaserver itself may then be cut off, and its
+// successor would inherit candidates that draw all hosts to the faulty machine.
+func mostAreDown(serving map[uint64]bool) bool {
+	down := 0
+	for _, up := range serving {
+		if !up {
+			down++
+		}
+	}
+	return down > 1 && 2*down > len(serving)
 }
 
 func (p *Paths) setCandidatesLocked(l Login, gateways []uint64) {
