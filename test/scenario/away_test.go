@@ -157,10 +157,15 @@ func (h *passiveHost) keepUsing(d time.Duration) (longest time.Duration) {
 
 func (h *passiveHost) pausesBriefly(d time.Duration) {
 	h.w.t.Helper()
+	h.pausesAtMost(d, awayPauseMax)
+}
+
+func (h *passiveHost) pausesAtMost(d, limit time.Duration) {
+	h.w.t.Helper()
 	longest := h.keepUsing(d)
 	h.w.t.Logf("the longest command took %v, and %d connections were lost", longest, h.lost.Load())
-	if longest > awayPauseMax {
-		h.w.t.Errorf("a command took more than %v", awayPauseMax)
+	if longest > limit {
+		h.w.t.Errorf("a command took more than %v", limit)
 	}
 }
 
