@@ -67,7 +67,7 @@ func (p *View) Status(cluster topology.ClusterID, m Metaserver) *metav1.ClusterS
 		switch p.Condition(c) {
 		case Stopped:
 			out.CopysetsWithoutQuorum++
-		case Lacking, BelowCount, Lagging, Unknown:
+		case Lacking, BelowCount, Lagging:
 			out.CopysetsDegraded++
 		}
 	}
