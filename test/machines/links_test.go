@@ -38,8 +38,8 @@ var linkFaults = []struct {
 	name  string
 	begin func(l *brokenLink) (end func())
 }{
-	{"silent", func(l *brokenLink) func() { return l.drop("", true, true) }},
 	{"large-packets", func(l *brokenLink) func() { return l.drop("meta length gt 1500", true, true) }},
+	{"silent", func(l *brokenLink) func() { return l.drop("", true, true) }},
 	{"large-packets-in", func(l *brokenLink) func() { return l.drop("meta length gt 1500", true, false) }},
 	{"no-receive", func(l *brokenLink) func() { return l.drop("", true, false) }},
 	{"no-send", func(l *brokenLink) func() { return l.drop("", false, true) }},
@@ -158,63 +158,91 @@ func multipathHosts(machines []*machine) []*e2e.Workload {
 			client.Close()
 			continue
 		}
-		cfg := load.Config{Blocks: 256 << 20 / load.BlockLen, Depth: 4, MaxBlocks: 32, ReadPct: 30, Pause: 30 * time.Millisecond}
+		cfg := load.Config{Blocks: 256 << 20 / load.BlockLen, Depth: 4, MaxBlocks: 32, ReadPct: 30, Pause: 100 * time.Millisecond}
 		hosts[at] = e2e.StartLoadOn(first.t, client, cfg)
 		hosts[at].Aborts = true
 	}
 	return hosts
 }
 
-// TestFaultLinks measures the pauses in docs/reliability.md. Each fault hits m1, which has the active metaserver and leads
-// copysets: all its traffic, its traffic with the other machines, or its traffic with m3.
+// TestFaultLinks measures the pauses in docs/reliability.md. Each fault hits the machine with the active metaserver: all its
+// traffic, its traffic with the other machines, or its traffic with one of them.
 func TestFaultLinks(t *testing.T) {
 	testenv.Need(t, testenv.Root, "nft", "tc")
-	for _, f := range linkFaults {
-		for _, where := range []string{"port", "machines", "pair"} {
-			t.Run(f.name+"/"+where, func(t *testing.T) {
-				t.Parallel()
-				s := newSite(t)
-				all := s.setUpMachines()
-				s.useJumboFrames(all)
-				link := &brokenLink{machine: all[0], others: all[1:], hosts: where == "port"}
+	for _, where := range []string{"port", "machines", "pair"} {
+		t.Run(where, func(t *testing.T) {
+			t.Parallel()
+			s := newSite(t)
+			all := s.setUpMachines()
+			s.useJumboFrames(all) // during the first fault, the older connections still have small packets
+			hosts := multipathHosts(all)
+			for _, f := range linkFaults {
+				at := awaitRecovery(all, hosts)
+				machines := slices.Concat(all[at:], all[:at])
+				link := &brokenLink{machine: machines[0], others: machines[1:], hosts: where == "port"}
 				if where == "pair" {
-					link.others = all[2:]
+					link.others = machines[2:]
 				}
-				measurePauses(t, all, func() func() { return f.begin(link) })
-			})
-		}
+				end := f.begin(link)
+				time.Sleep(linkFaultTime)
+				checkStatus(machines[1], f.name)
+				end()
+				checkPauses(t, f.name, slices.Concat(hosts[at:], hosts[:at]))
+			}
+			for _, h := range hosts {
+				h.Stop()
+				h.Verify("after the faults")
+			}
+		})
 	}
 }
 
-func measurePauses(t *testing.T, all []*machine, begin func() (end func())) {
-	hosts := multipathHosts(all)
-	time.Sleep(5 * time.Second) // for the session reports
-	status := all[0].plannedStatus()
-	if leaders, active := status.work("m1"); leaders == 0 || !active {
-		t.Fatalf("m1 leads %d copysets; its metaserver is active: %v", leaders, active)
-	}
+// awaitRecovery waits until each machine leads copysets and serves its host. It returns the index of the machine with the
+// active metaserver.
+func awaitRecovery(all []*machine, hosts []*e2e.Workload) (at int) {
+	const leadersMin = 10
+	t := all[0].t
+	eventually(t, "leaders and a host on each machine", func() error {
+		time.Sleep(2 * time.Second) // the status costs the hosts CPU time
+		status := all[0].plannedStatus()
+		for i, m := range all {
+			leaders, active := status.work(m.name)
+			if active {
+				at = i
+			}
+			session, err := hosts[i].Client.Session(t.Context())
+			if err != nil {
+				return err
+			}
+			if leaders < leadersMin || session.Portal() != m.portal() || status.CopysetsDegraded > 0 {
+				return fmt.Errorf("%s has %d leaders, its host uses %s, and the alarms are %v", m.name, leaders, session.Portal(), status.alarms())
+			}
+		}
+		return nil
+	})
 	for _, h := range hosts {
-		h.Check("before the fault", 0)
+		h.Check("between the faults", linkPauseMax)
 	}
+	return at
+}
 
-	end := begin()
-	time.Sleep(linkFaultTime)
-	text, notes, _ := all[1].try("ashlar cluster status --timeout 20s")
+// checkStatus checks that a metaserver responds to a machine with working links.
+func checkStatus(m *machine, fault string) {
+	text, notes, _ := m.try("ashlar cluster status --timeout 20s")
 	incidents, _, responded := strings.Cut(text, "Cluster:")
-	t.Logf("the status on m2:\n%s", incidents)
+	m.t.Logf("%s: the status on %s:\n%s", fault, m.name, incidents)
 	if !responded {
-		t.Errorf("no metaserver responds to m2: %s", notes)
+		m.t.Errorf("%s: no metaserver responds to %s: %s", fault, m.name, notes)
 	}
-	end()
+}
 
+// checkPauses checks the operations of a fault that has just ended. The first host prefers the faulty machine.
+func checkPauses(t *testing.T, fault string, hosts []*e2e.Workload) {
+	time.Sleep(linkPauseMax) // for the operations that are still waiting
 	var pauses []time.Duration
-	for i, h := range hosts {
-		h.Stop()
-		report := h.Check(fmt.Sprint("the host at m", i+1), linkPauseMax)
+	for _, h := range hosts {
+		report := h.Check(fault, linkPauseMax)
 		pauses = append(pauses, report.Latency.Max().Round(100*time.Millisecond))
 	}
-	t.Logf("pauses of the hosts at m1, m2 and m3: %v", pauses)
-	for _, h := range hosts {
-		h.Verify("after the fault")
-	}
+	t.Logf("%s: the hosts paused for %v", fault, pauses)
 }
