@@ -47,7 +47,10 @@ func (r *rack) oneNetworkIncident(texts ...string) {
 			r.t.Fatalf("the incidents are %v", s.GetIncidents())
 		}
 		says(r.t, s.GetIncidents()[0].GetRemedy(), "run ping ")
-		saysNot(r.t, s.GetIncidents()[0].GetRemedy(), "Restart")
+		saysNot(r.t, s.GetIncidents()[0].GetRemedy(), "Restart", "salvage")
+		if hasAlarmID(s, "no-quorum") {
+			r.t.Errorf("the problems are %q", s.GetProblems())
+		}
 		saysNot(r.t, strings.Join(s.GetProblems(), "\n"), "systemctl", "open its port", "remove")
 	}
 	r.Heal()

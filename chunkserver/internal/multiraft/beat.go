@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
+	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -22,12 +23,14 @@ func (h *Host) runBeats(ctx context.Context) {
 	}
 	send := func(cs layout.ChunkserverID, in quiesce.Incarnation) {
 		space := h.spaceReport(cs, len(all))
-		if cs != h.cfg.Self {
+		switch {
+		case cs == h.cfg.Self:
+			h.noteSpace(cs, space)
+			h.shares.Expire(h.now())
+		case h.cfg.Link != nil && h.cfg.Link(cs) == linkquality.Down: // a beat might pass, and keep a useless leader in place
+		default:
 			h.cfg.Transport.Send(cs, []Message{{Quiet: in, Space: space}})
-			return
 		}
-		h.noteSpace(cs, space)
-		h.shares.Expire(h.now())
 	}
 	h.nodes.Liveness().Run(ctx, h.clock, time.Duration(h.cfg.HeartbeatTicks)*h.cfg.Tick, list, send, h.rouse)
 }

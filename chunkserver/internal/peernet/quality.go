@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
+	"github.com/ashlar-storage/ashlar/internal/base/probe"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
 )
@@ -46,6 +47,15 @@ func (n *Net) TestLinks() {
 	for _, p := range peers {
 		if conn := p.data.conn.Load(); conn != nil {
 			conn.Test(testBytes / len(peers))
+			n.wg.Go(func() { p.abortIfSmallOnly(conn) })
 		}
+	}
+}
+
+// abortIfSmallOnly ends a stream if new connections to its chunkserver lose large packets. The stream itself may work, for
+// example because it is older than a change of the MTU. It would then keep leaders that no gateway can connect to.
+func (p *peer) abortIfSmallOnly(conn *stream.Conn) {
+	if probe.Run(p.net.ctx, p.net.cfg.Identity.DialTCP, p.address).Result == probe.SmallOnly {
+		conn.Abort()
 	}
 }
