@@ -8,7 +8,7 @@ import (
 )
 
 // TestBadLinkAfterDeadMachine: I/O continues over a bad link between the two machines that are left. The host has lost
-// its other path with the dead machine, and may be sent away from its last one for 20 s at a time.
+// its other path with the dead machine, and may be sent away from its last one once, for 20 s.
 func TestBadLinkAfterDeadMachine(t *testing.T) {
 	for _, fault := range []simnet.Fault{simnet.Flap, simnet.Slow} {
 		t.Run(string(fault), func(t *testing.T) {
@@ -20,6 +20,7 @@ func TestBadLinkAfterDeadMachine(t *testing.T) {
 				time.Sleep(20 * time.Second)
 				w.Machines[0].ImpairLink(w.Machines[2], fault)
 				h.pausesAtMost(time.Minute, 35*time.Second)
+				h.hasLost(2) // to the dead machine, and that once
 			})
 		})
 	}

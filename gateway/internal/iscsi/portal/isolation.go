@@ -66,6 +66,13 @@ func (e *evictions) add(l target.Login, commands []session.Fingerprint) bool {
 	return true
 }
 
+func (e *evictions) has(l target.Login) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	_, known := e.last[l]
+	return known
+}
+
 func (e *evictions) refuses(l target.Login) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -89,7 +96,8 @@ func (p *Portal) EvictWaiting() (waiting bool) {
 			continue
 		}
 		waiting = true
-		if p.registry.MayHaveOtherPath(l, p.cfg.Port.Group) {
+		// If the exports show no other path, they may be right, so the host is sent away only once.
+		if p.isMultipath(l) || p.registry.MayHaveOtherPath(l, p.cfg.Port.Group) && !p.evictions.has(l) {
 			p.evict(l, runners)
 		}
 	}
