@@ -466,7 +466,8 @@ func (b *Beat) execute(ctx context.Context, orders []*metav1.Order) {
 		if err == nil && (o.GetChange() != nil || o.GetCreate().GetJoin()) {
 			b.Stepped()
 		}
-		if err != nil && ctx.Err() == nil && !errors.Is(err, multiraft.ErrRemovalWaits) { // the group logs that once
+		// A waiting removal and an impaired link last long, and are reported elsewhere.
+		if err != nil && ctx.Err() == nil && !errors.Is(err, multiraft.ErrRemovalWaits) && !errors.Is(err, multiraft.ErrImpaired) {
 			b.cfg.Logger.Info("order failed", zap.Uint64("copyset", o.GetCopyset()), zap.Stringer("order", o), zap.Error(err))
 		}
 	}

@@ -148,6 +148,8 @@ var (
 	ErrStopped = raftnode.ErrStopped
 	// ErrNotLeader means that the operation requires the leader.
 	ErrNotLeader = raftnode.ErrNotLeader
+	// ErrImpaired means that the leadership stays, because the link to its successor was slow or broken a short time ago.
+	ErrImpaired = raftnode.ErrImpaired
 	// errStateFull means that a copyset stores too many outcomes that their clients have not acknowledged.
 	errStateFull = errors.New("multiraft: the copyset has too many unacknowledged outcomes")
 )

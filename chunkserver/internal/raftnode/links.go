@@ -1,6 +1,8 @@
 package raftnode
 
 import (
+	"errors"
+
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -26,6 +28,9 @@ const (
 	// stayTicks is how long a leader that has never had good links tolerates late ones.
 	stayTicks = 600
 )
+
+// ErrImpaired is the reason why a leader refuses a transfer over a link that is not good.
+var ErrImpaired = errors.New("the link to it was slow or broken a short time ago")
 
 // linkState is what a node remembers of its links. Only the node's worker uses it.
 type linkState struct {

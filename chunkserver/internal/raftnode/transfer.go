@@ -41,7 +41,7 @@ func checkSuccessor(followers []follower, to layout.PeerID, commit uint64) error
 		case !f.Reachable:
 			return fmt.Errorf("peer %d cannot become leader: it has not responded recently", to)
 		case f.Impaired:
-			return fmt.Errorf("peer %d cannot become leader yet: the link to it was slow or broken within the last %v", to, linkquality.RecoveryTime)
+			return fmt.Errorf("peer %d cannot become leader yet: %w", to, ErrImpaired)
 		case f.Match+LagMax < commit:
 			return fmt.Errorf("peer %d cannot become leader yet: it is %d entries behind", to, commit-f.Match)
 		default:
