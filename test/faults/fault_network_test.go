@@ -212,10 +212,12 @@ func TestFaultNetwork(t *testing.T) {
 	e2e.Eventually(t, "chunkserver 3 has its share of leaders", func() bool { return r.leaders() >= 2 })
 	r.drop("ip saddr %s ip daddr %s", ip("g1"), ip("c3"))
 	r.await(truthMax, "g1 lost chunkserver 3", "Chunkserver 3 is up, but gateway g1 does not reach it")
-	flows("one pair") // each operation has ended, also those for the copysets that chunkserver 3 led
+	flows("one pair") // each operation has ended, also those for the copysets that chunkserver 3 leads
 	io.Stop()
 	io.Verify("while g1 does not reach chunkserver 3")
-	e2e.Eventually(t, "chunkserver 3 reports no leaders", func() bool { return r.leaders() == 0 })
+	if r.leaders() == 0 {
+		t.Error("chunkserver 3 has lost its leaders, although the other chunkservers can relay")
+	}
 	io.Begin((*load.Load).Run)
 	r.open()
 
