@@ -41,6 +41,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/volumes"
+	"github.com/ashlar-storage/ashlar/internal/base/iolock"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -99,7 +100,7 @@ type Gateway struct {
 
 	// mu is held while exports or a space report are applied, and while the state is passed to a successor.
 	mu struct {
-		sync.Mutex
+		iolock.Mutex
 		exports  *metav1.Exports // those in use; read-only
 		salvaged salvages
 	}

@@ -18,7 +18,7 @@ const (
 	readmitAfter = 6 * time.Second
 )
 
-// isolation is the state of a gateway that cannot reach the chunkservers: see DESIGN.md, A gateway that cannot serve.
+// isolation is the state of a gateway that cannot serve: see DESIGN.md, A gateway that cannot serve.
 type isolation struct {
 	// avoided means that a command has waited, and that hosts are told to prefer other gateways.
 	avoided bool
@@ -45,22 +45,43 @@ func (g *Gateway) checkIsolation(state *isolation, p *portal.Portal) {
 		state.testedAt = time.Now()
 		g.router.TestLinks()
 	}
-	switch quality := g.router.Isolation(); {
+	switch quality := g.serviceQuality(); {
 	case quality >= linkquality.Late:
 		state.failedAt = time.Now()
 		waiting := p.EvictWaiting()
 		if waiting && !state.avoided {
-			g.log.Warn("the gateway cannot reach most chunkservers: hosts are told to prefer other gateways")
+			g.log.Warn("the gateway cannot reach most chunkservers, or a metaserver that it needs: hosts are told to prefer other gateways")
 			g.registry.SetIsolated(uint16(g.registration.GetTpgt()))
 			state.avoided = true
 		}
 	case !state.avoided:
 	case quality == linkquality.Good:
-		g.log.Info("the gateway reaches the chunkservers again")
+		g.log.Info("the gateway can serve again")
 		g.registry.SetIsolated(0)
 		p.ForgetEvictions()
 		state.avoided = false
 	case time.Since(state.failedAt) >= readmitAfter:
 		p.Readmit()
 	}
+}
+
+// serviceQuality is the quality of the links to the chunkservers, or a worse one while the gateway is outdated.
+func (g *Gateway) serviceQuality() linkquality.Level {
+	quality := g.router.Isolation()
+	switch outdated, waiting := g.volumes.Outdated(); {
+	case waiting && !g.isApplying(): // new exports end the wait, and may lack the paths of this gateway's hosts
+		return linkquality.Down
+	case outdated:
+		return max(quality, linkquality.Recovering)
+	}
+	return quality
+}
+
+// isApplying reports whether a message of the metaserver is being applied.
+func (g *Gateway) isApplying() bool {
+	if !g.mu.TryLock() {
+		return true
+	}
+	g.mu.Unlock()
+	return false
 }

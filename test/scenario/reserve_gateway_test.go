@@ -63,6 +63,32 @@ func TestReserveEndsWithGateway(t *testing.T) {
 	})
 }
 
+// TestOutdatedGatewaySendsHostsAway: a gateway has lost only its link to the metaservers, and misses the reset that ends
+// the RESERVE of its host. It cannot serve the volume any more, but the host's other path can.
+func TestOutdatedGatewaySendsHostsAway(t *testing.T) {
+	long(t)
+	scenario(t, func(t *testing.T) {
+		r := reservationRack(t)
+		holder := r.node("holder", 0)
+		otherPath := r.node("holder", 1)
+		holder.sendLegacy(reserve6)
+		must(t, holder.write())
+		time.Sleep(5 * time.Second) // for the gateway to learn of the other path
+		r.cutFromMetaservers(0)
+		time.Sleep(10 * time.Second)
+
+		go holder.write()
+		began := time.Now()
+		select {
+		case <-holder.Done():
+		case <-time.After(5 * time.Second):
+			t.Fatal("the host is still waiting at the outdated gateway")
+		}
+		must(t, otherPath.write())
+		t.Logf("the write took %v", time.Since(began))
+	})
+}
+
 // TestReserveAtSilentGateway: the gateway only seems dead, and its holder keeps writing. Nothing that the holder sent before
 // it learned of the loss takes effect, even though the volume is no longer reserved when the gateway returns.
 func TestReserveAtSilentGateway(t *testing.T) {
@@ -72,6 +98,7 @@ func TestReserveAtSilentGateway(t *testing.T) {
 		rival := r.node("rival", 1)
 		holder.sendLegacy(reserve6)
 		must(t, holder.write())
+		time.Sleep(5 * time.Second) // for the gateway to learn that the holder has no other path
 		r.cutFromMetaservers(0)
 		rival.awaitAccess()
 		rival.sendLegacy(reserve6)

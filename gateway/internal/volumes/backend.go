@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/qos"
@@ -35,6 +36,8 @@ type volumeBackend struct {
 
 	// refreshing is a semaphore that admits one refresh of the reservations at a time.
 	refreshing chan struct{}
+	// rejected is set if a copyset has had a higher access generation since the last refresh began.
+	rejected atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -76,13 +79,13 @@ func (b *volumeBackend) Read(ctx context.Context, p []byte, off int64) error {
 	defer b.meter.End(b.meter.Begin(), qos.Read, len(p))
 	whole := len(p) &^ (sector - 1)
 	if err := h.ReadAt(ctx, p[:whole], off); err != nil || whole == len(p) {
-		return backendError(err, off)
+		return b.storeError(err, off)
 	}
 	// The initiator asked for only part of the last sector.
 	var last [sector]byte
 	off += int64(whole)
 	if err := h.ReadAt(ctx, last[:], off); err != nil {
-		return backendError(err, off)
+		return b.storeError(err, off)
 	}
 	copy(p[whole:], last[:])
 	return nil
@@ -98,7 +101,7 @@ func (b *volumeBackend) Write(ctx context.Context, p []byte, off int64) error {
 		return err
 	}
 	defer b.meter.End(b.meter.Begin(), qos.Write, len(p))
-	return backendError(h.WriteAt(ctx, p, off), off)
+	return b.storeError(h.WriteAt(ctx, p, off), off)
 }
 
 // Unmap implements backend.Backend.
@@ -108,7 +111,7 @@ func (b *volumeBackend) Unmap(ctx context.Context, off, length int64) error {
 		return err
 	}
 	defer b.meter.End(b.meter.Begin(), qos.Write, 0)
-	return backendError(h.Discard(ctx, off, length), off)
+	return b.storeError(h.Discard(ctx, off, length), off)
 }
 
 // CompareAndWrite implements backend.Backend.
@@ -126,7 +129,7 @@ func (b *volumeBackend) CompareAndWrite(ctx context.Context, off int64, compare,
 	if errors.As(err, &mis) {
 		return mis.Offset, nil
 	}
-	return -1, backendError(err, off)
+	return -1, b.storeError(err, off)
 }
 
 // allocationStep is the length of the first request of Allocated, in bytes: one chunk of the default size. Each further
@@ -149,7 +152,7 @@ func (b *volumeBackend) Allocated(ctx context.Context, off, length int64) (bool,
 		n := min(step, length-run)
 		runs, err := h.Allocation(ctx, off+run, n)
 		if err != nil {
-			return false, 0, backendError(err, off+run)
+			return false, 0, b.storeError(err, off+run)
 		}
 		if len(runs) == 0 {
 			return false, 0, fmt.Errorf("volumes: no allocation status for %d bytes at %d", n, off+run)

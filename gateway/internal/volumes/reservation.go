@@ -61,6 +61,8 @@ type reserver struct {
 		sync.Mutex
 		// exported is closed and replaced whenever exports have been applied.
 		exported chan struct{}
+		// outdatedAt is when a command last waited in vain for a new access generation, or zero if exports have arrived since.
+		outdatedAt time.Time
 		// queue holds each volume's unconfirmed requests, oldest first, and count is their total. sending marks the
 		// volumes whose queues are being sent.
 		queue   map[layout.VolumeID][]*queuedRequest
@@ -343,17 +345,23 @@ func (r *reserver) known(id layout.VolumeID) *backend.Reservations {
 func (r *reserver) setExported() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.mu.outdatedAt = time.Time{}
 	close(r.mu.exported)
 	r.mu.exported = make(chan struct{})
+}
+
+// nextExports returns a channel that is closed when the next exports have been applied.
+func (r *reserver) nextExports() <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.exported
 }
 
 // awaitExports waits until a volume's commands can be bound to an access generation, or ctx ends. A generation that was
 // raised by a mapping change arrives with the exports.
 func (r *reserver) awaitExports(ctx context.Context, id layout.VolumeID, access uint64) {
 	for {
-		r.mu.Lock()
-		exported := r.mu.exported
-		r.mu.Unlock()
+		exported := r.nextExports()
 		if now := r.known(id); now == nil || now.Access >= access {
 			return
 		}
@@ -439,6 +447,7 @@ func (b *volumeBackend) Refresh(ctx context.Context, seen *backend.Reservations)
 	case <-ctx.Done():
 		return nil
 	}
+	exported := b.owner.reserver.nextExports()
 	known := b.owner.reserver.known(b.volume)
 	b.mu.Lock()
 	over := known != seen || b.mu.refreshes != began
@@ -449,6 +458,7 @@ func (b *volumeBackend) Refresh(ctx context.Context, seen *backend.Reservations)
 	if over {
 		return nil
 	}
+	rejected := b.rejected.Swap(false)
 	ask, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	now, err := b.read(ask, &metav1.ShowReservationsRequest{})
@@ -457,6 +467,9 @@ func (b *volumeBackend) Refresh(ctx context.Context, seen *backend.Reservations)
 		return backend.ErrAccessRevoked
 	case err != nil:
 		<-ask.Done() // the command is checked against the cached reservations and may be retried immediately
+		if rejected && ctx.Err() == nil {
+			b.owner.reserver.setOutdated(exported)
+		}
 	default:
 		b.owner.reserver.awaitExports(ask, b.volume, now.Access)
 	}

@@ -9,6 +9,7 @@
 //	backend.go attach.go moves.go       reads and writes; epochs; paths that came back from another gateway
 //	reservation.go reset.go fences.go   reservations and logical unit resets, through the metaserver
 //	reservation_check.go                commands that read or repeat the reservations, also without a metaserver
+//	outdated.go                         access generations that the gateway has missed
 //	inflight.go proof.go                aborts and liveness checks of reservation changes
 //	sanitize.go sanitize_worker.go      SANITIZE
 //	space.go waits.go                   space usage; commands that make no progress

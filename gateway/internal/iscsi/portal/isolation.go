@@ -27,7 +27,7 @@ const (
 	awayMax = 4096
 )
 
-var errIsolated = errors.New("portal: the gateway cannot reach the chunkservers, and has sent the host to its other paths")
+var errIsolated = errors.New("portal: the gateway cannot serve, and has sent the host to its other paths")
 
 // eviction records that an isolated gateway has sent a host away from a target.
 type eviction struct {
@@ -84,7 +84,7 @@ func (p *Portal) HasSlowCommand() bool {
 	return slices.ContainsFunc(p.runners(), func(r *runner) bool { return r.longestRun() >= slowTicks })
 }
 
-// EvictWaiting is called while the gateway is isolated from the chunkservers. It sends the multipath hosts away whose
+// EvictWaiting is called while the gateway is isolated. It sends the multipath hosts away whose
 // commands have waited too long, and reports whether the command of any host has.
 func (p *Portal) EvictWaiting() (waiting bool) {
 	sessions := map[target.Login][]*runner{}
@@ -117,7 +117,7 @@ func (p *Portal) evict(l target.Login, runners []*runner) {
 	if len(commands) == 0 || !p.evictions.add(l, commands) {
 		return
 	}
-	p.log.Warn("sending a host to its other paths: the gateway cannot reach the chunkservers",
+	p.log.Warn("sending a host to its other paths: the gateway cannot serve",
 		zap.String("initiator", l.Initiator), zap.String("target", l.Target))
 	for _, c := range conns {
 		_ = c.nc.SetLinger(0) // a reset does not wait behind other output
