@@ -17,8 +17,9 @@ import (
 )
 
 const (
-	// linkPauseMax is the longest pause of a multipath host that docs/reliability.md allows.
-	linkPauseMax = 10 * time.Second
+	// linkPauseMax is the longest pause of a multipath host that docs/reliability.md allows. hostLossPauseMax applies to its
+	// exceptions, in which the host's own path loses packets.
+	linkPauseMax, hostLossPauseMax = 10 * time.Second, 15 * time.Second
 	// linkFaultTime is how long each fault lasts.
 	linkFaultTime = 30 * time.Second
 	// flapDown and flapUp are the phases of a link that flaps.
@@ -158,7 +159,7 @@ func multipathHosts(machines []*machine) []*e2e.Workload {
 			client.Close()
 			continue
 		}
-		cfg := load.Config{Blocks: 256 << 20 / load.BlockLen, Depth: 4, MaxBlocks: 32, ReadPct: 30, Pause: 100 * time.Millisecond}
+		cfg := load.Config{Blocks: 128 << 20 / load.BlockLen, Depth: 4, MaxBlocks: 32, ReadPct: 30, Pause: 100 * time.Millisecond}
 		hosts[at] = e2e.StartLoadOn(first.t, client, cfg)
 		hosts[at].Aborts = true
 	}
@@ -187,7 +188,11 @@ func TestFaultLinks(t *testing.T) {
 				time.Sleep(linkFaultTime)
 				checkStatus(machines[1], f.name)
 				end()
-				checkPauses(t, f.name, slices.Concat(hosts[at:], hosts[:at]))
+				limit := linkPauseMax
+				if link.hosts && (f.name == "large-packets-in" || f.name == "loss-30") {
+					limit = hostLossPauseMax
+				}
+				checkPauses(t, f.name, slices.Concat(hosts[at:], hosts[:at]), limit)
 			}
 			for _, h := range hosts {
 				h.Stop()
@@ -215,7 +220,7 @@ func awaitRecovery(all []*machine, hosts []*e2e.Workload) (at int) {
 				return err
 			}
 			if leaders < leadersMin || session.Portal() != m.portal() || status.CopysetsDegraded > 0 {
-				return fmt.Errorf("%s has %d leaders, its host uses %s, and the alarms are %v", m.name, leaders, session.Portal(), status.alarms())
+				return fmt.Errorf("%s has %d leaders, its host uses %s, and the alarms are %v", m.name, leaders, session.Portal(), status.Alarms)
 			}
 		}
 		return nil
@@ -237,11 +242,11 @@ func checkStatus(m *machine, fault string) {
 }
 
 // checkPauses checks the operations of a fault that has just ended. The first host prefers the faulty machine.
-func checkPauses(t *testing.T, fault string, hosts []*e2e.Workload) {
-	time.Sleep(linkPauseMax) // for the operations that are still waiting
+func checkPauses(t *testing.T, fault string, hosts []*e2e.Workload, limit time.Duration) {
+	time.Sleep(limit) // for the operations that are still waiting
 	var pauses []time.Duration
 	for _, h := range hosts {
-		report := h.Check(fault, linkPauseMax)
+		report := h.Check(fault, limit)
 		pauses = append(pauses, report.Latency.Max().Round(100*time.Millisecond))
 	}
 	t.Logf("%s: the hosts paused for %v", fault, pauses)
