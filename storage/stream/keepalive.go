@@ -10,9 +10,10 @@ import (
 // of its directions. An end that is not reading, because its disk is slow, says so, and that delay does not count.
 
 const (
-	// keepaliveSize is the length of a keepalive without padding, and PaddingMax the limit of its padding, in bytes.
+	// keepaliveSize is the length of a keepalive without padding, in bytes.
 	keepaliveSize = 9
-	PaddingMax    = 1 << 20
+	// PaddingMax limits the padding of a keepalive, in bytes.
+	PaddingMax = 1 << 20
 	// lateTicks is the age of the echo at which a stream is late. That takes a round trip of 1 to 1.5 s, because an echo
 	// waits for the peer's next tick. At suspectTicks it takes half a second less.
 	lateTicks    = 4
