@@ -202,6 +202,9 @@ func watchThree(t *testing.T, f func(*testing.T, *watched)) {
 func TestIsolatedGateway(t *testing.T) {
 	for _, fault := range []simnet.Fault{simnet.LargePackets, simnet.Loss, simnet.NoReceive, simnet.FlapSlow} {
 		t.Run(string(fault), func(t *testing.T) {
+			if fault != simnet.LargePackets {
+				long(t)
+			}
 			watchThree(t, func(t *testing.T, w *watched) {
 				h := w.newPassiveHost(3)
 				w.Machines[0].Impair(fault)
@@ -211,6 +214,7 @@ func TestIsolatedGateway(t *testing.T) {
 			})
 		})
 		t.Run(string(fault)+" without a metaserver", func(t *testing.T) {
+			long(t)
 			watchThree(t, func(t *testing.T, w *watched) {
 				h := w.newPassiveHost(3)
 				w.Must("kill meta-1 meta-2")
@@ -247,6 +251,9 @@ func TestHostsStay(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			if c.name != "one path" && c.name != "slow disks" {
+				long(t)
+			}
 			watchThree(t, func(t *testing.T, w *watched) {
 				h := w.newPassiveHost(c.paths)
 				c.fault(w)
@@ -302,6 +309,7 @@ func TestStalledPath(t *testing.T) {
 
 // TestLossyPath: a host leaves a path that loses many packets.
 func TestLossyPath(t *testing.T) {
+	long(t)
 	watchThree(t, func(t *testing.T, w *watched) {
 		h := w.newPassiveHost(3)
 		w.Gateways[0].ImpairHosts(simnet.Loss)
