@@ -20,7 +20,7 @@ const (
 
 // isolation is the state of a gateway that cannot serve: see DESIGN.md, A gateway that cannot serve.
 type isolation struct {
-	// avoided means that a command has waited, and that hosts are told to prefer other gateways.
+	// avoided means that a command has waited, and that ALUA directs hosts to other gateways.
 	avoided bool
 	// failedAt is when a link was last late or down, and testedAt when the links were last tested.
 	failedAt, testedAt time.Time
@@ -50,7 +50,7 @@ func (g *Gateway) checkIsolation(state *isolation, p *portal.Portal) {
 		state.failedAt = time.Now()
 		waiting := p.EvictWaiting()
 		if waiting && !state.avoided {
-			g.log.Warn("the gateway cannot reach most chunkservers, or a metaserver that it needs: hosts are told to prefer other gateways")
+			g.log.Warn("the gateway cannot reach most chunkservers, or a metaserver that it needs: ALUA directs hosts to other gateways")
 			g.registry.SetIsolated(uint16(g.registration.GetTpgt()))
 			state.avoided = true
 		}

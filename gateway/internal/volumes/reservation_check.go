@@ -15,14 +15,14 @@ import (
 // A check is a command that reads the reservations or repeats them. A failover cluster sends checks every few seconds, so
 // they must not depend on a metaserver.
 //
-// Invariant: once any host has been told of a change that takes a right, a registration or the reservation from another
+// Invariant: once any host has been notified of a change that takes a right, a registration or the reservation from another
 // nexus, no check that arrives later is answered from an earlier state.
 //
 //  1. Such a change is stored with a higher access generation (reservation.Result.Narrowed).
-//  2. A host is told of a state only when it is in force: all copysets of the volume have the generation of its last such
+//  2. A host is notified of a state only when it is in force: all copysets of the volume have the generation of its last such
 //     change. The metaserver waits for that, and so does confirmed.
 //  3. Without a metaserver, a check is answered only after a copyset has accepted the generation of the state. By 1 and 2,
-//     no host had been told of a later such change when the check arrived. Any one copyset proves that.
+//     no host had been notified of a later such change when the check arrived. Any one copyset proves that.
 //
 // DESIGN.md ("Checks without a metaserver") covers the other changes, moves and restores.
 

@@ -37,7 +37,7 @@ func (p *cluster) continuity() string {
 
 // storageHinders reports whether commands to some volume wait, or would wait or fail.
 func (p *cluster) storageHinders() bool {
-	hindered := func(v *catalog.VolumeRecord) bool {
+	affected := func(v *catalog.VolumeRecord) bool {
 		withheld := v.AwaitsAcceptance() || v.Restore.Hold || v.Clone.Work.Kind == snapshots.WorkRollback
 		lost := clusterview.LostBlocks(v.Clone.Lost, p.Catalog.Losses[v.ID]) != nil
 		return withheld || lost || p.Wait(v.ID).For >= delayedAfter
@@ -45,7 +45,7 @@ func (p *cluster) storageHinders() bool {
 	full := func(c topology.Chunkserver) bool {
 		return c.Capacity > 0 && !clusterview.DeadDisk(c) && c.Used*100/c.Capacity >= fullUrgent
 	}
-	return len(p.copysetsIn(clusterview.Stopped)) > 0 || len(p.volumesWhere(hindered)) > 0 || slices.ContainsFunc(p.Cluster.Chunkservers, full)
+	return len(p.copysetsIn(clusterview.Stopped)) > 0 || len(p.volumesWhere(affected)) > 0 || slices.ContainsFunc(p.Cluster.Chunkservers, full)
 }
 
 // gatewaysHinder reports whether some host may have no gateway that takes its commands. No gateway can measure that wait.
