@@ -51,8 +51,8 @@
 //	index/    a Pebble store without a write-ahead log
 //
 // Packages internal/disk and internal/extent describe the formats. IDENTITY holds the format version of the whole
-// directory. A new store has format 2, Store.Upgrade changes it to 3, and Store.AllowSeals to 4. Any other version is
-// rejected.
+// directory. A new store has format 2, Store.Upgrade changes it to 3, Store.AllowSeals to 4, and
+// Store.TrackChanges to 5. Any other version is rejected.
 //
 // # Deltas
 //

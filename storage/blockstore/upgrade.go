@@ -6,20 +6,27 @@ import "github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 // leaf. Releases that do not support level.Deltas refuse the directory from then on. It converts no data, and does
 // nothing if the directory already has that format or a later one. After an error the store keeps working in the old
 // format, and the call can be repeated.
-func (s *Store) Upgrade() error { return s.upgrade(false) }
+func (s *Store) Upgrade() error { return s.upgrade(disk.Header{}) }
 
 // AllowSeals is like Upgrade, for format 4. Its files are those of format 3, but releases that do not support
 // level.Moves refuse it. They would serve a volume that a group's state marks as sealed.
-func (s *Store) AllowSeals() error { return s.upgrade(true) }
+func (s *Store) AllowSeals() error { return s.upgrade(disk.Header{Seals: true}) }
 
-func (s *Store) upgrade(seals bool) error {
+// TrackChanges is like Upgrade, for format 5, in which the index records what has changed. Releases that do not support
+// level.Changes refuse it.
+func (s *Store) TrackChanges() error { return s.upgrade(disk.Header{Seals: true, Changes: true}) }
+
+// upgrade enables deltas, and the other features that are set in with.
+func (s *Store) upgrade(with disk.Header) error {
 	s.commitMu.Lock()
 	defer s.commitMu.Unlock()
 	if err := s.ready(); err != nil {
 		return err
 	}
 	h := s.header
-	h.Deltas, h.Seals = true, h.Seals || seals
+	h.Deltas = true
+	h.Seals = h.Seals || with.Seals
+	h.Changes = h.Changes || with.Changes
 	if h == s.header {
 		return nil
 	}

@@ -9,7 +9,7 @@
 //	   I/O limits and weights in the records of volumes;
 //	   deltas in the index of a disk; numbered bindings; labels; users with a prefix and a quota; unannounced gateways
 //	6  moves of volumes: copy ids in records and exports, sealed volumes in logs and states
-//	7  descriptions of volumes, with their layouts, in logs and states
+//	7  descriptions of volumes, with their layouts, in logs and states; records of changes in the index of a disk
 //
 // Rules for a new level:
 //
@@ -57,6 +57,8 @@ const (
 	Moves Level = 6
 	// Layouts is the level at which copysets store the layouts of their volumes.
 	Layouts Level = 7
+	// Changes is the level at which the index of a disk records what has changed.
+	Changes Level = 7
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Layouts
 )

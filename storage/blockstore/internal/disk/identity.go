@@ -23,11 +23,12 @@ const (
 
 	identityMagic = "ashlarbs"
 	identityLen   = 60
-	// The format versions of the directory: the oldest that can be read, the one whose index may have deltas, and the
-	// one in which volumes may also be sealed.
-	formatOldest = 2
-	formatDeltas = 3
-	formatSeals  = 4
+	// The format versions of the directory: the oldest that can be read, the one whose index may have deltas, the
+	// one in which volumes may also be sealed, and the one whose index also records what has changed.
+	formatOldest  = 2
+	formatDeltas  = 3
+	formatSeals   = 4
+	formatChanges = 5
 
 	StateFormatting = 1
 	StateFormatted  = 2
@@ -50,6 +51,8 @@ type Header struct {
 	Deltas bool
 	// Seals means that the states of groups may have sealed volumes. It implies Deltas.
 	Seals bool
+	// Changes means that the index records what has changed. It implies Seals.
+	Changes bool
 }
 
 // appendTo appends the encoding to b.
@@ -58,6 +61,8 @@ func (i *Header) appendTo(b []byte) []byte {
 	b = append(b, identityMagic...)
 	format := uint16(formatOldest)
 	switch {
+	case i.Changes:
+		format = formatChanges
 	case i.Seals:
 		format = formatSeals
 	case i.Deltas:
@@ -78,13 +83,16 @@ func parseIdentity(b []byte) (Header, error) {
 	}
 	// A newer format may have another length or checksum, so check the version first.
 	format := uint32(binary.LittleEndian.Uint16(b[8:]))
-	if format < formatOldest || format > formatSeals {
-		return Header{}, &extent.VersionError{What: "IDENTITY", Have: format, Knows: formatSeals}
+	if format < formatOldest || format > formatChanges {
+		return Header{}, &extent.VersionError{What: "IDENTITY", Have: format, Knows: formatChanges}
 	}
 	if len(b) != identityLen || binary.LittleEndian.Uint32(b[56:]) != extent.Checksum(b[:56]) {
 		return Header{}, &extent.CorruptError{What: "IDENTITY: the checksum does not match"}
 	}
-	i := Header{State: b[10], Store: [16]byte(b[40:56]), Deltas: format >= formatDeltas, Seals: format >= formatSeals}
+	i := Header{
+		State: b[10], Store: [16]byte(b[40:56]),
+		Deltas: format >= formatDeltas, Seals: format >= formatSeals, Changes: format >= formatChanges,
+	}
 	i.Owner.Cluster = [16]byte(b[16:32])
 	i.Owner.Chunkserver = layout.ChunkserverID(binary.LittleEndian.Uint64(b[32:]))
 	if i.State != StateFormatting && i.State != StateFormatted {
