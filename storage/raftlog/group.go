@@ -54,6 +54,8 @@ type slot struct {
 	size uint32
 	// side locates the tail of a sideloaded entry. It is nil for other entries.
 	side *codec.Tail
+	// end is the total length of the data of the group's entries up to this one, from an arbitrary origin.
+	end int64
 }
 
 // movedBit in slot.size marks an entry that Compact has rewritten.
@@ -118,6 +120,26 @@ func (g *Group) LastIndex() (uint64, error) {
 }
 
 func (g *Group) lastLocked() uint64 { return g.mu.trunc + uint64(len(g.mu.slots)) }
+
+// BytesAfter returns the total length of the data of the entries after index, including sideloaded tails. Truncated
+// entries do not count. It takes constant time.
+func (g *Group) BytesAfter(index uint64) int64 {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	if len(g.mu.slots) == 0 || index >= g.lastLocked() {
+		return 0
+	}
+	next := &g.mu.slots[max(index, g.mu.trunc)-g.mu.trunc]
+	return g.endLocked() - next.end + int64(next.full())
+}
+
+// endLocked returns slot.end of the last entry, or 0 if there is none.
+func (g *Group) endLocked() int64 {
+	if len(g.mu.slots) == 0 {
+		return 0
+	}
+	return g.mu.slots[len(g.mu.slots)-1].end
+}
 
 // Term returns the term of entry i. It returns raft.ErrCompacted below FirstIndex()-1 and raft.ErrUnavailable above
 // LastIndex().
@@ -360,6 +382,7 @@ func (g *Group) extend(st *step, seg *segment, off uint32, c *cache) uint32 {
 			s.side = st.refs[i]
 			s.size = uint32(s.side.Stored())
 		}
+		s.end = g.endLocked() + int64(s.full())
 		seg.hold(s.bytes())
 		if c.admit(g, e, &s) {
 			s.entry = e

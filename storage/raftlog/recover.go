@@ -343,12 +343,15 @@ func (r *recovery) finish() error {
 			return corrupt(fmt.Sprintf("entry %d does not follow the truncation point %d", b.first, b.state.trunc))
 		}
 		g := &Group{id: id, log: r.l}
+		end := int64(0)
 		for i := range b.slots {
 			s := &b.slots[i]
 			if s.seg == nil {
 				return corrupt(fmt.Sprintf("entry %d is missing", b.first+uint64(i)))
 			}
 			s.seg.hold(s.bytes())
+			end += int64(s.full())
+			s.end = end
 		}
 		b.state.home.hold(codec.RecordSize(codec.StatePayload))
 		g.mu.groupState, g.mu.slots = b.state, b.slots

@@ -35,6 +35,14 @@ func (g *Group) Dirty() bool {
 // LogBytes implements checkpoint.Peer.
 func (g *Group) LogBytes() int64 { return g.logBytes.Load() }
 
+// LogBytesAfter returns the size of the entries after index that are still in the log, in bytes. It is cheap.
+func (g *Group) LogBytesAfter(index uint64) int64 {
+	if g.log == nil { // it could not be recovered
+		return 0
+	}
+	return g.log.BytesAfter(index)
+}
+
 // Freeze implements checkpoint.Peer.
 func (g *Group) Freeze(done func(*blockstore.Frozen)) {
 	g.logBytes.Store(0)
