@@ -49,11 +49,8 @@ func (s *Store) Commit(frozen []*Frozen) error {
 	for _, f := range parts {
 		deferred = append(deferred, f.Deferred()...)
 	}
-	// The flushed blocks cannot be freed concurrently: that takes a checkpoint, a removal or an installation.
-	if err := s.file.Flush(deferred); errors.Is(err, ErrNoSpace) {
+	if err := s.writeDeferred(deferred); err != nil {
 		return err
-	} else if err != nil {
-		return s.poison.Set(err)
 	}
 	if err := s.file.Sync(); err != nil {
 		return s.poison.Set(err)
@@ -61,15 +58,26 @@ func (s *Store) Commit(frozen []*Frozen) error {
 	if err := s.addToIndex(parts); err != nil {
 		return err
 	}
-	if err := s.index.Flush(); err != nil {
+	if err := s.target.Flush(); err != nil {
 		return err
 	}
 	for _, f := range parts {
 		f.Done()
 	}
+	s.dropObsoleteStagings()
 	s.reclaim()
 	s.cache.Trim()
 	return nil
+}
+
+// writeDeferred writes the deferred blocks among runs. commitMu must be held: the blocks then cannot be freed
+// concurrently, because that takes a checkpoint, a removal or an installation.
+func (s *Store) writeDeferred(runs []extent.Run) error {
+	err := s.file.Flush(runs)
+	if err != nil && !errors.Is(err, ErrNoSpace) {
+		return s.poison.Set(err)
+	}
+	return err
 }
 
 // addToIndex applies the changes to the index as one batch. It skips those that an earlier attempt has applied but could
@@ -81,7 +89,7 @@ func (s *Store) addToIndex(parts []*content.Frozen) error {
 		if f.InIndex {
 			continue
 		}
-		if err := f.AddTo(b, s.journal, s.header.Deltas); err != nil {
+		if err := f.AddTo(b, s.journal, s.header); err != nil {
 			return s.poison.Set(&IOError{Op: "index", Err: err})
 		}
 	}

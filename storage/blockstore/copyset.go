@@ -1,6 +1,8 @@
 package blockstore
 
 import (
+	"sync/atomic"
+
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -10,6 +12,8 @@ import (
 type Copyset struct {
 	s       *Store
 	content *content.Content
+	// unusable is the incarnation of a content with which an image could not be merged.
+	unusable atomic.Uint64
 }
 
 // ID returns the copyset's ID.

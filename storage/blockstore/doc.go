@@ -138,8 +138,10 @@
 // # Images
 //
 // An image is the content of a copyset at one log index: the data of a raft snapshot. Copyset.Image reads it on the
-// sender, and an Installer installs it on the receiver (image.go). In transit it is a sequence of frames, each with a
-// CRC32C. Package internal/image implements both directions and describes the format.
+// sender, and an Installer installs it on the receiver (install.go). In transit it is a sequence of frames, each with a
+// CRC32C. It omits the blocks that the receiver has, in its old content or from an interrupted transfer. From format 5 on,
+// each leaf records the index of its last write for that purpose. A leaf from before has the horizon of its copyset
+// instead, so no data is converted. Package internal/image has the invariants and the formats.
 //
 // # Parts
 //
@@ -165,6 +167,7 @@
 //
 // # Lock order
 //
+//	Installer.ending   held while an image is installed or given up, also across I/O
 //	Store.commitMu     serializes checkpoints, creations, removals and Installer.Finish; held across I/O
 //	Store.mu           the set of copysets
 //	Content.mu         extent maps; shared for readers; never held across I/O, except by a reader whose leaf

@@ -18,14 +18,15 @@ func deleteIncarnation(b *pebble.Batch, incarnation uint64) error {
 	return cmp.Or(disk.DeleteIncarnation(b, incarnation), summary.DeleteIncarnation(b, incarnation))
 }
 
-// summarize adds the image to the summary, ahead of the record that makes it the copyset's content. commitMu must be
-// held.
+// summarize adds the image to the summary, ahead of the record that makes it the copyset's content. The same batch
+// deletes the staging, which has owned the blocks until then. commitMu must be held.
 func (in *Installer) summarize() error {
 	s := in.s
 	b := s.index.DB.NewBatch()
 	defer b.Close() //nolint:errcheck // Close cannot fail here
-	s.journal.Use(in.stream.Taken)
-	if err := cmp.Or(summary.AddMap(b, in.stream.Record.Incarnation, in.stream.Map.Summary()), s.journal.AddTo(b)); err != nil {
+	m := in.merged
+	s.journal.Use(m.Added)
+	if err := cmp.Or(in.staging.Delete(b), summary.AddMap(b, m.Record.Incarnation, m.Map.Summary()), s.journal.AddTo(b)); err != nil {
 		return s.poison.Set(err)
 	}
 	return s.index.Commit(b)

@@ -317,6 +317,8 @@ type harness struct {
 	// deltas is not 0 once the index has had deltas. While full is set, it cannot create tables.
 	deltas uint64
 	full   atomic.Bool
+	// resumes means that installers are suspended.
+	resumes bool
 
 	// mu guards what follows: Pebble's goroutines do file operations too. It is held while a crash is noted, so that
 	// both file systems crash at one moment.
@@ -710,7 +712,19 @@ func (h *harness) snapshot(id layout.CopysetID, m *model) {
 	m.state = fmt.Appendf(nil, "image %d", m.index)
 	im, err := h.copyset(id).Image(m.state)
 	h.fail(err)
-	h.held = append(h.held, heldImage{im, m.clone()})
+	h.held = append(h.held, heldImage{im, m.sent(h.copyset(id))})
+}
+
+// sent returns what an image of c brings. It lacks the versions that are dropped there.
+func (m *model) sent(c *Copyset) *model {
+	out := m.clone()
+	for x := range m.ended {
+		if !slices.Contains(c.History().Of(x.volume), x.n) {
+			delete(out.ended, x)
+			delete(out.versions, x)
+		}
+	}
+	return out
 }
 
 // endImage compares an image, or installs it, and closes it.
@@ -731,16 +745,17 @@ func (h *harness) endImage() {
 	h.fail(err)
 	defer in.Abort()
 	if h.rng.IntN(4) == 0 { // one that does not end
+		used := h.s.Usage().Used
 		_, err := io.CopyN(in, imageReader(x.im), 1000+int64(h.rng.IntN(1<<20)))
 		if err != nil && !errors.Is(err, io.EOF) {
 			h.fail(err)
 		}
-		want := int64(extent.CountBlocks(in.stream.Taken)) * layout.BlockSize
+		want := h.s.Usage().Used - used
 		for _, g := range h.gathered {
 			want += g.Bytes()
 		}
 		if u := h.s.Space(); u.Incoming != want {
-			h.t.Fatalf("an image brought %+v, %d are on their way, want %d", in.stream.Taken, u.Incoming, want)
+			h.t.Fatalf("%d bytes are on their way, want %d", u.Incoming, want)
 		}
 		return
 	}
@@ -882,10 +897,14 @@ func (h *harness) checkAll(want map[layout.CopysetID]*model) error {
 	for _, x := range h.logged {
 		logged += int64(len(x.data))
 	}
-	if u := h.s.Usage(); u.Used != used || u.PendingFree > logged {
+	staged := int64(0)
+	if h.resumes {
+		staged = h.s.Space().Incoming
+	}
+	if u := h.s.Usage(); u.Used != used+staged || u.PendingFree > logged {
 		return fmt.Errorf("usage %+v, want %d used", u, used)
 	}
-	if u := h.s.Space(); u.Reclaimable != 0 || u.Incoming != 0 {
+	if u := h.s.Space(); u.Reclaimable != 0 || u.Incoming != staged {
 		return fmt.Errorf("after an open something waits: %+v", u)
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -81,6 +82,8 @@ func newStore(fs vfs.FS, dir string, opts Options, lock io.Closer) *Store {
 	s.buffers.New = func() any { return new([layout.BlockSize]byte) }
 	s.entries.New = func() any { return new([]extent.Entry) }
 	s.mu.copysets = make(map[layout.CopysetID]*Copyset)
+	s.mu.suspended = make(map[layout.CopysetID]*image.Staging)
+	s.target = &image.Target{File: s.file, Space: incoming{s}}
 	return s
 }
 
@@ -99,14 +102,19 @@ func (s *Store) open(fs vfs.FS, dir string, id Identity) error {
 		return err
 	}
 	s.header = i
+	s.tracked.Store(i.Changes)
 	if i.Deltas { // the last process may have ended in the middle of Upgrade
 		if err := vfs.SyncDir(fs, dir); err != nil {
 			return disk.WrapIO("identity", err)
 		}
 	}
 	s.file.ProbeMaxSize()
+	s.target.Maps = s.index
 	l := loader{s: s, live: make(map[uint64]*found)}
-	return l.load()
+	if err := l.load(); err != nil {
+		return err
+	}
+	return s.loadStagings()
 }
 
 // format creates the files of an empty store. If a crash interrupts it, the next Open starts over.

@@ -12,7 +12,7 @@ import (
 func (s *Store) reclaim() (more bool) {
 	looked := false
 	s.freed.Run(func(f *content.Freed) {
-		if len(f.Deleted) > 0 { // the content may have been replaced before a checkpoint recorded these
+		if f.Replaced { // no checkpoint has recorded these
 			s.journal.Free(f.Overwritten)
 			s.journal.Free(f.Discarded)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/summary"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -49,10 +50,16 @@ type Store struct {
 	commitMu iolock.Mutex
 	// header is the content of IDENTITY. It is guarded by commitMu.
 	header disk.Header
+	// tracked is header.Changes, for those who do not hold commitMu.
+	tracked atomic.Bool
+	// target receives images.
+	target *image.Target
 
 	mu struct {
 		sync.RWMutex
 		copysets map[layout.CopysetID]*Copyset
+		// suspended has what interrupted installers have received.
+		suspended map[layout.CopysetID]*image.Staging
 		// incarnation is the last one that was assigned.
 		incarnation uint64
 	}
@@ -183,7 +190,7 @@ func (s *Store) setRecord(id layout.CopysetID, r extent.Record) error {
 // add registers a copyset that is in the index, with the state r and the extent map m.
 func (s *Store) add(id layout.CopysetID, r extent.Record, m extentmap.Map) *Copyset {
 	shared := content.Parts{File: s.file, Index: s.index, Freed: &s.freed, Bin: &s.bin, Cache: s.cache}
-	c := &Copyset{s, content.New(shared, id, r, m)}
+	c := &Copyset{s: s, content: content.New(shared, id, r, m)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.copysets[id] = c
@@ -220,8 +227,9 @@ func (s *Store) Remove(id layout.CopysetID) error {
 	s.mu.Lock()
 	delete(s.mu.copysets, id)
 	s.mu.Unlock()
-	c.content.Replace(extent.Record{}, nil, old)
+	c.content.Replace(extent.Record{}, nil, content.Leftover{All: old})
 	s.forgetLeaves(c.content.Incarnation())
+	s.DropSuspended(id)
 	s.reclaim()
 	return nil
 }

@@ -39,7 +39,7 @@ func (d *testDisk) open(t testing.TB) *Store {
 	t.Helper()
 	s, err := d.tryOpen(d.fs)
 	if err == nil {
-		err = s.Upgrade()
+		err = s.TrackChanges()
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -34,5 +34,6 @@ func (s *Store) upgrade(with disk.Header) error {
 		return err
 	}
 	s.header = h
+	s.tracked.Store(h.Changes)
 	return nil
 }

@@ -243,6 +243,8 @@ type ImagePart struct {
 	// rate_min is the rate in bytes per second below which the receiver must not throttle, whatever its load. 0 leaves it
 	// to the receiver.
 	RateMin uint64 `protobuf:"varint,9,opt,name=rate_min,json=rateMin,proto3" json:"rate_min,omitempty"`
+	// difference, in the first part on a stream, means that the sender can omit the blocks that the receiver has.
+	Difference bool `protobuf:"varint,10,opt,name=difference,proto3" json:"difference,omitempty"`
 	// chunkserver is the sender, in the first part. Releases below feature level 5 leave it 0.
 	Chunkserver   uint64 `protobuf:"varint,90,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -340,6 +342,13 @@ func (x *ImagePart) GetRateMin() uint64 {
 		return x.RateMin
 	}
 	return 0
+}
+
+func (x *ImagePart) GetDifference() bool {
+	if x != nil {
+		return x.Difference
+	}
+	return false
 }
 
 func (x *ImagePart) GetChunkserver() uint64 {
@@ -853,7 +862,7 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\fmargin_locks\x18\t \x01(\x03R\vmarginLocks\x12#\n" +
 	"\rmargin_growth\x18\n" +
 	" \x01(\x03R\fmarginGrowth\x120\n" +
-	"\x14margin_volume_growth\x18\v \x01(\x03R\x12marginVolumeGrowth\"\x9b\x02\n" +
+	"\x14margin_volume_growth\x18\v \x01(\x03R\x12marginVolumeGrowth\"\xbb\x02\n" +
 	"\tImagePart\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x18\n" +
@@ -864,7 +873,11 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x04R\n" +
 	"totalBytes\x12\x12\n" +
 	"\x04data\x18\b \x01(\fR\x04data\x12\x19\n" +
-	"\brate_min\x18\t \x01(\x04R\arateMin\x12 \n" +
+	"\brate_min\x18\t \x01(\x04R\arateMin\x12\x1e\n" +
+	"\n" +
+	"difference\x18\n" +
+	" \x01(\bR\n" +
+	"difference\x12 \n" +
 	"\vchunkserver\x18Z \x01(\x04R\vchunkserver\"\x0e\n" +
 	"\fInstallReply\"\xc5\x02\n" +
 	"\x11ReadBlocksRequest\x12\x18\n" +

@@ -334,6 +334,10 @@ func (a *Applier) install(t *task) {
 		return
 	}
 	c.replaced = true
+	if err := c.CanInstall(image); err != nil { // the block was repaired after the receiver's own check
+		a.post(task{c: c, kind: taskPlaced, err: err})
+		return
+	}
 	a.placing.Run(func(context.Context) {
 		data, err := image.Finish()
 		a.post(task{c: c, kind: taskPlaced, data: data, err: err})

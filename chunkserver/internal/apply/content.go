@@ -161,6 +161,14 @@ func (c *Content) Blocked() error {
 // Apply applies the entries of a MsgStorageApply. It does not block.
 func (c *Content) Apply(m *raftpb.Message) { c.ap.post(task{c: c, kind: taskApply, msg: m}) }
 
+// CanInstall returns ErrAhead if a raft snapshot may keep a repaired block that contains later entries than its own.
+func (c *Content) CanInstall(image *raftsnap.Arrival) error {
+	if image.Borrows() && c.floor.Load() > image.Message.GetSnapshot().GetMetadata().GetIndex() {
+		return ErrAhead
+	}
+	return nil
+}
+
 // Install replaces the content with a raft snapshot. It does not block.
 func (c *Content) Install(image *raftsnap.Arrival) {
 	c.ap.post(task{c: c, kind: taskInstall, image: image})

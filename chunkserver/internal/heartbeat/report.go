@@ -176,7 +176,7 @@ func copysetReport(g *multiraft.Report) *metav1.CopysetReport {
 	if t := g.Sending; t != nil {
 		c.SnapshotPeer = uint64(t.Peer)
 		c.SnapshotDone = uint64(t.Sent.Load())
-		c.SnapshotTotal = uint64(t.Total)
+		c.SnapshotTotal = uint64(t.Total())
 	}
 	if g.SendErr != nil {
 		c.SnapshotError = strings.ToValidUTF8(g.SendErr.Error(), "?") // it may quote the receiver

@@ -161,11 +161,14 @@ func (p *port) Install(ctx context.Context, to layout.ChunkserverID, m Message, 
 	if h == nil {
 		return errors.New("cut off")
 	}
-	in, err := h.ReceiveImage(Message{Copyset: m.Copyset, Raft: proto.Clone(m.Raft).(*raftpb.Message), ImageBytes: m.ImageBytes})
+	in, err := h.ResumeImage(Message{Copyset: m.Copyset, Raft: proto.Clone(m.Raft).(*raftpb.Message), ImageBytes: m.ImageBytes})
 	if err != nil {
 		return err
 	}
 	defer in.Close()
+	if err := im.Omit(in.Have()); err != nil {
+		return err
+	}
 	k, err := im.WriteTo(in)
 	sent.Add(k)
 	if err != nil {

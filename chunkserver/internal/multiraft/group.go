@@ -49,6 +49,8 @@ type Group struct {
 	oldVoters atomic.Pointer[[]layout.ChunkserverID]
 	// obstacle is the damaged block at which the last raft snapshot has failed, or nil.
 	obstacle atomic.Pointer[apply.Damage]
+	// resuming is set while a raft snapshot from Host.ResumeImage is being received.
+	resuming atomic.Bool
 	// truncation orders log truncations before the log's removal. A truncation names only the copyset, which may have
 	// another peer here afterwards.
 	truncation struct {

@@ -300,32 +300,38 @@ type imageSpace struct {
 	index, term uint64
 	// left is the part that has not arrived yet, and keep the free space above the reserve that must remain, in bytes.
 	left, keep int64
+	// lacking means that the disk was too full for it.
+	lacking bool
 }
 
-// reserveImage promises space to the raft snapshot that m announces, unless it does not fit beside the old content. One
-// that enlarges the replica leaves a part of the margin to the entries of other copysets.
-func (g *Group) reserveImage(m *Message) (*imageSpace, error) {
-	h := g.host
-	size := max(m.ImageBytes, 0)
+// newImageSpace returns the space for the raft snapshot that m announces. None is promised yet. One that enlarges the
+// replica leaves a part of the margin to the entries of other copysets.
+func (g *Group) newImageSpace(m *Message) *imageSpace {
 	s := &imageSpace{g: g, index: m.Raft.GetSnapshot().GetMetadata().GetIndex(), term: m.Raft.GetTerm()}
-	if size == 0 { // empty, or from a release that does not send the size
-		return s, nil
+	if m.ImageBytes > (snapSource{g}).Size() {
+		s.keep = diskspace.KeptFromImages(g.host.cfg.SpaceMargin)
 	}
-	if size > (snapSource{g}).Size() {
-		s.keep = diskspace.KeptFromImages(h.cfg.SpaceMargin)
+	return s
+}
+
+// reserve promises space for the blocks that will be sent, unless they do not fit beside the old content.
+func (s *imageSpace) reserve(size int64) error {
+	h := s.g.host
+	if size <= 0 { // nothing to send, or from a release that does not send the size
+		return nil
 	}
 	others := h.promised.Add(size) - size
 	switch free := s.free(); {
 	case size > free:
 		h.promised.Add(-size)
-		return nil, s.failed(fmt.Errorf("%w for a raft snapshot of %d bytes: %d are free", blockstore.ErrNoSpace, size, max(free, 0)))
+		return s.failed(fmt.Errorf("%w for a raft snapshot of %d bytes: %d are free", blockstore.ErrNoSpace, size, max(free, 0)))
 	case size > free-others:
 		h.promised.Add(-size)
-		return nil, errors.New("multiraft: other incoming raft snapshots need the free space")
+		return errors.New("multiraft: other incoming raft snapshots need the free space")
 	}
 	s.left = size
-	g.shortfall.Store(nil)
-	return s, nil
+	s.g.shortfall.Store(nil)
+	return nil
 }
 
 // free returns the space that the raft snapshot may use, in bytes. Overwrites borrow from the space that it must keep,
@@ -351,6 +357,7 @@ func (s *imageSpace) take(n int64) error {
 // failed returns err, and records a shortfall if it is due to a full disk.
 func (s *imageSpace) failed(err error) error {
 	if outOfSpace(err) {
+		s.lacking = true
 		s.g.noSpace(s.index, s.term, err)
 	}
 	return err

@@ -55,6 +55,7 @@ type Host interface {
 	Deliver(from layout.ChunkserverID, msgs []multiraft.Message)
 	Unreachable(cs layout.ChunkserverID)
 	ReceiveImage(m multiraft.Message) (*multiraft.Incoming, error)
+	ResumeImage(m multiraft.Message) (*multiraft.Incoming, error)
 	Group(id layout.CopysetID) *multiraft.Group
 }
 

@@ -48,6 +48,11 @@ func (s *sink) Unreachable(layout.ChunkserverID) {
 func (s *sink) ReceiveImage(multiraft.Message) (*multiraft.Incoming, error) {
 	return nil, multiraft.ErrNoGroup
 }
+
+func (s *sink) ResumeImage(multiraft.Message) (*multiraft.Incoming, error) {
+	return nil, multiraft.ErrNoGroup
+}
+
 func (s *sink) Group(layout.CopysetID) *multiraft.Group { return nil }
 
 func (s *sink) count() (int, int) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,7 +25,7 @@ import (
 //
 //	sender                                                         receiver
 //	the first ImagePart, as in the call Install  ────────────────►
-//	                                             ◄──────────────── accepted
+//	                                             ◄──────────────── accepted, or have and blockstore.Installer.Have
 //	for each blockstore.ImagePart:
 //	0 rate_min u64  8 length of Frames u32  12 Frames, Data  ────►
 //	                                             ◄──────────────── short or long, whenever its wish changes
@@ -32,8 +33,10 @@ import (
 //	                                             ◄──────────────── installed
 const (
 	partHeader = 12
-	// The responses, of one byte each.
-	accepted, installed, short, long = 1, 2, 3, 4
+	// The first byte of each response. Only a sender that has offered a difference gets have.
+	accepted, installed, short, long, have = 1, 2, 3, 4, 5
+	// responseMax is the maximum length of a response.
+	responseMax = 1 + blockstore.HaveMax
 	// partsAhead is the number of a transfer's buffers: one part is read while the other is sent.
 	partsAhead = 2
 )
@@ -72,7 +75,7 @@ type snapSender struct {
 	n         *Net
 	conn      *stream.Conn
 	parts     outParts
-	responses chan byte
+	responses chan []byte
 	// short is set while the receiver wants short parts.
 	short atomic.Bool
 }
@@ -81,14 +84,14 @@ type snapSender struct {
 func (n *Net) sendSnapshot(ctx context.Context, to layout.ChunkserverID, address string, first *raftv1.ImagePart, im *blockstore.Image, sent *atomic.Int64) error {
 	ctx, done := n.lost.watch(ctx, to)
 	defer done()
-	conn, err := stream.Dial(ctx, n.cfg.Identity, address, stream.Hello{Purpose: stream.RaftSnapshot, Cluster: n.cfg.Cluster, From: n.cfg.Self, To: to}, 1)
+	conn, err := stream.Dial(ctx, n.cfg.Identity, address, stream.Hello{Purpose: stream.RaftSnapshot, Cluster: n.cfg.Cluster, From: n.cfg.Self, To: to}, responseMax)
 	if r := (*stream.RefusedError)(nil); errors.As(err, &r) && r.Code == stream.BadPurpose {
 		return errNoStream
 	}
 	if err != nil {
 		return fmt.Errorf("peernet: %w", err)
 	}
-	s := &snapSender{n: n, conn: conn, responses: make(chan byte, 2)}
+	s := &snapSender{n: n, conn: conn, responses: make(chan []byte, 2)}
 	s.parts.free = make(chan *outPart, partsAhead)
 	s.parts.ready = make(chan *outPart, partsAhead)
 	var buffers [partsAhead]outPart
@@ -117,42 +120,53 @@ func (s *snapSender) response(b []byte) error {
 	switch {
 	case len(b) == 1 && (b[0] == short || b[0] == long):
 		s.short.Store(b[0] == short)
-	case len(b) == 1 && len(s.responses) < cap(s.responses):
-		s.responses <- b[0]
+	case len(b) > 0 && len(s.responses) < cap(s.responses):
+		s.responses <- slices.Clone(b)
 	default:
 		return errors.New("unexpected response to a raft snapshot")
 	}
 	return nil
 }
 
-// await waits for a response.
-func (s *snapSender) await(ctx context.Context, want byte) error {
-	var got byte
+// await waits for a response of one of the given kinds.
+func (s *snapSender) await(ctx context.Context, want ...byte) ([]byte, error) {
+	var got []byte
 	select {
 	case got = <-s.responses:
 	case <-ctx.Done():
 		if len(s.responses) == 0 {
-			return context.Cause(ctx)
+			return nil, context.Cause(ctx)
 		}
 		got = <-s.responses
 	}
-	if got != want {
-		return fmt.Errorf("response %d to a raft snapshot, not %d", got, want)
+	if !slices.Contains(want, got[0]) {
+		return nil, fmt.Errorf("response %d to a raft snapshot, not one of %d", got[0], want)
 	}
-	return nil
+	return got, nil
 }
 
-// send returns once the receiver has installed the raft snapshot. ctx ends with the stream.
-func (s *snapSender) send(ctx context.Context, first *raftv1.ImagePart, im *blockstore.Image, sent *atomic.Int64) (err error) {
+// offer announces the raft snapshot, and omits from it what the receiver has.
+func (s *snapSender) offer(ctx context.Context, first *raftv1.ImagePart, im *blockstore.Image) (err error) {
+	first.Difference = true
 	p := <-s.parts.free
 	if p.frame.Buf, err = (proto.MarshalOptions{}).MarshalAppend(p.frame.Buf, first); err != nil {
 		return err
 	}
 	s.post(p)
-	if err := s.await(ctx, accepted); err != nil {
+	response, err := s.await(ctx, accepted, have)
+	if err != nil || response[0] == accepted { // by a release that takes only whole raft snapshots
+		return err
+	}
+	return im.Omit(response[1:])
+}
+
+// send returns once the receiver has installed the raft snapshot. ctx ends with the stream.
+func (s *snapSender) send(ctx context.Context, first *raftv1.ImagePart, im *blockstore.Image, sent *atomic.Int64) error {
+	if err := s.offer(ctx, first, im); err != nil {
 		return err
 	}
 	for pause, throttled := s.n.begin(), true; ; {
+		var p *outPart
 		select {
 		case p = <-s.parts.free:
 		case <-ctx.Done():
@@ -174,7 +188,8 @@ func (s *snapSender) send(ctx context.Context, first *raftv1.ImagePart, im *bloc
 		f.Except(len(p.Data))
 		s.post(p)
 		if err != nil {
-			return s.await(ctx, installed)
+			_, err := s.await(ctx, installed)
+			return err
 		}
 		sent.Add(int64(size))
 		throttled = pause(ctx, size, took, rateMin)
@@ -219,27 +234,20 @@ func (n *Net) receiveSnapshot(ctx context.Context, conn *stream.Conn) {
 // Next implements stream.Source.
 func (r *snapReceiver) Next() *stream.Frame { return r.response.Swap(nil) }
 
-func (r *snapReceiver) respond(code byte) {
-	f := stream.NewFrame(1)
-	f.Buf = append(f.Buf, code)
+func (r *snapReceiver) respond(response ...byte) {
+	f := stream.NewFrame(len(response))
+	f.Buf = append(f.Buf, response...)
 	r.response.Store(f)
 	r.conn.Flush()
 }
 
 // take handles a batch. While it writes a part, the next ones arrive in the socket.
-func (r *snapReceiver) take(ctx context.Context, b []byte) (err error) {
+func (r *snapReceiver) take(ctx context.Context, b []byte) error {
 	if r.n.lost.has(r.conn.From) {
 		return errLost
 	}
 	if r.in == nil && !r.ended {
-		first := &raftv1.ImagePart{}
-		if err := proto.Unmarshal(b, first); err != nil {
-			return err
-		}
-		if r.in, err = r.n.accept(first); err == nil {
-			r.respond(accepted)
-		}
-		return err
+		return r.begin(b)
 	}
 	if r.ended || len(b) < partHeader || int64(binary.LittleEndian.Uint32(b[8:])) > int64(len(b)-partHeader) {
 		return errors.New("invalid part of a raft snapshot")
@@ -263,6 +271,23 @@ func (r *snapReceiver) take(ctx context.Context, b []byte) (err error) {
 		r.respond(long)
 	}
 	return ctx.Err()
+}
+
+// begin handles the first batch.
+func (r *snapReceiver) begin(b []byte) (err error) {
+	first := &raftv1.ImagePart{}
+	if err := proto.Unmarshal(b, first); err != nil {
+		return err
+	}
+	if r.in, err = r.n.accept(first); err != nil {
+		return err
+	}
+	if first.GetDifference() {
+		r.respond(append([]byte{have}, r.in.Have()...)...)
+	} else {
+		r.respond(accepted)
+	}
+	return nil
 }
 
 func (r *snapReceiver) finish() error {

@@ -118,7 +118,11 @@ func (n *Net) accept(part *raftv1.ImagePart) (*multiraft.Incoming, error) {
 	if m.Raft, err = own.decode(part.GetMessage()); err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, "peernet: %v", err)
 	}
-	in, err := h.ReceiveImage(m)
+	receive := h.ReceiveImage
+	if part.GetDifference() {
+		receive = h.ResumeImage
+	}
+	in, err := receive(m)
 	if err != nil {
 		return nil, status.Errorf(codes.FailedPrecondition, "peernet: %v", err)
 	}

@@ -101,7 +101,7 @@ func (s *Sender) serve(ctx context.Context, successors *sched.Tasks) {
 func (s *Sender) Waiting() int { return len(s.queue) }
 
 func (s *Sender) send(ctx context.Context, o *Outgoing, im *blockstore.Image, m *raftpb.Message, to layout.ChunkserverID, idle func()) error {
-	t := &Transfer{Peer: layout.PeerID(m.GetTo()), Total: o.replica.Size()}
+	t := &Transfer{Peer: layout.PeerID(m.GetTo()), image: im, whole: o.replica.Size()}
 	o.sending.Store(t)
 	err := t.run(ctx, s.clock, func() bool { return o.replica.Leads(m.GetTerm()) }, idle, func(ctx context.Context) error {
 		return o.replica.Send(ctx, to, m, im, &t.Sent)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -30,9 +31,20 @@ var (
 // Transfer is a raft snapshot in transit to a peer.
 type Transfer struct {
 	Peer layout.PeerID
-	// Total is the size of the content when the transfer began, and Sent is the progress, both in bytes.
-	Total int64
-	Sent  atomic.Int64
+	// Sent is the progress, in bytes.
+	Sent atomic.Int64
+
+	image *blockstore.Image
+	// whole is the size of the content when the transfer began.
+	whole int64
+}
+
+// Total returns the bytes to send: at first the whole content, and then what the receiver lacks of it.
+func (t *Transfer) Total() int64 {
+	if bytes, ok := t.image.Remaining(); ok {
+		return bytes
+	}
+	return t.whole
 }
 
 // run calls send, and cancels its context if Sent does not advance for stallMax or wanted returns false, because a

@@ -21,6 +21,7 @@ func (c *Content) Remap(id layout.ChunkID, first, n uint32, ents []extent.Entry,
 		change.Inherited = inherited
 	}
 	c.mu.Lock()
+	change.Index = c.mu.index + 1 // the entry that is being applied
 	for attempt := 0; ; attempt++ {
 		if c.mu.removed {
 			c.mu.Unlock()

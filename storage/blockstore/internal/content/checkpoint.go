@@ -55,14 +55,19 @@ func (f *Frozen) Pending(last uint64) (parts []*Frozen) {
 // Deferred returns the blocks that must be written to the data file before AddTo.
 func (f *Frozen) Deferred() []extent.Run { return f.overlay.Deferred }
 
-// AddTo adds the changes to an index batch, as deltas if that is allowed. The content must not be replaced or removed
+// AddTo adds the changes to an index batch, in the format of h. The content must not be replaced or removed
 // concurrently.
-func (f *Frozen) AddTo(b *pebble.Batch, j *summary.Journal, deltas bool) error {
+func (f *Frozen) AddTo(b *pebble.Batch, j *summary.Journal, h disk.Header) error {
+	if !h.Changes {
+		f.c.mu.Lock()
+		f.c.mu.record.Horizon = f.Index
+		f.c.mu.Unlock()
+	}
 	r, _, _ := f.c.State()
 	r.Index = f.Index
 	r.Term = f.Term
 	r.State = f.State
-	if err := disk.AddOverlay(b, r.Incarnation, &f.overlay, deltas); err != nil {
+	if err := disk.AddOverlay(b, r.Incarnation, &f.overlay, h); err != nil {
 		return err
 	}
 	if err := j.AddOverlay(b, r.Incarnation, &f.overlay); err != nil {
@@ -89,18 +94,30 @@ func (f *Frozen) Done() {
 // Image captures the current content and state for an image.Reader. The hold keeps its blocks until FreeQueue.Release.
 // end is called if the store closes before that. Owner only.
 func (c *Content) Image(state []byte, end func()) (src image.Source, hold *Hold, err error) {
-	src = image.Source{Copyset: c.ID, State: state, File: c.File, Maps: c.Index}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.removed {
 		return src, nil, ErrRemoved
 	}
+	src = c.captureLocked()
+	src.State = state
+	c.mu.imaged = c.mu.Seq
+	return src, c.Freed.hold(c, c.mu.Seq, end), nil
+}
+
+// captureLocked returns the current content, whose leaves become immutable.
+func (c *Content) captureLocked() image.Source {
+	src := image.Source{Copyset: c.ID, File: c.File, Maps: c.Index}
 	changes := c.overlaysLocked().Changes(nil)
 	src.Changed, src.Void = changes.Leaves, changes.Void
 	c.mu.Gen++
-	c.mu.imaged = c.mu.Seq
 	src.Index, src.Term = c.mu.index, c.mu.term
 	src.Versions = maps.Clone(c.mu.Versions)
+	src.Live = maps.Clone(c.mu.Versions)
+	for v := range c.mu.Dropping {
+		src.Live[v] = c.mu.Live(v)
+	}
 	src.Incarnation = c.mu.record.Incarnation
-	return src, c.Freed.hold(c, c.mu.Seq, end), nil
+	src.Horizon = c.mu.record.Horizon
+	return src
 }

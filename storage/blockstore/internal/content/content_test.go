@@ -62,7 +62,7 @@ func settle(t *testing.T, c *Content) {
 	f := c.Freeze(nil)
 	b := c.Index.DB.NewBatch()
 	defer b.Close() //nolint:errcheck // Close cannot fail here
-	if err := errors.Join(f.AddTo(b, new(summary.Journal), true), c.Index.Write(b)); err != nil {
+	if err := errors.Join(f.AddTo(b, new(summary.Journal), disk.Header{Deltas: true}), c.Index.Write(b)); err != nil {
 		t.Fatal(err)
 	}
 	f.Done()
@@ -133,7 +133,7 @@ func TestOldView(t *testing.T) {
 	defer old.Close()
 	outdates("an image", func() error {
 		m := c.Cache.NewMap()
-		c.Replace(extent.Record{Incarnation: 2}, &m, old)
+		c.Replace(extent.Record{Incarnation: 2}, &m, Leftover{All: old})
 		return nil
 	})
 }

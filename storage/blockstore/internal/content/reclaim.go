@@ -16,6 +16,8 @@ type Freed struct {
 	Overwritten, Discarded []extent.Run
 	// Deleted is deleted content whose blocks have yet to be found.
 	Deleted []*Trash
+	// Replaced means that the blocks were freed by replacing or removing the content, and not by a checkpoint.
+	Replaced bool
 }
 
 // Hold prevents the reuse of blocks that a content frees.

@@ -8,8 +8,8 @@ import (
 )
 
 // AddOverlay adds the changes of an incarnation to a batch. The index or the batch must have all earlier overlays. If
-// deltas is set, a leaf with few changes is added as a delta.
-func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay, deltas bool) error {
+// the directory's format h has deltas, a leaf with few changes is added as one.
+func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay, h Header) error {
 	for v := range o.Void { // before any leaves that the volume got after its deletion
 		from, to := extent.VolumeRange(incarnation, v)
 		if err := b.DeleteRange(from, to, nil); err != nil {
@@ -23,11 +23,11 @@ func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay, delta
 		switch {
 		case l.Empty():
 			err = b.Delete(key, nil)
-		case deltas && id.Version == 0 && l.FewChanges():
-			value = l.AppendDelta(value[:0])
+		case h.Deltas && id.Version == 0 && l.FewChanges():
+			value = l.AppendDelta(value[:0], h.Changes)
 			err = b.Merge(key, value, nil)
 		default:
-			value = l.AppendTo(value[:0])
+			value = l.Append(value[:0], h.Changes)
 			err = b.Set(key, value, nil)
 		}
 		if err != nil {

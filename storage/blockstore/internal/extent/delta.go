@@ -6,8 +6,11 @@ import (
 	"slices"
 )
 
-// deltaVersion is the first byte of a delta. No version of a leaf may have this number.
-const deltaVersion = 0x81
+// The first byte of a delta, without and with Leaf.Written. No version of a leaf may have these numbers.
+const (
+	deltaVersion = 0x81
+	deltaWritten = 0x82
+)
 
 // The states of a block in a delta. The bits below them are the block's number.
 const (
@@ -22,9 +25,14 @@ func (l *Leaf) FewChanges() bool {
 	return 2*bits.OnesCount64(^l.Clean) < bits.OnesCount64(l.Allocated)
 }
 
-// AppendDelta appends the encoding of the blocks that are not Clean to b; see the package comment.
-func (l *Leaf) AppendDelta(b []byte) []byte {
-	b = append(b, deltaVersion)
+// AppendDelta appends the encoding of the blocks that are not Clean to b; see the package comment. It omits
+// Written unless tracked is set.
+func (l *Leaf) AppendDelta(b []byte, tracked bool) []byte {
+	written := uint64(0)
+	if tracked {
+		written = l.Written
+	}
+	b = appendDeltaHeader(b, written)
 	for m := ^l.Clean; m != 0; m &= m - 1 {
 		switch i := bits.TrailingZeros64(m); {
 		case l.Addr[i] != 0:
@@ -39,8 +47,17 @@ func (l *Leaf) AppendDelta(b []byte) []byte {
 	return b
 }
 
+func appendDeltaHeader(b []byte, written uint64) []byte {
+	if written == 0 {
+		return append(b, deltaVersion)
+	}
+	return binary.AppendUvarint(append(b, deltaWritten), written)
+}
+
 // isDelta reports whether a value of a leaf's key is a delta.
-func isDelta(value []byte) bool { return len(value) > 0 && value[0] == deltaVersion }
+func isDelta(value []byte) bool {
+	return len(value) > 0 && (value[0] == deltaVersion || value[0] == deltaWritten)
+}
 
 // change is the new state of one block in a delta.
 type change struct {
@@ -76,19 +93,23 @@ type Fold struct {
 	// first.
 	leaf, changes []byte
 	whole         bool
-	out           []byte
+	// written is the highest Leaf.Written of these deltas.
+	written uint64
+	out     []byte
 }
 
 // Reset removes all values and keeps the memory.
 func (f *Fold) Reset() {
 	f.changes = f.changes[:0]
 	f.whole = false
+	f.written = 0
 }
 
 // AddNewer adds a value that is newer than all others. It is copied.
 func (f *Fold) AddNewer(value []byte) {
-	if validDelta(value) {
-		f.changes = append(f.changes, value[1:]...)
+	if written, changes, ok := parseDelta(value); ok {
+		f.changes = append(f.changes, changes...)
+		f.written = max(f.written, written)
 		return
 	}
 	f.Reset()
@@ -97,13 +118,15 @@ func (f *Fold) AddNewer(value []byte) {
 
 // AddOlder adds a value that is older than all others. It is copied.
 func (f *Fold) AddOlder(value []byte) {
-	switch {
-	case f.whole:
-	case validDelta(value):
-		f.changes = slices.Insert(f.changes, 0, value[1:]...)
-	default:
-		f.setLeaf(value)
+	if f.whole {
+		return
 	}
+	if written, changes, ok := parseDelta(value); ok {
+		f.changes = slices.Insert(f.changes, 0, changes...)
+		f.written = max(f.written, written)
+		return
+	}
+	f.setLeaf(value)
 }
 
 func (f *Fold) setLeaf(value []byte) {
@@ -111,18 +134,28 @@ func (f *Fold) setLeaf(value []byte) {
 	f.whole = true
 }
 
-func validDelta(value []byte) bool {
+// parseDelta splits a value into its Leaf.Written and its changes. It returns false unless it is a valid delta.
+func parseDelta(value []byte) (written uint64, changes []byte, ok bool) {
 	if !isDelta(value) {
-		return false
+		return 0, nil, false
 	}
-	for b := value[1:]; len(b) > 0; {
+	changes = value[1:]
+	if value[0] == deltaWritten {
+		var n int
+		written, n = binary.Uvarint(changes)
+		if n <= 0 || written == 0 {
+			return 0, nil, false
+		}
+		changes = changes[n:]
+	}
+	for b := changes; len(b) > 0; {
 		_, n := parseChange(b)
 		if n == 0 {
-			return false
+			return 0, nil, false
 		}
 		b = b[n:]
 	}
-	return true
+	return written, changes, true
 }
 
 // Result returns a leaf if one of the values was a leaf, and otherwise a delta. It is valid until f is used again.
@@ -142,6 +175,7 @@ func (f *Fold) Result() []byte {
 		}
 		b = b[n:]
 	}
+	l.Written = max(l.Written, f.written)
 	f.out = l.AppendTo(f.out[:0])
 	return f.out
 }
@@ -156,7 +190,7 @@ func (f *Fold) delta() []byte {
 		last[c.block].from, last[c.block].to = uint32(at), uint32(at+n)
 		at += n
 	}
-	f.out = append(f.out[:0], deltaVersion)
+	f.out = appendDeltaHeader(f.out[:0], f.written)
 	for ; changed != 0; changed &= changed - 1 {
 		c := last[bits.TrailingZeros64(changed)]
 		f.out = append(f.out, f.changes[c.from:c.to]...)

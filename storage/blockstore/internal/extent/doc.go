@@ -7,6 +7,7 @@
 //	0x02 copyset:8                                            copyset record
 //	0x03 incarnation:8 volume:8 chunk:4 leaf:4 version:8      leaf: the map of 64 blocks (256 KiB) of a chunk
 //	0x04 incarnation:8 volume:8                               versions of a volume that has or had any
+//	0x05, 0x06                                                an image that is being received; see package image
 //
 // An incarnation is one generation of a copyset's content. Installing an image writes the leaves of a new incarnation
 // and then points the copyset record to it. The leaves of the old incarnation are deleted once they have no readers.
@@ -16,21 +17,23 @@
 // a leaf's key is the newest version of the volume that has the leaf, minus one; the head's leaf has 0xffffffffffffffff
 // there. The leaves of one place therefore sort from the oldest to the head's.
 //
-//	copyset record  version:1 (1)  flags:1 (0)  incarnation:8  index:8  term:8  state
+//	copyset record  version:1 (1)  flags:1  incarnation:8  index:8  term:8  [horizon:8, with flag 1; otherwise the index]  state
 //	versions        version:1 (1)  flags:1 (0)  last ever taken:8  number:8 of each existing version, ascending
 //	  or with bases version:1 (2)  flags:1 (0)  last:8  base  { number:8  base  end:1 } of each existing version, ascending
 //	                flags is 1 if a base is lost; the base of a lost version says so, and the version has no leaves
 //	base            volume:8  version:8 (0: none), or a lost base (layout.LostBase)
-//	leaf            version:1 (2)  flags:1  allocated:8 (bit i: block i)  [zeroed:8]  [born:8  shared:8]  runs…  crc:4 × allocated blocks
+//	leaf            version:1 (2)  flags:1  allocated:8 (bit i: block i)  [written uvarint]  [zeroed:8]  [born:8  shared:8]  runs…  crc:4 × allocated blocks
 //	run             flags uvarint (0)  address uvarint  blocks uvarint; the runs cover the allocated blocks in order
 //	delta           version:1 (0x81)  change of each changed block, ascending
+//	  or            version:1 (0x82)  written uvarint  changes
 //	change          state × 64 + block:1  [address uvarint  crc:4]; state 0: unallocated, 1: zeroed, 2: allocated
 //
 // Leaf flag 1 means that born and shared are present; otherwise they are 0. Born is the last version that had been
 // taken when the leaf was created: the versions above it, up to the one in the key, have the leaf. Bit i of shared
 // means that the previous leaf of the same place also has block i, at the same address. The oldest leaf that has a
 // block owns it. Flag 2 means that zeroed is present: the blocks that the leaf does not inherit from its volume's base.
-// A reader rejects a value with an unknown flag.
+// Flag 4 means that written is present (Leaf.Written). That flag, deltas of version 0x82 and horizons need directory
+// format 5. A reader rejects a value with an unknown flag.
 //
 // A delta is a merge operand on the key of a head's leaf. Each change replaces the state of one block and clears its
 // shared bit. The index folds deltas into their leaf (Fold), so readers see only leaves.

@@ -13,6 +13,9 @@ const (
 	KeyCopyset = 0x02
 	KeyLeaf    = 0x03
 	KeyVolume  = 0x04
+	// KeyStagedLeaf and KeyStaging belong to package image.
+	KeyStagedLeaf = 0x05
+	KeyStaging    = 0x06
 )
 
 const (
@@ -22,6 +25,8 @@ const (
 	LeafKeyLen    = 1 + 8 + 8 + 4 + 4 + 8
 	recordVersion = 1
 	recordHeader  = 2 + 8 + 8 + 8
+	// flagHorizon means that a record has a horizon.
+	flagHorizon = 1
 
 	// StoreRecordVersion is the format of the store record, its first byte.
 	StoreRecordVersion = 1
@@ -100,15 +105,24 @@ func ParseLeafKey(k []byte) (incarnation uint64, id LeafID, err error) {
 // Record is the durable state of a copyset.
 type Record struct {
 	Incarnation, Index, Term uint64
-	State                    []byte
+	// Horizon is the last index whose writes may be missing from Leaf.Written. Below directory format 5 it equals Index.
+	Horizon uint64
+	State   []byte
 }
 
 // AppendTo appends the record's encoding to b.
 func (r *Record) AppendTo(b []byte) []byte {
-	b = append(b, recordVersion, 0)
+	flags := byte(0)
+	if r.Horizon != r.Index {
+		flags = flagHorizon
+	}
+	b = append(b, recordVersion, flags)
 	b = binary.LittleEndian.AppendUint64(b, r.Incarnation)
 	b = binary.LittleEndian.AppendUint64(b, r.Index)
 	b = binary.LittleEndian.AppendUint64(b, r.Term)
+	if flags == flagHorizon {
+		b = binary.LittleEndian.AppendUint64(b, r.Horizon)
+	}
 	return append(b, r.State...)
 }
 
@@ -117,7 +131,7 @@ func ParseRecord(b []byte) (Record, error) {
 	if len(b) < recordHeader {
 		return Record{}, &CorruptError{What: "copyset record: the value is too short"}
 	}
-	if b[0] != recordVersion || b[1] != 0 {
+	if b[0] != recordVersion || b[1]&^flagHorizon != 0 {
 		return Record{}, &VersionError{What: "copyset record", Have: uint32(b[0]) | uint32(b[1])<<8, Knows: recordVersion}
 	}
 	r := Record{
@@ -125,8 +139,17 @@ func ParseRecord(b []byte) (Record, error) {
 		Index:       binary.LittleEndian.Uint64(b[10:]),
 		Term:        binary.LittleEndian.Uint64(b[18:]),
 	}
-	if len(b) > recordHeader {
-		r.State = append([]byte(nil), b[recordHeader:]...)
+	r.Horizon = r.Index
+	state := b[recordHeader:]
+	if b[1] == flagHorizon {
+		if len(state) < 8 {
+			return Record{}, &CorruptError{What: "copyset record: the value is too short"}
+		}
+		r.Horizon = binary.LittleEndian.Uint64(state)
+		state = state[8:]
+	}
+	if len(state) > 0 {
+		r.State = append([]byte(nil), state...)
 	}
 	return r, nil
 }

@@ -26,6 +26,8 @@ const (
 	// flagZeroed means that zeroed is present, with a length of leafZeroed bytes.
 	flagZeroed = 2
 	leafZeroed = 8
+	// flagWritten means that written is present.
+	flagWritten = 4
 	// addrMax is the highest valid address.
 	addrMax = 1 << 51
 	// LeafMemory is the approximate memory use of a leaf in bytes, including its entry in the cache or the overlay.
@@ -107,6 +109,9 @@ type Leaf struct {
 	// Born is the last version of the volume that had been taken when the leaf was created. That version and older ones
 	// do not have the leaf.
 	Born uint64
+	// Written is a raft index after which no block of the leaf was written, and no earlier than the creation of the
+	// leaf. A copy keeps it. 0 stands for the Horizon of the copyset's record.
+	Written uint64
 	// Clean marks the blocks that are as the previous checkpoint left them, so that a delta can omit them. It is 0 if
 	// the leaf is new, or was changed other than by Set. It is valid only for a head's leaf in an overlay, and is not
 	// stored.
@@ -187,6 +192,7 @@ func (l *Leaf) Clone(gen, seq uint64) *Leaf {
 	c.Shared = l.Shared
 	c.Zeroed = l.Zeroed
 	c.Born = l.Born
+	c.Written = l.Written
 	return c
 }
 
@@ -199,7 +205,10 @@ func (l *Leaf) AppendRuns(runs []Run, mask uint64) []Run {
 }
 
 // AppendTo appends the leaf's encoding to b; see the package comment.
-func (l *Leaf) AppendTo(b []byte) []byte {
+func (l *Leaf) AppendTo(b []byte) []byte { return l.Append(b, true) }
+
+// Append is like AppendTo, but omits Written unless tracked is set. Only directory format 5 has it.
+func (l *Leaf) Append(b []byte, tracked bool) []byte {
 	flags := byte(0)
 	if l.Born != 0 || l.Shared != 0 {
 		flags = flagHistory
@@ -207,8 +216,14 @@ func (l *Leaf) AppendTo(b []byte) []byte {
 	if l.Zeroed != 0 {
 		flags |= flagZeroed
 	}
+	if tracked && l.Written != 0 {
+		flags |= flagWritten
+	}
 	b = append(b, leafVersion, flags)
 	b = binary.LittleEndian.AppendUint64(b, l.Allocated)
+	if flags&flagWritten != 0 {
+		b = binary.AppendUvarint(b, l.Written)
+	}
 	if flags&flagZeroed != 0 {
 		b = binary.LittleEndian.AppendUint64(b, l.Zeroed)
 	}
@@ -264,18 +279,27 @@ func (l *Leaf) parseHeader(b []byte) ([]byte, error) {
 	l.Shared = 0
 	l.Zeroed = 0
 	l.Born = 0
+	l.Written = 0
 	if isDelta(b) {
 		return nil, &CorruptError{What: "leaf: a delta is damaged, or its leaf is missing"}
 	}
 	if len(b) < leafHeader {
 		return nil, &CorruptError{What: "leaf: the value is too short"}
 	}
-	if b[0] != leafVersion || b[1]&^(flagHistory|flagZeroed) != 0 {
+	if b[0] != leafVersion || b[1]&^(flagHistory|flagZeroed|flagWritten) != 0 {
 		return nil, &VersionError{What: "leaf", Have: uint32(b[0]) | uint32(b[1])<<8, Knows: leafVersion}
 	}
 	flags := b[1]
 	l.Allocated = binary.LittleEndian.Uint64(b[2:])
 	b = b[leafHeader:]
+	if flags&flagWritten != 0 {
+		written, n := binary.Uvarint(b)
+		if n <= 0 || written == 0 {
+			return nil, &CorruptError{What: "leaf: the index of the last write is damaged"}
+		}
+		l.Written = written
+		b = b[n:]
+	}
 	if flags&flagZeroed != 0 {
 		if len(b) < leafZeroed {
 			return nil, &CorruptError{What: "leaf: the value is too short"}

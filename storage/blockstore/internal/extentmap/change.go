@@ -45,6 +45,7 @@ func (m *Map) Prepare(c *Change) (missing uint32, ok bool) {
 			m.Active.Summary.Present[id] = nil
 			l = extent.NewLeaf(m.Gen, m.Seq)
 			l.Born = versions.Last
+			l.Written = c.Index
 			m.setDirty(ch, i, l)
 		case l.Born < newest:
 			// The versions since Born share the leaf. Set it aside for them; the head continues with a copy.
@@ -102,6 +103,8 @@ func allNowhere(ents []extent.Entry) bool {
 type Change struct {
 	Chunk    layout.ChunkID
 	First, N uint32
+	// Index is the raft index of the entry that makes the change, or a later one.
+	Index uint64
 	// Entries are the new locations of the blocks. nil deallocates them.
 	Entries []extent.Entry
 	// Inherited has the allocated blocks of the volume's base, one mask per leaf, starting with the leaf of First. It
@@ -140,6 +143,7 @@ func (m *Map) Switch(c *Change) (freed uint64) {
 			old, shared := l.Set(b, e)
 			if e.Addr != 0 {
 				grown++
+				l.Written = max(l.Written, c.Index)
 				o.Added = extent.AppendRun(o.Added, e.Addr, 1)
 				if c.Deferred {
 					o.Deferred = extent.AppendRun(o.Deferred, e.Addr, 1)
@@ -205,6 +209,7 @@ func (m *Map) DropVolume(v layout.VolumeID) {
 	m.counters.Overlay.Add(-leaves)
 	m.counters.Resident.Add(-old)
 	o.Void[v] = struct{}{}
+	m.Edits++
 	if m.Versions[v].Last != 0 {
 		m.forgetBases(func(k baseChunk) bool { return k.base.Volume == v })
 		delete(m.Versions, v)

@@ -28,6 +28,9 @@ type Map struct {
 	// of versions.
 	Dropping map[layout.VolumeID]*Dropping
 	Reshaped uint64
+	// Edits grows when a leaf enters the overlay or a volume is deleted. After an increment of Gen, no address changes
+	// without that.
+	Edits uint64
 	// Gen is incremented to make all existing leaves immutable. Seq counts the checkpoints: checkpoint Seq will make
 	// Active durable.
 	Gen, Seq uint64
@@ -102,6 +105,7 @@ func (m *Map) Replace(n *Map) {
 	_ = m.Freeze()
 	clear(m.Dropping)
 	m.Reshaped++
+	m.Edits++
 	m.Chunks = nil
 	m.Usage = nil
 	m.Kept = nil
@@ -187,6 +191,7 @@ func (m *Map) setDirty(ch *Chunk, i uint32, l *extent.Leaf) {
 
 // addDirty puts a leaf into the overlay.
 func (m *Map) addDirty(id extent.LeafID, l *extent.Leaf) {
+	m.Edits++
 	n := len(m.Active.Leaves)
 	m.Active.Leaves[id] = l
 	more := int64(len(m.Active.Leaves) - n)

@@ -15,7 +15,7 @@ const placeholderMagic = "ashlar: damaged block\n"
 // rereadsMax is how often a block is read again from the disk before it counts as damaged. The read may have been at fault.
 const rereadsMax = 2
 
-// damagedMax limits Receiver.Damaged.
+// damagedMax limits Staging.Damaged.
 const damagedMax = 1000
 
 // Rescue finds a good copy of a block that a stream cannot read. crc is the block's checksum in the image. If it returns
@@ -79,8 +79,8 @@ func (in *Receiver) verify(r Run) error {
 		if !bytes.Equal(data, placeholder(crc)) {
 			return &Error{What: fmt.Sprintf("chunk %v block %d does not match its checksum", r.Chunk, block)}
 		}
-		if len(in.Damaged) < damagedMax {
-			in.Damaged = append(in.Damaged, &extent.ChecksumError{Copyset: in.copyset, Chunk: r.Chunk, Block: block})
+		if st := in.staging; len(st.Damaged) < damagedMax {
+			st.Damaged = append(st.Damaged, &extent.ChecksumError{Copyset: st.Copyset, Chunk: r.Chunk, Block: block})
 		}
 	}
 	return nil

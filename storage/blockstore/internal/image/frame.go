@@ -51,13 +51,18 @@ const (
 	KindVersions = 5
 	// KindLeaf is the kind of a frame that begins a leaf.
 	KindLeaf = 6
+	// KindLeaves is the kind of a frame that begins several leaves of a difference, one after the other.
+	KindLeaves = 7
 
-	imageMagic    = "ashlarim"
-	imageVersion  = 2
-	plainVersion  = 1 // for an image without versions, which earlier releases also accept
-	imageHeader   = 48
-	blocksPayload = 24 // before the checksums
-	leafPayload   = 40
+	imageMagic   = "ashlarim"
+	imageVersion = 2
+	plainVersion = 1 // for an image without versions, which earlier releases also accept
+	imageHeader  = 48
+	// The stream of a difference has a longer header.
+	differenceVersion = 3
+	differenceHeader  = imageHeader + 8
+	blocksPayload     = 24 // before the checksums
+	leafPayload       = 40
 
 	// endPayload is the length of the payload of the last frame, in bytes.
 	endPayload = 8
@@ -94,6 +99,16 @@ func AppendHeader(b []byte, id layout.CopysetID, index, term uint64, state int, 
 	if plain {
 		version = plainVersion
 	}
+	return EndFrame(beginHeader(b, version, id, index, term, state), 0)
+}
+
+// appendDifferenceHeader is like AppendHeader, for a difference with the given number of blocks.
+func appendDifferenceHeader(b []byte, src *Source, blocks uint64) []byte {
+	b = beginHeader(b, differenceVersion, src.Copyset, src.Index, src.Term, len(src.State))
+	return EndFrame(binary.LittleEndian.AppendUint64(b, blocks), 0)
+}
+
+func beginHeader(b []byte, version uint16, id layout.CopysetID, index, term uint64, state int) []byte {
 	b = BeginFrame(b, KindHeader)
 	b = append(b, imageMagic...)
 	b = binary.LittleEndian.AppendUint16(b, version)
@@ -101,8 +116,7 @@ func AppendHeader(b []byte, id layout.CopysetID, index, term uint64, state int, 
 	b = binary.LittleEndian.AppendUint64(b, uint64(id))
 	b = binary.LittleEndian.AppendUint64(b, index)
 	b = binary.LittleEndian.AppendUint64(b, term)
-	b = binary.LittleEndian.AppendUint64(b, uint64(state))
-	return EndFrame(b, 0)
+	return binary.LittleEndian.AppendUint64(b, uint64(state))
 }
 
 // AppendBlocks appends a frame with a run of blocks to b, which must be empty. If the run has no Data, the frame is
@@ -165,23 +179,32 @@ func parseLeaf(p []byte, before extent.LeafID, older *extent.Leaf) (id extent.Le
 	id.Index, id.Version = binary.LittleEndian.Uint32(p[12:]), binary.LittleEndian.Uint64(p[16:])
 	l = extent.NewLeaf(0, 0)
 	l.Born = binary.LittleEndian.Uint64(p[24:])
-	shared := binary.LittleEndian.Uint64(p[32:])
-	canShare := older != nil && before.Head() == id.Head() && shared&^older.Allocated == 0
-	if id.Index >= chunkBlocksMax/extent.LeafBlocks || (shared != 0 && !canShare) {
-		return id, nil, &Error{What: fmt.Sprintf("chunk %v leaf %d shares blocks that the previous leaf does not have", id.Chunk, id.Index)}
-	}
-	for m := shared; m != 0; m &= m - 1 {
-		i := uint32(bits.TrailingZeros64(m))
-		l.Set(i, extent.Entry{Addr: older.Addr[i], CRC: older.CRC[i]})
-	}
-	l.Shared = shared
+	l.Shared = binary.LittleEndian.Uint64(p[32:])
 	if len(p) > leafPayload {
 		l.Zeroed = binary.LittleEndian.Uint64(p[leafPayload:])
 	}
-	if l.Zeroed&shared != 0 {
-		return id, nil, &Error{What: fmt.Sprintf("chunk %v leaf %d shares blocks that are zeroed", id.Chunk, id.Index)}
+	if err := takeShared(id, l, before, older); err != nil {
+		return id, nil, err
 	}
 	return id, l, nil
+}
+
+// takeShared gives a new leaf the blocks in its mask Shared. older is the previous leaf, whose ID is before.
+func takeShared(id extent.LeafID, l *extent.Leaf, before extent.LeafID, older *extent.Leaf) error {
+	shared := l.Shared
+	canShare := older != nil && before.Head() == id.Head() && shared&^older.Allocated == 0
+	if id.Index >= chunkBlocksMax/extent.LeafBlocks || (shared != 0 && !canShare) {
+		return &Error{What: fmt.Sprintf("chunk %v leaf %d shares blocks that the previous leaf does not have", id.Chunk, id.Index)}
+	}
+	if l.Zeroed&shared != 0 {
+		return &Error{What: fmt.Sprintf("chunk %v leaf %d shares blocks that are zeroed", id.Chunk, id.Index)}
+	}
+	for m := shared; m != 0; m &= m - 1 {
+		i := uint32(bits.TrailingZeros64(m))
+		l.Set(i, older.Entry(i))
+	}
+	l.Shared = shared
+	return nil
 }
 
 // frameLen returns the length of the frame at the start of b, which must have at least frameHeader bytes.
@@ -228,10 +251,15 @@ func parseHeader(p []byte) (id layout.CopysetID, r extent.Record, state uint64, 
 	if len(p) < 10 || string(p[:8]) != imageMagic {
 		return 0, extent.Record{}, 0, &Error{What: "the stream is not an image"}
 	}
-	if v := binary.LittleEndian.Uint16(p[8:]); v != imageVersion && v != plainVersion {
-		return 0, extent.Record{}, 0, &extent.VersionError{What: "image", Have: uint32(v), Knows: imageVersion}
+	length := imageHeader
+	switch v := binary.LittleEndian.Uint16(p[8:]); v {
+	case plainVersion, imageVersion:
+	case differenceVersion:
+		length = differenceHeader
+	default:
+		return 0, extent.Record{}, 0, &extent.VersionError{What: "image", Have: uint32(v), Knows: differenceVersion}
 	}
-	if len(p) != imageHeader {
+	if len(p) != length {
 		return 0, extent.Record{}, 0, &Error{What: "the header of the image has the wrong length"}
 	}
 	id = layout.CopysetID(binary.LittleEndian.Uint64(p[16:]))

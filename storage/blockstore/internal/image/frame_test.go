@@ -122,7 +122,7 @@ func TestHeaderFrame(t *testing.T) {
 		if id, r, state, err := parseHeader(p); err != nil || id != 1 || r.Index != 2 || r.Term != 3 || state != 4 {
 			t.Errorf("plain %v: %d %+v %d, %v", plain, id, r, state, err)
 		}
-		p[8] = 3
+		p[8] = differenceVersion + 1
 		var newer *extent.VersionError
 		if _, _, _, err := parseHeader(p); !errors.As(err, &newer) {
 			t.Error(err)

@@ -12,7 +12,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -135,36 +134,53 @@ type space struct{ *disk.File }
 
 func (space) Ready() error                                             { return nil }
 func (s space) Take(n uint32, runs []extent.Run) ([]extent.Run, error) { return s.Allocate(n, runs) }
+func (space) Tracked() bool                                            { return true }
+func (s space) Reserve(r extent.Run) bool                              { return s.ReserveRun(r) }
+func (s space) Free(runs []extent.Run)                                 { s.Unallocate(runs) }
 
 func FuzzReceive(f *testing.F) {
 	src := newSource(f)
 	src.Changed[place(0, 0)] = leaf(f, src, 1, 'a')
 	src.Changed[place(3, 1)] = leaf(f, src, 3, 'c')
-	r, err := New(src)
-	if err != nil {
-		f.Fatal(err)
+	src.Changed[place(0, 0)].Written = 1
+	src.Horizon = src.Index
+	encode := func(have Have) []byte {
+		r, err := New(src)
+		if err != nil {
+			f.Fatal(err)
+		}
+		defer r.Close()
+		if have != nil {
+			_, err = r.Omit(have.AppendTo(nil))
+		}
+		var stream bytes.Buffer
+		if _, failed := r.WriteTo(&stream); err != nil || failed != nil {
+			f.Fatal(err, failed)
+		}
+		return stream.Bytes()
 	}
-	defer r.Close()
-	var stream bytes.Buffer
-	if _, err := r.WriteTo(&stream); err != nil {
-		f.Fatal(err)
-	}
-	f.Add(stream.Bytes())
-	f.Add(stream.Bytes()[:100])
+	whole := encode(nil)
+	f.Add(whole)
+	f.Add(whole[:100])
+	f.Add(encode(Have{}))
+	f.Add(encode(Have{}.With(1, 1)))
+	target := &Target{File: src.File, Maps: src.Maps, Space: space{src.File}}
+	used := src.File.Counts().Used
 	incarnation := src.Incarnation
 	f.Fuzz(func(t *testing.T, b []byte) {
 		incarnation++
-		in := Receive(src.Copyset, incarnation, src.File, src.Maps, space{src.File}, extentmap.New(&extentmap.Counters{}))
+		staging := target.NewStaging(src.Copyset, incarnation, 0)
+		in := staging.Receive()
 		_, err := in.Write(b)
 		if err == nil && len(b) > FrameMax && !in.begun {
 			t.Fatal("more than a frame was kept")
 		}
-		if bytes.Equal(b, stream.Bytes()) && (err != nil || in.Complete() != nil || in.blocks != 2 || in.Record.Index != src.Index) {
+		if bytes.Equal(b, whole) && (err != nil || in.Complete() != nil || in.blocks != 2 || in.record.Index != src.Index) {
 			t.Fatalf("a good stream: %v, %v, %d blocks", err, in.Complete(), in.blocks)
 		}
-		src.File.Unallocate(in.Taken)
-		if err := in.Close(); err != nil {
-			t.Fatal(err)
+		in.Close()
+		if err := staging.Discard(); err != nil || src.File.Counts().Used != used {
+			t.Fatalf("%d blocks are in use instead of %d: %v", src.File.Counts().Used, used, err)
 		}
 	})
 }

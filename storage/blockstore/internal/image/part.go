@@ -62,6 +62,9 @@ func (r *Reader) NextPart(p *Part, short bool) error {
 		}
 		r.frame = f
 		p.Frames = append(p.Frames, f...)
+		if f[4] == KindHeader && r.have != nil {
+			break // the receiver reserves space before it gets any data
+		}
 	}
 	data, err := r.readLocked(*p.buf)
 	if err != nil {

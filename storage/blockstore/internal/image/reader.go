@@ -2,7 +2,6 @@ package image
 
 import (
 	"errors"
-	"io"
 	"math/bits"
 	"slices"
 	"sync"
@@ -26,21 +25,25 @@ type Source struct {
 	State       []byte
 	// Versions has the versions of each volume that has or had any. The map is immutable.
 	Versions map[layout.VolumeID]extent.Versions
+	// Live is Versions without those that are dropped. A stream has only these.
+	Live map[layout.VolumeID]extent.Versions
 	// Changed holds the leaves that are newer than the index. Empty ones are deleted.
 	Changed map[extent.LeafID]*extent.Leaf
 	// Void holds the deleted volumes, whose leaves in the index are obsolete.
 	Void map[layout.VolumeID]struct{}
 	// Incarnation is the incarnation of the leaves in the index.
 	Incarnation uint64
-	File        *disk.File
-	Maps        *disk.Index
+	// Horizon is that of the copyset's record.
+	Horizon uint64
+	File    *disk.File
+	Maps    *disk.Index
 }
 
 // Reader reads an image. It is not safe for concurrent use, except that any goroutine may call Close.
 type Reader struct {
 	src Source
-	// all has the changed leaves of src in order, and changed those that have yet to be read.
-	all, changed []changedLeaf
+	// changed has the changed leaves of src in order.
+	changed []extent.Link
 	// rescue is nil if a damaged block ends the stream.
 	rescue Rescue
 
@@ -48,13 +51,12 @@ type Reader struct {
 	mu     sync.Mutex
 	closed bool
 	snap   *pebble.Snapshot
-	it     *pebble.Iterator
-	// cur is the current leaf, and todo its unread blocks. fromIndex is the buffer for a leaf from the index.
-	cur       *extent.Leaf
-	curID     extent.LeafID
-	todo      uint64
-	fromIndex extent.Leaf
-	crcs      [extent.LeafBlocks]uint32
+	leaves leafCursor
+	// cur is the current leaf, and todo its unread blocks.
+	cur   *extent.Leaf
+	curID extent.LeafID
+	todo  uint64
+	crcs  [extent.LeafBlocks]uint32
 	// unread lists the blocks of the runs taken since the last read, and names has their places in the image. data and
 	// frame are buffers.
 	unread      []extent.Entry
@@ -66,6 +68,14 @@ type Reader struct {
 	stage     stage
 	stateSent int
 	blocks    uint64
+	// chains reads the places for the stream, and queue has the leaves of the current one that have yet to be sent.
+	chains chainCursor
+	queue  []outLeaf
+	// have is what the receiver has, or nil if it takes only whole images. planned is the number of blocks that the
+	// stream then has. minTerm is the argument of RequireTerm.
+	have    Have
+	planned uint64
+	minTerm uint64
 }
 
 // blockName identifies a block of the image.
@@ -73,11 +83,6 @@ type blockName struct {
 	chunk   layout.ChunkID
 	block   uint32
 	version uint64
-}
-
-type changedLeaf struct {
-	id extent.LeafID
-	l  *extent.Leaf
 }
 
 // New returns a reader for src, and takes a snapshot of the index. A checkpoint since src.Changed was collected can
@@ -95,15 +100,32 @@ func New(src Source) (*Reader, error) {
 		_ = snap.Close() // only read
 		return nil, disk.WrapIndex(err)
 	}
-	it.First()
-	r := &Reader{src: src, snap: snap, it: it, changed: make([]changedLeaf, 0, len(src.Changed))}
+	r := &Reader{src: src, snap: snap, changed: make([]extent.Link, 0, len(src.Changed))}
 	for id, l := range src.Changed {
-		r.changed = append(r.changed, changedLeaf{id, l})
+		r.changed = append(r.changed, extent.Link{ID: id, Leaf: l})
 	}
 	r.src.Changed = nil
-	slices.SortFunc(r.changed, func(a, b changedLeaf) int { return a.id.Compare(b.id) })
-	r.all = r.changed
+	slices.SortFunc(r.changed, func(a, b extent.Link) int { return a.ID.Compare(b.ID) })
+	r.leaves = leafCursor{src: &r.src, it: it}
+	r.rewindLocked()
 	return r, nil
+}
+
+// rewindLocked returns to the first leaf. It does no I/O.
+func (r *Reader) rewindLocked() {
+	r.leaves.changed = r.changed
+	r.leaves.begun = false
+	r.chains = chainCursor{source: r.leaves.nextLink}
+}
+
+// nextChain returns the leaves of the next place, or nil after the last.
+func (r *Reader) nextChain() (extent.Chain, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed {
+		return nil, ErrClosed
+	}
+	return r.chains.next()
 }
 
 // Copyset returns the image's copyset.
@@ -123,7 +145,7 @@ func (r *Reader) Close() {
 		return
 	}
 	r.closed = true
-	_ = r.it.Close() // only read
+	_ = r.leaves.it.Close() // only read
 	_ = r.snap.Close()
 }
 
@@ -177,7 +199,8 @@ func (r *Reader) nextOfHeadLocked() error {
 		return ErrClosed
 	}
 	for r.todo == 0 {
-		if err := r.nextLeafLocked(); err != nil {
+		var err error
+		if r.curID, r.cur, err = r.leaves.next(); err != nil {
 			return err
 		}
 		if r.link().ID.Version == 0 {
@@ -220,50 +243,4 @@ func (r *Reader) leafBuffer() []byte {
 		r.data = vfs.Aligned(extent.LeafBlocks * layout.BlockSize)
 	}
 	return r.data
-}
-
-// nextLeafLocked advances to the next non-empty leaf.
-func (r *Reader) nextLeafLocked() error {
-	for {
-		var id extent.LeafID
-		inIndex := r.it.Valid()
-		if inIndex {
-			var err error
-			if _, id, err = extent.ParseLeafKey(r.it.Key()); err != nil {
-				return err
-			}
-			if _, void := r.src.Void[id.Chunk.Volume]; void {
-				_, end := extent.VolumeRange(r.src.Incarnation, id.Chunk.Volume)
-				r.it.SeekGE(end)
-				continue
-			}
-		} else if err := r.it.Error(); err != nil {
-			return disk.WrapIndex(err)
-		}
-		order := 1 // which comes first: -1 the index, 0 both, 1 the changed leaves
-		switch {
-		case !inIndex && len(r.changed) == 0:
-			return io.EOF
-		case inIndex && len(r.changed) == 0:
-			order = -1
-		case inIndex:
-			order = id.Compare(r.changed[0].id)
-		}
-		if order < 0 {
-			if err := r.fromIndex.Parse(r.it.Value()); err != nil {
-				return err
-			}
-			r.cur = &r.fromIndex
-			r.curID = id
-		} else {
-			r.cur, r.curID = r.changed[0].l, r.changed[0].id
-			r.changed = r.changed[1:]
-		}
-		if order <= 0 {
-			r.it.Next()
-		}
-		if !r.cur.Empty() {
-			return nil
-		}
-	}
 }

@@ -3,64 +3,47 @@ package image
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 
-	"github.com/cockroachdb/pebble/v2"
-
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// batchSize is the size at which a receiver commits a batch of leaves to the index, in bytes.
-const batchSize = 1 << 20
-
-// Space allocates the blocks for a received image.
-type Space interface {
-	// Ready returns an error if the store cannot be modified.
-	Ready() error
-	// Take allocates n blocks and appends them to runs.
-	Take(n uint32, runs []extent.Run) ([]extent.Run, error)
-}
-
-// Receiver consumes the stream of an image. It writes the leaves to the index under a new incarnation, which no copyset
-// refers to yet. It is not safe for concurrent use.
+// Receiver consumes the stream of an image, and adds it to a staging. It is not safe for concurrent use.
 type Receiver struct {
-	copyset layout.CopysetID
-	file    *disk.File
-	maps    *disk.Index
-	space   Space
-	// Record and Map are the content, once Complete returns nil.
-	Record extent.Record
-	Map    extentmap.Map
-	// Taken lists the blocks allocated for the image.
-	Taken []extent.Run
-	// Damaged lists the first damagedMax blocks that were sent as damaged, without their versions.
-	Damaged []*extent.ChecksumError
+	staging *Staging
+	stager  *stager
+	// record and versions are those of the image.
+	record   extent.Record
+	versions map[layout.VolumeID]extent.Versions
 
 	// err is the error that ended the stream.
 	err          error
 	splitter     frameSplitter
 	begun, ended bool
-	stateLen     uint64
-	blocks       uint64
-	// leaf is the leaf that is being filled, older the one before it; nil before the first.
-	leaf, older     *extent.Leaf
-	leafID, olderID extent.LeafID
-	batch           *pebble.Batch
-	key             []byte
-	value           []byte
-	crcs            [extent.LeafBlocks]uint32
-	// stored lists the written blocks that are in no leaf yet, in stream order.
-	stored []extent.Run
+	// difference means that the stream is one, and announced is then its number of blocks.
+	difference bool
+	announced  uint64
+	stateLen   uint64
+	blocks     uint64
+	// place has the leaves of the current place. The last one is being filled. It is nil before the first.
+	place []outLeaf
+	crcs  [extent.LeafBlocks]uint32
+	// stored lists the written blocks that are in no leaf yet, in stream order, and received those in place.
+	stored, received []extent.Run
 }
 
-// Receive returns a receiver for the image of a copyset. It writes the blocks to file, at addresses from space, and the
-// leaves to maps under a new incarnation. It records the leaves in m, which must be empty.
-func Receive(copyset layout.CopysetID, incarnation uint64, file *disk.File, maps *disk.Index, space Space, m extentmap.Map) *Receiver {
-	return &Receiver{
-		copyset: copyset, file: file, maps: maps, space: space, Record: extent.Record{Incarnation: incarnation}, Map: m, batch: maps.DB.NewBatch(),
-	}
+// Receive returns a receiver for the next stream. It must be closed before the staging is used in any other way.
+func (s *Staging) Receive() *Receiver {
+	return &Receiver{staging: s, stager: newStager(s), versions: map[layout.VolumeID]extent.Versions{}}
+}
+
+// Applied returns the raft index and term of the image, once its header has arrived.
+func (in *Receiver) Applied() (index, term uint64) { return in.record.Index, in.record.Term }
+
+// Announced returns the bytes of the blocks in a difference. It returns false for other streams, and before the header.
+func (in *Receiver) Announced() (bytes int64, ok bool) {
+	return int64(in.announced) * layout.BlockSize, in.difference
 }
 
 // Write consumes the next bytes of the stream, which may be split anywhere. It verifies every frame and block, and
@@ -87,8 +70,15 @@ func (in *Receiver) Complete() error {
 	return nil
 }
 
-// Close releases the receiver's memory.
-func (in *Receiver) Close() error { return in.batch.Close() }
+// Save adds the complete places of an interrupted stream to the staging.
+func (in *Receiver) Save() error { return in.stager.save(true) }
+
+// Close frees the blocks that are not in the staging.
+func (in *Receiver) Close() {
+	in.staging.target.Space.Free(append(in.stored, in.received...))
+	in.stored, in.received = nil, nil
+	in.stager.close()
+}
 
 // whole processes a frame that includes its block data.
 func (in *Receiver) whole(b []byte) error {
@@ -111,18 +101,20 @@ func (in *Receiver) handle(b, data []byte) error {
 	case !in.begun:
 		return in.header(kind, p)
 	case kind == KindState:
-		r := &in.Record
+		r := &in.record
 		if uint64(len(r.State)+len(p)) > in.stateLen {
 			return &Error{What: "the state is longer than announced"}
 		}
 		r.State = append(r.State, p...)
 		return nil
-	case uint64(len(in.Record.State)) != in.stateLen:
+	case uint64(len(in.record.State)) != in.stateLen:
 		return &Error{What: "the state is shorter than announced"}
 	case kind == KindVersions:
-		return in.versions(p)
-	case kind == KindLeaf:
-		return in.begin(p)
+		return in.addVersions(p)
+	case kind == KindLeaf && !in.difference:
+		return in.leaf(p)
+	case kind == KindLeaves && in.difference:
+		return in.leaves(p)
 	case kind == KindBlocks:
 		r, err := parseBlocks(p, data, in.crcs[:])
 		if err != nil {
@@ -137,7 +129,10 @@ func (in *Receiver) handle(b, data []byte) error {
 			return &Error{What: fmt.Sprintf("received %d blocks, which does not match the sender's count", in.blocks)}
 		}
 		in.ended = true
-		return in.endLeaf(true)
+		if err := in.endPlace(); err != nil {
+			return err
+		}
+		return in.stager.finish()
 	}
 	return &Error{What: fmt.Sprintf("unknown frame kind %d", kind)}
 }
@@ -150,83 +145,115 @@ func (in *Receiver) header(kind byte, p []byte) error {
 	if err != nil {
 		return err
 	}
-	if id != in.copyset {
-		return &Error{What: fmt.Sprintf("the image is for copyset %d, not %d", id, in.copyset)}
+	if id != in.staging.Copyset {
+		return &Error{What: fmt.Sprintf("the image is for copyset %d, not %d", id, in.staging.Copyset)}
 	}
 	in.begun = true
 	in.stateLen = state
-	in.Record.Index, in.Record.Term = r.Index, r.Term
+	in.record.Index, in.record.Term = r.Index, r.Term
+	in.stager.done = Range{Index: r.Index, Term: r.Term}
+	if len(p) == differenceHeader {
+		in.difference = true
+		in.announced = min(binary.LittleEndian.Uint64(p[imageHeader:]), math.MaxInt64/layout.BlockSize)
+	}
 	return nil
 }
 
-// versions processes the versions of a volume.
-func (in *Receiver) versions(p []byte) error {
+// addVersions processes the versions of a volume.
+func (in *Receiver) addVersions(p []byte) error {
 	v, n, err := parseVersions(p)
 	if err != nil {
 		return err
 	}
-	if in.leaf != nil || in.older != nil || in.Map.Versions[v].Last != 0 || n.Last == 0 {
+	if in.place != nil || in.versions[v].Last != 0 || n.Last == 0 {
 		return &Error{What: fmt.Sprintf("unexpected versions frame for volume %d", v)}
 	}
-	in.Map.Versions[v] = n
-	in.key = extent.AppendVersionsKey(in.key[:0], in.Record.Incarnation, v)
-	if err := in.batch.Set(in.key, n.AppendTo(in.value[:0]), nil); err != nil {
-		return &disk.IOError{Op: "index", Err: err}
+	in.versions[v] = n
+	return nil
+}
+
+// current returns the leaf that is being filled. Its Leaf is nil before the first.
+func (in *Receiver) current() outLeaf {
+	if len(in.place) == 0 {
+		return outLeaf{}
+	}
+	return in.place[len(in.place)-1]
+}
+
+// leaf processes a frame of the kind KindLeaf.
+func (in *Receiver) leaf(p []byte) error {
+	older := in.current()
+	id, l, err := parseLeaf(p, older.ID, older.Leaf)
+	if err != nil {
+		return err
+	}
+	return in.begin(outLeaf{Link: extent.Link{ID: id, Leaf: l}})
+}
+
+// leaves processes a frame of the kind KindLeaves.
+func (in *Receiver) leaves(p []byte) error {
+	for parser := (leavesParser{rest: p}); len(parser.rest) > 0; {
+		l, err := parser.next()
+		if err != nil {
+			return err
+		}
+		older := in.current()
+		if err := takeShared(l.ID, l.Leaf, older.ID, older.Leaf); err != nil {
+			return err
+		}
+		if err := in.begin(l); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
 // begin starts a leaf.
-func (in *Receiver) begin(p []byte) error {
-	if err := in.endLeaf(false); err != nil {
-		return err
+func (in *Receiver) begin(l outLeaf) error {
+	id, born := l.ID, l.Leaf.Born
+	older := in.current()
+	n := in.versions[id.Chunk.Volume]
+	outOfOrder := older.Leaf != nil && older.ID.Compare(id) >= 0
+	badVersion := id.Version != 0 && (born >= id.Version || !n.Has(id.Version))
+	if outOfOrder || badVersion || born > n.Last || l.kept&(l.Leaf.Shared|l.Leaf.Zeroed) != 0 {
+		return &Error{What: fmt.Sprintf("unexpected chunk %v leaf %d of version %d, created after version %d", id.Chunk, id.Index, id.Version, born)}
 	}
-	id, l, err := parseLeaf(p, in.olderID, in.older)
-	if err != nil {
-		return err
+	if older.ID.Head() != id.Head() {
+		if err := in.endPlace(); err != nil {
+			return err
+		}
 	}
-	n := in.Map.Versions[id.Chunk.Volume]
-	outOfOrder := in.older != nil && in.olderID.Compare(id) >= 0
-	badVersion := id.Version != 0 && (l.Born >= id.Version || !n.Has(id.Version))
-	if outOfOrder || badVersion || l.Born > n.Last {
-		return &Error{What: fmt.Sprintf("unexpected leaf frame: chunk %v leaf %d of version %d, created after version %d", id.Chunk, id.Index, id.Version, l.Born)}
-	}
-	in.leaf, in.leafID = l, id
+	in.place = append(in.place, l)
 	return nil
 }
 
 // store writes whole blocks to free space.
 func (in *Receiver) store(data []byte) error {
-	if err := in.space.Ready(); err != nil {
+	t := in.staging.target
+	if err := t.Space.Ready(); err != nil {
 		return err
 	}
-	runs, err := in.space.Take(uint32(len(data)/layout.BlockSize), nil)
+	runs, err := t.Space.Take(uint32(len(data)/layout.BlockSize), nil)
 	if err != nil {
 		return err
 	}
-	for _, t := range runs {
-		in.Taken = extent.AppendRun(in.Taken, t.Start, t.N)
-	}
 	in.stored = runs
-	return in.file.WriteRuns(runs, data)
+	return t.File.WriteRuns(runs, data)
 }
 
 // put adds a run of blocks, which must be within one leaf and after all earlier blocks. It stores them, unless they
 // were stored with their part.
 func (in *Receiver) put(r Run) error {
 	id := extent.LeafID{Chunk: r.Chunk, Index: r.First / extent.LeafBlocks}
-	if in.leaf == nil || in.leafID.Head() != id {
-		if err := in.endLeaf(false); err != nil {
+	if l := in.current(); l.Leaf == nil || l.ID.Head() != id {
+		if err := in.begin(outLeaf{Link: extent.Link{ID: id, Leaf: extent.NewLeaf(0, 0)}}); err != nil {
 			return err
 		}
-		if in.older != nil && in.olderID.Compare(id) >= 0 {
-			return &Error{What: fmt.Sprintf("chunk %v block %d is out of order", r.Chunk, r.First)}
-		}
-		in.leaf = extent.NewLeaf(0, 0)
-		in.leafID = id
 	}
+	l := in.current()
 	at := r.First % extent.LeafBlocks
-	if in.leaf.Own()>>at != 0 || (in.leaf.Shared|in.leaf.Zeroed)>>at&(^uint64(0)>>(extent.LeafBlocks-len(r.CRCs))) != 0 {
+	run := ^uint64(0) >> (extent.LeafBlocks - len(r.CRCs)) << at
+	if l.Leaf.Own()>>at != 0 || (l.Leaf.Shared|l.Leaf.Zeroed|l.kept)&run != 0 {
 		return &Error{What: fmt.Sprintf("chunk %v block %d is out of order", r.Chunk, r.First)}
 	}
 	if len(in.stored) == 0 {
@@ -236,7 +263,8 @@ func (in *Receiver) put(r Run) error {
 	}
 	for k, crc := range r.CRCs {
 		t := &in.stored[0]
-		in.leaf.Set(at+uint32(k), extent.Entry{Addr: t.Start, CRC: crc})
+		l.Leaf.Set(at+uint32(k), extent.Entry{Addr: t.Start, CRC: crc})
+		in.received = extent.AppendRun(in.received, t.Start, 1)
 		t.Start++
 		t.N--
 		if t.N == 0 {
@@ -247,34 +275,20 @@ func (in *Receiver) put(r Run) error {
 	return nil
 }
 
-// endLeaf adds the current leaf to the batch. It commits the batch if that is full or flush is set.
-func (in *Receiver) endLeaf(flush bool) error {
-	if in.leaf != nil {
-		in.key = extent.AppendLeafKey(in.key[:0], in.Record.Incarnation, in.leafID)
-		in.value = in.leaf.AppendTo(in.value[:0])
-		if err := in.batch.Set(in.key, in.value, nil); err != nil {
-			return &disk.IOError{Op: "index", Err: err}
-		}
-		if in.leaf.Empty() {
-			return &Error{What: fmt.Sprintf("chunk %v leaf %d has no blocks", in.leafID.Chunk, in.leafID.Index)}
-		}
-		in.Map.Note(in.leafID, in.leaf)
-		in.older = in.leaf
-		in.olderID = in.leafID
-		in.leaf = nil
-	}
-	if in.batch.Len() < batchSize && !flush || in.batch.Empty() {
+// endPlace stages the current place.
+func (in *Receiver) endPlace() error {
+	if len(in.place) == 0 {
 		return nil
 	}
-	if err := in.space.Ready(); err != nil {
+	for _, l := range in.place {
+		if l.Leaf.Empty() && l.kept == 0 {
+			return &Error{What: fmt.Sprintf("chunk %v leaf %d has no blocks", l.ID.Chunk, l.ID.Index)}
+		}
+	}
+	if err := in.stager.put(in.place, in.received); err != nil {
 		return err
 	}
-	if err := in.maps.CheckSpace(); err != nil {
-		return err
-	}
-	if err := in.maps.Commit(in.batch); err != nil {
-		return err
-	}
-	in.batch.Reset()
-	return nil
+	in.place = in.place[:0]
+	in.received = in.received[:0]
+	return in.stager.saveIfFull()
 }

@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -43,8 +44,11 @@ func (r *Reader) nextFrameLocked(buf []byte) ([]byte, error) {
 	switch r.stage {
 	case stageHeader:
 		r.stage = stageState
-		r.unsent = slices.Sorted(maps.Keys(r.src.Versions))
-		return AppendHeader(buf, r.src.Copyset, r.src.Index, r.src.Term, len(r.src.State), len(r.src.Versions) == 0), nil
+		r.unsent = slices.Sorted(maps.Keys(r.src.Live))
+		if r.have != nil {
+			return appendDifferenceHeader(buf, &r.src, r.planned), nil
+		}
+		return AppendHeader(buf, r.src.Copyset, r.src.Index, r.src.Term, len(r.src.State), len(r.src.Live) == 0), nil
 	case stageState:
 		if rest := r.src.State[r.stateSent:]; len(rest) > 0 {
 			n := min(len(rest), payloadMax)
@@ -57,7 +61,7 @@ func (r *Reader) nextFrameLocked(buf []byte) ([]byte, error) {
 		if len(r.unsent) > 0 {
 			v := r.unsent[0]
 			r.unsent = r.unsent[1:]
-			return appendVersions(buf, v, r.src.Versions[v]), nil
+			return appendVersions(buf, v, r.src.Live[v]), nil
 		}
 		r.stage = stageBlocks
 		fallthrough
@@ -81,11 +85,13 @@ func (r *Reader) nextBlocksLocked(buf []byte) ([]byte, error) {
 	if r.closed {
 		return nil, ErrClosed
 	}
+	if r.todo == 0 && r.have != nil {
+		return r.nextLeavesLocked(buf)
+	}
 	for r.todo == 0 {
-		if err := r.nextLeafLocked(); err != nil {
+		if _, err := r.nextOutLocked(); err != nil {
 			return nil, err
 		}
-		r.todo = r.cur.Own()
 		if r.curID.Version != 0 || r.cur.Born != 0 || r.cur.Shared|r.cur.Zeroed != 0 {
 			return appendLeaf(buf, r.curID, r.cur), nil
 		}
@@ -94,6 +100,40 @@ func (r *Reader) nextBlocksLocked(buf []byte) ([]byte, error) {
 	r.queueLocked(run)
 	r.blocks += uint64(len(run.CRCs))
 	return AppendBlocks(buf, run), nil
+}
+
+// nextLeavesLocked returns a frame with the next leaves, up to one that has blocks to send.
+func (r *Reader) nextLeavesLocked(buf []byte) ([]byte, error) {
+	buf = BeginFrame(buf, KindLeaves)
+	var before *outLeaf
+	for r.todo == 0 && len(buf) < leavesFull {
+		l, err := r.nextOutLocked()
+		if errors.Is(err, io.EOF) && before != nil {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		buf = appendOutLeaf(buf, l, before)
+		before = l
+	}
+	return EndFrame(buf, 0), nil
+}
+
+// nextOutLocked makes the next leaf of the stream the current one, or returns io.EOF.
+func (r *Reader) nextOutLocked() (*outLeaf, error) {
+	for len(r.queue) == 0 {
+		c, err := r.chains.next()
+		if c == nil {
+			return nil, cmp.Or(err, io.EOF)
+		}
+		r.queue = r.plan(c)
+	}
+	l := &r.queue[0]
+	r.queue = r.queue[1:]
+	r.curID, r.cur = l.ID, l.Leaf
+	r.todo = l.toSend()
+	return l, nil
 }
 
 // WriteTo writes the stream, frame by frame.

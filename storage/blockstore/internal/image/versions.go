@@ -1,8 +1,6 @@
 package image
 
 import (
-	"errors"
-	"io"
 	"math/bits"
 	"slices"
 
@@ -29,39 +27,14 @@ type Difference struct {
 // swept. The Reader cannot be used afterwards.
 func (r *Reader) Differences(versions map[layout.VolumeID][]uint64, fn func(Difference) bool) error {
 	r.mu.Lock()
-	if !r.closed {
-		r.it.First()
-		r.changed = r.all
-	}
+	r.rewindLocked()
 	r.mu.Unlock()
-	chains := extent.Chains{Take: func(c extent.Chain) bool { return differences(c, versions[c.Place().Chunk.Volume], fn) }}
-	for !chains.Stopped() {
-		k, err := r.nextLink()
-		if errors.Is(err, io.EOF) {
-			chains.End()
-			break
-		}
-		if err != nil {
+	for {
+		c, err := r.nextChain()
+		if c == nil || !differences(c, versions[c.Place().Chunk.Volume], fn) {
 			return err
 		}
-		chains.Add(k)
 	}
-	return nil
-}
-
-// nextLink returns a copy of the next leaf.
-func (r *Reader) nextLink() (extent.Link, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.closed {
-		return extent.Link{}, ErrClosed
-	}
-	if err := r.nextLeafLocked(); err != nil {
-		return extent.Link{}, err
-	}
-	k := r.link()
-	k.Leaf = k.Leaf.Clone(0, 0)
-	return k, nil
 }
 
 // differences passes the differences at one place to fn.
