@@ -60,7 +60,7 @@ func TestSealLasts(t *testing.T) {
 		b.awaitCheckpoint(leader, index)
 		b.start(absent)
 		b.awaitCheckpoint(absent, index)
-		if _, known := b.nodes[absent].s.mu.host.Group(1).Changed(volume, 1, 2); known {
+		if b.nodes[absent].s.mu.host.Group(1).LogBytesAfter(0) > int64(len(raises)) {
 			t.Fatal("the replica has applied the log instead of a raft snapshot")
 		}
 

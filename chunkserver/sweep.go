@@ -18,8 +18,8 @@ const (
 	sweepPauseFactor = 9
 )
 
-// sweep frees the blocks of dropped versions until ctx is done. Each step runs on the copyset's applier, between two
-// entries.
+// sweep frees the blocks of dropped versions, and completes the change lists of versions that an earlier release has
+// taken, until ctx is done.
 func (s *Server) sweep(ctx context.Context, p *parts) {
 	yield := throttle.New(sweepPauseFactor)
 	for rest := sweepEvery; wait.Sleep(ctx, rest) == nil; {
@@ -29,14 +29,14 @@ func (s *Server) sweep(ctx context.Context, p *parts) {
 			if err != nil {
 				continue // it was removed
 			}
-			for _, v := range c.History().Unswept() {
+			for _, step := range sweepSteps(c.History(), p.host.Full()) {
 				took := make(chan time.Duration, 1)
 				err := g.Own(ctx, func(c *blockstore.Copyset) error {
 					defer func(began time.Time) { took <- time.Since(began) }(time.Now())
-					return c.History().Sweep(v, blockstore.SweepLeaves)
+					return step(c.History())
 				})
 				if err != nil { // the copyset reports its own failure
-					s.log.Debug("cannot sweep a dropped version", zap.Uint64("copyset", uint64(id)), zap.Error(err))
+					s.log.Debug("cannot sweep the versions of a copyset", zap.Uint64("copyset", uint64(id)), zap.Error(err))
 					break
 				}
 				rest = 0
@@ -46,4 +46,19 @@ func (s *Server) sweep(ctx context.Context, p *parts) {
 			}
 		}
 	}
+}
+
+// sweepSteps returns the next step for each volume of a copyset that has work. Each runs on the copyset's applier,
+// between two entries. Change lists take space, so they wait while the disk is full.
+func sweepSteps(h blockstore.History, full bool) (steps []func(blockstore.History) error) {
+	for _, v := range h.Unswept() {
+		steps = append(steps, func(h blockstore.History) error { return h.Sweep(v, blockstore.SweepLeaves) })
+	}
+	if full {
+		return steps
+	}
+	for _, v := range h.Unlisted() {
+		steps = append(steps, func(h blockstore.History) error { return h.ListChanges(v, blockstore.SweepLeaves) })
+	}
+	return steps
 }

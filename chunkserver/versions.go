@@ -1,14 +1,17 @@
 package chunkserver
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/throttle"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -66,17 +69,11 @@ func (v *versionService) Pace(context.Context, *chunkv1.PaceRequest) (*chunkv1.P
 // DiffVersions implements chunkv1.VersionsServer.
 func (v *versionService) DiffVersions(ctx context.Context, q *chunkv1.DiffVersionsRequest) (*chunkv1.DiffVersionsReply, error) {
 	out := &chunkv1.DiffVersionsReply{}
-	first := layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetFirst()}
-	diff := func(h blockstore.History) ([]blockstore.Change, uint32, error) {
-		return h.Diff(q.GetFrom(), q.GetTo(), first, q.GetLeast())
+	step := blockstore.Comparison{
+		From: q.GetFrom(), To: q.GetTo(), First: layout.ChunkID{Volume: layout.VolumeID(q.GetVolume()), Index: q.GetFirst()},
+		Least: q.GetLeast(), End: cmp.Or(q.GetEnd(), blockstore.NoChunk), Intact: v.movesSalvaged(ctx, q),
 	}
-	if g := v.p.host.Group(layout.CopysetID(q.GetCopyset())); g != nil {
-		if chunks, known := g.Changed(first.Volume, q.GetFrom(), q.GetTo()); known {
-			diff = func(h blockstore.History) ([]blockstore.Change, uint32, error) {
-				return h.DiffChunks(q.GetFrom(), q.GetTo(), first, q.GetLeast(), chunks)
-			}
-		}
-	}
+	diff := func(h blockstore.History) ([]blockstore.Change, uint32, error) { return h.Compare(step) }
 	if v.inherits(ctx, q) {
 		diff = func(h blockstore.History) ([]blockstore.Change, uint32, error) {
 			return h.Inherited(layout.ChunkID{Volume: layout.VolumeID(q.GetInheritor()), Index: q.GetFirst()}, q.GetLeast())
@@ -100,6 +97,22 @@ func changedBlocks(changes []blockstore.Change) (out []*chunkv1.ChangedBlocks) {
 		out = append(out, &chunkv1.ChangedBlocks{Chunk: c.Chunk, Offset: c.Offset, Length: c.Length, Allocated: c.Allocated, Lost: c.Lost})
 	}
 	return out
+}
+
+// movesSalvaged reports whether the request is that of a move, for a volume with a lost base. The move has copied the
+// version "from", which it could not have done with a lost block.
+func (v *versionService) movesSalvaged(ctx context.Context, q *chunkv1.DiffVersionsRequest) bool {
+	id := layout.VolumeID(q.GetVolume())
+	g := v.p.host.Group(layout.CopysetID(q.GetCopyset()))
+	c, err := v.p.store.Copyset(layout.CopysetID(q.GetCopyset()))
+	if g == nil || err != nil || !slices.ContainsFunc(c.History().Bases(id, q.GetTo()), layout.Base.Lost) {
+		return false
+	}
+	found, _, err := g.Inspect(ctx, id, 1)
+	if err != nil || len(found) == 0 || found[0].ID != id {
+		return false
+	}
+	return slices.ContainsFunc(found[0].Versions, func(x copyset.VersionInfo) bool { return x.Number == q.GetTo() && x.Temporary })
 }
 
 // inherits reports whether the request names an inheritor whose OP_REBASE is the last one that this replica has applied.

@@ -140,12 +140,16 @@ func TestBasesInSteps(t *testing.T) {
 			must(m.act(c, ch, roll), twin.act(quick, ch, roll), sweepAll(quick, ch.Volume))
 			switch k := rng.IntN(20); {
 			case k < 4:
-				must(c.History().Sweep(ch.Volume, 1+rng.IntN(8)))
+				must(c.History().Sweep(ch.Volume, 1+rng.IntN(8)), listSome(c, rng))
 			case k < 5:
 				mustCommit(t, s, c.Freeze(nil))
+				must(checkLists(c))
 				gatherAll(t, c, ch)
 			case k < 6:
 				mustCommit(t, s, c.Freeze(nil))
+				if rng.IntN(3) == 0 {
+					useWithEarlierRelease(t, s)
+				}
 				must(s.Close())
 				s = d.open(t)
 				var err error

@@ -10,7 +10,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Versions are compared by their extent maps, in steps of whole chunks. No block is read.
+// Versions are compared by their extent maps, in steps of whole chunks. No block is read. The change lists of the
+// versions say which places to visit (see internal/extent).
 
 // Limits of a step. A step ends after the chunk in which it reaches one of them.
 const (
@@ -19,7 +20,7 @@ const (
 )
 
 // NoChunk is returned as the next chunk when a volume has no more chunks.
-const NoChunk = ^uint32(0)
+const NoChunk = content.NoChunk
 
 // Change is a run of blocks that differ between two versions. Run.Allocated reports whether the second version has
 // them.
@@ -37,66 +38,113 @@ type Change struct {
 // A block that is lost in either version always differs, because nobody knows what it held. Compared with version 0, so
 // do the blocks that were lost and then discarded, which a Fill has to visit.
 func (h History) Diff(from, to uint64, first layout.ChunkID, least uint32) (changes []Change, next uint32, err error) {
-	return h.diff(from, to, first, stepEnd{least, stepLeaves})
+	return h.Compare(Comparison{From: from, To: to, First: first, Least: least, End: NoChunk})
 }
 
-// DiffChunks is Diff for versions that differ only in the given chunks, which are in ascending order. Its time does not
-// depend on the other chunks.
-func (h History) DiffChunks(from, to uint64, first layout.ChunkID, least uint32, chunks []uint32) (changes []Change, next uint32, err error) {
-	at, _ := slices.BinarySearch(chunks, first.Index)
-	for _, chunk := range chunks[at:] {
-		if chunk >= least && len(changes) >= stepRuns {
-			return changes, chunk, nil
-		}
-		found, _, err := h.diff(from, to, layout.ChunkID{Volume: first.Volume, Index: chunk}, stepEnd{least: chunk + 1})
-		if err != nil {
-			return nil, 0, err
-		}
-		changes = append(changes, slices.DeleteFunc(found, func(c Change) bool { return c.Chunk != chunk })...)
-	}
-	return changes, NoChunk, nil
+// Comparison has the arguments of Diff, and two that save work.
+type Comparison struct {
+	From, To uint64
+	First    layout.ChunkID
+	// End is the chunk at which the step ends at the latest.
+	Least, End uint32
+	// Intact means that the caller has read all of From, so none of its blocks that matter is lost. Blocks that are lost
+	// in both versions may then be omitted.
+	Intact bool
 }
 
-// stepEnd says where a step ends: after the chunk in which it reaches a number of leaves, and not before chunk least.
-type stepEnd struct {
-	least  uint32
-	leaves int
-}
-
-func (h History) diff(from, to uint64, first layout.ChunkID, end stepEnd) (changes []Change, next uint32, err error) {
+// Compare is Diff with more arguments.
+func (h History) Compare(q Comparison) (changes []Change, next uint32, err error) {
 	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
-		a, errFrom := m.Bases(layout.Base{Volume: first.Volume, Version: from})
-		b, errTo := m.Bases(layout.Base{Volume: first.Volume, Version: to})
-		if err := cmp.Or(errFrom, errTo); err != nil {
+		d, err := newDiffStep(m, q)
+		if err != nil {
 			return func() error { return err }
 		}
-		if len(a) > 1 || len(b) > 1 || content.LossOf(a).Is() || content.LossOf(b).Is() {
-			stacks := [2]stack{stackOf(m, a, first.Index), stackOf(m, b, first.Index)}
-			return func() (err error) {
-				changes = nil
-				next, err = eachPlace(stacks, first.Index, end, func(at extent.LeafID, older, l *extent.Leaf) {
-					changed := extent.Moved(older, l) | older.Lost() | l.Lost()
-					if from == 0 {
-						changed |= l.Loss
-					}
-					changes = appendChanges(changes, at, changed, l)
-				})
-				return err
-			}
-		}
-		w := m.Walk(first)
 		return func() (err error) {
-			changes = nil
-			next, err = step(w, end, func(c extent.Chain) bool {
-				l := c.At(to)
-				changes = appendChanges(changes, c.Place(), extent.Moved(c.At(from), l), l)
-				return len(changes) < stepRuns
-			})
+			changes, next, err = d.run()
 			return err
 		}
 	})
 	return changes, next, err
 }
+
+// diffStep is one step of Diff.
+type diffStep struct {
+	Comparison
+	// plain is the walk of versions without bases. If it is nil, stacks has the walks.
+	plain  *content.Walk
+	stacks *stacks
+	// listed has the only places at which the versions can differ, or is nil.
+	listed *content.Places
+}
+
+func newDiffStep(m content.Moment, q Comparison) (*diffStep, error) {
+	a, errFrom := m.Bases(layout.Base{Volume: q.First.Volume, Version: q.From})
+	b, errTo := m.Bases(layout.Base{Volume: q.First.Volume, Version: q.To})
+	if err := cmp.Or(errFrom, errTo); err != nil {
+		return nil, err
+	}
+	d := &diffStep{Comparison: q}
+	lossy := content.LossOf(a).Is() || content.LossOf(b).Is()
+	if q.From != 0 && q.To != 0 && (q.Intact || !lossy) {
+		d.listed = m.Between(q.First.Volume, q.From, q.To)
+	}
+	if len(a) > 1 || len(b) > 1 || lossy {
+		d.stacks = stacksOf(m, a, b, q.First.Index)
+	} else {
+		d.plain = m.Walk(q.First)
+	}
+	return d, nil
+}
+
+// run returns the changes of the step, and the chunk at which it ends.
+func (d *diffStep) run() (changes []Change, next uint32, err error) {
+	end := d.End
+	if d.listed != nil {
+		var places []extent.Place
+		first := extent.PlaceOf(extent.LeafID{Chunk: d.First})
+		places, end, err = d.listed.Read(content.Step{First: first, End: d.End, Places: stepLeaves, Least: d.Least})
+		if err != nil {
+			return nil, 0, err
+		}
+		d.restrict(places)
+	}
+	limit := stepEnd{least: d.Least, most: end, leaves: stepLeaves}
+	if d.plain != nil {
+		next, err = step(d.plain, limit, func(c extent.Chain) bool {
+			l := c.At(d.To)
+			changes = appendChanges(changes, c.Place(), extent.Moved(c.At(d.From), l), l)
+			return len(changes) < stepRuns
+		})
+		return changes, next, err
+	}
+	next, err = eachPlace(d.stacks, d.First.Index, limit, func(at extent.LeafID, older, l *extent.Leaf) {
+		changed := extent.Moved(older, l) | older.Lost() | l.Lost()
+		if d.From == 0 {
+			changed |= l.Loss
+		}
+		changes = appendChanges(changes, at, changed, l)
+	})
+	return changes, next, err
+}
+
+// restrict limits all walks to the given places.
+func (d *diffStep) restrict(places []extent.Place) {
+	if d.plain != nil {
+		d.plain.Restrict(places)
+		return
+	}
+	d.stacks.restrict(places)
+}
+
+// stepEnd says where a step ends: after the chunk in which it reaches a number of leaves, not before chunk least, and at
+// chunk most at the latest.
+type stepEnd struct {
+	least, most uint32
+	leaves      int
+}
+
+// anyChunk is the end of a step whose caller sets no bounds.
+var anyChunk = stepEnd{most: NoChunk, leaves: stepLeaves}
 
 // Inherited is like a Diff of a volume's base with version 0, but omits the blocks that the current content no longer
 // inherits. It omits none if there is a lost base, because a Fill then has to visit unallocated blocks too.
@@ -109,10 +157,10 @@ func (h History) Inherited(first layout.ChunkID, least uint32) (changes []Change
 		if bases, err = m.Bases(layout.Base{Volume: first.Volume, Version: extent.Now}); err != nil || content.LossOf(bases).Is() {
 			return func() error { return err }
 		}
-		stacks := [2]stack{stackOf(m, bases[:1], first.Index), stackOf(m, bases, first.Index)}
+		s := stacksOf(m, bases[:1], bases, first.Index)
 		return func() (err error) {
 			changes = nil
-			next, err = eachPlace(stacks, first.Index, stepEnd{least, stepLeaves}, func(at extent.LeafID, own, l *extent.Leaf) {
+			next, err = eachPlace(s, first.Index, stepEnd{least, NoChunk, stepLeaves}, func(at extent.LeafID, own, l *extent.Leaf) {
 				changes = appendChanges(changes, at, l.Allocated&^own.Allocated, l)
 			})
 			return err
@@ -124,60 +172,88 @@ func (h History) Inherited(first layout.ChunkID, least uint32) (changes []Change
 	return changes, next, err
 }
 
-// layer is a version, or one of its bases.
-type layer struct {
-	walk    *content.Walk
-	version uint64
+// stacks are two versions that are compared, each with its bases.
+type stacks struct {
+	// layers has each version and its bases, nearest first. loss has the lost base below them, if there is one.
+	layers [2][]layout.Base
+	loss   [2]layout.Base
+	// walks has one walk for each volume among the layers.
+	walks map[layout.VolumeID]*content.Walk
+	// restricted means that only the places at which the walks find a leaf matter, even with a lost base.
+	restricted bool
 }
 
-// stack is one of two versions that are compared: its layers, nearest first, and its lost base if it has one.
-type stack struct {
-	layers []layer
-	loss   layout.Base
-}
-
-// stackOf returns the stack for a version and its bases, starting at chunk first.
-func stackOf(m content.Moment, bases []layout.Base, first uint32) stack {
-	s := stack{loss: content.LossOf(bases)}
-	for _, b := range bases {
-		if !b.Lost() {
-			s.layers = append(s.layers, layer{m.Walk(layout.ChunkID{Volume: b.Volume, Index: first}), b.Version})
+// stacksOf returns the stacks for two versions and their bases, starting at chunk first.
+func stacksOf(m content.Moment, from, to []layout.Base, first uint32) *stacks {
+	s := &stacks{walks: map[layout.VolumeID]*content.Walk{}}
+	for k, bases := range [][]layout.Base{from, to} {
+		s.loss[k] = content.LossOf(bases)
+		for _, b := range bases {
+			if b.Lost() {
+				continue
+			}
+			s.layers[k] = append(s.layers[k], b)
+			if s.walks[b.Volume] == nil {
+				s.walks[b.Volume] = m.Walk(layout.ChunkID{Volume: b.Volume, Index: first})
+			}
 		}
 	}
 	return s
 }
 
+// restrict limits the walks to the given places.
+func (s *stacks) restrict(places []extent.Place) {
+	s.restricted = true
+	for _, w := range s.walks {
+		w.Restrict(places)
+	}
+}
+
+// read returns the chains of one step by volume, and the earliest chunk at which the step of any volume ends.
+func (s *stacks) read(limit stepEnd) (chains map[layout.VolumeID][]extent.Chain, next uint32, err error) {
+	chains = map[layout.VolumeID][]extent.Chain{}
+	for _, v := range slices.Sorted(maps.Keys(s.walks)) {
+		limit.most, err = step(s.walks[v], limit, func(c extent.Chain) bool {
+			chains[v] = append(chains[v], c)
+			return true
+		})
+		if err != nil {
+			return nil, 0, err
+		}
+	}
+	return chains, limit.most, nil
+}
+
 // placeFunc receives the leaves that two versions have at a place, including what they inherit.
 type placeFunc func(at extent.LeafID, from, to *extent.Leaf)
 
-// eachPlace passes the places of one step to fn, in order. The step starts at chunk first, and ends at the earliest
-// chunk at which any layer's step ends.
-func eachPlace(stacks [2]stack, first uint32, limit stepEnd, fn placeFunc) (next uint32, err error) {
-	next = NoChunk
+// eachPlace passes the places of one step to fn, in order. The step starts at chunk first.
+func eachPlace(s *stacks, first uint32, limit stepEnd, fn placeFunc) (next uint32, err error) {
+	chains, next, err := s.read(limit)
+	if err != nil {
+		return 0, err
+	}
 	places := map[extent.LeafID]*[2]extent.Leaf{}
-	for k, s := range stacks {
-		for _, y := range s.layers {
-			end, err := step(y.walk, limit, func(c extent.Chain) bool {
+	for k, layers := range s.layers {
+		for _, b := range layers {
+			for _, c := range chains[b.Volume] {
 				at := c.Place()
 				at.Chunk.Volume = 0
 				if places[at] == nil {
 					places[at] = new([2]extent.Leaf)
 				}
-				places[at][k].Inherit(c.At(y.version))
-				return at.Chunk.Index < next
-			})
-			next = min(next, end)
-			if err != nil {
-				return 0, err
+				places[at][k].Inherit(c.At(b.Version))
 			}
 		}
 	}
-	if stacks[0].loss.Is() || stacks[1].loss.Is() {
-		next = eachLosablePlace(stacks, places, first, limit.least, next, fn)
+	if !s.restricted && (s.loss[0].Is() || s.loss[1].Is()) {
+		next = eachLosablePlace(s, places, first, limit.least, next, fn)
 	}
 	for _, at := range slices.SortedFunc(maps.Keys(places), extent.LeafID.Compare) {
 		l := places[at]
 		if at.Chunk.Index < next {
+			l[0].SetLoss(s.loss[0], at.Chunk.Index, at.Index)
+			l[1].SetLoss(s.loss[1], at.Chunk.Index, at.Index)
 			fn(at, &l[0], &l[1])
 		}
 	}
@@ -211,55 +287,16 @@ func appendChanges(to []Change, place extent.LeafID, changed uint64, l *extent.L
 	return to
 }
 
-// Count holds the block counts of a version.
-type Count = extent.Count
-
-// Count counts the blocks of each version of a volume, excluding inherited ones, for one step that starts at chunk
-// first. next is the chunk at which to continue.
-func (h History) Count(first layout.ChunkID) (counts []Count, next uint32, err error) {
-	counts, _, next, err = h.CountLifetimes(first)
-	return counts, next, err
-}
-
-// Lifetime is the range of versions that have a block. Last is the highest uint64 if the current content has it too.
-type Lifetime = extent.Lifetime
-
-// CountLifetimes is Count, and also returns the number of blocks with each lifetime.
-func (h History) CountLifetimes(first layout.ChunkID) (counts []Count, lifetimes map[Lifetime]int64, next uint32, err error) {
-	err = h.c.content.ReadMaps(func(m content.Moment) func() error {
-		live := m.Live(first.Volume)
-		w := m.Walk(first)
-		return func() (err error) {
-			counts = make([]Count, len(live.Numbers))
-			lifetimes = map[Lifetime]int64{}
-			for i, n := range live.Numbers {
-				counts[i].Version = n
-			}
-			next, err = step(w, stepEnd{leaves: stepLeaves}, func(c extent.Chain) bool {
-				c.Count(counts)
-				c.Lifetimes(live.Numbers, lifetimes)
-				return true
-			})
-			for _, n := range live.LostNumbers() {
-				at, _ := slices.BinarySearchFunc(counts, n, func(c Count, n uint64) int { return cmp.Compare(c.Version, n) })
-				counts = slices.Insert(counts, at, Count{Version: n})
-			}
-			return err
-		}
-	})
-	return counts, lifetimes, next, err
-}
-
 // step passes the places of one step to fn, which reports whether it can take another chunk.
 func step(w *content.Walk, end stepEnd, fn func(extent.Chain) bool) (next uint32, err error) {
-	next = NoChunk
+	next = end.most
 	chunk := NoChunk
 	leaves := 0
 	room := true
 	err = w.Each(func(c extent.Chain) bool {
 		at := c.Place().Chunk.Index
-		if at != chunk && at >= end.least && (!room || leaves >= end.leaves) {
-			next = at
+		if at >= end.most || at != chunk && at >= end.least && (!room || leaves >= end.leaves) {
+			next = min(at, end.most)
 			return false
 		}
 		chunk, leaves, room = at, leaves+len(c), fn(c)

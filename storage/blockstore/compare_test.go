@@ -219,12 +219,16 @@ func TestSweepInSteps(t *testing.T) {
 				delete(m.versions, modelVersion{1, v})
 				must(c.History().Drop(1, v), deleteVersion(quick, 1, v))
 			case k < 18:
-				must(c.History().Sweep(1, 1+rng.IntN(8)))
+				must(c.History().Sweep(1, 1+rng.IntN(8)), listSome(c, rng))
 			case k < 19:
 				mustCommit(t, s, c.Freeze(nil))
+				must(checkLists(c))
 				gatherAll(t, c, ch)
 			default:
 				mustCommit(t, s, c.Freeze(nil))
+				if rng.IntN(3) == 0 {
+					useWithEarlierRelease(t, s)
+				}
 				must(s.Close())
 				s = d.open(t)
 				var err error

@@ -59,3 +59,22 @@ func (c *Copyset) DeleteVersion(v layout.VolumeID, n uint64) error {
 	}
 	return nil
 }
+
+// DiffChunks is Diff for versions that differ only in the given chunks, which are in ascending order.
+//
+// Deprecated: Use [History.Diff], which visits only what has changed.
+func (h History) DiffChunks(from, to uint64, first layout.ChunkID, least uint32, chunks []uint32) (changes []Change, next uint32, err error) {
+	at, _ := slices.BinarySearch(chunks, first.Index)
+	for _, chunk := range chunks[at:] {
+		if chunk >= least && len(changes) >= stepRuns {
+			return changes, chunk, nil
+		}
+		first.Index = chunk
+		found, _, err := h.Compare(Comparison{From: from, To: to, First: first, Least: chunk + 1, End: chunk + 1})
+		if err != nil {
+			return nil, 0, err
+		}
+		changes = append(changes, found...)
+	}
+	return changes, NoChunk, nil
+}

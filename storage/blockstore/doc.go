@@ -91,7 +91,11 @@
 // the extent map that a version shares sets the leaf aside for the version, and the current content continues with a
 // copy. Comparing a leaf with the next older and newer leaves for the same blocks shows which blocks belong to one
 // version alone, so there are no reference counts that a crash could corrupt (see internal/extentmap). A dropped
-// version is swept in short steps. Versions are compared and measured by their maps (compare.go).
+// version is swept in short steps. Versions are compared and measured by their maps (compare.go, count.go).
+//
+// Each version lists the places at which a leaf ends with it or begins after it, so sweeps and comparisons visit only
+// what has changed (internal/extent/lists.go has the keys and the invariants). For versions that an earlier release has
+// taken, History.ListChanges builds the lists in short steps.
 //
 // # Bases
 //

@@ -105,7 +105,7 @@ func TestReadBesideTheSwitch(t *testing.T) {
 // expectNoLeaves checks that the index has nothing of the incarnations up to last.
 func expectNoLeaves(t *testing.T, s *Store, last uint64) {
 	t.Helper()
-	for _, kind := range []byte{extent.KeyLeaf, extent.KeyVolume, summary.KeyMap} {
+	for _, kind := range []byte{extent.KeyLeaf, extent.KeyVolume, extent.KeyList, extent.KeyListed, summary.KeyMap} {
 		if err := s.index.EachIncarnation(kind, func(incarnation uint64) error {
 			if incarnation <= last && incarnation != summary.MarkerIncarnation {
 				t.Errorf("the index has keys of kind %d of incarnation %d", kind, incarnation)

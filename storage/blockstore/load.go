@@ -47,7 +47,7 @@ type loader struct {
 // load finds the copysets, which of their leaves exist, and which blocks are in use.
 func (l *loader) load() error {
 	l.size = extent.Addr(l.s.file.Counts().File)
-	for _, read := range []func() error{l.records, l.dropOrphans, l.versions} {
+	for _, read := range []func() error{l.records, l.dropOrphans, l.versions, l.lists} {
 		if err := read(); err != nil {
 			return err
 		}
@@ -84,23 +84,28 @@ func (l *loader) records() error {
 // versions reads the versions of all volumes.
 func (l *loader) versions() error {
 	return l.s.index.EachVersions(func(inc uint64, v layout.VolumeID, n extent.Versions) error {
-		if inc != summary.MarkerIncarnation {
+		if !isMarker(inc) {
 			l.live[inc].leaves.Versions[v] = n
 		}
 		return nil
 	})
 }
 
+// isMarker reports whether an incarnation is that of a marker, and not of a copyset.
+func isMarker(incarnation uint64) bool {
+	return incarnation == summary.MarkerIncarnation || incarnation == extent.ListsMarker
+}
+
 // dropOrphans deletes the keys of incarnations that no copyset record refers to.
 func (l *loader) dropOrphans() error {
 	b := l.s.index.DB.NewBatch()
 	defer b.Close() //nolint:errcheck // Close cannot fail here
-	for _, kind := range []byte{extent.KeyLeaf, extent.KeyVolume, summary.KeyMap} {
+	for _, kind := range []byte{extent.KeyLeaf, extent.KeyVolume, extent.KeyList, extent.KeyListed, summary.KeyMap} {
 		err := l.s.index.EachIncarnation(kind, func(incarnation uint64) error {
-			l.s.mu.incarnation = max(l.s.mu.incarnation, incarnation)
-			if l.live[incarnation] != nil || incarnation == summary.MarkerIncarnation {
+			if l.live[incarnation] != nil || isMarker(incarnation) {
 				return nil
 			}
+			l.s.mu.incarnation = max(l.s.mu.incarnation, incarnation)
 			return deleteIncarnation(b, incarnation)
 		})
 		if err != nil {

@@ -34,9 +34,9 @@ func (h History) Lost(n uint64, first layout.ChunkID) (lost []Change, next uint3
 		if err != nil || !content.LossOf(bases).Is() {
 			return func() error { return err }
 		}
-		stacks := [2]stack{1: stackOf(m, bases, first.Index)}
+		s := stacksOf(m, nil, bases, first.Index)
 		return func() (err error) {
-			next, err = eachPlace(stacks, first.Index, stepEnd{leaves: stepLeaves}, func(at extent.LeafID, _, l *extent.Leaf) {
+			next, err = eachPlace(s, first.Index, anyChunk, func(at extent.LeafID, _, l *extent.Leaf) {
 				lost = appendChanges(lost, at, l.Lost(), l)
 			})
 			return err
@@ -47,9 +47,9 @@ func (h History) Lost(n uint64, first layout.ChunkID) (lost []Change, next uint3
 
 // eachLosablePlace is the second half of eachPlace for stacks with a lost base: it also visits the places that these
 // cover and that have no stored leaf. It returns the chunk at which the step ends, which is at most next.
-func eachLosablePlace(stacks [2]stack, places map[extent.LeafID]*[2]extent.Leaf, first, least, next uint32, fn placeFunc) uint32 {
-	a := stacks[0].loss
-	b := stacks[1].loss
+func eachLosablePlace(s *stacks, places map[extent.LeafID]*[2]extent.Leaf, first, least, next uint32, fn placeFunc) uint32 {
+	a := s.loss[0]
+	b := s.loss[1]
 	end := min(next, max(a.LostChunks(), b.LostChunks()))
 	stored := map[uint32]uint32{} // the number of leaves up to the last stored one, by chunk
 	for at := range places {

@@ -124,6 +124,34 @@ func (m *lossModel) step() error {
 	return m.change(now)
 }
 
+// checkIntact: Comparison.Intact omits only blocks that are lost in both versions.
+func (m *lossModel) checkIntact(to layout.Base) error {
+	for _, from := range m.versions() {
+		if from.Volume != to.Volume || !to.Is() {
+			continue
+		}
+		var found [2]map[[2]uint32]bool
+		for i := range found {
+			var err error
+			found[i], err = changedBlocks(to.Volume, func(first layout.ChunkID, least uint32) ([]Change, uint32, error) {
+				return m.c.History().Compare(Comparison{From: from.Version, To: to.Version, First: first, Least: least, End: NoChunk, Intact: i == 1})
+			})
+			if err != nil {
+				return err
+			}
+			for block, value := range m.blocks[to] {
+				if ch, off := lossPlace(to.Volume, block); value == isLost && m.blocks[from][block] == isLost {
+					delete(found[i], [2]uint32{ch.Index, off / layout.BlockSize})
+				}
+			}
+		}
+		if !maps.Equal(found[0], found[1]) {
+			return fmt.Errorf("from the intact version %v to %v: %v differ, want %v", from, to, found[1], found[0])
+		}
+	}
+	return nil
+}
+
 // check compares every reader of a version with the model.
 func (m *lossModel) check(of layout.Base) error {
 	h := m.c.History()
@@ -133,6 +161,9 @@ func (m *lossModel) check(of layout.Base) error {
 	same, _, errDiff := h.Diff(of.Version, of.Version, layout.ChunkID{Volume: of.Volume}, 2)
 	if err != nil || errDiff != nil || of.Is() && !slices.Equal(same, lost) {
 		return fmt.Errorf("%v: lost %v, differs from itself in %v: %w", of, lost, same, errors.Join(err, errDiff))
+	}
+	if err := m.checkIntact(of); err != nil {
+		return err
 	}
 	for block, value := range want {
 		ch, off := lossPlace(of.Volume, block)

@@ -484,6 +484,8 @@ func (h *harness) operate() {
 		return
 	}
 	switch k := h.rng.IntN(100); {
+	case k < 3:
+		h.fail(listSome(h.copyset(id), h.rng))
 	case k < 60:
 		h.mutate(id, m)
 	case k < 71:
@@ -768,6 +770,9 @@ func (h *harness) endImage() {
 	next := maps.Clone(h.durable)
 	next[id] = x.want.clone()
 	h.transition(next, func() error { _, err := in.Finish(); return err })
+	if unlisted := h.copyset(id).History().Unlisted(); len(unlisted) > 0 {
+		h.t.Fatalf("an image left the volumes %v without change lists", unlisted)
+	}
 	h.now[id] = x.want.clone()
 	h.frozen = slices.DeleteFunc(h.frozen, func(f frozenModel) bool {
 		if f.f.Copyset().ID() != id {
@@ -836,6 +841,9 @@ func (h *harness) reopen() {
 	h.held = nil
 	h.frozen = nil
 	h.gathered = nil
+	if h.rng.IntN(3) == 0 {
+		useWithEarlierRelease(h.t, h.s)
+	}
 	h.fail(h.s.Close())
 	h.mu.Lock()
 	want := []map[layout.CopysetID]*model{h.durable}

@@ -24,7 +24,7 @@ func (h History) Chunks(first layout.ChunkID) (chunks []StoredChunk, next uint32
 		w := m.Walk(first)
 		return func() (err error) {
 			chunks = nil
-			next, err = step(w, stepEnd{leaves: stepLeaves}, func(c extent.Chain) bool {
+			next, err = step(w, anyChunk, func(c extent.Chain) bool {
 				at := c.Place()
 				now := c.At(extent.Now).Allocated
 				if now == 0 && !slices.ContainsFunc(live.Numbers, func(n uint64) bool { return c.At(n).Allocated != 0 }) {

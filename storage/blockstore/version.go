@@ -79,6 +79,19 @@ func (h History) Sweep(v layout.VolumeID, leaves int) error {
 	return h.c.content.SweepVersions(v, leaves)
 }
 
+// Unlisted returns the volumes whose change lists are not complete, ascending. Their versions were taken by an earlier
+// release. Until ListChanges has completed the lists, sweeps and comparisons visit all leaves of such a volume.
+func (h History) Unlisted() []layout.VolumeID { return h.c.content.Unlisted() }
+
+// ListChanges performs one step of completing a volume's change lists, visiting about the given number of leaves. After
+// Open, an incomplete pass starts over. Owner only.
+func (h History) ListChanges(v layout.VolumeID, leaves int) error {
+	if err := h.c.s.ready(); err != nil {
+		return err
+	}
+	return h.c.content.ListChanges(v, leaves)
+}
+
 // Read is like Copyset.Read for version n of the chunk's volume. It returns ErrNoVersion if the version does not exist
 // or is dropped concurrently.
 func (h History) Read(n uint64, ch layout.ChunkID, off uint32, dst []byte, crcs []uint32) ([]uint32, error) {

@@ -305,6 +305,8 @@ type DiffVersionsRequest struct {
 	// The reply starts at the chunk first, and does not end before the chunk least.
 	First uint32 `protobuf:"varint,5,opt,name=first,proto3" json:"first,omitempty"`
 	Least uint32 `protobuf:"varint,6,opt,name=least,proto3" json:"least,omitempty"`
+	// end, if not 0, is the first chunk whose changes are not needed. The reply may end there. Earlier releases ignore it.
+	End uint32 `protobuf:"varint,7,opt,name=end,proto3" json:"end,omitempty"`
 	// inheritor is a volume whose base is the version "to", since the OP_REBASE with the number rebased. If it is set, from
 	// must be 0, and the replica may omit the blocks that this volume no longer inherits. Earlier releases omit none.
 	Inheritor uint64 `protobuf:"varint,75,opt,name=inheritor,proto3" json:"inheritor,omitempty"`
@@ -383,6 +385,13 @@ func (x *DiffVersionsRequest) GetFirst() uint32 {
 func (x *DiffVersionsRequest) GetLeast() uint32 {
 	if x != nil {
 		return x.Least
+	}
+	return 0
+}
+
+func (x *DiffVersionsRequest) GetEnd() uint32 {
+	if x != nil {
+		return x.End
 	}
 	return 0
 }
@@ -1463,14 +1472,15 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\fload_percent\x18\xe8\x02 \x01(\rR\vloadPercent\":\n" +
 	"\x10ReadVersionReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
-	"\x04crcs\x18\x02 \x03(\aR\x04crcs\"\xe6\x01\n" +
+	"\x04crcs\x18\x02 \x03(\aR\x04crcs\"\xf8\x01\n" +
 	"\x13DiffVersionsRequest\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\x04R\x04from\x12\x0e\n" +
 	"\x02to\x18\x04 \x01(\x04R\x02to\x12\x14\n" +
 	"\x05first\x18\x05 \x01(\rR\x05first\x12\x14\n" +
-	"\x05least\x18\x06 \x01(\rR\x05least\x12\x1c\n" +
+	"\x05least\x18\x06 \x01(\rR\x05least\x12\x10\n" +
+	"\x03end\x18\a \x01(\rR\x03end\x12\x1c\n" +
 	"\tinheritor\x18K \x01(\x04R\tinheritor\x12\x18\n" +
 	"\arebased\x18L \x01(\x04R\arebased\x12\x15\n" +
 	"\x05paced\x18\xe8\x02 \x01(\bR\x05paced\"a\n" +

@@ -66,7 +66,6 @@ func (s *State) runBase(c *Command, d Data) (Outcome, error) {
 	var now cuts
 	if v := s.volumes[id]; v != nil {
 		now = v.cuts
-		v.recent = recentChanges{last: v.recent.last}
 	}
 	switch replaces := c.Op == OpRebase || c.Op == OpLose; {
 	case c.Op == OpLose && c.base().OfLostVersion():
@@ -143,9 +142,6 @@ func (s *State) collect(b layout.Base, d Data) {
 	base := c.versions[i].base
 	c.versions = slices.Delete(c.versions, i, i+1)
 	s.bytes -= versionBytes
-	if v := s.volumes[b.Volume]; v.recent.since == b.Version {
-		v.recent = recentChanges{}
-	}
 	d.Versions().Drop(b.Volume, b.Version)
 	s.release(base, d)
 }

@@ -3,7 +3,6 @@ package copyset
 import (
 	"encoding/binary"
 	"errors"
-	"maps"
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -66,7 +65,6 @@ func (s *State) pause(id layout.VolumeID, n, index uint64, d Data) (Outcome, err
 	}
 	v := s.volumes[id]
 	v.cuts.versions[v.cuts.find(n)].temporary = true
-	v.recent.pause(n)
 	return out, nil
 }
 
@@ -120,47 +118,6 @@ func (v *volume) refuseSealed(c *Command) Outcome {
 		}
 	}
 	return Outcome{Code: Sealed}
-}
-
-// Changes lists the chunks that were changed between two temporary versions, in ascending order. It is immutable.
-type Changes struct {
-	From, To uint64
-	Chunks   []uint32
-}
-
-// recentChanges lets the last comparisons of a move skip the chunks that hosts have not changed. It is not replicated: a
-// replica lacks it after a restart or a raft snapshot, and then compares all chunks.
-type recentChanges struct {
-	// since is the last temporary version, or 0. chunks are those that were changed after it.
-	since  uint64
-	chunks map[uint32]struct{}
-	// last ends at since. It is nil if it is not known.
-	last *Changes
-}
-
-// pause starts over at the temporary version n.
-func (r *recentChanges) pause(n uint64) {
-	next := recentChanges{since: n, chunks: map[uint32]struct{}{}}
-	if r.since != 0 {
-		next.last = &Changes{From: r.since, To: n, Chunks: slices.Sorted(maps.Keys(r.chunks))}
-	}
-	*r = next
-}
-
-// note records a change of a chunk.
-func (r *recentChanges) note(chunk uint32) {
-	if r.since != 0 {
-		r.chunks[chunk] = struct{}{}
-	}
-}
-
-// Changed returns the only chunks in which two versions of a volume can differ, if the replica knows them.
-func (v *View) Changed(id layout.VolumeID, from, to uint64) (chunks []uint32, known bool) {
-	vv := v.volumes[id]
-	if vv == nil || vv.changes == nil || vv.changes.From != from || vv.changes.To != to {
-		return nil, false
-	}
-	return vv.changes.Chunks, true
 }
 
 // moving reports whether the volume has anything that needs blobMoves.

@@ -72,7 +72,6 @@ type volume struct {
 	bytes      int        // of exchanges in Size
 	cuts       cuts
 	seal       seal
-	recent     recentChanges
 
 	description description
 }
@@ -316,7 +315,6 @@ func (s *State) deleteVolume(id layout.VolumeID, d Data) (Outcome, error) {
 	v.access = layout.DeletedAccess
 	v.exchanges = nil
 	s.setDescription(v, description{})
-	v.recent = recentChanges{}
 	s.stale[id] = struct{}{}
 	return Outcome{Code: OK, Access: layout.DeletedAccess}, nil
 }
@@ -336,7 +334,6 @@ func (v *volume) mutate(ini *initiator, c *Command, held uint64, d Data) (Outcom
 	case held != 0:
 		return Outcome{Code: Held, Cut: held}, nil
 	}
-	v.recent.note(c.Chunk.Index)
 	out := Outcome{Code: OK}
 	err := error(nil)
 	switch c.Op {

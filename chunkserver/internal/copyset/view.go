@@ -38,7 +38,6 @@ type volumeView struct {
 	deleted bool
 	sealed  bool
 	fences  map[layout.InitiatorID]layout.Fence
-	changes *Changes
 }
 
 // Check checks an initiator's request against the fences.
@@ -100,7 +99,7 @@ func (s *State) View() *View {
 }
 
 func (v *volume) view() *volumeView {
-	vv := &volumeView{access: v.access, deleted: v.deleted, sealed: v.sealed(), changes: v.recent.last}
+	vv := &volumeView{access: v.access, deleted: v.deleted, sealed: v.sealed()}
 	vv.fences = make(map[layout.InitiatorID]layout.Fence, len(v.initiators))
 	for id, ini := range v.initiators {
 		vv.fences[id] = ini.fence

@@ -32,8 +32,3 @@ func (g *Group) Closed() bool { return g.content.View().Salvaged().Closed }
 func (g *Group) Inspect(ctx context.Context, first layout.VolumeID, limit int) ([]copyset.VolumeInfo, layout.VolumeID, error) {
 	return g.content.Inspect(ctx, first, limit)
 }
-
-// Changed is copyset.View.Changed.
-func (g *Group) Changed(id layout.VolumeID, from, to uint64) (chunks []uint32, known bool) {
-	return g.content.View().Changed(id, from, to)
-}

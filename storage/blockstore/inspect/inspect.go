@@ -130,8 +130,9 @@ func (s *Store) Copysets() []*Copyset {
 func (s *Store) Blocks() int64 { return s.blocks }
 
 // Walk reads the whole index and passes each problem to found: unreadable values, blocks that are in use twice or
-// outside the data file, and a summary that contradicts the leaves. held maps the blocks of raft log entries to their copyset; another copyset's content must not
-// reference them. Walk returns only the error of ctx, or one for which Prevents is true.
+// outside the data file, and a summary or change lists that contradict the leaves. held maps the blocks of raft log
+// entries to their copyset; another copyset's content must not reference them. Walk returns only the error of ctx, or one
+// for which Prevents is true.
 func (s *Store) Walk(ctx context.Context, held map[uint64]layout.CopysetID, found func(Finding)) error {
 	damaged := false
 	note := func(f Finding) { damaged = true; found(f) }
@@ -141,11 +142,37 @@ func (s *Store) Walk(ctx context.Context, held map[uint64]layout.CopysetID, foun
 	if err := s.leaves(ctx, held, note); err != nil || damaged { // the summary would only repeat the findings
 		return err
 	}
+	if err := s.checkLists(ctx, found); err != nil {
+		return err
+	}
 	err := s.checkSummary(ctx)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	return report(err, Finding{}, found)
+}
+
+// checkLists compares the change lists with the leaves, for the volumes whose lists the store would rely on.
+func (s *Store) checkLists(ctx context.Context, found func(Finding)) error {
+	valid, err := s.index.HasLists()
+	if !valid {
+		return report(err, Finding{}, found)
+	}
+	listed, err := s.index.Listed()
+	if err != nil {
+		return report(err, Finding{}, found)
+	}
+	for _, v := range listed {
+		c := s.live[v.Incarnation]
+		if c == nil {
+			continue
+		}
+		err := s.index.CheckLists(v.Incarnation, v.Volume, c.volumes[v.Volume])
+		if err := cmp.Or(report(err, Finding{Copyset: c.ID}, found), ctx.Err()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // checkSummary compares the summary, from which the store starts, with the leaves. One that the store would not use is

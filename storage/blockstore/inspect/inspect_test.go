@@ -467,6 +467,48 @@ func TestVersions(t *testing.T) {
 		"copyset 1: chunk 3/8: blockstore: damaged: leaf 0 of version 0 was created after version 5, but the volume has versions [4]")
 }
 
+// TestChangeLists: a missing entry is found, and so is a list that has outlived its version. Without the marker the store
+// does not rely on the lists.
+func TestChangeLists(t *testing.T) {
+	s := newSample(t)
+	st, err := blockstore.Open(s.fs, dir, owner, blockstore.Options{GrowStep: blockstore.GrowStepMin, IndexFS: s.index})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := st.Copyset(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = errors.Join(c.History().Take(chunk.Volume, 4), c.Write(chunk, 0, make([]byte, layout.BlockSize), nil))
+	if err = errors.Join(err, st.Commit([]*blockstore.Frozen{c.Freeze(nil)}), st.Close()); err != nil {
+		t.Fatal(err)
+	}
+	key := func(version uint64, kind extent.ListKind) []byte {
+		e := extent.ListEntry{List: extent.List{Version: version, Kind: kind}, Place: extent.PlaceOf(extent.LeafID{Chunk: chunk})}
+		return extent.AppendEntryKey(nil, 1, chunk.Volume, e)
+	}
+	expect := func(change func(*pebble.DB) error, want ...string) {
+		t.Helper()
+		db, err := pebble.Open(dir+"/index", &pebble.Options{FS: s.index, DisableWAL: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(change(db), db.Flush(), db.Close()); err != nil {
+			t.Fatal(err)
+		}
+		got, _ := s.check(nil)
+		s.expect(got, want...)
+	}
+	for _, kind := range []extent.ListKind{extent.Stored, extent.Born} {
+		expect(func(db *pebble.DB) error { return db.Delete(key(4, kind), pebble.NoSync) },
+			"copyset 1: blockstore: damaged: index: a change list of version 4 lacks leaf 0 of chunk 3/8")
+		expect(func(db *pebble.DB) error { return db.Set(key(4, kind), nil, pebble.NoSync) })
+	}
+	expect(func(db *pebble.DB) error { return db.Set(key(2, extent.Born), nil, pebble.NoSync) },
+		"copyset 1: blockstore: damaged: index: volume 3 has a change list of version 2, which does not exist")
+	expect(func(db *pebble.DB) error { return db.Delete(extent.ListsMarkerKey(), pebble.NoSync) })
+}
+
 // TestHalfDeleted: a store that ended while the blocks of a deleted volume were being found has nothing wrong with it.
 func TestHalfDeleted(t *testing.T) {
 	s := newSample(t)

@@ -143,6 +143,9 @@ func TestSliceAsksItsCopysets(t *testing.T) {
 		if calls := w.server(1).diffs.Load(); len(found) != 1 || found[0] != 5*chunk+block || calls != 1 {
 			t.Errorf("changes at %v in %d calls, want one change in one call", found, calls)
 		}
+		if end := w.server(1).end.Load(); end != 6 {
+			t.Errorf("the replica may compare up to chunk %d, want 6", end)
+		}
 	})
 }
 

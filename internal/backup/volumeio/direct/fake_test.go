@@ -65,6 +65,8 @@ type fakeServer struct {
 	listener     *bufconn.Listener
 	hung, lags   atomic.Bool
 	reads, diffs atomic.Int64
+	// end is that of the last comparison.
+	end atomic.Uint32
 	// load is that of hosts, in percent. slow is how long each read takes, one at a time.
 	load, slow atomic.Int64
 	disk       chan struct{}
@@ -200,6 +202,7 @@ func (s *fakeServer) DiffVersions(ctx context.Context, q *chunkv1.DiffVersionsRe
 		return nil, err
 	}
 	s.diffs.Add(1)
+	s.end.Store(q.GetEnd())
 	for p := range from {
 		to[p] += 0
 	}

@@ -70,9 +70,9 @@ func (r *Client) compare(ctx context.Context, from, to Version, offset, limit in
 	older := from.copysets(at)
 	newer := to.copysets(at)
 	copysets := slices.Compact(slices.Sorted(slices.Values(slices.Concat(older, newer))))
-	end := m.Ranges[at].First + m.Ranges[at].Chunks
-	if last := uint32(layout.ChunksFor(max(limit, offset+1), m.ChunkSize, m.StripeCount)); last < end && int(last-first) < len(copysets) {
-		end = last
+	rangeEnd := m.Ranges[at].First + m.Ranges[at].Chunks
+	end := min(rangeEnd, uint32(layout.ChunksFor(max(limit, offset+1), m.ChunkSize, m.StripeCount)))
+	if end < rangeEnd && int(end-first) < len(copysets) {
 		needed := map[layout.CopysetID]bool{}
 		from.addCopysets(needed, first, end)
 		to.addCopysets(needed, first, end)
@@ -81,6 +81,7 @@ func (r *Client) compare(ctx context.Context, from, to Version, offset, limit in
 	replies := make([]*chunkv1.DiffVersionsReply, len(copysets))
 	err = Parallel(ctx, len(copysets), func(ctx context.Context, i int) error {
 		q := &chunkv1.DiffVersionsRequest{Copyset: uint64(copysets[i]), Volume: uint64(m.CopyID()), First: first, Least: first + m.StripeCount}
+		q.End = end
 		q.Paced = r.o.Share != nil
 		if slices.Contains(older, copysets[i]) {
 			q.From = from.Cut

@@ -15,6 +15,8 @@ const (
 	CacheMin = 8
 	// chunksPerSweep bounds the chunks that eviction visits while it holds a copyset's lock.
 	chunksPerSweep = 64
+	// listEntryMemory is the approximate memory use of an entry of a change list in bytes, including its part of a batch.
+	listEntryMemory = 96
 )
 
 // Cache bounds the leaves that all contents of a store keep in memory. Leaves in an overlay are neither counted nor
@@ -51,9 +53,10 @@ func NewCache(bytes int64, all func() []*Content) *Cache {
 // NewMap returns an empty map whose leaves the cache counts.
 func (k *Cache) NewMap() extentmap.Map { return extentmap.New(&k.leaves) }
 
-// Memory returns the memory of the leaves in overlays, and of all leaves, in bytes.
+// Memory returns the memory of the overlays, and of all leaves, in bytes.
 func (k *Cache) Memory() (overlay, all int64) {
-	return k.leaves.Overlay.Load() * extent.LeafMemory, k.leaves.Resident.Load() * extent.LeafMemory
+	overlay = k.leaves.Overlay.Load()*extent.LeafMemory + k.leaves.ListEntries.Load()*listEntryMemory
+	return overlay, k.leaves.Resident.Load() * extent.LeafMemory
 }
 
 // Trim evicts clean leaves until the rest fits the budget. It does nothing while another goroutine evicts.

@@ -70,6 +70,9 @@ func (f *Frozen) AddTo(b *pebble.Batch, j *summary.Journal, h disk.Header) error
 	if err := disk.AddOverlay(b, r.Incarnation, &f.overlay, h); err != nil {
 		return err
 	}
+	if err := disk.AddLists(b, r.Incarnation, &f.overlay); err != nil {
+		return err
+	}
 	if err := j.AddOverlay(b, r.Incarnation, &f.overlay); err != nil {
 		return err
 	}

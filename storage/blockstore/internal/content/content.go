@@ -115,7 +115,7 @@ func (c *Content) Chunks() []layout.ChunkID {
 func (c *Content) Changed() bool {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return len(c.mu.frozen) > 0 || len(c.mu.Active.Leaves)+len(c.mu.Active.Versions)+len(c.mu.Active.Void) > 0
+	return len(c.mu.frozen) > 0 || len(c.mu.Active.Leaves)+len(c.mu.Active.Versions)+len(c.mu.Active.Lists)+len(c.mu.Active.Void) > 0
 }
 
 // overlaysLocked returns the changes that are not durable, oldest first.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -101,19 +102,7 @@ func (c *Content) SweepVersions(v layout.VolumeID, leaves int) error {
 	if d == nil {
 		return nil
 	}
-	var chains []extent.Chain
-	var next *extent.LeafID
-	err := c.walk(d.Next).Each(func(k extent.Chain) bool {
-		if leaves <= 0 {
-			next = new(k.Place())
-			return false
-		}
-		leaves -= len(k)
-		if slices.ContainsFunc(k, func(k extent.Link) bool { return k.ID.Version == d.Version }) {
-			chains = append(chains, k)
-		}
-		return true
-	})
+	chains, next, err := c.toSweep(v, d, leaves)
 	if err != nil {
 		return err
 	}
@@ -124,6 +113,27 @@ func (c *Content) SweepVersions(v layout.VolumeID, leaves int) error {
 	}
 	c.File.Retire(c.mu.SweepVersion(v, chains, next))
 	return nil
+}
+
+// toSweep returns the chains of the next step of a sweep, and the place after them, or nil at the end. Owner only.
+func (c *Content) toSweep(v layout.VolumeID, d *extentmap.Dropping, leaves int) (chains []extent.Chain, next *extent.LeafID, err error) {
+	c.mu.RLock()
+	listed := c.sweptLocked(v, d.Version)
+	c.mu.RUnlock()
+	w := c.walk(d.Next)
+	if listed == nil {
+		return w.take(leaves)
+	}
+	places, end, err := listed.Read(Step{First: extent.PlaceOf(d.Next), End: NoChunk, Places: leaves})
+	if err != nil {
+		return nil, nil, err
+	}
+	w.Restrict(places)
+	chains, next, err = w.take(leaves)
+	if next == nil && end != NoChunk {
+		next = &extent.LeafID{Chunk: layout.ChunkID{Volume: v, Index: end}}
+	}
+	return chains, next, err
 }
 
 // walk returns a walk that starts at a place. Owner only.
@@ -138,6 +148,9 @@ type Moment struct{ c *Content }
 
 // Live returns the live versions of a volume.
 func (m Moment) Live(v layout.VolumeID) extent.Versions { return m.c.mu.Live(v) }
+
+// Blocks returns the number of blocks of a volume's current content, excluding inherited ones.
+func (m Moment) Blocks(v layout.VolumeID) int64 { return m.c.mu.Map.Usage[v] }
 
 // Bases returns a version and its bases, nearest first, or ErrNoVersion.
 func (m Moment) Bases(b layout.Base) ([]layout.Base, error) { return m.c.basesLocked(b) }

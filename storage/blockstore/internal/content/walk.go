@@ -20,6 +20,9 @@ type Walk struct {
 	from        extent.LeafID
 	// changed are the leaves that are newer than the index, in order.
 	changed []extent.Link
+	// If restricted is set, the walk visits only places.
+	restricted bool
+	places     []extent.Place
 }
 
 // newWalk returns a walk from a place to the end of its volume.
@@ -38,6 +41,39 @@ func newWalk(src *viewSource, place extent.LeafID) *Walk {
 	return w
 }
 
+// Restrict limits the walk to the given places, which are in ascending order and not before its start.
+func (w *Walk) Restrict(places []extent.Place) {
+	w.restricted = true
+	w.places = places
+	w.changed = slices.DeleteFunc(w.changed, func(k extent.Link) bool {
+		_, ok := slices.BinarySearch(places, extent.PlaceOf(k.ID))
+		return !ok
+	})
+}
+
+// take returns the first chains, with about the given number of leaves, and the place after them, or nil at the end.
+func (w *Walk) take(leaves int) (chains []extent.Chain, next *extent.LeafID, err error) {
+	err = w.Each(func(k extent.Chain) bool {
+		if leaves <= 0 {
+			next = new(k.Place())
+			return false
+		}
+		leaves -= len(k)
+		chains = append(chains, k)
+		return true
+	})
+	return chains, next, err
+}
+
+// eachStored calls fn for the walk's leaves in the index.
+func (w *Walk) eachStored(fn func(uint64, extent.LeafID, *extent.Leaf) error) error {
+	if w.restricted {
+		return w.maps.EachLeafAt(w.incarnation, w.from.Chunk.Volume, w.places, fn)
+	}
+	_, end := extent.VolumeRange(w.incarnation, w.from.Chunk.Volume)
+	return w.maps.EachLeaf(extent.AppendLeafKey(nil, w.incarnation, w.from), end, fn)
+}
+
 // Each calls fn for each place that has leaves, in order, until fn returns false. fn may keep the chain, and must not
 // change its leaves. A Walk is used once.
 func (w *Walk) Each(fn func(extent.Chain) bool) error {
@@ -45,8 +81,7 @@ func (w *Walk) Each(fn func(extent.Chain) bool) error {
 	chains := extent.Chains{Take: fn}
 	var err error
 	if !w.void {
-		_, end := extent.VolumeRange(w.incarnation, w.from.Chunk.Volume)
-		err = w.maps.EachLeaf(extent.AppendLeafKey(nil, w.incarnation, w.from), end, func(_ uint64, id extent.LeafID, l *extent.Leaf) error {
+		err = w.eachStored(func(_ uint64, id extent.LeafID, l *extent.Leaf) error {
 			replaced := false
 			for ; len(w.changed) > 0 && w.changed[0].ID.Compare(id) <= 0; w.changed = w.changed[1:] {
 				replaced = w.changed[0].ID == id

@@ -50,9 +50,9 @@ func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay, h Hea
 	return nil
 }
 
-// DeleteIncarnation adds the deletion of all leaves and versions of an incarnation to a batch.
+// DeleteIncarnation adds the deletion of all leaves, versions and change lists of an incarnation to a batch.
 func DeleteIncarnation(b *pebble.Batch, incarnation uint64) error {
-	for _, kind := range []byte{extent.KeyLeaf, extent.KeyVolume} {
+	for _, kind := range []byte{extent.KeyLeaf, extent.KeyVolume, extent.KeyList, extent.KeyListed} {
 		from := extent.AppendIncarnationKey(nil, kind, incarnation)
 		to := extent.AppendIncarnationKey(nil, kind, incarnation+1)
 		if err := b.DeleteRange(from, to, nil); err != nil {

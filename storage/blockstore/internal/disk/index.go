@@ -328,6 +328,11 @@ func EachLeaf(r leafReader, from, to []byte, fn func(incarnation uint64, id exte
 		return WrapIndex(err)
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
+	return eachLeafOf(it, fn)
+}
+
+// eachLeafOf calls fn for the leaves within the bounds of an iterator.
+func eachLeafOf(it *pebble.Iterator, fn func(incarnation uint64, id extent.LeafID, l *extent.Leaf) error) error {
 	var l extent.Leaf
 	for ok := it.First(); ok; ok = it.Next() {
 		incarnation, id, err := extent.ParseLeafKey(it.Key())

@@ -8,6 +8,7 @@
 //	0x03 incarnation:8 volume:8 chunk:4 leaf:4 version:8      leaf: the map of 64 blocks (256 KiB) of a chunk
 //	0x04 incarnation:8 volume:8                               versions of a volume that has or had any
 //	0x05, 0x06                                                an image that is being received; see package image
+//	0x08, 0x09                                                change lists of versions (lists.go)
 //
 // An incarnation is one generation of a copyset's content. Installing an image writes the leaves of a new incarnation
 // and then points the copyset record to it. The leaves of the old incarnation are deleted once they have no readers.

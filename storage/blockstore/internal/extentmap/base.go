@@ -43,7 +43,7 @@ func (m *Map) Detach(v layout.VolumeID, loss layout.Base) {
 // whether it was.
 func (m *Map) rekey(k extent.Link) bool {
 	if k.Ended {
-		m.addDirty(k.ID, k.Leaf)
+		m.setAside(k.ID, k.Leaf)
 		m.addDirty(k.ID.Head(), new(extent.Leaf))
 		m.drop(m.Chunks[k.ID.Chunk], k.ID.Index)
 	}

@@ -47,13 +47,15 @@ func (m *Map) Prepare(c *Change) (missing uint32, ok bool) {
 			l.Born = versions.Last
 			l.Written = c.Index
 			m.setDirty(ch, i, l)
+			m.listBorn(extent.LeafID{Chunk: id, Index: i}, l)
 		case l.Born < newest:
 			// The versions since Born share the leaf. Set it aside for them; the head continues with a copy.
-			m.addDirty(extent.LeafID{Chunk: id, Index: i, Version: newest}, l)
+			m.setAside(extent.LeafID{Chunk: id, Index: i, Version: newest}, l)
 			l = l.Clone(m.Gen, m.Seq)
 			l.Born = versions.Last
 			l.Shared = l.Allocated
 			m.setDirty(ch, i, l)
+			m.listBorn(extent.LeafID{Chunk: id, Index: i}, l)
 		case l.Gen != m.Gen:
 			next := l.Clone(m.Gen, m.Seq)
 			next.Clean = allClean(l)
@@ -217,6 +219,7 @@ func (m *Map) DropVolume(v layout.VolumeID) {
 		m.Reshaped++
 		o.Versions[v] = extent.Versions{}
 	}
+	m.dropLists(v)
 	delete(m.Usage, v)
 	delete(m.Kept, v)
 }

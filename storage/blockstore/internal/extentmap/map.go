@@ -12,6 +12,8 @@ import (
 type Counters struct {
 	// Resident counts the leaves in memory, Overlay the leaves in active and frozen overlays.
 	Resident, Overlay atomic.Int64
+	// ListEntries counts the entries of change lists in overlays.
+	ListEntries atomic.Int64
 }
 
 // Map is the extent map of a copyset.
@@ -24,6 +26,10 @@ type Map struct {
 	Usage, Kept map[layout.VolumeID]int64
 	// Versions has the versions of each volume that has or had any.
 	Versions map[layout.VolumeID]extent.Versions
+	// Complete has the volumes whose change lists are known to be complete. Listing has the place at which the pass that
+	// completes them continues.
+	Complete map[layout.VolumeID]bool
+	Listing  map[layout.VolumeID]extent.Place
 	// Dropping has the volumes with dropped versions. Reshaped counts the changes to the IDs or addresses of the leaves
 	// of versions.
 	Dropping map[layout.VolumeID]*Dropping
@@ -45,6 +51,8 @@ type Overlay struct {
 	old    int64
 	// Versions holds the volumes whose versions changed; an entry whose Last is 0 is to be deleted.
 	Versions map[layout.VolumeID]extent.Versions
+	// Lists holds the changes to the change lists of versions.
+	Lists map[layout.VolumeID]*ListChanges
 	// Void holds the deleted volumes. For these, only Leaves and later overlays are valid.
 	Void map[layout.VolumeID]struct{}
 	// Overwritten and Discarded are the blocks that the changes freed. The disk space of discarded blocks is returned
@@ -62,6 +70,7 @@ func newOverlay() Overlay {
 	return Overlay{
 		Leaves: make(map[extent.LeafID]*extent.Leaf), Versions: make(map[layout.VolumeID]extent.Versions),
 		Void: make(map[layout.VolumeID]struct{}), Summary: NewSummary(),
+		Lists: make(map[layout.VolumeID]*ListChanges),
 	}
 }
 
@@ -71,6 +80,7 @@ func New(c *Counters) Map {
 		Chunks: make(map[layout.ChunkID]*Chunk),
 		Usage:  make(map[layout.VolumeID]int64), Kept: make(map[layout.VolumeID]int64),
 		Versions: make(map[layout.VolumeID]extent.Versions), Dropping: make(map[layout.VolumeID]*Dropping),
+		Complete: make(map[layout.VolumeID]bool), Listing: make(map[layout.VolumeID]extent.Place),
 		Gen: 1, Seq: 1, Active: newOverlay(), Cache: Cache{counters: c},
 	}
 }
@@ -90,6 +100,9 @@ func (m *Map) Freeze() Overlay {
 func (m *Map) Forget(o *Overlay) {
 	m.counters.Overlay.Add(-int64(len(o.Leaves)))
 	m.counters.Resident.Add(-o.old)
+	for _, c := range o.Lists {
+		m.counters.ListEntries.Add(-int64(len(c.Added)))
+	}
 	*o = Overlay{}
 }
 
@@ -104,17 +117,20 @@ func (m *Map) Replace(n *Map) {
 	m.Active = Overlay{}
 	_ = m.Freeze()
 	clear(m.Dropping)
+	clear(m.Listing)
 	m.Reshaped++
 	m.Edits++
 	m.Chunks = nil
 	m.Usage = nil
 	m.Kept = nil
 	m.Versions = nil
+	m.Complete = nil
 	if n != nil {
 		m.Chunks = n.Chunks
 		m.Usage = n.Usage
 		m.Kept = n.Kept
 		m.Versions = n.Versions
+		m.Complete = n.Complete
 	}
 }
 
@@ -200,6 +216,12 @@ func (m *Map) addDirty(id extent.LeafID, l *extent.Leaf) {
 		m.Active.old += more
 		m.counters.Resident.Add(more)
 	}
+}
+
+// setAside stores a leaf under the version in id, where the place had none.
+func (m *Map) setAside(id extent.LeafID, l *extent.Leaf) {
+	m.addDirty(id, l)
+	m.list(id, extent.Stored, id.Version)
 }
 
 // drop marks leaf i of ch as empty, and removes the chunk if it has no leaves left.

@@ -49,6 +49,9 @@ func (m *Map) TakeVersion(v layout.VolumeID, n uint64) {
 
 // reshape applies change to a volume's versions and to its live versions.
 func (m *Map) reshape(v layout.VolumeID, change func(extent.Versions) extent.Versions) {
+	if len(m.Versions[v].Numbers) == 0 { // no leaf needs an entry yet
+		m.complete(v)
+	}
 	m.Versions[v] = change(m.Versions[v])
 	m.Active.Versions[v] = m.Versions[v]
 	if d := m.Dropping[v]; d != nil {
@@ -67,20 +70,28 @@ func (m *Map) DropVersion(v layout.VolumeID, n uint64) {
 	m.Reshaped++
 }
 
-// SweepVersion removes the leaves of the version being swept from chains, which are its next places. next is the place
-// after them, or nil at the end. It returns the number of blocks freed.
+// SweepVersion removes the leaves of the version being swept from chains, which are its next places, and passes its
+// change lists on to the version before it. next is the place after the chains, or nil at the end. It returns the number
+// of blocks freed.
 func (m *Map) SweepVersion(v layout.VolumeID, chains []extent.Chain, next *extent.LeafID) (freed uint64) {
 	d := m.Dropping[v]
-	before := m.Versions[v].Before(d.Version)
+	all := m.Versions[v]
+	before := all.Before(d.Version)
 	gone := new(extent.Leaf)
 	for _, c := range chains {
-		m.rekey(c[len(c)-1])
+		if slices.ContainsFunc(c, func(k extent.Link) bool { return all.UpTo(k.Leaf.Born) == d.Version }) {
+			m.list(c.Place(), extent.Born, before)
+		}
 		i := slices.IndexFunc(c, func(k extent.Link) bool { return k.ID.Version == d.Version })
+		if i < 0 {
+			continue
+		}
+		m.rekey(c[len(c)-1])
 		id, l := c[i].ID, c[i].Leaf
 		m.addDirty(id, gone)
 		if l.Born < before { // older versions have it too
 			id.Version = before
-			m.addDirty(id, l)
+			m.setAside(id, l)
 			continue
 		}
 		mask := l.Own()
@@ -100,7 +111,9 @@ func (m *Map) SweepVersion(v layout.VolumeID, chains []extent.Chain, next *exten
 		d.Next = *next
 		return freed
 	}
-	left := m.Versions[v].Drop(d.Version)
+	lists := m.listChanges(v)
+	lists.Swept = append(lists.Swept, d.Version)
+	left := all.Drop(d.Version)
 	m.Versions[v], m.Active.Versions[v] = left, left
 	if i := slices.IndexFunc(left.Numbers, func(n uint64) bool { return !d.Live.Has(n) }); i >= 0 {
 		d.Version = left.Numbers[i]

@@ -32,11 +32,12 @@ type merger struct {
 	batch      *pebble.Batch
 	batches    int
 	key, value []byte
+	entries    []extent.ListEntry
 }
 
-// Merge writes the leaves and versions of a complete stream to the index, under an unused incarnation, and records them
-// in m, which must be empty. old has the leaves of the old content. It may be nil unless the staging borrows. Neither
-// is changed. After an error, the caller must delete the incarnation.
+// Merge writes the leaves, versions and change lists of a complete stream to the index, under an unused incarnation,
+// and records them in m, which must be empty. old has the leaves of the old content. It may be nil unless the staging
+// borrows. Neither is changed. After an error, the caller must delete the incarnation.
 func (in *Receiver) Merge(incarnation uint64, m extentmap.Map, old *Reader) (*Merged, error) {
 	t := in.staging.target
 	g := &merger{Merged: &Merged{Record: in.record, Map: m}, target: t, tracked: t.Space.Tracked(), batch: t.Maps.DB.NewBatch()}
@@ -58,6 +59,9 @@ func (in *Receiver) Merge(incarnation uint64, m extentmap.Map, old *Reader) (*Me
 		g.Map.Versions[v] = n
 		g.key = extent.AppendVersionsKey(g.key[:0], incarnation, v)
 		_ = g.batch.Set(g.key, n.AppendTo(g.value[:0]), nil) // cannot fail on an in-memory batch
+		g.Map.Complete[v] = true
+		g.key = extent.AppendListedKey(g.key[:0], incarnation, v)
+		_ = g.batch.Set(g.key, nil, nil)
 	}
 	for staged := in.staging.cursor(); ; {
 		place, err := staged.next()
@@ -115,11 +119,22 @@ func (g *merger) write(c extent.Chain) error {
 		g.value = k.Leaf.Append(g.value[:0], g.tracked)
 		_ = g.batch.Set(g.key, g.value, nil) // cannot fail on an in-memory batch
 		g.Map.Note(k.ID, k.Leaf)
+		g.list(k)
 	}
 	if g.batch.Len() < batchSize {
 		return nil
 	}
 	return g.commit()
+}
+
+// list puts a leaf on the change lists of its volume.
+func (g *merger) list(k extent.Link) {
+	v := k.ID.Chunk.Volume
+	g.entries = g.Map.Versions[v].AppendEntries(g.entries[:0], k.ID, k.Leaf)
+	for _, e := range g.entries {
+		g.key = extent.AppendEntryKey(g.key[:0], g.Record.Incarnation, v, e)
+		_ = g.batch.Set(g.key, nil, nil) // cannot fail on an in-memory batch
+	}
 }
 
 func (g *merger) commit() error {
