@@ -189,7 +189,7 @@ func costsOfChanges(t *testing.T, leaves, changes uint32) map[string]cost {
 // number of the index's blocks for each change. Changes that lie close together, as in the smallest volume, share them.
 func TestCostFollowsChanges(t *testing.T) {
 	changes := uint32(scaled(1000, 40))
-	const readsPerChange = 6 // for a clone and its base, the block with the leaves and those that lead to it
+	const readsPerChange = 8 // a lookup takes up to three, and a clone needs one for its base too
 	var smallest map[string]cost
 	for _, factor := range []uint32{1, 10, 100} {
 		leaves := changes * factor
@@ -274,4 +274,25 @@ func TestListsInSteps(t *testing.T) {
 			t.Errorf("%+v: %d changes, next %d, %v", c, len(changes), next, err)
 		}
 	}
+}
+
+// TestWriteBehindSweep: a leaf is created at a place that the sweep of the newest version has passed. The version before
+// it lists the place too.
+func TestWriteBehindSweep(t *testing.T) {
+	x := newSparse(t, newDisk(t).open(t), 1)
+	write := func(leaf uint32) {
+		ch, off := x.place(1, leaf)
+		mustWrite(t, x.c, ch, off, make([]byte, layout.BlockSize))
+	}
+	first := x.take(1)
+	dropped := x.take(1)
+	write(5)
+	write(6)
+	check(t, x.c.History().Drop(1, dropped))
+	check(t, x.c.History().Sweep(1, 1))
+	write(2)
+	if x.sweep(1) == 0 {
+		t.Fatal("the sweep had ended before the write")
+	}
+	x.diff(1, first, x.take(1), 3)
 }
