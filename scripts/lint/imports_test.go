@@ -64,6 +64,7 @@ var table = []rule{
 	{from: "internal/base/format", inside: none, why: "text, for daemons and commands alike"},
 	{from: "internal/base/wait", inside: none, only: "std", ban: noIO, why: "timers"},
 	{from: "internal/base/iolock", inside: none, only: "std", ban: noIO, why: "a mutex"},
+	{from: "internal/base/mistake", inside: none, only: "std", ban: noIO, why: "a switch"},
 	{from: "internal/base/payload", inside: none, only: "std", ban: noIO, why: "memory knows no holder"},
 	{
 		from: "storage/stream",

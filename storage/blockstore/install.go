@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ashlar-storage/ashlar/internal/base/iolock"
+	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image"
@@ -256,12 +257,15 @@ func (in *Installer) leftover(old *Copyset) (content.Leftover, error) {
 	if old == nil {
 		return content.Leftover{}, nil
 	}
-	if !in.Borrows() {
+	if !in.Borrows() || mistake.KeptFreed.Made() {
 		all, err := old.content.Trash(nil)
 		return content.Leftover{All: all}, err
 	}
 
 	added, deferred := old.content.Undurable()
+	if mistake.KeptNotDurable.Made() {
+		added, deferred = nil, nil
+	}
 	if err := in.s.writeDeferred(deferred); err != nil {
 		return content.Leftover{}, err
 	}

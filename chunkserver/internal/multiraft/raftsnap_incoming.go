@@ -94,6 +94,9 @@ func (g *Group) receive(m *Message, installer func(layout.CopysetID) (*blockstor
 // Have describes what the replica has; see blockstore.Installer.Have.
 func (r *Incoming) Have() []byte { return r.in.Have() }
 
+// Borrows reports whether the raft snapshot keeps blocks of the old content.
+func (r *Incoming) Borrows() bool { return r.in.Borrows() }
+
 // Write writes the next bytes of the raft snapshot. It does not retain p.
 func (r *Incoming) Write(p []byte) (n int, err error) {
 	if err = r.space.take(int64(len(p))); err == nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/nemesis"
+	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
@@ -23,8 +24,8 @@ import (
 )
 
 // Bug is a deliberate bug, which the simulation must find. Most are injected at the chunkserver's boundary with its
-// disk, the network and its clients. A few are inside the lease, the applier or the raft node, and need the invariants
-// build tag (lease.Mistake, apply.InheritAhead, raftnode.AnswerOldMembers).
+// disk, the network and its clients. A few are inside the lease, the applier, the raft node or the block store, and need
+// the invariants build tag (lease.Mistake, apply.InheritAhead, raftnode.AnswerOldMembers, package mistake).
 type Bug uint8
 
 // The bugs.
@@ -107,6 +108,20 @@ const (
 	LostUnchecked
 	// RemovedPeerVotes: a removed peer votes for a candidate that lacks entries that it does not know to be committed.
 	RemovedPeerVotes
+	// WriteUnrecorded: a write to an existing leaf does not raise the leaf's log index.
+	WriteUnrecorded
+	// EqualChecksumKept: a raft snapshot omits a block that was overwritten with other data of the same checksum.
+	EqualChecksumKept
+	// KeptFreed: an installation frees all blocks of the old content, including those that it keeps.
+	KeptFreed
+	// KeptNotDurable: an installation assumes that the last checkpoint has the blocks that it keeps, although they may have moved.
+	KeptNotDurable
+	// HaveTooNew: the receiver of a raft snapshot names the entry after its checkpoint.
+	HaveTooNew
+	// StagingTakenAsCurrent: a resumed raft snapshot omits the staged leaves, even if they were written since.
+	StagingTakenAsCurrent
+	// StagingNotSynced: a staging is recorded before its blocks are synced.
+	StagingNotSynced
 	bugs
 )
 
@@ -118,6 +133,7 @@ var bugNames = [bugs]string{
 	"OlderServes", "KeepEarly", "HoldLost", "AbandonUnnoticed", "HoldFirst", "NewerInVersion", "AheadInherited",
 	"TailDropped", "TermTooLow", "OldMembersAnswered", "OpenedEarly", "LostUnchecked",
 	"RemovedPeerVotes",
+	"WriteUnrecorded", "EqualChecksumKept", "KeptFreed", "KeptNotDurable", "HaveTooNew", "StagingTakenAsCurrent", "StagingNotSynced",
 }
 
 func (b Bug) String() string { return bugNames[b] }
@@ -149,6 +165,11 @@ func (b *bugHooks) disk(p *cluster.Process, fs vfs.FS) vfs.FS {
 		return &nemesis.LyingFS{FS: fs, Unsynced: func(name string) bool { return strings.HasPrefix(name, "log/") }}
 	case BlocksNotSynced:
 		return &nemesis.LyingFS{FS: fs, Unsynced: func(name string) bool { return name == cluster.BlocksFile }}
+	case StagingNotSynced:
+		return &nemesis.LyingFS{FS: fs, Unsynced: func(name string) bool {
+			t := n.Cluster.Current()
+			return name == cluster.BlocksFile && t != nil && t.Name() == cluster.TaskReceive
+		}}
 	case ListNotSynced:
 		return &nemesis.LyingFS{FS: fs, Unsynced: func(name string) bool { return strings.HasPrefix(path.Base(name), peerlist.Name) }}
 	case NamesNotSynced:
@@ -185,6 +206,7 @@ func (b *bugHooks) added(n *cluster.Node) {
 // configure builds the bug into a chunkserver that starts.
 func (b *bugHooks) configure(p *cluster.Process, cfg *multiraft.Config) {
 	lease.Make(mistakes[b.Bug])
+	mistake.Make(storeMistakes[b.Bug])
 	apply.InheritAhead(b.Bug == AheadInherited)
 	raftnode.AnswerOldMembers(b.Bug == OldMembersAnswered)
 	switch {

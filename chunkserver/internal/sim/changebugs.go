@@ -8,7 +8,7 @@ import (
 )
 
 // changes reports whether the bug is one of membership changes.
-func (b Bug) changes() bool { return b >= RemovedPeerVotes }
+func (b Bug) changes() bool { return b == RemovedPeerVotes }
 
 // arriving alters a message by the bug, before its chunkserver gets it.
 func (b *bugHooks) arriving(p *cluster.Process, m *multiraft.Message) {

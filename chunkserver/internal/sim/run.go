@@ -40,8 +40,10 @@ type Options struct {
 	AllSlow bool
 	// Links makes the quality of the links change at random, so that leaders step down at any moment.
 	Links bool
+	// CatchUps has followers catch up through differences, which are often interrupted. A bug in these implies it.
+	CatchUps bool
 	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. The run
-	// has no other faults. With CrashLate, the crash follows the modification.
+	// has no other faults. With CrashLate, the crash follows the modification. With CatchUps, see crashInCatchUp.
 	CrashAt   int
 	CrashLate bool
 	// Log, if not nil, receives the events of the run.
@@ -79,6 +81,7 @@ func (o *Options) choose() *cluster.Plan {
 	case o.Bug != NoBug:
 		p.Cure()
 		p.Copies = o.Bug == OlderServes
+		p.OldRelease = true // a whole raft snapshot takes fewer random choices, so that the seeds of the bugs last longer
 	}
 	p.Clones = o.Clones || lags
 	if o.Cuts || p.Clones || o.Bug.cuts() {
@@ -112,7 +115,10 @@ func (o *Options) choose() *cluster.Plan {
 	if o.Bug.changes() {
 		p.ReadOutages = false
 	}
-	if o.Bug == NoBug && o.CrashAt == 0 && !o.Uneven && !o.Damage && !o.Links && !p.Salvage && !p.Changes {
+	if o.CatchUps || o.Bug.catchUps() {
+		p.WithCatchUps()
+	}
+	if o.Bug == NoBug && !p.CatchUps && o.CrashAt == 0 && !o.Uneven && !o.Damage && !o.Links && !p.Salvage && !p.Changes {
 		p.WithSlowDisks(o.Seed, o.AllSlow)
 	}
 	if o.Bug == CommitForgotten { // the bug shows only when members change
@@ -125,6 +131,7 @@ func (o *Options) choose() *cluster.Plan {
 type simulation struct {
 	*cluster.Cluster
 	opts    Options
+	hooks   *cluster.Hooks
 	disks   *nemesis.Disks
 	nemesis *nemesis.Nemesis
 	checker *checker.Checker
@@ -138,7 +145,7 @@ func newSimulation(o Options) *simulation {
 	b.holders = map[layout.CopysetID]*cluster.Process{}
 	h.Added = b.added
 	cl := cluster.New(cluster.Options{Seed: o.Seed, Plan: o.choose(), CrashAt: o.CrashAt, CrashLate: o.CrashLate, Log: o.Log, Hooks: h})
-	s := &simulation{Cluster: cl, opts: o, disks: nemesis.NewDisks(cl), checker: checker.New(cl)}
+	s := &simulation{Cluster: cl, opts: o, hooks: h, disks: nemesis.NewDisks(cl), checker: checker.New(cl)}
 	s.nemesis = nemesis.New(cl, s.disks)
 	h.Disk = func(p *cluster.Process, fs vfs.FS) vfs.FS { return s.disks.Mount(p, b.disk(p, fs)) }
 	h.Fault = s.disks.Fault
@@ -167,6 +174,10 @@ func newSimulation(o Options) *simulation {
 		b.crashed(n)
 	}
 	h.Snapshot = s.checker.Snapshot
+	h.Offered = b.offered
+	if o.CrashAt == 0 && !o.Steady {
+		h.Streaming = s.nemesis.Interrupt
+	}
 	h.Copy = b.copyBlocks
 	h.Left = s.nemesis.Relapse
 	h.Salvage = b.order
@@ -228,6 +239,12 @@ func (s *simulation) live() {
 	if s.Plan.Clones {
 		s.checker.Cloner = cluster.StartCloner(s.Cluster)
 	}
+	if s.Plan.CatchUps {
+		s.StartScatterer()
+	}
+	if s.Plan.CatchUps && s.opts.CrashAt == 0 {
+		s.Spawn(nil, "absences", s.nemesis.Absences)
+	}
 	if s.Plan.Lags {
 		s.Spawn(nil, "rot", s.nemesis.Rot)
 	}
@@ -250,7 +267,16 @@ func (s *simulation) live() {
 	if s.opts.Uneven {
 		s.fillUneven()
 	}
-	s.Until(s.Now+faultsMax, func() bool { return s.Done() && (!s.Plan.Changes || s.Meta.Moved()) })
+	if s.Plan.CatchUps && s.opts.CrashAt > 0 {
+		s.crashInCatchUp()
+	} else {
+		s.Until(s.Now+faultsMax, s.enough)
+	}
 	s.nemesis.Heal()
 	s.checker.Check()
+}
+
+// enough reports whether the faults may end.
+func (s *simulation) enough() bool {
+	return s.Done() && (!s.Plan.Changes || s.Meta.Moved()) && (s.Quiet || s.Scatterer.Enough())
 }

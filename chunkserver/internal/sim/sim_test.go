@@ -174,7 +174,7 @@ func TestSimRepeats(t *testing.T) {
 		last = 1
 	}
 	for seed := uint64(1); seed <= last; seed++ {
-		o := Options{Seed: seed, Cuts: seed%4 == 0, Salvage: seed%4 == 3}
+		o := Options{Seed: seed, Cuts: seed%4 == 0, Salvage: seed%4 == 3, CatchUps: seed%3 == 2}
 		a, b := run(t, o), run(t, o)
 		if a.Trace != b.Trace || a.Stats != b.Stats {
 			t.Errorf("seed %d: %x and %x\n%v\n%v", seed, a.Trace, b.Trace, &a.Stats, &b.Stats)
@@ -229,6 +229,7 @@ var seeds = [bugs]uint64{
 	NoQuarantine: 5570, TicksMadeUp: 172, LeaseInTransfer: 21, CommitForgotten: 169, PromiseForgotten: 25, OlderServes: 379,
 	KeepEarly: 22, HoldLost: 80, AbandonUnnoticed: 17, HoldFirst: 30, NewerInVersion: 258, AheadInherited: 56,
 	TailDropped: 560, TermTooLow: 88, OldMembersAnswered: 193, OpenedEarly: 13, LostUnchecked: 3, RemovedPeerVotes: 86,
+	WriteUnrecorded: 1, EqualChecksumKept: 1, KeptFreed: 1, KeptNotDurable: 1, HaveTooNew: 1, StagingTakenAsCurrent: 1, StagingNotSynced: 1,
 }
 
 // TestSimBugs: the simulation finds each deliberate bug.
@@ -241,7 +242,7 @@ func TestSimBugs(t *testing.T) {
 		if raced && bug > LogNotSynced {
 			break
 		}
-		if (mistakes[bug] != 0 || bug == AheadInherited || bug == OldMembersAnswered) && !lease.Mistakes {
+		if (mistakes[bug] != 0 || storeMistakes[bug] != 0 || bug == AheadInherited || bug == OldMembersAnswered) && !lease.Mistakes {
 			t.Logf("%v: only a build with the tag invariants can have it", bug)
 			continue
 		}

@@ -7,7 +7,9 @@
 //   - No leader replaces a committed entry (commits.go).
 //   - Operations fail for lack of space or because of damage only in runs with such disks. Discards never fail for lack
 //     of space.
-//   - The digests that replicas compute at the same index are equal (digests.go).
+//   - The digests that replicas compute at the same index are equal (digests.go). Without faulty disks, so is their data.
+//     They compute one after each raft snapshot that was a difference.
+//   - A replica has the blocks that a raft snapshot omits (cluster.Stream).
 //   - On every replica, a version holds the volume's content at the moment when it was taken, and survives a crash once
 //     it is checkpointed (versions.go). Individual replicas take and delete versions for this check.
 //   - On every replica, a snapshot is the content of all its volumes at one instant during its cut (snapshots.go).
@@ -35,7 +37,6 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/digest"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/loop"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -49,7 +50,7 @@ type Checker struct {
 	// Cloner is nil in a run without clones.
 	Cloner *cluster.Cloner
 	// digests are those of each replica at each index that was compared.
-	digests map[moment]map[layout.PeerID]*digest.Result
+	digests map[moment]map[layout.PeerID]sums
 	book    *book
 	// durable are the versions that were on the disk of a chunkserver when it crashed.
 	durable map[layout.ChunkserverID]kept
@@ -60,7 +61,7 @@ type Checker struct {
 // New returns the checker of a cluster.
 func New(cl *cluster.Cluster) *Checker {
 	return &Checker{
-		Cluster: cl, digests: map[moment]map[layout.PeerID]*digest.Result{}, book: newBook(cluster.AreaBlocks * layout.BlockSize),
+		Cluster: cl, digests: map[moment]map[layout.PeerID]sums{}, book: newBook(cluster.AreaBlocks * layout.BlockSize),
 		durable: map[layout.ChunkserverID]kept{}, committed: map[layout.CopysetID]committed{},
 	}
 }
@@ -122,7 +123,7 @@ func (k *Checker) Check() {
 // missing waits until the cluster has recovered from the faults. It returns the part that has not, or "".
 func (k *Checker) missing() string {
 	switch {
-	case k.Plan.Hopeless || !k.Until(k.Now+progressMax, func() bool { return k.Done() && k.Meta.Moved() && k.cutsDone() }):
+	case k.Plan.Hopeless || !k.Until(k.Now+progressMax, func() bool { return k.Done() && k.Meta.Moved() && k.cutsDone() && k.Scatterer.Done() }):
 		return "progress"
 	case k.Plan.Hopeless: // a salvage has found that meanwhile
 		return "progress"

@@ -104,6 +104,7 @@ func (k *Checker) snapshots() {
 			k.Cutter.Drop(n + 1)
 		}
 		k.Cloner.End()
+		k.Scatterer.End()
 		dropped = true
 	})
 	if !k.Until(k.Now+progressMax, func() bool { return dropped && k.same() }) {

@@ -8,8 +8,8 @@
 //	                             └─ tasks: coroutines, of which one runs until it waits (package sched)
 //
 // A Node is a chunkserver with its disk, and a Process is that chunkserver from a start to a crash. Metaserver issues
-// the orders that create and replace peers. Client, Ring, Cutter and Cloner generate the load. Faults, checks and
-// deliberate bugs attach through Hooks.
+// the orders that create and replace peers. Client, Ring, Cutter, Cloner and Scatterer generate the load. Faults,
+// checks and deliberate bugs attach through Hooks.
 //
 // # Reproducible runs
 //
@@ -44,31 +44,32 @@ import (
 // Cluster is the simulated system. Only one task runs in it at a time.
 type Cluster struct {
 	*loop.Loop
-	opts    Options
-	Plan    *Plan
-	hooks   *Hooks
-	dying   []*Process
-	Dice    *rand.Rand // all but the tasks, the network, the disks and the clients
-	Net     *Network
-	Nodes   []*Node
-	Clients []*Client
-	Older   *Node // the chunkserver whose disk is an older copy, or nil
-	Finding error // the first broken promise
-	Stats   Stats
-	Lull    time.Duration // until then the clients rest
-	Quiet   bool          // no faults any more
-	allSlow bool          // each log sync takes about Plan.AllSlow
-	over    bool          // crashed chunkservers stay down
-	Sets    []*Copyset
-	Meta    *Metaserver
-	Ring    *Ring // nil without cuts, as Cutter is
-	Cutter  *Cutter
-	Salvage *Salvage                // nil without one
-	access  layout.AccessGeneration // of new clients; a salvage raises it
-	Ctx     context.Context         //nolint:containedctx // never ends
-	values  uint32
-	Epochs  map[layout.InitiatorID]layout.Epoch // the newest of each client
-	logf    func(format string, args ...any)
+	opts      Options
+	Plan      *Plan
+	hooks     *Hooks
+	dying     []*Process
+	Dice      *rand.Rand // all but the tasks, the network, the disks and the clients
+	Net       *Network
+	Nodes     []*Node
+	Clients   []*Client
+	Older     *Node // the chunkserver whose disk is an older copy, or nil
+	Finding   error // the first broken promise
+	Stats     Stats
+	Lull      time.Duration // until then the clients rest
+	Quiet     bool          // no faults any more
+	allSlow   bool          // each log sync takes about Plan.AllSlow
+	over      bool          // crashed chunkservers stay down
+	Sets      []*Copyset
+	Meta      *Metaserver
+	Ring      *Ring // nil without cuts, as Cutter is
+	Cutter    *Cutter
+	Scatterer *Scatterer              // nil without Plan.CatchUps
+	Salvage   *Salvage                // nil without one
+	access    layout.AccessGeneration // of new clients; a salvage raises it
+	Ctx       context.Context         //nolint:containedctx // never ends
+	values    uint32
+	Epochs    map[layout.InitiatorID]layout.Epoch // the newest of each client
+	logf      func(format string, args ...any)
 
 	slowSpareSyncs int // the syncs of spare log segments while allSlow was set
 }

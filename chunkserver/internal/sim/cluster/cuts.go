@@ -53,6 +53,11 @@ func (cl *Cluster) StartCuts() {
 	cl.Ring, cl.Cutter = &Ring{}, &Cutter{cl: cl, client: newClient(cl, ringFirst+ringClients)}
 	cl.Spawn(nil, "ring", func() { runRing(cl) })
 	cl.Spawn(nil, "cutter", cl.Cutter.run)
+	cl.startSweep()
+}
+
+// startSweep has random replicas sweep, until the faults end.
+func (cl *Cluster) startSweep() {
 	cl.Spawn(nil, "sweeper", func() { cl.Background(sweepEvery, "sweep", (*Process).Sweep) })
 }
 

@@ -30,6 +30,7 @@ const (
 // peer replaced in the others. In half of both, reads also fail on good copies.
 func (p *Plan) WithDamage(seed uint64) {
 	p.Cure()
+	p.Damaged = true
 	p.Nodes = 4
 	p.Copysets = 1
 	p.Moves = true

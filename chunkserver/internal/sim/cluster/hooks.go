@@ -41,6 +41,9 @@ type Hooks struct {
 	Propose func(p *Process, g *multiraft.Group, cmd *copyset.Command) multiraft.Reply
 	// Copy serves blocks to a peer that repairs its own.
 	Copy func(ctx context.Context, g *multiraft.Group, ch layout.ChunkID, off, length uint32, from uint64) (apply.Copy, error)
+	// Offered: the receiver of a difference says what it has, which the hook may alter. Streaming: it has written a part.
+	Offered   func(s *Stream, have []byte)
+	Streaming func(s *Stream)
 	// Snapshot: a snapshot is ready to be read.
 	Snapshot func(*Snapshot)
 	// Salvage changes the order of a salvage before a chunkserver gets it.
@@ -74,7 +77,9 @@ func NewHooks() *Hooks {
 		Copy: func(ctx context.Context, g *multiraft.Group, ch layout.ChunkID, off, length uint32, from uint64) (apply.Copy, error) {
 			return g.ReadBlocks(ctx, ch, off, length, from)
 		},
-		Snapshot: func(*Snapshot) {},
-		Salvage:  func(*multiraft.Salvage) {},
+		Offered:   func(*Stream, []byte) {},
+		Streaming: func(*Stream) {},
+		Snapshot:  func(*Snapshot) {},
+		Salvage:   func(*multiraft.Salvage) {},
 	}
 }

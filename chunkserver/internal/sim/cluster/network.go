@@ -3,10 +3,8 @@ package cluster
 import (
 	"context"
 	"errors"
-	"io"
 	"math/rand/v2"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -14,7 +12,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
-	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -31,6 +28,8 @@ type Network struct {
 	Cut  [NodesMax + 1][NodesMax + 1]bool // from, to
 	Loss float64
 	Dup  float64
+	// Absent, if not 0, is a chunkserver that is cut off from the others, whatever Cut says.
+	Absent int
 	// Far is the longest extra delay of a packet. One packet in farEvery is delayed so.
 	Far time.Duration
 	// Ordered delivers the packets between two addresses in order, as a stream does. last is their latest arrival.
@@ -54,12 +53,18 @@ func (n *Network) delay() time.Duration {
 	return d
 }
 
+// isCut reports whether no packet passes from one address to another.
+func (n *Network) isCut(from, to int) bool {
+	absent := from != Outside && to != Outside && (from == n.Absent || to == n.Absent)
+	return absent || n.Cut[from][to] || n.cl.Salvage.cuts(from, to)
+}
+
 // send runs f at the other side: once, never, or, unless once is set, twice. It returns false when the packet is lost
 // at once.
 func (n *Network) send(from, to int, once bool, f func()) bool {
 	st := &n.cl.Stats
 	st.Packets++
-	if n.Cut[from][to] || n.cl.Salvage.cuts(from, to) || n.Loss > 0 && n.rng.Float64() < n.Loss {
+	if n.isCut(from, to) || n.Loss > 0 && n.rng.Float64() < n.Loss {
 		st.Lost++
 		return false
 	}
@@ -75,7 +80,7 @@ func (n *Network) send(from, to int, once bool, f func()) bool {
 			n.last[from][to] = n.cl.Now + delay
 		}
 		n.cl.After(delay, func() {
-			if n.Cut[from][to] || n.cl.Salvage.cuts(from, to) {
+			if n.isCut(from, to) {
 				st.Lost++
 				return
 			}
@@ -89,6 +94,7 @@ func (n *Network) send(from, to int, once bool, f func()) bool {
 // Heal ends all faults of the network.
 func (n *Network) Heal() {
 	n.Cut = [NodesMax + 1][NodesMax + 1]bool{}
+	n.Absent = 0
 	n.Loss = 0
 	n.Dup = 0
 	n.Far = 0
@@ -170,66 +176,8 @@ func (cl *Cluster) call(from, to int, name string, timeout time.Duration, once b
 // errNoAnswer means that a call was not answered.
 var errNoAnswer = errors.New("sim: no answer")
 
-const (
-	installTimeout = 5 * time.Second
-	readTimeout    = 2 * time.Second
-)
-
-// Install implements multiraft.Transport.
-func (t *port) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.Message, im *blockstore.Image, sent *atomic.Int64) error {
-	var frames [][]byte
-	for {
-		b, err := im.Next(nil)
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return err
-		}
-		frames = append(frames, b)
-		sent.Add(int64(len(b)))
-		if t.cl.Dice.IntN(4) == 0 {
-			t.cl.Sleep(time.Duration(t.cl.Dice.Int64N(int64(20 * time.Millisecond))))
-		}
-	}
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	t.cl.Stats.Images++
-	var result error
-	ok := t.cl.call(int(t.process.Node.ID), int(to), "install", installTimeout, true, func(p *Process) {
-		result = p.take(m, frames)
-	})
-	if !ok {
-		return errNoAnswer
-	}
-	return result
-}
-
-// take receives an image.
-func (p *Process) take(m multiraft.Message, frames [][]byte) error {
-	cl := p.Node.Cluster
-	p.Taking++
-	defer func() { p.Taking-- }()
-	cl.Park(func() bool { return p.syncing == 0 }, 0)
-	in, err := p.Host.ReceiveImage(multiraft.Message{Copyset: m.Copyset, Raft: clone(m.Raft), ImageBytes: m.ImageBytes})
-	if err != nil {
-		return err
-	}
-	defer in.Close()
-	for _, b := range frames {
-		if _, err := in.Write(b); err != nil {
-			return err
-		}
-		if cl.Dice.IntN(4) == 0 {
-			cl.Sleep(time.Duration(cl.Dice.Int64N(int64(20 * time.Millisecond))))
-		}
-	}
-	if err = in.Finish(); err == nil {
-		cl.Stats.Installed++
-	}
-	return err
-}
+// readTimeout limits the calls of one chunkserver to another.
+const readTimeout = 2 * time.Second
 
 // ReadVersion implements multiraft.Transport.
 func (t *port) ReadVersion(_ context.Context, to layout.ChunkserverID, id layout.CopysetID, n uint64, ch layout.ChunkID, off, length uint32) ([]byte, error) {

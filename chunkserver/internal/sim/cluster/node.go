@@ -68,7 +68,13 @@ type Process struct {
 	// (taking) or peers are made (until placed). Both wait for a slow sync to end (syncing).
 	syncing, Taking int
 	Placed          bool
-	obeyed          int // the last of metaserver.wanted that was obeyed
+	// replacing counts the whole raft snapshots that are being installed, and replacedAt is the step in which the last one
+	// ended.
+	replacing  int
+	replacedAt uint64
+	// staged has the copysets for which this process has begun a raft snapshot from the start.
+	staged map[layout.CopysetID]bool
+	obeyed int // the last of metaserver.wanted that was obeyed
 }
 
 // A chunkserver that crashed starts again after restartMin to restartMax.
@@ -84,6 +90,9 @@ const (
 	taskGather = "gather"
 	taskOrders = "orders"
 )
+
+// TaskReceive is the name of a task that receives a difference.
+const TaskReceive = "receive"
 
 // BlocksFile is the data file.
 const BlocksFile = "store/blocks"
@@ -104,10 +113,10 @@ func (n *Node) Start() {
 		return
 	}
 	n.starts++
-	p := &Process{Node: n}
+	p := &Process{Node: n, staged: map[layout.CopysetID]bool{}}
 	n.Process = p
 	p.fs = n.Cluster.hooks.Disk(p, vfs.NewFault(n.Mem, p.inject))
-	if n.ID == 1 && n.starts == 1 {
+	if n.ID == 1 && n.starts == 1 && !n.Cluster.Plan.CatchUps {
 		p.CrashIn = n.Cluster.opts.CrashAt
 	}
 	n.Cluster.Say("chunkserver %d starts", n.ID)
@@ -154,9 +163,7 @@ func (p *Process) run() (err error) {
 	if err != nil {
 		return fmt.Errorf("store: %w", err)
 	}
-	if n.ID%3 != 0 || n.starts > 1 { // every third disk has the old format until its first restart
-		_ = p.Store.Upgrade() // after a fault the store keeps the old format
-	}
+	p.upgrade()
 	if err = n.Cluster.hooks.Opened(p); err != nil {
 		return err
 	}
@@ -193,6 +200,30 @@ func (p *Process) run() (err error) {
 	n.Cluster.Say("chunkserver %d serves", n.ID)
 	n.Cluster.Spawn(p, taskOrders, p.obey)
 	return host.Run(ctx)
+}
+
+// trackAfterMax is the latest time after a start at which a serving store gets directory format 5.
+const trackAfterMax = 5 * time.Second
+
+// upgrade changes the format of the store. Of three disks, one gets the newest at once, one while it serves, and one keeps the
+// oldest until its first restart. After a fault, a store keeps its format.
+func (p *Process) upgrade() {
+	n, cl := p.Node, p.Node.Cluster
+	first := n.starts == 1
+	switch {
+	case first && n.ID%3 == 0:
+	case n.oldRelease():
+		_ = p.Store.Upgrade()
+	case first && n.ID%3 == 2:
+		_ = p.Store.Upgrade()
+		cl.Spawn(p, "upgrade", func() {
+			cl.Sleep(cl.Within(trackAfterMax))
+			cl.Park(func() bool { return p.Host != nil && p.syncing == 0 }, 0)
+			_ = p.Store.TrackChanges()
+		})
+	default:
+		_ = p.Store.TrackChanges()
+	}
 }
 
 // logger returns the logger of the host, or nil if the run has no log.

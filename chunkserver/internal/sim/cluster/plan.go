@@ -84,6 +84,12 @@ type Plan struct {
 	Lags bool
 	// Salvage: the only copyset loses its quorum and is salvaged. Chunkservers also start without a metaserver.
 	Salvage bool
+	// Damaged: a Damage alters blocks at rest.
+	Damaged bool
+	// OldRelease: all chunkservers behave like release 0.4.0. Upgrading: the second one does, until its first restart.
+	OldRelease, Upgrading bool
+	// CatchUps: followers are often absent while a Scatterer writes, and their raft snapshots are often interrupted.
+	CatchUps bool
 }
 
 // NewPlan returns the plan of a seed.
@@ -117,8 +123,13 @@ func NewPlan(seed uint64) *Plan {
 	// Damaged blocks that only the versions of one replica have cannot be repaired, and hold up images.
 	p.Versions = r.IntN(3) == 0 && p.Ill == Healthy
 	p.Copies = r.IntN(6) == 0 && p.Ill == Healthy
+	release := random(seed, planStream, releaseDraw).IntN(8)
+	p.OldRelease, p.Upgrading = release == 0, release == 1
 	return p
 }
+
+// releaseDraw numbers the random source of the chunkservers' release.
+const releaseDraw = 5
 
 // Damages reports whether any disk is faulty, at least at times.
 func (p *Plan) Damages() bool { return p.Ill != Healthy || p.ReadOutages }
@@ -189,6 +200,7 @@ func (p *Plan) Calm() {
 	p.Slow = 0
 	p.CheckpointEvery = 50 * time.Millisecond
 	p.Moves = false
+	p.Upgrading = false
 }
 
 // stream numbers the independent random sources of a seed.

@@ -17,6 +17,11 @@ type Stats struct {
 	Packets, Lost, Doubled int
 	// DiskChanges: writes, syncs and the like. Images sent, Installed images, Repaired blocks.
 	DiskChanges, Images, Installed, Repaired int
+	// Differences that were Interrupted. Of the installed ones, those that Kept old blocks, that Resumed an earlier one, and
+	// those of them whose receiver had restarted in between.
+	Interrupted, Kept, Resumed, ResumedAfterRestart int
+	// Trims of a Scatterer.
+	Trims int
 	// Replaced peers, and Digests of replicas.
 	Replaced, Digests int
 	// Voters Added and Removed without a counterpart, peers ReplacedInPlace, OnlyReplicaMoves, learners TakenBack.
@@ -55,6 +60,7 @@ func (s *Stats) counts() []*int {
 		&s.Gathered, &s.Versions, &s.Cuts, &s.CutsFailed, &s.Clones, &s.Rollbacks, &s.Flattens, &s.Damages, &s.Full, &s.Refusals, &s.PutBack, &s.Hopeless, &s.Unchecked,
 		&s.Salvages, &s.SalvagesCurrent, &s.Irreparable, &s.AllSlow,
 		&s.Added, &s.Removed, &s.ReplacedInPlace, &s.OnlyReplicaMoves, &s.TakenBack, &s.FailedReads,
+		&s.Interrupted, &s.Kept, &s.Resumed, &s.ResumedAfterRestart, &s.Trims,
 	}
 }
 
@@ -70,13 +76,15 @@ func (s *Stats) Add(t *Stats) {
 // String returns all counts in one line.
 func (s *Stats) String() string {
 	return fmt.Sprintf("%d operations (%d abandoned), %d faults: %d crashes, %d power cuts, %d partitions, %d stops, %d clock jumps, "+
-		"%d transfers; %d packets (%d lost, %d doubled), %d changes of disks, %d images (%d installed), %d peers replaced, %d digests, "+
+		"%d transfers; %d packets (%d lost, %d doubled), %d changes of disks, "+
+		"%d images (%d interrupted, %d installed: %d kept blocks, %d resumed, %d after a restart), %d trims, %d peers replaced, %d digests, "+
 		"%d voters added, %d removed, %d replaced in place, %d moves of the only replica, %d learners taken back, %d failed reads, "+
 		"%d blocks gathered, %d versions, %d cuts (%d more failed), %d clones (%d rollbacks, %d flattens), "+
 		"%d damages of disks (%d runs beyond repair), %d repairs, %d full disks (%d refusals), "+
 		"%d runs on slow disks, %d older copies, %d salvages (%d from a current survivor), %d not checked; %v simulated",
 		s.Operations, s.Moves, s.Faults, s.Crashes, s.PowerCuts, s.Partitions, s.Pauses, s.Skips,
-		s.Transfers, s.Packets, s.Lost, s.Doubled, s.DiskChanges, s.Images, s.Installed, s.Replaced, s.Digests,
+		s.Transfers, s.Packets, s.Lost, s.Doubled, s.DiskChanges,
+		s.Images, s.Interrupted, s.Installed, s.Kept, s.Resumed, s.ResumedAfterRestart, s.Trims, s.Replaced, s.Digests,
 		s.Added, s.Removed, s.ReplacedInPlace, s.OnlyReplicaMoves, s.TakenBack, s.FailedReads,
 		s.Gathered, s.Versions, s.Cuts, s.CutsFailed, s.Clones, s.Rollbacks, s.Flattens, s.Damages, s.Hopeless, s.Repaired, s.Full, s.Refusals,
 		s.AllSlow, s.PutBack, s.Salvages, s.SalvagesCurrent, s.Unchecked, s.Time.Round(time.Second))

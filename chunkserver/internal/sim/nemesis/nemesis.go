@@ -7,6 +7,8 @@
 //   - Processes are suspended and resumed. Clocks drift within the lease's allowance, and jump forward.
 //   - Disks are slow, or temporarily full (full.go). In some runs all take seconds for a sync (cluster/slow.go).
 //   - Leadership moves, and peers are replaced. Followers fall so far behind that they need raft snapshots.
+//   - Raft snapshots are interrupted by resets, by crashes of either end and by leader changes. In some runs followers are
+//     absent again and again (catchup.go).
 //   - A gateway hangs, and delivers a command after another gateway has started a new epoch.
 //   - In some runs disks are faulty (disk.go). Those of one, two or all chunkservers flip bits, lose or misdirect
 //     writes, or fail reads. Or one disk fails a write or a sync, or flips bits in its log or index.

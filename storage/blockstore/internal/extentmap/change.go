@@ -1,6 +1,7 @@
 package extentmap
 
 import (
+	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -142,10 +143,12 @@ func (m *Map) Switch(c *Change) (freed uint64) {
 			if c.Entries != nil {
 				e = c.Entries[k+b-from]
 			}
+			if e.Addr != 0 && !unrecorded(l, b, e) {
+				l.Written = max(l.Written, c.Index)
+			}
 			old, shared := l.Set(b, e)
 			if e.Addr != 0 {
 				grown++
-				l.Written = max(l.Written, c.Index)
 				o.Added = extent.AppendRun(o.Added, e.Addr, 1)
 				if c.Deferred {
 					o.Deferred = extent.AppendRun(o.Deferred, e.Addr, 1)
@@ -178,6 +181,11 @@ func (m *Map) Switch(c *Change) (freed uint64) {
 	})
 	m.recount(c.Chunk.Volume, grown, kept)
 	return freed
+}
+
+// unrecorded reports whether a deliberate bug keeps the write of block b out of l.Written.
+func unrecorded(l *extent.Leaf, b uint32, e extent.Entry) bool {
+	return mistake.WriteUnrecorded.Made() || mistake.EqualChecksumKept.Made() && l.Addr[b] != 0 && l.CRC[b] == e.CRC
 }
 
 // DropVolume removes all blocks and versions of the volume. Its cost grows with the number of chunks and of changes

@@ -1,0 +1,170 @@
+package cluster
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/storage/cut"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+const (
+	// scatterVolume is the volume of a Scatterer.
+	scatterVolume = layout.VolumeID(700)
+	// It uses the first scatterBlocks blocks of scatterLeaves leaves of the extent map. A leaf has leafBlocks blocks.
+	scatterLeaves, scatterBlocks, leafBlocks = 12, 2, 64
+	// scatterSteps is the number of its steps that a run waits for, and scatterStepsMax the number after which it stops.
+	scatterSteps, scatterStepsMax = 60, 150
+	// scatterThink is the longest pause between two steps.
+	scatterThink = 200 * time.Millisecond
+	// scatterSnapshots is the most snapshots at a time.
+	scatterSnapshots = 3
+	// polynomial is that of CRC32C. Adding it to a block does not change the checksum.
+	polynomial = 0x105ec76f1
+)
+
+// WithCatchUps makes the plan that of a Scatterer, whose absent replicas need raft snapshots.
+func (p *Plan) WithCatchUps() {
+	p.CatchUps = true
+	p.OldRelease = false
+	p.Versions = false
+	p.TailEntries = 1
+	p.CheckpointEvery = min(p.CheckpointEvery, 400*time.Millisecond)
+	// The absences are faults enough to slow the clients down.
+	p.NemesisMax = max(p.NemesisMax, 2*time.Second)
+	p.Clients = min(p.Clients, 2)
+	p.Operations = min(p.Operations, 12)
+}
+
+// Scatterer changes a volume in the first copyset that has a few blocks in each of many leaves, so that a raft snapshot omits
+// some leaves and sends others. It writes and trims, takes and drops snapshots, and rolls back. Some writes do not change the
+// checksum of their block. It reads nothing: the digests check the result.
+type Scatterer struct {
+	cl     *Cluster
+	client *Client
+	// written has the last data that was written to each block.
+	written   map[uint32][]byte
+	snapshots []uint64
+	// last is the number of the last snapshot or rollback.
+	last uint64
+	// Steps counts the steps after the first write of each leaf.
+	Steps int
+	done  bool
+}
+
+// StartScatterer starts a Scatterer, which stops when the faults end.
+func (cl *Cluster) StartScatterer() {
+	cl.Scatterer = &Scatterer{cl: cl, client: newClient(cl, int(scatterVolume)), written: map[uint32][]byte{}}
+	cl.Spawn(nil, "scatterer", cl.Scatterer.run)
+	if !cl.Plan.Cuts {
+		cl.startSweep()
+	}
+}
+
+// Enough reports whether the Scatterer has made the steps that a run waits for. It is true for nil.
+func (c *Scatterer) Enough() bool { return c == nil || c.Steps >= scatterSteps }
+
+// Done reports whether the Scatterer has stopped. It is true for nil.
+func (c *Scatterer) Done() bool { return c == nil || c.done }
+
+// End deletes the volume.
+func (c *Scatterer) End() {
+	if c != nil {
+		c.send(copyset.Command{Op: copyset.OpDeleteVolume, Chunk: layout.ChunkID{Volume: scatterVolume}, Access: layout.DeletedAccess})
+	}
+}
+
+func (c *Scatterer) run() {
+	for leaf := range uint32(scatterLeaves) {
+		c.write(leaf*leafBlocks, c.newData(scatterBlocks))
+	}
+	for ; !c.cl.Quiet && c.Steps < scatterStepsMax; c.Steps++ {
+		c.step()
+		c.cl.Sleep(c.cl.Within(scatterThink))
+	}
+	c.done = true
+}
+
+func (c *Scatterer) step() {
+	rng := c.client.rng
+	block := rng.Uint32N(scatterLeaves)*leafBlocks + rng.Uint32N(scatterBlocks)
+	switch roll := rng.IntN(32); {
+	case roll < 4:
+		c.mutate(copyset.Command{Op: copyset.OpDiscard, Offset: block * layout.BlockSize, Length: (1 + rng.Uint32N(leafBlocks)) * layout.BlockSize})
+		c.cl.Stats.Trims++
+	case roll < 7 && len(c.snapshots) < scatterSnapshots:
+		c.last++
+		c.cutStep(copyset.OpHold, c.last)
+		c.cutStep(copyset.OpKeep, c.last)
+		c.snapshots = append(c.snapshots, c.last)
+	case roll < 9 && len(c.snapshots) > 0:
+		i := rng.IntN(len(c.snapshots))
+		c.cutStep(copyset.OpDrop, c.snapshots[i])
+		c.snapshots = slices.Delete(c.snapshots, i, i+1)
+	case roll < 10 && len(c.snapshots) > 0:
+		c.rollBack(c.snapshots[rng.IntN(len(c.snapshots))])
+	case roll < 18:
+		twin := slices.Clone(c.written[block])
+		binary.LittleEndian.PutUint64(twin, binary.LittleEndian.Uint64(twin)^polynomial)
+		c.write(block, twin)
+	default:
+		c.write(block, c.newData(1))
+	}
+}
+
+// newData returns blocks with a new value.
+func (c *Scatterer) newData(blocks int) []byte {
+	data := make([]byte, blocks*layout.BlockSize)
+	c.cl.values++
+	fill(data, c.cl.values)
+	return data
+}
+
+func (c *Scatterer) write(block uint32, data []byte) {
+	for i, b := range slices.Collect(slices.Chunk(data, layout.BlockSize)) {
+		c.written[block+uint32(i)] = b
+	}
+	c.mutate(copyset.Command{
+		Op: copyset.OpWrite, Offset: block * layout.BlockSize, Length: uint32(len(data)), Payload: slices.Clone(data), CRCs: layout.AppendCRCs(nil, data, 0),
+	})
+}
+
+// mutate sends a command as the volume's host.
+func (c *Scatterer) mutate(cmd copyset.Command) {
+	host := c.client
+	host.seq++
+	cmd.Chunk = layout.ChunkID{Volume: scatterVolume}
+	cmd.Access, cmd.Initiator, cmd.Fence = host.access, layout.InitiatorID(host.id), host.fence()
+	cmd.Seq, cmd.LowWater = host.seq, host.seq
+	c.send(cmd)
+}
+
+func (c *Scatterer) cutStep(op copyset.Op, n uint64) {
+	c.send(copyset.Command{Op: op, Seq: layout.Seq(n), Payload: cut.Volumes([]layout.VolumeID{scatterVolume})})
+}
+
+func (c *Scatterer) rollBack(to uint64) {
+	c.last++
+	base := cut.Base(layout.Base{Volume: scatterVolume, Version: to})
+	if c.send(copyset.Command{Op: copyset.OpRebase, Chunk: layout.ChunkID{Volume: scatterVolume}, Seq: layout.Seq(c.last), Payload: base}) == copyset.OK {
+		c.cl.Stats.Rollbacks++
+	}
+}
+
+// send retries a command until it is applied. Any outcome is possible, because a salvage may have lost earlier commands.
+func (c *Scatterer) send(cmd copyset.Command) copyset.Code {
+	for host := c.client; ; c.cl.Sleep(c.cl.Within(moveStep)) {
+		s := c.cl.Sets[0]
+		r, answered := host.proposeIn(s, host.where(s), &cmd, callMin)
+		if answered && r.Status == multiraft.Done {
+			return r.Outcome.Code
+		}
+		host.leader[s] = 0
+		if answered {
+			host.leader[s] = r.Leader
+		}
+	}
+}
