@@ -152,7 +152,8 @@ func (in *Installer) Sync() error {
 // merge sets in.merged, unless that is still valid.
 func (in *Installer) merge() error {
 	old, _ := in.s.Copyset(in.id) // nil if it does not exist
-	if in.merged != nil && (!in.Borrows() || old != nil && old.content.Edits() == in.edits && in.sameBase()) {
+	independent := !in.Borrows() || mistake.MergeNotRepeated.Made()
+	if in.merged != nil && (independent || old != nil && old.content.Edits() == in.edits && in.sameBase()) {
 		return nil
 	}
 	in.forgetMerged()

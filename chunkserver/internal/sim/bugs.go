@@ -116,6 +116,8 @@ const (
 	KeptFreed
 	// KeptNotDurable: an installation assumes that the last checkpoint has the blocks that it keeps, although they may have moved.
 	KeptNotDurable
+	// MergeNotRepeated: an installation uses the addresses of its first merge, although blocks have moved since.
+	MergeNotRepeated
 	// HaveTooNew: the receiver of a raft snapshot names the entry after its checkpoint.
 	HaveTooNew
 	// StagingTakenAsCurrent: a resumed raft snapshot omits the staged leaves, even if they were written since.
@@ -133,7 +135,8 @@ var bugNames = [bugs]string{
 	"OlderServes", "KeepEarly", "HoldLost", "AbandonUnnoticed", "HoldFirst", "NewerInVersion", "AheadInherited",
 	"TailDropped", "TermTooLow", "OldMembersAnswered", "OpenedEarly", "LostUnchecked",
 	"RemovedPeerVotes",
-	"WriteUnrecorded", "EqualChecksumKept", "KeptFreed", "KeptNotDurable", "HaveTooNew", "StagingTakenAsCurrent", "StagingNotSynced",
+	"WriteUnrecorded", "EqualChecksumKept", "KeptFreed", "KeptNotDurable", "MergeNotRepeated", "HaveTooNew",
+	"StagingTakenAsCurrent", "StagingNotSynced",
 }
 
 func (b Bug) String() string { return bugNames[b] }

@@ -15,8 +15,8 @@ const (
 	afterInstall = 20 * time.Millisecond
 )
 
-// crashInCatchUp has a follower miss entries, and resets the first stream of its raft snapshot. Options.CrashAt counts its
-// disk changes from the beginning of that stream.
+// crashInCatchUp has a follower miss entries, and resets the first stream of its raft snapshot. Some blocks move during the
+// installation. Options.CrashAt counts the follower's disk changes from the beginning of the first stream.
 func (s *simulation) crashInCatchUp() {
 	s.Until(s.Now+faultsMax, func() bool { return s.Scatterer.Steps >= stepsPresent })
 	_, n, _, ok := s.Trio(s.Sets[0])
@@ -41,6 +41,7 @@ func (s *simulation) crashInCatchUp() {
 			stream.Reset()
 		}
 	}
+	s.hooks.Finishing = func(stream *cluster.Stream) { s.Scatterer.Relocate(stream.To.Process) }
 	s.Stats.Installed = 0
 	if !s.Until(s.Now+faultsMax, func() bool { return s.Stats.Installed > 0 || s.Stats.Crashes > 0 }) {
 		s.Find("no raft snapshot is installed")

@@ -13,7 +13,7 @@ func (b Bug) catchUps() bool { return b >= WriteUnrecorded && b <= StagingNotSyn
 // storeMistakes are the bugs that are inside the block store.
 var storeMistakes = map[Bug]mistake.Mistake{
 	WriteUnrecorded: mistake.WriteUnrecorded, EqualChecksumKept: mistake.EqualChecksumKept, KeptFreed: mistake.KeptFreed,
-	KeptNotDurable: mistake.KeptNotDurable,
+	KeptNotDurable: mistake.KeptNotDurable, MergeNotRepeated: mistake.MergeNotRepeated,
 }
 
 // rangeIndexAt is the offset of the log index in an encoded range of a receiver.

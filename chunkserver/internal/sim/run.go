@@ -177,6 +177,7 @@ func newSimulation(o Options) *simulation {
 	h.Offered = b.offered
 	if o.CrashAt == 0 && !o.Steady {
 		h.Streaming = s.nemesis.Interrupt
+		h.Finishing = s.nemesis.Race
 	}
 	h.Copy = b.copyBlocks
 	h.Left = s.nemesis.Relapse

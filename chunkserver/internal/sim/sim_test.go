@@ -229,7 +229,8 @@ var seeds = [bugs]uint64{
 	NoQuarantine: 5570, TicksMadeUp: 172, LeaseInTransfer: 21, CommitForgotten: 169, PromiseForgotten: 25, OlderServes: 379,
 	KeepEarly: 22, HoldLost: 80, AbandonUnnoticed: 17, HoldFirst: 30, NewerInVersion: 258, AheadInherited: 56,
 	TailDropped: 560, TermTooLow: 88, OldMembersAnswered: 193, OpenedEarly: 13, LostUnchecked: 3, RemovedPeerVotes: 86,
-	WriteUnrecorded: 1, EqualChecksumKept: 1, KeptFreed: 1, KeptNotDurable: 1, HaveTooNew: 1, StagingTakenAsCurrent: 1, StagingNotSynced: 1,
+	WriteUnrecorded: 1, EqualChecksumKept: 1, KeptFreed: 1, KeptNotDurable: 1, MergeNotRepeated: 1, HaveTooNew: 1,
+	StagingTakenAsCurrent: 1, StagingNotSynced: 1,
 }
 
 // TestSimBugs: the simulation finds each deliberate bug.

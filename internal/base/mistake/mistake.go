@@ -11,4 +11,5 @@ const (
 	EqualChecksumKept
 	KeptFreed
 	KeptNotDurable
+	MergeNotRepeated
 )

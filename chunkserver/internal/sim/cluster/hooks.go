@@ -42,8 +42,10 @@ type Hooks struct {
 	// Copy serves blocks to a peer that repairs its own.
 	Copy func(ctx context.Context, g *multiraft.Group, ch layout.ChunkID, off, length uint32, from uint64) (apply.Copy, error)
 	// Offered: the receiver of a difference says what it has, which the hook may alter. Streaming: it has written a part.
+	// Finishing: it has written all, and merges them with its old content before any other task runs.
 	Offered   func(s *Stream, have []byte)
 	Streaming func(s *Stream)
+	Finishing func(s *Stream)
 	// Snapshot: a snapshot is ready to be read.
 	Snapshot func(*Snapshot)
 	// Salvage changes the order of a salvage before a chunkserver gets it.
@@ -79,6 +81,7 @@ func NewHooks() *Hooks {
 		},
 		Offered:   func(*Stream, []byte) {},
 		Streaming: func(*Stream) {},
+		Finishing: func(*Stream) {},
 		Snapshot:  func(*Snapshot) {},
 		Salvage:   func(*multiraft.Salvage) {},
 	}

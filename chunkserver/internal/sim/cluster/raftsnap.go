@@ -239,6 +239,7 @@ func (s *Stream) receive() error {
 	s.respond(&s.accepted)
 
 	if err = s.write(in); err == nil {
+		cl.hooks.Finishing(s)
 		err = in.Finish()
 	}
 	if errors.Is(err, blockstore.ErrMismatch) && !s.mayMismatch(g, began) {

@@ -254,6 +254,10 @@ func (v *Salvage) read() {
 				return
 			case err == nil && ok:
 				v.Found = append(v.Found, &Operation{First: b * BlockSectors, N: BlockSectors, Seen: seen})
+			case err != nil && v.Plan.ReadOutages && !v.Quiet: // the block is read again
+				v.Sleep(moveStep)
+				done = true
+				return
 			case err == nil || !p.Node.Sick():
 				v.Find("chunkserver %d has wrong bytes in block %d after the salvage: %v", p.Node.ID, b, err)
 			}

@@ -2,11 +2,13 @@ package cluster
 
 import (
 	"encoding/binary"
+	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -22,6 +24,8 @@ const (
 	scatterThink = 200 * time.Millisecond
 	// scatterSnapshots is the most snapshots at a time.
 	scatterSnapshots = 3
+	// relocations is the number of blocks that Relocate draws.
+	relocations = 3
 	// polynomial is that of CRC32C. Adding it to a block does not change the checksum.
 	polynomial = 0x105ec76f1
 )
@@ -90,7 +94,7 @@ func (c *Scatterer) run() {
 
 func (c *Scatterer) step() {
 	rng := c.client.rng
-	block := rng.Uint32N(scatterLeaves)*leafBlocks + rng.Uint32N(scatterBlocks)
+	block := someBlock(rng)
 	switch roll := rng.IntN(32); {
 	case roll < 4:
 		c.mutate(copyset.Command{Op: copyset.OpDiscard, Offset: block * layout.BlockSize, Length: (1 + rng.Uint32N(leafBlocks)) * layout.BlockSize})
@@ -113,6 +117,35 @@ func (c *Scatterer) step() {
 	default:
 		c.write(block, c.newData(1))
 	}
+}
+
+// Relocate has a chunkserver repair some intact blocks, as it does after a read error that has passed. That moves them, and may
+// defer their writes.
+func (c *Scatterer) Relocate(p *Process) {
+	g := p.Host.Group(c.cl.Sets[0].ID)
+	if g == nil {
+		return
+	}
+	ch := layout.ChunkID{Volume: scatterVolume}
+	data := make([]byte, layout.BlockSize)
+	repair := func(cs *blockstore.Copyset) error {
+		for range relocations {
+			off := someBlock(c.cl.Dice) * layout.BlockSize
+			if _, err := cs.Read(ch, off, data, nil); err != nil {
+				return err
+			}
+			if err := cs.Repair(ch, off, data); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	c.cl.Spawn(p, "relocate", func() { _ = g.Own(c.cl.Ctx, repair) }) // the disk may be faulty or full
+}
+
+// someBlock draws one of the blocks in use.
+func someBlock(rng *rand.Rand) uint32 {
+	return rng.Uint32N(scatterLeaves)*leafBlocks + rng.Uint32N(scatterBlocks)
 }
 
 // newData returns blocks with a new value.

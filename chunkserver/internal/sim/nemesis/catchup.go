@@ -12,8 +12,8 @@ const (
 	absenceMax = 2 * time.Second
 	// breakEvery: a raft snapshot is interrupted after one part in so many. breakOften replaces it with Plan.CatchUps.
 	breakEvery, breakOften = 30, 10
-	// afterResetMax is the longest time between the reset of a stream and the crash of its receiver.
-	afterResetMax = 50 * time.Millisecond
+	// afterStreamMax is the longest time between the end of a stream and a planned crash of its receiver.
+	afterStreamMax = 50 * time.Millisecond
 )
 
 // Absences repeatedly keeps entries from a follower of the first copyset, until the faults end. It then needs a raft snapshot.
@@ -53,7 +53,7 @@ func (x *Nemesis) Interrupt(s *cluster.Stream) {
 	case 2, 3, 4: // while it saves what has arrived, or afterwards
 		s.Reset()
 		s.To.Process.CrashIn = 1 + x.Dice.IntN(3)
-		x.After(x.Within(afterResetMax), func() { x.restart(s.To) })
+		x.After(x.Within(afterStreamMax), func() { x.restart(s.To) })
 	case 5:
 		s.Reset()
 		if g := s.From.Host.Group(s.Message.Copyset); g != nil && !s.From.Dead() {
@@ -61,6 +61,17 @@ func (x *Nemesis) Interrupt(s *cluster.Stream) {
 		}
 	default:
 		s.Reset()
+	}
+}
+
+// Race sometimes moves blocks of a receiver's old content after their merge. Its crash may follow soon, before the next checkpoint.
+func (x *Nemesis) Race(s *cluster.Stream) {
+	if x.Quiet || !x.Plan.CatchUps || x.Dice.IntN(2) == 0 {
+		return
+	}
+	x.Scatterer.Relocate(s.To.Process)
+	if x.Dice.IntN(4) == 0 {
+		x.After(x.Within(afterStreamMax), func() { x.restart(s.To) })
 	}
 }
 
