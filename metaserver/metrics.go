@@ -30,7 +30,7 @@ var (
 	capacityDesc     = desc("capacity_bytes", "Capacity of all chunkservers, without failed and replaced disks.")
 	usedDesc         = desc("used_bytes", "Space in use on all chunkservers.")
 	poolReplicasDesc = desc("pool_replicas", "The replica count of a pool.", "pool")
-	taskDoneDesc     = desc("task_done_bytes", "Bytes copied by the running tasks of a kind: rebuild, replicas, drain or rebalance.", "kind")
+	taskDoneDesc     = desc("task_done_bytes", "Bytes copied by the running tasks of a kind: rebuild, catch-up, replicas, drain or rebalance.", "kind")
 	taskTotalDesc    = desc("task_size_bytes", "Estimated bytes that the running tasks of a kind copy in all.", "kind")
 	taskRateDesc     = desc("task_bytes_per_second", "Rate of the running tasks of a kind, averaged over a minute.", "kind")
 	taskLeftDesc     = desc("task_remaining_seconds", "Time left for the longest running task of a kind; 0 if it is not known.", "kind")

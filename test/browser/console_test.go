@@ -69,6 +69,7 @@ func TestConsole(t *testing.T) {
 		{"dead machine", deadMachine},
 		{"incident", incident},
 		{"planned work", plannedWork},
+		{"catch-up", catchUp},
 		{"machines", machines},
 		{"notifications", notifications},
 		{"maintenance", maintenance},
@@ -301,7 +302,7 @@ func clusterFlow(b *tab) {
 	var drained struct{ Copysets int } // 12, or one more if the chunkserver has registered late
 	e2e.Must(b.t, json.Unmarshal([]byte(b.admin("chunkserver", "show", "4", "-o", "json")), &drained))
 	b.press("Drain "+name, "Drain started")
-	b.press("Diagram", "gateway-2", "Replicas being moved")
+	b.press("Diagram", "gateway-2", "Replicas being copied")
 	e2e.Must(b.t, b.cl.Signal("chunkserver-1", syscall.SIGSTOP))
 	e2e.Must(b.t, b.cl.Signal("chunkserver-2", syscall.SIGSTOP))
 	b.await(`document.querySelector(".move text")?.textContent.includes("→") && document.querySelectorAll(".picture .box.critical").length === 2`)

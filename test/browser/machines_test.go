@@ -20,6 +20,16 @@ func machines(b *tab) {
 	b.press("Remove", "Nothing was changed")
 }
 
+// catchUp shows a cluster after the reboot of a machine.
+func catchUp(b *tab) {
+	const next = "only m2; m3 after the catch-up, in about 3 min"
+	b.fakeCluster("catch-up.json")
+	b.open("/", "catch-up", "12 GiB of about 48 GiB", next)
+	b.check("catch-up-overview")
+	b.open("/machines", next, "ashlar machine ok-to-stop m1")
+	b.check("catch-up-machines")
+}
+
 // deadMachine shows three machines, of which one is down and one has a failing daemon. "ashlar dev" has only one machine.
 func deadMachine(b *tab) {
 	f := b.fakeCluster("dead-machine.json")

@@ -68,9 +68,9 @@ func TestSecondFailureDuringCatchUp(t *testing.T) {
 			return vfs.Fault{}
 		})
 		restart(outdated)
-		r.AwaitStatus("a rebuild that makes progress", 15*time.Second, func(s clusterStatus) bool {
+		r.AwaitStatus("a catch-up that makes progress", 15*time.Second, func(s clusterStatus) bool {
 			return slices.ContainsFunc(s.GetTasks(), func(task *metav1.Task) bool {
-				return task.GetKind() == "rebuild" && task.GetDone() > 0 && task.GetTransfer().GetSecondsLeft() > 0
+				return task.GetKind() == "catch-up" && task.GetDone() > 0 && task.GetTransfer().GetSecondsLeft() > 0
 			})
 		})
 		r.awaitImpact("I/O continues.", 10*time.Second)
@@ -86,7 +86,7 @@ func TestSecondFailureDuringCatchUp(t *testing.T) {
 		if incident.GetSeverity() != apistate.SeverityCritical || s.GetCopysetsWithoutQuorum() != 1 || incidentSaying(s, "continues") != nil {
 			t.Errorf("the status is %v", s)
 		}
-		says(t, r.run("volume show db"), "Stalled", "needs a new copy of the data")
+		says(t, r.run("volume show db"), "Stalled", "is catching up")
 
 		_, err := host.ReadAt(data, 0)
 		must(t, err)

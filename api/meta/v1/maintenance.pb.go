@@ -204,6 +204,79 @@ func (x *StopReason) GetTemporary() bool {
 	return false
 }
 
+// OkToStop is the result of CheckStop for each machine alone, by the reports of the last 3 seconds.
+type OkToStop struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// machines are the names of the machines of which any one can be stopped.
+	Machines []string `protobuf:"bytes,1,rep,name=machines,proto3" json:"machines,omitempty"`
+	// after_catch_up are those that wait for replicas to catch up, and for nothing that needs an administrator.
+	AfterCatchUp []string `protobuf:"bytes,2,rep,name=after_catch_up,json=afterCatchUp,proto3" json:"after_catch_up,omitempty"`
+	// seconds_left is the estimated time of that catch-up, or 0 if it is not known.
+	SecondsLeft uint64 `protobuf:"varint,3,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"`
+	// refused are the other machines. CheckStop has the reasons.
+	Refused       []string `protobuf:"bytes,4,rep,name=refused,proto3" json:"refused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OkToStop) Reset() {
+	*x = OkToStop{}
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OkToStop) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OkToStop) ProtoMessage() {}
+
+func (x *OkToStop) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OkToStop.ProtoReflect.Descriptor instead.
+func (*OkToStop) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *OkToStop) GetMachines() []string {
+	if x != nil {
+		return x.Machines
+	}
+	return nil
+}
+
+func (x *OkToStop) GetAfterCatchUp() []string {
+	if x != nil {
+		return x.AfterCatchUp
+	}
+	return nil
+}
+
+func (x *OkToStop) GetSecondsLeft() uint64 {
+	if x != nil {
+		return x.SecondsLeft
+	}
+	return 0
+}
+
+func (x *OkToStop) GetRefused() []string {
+	if x != nil {
+		return x.Refused
+	}
+	return nil
+}
+
 type SetMaintenanceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name is the name of the machine.
@@ -220,7 +293,7 @@ type SetMaintenanceRequest struct {
 
 func (x *SetMaintenanceRequest) Reset() {
 	*x = SetMaintenanceRequest{}
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[3]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -232,7 +305,7 @@ func (x *SetMaintenanceRequest) String() string {
 func (*SetMaintenanceRequest) ProtoMessage() {}
 
 func (x *SetMaintenanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[3]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -245,7 +318,7 @@ func (x *SetMaintenanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMaintenanceRequest.ProtoReflect.Descriptor instead.
 func (*SetMaintenanceRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{3}
+	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SetMaintenanceRequest) GetName() string {
@@ -288,7 +361,7 @@ type SetMaintenanceReply struct {
 
 func (x *SetMaintenanceReply) Reset() {
 	*x = SetMaintenanceReply{}
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[4]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -300,7 +373,7 @@ func (x *SetMaintenanceReply) String() string {
 func (*SetMaintenanceReply) ProtoMessage() {}
 
 func (x *SetMaintenanceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[4]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -313,7 +386,7 @@ func (x *SetMaintenanceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMaintenanceReply.ProtoReflect.Descriptor instead.
 func (*SetMaintenanceReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{4}
+	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SetMaintenanceReply) GetMaintenance() *Maintenance {
@@ -346,7 +419,7 @@ type Maintenance struct {
 
 func (x *Maintenance) Reset() {
 	*x = Maintenance{}
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[5]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -358,7 +431,7 @@ func (x *Maintenance) String() string {
 func (*Maintenance) ProtoMessage() {}
 
 func (x *Maintenance) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[5]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -371,7 +444,7 @@ func (x *Maintenance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Maintenance.ProtoReflect.Descriptor instead.
 func (*Maintenance) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{5}
+	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Maintenance) GetSinceUnixMs() int64 {
@@ -416,7 +489,7 @@ type DrainMachineRequest struct {
 
 func (x *DrainMachineRequest) Reset() {
 	*x = DrainMachineRequest{}
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[6]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -428,7 +501,7 @@ func (x *DrainMachineRequest) String() string {
 func (*DrainMachineRequest) ProtoMessage() {}
 
 func (x *DrainMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[6]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -441,7 +514,7 @@ func (x *DrainMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainMachineRequest.ProtoReflect.Descriptor instead.
 func (*DrainMachineRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{6}
+	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DrainMachineRequest) GetName() string {
@@ -477,7 +550,7 @@ type DrainMachineReply struct {
 
 func (x *DrainMachineReply) Reset() {
 	*x = DrainMachineReply{}
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[7]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -489,7 +562,7 @@ func (x *DrainMachineReply) String() string {
 func (*DrainMachineReply) ProtoMessage() {}
 
 func (x *DrainMachineReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[7]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -502,7 +575,7 @@ func (x *DrainMachineReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainMachineReply.ProtoReflect.Descriptor instead.
 func (*DrainMachineReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{7}
+	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DrainMachineReply) GetDrain() *MachineDrain {
@@ -542,7 +615,7 @@ type MachineDrain struct {
 
 func (x *MachineDrain) Reset() {
 	*x = MachineDrain{}
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[8]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -554,7 +627,7 @@ func (x *MachineDrain) String() string {
 func (*MachineDrain) ProtoMessage() {}
 
 func (x *MachineDrain) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[8]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -567,7 +640,7 @@ func (x *MachineDrain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MachineDrain.ProtoReflect.Descriptor instead.
 func (*MachineDrain) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{8}
+	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *MachineDrain) GetSinceUnixMs() int64 {
@@ -651,7 +724,7 @@ type ShutdownClusterRequest struct {
 
 func (x *ShutdownClusterRequest) Reset() {
 	*x = ShutdownClusterRequest{}
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[9]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -663,7 +736,7 @@ func (x *ShutdownClusterRequest) String() string {
 func (*ShutdownClusterRequest) ProtoMessage() {}
 
 func (x *ShutdownClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[9]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -676,7 +749,7 @@ func (x *ShutdownClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShutdownClusterRequest.ProtoReflect.Descriptor instead.
 func (*ShutdownClusterRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{9}
+	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ShutdownClusterRequest) GetForce() bool {
@@ -723,7 +796,7 @@ type ShutdownClusterReply struct {
 
 func (x *ShutdownClusterReply) Reset() {
 	*x = ShutdownClusterReply{}
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[10]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -735,7 +808,7 @@ func (x *ShutdownClusterReply) String() string {
 func (*ShutdownClusterReply) ProtoMessage() {}
 
 func (x *ShutdownClusterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[10]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -748,7 +821,7 @@ func (x *ShutdownClusterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShutdownClusterReply.ProtoReflect.Descriptor instead.
 func (*ShutdownClusterReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{10}
+	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ShutdownClusterReply) GetShutdown() *Shutdown {
@@ -799,7 +872,7 @@ type Shutdown struct {
 
 func (x *Shutdown) Reset() {
 	*x = Shutdown{}
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[11]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -811,7 +884,7 @@ func (x *Shutdown) String() string {
 func (*Shutdown) ProtoMessage() {}
 
 func (x *Shutdown) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_maintenance_proto_msgTypes[11]
+	mi := &file_api_meta_v1_maintenance_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -824,7 +897,7 @@ func (x *Shutdown) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Shutdown.ProtoReflect.Descriptor instead.
 func (*Shutdown) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{11}
+	return file_api_meta_v1_maintenance_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Shutdown) GetPhase() string {
@@ -878,7 +951,12 @@ const file_api_meta_v1_maintenance_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x16\n" +
 	"\x06remedy\x18\x03 \x01(\tR\x06remedy\x12\x1c\n" +
-	"\ttemporary\x18\x04 \x01(\bR\ttemporary\"k\n" +
+	"\ttemporary\x18\x04 \x01(\bR\ttemporary\"\x89\x01\n" +
+	"\bOkToStop\x12\x1a\n" +
+	"\bmachines\x18\x01 \x03(\tR\bmachines\x12$\n" +
+	"\x0eafter_catch_up\x18\x02 \x03(\tR\fafterCatchUp\x12!\n" +
+	"\fseconds_left\x18\x03 \x01(\x04R\vsecondsLeft\x12\x18\n" +
+	"\arefused\x18\x04 \x03(\tR\arefused\"k\n" +
 	"\x15SetMaintenanceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02on\x18\x02 \x01(\bR\x02on\x12\x18\n" +
@@ -940,26 +1018,27 @@ func file_api_meta_v1_maintenance_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_maintenance_proto_rawDescData
 }
 
-var file_api_meta_v1_maintenance_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_api_meta_v1_maintenance_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_api_meta_v1_maintenance_proto_goTypes = []any{
 	(*CheckStopRequest)(nil),       // 0: ashlar.meta.v1.CheckStopRequest
 	(*CheckStopReply)(nil),         // 1: ashlar.meta.v1.CheckStopReply
 	(*StopReason)(nil),             // 2: ashlar.meta.v1.StopReason
-	(*SetMaintenanceRequest)(nil),  // 3: ashlar.meta.v1.SetMaintenanceRequest
-	(*SetMaintenanceReply)(nil),    // 4: ashlar.meta.v1.SetMaintenanceReply
-	(*Maintenance)(nil),            // 5: ashlar.meta.v1.Maintenance
-	(*DrainMachineRequest)(nil),    // 6: ashlar.meta.v1.DrainMachineRequest
-	(*DrainMachineReply)(nil),      // 7: ashlar.meta.v1.DrainMachineReply
-	(*MachineDrain)(nil),           // 8: ashlar.meta.v1.MachineDrain
-	(*ShutdownClusterRequest)(nil), // 9: ashlar.meta.v1.ShutdownClusterRequest
-	(*ShutdownClusterReply)(nil),   // 10: ashlar.meta.v1.ShutdownClusterReply
-	(*Shutdown)(nil),               // 11: ashlar.meta.v1.Shutdown
+	(*OkToStop)(nil),               // 3: ashlar.meta.v1.OkToStop
+	(*SetMaintenanceRequest)(nil),  // 4: ashlar.meta.v1.SetMaintenanceRequest
+	(*SetMaintenanceReply)(nil),    // 5: ashlar.meta.v1.SetMaintenanceReply
+	(*Maintenance)(nil),            // 6: ashlar.meta.v1.Maintenance
+	(*DrainMachineRequest)(nil),    // 7: ashlar.meta.v1.DrainMachineRequest
+	(*DrainMachineReply)(nil),      // 8: ashlar.meta.v1.DrainMachineReply
+	(*MachineDrain)(nil),           // 9: ashlar.meta.v1.MachineDrain
+	(*ShutdownClusterRequest)(nil), // 10: ashlar.meta.v1.ShutdownClusterRequest
+	(*ShutdownClusterReply)(nil),   // 11: ashlar.meta.v1.ShutdownClusterReply
+	(*Shutdown)(nil),               // 12: ashlar.meta.v1.Shutdown
 }
 var file_api_meta_v1_maintenance_proto_depIdxs = []int32{
 	2,  // 0: ashlar.meta.v1.CheckStopReply.reasons:type_name -> ashlar.meta.v1.StopReason
-	5,  // 1: ashlar.meta.v1.SetMaintenanceReply.maintenance:type_name -> ashlar.meta.v1.Maintenance
-	8,  // 2: ashlar.meta.v1.DrainMachineReply.drain:type_name -> ashlar.meta.v1.MachineDrain
-	11, // 3: ashlar.meta.v1.ShutdownClusterReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
+	6,  // 1: ashlar.meta.v1.SetMaintenanceReply.maintenance:type_name -> ashlar.meta.v1.Maintenance
+	9,  // 2: ashlar.meta.v1.DrainMachineReply.drain:type_name -> ashlar.meta.v1.MachineDrain
+	12, // 3: ashlar.meta.v1.ShutdownClusterReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
 	4,  // [4:4] is the sub-list for method output_type
 	4,  // [4:4] is the sub-list for method input_type
 	4,  // [4:4] is the sub-list for extension type_name
@@ -978,7 +1057,7 @@ func file_api_meta_v1_maintenance_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_maintenance_proto_rawDesc), len(file_api_meta_v1_maintenance_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -3536,6 +3536,9 @@ type Peer struct {
 	// needs_snapshot, in a leader's heartbeat, means that its log no longer has the entry after match. Releases up to
 	// 0.3.0 omit it.
 	NeedsSnapshot bool `protobuf:"varint,6,opt,name=needs_snapshot,json=needsSnapshot,proto3" json:"needs_snapshot,omitempty"`
+	// log_bytes, in a leader's heartbeat, is the size of its entries after match. It is 0 with needs_snapshot, and for a peer
+	// that has all committed entries. Releases up to 0.4.0 omit it.
+	LogBytes      uint64 `protobuf:"varint,7,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3610,6 +3613,13 @@ func (x *Peer) GetNeedsSnapshot() bool {
 		return x.NeedsSnapshot
 	}
 	return false
+}
+
+func (x *Peer) GetLogBytes() uint64 {
+	if x != nil {
+		return x.LogBytes
+	}
+	return 0
 }
 
 type Copyset struct {
@@ -5401,7 +5411,7 @@ type ClusterStatusReply struct {
 	Level uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`
 	// access is open, mixed or closed: see Access in trust.proto.
 	Access string `protobuf:"bytes,60,opt,name=access,proto3" json:"access,omitempty"`
-	// tasks are the tasks of the kinds rebuild, replicas, drain and rebalance, as in ListTasksReply.
+	// tasks are the tasks of the kinds rebuild, catch-up, replicas, drain and rebalance, as in ListTasksReply.
 	Tasks []*Task `protobuf:"bytes,70,rep,name=tasks,proto3" json:"tasks,omitempty"`
 	// usable is the usable space of each pool, sorted by name.
 	Usable []*UsableSpace `protobuf:"bytes,75,rep,name=usable,proto3" json:"usable,omitempty"`
@@ -5419,7 +5429,10 @@ type ClusterStatusReply struct {
 	// refused_logins are the first 100 of ListSessionsReply.refused_logins.
 	RefusedLogins []*RefusedLogin `protobuf:"bytes,250,rep,name=refused_logins,json=refusedLogins,proto3" json:"refused_logins,omitempty"`
 	// usage_unknown means that capacity and used lack a disk that has never reported its usage.
-	UsageUnknown  bool `protobuf:"varint,251,opt,name=usage_unknown,json=usageUnknown,proto3" json:"usage_unknown,omitempty"`
+	UsageUnknown bool `protobuf:"varint,251,opt,name=usage_unknown,json=usageUnknown,proto3" json:"usage_unknown,omitempty"`
+	// ok_to_stop says which machine may be rebooted next. It is absent in a cluster without machines, and in releases up to
+	// 0.4.0.
+	OkToStop      *OkToStop `protobuf:"bytes,252,opt,name=ok_to_stop,json=okToStop,proto3" json:"ok_to_stop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5676,6 +5689,13 @@ func (x *ClusterStatusReply) GetUsageUnknown() bool {
 		return x.UsageUnknown
 	}
 	return false
+}
+
+func (x *ClusterStatusReply) GetOkToStop() *OkToStop {
+	if x != nil {
+		return x.OkToStop
+	}
+	return nil
 }
 
 // EtcdMember is a member of the etcd cluster that stores the metadata.
@@ -6872,9 +6892,11 @@ type CopysetReport struct {
 	RemovalError    string `protobuf:"bytes,100,opt,name=removal_error,json=removalError,proto3" json:"removal_error,omitempty"`
 	// unreadable means that removal_error or snapshot_error is a read error of the replica that would be deleted or
 	// overwritten, at a block that no other replica has.
-	Unreadable    bool `protobuf:"varint,101,opt,name=unreadable,proto3" json:"unreadable,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Unreadable bool `protobuf:"varint,101,opt,name=unreadable,proto3" json:"unreadable,omitempty"`
+	// unapplied_bytes is the size of the entries after applied, if that is before commit. Releases up to 0.4.0 omit it.
+	UnappliedBytes uint64 `protobuf:"varint,102,opt,name=unapplied_bytes,json=unappliedBytes,proto3" json:"unapplied_bytes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CopysetReport) Reset() {
@@ -7115,6 +7137,13 @@ func (x *CopysetReport) GetUnreadable() bool {
 		return x.Unreadable
 	}
 	return false
+}
+
+func (x *CopysetReport) GetUnappliedBytes() uint64 {
+	if x != nil {
+		return x.UnappliedBytes
+	}
+	return 0
 }
 
 // ReplicaDigest is a checksum of a replica's content at an applied index. All replicas compute one at the same index,
@@ -10197,14 +10226,15 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x10file_system_size\x18K \x01(\x04R\x0efileSystemSize\x12(\n" +
 	"\x10file_system_free\x18L \x01(\x04R\x0efileSystemFree\x12\x1f\n" +
 	"\vfile_system\x18M \x01(\x04R\n" +
-	"fileSystem\"\xb3\x01\n" +
+	"fileSystem\"\xd0\x01\n" +
 	"\x04Peer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12 \n" +
 	"\vchunkserver\x18\x02 \x01(\x04R\vchunkserver\x12,\n" +
 	"\x04role\x18\x03 \x01(\x0e2\x18.ashlar.meta.v1.PeerRoleR\x04role\x12\x14\n" +
 	"\x05match\x18\x04 \x01(\x04R\x05match\x12\x0e\n" +
 	"\x02up\x18\x05 \x01(\bR\x02up\x12%\n" +
-	"\x0eneeds_snapshot\x18\x06 \x01(\bR\rneedsSnapshot\"\x99\x03\n" +
+	"\x0eneeds_snapshot\x18\x06 \x01(\bR\rneedsSnapshot\x12\x1b\n" +
+	"\tlog_bytes\x18\a \x01(\x04R\blogBytes\"\x99\x03\n" +
 	"\aCopyset\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12!\n" +
@@ -10336,7 +10366,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rheader_digest\x18\x04 \x01(\tR\fheaderDigest\x12\x1f\n" +
 	"\vdata_digest\x18\x05 \x01(\tR\n" +
 	"dataDigest\"\x16\n" +
-	"\x14ClusterStatusRequest\"\x8b\v\n" +
+	"\x14ClusterStatusRequest\"\xc4\v\n" +
 	"\x12ClusterStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -10372,7 +10402,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bshutdown\x18\xd2\x01 \x01(\v2\x18.ashlar.meta.v1.ShutdownR\bshutdown\x12:\n" +
 	"\aupgrade\x18\xdc\x01 \x01(\v2\x1f.ashlar.meta.v1.UpgradeProgressR\aupgrade\x12D\n" +
 	"\x0erefused_logins\x18\xfa\x01 \x03(\v2\x1c.ashlar.meta.v1.RefusedLoginR\rrefusedLogins\x12$\n" +
-	"\rusage_unknown\x18\xfb\x01 \x01(\bR\fusageUnknown\"\xc2\x01\n" +
+	"\rusage_unknown\x18\xfb\x01 \x01(\bR\fusageUnknown\x127\n" +
+	"\n" +
+	"ok_to_stop\x18\xfc\x01 \x01(\v2\x18.ashlar.meta.v1.OkToStopR\bokToStop\"\xc2\x01\n" +
 	"\n" +
 	"EtcdMember\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x18\n" +
@@ -10489,7 +10521,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
 	"lost_known\x18) \x01(\rR\tlostKnown\x12\x19\n" +
 	"\blost_sum\x18* \x01(\x04R\alostSum\x12\x12\n" +
-	"\x04lost\x18P \x03(\x04R\x04lost\"\xff\a\n" +
+	"\x04lost\x18P \x03(\x04R\x04lost\"\xa8\b\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +
@@ -10527,7 +10559,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rremoval_error\x18d \x01(\tR\fremovalError\x12\x1e\n" +
 	"\n" +
 	"unreadable\x18e \x01(\bR\n" +
-	"unreadable\"O\n" +
+	"unreadable\x12'\n" +
+	"\x0funapplied_bytes\x18f \x01(\x04R\x0eunappliedBytes\"O\n" +
 	"\rReplicaDigest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06format\x18\x02 \x01(\rR\x06format\x12\x10\n" +
@@ -11065,145 +11098,146 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*Machine)(nil),                       // 141: ashlar.meta.v1.Machine
 	(*Shutdown)(nil),                      // 142: ashlar.meta.v1.Shutdown
 	(*UpgradeProgress)(nil),               // 143: ashlar.meta.v1.UpgradeProgress
-	(*DownPortal)(nil),                    // 144: ashlar.meta.v1.DownPortal
-	(*Links)(nil),                         // 145: ashlar.meta.v1.Links
-	(*Figures)(nil),                       // 146: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                     // 147: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                       // 148: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),            // 149: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),            // 150: ashlar.meta.v1.LimitVolumeRequest
-	(*LabelVolumeRequest)(nil),            // 151: ashlar.meta.v1.LabelVolumeRequest
-	(*ShowVolumeReservationRequest)(nil),  // 152: ashlar.meta.v1.ShowVolumeReservationRequest
-	(*ClearVolumeReservationRequest)(nil), // 153: ashlar.meta.v1.ClearVolumeReservationRequest
-	(*CreateSnapshotRequest)(nil),         // 154: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 155: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),           // 156: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 157: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),            // 158: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),          // 159: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),          // 160: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),           // 161: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),            // 162: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),          // 163: ashlar.meta.v1.FlattenVolumeRequest
-	(*MoveVolumeRequest)(nil),             // 164: ashlar.meta.v1.MoveVolumeRequest
-	(*RollbackVolumeRequest)(nil),         // 165: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),            // 166: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),           // 167: ashlar.meta.v1.FinishImportRequest
-	(*OpenTransferRequest)(nil),           // 168: ashlar.meta.v1.OpenTransferRequest
-	(*AddRepositoryRequest)(nil),          // 169: ashlar.meta.v1.AddRepositoryRequest
-	(*UpdateRepositoryRequest)(nil),       // 170: ashlar.meta.v1.UpdateRepositoryRequest
-	(*ListRepositoriesRequest)(nil),       // 171: ashlar.meta.v1.ListRepositoriesRequest
-	(*RemoveRepositoryRequest)(nil),       // 172: ashlar.meta.v1.RemoveRepositoryRequest
-	(*ListWorkersRequest)(nil),            // 173: ashlar.meta.v1.ListWorkersRequest
-	(*ListJobsRequest)(nil),               // 174: ashlar.meta.v1.ListJobsRequest
-	(*ShowJobRequest)(nil),                // 175: ashlar.meta.v1.ShowJobRequest
-	(*CancelJobRequest)(nil),              // 176: ashlar.meta.v1.CancelJobRequest
-	(*CreateBackupRequest)(nil),           // 177: ashlar.meta.v1.CreateBackupRequest
-	(*ListBackupsRequest)(nil),            // 178: ashlar.meta.v1.ListBackupsRequest
-	(*ShowBackupRequest)(nil),             // 179: ashlar.meta.v1.ShowBackupRequest
-	(*VerifyBackupRequest)(nil),           // 180: ashlar.meta.v1.VerifyBackupRequest
-	(*DeleteBackupRequest)(nil),           // 181: ashlar.meta.v1.DeleteBackupRequest
-	(*PruneRepositoryRequest)(nil),        // 182: ashlar.meta.v1.PruneRepositoryRequest
-	(*RestoreBackupRequest)(nil),          // 183: ashlar.meta.v1.RestoreBackupRequest
-	(*CreateStandbyRequest)(nil),          // 184: ashlar.meta.v1.CreateStandbyRequest
-	(*ListStandbysRequest)(nil),           // 185: ashlar.meta.v1.ListStandbysRequest
-	(*TestStandbyRequest)(nil),            // 186: ashlar.meta.v1.TestStandbyRequest
-	(*PromoteStandbyRequest)(nil),         // 187: ashlar.meta.v1.PromoteStandbyRequest
-	(*DeleteStandbyRequest)(nil),          // 188: ashlar.meta.v1.DeleteStandbyRequest
-	(*RecoverClusterRequest)(nil),         // 189: ashlar.meta.v1.RecoverClusterRequest
-	(*BindVolumeRequest)(nil),             // 190: ashlar.meta.v1.BindVolumeRequest
-	(*UnbindVolumeRequest)(nil),           // 191: ashlar.meta.v1.UnbindVolumeRequest
-	(*ClusterSpaceRequest)(nil),           // 192: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),            // 193: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),              // 194: ashlar.meta.v1.ListTasksRequest
-	(*ListEventsRequest)(nil),             // 195: ashlar.meta.v1.ListEventsRequest
-	(*AddChannelRequest)(nil),             // 196: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),           // 197: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),          // 198: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),            // 199: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),              // 200: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),               // 201: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),             // 202: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),                // 203: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),             // 204: ashlar.meta.v1.DeletePoolRequest
-	(*PlanSalvageRequest)(nil),            // 205: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),                // 206: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),       // 207: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),              // 208: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),         // 209: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),           // 210: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),        // 211: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),            // 212: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),           // 213: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),           // 214: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),          // 215: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),          // 216: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),           // 217: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),            // 218: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),                // 219: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),       // 220: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),             // 221: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),           // 222: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),           // 223: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),              // 224: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),            // 225: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),             // 226: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),        // 227: ashlar.meta.v1.ResolveTransferRequest
-	(*ClearVolumeReservationReply)(nil),   // 228: ashlar.meta.v1.ClearVolumeReservationReply
-	(*CreateSnapshotReply)(nil),           // 229: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),            // 230: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                      // 231: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),           // 232: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),            // 233: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),            // 234: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),             // 235: ashlar.meta.v1.ReadSnapshotReply
-	(*MoveVolumeReply)(nil),               // 236: ashlar.meta.v1.MoveVolumeReply
-	(*WriteImportReply)(nil),              // 237: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),             // 238: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                    // 239: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),         // 240: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),         // 241: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),              // 242: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),                 // 243: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                           // 244: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),              // 245: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),               // 246: ashlar.meta.v1.ShowBackupReply
-	(*Standby)(nil),                       // 247: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),             // 248: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),              // 249: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),           // 250: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),            // 251: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),           // 252: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),               // 253: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),             // 254: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),             // 255: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),              // 256: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),                // 257: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),               // 258: ashlar.meta.v1.ListEventsReply
-	(*Channel)(nil),                       // 259: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),             // 260: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),            // 261: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),              // 262: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),                // 263: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                          // 264: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),               // 265: ashlar.meta.v1.DeletePoolReply
-	(*SalvagePlan)(nil),                   // 266: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),         // 267: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),                // 268: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),           // 269: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),             // 270: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),          // 271: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                   // 272: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),             // 273: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),              // 274: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                  // 275: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),               // 276: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),             // 277: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),             // 278: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),                // 279: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),              // 280: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),               // 281: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),          // 282: ashlar.meta.v1.ResolveTransferReply
+	(*OkToStop)(nil),                      // 144: ashlar.meta.v1.OkToStop
+	(*DownPortal)(nil),                    // 145: ashlar.meta.v1.DownPortal
+	(*Links)(nil),                         // 146: ashlar.meta.v1.Links
+	(*Figures)(nil),                       // 147: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                     // 148: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                       // 149: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),            // 150: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),            // 151: ashlar.meta.v1.LimitVolumeRequest
+	(*LabelVolumeRequest)(nil),            // 152: ashlar.meta.v1.LabelVolumeRequest
+	(*ShowVolumeReservationRequest)(nil),  // 153: ashlar.meta.v1.ShowVolumeReservationRequest
+	(*ClearVolumeReservationRequest)(nil), // 154: ashlar.meta.v1.ClearVolumeReservationRequest
+	(*CreateSnapshotRequest)(nil),         // 155: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 156: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),           // 157: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 158: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),            // 159: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),          // 160: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),          // 161: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),           // 162: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),            // 163: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),          // 164: ashlar.meta.v1.FlattenVolumeRequest
+	(*MoveVolumeRequest)(nil),             // 165: ashlar.meta.v1.MoveVolumeRequest
+	(*RollbackVolumeRequest)(nil),         // 166: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),            // 167: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),           // 168: ashlar.meta.v1.FinishImportRequest
+	(*OpenTransferRequest)(nil),           // 169: ashlar.meta.v1.OpenTransferRequest
+	(*AddRepositoryRequest)(nil),          // 170: ashlar.meta.v1.AddRepositoryRequest
+	(*UpdateRepositoryRequest)(nil),       // 171: ashlar.meta.v1.UpdateRepositoryRequest
+	(*ListRepositoriesRequest)(nil),       // 172: ashlar.meta.v1.ListRepositoriesRequest
+	(*RemoveRepositoryRequest)(nil),       // 173: ashlar.meta.v1.RemoveRepositoryRequest
+	(*ListWorkersRequest)(nil),            // 174: ashlar.meta.v1.ListWorkersRequest
+	(*ListJobsRequest)(nil),               // 175: ashlar.meta.v1.ListJobsRequest
+	(*ShowJobRequest)(nil),                // 176: ashlar.meta.v1.ShowJobRequest
+	(*CancelJobRequest)(nil),              // 177: ashlar.meta.v1.CancelJobRequest
+	(*CreateBackupRequest)(nil),           // 178: ashlar.meta.v1.CreateBackupRequest
+	(*ListBackupsRequest)(nil),            // 179: ashlar.meta.v1.ListBackupsRequest
+	(*ShowBackupRequest)(nil),             // 180: ashlar.meta.v1.ShowBackupRequest
+	(*VerifyBackupRequest)(nil),           // 181: ashlar.meta.v1.VerifyBackupRequest
+	(*DeleteBackupRequest)(nil),           // 182: ashlar.meta.v1.DeleteBackupRequest
+	(*PruneRepositoryRequest)(nil),        // 183: ashlar.meta.v1.PruneRepositoryRequest
+	(*RestoreBackupRequest)(nil),          // 184: ashlar.meta.v1.RestoreBackupRequest
+	(*CreateStandbyRequest)(nil),          // 185: ashlar.meta.v1.CreateStandbyRequest
+	(*ListStandbysRequest)(nil),           // 186: ashlar.meta.v1.ListStandbysRequest
+	(*TestStandbyRequest)(nil),            // 187: ashlar.meta.v1.TestStandbyRequest
+	(*PromoteStandbyRequest)(nil),         // 188: ashlar.meta.v1.PromoteStandbyRequest
+	(*DeleteStandbyRequest)(nil),          // 189: ashlar.meta.v1.DeleteStandbyRequest
+	(*RecoverClusterRequest)(nil),         // 190: ashlar.meta.v1.RecoverClusterRequest
+	(*BindVolumeRequest)(nil),             // 191: ashlar.meta.v1.BindVolumeRequest
+	(*UnbindVolumeRequest)(nil),           // 192: ashlar.meta.v1.UnbindVolumeRequest
+	(*ClusterSpaceRequest)(nil),           // 193: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),            // 194: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),              // 195: ashlar.meta.v1.ListTasksRequest
+	(*ListEventsRequest)(nil),             // 196: ashlar.meta.v1.ListEventsRequest
+	(*AddChannelRequest)(nil),             // 197: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),           // 198: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),          // 199: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),            // 200: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),              // 201: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),               // 202: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),             // 203: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),                // 204: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),             // 205: ashlar.meta.v1.DeletePoolRequest
+	(*PlanSalvageRequest)(nil),            // 206: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),                // 207: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),       // 208: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),              // 209: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),         // 210: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),           // 211: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),        // 212: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),            // 213: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),           // 214: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),           // 215: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),          // 216: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),          // 217: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),           // 218: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),            // 219: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),                // 220: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),       // 221: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),             // 222: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),           // 223: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),           // 224: ashlar.meta.v1.ReportWorkerRequest
+	(*ClaimWorkRequest)(nil),              // 225: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),            // 226: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),             // 227: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),        // 228: ashlar.meta.v1.ResolveTransferRequest
+	(*ClearVolumeReservationReply)(nil),   // 229: ashlar.meta.v1.ClearVolumeReservationReply
+	(*CreateSnapshotReply)(nil),           // 230: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),            // 231: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                      // 232: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),           // 233: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),            // 234: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),            // 235: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),             // 236: ashlar.meta.v1.ReadSnapshotReply
+	(*MoveVolumeReply)(nil),               // 237: ashlar.meta.v1.MoveVolumeReply
+	(*WriteImportReply)(nil),              // 238: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),             // 239: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                    // 240: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),         // 241: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),         // 242: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),              // 243: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),                 // 244: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                           // 245: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),              // 246: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),               // 247: ashlar.meta.v1.ShowBackupReply
+	(*Standby)(nil),                       // 248: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),             // 249: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),              // 250: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),           // 251: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),            // 252: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),           // 253: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),               // 254: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),             // 255: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),             // 256: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),              // 257: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),                // 258: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),               // 259: ashlar.meta.v1.ListEventsReply
+	(*Channel)(nil),                       // 260: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),             // 261: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),            // 262: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),              // 263: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),                // 264: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                          // 265: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),               // 266: ashlar.meta.v1.DeletePoolReply
+	(*SalvagePlan)(nil),                   // 267: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),         // 268: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),                // 269: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),           // 270: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),             // 271: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),          // 272: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                   // 273: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),             // 274: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),              // 275: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                  // 276: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),               // 277: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),             // 278: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),             // 279: ashlar.meta.v1.ReportWorkerReply
+	(*ClaimWorkReply)(nil),                // 280: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),              // 281: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),               // 282: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),          // 283: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	122, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
@@ -11266,309 +11300,310 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	142, // 57: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
 	143, // 58: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
 	136, // 59: ashlar.meta.v1.ClusterStatusReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	144, // 60: ashlar.meta.v1.Gateway.down_portals:type_name -> ashlar.meta.v1.DownPortal
-	76,  // 61: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	143, // 62: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
-	134, // 63: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	80,  // 64: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	40,  // 65: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	41,  // 66: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	145, // 67: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	146, // 68: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	147, // 69: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	134, // 70: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	42,  // 71: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	82,  // 72: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	81,  // 73: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	85,  // 74: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	84,  // 75: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	87,  // 76: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	88,  // 77: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	90,  // 78: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	91,  // 79: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	92,  // 80: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	86,  // 81: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	42,  // 82: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	89,  // 83: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 84: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	81,  // 85: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	145, // 86: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	148, // 87: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	99,  // 88: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	98,  // 89: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	144, // 90: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
-	96,  // 91: ashlar.meta.v1.GatewayHeartbeatRequest.waits:type_name -> ashlar.meta.v1.Waits
-	97,  // 92: ashlar.meta.v1.Waits.commands:type_name -> ashlar.meta.v1.WaitingCommand
-	101, // 93: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	66,  // 94: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	135, // 95: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
-	136, // 96: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	19,  // 97: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	6,   // 98: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	43,  // 99: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	84,  // 100: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	72,  // 101: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	149, // 102: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	107, // 103: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	106, // 104: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
-	112, // 105: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	112, // 106: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	112, // 107: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	9,   // 108: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	10,  // 109: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	12,  // 110: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	13,  // 111: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	16,  // 112: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	18,  // 113: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	15,  // 114: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	150, // 115: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	151, // 116: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
-	14,  // 117: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	152, // 118: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
-	153, // 119: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
-	154, // 120: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	155, // 121: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	156, // 122: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	157, // 123: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	158, // 124: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	159, // 125: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	160, // 126: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	161, // 127: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	162, // 128: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	163, // 129: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	164, // 130: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
-	165, // 131: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	9,   // 132: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	166, // 133: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	167, // 134: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	168, // 135: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
-	169, // 136: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
-	170, // 137: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
-	171, // 138: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
-	172, // 139: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
-	173, // 140: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
-	174, // 141: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
-	175, // 142: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
-	176, // 143: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
-	177, // 144: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
-	178, // 145: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
-	179, // 146: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
-	180, // 147: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
-	181, // 148: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
-	182, // 149: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
-	183, // 150: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
-	184, // 151: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
-	185, // 152: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
-	186, // 153: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
-	187, // 154: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
-	188, // 155: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
-	189, // 156: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
-	190, // 157: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
-	191, // 158: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
-	23,  // 159: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	24,  // 160: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	26,  // 161: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	27,  // 162: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	29,  // 163: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	30,  // 164: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
-	31,  // 165: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	32,  // 166: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	33,  // 167: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
-	35,  // 168: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
-	37,  // 169: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	38,  // 170: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	64,  // 171: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	68,  // 172: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	192, // 173: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	193, // 174: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	194, // 175: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	195, // 176: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	196, // 177: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	197, // 178: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	198, // 179: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	199, // 180: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	200, // 181: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	201, // 182: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	202, // 183: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	203, // 184: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	204, // 185: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	46,  // 186: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	48,  // 187: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	51,  // 188: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	52,  // 189: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	205, // 190: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	206, // 191: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	54,  // 192: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	56,  // 193: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	207, // 194: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	208, // 195: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	209, // 196: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	210, // 197: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	211, // 198: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	60,  // 199: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	62,  // 200: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	63,  // 201: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	58,  // 202: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	73,  // 203: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	74,  // 204: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	212, // 205: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	213, // 206: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	214, // 207: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	215, // 208: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	216, // 209: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	217, // 210: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	113, // 211: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	115, // 212: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	77,  // 213: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	79,  // 214: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	93,  // 215: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	93,  // 216: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	95,  // 217: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	102, // 218: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	218, // 219: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	104, // 220: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	108, // 221: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	110, // 222: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	219, // 223: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	220, // 224: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	221, // 225: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	222, // 226: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	117, // 227: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	223, // 228: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	224, // 229: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	225, // 230: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	226, // 231: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	227, // 232: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	6,   // 233: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	11,  // 234: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	6,   // 235: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 236: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	17,  // 237: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	6,   // 238: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 239: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 240: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 241: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 242: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	131, // 243: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
-	228, // 244: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
-	229, // 245: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	230, // 246: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	231, // 247: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	232, // 248: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	233, // 249: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	233, // 250: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	234, // 251: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	235, // 252: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	6,   // 253: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 254: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	236, // 255: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
-	6,   // 256: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 257: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	237, // 258: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	6,   // 259: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	238, // 260: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	239, // 261: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	239, // 262: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	240, // 263: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	241, // 264: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	242, // 265: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	243, // 266: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	244, // 267: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	244, // 268: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	244, // 269: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	245, // 270: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	246, // 271: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	244, // 272: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	244, // 273: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	244, // 274: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	244, // 275: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	247, // 276: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	248, // 277: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	249, // 278: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	250, // 279: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	251, // 280: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	252, // 281: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	253, // 282: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	254, // 283: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	19,  // 284: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	25,  // 285: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	19,  // 286: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	28,  // 287: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	19,  // 288: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 289: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
-	19,  // 290: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 291: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 292: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
-	36,  // 293: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
-	19,  // 294: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 295: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	65,  // 296: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	69,  // 297: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	255, // 298: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	256, // 299: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	257, // 300: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	258, // 301: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	259, // 302: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	260, // 303: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	261, // 304: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	262, // 305: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	263, // 306: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	264, // 307: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	264, // 308: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	264, // 309: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	265, // 310: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	47,  // 311: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	49,  // 312: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	39,  // 313: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	53,  // 314: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	266, // 315: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	266, // 316: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	55,  // 317: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	57,  // 318: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	267, // 319: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	268, // 320: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	269, // 321: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	270, // 322: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	271, // 323: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	61,  // 324: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	43,  // 325: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	43,  // 326: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	59,  // 327: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	75,  // 328: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	75,  // 329: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	272, // 330: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	143, // 331: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	143, // 332: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	143, // 333: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	143, // 334: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	273, // 335: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	114, // 336: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	116, // 337: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	78,  // 338: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	83,  // 339: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	94,  // 340: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	94,  // 341: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	100, // 342: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	103, // 343: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	274, // 344: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	105, // 345: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	109, // 346: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	111, // 347: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	275, // 348: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	149, // 349: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	276, // 350: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	277, // 351: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	118, // 352: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	278, // 353: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	279, // 354: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	280, // 355: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	281, // 356: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	282, // 357: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	233, // [233:358] is the sub-list for method output_type
-	108, // [108:233] is the sub-list for method input_type
-	108, // [108:108] is the sub-list for extension type_name
-	108, // [108:108] is the sub-list for extension extendee
-	0,   // [0:108] is the sub-list for field type_name
+	144, // 60: ashlar.meta.v1.ClusterStatusReply.ok_to_stop:type_name -> ashlar.meta.v1.OkToStop
+	145, // 61: ashlar.meta.v1.Gateway.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	76,  // 62: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	143, // 63: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
+	134, // 64: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	80,  // 65: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	40,  // 66: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	41,  // 67: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	146, // 68: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	147, // 69: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	148, // 70: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	134, // 71: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	42,  // 72: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	82,  // 73: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	81,  // 74: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	85,  // 75: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	84,  // 76: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	87,  // 77: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	88,  // 78: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	90,  // 79: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	91,  // 80: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	92,  // 81: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	86,  // 82: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	42,  // 83: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	89,  // 84: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 85: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	81,  // 86: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	146, // 87: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	149, // 88: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	99,  // 89: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	98,  // 90: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	145, // 91: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	96,  // 92: ashlar.meta.v1.GatewayHeartbeatRequest.waits:type_name -> ashlar.meta.v1.Waits
+	97,  // 93: ashlar.meta.v1.Waits.commands:type_name -> ashlar.meta.v1.WaitingCommand
+	101, // 94: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	66,  // 95: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	135, // 96: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
+	136, // 97: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	19,  // 98: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	6,   // 99: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	43,  // 100: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	84,  // 101: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	72,  // 102: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	150, // 103: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	107, // 104: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	106, // 105: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
+	112, // 106: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	112, // 107: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	112, // 108: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	9,   // 109: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	10,  // 110: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	12,  // 111: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	13,  // 112: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	16,  // 113: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	18,  // 114: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	15,  // 115: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	151, // 116: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	152, // 117: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
+	14,  // 118: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	153, // 119: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
+	154, // 120: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
+	155, // 121: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	156, // 122: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	157, // 123: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	158, // 124: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	159, // 125: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	160, // 126: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	161, // 127: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	162, // 128: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	163, // 129: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	164, // 130: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	165, // 131: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
+	166, // 132: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	9,   // 133: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	167, // 134: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	168, // 135: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	169, // 136: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
+	170, // 137: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
+	171, // 138: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
+	172, // 139: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
+	173, // 140: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
+	174, // 141: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
+	175, // 142: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
+	176, // 143: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
+	177, // 144: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
+	178, // 145: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
+	179, // 146: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
+	180, // 147: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
+	181, // 148: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
+	182, // 149: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
+	183, // 150: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
+	184, // 151: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
+	185, // 152: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
+	186, // 153: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
+	187, // 154: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
+	188, // 155: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
+	189, // 156: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
+	190, // 157: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
+	191, // 158: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
+	192, // 159: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
+	23,  // 160: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	24,  // 161: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	26,  // 162: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	27,  // 163: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	29,  // 164: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	30,  // 165: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
+	31,  // 166: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	32,  // 167: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	33,  // 168: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
+	35,  // 169: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
+	37,  // 170: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	38,  // 171: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	64,  // 172: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	68,  // 173: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	193, // 174: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	194, // 175: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	195, // 176: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	196, // 177: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
+	197, // 178: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	198, // 179: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	199, // 180: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	200, // 181: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	201, // 182: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	202, // 183: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	203, // 184: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	204, // 185: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	205, // 186: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	46,  // 187: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	48,  // 188: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	51,  // 189: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	52,  // 190: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	206, // 191: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	207, // 192: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	54,  // 193: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	56,  // 194: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	208, // 195: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	209, // 196: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	210, // 197: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	211, // 198: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	212, // 199: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	60,  // 200: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	62,  // 201: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	63,  // 202: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	58,  // 203: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	73,  // 204: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	74,  // 205: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	213, // 206: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	214, // 207: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	215, // 208: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	216, // 209: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	217, // 210: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	218, // 211: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	113, // 212: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	115, // 213: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	77,  // 214: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	79,  // 215: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	93,  // 216: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	93,  // 217: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	95,  // 218: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	102, // 219: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	219, // 220: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	104, // 221: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	108, // 222: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	110, // 223: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	220, // 224: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	221, // 225: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	222, // 226: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	223, // 227: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	117, // 228: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	224, // 229: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	225, // 230: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	226, // 231: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	227, // 232: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	228, // 233: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	6,   // 234: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	11,  // 235: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	6,   // 236: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 237: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	17,  // 238: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	6,   // 239: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 240: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 241: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 242: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 243: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	131, // 244: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
+	229, // 245: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
+	230, // 246: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	231, // 247: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	232, // 248: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	233, // 249: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	234, // 250: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	234, // 251: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	235, // 252: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	236, // 253: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	6,   // 254: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 255: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	237, // 256: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
+	6,   // 257: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 258: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	238, // 259: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	6,   // 260: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	239, // 261: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	240, // 262: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	240, // 263: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	241, // 264: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	242, // 265: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	243, // 266: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	244, // 267: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	245, // 268: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	245, // 269: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	245, // 270: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	246, // 271: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	247, // 272: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	245, // 273: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	245, // 274: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	245, // 275: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	245, // 276: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	248, // 277: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	249, // 278: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	250, // 279: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	251, // 280: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	252, // 281: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	253, // 282: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	254, // 283: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	255, // 284: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	19,  // 285: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	25,  // 286: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	19,  // 287: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	28,  // 288: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	19,  // 289: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 290: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
+	19,  // 291: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 292: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 293: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
+	36,  // 294: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
+	19,  // 295: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 296: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	65,  // 297: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	69,  // 298: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	256, // 299: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	257, // 300: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	258, // 301: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	259, // 302: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	260, // 303: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	261, // 304: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	262, // 305: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	263, // 306: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	264, // 307: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	265, // 308: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	265, // 309: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	265, // 310: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	266, // 311: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	47,  // 312: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	49,  // 313: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	39,  // 314: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	53,  // 315: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	267, // 316: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	267, // 317: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	55,  // 318: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	57,  // 319: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	268, // 320: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	269, // 321: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	270, // 322: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	271, // 323: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	272, // 324: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	61,  // 325: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	43,  // 326: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	43,  // 327: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	59,  // 328: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	75,  // 329: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	75,  // 330: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	273, // 331: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	143, // 332: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	143, // 333: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	143, // 334: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	143, // 335: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	274, // 336: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	114, // 337: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	116, // 338: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	78,  // 339: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	83,  // 340: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	94,  // 341: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	94,  // 342: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	100, // 343: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	103, // 344: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	275, // 345: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	105, // 346: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	109, // 347: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	111, // 348: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	276, // 349: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	150, // 350: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	277, // 351: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	278, // 352: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	118, // 353: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	279, // 354: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	280, // 355: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	281, // 356: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	282, // 357: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	283, // 358: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	234, // [234:359] is the sub-list for method output_type
+	109, // [109:234] is the sub-list for method input_type
+	109, // [109:109] is the sub-list for extension type_name
+	109, // [109:109] is the sub-list for extension extendee
+	0,   // [0:109] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }

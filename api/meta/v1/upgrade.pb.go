@@ -363,7 +363,7 @@ type StartUpgradeRequest struct {
 	Version string `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
 	// accept_pause allows the restarts that UpgradePlan.pauses describes.
 	AcceptPause bool `protobuf:"varint,2,opt,name=accept_pause,json=acceptPause,proto3" json:"accept_pause,omitempty"`
-	// machine_timeout_seconds is how long a machine may take to come back before the upgrade stops. 0 means 10 minutes.
+	// machine_timeout_seconds is how long a machine may make no progress before the upgrade stops. 0 means 10 minutes.
 	MachineTimeoutSeconds uint32 `protobuf:"varint,3,opt,name=machine_timeout_seconds,json=machineTimeoutSeconds,proto3" json:"machine_timeout_seconds,omitempty"`
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache

@@ -1299,7 +1299,7 @@ func (x *ListTasksReply) GetTasks() []*Task {
 // Task is a long-running operation of the cluster.
 type Task struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// kind is rebuild, replicas (a change of the replica count), drain, rebalance, move, scrub, sanitize, clone,
+	// kind is rebuild, catch-up, replicas (a change of the replica count), drain, rebalance, move, scrub, sanitize, clone,
 	// rollback, flatten, import, volume-move or salvage. A salvage is listed first.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// subject is, for example, "pool default", "chunkserver 3", "copyset 7" or "volume db".
@@ -1315,7 +1315,7 @@ type Task struct {
 	ToChunkserver   uint64 `protobuf:"varint,8,opt,name=to_chunkserver,json=toChunkserver,proto3" json:"to_chunkserver,omitempty"`
 	// chunkserver is the subject of a drain or a scrub. Releases up to 0.3.0 leave it 0.
 	Chunkserver uint64 `protobuf:"varint,9,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
-	// transfer is set for the kinds rebuild, replicas, drain and rebalance.
+	// transfer is set for the kinds rebuild, catch-up, replicas, drain and rebalance.
 	Transfer      *Transfer `protobuf:"bytes,70,opt,name=transfer,proto3" json:"transfer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1435,9 +1435,12 @@ type Transfer struct {
 	SecondsLeft uint64 `protobuf:"varint,4,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"`
 	// replicas_left is the number of replicas that are still to be copied or deleted. For a rebalance it counts only the
 	// moves that are known.
-	ReplicasLeft  uint32 `protobuf:"varint,5,opt,name=replicas_left,json=replicasLeft,proto3" json:"replicas_left,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ReplicasLeft uint32 `protobuf:"varint,5,opt,name=replicas_left,json=replicasLeft,proto3" json:"replicas_left,omitempty"`
+	// replicas_estimated is how many replicas of a catch-up have not reported what they lack, mostly because their raft
+	// snapshots have not begun. total_bytes assumes that the same share of them has changed as of the earlier ones.
+	ReplicasEstimated uint32 `protobuf:"varint,6,opt,name=replicas_estimated,json=replicasEstimated,proto3" json:"replicas_estimated,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Transfer) Reset() {
@@ -1501,6 +1504,13 @@ func (x *Transfer) GetSecondsLeft() uint64 {
 func (x *Transfer) GetReplicasLeft() uint32 {
 	if x != nil {
 		return x.ReplicasLeft
+	}
+	return 0
+}
+
+func (x *Transfer) GetReplicasEstimated() uint32 {
+	if x != nil {
+		return x.ReplicasEstimated
 	}
 	return 0
 }
@@ -1619,7 +1629,7 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\x10from_chunkserver\x18\a \x01(\x04R\x0ffromChunkserver\x12%\n" +
 	"\x0eto_chunkserver\x18\b \x01(\x04R\rtoChunkserver\x12 \n" +
 	"\vchunkserver\x18\t \x01(\x04R\vchunkserver\x124\n" +
-	"\btransfer\x18F \x01(\v2\x18.ashlar.meta.v1.TransferR\btransfer\"\xbc\x01\n" +
+	"\btransfer\x18F \x01(\v2\x18.ashlar.meta.v1.TransferR\btransfer\"\xeb\x01\n" +
 	"\bTransfer\x12\x1d\n" +
 	"\n" +
 	"done_bytes\x18\x01 \x01(\x04R\tdoneBytes\x12\x1f\n" +
@@ -1627,7 +1637,8 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"totalBytes\x12(\n" +
 	"\x10bytes_per_second\x18\x03 \x01(\x04R\x0ebytesPerSecond\x12!\n" +
 	"\fseconds_left\x18\x04 \x01(\x04R\vsecondsLeft\x12#\n" +
-	"\rreplicas_left\x18\x05 \x01(\rR\freplicasLeftB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\rreplicas_left\x18\x05 \x01(\rR\freplicasLeft\x12-\n" +
+	"\x12replicas_estimated\x18\x06 \x01(\rR\x11replicasEstimatedB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_watch_proto_rawDescOnce sync.Once

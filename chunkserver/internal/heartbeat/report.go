@@ -162,6 +162,7 @@ func copysetReport(g *multiraft.Report) *metav1.CopysetReport {
 		Term: g.Term, Applied: g.Applied, Commit: g.Commit, ConfVersion: g.Members.Version, ConfKept: g.MembersDurable,
 		LastIndex: g.LastIndex, LastTerm: g.LastTerm, Salvage: g.Salvaged.Number, Closed: g.Salvaged.Closed,
 		LeaderlessMs: uint64(g.Leaderless.Milliseconds()), LeaderlessLonger: g.LeaderlessLonger, SnapshotQueued: g.SendQueued,
+		UnappliedBytes: uint64(g.UnappliedBytes),
 	}
 	for _, p := range slices.SortedFunc(maps.Keys(g.Members.Chunkservers), cmp.Compare) {
 		role := metav1.PeerRole_PEER_ROLE_LEARNER
@@ -170,7 +171,7 @@ func copysetReport(g *multiraft.Report) *metav1.CopysetReport {
 		}
 		c.Peers = append(c.Peers, &metav1.Peer{
 			Id: uint64(p), Chunkserver: uint64(g.Members.Chunkservers[p]), Role: role, Match: g.Match[p],
-			NeedsSnapshot: slices.Contains(g.NeedSnapshot, p),
+			NeedsSnapshot: slices.Contains(g.NeedSnapshot, p), LogBytes: uint64(g.LogBytes[p]),
 		})
 	}
 	if t := g.Sending; t != nil {

@@ -27,6 +27,10 @@ type Report struct {
 	Match map[layout.PeerID]uint64
 	// NeedSnapshot has the peers whose entry after Match is no longer in the leader's log. Only a leader sets it.
 	NeedSnapshot []layout.PeerID
+	// LogBytes is the size of the entries after Match, for the peers that the log has to bring up to date. Only a leader sets it.
+	LogBytes map[layout.PeerID]int64
+	// UnappliedBytes is the size of the entries after Applied, if some of them are committed.
+	UnappliedBytes int64
 	// Usage is the allocated bytes of each volume. Only a leader sets it.
 	Usage map[layout.VolumeID]int64
 	// Versions describes the volumes that have versions. Only a leader sets it.
@@ -96,8 +100,26 @@ func (g *Group) Report() Report {
 	if r.Leading {
 		r.Usage, r.Versions = g.content.Store().Usage(), g.content.Store().History().Kept()
 		r.NeedSnapshot = g.needSnapshot(r.Match)
+		r.LogBytes = g.missingLogBytes(&r)
+	}
+	if r.Applied < r.Commit {
+		r.UnappliedBytes = g.LogBytesAfter(r.Applied)
 	}
 	return r
+}
+
+// missingLogBytes returns Report.LogBytes.
+func (g *Group) missingLogBytes(r *Report) (bytes map[layout.PeerID]int64) {
+	for p, index := range r.Match {
+		if p == g.peer || index >= r.Commit || slices.Contains(r.NeedSnapshot, p) {
+			continue
+		}
+		if bytes == nil {
+			bytes = map[layout.PeerID]int64{}
+		}
+		bytes[p] = g.LogBytesAfter(index)
+	}
+	return bytes
 }
 
 // needSnapshot returns the other peers that the log cannot bring up to date, sorted.

@@ -59,6 +59,9 @@ func NewProgress(t *metav1.Task, now time.Time) Progress {
 func (p *Progress) setTransfer(x *metav1.Transfer) {
 	if done, total := x.GetDoneBytes(), x.GetTotalBytes(); total > 0 {
 		p.Amount = format.Size(done) + " of " + format.Size(total)
+		if x.GetReplicasEstimated() > 0 {
+			p.Amount = format.Size(done) + " of about " + format.Size(total)
+		}
 		p.Percent = int(float64(done) * 100 / float64(total))
 	} else if n := x.GetReplicasLeft(); n > 0 {
 		p.Amount = fmt.Sprintf("replicas left: %d", n)
@@ -70,7 +73,7 @@ func (p *Progress) setTransfer(x *metav1.Transfer) {
 		p.Rate = format.Megabytes(float64(rate)) + " MB/s"
 	}
 	if left := x.GetSecondsLeft(); left > 0 {
-		p.Left = format.Duration(time.Duration(min(left, 1e9)) * time.Second)
+		p.Left = format.TimeLeft(left)
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"strconv"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -354,13 +353,10 @@ machine, which also drains it. If the chunkserver was started by hand, drain it,
 stop it, and run "ashlar chunkserver remove".`
 	c.Example = "  ashlar chunkserver drain 3\n  ashlar chunkserver drain 3 --cancel"
 	c.Flags().BoolVar(&q.Cancel, "cancel", false, "cancel the drain")
-	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show progress (--timeout then defaults to 6h)")
-	extendTimeoutForWait(c, &wait, waitDefault)
+	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show progress (by default, give up after 6h without progress)")
+	waitWhileProgressing(c, &wait, waitDefault)
 	return c
 }
-
-// drainStall is the time without progress after which a drain may be stuck, for example for lack of a free zone.
-const drainStall = 10 * time.Second
 
 // drained reports whether a chunkserver can be stopped for good.
 func drained(c *metav1.Chunkserver) bool { return c.GetCopysets() == 0 && c.GetFormerCopysets() == 0 }
@@ -377,6 +373,29 @@ func drainText(c *metav1.Chunkserver) string {
 	return fmt.Sprintf("chunkserver %d is being drained, %d copysets remain", c.GetId(), c.GetCopysets())
 }
 
+// drainProgress describes a drain with the numbers and the error of its task.
+func drainProgress(c *metav1.Chunkserver, tasks []*metav1.Task) progress {
+	var task *metav1.Task
+	for _, t := range tasks {
+		if t.GetKind() == "drain" && t.GetChunkserver() == c.GetId() {
+			task = t
+		}
+	}
+	x := task.GetTransfer()
+	p := progress{Text: drainText(c), Stage: "moving", Position: fmt.Sprint(c.GetCopysets(), x.GetDoneBytes())}
+	if x.GetTotalBytes() > 0 {
+		p.Text += fmt.Sprintf(", %s of %s copied", format.Size(x.GetDoneBytes()), format.Size(x.GetTotalBytes()))
+	}
+	if x.GetSecondsLeft() > 0 {
+		p.Text += ", about " + format.TimeLeft(x.GetSecondsLeft()) + " left"
+	}
+	if task.GetError() != "" {
+		p.Text += "; " + task.GetError() + ": see ashlar cluster status"
+		p.Stage = "stalled"
+	}
+	return p
+}
+
 // awaitDrain waits for a drain to finish and prints its progress on stderr.
 func (inv *invocation) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav1.Chunkserver, error) {
 	w := work{
@@ -385,25 +404,20 @@ func (inv *invocation) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*
 		Cancel: fmt.Sprintf("ashlar chunkserver drain %d --cancel", c.GetId()),
 		Start:  progress{Text: drainText(c), Stage: "moving", Done: drained(c)},
 	}
-	changed := time.Now()
 	err := inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
 		r, err := inv.Admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: c.GetId()})
 		if err != nil {
 			return progress{}, err
 		}
-		if r.GetChunkserver().GetCopysets() != c.GetCopysets() {
-			changed = time.Now()
-		}
 		c = r.GetChunkserver()
 		switch {
 		case c.GetCopysets() == 0:
-			return progress{Text: drainText(c), Stage: "storing", Done: drained(c)}, nil
+			return progress{Text: drainText(c), Stage: "storing", Position: fmt.Sprint(c.GetFormerCopysets()), Done: drained(c)}, nil
 		case c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_UP:
 			return progress{}, fmt.Errorf("%s was canceled: see ashlar cluster events", w.Name)
-		case time.Since(changed) >= drainStall:
-			return progress{Text: fmt.Sprintf("%s; no progress for %v: see ashlar cluster status for the reason", drainText(c), drainStall), Stage: "stalled"}, nil
 		}
-		return progress{Text: drainText(c), Stage: "moving"}, nil
+		tasks, err := inv.Admin.ListTasks(ctx, &metav1.ListTasksRequest{})
+		return drainProgress(c, tasks.GetTasks()), err
 	})
 	return c, err
 }

@@ -30,7 +30,7 @@ const (
 	// the scrub status is only an extra.
 	scrubRequestTimeout = 5 * time.Second
 	scrubQuickTimeout   = time.Second
-	// scrubWait is the default --timeout of scrub --wait.
+	// scrubWait is how long scrub --wait tolerates no progress.
 	scrubWait = 7 * 24 * time.Hour
 	// scrubShown limits the findings of each kind in a table. JSON output includes all of them.
 	scrubShown = 20
@@ -267,8 +267,8 @@ A scrub reads every block, verifies its checksum, and repairs damaged blocks
 from other replicas. This command starts a scrub immediately.`
 	c.Example = "  ashlar chunkserver scrub --all"
 	c.Flags().BoolVar(&all, "all", false, "scrub all chunkservers that are up")
-	c.Flags().BoolVar(&wait, "wait", false, "wait for completion, show progress, and fail if damage remains (--timeout then defaults to 168h)")
-	extendTimeoutForWait(c, &wait, scrubWait)
+	c.Flags().BoolVar(&wait, "wait", false, "wait for completion, show progress, and fail if damage remains (by default, give up after 168h without progress)")
+	waitWhileProgressing(c, &wait, scrubWait)
 	return c
 }
 
@@ -314,7 +314,7 @@ func (inv *invocation) awaitScrubs(ctx context.Context, targets []*metav1.Chunks
 		o, err := inv.awaitScrub(ctx, o, address[o.Chunkserver])
 		out[i] = o
 		switch {
-		case err != nil && ctx.Err() != nil: // the error covers the other chunkservers too
+		case err != nil && ctx.Err() != nil, errors.Is(err, errNoProgress): // the error covers the other chunkservers too
 			return errors.Join(append(errs, err)...)
 		case err != nil:
 		case len(o.Unrepairable) > 0:
@@ -356,7 +356,7 @@ func (inv *invocation) awaitScrub(ctx context.Context, o *scrubOut, address stri
 			inv.Err.Note("%s", text)
 			return progress{Done: true}, nil
 		}
-		return progress{Text: text, Stage: fmt.Sprint(o.Pass, o.Running)}, nil
+		return progress{Text: text, Stage: fmt.Sprint(o.Pass, o.Running), Position: fmt.Sprint(o.Pass, o.Progress)}, nil
 	})
 	return o, err
 }

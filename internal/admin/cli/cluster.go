@@ -43,6 +43,7 @@ type statusOut struct {
 	Gateways              []gatewayOut      `json:"gateways"`
 	Etcd                  []etcdOut         `json:"etcd"`
 	Tasks                 []taskOut         `json:"tasks"`
+	OkToStop              *okToStopOut      `json:"ok_to_stop,omitempty"`
 	Shutdown              *shutdownOut      `json:"shutdown,omitempty"`
 }
 
@@ -77,6 +78,7 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 		out.Pools = append(out.Pools, newUsableOut(u))
 	}
 	out.Tasks, out.Shutdown = collectTasks(r.GetTasks()), newShutdownOut(r.GetShutdown())
+	out.OkToStop = newOkToStopOut(r.GetOkToStop())
 	for _, m := range r.GetEtcd() {
 		out.Etcd = append(out.Etcd, etcdOut{m.GetEndpoint(), m.GetAnswers(), m.GetSize(), m.GetInUse(), m.GetQuota(), m.GetMachineName(), m.GetLearner()})
 	}
@@ -130,8 +132,8 @@ func clusterStatus() *cobra.Command {
 The status begins with the incidents: each has one cause, its impact on volumes
 and hosts, and what to do next. The alarms (alerts) that follow from the cause
 are only counted; --alarms and -o json list them. Then come the space that hosts
-can still write, and the machines with their daemons. Use --check for a
-monitoring system such as Nagios.`
+can still write, the running tasks, which machine may be rebooted next, and the
+machines with their daemons. Use --check for a monitoring system such as Nagios.`
 	c.Flags().BoolVar(&alarms, "alarms", false, "list all alarms of each incident")
 	c.Flags().BoolVar(&check, "check", false, "for monitoring: exit with 0 (healthy), 1 (warning), 2 (critical or no response) or 3 (check failed)")
 	return c
@@ -161,6 +163,9 @@ func (o *statusOut) table(w io.Writer) {
 	writeField(w, "Copysets", fmt.Sprintf("%d, %d degraded, %d without quorum", o.Copysets, o.CopysetsDegraded, o.CopysetsWithoutQuorum))
 	for _, t := range o.Tasks {
 		writeField(w, "Task", t.progress.Summary())
+	}
+	if o.OkToStop != nil {
+		writeField(w, "Ok to stop", o.OkToStop.text)
 	}
 	o.writeDaemons(w)
 	for _, n := range o.Notes {

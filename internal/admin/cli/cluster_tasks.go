@@ -30,11 +30,12 @@ type taskOut struct {
 
 // transferOut is the progress of a task that copies many replicas, in JSON. See metav1.Transfer for the fields.
 type transferOut struct {
-	DoneBytes      uint64 `json:"done_bytes"`
-	TotalBytes     uint64 `json:"total_bytes"`
-	BytesPerSecond uint64 `json:"bytes_per_second"`
-	SecondsLeft    uint64 `json:"seconds_left"`
-	ReplicasLeft   uint32 `json:"replicas_left"`
+	DoneBytes         uint64 `json:"done_bytes"`
+	TotalBytes        uint64 `json:"total_bytes"`
+	BytesPerSecond    uint64 `json:"bytes_per_second"`
+	SecondsLeft       uint64 `json:"seconds_left"`
+	ReplicasLeft      uint32 `json:"replicas_left"`
+	ReplicasEstimated uint32 `json:"replicas_estimated"`
 }
 
 func collectTasks(tasks []*metav1.Task) []taskOut {
@@ -45,7 +46,9 @@ func collectTasks(tasks []*metav1.Task) []taskOut {
 			FromChunkserver: t.GetFromChunkserver(), ToChunkserver: t.GetToChunkserver(), progress: adminapi.NewProgress(t, time.Now()),
 		}
 		if x := t.GetTransfer(); x != nil {
-			o.Transfer = &transferOut{x.GetDoneBytes(), x.GetTotalBytes(), x.GetBytesPerSecond(), x.GetSecondsLeft(), x.GetReplicasLeft()}
+			o.Transfer = &transferOut{
+				x.GetDoneBytes(), x.GetTotalBytes(), x.GetBytesPerSecond(), x.GetSecondsLeft(), x.GetReplicasLeft(), x.GetReplicasEstimated(),
+			}
 		}
 		out = append(out, o)
 	}
@@ -73,7 +76,8 @@ func clusterTasks() *cobra.Command {
 
 A rebuild, a change of the replica count ("replicas"), a drain and a rebalance
 are one task each. The replicas that they are copying now follow as tasks of the
-kind "move". Other tasks are scrubs, SANITIZE commands, clones, rollbacks,
+kind "move". In a catch-up, replicas get the writes that they have missed, as
+after a reboot. Other tasks are scrubs, SANITIZE commands, clones, rollbacks,
 flattens, imports and moves of volumes ("volume-move").`
 	c.Example = "  ashlar cluster tasks"
 	return c

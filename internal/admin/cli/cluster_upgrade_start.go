@@ -168,8 +168,8 @@ cluster upgrade finish" raises the feature level.`
 }
 
 func addUpgradeWait(c *cobra.Command, wait *bool) {
-	c.Flags().BoolVar(wait, "wait", true, "wait for completion and show progress (--timeout then defaults to 6h); --wait=false returns immediately")
-	extendTimeoutForWait(c, wait, waitDefault)
+	c.Flags().BoolVar(wait, "wait", true, "wait for completion and show progress (by default, give up after 6h without progress); --wait=false returns immediately")
+	waitWhileProgressing(c, wait, waitDefault)
 }
 
 // planUpgrade returns the plan. It gives the machines time to report a package that was installed just before.
@@ -253,7 +253,8 @@ func (inv *invocation) awaitUpgrade(ctx context.Context, p *metav1.UpgradeProgre
 				inv.Err.Note("Machine %s is done (%d of %d).", m.GetName(), i+1, len(now.GetMachines()))
 			}
 		}
-		return progress{Text: now.GetStep(), Stage: now.GetStep(), Done: now.GetState() != apistate.UpgradeRunning}, nil
+		stage, _, _ := strings.Cut(now.GetStep(), " (") // the amounts that follow keep changing
+		return progress{Text: now.GetStep(), Stage: stage, Position: now.GetStep(), Done: now.GetState() != apistate.UpgradeRunning}, nil
 	})
 	return r, err
 }

@@ -46,6 +46,8 @@ type invocation struct {
 	JSON          bool
 	// Timeout is the value of --timeout. A long-running command bounds each of its calls by it.
 	Timeout time.Duration
+	// Patient is set if Timeout limits the time without progress in follow, and the context has no deadline.
+	Patient bool
 	// command is the command that runs, and args are its arguments.
 	command *cobra.Command
 	args    []string
@@ -130,12 +132,13 @@ func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Contex
 	}
 	ctx, cancel := context.WithTimeout(c.Context(), o.timeout)
 	defer cancel()
-	if c.Annotations[longRunning] != "" {
+	patient := c.Annotations[waitsForProgress] != ""
+	if patient || c.Annotations[longRunning] != "" {
 		ctx = c.Context()
 	}
 	ctx, stderr := startStatus(ctx, c.OutOrStdout(), c.ErrOrStderr(), o.output == "json")
 	defer stderr.Stop()
-	inv := &invocation{Out: c.OutOrStdout(), Err: stderr, JSON: o.output == "json", Timeout: o.timeout, command: c, args: args}
+	inv := &invocation{Out: c.OutOrStdout(), Err: stderr, JSON: o.output == "json", Timeout: o.timeout, Patient: patient, command: c, args: args}
 	defer inv.close()
 	err := f(ctx, inv, args)
 	if code := status.Code(err); inv.Console && (code == codes.DeadlineExceeded || code == codes.Unavailable) {
@@ -188,6 +191,27 @@ func markLongRunning(c *cobra.Command) {
 	c.Annotations = map[string]string{longRunning: "yes"}
 	setDefaultTimeout(c, time.Minute)
 	c.Flags().Lookup("timeout").Usage = "give up if a step takes longer than `DURATION`, such as 15s or 2m"
+}
+
+// waitsForProgress is the annotation that waitWhileProgressing sets.
+const waitsForProgress = "waits-for-progress"
+
+// waitDefault is how long --wait tolerates no progress. A machine may be away for hours.
+const waitDefault = 6 * time.Hour
+
+// waitWhileProgressing makes --wait last as long as the work makes progress, however much data it has to copy. The wait
+// ends after stallMax without progress. An explicit --timeout limits the whole command instead.
+func waitWhileProgressing(c *cobra.Command, wait *bool, stallMax time.Duration) {
+	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		if !*wait || c.Flags().Changed("timeout") {
+			return nil
+		}
+		if c.Annotations == nil {
+			c.Annotations = map[string]string{}
+		}
+		c.Annotations[waitsForProgress] = "yes"
+		return c.Flags().Set("timeout", stallMax.String())
+	}
 }
 
 // aliases maps command names to their alternative names.

@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,9 +15,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
-
-// waitDefault is the default --timeout with --wait: copying a copyset can take hours.
-const waitDefault = 6 * time.Hour
 
 // copysetOut is a copyset in JSON.
 type copysetOut struct {
@@ -198,7 +194,9 @@ func copysetShow() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		r, err := inv.Admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: id})
+		ask, cancel := context.WithTimeout(ctx, inv.Timeout)
+		defer cancel()
+		r, err := inv.Admin.ShowCopyset(ask, &metav1.ShowCopysetRequest{Id: id})
 		if err != nil {
 			return err
 		}
@@ -209,8 +207,8 @@ func copysetShow() *cobra.Command {
 		}
 		return inv.printCopyset(r)
 	})
-	c.Flags().BoolVar(&wait, "wait", false, "first wait for the rebuild or move in progress, if any (--timeout then defaults to 6h)")
-	extendTimeoutForWait(c, &wait, waitDefault)
+	c.Flags().BoolVar(&wait, "wait", false, "first wait for the rebuild or move in progress, if any (by default, give up after 6h without progress)")
+	waitWhileProgressing(c, &wait, waitDefault)
 	return c
 }
 
@@ -248,20 +246,26 @@ chunkserver.`
 	c.Example = "  ashlar copyset replace-peer 7 --peer 21"
 	c.Flags().Uint64Var(&q.Peer, "peer", 0, "`ID` of the peer to replace")
 	c.Flags().Uint64Var(&q.Chunkserver, "to", 0, "`ID` of the chunkserver for the new peer (default: chosen by the metaserver)")
-	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show progress (--timeout then defaults to 6h)")
+	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show progress (by default, give up after 6h without progress)")
 	requireFlag(c, "peer")
-	extendTimeoutForWait(c, &wait, waitDefault)
+	waitWhileProgressing(c, &wait, waitDefault)
 	return c
 }
 
-// extendTimeoutForWait raises a command's default --timeout when --wait is set.
-func extendTimeoutForWait(c *cobra.Command, wait *bool, timeout time.Duration) {
-	c.PreRunE = func(c *cobra.Command, _ []string) error {
-		if *wait && !c.Flags().Changed("timeout") {
-			return c.Flags().Set("timeout", timeout.String())
-		}
-		return nil
+// operationPosition returns the progress.Position of a copyset's operation. It stays the same while that is stalled, even if
+// the copy keeps starting over.
+func operationPosition(c *metav1.Copyset) string {
+	op := c.GetOperation()
+	if op.GetStalled() != "" {
+		return "stalled"
 	}
+	var match uint64
+	for _, p := range c.GetPeers() {
+		if p.GetId() == op.GetNewPeer() {
+			match = p.GetMatch()
+		}
+	}
+	return fmt.Sprint(op.GetStep(), op.GetDoneBytes(), match)
 }
 
 // awaitOperation waits until the current operation of a copyset has ended, and prints its progress on stderr. It fails
@@ -276,7 +280,7 @@ func (inv *invocation) awaitOperation(ctx context.Context, c *metav1.Copyset) (*
 			return progress{Done: true}
 		}
 		last = newCopysetOut(c).Operation.text()
-		return progress{Text: last, Stage: op.GetStep()}
+		return progress{Text: last, Stage: op.GetStep(), Position: operationPosition(c)}
 	}
 	w := work{Name: fmt.Sprintf("the change of copyset %d", id), Resume: fmt.Sprintf("ashlar copyset show %d --wait", id), Start: describe()}
 	err := inv.follow(ctx, w, func(ctx context.Context) (_ progress, err error) {

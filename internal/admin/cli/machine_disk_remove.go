@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/status"
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
-	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
 )
 
@@ -113,15 +111,5 @@ func diskDrainText(d setup.Drain) string {
 	case d.Stuck != nil:
 		return d.Stuck.GetText() + " " + d.Stuck.GetRemedy()
 	}
-	text := drainText(d.Chunkserver)
-	id := d.Chunkserver.GetId()
-	for _, t := range d.Tasks {
-		if x := t.GetTransfer(); t.GetChunkserver() == id && x.GetTotalBytes() > 0 {
-			text += fmt.Sprintf(", %s of %s copied", format.Size(x.GetDoneBytes()), format.Size(x.GetTotalBytes()))
-			if x.GetSecondsLeft() > 0 {
-				text += fmt.Sprintf(", about %v left", time.Duration(min(x.GetSecondsLeft(), 1<<30))*time.Second)
-			}
-		}
-	}
-	return text
+	return drainProgress(d.Chunkserver, d.Tasks).Text
 }

@@ -71,8 +71,8 @@ drain continues in the background; "ashlar machine show" has its progress. After
 	c.Example = "  ashlar machine drain m2 --wait\n  ashlar machine drain m2 --cancel"
 	c.Flags().BoolVar(&q.Cancel, "cancel", false, "cancel the drain, except for disks that are being removed")
 	c.Flags().BoolVar(&q.Force, "force", false, "drain even if no other machine can take the etcd member")
-	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show progress (--timeout then defaults to 6h)")
-	extendTimeoutForWait(c, &wait, waitDefault)
+	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show progress (by default, give up after 6h without progress)")
+	waitWhileProgressing(c, &wait, waitDefault)
 	return c
 }
 
@@ -118,7 +118,8 @@ func (inv *invocation) awaitMachineDrain(ctx context.Context, name string) (m *m
 		if m.GetDrain() == nil || m.GetDrain().GetDone() {
 			return progress{Done: true}, err
 		}
-		return progress{Text: machineDrainText(m), Stage: "draining"}, nil
+		position := fmt.Sprint(m.GetDrain().GetDoneBytes(), m.GetDrain().GetPending())
+		return progress{Text: machineDrainText(m), Stage: "draining", Position: position}, nil
 	})
 	return m, err
 }

@@ -2,13 +2,16 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
@@ -26,6 +29,24 @@ type stopReasonOut struct {
 	Text      string `json:"text"`
 	Remedy    string `json:"remedy"`
 	Temporary bool   `json:"temporary"`
+}
+
+// okToStopOut says in JSON which machine may be rebooted next. See metav1.OkToStop for the fields.
+type okToStopOut struct {
+	Machines     []string `json:"machines"`
+	AfterCatchUp []string `json:"after_catch_up"`
+	SecondsLeft  uint64   `json:"seconds_left"`
+	Refused      []string `json:"refused"`
+
+	text string
+}
+
+// newOkToStopOut returns nil if s is nil.
+func newOkToStopOut(s *metav1.OkToStop) *okToStopOut {
+	if s == nil {
+		return nil
+	}
+	return &okToStopOut{orEmpty(s.GetMachines()), orEmpty(s.GetAfterCatchUp()), s.GetSecondsLeft(), orEmpty(s.GetRefused()), adminapi.OkToStopText(s)}
 }
 
 func machineOKToStop() *cobra.Command {
@@ -57,19 +78,21 @@ The command changes and reserves nothing: to stop the machine, use "ashlar
 machine maintenance". For daemons without a certificate, name their server by
 its address in "ashlar chunkserver list".`
 	c.Example = "  ashlar machine ok-to-stop m2\n  ashlar machine ok-to-stop m2 --wait --timeout 10m"
-	c.Flags().BoolVar(&wait, "wait", false, "wait until the machines can be stopped (--timeout then defaults to 6h)")
-	extendTimeoutForWait(c, &wait, waitDefault)
+	c.Flags().BoolVar(&wait, "wait", false, "wait until the machines can be stopped (by default, give up after 6h without progress)")
+	waitWhileProgressing(c, &wait, waitDefault)
 	return c
 }
 
 // checkStop returns the result of the check. With wait, it repeats the check until that succeeds or the time is up.
 func (inv *invocation) checkStop(ctx context.Context, names []string, wait bool) (*metav1.CheckStopReply, error) {
 	q := &metav1.CheckStopRequest{Names: names}
-	last, err := inv.Admin.CheckStop(ctx, q)
+	first, cancel := context.WithTimeout(ctx, inv.Timeout)
+	defer cancel()
+	last, err := inv.Admin.CheckStop(first, q)
 	if err != nil || !wait {
 		return last, err
 	}
-	w := work{Name: "the check", Resume: inv.sameCommand(), Start: stopCheckProgress(last)}
+	w := work{Name: "the check", Resume: inv.sameCommand(), Start: stopCheckProgress(last, nil)}
 	err = inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
 		ctx, _ = awaited.Watch(ctx) // each check waits for the daemons, which is not worth another line
 		r, err := inv.Admin.CheckStop(ctx, q)
@@ -77,22 +100,36 @@ func (inv *invocation) checkStop(ctx context.Context, names []string, wait bool)
 			return progress{}, err
 		}
 		last = r
-		return stopCheckProgress(r), nil
+		if r.GetOk() {
+			return progress{Done: true}, nil
+		}
+		tasks, err := inv.Admin.ListTasks(ctx, &metav1.ListTasksRequest{})
+		return stopCheckProgress(r, tasks.GetTasks()), err
 	})
-	if err != nil && ctx.Err() != nil {
+	if err != nil && (ctx.Err() != nil || errors.Is(err, errNoProgress)) {
 		inv.Err.Note("To wait again: %s", inv.commandLine(w.Resume))
 		return last, nil //nolint:nilerr // no work continues, and the last check is the result
 	}
 	return last, err
 }
 
-// stopCheckProgress describes the first reason against a stop.
-func stopCheckProgress(r *metav1.CheckStopReply) progress {
+// stopCheckProgress describes the first reason against a stop, and the tasks that copy replicas.
+func stopCheckProgress(r *metav1.CheckStopReply, tasks []*metav1.Task) progress {
 	if r.GetOk() {
 		return progress{Done: true}
 	}
 	why := r.GetReasons()[0]
-	return progress{Text: "Waiting: " + why.GetText() + " " + why.GetRemedy(), Stage: why.GetId()}
+	p := progress{Text: "Waiting: " + why.GetText() + " " + why.GetRemedy(), Stage: why.GetId(), Position: why.GetText()}
+	if !why.GetTemporary() {
+		return p
+	}
+	for _, t := range tasks {
+		if x := t.GetTransfer(); x != nil {
+			p.Text += " Task: " + adminapi.NewProgress(t, time.Now()).Summary() + "."
+			p.Position += fmt.Sprint(" ", x.GetDoneBytes())
+		}
+	}
+	return p
 }
 
 func (o *stopCheckOut) table(w io.Writer) {

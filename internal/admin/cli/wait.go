@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
@@ -51,13 +52,19 @@ type progress struct {
 	// Stage is any name for a part of the work. The first text of each stage is printed immediately. Work begins in
 	// the stage "", so it prints nothing if it stays there and ends soon.
 	Stage string
-	Done  bool
+	// Position is any text that changes when the work advances, and only then. See invocation.Patient.
+	Position string
+	Done     bool
 }
+
+// errNoProgress ends the wait of a patient invocation.
+var errNoProgress = fmt.Errorf("no progress: %w", context.DeadlineExceeded)
 
 // follow calls step until it reports that the work is done, or fails. It prints the progress on stderr.
 //
 // A step that fails because no metaserver responds is retried, until that has lasted for the command's --timeout. The
-// context of a step has a deadline. If follow gives up, or ctx is done, it tells the user how to resume the wait.
+// context of a step has a deadline. A patient invocation also gives up when the position has not changed for that long. If
+// follow gives up, or ctx is done, it tells the user how to resume the wait.
 func (inv *invocation) follow(ctx context.Context, w work, step func(context.Context) (progress, error)) error {
 	if w.Start.Done {
 		return nil
@@ -66,6 +73,7 @@ func (inv *invocation) follow(ctx context.Context, w work, step func(context.Con
 	printer.print(w.Start)
 	last := w.Start
 	reached := time.Now()
+	advanced := reached
 	for {
 		stepCtx, cancel := context.WithTimeout(ctx, inv.stepTimeout(ctx))
 		now, err := w.run(stepCtx, step)
@@ -76,9 +84,15 @@ func (inv *invocation) follow(ctx context.Context, w work, step func(context.Con
 		case ctx.Err() != nil:
 			return inv.stoppedWaiting(w, last, ctx.Err())
 		case err == nil:
-			last = now
 			reached = time.Now()
+			if now.Position != last.Position {
+				advanced = reached
+			}
+			last = now
 			printer.print(now)
+			if inv.Patient && time.Since(advanced) >= inv.Timeout {
+				return inv.stoppedWaiting(w, last, errNoProgress)
+			}
 		case !isOutage(err):
 			return err
 		case time.Since(reached) >= inv.Timeout:
@@ -103,9 +117,9 @@ func (w work) run(ctx context.Context, step func(context.Context) (progress, err
 	return step(ctx)
 }
 
-// stepTimeout returns the timeout of a step. That is --timeout, unless the flag limits the whole command.
+// stepTimeout returns the timeout of a step. That is --timeout, unless the flag limits the whole command or wait.
 func (inv *invocation) stepTimeout(ctx context.Context) time.Duration {
-	if _, limited := ctx.Deadline(); limited {
+	if _, limited := ctx.Deadline(); limited || inv.Patient {
 		return callTimeout
 	}
 	return inv.Timeout
@@ -117,11 +131,15 @@ func isOutage(err error) bool {
 	return code == codes.Unavailable || code == codes.DeadlineExceeded
 }
 
-// stoppedWaiting returns the error of a wait that Ctrl-C or --timeout has ended. cause is the error of the context.
+// stoppedWaiting returns the error of a wait that Ctrl-C or --timeout has ended. cause is the error of the context, or
+// errNoProgress.
 func (inv *invocation) stoppedWaiting(w work, last progress, cause error) error {
 	text := fmt.Sprintf("interrupted, but %s continues.", w.Name)
 	if errors.Is(cause, context.DeadlineExceeded) {
 		text = fmt.Sprintf("timed out after %v, but %s continues in the background.", inv.Timeout, w.Name)
+		if errors.Is(cause, errNoProgress) {
+			text = fmt.Sprintf("%s has made no progress for %s, but was not canceled. ashlar cluster status shows why.", w.Name, format.Duration(inv.Timeout))
+		}
 		if last.Text != "" {
 			text += "\nLast progress: " + last.Text
 		}

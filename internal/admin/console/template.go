@@ -61,6 +61,7 @@ var templateFuncs = template.FuncMap{
 	"backupAddress": backupAddress,
 	"lastBackup":    lastBackup,
 	"backupTrouble": backupTrouble,
+	"okToStop":      adminapi.OkToStopText,
 	"gapProse":      gapProse,
 	"startAgain":    func() []piece { return (&visit{}).Prose(adminapi.StartAgain) },
 }

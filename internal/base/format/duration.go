@@ -30,6 +30,9 @@ func Duration(d time.Duration) string {
 	return fmt.Sprintf("%d days", d.Round(24*time.Hour)/(24*time.Hour))
 }
 
+// TimeLeft formats an estimate in seconds, which may be huge, like Duration.
+func TimeLeft(seconds uint64) string { return Duration(time.Duration(min(seconds, 1e9)) * time.Second) }
+
 // Seconds formats a number of seconds in the largest unit that divides it evenly.
 func Seconds(seconds uint64) string {
 	for _, u := range []struct {

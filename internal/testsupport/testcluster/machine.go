@@ -24,6 +24,8 @@ type Machine struct {
 	Daemons []*Daemon
 
 	cluster *Cluster
+	// upgrade is nil until Install.
+	upgrade *Upgrade
 }
 
 func (c *Cluster) ip(machine int) string { return fmt.Sprintf("10.0.%d.%d", c.cfg.Site, machine) }

@@ -117,14 +117,29 @@ func unreachedPairs(pairs []placement.BrokenPair) map[[2]layout.ChunkserverID]bo
 	return out
 }
 
-// isOutdated reports whether a voter has to receive a raft snapshot before it can append, and does not get it at once.
+// isOutdated reports whether a voter lacks old entries, and thus acknowledges no new one until it has caught up.
 func (p *View) isOutdated(c topology.Copyset, m placement.Peer) bool {
 	if c.Leader == nil {
 		return false
 	}
-	member, _ := c.Leader.Member(m.ID)
-	behind := slices.ContainsFunc(p.Cluster.Links.Behind[c.Record.ID], func(l placement.Lag) bool { return l.Chunkserver == m.Chunkserver })
-	return c.Leader.AwaitsSnapshot(member) && (behind || p.Servers[m.Chunkserver].Silent)
+	if p.Servers[m.Chunkserver].Silent {
+		return c.Leader.FarBehind(m.ID)
+	}
+	return p.isBehind(c, m) && !p.isUnreached(c, m)
+}
+
+// AwaitsCatchUp reports whether a copyset has a working voter that acknowledges no write until it has caught up. Its vote in
+// an election can wait for its disk too.
+func (p *View) AwaitsCatchUp(c topology.Copyset) bool {
+	outdated := func(m placement.Peer, rep *placement.ReplicaReport) bool {
+		return (rep == nil || rep.Error == "") && p.isOutdated(c, m)
+	}
+	return len(c.CatchUps) > 0 && c.Live > c.Voters/2 || p.countVoters(c, outdated) > 0
+}
+
+// isBehind reports whether a voter is in the copyset's NetworkState.Behind.
+func (p *View) isBehind(c topology.Copyset, m placement.Peer) bool {
+	return slices.ContainsFunc(p.Cluster.Links.Behind[c.Record.ID], func(l placement.Lag) bool { return l.Chunkserver == m.Chunkserver })
 }
 
 // StoppedCopysets describes the copysets of a volume that have stopped, or returns "" if there are none.
@@ -174,8 +189,8 @@ func (p *View) MissingReplicas(c topology.Copyset) string {
 			out = append(out, fmt.Sprintf("chunkserver %d is lost", m.Chunkserver))
 		case !ok:
 			out = append(out, fmt.Sprintf("chunkserver %d is not in the metadata", m.Chunkserver))
-		case p.isOutdated(c, m):
-			out = append(out, fmt.Sprintf("chunkserver %d needs a new copy of the data", m.Chunkserver))
+		case p.isOutdated(c, m) && (rep == nil || rep.Error == ""):
+			out = append(out, fmt.Sprintf("chunkserver %d is catching up", m.Chunkserver))
 		case p.isUnreached(c, m):
 			out = append(out, fmt.Sprintf("chunkserver %d has lost contact with the leader", m.Chunkserver))
 		case s.Silent:

@@ -33,8 +33,8 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 			SnapshotPeer: layout.PeerID(c.GetSnapshotPeer()), SnapshotDone: c.GetSnapshotDone(), SnapshotTotal: c.GetSnapshotTotal(),
 			SnapshotQueued: c.GetSnapshotQueued(), SnapshotError: short(c.GetSnapshotError()),
 			RemovalChecking: c.GetRemovalChecking(), RemovalError: short(c.GetRemovalError()), Unreadable: c.GetUnreadable(),
-			SalvageReport: salvageReport(c),
-			OutOfSpace:    c.GetOutOfSpace(), Bytes: c.GetReplicaBytes(),
+			SalvageReport: salvageReport(c), UnappliedBytes: c.GetUnappliedBytes(),
+			OutOfSpace: c.GetOutOfSpace(), Bytes: c.GetReplicaBytes(),
 		},
 	}
 	if d := c.GetDigest(); len(d.GetSum()) == len(out.Digest.Sum) {
@@ -43,6 +43,7 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 	for _, p := range c.GetPeers() {
 		m := placement.Member{ID: layout.PeerID(p.GetId()), Chunkserver: layout.ChunkserverID(p.GetChunkserver()), Match: p.GetMatch()}
 		m.NeedsSnapshot = p.GetNeedsSnapshot()
+		m.LogBytes = p.GetLogBytes()
 		if p.GetRole() == metav1.PeerRole_PEER_ROLE_LEARNER {
 			m.Role = placement.Learner
 		}

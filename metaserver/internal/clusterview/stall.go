@@ -29,6 +29,18 @@ func Stall(c topology.Copyset) string {
 	return text
 }
 
+// catchUpStall describes a stalled catch-up and its last error, or returns "".
+func catchUpStall(c topology.Copyset, u placement.CatchUp) string {
+	if !u.Stalled() {
+		return ""
+	}
+	text := fmt.Sprintf("the replica of copyset %d on chunkserver %d has stopped catching up", c.Record.ID, u.Chunkserver)
+	if c.Leader != nil && c.Leader.SnapshotError != "" {
+		return fmt.Sprintf("%s: chunkserver %d: %s", text, c.LeaderOn, c.Leader.SnapshotError)
+	}
+	return text + ": check its disk and network"
+}
+
 // FirstStalled returns the first copyset whose repair of one of the violations has stalled.
 func (p *View) FirstStalled(vs []placement.Violation) (topology.Copyset, bool) {
 	i := slices.IndexFunc(vs, func(v placement.Violation) bool { return v.Running && p.copysets[v.Copyset].Stalled() })

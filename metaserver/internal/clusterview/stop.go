@@ -56,6 +56,35 @@ func (p *View) StopState(m *Metaserver, sessions func(gateway uint64) ([]*metav1
 	return c
 }
 
+// OkToStop returns which machines can be stopped, or nil if the cluster has none. c is the result of StopState.
+func (p *View) OkToStop(c *stopcheck.Cluster) *metav1.OkToStop {
+	var machines []string
+	for _, m := range p.Machines() {
+		machines = append(machines, m.GetName())
+	}
+	if len(machines) == 0 {
+		return nil
+	}
+
+	out := &metav1.OkToStop{}
+	for i, reasons := range stopcheck.CheckEach(c, machines) {
+		catchUp := slices.ContainsFunc(reasons, func(r stopcheck.Reason) bool { return r.CatchUp })
+		other := slices.ContainsFunc(reasons, func(r stopcheck.Reason) bool { return !r.Temporary || r.ID == stopcheck.CopysetChange })
+		switch {
+		case len(reasons) == 0:
+			out.Machines = append(out.Machines, machines[i])
+		case catchUp && !other:
+			out.AfterCatchUp = append(out.AfterCatchUp, machines[i])
+		default:
+			out.Refused = append(out.Refused, machines[i])
+		}
+	}
+	if len(out.GetAfterCatchUp()) > 0 {
+		out.SecondsLeft = p.CatchUpSeconds()
+	}
+	return out
+}
+
 // placeOf returns the name of a daemon's machine. If m is nil, that is the only machine at its address, or else the host.
 func (p *View) placeOf(m *metav1.Machine, address string) string {
 	host, _, _ := net.SplitHostPort(address[strings.LastIndex(address, "/")+1:])

@@ -17,6 +17,9 @@ type backlog struct {
 	bytes      uint64
 	// moves is the number of running copies that repair no violation.
 	moves int
+	// estimated is how many of the moves of a catch-up have an estimated size. stall describes one that has stalled.
+	estimated int
+	stall     string
 }
 
 // backlogs returns the remaining work of each task.
@@ -48,29 +51,50 @@ func (p *View) backlogs() map[topology.TaskID]backlog {
 			delete(out, id)
 		}
 	}
-	p.addOutdated(out)
+	p.addCatchUps(out)
 	for pool, r := range placement.Rebalancing(p.Cluster.Placement) {
 		if id := (topology.TaskID{Kind: topology.TaskRebalance, Pool: pool}); r.Pending {
-			out[id] = backlog{out[id].violations, out[id].bytes + r.Bytes, r.Moves}
+			out[id] = backlog{violations: out[id].violations, bytes: out[id].bytes + r.Bytes, moves: r.Moves}
 		}
 	}
 	return out
 }
 
-// addOutdated adds the voters that need a raft snapshot to the rebuilds of their pools.
-func (p *View) addOutdated(work map[topology.TaskID]backlog) {
+// addCatchUps adds the voters that are catching up.
+func (p *View) addCatchUps(work map[topology.TaskID]backlog) {
 	for _, c := range p.Cluster.Copysets {
-		id := topology.TaskID{Kind: topology.TaskRebuild, Pool: c.Record.Pool}
-		for _, m := range c.Outdated() {
+		id := catchUpTask(c)
+		for _, u := range c.CatchUps {
 			b := work[id]
 			b.moves++
-			b.bytes += c.Bytes
-			if c.Leader.SnapshotPeer == m.ID {
-				b.bytes -= min(c.Leader.SnapshotDone, c.Bytes)
+			b.bytes += p.Cluster.Progress[id].Left(u)
+			if u.Estimated {
+				b.estimated++
 			}
+			b.stall = cmp.Or(b.stall, catchUpStall(c, u))
 			work[id] = b
 		}
 	}
+}
+
+// catchUpTask returns the task to which the catch-ups of a copyset belong.
+func catchUpTask(c topology.Copyset) topology.TaskID {
+	return topology.TaskID{Kind: topology.TaskCatchUp, Pool: c.Record.Pool}
+}
+
+// CatchUpSeconds returns the time until the catch-ups of all pools have ended, or 0 if it is not known.
+func (p *View) CatchUpSeconds() (longest uint64) {
+	for id := range p.work() {
+		if id.Kind != topology.TaskCatchUp {
+			continue
+		}
+		left := p.Transfer(id).GetSecondsLeft()
+		if left == 0 {
+			return 0
+		}
+		longest = max(longest, left)
+	}
+	return longest
 }
 
 // Proceeds reports whether any of the violations is being repaired, or only waits for its turn.
@@ -85,7 +109,7 @@ func (p *View) transfers() (out []*metav1.Task) {
 		return cmp.Or(slices.Index(topology.TaskKinds, a.Kind)-slices.Index(topology.TaskKinds, b.Kind), cmp.Compare(a.Pool, b.Pool), cmp.Compare(a.Chunkserver, b.Chunkserver))
 	}) {
 		b, x := work[id], p.Transfer(id)
-		t := &metav1.Task{Kind: id.Kind, Subject: "pool " + id.Pool, Done: x.GetDoneBytes(), Total: x.GetTotalBytes(), Transfer: x}
+		t := &metav1.Task{Kind: id.Kind, Subject: "pool " + id.Pool, Done: x.GetDoneBytes(), Total: x.GetTotalBytes(), Transfer: x, Error: b.stall}
 		if progress, ok := p.Cluster.Progress[id]; ok {
 			t.StartedUnixMs = progress.Started.UnixMilli()
 		}
@@ -129,9 +153,11 @@ func (p *View) Transfer(id topology.TaskID) *metav1.Transfer {
 	progress := p.Cluster.Progress[id]
 	x := &metav1.Transfer{
 		DoneBytes: progress.Done, TotalBytes: progress.Done + b.bytes, BytesPerSecond: progress.Rate, ReplicasLeft: uint32(len(b.violations) + b.moves),
+		ReplicasEstimated: uint32(b.estimated),
 	}
-	if progress.Rate > 0 {
-		x.SecondsLeft = (b.bytes + progress.Rate - 1) / progress.Rate
+	if progress.Rate > progress.Growth && b.stall == "" {
+		gain := progress.Rate - progress.Growth
+		x.SecondsLeft = (b.bytes + gain - 1) / gain
 	}
 	return x
 }

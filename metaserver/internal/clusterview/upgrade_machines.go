@@ -6,8 +6,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
@@ -38,7 +40,11 @@ func (p *View) UpgradeCluster(m Metaserver, all []*inventory.Machine) *upgrade.C
 		u.Unready = cmp.Or(u.Unready, etcdUnready(m.EtcdMembers, in.ID))
 		if b := behind[in.ID]; b.count > 0 {
 			u.Left += b.count
-			u.Unready = cmp.Or(u.Unready, b.failure, "its replicas are catching up")
+			u.Unready = cmp.Or(u.Unready, b.failure, p.catchUpText(b))
+			u.Advanced = b.moved
+			if b.waiting == b.count {
+				u.Advanced = out.Now
+			}
 		}
 		out.Machines = append(out.Machines, u)
 	}
@@ -86,10 +92,28 @@ func etcdUnready(v *etcdmembers.View, machine string) string {
 	return ""
 }
 
-// arrears are the replicas of one machine that have not caught up. failure describes one that reports an error.
+// arrears are the replicas of one machine that have not caught up.
 type arrears struct {
-	count   int
+	// waiting is how many of count wait for their turn.
+	count, waiting int
+	bytes          uint64
+	// moved is when any of them last made progress.
+	moved time.Time
+	// failure describes one that reports an error, or has stalled.
 	failure string
+}
+
+// catchUpText describes replicas that are catching up. What keeps changing is in parentheses.
+func (p *View) catchUpText(a arrears) string {
+	const text = "its replicas are catching up"
+	seconds := p.CatchUpSeconds()
+	switch {
+	case a.bytes == 0:
+		return text
+	case seconds == 0:
+		return fmt.Sprintf("%s (%s left)", text, format.Size(a.bytes))
+	}
+	return fmt.Sprintf("%s (%s and about %s left)", text, format.Size(a.bytes), format.TimeLeft(seconds))
 }
 
 // replicasBehind returns the voters that have not caught up with their leaders, by machine id. It omits disks that have
@@ -107,6 +131,16 @@ func (p *View) replicasBehind() map[string]arrears {
 			if r := c.Reports[peer.Chunkserver]; r != nil && r.Error != "" {
 				a.failure = cmp.Or(a.failure, fmt.Sprintf("the replica of copyset %d on chunkserver %d has failed: %s", c.Record.ID, s.ID, r.Error))
 			}
+			if u, ok := c.CatchUp(peer.ID); ok {
+				a.bytes += p.Cluster.Progress[catchUpTask(c)].Left(u)
+				a.failure = cmp.Or(a.failure, catchUpStall(c, u))
+				if u.Waiting {
+					a.waiting++
+				}
+				if u.Moved.After(a.moved) {
+					a.moved = u.Moved
+				}
+			}
 			a.count++
 			out[machine] = a
 		}
@@ -119,9 +153,10 @@ func (p *View) replicasBehind() map[string]arrears {
 func (p *View) caughtUp(c topology.Copyset, peer placement.Peer) bool {
 	if c.Leader == nil {
 		r := c.Reports[peer.Chunkserver]
-		return c.Leaderless <= Electing && r != nil && r.Error == ""
+		_, catchingUp := c.CatchUp(peer.ID)
+		return c.Leaderless <= Electing && r != nil && r.Error == "" && !catchingUp
 	}
-	return c.Near(peer.ID) && !slices.ContainsFunc(p.Cluster.Links.Behind[c.Record.ID], func(l placement.Lag) bool { return l.Chunkserver == peer.Chunkserver })
+	return c.Near(peer.ID) && !p.isBehind(c, peer)
 }
 
 // Daemons returns all daemons with their versions.

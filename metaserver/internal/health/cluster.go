@@ -31,6 +31,7 @@ type facts interface {
 	MissingReplicas(topology.Copyset) string
 	WhyStalled(id layout.CopysetID, c topology.Copyset, known bool) string
 	MayServeReads(topology.Copyset) bool
+	AwaitsCatchUp(topology.Copyset) bool
 	StoppedCopysets(*catalog.VolumeRecord) string
 
 	// Commands that wait at the gateways.

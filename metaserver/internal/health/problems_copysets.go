@@ -50,14 +50,13 @@ func (p *problems) copysetProblems() {
 	p.digestProblems()
 }
 
-// outdatedRemedy returns the remedy for stopped copysets that resume when a voter has its raft snapshot, if there are any.
+// outdatedRemedy returns the remedy for stopped copysets that resume when a voter has caught up, if there are any.
 func (p *cluster) outdatedRemedy() action.Remedy {
-	if !slices.ContainsFunc(p.copysetsIn(clusterview.Stopped), func(c topology.Copyset) bool { return len(c.Outdated()) > 0 }) {
+	if !slices.ContainsFunc(p.copysetsIn(clusterview.Stopped), p.AwaitsCatchUp) {
 		return nil
 	}
 	return action.Remedy{
-		action.Format("Writes resume when the missing replicas are back, or when the outdated ones have been copied again (%s shows the progress).",
-			action.Tasks),
+		action.Format("Writes resume when the missing replicas are back, or when the others have caught up (%s shows the progress).", action.Tasks),
 	}
 }
 

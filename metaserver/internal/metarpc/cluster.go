@@ -18,11 +18,24 @@ import (
 )
 
 func (a *adminServer) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatusRequest) (*metav1.ClusterStatusReply, error) {
+	v := a.s.view(ctx)
+	in := a.statusInput(ctx)
+	out := health.Status(v, in)
+	out.OkToStop = v.OkToStop(v.StopState(&in.Metaserver, termOf(ctx).lastSessions))
+	return out, nil
+}
+
+// status returns the cluster status for the metaserver's own use, which needs no OkToStop.
+func (a *adminServer) status(ctx context.Context) *metav1.ClusterStatusReply {
+	return health.Status(a.s.view(ctx), a.statusInput(ctx))
+}
+
+func (a *adminServer) statusInput(ctx context.Context) *health.Input {
 	t := termOf(ctx)
 	in := &health.Input{
 		Metaserver: clusterview.Metaserver{
 			Version: a.s.o.Version, Level: t.Level, Candidates: a.s.o.Candidates(), Blocked: a.s.o.Blocked(ctx),
-			EtcdMembers: t.EtcdMembers.View(), Forecasts: &t.forecasts,
+			EtcdMembers: t.EtcdMembers.View(), EtcdBuiltin: t.EtcdMembers.Builtin(), Forecasts: &t.forecasts,
 		},
 		ClusterID: t.Topology.Cluster(), Catalog: t.Catalog,
 		EtcdProblem: t.EtcdProblem(), EtcdWriteTime: a.s.o.EtcdWriteTime(), ClearEtcd: a.s.o.ClearEtcd(),
@@ -37,7 +50,7 @@ func (a *adminServer) ClusterStatus(ctx context.Context, _ *metav1.ClusterStatus
 	if t.Upgrades.Record().Open() {
 		in.Upgrade = t.Upgrades.Progress(a.s.observer(ctx))
 	}
-	return health.Status(a.s.view(ctx), in), nil
+	return in
 }
 
 // Status returns the cluster status for the metrics, or nil outside a term.
@@ -47,8 +60,7 @@ func (s *Server) Status(ctx context.Context) *metav1.ClusterStatusReply {
 		return nil
 	}
 	defer t.calls.Done()
-	out, _ := s.admin.ClusterStatus(context.WithValue(ctx, termKey{}, t), nil) // it never fails
-	return out
+	return s.admin.status(context.WithValue(ctx, termKey{}, t))
 }
 
 func (a *adminServer) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequest) (*metav1.ShowFiguresReply, error) {

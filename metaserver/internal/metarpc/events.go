@@ -43,7 +43,7 @@ func (s *Server) StatusAndTasks(ctx context.Context) (*metav1.ClusterStatusReply
 	}
 	defer t.calls.Done()
 	ctx = context.WithValue(ctx, termKey{}, t)
-	status, _ := s.admin.ClusterStatus(ctx, nil) // it does not fail
+	status := s.admin.status(ctx)
 	// Jobs are left out: a schedule starts them too often for the history.
 	tasks := health.Tasks(s.view(ctx), t.stats.lastScrubs())
 	if !t.Valid() || ctx.Err() != nil { // the process may have been stopped meanwhile, so that everything seems to be down

@@ -36,10 +36,13 @@ func (s *Server) stopState(t *Term, blocked []clusterview.Blocked) *stopcheck.Cl
 	m := &clusterview.Metaserver{Candidates: s.o.Candidates(), Blocked: blocked, EtcdMembers: t.EtcdMembers.View(), EtcdBuiltin: t.EtcdMembers.Builtin()}
 	m.Etcd, _ = s.o.Etcd()
 	p := clusterview.New(t.Topology.View(), t.Catalog.ViewOf(), s.o.StartGrace).WithInventory(t.Inventory, s.o.Candidates)
-	return p.WithMaintenance(t.Maintenance, t.EtcdMembers).StopState(m, func(gateway uint64) ([]*metav1.Session, time.Time) {
-		r := t.sessions.of(gateway)
-		return r.list, r.at
-	})
+	return p.WithMaintenance(t.Maintenance, t.EtcdMembers).StopState(m, t.lastSessions)
+}
+
+// lastSessions returns a gateway's last report of its sessions, and its time.
+func (t *Term) lastSessions(gateway uint64) ([]*metav1.Session, time.Time) {
+	r := t.sessions.of(gateway)
+	return r.list, r.at
 }
 
 // awaitReports calls settled until it returns true, or until reportsMax after began.

@@ -290,7 +290,7 @@ func (w *world) beat(d *model, links *metav1.Links) {
 		}
 		own := g.peers[slices.IndexFunc(g.peers, func(p *metav1.Peer) bool { return p.Chunkserver == d.id })]
 		q.Copysets = append(q.Copysets, &metav1.CopysetReport{
-			Copyset: id, Peer: own.Id, Leader: g.leader == d.id, Term: g.term, Commit: own.Match, ConfVersion: 1, ConfKept: true, Peers: g.peers,
+			Copyset: id, Peer: own.Id, Leader: g.leader == d.id, Term: g.term, Commit: own.Match, Applied: own.Match, ConfVersion: 1, ConfKept: true, Peers: g.peers,
 			Usage: g.usage,
 		})
 	}

@@ -71,9 +71,10 @@ func ready(c *Cluster, s *CopysetState, m Member) bool {
 	return srv != nil && srv.Up && s.Near(m.ID)
 }
 
-// Near reports whether a voter is healthy and at most leaderLag entries behind the leader.
+// Near reports whether a voter is healthy, at most leaderLag entries behind the leader, and not catching up. One that has
+// the entries but has yet to apply them would serve no I/O as a leader.
 func (s *CopysetState) Near(p layout.PeerID) bool {
 	m, ok := s.Leader.Member(p)
-	rep := s.Reports[m.Chunkserver]
-	return ok && m.Role == Voter && m.Match+leaderLag >= s.Leader.Commit && rep != nil && rep.Peer == p && rep.Error == ""
+	_, catchingUp := s.CatchUp(p)
+	return ok && m.Role == Voter && m.Match+leaderLag >= s.Leader.Commit && s.works(m.Chunkserver, p) && !catchingUp
 }

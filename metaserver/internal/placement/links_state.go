@@ -130,17 +130,26 @@ func (t *Links) sample(c *Cluster) {
 	}
 }
 
+// due returns the index that a copyset's leader had committed behindFor before its last report, or 0 if that is not known.
+func (t *Links) due(s *CopysetState) uint64 {
+	h := t.commits[s.Record.ID]
+	if h == nil || h.term != s.Leader.Term {
+		return 0
+	}
+	beats := t.beats(s.LeaderOn)
+	old := h.samples[0]
+	if old.at.Before(beats.from) || beats.to.Sub(old.at) < behindFor {
+		return 0
+	}
+	return old.index
+}
+
 // behind applies rule 3 to the voters whose chunkservers report them.
 func (t *Links) behind(s *CopysetState, broken map[[2]layout.ChunkserverID]bool) (out []Lag) {
 	if s.Leader == nil {
 		return nil
 	}
-	var due uint64
-	if h, beats := t.commits[s.Record.ID], t.beats(s.LeaderOn); h != nil && h.term == s.Leader.Term {
-		if old := h.samples[0]; !old.at.Before(beats.from) && beats.to.Sub(old.at) >= behindFor {
-			due = old.index
-		}
-	}
+	due := t.due(s)
 	for _, m := range s.Leader.Members {
 		if m.Role != Voter || m.Chunkserver == s.LeaderOn || s.Reports[m.Chunkserver] == nil {
 			continue

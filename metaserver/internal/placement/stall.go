@@ -14,8 +14,8 @@ const stallMax = time.Minute
 // reportGapMax is the most that the time between two reports adds to a stall, because silence proves nothing.
 const reportGapMax = 5 * time.Second
 
-// restartsMax is how often a raft snapshot may start over and still make progress with bytes that were sent before. A
-// large one would otherwise be stalled for long after a single change of the leader.
+// restartsMax is how often in a row a raft snapshot may start over and still make progress although it has more to send
+// than before. A large one would otherwise be stalled for long after a single change of the leader.
 const restartsMax = 2
 
 // Stalled reports whether the copyset's operation has made no progress for stallMax.
@@ -25,14 +25,12 @@ func (s *CopysetState) Stalled() bool { return s.Record.Op != nil && s.NoProgres
 // an operation that keeps starting over makes none. The zero value is ready to use.
 type Advancement struct {
 	of operationID
-	// steps are those that the operation has reached. sent is the most that a raft snapshot has sent, and lag the fewest
-	// entries that the new peer has lacked since hasLag was set.
-	steps  []string
-	sent   uint64
-	lag    uint64
-	hasLag bool
-	// restarts is how often sent has been reset.
-	restarts int
+	// steps are those that the operation has reached. lag is the fewest entries that the new peer has lacked since hasLag
+	// was set.
+	steps    []string
+	snapshot snapshotProgress
+	lag      uint64
+	hasLag   bool
 	// without is the time without progress, up to the last report.
 	without  time.Duration
 	reported time.Time
@@ -91,13 +89,12 @@ func (a *Advancement) advance(s *CopysetState) (further bool) {
 		a.steps = append(a.steps, step)
 		further = true
 	}
-	if l.SnapshotPeer == peer && l.SnapshotDone < a.sent && a.restarts < restartsMax {
-		a.restarts++
-		a.sent = 0
-	}
-	if l.SnapshotPeer == peer && l.SnapshotDone > a.sent {
-		a.sent = l.SnapshotDone
+	if l.SnapshotPeer == peer && a.snapshot.advance(l) {
+		a.hasLag = false // the log grows meanwhile
 		further = true
+	}
+	if l.SnapshotPeer == peer {
+		return further
 	}
 	m, _ := l.Member(peer)
 	if lag := l.Commit - min(m.Match, l.Commit); m.Match > 0 && (!a.hasLag || lag < a.lag) {
@@ -106,4 +103,46 @@ func (a *Advancement) advance(s *CopysetState) (further bool) {
 		further = true
 	}
 	return further
+}
+
+// snapshotProgress follows the attempts to send a raft snapshot to one peer. The zero value is ready to use.
+//
+// An attempt counts its bytes from 0. One that resumes another has a smaller total, so progress is having less left to send.
+type snapshotProgress struct {
+	begun bool
+	// sent and total are from the last report.
+	sent, total uint64
+	// least is the fewest bytes that were ever left, and mark the fewest since the last tolerated restart. They can be
+	// negative, because the total of releases up to 0.4.0 omits some bytes.
+	least, mark int64
+	// restarts counts the tolerated restarts since least has fallen.
+	restarts int
+}
+
+// advance takes the report of a leader that is sending the raft snapshot, and reports whether that has made progress.
+func (p *snapshotProgress) advance(l *ReplicaReport) bool {
+	total := int64(l.SnapshotTotal)
+	switch {
+	case !p.begun:
+		*p = snapshotProgress{begun: true, least: total, mark: total}
+	case p.restarted(l) && p.restarts < restartsMax:
+		p.restarts++
+		p.mark = total
+	}
+	p.sent = l.SnapshotDone
+	p.total = l.SnapshotTotal
+
+	left := total - int64(l.SnapshotDone)
+	if left < p.least {
+		p.least = left
+		p.restarts = 0
+	}
+	further := left < p.mark
+	p.mark = min(p.mark, left)
+	return further
+}
+
+// restarted reports whether a report is about another attempt than the last one was.
+func (p *snapshotProgress) restarted(l *ReplicaReport) bool {
+	return l.SnapshotDone < p.sent || l.SnapshotTotal != p.total
 }

@@ -24,6 +24,26 @@ func TestAdvancement(t *testing.T) {
 			s.Leader.SnapshotPeer = 2
 			s.Leader.SnapshotDone = n % 100
 		}, false},
+		"resumes often": {func(n uint64, s *CopysetState) {
+			s.Leader.SnapshotPeer = 2
+			s.Leader.SnapshotDone = n % 10
+			s.Leader.SnapshotTotal = 1000 - n/10*8
+		}, false},
+		"resumes in vain": {func(n uint64, s *CopysetState) {
+			s.Leader.SnapshotPeer = 2
+			s.Leader.SnapshotDone = n % 10
+			s.Leader.SnapshotTotal = 1000 + n/10
+		}, true},
+		"a longer log after a second raft snapshot": {func(n uint64, s *CopysetState) {
+			s.Leader.Members[1].Match = 990
+			if n > 20 {
+				s.Leader.Commit = 5000
+				s.Leader.Members[1].Match = 1000 + n
+			} else if n > 10 {
+				s.Leader.SnapshotPeer = 2
+				s.Leader.SnapshotDone = n
+			}
+		}, false},
 		"another peer's": {func(n uint64, s *CopysetState) {
 			s.Leader.SnapshotPeer = 9
 			s.Leader.SnapshotDone = n

@@ -158,6 +158,8 @@ type Member struct {
 	Match uint64
 	// NeedsSnapshot is true if the leader's log does not continue at Match. On full disks, that can be after a few entries.
 	NeedsSnapshot bool
+	// LogBytes is the size of the leader's entries after Match. Releases up to 0.4.0 leave it 0.
+	LogBytes uint64
 }
 
 // ReplicaReport is the last report of one chunkserver about one copyset.
@@ -172,6 +174,8 @@ type ReplicaReport struct {
 	// ConfKept is true if the replica has durably stored the membership of ConfVersion.
 	ConfKept bool
 	Members  []Member
+	// UnappliedBytes is the size of the replica's entries after Applied. Releases up to 0.4.0 leave it 0.
+	UnappliedBytes uint64
 	// SnapshotPeer is the peer to which a raft snapshot is being sent, or 0.
 	SnapshotPeer                layout.PeerID
 	SnapshotDone, SnapshotTotal uint64
@@ -202,10 +206,12 @@ func (r *ReplicaReport) Member(id layout.PeerID) (Member, bool) {
 	return Member{}, false
 }
 
-// AwaitsSnapshot reports whether a voter in a leader's report can append no entry until it has received a raft snapshot.
-// NeedsSnapshot alone does not prove that: a new leader does not know yet how much its followers have.
-func (r *ReplicaReport) AwaitsSnapshot(m Member) bool {
-	return m.Role == Voter && m.NeedsSnapshot && (r.SnapshotPeer != 0 || r.SnapshotQueued || r.SnapshotError != "")
+// FarBehind reports whether a leader knows that a member lacks many entries. A match of 0 alone does not prove that: a new
+// leader does not know yet how much its followers have.
+func (r *ReplicaReport) FarBehind(id layout.PeerID) bool {
+	m, _ := r.Member(id)
+	sending := r.SnapshotPeer != 0 || r.SnapshotQueued || r.SnapshotError != ""
+	return m.NeedsSnapshot && sending || m.Match > 0 && m.Match+catchUpMax < r.Commit
 }
 
 // Server is a chunkserver.
@@ -293,6 +299,8 @@ type CopysetState struct {
 	Failing map[layout.ChunkserverID]time.Duration
 	// NoProgress is how long the operation has made no progress; see Advancement.
 	NoProgress time.Duration
+	// CatchUps are the voters that are catching up. The slice is never modified.
+	CatchUps []CatchUp
 	// Bytes is the space that one replica uses, as last reported. Provisioned is the size of the chunks that volumes
 	// have placed in the copyset.
 	Bytes, Provisioned uint64
@@ -349,21 +357,8 @@ func (s *CopysetState) Voters(c *Cluster) (voters, live int) {
 	return voters, live
 }
 
-// Outdated returns the healthy voters that wait for a raft snapshot, or are receiving one.
-func (s *CopysetState) Outdated() (out []Member) {
-	if s.Leader == nil {
-		return nil
-	}
-	for _, m := range s.Leader.Members {
-		if s.Leader.AwaitsSnapshot(m) && s.works(m.Chunkserver, m.ID) {
-			out = append(out, m)
-		}
-	}
-	return out
-}
-
 // Quorum reports whether the copyset has a leader, and a majority of its voters are healthy. Writes still wait if that
-// majority needs an outdated voter, but the copyset then recovers by itself.
+// majority needs a voter that is catching up, but the copyset then recovers by itself.
 func (s *CopysetState) Quorum(c *Cluster) bool {
 	voters, live := s.Voters(c)
 	return s.Leader != nil && live > voters/2

@@ -11,7 +11,7 @@ import (
 
 // copysets checks the quorum of each copyset that has or is getting a replica on the machines.
 func (k *check) copysets() {
-	var inherent, changing []string
+	var inherent, changing, stalled []string
 	var order []fault
 	affected := map[fault][]string{}
 	for _, s := range k.Copysets {
@@ -19,7 +19,10 @@ func (k *check) copysets() {
 			continue
 		}
 		id := s.Record.ID.String()
-		if s.Record.Op != nil || s.Leader != nil && s.Leader.ConfVersion != s.Record.ConfVersion {
+		catchingUp := slices.ContainsFunc(s.CatchUps, func(u placement.CatchUp) bool { return !u.Stalled() }) // a move may wait for that
+		if s.Stalled() && !catchingUp {
+			stalled = append(stalled, id)
+		} else if s.Record.Op != nil || s.Leader != nil && s.Leader.ConfVersion != s.Record.ConfVersion {
 			changing = append(changing, id)
 		}
 		few, faults := k.copyset(s)
@@ -45,6 +48,11 @@ func (k *check) copysets() {
 	for _, f := range order {
 		k.add(CopysetQuorum, list("copyset", affected[f]), "stop serving I/O", f)
 	}
+	if len(stalled) > 0 {
+		k.out = append(k.out, Reason{
+			ID: CopysetChange, Text: list("copyset", stalled) + " might stop serving I/O, because the move of a replica has stalled.", Remedy: *stallRemedy,
+		})
+	}
 	if len(changing) > 0 {
 		k.out = append(k.out, Reason{
 			ID: CopysetChange, Temporary: true, Text: list("copyset", changing) + " might stop serving I/O, because replicas are being moved.",
@@ -55,11 +63,29 @@ func (k *check) copysets() {
 
 // concerns reports whether a copyset has or is getting a replica on the machines.
 func (k *check) concerns(s *placement.CopysetState) bool {
-	on := func(id layout.ChunkserverID) bool { return id != 0 && k.stops(k.Chunkservers[id]) }
-	recorded := slices.ContainsFunc(s.Record.Peers, func(p placement.Peer) bool { return on(p.Chunkserver) })
-	arriving := s.Record.Op != nil && on(s.Record.Op.NewChunkserver)
-	reported := s.Leader != nil && slices.ContainsFunc(s.Leader.Members, func(m placement.Member) bool { return on(m.Chunkserver) })
-	return recorded || arriving || reported
+	return slices.ContainsFunc(k.machinesOf(s), func(machine string) bool { return slices.Contains(k.machines, machine) })
+}
+
+// machinesOf returns the machines on which a copyset has or is getting a replica, each once.
+func (c *Cluster) machinesOf(s *placement.CopysetState) []string {
+	out := make([]string, 0, len(s.Record.Peers))
+	add := func(id layout.ChunkserverID) {
+		if machine := c.Chunkservers[id].Machine; id != 0 && !slices.Contains(out, machine) {
+			out = append(out, machine)
+		}
+	}
+	for _, p := range s.Record.Peers {
+		add(p.Chunkserver)
+	}
+	if s.Record.Op != nil {
+		add(s.Record.Op.NewChunkserver)
+	}
+	if s.Leader != nil {
+		for _, m := range s.Leader.Members {
+			add(m.Chunkserver)
+		}
+	}
+	return out
 }
 
 // copyset reports whether too few of a copyset's voters are on other machines. If it would have no quorum, it also
@@ -130,9 +156,12 @@ func (k *check) progressFault(s *placement.CopysetState, p placement.Peer, other
 			}
 		}
 	}
+	if u, ok := s.CatchUp(p.ID); ok && u.Stalled() {
+		return fault{cause: fmt.Sprintf("the replica on chunkserver %d has stopped catching up", p.Chunkserver), remedy: stallRemedy}
+	}
 	behind := slices.ContainsFunc(k.Links.Behind[s.Record.ID], func(l placement.Lag) bool { return l.Chunkserver == p.Chunkserver })
 	if behind || !s.Near(p.ID) {
-		return fault{cause: fmt.Sprintf("the replica on chunkserver %d is catching up", p.Chunkserver), remedy: waitRemedy, temporary: true}
+		return fault{cause: fmt.Sprintf("the replica on chunkserver %d is catching up", p.Chunkserver), remedy: catchUpRemedy, temporary: true}
 	}
 	return fault{}
 }

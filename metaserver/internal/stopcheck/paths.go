@@ -12,6 +12,9 @@ import (
 
 // paths checks that each host of the machines' gateways keeps a path to each of its targets.
 func (k *check) paths() {
+	if !slices.ContainsFunc(k.Gateways, func(g Gateway) bool { return k.stops(g.Daemon) }) {
+		return
+	}
 	var sessions []*metav1.Session
 	var reliable, running []*metav1.Gateway
 	var stopping []string

@@ -10,6 +10,8 @@ var (
 	repairRemedy  = &action.Remedy{action.Format("Repair that first (%s).", action.Status)}
 	networkRemedy = &action.Remedy{action.Format("Repair the network first (%s).", action.Status)}
 	rebuildRemedy = &action.Remedy{action.Format("Wait until it is rebuilt (%s).", action.Status)}
+	catchUpRemedy = &action.Remedy{action.Format("Wait until it has caught up (%s shows the time left).", action.Tasks)}
+	stallRemedy   = &action.Remedy{action.Format("Repair the cause first (%s shows it).", action.Tasks)}
 
 	guestsRemedy    = &action.Remedy{action.Words("Migrate the machine's guests, or shut them down.")}
 	onlyPathRemedy  = &action.Remedy{action.Format("On each host, log in at another gateway (%s has the portals), or log out.", action.GatewayList)}

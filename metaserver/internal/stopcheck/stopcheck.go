@@ -41,6 +41,8 @@ type Reason struct {
 	Temporary bool
 	// Inherent is true if the reason would hold even if everything were healthy.
 	Inherent bool
+	// CatchUp is true if the reason ends when a replica has caught up.
+	CatchUp bool
 }
 
 func (r Reason) String() string { return r.Text + " " + r.Remedy.Plain() }
@@ -115,6 +117,24 @@ func Check(c *Cluster, machines []string, o Options) []Reason {
 	return k.out
 }
 
+// CheckEach returns the result of Check for each machine alone. It visits a copyset only for the machines that it concerns.
+func CheckEach(c *Cluster, machines []string) [][]Reason {
+	copysets := map[string][]*placement.CopysetState{}
+	for _, s := range c.Copysets {
+		for _, machine := range c.machinesOf(s) {
+			copysets[machine] = append(copysets[machine], s)
+		}
+	}
+
+	out := make([][]Reason, len(machines))
+	for i, machine := range machines {
+		part := *c
+		part.Copysets = copysets[machine]
+		out[i] = Check(&part, []string{machine}, Options{})
+	}
+	return out
+}
+
 // Daemons returns the names of the daemons on some machines, sorted.
 func (c *Cluster) Daemons(machines ...string) (out []string) {
 	all := slices.Clone(c.Metaservers)
@@ -175,7 +195,10 @@ func (k *check) add(id, subject, loss string, f fault) {
 		id = Unknown
 		would = "might"
 	}
-	k.out = append(k.out, Reason{ID: id, Text: fmt.Sprintf("%s %s %s, because %s.", subject, would, loss, f.cause), Remedy: *f.remedy, Temporary: f.temporary})
+	k.out = append(k.out, Reason{
+		ID: id, Text: fmt.Sprintf("%s %s %s, because %s.", subject, would, loss, f.cause), Remedy: *f.remedy, Temporary: f.temporary,
+		CatchUp: f.remedy == catchUpRemedy,
+	})
 }
 
 // etcd checks the quorum of etcd.

@@ -31,6 +31,7 @@ type copyset struct {
 	made       time.Time // zero if the copyset was already founded when this term first saw it
 	digests    placement.DigestComparison
 	progress   placement.Advancement
+	catchUps   []placement.CatchUp
 }
 
 // Copysets holds the copysets' records and the reports of their replicas.
@@ -207,6 +208,7 @@ func (cs *Copysets) state(c *copyset) *placement.CopysetState {
 	st.Provisioned = cs.t.planner.mu.provisioned[c.rec.ID]
 	st.Bytes, st.Estimated = cs.size(c)
 	st.NoProgress = c.progress.NoProgress(c.rec.Op)
+	st.CatchUps = c.catchUps
 	for id, r := range c.reports {
 		if s := cs.t.Chunkservers.get(id); s != nil && s.up {
 			st.Reports[id] = r

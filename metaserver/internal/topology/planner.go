@@ -108,6 +108,10 @@ func (p *planner) look() {
 	if p.t.links.Check(c, now) {
 		p.t.o.Changed()
 	}
+	catchUps := p.t.links.CatchUps(c, now)
+	for id, set := range p.t.Copysets.mu.copysets {
+		set.catchUps = catchUps[id]
+	}
 	wasSlow := map[layout.ChunkserverID]bool{}
 	placement.CheckDisks(c, func(id layout.ChunkserverID) *placement.Slowness {
 		s := &p.t.Chunkservers.get(id).slow

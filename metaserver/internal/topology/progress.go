@@ -8,16 +8,17 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// The kinds of tasks that consist of operations on many copysets.
+// The kinds of tasks that copy data in many copysets.
 const (
 	TaskRebuild   = "rebuild"
+	TaskCatchUp   = "catch-up"
 	TaskReplicas  = "replicas"
 	TaskDrain     = "drain"
 	TaskRebalance = "rebalance"
 )
 
 // TaskKinds lists the kinds, the most urgent first.
-var TaskKinds = []string{TaskRebuild, TaskReplicas, TaskDrain, TaskRebalance}
+var TaskKinds = []string{TaskRebuild, TaskCatchUp, TaskReplicas, TaskDrain, TaskRebalance}
 
 // TaskID identifies a task. Chunkserver is set for a drain, and Pool for the other kinds.
 type TaskID struct {
@@ -68,6 +69,10 @@ type Progress struct {
 	Done uint64
 	// Rate is the average of the last rateWindow in bytes per second, or 0 if it is not known.
 	Rate uint64
+	// Growth is the rate at which the writes of hosts have added to a catch-up from the log in the same time.
+	Growth uint64
+	// announced is the size of the raft snapshots that a catch-up has begun, and stored that of their copysets.
+	announced, stored uint64
 }
 
 // rateWindow is the time over which a task's rate is averaged.
@@ -77,20 +82,24 @@ const rateWindow = time.Minute
 // also changes when hosts write. A task starts with its first operation, and ends when it has no work left.
 type meter struct {
 	tasks map[TaskID]*metered
-	// copies are the running operations that copy a replica, and updates the raft snapshots for outdated voters.
-	copies, updates map[layout.CopysetID]*replicaCopy
+	// copies are the running operations that copy a replica.
+	copies   map[layout.CopysetID]*replicaCopy
+	catchUps map[replicaID]meteredCatchUp
 }
 
 // metered is a task of a meter.
 type metered struct {
 	Progress
-	// samples are the values of Done during the last rateWindow, oldest first and at least a second apart.
+	// added is the sum from which Growth is derived. Reports of different ages can make it fall.
+	added int64
+	// samples are the values of Done and added during the last rateWindow, oldest first and at least a second apart.
 	samples []doneAt
 }
 
 type doneAt struct {
-	at   time.Time
-	done uint64
+	at    time.Time
+	done  uint64
+	added int64
 }
 
 // replicaCopy is the copy of one replica.
@@ -130,7 +139,7 @@ func (m *meter) observe(c *placement.Cluster, now time.Time) {
 		copies[st.Record.ID] = known
 	}
 	m.copies = copies
-	m.observeUpdates(c, running, now)
+	m.observeCatchUps(c, running, now)
 	if len(running) < len(m.tasks) {
 		pending := pendingTasks(c)
 		maps.DeleteFunc(m.tasks, func(id TaskID, _ *metered) bool { return !running[id] && !pending[id] })
@@ -138,30 +147,6 @@ func (m *meter) observe(c *placement.Cluster, now time.Time) {
 	for _, t := range m.tasks {
 		t.sample(now)
 	}
-}
-
-// observeUpdates counts the raft snapshots for outdated voters as a rebuild, and adds its task to running.
-func (m *meter) observeUpdates(c *placement.Cluster, running map[TaskID]bool, now time.Time) {
-	updates := map[layout.CopysetID]*replicaCopy{}
-	for _, st := range c.Copysets {
-		id := TaskID{Kind: TaskRebuild, Pool: st.Record.Pool}
-		for _, voter := range st.Outdated() {
-			running[id] = true
-			if m.tasks[id] == nil {
-				m.tasks[id] = &metered{Progress: Progress{Started: now}}
-			}
-			if st.Leader.SnapshotPeer != voter.ID {
-				continue
-			}
-			update := m.updates[st.Record.ID]
-			if update == nil || update.peer != voter.ID {
-				update = &replicaCopy{task: m.tasks[id], peer: voter.ID}
-			}
-			update.advance(st.Leader.SnapshotDone)
-			updates[st.Record.ID] = update
-		}
-	}
-	m.updates = updates
 }
 
 // pendingTasks returns the tasks that have work left.
@@ -204,13 +189,15 @@ func (t *metered) sample(now time.Time) {
 	if n := len(t.samples); n > 0 && now.Sub(t.samples[n-1].at) < time.Second {
 		return
 	}
-	t.samples = append(t.samples, doneAt{now, t.Done})
+	t.samples = append(t.samples, doneAt{now, t.Done, t.added})
 	for len(t.samples) > 2 && now.Sub(t.samples[0].at) > rateWindow {
 		t.samples = t.samples[1:]
 	}
 	first := t.samples[0]
 	if len(t.samples) > 1 {
-		t.Rate = uint64(float64(t.Done-first.done) / now.Sub(first.at).Seconds())
+		seconds := now.Sub(first.at).Seconds()
+		t.Rate = uint64(float64(t.Done-first.done) / seconds)
+		t.Growth = uint64(float64(max(t.added-first.added, 0)) / seconds)
 	}
 }
 
@@ -249,10 +236,10 @@ func (t *Topology) measure() {
 	t.meter.observe(c, now)
 }
 
-// changing reports whether any copyset has an operation, or sends a raft snapshot. The caller holds the lock.
+// changing reports whether any copyset has an operation, or a voter that is catching up. The caller holds the lock.
 func (cs *Copysets) changing() bool {
 	for _, c := range cs.mu.copysets {
-		if leader := c.reports[c.leader]; c.rec.Op != nil || leader != nil && leader.SnapshotPeer != 0 {
+		if c.rec.Op != nil || len(c.catchUps) > 0 {
 			return true
 		}
 	}

@@ -88,7 +88,7 @@ func (l *timeline) step(d time.Duration) {
 func (l *timeline) beat(id layout.ChunkserverID) *topology.Heartbeat {
 	b := &topology.Heartbeat{ID: id, Capacity: 1 << 40, Disk: l.disks[id]}
 	for c, p := range l.replicas[id] {
-		r := topology.CopysetReport{Copyset: c, ReplicaReport: placement.ReplicaReport{Peer: p, Term: 1, Commit: 9, Error: l.errors[id]}}
+		r := topology.CopysetReport{Copyset: c, ReplicaReport: placement.ReplicaReport{Peer: p, Term: 1, Commit: 9, Applied: 9, Error: l.errors[id]}}
 		if id == 1 {
 			r.Leader = true
 			for _, rec := range l.Copysets.Members() {

@@ -44,6 +44,8 @@ type Machine struct {
 	// Left measures the remaining work: the daemons with another version than the installed one, and the replicas that
 	// have not caught up.
 	Left int
+	// Advanced is when one of those replicas last received or applied bytes, or when all waited for their turn.
+	Advanced time.Time
 	// Crashing describes a daemon that keeps exiting, or is empty. Restarts counts the unplanned exits of all daemons.
 	Crashing string
 	Restarts uint32

@@ -114,7 +114,7 @@ func (s *stepper) offer(m *Machine) {
 			if !k.Temporary || s.c.Now.Sub(s.Timers.began) > steadyFor { // reports are due by then
 				text = unsafe(m, k)
 			}
-			s.wait(text, risky(m, k))
+			s.waitForRisk(text, m, k)
 			return
 		}
 	}
@@ -143,7 +143,7 @@ func (s *stepper) catchingUp(m *Machine) {
 		s.stop(otherInstalled(m, s.r.Version))
 	case t.steady.IsZero() || s.c.Now.Sub(t.steady) < steadyFor:
 		text := cmp.Or(m.Unready, "checking that its daemons keep running")
-		s.wait(fmt.Sprintf("Machine %s: %s.", m.Name, text), stuck(m, text))
+		s.waitForService(m, text)
 	default:
 		s.Record = s.r.with(func(n *Record) {
 			n.Machine = ""
@@ -179,10 +179,7 @@ func (s *stepper) next() {
 		return
 	}
 	if k, found := s.c.risk(s.r, first, time.Time{}); found {
-		if k.Temporary {
-			s.Timers.progress = s.c.Now // a rebuild or a maintenance may take hours
-		}
-		s.wait(unsafe(first, k), risky(first, k))
+		s.waitForRisk(unsafe(first, k), first, k)
 		return
 	}
 	s.Record = s.r.with(func(n *Record) {
@@ -211,7 +208,7 @@ func (s *stepper) awaitOthers(first *Machine) bool {
 			step := cmp.Or(m.Order.GetStep(), "starting")
 			s.wait(fmt.Sprintf("Machine %s: %s.", m.Name, step), stuck(m, step))
 		case m.runs(s.r.Version) && m.Unready != "":
-			s.wait(fmt.Sprintf("Machine %s: %s.", m.Name, m.Unready), stuck(m, m.Unready))
+			s.waitForService(m, m.Unready)
 		default:
 			continue
 		}
@@ -226,6 +223,23 @@ func (s *stepper) measure(m *Machine) {
 		t.left = m.Left
 		t.progress = s.c.Now
 	}
+}
+
+// waitForService waits for a machine that has restarted. The timeout does not run while its replicas are getting bytes.
+func (s *stepper) waitForService(m *Machine, what string) {
+	if m.Advanced.After(s.Timers.progress) {
+		s.Timers.progress = m.Advanced
+	}
+	s.wait(fmt.Sprintf("Machine %s: %s.", m.Name, what), stuck(m, what))
+}
+
+// waitForRisk waits until a machine can restart. The timeout does not run while the risk is temporary, because a rebuild, a
+// catch-up or a maintenance may take hours. A copy that has stalled is not temporary.
+func (s *stepper) waitForRisk(text string, m *Machine, k Risk) {
+	if k.Temporary {
+		s.Timers.progress = s.c.Now
+	}
+	s.wait(text, risky(m, k))
 }
 
 // wait waits for something, and stops with p if that takes too long.

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
@@ -240,6 +241,19 @@ func TestWaits(t *testing.T) {
 			c.Machines[1].Unready = "behind"
 			c.Machines[1].Left = 5 + minute%2
 		}, "m2 is not back in service: behind."},
+		"one large replica": {CatchingUp, func(c *Cluster, _ int) {
+			c.Machines[1].Unready = "behind"
+			c.Machines[1].Advanced = c.Now
+		}, ""},
+		"stalls later": {CatchingUp, func(c *Cluster, minute int) {
+			c.Machines[1].Unready = "behind"
+			c.Machines[1].Advanced = time.Unix(int64(min(minute, 30))*60, 0)
+		}, "m2 is not back in service: behind."},
+		"rebuild after the order": {Restarting, func(c *Cluster, _ int) {
+			c.Machines[1].Installed.Pending = true
+			c.Machines[1].Order = &metav1.OrderStatus{Id: "earlier"}
+			c.Risks = risks(Risk{Text: "A rebuild.", Temporary: true})
+		}, ""},
 		"exits":         {CatchingUp, func(c *Cluster, minute int) { c.Machines[1].Restarts = uint32(1 + minute) }, "m2 is not back in service"},
 		"unknown phase": {"future", func(*Cluster, int) {}, ""},
 	} {
