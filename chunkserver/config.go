@@ -46,6 +46,9 @@ type Config struct {
 	// replay.
 	CheckpointEvery time.Duration `yaml:"checkpoint-every"`
 	LogBytes        int64         `yaml:"log-bytes"`
+	// RetainLogBytes is the length up to which the log is retained for a replica that is absent or slow, in bytes. 0 retains
+	// only a short tail.
+	RetainLogBytes int64 `yaml:"retain-log-bytes"`
 	// MapCache is the size of the extent map cache, in bytes. On a miss, a read first loads the map from the index.
 	// 0 chooses it from the size of the disk and the memory of the machine.
 	MapCache int64 `yaml:"map-cache-bytes"`
@@ -127,7 +130,7 @@ func Default() Config {
 		Pool: "default", Zone: "zone-1", Server: "server-1",
 		Reserve: blockstore.DefaultReserve,
 		Tick:    100 * time.Millisecond, ElectionTicks: 8, QuietAfter: 10 * time.Second,
-		CheckpointEvery: 30 * time.Second, LogBytes: 1 << 30,
+		CheckpointEvery: 30 * time.Second, LogBytes: 1 << 30, RetainLogBytes: 16 << 30,
 		Readers:    16,
 		Scrub:      Scrub{Interval: 7 * 24 * time.Hour, RateMax: 64 << 20},
 		Compaction: Compaction{RateMax: 16 << 20},
@@ -164,6 +167,8 @@ func (c *Config) Validate() error {
 		return configs.Errorf("checkpoint-every", "%v is less than 10ms", c.CheckpointEvery)
 	case c.LogBytes < 4*segmentSize:
 		return configs.Errorf("log-bytes", "%d is less than %d", c.LogBytes, 4*segmentSize)
+	case c.RetainLogBytes < 0:
+		return configs.Errorf("retain-log-bytes", "%d is negative", c.RetainLogBytes)
 	case c.MapCache != 0 && c.MapCache < 1<<20:
 		return configs.Errorf("map-cache-bytes", "%d is neither 0 nor at least %d", c.MapCache, 1<<20)
 	case c.IndexCache != 0 && c.IndexCache < 1<<20:

@@ -49,6 +49,8 @@ func (s *Server) register(p *parts) (func(), error) {
 		gauge("log_bytes", "Disk space used by the raft log.", func() float64 { return float64(p.log.Bytes()) }),
 		counter("append_rejections_total", "Raft appends that followers rejected because they lacked the preceding entry. The leader resends the entries. Expected only after elections, restarts and lost messages.",
 			func() float64 { return float64(p.net.Rejections()) }),
+		counter("received_entry_bytes_total", "Bytes of raft log entries received from leaders, including those missed during an outage.",
+			func() float64 { return float64(p.host.Received()) }),
 		counter("log_syncs_total", "Raft log syncs. Concurrent writes share one sync.", func() float64 { return float64(p.log.Syncs()) }),
 		counter("log_entries_total", "Entries appended to the raft log.", func() float64 { return float64(p.log.Usage().Written) }),
 	}

@@ -15,7 +15,7 @@ const (
 	// degradedFactor multiplies Images.RateMin for a copyset that is missing a replica.
 	degradedFactor = 4
 	// logFactor lifts the throttle while the log exceeds this multiple of Config.LogBytes, because a transfer prevents
-	// log truncation.
+	// log truncation. Entries that the disk can afford to retain do not count.
 	logFactor = 2
 )
 
@@ -33,7 +33,7 @@ type imagePace struct {
 func (i *imagePace) RateMin(lacking bool) uint64 {
 	rate := uint64(i.cfg.Images.RateMin)
 	switch {
-	case i.p.log.Bytes() > logFactor*i.cfg.LogBytes:
+	case i.p.log.Bytes()-i.p.host.RetainedBytes() > logFactor*i.cfg.LogBytes:
 		return math.MaxInt64
 	case lacking:
 		return degradedFactor * rate

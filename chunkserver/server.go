@@ -255,6 +255,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	mcfg.CheckpointEvery = s.cfg.CheckpointEvery
 	mcfg.QuietTicks = int(s.cfg.QuietAfter / s.cfg.Tick)
 	mcfg.SegmentsMax = int(s.cfg.LogBytes / s.opts.SegmentSize)
+	mcfg.RetainBytes = s.cfg.RetainLogBytes
 	if s.cfg.Capacity > 0 {
 		mcfg.SpaceMargin = min(mcfg.SpaceMargin, s.cfg.Capacity/16)
 	}

@@ -118,6 +118,7 @@ func (b *testbed) tryStart(id layout.ChunkserverID) error {
 	cfg.CheckpointEvery = b.every
 	cfg.Capacity = 4 << 30
 	cfg.Reserve = 64 << 20
+	cfg.RetainLogBytes = 0 // a replica that was absent gets a raft snapshot
 	s, err := New(cfg, Options{
 		Static: &Static{Cluster: testCluster, ID: id, Addresses: b.addr, Copysets: b.sets}, Registry: b.registry, FS: r.fs,
 		SegmentSize: b.segmentSize,

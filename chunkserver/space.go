@@ -28,9 +28,15 @@ func (s *Server) makeSpaceToStart(log *raftlog.Log) {
 	}
 }
 
-// usage queries the disk's current usage.
-func (p *parts) usage() (blockstore.Usage, heartbeat.Space) {
+// usage queries the disk's current usage. The capacity includes the space of retained log entries, which hosts can still
+// have, unless it has reached the configured limit.
+func (p *parts) usage(limit int64) (blockstore.Usage, heartbeat.Space) {
 	u := p.store.Usage()
+	retained := p.host.RetainedBytes()
+	if limit > 0 {
+		retained = min(retained, max(limit-u.Capacity, 0))
+	}
+	u.Capacity += retained
 	s := p.store.Space()
 	c := p.defrag.Stats()
 	out := heartbeat.Space{
@@ -46,10 +52,10 @@ func (p *parts) usage() (blockstore.Usage, heartbeat.Space) {
 }
 
 // withFileSystem adds the file system of the data directory to the results of usage.
-func (s *Server) withFileSystem(usage func() (blockstore.Usage, heartbeat.Space)) func() (blockstore.Usage, heartbeat.Space) {
+func (s *Server) withFileSystem(usage func(limit int64) (blockstore.Usage, heartbeat.Space)) func() (blockstore.Usage, heartbeat.Space) {
 	id := mountNumber(s.cfg.Dir)
 	return func() (blockstore.Usage, heartbeat.Space) {
-		u, out := usage()
+		u, out := usage(s.cfg.Capacity)
 		fs, err := s.opts.FS.Space(s.cfg.Dir)
 		switch {
 		case errors.Is(err, syscall.EIO): // other errors may mean that the file system cannot tell

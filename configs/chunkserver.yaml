@@ -33,6 +33,10 @@ quiet-after: 10s
 checkpoint-every: 30s
 # Maximum amount of raft log that a restart has to replay, in bytes. At least 256 MiB.
 log-bytes: 1073741824
+# Length up to which the raft log may grow while a replica is absent or slow, in bytes. The replica then gets only the
+# writes that it has missed, instead of a raft snapshot. The space is given back before hosts need it. A restart reads the
+# whole log, and each GiB takes about 16 MiB of memory. With 0, only a short tail is retained.
+retain-log-bytes: 17179869184
 # Size of the cache for extent maps, which locate data on the disk, in bytes. Maps that are not cached are read from the
 # index. At least 1 MiB. With 0, the size follows the disk's capacity and the machine's memory per disk.
 map-cache-bytes: 0

@@ -154,6 +154,9 @@ func (l *Log) planCompaction(limit int64) (relocation, Compaction) {
 			out.More = true
 			break
 		}
+		if retainedIn(s, groups) {
+			break
+		}
 		states, entries, pinning := liveIn(s, groups, limit, limit == moveAll)
 		if pinning != nil {
 			if rel.floor == l.floor {

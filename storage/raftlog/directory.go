@@ -24,6 +24,10 @@ const (
 // again, and overwriting a file costs half as much as creating one.
 const sparesKept = 4
 
+// deletionsMax limits the files that one call deletes. Deleting a segment takes milliseconds, and a retained log frees
+// hundreds at once.
+const deletionsMax = 4
+
 // directory manages the files of a log: segments and spares. It knows nothing about batches.
 type directory struct {
 	fs   vfs.FS
@@ -112,6 +116,17 @@ func (d *directory) TrimSpares() error {
 	}
 }
 
+// DropSurplus deletes a few of the spares that are left over after a long log was freed, and reports whether there may be
+// more. Any goroutine may call it. An error does not affect the log.
+func (d *directory) DropSurplus() (more bool, err error) {
+	for range deletionsMax {
+		if dropped, err := d.dropSpare(sparesKept * d.opts.Spares); !dropped {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
 // ReleaseSpare deletes one spare, so that other files can be written on a full file system. It keeps the reserve. Any
 // goroutine may call it. An error does not affect the log.
 func (d *directory) ReleaseSpare() error {
@@ -193,9 +208,11 @@ func (d *directory) reserveSpare() error {
 }
 
 // recycle renames a segment to a spare, or removes it if there are enough spares including the pending ones, and closes
-// it.
-func (d *directory) recycle(s *segment, pending int) (sp spareFile, err error) {
-	if n, _ := d.pool.count(); s.size != d.opts.SegmentSize || n+pending >= sparesKept*d.opts.Spares {
+// it. With postpone, a surplus segment is left to DropSurplus.
+func (d *directory) recycle(s *segment, pending int, postpone bool) (sp spareFile, err error) {
+	n, _ := d.pool.count()
+	surplus := n+pending >= sparesKept*d.opts.Spares
+	if s.size != d.opts.SegmentSize || surplus && !postpone {
 		err = d.fs.Remove(d.path(s.name()))
 	} else {
 		sp = spareFile{name: d.pool.nextName(), size: s.size}

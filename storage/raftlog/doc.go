@@ -78,6 +78,9 @@
 // pin the segment, and the owner checkpoints and truncates them. If that does not help, CompactPinned rewrites the
 // entries whenever the log has grown by the size of its live data.
 //
+// The entries of a group with Retain are never moved: the log grows from their oldest segment on, until the owner
+// truncates them.
+//
 // CompactUnused moves only state records. It is cheap enough to follow every checkpoint, and keeps the log from growing
 // into new files while old ones have no entries left.
 //

@@ -5,12 +5,14 @@ import (
 	iofs "io/fs"
 	"math/bits"
 	"sync"
+	"sync/atomic"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // Group is the log of one copyset. Its methods have the semantics and errors of raft.Storage; the caller adds the
@@ -30,6 +32,9 @@ type Group struct {
 		// cut is the number of truncated slots at the front of the backing array of slots.
 		cut int
 	}
+
+	// retained is the value of Retain.
+	retained atomic.Bool
 
 	// stage is the group's state after the Append in progress. Only the log writer uses it.
 	stage stage
@@ -173,18 +178,71 @@ func (g *Group) Heads(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 }
 
 func (g *Group) entries(lo, hi, maxSize uint64, whole bool) ([]*raftpb.Entry, error) {
-	entries, absent, err := g.collect(lo, hi, maxSize)
-	for i := range absent {
-		a := &absent[i]
-		if err == nil {
-			entries[a.index-lo], err = g.readEntry(a.index, &a.slot, whole)
-		}
-		a.seg.readers.Add(-1)
-	}
+	entries, absent, err := g.collect(lo, hi, maxSize, true)
 	if err != nil {
 		return nil, err
 	}
+	if _, err := g.readAbsent(entries, absent, lo, whole); err != nil {
+		return nil, err
+	}
 	return entries, nil
+}
+
+// Read is like Entries, but reads all entries from the disk, so it never touches data that the cache refers to. With an
+// error, it returns the entries before the one that could not be read.
+func (g *Group) Read(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
+	entries, absent, err := g.collect(lo, hi, maxSize, false)
+	if err != nil {
+		return nil, err
+	}
+	return g.readAbsent(entries, absent, lo, true)
+}
+
+// Cached is like Entries, but never waits for the disk. It stops before the first entry that is not in the cache, so it
+// may return none.
+func (g *Group) Cached(lo, hi, maxSize uint64) (entries []*raftpb.Entry) {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	total := uint64(0)
+	for i := lo; i > g.mu.trunc && i < hi && i <= g.lastLocked(); i++ {
+		s := &g.mu.slots[i-g.mu.trunc-1]
+		total += s.wireSize(i)
+		if s.entry == nil || total > maxSize && i > lo {
+			break
+		}
+		entries = append(entries, s.entry)
+	}
+	return entries
+}
+
+// readAbsent completes entries, which start at index lo, and releases the segments. With an error, it returns the entries
+// before the one that could not be read.
+func (g *Group) readAbsent(entries []*raftpb.Entry, absent []cacheMiss, lo uint64, whole bool) (_ []*raftpb.Entry, err error) {
+	prefetch(absent)
+	for i := range absent {
+		a := &absent[i]
+		if err == nil {
+			if entries[a.index-lo], err = g.readEntry(a.index, &a.slot, whole); err != nil {
+				entries = entries[:a.index-lo]
+			}
+		}
+		a.seg.readers.Add(-1)
+	}
+	return entries, err
+}
+
+// prefetch lets the disk read the records in parallel. They are scattered among those of other groups, and direct I/O
+// has left none in the page cache.
+func prefetch(absent []cacheMiss) {
+	if len(absent) < 2 {
+		return
+	}
+	for i := range absent {
+		a := &absent[i]
+		if p, ok := a.seg.file.(vfs.Prefetcher); ok {
+			p.Prefetch(int64(a.off), int64(a.bytes()))
+		}
+	}
 }
 
 // cacheMiss is an entry that must be read from its segment. It holds a reader's reference to the segment.
@@ -193,8 +251,9 @@ type cacheMiss struct {
 	index uint64
 }
 
-// collect returns the cached entries in [lo, hi), with nil for each uncached one, and the cache misses.
-func (g *Group) collect(lo, hi, maxSize uint64) ([]*raftpb.Entry, []cacheMiss, error) {
+// collect returns the cached entries in [lo, hi), with nil for each uncached one, and the cache misses. Without
+// useCache, all entries are misses.
+func (g *Group) collect(lo, hi, maxSize uint64, useCache bool) ([]*raftpb.Entry, []cacheMiss, error) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	switch {
@@ -216,7 +275,7 @@ func (g *Group) collect(lo, hi, maxSize uint64) ([]*raftpb.Entry, []cacheMiss, e
 		if total > maxSize && i > 0 {
 			break
 		}
-		if slots[i].entry == nil {
+		if slots[i].entry == nil || !useCache {
 			missing++
 		}
 		n++
@@ -227,7 +286,9 @@ func (g *Group) collect(lo, hi, maxSize uint64) ([]*raftpb.Entry, []cacheMiss, e
 		absent = make([]cacheMiss, 0, missing)
 	}
 	for i := range entries {
-		entries[i] = slots[i].entry
+		if useCache {
+			entries[i] = slots[i].entry
+		}
 		if entries[i] == nil {
 			slots[i].seg.readers.Add(1)
 			absent = append(absent, cacheMiss{slot: slots[i], index: lo + uint64(i)})

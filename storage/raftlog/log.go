@@ -155,9 +155,8 @@ func (l *Log) Usage() Usage {
 	}
 	u.Spares, _ = l.pool.count()
 	for _, g := range l.groups() {
-		n, pins := g.usage(segs[0])
-		u.Entries += n
-		if pins && len(segs) > 1 {
+		u.Entries += g.length()
+		if len(segs) > 1 && g.oldestSegment() == u.Oldest {
 			u.Pinning = append(u.Pinning, g.id)
 		}
 	}
@@ -169,20 +168,11 @@ func (l *Log) Usage() Usage {
 	return u
 }
 
-// usage returns the number of entries and whether one of them is in the oldest segment.
-func (g *Group) usage(oldest *segment) (entries int, pins bool) {
+// length returns the number of entries.
+func (g *Group) length() int {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
-	for i := range g.mu.slots {
-		s := &g.mu.slots[i]
-		if s.seg == oldest {
-			return len(g.mu.slots), true
-		}
-		if !s.moved() {
-			break
-		}
-	}
-	return len(g.mu.slots), false
+	return len(g.mu.slots)
 }
 
 // Close syncs any unsynced batches, closes the files and unlocks the directory. No PrepareSpare may be in progress.

@@ -380,7 +380,7 @@ func TestReaderHoldsSegment(t *testing.T) {
 	l := mustOpen(t, fs, opts)
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 3, 1, 3000)})
 	g, _ := l.Group(1)
-	es, absent, err := g.collect(1, 4, 1<<20)
+	es, absent, err := g.collect(1, 4, 1<<20, true)
 	if err != nil || len(es) != 3 || len(absent) != 3 {
 		t.Fatalf("%d, %d, %v", len(es), len(absent), err)
 	}

@@ -207,12 +207,13 @@ func (w *writer) recycleRetired() error {
 	}
 	rest := w.retired[:0]
 	freed := []spareFile(nil)
+	deleted := 0
 	for _, s := range w.retired {
 		if s.readers.Load() > 0 {
 			rest = append(rest, s)
 			continue
 		}
-		sp, err := w.recycle(s, len(freed))
+		sp, err := w.recycle(s, len(freed), deleted >= deletionsMax)
 		if isTransient(err) {
 			rest = append(rest, s)
 			continue
@@ -220,9 +221,11 @@ func (w *writer) recycleRetired() error {
 		if err != nil {
 			return w.fail("free a segment", err)
 		}
-		if sp.name != "" {
-			freed = append(freed, sp)
+		if sp.name == "" {
+			deleted++
+			continue
 		}
+		freed = append(freed, sp)
 	}
 	clear(w.retired[len(rest):])
 	w.retired = rest

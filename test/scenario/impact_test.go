@@ -49,7 +49,7 @@ func inBackground(io func([]byte, int64) (int, error), data []byte) chan error {
 // chunkservers are up, but writes wait for the copy.
 func TestSecondFailureDuringCatchUp(t *testing.T) {
 	scenario(t, func(t *testing.T) {
-		r := newRack(t, threeDisks, oneCopyset, "chunkserver.checkpoint-every=1s")
+		r := newRack(t, threeDisks, oneCopyset, "chunkserver.checkpoint-every=1s", "chunkserver.retain-log-bytes=0")
 		r.CreateVolume("db", 32*mib)
 		host := r.Attach("db")
 		outdated := r.Chunkservers[2]

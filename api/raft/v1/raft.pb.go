@@ -114,8 +114,12 @@ type Message struct {
 	MarginGrowth int64 `protobuf:"varint,10,opt,name=margin_growth,json=marginGrowth,proto3" json:"margin_growth,omitempty"`
 	// margin_volume_growth limits the bytes of new blocks that one volume may get through the receiver in total.
 	MarginVolumeGrowth int64 `protobuf:"varint,11,opt,name=margin_volume_growth,json=marginVolumeGrowth,proto3" json:"margin_volume_growth,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// needed_from, in a leader's MsgApp or heartbeat, is the first log entry that another member may lack. The follower
+	// retains its log from there, because it may be the next leader. 1, an entry that no log has, means that the leader has
+	// not heard from every voter. A daemon that predates the field neither sends nor uses it.
+	NeededFrom    uint64 `protobuf:"varint,12,opt,name=needed_from,json=neededFrom,proto3" json:"needed_from,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Message) Reset() {
@@ -221,6 +225,13 @@ func (x *Message) GetMarginGrowth() int64 {
 func (x *Message) GetMarginVolumeGrowth() int64 {
 	if x != nil {
 		return x.MarginVolumeGrowth
+	}
+	return 0
+}
+
+func (x *Message) GetNeededFrom() uint64 {
+	if x != nil {
+		return x.NeededFrom
 	}
 	return 0
 }
@@ -848,7 +859,7 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\x16api/raft/v1/raft.proto\x12\x0eashlar.raft.v1\"h\n" +
 	"\x05Batch\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x123\n" +
-	"\bmessages\x18\x05 \x03(\v2\x17.ashlar.raft.v1.MessageR\bmessagesJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\xe4\x02\n" +
+	"\bmessages\x18\x05 \x03(\v2\x17.ashlar.raft.v1.MessageR\bmessagesJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\x85\x03\n" +
 	"\aMessage\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\fR\x04raft\x12\x14\n" +
@@ -862,7 +873,9 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\fmargin_locks\x18\t \x01(\x03R\vmarginLocks\x12#\n" +
 	"\rmargin_growth\x18\n" +
 	" \x01(\x03R\fmarginGrowth\x120\n" +
-	"\x14margin_volume_growth\x18\v \x01(\x03R\x12marginVolumeGrowth\"\xbb\x02\n" +
+	"\x14margin_volume_growth\x18\v \x01(\x03R\x12marginVolumeGrowth\x12\x1f\n" +
+	"\vneeded_from\x18\f \x01(\x04R\n" +
+	"neededFrom\"\xbb\x02\n" +
 	"\tImagePart\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x18\n" +

@@ -49,9 +49,9 @@ func (g *Group) Freeze(done func(*blockstore.Frozen)) {
 	g.content.Freeze(done)
 }
 
-// Truncate implements checkpoint.Peer. It keeps a tail of the log for lagging followers. When space is being reclaimed,
-// the tail is as short as the live voters allow, and the truncation is synced immediately, because only then does the
-// log free the blocks of its entries.
+// Truncate implements checkpoint.Peer. It keeps a tail of the log for lagging followers, and whatever else a member
+// lacks (retention.go). When space is being reclaimed, it keeps only the shortest tail that the live voters allow. That
+// truncation is synced immediately, because only then does the log free the blocks of its entries.
 func (g *Group) Truncate(applied uint64, how checkpoint.TruncateOptions) {
 	g.truncation.Lock()
 	defer g.truncation.Unlock()
@@ -71,16 +71,33 @@ func (g *Group) Truncate(applied uint64, how checkpoint.TruncateOptions) {
 	}
 	entries := g.host.cfg.TailEntries
 	bytes := g.host.cfg.TailBytes
-	r := g.node.Report()
-	index := g.tail.Upto(applied, first, g.neededFrom(r, least), entries, bytes, how)
-	index = g.images.Keep(index, g.host.now(), r.Commit, r.Match)
-	if index < first {
-		if !how.Reclaim {
-			return
-		}
-		index = 0
+	g.truncation.upto = g.tail.Upto(applied, first, g.neededFrom(g.node.Report(), least), entries, bytes, how)
+	posted := g.truncateLocked(!how.Reclaim, how.Reclaim)
+	if !posted && how.Reclaim { // an earlier truncation may not be synced
+		g.host.writer.Post(raftlog.Update{Copyset: g.id, MustSync: true}, nil)
 	}
-	g.host.writer.Post(raftlog.Update{Copyset: g.id, TruncateTo: index, MustSync: how.Reclaim}, nil)
+}
+
+// truncateLocked truncates the log as far as the last checkpoint and the outgoing raft snapshots allow. With retain, it
+// also keeps the entries that another member lacks. It returns false if there is nothing new to truncate.
+func (g *Group) truncateLocked(retain, sync bool) bool {
+	index := g.truncation.upto
+	needed, lacking := g.neededLocked()
+	retain = retain && lacking
+	if retain {
+		index = needed
+	}
+	g.log.Retain(retain)
+
+	r := g.node.Report()
+	index = g.images.Keep(index, g.host.now(), r.Commit, r.Match)
+	first, err := g.log.FirstIndex()
+	if err != nil || index < first || index <= g.truncation.posted {
+		return false
+	}
+	g.truncation.posted = index
+	g.host.writer.Post(raftlog.Update{Copyset: g.id, TruncateTo: index, MustSync: sync}, nil)
+	return true
 }
 
 // stopTruncation prevents further truncations of the log.

@@ -64,6 +64,9 @@ type Config struct {
 	// TailEntries and TailBytes limit the log that a checkpoint retains for lagging followers.
 	TailEntries uint64
 	TailBytes   int64
+	// RetainBytes limits how long the log may get for members that lack more than the tail (retention.go). With 0, as in
+	// Default, they get a raft snapshot.
+	RetainBytes int64
 	// ImagesMax limits the raft snapshots sent concurrently, apart from those that have stopped making progress.
 	ImagesMax int
 	// SpaceMargin is the free space, in bytes above the store's reserve, below which growth gets NoSpace instead of
@@ -75,9 +78,6 @@ type Config struct {
 	// Damaged receives the damaged blocks that requests and raft snapshots have hit, and that no peer could repair. The
 	// block may be in any version of its volume. It must not block, and may be nil.
 	Damaged func(*blockstore.ChecksumError)
-	// Pace throttles the reading of a whole replica. It is called before each reading, and returns the function that
-	// pauses after each part of it. degraded is the result of Group.Degraded. Nil disables throttling.
-	Pace func(degraded bool) func(ctx context.Context, bytes int, took time.Duration)
 	// Clock measures leases. It must be monotonic and keep running while the machine is suspended; its origin is
 	// arbitrary. Nil means the time since New.
 	Clock func() time.Duration

@@ -56,6 +56,8 @@ type Group struct {
 	truncation struct {
 		sync.Mutex
 		over bool
+		// upto is how far the last checkpoint allows the log to be truncated, and posted how far it was ordered to.
+		upto, posted uint64
 	}
 }
 

@@ -41,6 +41,7 @@ type Host struct {
 	orders iolock.Mutex // serializes creations and removals; held across I/O
 	groups atomic.Pointer[groupSet]
 
+	received  atomic.Int64 // see Received
 	receiving atomic.Int64
 	failure   atomic.Pointer[error]
 
@@ -48,6 +49,7 @@ type Host struct {
 	shares   diskspace.Shares
 	promised atomic.Int64 // bytes of incoming raft snapshots that have yet to arrive
 	kicked   atomic.Int64 // when a shortfall last asked for space to be reclaimed
+	retained atomic.Int64 // see RetainedBytes
 }
 
 // groupSet is an immutable set of the local peers. all is sorted by copyset.
@@ -159,17 +161,23 @@ func (h *Host) setGroup(id layout.CopysetID, g *Group) {
 // Deliver passes the host messages from another chunkserver. The host takes ownership of their contents.
 func (h *Host) Deliver(from layout.ChunkserverID, msgs []Message) {
 	groups := h.groups.Load()
+	received := int64(0)
 	for _, m := range msgs {
 		if m.Copyset == 0 && m.Quiet != 0 {
 			h.noteSpace(from, m.Space)
 			h.receiveBeat(from, m.Quiet)
 			continue
 		}
+		received += raftnode.Payload(m.Raft.GetEntries())
 		if g := groups.byID[m.Copyset]; g != nil && (len(m.Raft.GetEntries()) == 0 || g.fit(m.Raft)) {
 			g.node.Deliver(from, &m)
 		}
 	}
+	h.received.Add(received)
 }
+
+// Received returns the total size of the entries that leaders have sent here, in bytes.
+func (h *Host) Received() int64 { return h.received.Load() }
 
 // ConfirmDir notifies all peers that a metaserver has confirmed the directory as current.
 func (h *Host) ConfirmDir() {

@@ -117,7 +117,11 @@ func (g *Group) recover() (err error) {
 			return err
 		}
 	}
-	return g.start(hard)
+	if err := g.start(hard); err != nil {
+		return err
+	}
+	g.resumeRetention(index)
+	return nil
 }
 
 // start creates the raft node.

@@ -34,7 +34,8 @@ func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
 	h.cfg.Store.RestoreReserve()
 	s, reclaim, low := h.space.Poll(h.now(), h.sampleSpace, h.cfg.SpaceMargin)
 	low = low || slices.ContainsFunc(h.groups.Load().all, func(g *Group) bool { return g.spaceErr() != nil })
-	var err error
+	retaining := h.reviewRetention(s.Usage)
+	surplus, err := h.cfg.Log.DropSurplus()
 	switch {
 	case low:
 		h.writer.Shrink()
@@ -48,7 +49,7 @@ func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
 	if !s.Trash {
 		h.cfg.Store.SaveFreed()
 	}
-	return s.Usage, reclaim, low || s.Trash // the next poll finds more deleted blocks
+	return s.Usage, reclaim, low || retaining || surplus || s.Trash // the next poll finds more deleted blocks
 }
 
 func (h *Host) sampleSpace() diskspace.Sample {

@@ -27,6 +27,8 @@ const (
 	messageRaft    = 2
 	messageStamp   = 3
 	messageQuiet   = 4
+
+	messageNeededFrom = 12
 )
 
 // The field numbers of raftpb.Message that steady replication uses, and of raftpb.Entry.
@@ -95,7 +97,7 @@ func (o *outgoing) add(m *multiraft.Message) bool {
 	} else {
 		plain = isPlain(m.Raft)
 		n = sizeRaft(m.Raft, plain)
-		outer += protofield.SizeBytes(n)
+		outer += protofield.SizeVarint(m.NeededFrom) + protofield.SizeBytes(n)
 	}
 	if o.count > 0 && o.frame.Len()+protofield.SizeBytes(outer) > batchBytes {
 		return false
@@ -110,6 +112,7 @@ func (o *outgoing) add(m *multiraft.Message) bool {
 		o.frame.Buf = appendReport(b, &m.Space)
 		return true
 	}
+	b = protofield.AppendVarint(b, messageNeededFrom, m.NeededFrom)
 	o.frame.Buf = protofield.AppendPrefix(b, messageRaft, n)
 	if plain {
 		appendRaft(o.frame, m.Raft)
@@ -318,6 +321,8 @@ func (s *space) parseMessage(b []byte) (multiraft.Message, error) {
 			m.Stamp = f.Number
 		case f.Is(messageQuiet, protowire.VarintType):
 			m.Quiet = quiesce.Incarnation(f.Number)
+		case f.Is(messageNeededFrom, protowire.VarintType):
+			m.NeededFrom = f.Number
 		case f.Is(messageRaft, protowire.BytesType):
 			raw = f.Bytes
 		default:

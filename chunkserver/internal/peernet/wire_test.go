@@ -95,7 +95,7 @@ func newer(t *testing.T) []*raftpb.Message {
 func TestBatchEncoding(t *testing.T) {
 	var msgs []multiraft.Message
 	for i, m := range append(append(samples(), newer(t)...), entries(1, lendMin).Raft, entries(2, 300<<10).Raft, entries(3, lendMin-1).Raft) {
-		msgs = append(msgs, multiraft.Message{Copyset: layout.CopysetID(i * 100), Stamp: uint64(i) << 50, Quiet: quiesce.Incarnation(i%2) << 63, Raft: m})
+		msgs = append(msgs, multiraft.Message{Copyset: layout.CopysetID(i * 100), Stamp: uint64(i) << 50, Quiet: quiesce.Incarnation(i%2) << 63, NeededFrom: uint64(i) << 40, Raft: m})
 	}
 	margin := diskspace.Margin{Verdict: diskspace.Low, Overwrites: 1 << 20, Locks: 2 << 20, Growth: 3 << 10, VolumeGrowth: 4 << 10}
 	for _, space := range []diskspace.Report{{}, {Verdict: diskspace.Low}, {Verdict: diskspace.Full}, {Share: 1 << 30}, {Verdict: diskspace.Full, Margin: margin}} {
@@ -132,7 +132,8 @@ func check(t *testing.T, b []byte, want multiraft.Message) {
 	if want.Raft == nil {
 		want.Raft = &raftpb.Message{}
 	}
-	if err := proto.Unmarshal(m.GetRaft(), r); err != nil || !proto.Equal(r, want.Raft) || m.GetCopyset() != uint64(want.Copyset) || m.GetStamp() != want.Stamp || m.GetQuiet() != uint64(want.Quiet) {
+	if err := proto.Unmarshal(m.GetRaft(), r); err != nil || !proto.Equal(r, want.Raft) || m.GetCopyset() != uint64(want.Copyset) || m.GetStamp() != want.Stamp || m.GetQuiet() != uint64(want.Quiet) ||
+		m.GetNeededFrom() != want.NeededFrom {
 		t.Fatalf("%v: got %v, want %v", err, r, want.Raft)
 	}
 	in := &incoming{}
@@ -149,7 +150,8 @@ func check(t *testing.T, b []byte, want multiraft.Message) {
 	if margin != want.Space.Margin {
 		t.Fatalf("got %+v, want %+v", margin, want.Space.Margin)
 	}
-	if got := in.messages[0]; got.Copyset != want.Copyset || got.Stamp != want.Stamp || got.Quiet != want.Quiet || !proto.Equal(got.Raft, want.Raft) {
+	if got := in.messages[0]; got.Copyset != want.Copyset || got.Stamp != want.Stamp || got.Quiet != want.Quiet || got.NeededFrom != want.NeededFrom ||
+		!proto.Equal(got.Raft, want.Raft) {
 		t.Fatalf("parsed %v, want %v", got.Raft, want.Raft)
 	}
 }

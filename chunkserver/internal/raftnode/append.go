@@ -63,6 +63,7 @@ func smallWrites(entries []*raftpb.Entry) bool {
 // measured reports whether an append is one for Config.Appended.
 func (n *Node) measured(entries []*raftpb.Entry) bool {
 	return n.w.all.cfg.Appended != nil && n.state == raft.StateFollower && len(entries) > 0 &&
+		entries[len(entries)-1].GetIndex() > n.commit && // no host waits for a follower that catches up
 		entries[0].GetType() == raftpb.EntryNormal && len(entries[0].GetData()) > 0 && slices.Contains(n.members.Conf.GetVoters(), uint64(n.peer))
 }
 

@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"context"
 	"fmt"
 	"runtime"
 	"time"
@@ -36,9 +37,15 @@ type Config struct {
 	// Appended receives the payload and the duration of each append of commands on a voting follower, which hosts may
 	// wait for. It must not block, and may be nil.
 	Appended func(bytes int64, took time.Duration)
+	// Pace throttles the reading of a whole replica, or of a long log. It is called before each reading, and returns the
+	// function that pauses after each part of it. degraded is set if the copyset is missing a replica. Nil disables throttling.
+	Pace PaceFunc
 	// Link returns the quality of the link to another chunkserver (links.go). It must not block. Nil means that all are good.
 	Link func(layout.ChunkserverID) linkquality.Level
 }
+
+// PaceFunc is the type of Config.Pace.
+type PaceFunc = func(degraded bool) func(ctx context.Context, bytes int, took time.Duration)
 
 // workersMax limits the default number of workers. Three saturate the disk's log writer, and each further one would
 // only make the batches of messages smaller.

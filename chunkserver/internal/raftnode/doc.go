@@ -26,6 +26,9 @@
 //	resume.go       where a node resumes after a restart
 //	dircheck.go     a peer whose directory may be a stale copy
 //	removed.go      a removed peer tells candidates that its removal is committed
+//	needed.go       which entries other members still need
+//	catchup.go      reading old entries for a follower, without blocking the worker
+//	delayed.go      a follower takes old entries only as fast as it applies them
 //	raftsnap.go     installing a raft snapshot
 //	salvage.go      becoming the only voter after the quorum was lost
 //	leaderless.go   how long a peer has had no leader

@@ -34,26 +34,29 @@ const (
 	evFail                         // err: the group stops
 	evBlocked                      // err: an entry cannot be applied
 	evConfirmDir                   // a metaserver confirmed the directory
+	evRead                         // entries for a follower were read: read
 	evSalvage                      // salvage, term, reply
 )
 
 // event is a command or a message for a worker.
 type event struct {
-	n       *Node
-	kind    eventKind
-	msg     *raftpb.Message
-	buffer  *payload.Buffer // of the entries of an evMessage, or nil
-	stamp   lease.Stamp
-	quiet   quiesce.Incarnation
-	from    layout.ChunkserverID
-	peer    layout.PeerID
-	prop    *Proposal
-	conf    *raftpb.ConfChangeV2
-	members *copyset.Members
-	change  *copyset.Change
-	salvage *copyset.Salvage
-	term    uint64
-	image   *raftsnap.Arrival
-	err     error
-	reply   chan error
+	n          *Node
+	kind       eventKind
+	msg        *raftpb.Message
+	buffer     *payload.Buffer // of the entries of an evMessage, or nil
+	stamp      lease.Stamp
+	quiet      quiesce.Incarnation
+	from       layout.ChunkserverID
+	peer       layout.PeerID
+	prop       *Proposal
+	conf       *raftpb.ConfChangeV2
+	members    *copyset.Members
+	change     *copyset.Change
+	salvage    *copyset.Salvage
+	term       uint64
+	neededFrom uint64
+	read       *logRead
+	image      *raftsnap.Arrival
+	err        error
+	reply      chan error
 }

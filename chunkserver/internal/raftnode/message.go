@@ -20,6 +20,8 @@ type Message struct {
 	// Quiet makes a message for copyset 0 without Raft a beat. In a heartbeat it asks the follower to quiesce, and in
 	// the response it means that the follower agrees. It is 0 otherwise. See package quiesce.
 	Quiet quiesce.Incarnation
+	// NeededFrom, in a MsgApp or heartbeat, is the first entry that another member may lack (needed.go).
+	NeededFrom uint64
 	// Space, in a beat, is what the receiver may write to the sender's disk.
 	Space diskspace.Report
 	// ImageBytes, in a MsgSnap, is the space that the raft snapshot needs, or 0 if it is unknown.

@@ -58,6 +58,7 @@ type published struct {
 	appending   atomic.Int32 // appends pending in the log writer
 
 	syncedCommit atomic.Uint64 // see SyncedCommit
+	neededAfter  atomic.Uint64 // see NeededAfter
 }
 
 // owned is the node state that only its worker uses.
@@ -85,6 +86,10 @@ type owned struct {
 	retries  raftsnap.Retries // leader
 	timed    timedEntry       // leader
 	ballot   ballot           // without a leader
+
+	neededFrom uint64     // leader: Message.NeededFrom
+	reads      []*logRead // leader
+	delayed    delayedAppends
 
 	buffers
 	largeProposals
@@ -124,6 +129,11 @@ func (n *Node) Start(log *raftlog.Group, hard *raftpb.HardState, members *copyse
 	if err != nil {
 		return err
 	}
+	first, err := log.FirstIndex()
+	if err != nil {
+		return err
+	}
+	n.neededAfter.Store(first - 1)
 	n.log, n.members = log, members
 	n.raw, n.appliedTerm = raw, term
 	n.raftApplied.Store(index)
@@ -195,7 +205,7 @@ func (n *Node) Deliver(from layout.ChunkserverID, m *Message) {
 		inbox.Add(-bytes)
 		return
 	}
-	n.w.post(event{n: n, kind: evMessage, msg: m.Raft, buffer: m.Buffer, stamp: m.Stamp, quiet: m.Quiet, from: from})
+	n.w.post(event{n: n, kind: evMessage, msg: m.Raft, buffer: m.Buffer, stamp: m.Stamp, quiet: m.Quiet, from: from, neededFrom: m.NeededFrom})
 }
 
 // Unreachable reports that messages to a chunkserver were lost, so that a leader only probes it until it responds.

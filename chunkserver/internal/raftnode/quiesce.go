@@ -163,7 +163,7 @@ func (q *quiescence) quiesce() {
 // wakeOnEvent wakes a quiesced group that has work to do (I3), and resets a leader's idle count.
 func (q *quiescence) wakeOnEvent(ev *event) {
 	switch ev.kind {
-	case evLocal, evUnreachable, evRouse, evAttach, evConfirmDir:
+	case evLocal, evUnreachable, evRouse, evAttach, evConfirmDir, evRead:
 		return
 	case evMessage:
 		t := ev.msg.GetType()

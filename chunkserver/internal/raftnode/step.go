@@ -37,6 +37,7 @@ func (w *worker) step(n *Node, ev *event) {
 		n.asked(ev)
 		if m.GetTerm() >= n.term {
 			n.heard.Store(int64(w.now))
+			n.learnNeeded(ev)
 		}
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
 		n.acknowledge(m, ev.stamp)
@@ -68,6 +69,7 @@ func (w *worker) drain(n *Node) {
 	if n.dead {
 		return
 	}
+	w.stepDelayed(n)
 	w.propose(n)
 	if n.raw.HasReady() {
 		n.applying = true
@@ -135,6 +137,8 @@ func (w *worker) observe(n *Node, rd *raft.Ready) {
 		n.transferTicks, n.successor = 0, 0
 		n.commits.Drop()
 		n.retries.Forget()
+		n.neededFrom = neededUnknown
+		n.reads = nil
 		n.timed = timedEntry{}
 		n.staysUntil = n.ticks + stayTicks
 		n.commitTime.Store(0)
@@ -186,6 +190,8 @@ func (n *Node) inTouch(m *raftpb.Message) bool {
 // send queues a message for the end of the round.
 func (w *worker) send(n *Node, m *raftpb.Message) {
 	if to := n.locate(m); to != 0 {
-		w.queue(to, Message{Copyset: n.id, Raft: m, Stamp: n.stampFor(m), Quiet: n.askWith(m), Lent: n.lend(m.GetEntries())})
+		w.queue(to, Message{
+			Copyset: n.id, Raft: m, Stamp: n.stampFor(m), Quiet: n.askWith(m), NeededFrom: n.neededFor(m), Lent: n.lend(m.GetEntries()),
+		})
 	}
 }

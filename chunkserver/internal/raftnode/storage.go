@@ -38,6 +38,10 @@ func (s *storage) Entries(lo, hi, size uint64) ([]*raftpb.Entry, error) {
 		return s.Heads(lo, hi, size)
 	}
 
+	if entries, ok := s.n.oldEntries(lo, hi, size); ok {
+		return entries, nil
+	}
+
 	entries, err := s.Group.Entries(lo, hi, size)
 	if errors.As(err, new(*raftlog.CorruptError)) {
 		entries, err = s.Group.Entries(lo, lo+1, size) // the damage may be in a later entry

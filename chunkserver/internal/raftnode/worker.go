@@ -203,8 +203,10 @@ func (w *worker) handle(n *Node, ev *event) {
 	n.wakeOnEvent(ev)
 	switch ev.kind {
 	case evMessage:
-		w.all.inbox.Add(-Payload(ev.msg.GetEntries()))
-		w.step(n, ev)
+		if !n.delay(ev) {
+			w.all.inbox.Add(-Payload(ev.msg.GetEntries()))
+			w.step(n, ev)
+		}
 	case evLocal:
 		_ = n.raw.Step(ev.msg) // fails for a stale response
 		if ev.msg.GetType() == raftpb.MsgStorageApplyResp {
@@ -250,6 +252,8 @@ func (w *worker) control(n *Node, ev *event) {
 		w.groups, w.awake = insert(w.groups, n), insert(w.awake, n)
 	case evSnapOffer:
 		n.beat()
+	case evRead:
+		n.finishRead(ev.read)
 	case evRouse:
 		n.rouse(ev.from)
 	case evChange:
@@ -308,6 +312,8 @@ func (w *worker) stop(n *Node, err error) {
 	n.props = nil
 	n.arrivals = nil
 	n.stepped = nil
+	n.reads = nil
+	w.takeDelayed(n)
 	w.forget(n, len(n.pooled))
 	n.proposals.Abandon(n.failed(), true)
 	if n.image != nil {
@@ -324,6 +330,8 @@ func (w *worker) tick(n *Node) {
 	}
 	if n.state == raft.StateLeader {
 		n.heard.Store(int64(w.now))
+		n.updateNeeded()
+		n.dropUnwantedReads()
 	}
 	w.mark(n)
 	n.idle()

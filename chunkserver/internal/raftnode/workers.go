@@ -26,6 +26,8 @@ type Workers struct {
 	log      *zap.Logger
 	liveness *quiesce.Liveness
 	workers  []*worker
+	// paced reads old entries for followers that catch up, and prompt for those that a quorum needs.
+	paced, prompt *logReader
 
 	nextProposal atomic.Uint64
 	proposed     proposalBytes
@@ -42,6 +44,8 @@ func New(cfg *Config, clock *sched.Clock, now func() time.Duration, stopped <-ch
 	a.nextProposal.Store(binary.LittleEndian.Uint64(base[:]))
 	_, _ = rand.Read(base[:])
 	a.liveness = quiesce.NewLiveness(quiesce.Incarnation(binary.LittleEndian.Uint64(base[:])), cfg.HeartbeatTicks, cfg.ElectionTicks)
+	a.paced = newLogReader(clock, cfg.Pace)
+	a.prompt = newLogReader(clock, nil)
 	for range cfg.Workers {
 		a.workers = append(a.workers, newWorker(a))
 	}
@@ -57,11 +61,13 @@ func (a *Workers) Proposed() int64 { return a.proposed.Bytes() }
 // Received returns the size of the received entries that no worker has processed yet, in bytes.
 func (a *Workers) Received() int64 { return a.inbox.Load() }
 
-// Run starts the workers as tasks.
+// Run starts the workers and the log readers as tasks.
 func (a *Workers) Run(tasks *sched.Tasks) {
 	for _, w := range a.workers {
 		tasks.Run(w.Run)
 	}
+	tasks.Run(a.paced.run)
+	tasks.Run(a.prompt.run)
 }
 
 // Close rejects all queued and future events. The tasks started by Run must have exited.

@@ -184,6 +184,7 @@ func (p *Process) run() (err error) {
 	cfg.SegmentsMax = segmentsMax
 	cfg.TailEntries = n.Cluster.Plan.TailEntries
 	cfg.TailBytes = 128 << 10
+	cfg.RetainBytes = n.Cluster.Plan.RetainBytes
 	cfg.ImagesMax = 1
 	cfg.SpaceMargin = spaceMargin
 	cfg.Logger = n.logger()

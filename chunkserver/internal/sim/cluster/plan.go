@@ -49,6 +49,7 @@ type Plan struct {
 	DeferBelow            int
 	CheckpointEvery       time.Duration
 	TailEntries           uint64
+	RetainBytes           int64
 	QuietTicks            int
 	// NemesisMax is the longest pause between two faults. Gentle: there are hardly any crashes.
 	NemesisMax time.Duration
@@ -125,6 +126,7 @@ func NewPlan(seed uint64) *Plan {
 	p.Copies = r.IntN(6) == 0 && p.Ill == Healthy
 	release := random(seed, planStream, releaseDraw).IntN(8)
 	p.OldRelease, p.Upgrading = release == 0, release == 1
+	p.RetainBytes = []int64{0, 0, 0, 0, 512 << 10, 16 << 20}[r.IntN(6)] // most runs need their raft snapshots
 	return p
 }
 
