@@ -129,6 +129,18 @@ func (s *leaderTransfer) yield() {
 	}
 }
 
+// retryTransfer follows a transfer that has timed out. A leader that has become the only voter ends the transfer, because
+// nothing would end its term. It may have a lease again: no other peer can be elected without its vote.
+func (s *leaderTransfer) retryTransfer() {
+	n := s.n
+	if n.members.Voter(n.peer) && len(s.successors(false)) == 0 {
+		s.transferTicks = 0
+		s.successor = 0
+		return
+	}
+	s.yield()
+}
+
 // successors returns the other voters, or nil if this peer is not the leader. If last is set, this is the last chance
 // for a transfer, and a voter also counts as reachable if it has responded within an election timeout or its process is
 // alive.

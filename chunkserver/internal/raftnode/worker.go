@@ -348,7 +348,7 @@ func (w *worker) tick(n *Node) {
 	if n.transferTicks > 0 {
 		n.transferTicks++
 		if n.transferTicks > w.all.cfg.ElectionTicks+1 {
-			n.yield()
+			n.retryTransfer()
 		}
 	}
 }
