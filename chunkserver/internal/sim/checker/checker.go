@@ -168,6 +168,11 @@ func (k *Checker) same() bool {
 // idle waits until all chunkservers are up, the checkpoints have all changes, and no other block is in use. account
 // checks that.
 func (k *Checker) idle() {
+	// A transfer to a removed peer holds blocks until its sender gives up on the unreadable ones.
+	receives := func(n *cluster.Node) bool { return n.Process != nil && n.Process.Taking > 0 }
+	for end := k.Now + 2*progressMax; k.Now < end && k.Finding == nil && slices.ContainsFunc(k.Nodes, receives); {
+		k.Until(k.Now+restStep, loop.Never)
+	}
 	for end := k.Now + restMax; k.Now < end && k.Finding == nil; {
 		k.Until(k.Now+restStep, loop.Never)
 		if !slices.ContainsFunc(k.Nodes, func(n *cluster.Node) bool { return !rests(n) }) {

@@ -36,6 +36,7 @@ func (p *Plan) WithCatchUps() {
 	p.OldRelease = false
 	p.Versions = false
 	p.TailEntries = 1
+	p.RetainBytes = 0
 	p.CheckpointEvery = min(p.CheckpointEvery, 400*time.Millisecond)
 	// The absences are faults enough to slow the clients down.
 	p.NemesisMax = max(p.NemesisMax, 2*time.Second)
