@@ -52,6 +52,8 @@ func (s *Server) register(p *parts) (func(), error) {
 		counter("received_entry_bytes_total", "Bytes of raft log entries received from leaders, including those missed during an outage.",
 			func() float64 { return float64(p.host.Received()) }),
 		counter("log_syncs_total", "Raft log syncs. Concurrent writes share one sync.", func() float64 { return float64(p.log.Syncs()) }),
+		counter("sent_snapshot_bytes_total", "Bytes of raft snapshots sent to new or lagging replicas. Counted when a transfer ends or fails.",
+			func() float64 { return float64(p.host.SnapshotBytes()) }),
 		counter("log_entries_total", "Entries appended to the raft log.", func() float64 { return float64(p.log.Usage().Written) }),
 	}
 	all = append(all, diskMetrics(p, counter, gauge)...)

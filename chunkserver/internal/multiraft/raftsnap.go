@@ -88,3 +88,6 @@ func (h *Host) newSender() *raftsnap.Sender {
 	patience := 2 * time.Duration(h.cfg.ElectionTicks) * h.cfg.Tick // raft asks again whenever the follower responds
 	return raftsnap.NewSender(h.clock, h.now, patience)
 }
+
+// SnapshotBytes returns the bytes of the raft snapshots that were sent since New, also of interrupted ones.
+func (h *Host) SnapshotBytes() int64 { return h.images.Sent() }

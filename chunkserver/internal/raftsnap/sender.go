@@ -36,6 +36,7 @@ type Sender struct {
 	now      func() time.Duration
 	patience time.Duration
 	queue    chan *Outgoing
+	sent     atomic.Int64
 }
 
 // NewSender returns a Sender. A request expires unless raft repeats it within patience, as measured by now.
@@ -97,6 +98,9 @@ func (s *Sender) serve(ctx context.Context, successors *sched.Tasks) {
 	}
 }
 
+// Sent returns the bytes of all transfers that have ended, also of failed ones.
+func (s *Sender) Sent() int64 { return s.sent.Load() }
+
 // Waiting returns how many peers wait for a free sender.
 func (s *Sender) Waiting() int { return len(s.queue) }
 
@@ -107,6 +111,7 @@ func (s *Sender) send(ctx context.Context, o *Outgoing, im *blockstore.Image, m 
 		return o.replica.Send(ctx, to, m, im, &t.Sent)
 	})
 	o.record(s.now(), err)
+	s.sent.Add(t.Sent.Load())
 	o.sending.CompareAndSwap(t, nil)
 	o.event("raft snapshot sent", err)
 	return err
