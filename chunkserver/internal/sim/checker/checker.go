@@ -168,9 +168,8 @@ func (k *Checker) same() bool {
 // idle waits until all chunkservers are up, the checkpoints have all changes, and no other block is in use. account
 // checks that.
 func (k *Checker) idle() {
-	// A transfer to a removed peer holds blocks until its sender gives up on the unreadable ones.
-	receives := func(n *cluster.Node) bool { return n.Process != nil && n.Process.Taking > 0 }
-	for end := k.Now + 2*progressMax; k.Now < end && k.Finding == nil && slices.ContainsFunc(k.Nodes, receives); {
+	// A former member keeps its staging until it is deleted, or its stream ends. Bad sectors delay both.
+	for end := k.Now + 2*progressMax; k.Now < end && k.Finding == nil && slices.ContainsFunc(k.Nodes, stages); {
 		k.Until(k.Now+restStep, loop.Never)
 	}
 	for end := k.Now + restMax; k.Now < end && k.Finding == nil; {
@@ -315,6 +314,12 @@ func spaceOf(s *blockstore.Store) int64 {
 		sum += v.Content + v.Versions
 	}
 	return sum
+}
+
+// stages reports whether a working disk receives a raft snapshot, or has blocks of an interrupted one.
+func stages(n *cluster.Node) bool {
+	p := n.Process
+	return p != nil && p.Host != nil && p.Store.Err() == nil && (p.Taking > 0 || p.Store.Space().Incoming > 0)
 }
 
 // rests reports whether the chunkserver is up, its last checkpoint has all changes, and no other block is in use. A
