@@ -90,10 +90,17 @@ func forBothWays(t *testing.T, f func(*testing.T, *absence)) {
 		times         int
 	}{
 		{"log", "chunkserver.checkpoint-every=10m", 128 * mib, 1},
-		{"raft snapshot", "chunkserver.checkpoint-every=1s", 24 * mib, 4},
+		{"raft snapshot", "chunkserver.checkpoint-every=1s " + noRetention, 24 * mib, 2},
 	} {
 		t.Run(way.name, func(t *testing.T) {
-			scenario(t, func(t *testing.T) { f(t, newAbsence(newRack(t, closed, oneCopyset, way.setting), way.size, way.times)) })
+			scenario(t, func(t *testing.T) {
+				r := newRack(t, closed, oneCopyset, way.setting)
+				f(t, newAbsence(r, way.size, way.times))
+				installed := func(s *testcluster.Chunkserver) bool { return strings.Contains(s.Log(), "raft snapshot installed") }
+				if slices.ContainsFunc(r.Chunkservers, installed) == (way.name == "log") {
+					t.Error("the replica has caught up in the other way")
+				}
+			})
 		})
 	}
 }
