@@ -174,7 +174,7 @@ func TestSmallerDiskMissesWrites(t *testing.T) {
 	})
 }
 
-// TestRestartOnFullDisks: a chunkserver misses overwrites on full disks, and has no space for raft snapshots beside its
+// TestRestartOnFullDisks: a chunkserver misses overwrites of all data on full disks, and has no space for raft snapshots beside its
 // replicas. Overwrites and locks continue, and the replicas are replaced in place although nothing is deleted.
 func TestRestartOnFullDisks(t *testing.T) {
 	long(t)
@@ -193,6 +193,7 @@ func TestRestartOnFullDisks(t *testing.T) {
 		for range 3 {
 			host.overwrite(size)
 		}
+		f.overwrite(f.next / piecesPerMiB)
 		restart(r.Chunkservers[2])
 		r.awaitProblem(outOfSpace)
 		r.AwaitStatus("the recovery of all replicas", waitMax, func(s clusterStatus) bool {
