@@ -378,3 +378,53 @@ func TestStagingEndsWithCatchUp(t *testing.T) {
 		t.Errorf("%d staged bytes remain", staged)
 	}
 }
+
+// TestPlaceholderIsNotResumed: a block that was sent as damaged is sent again after an interruption, because the
+// receiver may have got the last good copy meanwhile. The other leaves are not.
+func TestPlaceholderIsNotResumed(t *testing.T) {
+	const block, leaf = 70, extent.LeafBlocks * layout.BlockSize
+	ch := layout.ChunkID{Volume: 1}
+	for _, restart := range []bool{false, true} {
+		p := newPair(t, pairChunk)
+		good := pattern(1, pairChunk)[block*layout.BlockSize:][:layout.BlockSize]
+		for at := int64(0); at < pairChunk; at += leaf {
+			p.write(at, pattern(2, layout.BlockSize), p.leader)
+		}
+		spoilBlock(t, p.leader, ch, block)
+		spoilBlock(t, p.follower, ch, block)
+
+		var followers []byte // its good copy
+		rescue := func(im *Image) { im.OnDamage(func(*ChecksumError, uint32) ([]byte, error) { return followers, nil }) }
+		if _, err := p.send(pairChunk/2, rescue); !errors.Is(err, io.ErrUnexpectedEOF) {
+			t.Fatal(err)
+		}
+		if err := p.follower.Repair(ch, block*layout.BlockSize, good); err != nil {
+			t.Fatal(err)
+		}
+		followers = good
+		mustCommit(t, p.follower.s, p.follower.Freeze(nil))
+		if restart {
+			p.restart()
+		}
+
+		sent, err := p.send(1<<40, rescue)
+		if err != nil || sent > pairChunk/2+3*leaf {
+			t.Fatalf("%d bytes were sent: %v", sent, err)
+		}
+		mustRead(t, p.follower, ch, block*layout.BlockSize, good)
+	}
+}
+
+// spoilBlock overwrites a block in the data file.
+func spoilBlock(t *testing.T, c *Copyset, ch layout.ChunkID, block uint32) {
+	t.Helper()
+	var at [1]extent.Entry
+	slot, err := c.content.Lookup(ch, block, at[:])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.content.Unpin(slot)
+	if err := c.s.file.Write(at[0].Addr, make([]byte, layout.BlockSize)); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -93,7 +93,7 @@ func (in *Installer) Borrows() bool { return in.staging.Borrows }
 
 // Verified reports whether each block of the image has arrived with the right checksum since the store was opened.
 func (in *Installer) Verified() bool {
-	return !in.staging.Borrows && !in.staging.Loaded && len(in.staging.Damaged) == 0
+	return !in.staging.Borrows && !in.staging.Loaded && len(in.stream.Damaged) == 0
 }
 
 // Write consumes the next bytes of the stream, which may be split anywhere. It verifies every frame and block, and
@@ -134,7 +134,7 @@ func (in *Installer) complete() error {
 
 // Damaged returns the blocks that were sent as damaged (Image.OnDamage), or the first 1,000 of them. It does not say to
 // which versions they belong.
-func (in *Installer) Damaged() []*ChecksumError { return in.staging.Damaged }
+func (in *Installer) Damaged() []*ChecksumError { return in.stream.Damaged }
 
 // Sync makes the blocks of a complete image durable, and merges it with the old content. That leaves little work for
 // Finish, which blocks the copyset's owner and its requests. It returns *ImageError if the stream is incomplete, and may

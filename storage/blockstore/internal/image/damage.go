@@ -15,7 +15,7 @@ const placeholderMagic = "ashlar: damaged block\n"
 // rereadsMax is how often a block is read again from the disk before it counts as damaged. The read may have been at fault.
 const rereadsMax = 2
 
-// damagedMax limits Staging.Damaged.
+// damagedMax limits Receiver.Damaged.
 const damagedMax = 1000
 
 // Rescue finds a good copy of a block that a stream cannot read. crc is the block's checksum in the image. If it returns
@@ -68,8 +68,8 @@ func placeholder(crc uint32) []byte {
 	return p
 }
 
-// verify checks the blocks of a received run, and records those that were sent as damaged.
-func (in *Receiver) verify(r Run) error {
+// verify checks the blocks of a received run. It records those that were sent as damaged, and reports whether there are any.
+func (in *Receiver) verify(r Run) (damaged bool, err error) {
 	for i, crc := range r.CRCs {
 		data := r.Data[i*layout.BlockSize : (i+1)*layout.BlockSize]
 		if extent.Checksum(data) == crc {
@@ -77,11 +77,12 @@ func (in *Receiver) verify(r Run) error {
 		}
 		block := r.First + uint32(i)
 		if !bytes.Equal(data, placeholder(crc)) {
-			return &Error{What: fmt.Sprintf("chunk %v block %d does not match its checksum", r.Chunk, block)}
+			return false, &Error{What: fmt.Sprintf("chunk %v block %d does not match its checksum", r.Chunk, block)}
 		}
-		if st := in.staging; len(st.Damaged) < damagedMax {
-			st.Damaged = append(st.Damaged, &extent.ChecksumError{Copyset: st.Copyset, Chunk: r.Chunk, Block: block})
+		damaged = true
+		if len(in.Damaged) < damagedMax {
+			in.Damaged = append(in.Damaged, &extent.ChecksumError{Copyset: in.staging.Copyset, Chunk: r.Chunk, Block: block})
 		}
 	}
-	return nil
+	return damaged, nil
 }

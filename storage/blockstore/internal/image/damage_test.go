@@ -16,9 +16,9 @@ func TestPlaceholder(t *testing.T) {
 		ok   bool
 	}{"its own": {placeholder(crc), true}, "another block's": {placeholder(crc + 1), false}, "altered": {altered, false}} {
 		in := Receiver{staging: new(Staging)}
-		err := in.verify(Run{CRCs: []uint32{crc}, Data: x.data})
-		if (err == nil) != x.ok || (len(in.staging.Damaged) == 1) != x.ok || extent.Checksum(x.data) == crc {
-			t.Errorf("%s: %v, damaged: %v", name, err, in.staging.Damaged)
+		damaged, err := in.verify(Run{CRCs: []uint32{crc}, Data: x.data})
+		if (err == nil) != x.ok || damaged != x.ok || (len(in.Damaged) == 1) != x.ok || extent.Checksum(x.data) == crc {
+			t.Errorf("%s: %v, damaged: %v", name, err, in.Damaged)
 		}
 	}
 }

@@ -32,6 +32,7 @@
 //  5. Kept blocks are durable before the record refers to them. The others are freed only after that.
 //  6. A staging has each place of a range completely, as of that range's entry. Its blocks are durable before its record,
 //     and are not reused until the index has durably dropped them. They are not in the summary.
+//  7. A placeholder is not resumed, because the old content may have got a good copy since. Its place has index 0.
 //
 // A staging gets a record only in directory format 5. Without one, it is deleted when the store is opened.
 //

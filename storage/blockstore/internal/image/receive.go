@@ -11,6 +11,10 @@ import (
 
 // Receiver consumes the stream of an image, and adds it to a staging. It is not safe for concurrent use.
 type Receiver struct {
+	// Damaged lists the first damagedMax blocks that were sent as damaged, without their versions. Once the stream is
+	// complete, the staging has none from earlier streams.
+	Damaged []*extent.ChecksumError
+
 	staging *Staging
 	stager  *stager
 	// record and versions are those of the image.
@@ -28,7 +32,9 @@ type Receiver struct {
 	blocks     uint64
 	// place has the leaves of the current place. The last one is being filled. It is nil before the first.
 	place []outLeaf
-	crcs  [extent.LeafBlocks]uint32
+	// placeDamaged means that one of its blocks was sent as damaged.
+	placeDamaged bool
+	crcs         [extent.LeafBlocks]uint32
 	// stored lists the written blocks that are in no leaf yet, in stream order, and received those in place.
 	stored, received []extent.Run
 }
@@ -116,14 +122,7 @@ func (in *Receiver) handle(b, data []byte) error {
 	case kind == KindLeaves && in.difference:
 		return in.leaves(p)
 	case kind == KindBlocks:
-		r, err := parseBlocks(p, data, in.crcs[:])
-		if err != nil {
-			return err
-		}
-		if err := in.verify(r); err != nil {
-			return err
-		}
-		return in.put(r)
+		return in.addBlocks(p, data)
 	case kind == KindEnd:
 		if len(p) != endPayload || binary.LittleEndian.Uint64(p) != in.blocks {
 			return &Error{What: fmt.Sprintf("received %d blocks, which does not match the sender's count", in.blocks)}
@@ -227,6 +226,23 @@ func (in *Receiver) begin(l outLeaf) error {
 	return nil
 }
 
+// addBlocks processes a frame of the kind KindBlocks.
+func (in *Receiver) addBlocks(p, data []byte) error {
+	r, err := parseBlocks(p, data, in.crcs[:])
+	if err != nil {
+		return err
+	}
+	damaged, err := in.verify(r)
+	if err != nil {
+		return err
+	}
+	if err := in.put(r); err != nil { // it may begin another place
+		return err
+	}
+	in.placeDamaged = in.placeDamaged || damaged
+	return nil
+}
+
 // store writes whole blocks to free space.
 func (in *Receiver) store(data []byte) error {
 	t := in.staging.target
@@ -288,7 +304,11 @@ func (in *Receiver) endPlace() error {
 	if err := in.stager.put(in.place, in.received); err != nil {
 		return err
 	}
+	if in.placeDamaged {
+		in.stager.exclude(in.place[0].ID.Head())
+	}
 	in.place = in.place[:0]
+	in.placeDamaged = false
 	in.received = in.received[:0]
 	return in.stager.saveIfFull()
 }

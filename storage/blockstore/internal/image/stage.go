@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/bits"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -29,8 +30,10 @@ type stager struct {
 	// before is the staging's Have at the start, and earlier reads its leaves from then.
 	before  Have
 	earlier follower
-	// done is the range that the stream has completed. unsaved means that the index does not have all of it.
+	// done is the last range that the stream has completed, and passed has those before it. unsaved means that the index
+	// does not have all of them.
 	done    Range
+	passed  Have
 	unsaved bool
 	batch   *pebble.Batch
 	// added and superseded are the blocks that the batch adds to the staging and removes from it. blocks counts added.
@@ -116,6 +119,16 @@ func (g *stager) complete(place extent.LeafID) {
 	g.unsaved = true
 }
 
+// exclude gives the last completed place a range of its own with index 0, so that the next stream has all its blocks.
+func (g *stager) exclude(place extent.LeafID) {
+	if len(g.passed) > rangesMax { // the staging will not be resumed
+		return
+	}
+	upTo := g.done
+	upTo.End = place
+	g.passed = append(g.passed, upTo, Range{End: g.done.End})
+}
+
 // finish drops the staged places after the stream's last one, and saves the staging.
 func (g *stager) finish() error {
 	if _, err := g.earlier.seek(lastPlace, g.remove); err != nil {
@@ -146,7 +159,7 @@ func (g *stager) save(lasting bool) error {
 
 	next := *s
 	if g.unsaved {
-		next.Have = g.before.under(g.done)
+		next.Have = slices.Concat(g.passed, g.before.under(g.done))
 	}
 	if record {
 		if err := t.Space.Sync(); err != nil { // the index is never durable before the data

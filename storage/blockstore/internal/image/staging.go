@@ -40,10 +40,8 @@ type Staging struct {
 	Have Have
 	// Borrows means that some of its blocks may be those of the old content.
 	Borrows bool
-	// Damaged lists the first damagedMax blocks that were sent as damaged, without their versions. The list is not
-	// stored: Loaded means that the store was opened since the first stream.
-	Damaged []*extent.ChecksumError
-	Loaded  bool
+	// Loaded means that the store was opened since the first stream.
+	Loaded bool
 	// recorded means that the index has its record, so that it can outlast a crash.
 	recorded bool
 }
