@@ -47,9 +47,7 @@ func newPlannedCluster(t *testing.T, n int, settings string) *plannedCluster {
 	}
 	for _, m := range c.machines {
 		if settings != "" {
-			old := m.processOf("metaserver")
-			m.run("echo 'overrides: {metaserver: {" + settings + "}}' >>/etc/ashlar/machine.yaml; sync -f /etc")
-			m.retry("! test -e /proc/" + old)
+			m.override("metaserver", settings)
 			m.awaitCluster(c.machines...)
 		}
 	}

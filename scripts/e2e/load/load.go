@@ -25,6 +25,9 @@ type Config struct {
 	ChunkBlocks uint64
 	// Pause is the time that each of the Depth workers waits between two operations; zero: none.
 	Pause time.Duration
+	// Period is the shortest time between the starts of two operations of a worker; zero: none. Unlike Pause, it gives
+	// a rate that does not depend on the latency.
+	Period time.Duration
 }
 
 // findingsMax bounds the texts that a report keeps.
@@ -144,10 +147,10 @@ func (l *Load) worker(ctx, hard context.Context, id uint64) {
 			return
 		}
 		l.count(o, start)
-		if l.cfg.Pause > 0 {
+		if rest := max(l.cfg.Pause, l.cfg.Period-time.Since(start)); rest > 0 {
 			select {
 			case <-ctx.Done():
-			case <-time.After(l.cfg.Pause):
+			case <-time.After(rest):
 			}
 		}
 	}
@@ -365,13 +368,38 @@ func (l *Load) count(o op, start time.Time) {
 	r.Latency.Add(d)
 }
 
-// verifyBlocks is the number of blocks that one read of Verify covers (1 MiB).
-const verifyBlocks = 256
+// passBlocks is the number of blocks that one command of Fill or Verify covers (1 MiB).
+const passBlocks = 256
+
+// Fill writes the whole region in order. It must not run beside other operations. An error means that it could not
+// finish before ctx ended.
+func (l *Load) Fill(ctx context.Context) error {
+	const depth = 4
+	var next atomic.Uint64
+	var wg sync.WaitGroup
+	for range depth {
+		wg.Go(func() {
+			buf := make([]byte, passBlocks*BlockLen)
+			for {
+				at := next.Add(passBlocks) - passBlocks
+				if at >= l.cfg.Blocks {
+					return
+				}
+				o := op{kind: 'w', base: at, n: int(min(passBlocks, l.cfg.Blocks-at))}
+				if !l.complete(ctx, o, buf) {
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return ctx.Err()
+}
 
 // Verify resolves the operations that are still pending, then reads the whole region. Its findings are in the report;
 // an error means that it could not finish before ctx ended.
 func (l *Load) Verify(ctx context.Context) error {
-	buf := make([]byte, max(verifyBlocks, l.cfg.MaxBlocks)*BlockLen)
+	buf := make([]byte, max(passBlocks, l.cfg.MaxBlocks)*BlockLen)
 	l.mu.Lock()
 	pending := l.mu.pending
 	l.mu.pending = nil
@@ -384,8 +412,8 @@ func (l *Load) Verify(ctx context.Context) error {
 		l.lockLocked(o, false)
 		l.mu.Unlock()
 	}
-	for at := uint64(0); at < l.cfg.Blocks; at += verifyBlocks {
-		o := op{kind: 'r', base: at, n: int(min(verifyBlocks, l.cfg.Blocks-at))}
+	for at := uint64(0); at < l.cfg.Blocks; at += passBlocks {
+		o := op{kind: 'r', base: at, n: int(min(passBlocks, l.cfg.Blocks-at))}
 		start := time.Now()
 		for {
 			err := l.attempt(ctx, o, buf)
