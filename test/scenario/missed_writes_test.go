@@ -151,30 +151,30 @@ func TestMissedWritesAtAnySize(t *testing.T) {
 	}
 }
 
-// TestMissedWritesUnderLoad: 2,000 writes a second make the log longer than log-bytes. It is neither rewritten nor
+// TestMissedWritesUnderLoad: 1,000 writes a second make the log longer than log-bytes. It is neither rewritten nor
 // checkpointed more often, and its space is given back. The catch-up outruns the writes, although reading the log is slow.
 func TestMissedWritesUnderLoad(t *testing.T) {
 	long(t)
 	scenario(t, func(t *testing.T) {
 		const logBytes = 256 * mib
-		s := newScattered(t, 512*mib, "disk=16GiB", "chunkserver.checkpoint-every=10s")
+		s := newScattered(t, 300*mib, "disk=16GiB", "chunkserver.checkpoint-every=10s")
 		leader, absent, _ := s.roles()
 		var logReads, checkpoints atomic.Int64
 		leader.Disk.SetFault(func(op vfs.Op) vfs.Fault {
 			switch {
-			case op.Kind == vfs.OpReadAt && strings.HasSuffix(op.Path, ".log"):
+			case op.Kind == vfs.OpReadAt && strings.Contains(op.Path, "/log/"):
 				logReads.Add(1)
-				time.Sleep(100 * time.Microsecond)
+				time.Sleep(500 * time.Microsecond)
 			case op.Kind == vfs.OpSync && op.Base() == "blocks":
 				checkpoints.Add(1)
 			}
 			return vfs.Fault{}
 		})
 		absent.Stop()
-		s.write(40_000, 8192, 20*time.Second)
+		s.write(9000, 32<<10, 9*time.Second)
 		length := s.chunkserverMetric(leader, "log_bytes")
 		t.Logf("the log has %d MiB after %d checkpoints", length/mib, checkpoints.Load())
-		if length < logBytes || logReads.Load() > 1024 || checkpoints.Load() > 15 {
+		if length < logBytes || logReads.Load() > 1024 || checkpoints.Load() > 8 {
 			t.Errorf("the log has %d bytes after %d reads and %d checkpoints", length, logReads.Load(), checkpoints.Load())
 		}
 
@@ -186,7 +186,7 @@ func TestMissedWritesUnderLoad(t *testing.T) {
 			s.write(1000, 4096, time.Second/2)
 		}
 		t.Logf("the catch-up took %v, and the slowest write %v", time.Since(began), s.slowest)
-		if logReads.Load() < 20_000 {
+		if logReads.Load() < 5000 {
 			t.Errorf("only %d entries were read from the slow log", logReads.Load())
 		}
 		if time.Since(began) >= 40*time.Second || s.slowest > 50*time.Millisecond {
