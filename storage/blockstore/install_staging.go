@@ -89,6 +89,16 @@ func (s *Store) takeSuspended(id layout.CopysetID) *image.Staging {
 // DropSuspended frees what a suspended installer has received for a copyset. It may block on the disk.
 func (s *Store) DropSuspended(id layout.CopysetID) { s.discard(s.takeSuspended(id)) }
 
+// DropAllSuspended is DropSuspended for all copysets.
+func (s *Store) DropAllSuspended() {
+	s.mu.RLock()
+	ids := slices.Sorted(maps.Keys(s.mu.suspended))
+	s.mu.RUnlock()
+	for _, id := range ids {
+		s.DropSuspended(id)
+	}
+}
+
 // discard frees a staging, which may be nil.
 func (s *Store) discard(staging *image.Staging) {
 	if staging == nil {

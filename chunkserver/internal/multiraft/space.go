@@ -33,6 +33,9 @@ func (h *Host) Full() bool { return h.space.Verdict() == diskspace.Full }
 func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
 	h.cfg.Store.RestoreReserve()
 	s, reclaim, low := h.space.Poll(h.now(), h.sampleSpace, h.cfg.SpaceMargin)
+	if low { // hosts need the space, and the leader may not be back soon
+		h.cfg.Store.DropAllSuspended()
+	}
 	low = low || slices.ContainsFunc(h.groups.Load().all, func(g *Group) bool { return g.spaceErr() != nil })
 	retaining := h.reviewRetention(s.Usage)
 	surplus, err := h.cfg.Log.DropSurplus()
