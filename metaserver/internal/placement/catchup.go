@@ -12,8 +12,8 @@ import (
 //
 //  1. A catch-up begins when a working voter has not applied an entry that its leader committed behindFor earlier.
 //  2. It ends when the voter has applied those entries, and its log is near the leader's end. Only reports show that, so it
-//     continues while the copyset has no leader, and a new leader's first report counts in full. It also ends if the replica
-//     stops working.
+//     continues while the copyset has no leader, and a new leader's first report counts in full. While the replica
+//     does not work, it has none. Afterwards it has to get further than before, because it may fail at the same point again.
 //  3. It is stalled after stallMax in which it has neither moved nor waited for others that do. Only the time that the
 //     leader's reports cover counts.
 
@@ -55,6 +55,12 @@ type CatchUp struct {
 	reported time.Time
 }
 
+// replica identifies a member of a copyset.
+type replica struct {
+	copyset layout.CopysetID
+	peer    layout.PeerID
+}
+
 // UpperBound reports whether Left is the size of the whole copyset, because the raft snapshot has not begun.
 func (u *CatchUp) UpperBound() bool { return u.Phase == SnapshotWaits && u.Estimated }
 
@@ -78,6 +84,7 @@ func (t *Links) CatchUps(c *Cluster, now time.Time) map[layout.CopysetID][]Catch
 	out := map[layout.CopysetID][]CatchUp{}
 	sending := map[layout.ChunkserverID]bool{}
 	receiving := map[layout.ChunkserverID]bool{}
+	copying := map[layout.ChunkserverID]bool{}
 	for _, s := range c.Copysets {
 		if s.Leader != nil && s.Leader.SnapshotPeer != 0 {
 			sending[s.LeaderOn] = true
@@ -86,6 +93,7 @@ func (t *Links) CatchUps(c *Cluster, now time.Time) map[layout.CopysetID][]Catch
 			if u, ok := t.catchUp(s, p, now); ok {
 				out[s.Record.ID] = append(out[s.Record.ID], u)
 				receiving[u.Chunkserver] = receiving[u.Chunkserver] || u.Moved.Equal(now)
+				copying[u.Chunkserver] = copying[u.Chunkserver] || s.Leader != nil && u.Phase == FromSnapshot && !u.Stalled()
 			}
 		}
 	}
@@ -98,11 +106,31 @@ func (t *Links) CatchUps(c *Cluster, now time.Time) map[layout.CopysetID][]Catch
 			u := &out[s.Record.ID][i]
 			forSender := u.Phase == SnapshotWaits && s.Leader.SnapshotError == "" && sending[s.LeaderOn]
 			forDisk := u.Phase == FromLog && receiving[u.Chunkserver]
-			u.Waiting = forSender || forDisk
+			forReceiver := u.Phase == SnapshotWaits && copying[u.Chunkserver] // it takes only a few at a time, and refuses the rest
+			u.Waiting = forSender || forDisk || forReceiver
 			u.countTime(t.beats(s.LeaderOn).to, now)
 		}
 	}
+	t.remember(c, out)
 	return out
+}
+
+// remember updates Links.furthest from the current catch-ups. It keeps an interrupted one until the voter has caught up.
+func (t *Links) remember(c *Cluster, current map[layout.CopysetID][]CatchUp) {
+	before := t.furthest
+	t.furthest = map[replica]CatchUp{}
+	for _, s := range c.Copysets {
+		for _, p := range s.Record.Peers {
+			id := replica{s.Record.ID, p.ID}
+			u, known := before[id]
+			if known && (!s.works(p.Chunkserver, p.ID) || s.Reports[p.Chunkserver].Applied < u.Commit) {
+				t.furthest[id] = u
+			}
+		}
+		for _, u := range current[s.Record.ID] {
+			t.furthest[replica{s.Record.ID, u.Peer}] = u
+		}
+	}
 }
 
 // catchUp applies rules 1 and 2 to a peer, and returns its catch-up if it has one.
@@ -128,7 +156,12 @@ func (t *Links) catchUp(s *CopysetState, p Peer, now time.Time) (CatchUp, bool) 
 		if !alive || applied >= t.due(s) {
 			return CatchUp{}, false
 		}
-		u = CatchUp{Peer: p.ID, Chunkserver: p.Chunkserver, Applied: applied, match: m.Match, reported: t.beats(s.LeaderOn).to}
+		u = t.furthest[replica{s.Record.ID, p.ID}]
+		u.Peer = p.ID
+		u.Chunkserver = p.Chunkserver
+		u.Applied = max(u.Applied, applied)
+		u.match = max(u.match, m.Match)
+		u.reported = t.beats(s.LeaderOn).to
 	} else if m.Match+leaderLag >= l.Commit && applied >= t.commits[s.Record.ID].samples[0].index {
 		return CatchUp{}, false
 	}

@@ -78,7 +78,13 @@ func TestCatchUp(t *testing.T) {
 			s.Leader.Members[1].NeedsSnapshot = true
 			s.Leader.SnapshotError = "refused"
 			send(n, other)
+			other.Leader.SnapshotPeer = 3
 		}, left: 1 << 30, estimated: true, stalled: true},
+		"is refused while its disk receives another": {at: func(n uint64, s, other *CopysetState) {
+			s.Leader.Members[1].NeedsSnapshot = true
+			s.Leader.SnapshotError = "refused"
+			send(n, other)
+		}, left: 1 << 30, estimated: true},
 	} {
 		x := newLagging()
 		s := x.Copysets[0]

@@ -103,7 +103,9 @@ type Links struct {
 	mu      sync.Mutex
 	daemons map[Daemon]*daemonLinks
 	commits map[layout.CopysetID]*commits
-	plan    linkPlan
+	// furthest has the last state of each catch-up, also while its replica does not work.
+	furthest map[replica]CatchUp
+	plan     linkPlan
 }
 
 func (t *Links) of(d Daemon) *daemonLinks {

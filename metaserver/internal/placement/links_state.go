@@ -30,6 +30,8 @@ type NetworkState struct {
 	Pairs  []BrokenPair
 	Silent map[layout.ChunkserverID]bool
 	Behind map[layout.CopysetID][]Lag
+	// Committed has an index that each leader has reported as committed: behindFor ago, or else as early as is known.
+	Committed map[layout.CopysetID]uint64
 	// CutOff holds the gateways that cannot reach some copysets. The value is true if hosts are directed to other
 	// gateways.
 	CutOff map[uint64]bool
@@ -43,7 +45,7 @@ func (t *Links) State(c *Cluster, now time.Time) NetworkState {
 	defer t.mu.Unlock()
 	v := NetworkState{
 		Pairs: t.pairs(c, now), Silent: map[layout.ChunkserverID]bool{}, Behind: map[layout.CopysetID][]Lag{},
-		CutOff: t.plan.cutOff, Lists: map[Daemon][]string{},
+		CutOff: t.plan.cutOff, Lists: map[Daemon][]string{}, Committed: make(map[layout.CopysetID]uint64, len(c.Copysets)),
 	}
 	for name, d := range t.daemons {
 		s := c.Servers[name.Chunkserver]
@@ -61,6 +63,9 @@ func (t *Links) State(c *Cluster, now time.Time) NetworkState {
 	for _, s := range c.Copysets {
 		if lags := t.behind(s, broken); lags != nil {
 			v.Behind[s.Record.ID] = lags
+		}
+		if s.Leader != nil {
+			v.Committed[s.Record.ID] = t.committed(s)
 		}
 	}
 	return v
@@ -142,6 +147,14 @@ func (t *Links) due(s *CopysetState) uint64 {
 		return 0
 	}
 	return old.index
+}
+
+// committed returns NetworkState.Committed for a copyset that has a leader.
+func (t *Links) committed(s *CopysetState) uint64 {
+	if h := t.commits[s.Record.ID]; h != nil {
+		return h.samples[0].index
+	}
+	return s.Leader.Commit
 }
 
 // behind applies rule 3 to the voters whose chunkservers report them.

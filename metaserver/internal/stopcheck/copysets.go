@@ -163,5 +163,10 @@ func (k *check) progressFault(s *placement.CopysetState, p placement.Peer, other
 	if behind || !s.Near(p.ID) {
 		return fault{cause: fmt.Sprintf("the replica on chunkserver %d is catching up", p.Chunkserver), remedy: catchUpRemedy, temporary: true}
 	}
+	// It takes seconds to recognize a catch-up, as after a failover.
+	if s.Reports[p.Chunkserver].Applied < k.Links.Committed[s.Record.ID] {
+		cause := fmt.Sprintf("the replica on chunkserver %d has not reported the latest writes yet", p.Chunkserver)
+		return fault{cause: cause, remedy: waitRemedy, unknown: true, temporary: true}
+	}
 	return fault{}
 }
