@@ -30,8 +30,9 @@ import (
 // leaves completes them. Until then, all places have to be visited.
 
 const (
-	// KeyList is the kind of the keys of list entries, and KeyListed of those that declare a volume's lists complete.
-	KeyList   = 0x08
+	// KeyList is the kind of the keys of list entries.
+	KeyList = 0x08
+	// KeyListed is the kind of the keys that declare a volume's lists complete.
 	KeyListed = 0x09
 	// ListsMarker is the incarnation in the marker's key. No copyset has it: a release that does not know the marker
 	// continues with higher incarnations.
