@@ -32,7 +32,7 @@ func (h *Host) runBeats(ctx context.Context) {
 			h.cfg.Transport.Send(cs, []Message{{Quiet: in, Space: space}})
 		}
 	}
-	h.nodes.Liveness().Run(ctx, h.clock, time.Duration(h.cfg.HeartbeatTicks)*h.cfg.Tick, list, send, h.rouse)
+	h.nodes.Liveness().Run(ctx, h.clock, time.Duration(h.cfg.HeartbeatTicks)*h.cfg.Tick, list, send, h.Rouse)
 }
 
 // neighbours lists the chunkservers that share copysets with this one.
@@ -50,12 +50,12 @@ func (h *Host) neighbours() []layout.ChunkserverID {
 // receiveBeat handles a beat from another process.
 func (h *Host) receiveBeat(from layout.ChunkserverID, in quiesce.Incarnation) {
 	if h.nodes.Liveness().Heard(from, in) {
-		h.rouse(from)
+		h.Rouse(from)
 	}
 }
 
-// rouse notifies the groups that a chunkserver's process was replaced or lost.
-func (h *Host) rouse(cs layout.ChunkserverID) {
+// Rouse wakes the groups that depend on a chunkserver whose process was replaced or lost, or whose link has become bad.
+func (h *Host) Rouse(cs layout.ChunkserverID) {
 	for _, g := range h.groups.Load().all {
 		g.node.Rouse(cs)
 	}

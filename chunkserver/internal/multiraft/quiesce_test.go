@@ -139,7 +139,7 @@ func TestQuietLeaderLostByTurns(t *testing.T) {
 		for pulse.Alive(lead) {
 			pulse.Tick()
 		}
-		c.servers[second].host.rouse(lead)
+		c.servers[second].host.Rouse(lead)
 		began := time.Now()
 		c.until("the second forgets the leader", func() bool { return c.group(second).Report().LeaderPeer != layout.PeerID(lead*10) })
 		if d := time.Since(began); d > 5*tick {

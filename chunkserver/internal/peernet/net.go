@@ -54,6 +54,7 @@ const (
 type Host interface {
 	Deliver(from layout.ChunkserverID, msgs []multiraft.Message)
 	Unreachable(cs layout.ChunkserverID)
+	Rouse(cs layout.ChunkserverID)
 	ReceiveImage(m multiraft.Message) (*multiraft.Incoming, error)
 	ResumeImage(m multiraft.Message) (*multiraft.Incoming, error)
 	Group(id layout.CopysetID) *multiraft.Group

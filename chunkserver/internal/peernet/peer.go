@@ -3,6 +3,7 @@ package peernet
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -25,6 +26,8 @@ type peer struct {
 	contact       stream.Contact
 	control, data *link
 	bulk          *grpc.ClientConn
+	// smallOnly is when a probe last lost its large packets, or nil.
+	smallOnly atomic.Pointer[time.Time]
 	// mu is taken before the lock of a link. It makes routing and queueing one step.
 	mu struct {
 		sync.Mutex

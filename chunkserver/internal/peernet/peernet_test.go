@@ -45,6 +45,8 @@ func (s *sink) Unreachable(layout.ChunkserverID) {
 	s.lost++
 }
 
+func (s *sink) Rouse(layout.ChunkserverID) {}
+
 func (s *sink) ReceiveImage(multiraft.Message) (*multiraft.Incoming, error) {
 	return nil, multiraft.ErrNoGroup
 }

@@ -17,11 +17,14 @@ const (
 )
 
 // Quality returns the quality of the link to a chunkserver; see raftnode.Config. The link is down without its first data
-// stream, and late if any of its streams is.
+// stream, and late if any of its streams is, or if a new connection has lately lost large packets.
 func (n *Net) Quality(cs layout.ChunkserverID) linkquality.Level {
 	p := (*n.peers.Load())[cs]
 	if p == nil {
 		return linkquality.Down
+	}
+	if p.losesLargePackets() {
+		return max(p.contact.Quality(), linkquality.Late)
 	}
 	return p.contact.Quality()
 }
@@ -47,15 +50,26 @@ func (n *Net) TestLinks() {
 	for _, p := range peers {
 		if conn := p.data.conn.Load(); conn != nil {
 			conn.Test(testBytes / len(peers))
-			n.wg.Go(func() { p.abortIfSmallOnly(conn) })
+			n.wg.Go(p.probe)
 		}
 	}
 }
 
-// abortIfSmallOnly ends a stream if new connections to its chunkserver lose large packets. The stream itself may work, for
-// example because it is older than a change of the MTU. It would then keep leaders that no gateway can connect to.
-func (p *peer) abortIfSmallOnly(conn *stream.Conn) {
-	if probe.Run(p.net.ctx, p.net.cfg.Identity.DialTCP, p.address).Result == probe.SmallOnly {
-		conn.Abort()
+// probe makes the link late if a new connection to its chunkserver loses large packets. The streams themselves may work, for
+// example because they are older than a change of the MTU. They would then keep leaders that no gateway can connect to.
+// They stay open, because all machines may have that fault.
+func (p *peer) probe() {
+	if probe.Run(p.net.ctx, p.net.cfg.Identity.DialTCP, p.address).Result != probe.SmallOnly {
+		return
 	}
+	known := p.losesLargePackets()
+	p.smallOnly.Store(new(time.Now()))
+	if h := p.net.host.Load(); h != nil && !known {
+		(*h).Rouse(p.id) // an idle leader does not look at its links
+	}
+}
+
+func (p *peer) losesLargePackets() bool {
+	at := p.smallOnly.Load()
+	return at != nil && time.Since(*at) < linkquality.RecoveryTime
 }

@@ -63,13 +63,17 @@ type conn struct {
 	reading, writing   *waiter
 	released, noLinger atomic.Bool
 	out                outbox
+	opened             time.Time
 
 	mu sync.RWMutex // held shared during system calls
 	fd int          // -1 after Close
 }
 
 func newConn(node *Node, fd int, address netip.AddrPort) *conn {
-	return &conn{node: node, fd: fd, address: address, reading: newWaiter(), writing: newWaiter(), out: outbox{woken: newWaiter()}}
+	return &conn{
+		node: node, fd: fd, address: address, opened: time.Now(),
+		reading: newWaiter(), writing: newWaiter(), out: outbox{woken: newWaiter()},
+	}
 }
 
 // do calls try until it returns true, and waits for a change between two calls.

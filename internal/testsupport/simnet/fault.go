@@ -16,6 +16,8 @@ const (
 	// LargePackets loses the packets above an MTU of 1500. One direction of a connection stalls at its first write of more
 	// than 1,448 bytes. New connections, smaller writes before that one, and resets pass.
 	LargePackets Fault = "large-packets"
+	// RaisedMTU is LargePackets for the connections that open later. The others keep their packet size.
+	RaisedMTU Fault = "raised-mtu"
 	// NoSend loses all packets from the link's first end. The other end gets no acknowledgments, so each of its
 	// connections delivers one more flight of data, and a reset. No new connection opens.
 	NoSend Fault = "no-send"
@@ -101,7 +103,7 @@ func (i *impairment) isDown(from, to *Node) bool {
 func (i *impairment) loses(from, to *Node, large bool) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.isDown(from, to) || i.fault == LargePackets && large || i.fault == Loss && i.rng.Float64() < lossRate
+	return i.isDown(from, to) || (i.fault == LargePackets || i.fault == RaisedMTU) && large || i.fault == Loss && i.rng.Float64() < lossRate
 }
 
 // occupy queues bytes for the link, and returns the time until they have arrived.

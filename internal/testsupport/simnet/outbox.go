@@ -173,7 +173,7 @@ func (c *conn) cross(f flight) bool {
 			return false
 		case c.peer.released.Load():
 			return f.bytes == 0
-		case i == nil:
+		case i == nil, i.fault == RaisedMTU && !c.opened.After(i.began):
 			return true
 		case i == failed && time.Now().Before(retry):
 			select {
