@@ -10,6 +10,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -146,6 +147,7 @@ func (r *replicas) step() {
 // TestDifferenceModel: replicas catch up through differences from any other, across interruptions, crashes and the upgrade
 // to format 5. None fails with ErrMismatch, each equals the model, and no block is lost.
 func TestDifferenceModel(t *testing.T) {
+	testenv.Slow(t)
 	var sum replicas
 	seeds := uint64(scaled(40, 3))
 	for seed := range seeds {
