@@ -20,6 +20,24 @@ func raisedMTURack(t *testing.T) (*rack, *testcluster.Host) {
 	return r, host
 }
 
+// withoutOrders keeps the metaservers from moving leaders. They still serve the gateways.
+func (r *rack) withoutOrders() {
+	for _, m := range r.Metaservers {
+		for _, s := range r.Chunkservers {
+			m.Cut(s.Daemon)
+		}
+	}
+}
+
+func (r *rack) restartGateways() {
+	for _, g := range r.Gateways {
+		g.Kill()
+	}
+	for _, g := range r.Gateways {
+		g.Start()
+	}
+}
+
 // writesBriefly writes to each chunk in turn for 90 s. No write may take more than 10 s.
 func writesBriefly(t *testing.T, host *testcluster.Host, when string) {
 	t.Helper()
@@ -55,7 +73,7 @@ func TestRaisedMTUEverywhere(t *testing.T) {
 }
 
 // TestRaisedMTUOnOnePort: restarted gateways cannot connect to one machine, whose links to the other chunkservers still
-// work. Other chunkservers take over as leaders, whether the copysets are busy or idle.
+// work. Other chunkservers take over as leaders without a metaserver, whether the copysets are busy or idle.
 func TestRaisedMTUOnOnePort(t *testing.T) {
 	long(t)
 	for name, idle := range map[string]time.Duration{"busy": 0, "idle": 30 * time.Second} {
@@ -65,16 +83,36 @@ func TestRaisedMTUOnOnePort(t *testing.T) {
 				writesBriefly(t, host, "before")
 				r.leads(r.Chunkservers[2])
 				time.Sleep(idle)
+				r.withoutOrders()
 				r.Machines[2].Impair(simnet.RaisedMTU)
-				for _, g := range r.Gateways {
-					g.Kill()
-				}
-				for _, g := range r.Gateways {
-					g.Start()
-				}
+				r.restartGateways()
 				writesBriefly(t, host, "after the restart")
 				writesBriefly(t, host, "later")
 			})
 		})
 	}
+}
+
+// TestRaisedMTURepairedInPart: idle copysets elect leaders while all links are late, and then all ports but one are
+// repaired. The leaders behind that port still step down when their minute is over.
+func TestRaisedMTURepairedInPart(t *testing.T) {
+	long(t)
+	scenario(t, func(t *testing.T) {
+		r, host := raisedMTURack(t)
+		writesBriefly(t, host, "before")
+		r.withoutOrders()
+		for _, m := range r.Machines {
+			m.Impair(simnet.RaisedMTU)
+		}
+		r.Gateways[1].Kill()
+		r.Gateways[1].Start()
+		time.Sleep(40 * time.Second)
+
+		r.Heal()
+		r.withoutOrders()
+		r.Machines[2].Impair(simnet.RaisedMTU)
+		r.restartGateways()
+		time.Sleep(2 * time.Minute) // the repaired link stays late for 30 s, so that machine can be elected once more
+		writesBriefly(t, host, "after the repair")
+	})
 }

@@ -13,7 +13,7 @@ type PeerState struct {
 	// Last, Commit and Applied are log indexes.
 	Last, Commit, Applied uint64
 	// Busy is set during work that the indexes do not show: appends, raft snapshots, leadership transfers, membership
-	// changes and repairs.
+	// changes and repairs. It is also set for a leader with bad links, which needs its ticks to step down.
 	Busy bool
 }
 

@@ -15,7 +15,7 @@ import (
 //
 //   - A leader steps down if the links to a quorum are down.
 //   - It also does if they are late. But a leader that was elected in spite of its links first stays for a minute, so that
-//     a network that is slow everywhere causes no series of elections.
+//     a network that is slow everywhere causes no series of elections. It does not quiesce, since the minute is counted in ticks.
 //   - A peer without good links to a quorum campaigns only after the others have had their chance.
 //   - A leader with such links accepts no order to transfer its leadership over a link that is not good.
 //
@@ -58,6 +58,11 @@ func (n *Node) hasQuorum(worst linkquality.Level) bool {
 		return 1
 	}
 	return n.members.Quorum(suffices) == 1
+}
+
+// leadsOverBadLinks reports whether the node is a leader that will step down unless its links improve.
+func (n *Node) leadsOverBadLinks() bool {
+	return n.state == raft.StateLeader && !n.hasQuorum(linkquality.Recovering)
 }
 
 // watchLinks runs on each tick, and makes a leader with bad links step down.

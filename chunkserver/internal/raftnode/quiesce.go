@@ -49,7 +49,7 @@ func (q *quiescence) peerState() *quiesce.PeerState {
 	proposed, _ := n.proposals.Waiting()
 	busy := err != nil || n.dead || n.image != nil || n.installing || w.now < n.quarantine || n.transferTicks > 0 ||
 		n.members.Joint() || n.appending.Load() > 0 || proposed > 0 || n.images.Sending() != nil ||
-		n.replica.Blocked() || n.raw.HasReady()
+		n.replica.Blocked() || n.raw.HasReady() || n.leadsOverBadLinks()
 	return &quiesce.PeerState{Term: n.term, Leader: n.lead, Last: last, Commit: n.commit, Applied: n.replica.Applied(), Busy: busy}
 }
 
