@@ -31,8 +31,8 @@ type Options struct {
 	// DeferredBytes is the memory use of deferred writes at which the store asks for a checkpoint (Store.Pressure), in
 	// bytes. At twice that, writes go to the data file immediately. 0: the default.
 	DeferredBytes int64
-	// FlushWriters is the number of concurrent writes for a checkpoint or for raft log entries. With 1, the store
-	// starts no goroutines other than Pebble's. 0: the default.
+	// FlushWriters is the number of concurrent writes for a checkpoint. With 1, the store starts no goroutines other
+	// than Pebble's. 0: the default.
 	FlushWriters int
 	// IndexFS is the file system of the index. nil: the operating system's.
 	IndexFS pebblevfs.FS

@@ -26,8 +26,8 @@ func (s *Store) StoreBlocks(data []byte) ([]Blocks, error) {
 	return all[0], nil
 }
 
-// StoreSeveral is like StoreBlocks for several entries, which it writes concurrently (Options.FlushWriters). After an
-// error none is stored.
+// StoreSeveral is like StoreBlocks for several entries, whose writes are in flight together. After an error none is
+// stored.
 func (s *Store) StoreSeveral(entries [][]byte) (all [][]Blocks, err error) {
 	if err := s.ready(); err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func (s *Store) StoreSeveral(entries [][]byte) (all [][]Blocks, err error) {
 		}
 		all = append(all, runs)
 	}
-	if err = s.file.Parallel(len(entries), func(i int) error { return s.file.WriteRuns(all[i], entries[i]) }); err != nil {
+	if err = s.file.WriteSeveral(all, entries); err != nil {
 		return all, err
 	}
 	for _, runs := range all {

@@ -3,6 +3,7 @@
 package vfs
 
 import (
+	"errors"
 	"io"
 	"runtime"
 	"sync"
@@ -12,18 +13,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Batches use Linux AIO (io_submit(2)). For direct reads it does what io_uring does, needs no shared rings, and is
+// Batches use Linux AIO (io_submit(2)). For direct I/O it does what io_uring does, needs no shared rings, and is
 // allowed in containers, whose default profiles forbid io_uring.
 
 const (
-	// aioDepth is the number of reads that one batch has in flight.
+	// aioDepth is the number of requests that one batch has in flight.
 	aioDepth = 64
 	// aioContextsMax limits the concurrent batches and durable writes of the process. Each context takes aioDepth from the system's
 	// fs.aio-max-nr, which is 65,536 by default.
 	aioContextsMax = 16
 )
 
-// iocb is struct iocb of linux/aio_abi.h, on a little-endian machine. The opcode 0 is a read.
+// Values of linux/aio_abi.h.
+const (
+	aioRead        = 0 // IOCB_CMD_PREAD
+	aioWrite       = 1 // IOCB_CMD_PWRITE
+	aioSignalEvent = 1 // IOCB_FLAG_RESFD
+)
+
+// iocb is struct iocb of linux/aio_abi.h, on a little-endian machine.
 type iocb struct {
 	data    uint64
 	_       uint32 // key
@@ -92,7 +100,7 @@ func (p *aioPool) put(c *aioContext) {
 }
 
 // ReadBatch implements BatchReader.
-func (o *osFile) ReadBatch(ranges []Range) (done bool) {
+func (o *osFile) ReadBatch(ranges []Range) bool {
 	if !o.direct {
 		return false
 	}
@@ -100,20 +108,46 @@ func (o *osFile) ReadBatch(ranges []Range) (done bool) {
 		_, ranges[0].Err = o.ReadAt(ranges[0].Data, ranges[0].Offset)
 		return true
 	}
+	return o.batch(aioRead, ranges)
+}
+
+// WriteBatch implements BatchWriter. It leaves to WriteAt whatever AIO has neither written nor failed to write.
+func (o *osFile) WriteBatch(ranges []Range) error {
+	if !o.direct || len(ranges) < 2 {
+		return writeEach(o, ranges)
+	}
+	for i := range ranges {
+		ranges[i].Err = io.EOF // as after a short write
+	}
+	o.batch(aioWrite, ranges)
+	for _, r := range ranges {
+		err := r.Err
+		if errors.Is(err, io.EOF) || errors.Is(err, syscall.EINTR) {
+			_, err = o.WriteAt(r.Data, r.Offset)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// batch calls aioContext.run with an idle context. It returns false if there is none.
+func (o *osFile) batch(opcode uint16, ranges []Range) (done bool) {
 	c := aioContexts.get()
 	if c == nil {
 		return false
 	}
-	_ = o.raw.Control(func(fd uintptr) { done = c.read(fd, ranges, o.f.Name()) }) // the caller's ReadAt reports a closed file
+	_ = o.raw.Control(func(fd uintptr) { done = c.run(opcode, fd, ranges, o.f.Name()) }) // ReadAt or WriteAt reports a closed file
 	if c.id != 0 {
 		aioContexts.put(c)
 	}
 	return done
 }
 
-// read reads the ranges, up to aioDepth at a time, and returns false if the kernel did not accept them all. In either
-// case none is in flight when it returns.
-func (c *aioContext) read(fd uintptr, ranges []Range, name string) bool {
+// run reads or writes the ranges, up to aioDepth at a time, and sets the Err of each one that completes. It returns
+// false if the kernel did not accept them all. In either case none is in flight when it returns.
+func (c *aioContext) run(opcode uint16, fd uintptr, ranges []Range, name string) bool {
 	var pinner runtime.Pinner // the kernel holds the addresses between the calls
 	defer pinner.Unpin()
 	next := 0
@@ -121,7 +155,7 @@ func (c *aioContext) read(fd uintptr, ranges []Range, name string) bool {
 	flying := 0
 	for next < end || flying > 0 {
 		if n := min(end-next, aioDepth-flying); n > 0 {
-			taken := c.submit(fd, ranges, next, n, &pinner)
+			taken := c.submit(opcode, fd, ranges, next, n, &pinner)
 			next += taken
 			flying += taken
 			if taken < n {
@@ -142,7 +176,7 @@ func (c *aioContext) read(fd uintptr, ranges []Range, name string) bool {
 		}
 		for _, e := range c.events[:n] {
 			r := &ranges[e.data]
-			r.Err = e.err(len(r.Data), name)
+			r.Err = e.err(opcode, len(r.Data), name)
 		}
 		flying -= n
 	}
@@ -150,11 +184,14 @@ func (c *aioContext) read(fd uintptr, ranges []Range, name string) bool {
 }
 
 // submit starts n ranges from first on, and returns how many the kernel has accepted.
-func (c *aioContext) submit(fd uintptr, ranges []Range, first, n int, pinner *runtime.Pinner) int {
+func (c *aioContext) submit(opcode uint16, fd uintptr, ranges []Range, first, n int, pinner *runtime.Pinner) int {
 	for i, r := range ranges[first : first+n] {
 		buf := unsafe.SliceData(r.Data)
 		pinner.Pin(buf)
-		c.blocks[i] = iocb{data: uint64(first + i), fd: uint32(fd), buf: uint64(uintptr(unsafe.Pointer(buf))), bytes: uint64(len(r.Data)), offset: r.Offset}
+		c.blocks[i] = iocb{
+			data: uint64(first + i), opcode: opcode,
+			fd: uint32(fd), buf: uint64(uintptr(unsafe.Pointer(buf))), bytes: uint64(len(r.Data)), offset: r.Offset,
+		}
 		c.list[i] = &c.blocks[i]
 	}
 	taken, errno := waitingCall(unix.SYS_IO_SUBMIT, c.id, uintptr(n), uintptr(unsafe.Pointer(&c.list)), 0)
@@ -164,9 +201,11 @@ func (c *aioContext) submit(fd uintptr, ranges []Range, first, n int, pinner *ru
 	return taken
 }
 
-// err returns the error of a read of length bytes.
-func (e ioEvent) err(length int, name string) error {
+// err returns the error of a request for length bytes. It is io.EOF if fewer were transferred.
+func (e ioEvent) err(opcode uint16, length int, name string) error {
 	switch {
+	case e.result < 0 && opcode == aioWrite:
+		return pathError("write", name, syscall.Errno(-e.result))
 	case e.result < 0:
 		return pathError("read", name, syscall.Errno(-e.result))
 	case e.result < int64(length):

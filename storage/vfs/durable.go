@@ -20,12 +20,6 @@ import (
 // afterwards. For a lone write, this is half of all context switches. On a disk that supports FUA, the kernel also
 // saves the flush.
 
-// Values of linux/aio_abi.h.
-const (
-	aioWrite       = 1 // IOCB_CMD_PWRITE
-	aioSignalEvent = 1 // IOCB_FLAG_RESFD
-)
-
 // honoursDsync reports whether the file is on a file system that is known to complete a direct AIO write with RWF_DSYNC
 // only when it is durable.
 func (o *osFile) honoursDsync() bool {

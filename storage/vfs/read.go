@@ -21,9 +21,9 @@ func ReadCached(f File, p []byte, off int64) bool {
 	return ok && c.ReadCached(p, off)
 }
 
-// Range is one read of a batch.
+// Range is one read or write of a batch.
 type Range struct {
-	// Data receives the bytes at Offset. It is borrowed until ReadBatch returns.
+	// Data receives or holds the bytes at Offset. It is borrowed until the batch ends.
 	Data   []byte
 	Offset int64
 	// Err is the result, as of ReadAt: nil if all of Data was read.

@@ -134,6 +134,16 @@ func (f *watchedFile) WriteAt(p []byte, off int64) (int, error) {
 	return f.File.WriteAt(p, off)
 }
 
+// WriteBatch implements vfs.BatchWriter. Each range counts as an operation.
+func (f *watchedFile) WriteBatch(ranges []vfs.Range) error {
+	op := f.w.enter(f.write)
+	defer f.w.leave(op, nil)
+	for i := range ranges {
+		f.w.out.add(len(ranges[i].Data))
+	}
+	return vfs.WriteBatch(f.File, ranges)
+}
+
 // Sync counts only the syncs of the log, because every write needs one.
 func (f *watchedFile) Sync() error { return f.sync(f.File.Sync) }
 

@@ -182,7 +182,7 @@ func (b *File) Flush(runs []extent.Run) error {
 		return nil
 	}
 	all := b.deferred.pieces(runs)
-	return b.Parallel(len(all), func(i int) error { return b.flushPiece(&all[i]) })
+	return b.parallel(len(all), func(i int) error { return b.flushPiece(&all[i]) })
 }
 
 // flushPiece writes a piece. Only then are its blocks read from the file.
@@ -193,7 +193,7 @@ func (b *File) flushPiece(p *piece) error {
 	for i, d := range p.data {
 		copy((*buf)[i*layout.BlockSize:], d[:])
 	}
-	if err := b.writeAligned(p.at, (*buf)[:n]); err != nil {
+	if err := b.Write(p.at, (*buf)[:n]); err != nil {
 		return err
 	}
 	b.deferred.drop([]extent.Run{{Start: p.at, N: uint32(len(p.data))}})

@@ -109,91 +109,6 @@ func (b *raw) Sync() error {
 // Size returns the length of the file, in bytes.
 func (b *raw) Size() (int64, error) { return b.f.Size() }
 
-// Write writes whole blocks, starting at block at. p is borrowed.
-func (b *raw) Write(at extent.Addr, p []byte) error {
-	if b.direct.Load() == nil || vfs.IsAligned(p, 0) {
-		return b.writeAligned(at, p)
-	}
-	buf := buffer()
-	defer buffers.Put(buf)
-	for len(p) > 0 {
-		n := copy(*buf, p)
-		if err := b.writeAligned(at, (*buf)[:n]); err != nil {
-			return err
-		}
-		p = p[n:]
-		at += extent.Addr(n / layout.BlockSize)
-	}
-	return nil
-}
-
-// WriteRuns writes data to the blocks of runs, in their order. data is borrowed.
-func (b *raw) WriteRuns(runs []extent.Run, data []byte) error {
-	for _, r := range runs {
-		n := int(r.N) * layout.BlockSize
-		if err := b.Write(r.Start, data[:n]); err != nil {
-			return err
-		}
-		data = data[n:]
-	}
-	return nil
-}
-
-// WriteSpan writes the blocks of a span to the runs, in order: one write per run, and one more for each partial block
-// that shares a run with others. data is borrowed.
-func (b *raw) WriteSpan(sp extent.Span, runs []extent.Run, data []byte, e *extent.Edges) error {
-	i := uint32(0)
-	for _, r := range runs {
-		at, n := r.Start, r.N
-		if i == 0 && e.Head != nil {
-			if err := b.Write(at, e.Head[:]); err != nil {
-				return err
-			}
-			i = 1
-			at++
-			n--
-		}
-		last := i+n == sp.N && n > 0 && e.Tail != nil
-		if last {
-			n--
-		}
-		if n > 0 {
-			from := sp.At(i)
-			if err := b.Write(at, data[from:from+int(n)*layout.BlockSize]); err != nil {
-				return err
-			}
-			i += n
-			at += extent.Addr(n)
-		}
-		if last {
-			if err := b.Write(at, e.Tail[:]); err != nil {
-				return err
-			}
-			i++
-		}
-	}
-	return nil
-}
-
-// writeAligned writes blocks from p, which must be aligned if direct I/O is in use.
-func (b *raw) writeAligned(at extent.Addr, p []byte) error {
-	off := int64(at) * layout.BlockSize
-	if d := b.direct.Load(); d != nil {
-		_, err := d.WriteAt(p, off)
-		if err == nil {
-			return nil
-		}
-		if !errors.Is(err, syscall.EINVAL) {
-			return WrapIO("write", err)
-		}
-		b.direct.Store(nil) // the file system accepted O_DIRECT in open but rejects the write
-	}
-	if _, err := b.f.WriteAt(p, off); err != nil {
-		return WrapIO("write", err)
-	}
-	return nil
-}
-
 func (b *raw) readFile(at extent.Addr, p []byte) error {
 	n, err := b.f.ReadAt(p, int64(at)*layout.BlockSize)
 	if n == len(p) {
@@ -223,9 +138,9 @@ func (b *raw) readDisk(at extent.Addr, p []byte) error {
 	return err
 }
 
-// Parallel calls write for each i below n, on up to b.writers goroutines including the caller's, and waits for them.
+// parallel calls write for each i below n, on up to b.writers goroutines including the caller's, and waits for them.
 // After an error it starts no more calls.
-func (b *raw) Parallel(n int, write func(i int) error) error {
+func (b *raw) parallel(n int, write func(i int) error) error {
 	var next, failed atomic.Int64
 	errs := make([]error, max(1, min(b.writers, n)))
 	work := func(w int) {

@@ -67,7 +67,7 @@ func (b *File) Copy(copyset layout.CopysetID, id layout.ChunkID, blocks []Placed
 	if len(bad) > 0 {
 		return bad[0]
 	}
-	return b.writeAligned(to, (*buf)[:len(blocks)*layout.BlockSize])
+	return b.Write(to, (*buf)[:len(blocks)*layout.BlockSize])
 }
 
 // Compare sorts blocks of a chunk into file order and reads them, bypassing the page cache. It returns those that fail
