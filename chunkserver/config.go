@@ -133,7 +133,7 @@ func Default() Config {
 		CheckpointEvery: 30 * time.Second, LogBytes: 1 << 30, RetainLogBytes: 16 << 30,
 		Readers:    16,
 		Scrub:      Scrub{Interval: 7 * 24 * time.Hour, RateMax: 64 << 20},
-		Compaction: Compaction{RateMax: 16 << 20},
+		Compaction: Compaction{RateMax: 64 << 20},
 		Images:     Images{RateMin: 8 << 20},
 	}
 }

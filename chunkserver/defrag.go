@@ -11,19 +11,12 @@ import (
 
 // newDefragmenter returns a defragmenter for the opened store.
 func (s *Server) newDefragmenter(p *parts) *defrag.Defragmenter {
-	return defrag.New(defrag.Config{RateMax: s.cfg.Compaction.RateMax, GiveBack: p.store.GiveBack, Logger: s.log}, defragDisk{scrubDisk{p}})
+	cfg := defrag.Config{RateMax: s.cfg.Compaction.RateMax, CheckpointEvery: s.cfg.CheckpointEvery, Logger: s.log}
+	return defrag.New(cfg, p.store, defragDisk{scrubDisk{p}})
 }
 
 // defragDisk implements defrag.Disk.
 type defragDisk struct{ scrubDisk }
-
-func (d defragDisk) Copyset(id layout.CopysetID) (defrag.Content, error) {
-	c, err := d.p.store.Copyset(id)
-	if err != nil {
-		return nil, err
-	}
-	return c, nil
-}
 
 // HasFreeSpace reports whether the disk is healthy and has twice the margin of free space below which writes are
 // rejected.

@@ -52,10 +52,10 @@ scrub:
   interval: 168h0m0s
   # Maximum read rate of the scrub, in bytes per second. At least 64 KiB.
   rate-max-bytes: 67108864
-# Defragmentation rewrites fragmented data while the disk is lightly loaded.
+# Defragmentation keeps overwritten data in large extents. Under load it takes a tenth of the time.
 compaction:
   # Maximum rate at which defragmentation reads and writes, in bytes per second. At least 64 KiB, or 0 to disable it.
-  rate-max-bytes: 16777216
+  rate-max-bytes: 67108864
 # Raft snapshots copy replicas to other chunkservers, for a rebuild or a rebalance. They are throttled when they
 # increase the latency of hosts.
 images:

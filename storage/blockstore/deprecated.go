@@ -60,6 +60,14 @@ func (c *Copyset) DeleteVersion(v layout.VolumeID, n uint64) error {
 	return nil
 }
 
+// Gather copies fragmented blocks of a chunk, and returns the block at which to continue.
+//
+// Deprecated: Use [Copyset.Defragment].
+func (c *Copyset) Gather(id layout.ChunkID, first uint32) (g *Gathered, next uint32, err error) {
+	step, err := c.Defragment(id, first)
+	return step.Copies, step.Next, err
+}
+
 // DiffChunks is Diff for versions that differ only in the given chunks, which are in ascending order.
 //
 // Deprecated: Use [History.Diff], which visits only what has changed.

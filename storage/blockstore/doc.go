@@ -71,14 +71,14 @@
 //
 // # Defragmentation
 //
-// Small overwrites fragment a chunk over time. Copyset.Gather copies a range of a chunk to contiguous blocks, and
-// Copyset.Exchange points the extent map to the copies (gather.go). The content does not change, and neither do the
-// applied index, checksums and digests. Invariants:
+// Small overwrites fragment a chunk over time. Copyset.Defragment copies blocks to the free blocks that package
+// internal/placement chooses, and Copyset.Exchange points the extent maps to the copies (gather.go). The content does not
+// change, and neither do the applied index, checksums and digests. Invariants:
 //
 //  1. A block is exchanged only for a copy of itself. It has been pinned since it was copied,
 //     so its address still refers to the same bytes.
 //  2. The old location is freed by the checkpoint that makes the new one durable, like any
-//     overwritten block.
+//     overwritten block. The new one was free, so no checkpoint, reader, image or log entry refers to it.
 //  3. A block moves for all versions that share it. Blocks that the raft log also holds stay,
 //     because they would be stored twice.
 //  4. Defragmentation takes no space that writes may need: it does not use the reserve, and
@@ -158,6 +158,7 @@
 //	internal/summary    what Open needs to know about the leaves
 //	internal/disk       the data file and the index
 //	internal/allocator  the free blocks of the data file
+//	internal/placement  which blocks defragmentation moves, and where to
 //	internal/extent     the formats of the index
 //
 // # Memory

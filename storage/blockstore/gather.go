@@ -2,31 +2,31 @@ package blockstore
 
 import (
 	"fmt"
+	"math/bits"
 	"sync/atomic"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Small overwrites fragment a chunk in the data file. Defragmentation copies a range of a chunk, called a stretch, to
-// contiguous blocks and points the extent map to them:
+// Defragmentation copies blocks to the addresses that package placement chooses, and points the extent maps to them:
 //
-//	Gather, any caller          Exchange, by the owner         a checkpoint
+//	Defragment, any caller      Exchange, by the owner         a checkpoint
 //	pin, read, verify, write ─► is each block still the one ─► the new location is durable;
-//	to new blocks               that was copied? move it       only now are the old blocks free
+//	to free blocks              that was copied? move it       only now are the old blocks free
 //
 // A crash before the checkpoint leaves the index and the blocks that it points to unchanged. The copies have the same
-// bytes and checksums, so replicas still compare as equal. A block moves for all versions that share it. It does not
-// move if the raft log also holds it, or if it changed since the last checkpoint.
+// bytes and checksums, so replicas still compare as equal.
 
 const (
-	// stretchLeaves is how much of a chunk is defragmented at a time: 1 MiB, the size of an allocation area.
-	stretchLeaves = 4
-	stretchBlocks = stretchLeaves * extent.LeafBlocks
-	// gatherMin is the minimum number of fragments that copying a stretch must save.
-	gatherMin = 8
+	// stepBlocks is the number of planned moves after which a step begins no further stretch.
+	stepBlocks = 128
+	// stepPlaces is the number of places after which it begins no further stretch: 16 MiB.
+	stepPlaces = 64
+	// keptMax bounds the blocks of versions that a step considers in one stretch.
+	keptMax = 16 * placement.StretchBlocks
 )
 
 // Scatter describes the fragmentation of a chunk in the data file.
@@ -55,146 +55,182 @@ func (c *Copyset) Scatter(id layout.ChunkID) (Scatter, error) {
 	}
 }
 
-// Gathered is a stretch of a chunk whose blocks were copied for defragmentation. It must be passed to Copyset.Exchange
-// or dropped; only the first of these has an effect.
+// StoredChunks is like Chunks, but adds the chunks in which only versions have blocks. It reads the index.
+func (c *Copyset) StoredChunks() ([]layout.ChunkID, error) { return c.content.StoredChunks() }
+
+// Turnover returns a running count of the bytes that were allocated for writes, freed, or released by the raft log. It
+// tells how much defragmentation may find to do.
+func (s *Store) Turnover() int64 { return s.file.Turnover() * layout.BlockSize }
+
+// DefragStep is the result of Defragment.
+type DefragStep struct {
+	// Copies is nil if no block needs to move, or if there is no free space for it.
+	Copies *Gathered
+	// Next is the block at which to continue, or 0 at the end of the chunk.
+	Next uint32
+	// Found describes the current content in the part of the chunk that the step has examined.
+	Found extent.Fragments
+}
+
+// Defragment examines a chunk from block first on, a multiple of 256, and copies the next blocks that should move. A
+// damaged block stays where it is. After *IOError, ErrNoSpace or *PoisonedError, nothing has changed.
+func (c *Copyset) Defragment(id layout.ChunkID, first uint32) (DefragStep, error) {
+	if err := c.s.ready(); err != nil {
+		return DefragStep{}, err
+	}
+	planner := placement.NewPlanner(c.s.file)
+	return c.defragment(id, first, func(s placement.Stretch) []extent.Move {
+		planner.Plan(s)
+		return planner.Moves
+	})
+}
+
+// defragment is Defragment with a function that plans the moves of a stretch, and returns all that it has planned.
+func (c *Copyset) defragment(id layout.ChunkID, first uint32, plan func(placement.Stretch) []extent.Move) (step DefragStep, err error) {
+	walk, durable, slot, err := c.content.PinChunk(extent.LeafID{Chunk: id, Index: first / extent.LeafBlocks})
+	if err != nil {
+		return step, err
+	}
+
+	g := &Gathered{c: c, chunk: id, slot: slot}
+	places := 0
+	step.Next, err = c.eachStretch(walk, durable, func(s placement.Stretch) bool {
+		for _, b := range s.Current {
+			step.Found.Add(b.Number, b.Addr)
+		}
+		g.moves = plan(s)
+		places += placement.StretchBlocks / extent.LeafBlocks
+		return len(g.moves) < stepBlocks && places < stepPlaces
+	})
+	c.s.incoming.Add(int64(len(g.moves)))
+	if err == nil {
+		err = g.copy()
+	}
+
+	if err != nil || len(g.moves) == 0 {
+		g.Drop()
+		return step, err
+	}
+	step.Copies = g
+	return step, nil
+}
+
+// eachStretch calls fn for the stretches of a walk that have blocks, until it returns false. It returns the first block
+// of the next stretch, or 0 if there is none.
+func (c *Copyset) eachStretch(walk *content.Walk, durable uint64, fn func(placement.Stretch) bool) (next uint32, err error) {
+	var s placement.Stretch
+	end := uint32(0) // of s, or 0 if there is none
+	err = walk.Each(func(k extent.Chain) bool {
+		start := k.Place().Index * extent.LeafBlocks / placement.StretchBlocks * placement.StretchBlocks
+		if end != 0 && start >= end {
+			if !fn(s) {
+				next = start
+				return false
+			}
+			s.Current, s.Kept = s.Current[:0], s.Kept[:0]
+		}
+		end = start + placement.StretchBlocks
+		c.addBlocks(&s, k, durable)
+		return true
+	})
+	if err == nil && end != 0 && next == 0 {
+		fn(s)
+	}
+	return next, err
+}
+
+// addBlocks adds each block of a chain to a stretch, once. A block that the raft log also holds is fixed, because it
+// would be stored twice. So are those of a leaf that has changed since the last checkpoint, which frees the gaps.
+func (c *Copyset) addBlocks(s *placement.Stretch, chain extent.Chain, durable uint64) {
+	first := chain.Place().Index * extent.LeafBlocks
+	add := func(to []placement.Block, l *extent.Leaf, mask uint64) []placement.Block {
+		fixed := mask
+		if mask != 0 && l.Seq <= durable {
+			fixed = c.s.file.Logged(l)
+		}
+		for ; mask != 0; mask &= mask - 1 {
+			i := uint32(bits.TrailingZeros64(mask))
+			to = append(to, placement.Block{Number: first + i, Entry: extent.Entry{Addr: l.Addr[i], CRC: l.CRC[i]}, Fixed: fixed&(1<<i) != 0})
+		}
+		return to
+	}
+
+	head := chain.At(extent.Now)
+	s.Current = add(s.Current, head, head.Allocated)
+	for _, k := range chain {
+		if len(s.Kept) < keptMax {
+			s.Kept = add(s.Kept, k.Leaf, k.Leaf.Own()&extent.Moved(k.Leaf, head))
+		}
+	}
+}
+
+// Gathered has blocks of a chunk that were copied for defragmentation. It must be passed to Copyset.Exchange or dropped;
+// only the first of these has an effect.
 type Gathered struct {
 	c     *Copyset
 	chunk layout.ChunkID
 	ended atomic.Bool
-	// from lists the copied blocks in chunk order, and to holds the copies in the same order.
-	from []disk.Placed
-	to   Blocks
-	pins content.Pins
+	moves []extent.Move
+	// slot pins the old blocks, so that their addresses keep referring to the bytes that were copied.
+	slot int
 }
 
 // Bytes returns the number of bytes copied.
-func (g *Gathered) Bytes() int64 { return int64(len(g.from)) * layout.BlockSize }
+func (g *Gathered) Bytes() int64 { return int64(len(g.moves)) * layout.BlockSize }
 
-// Gather copies the fragmented blocks of a stretch of a chunk to contiguous blocks. The stretch starts at block first,
-// a multiple of 256, or is the next one that has blocks. g is nil if the stretch is not fragmented enough, or if there
-// is no contiguous free space for it. next is the block at which to continue, or 0 at the end of the chunk. After
-// *ChecksumError (a damaged block), *IOError or *PoisonedError, nothing has changed.
-func (c *Copyset) Gather(id layout.ChunkID, first uint32) (g *Gathered, next uint32, err error) {
-	if err := c.s.ready(); err != nil {
-		return nil, 0, err
-	}
-	g = &Gathered{c: c, chunk: id}
-	all, next, err := g.scan(first)
-	if err == nil && g.worthCopying(all) {
-		err = g.copy()
-	} else {
-		g.from = nil
-	}
-	if err != nil || len(g.from) == 0 {
-		g.unpin()
-		return nil, next, err
-	}
-	return g, next, nil
-}
-
-// scan pins the stretch and returns its blocks. It adds those that can be moved to g.from.
-func (g *Gathered) scan(first uint32) (all []disk.Placed, next uint32, err error) {
-	c := g.c
-	durable := c.content.Durable()
-	end := uint32(0) // of the stretch; set when its first leaf is found
-	for leaf := first / extent.LeafBlocks; ; leaf++ {
-		l, at, slot, err := c.content.Peek(g.chunk, leaf)
-		if l == nil || err != nil {
-			return all, 0, err
-		}
-		g.pins[slot]++
-		leaf = at
-		if end == 0 {
-			end = (leaf/stretchLeaves + 1) * stretchLeaves
-		}
-		if leaf >= end {
-			return all, leaf / stretchLeaves * stretchBlocks, nil
-		}
-		for i, a := range l.Addr {
-			if a == 0 {
-				continue
-			}
-			b := disk.Placed{Block: leaf*extent.LeafBlocks + uint32(i), Entry: extent.Entry{Addr: a, CRC: l.CRC[i]}}
-			all = append(all, b)
-			if l.Seq <= durable && !c.s.file.Logged(a) {
-				g.from = append(g.from, b)
-			}
-		}
-	}
-}
-
-// worthCopying reports whether copying would at least halve the number of fragments and save at least gatherMin.
-func (g *Gathered) worthCopying(all []disk.Placed) bool {
-	const elsewhere = Addr(1) << 60
-	var now, then extent.Fragments
-	moved := 0
-	for _, b := range all {
-		now.Add(b.Block, b.Addr)
-		at := b.Addr
-		if moved < len(g.from) && g.from[moved].Block == b.Block {
-			at = elsewhere + Addr(moved)
-			moved++
-		}
-		then.Add(b.Block, at)
-	}
-	return now.Pieces-then.Pieces >= gatherMin && 2*then.Pieces <= now.Pieces
-}
-
-// copy copies the blocks to contiguous free space. If there is none, it clears g.from.
+// copy makes the copies. It gives up the moves of damaged blocks.
 func (g *Gathered) copy() error {
-	file := g.c.s.file
-	to, ok := file.AllocateContiguous(uint32(len(g.from)))
-	if !ok {
-		g.from = nil
-		return nil
+	intact, err := g.c.s.file.Copy(g.moves)
+	if err == nil {
+		g.moves = g.freeOthers(intact)
 	}
-	if err := file.Copy(g.c.ID(), g.chunk, g.from, to.Start); err != nil {
-		file.Unallocate([]Blocks{to})
-		g.from = nil
-		return err
-	}
-	g.to = to
-	g.c.s.incoming.Add(int64(len(g.from)))
-	return nil
+	return err
 }
 
-func (g *Gathered) unpin() { g.c.content.UnpinAll(&g.pins) }
+// freeOthers frees the copies of the moves that are not marked, and returns the marked moves.
+func (g *Gathered) freeOthers(marked []bool) (rest []extent.Move) {
+	var unused []Blocks
+	for i, m := range g.moves {
+		if marked[i] {
+			rest = append(rest, m)
+		} else {
+			unused = extent.AppendRun(unused, m.To, 1)
+		}
+	}
+	g.c.s.file.Unallocate(unused)
+	g.c.s.incoming.Add(int64(len(rest) - len(g.moves)))
+	return rest
+}
 
 // Drop frees the copies, unless g was already exchanged or dropped.
 func (g *Gathered) Drop() {
 	if g.ended.Swap(true) {
 		return
 	}
-	g.c.s.incoming.Add(-int64(len(g.from)))
-	g.unpin()
-	g.c.s.file.Unallocate([]Blocks{g.to})
+	g.end(make([]bool, len(g.moves)))
 }
 
-// Exchange replaces the gathered blocks that the chunk still references with their copies, and returns how many it
-// replaced. Owner only.
+// end frees the copies that the content has not taken, unpins the old blocks, and returns the number taken.
+func (g *Gathered) end(taken []bool) (blocks int) {
+	blocks = len(g.freeOthers(taken))
+	g.c.s.incoming.Add(-int64(blocks))
+	g.c.content.Unpin(g.slot)
+	return blocks
+}
+
+// Exchange replaces the gathered blocks that the chunk or its versions still reference with their copies, and returns
+// how many it replaced. Owner only.
 func (c *Copyset) Exchange(g *Gathered) (blocks int, err error) {
 	if g.c != c {
 		return 0, fmt.Errorf("%w: the Gathered belongs to another copyset", ErrRange)
 	}
+	if err := c.s.ready(); err != nil {
+		g.Drop()
+		return 0, err
+	}
 	if g.ended.Swap(true) {
 		return 0, nil
 	}
-	defer g.unpin()
-	from := g.from
-	to := g.to.Start
-	c.s.incoming.Add(-int64(len(from)))
-	moved := make([]bool, len(from))
-	if err = c.s.ready(); err == nil {
-		moved, err = c.content.Relocate(g.chunk, from, to)
-	}
-	var back []Blocks
-	for i := range from {
-		if moved[i] {
-			blocks++
-		} else {
-			back = extent.AppendRun(back, to+Addr(i), 1)
-		}
-	}
-	c.s.file.Unallocate(back)
-	return blocks, err
+	moved, err := c.content.Relocate(g.chunk, g.moves)
+	return g.end(moved), err
 }

@@ -2,22 +2,17 @@ package blockstore
 
 import (
 	"errors"
-	"flag"
 	"math/rand/v2"
-	"os"
-	"path"
 	"slices"
 	"testing"
-	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
+
+const stretchBlocks = placement.StretchBlocks
 
 // scatterInto writes the chunk's first n blocks one by one in random order, interleaved with those of another chunk, and commits
 // them.
@@ -46,19 +41,19 @@ func scatterOf(t testing.TB, c *Copyset, ch layout.ChunkID) Scatter {
 func gatherAll(t testing.TB, c *Copyset, ch layout.ChunkID) (moved int) {
 	t.Helper()
 	for first := uint32(0); ; {
-		g, next, err := c.Gather(ch, first)
+		step, err := c.Defragment(ch, first)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if g != nil {
-			n, err := c.Exchange(g)
+		if step.Copies != nil {
+			n, err := c.Exchange(step.Copies)
 			if err != nil {
 				t.Fatal(err)
 			}
 			moved += n
 		}
-		first = next
-		if next == 0 {
+		first = step.Next
+		if first == 0 {
 			return moved
 		}
 	}
@@ -66,11 +61,41 @@ func gatherAll(t testing.TB, c *Copyset, ch layout.ChunkID) (moved int) {
 
 func mustGather(t testing.TB, c *Copyset, ch layout.ChunkID) *Gathered {
 	t.Helper()
-	g, _, err := c.Gather(ch, 0)
-	if err != nil || g == nil {
-		t.Fatalf("gather: %v, %v", g, err)
+	step, err := c.Defragment(ch, 0)
+	if err != nil || step.Copies == nil {
+		t.Fatalf("defragment: %+v, %v", step, err)
 	}
-	return g
+	return step.Copies
+}
+
+// copyAnyway is a step of defragmentation that may move any block: of versions or not, useful or not, durable or not.
+// Half of the time it is the real one. It returns nil if nothing was copied.
+func copyAnyway(t testing.TB, c *Copyset, ch layout.ChunkID, rng *rand.Rand) *Gathered {
+	t.Helper()
+	var moves []extent.Move
+	plan := func(s placement.Stretch) []extent.Move {
+		for _, b := range slices.Concat(s.Current, s.Kept) {
+			if rng.IntN(4) == 0 {
+				continue
+			}
+			if runs, err := c.s.file.Allocate(1, nil); err == nil {
+				moves = append(moves, extent.Move{Block: b.Number, From: b.Entry, To: runs[0].Start})
+			}
+		}
+		return moves
+	}
+
+	var step DefragStep
+	var err error
+	if rng.IntN(2) == 0 {
+		step, err = c.Defragment(ch, 0)
+	} else {
+		step, err = c.defragment(ch, 0, plan)
+	}
+	if err != nil {
+		t.Error(err)
+	}
+	return step.Copies
 }
 
 // settled commits the copysets, and returns the store's space after checking that it adds up and nothing is pending.
@@ -245,32 +270,85 @@ func TestGatherVersions(t *testing.T) {
 	}
 }
 
-// TestGatherLeaves: blocks that are shared, wait for a checkpoint or are damaged do not move.
+// TestGatherLeaves: blocks that wait for a checkpoint or are damaged do not move.
 func TestGatherLeaves(t *testing.T) {
 	d := newDisk(t)
 	s := d.open(t)
 	c := create(t, s, 1)
 	want := scatterInto(t, c, chunk0, stretchBlocks, 1)
 	mustWrite(t, c, chunk0, 0, want[:layout.BlockSize])
-	if x := scatterOf(t, c, chunk0); x.Pieces < 200 {
-		t.Errorf("%+v", x)
-	}
-	if moved := gatherAll(t, c, chunk0); moved != 3*extent.LeafBlocks {
+	if moved := gatherAll(t, c, chunk0); moved != 0 {
 		t.Errorf("one leaf waits for a checkpoint, %d blocks moved", moved)
 	}
 	mustCommit(t, s, c.Freeze(nil))
-	mustRead(t, c, chunk0, 0, want)
 
 	bad := addrOf(t, c, chunk0, 7)
 	d.flip(t, bad)
-	var damaged *ChecksumError
-	if _, _, err := c.Gather(chunk0, 0); !errors.As(err, &damaged) || damaged.Block != 7 || damaged.Chunk != chunk0 {
-		t.Errorf("a damaged block: %v", err)
+	if moved := gatherAll(t, c, chunk0); moved != stretchBlocks-1 || addrOf(t, c, chunk0, 7) != bad {
+		t.Errorf("one block is damaged, %d blocks moved", moved)
 	}
 	d.flip(t, bad)
+	mustRead(t, c, chunk0, 0, want)
 	settled(t, s, c)
-	if moved := gatherAll(t, c, chunk0); moved != stretchBlocks {
-		t.Errorf("at last %d blocks moved", moved)
+}
+
+// TestGatherReturns: overwritten blocks return to the gaps that they left, and nothing else is copied. A gap that a
+// version or a reader still has is not used.
+func TestGatherReturns(t *testing.T) {
+	s := newDisk(t).open(t)
+	c := create(t, s, 1)
+	first := pattern(1, stretchBlocks*layout.BlockSize)
+	mustWrite(t, c, chunk0, 0, first)
+	home := addrOf(t, c, chunk0, 0)
+	if err := c.History().Take(1, 1); err != nil {
+		t.Fatal(err)
+	}
+	want := slices.Clone(first)
+	const writes, length = 8, 3 * layout.BlockSize
+	for i := range writes {
+		at := i * 32 * layout.BlockSize
+		copy(want[at:], pattern(uint64(2+i), length))
+		mustWrite(t, c, chunk0, uint32(at), want[at:at+length])
+	}
+	settled(t, s, c)
+	if moved := gatherAll(t, c, chunk0); moved != 0 {
+		t.Errorf("a version has the gaps, %d blocks moved", moved)
+	}
+	mustReadVersion(t, c, 1, chunk0, first)
+
+	slot, err := c.content.Lookup(chunk0, 0, make([]extent.Entry, 1))
+	if err := errors.Join(err, c.DeleteVersion(1, 1)); err != nil {
+		t.Fatal(err)
+	}
+	mustCommit(t, s, c.Freeze(nil))
+	if moved := gatherAll(t, c, chunk0); moved != 0 {
+		t.Errorf("a reader may have the gaps, %d blocks moved", moved)
+	}
+	c.content.Unpin(slot)
+	settled(t, s, c)
+
+	moved := gatherAll(t, c, chunk0)
+	if x := scatterOf(t, c, chunk0); moved != writes*length/layout.BlockSize || x.Pieces != 1 || addrOf(t, c, chunk0, 0) != home {
+		t.Errorf("%d blocks moved: %+v", moved, x)
+	}
+	mustRead(t, c, chunk0, 0, want)
+	settled(t, s, c)
+}
+
+// TestExchangeTwice: a block that was copied twice in one step is moved and freed once.
+func TestExchangeTwice(t *testing.T) {
+	s := newDisk(t).open(t)
+	c := create(t, s, 1)
+	want := scatterInto(t, c, chunk0, 1, 1)
+	step, err := c.defragment(chunk0, 0, func(x placement.Stretch) []extent.Move {
+		runs, _ := s.file.Allocate(2, nil)
+		return []extent.Move{{From: x.Current[0].Entry, To: runs[0].Start}, {From: x.Current[0].Entry, To: runs[0].Start + 1}}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if moved, err := c.Exchange(step.Copies); moved != 1 || err != nil {
+		t.Errorf("%d blocks moved, %v", moved, err)
 	}
 	mustRead(t, c, chunk0, 0, want)
 	settled(t, s, c)
@@ -316,8 +394,8 @@ func TestGatherFull(t *testing.T) {
 	want := scatterInto(t, c, chunk0, stretchBlocks, 1)
 	mustWrite(t, c, layout.ChunkID{Volume: 98}, 0, pattern(2, (stretchBlocks-10)*layout.BlockSize))
 	mustCommit(t, s, c.Freeze(nil))
-	if g, _, err := c.Gather(chunk0, 0); g != nil || err != nil {
-		t.Errorf("in a full store: %v, %v", g, err)
+	if step, err := c.Defragment(chunk0, 0); step.Copies != nil || err != nil {
+		t.Errorf("in a full store: %+v, %v", step, err)
 	}
 	mustRead(t, c, chunk0, 0, want)
 	settled(t, s, c)
@@ -351,7 +429,14 @@ func TestCrashGather(t *testing.T) {
 		h.arm(at)
 		moved := 0
 		for i := range uint32(2) {
-			moved += gatherAll(t, h.copyset(id), layout.ChunkID{Index: i})
+			for try := 0; try < 20; try++ {
+				if g := copyAnyway(t, h.copyset(id), layout.ChunkID{Index: i}, h.rng); g != nil {
+					n, err := g.c.Exchange(g)
+					h.fail(err)
+					moved += n
+					break
+				}
+			}
 		}
 		h.freeze(id, m)
 		h.commitAll()
@@ -366,109 +451,6 @@ func TestCrashGather(t *testing.T) {
 				t.Fatalf("a compaction had %d file operations", at-1)
 			}
 			return
-		}
-	}
-}
-
-// uncache evicts a file from the page cache.
-func uncache(b *testing.B, name string) {
-	b.Helper()
-	f, err := os.Open(name)
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer f.Close() //nolint:errcheck // only read
-	if err := errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)); err != nil {
-		b.Fatal(err)
-	}
-}
-
-var gatherGiB = flag.Float64("gather-gib", 0.125, "size of the volume of BenchmarkGather, in GiB")
-
-var gatherVersions = flag.Int64("gather-versions", 0, "versions that BenchmarkGather takes between its random overwrites")
-
-// BenchmarkGather measures how random 4 KiB overwrites slow down sequential reads, and how much defragmentation restores.
-func BenchmarkGather(b *testing.B) {
-	dir := *amplifyDir
-	if dir == "" {
-		dir = b.TempDir()
-	}
-	dir = path.Join(dir, "gather")
-	defer os.RemoveAll(dir) //nolint:errcheck // a benchmark's
-	for b.Loop() {
-		opts := DefaultOptions()
-		opts.Reserve = 0
-		s, err := Open(vfs.OS(), dir, testID, opts)
-		if err != nil {
-			b.Fatal(err)
-		}
-		c := create(b, s, 1)
-		size := int64(*gatherGiB*(1<<30)/(16<<20)) * (16 << 20)
-		p := pattern(1, 1<<20)
-		place := func(at int64) (layout.ChunkID, uint32) {
-			return layout.ChunkID{Volume: 1, Index: uint32(at / layout.DefaultChunkSize)}, uint32(at % layout.DefaultChunkSize)
-		}
-		for at := int64(0); at < size; at += 1 << 20 {
-			ch, off := place(at)
-			mustWrite(b, c, ch, off, p)
-		}
-		mustCommit(b, s, c.Freeze(nil))
-		report := func(when string) {
-			var x Scatter
-			survey := time.Now()
-			for _, ch := range c.Chunks() {
-				y := scatterOf(b, c, ch)
-				x.Blocks += y.Blocks
-				x.Pieces += y.Pieces
-			}
-			b.ReportMetric(float64(time.Since(survey).Milliseconds())*(1<<30)/float64(size), when+"-survey-ms/GiB")
-			uncache(b, path.Join(dir, disk.BlocksName))
-			dst := make([]byte, 1<<20)
-			began := time.Now()
-			for at := int64(0); at < size; at += 1 << 20 {
-				ch, off := place(at)
-				if _, err := c.Read(ch, off, dst, nil); err != nil {
-					b.Fatal(err)
-				}
-			}
-			u := s.Space()
-			b.ReportMetric(float64(size)/1e6/time.Since(began).Seconds(), when+"-MB/s")
-			b.ReportMetric(float64(x.Pieces)*256/float64(x.Blocks), when+"-pieces/MiB")
-			b.ReportMetric(float64(u.File-u.Holes)/float64(size), when+"-file/B")
-			b.ReportMetric(float64(s.index.DB.Metrics().DiskSpaceUsage())*4096/float64(size), when+"-index/block")
-		}
-		report("filled")
-		rng := rand.New(rand.NewPCG(1, 2))
-		for i := range size / layout.BlockSize {
-			ch, off := place(rng.Int64N(size/layout.BlockSize) * layout.BlockSize)
-			mustWrite(b, c, ch, off, p[:layout.BlockSize])
-			if i%4096 == 4095 {
-				mustCommit(b, s, c.Freeze(nil))
-			}
-			if n := *gatherVersions; n > 0 && (i+1)%(size/layout.BlockSize/n) == 0 {
-				if err := c.History().Take(1, uint64(i)); err != nil {
-					b.Fatal(err)
-				}
-			}
-		}
-		mustCommit(b, s, c.Freeze(nil))
-		report("overwritten")
-		began := time.Now()
-		moved := 0
-		for i, ch := range c.Chunks() {
-			moved += gatherAll(b, c, ch)
-			if i%16 == 15 {
-				mustCommit(b, s, c.Freeze(nil))
-			}
-		}
-		mustCommit(b, s, c.Freeze(nil))
-		b.ReportMetric(float64(moved)*layout.BlockSize/1e6/time.Since(began).Seconds(), "gather-MB/s")
-		report("gathered")
-		if err := s.Close(); err != nil {
-			b.Fatal(err)
-		}
-		if err := os.RemoveAll(dir); err != nil {
-			b.Fatal(err)
 		}
 	}
 }

@@ -638,15 +638,8 @@ func (h *harness) gather(id layout.CopysetID) {
 			h.freeze(id, h.now[id])
 			h.commitAll()
 		}
-		// As Gather does, whether it is any use or not.
-		g := &Gathered{c: h.copyset(id), chunk: h.randChunk()}
-		_, _, err := g.scan(0)
-		h.fail(err)
-		if len(g.from) > 0 {
-			h.fail(g.copy())
-		}
-		if len(g.from) == 0 {
-			g.unpin()
+		g := copyAnyway(h.t, h.copyset(id), h.randChunk(), h.rng)
+		if g == nil {
 			return
 		}
 		h.gathered = append(h.gathered, g)

@@ -41,14 +41,15 @@ func (h History) move(n uint64, ch layout.ChunkID, block uint32, from Addr, data
 	if err != nil {
 		return err
 	}
-	moved := false
+	moves := []extent.Move{{Block: block, From: extent.Entry{Addr: from}, To: runs[0].Start}}
+	moved := []bool{false}
 	err = s.file.Write(runs[0].Start, data)
 	for _, owner := range append([]layout.Base{{Volume: ch.Volume}}, h.Bases(ch.Volume, n)...) {
-		if err == nil && !moved {
-			moved, err = h.c.content.Move(layout.ChunkID{Volume: owner.Volume, Index: ch.Index}, block, from, runs[0].Start)
+		if err == nil && !moved[0] {
+			moved, err = h.c.content.Relocate(layout.ChunkID{Volume: owner.Volume, Index: ch.Index}, moves)
 		}
 	}
-	if !moved {
+	if !moved[0] {
 		s.file.Unallocate(runs)
 	}
 	return err

@@ -77,37 +77,28 @@ func TestConcurrent(t *testing.T) {
 	}
 }
 
-// collect copies a stretch for the owner, useful or not, durable or not, again and again until it is stopped.
+// collect copies blocks for the owner again and again until it is stopped. It sends nil if there are none.
 func collect(t *testing.T, c *Copyset, copies chan *Gathered, count *atomic.Int64, stop <-chan struct{}) {
+	rng := newRNG(uint64(c.ID()))
 	for {
-		g := &Gathered{c: c, chunk: chunk0}
-		all, _, err := g.scan(0)
-		g.from = all
-		if err == nil && len(all) > 0 {
-			err = g.copy()
-		}
-		if err != nil {
-			t.Error(err)
-		}
-		if len(g.from) == 0 {
-			g.unpin()
-		} else {
+		g := copyAnyway(t, c, chunk0, rng)
+		if g != nil {
 			count.Add(1)
 		}
 		select {
-		case copies <- g: // an empty one, too
+		case copies <- g:
 			continue
 		case <-stop:
 		}
-		if len(g.from) > 0 {
-			g.Drop()
-		}
-		for len(copies) > 0 {
-			if g := <-copies; len(g.from) > 0 {
+		for {
+			if g != nil {
 				g.Drop()
 			}
+			if len(copies) == 0 {
+				return
+			}
+			g = <-copies
 		}
-		return
 	}
 }
 
@@ -130,7 +121,7 @@ func own(t *testing.T, c *Copyset, frozen chan<- *Frozen, copies <-chan *Gathere
 		}
 		c.SetApplied(uint64(i), 1)
 		if i%3 == 0 {
-			if g := <-copies; len(g.from) > 0 {
+			if g := <-copies; g != nil {
 				n, err := c.Exchange(g)
 				if err != nil {
 					t.Error(err)

@@ -13,7 +13,6 @@ import (
 	"go.uber.org/goleak"
 	"go.uber.org/zap"
 
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/throttle"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -35,7 +34,6 @@ type testDisk struct {
 	mu        sync.Mutex // held by the owner
 	requests  uint64
 	full      bool
-	exchanged []layout.ChunkID
 	times     []time.Time
 	meanwhile func() // runs before each exchange
 }
@@ -52,33 +50,10 @@ func newTestDisk(t *testing.T) *testDisk {
 	return &testDisk{t: t, fs: fs, store: s}
 }
 
-func (d *testDisk) Copysets() []layout.CopysetID { return d.store.Copysets() }
-
-func (d *testDisk) Copyset(id layout.CopysetID) (Content, error) {
-	c, err := d.store.Copyset(id)
-	if err != nil {
-		return nil, err
-	}
-	return observed{c, d}, nil
-}
-
-// observed records which chunks are defragmented.
-type observed struct {
-	*blockstore.Copyset
-	d *testDisk
-}
-
-func (o observed) Gather(ch layout.ChunkID, first uint32) (*blockstore.Gathered, uint32, error) {
-	g, next, err := o.Copyset.Gather(ch, first)
-	if g != nil {
-		o.d.exchanged, o.d.times = append(o.d.exchanged, ch), append(o.d.times, time.Now())
-	}
-	return g, next, err
-}
-
 func (d *testDisk) Exchange(_ context.Context, id layout.CopysetID, g *blockstore.Gathered) (int, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.times = append(d.times, time.Now())
 	if d.meanwhile != nil {
 		d.meanwhile()
 	}
@@ -95,10 +70,18 @@ func (d *testDisk) HasFreeSpace() bool {
 	return !d.full
 }
 
+// Requests reports hosts that are never idle.
 func (d *testDisk) Requests() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.requests++
 	return d.requests
+}
+
+func (d *testDisk) setFull(full bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.full = full
 }
 
 func (d *testDisk) must(err error) {
@@ -147,7 +130,7 @@ func run(t *testing.T, rate int64, fn func(d *testDisk, c *Defragmenter, cs *blo
 		d := newTestDisk(t)
 		cs, err := d.store.Create(1)
 		d.must(err)
-		c := New(Config{RateMax: rate, GiveBack: d.store.GiveBack, Logger: zap.NewNop()}, d)
+		c := New(Config{RateMax: rate, CheckpointEvery: time.Minute / 2, Logger: zap.NewNop()}, d.store, d)
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		wg.Go(func() { c.Run(ctx) })
@@ -158,7 +141,7 @@ func run(t *testing.T, rate int64, fn func(d *testDisk, c *Defragmenter, cs *blo
 	})
 }
 
-// TestDamagedBlock: a damaged block keeps only its own MiB from being defragmented.
+// TestDamagedBlock: a damaged block stays where it is, and all others move.
 func TestDamagedBlock(t *testing.T) {
 	run(t, mib, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
 		first := d.scatter(cs, chunk(0), 1)[:layout.BlockSize]
@@ -174,96 +157,91 @@ func TestDamagedBlock(t *testing.T) {
 		_, err = f.WriteAt([]byte{^p[0]}, off)
 		d.must(err)
 		d.must(f.Close())
-		time.Sleep(5 * settle)
-		if s := c.Stats(); s.Moved != mib {
+		time.Sleep(5 * time.Minute)
+		if s := c.Stats(); s.Moved != 2*mib-layout.BlockSize {
 			t.Errorf("%+v", s)
 		}
 	})
 }
 
-// TestCompact: the worst chunks are defragmented first. All end up in few fragments with unchanged content, within the rate limit.
+// TestCompact: chunks end up in few fragments with unchanged content, under load and within the rate limit. Only what was
+// overwritten is copied, and then the passes end.
 func TestCompact(t *testing.T) {
 	const rate = mib / 2
 	run(t, rate, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
-		well := d.scatter(cs, chunk(0), chunkBlocks)
-		worst := d.scatter(cs, chunk(1), 1)
-		bad := d.scatter(cs, chunk(2), 4)
-		time.Sleep(settle + time.Second)
-		if s := c.Stats(); s.Surveys != 1 || s.Blocks != 3*chunkBlocks || s.Scattered != 2 || s.PiecesPerMiB() < 50 || s.Moved != 0 {
-			t.Errorf("after the first survey: %+v", s)
-		}
-		time.Sleep(4 * settle)
-		s := c.Stats()
-		if s.Moved != 2*chunkBlocks*layout.BlockSize || s.Surveys < 2 || s.Scattered != 0 || s.PiecesPerMiB() > 3 {
-			t.Errorf("after a round: %+v", s)
-		}
-		if want := []layout.ChunkID{chunk(1), chunk(1), chunk(2), chunk(2)}; len(d.exchanged) != len(want) || d.exchanged[0] != want[0] || d.exchanged[2] != want[2] {
-			t.Errorf("gathered %v", d.exchanged)
+		want := [][]byte{d.scatter(cs, chunk(0), chunkBlocks), d.scatter(cs, chunk(1), 2), d.scatter(cs, chunk(2), 2)}
+		time.Sleep(time.Minute + 30*time.Second)
+		first := c.Stats()
+		if first.Passes != 1 || first.Blocks != 3*chunkBlocks || first.Scattered != 2 || first.PiecesPerMiB() < 50 || first.Moved > 2*mib {
+			t.Errorf("after the first pass: %+v", first)
 		}
 		for i := range d.times[1:] {
-			if gap := d.times[i+1].Sub(d.times[i]); gap < 2*mib/rate*time.Second {
+			if gap := d.times[i+1].Sub(d.times[i]); gap < mib/rate*time.Second {
 				t.Errorf("%v between two steps", gap)
 			}
 		}
+
 		d.commit(cs)
-		for i, want := range [][]byte{well, worst, bad} {
+		time.Sleep(5 * time.Minute)
+		last := c.Stats()
+		if last.Moved != first.Moved || last.Scattered != 0 || last.PiecesPerMiB() > 3 {
+			t.Errorf("after further passes: %+v", last)
+		}
+		time.Sleep(3 * slowEvery)
+		if s := c.Stats(); s != last {
+			t.Errorf("without changes, %+v became %+v", last, s)
+		}
+		for i, want := range want {
 			d.check(cs, chunk(uint32(i)), want)
 		}
 	})
 }
 
-// TestCompactYields: nothing is moved under heavy load or while the disk is full, and the work resumes afterwards.
-func TestCompactYields(t *testing.T) {
+// TestCompactFull: nothing is moved while the disk is full, and the work resumes when data is deleted.
+func TestCompactFull(t *testing.T) {
 	run(t, 64*mib, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
-		d.scatter(cs, chunk(1), 1)
-		for range int(5 * settle / (10 * time.Millisecond)) {
-			d.mu.Lock()
-			d.requests++
-			d.mu.Unlock()
-			time.Sleep(10 * time.Millisecond)
-		}
+		other := layout.ChunkID{Volume: 2}
+		d.must(cs.Write(other, 0, make([]byte, mib), nil))
+		d.scatter(cs, chunk(1), 2)
+		d.setFull(true)
+		time.Sleep(5*time.Minute + time.Second)
 		if s := c.Stats(); s.Moved != 0 || s.Scattered != 1 {
-			t.Errorf("under load: %+v", s)
-		}
-		d.mu.Lock()
-		d.full = true
-		d.mu.Unlock()
-		time.Sleep(settle)
-		if s := c.Stats(); s.Moved != 0 {
 			t.Errorf("without room: %+v", s)
 		}
-		d.mu.Lock()
-		d.full = false
-		d.mu.Unlock()
-		time.Sleep(settle)
-		if s := c.Stats(); s.Moved != chunkBlocks*layout.BlockSize {
+
+		d.setFull(false)
+		d.must(cs.Discard(other, 0, mib))
+		d.commit(cs)
+		time.Sleep(time.Minute)
+		if s := c.Stats(); s.Moved != mib {
 			t.Errorf("then: %+v", s)
 		}
 	})
 }
 
-// TestCompactAmongWrites: a chunk that is written between the survey and the round waits for the next round. A write during the copy
-// is not lost.
+// TestCompactAmongWrites: a write during the copy is not lost, and blocks that were too recent for one pass get another.
 func TestCompactAmongWrites(t *testing.T) {
 	run(t, 64*mib, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
-		want := d.scatter(cs, chunk(1), 1)
+		want := d.scatter(cs, chunk(1), 2)
 		write := func(block int) {
 			p := want[block*layout.BlockSize:][:layout.BlockSize]
 			p[1]++
 			d.must(cs.Write(chunk(1), uint32(block)*layout.BlockSize, p, nil))
 		}
-		time.Sleep(settle + time.Second)
-		write(5)
-		d.commit(cs)
-		time.Sleep(settle)
-		if s := c.Stats(); s.Moved != 0 || s.Surveys != 1 {
-			t.Errorf("while it is written: %+v", s)
+		for block := 0; block < chunkBlocks; block += 64 {
+			write(block)
 		}
+		time.Sleep(time.Minute + time.Second)
+		if s := c.Stats(); s.Moved != 0 || s.Passes != 1 {
+			t.Errorf("before the checkpoint: %+v", s)
+		}
+
+		d.commit(cs)
 		d.mu.Lock()
-		d.meanwhile = func() { write(9) }
+		d.meanwhile = func() { write(10) }
 		d.mu.Unlock()
-		time.Sleep(surveyEvery + 2*settle)
-		if s := c.Stats(); s.Moved != (chunkBlocks-1)*layout.BlockSize {
+		time.Sleep(time.Minute)
+		if s := c.Stats(); s.Moved != mib-layout.BlockSize {
 			t.Errorf("then: %+v", s)
 		}
 		d.commit(cs)
@@ -271,75 +249,62 @@ func TestCompactAmongWrites(t *testing.T) {
 	})
 }
 
-// TestCompactOff: with a rate of 0, the disk is surveyed but nothing is moved.
+// TestCompactOff: with a rate of 0, the fragmentation is measured but nothing is moved.
 func TestCompactOff(t *testing.T) {
 	run(t, 0, func(d *testDisk, c *Defragmenter, cs *blockstore.Copyset) {
 		d.scatter(cs, chunk(1), 1)
-		time.Sleep(surveyEvery + 3*settle)
-		if s := c.Stats(); s.Moved != 0 || s.Surveys < 2 || s.Scattered != 1 {
+		time.Sleep(5 * time.Minute)
+		if s := c.Stats(); s.Moved != 0 || s.Passes == 0 || s.Scattered != 1 {
 			t.Errorf("%+v", s)
 		}
 	})
 }
 
-// TestKeep: only the worst candidates are kept, in descending order.
-func TestKeep(t *testing.T) {
-	var worst []candidate
-	for _, i := range rand.New(rand.NewPCG(1, 1)).Perm(5 * candidatesMax) {
-		worst = keep(worst, candidate{extra: i + 1})
-	}
-	worst = keep(worst, candidate{})
-	if len(worst) != candidatesMax {
-		t.Fatalf("%d are kept", len(worst))
-	}
-	for i, x := range worst {
-		if x.extra != 5*candidatesMax-i {
-			t.Fatalf("%d. has %d", i, x.extra)
+// TestSchedule: the turnover that starts a pass grows with the data, so reading the maps costs the same for each write.
+func TestSchedule(t *testing.T) {
+	for _, used := range []int64{56 << 30, 560 << 30, 5600 << 30} {
+		for name, x := range map[string]struct {
+			after          time.Duration
+			free, turnover int64
+			want           bool
+		}{
+			"few changes":                 {time.Hour, used, used / 20, false},
+			"many changes":                {time.Hour, used, used / 10, true},
+			"little free space":           {time.Hour, used / 20, used / 50, true},
+			"few changes on a full disk":  {time.Hour, 0, used / 500, false},
+			"few changes in a day":        {slowEvery, used, used / 500, true},
+			"hardly any change in a year": {365 * slowEvery, used, 1 << 20, false},
+		} {
+			var s schedule
+			u := blockstore.Usage{Used: used, Free: x.free}
+			start := time.Unix(1000, 0)
+			if !s.due(start, 0, u) {
+				t.Error("no pass after a start")
+			}
+			if got := s.due(start.Add(x.after), x.turnover, u); got != x.want {
+				t.Errorf("%s in %d GiB: due is %v", name, used>>30, got)
+			}
 		}
 	}
 }
 
-// TestPace: the pause follows from the rate limit and from the requests of hosts.
-func TestPace(t *testing.T) {
-	at := time.Unix(1000, 0)
-	p := pace{max: 10 * mib, yield: throttle.New(yieldFactor)}
-	p.pause(at, 0, 0, 100)
-	for i, x := range []struct {
-		bytes    int64
-		took     time.Duration
-		requests uint64
-		want     time.Duration
-	}{
-		{mib, 40 * time.Millisecond, 100, 60 * time.Millisecond},
-		{mib, 200 * time.Millisecond, 100, 0},
-		{mib, 40 * time.Millisecond, 101, 360 * time.Millisecond},
-		{mib, time.Minute, 102, yieldMax},
-		{0, time.Millisecond, 102, 0},
-		{0, time.Millisecond, 103, 9 * time.Millisecond},
-	} {
-		at = at.Add(x.took + time.Second)
-		got := p.pause(at, x.bytes, x.took, x.requests)
-		if got != x.want {
-			t.Errorf("%d: pause %v, want %v", i, got, x.want)
+// TestPause: the pause follows from the rate limit and from the requests of hosts.
+func TestPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(Config{RateMax: 20 * mib}, nil, &testDisk{})
+		for i, x := range []struct {
+			copied     int64
+			took, want time.Duration
+		}{
+			{mib, time.Millisecond, 99 * time.Millisecond},
+			{mib, 40 * time.Millisecond, 360 * time.Millisecond},
+			{mib, time.Minute, yieldMax},
+			{0, time.Millisecond, 9 * time.Millisecond},
+		} {
+			now := time.Now()
+			if err := c.pause(t.Context(), now.Add(-x.took), x.copied); err != nil || time.Since(now) != x.want {
+				t.Errorf("%d: paused for %v, want %v: %v", i, time.Since(now), x.want, err)
+			}
 		}
-		at = at.Add(got)
-	}
-	at = time.Unix(1000, 0)
-	for i, x := range []struct {
-		after    time.Duration
-		requests uint64
-		want     bool
-	}{
-		{0, 200, true}, // no earlier sample
-		{time.Second, 240, false},
-		{100 * time.Millisecond, 400, false}, // too early to tell
-		{900 * time.Millisecond, 400, true},
-		{time.Second, 450, false},
-		{time.Hour, 10000, true},
-	} {
-		at = at.Add(x.after)
-		if got := p.busy(at, x.requests); got != x.want {
-			t.Errorf("%d: busy %v", i, got)
-		}
-	}
+	})
 }

@@ -29,7 +29,8 @@ func TestGathered(t *testing.T) {
 		if err != nil || before.Pieces < 32 {
 			t.Fatalf("%+v, %v", before, err)
 		}
-		x, _, err := cs.Gather(ch, 0)
+		step, err := cs.Defragment(ch, 0)
+		x := step.Copies
 		if err != nil || x == nil {
 			t.Fatalf("gather: %v, %v", x, err)
 		}

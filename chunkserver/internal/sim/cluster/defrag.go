@@ -57,7 +57,8 @@ func (p *Process) gather(g *multiraft.Group, s *Copyset) error {
 	if err != nil {
 		return err
 	}
-	x, _, err := cs.Gather(s.Chunk, 0)
+	step, err := cs.Defragment(s.Chunk, 0)
+	x := step.Copies
 	if x == nil {
 		return err
 	}

@@ -7,8 +7,8 @@
 //	     ▲                                           │
 //	FillHole ◄── TakeHole ── hole ◄── ReleaseHole ───┘
 //
-// areas.go chooses the blocks, fragments.go turns short free runs into holes, and logged.go tracks the blocks that the
-// raft log also holds.
+// streams.go chooses the blocks for writes, and moved.go those for defragmentation. fragments.go turns short free runs
+// into holes, and logged.go tracks the blocks that the raft log also holds.
 package allocator
 
 import (
@@ -29,7 +29,7 @@ type Allocator struct {
 	mu struct {
 		sync.Mutex
 		free  []uint64
-		areas []uint16 // see areas.go
+		areas areas
 		// logged and orphans have the same length as free; see logged.go.
 		logged  []uint64
 		orphans marks
@@ -38,12 +38,13 @@ type Allocator struct {
 		// freeBlocks is the number of bits set, allocated the number of blocks in use or pending, the header included.
 		freeBlocks, allocated uint64
 		pending               uint64
+		growth                uint64 // see SetGrowth
 		// settled means that free blocks may have been allocated or turned into holes, so it is too late for Hold.
 		settled bool
 		// next is the position of each stream in the area that it is filling.
 		next [streams]extent.Addr
-		// nextFragments is where TakeFragments continues.
-		nextFragments extent.Addr
+		// nextHalf is the area at which the search for a gap continues, and nextFragments the block for TakeFragments.
+		nextHalf, nextFragments extent.Addr
 		// holes are free runs without disk space, and holeBlocks is their total size.
 		holes      []extent.Run
 		holeBlocks uint64
@@ -61,6 +62,8 @@ type Counts struct {
 	File int64
 	// Limit is how many blocks may be allocated.
 	Limit uint64
+	// Empty counts the free blocks in empty areas, and Gaps those in the other areas that have at least SomeFree.
+	Empty, Gaps int64
 }
 
 // Settle ends the phase in which Hold may be called.
@@ -99,9 +102,7 @@ func (a *Allocator) growBitmapLocked(n extent.Addr) {
 	for _, m := range []*[]uint64{&a.mu.logged, &a.mu.orphans.bits} {
 		*m = append(*m, make([]uint64, len(a.mu.free)-len(*m))...)
 	}
-	if more := int((n+AreaBlocks-1)/AreaBlocks) - len(a.mu.areas); more > 0 {
-		a.mu.areas = append(a.mu.areas, make([]uint16, more)...)
-	}
+	a.mu.areas.grow(int(areaAfter(n)))
 	a.mu.blocks = n
 }
 
@@ -121,9 +122,9 @@ func (a *Allocator) flipLocked(b extent.Addr, n uint64, free bool) {
 		}
 		*w ^= mask
 		if free {
-			a.mu.areas[b/AreaBlocks] += uint16(k)
+			a.mu.areas.add(b/AreaBlocks, int(k))
 		} else {
-			a.mu.areas[b/AreaBlocks] -= uint16(k)
+			a.mu.areas.add(b/AreaBlocks, -int(k))
 		}
 		b += extent.Addr(k)
 		n -= k
@@ -142,56 +143,21 @@ func (a *Allocator) Reserve(b extent.Addr, n uint32) bool {
 			return false
 		}
 	}
-	a.clearLocked(b, uint64(n))
-	a.mu.freeBlocks -= uint64(n)
-	a.mu.allocated += uint64(n)
+	a.takeLocked(b, n)
 	return true
 }
 
-// Result is the result of Take.
-type Result uint8
-
-const (
-	// Done means that the blocks were allocated.
-	Done Result = iota
-	// Grow means that too few free blocks have disk space.
-	Grow
-	// Fragmented means that there are enough free blocks, but in small pieces.
-	Fragmented
-	// Full means that the limit is reached.
-	Full
-)
-
-// Take allocates n blocks, all or none, and appends them to runs, in as few runs as the areas allow. If it would have
-// to start a fragmented area, it allocates nothing unless force is set.
-func (a *Allocator) Take(n uint32, force bool, runs []extent.Run) ([]extent.Run, Result) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	switch {
-	case a.mu.allocated+uint64(n) > a.limit:
-		return runs, Full
-	case a.mu.freeBlocks < uint64(n):
-		return runs, Grow
-	case !force && a.fragmentedLocked(StreamOf(n)):
-		return runs, Fragmented
-	}
-	for left := n; left > 0; {
-		b := a.nextInAreaLocked(StreamOf(n))
-		k := a.runLenLocked(b, min(left, uint32(a.areaEndLocked(b)-b)))
-		a.clearLocked(b, uint64(k))
-		runs = extent.AppendRun(runs, b, k)
-		left -= k
-		a.mu.next[StreamOf(n)] = b + extent.Addr(k)
-	}
+// takeLocked allocates n free blocks at b.
+func (a *Allocator) takeLocked(b extent.Addr, n uint32) {
+	a.clearLocked(b, uint64(n))
 	a.mu.freeBlocks -= uint64(n)
 	a.mu.allocated += uint64(n)
-	return runs, Done
 }
 
 // nextFreeLocked returns the first free block in [from, end).
 func (a *Allocator) nextFreeLocked(from, end extent.Addr) (extent.Addr, bool) {
 	for from < end {
-		if from%AreaBlocks == 0 && a.mu.areas[from/AreaBlocks] == 0 {
+		if from%AreaBlocks == 0 && a.mu.areas.free[from/AreaBlocks] == 0 {
 			from += AreaBlocks
 			continue
 		}
@@ -350,5 +316,6 @@ func (a *Allocator) Counts() Counts {
 	return Counts{
 		Free: int64(a.mu.freeBlocks), Holes: int64(a.mu.holeBlocks), File: int64(a.mu.blocks),
 		Used: int64(a.mu.allocated - a.mu.pending), Pending: int64(a.mu.pending), Logged: int64(a.mu.orphans.n), Limit: a.limit,
+		Empty: int64(a.mu.areas.empty.n) * AreaBlocks, Gaps: int64(a.mu.areas.gaps),
 	}
 }

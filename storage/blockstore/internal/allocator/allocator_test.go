@@ -133,7 +133,9 @@ func TestAllocatorModel(t *testing.T) {
 			}
 			i += max(n, 1)
 		}
-		if got, want := a.Counts(), m.counts(); got != want {
+		got := a.Counts()
+		got.Empty, got.Gaps = 0, 0 // Check recounts the areas
+		if want := m.counts(); got != want {
 			t.Fatalf("counts %+v, want %+v", got, want)
 		}
 	}

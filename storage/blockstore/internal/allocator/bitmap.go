@@ -113,7 +113,7 @@ func (a *Allocator) ReserveAll(used Bitmap) {
 	}
 	for i, w := range used {
 		if n := bits.OnesCount64(w); n > 0 {
-			a.mu.areas[i*wordBlocks/AreaBlocks] -= uint16(n)
+			a.mu.areas.add(extent.Addr(i*wordBlocks/AreaBlocks), -n)
 			a.mu.freeBlocks -= uint64(n)
 			a.mu.allocated += uint64(n)
 		}

@@ -15,7 +15,8 @@ func (a *Allocator) TakeFragments() (runs []extent.Run) {
 		return nil
 	}
 
-	start := extent.Addr(a.emptiestLocked(a.mu.nextFragments)) * AreaBlocks
+	area, _ := a.mu.areas.emptiest(a.mu.nextFragments, AreaBlocks)
+	start := area * AreaBlocks
 	a.mu.nextFragments = a.areaEndLocked(start)
 	runs = a.takeFreeLocked(start, a.mu.nextFragments, nil)
 	for _, r := range runs {

@@ -11,7 +11,7 @@ import (
 //	log: Log ─► logged, orphan ──index: Adopt──► logged ──index: Leave──► logged, orphan ──log: Unlog──► free
 //	                 └──────────log: Unlog──► free    └─────log: Unlog──► in use (index)
 
-// marks is a bitmap of blocks with a count of the bits that are set.
+// marks is a bitmap of blocks or areas, with a count of the bits that are set.
 type marks struct {
 	bits []uint64
 	n    uint64
@@ -138,9 +138,14 @@ func (a *Allocator) Unlog(runs []extent.Run) {
 	})
 }
 
-// Logged reports whether a raft log entry holds a block.
-func (a *Allocator) Logged(at extent.Addr) bool {
+// Logged returns the mask of a leaf's blocks that raft log entries hold.
+func (a *Allocator) Logged(l *extent.Leaf) (mask uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return bit(a.mu.logged, at)
+	for i, at := range l.Addr {
+		if at < a.mu.blocks && bit(a.mu.logged, at) {
+			mask |= 1 << i
+		}
+	}
+	return mask
 }

@@ -64,13 +64,6 @@ func (c *Content) Seq() uint64 {
 	return c.mu.Seq
 }
 
-// Durable returns the number of the last durable checkpoint.
-func (c *Content) Durable() uint64 {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	return c.mu.durable
-}
-
 // DeleteVolume removes a volume and its versions. It leaves finding their blocks to a Trash. Owner only.
 func (c *Content) DeleteVolume(v layout.VolumeID) error {
 	c.mu.RLock()

@@ -105,10 +105,12 @@ func (c *Content) Chunks() []layout.ChunkID {
 		ids = append(ids, id)
 	}
 	c.mu.RUnlock()
-	slices.SortFunc(ids, func(a, b layout.ChunkID) int {
-		return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.Index, b.Index))
-	})
+	slices.SortFunc(ids, compareChunks)
 	return ids
+}
+
+func compareChunks(a, b layout.ChunkID) int {
+	return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.Index, b.Index))
 }
 
 // Changed reports whether the content has changes that no checkpoint has made durable.

@@ -3,6 +3,8 @@ package content
 import (
 	"errors"
 	"io"
+	"maps"
+	"slices"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -23,7 +25,7 @@ func (c *Content) FindChunks(first layout.ChunkID, n uint32) ([]bool, error) {
 		return found.has, err
 	}
 	for v := range bases {
-		if err := c.findInIndex(incarnation, v, found); err != nil {
+		if err := c.eachIndexedChunk(incarnation, layout.ChunkID{Volume: v, Index: found.first}, found.add); err != nil {
 			return nil, err
 		}
 	}
@@ -101,15 +103,16 @@ func (c *Content) findInMemoryLocked(v layout.VolumeID, found chunkSet) (map[lay
 	return bases, nil
 }
 
-// findInIndex adds the chunks in which any version of a volume has a leaf in the index. It seeks once for each of them.
-func (c *Content) findInIndex(incarnation uint64, v layout.VolumeID, found chunkSet) error {
-	_, end := extent.VolumeRange(incarnation, v)
-	from := extent.LeafID{Chunk: layout.ChunkID{Volume: v, Index: found.first}, Version: 1}
+// eachIndexedChunk calls fn for the chunks of a volume, from first on, in which any version has a leaf in the index, until
+// fn returns false. It seeks once for each of them.
+func (c *Content) eachIndexedChunk(incarnation uint64, first layout.ChunkID, fn func(index uint32) bool) error {
+	_, end := extent.VolumeRange(incarnation, first.Volume)
+	from := extent.LeafID{Chunk: first, Version: 1}
 	for more := true; more; {
 		more = false
 		err := c.Index.EachLeaf(extent.AppendLeafKey(nil, incarnation, from), end, func(_ uint64, id extent.LeafID, _ *extent.Leaf) error {
-			more = found.add(id.Chunk.Index)
 			from.Chunk.Index = id.Chunk.Index + 1
+			more = fn(id.Chunk.Index) && from.Chunk.Index != 0
 			return io.EOF
 		})
 		if err != nil && !errors.Is(err, io.EOF) {
@@ -117,4 +120,24 @@ func (c *Content) findInIndex(incarnation uint64, v layout.VolumeID, found chunk
 		}
 	}
 	return nil
+}
+
+// StoredChunks is like Chunks, but adds the chunks in which only versions have blocks, as of the last checkpoint.
+func (c *Content) StoredChunks() ([]layout.ChunkID, error) {
+	ids := c.Chunks()
+	c.mu.RLock()
+	incarnation := c.mu.record.Incarnation
+	volumes := slices.Sorted(maps.Keys(c.mu.Kept))
+	c.mu.RUnlock()
+	for _, v := range volumes {
+		err := c.eachIndexedChunk(incarnation, layout.ChunkID{Volume: v}, func(index uint32) bool {
+			ids = append(ids, layout.ChunkID{Volume: v, Index: index})
+			return true
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	slices.SortFunc(ids, compareChunks)
+	return slices.Compact(ids), nil
 }

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -179,41 +178,6 @@ func (c *Content) ReadMaps(plan func(Moment) (read func() error)) error {
 			return err
 		}
 	}
-}
-
-// Relocate points blocks of a chunk to their copies, in the current content and all versions that share them. from
-// lists the blocks in order, and the copies are contiguous in that order, starting at to. A block that the current
-// content no longer has is skipped. Relocate reports which blocks were moved. Owner only.
-func (c *Content) Relocate(ch layout.ChunkID, from []disk.Placed, to extent.Addr) (moved []bool, err error) {
-	moved = make([]bool, len(from))
-	var chains []extent.Chain
-	err = c.walk(extent.LeafID{Chunk: ch, Index: from[0].Block / extent.LeafBlocks}).Each(func(k extent.Chain) bool {
-		inside := k.Place().Chunk == ch && k.Place().Index <= from[len(from)-1].Block/extent.LeafBlocks
-		if inside {
-			chains = append(chains, k)
-		}
-		return inside
-	})
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if err != nil || c.mu.removed {
-		return moved, err
-	}
-	var n uint64
-	for _, k := range chains {
-		var copies [extent.LeafBlocks]extent.Addr
-		head := k.At(extent.Now)
-		for j, b := range from {
-			if i := b.Block % extent.LeafBlocks; b.Block/extent.LeafBlocks == k.Place().Index && head.Addr[i] == b.Addr {
-				copies[i] = to + extent.Addr(j)
-				moved[j] = true
-				n++
-			}
-		}
-		c.mu.Relocate(k, head, &copies)
-	}
-	c.File.Retire(n)
-	return moved, nil
 }
 
 // LookupVersion is Lookup in a version.

@@ -7,6 +7,8 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // Walk iterates over the places of a volume, with the leaves of all versions. Like a view, it keeps the changes that
@@ -18,6 +20,8 @@ type Walk struct {
 	void        bool
 	versions    extent.Versions
 	from        extent.LeafID
+	// end is the key after the last leaf.
+	end []byte
 	// changed are the leaves that are newer than the index, in order.
 	changed []extent.Link
 	// If restricted is set, the walk visits only places.
@@ -27,9 +31,21 @@ type Walk struct {
 
 // newWalk returns a walk from a place to the end of its volume.
 func newWalk(src *viewSource, place extent.LeafID) *Walk {
-	w := &Walk{maps: src.index, incarnation: src.incarnation, void: src.void, versions: src.versions, from: place}
+	_, end := extent.VolumeRange(src.incarnation, place.Chunk.Volume)
+	return newWalkTo(src, place, end, src.overlays.Changes(&place.Chunk.Volume))
+}
+
+// newChunkWalk returns a walk from a place to the end of its chunk.
+func newChunkWalk(src *viewSource, place extent.LeafID) *Walk {
+	end := extent.AppendLeafKey(nil, src.incarnation, extent.LeafID{Chunk: place.Chunk, Index: extent.ChunkMax / layout.BlockSize / extent.LeafBlocks, Version: 1})
+	return newWalkTo(src, place, end, src.overlays.ChangesOf(func(id layout.ChunkID) bool { return id == place.Chunk }))
+}
+
+// newWalkTo returns a walk from a place to the key end. changes must have no later leaves.
+func newWalkTo(src *viewSource, place extent.LeafID, end []byte, changes extentmap.Changes) *Walk {
+	w := &Walk{maps: src.index, incarnation: src.incarnation, void: src.void, versions: src.versions, from: place, end: end}
 	w.from.Version = 1
-	for id, l := range src.overlays.Changes(&place.Chunk.Volume).Leaves {
+	for id, l := range changes.Leaves {
 		if id.Compare(w.from) < 0 {
 			continue
 		}
@@ -70,8 +86,7 @@ func (w *Walk) eachStored(fn func(uint64, extent.LeafID, *extent.Leaf) error) er
 	if w.restricted {
 		return w.maps.EachLeafAt(w.incarnation, w.from.Chunk.Volume, w.places, fn)
 	}
-	_, end := extent.VolumeRange(w.incarnation, w.from.Chunk.Volume)
-	return w.maps.EachLeaf(extent.AppendLeafKey(nil, w.incarnation, w.from), end, fn)
+	return w.maps.EachLeaf(extent.AppendLeafKey(nil, w.incarnation, w.from), w.end, fn)
 }
 
 // Each calls fn for each place that has leaves, in order, until fn returns false. fn may keep the chain, and must not

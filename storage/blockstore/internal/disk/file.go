@@ -80,6 +80,7 @@ func damagedIf(damaged bool, what string, err error) error {
 // Release frees pending blocks. If give is set, it returns the disk space of long runs to the file system.
 func (b *File) Release(runs []extent.Run, give bool) {
 	b.deferred.drop(runs)
+	b.turnover.Add(int64(extent.CountBlocks(runs)))
 	runs = b.alloc.Leave(runs)
 	if !give {
 		b.alloc.Release(runs, true)

@@ -52,24 +52,6 @@ type Placed struct {
 	extent.Entry
 }
 
-// Copy verifies up to ScanMax blocks of a chunk and copies them to contiguous blocks starting at to, bypassing the page
-// cache. It returns *extent.ChecksumError for a damaged or unreadable block.
-func (b *File) Copy(copyset layout.CopysetID, id layout.ChunkID, blocks []Placed, to extent.Addr) error {
-	buf := buffer()
-	defer buffers.Put(buf)
-	place := make(map[uint32]int, len(blocks))
-	for i, x := range blocks {
-		place[x.Block] = i
-	}
-	bad := b.read(copyset, id, slices.Clone(blocks), func(x Placed, p []byte) {
-		copy((*buf)[place[x.Block]*layout.BlockSize:], p)
-	})
-	if len(bad) > 0 {
-		return bad[0]
-	}
-	return b.Write(to, (*buf)[:len(blocks)*layout.BlockSize])
-}
-
 // Compare sorts blocks of a chunk into file order and reads them, bypassing the page cache. It returns those that fail
 // their checksum or cannot be read, sorted by block number.
 func (b *File) Compare(copyset layout.CopysetID, id layout.ChunkID, blocks []Placed) []*extent.ChecksumError {

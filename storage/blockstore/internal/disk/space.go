@@ -19,9 +19,8 @@ import (
 const (
 	// punchMin is the shortest run whose disk space is returned to the file system, in blocks, except by RestoreReserve.
 	punchMin = 1 << 20 / layout.BlockSize
-	// The free blocks that the file keeps to avoid fragmentation are limited to 1/spareShare of the file system's free
-	// space.
-	spareShare = 8
+	// When the file grows to avoid fragmentation, it leaves 1/outsideShare of all free space to the file system.
+	outsideShare = 5
 	// tightBlocks is the number of blocks to allocate before checking again for free space, after the disk was nearly
 	// full or refused to grow the file.
 	tightBlocks = 64 << 20 / layout.BlockSize
@@ -45,6 +44,7 @@ type space struct {
 	growMu   sync.Mutex
 	growing  atomic.Pointer[int64] // during fallocate: the file system's free space before it, in bytes
 	tight    atomic.Int64          // blocks to allocate before spread checks the free space again
+	turnover atomic.Int64          // see Turnover
 	settle   sync.Once             // runs markHoles
 	noPunch  bool                  // guarded by growMu: the file system cannot punch holes
 }
@@ -57,6 +57,7 @@ func (b *space) Allocate(n uint32, runs []extent.Run) ([]extent.Run, error) {
 		out, res := b.alloc.Take(n, force, runs)
 		switch res {
 		case allocator.Done:
+			b.turnover.Add(int64(n))
 			return out, nil
 		case allocator.Full:
 			return runs, fmt.Errorf("%w: the capacity is exhausted", ErrNoSpace)
@@ -72,18 +73,6 @@ func (b *space) Allocate(n uint32, runs []extent.Run) ([]extent.Run, error) {
 	}
 }
 
-// AllocateContiguous allocates n contiguous blocks, at most one area of 1 MiB, growing the file as needed. It returns
-// false if there are none.
-func (b *space) AllocateContiguous(n uint32) (extent.Run, bool) {
-	b.settle.Do(b.markHoles)
-	r, ok := b.alloc.TakeContiguous(n)
-	if !ok {
-		b.spread(n, allocator.Defrag)
-		r, ok = b.alloc.TakeContiguous(n)
-	}
-	return r, ok
-}
-
 // spread grows the file although it has free blocks, because they are so fragmented that a large write would become
 // many small ones. It stops when the file has as many free blocks as stream s allows, or before the disk gets nearly
 // full.
@@ -94,22 +83,48 @@ func (b *space) spread(n uint32, s allocator.Stream) {
 	b.growMu.Lock()
 	defer b.growMu.Unlock()
 	c := b.alloc.Counts()
-	if c.Free >= allocator.SpareOf[s]*(c.Used+c.Pending) || !b.alloc.Fragmented(s) {
+	if spareLeft(c, s) <= 0 || c.Empty >= int64(max(n, allocator.AreaBlocks)) { // another caller may have grown it
 		return
 	}
-	space, err := b.fs.Space(b.dir)
-	if room := space.Free - b.reserve; err != nil || room < 2*b.growStep || room/spareShare < c.Free*layout.BlockSize {
+	if b.noteGrowth(c) == 0 {
 		b.tight.Store(tightBlocks)
 		return
 	}
 	// A failure, such as an exceeded quota, is harmless: the fragments can still be used.
-	_, ok, err := b.fillHole(b.growStep, s)
+	_, ok, err := b.fillHole(b.growStep)
 	if err == nil && !ok {
-		err = b.extend(layout.BlockSize, b.growStep, s)
+		err = b.extend(layout.BlockSize, b.growStep)
 	}
 	if err != nil {
 		b.tight.Store(tightBlocks)
 	}
+}
+
+// spareLeft returns how many more free blocks the file may have for stream s.
+func spareLeft(c allocator.Counts, s allocator.Stream) int64 {
+	return allocator.SpareOf(s)*(c.Used+c.Pending) - c.Free
+}
+
+// noteGrowth returns by how many blocks spread may still grow the file, and tells the allocator.
+func (b *space) noteGrowth(c allocator.Counts) int64 {
+	growth := max(0, min(spareLeft(c, allocator.Whole), b.spreadLeft(c)))
+	b.alloc.SetGrowth(uint64(growth))
+	return growth
+}
+
+// spreadLeft returns how many blocks the file system and the capacity have left for spread.
+func (b *space) spreadLeft(c allocator.Counts) int64 {
+	space, err := b.fs.Space(b.dir)
+	if err != nil {
+		return 0
+	}
+	outside := (space.Free - b.reserve) / layout.BlockSize
+	keep := max((outside+c.Free)/outsideShare, 2*b.growStep/layout.BlockSize-1)
+	left := outside - keep
+	if capacity := b.capacity.Load(); capacity > 0 {
+		left = min(left, capacity-c.File+c.Holes)
+	}
+	return left
 }
 
 // grows records the file system's free space until the returned function is called. The file system allocates space
@@ -122,8 +137,8 @@ func (b *space) grows() (done func()) {
 	return func() { b.growing.Store(nil) }
 }
 
-// fillHole allocates disk space for a hole of up to most bytes, and makes s continue there. growMu must be held.
-func (b *space) fillHole(most int64, s allocator.Stream) (extent.Run, bool, error) {
+// fillHole allocates disk space for a hole of up to most bytes. growMu must be held.
+func (b *space) fillHole(most int64) (extent.Run, bool, error) {
 	r, ok := b.alloc.TakeHole(uint32(min(most/layout.BlockSize, 1<<30)))
 	if !ok {
 		return r, false, nil
@@ -134,7 +149,6 @@ func (b *space) fillHole(most int64, s allocator.Stream) (extent.Run, bool, erro
 		return r, false, WrapIO("grow", err)
 	}
 	b.alloc.FillHole(r)
-	b.alloc.Begin(s, r.Start)
 	return r, true, nil
 }
 
@@ -159,7 +173,7 @@ func (b *space) grow(n uint32) error {
 	}
 	step := min(max(b.growStep, missing), room) / layout.BlockSize * layout.BlockSize
 	for i := 0; step > 0 && (i < holesPerGrowth || need() > 0); i++ {
-		r, ok, err := b.fillHole(step, allocator.StreamOf(n))
+		r, ok, err := b.fillHole(step)
 		if err != nil {
 			return err
 		}
@@ -172,12 +186,11 @@ func (b *space) grow(n uint32) error {
 	if missing <= 0 {
 		return nil
 	}
-	return b.extend(missing, step, allocator.StreamOf(n))
+	return b.extend(missing, step)
 }
 
-// extend extends the file by step bytes, or by as little as missing if space is short, and makes s continue there.
-// growMu must be held.
-func (b *space) extend(missing, step int64, s allocator.Stream) error {
+// extend extends the file by step bytes, or by as little as missing if space is short. growMu must be held.
+func (b *space) extend(missing, step int64) error {
 	size := b.alloc.Size()
 	most := int64(1) << 62
 	if c := b.capacity.Load(); c > 0 {
@@ -203,7 +216,6 @@ func (b *space) extend(missing, step int64, s allocator.Stream) error {
 		step = max(step/4/layout.BlockSize*layout.BlockSize, missing)
 	}
 	b.alloc.Extend(size + extent.Addr(step/layout.BlockSize))
-	b.alloc.Begin(s, size)
 	return nil
 }
 
@@ -227,7 +239,7 @@ func (b *space) punch(r extent.Run) bool {
 func (b *space) GiveBack() int64 {
 	return b.giveBack(func(int64) int64 {
 		c := b.alloc.Counts()
-		return c.Free - max(allocator.SpareOf[allocator.Large]*(c.Used+c.Pending), b.growStep/layout.BlockSize)
+		return c.Free - max(allocator.SpareOf(allocator.Large)*(c.Used+c.Pending), b.growStep/layout.BlockSize)
 	})
 }
 
@@ -414,7 +426,10 @@ func (b *space) Adopt(runs []extent.Run) bool { return b.alloc.Adopt(runs) }
 func (b *space) Disown(runs []extent.Run) { b.alloc.Disown(runs) }
 
 // Unlog releases the log's hold on blocks.
-func (b *space) Unlog(runs []extent.Run) { b.alloc.Unlog(runs) }
+func (b *space) Unlog(runs []extent.Run) {
+	b.alloc.Unlog(runs)
+	b.turnover.Add(int64(extent.CountBlocks(runs)))
+}
 
-// Logged reports whether a raft log entry holds a block.
-func (b *space) Logged(at extent.Addr) bool { return b.alloc.Logged(at) }
+// Logged returns the mask of a leaf's blocks that raft log entries hold.
+func (b *space) Logged(l *extent.Leaf) uint64 { return b.alloc.Logged(l) }

@@ -91,6 +91,14 @@ type Entry struct {
 	Lost bool
 }
 
+// Move is a block of a chunk that was copied to another address.
+type Move struct {
+	// Block is its position in the chunk.
+	Block uint32
+	From  Entry
+	To    Addr
+}
+
 // Leaf is the map of LeafBlocks consecutive blocks of a chunk. The owner changes a leaf only while its Gen is the
 // copyset's; any other leaf is immutable and may be shared with frozen overlays and images.
 type Leaf struct {

@@ -18,10 +18,15 @@ type Changes struct {
 
 // Changes returns the changes of one volume, or of all volumes if only is nil.
 func (all Overlays) Changes(only *layout.VolumeID) Changes {
+	return all.ChangesOf(func(id layout.ChunkID) bool { return only == nil || id.Volume == *only })
+}
+
+// ChangesOf returns the changes of the chunks that are wanted.
+func (all Overlays) ChangesOf(wanted func(layout.ChunkID) bool) Changes {
 	c := Changes{Leaves: make(map[extent.LeafID]*extent.Leaf), Void: make(map[layout.VolumeID]struct{})}
 	for i := len(all) - 1; i >= 0; i-- { // the newest wins
 		for id, l := range all[i].Leaves {
-			if only != nil && id.Chunk.Volume != *only {
+			if !wanted(id.Chunk) {
 				continue
 			}
 			_, void := c.Void[id.Chunk.Volume]

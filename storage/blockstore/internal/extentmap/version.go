@@ -135,31 +135,35 @@ func (m *Map) rewrite(k extent.Link) *extent.Leaf {
 	return l
 }
 
-// Relocate points blocks of from, a leaf of the chain, to their copies, in each leaf of the chain that has them. to has
-// the address of each copy, and 0 for blocks that do not move. The old blocks are freed.
-func (m *Map) Relocate(c extent.Chain, from *extent.Leaf, to *[extent.LeafBlocks]extent.Addr) {
-	var mask uint64
-	for i, a := range to {
-		if a != 0 {
-			mask |= 1 << i
-			m.Active.Added = extent.AppendRun(m.Active.Added, a, 1)
-		}
+// Relocate points blocks of a place to their copies, in each leaf of the chain that has them, and frees the old blocks.
+// It returns the moves that it made: those whose block a leaf still has.
+func (m *Map) Relocate(c extent.Chain, moves []extent.Move) []extent.Move {
+	has := func(l *extent.Leaf, x extent.Move) bool { return l.Addr[x.Block%extent.LeafBlocks] == x.From.Addr }
+	moves = slices.DeleteFunc(slices.Clone(moves), func(x extent.Move) bool {
+		return !slices.ContainsFunc(c, func(k extent.Link) bool { return has(k.Leaf, x) })
+	})
+	if len(moves) == 0 {
+		return nil
 	}
-	if mask == 0 {
-		return
-	}
+
 	m.forgetBases(func(k baseChunk) bool { return k.chunk == c.Place().Chunk.Index })
 	m.Reshaped++
 	m.rekey(c[len(c)-1])
 	for _, k := range c {
-		same := mask &^ extent.Moved(k.Leaf, from)
-		if same == 0 {
-			continue
-		}
-		for l := m.rewrite(k); same != 0; same &= same - 1 {
-			i := bits.TrailingZeros64(same)
-			l.Addr[i] = to[i]
+		var changed *extent.Leaf
+		for _, x := range moves {
+			if !has(k.Leaf, x) {
+				continue
+			}
+			if changed == nil {
+				changed = m.rewrite(k)
+			}
+			changed.Addr[x.Block%extent.LeafBlocks] = x.To
 		}
 	}
-	m.Active.Overwritten = from.AppendRuns(m.Active.Overwritten, mask)
+	for _, x := range moves {
+		m.Active.Added = extent.AppendRun(m.Active.Added, x.To, 1)
+		m.Active.Overwritten = extent.AppendRun(m.Active.Overwritten, x.From.Addr, 1)
+	}
+	return moves
 }
