@@ -133,7 +133,7 @@ type agedDisk struct {
 }
 
 // newAgedDisk fills a disk in order. The reserve and the growth step are a thousandth of it.
-func newAgedDisk(t *testing.T, size int64, w workload) *agedDisk {
+func newAgedDisk(t testing.TB, size int64, w workload) *agedDisk {
 	a := &agedDisk{workload: w, files: &countingFS{FS: vfs.NewMem(), total: size}, random: rand.New(rand.NewPCG(1, 2)), zeroes: vfs.Aligned(mib)}
 	a.t = t
 	a.data = size * w.percent / 100 / mib * mib

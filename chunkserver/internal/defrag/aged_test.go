@@ -3,10 +3,12 @@ package defrag
 import (
 	"flag"
 	"fmt"
+	"math"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/throttle"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
@@ -68,6 +70,7 @@ func TestAged(t *testing.T) {
 				a.startDefragmenter()
 				a.age(*agedDays * 2 / 3)
 				a.age(*agedDays/3).check(t, x.writes)
+				t.Logf("the index takes %.1f GiB per TiB", float64(a.store.Space().Index)*1024/float64(a.data))
 			})
 		})
 	}
@@ -127,5 +130,27 @@ func (a *agedDisk) checkComesToRest() {
 	idle()
 	if first, second := idle(), idle(); first != second {
 		a.t.Errorf("without writes, %+v became %+v", first, second)
+	}
+}
+
+// BenchmarkPass measures the CPU time of a pass, without that of the device's I/O, after a tenth of the data was
+// overwritten. The second pass only reads the maps.
+func BenchmarkPass(b *testing.B) {
+	a := newAgedDisk(b, *agedMiB*mib, workload{percent: 70, kib: mixed})
+	a.defragmenter.cfg.RateMax = math.MaxInt64
+	a.defragmenter.yield = throttle.New(0)
+	timed := func() float64 {
+		a.checkpoint()
+		began := time.Now()
+		a.defragmenter.pass(b.Context())
+		return time.Since(began).Seconds()
+	}
+
+	for b.Loop() {
+		for a.costs = (costs{}); a.costs.written < a.data/10; {
+			a.writeOnce()
+		}
+		b.ReportMetric(timed()*1e6/float64(a.costs.smallWrite.operations), "µs/write")
+		b.ReportMetric(timed()*(1<<40)/float64(a.data), "scan-s/TiB")
 	}
 }

@@ -26,7 +26,12 @@ const (
 	// After a step with requests, the defragmenter pauses for yieldFactor times its duration, up to yieldMax.
 	yieldFactor = 9
 	yieldMax    = 5 * time.Second
+	// giveBackEvery is the time between two releases of excess space, which the file may soon need again.
+	giveBackEvery = 10 * time.Minute
 )
+
+// errNotExchanged means that a copyset takes no copies, for example because its replica has stopped.
+var errNotExchanged = errors.New("the copies were not exchanged")
 
 // Disk is what the defragmenter needs to know about a store's surroundings.
 type Disk interface {
@@ -97,10 +102,15 @@ func (c *Defragmenter) Stats() Stats {
 // Run defragments until ctx is done.
 func (c *Defragmenter) Run(ctx context.Context) {
 	var next schedule
+	var gaveBack time.Time
 	for wait.Sleep(ctx, max(2*c.cfg.CheckpointEvery, time.Second)) == nil {
 		if next.due(time.Now(), c.store.Turnover(), c.store.Usage()) {
 			c.pass(ctx)
 		}
+		if time.Since(gaveBack) < giveBackEvery {
+			continue
+		}
+		gaveBack = time.Now()
 		if n := c.store.GiveBack(); n > 0 {
 			c.givenBack.Add(n)
 			c.cfg.Logger.Info("released disk space", zap.Int64("bytes", n))
@@ -139,8 +149,8 @@ func (c *Defragmenter) publish(found Stats) {
 	c.mu.last = found
 }
 
-// visitCopyset visits the chunks of a copyset, and adds them to found. It skips a chunk that fails, and returns the
-// first such error.
+// visitCopyset visits the chunks of a copyset, and adds them to found. It skips a chunk that cannot be read or
+// written, and returns the first such error.
 func (c *Defragmenter) visitCopyset(ctx context.Context, id layout.CopysetID, found *Stats) (first error) {
 	cs, err := c.store.Copyset(id)
 	if err != nil {
@@ -153,7 +163,7 @@ func (c *Defragmenter) visitCopyset(ctx context.Context, id layout.CopysetID, fo
 
 	for _, ch := range chunks {
 		x, err := c.visitChunk(ctx, cs, ch)
-		if ctx.Err() != nil || errors.Is(err, blockstore.ErrRemoved) {
+		if ctx.Err() != nil || errors.Is(err, blockstore.ErrRemoved) || errors.Is(err, errNotExchanged) {
 			return err
 		}
 		if err != nil && first == nil {
@@ -198,7 +208,10 @@ func (c *Defragmenter) exchange(ctx context.Context, id layout.CopysetID, g *blo
 	defer g.Drop() // if it was not exchanged
 	n, err := c.disk.Exchange(ctx, id, g)
 	c.moved.Add(int64(n) * layout.BlockSize)
-	return err
+	if err != nil {
+		return fmt.Errorf("%w: %w", errNotExchanged, err)
+	}
+	return nil
 }
 
 // pause waits after a step that has copied so many bytes, as long as the requests of hosts and the rate limit demand.

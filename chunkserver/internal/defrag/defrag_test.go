@@ -3,6 +3,7 @@ package defrag
 import (
 	"bytes"
 	"context"
+	"errors"
 	"math/rand/v2"
 	"sync"
 	"testing"
@@ -27,13 +28,14 @@ const (
 
 // testDisk is a store whose owner is the test.
 type testDisk struct {
-	t     *testing.T
+	t     testing.TB
 	fs    *vfs.Mem
 	store *blockstore.Store
 
 	mu        sync.Mutex // held by the owner
 	requests  uint64
 	full      bool
+	stopped   bool
 	times     []time.Time
 	meanwhile func() // runs before each exchange
 }
@@ -54,6 +56,9 @@ func (d *testDisk) Exchange(_ context.Context, id layout.CopysetID, g *blockstor
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.times = append(d.times, time.Now())
+	if d.stopped {
+		return 0, errors.New("the replica has stopped")
+	}
 	if d.meanwhile != nil {
 		d.meanwhile()
 	}
@@ -246,6 +251,21 @@ func TestCompactAmongWrites(t *testing.T) {
 		}
 		d.commit(cs)
 		d.check(cs, chunk(1), want)
+	})
+}
+
+// TestCompactStopped: a replica that takes no copies costs one step in each pass, and no space.
+func TestCompactStopped(t *testing.T) {
+	run(t, 64*mib, func(d *testDisk, _ *Defragmenter, cs *blockstore.Copyset) {
+		d.stopped = true
+		d.scatter(cs, chunk(1), 2)
+		d.scatter(cs, chunk(2), 2)
+		time.Sleep(time.Minute + time.Second)
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if u := d.store.Space(); len(d.times) != 1 || u.Incoming != 0 {
+			t.Errorf("%d steps, %+v", len(d.times), u)
+		}
 	})
 }
 
