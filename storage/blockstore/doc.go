@@ -39,9 +39,10 @@
 // references them. After Open, and before any block is allocated, the log declares the blocks that its entries hold
 // (Store.HoldBlocks).
 //
-// The data file is written with direct I/O if the file system supports it, and read through the page cache.
-// Copyset.Verify bypasses the cache, because it has to check the disk. So does a large read into an aligned buffer, unless
-// its data is cached or was read lately.
+// The data file is written with direct I/O if the file system supports it. The small reads of hosts go through the page
+// cache, and so do large ones whose data is cached or inherited from a base. All other reads bypass it: scrubs, images,
+// versions and the blocks of the raft log. They read across short gaps, and like writes have all pieces of a request in
+// flight together (internal/disk/reads.go).
 //
 // # Directory
 //

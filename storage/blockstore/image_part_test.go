@@ -35,9 +35,8 @@ func sendParts(im *Image, in *Installer, short bool) error {
 // tracedFS records the I/O on a data file, and fails the reads that include the byte at bad.
 type tracedFS struct {
 	vfs.FS
-	direct, prefetched, unannounced int
-	writes                          atomic.Int64 // a checkpoint writes in parallel
-	announced                       map[int64]bool
+	direct, buffered int
+	writes           atomic.Int64 // a checkpoint writes in parallel
 	// last is the offset of the last direct read.
 	bad, last int64
 }
@@ -56,8 +55,6 @@ func (f *tracedFS) Open(name string, flags vfs.OpenFlags) (vfs.File, error) {
 	return &tracedFile{file, f, flags&vfs.Direct != 0}, nil
 }
 
-func (f *tracedFile) Prefetch(off, _ int64) { f.fs.announced[off] = true }
-
 func (f *tracedFile) ReadAt(p []byte, off int64) (int, error) {
 	switch {
 	case f.fs.bad != 0 && off <= f.fs.bad && f.fs.bad < off+int64(len(p)):
@@ -65,10 +62,8 @@ func (f *tracedFile) ReadAt(p []byte, off int64) (int, error) {
 	case f.direct:
 		f.fs.direct++
 		f.fs.last = off
-	case f.fs.announced[off]:
-		f.fs.prefetched++
 	default:
-		f.fs.unannounced++
+		f.fs.buffered++
 	}
 	return f.File.ReadAt(p, off)
 }
@@ -78,7 +73,7 @@ func (f *tracedFile) WriteAt(p []byte, off int64) (int, error) {
 	return f.File.WriteAt(p, off)
 }
 
-func (f *tracedFS) reset() { *f = tracedFS{FS: f.FS, announced: map[int64]bool{}} }
+func (f *tracedFS) reset() { *f = tracedFS{FS: f.FS} }
 
 // openTraced returns a store whose data file is traced.
 func openTraced(t *testing.T) (*Store, *tracedFS) {
@@ -127,21 +122,21 @@ func transfer(t *testing.T, c *Copyset, to *Store) (*Copyset, error) {
 	return in.Finish()
 }
 
-// TestImageIO: blocks that lie close together are read in a few large reads past the page cache, and all others are
-// prefetched. The receiver writes 1 MiB at a time.
+// TestImageIO: blocks that lie close together are read in a few large reads, and none through the page cache.
+// The receiver writes 1 MiB at a time.
 func TestImageIO(t *testing.T) {
 	const blocks = 256
 	data := pattern(1, blocks*layout.BlockSize)
 	shuffled := rand.New(rand.NewPCG(1, 2)).Perm(blocks)
 	for name, x := range map[string]struct {
-		order                    []int
-		gap                      int
-		directMax, prefetchedMax int
+		order     []int
+		gap       int
+		directMax int
 	}{
-		"in order":   {slices.Sorted(slices.Values(shuffled)), 0, 2, 1},
-		"shuffled":   {shuffled, 0, 2, 1},
-		"small gaps": {shuffled, 1, 3, 1},
-		"far apart":  {shuffled, 6, 0, blocks},
+		"in order":   {slices.Sorted(slices.Values(shuffled)), 0, 2},
+		"shuffled":   {shuffled, 0, 2},
+		"small gaps": {shuffled, 1, 3},
+		"far apart":  {shuffled, 6, blocks},
 	} {
 		t.Run(name, func(t *testing.T) {
 			from, source := openTraced(t)
@@ -153,8 +148,8 @@ func TestImageIO(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if source.direct > x.directMax || source.prefetched > x.prefetchedMax || source.unannounced > 0 || destination.writes.Load() > 2 {
-				t.Errorf("reads: %d direct, %d prefetched, %d others; %d writes", source.direct, source.prefetched, source.unannounced, destination.writes.Load())
+			if source.direct > x.directMax || source.buffered > 0 || destination.writes.Load() > 2 {
+				t.Errorf("reads: %d direct, %d others; %d writes", source.direct, source.buffered, destination.writes.Load())
 			}
 			mustRead(t, got, chunk0, 0, data)
 		})

@@ -45,7 +45,7 @@ func TestPrefetch(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = s.Close() })
 	c := create(t, s, 1)
-	const blocks = 32
+	const blocks = 31 // a longer read would bypass the page cache
 	want := pattern(1, blocks*layout.BlockSize)
 	mustWrite(t, c, chunk0, 0, want)
 	mustCommit(t, s, c.Freeze(nil))
@@ -58,7 +58,7 @@ func TestPrefetch(t *testing.T) {
 		copy(p, pattern(uint64(i), layout.BlockSize))
 		mustWrite(t, c, chunk0, uint32(i*layout.BlockSize), p)
 	}
-	for _, expect := range [][]uint32{{5, 14, 11}, {5, 1, 14, 1, 11}} {
+	for _, expect := range [][]uint32{{5, 14, 10}, {5, 1, 14, 1, 10}} {
 		fs.hints = nil
 		mustRead(t, c, chunk0, 0, want)
 		var n []uint32

@@ -93,22 +93,22 @@ func mixedChunk(t *testing.T, d *testDisk, fs vfs.FS) (*Copyset, []byte) {
 	return c, want
 }
 
-// TestDirectRead: a large cold read is one batch. Cached, repeated and small reads use the page cache, and so does one
-// for which direct I/O does not work.
+// TestDirectRead: a large cold read is one batch, which reads across the gaps. Cached and small reads are not, and neither is
+// one for which batches do not work.
 func TestDirectRead(t *testing.T) {
 	for name, tc := range map[string]struct {
 		fs            readFS
 		reads, blocks int
 		batches       []int
-		buffered      bool
+		single        bool
 	}{
-		"cold":        {readFS{}, 1, 64, []int{5}, false},
-		"repeated":    {readFS{}, 2, 64, []int{5}, true},
+		"cold":        {readFS{}, 1, 64, []int{1}, false},
+		"repeated":    {readFS{}, 2, 64, []int{1, 1}, false},
 		"cached":      {readFS{cached: true}, 1, 64, nil, true},
 		"small":       {readFS{}, 1, 31, nil, true},
 		"no batches":  {readFS{noBatch: true}, 1, 64, nil, true},
-		"sector size": {readFS{batchErr: syscall.EINVAL}, 1, 64, []int{5}, true},
-		"transient":   {readFS{batchErr: syscall.EIO}, 1, 64, []int{5}, true},
+		"sector size": {readFS{batchErr: syscall.EINVAL}, 1, 64, []int{1}, true},
+		"transient":   {readFS{batchErr: syscall.EIO}, 1, 64, []int{1}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := newDisk(t)
@@ -123,11 +123,42 @@ func TestDirectRead(t *testing.T) {
 					t.Fatalf("wrong bytes or checksums: %v", err)
 				}
 			}
-			if !slices.Equal(fs.batches, tc.batches) || fs.waits > 0 != tc.buffered {
+			if !slices.Equal(fs.batches, tc.batches) || fs.waits > 0 != tc.single {
 				t.Errorf("batches %v, and %d other reads", fs.batches, fs.waits)
 			}
 		})
 	}
+}
+
+// TestReadOfBase: the page cache serves what a clone inherits, but neither its own blocks nor a version.
+func TestReadOfBase(t *testing.T) {
+	d := newDisk(t)
+	fs := &readFS{FS: d.fs}
+	c, want := mixedChunk(t, d, fs)
+	clone := layout.ChunkID{Volume: chunk0.Volume + 1, Index: chunk0.Index}
+	check(t, c.History().Take(chunk0.Volume, 1))
+	check(t, c.History().Rebase(clone.Volume, 2, layout.Base{Volume: chunk0.Volume, Version: 1}))
+	expect := func(what string, batches int) {
+		t.Helper()
+		if len(fs.batches) != batches {
+			t.Errorf("%s: batches %v", what, fs.batches)
+		}
+		fs.batches = nil
+	}
+	mustWrite(t, c, clone, 0, want[:layout.BlockSize])
+	mustRead(t, c, clone, 0, want)
+	expect("mostly inherited", 0)
+
+	mustWrite(t, c, clone, 0, want[:48*layout.BlockSize])
+	mustRead(t, c, clone, 0, want)
+	expect("mostly overwritten", 1)
+
+	fs.cached = true
+	got := make([]byte, 2*layout.BlockSize)
+	if _, err := c.History().Read(1, chunk0, 0, got, nil); err != nil || !bytes.Equal(got, want[:len(got)]) {
+		t.Errorf("wrong bytes in the version: %v", err)
+	}
+	expect("a version", 1)
 }
 
 // TestDirectReadFindsDamage: an unreadable or changed block in any fragment is named, so that it is repaired.
@@ -195,28 +226,26 @@ func TestReadCached(t *testing.T) {
 }
 
 // BenchmarkColdRead reads 1 MiB at a time from the disk of the temporary directory, after a share of the blocks was
-// overwritten. An unaligned buffer forces the reads through the page cache.
+// overwritten in pieces of up to 4 or 64 KiB.
 func BenchmarkColdRead(b *testing.B) {
-	for _, percent := range []int{0, 5, 50} {
+	for _, x := range []struct{ percent, blocksMax int }{{0, 1}, {5, 1}, {50, 1}, {10, 16}, {25, 16}} {
 		dir := b.TempDir()
-		fillFragmented(b, dir, percent)
-		for skew, name := range []string{"direct", "buffered"} {
-			b.Run(fmt.Sprintf("overwritten=%d%%/%s", percent, name), func(b *testing.B) {
-				dst := vfs.Aligned(1<<20 + skew)[skew:]
-				var used time.Duration
-				b.SetBytes(coldMiB << 20)
-				for range b.N {
-					used += readCold(b, dir, dst)
-				}
-				b.ReportMetric(float64(used.Microseconds())/float64(b.N*coldMiB), "cpu-µs/MiB")
-			})
-		}
+		fillFragmented(b, dir, x.percent, x.blocksMax)
+		b.Run(fmt.Sprintf("overwritten=%d%%/KiB=%d", x.percent, 4*x.blocksMax), func(b *testing.B) {
+			dst := vfs.Aligned(1 << 20)
+			var used time.Duration
+			b.SetBytes(coldMiB << 20)
+			for range b.N {
+				used += readCold(b, dir, dst)
+			}
+			b.ReportMetric(float64(used.Microseconds())/float64(b.N*coldMiB), "cpu-µs/MiB")
+		})
 	}
 }
 
 const coldMiB = 64
 
-func fillFragmented(b *testing.B, dir string, percent int) {
+func fillFragmented(b *testing.B, dir string, percent, blocksMax int) {
 	s, err := Open(vfs.OS(), dir, testID, Options{})
 	if err != nil {
 		b.Fatal(err)
@@ -227,8 +256,14 @@ func fillFragmented(b *testing.B, dir string, percent int) {
 	for i := range uint32(coldMiB) {
 		mustWrite(b, c, chunk0, i<<20, data)
 	}
-	for _, i := range rng.Perm(coldMiB * 256)[:coldMiB*256*percent/100] {
-		mustWrite(b, c, chunk0, uint32(i)*layout.BlockSize, data[:layout.BlockSize])
+	left := coldMiB * 256 * percent / 100
+	for _, i := range rng.Perm(coldMiB*256 - blocksMax) {
+		if left <= 0 {
+			break
+		}
+		n := 1 + rng.IntN(blocksMax)
+		mustWrite(b, c, chunk0, uint32(i)*layout.BlockSize, data[:n*layout.BlockSize])
+		left -= n
 	}
 	mustCommit(b, s, c.Freeze(nil))
 	if err := s.Close(); err != nil {

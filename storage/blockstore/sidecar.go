@@ -72,15 +72,11 @@ func (s *Store) SyncBlocks() error {
 
 // LoadBlocks reads the blocks of a raft log entry. It does not verify them, because the log has the checksum.
 func (s *Store) LoadBlocks(runs []Blocks, data []byte) error {
-	for _, r := range runs {
-		n := int(r.N) * layout.BlockSize
-		if n > len(data) {
-			return fmt.Errorf("%w: %d bytes", ErrRange, len(data))
-		}
-		if err := s.file.Read(r.Start, data[:n]); err != nil {
-			return &IOError{Op: "read", Err: err}
-		}
-		data = data[n:]
+	if extent.CountBlocks(runs)*layout.BlockSize > uint64(len(data)) {
+		return fmt.Errorf("%w: %d bytes", ErrRange, len(data))
+	}
+	if err := s.file.ReadRuns(runs, data); err != nil {
+		return &IOError{Op: "read", Err: err}
 	}
 	return nil
 }

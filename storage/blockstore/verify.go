@@ -125,17 +125,10 @@ func (c *Copyset) VerifyVersions(from VersionLeaf) (v Verified, next VersionLeaf
 		}
 	}
 	v.Blocks = len(found)
-	for k := 0; k < len(found); { // leaf by leaf
-		n := k + 1
-		for n < len(found) && leaves[n] == leaves[k] {
-			n++
-		}
-		for _, e := range c.s.file.Compare(c.ID(), leaves[k].Chunk, found[k:n]) {
-			e.Block = leaves[k].Index*extent.LeafBlocks + e.Block
-			e.Version = leaves[k].Version
-			v.Damaged = append(v.Damaged, e)
-		}
-		k = n
-	}
+	c.s.file.Scan(found, func(i int, err error) {
+		l := leaves[i]
+		block := l.Index*extent.LeafBlocks + found[i].Block
+		v.Damaged = append(v.Damaged, &ChecksumError{Copyset: c.ID(), Chunk: l.Chunk, Block: block, Version: l.Version, Err: err})
+	})
 	return v, next, nil
 }

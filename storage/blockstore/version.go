@@ -93,7 +93,7 @@ func (h History) ListChanges(v layout.VolumeID, leaves int) error {
 }
 
 // Read is like Copyset.Read for version n of the chunk's volume. It returns ErrNoVersion if the version does not exist
-// or is dropped concurrently.
+// or is dropped concurrently. Whole blocks bypass the page cache.
 func (h History) Read(n uint64, ch layout.ChunkID, off uint32, dst []byte, crcs []uint32) ([]uint32, error) {
 	sp, err := extent.NewSpan(off, len(dst))
 	if err != nil {
@@ -108,7 +108,7 @@ func (h History) Read(n uint64, ch layout.ChunkID, off uint32, dst []byte, crcs 
 	if err := checkLost(ents); err != nil {
 		return crcs, err
 	}
-	if err := h.c.s.file.ReadSpan(h.c.ID(), ch, sp, ents, dst); err != nil {
+	if err := h.c.s.file.ReadSpanOnce(h.c.ID(), ch, sp, ents, dst); err != nil {
 		if damaged := new(ChecksumError); errors.As(err, &damaged) {
 			damaged.Version = n
 		}

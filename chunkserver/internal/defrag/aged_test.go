@@ -99,7 +99,7 @@ func TestAgedRecovers(t *testing.T) {
 				a.age(*agedDays - 10)
 				before := a.age(10)
 				t.Log("without defragmentation:", before)
-				if before.read.average() < 48 {
+				if before.read.average() < 32 {
 					t.Fatal("the disk has not aged")
 				}
 

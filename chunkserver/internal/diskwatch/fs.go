@@ -36,13 +36,14 @@ func (f *watchedFS) Create(name string) (file vfs.File, err error) {
 	return f.watch(file, err, Background, Background)
 }
 
-// Open opens a file. Direct I/O, which fills spares and scrubs, is Background except on log segments and in ReadBatch.
+// Open opens a file. Direct I/O, which fills spares and scrubs, is Background except on log segments, and on a file that
+// is opened only for reading: that one serves the large reads of hosts.
 func (f *watchedFS) Open(name string, flags vfs.OpenFlags) (file vfs.File, err error) {
 	read, write := Read, Background
 	switch direct := flags&vfs.Direct != 0; {
 	case f.log && (!direct || strings.HasSuffix(name, logSuffix)):
 		read, write = Background, Log // entries are read for lagging followers
-	case direct:
+	case direct && flags&vfs.ReadWrite != 0:
 		read = Background
 	}
 	err = f.do(func() error { file, err = f.FS.Open(name, flags); return err })
@@ -83,13 +84,17 @@ type watchedFile struct {
 	read, write Class
 }
 
+// readLatency returns the histogram of the file's reads, or nil if no host waits for them.
+func (f *watchedFile) readLatency() *histogram {
+	if f.read != Read {
+		return nil
+	}
+	return &f.w.reads
+}
+
 func (f *watchedFile) ReadAt(p []byte, off int64) (int, error) {
 	op := f.w.enter(f.read)
-	var h *histogram
-	if f.read == Read {
-		h = &f.w.reads
-	}
-	defer f.w.leave(op, h)
+	defer f.w.leave(op, f.readLatency())
 	f.w.in.add(len(p))
 	return f.File.ReadAt(p, off)
 }
@@ -104,23 +109,20 @@ func (f *watchedFile) ReadCached(p []byte, off int64) bool {
 	ok := vfs.ReadCached(f.File, p, off)
 	if ok {
 		f.w.in.add(len(p))
-		if f.read == Read {
-			h = &f.w.reads
-		}
+		h = f.readLatency()
 	}
 	f.w.leave(op, h)
 	return ok
 }
 
-// ReadBatch implements vfs.BatchReader. A batch serves a host's read. It is one sample of the latency, and each range
-// counts as an operation.
+// ReadBatch implements vfs.BatchReader. A batch is one sample of the latency, and each range counts as an operation.
 func (f *watchedFile) ReadBatch(ranges []vfs.Range) bool {
-	op := f.w.enter(Read)
+	op := f.w.enter(f.read)
 	if !vfs.ReadBatch(f.File, ranges) {
 		f.w.leave(op, nil)
 		return false
 	}
-	f.w.leave(op, &f.w.reads)
+	f.w.leave(op, f.readLatency())
 	for i := range ranges {
 		f.w.in.add(len(ranges[i].Data))
 	}

@@ -143,6 +143,7 @@ func (c *Content) fillLocked(id layout.ChunkID, first uint32, ents []extent.Entr
 		for use(l); inherited != 0; inherited &= inherited - 1 {
 			k := uint32(bits.TrailingZeros64(inherited))
 			part[k] = l.Entry(b + k)
+			part[k].Inherited = true
 		}
 	}
 	return c.pin(), missing, nil

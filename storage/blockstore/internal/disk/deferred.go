@@ -104,6 +104,9 @@ func (l *deferredBlocks) dropLocked(at extent.Addr) {
 
 // span returns how many of the n blocks starting at at are deferred, and how many after those are not.
 func (l *deferredBlocks) span(at extent.Addr, n uint32) (here, absent uint32) {
+	if l.bytes.Load() == 0 {
+		return 0, n
+	}
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	for here < n && l.mu.blocks[at+extent.Addr(here)] != nil {

@@ -17,7 +17,6 @@ import (
 type File struct {
 	space
 	deferred deferredBlocks
-	recent   recentReads
 }
 
 // NewFile returns the data file in dir, which must then be formatted or opened. The sizes are in bytes. writers is the
@@ -109,11 +108,7 @@ func (b *File) Prefetch(at extent.Addr, n uint32) {
 		return
 	}
 	for n > 0 {
-		here := uint32(0)
-		absent := n
-		if b.deferred.bytes.Load() != 0 {
-			here, absent = b.deferred.span(at, n)
-		}
+		here, absent := b.deferred.span(at, n)
 		if absent > 0 {
 			p.Prefetch(int64(at+extent.Addr(here))*layout.BlockSize, int64(absent)*layout.BlockSize)
 		}

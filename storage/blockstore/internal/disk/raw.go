@@ -28,14 +28,25 @@ type raw struct {
 	fs      vfs.FS
 	dir     string
 	f       vfs.File // for reads and syncs, and for writes if direct is nil
-	direct  atomic.Pointer[directFile]
-	opened  vfs.File // the file that Close closes besides f
-	writers int      // of a flush
+	direct  atomic.Pointer[directFiles]
+	opened  []vfs.File // the files that Close closes besides f
+	writers int        // of a flush
 }
 
-// directFile is the data file opened for direct I/O. A write through the page cache to a range that is cached in large
-// folios would write back the whole folios, many times the changed bytes.
-type directFile struct{ vfs.File }
+// purpose says who waits for direct I/O.
+type purpose int
+
+const (
+	// forBackground is for all writes, and for the reads that no host waits for.
+	forBackground purpose = iota
+	forHost
+	purposes
+)
+
+// directFiles has the data file opened for direct I/O, once for each purpose, so that the file system's wrapper can
+// measure the latency of the hosts' reads. A write through the page cache to a range that is cached in large folios
+// would write back the whole folios, many times the changed bytes.
+type directFiles [purposes]vfs.File
 
 // isFull reports whether err means that the file system is full or the file has reached its maximum size. Neither is a
 // disk failure.
@@ -74,23 +85,27 @@ func (b *raw) Format(store [16]byte) (err error) {
 
 // openDirect opens the file for direct I/O, if the file system supports it.
 func (b *raw) openDirect() error {
-	d, err := b.fs.Open(path.Join(b.dir, BlocksName), vfs.ReadWrite|vfs.Direct)
-	switch {
-	case errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.EOPNOTSUPP):
-		return nil
-	case err != nil:
-		return &IOError{Op: "open", Err: err}
+	var files directFiles
+	for why, access := range [purposes]vfs.OpenFlags{forBackground: vfs.ReadWrite, forHost: vfs.ReadOnly} {
+		d, err := b.fs.Open(path.Join(b.dir, BlocksName), access|vfs.Direct)
+		switch {
+		case errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.EOPNOTSUPP):
+			return nil
+		case err != nil:
+			return &IOError{Op: "open", Err: err}
+		}
+		b.opened = append(b.opened, d)
+		files[why] = d
 	}
-	b.opened = d
-	b.direct.Store(&directFile{d})
+	b.direct.Store(&files)
 	return nil
 }
 
 // Close closes the data file.
 func (b *raw) Close() error {
 	var err error
-	if b.opened != nil {
-		err = b.opened.Close()
+	for _, d := range b.opened {
+		err = errors.Join(err, d.Close())
 	}
 	if b.f != nil {
 		err = errors.Join(err, b.f.Close())
@@ -121,12 +136,12 @@ func (b *raw) readFile(at extent.Addr, p []byte) error {
 }
 
 // readDisk fills p, which must be aligned, bypassing the page cache if possible.
-func (b *raw) readDisk(at extent.Addr, p []byte) error {
+func (b *raw) readDisk(why purpose, at extent.Addr, p []byte) error {
 	d := b.direct.Load()
 	if d == nil {
 		return b.readFile(at, p)
 	}
-	n, err := d.ReadAt(p, int64(at)*layout.BlockSize)
+	n, err := d[why].ReadAt(p, int64(at)*layout.BlockSize)
 	switch {
 	case n == len(p):
 		return nil

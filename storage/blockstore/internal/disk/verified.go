@@ -8,15 +8,84 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// prefetchMin is the minimum length of a read whose fragments are prefetched, in blocks.
-const prefetchMin = 10
+const (
+	// prefetchMin is the minimum length of a read whose fragments are prefetched, in blocks.
+	prefetchMin = 10
+	// directSpanMin is the minimum length of a host's read that may bypass the page cache, in blocks.
+	directSpanMin = 32
+)
 
-// ReadSpan reads and verifies the blocks of a span, with one read per contiguous run in the file. A large cold span
-// bypasses the page cache if dst is aligned.
+// ReadSpan reads and verifies the blocks of a span for a host. A large span of whole blocks bypasses the page cache,
+// unless it is cached or inherited: many clones may read the same base.
 func (b *File) ReadSpan(id layout.CopysetID, ch layout.ChunkID, sp extent.Span, ents []extent.Entry, dst []byte) error {
-	if done, err := b.readDirect(ents, dst); done {
-		return b.verify(id, ch, sp.First, ents, dst, err)
+	if len(ents) >= directSpanMin && b.bypasses(ents, dst) && !mostlyInherited(ents) && !b.cached(ents) {
+		return b.readSpanDirect(forHost, id, ch, sp, ents, dst)
 	}
+	return b.readSpanBuffered(id, ch, sp, ents, dst)
+}
+
+// ReadSpanOnce is like ReadSpan for data that will not be read again soon. Whole blocks always bypass the page cache.
+func (b *File) ReadSpanOnce(id layout.CopysetID, ch layout.ChunkID, sp extent.Span, ents []extent.Entry, dst []byte) error {
+	if b.bypasses(ents, dst) {
+		return b.readSpanDirect(forBackground, id, ch, sp, ents, dst)
+	}
+	return b.readSpanBuffered(id, ch, sp, ents, dst)
+}
+
+// bypasses reports whether a read can bypass the page cache: it has only whole blocks, and direct I/O works.
+func (b *File) bypasses(ents []extent.Entry, dst []byte) bool {
+	return len(dst) == len(ents)*layout.BlockSize && b.direct.Load() != nil
+}
+
+// mostlyInherited reports whether more than half of the allocated blocks belong to a base.
+func mostlyInherited(ents []extent.Entry) bool {
+	balance := 0
+	for _, e := range ents {
+		switch {
+		case e.Addr == 0:
+		case e.Inherited:
+			balance++
+		default:
+			balance--
+		}
+	}
+	return balance > 0
+}
+
+// cached reports whether blocks are in the page cache. The longest run stands for all.
+func (b *File) cached(ents []extent.Entry) bool {
+	var at extent.Addr
+	longest := 0
+	for len(ents) > 0 {
+		n := runLen(ents)
+		if n > longest && ents[0].Addr != 0 {
+			at = ents[0].Addr
+			longest = n
+		}
+		ents = ents[n:]
+	}
+	return longest > 0 && vfs.Cached(b.f, int64(at)*layout.BlockSize, int64(longest)*layout.BlockSize)
+}
+
+// runLen returns how many entries at the start of ents are contiguous in the file, or all unallocated.
+func runLen(ents []extent.Entry) int {
+	n := 1
+	step := min(ents[0].Addr, 1)
+	for n < len(ents) && ents[n].Addr == ents[n-1].Addr+step {
+		n++
+	}
+	return n
+}
+
+func (b *File) readSpanDirect(why purpose, id layout.CopysetID, ch layout.ChunkID, sp extent.Span, ents []extent.Entry, dst []byte) error {
+	_, err := b.readBulk(why, ents, dst, func(i int, err error) error {
+		return &extent.ChecksumError{Copyset: id, Chunk: ch, Block: sp.First + uint32(i), Err: err}
+	})
+	return err
+}
+
+// readSpanBuffered reads a span through the page cache, with one read per contiguous run in the file.
+func (b *File) readSpanBuffered(id layout.CopysetID, ch layout.ChunkID, sp extent.Span, ents []extent.Entry, dst []byte) error {
 	if len(ents) >= prefetchMin && runLen(ents) < len(ents) {
 		b.PrefetchRuns(ents) // they are read one at a time
 	}
@@ -89,11 +158,7 @@ func (b *File) PrefetchRuns(ents []extent.Entry) {
 // ReadVerified reads and verifies whole blocks that are contiguous both in the file and in the chunk, starting at block
 // first. It returns *extent.ChecksumError for the first bad one.
 func (b *File) ReadVerified(id layout.CopysetID, ch layout.ChunkID, first uint32, ents []extent.Entry, p []byte) error {
-	return b.verify(id, ch, first, ents, p, b.Read(ents[0].Addr, p))
-}
-
-// verify checks the allocated blocks in p, whose read ended with the error whole.
-func (b *File) verify(id layout.CopysetID, ch layout.ChunkID, first uint32, ents []extent.Entry, p []byte, whole error) error {
+	whole := b.Read(ents[0].Addr, p)
 	if whole == nil {
 		if i := firstMismatch(ents, p); i >= 0 {
 			return &extent.ChecksumError{Copyset: id, Chunk: ch, Block: first + uint32(i)}
@@ -101,10 +166,7 @@ func (b *File) verify(id layout.CopysetID, ch layout.ChunkID, first uint32, ents
 		return nil
 	}
 	for i, e := range ents {
-		if e.Addr == 0 {
-			continue
-		}
-		block := p[i*layout.BlockSize : (i+1)*layout.BlockSize]
+		block := blocksAt(p, i, 1)
 		err := whole
 		if len(ents) > 1 {
 			// Find the unreadable block. Reads are safe to retry.

@@ -146,7 +146,7 @@ func (w *writes) finish() error {
 // writeRanges writes ranges, which must be aligned if direct I/O is in use.
 func (b *raw) writeRanges(ranges []vfs.Range) error {
 	if d := b.direct.Load(); d != nil {
-		err := vfs.WriteBatch(d.File, ranges)
+		err := vfs.WriteBatch(d[forBackground], ranges)
 		if err == nil {
 			return nil
 		}

@@ -89,6 +89,8 @@ type Entry struct {
 	CRC  uint32
 	// Lost means that the block is inherited from a lost base. Addr is then 0.
 	Lost bool
+	// Inherited means that the block comes from a base. Only lookups of the current content set it.
+	Inherited bool
 }
 
 // Move is a block of a chunk that was copied to another address.

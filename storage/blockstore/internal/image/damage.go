@@ -31,7 +31,7 @@ func (r *Reader) replaceLocked(e *extent.ChecksumError, ent extent.Entry, dst []
 		return e
 	}
 	for range rereadsMax {
-		e.Err = r.src.File.Scan(ent.Addr, 1, func(p []byte) { copy(dst, p) })
+		e.Err = r.src.File.ReadBlock(ent.Addr, dst)
 		if e.Err == nil && extent.Checksum(dst) == ent.CRC {
 			return nil
 		}
