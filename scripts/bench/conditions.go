@@ -107,16 +107,16 @@ func (t *trial) prepare(ctx context.Context, c condition) error {
 	return nil
 }
 
-// warmUp fills the target's caches before a workload that reads. It passes over the unit twice, because ashlar caches
-// large reads only when they are repeated.
+// warmUp fills the target's caches before a workload that reads. It passes over the unit twice, because some targets
+// cache data only when it is read again.
 func (t *trial) warmUp(ctx context.Context, wl workload) error {
 	wanted := !wl.write && wl.condition != cold
 	for pass := 0; wanted && !t.warm && pass < 2; pass++ {
-		if _, err := measure(ctx, t.opt, t.tg, coldRead); err != nil {
+		if _, err := measure(ctx, t.opt, t.tg, wl.warmUpPass()); err != nil {
 			return err
 		}
 	}
-	t.warm = wanted
+	t.warm = wanted && wl.block < mib
 	return nil
 }
 

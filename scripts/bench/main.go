@@ -23,7 +23,7 @@
 // every read checks it. Latency is from handing the command to the initiator to its response. CPU is user and system
 // time of the target's processes out of /proc/PID/stat, per completed command.
 //
-// Before a workload reads, the unit is read twice, so that it is cached. A suffix names another condition.
+// Before a workload reads, the unit is read twice, to fill the caches. A suffix names another condition.
 // A target skips the conditions that do not apply to it.
 //
 //	-cold    one pass after a restart, with the target's files evicted from the page cache

@@ -78,6 +78,16 @@ var neighbourLoad = sequentialIO("sw1m-s4q32-neighbour", mib, 4, 32).under(onNei
 // coldRead reads the unit once.
 var coldRead = sequentialIO("sr1m-q8-cold", mib, 1, 8).under(cold, "sr1m-q8")
 
+// warmUpPass returns the pass over the unit that fills the caches for w. Small reads need a pass in small pieces,
+// because ashlar does not cache large reads.
+func (w workload) warmUpPass() workload {
+	pass := coldRead
+	if w.block < mib {
+		pass.block = 64 * kib
+	}
+	return pass
+}
+
 // workloads are all that exist, in the order in which they run. Large requests come first, because random writes
 // fragment the volume.
 var workloads = []workload{
