@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -16,8 +14,8 @@ import (
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
-// gatewayAdminOffset is the distance of the first gateway's admin port from the first metaserver's port in "ashlar dev".
-const gatewayAdminOffset = 80
+// The distances of the first chunkserver's and the first gateway's admin ports from the first metaserver's port in "ashlar dev".
+const chunkserverAdminOffset, gatewayAdminOffset = 50, 80
 
 // The numbers of chunkservers: normally, and under the condition nineDisks.
 const fewDisks, manyDisks = 3, 9
@@ -34,13 +32,14 @@ func startAshlar(ctx context.Context, opt options, name, dir string, disks int) 
 // startCluster starts a cluster of separate processes, with as many copysets as an installed one has. It also returns
 // the environment of its daemons.
 func startCluster(ctx context.Context, opt options, name, dir string, disks int) (*cluster.Cluster, []string, error) {
-	program := opt.binary
 	env := []string{fmt.Sprint("ASHLAR_COPYSETS_PER_CHUNKSERVER=", metaserver.Default().CopysetsPerChunkserver)}
-	if name == "other" {
-		program = opt.other
+	if opt.onSmallDisks() {
+		env = append(env, smallDiskEnv(opt.ageing.diskMiB*mib)...)
+	}
+	if isOther(name) {
 		env = append(env, strings.Fields(opt.otherEnv)...)
 	}
-	bin, err := filepath.Abs(program)
+	bin, err := filepath.Abs(opt.program(name))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -80,9 +79,15 @@ func ashlarTarget(c *cluster.Cluster, env []string) (target, error) {
 	if err != nil {
 		return target{}, errors.Join(err, c.Stop())
 	}
+	metricsAt := func(offset int) string {
+		return fmt.Sprintf("http://%s:%d/metrics", meta.Addr(), int(meta.Port())+offset)
+	}
 	t := target{
 		unit: demoUnit(c), pids: pids, stop: c.Stop, disks: pids["chunkserver"], replicas: 3, dir: c.Dir(),
-		metrics: fmt.Sprintf("http://%s:%d/metrics", meta.Addr(), meta.Port()+gatewayAdminOffset),
+		metrics: metricsAt(gatewayAdminOffset), cluster: c,
+	}
+	for n := range t.disks {
+		t.diskMetrics = append(t.diskMetrics, metricsAt(chunkserverAdminOffset+n))
 	}
 	t.neighbour = func(ctx context.Context) (target, error) { return addNeighbour(ctx, c, t) }
 	t.restart = func(ctx context.Context, more ...string) (target, error) {
@@ -117,23 +122,4 @@ func addNeighbour(ctx context.Context, c *cluster.Cluster, t target) (target, er
 		}
 	}
 	return t, nil
-}
-
-// retries returns the number of requests that the gateway has sent again after a timeout, or nil if it does not tell.
-func (t target) retries(ctx context.Context) *float64 {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, t.metrics, http.NoBody)
-	if t.metrics == "" || err != nil {
-		return nil
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return nil
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	n, found := sumLines(string(text), `ashlar_gateway_request_retries_total{reason="timeout"}`)
-	if err != nil || !found {
-		return nil
-	}
-	return &n
 }

@@ -16,6 +16,8 @@ import (
 const (
 	// neighbourBytes is the size of the neighbour's volume.
 	neighbourBytes = 512 * mib
+	// On small disks, the neighbour writes only 1/smallNeighbourShare of a disk.
+	smallNeighbourShare = 32
 	// neighbourLead is how long a neighbour writes before and after the workload beside it.
 	neighbourLead = 500 * time.Millisecond
 	// smallMapCache gives the chunkservers the smallest cache of extent maps that they accept.
@@ -50,6 +52,26 @@ func (t *trial) stopNeighbour() error {
 	return second.stop()
 }
 
+// prepareUnit fills the unit, unless its disks have data.
+func (t *trial) prepareUnit(ctx context.Context) error {
+	if _, state := splitState(t.name); state != fresh {
+		// An earlier release may have aged the disks.
+		if _, err := t.tg.cluster.Admin(ctx, "cluster", "upgrade", "finish", "--identity-dir", filepath.Join(t.tg.dir, "identity")); err != nil {
+			return err
+		}
+		return t.awaitReadable(ctx)
+	}
+	if !t.opt.filled || t.name != "url" {
+		if err := fill(ctx, t.opt, t.tg); err != nil {
+			return fmt.Errorf("fill: %w", err)
+		}
+	}
+	if t.opt.ageing.on && t.name == "url" {
+		return age(ctx, t)
+	}
+	return nil
+}
+
 // measure runs a workload under its condition.
 func (t *trial) measure(ctx context.Context, wl workload) (r result, err error) {
 	if wl.condition == nineDisks {
@@ -60,6 +82,16 @@ func (t *trial) measure(ctx context.Context, wl workload) (r result, err error) 
 	}
 	if err := t.warmUp(ctx, wl); err != nil {
 		return r, fmt.Errorf("warm up: %w", err)
+	}
+	switch {
+	case !t.opt.onSmallDisks():
+	case wl.write: // the disks have no space for what snapshots would keep
+		if err := t.tg.deleteSnapshots(ctx); err != nil {
+			return r, err
+		}
+	default:
+		stop := keepEvicted(t.tg.dir)
+		defer func() { err = errors.Join(err, stop()) }()
 	}
 	before := t.tg.retries(ctx)
 	switch wl.condition {
@@ -108,9 +140,9 @@ func (t *trial) prepare(ctx context.Context, c condition) error {
 }
 
 // warmUp fills the target's caches before a workload that reads. It passes over the unit twice, because some targets
-// cache data only when it is read again.
+// cache data only when it is read again. -aged measures the disks, and so leaves the caches cold.
 func (t *trial) warmUp(ctx context.Context, wl workload) error {
-	wanted := !wl.write && wl.condition != cold
+	wanted := !wl.write && wl.condition != cold && !t.opt.ageing.on
 	for pass := 0; wanted && !t.warm && pass < 2; pass++ {
 		if _, err := measure(ctx, t.opt, t.tg, wl.warmUpPass()); err != nil {
 			return err
@@ -120,7 +152,7 @@ func (t *trial) warmUp(ctx context.Context, wl workload) error {
 	return nil
 }
 
-// restart restarts the target, and waits until all of the unit can be read, so that elections are not measured.
+// restart restarts the target, and waits until it serves.
 func (t *trial) restart(ctx context.Context, smallCache bool) error {
 	var env []string
 	if smallCache {
@@ -136,14 +168,18 @@ func (t *trial) restart(ctx context.Context, smallCache bool) error {
 	t.tg = tg
 	t.smallCache = smallCache
 	t.warm = false
-	s, lb, err := dial(ctx, tg.unit, 0, t.opt.size)
+	return t.awaitReadable(ctx)
+}
+
+// awaitReadable waits until all of the unit can be read, so that elections are not measured.
+func (t *trial) awaitReadable(ctx context.Context) error {
+	s, lb, err := dial(ctx, t.tg.unit, 0, t.opt.size)
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	const chunk = 16 * mib
 	block := make([]byte, lb)
-	for at := int64(0); at < t.opt.size && err == nil; at += chunk {
+	for at := int64(0); at < t.opt.size && err == nil; at += chunkMiB * mib {
 		err = again(ctx, func() error { return s.Read(ctx, uint64(at)/uint64(lb), lb, block) })
 	}
 	return err
@@ -169,6 +205,9 @@ func evict(dir string) error {
 func (t *trial) neighbourOptions(lead time.Duration) options {
 	opt := t.opt
 	opt.size = neighbourBytes
+	if opt.onSmallDisks() {
+		opt.size = opt.ageing.diskMiB / smallNeighbourShare * mib
+	}
 	opt.seconds += 2 * lead
 	return opt
 }
@@ -199,6 +238,9 @@ func (t *trial) besideNeighbour(ctx context.Context, wl workload) (result, error
 func (t *trial) onNineDisks(ctx context.Context, wl workload) (r result, err error) {
 	if t.tg.restart == nil {
 		return r, fmt.Errorf("%w: the target is not a cluster that this program starts", errSkipped)
+	}
+	if t.opt.onSmallDisks() {
+		return r, fmt.Errorf("%w: -aged has three disks", errSkipped)
 	}
 	if err := t.stop(); err != nil {
 		return r, err

@@ -36,6 +36,13 @@
 // "make bench NAME=engine" builds their programs. It needs root, because gotgt runs only in a network namespace. If gotgt
 // dies, it has no results for the remaining workloads of that round, and the run continues.
 //
+// -aged measures clusters whose chunkservers each have a small file system that is 70 % full. It needs root. Reads
+// come first, and the data is kept out of the page cache. README.md describes the method. The targets are:
+//
+//	ashlar               after the volume was filled
+//	ashlar-aged          right after it was overwritten ten times
+//	ashlar-defragmented  after defragmentation has then caught up
+//
 // The generator is this process. It is not the fastest; -load PROGRAM uses another one, which is called for each workload as
 //
 //	PROGRAM --url URL --rw randread|randwrite|read|write --bs N --qd N --sessions N --seconds S --ramp S --size N --check --pids P,...
@@ -91,6 +98,8 @@ type options struct {
 	keep      bool
 	filled    bool
 
+	ageing ageing
+
 	engine      bool
 	gotgtVolume string
 	// cluster is not a flag. It has the shared volume while measureAll measures the targets on it.
@@ -135,11 +144,12 @@ func parse(args []string) (options, error) {
 	pids := f.String("pids", "", "with -url: pids of the target's processes, comma separated")
 	f.BoolVar(&opt.filled, "filled", false, "with -url: an earlier run has filled the unit; restart the target in between to measure cold reads")
 	f.StringVar(&opt.out, "o", "bin/bench.jsonl", "file to which the results are appended")
-	f.Int64Var(&opt.size, "mib", 0, "MiB of the unit to use (default: 1024, with -engine 256)")
+	f.Int64Var(&opt.size, "mib", 0, "MiB of the unit to use (default: 1024, with -engine 256, with -aged 70 % of a disk)")
 	sec := f.Float64("seconds", 10, "measured seconds per workload")
 	ramp := f.Float64("ramp", 2, "seconds before that are not measured")
 	f.IntVar(&opt.rounds, "rounds", 3, "rounds")
 	f.BoolVar(&opt.keep, "keep", false, "keep the data folder")
+	opt.ageing.addFlags(f)
 	if err := f.Parse(args); err != nil {
 		return opt, err
 	}
@@ -162,14 +172,31 @@ func parse(args []string) (options, error) {
 	if opt.url != "" {
 		opt.targets = []string{"url"}
 	}
-	if named := slices.Contains(opt.targets, "other"); named && opt.other == "" {
+	if named := slices.ContainsFunc(opt.targets, isOther); named && opt.other == "" {
 		return opt, errors.New("the target other needs a binary: add -other FILE")
-	} else if !named && opt.other != "" {
+	} else if !named && opt.other != "" && !opt.onSmallDisks() {
 		opt.targets = slices.Insert(opt.targets, 1, "other")
 	}
 	var err error
 	opt.workloads, err = choose(*names, all)
+	if err == nil && opt.ageing.on {
+		err = opt.applyAgeing()
+	}
 	return opt, err
+}
+
+// isOther reports whether a target runs the binary of -other.
+func isOther(name string) bool {
+	base, _ := splitState(name)
+	return base == "other"
+}
+
+// program returns the ashlar binary of a target.
+func (o options) program(name string) string {
+	if isOther(name) {
+		return o.other
+	}
+	return o.binary
 }
 
 // setDefaults sets the targets and the size that the flags leave open.
@@ -179,11 +206,17 @@ func (o *options) setDefaults(targets *string) {
 		if o.engine {
 			*targets = engineTargets
 		}
+		if o.ageing.on {
+			*targets = agedTargets
+		}
 	}
 	if o.size == 0 {
 		o.size = 1024
 		if o.engine {
 			o.size = 256
+		}
+		if o.onSmallDisks() {
+			o.size = o.ageing.diskMiB * fullPercent / 100 &^ (chunkMiB - 1)
 		}
 	}
 }
@@ -230,9 +263,17 @@ func bench(ctx context.Context, opt options, w io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+	if opt.onSmallDisks() {
+		if err := prepareDisks(ctx, opt); err != nil {
+			return err
+		}
+	}
 	all, err := measureAll(ctx, opt, f)
 	if err != nil {
 		return err
+	}
+	if opt.rounds == 0 {
+		return nil
 	}
 	if err := table(w, opt, all); err != nil {
 		return err
@@ -280,38 +321,60 @@ func measureRounds(ctx context.Context, opt options, results io.Writer) ([]resul
 	return all, nil
 }
 
-// measureTarget starts a target without data, fills its unit, runs all workloads and stops it. So each round begins
-// with unfragmented data.
-func measureTarget(ctx context.Context, opt options, name string, round int, each func(result) error) (all []result, err error) {
-	if err := os.RemoveAll(filepath.Join(opt.dir, name)); err != nil {
-		return nil, err
+// withTarget starts a target in a new folder, gives its unit data, calls f, and stops the target. The folder stays.
+func withTarget(ctx context.Context, opt options, name string, f func(*trial) error) (err error) {
+	dir := filepath.Join(opt.dir, name)
+	if err := os.RemoveAll(dir); err != nil {
+		return err
+	}
+	if opt.onSmallDisks() {
+		var saved string
+		if saved, err = savedDisks(opt, name); err != nil {
+			return err
+		}
+		var unmount func() error
+		if unmount, err = mountCopy(ctx, saved, dir, opt.ageing.diskMiB*mib); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, unmount()) }()
 	}
 	tg, err := startTarget(ctx, opt, name)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	run := &trial{opt: opt, name: name, tg: tg}
-	defer func() {
-		err = errors.Join(err, run.stop())
-		if !opt.keep {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(opt.dir, name)))
-		}
-	}()
-	if !opt.filled || name != "url" {
-		if err := fill(ctx, opt, tg); err != nil {
-			return nil, fmt.Errorf("fill: %w", err)
-		}
+	defer func() { err = errors.Join(err, run.stop()) }()
+	if err := run.prepareUnit(ctx); err != nil {
+		return err
 	}
-	for _, wl := range opt.workloads {
+	return f(run)
+}
+
+// measureTarget starts a target anew, runs all workloads and stops it. So each round begins with the same
+// layout of the data.
+func measureTarget(ctx context.Context, opt options, name string, round int, each func(result) error) (all []result, err error) {
+	err = withTarget(ctx, opt, name, func(run *trial) error {
+		all, err = measureWorkloads(ctx, run, round, each)
+		return err
+	})
+	if !opt.keep {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(opt.dir, name)))
+	}
+	return all, err
+}
+
+// measureWorkloads runs all workloads on a target.
+func measureWorkloads(ctx context.Context, run *trial, round int, each func(result) error) (all []result, err error) {
+	for _, wl := range run.opt.workloads {
 		r, err := run.measure(ctx, wl)
 		if errors.Is(err, errSkipped) {
-			fmt.Fprintf(os.Stderr, "round %d %-12s %-20s %v\n", round, name, wl.name, err)
+			fmt.Fprintf(os.Stderr, "round %d %-12s %-20s %v\n", round, run.name, wl.name, err)
 			continue
 		}
 		if err != nil {
 			return all, fmt.Errorf("%s: %w", wl.name, err)
 		}
-		r.Target = name
+		r.Target = run.name
 		r.Workload = wl.name
 		r.Round = round
 		r.At = time.Now().UTC()

@@ -90,19 +90,36 @@ func table(w io.Writer, opt options, all []result) error {
 			}
 		}
 	}
-	for _, name := range opt.targets[1:] {
-		if onSharedVolume(name) != onSharedVolume(opt.targets[0]) { // the ratio would compare the storage, not the engines
-			continue
-		}
-		fmt.Fprintf(tw, "\n%s divided by %s\n\nworkload\tIOPS\tp50\tp99\tCPU\t\n", opt.targets[0], name)
+	for _, pair := range comparisons(opt) {
+		fmt.Fprintf(tw, "\n%s divided by %s\n\nworkload\tIOPS\tp50\tp99\tCPU\t\n", pair[0], pair[1])
 		for _, wl := range opt.workloads {
-			if a, b := seriesOf(all, wl.name, opt.targets[0]), seriesOf(all, wl.name, name); len(a) > 0 && len(b) > 0 {
+			if a, b := seriesOf(all, wl.name, pair[0]), seriesOf(all, wl.name, pair[1]); len(a) > 0 && len(b) > 0 {
 				fmt.Fprintf(tw, "%s\t%s\t\n", wl.name, ratios(a, b))
 			}
 		}
 	}
 	conditionTable(tw, opt, all)
 	return tw.Flush()
+}
+
+// comparisons returns the pairs of targets whose ratios are printed.
+func comparisons(opt options) (pairs [][2]string) {
+	add := func(a, b string) {
+		// Beside the shared volume, the ratio would compare the storage, not the engines.
+		if a != b && slices.Contains(opt.targets, b) && onSharedVolume(a) == onSharedVolume(b) {
+			pairs = append(pairs, [2]string{a, b})
+		}
+	}
+	for _, name := range opt.targets {
+		if !opt.onSmallDisks() {
+			add(opt.targets[0], name)
+			continue
+		}
+		base, state := splitState(name)
+		add(name, base)
+		add(name, "other"+state)
+	}
+	return pairs
 }
 
 // ratios formats the ratios of IOPS, p50, p99 and CPU time as cells.

@@ -24,8 +24,11 @@ type target struct {
 	replicas int
 	// dir holds the target's files, if they are known.
 	dir string
-	// metrics is the URL of an ashlar gateway's metrics.
-	metrics string
+	// metrics is the URL of an ashlar gateway's metrics, and diskMetrics has those of its chunkservers.
+	metrics     string
+	diskMetrics []string
+	// cluster is nil unless the target is a cluster that this program has started.
+	cluster *cluster.Cluster
 	// restart stops the target, and starts it again with these additional environment variables. It is nil for targets
 	// without caches of their own.
 	restart func(ctx context.Context, env ...string) (target, error)
@@ -41,6 +44,9 @@ func startTarget(ctx context.Context, opt options, name string) (target, error) 
 	dir, err := filepath.Abs(filepath.Join(opt.dir, name))
 	if err != nil {
 		return target{}, err
+	}
+	if opt.onSmallDisks() {
+		return startAshlar(ctx, opt, name, dir, fewDisks)
 	}
 	switch name {
 	case "ashlar", "other", "clear", "encrypted":
