@@ -116,3 +116,27 @@ func TestRaisedMTURepairedInPart(t *testing.T) {
 		writesBriefly(t, host, "after the repair")
 	})
 }
+
+// TestRaisedMTUAfterCongestion: idle copysets elect leaders after all links were late for a moment. When one port fails
+// later, these leaders step down at once, because their links have been good meanwhile.
+func TestRaisedMTUAfterCongestion(t *testing.T) {
+	long(t)
+	scenario(t, func(t *testing.T) {
+		r, host := raisedMTURack(t)
+		for i := range int64(4) {
+			_, err := host.WriteAt(make([]byte, 4096), i*16*mib)
+			must(t, err)
+		}
+		for i, s := range r.Chunkservers {
+			s.Delay(r.Chunkservers[(i+1)%3].Daemon, time.Second)
+		}
+		time.Sleep(5 * time.Second)
+		r.Heal()
+		r.withoutOrders()
+		time.Sleep(time.Minute)
+
+		r.Machines[2].Impair(simnet.RaisedMTU)
+		r.restartGateways()
+		writesBriefly(t, host, "after the restart")
+	})
+}

@@ -19,12 +19,15 @@ type rated struct {
 	first  layout.ChunkserverID
 }
 
-func newRated(t *testing.T) *rated {
+func newRated(t *testing.T, changes ...func(*Config)) *rated {
 	r := &rated{}
 	r.cluster = newCluster(t, 3, func(cfg *Config) {
 		cfg.QuietTicks = 0
 		cfg.Link = func(to layout.ChunkserverID) linkquality.Level {
 			return linkquality.Level(max(r.levels[cfg.Self].Load(), r.levels[to].Load()))
+		}
+		for _, change := range changes {
+			change(cfg)
 		}
 	})
 	r.found(1, 2, 3)
@@ -137,6 +140,31 @@ func TestLateLinkIsNeeded(t *testing.T) {
 		r.retry(r.command(0, 2))
 		if n := r.termsWithin(400); n != 0 {
 			t.Errorf("%d further elections", n)
+		}
+	})
+}
+
+// TestStayEndsWhileIdle: an idle leader is elected while its links recover. Once they have been good, it no longer
+// tolerates late ones.
+func TestStayEndsWhileIdle(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRated(t, quick)
+		r.mustRead(0, 1)
+		r.rate(linkquality.Late, 1, 2, 3)
+		time.Sleep(60 * testTick)
+		lead := r.leader()
+		r.rate(linkquality.Recovering, 1, 2, 3)
+		time.Sleep(100 * testTick)
+		r.rate(linkquality.Good, 1, 2, 3)
+		time.Sleep(2 * testTick)
+		r.hushed(1, 2, 3)
+
+		r.rate(linkquality.Late, lead)
+		r.servers[lead].host.Rouse(lead%3 + 1)
+		time.Sleep(3 * testTick)
+		if r.group(lead).Leading() {
+			t.Error("the leader stays")
 		}
 	})
 }

@@ -60,9 +60,10 @@ func (n *Node) hasQuorum(worst linkquality.Level) bool {
 	return n.members.Quorum(suffices) == 1
 }
 
-// leadsOverBadLinks reports whether the node is a leader that will step down unless its links improve.
+// leadsOverBadLinks reports whether the node is a leader that needs its ticks for watchLinks: to step down, or to end the
+// minute in which it tolerates late links.
 func (n *Node) leadsOverBadLinks() bool {
-	return n.state == raft.StateLeader && !n.hasQuorum(linkquality.Recovering)
+	return n.state == raft.StateLeader && (n.ticks < n.staysUntil || !n.hasQuorum(linkquality.Recovering))
 }
 
 // watchLinks runs on each tick, and makes a leader with bad links step down.
