@@ -19,6 +19,8 @@ const (
 	progressEvery = 10 * time.Second
 	// lightPause is the time between two requests of a light load.
 	lightPause = 10 * time.Millisecond
+	// quickCheckpoints shortens the pauses between the passes of defragmentation, which take only seconds on a small disk.
+	quickCheckpoints = 3 * time.Second
 )
 
 // age overwrites the unit as often as the options say, at full speed. It takes their snapshots on the way.
@@ -82,13 +84,16 @@ func (t *trial) progress(ctx context.Context, text string) {
 
 // awaitDefragmentation waits under a light load until defragmentation has caught up, or its time is over.
 func awaitDefragmentation(ctx context.Context, t *trial) error {
+	env := []string{fmt.Sprint("ASHLAR_CHECKPOINT_EVERY=", quickCheckpoints)}
 	if rate := t.opt.ageing.defragRate; rate > 0 {
-		tg, err := t.tg.restart(ctx, fmt.Sprint("ASHLAR_COMPACTION_RATE_MAX_BYTES=", rate*mib))
-		if err != nil {
-			return err
-		}
-		t.tg = tg
+		env = append(env, fmt.Sprint("ASHLAR_COMPACTION_RATE_MAX_BYTES=", rate*mib))
 	}
+	tg, err := t.tg.restart(ctx, env...)
+	if err != nil {
+		return err
+	}
+	t.tg = tg
+
 	g, ctx := errgroup.WithContext(ctx)
 	done := make(chan struct{})
 	g.Go(func() error { return readLightly(ctx, t, done) })

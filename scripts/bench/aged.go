@@ -48,7 +48,7 @@ func (a *ageing) addFlags(f *flag.FlagSet) {
 	f.IntVar(&a.snapshotsPerDay, "snapshots-per-day", 0, "with -aged: take so many snapshots for each 3 % of change, and keep as many; 24 is hourly")
 	f.StringVar(&a.saved, "disks", "", "with -aged: keep the aged disks in this folder, and use those that are there")
 	f.Int64Var(&a.defragRate, "defrag-mib", 0, "with -aged: compaction.rate-max-bytes while defragmentation catches up, in MiB (default: the binary's)")
-	f.DurationVar(&a.defragQuiet, "defrag-quiet", 90*time.Second, "with -aged: defragmentation has caught up when it has moved nothing for so long")
+	f.DurationVar(&a.defragQuiet, "defrag-quiet", 30*time.Second, "with -aged: defragmentation has caught up when it has moved nothing for so long")
 	f.DurationVar(&a.defragMax, "defrag-max", 30*time.Minute, "with -aged: the longest wait for defragmentation")
 }
 

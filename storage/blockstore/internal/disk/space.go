@@ -86,14 +86,17 @@ func (b *space) spread(n uint32, s allocator.Stream) {
 	if spareLeft(c, s) <= 0 || c.Empty >= int64(max(n, allocator.AreaBlocks)) { // another caller may have grown it
 		return
 	}
-	if b.noteGrowth(c) == 0 {
+	left := b.spreadLeft(c)
+	b.noteGrowth(c, left)
+	if left == 0 {
 		b.tight.Store(tightBlocks)
 		return
 	}
 	// A failure, such as an exceeded quota, is harmless: the fragments can still be used.
-	_, ok, err := b.fillHole(b.growStep)
+	step := min(b.growStep, left*layout.BlockSize)
+	_, ok, err := b.fillHole(step)
 	if err == nil && !ok {
-		err = b.extend(layout.BlockSize, b.growStep)
+		err = b.extend(layout.BlockSize, step)
 	}
 	if err != nil {
 		b.tight.Store(tightBlocks)
@@ -105,26 +108,25 @@ func spareLeft(c allocator.Counts, s allocator.Stream) int64 {
 	return allocator.SpareOf(s)*(c.Used+c.Pending) - c.Free
 }
 
-// noteGrowth returns by how many blocks spread may still grow the file, and tells the allocator.
-func (b *space) noteGrowth(c allocator.Counts) int64 {
-	growth := max(0, min(spareLeft(c, allocator.Whole), b.spreadLeft(c)))
+// noteGrowth returns by how many blocks spread may still grow the file, and tells the allocator. left is from spreadLeft.
+func (b *space) noteGrowth(c allocator.Counts, left int64) int64 {
+	growth := max(0, min(spareLeft(c, allocator.Whole), left))
 	b.alloc.SetGrowth(uint64(growth))
 	return growth
 }
 
-// spreadLeft returns how many blocks the file system and the capacity have left for spread.
+// spreadLeft returns how many blocks the file system and the capacity have left for spread, in whole areas.
 func (b *space) spreadLeft(c allocator.Counts) int64 {
 	space, err := b.fs.Space(b.dir)
 	if err != nil {
 		return 0
 	}
 	outside := (space.Free - b.reserve) / layout.BlockSize
-	keep := max((outside+c.Free)/outsideShare, 2*b.growStep/layout.BlockSize-1)
-	left := outside - keep
+	left := outside - (outside+c.Free)/outsideShare
 	if capacity := b.capacity.Load(); capacity > 0 {
 		left = min(left, capacity-c.File+c.Holes)
 	}
-	return left
+	return max(left, 0) / allocator.AreaBlocks * allocator.AreaBlocks
 }
 
 // grows records the file system's free space until the returned function is called. The file system allocates space

@@ -12,7 +12,7 @@ import (
 func (b *space) Layout() allocator.Counts {
 	b.settle.Do(b.markHoles)
 	c := b.alloc.Counts()
-	growth := b.noteGrowth(c)
+	growth := b.noteGrowth(c, b.spreadLeft(c))
 	c.Free += growth
 	c.Empty += growth
 	return c
