@@ -214,12 +214,12 @@ func TestCrashWhileFormatting(t *testing.T) {
 			}
 			return
 		}
-		s := h.crashed.open(t)
+		s := h.crashes[0].disk.open(t)
 		create(t, s, 1)
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if !slices.Equal(h.crashed.open(t).Copysets(), s.Copysets()) {
+		if !slices.Equal(h.crashes[0].disk.open(t).Copysets(), s.Copysets()) {
 			t.Fatal("the copyset is gone")
 		}
 	}

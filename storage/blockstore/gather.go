@@ -70,6 +70,8 @@ type DefragStep struct {
 	Next uint32
 	// Found describes the current content in the part of the chunk that the step has examined.
 	Found extent.Fragments
+	// Planned counts the blocks that the step has chosen to move.
+	Planned placement.Counts
 }
 
 // Defragment examines a chunk from block first on, a multiple of 256, and copies the next blocks that should move. A
@@ -79,10 +81,12 @@ func (c *Copyset) Defragment(id layout.ChunkID, first uint32) (DefragStep, error
 		return DefragStep{}, err
 	}
 	planner := placement.NewPlanner(c.s.file)
-	return c.defragment(id, first, func(s placement.Stretch) []extent.Move {
+	step, err := c.defragment(id, first, func(s placement.Stretch) []extent.Move {
 		planner.Plan(s)
 		return planner.Moves
 	})
+	step.Planned = planner.Counts
+	return step, err
 }
 
 // defragment is Defragment with a function that plans the moves of a stretch, and returns all that it has planned.

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -399,58 +398,4 @@ func TestGatherFull(t *testing.T) {
 	}
 	mustRead(t, c, chunk0, 0, want)
 	settled(t, s, c)
-}
-
-// TestCrashGather: the content survives a crash after any file operation of a defragmentation.
-func TestCrashGather(t *testing.T) {
-	testenv.Slow(t)
-	step := 1
-	if raceEnabled {
-		step = scaled(5, 11)
-	}
-	for at := 1; ; at += step {
-		h := newHarness(t, uint64(1000*4+at)*4) // small writes are deferred
-		id := layout.CopysetID(1)
-		h.now[id] = newModel()
-		m := h.now[id]
-		h.transition(map[layout.CopysetID]*model{id: m.clone()}, func() error { _, err := h.s.Create(id); return err })
-		for i := range 6 { // pieces of two stretches
-			for b := i; b < modelBlocks; b += 6 {
-				p := h.randData(layout.BlockSize)
-				for i := range uint32(2) {
-					ch := layout.ChunkID{Index: i}
-					h.fail(h.copyset(id).Write(ch, uint32(b)*layout.BlockSize, p, nil))
-					m.write(ch, b*layout.BlockSize, p)
-				}
-			}
-			h.freeze(id, m)
-		}
-		h.commitAll()
-		h.arm(at)
-		moved := 0
-		for i := range uint32(2) {
-			for try := 0; try < 20; try++ {
-				if g := copyAnyway(t, h.copyset(id), layout.ChunkID{Index: i}, h.rng); g != nil {
-					n, err := g.c.Exchange(g)
-					h.fail(err)
-					moved += n
-					break
-				}
-			}
-		}
-		h.freeze(id, m)
-		h.commitAll()
-		crashed := h.hasCrashed()
-		h.reopen()
-		h.fail(h.s.Close())
-		if moved == 0 {
-			t.Fatal("nothing moved")
-		}
-		if !crashed {
-			if at < 4 {
-				t.Fatalf("a compaction had %d file operations", at-1)
-			}
-			return
-		}
-	}
 }

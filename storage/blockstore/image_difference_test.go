@@ -156,8 +156,7 @@ func TestDifferenceModel(t *testing.T) {
 			for i := range uint64(3) {
 				h := newHarness(t, 3*seed+i)
 				h.resumes = true
-				h.now[1] = newModel()
-				h.transition(map[layout.CopysetID]*model{1: newModel()}, func() error { _, err := h.s.Create(1); return err })
+				h.create(1)
 				r.all = append(r.all, h)
 			}
 			for range simScaled(500, 150) {

@@ -325,14 +325,19 @@ type harness struct {
 	mu sync.Mutex
 	// durable is what is durable for certain, next what will be when the operation in progress ends; nil outside.
 	durable, next map[layout.CopysetID]*model
-	// logged are the entries of the raft log, whose records are durable; crashLogged those that the crash leaves.
-	logged, crashLogged []loggedData
-	// armed is the number of file operations until the crash; crashed is the disk that it leaves, and crashWant what
-	// may be found there.
-	armed     int
-	crashed   *testDisk
-	crashWant []map[layout.CopysetID]*model
-	crashRNG  *rand.Rand
+	// logged are the entries of the raft log, whose records are durable.
+	logged []loggedData
+	// armed is the number of file operations until the next crash. If every is not 0, further ones follow at that distance.
+	armed, every int
+	crashes      []crash
+	crashRNG     *rand.Rand
+}
+
+// crash is what a crash leaves: a disk, the states that may be found there, and the entries of the raft log.
+type crash struct {
+	disk   *testDisk
+	want   []map[layout.CopysetID]*model
+	logged []loggedData
 }
 
 func newHarness(t *testing.T, seed uint64) *harness {
@@ -351,7 +356,7 @@ func newHarness(t *testing.T, seed uint64) *harness {
 func (h *harness) strike() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.armed == 0 || h.crashed != nil {
+	if h.armed == 0 {
 		return
 	}
 	h.armed--
@@ -363,12 +368,12 @@ func (h *harness) strike() {
 		UnsyncedDataPercent: []int{0, 50, 100}[h.crashRNG.IntN(3)], RNG: h.crashRNG,
 	})
 	c.fs = h.d.fs.Crash(h.crashRNG)
-	h.crashed = c
-	h.crashLogged = slices.Clone(h.logged)
-	h.crashWant = append(h.crashWant[:0], h.durable)
+	want := []map[layout.CopysetID]*model{h.durable}
 	if h.next != nil {
-		h.crashWant = append(h.crashWant, h.next)
+		want = append(want, h.next)
 	}
+	h.crashes = append(h.crashes, crash{disk: c, want: want, logged: slices.Clone(h.logged)})
+	h.armed = h.every
 }
 
 func (h *harness) open() {
@@ -458,6 +463,11 @@ func (h *harness) randData(n int) []byte {
 // step does one random operation, and sees that the space balances after it.
 func (h *harness) step() {
 	h.operate()
+	h.checkBalance()
+}
+
+// checkBalance checks that the parts of the data file add up.
+func (h *harness) checkBalance() {
 	u := h.s.Space()
 	sum := layout.BlockSize + u.Incoming + u.Logged + u.Reclaimable + u.Spare + u.Holes
 	for _, v := range u.Volumes {
@@ -472,15 +482,18 @@ func (h *harness) step() {
 	}
 }
 
+func (h *harness) create(id layout.CopysetID) {
+	next := maps.Clone(h.durable)
+	next[id] = newModel()
+	h.transition(next, func() error { _, err := h.s.Create(id); return err })
+	h.now[id] = newModel()
+}
+
 func (h *harness) operate() {
 	id := layout.CopysetID(1 + h.rng.IntN(modelCopysets))
 	m := h.now[id]
 	if m == nil {
-		m = newModel()
-		next := maps.Clone(h.durable)
-		next[id] = m.clone()
-		h.transition(next, func() error { _, err := h.s.Create(id); return err })
-		h.now[id] = m
+		h.create(id)
 		return
 	}
 	switch k := h.rng.IntN(100); {
@@ -576,14 +589,7 @@ func (h *harness) version(c *Copyset, v layout.VolumeID, m *model) {
 // sideload stores the data of an entry, has the log hold it, and applies it, or not. It drops another entry now and then.
 func (h *harness) sideload(c *Copyset, ch layout.ChunkID, m *model) {
 	n := 1 + h.rng.IntN(40)
-	x := loggedData{data: h.randData(n * layout.BlockSize)}
-	var err error
-	x.runs, err = h.s.StoreBlocks(x.data)
-	h.fail(err)
-	h.fail(h.s.SyncBlocks())
-	h.mu.Lock()
-	h.logged = append(h.logged, x)
-	h.mu.Unlock()
+	x := h.log(n)
 	if h.rng.IntN(5) > 0 {
 		off := h.rng.IntN(modelBlocks-n+1) * layout.BlockSize
 		var crcs []uint32
@@ -594,14 +600,31 @@ func (h *harness) sideload(c *Copyset, ch layout.ChunkID, m *model) {
 		m.write(ch, off, x.data)
 	}
 	for len(h.logged) > 8 || len(h.logged) > 0 && h.rng.IntN(3) == 0 {
-		k := h.rng.IntN(len(h.logged))
-		x := h.logged[k]
-		h.mu.Lock()
-		h.logged = slices.Delete(slices.Clone(h.logged), k, k+1)
-		h.mu.Unlock()
-		h.fail(h.checkLogged(x))
-		h.s.ReleaseBlocks(x.runs)
+		h.unlog(h.rng.IntN(len(h.logged)))
 	}
+}
+
+// log adds an entry with n blocks to the log.
+func (h *harness) log(n int) loggedData {
+	x := loggedData{data: h.randData(n * layout.BlockSize)}
+	var err error
+	x.runs, err = h.s.StoreBlocks(x.data)
+	h.fail(err)
+	h.fail(h.s.SyncBlocks())
+	h.mu.Lock()
+	h.logged = append(h.logged, x)
+	h.mu.Unlock()
+	return x
+}
+
+// unlog drops entry k of the log.
+func (h *harness) unlog(k int) {
+	x := h.logged[k]
+	h.mu.Lock()
+	h.logged = slices.Delete(slices.Clone(h.logged), k, k+1)
+	h.mu.Unlock()
+	h.fail(h.checkLogged(x))
+	h.s.ReleaseBlocks(x.runs)
 }
 
 // checkLogged reads the data of an entry of the log back.
@@ -823,7 +846,7 @@ func (h *harness) arm(n int) {
 func (h *harness) hasCrashed() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.crashed != nil
+	return len(h.crashes) > 0
 }
 
 // reopen closes the store and opens it again, on the disk that a crash left if there was one.
@@ -839,16 +862,19 @@ func (h *harness) reopen() {
 	}
 	h.fail(h.s.Close())
 	h.mu.Lock()
-	want := []map[layout.CopysetID]*model{h.durable}
-	if h.crashed != nil {
-		h.d = h.crashed
-		want = h.crashWant
-		h.logged = h.crashLogged
+	left := crash{disk: h.d, want: []map[layout.CopysetID]*model{h.durable}, logged: h.logged}
+	if len(h.crashes) > 0 {
+		left = h.crashes[0]
 	}
 	h.armed = 0
-	h.crashed = nil
-	h.crashWant = nil
+	h.crashes = nil
 	h.mu.Unlock()
+	h.restart(left)
+}
+
+// restart opens the store that a crash has left, and checks it.
+func (h *harness) restart(left crash) {
+	h.d, h.logged = left.disk, left.logged
 	h.open()
 	for _, x := range h.logged {
 		h.fail(h.s.HoldBlocks(x.runs))
@@ -857,7 +883,7 @@ func (h *harness) reopen() {
 		h.fail(h.checkLogged(x))
 	}
 	var errs []error
-	for _, w := range want {
+	for _, w := range left.want {
 		err := h.checkAll(w)
 		if err == nil {
 			h.durable = w

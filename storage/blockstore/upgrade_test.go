@@ -148,7 +148,7 @@ func TestCrashWhileUpgrading(t *testing.T) {
 		if !h.hasCrashed() {
 			return
 		}
-		s, err := h.crashed.tryOpen(h.crashed.fs)
+		s, err := h.crashes[0].disk.tryOpen(h.crashes[0].disk.fs)
 		check(t, err)
 		c, err = s.Copyset(1)
 		check(t, err)

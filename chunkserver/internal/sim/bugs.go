@@ -124,6 +124,12 @@ const (
 	StagingTakenAsCurrent
 	// StagingNotSynced: a staging is recorded before its blocks are synced.
 	StagingNotSynced
+	// VersionsNotRelocated: defragmentation frees a block that it has moved, but the leaves of versions keep its old address.
+	VersionsNotRelocated
+	// FreedBeforeDurable: the gap that a moved block leaves may be used before a checkpoint has its new address.
+	FreedBeforeDurable
+	// OverwrittenExchanged: the copy of a block that a version shares replaces the data that a host has written since.
+	OverwrittenExchanged
 	bugs
 )
 
@@ -137,9 +143,13 @@ var bugNames = [bugs]string{
 	"RemovedPeerVotes",
 	"WriteUnrecorded", "EqualChecksumKept", "KeptFreed", "KeptNotDurable", "MergeNotRepeated", "HaveTooNew",
 	"StagingTakenAsCurrent", "StagingNotSynced",
+	"VersionsNotRelocated", "FreedBeforeDurable", "OverwrittenExchanged",
 }
 
 func (b Bug) String() string { return bugNames[b] }
+
+// aging reports whether the bug is one of defragmentation.
+func (b Bug) aging() bool { return b >= VersionsNotRelocated && b <= OverwrittenExchanged }
 
 // bugHooks are the hooks through which a bug acts.
 type bugHooks struct {

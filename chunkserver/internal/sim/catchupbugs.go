@@ -14,6 +14,8 @@ func (b Bug) catchUps() bool { return b >= WriteUnrecorded && b <= StagingNotSyn
 var storeMistakes = map[Bug]mistake.Mistake{
 	WriteUnrecorded: mistake.WriteUnrecorded, EqualChecksumKept: mistake.EqualChecksumKept, KeptFreed: mistake.KeptFreed,
 	KeptNotDurable: mistake.KeptNotDurable, MergeNotRepeated: mistake.MergeNotRepeated,
+	VersionsNotRelocated: mistake.VersionsNotRelocated, FreedBeforeDurable: mistake.FreedBeforeDurable,
+	OverwrittenExchanged: mistake.OverwrittenExchanged,
 }
 
 // rangeIndexAt is the offset of the log index in an encoded range of a receiver.

@@ -42,6 +42,9 @@ type Options struct {
 	Links bool
 	// CatchUps has followers catch up through differences, which are often interrupted. A bug in these implies it.
 	CatchUps bool
+	// Aging makes defragmentation return and rewrite blocks, with Full on disks that are 95 % full. It implies CatchUps. A bug in
+	// defragmentation implies it.
+	Aging, Full bool
 	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. The run
 	// has no other faults. With CrashLate, the crash follows the modification. With CatchUps, see crashInCatchUp.
 	CrashAt   int
@@ -115,8 +118,12 @@ func (o *Options) choose() *cluster.Plan {
 	if o.Bug.changes() {
 		p.ReadOutages = false
 	}
-	if o.CatchUps || o.Bug.catchUps() {
+	aging := o.Aging || o.Bug.aging()
+	if o.CatchUps || o.Bug.catchUps() || aging {
 		p.WithCatchUps()
+	}
+	if aging {
+		p.WithAging(o.Full)
 	}
 	if o.Bug == NoBug && !p.CatchUps && o.CrashAt == 0 && !o.Uneven && !o.Damage && !o.Links && !p.Salvage && !p.Changes {
 		p.WithSlowDisks(o.Seed, o.AllSlow)
@@ -223,6 +230,9 @@ func (s *simulation) live() {
 	if !s.Start(foundMax) {
 		return
 	}
+	if s.Plan.Aging {
+		s.StartAger(faultsMax)
+	}
 	if s.damage != nil {
 		s.damage.Start()
 		defer s.damage.Check()
@@ -273,11 +283,14 @@ func (s *simulation) live() {
 	} else {
 		s.Until(s.Now+faultsMax, s.enough)
 	}
+	if s.Plan.Ballast { // the disks grow, because nothing replaces a replica that is out of space in these runs
+		s.Plan.Sizes = nil
+	}
 	s.nemesis.Heal()
 	s.checker.Check()
 }
 
 // enough reports whether the faults may end.
 func (s *simulation) enough() bool {
-	return s.Done() && (!s.Plan.Changes || s.Meta.Moved()) && (s.Quiet || s.Scatterer.Enough())
+	return s.Done() && (!s.Plan.Changes || s.Meta.Moved()) && (s.Quiet || s.Scatterer.Enough() && s.Ager.Enough())
 }

@@ -174,7 +174,7 @@ func TestSimRepeats(t *testing.T) {
 		last = 1
 	}
 	for seed := uint64(1); seed <= last; seed++ {
-		o := Options{Seed: seed, Cuts: seed%4 == 0, Salvage: seed%4 == 3, CatchUps: seed%3 == 2}
+		o := Options{Seed: seed, Cuts: seed%4 == 0, Salvage: seed%4 == 3, CatchUps: seed%3 == 2, Aging: seed == 6, Full: seed == 6}
 		a, b := run(t, o), run(t, o)
 		if a.Trace != b.Trace || a.Stats != b.Stats {
 			t.Errorf("seed %d: %x and %x\n%v\n%v", seed, a.Trace, b.Trace, &a.Stats, &b.Stats)
@@ -230,7 +230,7 @@ var seeds = [bugs]uint64{
 	KeepEarly: 29, HoldLost: 89, AbandonUnnoticed: 17, HoldFirst: 32, NewerInVersion: 328, AheadInherited: 57,
 	TailDropped: 560, TermTooLow: 88, OldMembersAnswered: 201, OpenedEarly: 13, LostUnchecked: 5, RemovedPeerVotes: 86,
 	WriteUnrecorded: 1, EqualChecksumKept: 4, KeptFreed: 1, KeptNotDurable: 6, MergeNotRepeated: 6, HaveTooNew: 1,
-	StagingTakenAsCurrent: 4, StagingNotSynced: 1,
+	StagingTakenAsCurrent: 4, StagingNotSynced: 1, VersionsNotRelocated: 1, FreedBeforeDurable: 1, OverwrittenExchanged: 1,
 }
 
 // TestSimBugs: the simulation finds each deliberate bug.

@@ -12,4 +12,7 @@ const (
 	KeptFreed
 	KeptNotDurable
 	MergeNotRepeated
+	VersionsNotRelocated
+	FreedBeforeDurable
+	OverwrittenExchanged
 )

@@ -15,6 +15,7 @@
 //   - On every replica, a snapshot is the content of all its volumes at one instant during its cut (snapshots.go).
 //   - A clone has its snapshot's content plus its own changes, whichever bases are deleted. After a rollback it has the
 //     content of its own snapshot (cluster.Cloner).
+//   - Defragmentation changes no volume, snapshot or clone, and no crash does during it (cluster.Ager).
 //
 // After the last fault (Check):
 //
@@ -77,9 +78,9 @@ func (k *Checker) Crashing(p *cluster.Process) {
 // Replaced forgets the versions of a chunkserver whose disk was replaced.
 func (k *Checker) Replaced(n *cluster.Node) { delete(k.durable, n.ID) }
 
-// Opened checks the versions on the disk of a starting chunkserver.
+// Opened checks the versions and the aged volume on the disk of a starting chunkserver.
 func (k *Checker) Opened(p *cluster.Process) error {
-	return k.durable[p.Node.ID].Check(p.Store, cluster.Volume)
+	return errors.Join(k.durable[p.Node.ID].Check(p.Store, cluster.Volume), k.Ager.Opened(p))
 }
 
 // Time limits of the checks after the last fault.
@@ -123,7 +124,7 @@ func (k *Checker) Check() {
 // missing waits until the cluster has recovered from the faults. It returns the part that has not, or "".
 func (k *Checker) missing() string {
 	switch {
-	case k.Plan.Hopeless || !k.Until(k.Now+progressMax, func() bool { return k.Done() && k.Meta.Moved() && k.cutsDone() && k.Scatterer.Done() }):
+	case k.Plan.Hopeless || !k.Until(k.Now+progressMax, k.loadDone):
 		return "progress"
 	case k.Plan.Hopeless: // a salvage has found that meanwhile
 		return "progress"
@@ -133,6 +134,10 @@ func (k *Checker) missing() string {
 		return "agreement of the replicas on what is applied"
 	}
 	return ""
+}
+
+func (k *Checker) loadDone() bool {
+	return k.Done() && k.Meta.Moved() && k.cutsDone() && k.Scatterer.Done() && k.Ager.Done()
 }
 
 func (k *Checker) cutsDone() bool {
@@ -192,6 +197,9 @@ func (k *Checker) rest() {
 	for _, s := range k.Sets {
 		k.compare(s)
 		k.compared(s)
+	}
+	if k.Plan.Aging {
+		k.inReplicas("the last writes are not there", k.Ager.Compare)
 	}
 	if k.Plan.Cuts {
 		k.snapshots()

@@ -8,8 +8,8 @@
 //	                             └─ tasks: coroutines, of which one runs until it waits (package sched)
 //
 // A Node is a chunkserver with its disk, and a Process is that chunkserver from a start to a crash. Metaserver issues
-// the orders that create and replace peers. Client, Ring, Cutter, Cloner and Scatterer generate the load. Faults,
-// checks and deliberate bugs attach through Hooks.
+// the orders that create and replace peers. Client, Ring, Cutter, Cloner, Scatterer and Ager generate the load.
+// Faults, checks and deliberate bugs attach through Hooks.
 //
 // # Reproducible runs
 //
@@ -64,6 +64,7 @@ type Cluster struct {
 	Ring      *Ring // nil without cuts, as Cutter is
 	Cutter    *Cutter
 	Scatterer *Scatterer              // nil without Plan.CatchUps
+	Ager      *Ager                   // nil without Plan.Aging
 	Salvage   *Salvage                // nil without one
 	access    layout.AccessGeneration // of new clients; a salvage raises it
 	Ctx       context.Context         //nolint:containedctx // never ends

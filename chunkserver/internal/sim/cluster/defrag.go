@@ -6,6 +6,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // Limits of defragmentation.
@@ -49,26 +50,59 @@ func (p *Process) Check(what string, s *Copyset, err error) {
 	cl.Find("chunkserver %d: copyset %d: %s: %w", p.Node.ID, s.ID, what, err)
 }
 
-// gather does a step of the compaction (package defrag): it copies blocks, and the owner of the copyset exchanges
-// them.
+// gather defragments the chunk of the clients.
 func (p *Process) gather(g *multiraft.Group, s *Copyset) error {
-	cl := p.Node.Cluster
-	cs, err := p.Store.Copyset(s.ID)
+	_, err := p.gatherChunk(g, s.Chunk)
+	return err
+}
+
+// gatherChunk defragments a chunk as package defrag does: in each step it copies blocks, and the owner of the copyset
+// exchanges them. Unlike that package, it also uses the last free blocks. It returns the number of blocks moved.
+func (p *Process) gatherChunk(g *multiraft.Group, ch layout.ChunkID) (moved int, err error) {
+	cs, err := p.Store.Copyset(g.ID())
 	if err != nil {
-		return err
+		return 0, err
 	}
-	step, err := cs.Defragment(s.Chunk, 0)
-	x := step.Copies
-	if x == nil {
-		return err
+	for first := uint32(0); ; {
+		step, err := cs.Defragment(ch, first)
+		if step.Copies != nil {
+			p.count(step)
+			var n int
+			n, err = p.exchange(g, step.Copies)
+			moved += n
+		}
+		if err != nil || step.Next == 0 {
+			return moved, err
+		}
+		first = step.Next
 	}
+}
+
+// count counts the copies of a step.
+func (p *Process) count(step blockstore.DefragStep) {
+	cl := p.Node.Cluster
+	cl.Stats.Returned += step.Planned.Returned
+	cl.Stats.Rewritten += step.Planned.Rewritten
+	cl.Stats.Evacuated += step.Planned.Evacuated
+	if !cl.Plan.Ballast {
+		return
+	}
+	if u := p.Store.Usage(); (u.Used-step.Copies.Bytes())*100 >= (u.Capacity-u.Reserve)*fullPercent {
+		cl.Stats.ReturnedFull += step.Planned.Returned
+		cl.Stats.RewrittenFull += step.Planned.Rewritten
+	}
+}
+
+// exchange has the owner of a copyset exchange copied blocks, after a pause.
+func (p *Process) exchange(g *multiraft.Group, x *blockstore.Gathered) (moved int, err error) {
+	cl := p.Node.Cluster
 	defer x.Drop()
 	cl.Sleep(cl.Within(exchangeMax))
-	err = g.Own(cl.Ctx, func(cs *blockstore.Copyset) error {
-		n, err := cs.Exchange(x)
-		cl.Stats.Gathered += n
+	err = g.Own(cl.Ctx, func(cs *blockstore.Copyset) (err error) {
+		moved, err = cs.Exchange(x)
+		cl.Stats.Gathered += moved
 		return err
 	})
 	p.Store.GiveBack()
-	return err
+	return moved, err
 }

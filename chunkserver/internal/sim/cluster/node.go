@@ -210,7 +210,7 @@ const trackAfterMax = 5 * time.Second
 // oldest until its first restart. After a fault, a store keeps its format.
 func (p *Process) upgrade() {
 	n, cl := p.Node, p.Node.Cluster
-	first := n.starts == 1
+	first := n.starts == 1 && !cl.Plan.Ballast // such a disk has no space for a whole raft snapshot
 	switch {
 	case first && n.ID%3 == 0:
 	case n.oldRelease():

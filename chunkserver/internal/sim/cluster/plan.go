@@ -91,6 +91,8 @@ type Plan struct {
 	OldRelease, Upgrading bool
 	// CatchUps: followers are often absent while a Scatterer writes, and their raft snapshots are often interrupted.
 	CatchUps bool
+	// Aging: an Ager overwrites a volume that is defragmented. Ballast: another volume makes the disks 95 % full.
+	Aging, Ballast bool
 }
 
 // NewPlan returns the plan of a seed.

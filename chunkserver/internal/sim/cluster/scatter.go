@@ -7,9 +7,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
-	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -48,8 +46,7 @@ func (p *Plan) WithCatchUps() {
 // some leaves and sends others. It writes and trims, takes and drops snapshots, and rolls back. Some writes do not change the
 // checksum of their block. It reads nothing: the digests check the result.
 type Scatterer struct {
-	cl     *Cluster
-	client *Client
+	volumeHost
 	// written has the last data that was written to each block.
 	written   map[uint32][]byte
 	snapshots []uint64
@@ -62,7 +59,7 @@ type Scatterer struct {
 
 // StartScatterer starts a Scatterer, which stops when the faults end.
 func (cl *Cluster) StartScatterer() {
-	cl.Scatterer = &Scatterer{cl: cl, client: newClient(cl, int(scatterVolume)), written: map[uint32][]byte{}}
+	cl.Scatterer = &Scatterer{volumeHost: newVolumeHost(cl, 0, scatterVolume), written: map[uint32][]byte{}}
 	cl.Spawn(nil, "scatterer", cl.Scatterer.run)
 	if !cl.Plan.Cuts {
 		cl.startSweep()
@@ -78,7 +75,7 @@ func (c *Scatterer) Done() bool { return c == nil || c.done }
 // End deletes the volume.
 func (c *Scatterer) End() {
 	if c != nil {
-		c.send(copyset.Command{Op: copyset.OpDeleteVolume, Chunk: layout.ChunkID{Volume: scatterVolume}, Access: layout.DeletedAccess})
+		c.deleteVolume(scatterVolume)
 	}
 }
 
@@ -149,56 +146,16 @@ func someBlock(rng *rand.Rand) uint32 {
 	return rng.Uint32N(scatterLeaves)*leafBlocks + rng.Uint32N(scatterBlocks)
 }
 
-// newData returns blocks with a new value.
-func (c *Scatterer) newData(blocks int) []byte {
-	data := make([]byte, blocks*layout.BlockSize)
-	c.cl.values++
-	fill(data, c.cl.values)
-	return data
-}
-
 func (c *Scatterer) write(block uint32, data []byte) {
 	for i, b := range slices.Collect(slices.Chunk(data, layout.BlockSize)) {
 		c.written[block+uint32(i)] = b
 	}
-	c.mutate(copyset.Command{
-		Op: copyset.OpWrite, Offset: block * layout.BlockSize, Length: uint32(len(data)), Payload: slices.Clone(data), CRCs: layout.AppendCRCs(nil, data, 0),
-	})
-}
-
-// mutate sends a command as the volume's host.
-func (c *Scatterer) mutate(cmd copyset.Command) {
-	host := c.client
-	host.seq++
-	cmd.Chunk = layout.ChunkID{Volume: scatterVolume}
-	cmd.Access, cmd.Initiator, cmd.Fence = host.access, layout.InitiatorID(host.id), host.fence()
-	cmd.Seq, cmd.LowWater = host.seq, host.seq
-	c.send(cmd)
-}
-
-func (c *Scatterer) cutStep(op copyset.Op, n uint64) {
-	c.send(copyset.Command{Op: op, Seq: layout.Seq(n), Payload: cut.Volumes([]layout.VolumeID{scatterVolume})})
+	c.writeBlocks(block, data)
 }
 
 func (c *Scatterer) rollBack(to uint64) {
 	c.last++
-	base := cut.Base(layout.Base{Volume: scatterVolume, Version: to})
-	if c.send(copyset.Command{Op: copyset.OpRebase, Chunk: layout.ChunkID{Volume: scatterVolume}, Seq: layout.Seq(c.last), Payload: base}) == copyset.OK {
+	if c.rebase(scatterVolume, c.last, to) == copyset.OK {
 		c.cl.Stats.Rollbacks++
-	}
-}
-
-// send retries a command until it is applied. Any outcome is possible, because a salvage may have lost earlier commands.
-func (c *Scatterer) send(cmd copyset.Command) copyset.Code {
-	for host := c.client; ; c.cl.Sleep(c.cl.Within(moveStep)) {
-		s := c.cl.Sets[0]
-		r, answered := host.proposeIn(s, host.where(s), &cmd, callMin)
-		if answered && r.Status == multiraft.Done {
-			return r.Outcome.Code
-		}
-		host.leader[s] = 0
-		if answered {
-			host.leader[s] = r.Leader
-		}
 	}
 }

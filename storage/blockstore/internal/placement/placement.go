@@ -49,10 +49,14 @@ type Stretch struct {
 	Current, Kept []Block
 }
 
+// Counts are numbers of blocks, by the rule that moves them.
+type Counts struct{ Returned, Rewritten, Evacuated int }
+
 // Planner plans the moves of a few stretches.
 type Planner struct {
 	// Moves are those planned so far. Their new blocks are allocated.
-	Moves []extent.Move
+	Moves  []extent.Move
+	Counts Counts
 
 	space Space
 	// short means that empty areas are short, spare that some may still be taken, and evacuating that more are made.
@@ -94,10 +98,12 @@ func (p *Planner) planCurrent(blocks []Block) {
 
 	switch {
 	case scattered && p.rewrite(blocks):
+		p.Counts.Rewritten += len(blocks)
 	case before-after >= returnGain || p.short && after < before:
 		for _, r := range returns {
 			if p.space.AllocateAt(r.to) {
 				p.add(blocks[r.first:], []extent.Run{r.to})
+				p.Counts.Returned += int(r.to.N)
 			}
 		}
 	case p.evacuating && scattered && !p.spare: // it makes the empty areas that rewrites lack
@@ -120,12 +126,14 @@ func (p *Planner) rewrite(blocks []Block) bool {
 // evacuate moves the blocks whose areas have at least so many free blocks.
 func (p *Planner) evacuate(blocks []Block, free int) {
 	blocks = slices.DeleteFunc(slices.Clone(blocks), func(b Block) bool { return b.Fixed || p.space.FreeAround(b.Addr) < free })
+	before := len(p.Moves)
 	for part := range slices.Chunk(blocks, StretchBlocks) {
 		if !p.rewrite(part) {
 			runs, _ := p.space.AllocateGaps(uint32(len(part)))
 			p.add(part, runs)
 		}
 	}
+	p.Counts.Evacuated += len(p.Moves) - before
 }
 
 // add records that the first blocks move to the allocated runs.
