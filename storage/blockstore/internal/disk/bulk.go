@@ -77,6 +77,9 @@ func (b *File) readBlock(why purpose, at extent.Addr, p []byte) error {
 		defer buffers.Put(buf)
 		aligned := blocksAt(*buf, 0, 1)
 		err := b.readDisk(why, at, aligned)
+		if err != nil {
+			b.unreadable.add(at)
+		}
 		copy(p, aligned)
 		return err
 	})

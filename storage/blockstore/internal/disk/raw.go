@@ -31,6 +31,8 @@ type raw struct {
 	direct  atomic.Pointer[directFiles]
 	opened  []vfs.File // the files that Close closes besides f
 	writers int        // of a flush
+
+	unreadable unreadable
 }
 
 // purpose says who waits for direct I/O.

@@ -117,6 +117,9 @@ func (r *reads) findClusters() {
 			if from-n > gapMax || from+f.n > 2*(wanted+f.n) {
 				break
 			}
+			if r.file.unreadable.within(extent.Addr(first.at+n), extent.Addr(f.at)) {
+				break
+			}
 			wanted += f.n
 			n = max(n, from+f.n) // a block may be wanted twice
 			count++

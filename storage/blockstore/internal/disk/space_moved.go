@@ -22,8 +22,10 @@ func (b *space) Layout() allocator.Counts {
 // released.
 func (b *space) Turnover() int64 { return b.turnover.Load() }
 
-// IsFree reports whether all blocks of r are free and have disk space.
-func (b *space) IsFree(r extent.Run) bool { return b.alloc.IsFree(r) }
+// IsFree reports whether all blocks of r are free, have disk space, and are not known to be unreadable.
+func (b *space) IsFree(r extent.Run) bool {
+	return b.alloc.IsFree(r) && !b.unreadable.within(r.Start, r.Start+extent.Addr(r.N))
+}
 
 // FreeAround returns the number of free blocks in the area of a block, or 0 if writes are filling that area.
 func (b *space) FreeAround(at extent.Addr) int { return b.alloc.FreeAround(at) }

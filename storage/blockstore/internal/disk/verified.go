@@ -172,6 +172,9 @@ func (b *File) ReadVerified(id layout.CopysetID, ch layout.ChunkID, first uint32
 			// Find the unreadable block. Reads are safe to retry.
 			err = b.Read(e.Addr, block)
 		}
+		if err != nil {
+			b.unreadable.add(e.Addr)
+		}
 		if err != nil || extent.Checksum(block) != e.CRC {
 			return &extent.ChecksumError{Copyset: id, Chunk: ch, Block: first + uint32(i), Err: err}
 		}
