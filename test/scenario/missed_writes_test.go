@@ -55,24 +55,24 @@ func (s *scattered) write(n int, size int64, within time.Duration) {
 }
 
 // roles returns the chunkserver that leads the first copyset, and the two others.
-func (s *scattered) roles() (leader, follower, other *testcluster.Chunkserver) {
-	id := s.copysets()[0].GetLeader()
-	at := slices.IndexFunc(s.Chunkservers, func(c *testcluster.Chunkserver) bool { return s.id(c) == id })
-	return s.Chunkservers[at], s.Chunkservers[(at+1)%3], s.Chunkservers[(at+2)%3]
+func (r *rack) roles() (leader, follower, other *testcluster.Chunkserver) {
+	id := r.copysets()[0].GetLeader()
+	at := slices.IndexFunc(r.Chunkservers, func(c *testcluster.Chunkserver) bool { return r.id(c) == id })
+	return r.Chunkservers[at], r.Chunkservers[(at+1)%3], r.Chunkservers[(at+2)%3]
 }
 
 // chunkserverMetric returns a counter or gauge without labels.
-func (s *scattered) chunkserverMetric(c *testcluster.Chunkserver, name string) int64 {
-	s.t.Helper()
+func (r *rack) chunkserverMetric(c *testcluster.Chunkserver, name string) int64 {
+	r.t.Helper()
 	families, err := c.Metrics().Gather()
-	must(s.t, err)
+	must(r.t, err)
 	for _, f := range families {
 		if f.GetName() == "ashlar_chunkserver_"+name {
 			m := f.GetMetric()[0]
 			return int64(m.GetCounter().GetValue() + m.GetGauge().GetValue())
 		}
 	}
-	s.t.Fatalf("there is no metric %s", name)
+	r.t.Fatalf("there is no metric %s", name)
 	return 0
 }
 
