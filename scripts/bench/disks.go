@@ -27,6 +27,9 @@ const (
 	smallReserve = 16 * mib
 	// smallLog is the lowest log-bytes that a chunkserver accepts.
 	smallLog = 256 * mib
+	// smallCopysets is the number of copysets on a small disk. The tail of each one's log holds up to 16 MiB of the data
+	// file in place, so with the default they would take all free space.
+	smallCopysets = 3
 	// evictEvery is how often the data files are dropped from the page cache while a workload reads from small disks.
 	evictEvery = 500 * time.Millisecond
 )
@@ -39,6 +42,7 @@ func smallDiskEnv(size int64) []string {
 	return []string{
 		fmt.Sprint("ASHLAR_CAPACITY_BYTES=", size), fmt.Sprint("ASHLAR_RESERVE_BYTES=", smallReserve),
 		fmt.Sprint("ASHLAR_LOG_BYTES=", smallLog), "ASHLAR_RETAIN_LOG_BYTES=0",
+		fmt.Sprint("ASHLAR_COPYSETS_PER_CHUNKSERVER=", smallCopysets),
 	}
 }
 

@@ -32,6 +32,7 @@ type Space interface {
 	AllocateAt(r extent.Run) bool
 	AllocateGaps(n uint32) ([]extent.Run, bool)
 	AllocateContiguous(n uint32) ([]extent.Run, bool)
+	Unallocate(runs []extent.Run)
 }
 
 // Block is a stored block of a chunk.
@@ -94,7 +95,7 @@ func (p *Planner) planCurrent(blocks []Block) {
 		}
 	}
 	after := fragments(then)
-	scattered := after > rewriteAbove && displaced(then)*100 >= len(blocks)*rewritePercent
+	scattered := after > rewriteAbove && (displaced(then)-countFixed(blocks))*100 >= len(blocks)*rewritePercent
 
 	switch {
 	case scattered && p.rewrite(blocks):
@@ -113,9 +114,9 @@ func (p *Planner) planCurrent(blocks []Block) {
 	}
 }
 
-// rewrite moves all blocks to an empty area, and reports whether it could.
+// rewrite moves the blocks to an empty area, and reports whether it could. It leaves gaps for the fixed ones.
 func (p *Planner) rewrite(blocks []Block) bool {
-	if !p.spare || slices.ContainsFunc(blocks, func(b Block) bool { return b.Fixed }) {
+	if !p.spare {
 		return false
 	}
 	runs, ok := p.space.AllocateContiguous(uint32(len(blocks)))
@@ -136,14 +137,28 @@ func (p *Planner) evacuate(blocks []Block, free int) {
 	p.Counts.Evacuated += len(p.Moves) - before
 }
 
-// add records that the first blocks move to the allocated runs.
+// add records that the first blocks move to the allocated runs. It frees the places of fixed blocks.
 func (p *Planner) add(blocks []Block, runs []extent.Run) {
 	for _, r := range runs {
 		for i, b := range blocks[:r.N] {
-			p.Moves = append(p.Moves, extent.Move{Block: b.Number, From: b.Entry, To: r.Start + extent.Addr(i)})
+			to := r.Start + extent.Addr(i)
+			if b.Fixed {
+				p.space.Unallocate([]extent.Run{{Start: to, N: 1}})
+			} else {
+				p.Moves = append(p.Moves, extent.Move{Block: b.Number, From: b.Entry, To: to})
+			}
 		}
 		blocks = blocks[r.N:]
 	}
+}
+
+func countFixed(blocks []Block) (n int) {
+	for _, b := range blocks {
+		if b.Fixed {
+			n++
+		}
+	}
+	return n
 }
 
 func addresses(blocks []Block) []extent.Addr {
