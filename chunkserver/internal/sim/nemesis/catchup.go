@@ -66,7 +66,7 @@ func (x *Nemesis) Interrupt(s *cluster.Stream) {
 
 // Race sometimes moves blocks of a receiver's old content after their merge. Its crash may follow soon, before the next checkpoint.
 func (x *Nemesis) Race(s *cluster.Stream) {
-	if x.Quiet || !x.Plan.CatchUps || x.Dice.IntN(2) == 0 {
+	if x.Quiet || x.Scatterer == nil || x.Dice.IntN(2) == 0 {
 		return
 	}
 	x.Scatterer.Relocate(s.To.Process)
