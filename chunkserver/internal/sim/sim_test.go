@@ -223,14 +223,14 @@ func TestSimEveryCrash(t *testing.T) {
 // seeds has a seed that finds each bug. Any code change may alter its run, so the search continues from there. Prefer a seed that
 // finds the bug quickly: one that ends in a livelock can take minutes.
 var seeds = [bugs]uint64{
-	LogNotSynced: 3, BlocksNotSynced: 6, NamesNotSynced: 4, AckBeforeQuorum: 1, AckBeforeSync: 1, AckBeforeCommit: 1,
+	LogNotSynced: 3, BlocksNotSynced: 6, NamesNotSynced: 5, AckBeforeQuorum: 1, AckBeforeSync: 1, AckBeforeCommit: 1,
 	VoteForgotten: 9, EpochUnchecked: 3, RetryTwice: 11, WriteSplit: 7, CompareApart: 26, FollowerReads: 2, LeaseUnchecked: 2,
-	WritesLost: 1, ListNotSynced: 5, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 2, LeaseTooLong: 767, ClockDrifts: 143,
-	NoQuarantine: 5573, TicksMadeUp: 184, LeaseInTransfer: 29, CommitForgotten: 199, PromiseForgotten: 68, OlderServes: 436,
-	KeepEarly: 29, HoldLost: 89, AbandonUnnoticed: 17, HoldFirst: 32, NewerInVersion: 328, AheadInherited: 57,
-	TailDropped: 560, TermTooLow: 88, OldMembersAnswered: 201, OpenedEarly: 13, LostUnchecked: 5, RemovedPeerVotes: 86,
-	WriteUnrecorded: 1, EqualChecksumKept: 4, KeptFreed: 1, KeptNotDurable: 6, MergeNotRepeated: 6, HaveTooNew: 1,
-	StagingTakenAsCurrent: 4, StagingNotSynced: 1, VersionsNotRelocated: 1, FreedBeforeDurable: 1, OverwrittenExchanged: 1,
+	WritesLost: 1, ListNotSynced: 5, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 2, LeaseTooLong: 920, ClockDrifts: 143,
+	NoQuarantine: 5861, TicksMadeUp: 231, LeaseInTransfer: 29, CommitForgotten: 207, PromiseForgotten: 68, OlderServes: 438,
+	KeepEarly: 29, HoldLost: 89, AbandonUnnoticed: 19, HoldFirst: 48, NewerInVersion: 328, AheadInherited: 57,
+	TailDropped: 758, TermTooLow: 111, OldMembersAnswered: 201, OpenedEarly: 13, LostUnchecked: 5, RemovedPeerVotes: 91,
+	WriteUnrecorded: 1, EqualChecksumKept: 4, KeptFreed: 1, KeptNotDurable: 11, MergeNotRepeated: 6, HaveTooNew: 4,
+	StagingTakenAsCurrent: 4, StagingNotSynced: 1, VersionsNotRelocated: 1, FreedBeforeDurable: 13, OverwrittenExchanged: 1,
 }
 
 // TestSimBugs: the simulation finds each deliberate bug.
