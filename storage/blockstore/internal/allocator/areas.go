@@ -14,9 +14,9 @@ import (
 const (
 	// AreaBlocks is the size of an area. It is a multiple of wordBlocks and fits in 16 bits.
 	AreaBlocks = 256
-	// HalfFree and SomeFree are numbers of free blocks. An area with HalfFree has gaps that small writes fit into. One
-	// with fewer than SomeFree is not worth emptying or filling.
+	// HalfFree is the number of free blocks from which short writes may fill the gaps of an area.
 	HalfFree = AreaBlocks / 2
+	// SomeFree is the number of free blocks below which an area is not worth emptying or filling.
 	SomeFree = AreaBlocks / 8
 	// areasExamined bounds the search for the emptiest area, so that its cost does not grow with the file.
 	areasExamined = 4096

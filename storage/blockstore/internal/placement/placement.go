@@ -99,7 +99,7 @@ func (p *Planner) planCurrent(blocks []Block) {
 
 	switch {
 	case scattered && p.rewrite(blocks):
-		p.Counts.Rewritten += len(blocks)
+		p.Counts.Rewritten += len(blocks) - countFixed(blocks)
 	case before-after >= returnGain || p.short && after < before:
 		for _, r := range returns {
 			if p.space.AllocateAt(r.to) {
