@@ -28,8 +28,9 @@ func (c costs) String() string {
 		c.background.average(), c.amplification())
 }
 
-// check fails the test if large I/O is split, or if defragmentation moves too much. writes is the limit for writing a MiB.
-func (c costs) check(t *testing.T, writes float64) {
+// check fails the test if large I/O is split, or if defragmentation moves too much. writes is the limit for writing a MiB,
+// and moved that for the bytes moved for each one written.
+func (c costs) check(t *testing.T, writes, moved float64) {
 	t.Helper()
 	t.Log(c)
 	if c.largeWrite.average() > writes || c.receive.average() > writes || c.smallWrite.average() > 1 {
@@ -38,27 +39,27 @@ func (c costs) check(t *testing.T, writes float64) {
 	if c.read.average() > 24 || c.scrub.average() > 24 || c.send.average() > 24 {
 		t.Error("reads are split")
 	}
-	if c.amplification() > 3 {
-		t.Error("defragmentation moves more than three times what hosts write")
+	if c.amplification() > moved {
+		t.Errorf("defragmentation moves more than %v times what hosts write", moved)
 	}
 }
 
 // TestAged: large I/O stays large on a disk whose hosts are never idle. It checks the last third of the time.
 func TestAged(t *testing.T) {
 	for _, x := range []struct {
-		name   string
-		quick  bool
-		writes float64
+		name          string
+		quick         bool
+		writes, moved float64
 		workload
 	}{
-		{"mixed", false, 8, workload{percent: 70, kib: mixed}},
-		{"hourly snapshots", true, 8, workload{percent: 70, kib: mixed, snapshotHours: 1, snapshots: 24}},
-		{"weekly snapshots", false, 8, workload{percent: 40, kib: mixed, snapshotHours: 7 * 24, snapshots: 4}},
-		{"4 KiB", false, 8, workload{percent: 70, kib: []int64{4}}},
-		{"large", false, 8, workload{percent: 70, kib: []int64{4, 128, 256, 512}}},
-		{"skewed", false, 8, workload{percent: 70, kib: mixed, skewed: true}},
-		{"85 percent", false, 8, workload{percent: 85, kib: mixed}},
-		{"95 percent", true, 24, workload{percent: 95, kib: mixed}}, // the free space is only a few areas
+		{"mixed", false, 8, 3, workload{percent: 70, kib: mixed}},
+		{"hourly snapshots", true, 8, 3, workload{percent: 70, kib: mixed, snapshotHours: 1, snapshots: 24}},
+		{"weekly snapshots", false, 8, 3.5, workload{percent: 40, kib: mixed, snapshotHours: 7 * 24, snapshots: 4}}, // they occupy the gaps
+		{"4 KiB", false, 8, 3, workload{percent: 70, kib: []int64{4}}},
+		{"large", false, 8, 3, workload{percent: 70, kib: []int64{4, 128, 256, 512}}},
+		{"skewed", false, 8, 3, workload{percent: 70, kib: mixed, skewed: true}},
+		{"85 percent", false, 8, 3, workload{percent: 85, kib: mixed}},
+		{"95 percent", true, 24, 3, workload{percent: 95, kib: mixed}}, // the free space is only a few areas
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			testenv.Slow(t)
@@ -69,7 +70,7 @@ func TestAged(t *testing.T) {
 				a := newAgedDisk(t, *agedMiB*mib, x.workload)
 				a.startDefragmenter()
 				a.age(*agedDays * 2 / 3)
-				a.age(*agedDays/3).check(t, x.writes)
+				a.age(*agedDays/3).check(t, x.writes, x.moved)
 				t.Logf("the index takes %.1f GiB per TiB", float64(a.store.Space().Index)*1024/float64(a.data))
 			})
 		})
@@ -109,7 +110,7 @@ func TestAgedRecovers(t *testing.T) {
 				if recovery.moved > 5*a.data {
 					t.Error("that is too much")
 				}
-				a.age(10).check(t, 8)
+				a.age(10).check(t, 8, 3)
 				a.checkComesToRest()
 			})
 		})

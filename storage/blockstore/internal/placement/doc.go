@@ -12,7 +12,7 @@
 //	before   │a b · · e f g ·│ … │· c′d′· · h′· ·│
 //	return   │a b c′d′e f g h′│ … │· · · · · · · ·│
 //
-// The rules limit the wear of the disk. A return copies a block that a host has written, and a rewrite at most 2.5 blocks
+// The rules limit the wear of the disk. A return copies a block that a host has written, and a rewrite about two blocks
 // for each one that lies elsewhere. Evacuation is only needed after a time without defragmentation, or on a nearly full
 // disk. It stops where the disk is so full that it would copy much more than hosts write.
 package placement

@@ -14,8 +14,9 @@ const (
 	// saves updates of the index, and copies of blocks that are overwritten again.
 	returnGain = 8
 	// A stretch is rewritten if it has more than rewriteAbove fragments, and rewritePercent of its blocks lie elsewhere.
+	// That is just below the half that two interleaved writers leave.
 	rewriteAbove   = 16
-	rewritePercent = 40
+	rewritePercent = 48
 	// Empty areas are short if they have less than 1/shortShare of the free blocks. The last 1/hostShare is left to hosts.
 	shortShare = 6
 	hostShare  = 16
@@ -107,11 +108,21 @@ func (p *Planner) planCurrent(blocks []Block) {
 				p.Counts.Returned += int(r.to.N)
 			}
 		}
-	case p.evacuating && scattered && !p.spare: // it makes the empty areas that rewrites lack
-		p.evacuate(blocks, allocator.SomeFree)
 	case p.evacuating:
-		p.evacuate(blocks, allocator.HalfFree)
+		p.evacuate(blocks, p.leastFree(scattered))
 	}
+}
+
+// leastFree returns how many free blocks an area needs for current blocks to leave it. Without spare empty areas, fuller
+// ones are emptied too, above all by stretches that wait for a rewrite.
+func (p *Planner) leastFree(scattered bool) int {
+	switch {
+	case p.spare:
+		return allocator.HalfFree
+	case scattered:
+		return allocator.SomeFree
+	}
+	return allocator.AreaBlocks / 4
 }
 
 // rewrite moves the blocks to an empty area, and reports whether it could. It leaves gaps for the fixed ones.
