@@ -167,6 +167,10 @@ var methods = map[string]Right{
 	metav1.Admin_ShowVolumeReservation_FullMethodName:  view,
 	metav1.Admin_ClearVolumeReservation_FullMethodName: operate, // an operator can bind a host that sends CLEAR too
 
+	metav1.Admin_ListDisks_FullMethodName:  view,
+	metav1.Admin_AddDisk_FullMethodName:    admin,
+	metav1.Admin_RemoveDisk_FullMethodName: admin,
+
 	metav1.Admin_RemoveChunkserver_FullMethodName: admin,
 	metav1.Admin_CreatePool_FullMethodName:        admin,
 	metav1.Admin_SetPool_FullMethodName:           admin,
@@ -240,6 +244,7 @@ var methods = map[string]Right{
 	metav1.Trust_Renew_FullMethodName:             machines,
 	metav1.Trust_Follow_FullMethodName:            machines,
 	metav1.Trust_ReportMachine_FullMethodName:     machines,
+	metav1.Trust_ReportDisks_FullMethodName:       machines,
 	metav1.Trust_SendFiles_FullMethodName:         machines,
 	metav1.Trust_ShowTrust_FullMethodName:         view,
 	metav1.Trust_ListMachines_FullMethodName:      view,

@@ -9950,7 +9950,7 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/backup.proto\x1a\x19api/meta/v1/binding.proto\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x17api/meta/v1/event.proto\x1a\x16api/meta/v1/host.proto\x1a\x1aapi/meta/v1/incident.proto\x1a\x15api/meta/v1/job.proto\x1a\x17api/meta/v1/label.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/move.proto\x1a\x18api/meta/v1/notify.proto\x1a\x16api/meta/v1/pool.proto\x1a\x19api/meta/v1/recover.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/repository.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x19api/meta/v1/standby.proto\x1a\x1aapi/meta/v1/transfer.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a$api/meta/v1/volume_reservation.proto\x1a\x17api/meta/v1/watch.proto\x1a\x16api/meta/v1/work.proto\"\x8b\x01\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/backup.proto\x1a\x19api/meta/v1/binding.proto\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x1capi/meta/v1/disk_admin.proto\x1a\x17api/meta/v1/event.proto\x1a\x16api/meta/v1/host.proto\x1a\x1aapi/meta/v1/incident.proto\x1a\x15api/meta/v1/job.proto\x1a\x17api/meta/v1/label.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/move.proto\x1a\x18api/meta/v1/notify.proto\x1a\x16api/meta/v1/pool.proto\x1a\x19api/meta/v1/recover.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/repository.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x19api/meta/v1/standby.proto\x1a\x1aapi/meta/v1/transfer.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a$api/meta/v1/volume_reservation.proto\x1a\x17api/meta/v1/watch.proto\x1a\x16api/meta/v1/work.proto\"\x8b\x01\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\x125\n" +
@@ -10797,7 +10797,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bPeerRole\x12\x19\n" +
 	"\x15PEER_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPEER_ROLE_VOTER\x10\x01\x12\x15\n" +
-	"\x11PEER_ROLE_LEARNER\x10\x022\xd9D\n" +
+	"\x11PEER_ROLE_LEARNER\x10\x022\xb8F\n" +
 	"\x05Admin\x12K\n" +
 	"\fCreateVolume\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vListVolumes\x12\".ashlar.meta.v1.ListVolumesRequest\x1a .ashlar.meta.v1.ListVolumesReply\x12G\n" +
@@ -10890,7 +10890,11 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"DeletePool\x12!.ashlar.meta.v1.DeletePoolRequest\x1a\x1f.ashlar.meta.v1.DeletePoolReply\x12b\n" +
 	"\x10ListChunkservers\x12'.ashlar.meta.v1.ListChunkserversRequest\x1a%.ashlar.meta.v1.ListChunkserversReply\x12_\n" +
 	"\x0fShowChunkserver\x12&.ashlar.meta.v1.ShowChunkserverRequest\x1a$.ashlar.meta.v1.ShowChunkserverReply\x12X\n" +
-	"\x10DrainChunkserver\x12'.ashlar.meta.v1.DrainChunkserverRequest\x1a\x1b.ashlar.meta.v1.Chunkserver\x12e\n" +
+	"\x10DrainChunkserver\x12'.ashlar.meta.v1.DrainChunkserverRequest\x1a\x1b.ashlar.meta.v1.Chunkserver\x12M\n" +
+	"\tListDisks\x12 .ashlar.meta.v1.ListDisksRequest\x1a\x1e.ashlar.meta.v1.ListDisksReply\x12G\n" +
+	"\aAddDisk\x12\x1e.ashlar.meta.v1.AddDiskRequest\x1a\x1c.ashlar.meta.v1.AddDiskReply\x12E\n" +
+	"\n" +
+	"RemoveDisk\x12!.ashlar.meta.v1.RemoveDiskRequest\x1a\x14.ashlar.meta.v1.Disk\x12e\n" +
 	"\x11RemoveChunkserver\x12(.ashlar.meta.v1.RemoveChunkserverRequest\x1a&.ashlar.meta.v1.RemoveChunkserverReply\x12N\n" +
 	"\vPlanSalvage\x12\".ashlar.meta.v1.PlanSalvageRequest\x1a\x1b.ashlar.meta.v1.SalvagePlan\x12F\n" +
 	"\aSalvage\x12\x1e.ashlar.meta.v1.SalvageRequest\x1a\x1b.ashlar.meta.v1.SalvagePlan\x12V\n" +
@@ -11160,84 +11164,90 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*CreatePoolRequest)(nil),             // 203: ashlar.meta.v1.CreatePoolRequest
 	(*SetPoolRequest)(nil),                // 204: ashlar.meta.v1.SetPoolRequest
 	(*DeletePoolRequest)(nil),             // 205: ashlar.meta.v1.DeletePoolRequest
-	(*PlanSalvageRequest)(nil),            // 206: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),                // 207: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),       // 208: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),              // 209: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),         // 210: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),           // 211: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),        // 212: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),            // 213: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),           // 214: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),           // 215: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),          // 216: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),          // 217: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),           // 218: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),            // 219: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),                // 220: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),       // 221: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),             // 222: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),           // 223: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),           // 224: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),              // 225: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),            // 226: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),             // 227: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),        // 228: ashlar.meta.v1.ResolveTransferRequest
-	(*ClearVolumeReservationReply)(nil),   // 229: ashlar.meta.v1.ClearVolumeReservationReply
-	(*CreateSnapshotReply)(nil),           // 230: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),            // 231: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                      // 232: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),           // 233: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),            // 234: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),            // 235: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),             // 236: ashlar.meta.v1.ReadSnapshotReply
-	(*MoveVolumeReply)(nil),               // 237: ashlar.meta.v1.MoveVolumeReply
-	(*WriteImportReply)(nil),              // 238: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),             // 239: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                    // 240: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),         // 241: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),         // 242: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),              // 243: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),                 // 244: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                           // 245: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),              // 246: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),               // 247: ashlar.meta.v1.ShowBackupReply
-	(*Standby)(nil),                       // 248: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),             // 249: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),              // 250: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),           // 251: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),            // 252: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),           // 253: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),               // 254: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),             // 255: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),             // 256: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),              // 257: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),                // 258: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),               // 259: ashlar.meta.v1.ListEventsReply
-	(*Channel)(nil),                       // 260: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),             // 261: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),            // 262: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),              // 263: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),                // 264: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                          // 265: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),               // 266: ashlar.meta.v1.DeletePoolReply
-	(*SalvagePlan)(nil),                   // 267: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),         // 268: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),                // 269: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),           // 270: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),             // 271: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),          // 272: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                   // 273: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),             // 274: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),              // 275: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                  // 276: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),               // 277: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),             // 278: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),             // 279: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),                // 280: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),              // 281: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),               // 282: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),          // 283: ashlar.meta.v1.ResolveTransferReply
+	(*ListDisksRequest)(nil),              // 206: ashlar.meta.v1.ListDisksRequest
+	(*AddDiskRequest)(nil),                // 207: ashlar.meta.v1.AddDiskRequest
+	(*RemoveDiskRequest)(nil),             // 208: ashlar.meta.v1.RemoveDiskRequest
+	(*PlanSalvageRequest)(nil),            // 209: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),                // 210: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),       // 211: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),              // 212: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),         // 213: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),           // 214: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),        // 215: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),            // 216: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),           // 217: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),           // 218: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),          // 219: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),          // 220: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),           // 221: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),            // 222: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),                // 223: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),       // 224: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),             // 225: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),           // 226: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),           // 227: ashlar.meta.v1.ReportWorkerRequest
+	(*ClaimWorkRequest)(nil),              // 228: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),            // 229: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),             // 230: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),        // 231: ashlar.meta.v1.ResolveTransferRequest
+	(*ClearVolumeReservationReply)(nil),   // 232: ashlar.meta.v1.ClearVolumeReservationReply
+	(*CreateSnapshotReply)(nil),           // 233: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),            // 234: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                      // 235: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),           // 236: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),            // 237: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),            // 238: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),             // 239: ashlar.meta.v1.ReadSnapshotReply
+	(*MoveVolumeReply)(nil),               // 240: ashlar.meta.v1.MoveVolumeReply
+	(*WriteImportReply)(nil),              // 241: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),             // 242: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                    // 243: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),         // 244: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),         // 245: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),              // 246: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),                 // 247: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                           // 248: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),              // 249: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),               // 250: ashlar.meta.v1.ShowBackupReply
+	(*Standby)(nil),                       // 251: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),             // 252: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),              // 253: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),           // 254: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),            // 255: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),           // 256: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),               // 257: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),             // 258: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),             // 259: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),              // 260: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),                // 261: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),               // 262: ashlar.meta.v1.ListEventsReply
+	(*Channel)(nil),                       // 263: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),             // 264: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),            // 265: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),              // 266: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),                // 267: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                          // 268: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),               // 269: ashlar.meta.v1.DeletePoolReply
+	(*ListDisksReply)(nil),                // 270: ashlar.meta.v1.ListDisksReply
+	(*AddDiskReply)(nil),                  // 271: ashlar.meta.v1.AddDiskReply
+	(*Disk)(nil),                          // 272: ashlar.meta.v1.Disk
+	(*SalvagePlan)(nil),                   // 273: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),         // 274: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),                // 275: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),           // 276: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),             // 277: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),          // 278: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                   // 279: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),             // 280: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),              // 281: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                  // 282: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),               // 283: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),             // 284: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),             // 285: ashlar.meta.v1.ReportWorkerReply
+	(*ClaimWorkReply)(nil),                // 286: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),              // 287: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),               // 288: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),          // 289: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	122, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
@@ -11430,177 +11440,183 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	46,  // 187: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
 	48,  // 188: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
 	51,  // 189: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	52,  // 190: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	206, // 191: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	207, // 192: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	54,  // 193: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	56,  // 194: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	208, // 195: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	209, // 196: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	210, // 197: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	211, // 198: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	212, // 199: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	60,  // 200: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	62,  // 201: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	63,  // 202: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	58,  // 203: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	73,  // 204: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	74,  // 205: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	213, // 206: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	214, // 207: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	215, // 208: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	216, // 209: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	217, // 210: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	218, // 211: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	113, // 212: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	115, // 213: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	77,  // 214: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	79,  // 215: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	93,  // 216: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	93,  // 217: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	95,  // 218: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	102, // 219: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	219, // 220: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	104, // 221: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	108, // 222: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	110, // 223: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	220, // 224: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	221, // 225: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	222, // 226: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	223, // 227: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	117, // 228: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	224, // 229: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	225, // 230: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	226, // 231: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	227, // 232: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	228, // 233: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	6,   // 234: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	11,  // 235: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	6,   // 236: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 237: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	17,  // 238: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	6,   // 239: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 240: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 241: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 242: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 243: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	131, // 244: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
-	229, // 245: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
-	230, // 246: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	231, // 247: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	232, // 248: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	233, // 249: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	234, // 250: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	234, // 251: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	235, // 252: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	236, // 253: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	6,   // 254: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 255: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	237, // 256: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
-	6,   // 257: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 258: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	238, // 259: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	6,   // 260: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	239, // 261: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	240, // 262: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	240, // 263: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	241, // 264: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	242, // 265: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	243, // 266: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	244, // 267: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	245, // 268: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	245, // 269: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	245, // 270: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	246, // 271: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	247, // 272: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	245, // 273: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	245, // 274: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	245, // 275: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	245, // 276: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	248, // 277: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	249, // 278: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	250, // 279: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	251, // 280: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	252, // 281: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	253, // 282: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	254, // 283: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	255, // 284: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	19,  // 285: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	25,  // 286: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	19,  // 287: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	28,  // 288: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	19,  // 289: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 290: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
-	19,  // 291: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 292: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 293: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
-	36,  // 294: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
-	19,  // 295: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 296: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	65,  // 297: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	69,  // 298: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	256, // 299: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	257, // 300: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	258, // 301: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	259, // 302: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	260, // 303: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	261, // 304: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	262, // 305: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	263, // 306: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	264, // 307: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	265, // 308: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	265, // 309: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	265, // 310: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	266, // 311: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	47,  // 312: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	49,  // 313: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	39,  // 314: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	53,  // 315: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	267, // 316: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	267, // 317: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	55,  // 318: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	57,  // 319: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	268, // 320: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	269, // 321: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	270, // 322: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	271, // 323: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	272, // 324: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	61,  // 325: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	43,  // 326: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	43,  // 327: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	59,  // 328: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	75,  // 329: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	75,  // 330: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	273, // 331: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	143, // 332: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	143, // 333: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	143, // 334: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	143, // 335: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	274, // 336: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	114, // 337: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	116, // 338: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	78,  // 339: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	83,  // 340: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	94,  // 341: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	94,  // 342: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	100, // 343: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	103, // 344: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	275, // 345: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	105, // 346: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	109, // 347: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	111, // 348: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	276, // 349: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	150, // 350: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	277, // 351: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	278, // 352: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	118, // 353: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	279, // 354: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	280, // 355: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	281, // 356: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	282, // 357: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	283, // 358: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	234, // [234:359] is the sub-list for method output_type
-	109, // [109:234] is the sub-list for method input_type
+	206, // 190: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
+	207, // 191: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
+	208, // 192: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
+	52,  // 193: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	209, // 194: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	210, // 195: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	54,  // 196: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	56,  // 197: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	211, // 198: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	212, // 199: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	213, // 200: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	214, // 201: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	215, // 202: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	60,  // 203: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	62,  // 204: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	63,  // 205: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	58,  // 206: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	73,  // 207: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	74,  // 208: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	216, // 209: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	217, // 210: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	218, // 211: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	219, // 212: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	220, // 213: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	221, // 214: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	113, // 215: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	115, // 216: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	77,  // 217: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	79,  // 218: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	93,  // 219: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	93,  // 220: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	95,  // 221: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	102, // 222: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	222, // 223: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	104, // 224: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	108, // 225: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	110, // 226: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	223, // 227: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	224, // 228: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	225, // 229: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	226, // 230: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	117, // 231: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	227, // 232: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	228, // 233: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	229, // 234: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	230, // 235: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	231, // 236: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	6,   // 237: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	11,  // 238: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	6,   // 239: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 240: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	17,  // 241: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	6,   // 242: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 243: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 244: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 245: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 246: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	131, // 247: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
+	232, // 248: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
+	233, // 249: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	234, // 250: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	235, // 251: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	236, // 252: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	237, // 253: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	237, // 254: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	238, // 255: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	239, // 256: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	6,   // 257: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 258: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	240, // 259: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
+	6,   // 260: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 261: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	241, // 262: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	6,   // 263: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	242, // 264: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	243, // 265: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	243, // 266: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	244, // 267: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	245, // 268: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	246, // 269: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	247, // 270: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	248, // 271: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	248, // 272: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	248, // 273: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	249, // 274: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	250, // 275: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	248, // 276: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	248, // 277: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	248, // 278: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	248, // 279: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	251, // 280: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	252, // 281: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	253, // 282: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	254, // 283: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	255, // 284: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	256, // 285: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	257, // 286: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	258, // 287: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	19,  // 288: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	25,  // 289: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	19,  // 290: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	28,  // 291: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	19,  // 292: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 293: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
+	19,  // 294: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 295: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 296: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
+	36,  // 297: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
+	19,  // 298: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 299: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	65,  // 300: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	69,  // 301: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	259, // 302: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	260, // 303: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	261, // 304: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	262, // 305: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	263, // 306: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	264, // 307: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	265, // 308: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	266, // 309: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	267, // 310: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	268, // 311: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	268, // 312: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	268, // 313: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	269, // 314: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	47,  // 315: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	49,  // 316: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	39,  // 317: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	270, // 318: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
+	271, // 319: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
+	272, // 320: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
+	53,  // 321: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	273, // 322: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	273, // 323: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	55,  // 324: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	57,  // 325: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	274, // 326: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	275, // 327: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	276, // 328: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	277, // 329: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	278, // 330: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	61,  // 331: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	43,  // 332: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	43,  // 333: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	59,  // 334: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	75,  // 335: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	75,  // 336: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	279, // 337: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	143, // 338: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	143, // 339: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	143, // 340: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	143, // 341: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	280, // 342: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	114, // 343: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	116, // 344: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	78,  // 345: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	83,  // 346: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	94,  // 347: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	94,  // 348: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	100, // 349: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	103, // 350: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	281, // 351: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	105, // 352: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	109, // 353: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	111, // 354: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	282, // 355: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	150, // 356: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	283, // 357: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	284, // 358: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	118, // 359: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	285, // 360: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	286, // 361: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	287, // 362: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	288, // 363: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	289, // 364: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	237, // [237:365] is the sub-list for method output_type
+	109, // [109:237] is the sub-list for method input_type
 	109, // [109:109] is the sub-list for extension type_name
 	109, // [109:109] is the sub-list for extension extendee
 	0,   // [0:109] is the sub-list for field type_name
@@ -11615,6 +11631,7 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_binding_proto_init()
 	file_api_meta_v1_clone_proto_init()
 	file_api_meta_v1_disk_proto_init()
+	file_api_meta_v1_disk_admin_proto_init()
 	file_api_meta_v1_event_proto_init()
 	file_api_meta_v1_host_proto_init()
 	file_api_meta_v1_incident_proto_init()

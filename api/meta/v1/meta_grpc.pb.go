@@ -107,6 +107,9 @@ const (
 	Admin_ListChunkservers_FullMethodName       = "/ashlar.meta.v1.Admin/ListChunkservers"
 	Admin_ShowChunkserver_FullMethodName        = "/ashlar.meta.v1.Admin/ShowChunkserver"
 	Admin_DrainChunkserver_FullMethodName       = "/ashlar.meta.v1.Admin/DrainChunkserver"
+	Admin_ListDisks_FullMethodName              = "/ashlar.meta.v1.Admin/ListDisks"
+	Admin_AddDisk_FullMethodName                = "/ashlar.meta.v1.Admin/AddDisk"
+	Admin_RemoveDisk_FullMethodName             = "/ashlar.meta.v1.Admin/RemoveDisk"
 	Admin_RemoveChunkserver_FullMethodName      = "/ashlar.meta.v1.Admin/RemoveChunkserver"
 	Admin_PlanSalvage_FullMethodName            = "/ashlar.meta.v1.Admin/PlanSalvage"
 	Admin_Salvage_FullMethodName                = "/ashlar.meta.v1.Admin/Salvage"
@@ -557,6 +560,18 @@ type AdminClient interface {
 	//
 	// Errors: NOT_FOUND if the chunkserver does not exist. FAILED_PRECONDITION if if_possible or remove is refused.
 	DrainChunkserver(ctx context.Context, in *DrainChunkserverRequest, opts ...grpc.CallOption) (*Chunkserver, error)
+	// ListDisks lists the disks of all machines with their health, and the other devices.
+	ListDisks(ctx context.Context, in *ListDisksRequest, opts ...grpc.CallOption) (*ListDisksReply, error)
+	// AddDisk has a machine format a blank drive, and add it to the cluster. The machine itself checks that the drive is blank.
+	//
+	// Errors: NOT_FOUND if the machine, the drive, the pool or the disk to replace does not exist. INVALID_ARGUMENT if the
+	// serial number or the id is invalid. FAILED_PRECONDITION if the machine's disk agent does not report, or refuses the drive.
+	AddDisk(ctx context.Context, in *AddDiskRequest, opts ...grpc.CallOption) (*AddDiskReply, error)
+	// RemoveDisk starts or cancels the removal of a disk, and returns immediately. The cluster completes it by itself.
+	//
+	// Errors: NOT_FOUND if the disk does not exist. FAILED_PRECONDITION if the data of a working disk has nowhere to go, or
+	// if the copysets of one that is down or has failed have no quorum without it.
+	RemoveDisk(ctx context.Context, in *RemoveDiskRequest, opts ...grpc.CallOption) (*Disk, error)
 	// RemoveChunkserver removes a chunkserver that is down and drained. Its id is never reused.
 	//
 	// Errors: NOT_FOUND if the chunkserver does not exist. FAILED_PRECONDITION if it is up, if a copyset still has or may
@@ -1492,6 +1507,36 @@ func (c *adminClient) DrainChunkserver(ctx context.Context, in *DrainChunkserver
 	return out, nil
 }
 
+func (c *adminClient) ListDisks(ctx context.Context, in *ListDisksRequest, opts ...grpc.CallOption) (*ListDisksReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListDisksReply)
+	err := c.cc.Invoke(ctx, Admin_ListDisks_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) AddDisk(ctx context.Context, in *AddDiskRequest, opts ...grpc.CallOption) (*AddDiskReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AddDiskReply)
+	err := c.cc.Invoke(ctx, Admin_AddDisk_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) RemoveDisk(ctx context.Context, in *RemoveDiskRequest, opts ...grpc.CallOption) (*Disk, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Disk)
+	err := c.cc.Invoke(ctx, Admin_RemoveDisk_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) RemoveChunkserver(ctx context.Context, in *RemoveChunkserverRequest, opts ...grpc.CallOption) (*RemoveChunkserverReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RemoveChunkserverReply)
@@ -2168,6 +2213,18 @@ type AdminServer interface {
 	//
 	// Errors: NOT_FOUND if the chunkserver does not exist. FAILED_PRECONDITION if if_possible or remove is refused.
 	DrainChunkserver(context.Context, *DrainChunkserverRequest) (*Chunkserver, error)
+	// ListDisks lists the disks of all machines with their health, and the other devices.
+	ListDisks(context.Context, *ListDisksRequest) (*ListDisksReply, error)
+	// AddDisk has a machine format a blank drive, and add it to the cluster. The machine itself checks that the drive is blank.
+	//
+	// Errors: NOT_FOUND if the machine, the drive, the pool or the disk to replace does not exist. INVALID_ARGUMENT if the
+	// serial number or the id is invalid. FAILED_PRECONDITION if the machine's disk agent does not report, or refuses the drive.
+	AddDisk(context.Context, *AddDiskRequest) (*AddDiskReply, error)
+	// RemoveDisk starts or cancels the removal of a disk, and returns immediately. The cluster completes it by itself.
+	//
+	// Errors: NOT_FOUND if the disk does not exist. FAILED_PRECONDITION if the data of a working disk has nowhere to go, or
+	// if the copysets of one that is down or has failed have no quorum without it.
+	RemoveDisk(context.Context, *RemoveDiskRequest) (*Disk, error)
 	// RemoveChunkserver removes a chunkserver that is down and drained. Its id is never reused.
 	//
 	// Errors: NOT_FOUND if the chunkserver does not exist. FAILED_PRECONDITION if it is up, if a copyset still has or may
@@ -2535,6 +2592,15 @@ func (UnimplementedAdminServer) ShowChunkserver(context.Context, *ShowChunkserve
 }
 func (UnimplementedAdminServer) DrainChunkserver(context.Context, *DrainChunkserverRequest) (*Chunkserver, error) {
 	return nil, status.Error(codes.Unimplemented, "method DrainChunkserver not implemented")
+}
+func (UnimplementedAdminServer) ListDisks(context.Context, *ListDisksRequest) (*ListDisksReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListDisks not implemented")
+}
+func (UnimplementedAdminServer) AddDisk(context.Context, *AddDiskRequest) (*AddDiskReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method AddDisk not implemented")
+}
+func (UnimplementedAdminServer) RemoveDisk(context.Context, *RemoveDiskRequest) (*Disk, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveDisk not implemented")
 }
 func (UnimplementedAdminServer) RemoveChunkserver(context.Context, *RemoveChunkserverRequest) (*RemoveChunkserverReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveChunkserver not implemented")
@@ -4087,6 +4153,60 @@ func _Admin_DrainChunkserver_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_ListDisks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListDisksRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ListDisks(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ListDisks_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ListDisks(ctx, req.(*ListDisksRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_AddDisk_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AddDiskRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).AddDisk(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_AddDisk_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).AddDisk(ctx, req.(*AddDiskRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_RemoveDisk_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveDiskRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).RemoveDisk(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_RemoveDisk_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).RemoveDisk(ctx, req.(*RemoveDiskRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_RemoveChunkserver_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RemoveChunkserverRequest)
 	if err := dec(in); err != nil {
@@ -4831,6 +4951,18 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DrainChunkserver",
 			Handler:    _Admin_DrainChunkserver_Handler,
+		},
+		{
+			MethodName: "ListDisks",
+			Handler:    _Admin_ListDisks_Handler,
+		},
+		{
+			MethodName: "AddDisk",
+			Handler:    _Admin_AddDisk_Handler,
+		},
+		{
+			MethodName: "RemoveDisk",
+			Handler:    _Admin_RemoveDisk_Handler,
 		},
 		{
 			MethodName: "RemoveChunkserver",

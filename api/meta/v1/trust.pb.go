@@ -2749,7 +2749,7 @@ var File_api_meta_v1_trust_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\x1a\x19api/meta/v1/address.proto\x1a\x1aapi/meta/v1/disk_key.proto\x1a\x16api/meta/v1/join.proto\x1a\x19api/meta/v1/machine.proto\x1a\x18api/meta/v1/report.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/seal.proto\"\xa3\x04\n" +
+	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\x1a\x19api/meta/v1/address.proto\x1a\x1capi/meta/v1/disk_agent.proto\x1a\x1aapi/meta/v1/disk_key.proto\x1a\x16api/meta/v1/join.proto\x1a\x19api/meta/v1/machine.proto\x1a\x18api/meta/v1/report.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/seal.proto\"\xa3\x04\n" +
 	"\n" +
 	"TrustState\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1d\n" +
@@ -2946,14 +2946,15 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x06Access\x12\x0f\n" +
 	"\vACCESS_OPEN\x10\x00\x12\x10\n" +
 	"\fACCESS_MIXED\x10\x01\x12\x11\n" +
-	"\rACCESS_CLOSED\x10\x022\xec\x10\n" +
+	"\rACCESS_CLOSED\x10\x022\xc1\x11\n" +
 	"\x05Trust\x12>\n" +
 	"\x04Init\x12\x1b.ashlar.meta.v1.InitRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12>\n" +
 	"\x04Join\x12\x1b.ashlar.meta.v1.JoinRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12M\n" +
 	"\tCheckJoin\x12 .ashlar.meta.v1.CheckJoinRequest\x1a\x1e.ashlar.meta.v1.CheckJoinReply\x12@\n" +
 	"\x05Renew\x12\x1c.ashlar.meta.v1.RenewRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12D\n" +
 	"\x06Follow\x12\x1d.ashlar.meta.v1.FollowRequest\x1a\x1b.ashlar.meta.v1.FollowReply\x12Y\n" +
-	"\rReportMachine\x12$.ashlar.meta.v1.ReportMachineRequest\x1a\".ashlar.meta.v1.ReportMachineReply\x12M\n" +
+	"\rReportMachine\x12$.ashlar.meta.v1.ReportMachineRequest\x1a\".ashlar.meta.v1.ReportMachineReply\x12S\n" +
+	"\vReportDisks\x12\".ashlar.meta.v1.ReportDisksRequest\x1a .ashlar.meta.v1.ReportDisksReply\x12M\n" +
 	"\tSendFiles\x12 .ashlar.meta.v1.SendFilesRequest\x1a\x1e.ashlar.meta.v1.SendFilesReply\x12I\n" +
 	"\tShowTrust\x12 .ashlar.meta.v1.ShowTrustRequest\x1a\x1a.ashlar.meta.v1.TrustReply\x12G\n" +
 	"\bSetTrust\x12\x1f.ashlar.meta.v1.SetTrustRequest\x1a\x1a.ashlar.meta.v1.TrustReply\x12U\n" +
@@ -3050,17 +3051,19 @@ var file_api_meta_v1_trust_proto_goTypes = []any{
 	(*SystemDisk)(nil),               // 53: ashlar.meta.v1.SystemDisk
 	(*CheckJoinRequest)(nil),         // 54: ashlar.meta.v1.CheckJoinRequest
 	(*ReportMachineRequest)(nil),     // 55: ashlar.meta.v1.ReportMachineRequest
-	(*SendFilesRequest)(nil),         // 56: ashlar.meta.v1.SendFilesRequest
-	(*RotateSealKeyRequest)(nil),     // 57: ashlar.meta.v1.RotateSealKeyRequest
-	(*ShowSealKeyRequest)(nil),       // 58: ashlar.meta.v1.ShowSealKeyRequest
-	(*CreateDiskKeyRequest)(nil),     // 59: ashlar.meta.v1.CreateDiskKeyRequest
-	(*DiskPassphraseRequest)(nil),    // 60: ashlar.meta.v1.DiskPassphraseRequest
-	(*CheckJoinReply)(nil),           // 61: ashlar.meta.v1.CheckJoinReply
-	(*ReportMachineReply)(nil),       // 62: ashlar.meta.v1.ReportMachineReply
-	(*SendFilesReply)(nil),           // 63: ashlar.meta.v1.SendFilesReply
-	(*SealKeyReply)(nil),             // 64: ashlar.meta.v1.SealKeyReply
-	(*CreateDiskKeyReply)(nil),       // 65: ashlar.meta.v1.CreateDiskKeyReply
-	(*DiskPassphraseReply)(nil),      // 66: ashlar.meta.v1.DiskPassphraseReply
+	(*ReportDisksRequest)(nil),       // 56: ashlar.meta.v1.ReportDisksRequest
+	(*SendFilesRequest)(nil),         // 57: ashlar.meta.v1.SendFilesRequest
+	(*RotateSealKeyRequest)(nil),     // 58: ashlar.meta.v1.RotateSealKeyRequest
+	(*ShowSealKeyRequest)(nil),       // 59: ashlar.meta.v1.ShowSealKeyRequest
+	(*CreateDiskKeyRequest)(nil),     // 60: ashlar.meta.v1.CreateDiskKeyRequest
+	(*DiskPassphraseRequest)(nil),    // 61: ashlar.meta.v1.DiskPassphraseRequest
+	(*CheckJoinReply)(nil),           // 62: ashlar.meta.v1.CheckJoinReply
+	(*ReportMachineReply)(nil),       // 63: ashlar.meta.v1.ReportMachineReply
+	(*ReportDisksReply)(nil),         // 64: ashlar.meta.v1.ReportDisksReply
+	(*SendFilesReply)(nil),           // 65: ashlar.meta.v1.SendFilesReply
+	(*SealKeyReply)(nil),             // 66: ashlar.meta.v1.SealKeyReply
+	(*CreateDiskKeyReply)(nil),       // 67: ashlar.meta.v1.CreateDiskKeyReply
+	(*DiskPassphraseReply)(nil),      // 68: ashlar.meta.v1.DiskPassphraseReply
 }
 var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.TrustState.access:type_name -> ashlar.meta.v1.Access
@@ -3096,56 +3099,58 @@ var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	12, // 30: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
 	4,  // 31: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
 	55, // 32: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
-	56, // 33: ashlar.meta.v1.Trust.SendFiles:input_type -> ashlar.meta.v1.SendFilesRequest
-	15, // 34: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
-	16, // 35: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
-	18, // 36: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
-	57, // 37: ashlar.meta.v1.Trust.RotateSealKey:input_type -> ashlar.meta.v1.RotateSealKeyRequest
-	58, // 38: ashlar.meta.v1.Trust.ShowSealKey:input_type -> ashlar.meta.v1.ShowSealKeyRequest
-	7,  // 39: ashlar.meta.v1.Trust.ExportRecoveryKey:input_type -> ashlar.meta.v1.ExportRecoveryKeyRequest
-	59, // 40: ashlar.meta.v1.Trust.CreateDiskKey:input_type -> ashlar.meta.v1.CreateDiskKeyRequest
-	60, // 41: ashlar.meta.v1.Trust.DiskPassphrase:input_type -> ashlar.meta.v1.DiskPassphraseRequest
-	19, // 42: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
-	21, // 43: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
-	23, // 44: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
-	26, // 45: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
-	27, // 46: ashlar.meta.v1.Trust.SetQuota:input_type -> ashlar.meta.v1.SetQuotaRequest
-	28, // 47: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
-	31, // 48: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
-	33, // 49: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
-	35, // 50: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
-	37, // 51: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
-	39, // 52: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
-	40, // 53: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
-	13, // 54: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
-	13, // 55: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
-	61, // 56: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
-	13, // 57: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
-	5,  // 58: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
-	62, // 59: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
-	63, // 60: ashlar.meta.v1.Trust.SendFiles:output_type -> ashlar.meta.v1.SendFilesReply
-	17, // 61: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
-	17, // 62: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
-	17, // 63: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
-	64, // 64: ashlar.meta.v1.Trust.RotateSealKey:output_type -> ashlar.meta.v1.SealKeyReply
-	64, // 65: ashlar.meta.v1.Trust.ShowSealKey:output_type -> ashlar.meta.v1.SealKeyReply
-	8,  // 66: ashlar.meta.v1.Trust.ExportRecoveryKey:output_type -> ashlar.meta.v1.ExportRecoveryKeyReply
-	65, // 67: ashlar.meta.v1.Trust.CreateDiskKey:output_type -> ashlar.meta.v1.CreateDiskKeyReply
-	66, // 68: ashlar.meta.v1.Trust.DiskPassphrase:output_type -> ashlar.meta.v1.DiskPassphraseReply
-	20, // 69: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
-	22, // 70: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
-	24, // 71: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
-	20, // 72: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
-	25, // 73: ashlar.meta.v1.Trust.SetQuota:output_type -> ashlar.meta.v1.User
-	29, // 74: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
-	32, // 75: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
-	34, // 76: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
-	36, // 77: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
-	38, // 78: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
-	25, // 79: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
-	41, // 80: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
-	54, // [54:81] is the sub-list for method output_type
-	27, // [27:54] is the sub-list for method input_type
+	56, // 33: ashlar.meta.v1.Trust.ReportDisks:input_type -> ashlar.meta.v1.ReportDisksRequest
+	57, // 34: ashlar.meta.v1.Trust.SendFiles:input_type -> ashlar.meta.v1.SendFilesRequest
+	15, // 35: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
+	16, // 36: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
+	18, // 37: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
+	58, // 38: ashlar.meta.v1.Trust.RotateSealKey:input_type -> ashlar.meta.v1.RotateSealKeyRequest
+	59, // 39: ashlar.meta.v1.Trust.ShowSealKey:input_type -> ashlar.meta.v1.ShowSealKeyRequest
+	7,  // 40: ashlar.meta.v1.Trust.ExportRecoveryKey:input_type -> ashlar.meta.v1.ExportRecoveryKeyRequest
+	60, // 41: ashlar.meta.v1.Trust.CreateDiskKey:input_type -> ashlar.meta.v1.CreateDiskKeyRequest
+	61, // 42: ashlar.meta.v1.Trust.DiskPassphrase:input_type -> ashlar.meta.v1.DiskPassphraseRequest
+	19, // 43: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
+	21, // 44: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
+	23, // 45: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
+	26, // 46: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
+	27, // 47: ashlar.meta.v1.Trust.SetQuota:input_type -> ashlar.meta.v1.SetQuotaRequest
+	28, // 48: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
+	31, // 49: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
+	33, // 50: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
+	35, // 51: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
+	37, // 52: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
+	39, // 53: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
+	40, // 54: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
+	13, // 55: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
+	13, // 56: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
+	62, // 57: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
+	13, // 58: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
+	5,  // 59: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
+	63, // 60: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
+	64, // 61: ashlar.meta.v1.Trust.ReportDisks:output_type -> ashlar.meta.v1.ReportDisksReply
+	65, // 62: ashlar.meta.v1.Trust.SendFiles:output_type -> ashlar.meta.v1.SendFilesReply
+	17, // 63: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
+	17, // 64: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
+	17, // 65: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
+	66, // 66: ashlar.meta.v1.Trust.RotateSealKey:output_type -> ashlar.meta.v1.SealKeyReply
+	66, // 67: ashlar.meta.v1.Trust.ShowSealKey:output_type -> ashlar.meta.v1.SealKeyReply
+	8,  // 68: ashlar.meta.v1.Trust.ExportRecoveryKey:output_type -> ashlar.meta.v1.ExportRecoveryKeyReply
+	67, // 69: ashlar.meta.v1.Trust.CreateDiskKey:output_type -> ashlar.meta.v1.CreateDiskKeyReply
+	68, // 70: ashlar.meta.v1.Trust.DiskPassphrase:output_type -> ashlar.meta.v1.DiskPassphraseReply
+	20, // 71: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
+	22, // 72: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
+	24, // 73: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
+	20, // 74: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
+	25, // 75: ashlar.meta.v1.Trust.SetQuota:output_type -> ashlar.meta.v1.User
+	29, // 76: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
+	32, // 77: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
+	34, // 78: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
+	36, // 79: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
+	38, // 80: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
+	25, // 81: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
+	41, // 82: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
+	55, // [55:83] is the sub-list for method output_type
+	27, // [27:55] is the sub-list for method input_type
 	27, // [27:27] is the sub-list for extension type_name
 	27, // [27:27] is the sub-list for extension extendee
 	0,  // [0:27] is the sub-list for field type_name
@@ -3157,6 +3162,7 @@ func file_api_meta_v1_trust_proto_init() {
 		return
 	}
 	file_api_meta_v1_address_proto_init()
+	file_api_meta_v1_disk_agent_proto_init()
 	file_api_meta_v1_disk_key_proto_init()
 	file_api_meta_v1_join_proto_init()
 	file_api_meta_v1_machine_proto_init()

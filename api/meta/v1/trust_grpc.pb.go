@@ -27,6 +27,7 @@ const (
 	Trust_Renew_FullMethodName             = "/ashlar.meta.v1.Trust/Renew"
 	Trust_Follow_FullMethodName            = "/ashlar.meta.v1.Trust/Follow"
 	Trust_ReportMachine_FullMethodName     = "/ashlar.meta.v1.Trust/ReportMachine"
+	Trust_ReportDisks_FullMethodName       = "/ashlar.meta.v1.Trust/ReportDisks"
 	Trust_SendFiles_FullMethodName         = "/ashlar.meta.v1.Trust/SendFiles"
 	Trust_ShowTrust_FullMethodName         = "/ashlar.meta.v1.Trust/ShowTrust"
 	Trust_SetTrust_FullMethodName          = "/ashlar.meta.v1.Trust/SetTrust"
@@ -99,6 +100,11 @@ type TrustClient interface {
 	// Errors: FAILED_PRECONDITION if the caller has no certificate. RESOURCE_EXHAUSTED if the report has more than 256
 	// daemons or an oversized etcd offer.
 	ReportMachine(ctx context.Context, in *ReportMachineRequest, opts ...grpc.CallOption) (*ReportMachineReply, error)
+	// ReportDisks replaces the state of the disks and devices of the caller's machine. Its disk agent calls it every 2 s. Long
+	// text and long lists are truncated, and invisible characters are replaced.
+	//
+	// Errors: FAILED_PRECONDITION if the caller has no certificate.
+	ReportDisks(ctx context.Context, in *ReportDisksRequest, opts ...grpc.CallOption) (*ReportDisksReply, error)
 	// SendFiles delivers files that a ReportMachineReply has asked the caller's machine for. Others are discarded.
 	//
 	// Errors: INVALID_ARGUMENT if the files are missing or too large.
@@ -258,6 +264,16 @@ func (c *trustClient) ReportMachine(ctx context.Context, in *ReportMachineReques
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReportMachineReply)
 	err := c.cc.Invoke(ctx, Trust_ReportMachine_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *trustClient) ReportDisks(ctx context.Context, in *ReportDisksRequest, opts ...grpc.CallOption) (*ReportDisksReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportDisksReply)
+	err := c.cc.Invoke(ctx, Trust_ReportDisks_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -523,6 +539,11 @@ type TrustServer interface {
 	// Errors: FAILED_PRECONDITION if the caller has no certificate. RESOURCE_EXHAUSTED if the report has more than 256
 	// daemons or an oversized etcd offer.
 	ReportMachine(context.Context, *ReportMachineRequest) (*ReportMachineReply, error)
+	// ReportDisks replaces the state of the disks and devices of the caller's machine. Its disk agent calls it every 2 s. Long
+	// text and long lists are truncated, and invisible characters are replaced.
+	//
+	// Errors: FAILED_PRECONDITION if the caller has no certificate.
+	ReportDisks(context.Context, *ReportDisksRequest) (*ReportDisksReply, error)
 	// SendFiles delivers files that a ReportMachineReply has asked the caller's machine for. Others are discarded.
 	//
 	// Errors: INVALID_ARGUMENT if the files are missing or too large.
@@ -645,6 +666,9 @@ func (UnimplementedTrustServer) Follow(context.Context, *FollowRequest) (*Follow
 }
 func (UnimplementedTrustServer) ReportMachine(context.Context, *ReportMachineRequest) (*ReportMachineReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportMachine not implemented")
+}
+func (UnimplementedTrustServer) ReportDisks(context.Context, *ReportDisksRequest) (*ReportDisksReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportDisks not implemented")
 }
 func (UnimplementedTrustServer) SendFiles(context.Context, *SendFilesRequest) (*SendFilesReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method SendFiles not implemented")
@@ -834,6 +858,24 @@ func _Trust_ReportMachine_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(TrustServer).ReportMachine(ctx, req.(*ReportMachineRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Trust_ReportDisks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportDisksRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrustServer).ReportDisks(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trust_ReportDisks_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrustServer).ReportDisks(ctx, req.(*ReportDisksRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1246,6 +1288,10 @@ var Trust_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReportMachine",
 			Handler:    _Trust_ReportMachine_Handler,
+		},
+		{
+			MethodName: "ReportDisks",
+			Handler:    _Trust_ReportDisks_Handler,
 		},
 		{
 			MethodName: "SendFiles",

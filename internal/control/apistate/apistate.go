@@ -56,7 +56,31 @@ const (
 	DiskUnknown  = "unknown"
 )
 
-// The values of OrderStatus.State.
+// The further values of Disk.State.
+const (
+	DiskMissing  = "missing"
+	DiskRemoving = "removing"
+)
+
+// The values of DriveHealth.State, best first.
+const (
+	DriveOK      = "ok"
+	DriveUnknown = "unknown"
+	DriveWorn    = "worn"
+	DriveFailing = "failing"
+)
+
+// The values of DiskUse.State.
+const (
+	UseRemoved      = "removed"
+	UseUnregistered = "unregistered"
+	UseRemoving     = "removing"
+	UseElsewhere    = "elsewhere"
+	UseUndecided    = "undecided"
+	UseAvailable    = "available"
+)
+
+// The values of OrderStatus.State and DiskOrderStatus.State.
 const (
 	OrderRunning = "running"
 	OrderDone    = "done"
