@@ -40,7 +40,7 @@ func TestDevOptions(t *testing.T) {
 	}
 	for want, change := range map[string]func(*options){
 		"--volume":       func(o *options) { o.volume = "demo" },
-		"--volume: ":     func(o *options) { o.volume = "demo=4GB" },
+		"--volume: ":     func(o *options) { o.volume = "demo=4GG" },
 		"--volume \"my":  func(o *options) { o.volume = "my_vol=4GiB" },
 		"--chunkservers": func(o *options) { o.chunkservers = 2 },
 		"--gateways":     func(o *options) { o.gateways = 0 },

@@ -21,14 +21,14 @@ var sizeUnits = []sizeUnit{{"E", 1 << 60}, {"P", 1 << 50}, {"T", 1 << 40}, {"G",
 
 // sizeForm matches a number with an optional fraction and an optional unit: a letter, optionally followed by "i", "iB"
 // or "B".
-var sizeForm = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?)\s*(?:([KMGTPE])(I?B?)|(B))?$`)
+var sizeForm = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?)\s*(?:([KMGTPE])I?B?|B)?$`)
 
 // sizeGrain is the multiple, in bytes, to which a fractional size is rounded up: 0.1GiB is not a whole number of
 // blocks.
 const sizeGrain = 4096
 
-// ParseSize parses "10GiB", "10G", "10 gib", "1.5T" or a plain number of bytes. It rejects units such as "GB", which
-// could mean 10^9 or 2^30 bytes.
+// ParseSize parses "10GiB", "10G", "10 GB", "1.5T" or a plain number of bytes. "GB" is 2^30 bytes too, as Windows and
+// ESXi show it, so a size is never smaller than was meant.
 func ParseSize(text string) (int64, error) {
 	m := sizeForm.FindStringSubmatch(strings.ToUpper(strings.TrimSpace(text)))
 	if difference := strings.TrimLeft(text, "+-"); m == nil && difference != text && sizeForm.MatchString(strings.ToUpper(difference)) {
@@ -37,20 +37,14 @@ func ParseSize(text string) (int64, error) {
 	if m == nil {
 		return 0, fmt.Errorf("%q is not a size: expected a number with K, M, G, T or P, such as 10G or 1.5TiB, or plain bytes", text)
 	}
-	digits := m[1]
 	unit := uint64(1)
-	for i, u := range sizeUnits {
-		if u.letter != m[2] {
-			continue
-		}
-		unit = u.bytes
-		if m[3] == "B" {
-			power := new(big.Int).Exp(big.NewInt(1000), big.NewInt(int64(len(sizeUnits)-i)), nil)
-			return 0, fmt.Errorf("%q is ambiguous: write %s%siB for %s bytes, or %s", text, digits, u.letter,
-				multiply(digits, new(big.Int).SetUint64(unit)).FloatString(0), multiply(digits, power).FloatString(0))
+	for _, u := range sizeUnits {
+		if u.letter == m[2] {
+			unit = u.bytes
 		}
 	}
-	n := multiply(digits, new(big.Int).SetUint64(unit))
+	n, _ := new(big.Rat).SetString(m[1]) // sizeForm has matched a decimal number
+	n.Mul(n, new(big.Rat).SetUint64(unit))
 	if !n.IsInt() {
 		if unit == 1 {
 			return 0, fmt.Errorf("%q is not a whole number of bytes", text)
@@ -63,12 +57,6 @@ func ParseSize(text string) (int64, error) {
 		return 0, fmt.Errorf("%q is too large", text)
 	}
 	return n.Num().Int64(), nil
-}
-
-// multiply returns the decimal number digits, multiplied by unit.
-func multiply(digits string, unit *big.Int) *big.Rat {
-	n, _ := new(big.Rat).SetString(digits)
-	return n.Mul(n, new(big.Rat).SetInt(unit))
 }
 
 // unitOf returns the largest unit that does not exceed n, but at least KiB.

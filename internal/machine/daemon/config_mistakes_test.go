@@ -24,7 +24,7 @@ func TestUnits(t *testing.T) {
 
 func TestCauseAndLine(t *testing.T) {
 	for text, want := range map[string]string{
-		"log-bytes: 2TB\n":                          `:1: key "log-bytes": "2TB" is ambiguous`,
+		"log-bytes: 2TT\n":                          `:1: key "log-bytes": "2TT" is not a size`,
 		"```yaml\nzone: a\n```\n":                   ":1: ``` marks a code block",
 		"log-bytes: 010\n":                          "has a leading zero",
 		"readers: 2K\n":                             "is not a whole number",
