@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// harm is what a command is about to do to a working machine, or to hosts that are logged in.
+// harm is what a command is about to do to a working machine, to hosts that are logged in, or for good to a volume.
 type harm struct {
 	// Effects are sentences that say what happens, and to whom. The command is harmless if there are none.
 	Effects []string
@@ -25,7 +25,7 @@ type runFunc = func(context.Context, *invocation, []string) error
 // the command would return too.
 type harmFunc func(context.Context, *invocation, []string) (harm, error)
 
-// newHarmfulCommand is newCommand for a command that can remove a working machine or cut off hosts.
+// newHarmfulCommand is newCommand for a command that can do such harm.
 //
 // Invariant: f runs only after the harm has been described. A user at a terminal has also agreed to it, or specified
 // --yes. A script is never asked: its stdout and exit status are those of f.
