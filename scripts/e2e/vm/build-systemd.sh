@@ -7,9 +7,10 @@ cd "$(dirname "$0")"
 SUITE=${SUITE:-bookworm}
 name=${IMAGE_NAME:-systemd}
 packages=systemd,systemd-sysv,dbus,udev,kmod,iproute2,procps,jq,bash-completion
-packages+=,open-iscsi,multipath-tools,e2fsprogs,xfsprogs,cryptsetup-bin${IMAGE_PACKAGES:+,$IMAGE_PACKAGES}
+packages+=,open-iscsi,multipath-tools,e2fsprogs,xfsprogs,cryptsetup-bin,smartmontools${IMAGE_PACKAGES:+,$IMAGE_PACKAGES}
 modules="virtio_pci virtio_net virtio_blk virtio_rng qemu_fw_cfg 9p 9pnet_virtio scsi_mod sd_mod sg iscsi_tcp autofs4
-  dm-mod dm-multipath dm-round-robin dm-service-time scsi_dh_alua ext4 xfs crc32c_generic dm-crypt xts ecb algif_skcipher loop ${IMAGE_MODULES-}"
+  dm-mod dm-multipath dm-round-robin dm-service-time scsi_dh_alua ext4 xfs crc32c_generic dm-crypt xts ecb algif_skcipher loop
+  virtio_scsi nvme ahci ${IMAGE_MODULES-}"
 [ "${1-}" != --check ] || bash build.sh --check
 base=$(bash build.sh)
 key=$({ echo "$SUITE ${base##*/} $packages" "$modules"; cat build-systemd.sh; } | sha256sum | cut -c1-12)
@@ -91,7 +92,7 @@ chmod +x "$root/usr/local/sbin/vm-script"
 chroot "$root" systemctl --quiet enable vm-script.service systemd-networkd.service
 chroot "$root" systemctl --quiet mask serial-getty@.service getty@.service getty-static.service systemd-logind.service \
   apt-daily.timer apt-daily-upgrade.timer e2scrub_all.timer e2scrub_reap.service fstrim.timer ldconfig.service \
-  systemd-binfmt.service proc-sys-fs-binfmt_misc.automount
+  systemd-binfmt.service proc-sys-fs-binfmt_misc.automount smartmontools.service
 chroot "$root" systemd-machine-id-setup 2>/dev/null
 
 rm -rf "$root"/var/cache/apt/* "$root"/var/lib/apt/lists/*
