@@ -177,6 +177,7 @@ func (t *term) openMachines(ctx context.Context, store *metastore.Store) (err er
 	if err != nil {
 		return err
 	}
+	t.topology.Chunkservers.SetDiskAgents(t.inventory.Disks)
 	t.maintenance, err = maintenance.Open(ctx, maintenance.Options{
 		Store: store, Log: t.s.log, Events: t.events, Topology: t.topology, Credentials: t.credentials, Inventory: t.inventory,
 		Candidates: t.s.election.Candidates, Local: func() string { return t.s.o.Identity.Machine().ID }, Restored: t.history.RecoveryCause() != "",

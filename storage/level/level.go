@@ -9,7 +9,8 @@
 //	   I/O limits and weights in the records of volumes;
 //	   deltas in the index of a disk; numbered bindings; labels; users with a prefix and a quota; unannounced gateways
 //	6  moves of volumes: copy ids in records and exports, sealed volumes in logs and states
-//	7  descriptions of volumes, with their layouts, in logs and states; records of changes in the index of a disk
+//	7  descriptions of volumes, with their layouts, in logs and states; records of changes in the index of a disk;
+//	   removals of disks that follow their drains
 //
 // Rules for a new level:
 //
@@ -59,6 +60,8 @@ const (
 	Layouts Level = 7
 	// Changes is the level at which the index of a disk records what has changed.
 	Changes Level = 7
+	// DiskRemovals is the level at which the record of a chunkserver can say that its drain leads to its removal.
+	DiskRemovals Level = 7
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Layouts
 )

@@ -141,7 +141,16 @@ type Disk struct {
 	// drives has the health of each drive in location that has reported one.
 	Drives []*DriveHealth `protobuf:"bytes,9,rep,name=drives,proto3" json:"drives,omitempty"`
 	// health is the worst state in drives, or unknown.
-	Health        string `protobuf:"bytes,10,opt,name=health,proto3" json:"health,omitempty"`
+	Health string `protobuf:"bytes,10,opt,name=health,proto3" json:"health,omitempty"`
+	// copysets is as in Chunkserver. It falls to 0 while the disk is being removed.
+	Copysets uint32 `protobuf:"varint,11,opt,name=copysets,proto3" json:"copysets,omitempty"`
+	// releasable means that the disk is being removed, and its chunkserver may stop for good.
+	Releasable bool `protobuf:"varint,12,opt,name=releasable,proto3" json:"releasable,omitempty"`
+	// managed means that a disk agent has the disk, and so stops its chunkserver when it is releasable. Otherwise an
+	// administrator has to.
+	Managed bool `protobuf:"varint,13,opt,name=managed,proto3" json:"managed,omitempty"`
+	// error says why the disk has failed or cannot be mounted, or is empty.
+	Error         string `protobuf:"bytes,14,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -242,6 +251,34 @@ func (x *Disk) GetDrives() []*DriveHealth {
 func (x *Disk) GetHealth() string {
 	if x != nil {
 		return x.Health
+	}
+	return ""
+}
+
+func (x *Disk) GetCopysets() uint32 {
+	if x != nil {
+		return x.Copysets
+	}
+	return 0
+}
+
+func (x *Disk) GetReleasable() bool {
+	if x != nil {
+		return x.Releasable
+	}
+	return false
+}
+
+func (x *Disk) GetManaged() bool {
+	if x != nil {
+		return x.Managed
+	}
+	return false
+}
+
+func (x *Disk) GetError() string {
+	if x != nil {
+		return x.Error
 	}
 	return ""
 }
@@ -464,7 +501,7 @@ const file_api_meta_v1_disk_admin_proto_rawDesc = "" +
 	"\x0eListDisksReply\x12*\n" +
 	"\x05disks\x18\x01 \x03(\v2\x14.ashlar.meta.v1.DiskR\x05disks\x125\n" +
 	"\adevices\x18\x02 \x03(\v2\x1b.ashlar.meta.v1.OtherDeviceR\adevices\x12'\n" +
-	"\x0fsilent_machines\x18\x03 \x03(\tR\x0esilentMachines\"\xb6\x02\n" +
+	"\x0fsilent_machines\x18\x03 \x03(\tR\x0esilentMachines\"\xa2\x03\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12\x14\n" +
@@ -476,7 +513,13 @@ const file_api_meta_v1_disk_admin_proto_rawDesc = "" +
 	"\blocation\x18\b \x01(\v2\x1c.ashlar.meta.v1.DiskLocationR\blocation\x123\n" +
 	"\x06drives\x18\t \x03(\v2\x1b.ashlar.meta.v1.DriveHealthR\x06drives\x12\x16\n" +
 	"\x06health\x18\n" +
-	" \x01(\tR\x06health\"\x82\x01\n" +
+	" \x01(\tR\x06health\x12\x1a\n" +
+	"\bcopysets\x18\v \x01(\rR\bcopysets\x12\x1e\n" +
+	"\n" +
+	"releasable\x18\f \x01(\bR\n" +
+	"releasable\x12\x18\n" +
+	"\amanaged\x18\r \x01(\bR\amanaged\x12\x14\n" +
+	"\x05error\x18\x0e \x01(\tR\x05error\"\x82\x01\n" +
 	"\x0eAddDiskRequest\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x16\n" +
 	"\x06serial\x18\x02 \x01(\tR\x06serial\x12\x12\n" +

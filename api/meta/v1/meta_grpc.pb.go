@@ -568,6 +568,8 @@ type AdminClient interface {
 	// serial number or the id is invalid. FAILED_PRECONDITION if the machine's disk agent does not report, or refuses the drive.
 	AddDisk(ctx context.Context, in *AddDiskRequest, opts ...grpc.CallOption) (*AddDiskReply, error)
 	// RemoveDisk starts or cancels the removal of a disk, and returns immediately. The cluster completes it by itself.
+	// Below feature level 7, a working disk is only drained: its state is draining, and the call has to be repeated once
+	// it has no copysets.
 	//
 	// Errors: NOT_FOUND if the disk does not exist. FAILED_PRECONDITION if the data of a working disk has nowhere to go, or
 	// if the copysets of one that is down or has failed have no quorum without it.
@@ -2221,6 +2223,8 @@ type AdminServer interface {
 	// serial number or the id is invalid. FAILED_PRECONDITION if the machine's disk agent does not report, or refuses the drive.
 	AddDisk(context.Context, *AddDiskRequest) (*AddDiskReply, error)
 	// RemoveDisk starts or cancels the removal of a disk, and returns immediately. The cluster completes it by itself.
+	// Below feature level 7, a working disk is only drained: its state is draining, and the call has to be repeated once
+	// it has no copysets.
 	//
 	// Errors: NOT_FOUND if the disk does not exist. FAILED_PRECONDITION if the data of a working disk has nowhere to go, or
 	// if the copysets of one that is down or has failed have no quorum without it.

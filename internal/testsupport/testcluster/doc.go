@@ -17,6 +17,7 @@
 //	roles.go       the configuration of each kind of daemon
 //	disk.go        slow, full, damaged and lost disks
 //	supervisor.go  the reports and probes of a supervisor
+//	diskagent.go   the reports of a disk agent, and drives that are plugged in, pulled or worn
 //	systemdisk.go  full system disks
 //	links.go       half-broken links of machines and hosts
 //	portal.go      portals without a link, and dead paths

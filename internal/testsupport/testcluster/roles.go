@@ -90,6 +90,13 @@ type Chunkserver struct {
 // AddChunkserver starts a chunkserver with an empty disk, and waits until it is ready. The functions adjust it first.
 func (c *Cluster) AddChunkserver(on *Machine, adjust ...func(*Chunkserver)) *Chunkserver {
 	c.t.Helper()
+	s := c.newChunkserver(on, adjust...)
+	s.Start()
+	s.AwaitReady()
+	return s
+}
+
+func (c *Cluster) newChunkserver(on *Machine, adjust ...func(*Chunkserver)) *Chunkserver {
 	n := len(c.Chunkservers) + 1
 	s := &Chunkserver{Daemon: c.newDaemon(on, trust.Chunkserver, fmt.Sprint("chunkserver-", n), chunkserverPort), Config: chunkserver.Default()}
 	s.Config.Dir = fmt.Sprint("/disk-", n)
@@ -119,8 +126,6 @@ func (c *Cluster) AddChunkserver(on *Machine, adjust ...func(*Chunkserver)) *Chu
 		return service{server, "chunkserver " + s.Address, s.Config.Metaservers}, err
 	}
 	c.Chunkservers = append(c.Chunkservers, s)
-	s.Start()
-	s.AwaitReady()
 	return s
 }
 

@@ -53,6 +53,7 @@ func (p *View) WithInventory(v *inventory.Inventory, candidates func() []electio
 	p.machines = sync.OnceValue(func() *machineIndex { return p.indexMachines(v.Machines(), candidates()) })
 	p.lostPaths = v.Paths.Lost
 	p.refusals = &v.Refusals
+	p.diskReports = sync.OnceValue(v.Disks.Current)
 	return p
 }
 

@@ -45,6 +45,8 @@ type View struct {
 	hostNames func() map[string]string
 	// refusals is empty without WithInventory.
 	refusals *inventory.Refusals
+	// diskReports has the current report of each disk agent, by machine id. It is empty without WithInventory.
+	diskReports func() map[string]*inventory.DiskReport
 	// planned is empty without WithMaintenance.
 	planned planned
 }
@@ -68,6 +70,7 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	p.machines = func() *machineIndex { return &machineIndex{} }
 	p.lostPaths = func(...uint64) []inventory.LostPath { return nil }
 	p.refusals = &inventory.Refusals{}
+	p.diskReports = func() map[string]*inventory.DiskReport { return nil }
 	p.lost = sync.OnceValue(func() []*metav1.LostPath { return p.LostPaths() })
 	for _, s := range c.Chunkservers {
 		p.Servers[s.ID] = s

@@ -1,6 +1,7 @@
 // Package inventory remembers what runs on each machine, and which hosts are logged in at each gateway. The status
 // needs both when the machine is gone, and the active metaserver may have gone with it. It also directs the probes between
-// the machines, whose results are in memory only (links.go).
+// the machines, whose results are in memory only (links.go). So are the reports of the disk agents (disks.go), and
+// the drives that they should add (disk_additions.go).
 //
 //	inventory/ID                   Record: what is known of the machine with that id
 //	path/TARGET INITIATOR          the gateways at which the initiator has a session with the target, and

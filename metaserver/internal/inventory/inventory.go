@@ -45,6 +45,7 @@ type Options struct {
 type Inventory struct {
 	Paths    *Paths
 	Refusals Refusals
+	Disks    *Disks
 
 	o     Options
 	began time.Time
@@ -74,6 +75,7 @@ func Open(ctx context.Context, o Options) (*Inventory, error) {
 		o.CandidatesChanged = func() {}
 	}
 	v := &Inventory{o: o, began: o.Now(), w: metastore.NewWriter(o.Store, func() {})}
+	v.Disks = newDisks(v)
 	v.mu.RWMutex = &v.w.RWMutex
 	v.mu.stored = map[string]*Record{}
 	v.mu.supervisors = map[string]*supervisor{}

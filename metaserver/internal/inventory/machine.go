@@ -236,6 +236,7 @@ func (v *Inventory) storeMachines(ctx context.Context) error {
 		}
 		x.Apply(func() {
 			maps.DeleteFunc(v.mu.supervisors, func(id string, s *supervisor) bool { return !known[id] && now.Sub(s.At) > reportLife })
+			v.Disks.keepOnly(known)
 			maps.DeleteFunc(v.mu.orders, func(id string, _ *metav1.MachineOrder) bool { return !known[id] })
 		})
 		return nil

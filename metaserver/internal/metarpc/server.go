@@ -269,7 +269,7 @@ func (s *Server) enterFor(method string) *activeTerm {
 func isHeartbeat(method string) bool {
 	switch method {
 	case metav1.Node_ChunkserverHeartbeat_FullMethodName, metav1.Node_GatewayHeartbeat_FullMethodName,
-		metav1.Node_ReportWorker_FullMethodName, metav1.Trust_ReportMachine_FullMethodName:
+		metav1.Node_ReportWorker_FullMethodName, metav1.Trust_ReportMachine_FullMethodName, metav1.Trust_ReportDisks_FullMethodName:
 		return true
 	}
 	return false

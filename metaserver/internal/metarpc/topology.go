@@ -42,7 +42,7 @@ func (a *adminServer) DrainChunkserver(ctx context.Context, r *metav1.DrainChunk
 	id := layout.ChunkserverID(r.GetId())
 	o := topology.DrainOptions{Cancel: r.GetCancel(), IfPossible: r.GetIfPossible(), Remove: r.GetRemove(), IfDispensable: r.GetRemove()}
 	o.KeepRemoval = true
-	if o.Cancel && a.s.viewOf(ctx).Servers[id].Removing { // it takes the right that the removal took
+	if o.Cancel && a.s.viewOf(ctx).Servers[id].BeingRemoved() { // it takes the right that the removal took
 		o.KeepRemoval = authorize(ctx, a.s.o.Identity, termOf(ctx).Credentials, metav1.Admin_RemoveChunkserver_FullMethodName, nil) != nil
 	}
 	if err := termOf(ctx).Topology.Chunkservers.DrainWith(ctx, id, o); err != nil && !alreadyApplied(ctx, err) {

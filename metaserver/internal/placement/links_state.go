@@ -175,3 +175,11 @@ func (t *Links) behind(s *CopysetState, broken map[[2]layout.ChunkserverID]bool)
 	}
 	return out
 }
+
+// Silent reports whether a chunkserver shows signs of life although its heartbeats have stopped.
+func (t *Links) Silent(id layout.ChunkserverID, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	d := t.daemons[Daemon{Chunkserver: id}]
+	return d != nil && d.silent(now)
+}

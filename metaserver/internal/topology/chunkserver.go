@@ -48,6 +48,8 @@ type ChunkserverRecord struct {
 	DrainUnixMs   int64 `json:"drain_unix_ms,omitempty"`
 	// Generation is a lower bound of the data directory's generation; see DirReport.
 	Generation uint64 `json:"generation,omitempty"`
+	// RemoveAfterDrain means that the chunkserver becomes Removing once it may stop for good.
+	RemoveAfterDrain bool `json:"remove_after_drain,omitempty"`
 	// Removing means that the chunkserver is removed once it is drained and down.
 	Removing bool `json:"removing,omitempty"`
 	// Orphaned means that the chunkserver is Removing because its machine was removed.
@@ -55,6 +57,9 @@ type ChunkserverRecord struct {
 	// Location is nil until the chunkserver has reported it. Earlier releases ignore it.
 	Location *blockdev.Location `json:"location,omitempty"`
 }
+
+// BeingRemoved reports whether the chunkserver will be removed without a further command.
+func (r ChunkserverRecord) BeingRemoved() bool { return r.Removing || r.RemoveAfterDrain }
 
 // generationStep is how far the generation advances before a chunkserver's record is stored again. A metaserver that
 // has just become active knows only the stored value.
@@ -86,6 +91,8 @@ type server struct {
 	strays   int
 	// stopped is the last process that has reported its stop (DirReport.Run).
 	stopped uint64
+	// removable is when the chunkserver was first found ready to be deleted, or zero.
+	removable time.Time
 	// missing records since when the chunkserver has not reported each copyset that it should have.
 	missing map[layout.CopysetID]time.Time
 }
@@ -111,6 +118,8 @@ type Chunkservers struct {
 		registered time.Time
 		// kept is when the state of the directories was last stored.
 		kept time.Time
+		// agents is nil until SetDiskAgents.
+		agents DiskAgents
 	}
 }
 
@@ -334,6 +343,7 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 		rec.Generation = max(r.Generation, old.dir.Generation)
 		rec.DrainCopysets = old.rec.DrainCopysets
 		rec.DrainUnixMs = old.rec.DrainUnixMs
+		rec.RemoveAfterDrain = old.rec.RemoveAfterDrain
 		rec.Removing = old.rec.Removing
 		rec.Orphaned = old.rec.Orphaned
 		if r.Location == nil || r.Location.Equal(old.rec.Location) {
@@ -498,7 +508,7 @@ func (ss *Chunkservers) moved(ctx context.Context, b *Heartbeat) error {
 	same := true
 	var err error
 	if s != nil {
-		err = ss.claim(s, &b.DirReport, b.Address)
+		err = cmp.Or(ss.yieldFailed(s, b), ss.claim(s, &b.DirReport, b.Address))
 		sameAdmin := b.AdminAddress == "" || b.AdminAddress == s.rec.AdminAddress
 		sameAddresses := b.Address == "" || (b.Address == s.rec.Address && sameAdmin)
 		same = sameAddresses && b.Generation < s.rec.Generation+generationStep

@@ -35,6 +35,16 @@ func (ss *Chunkservers) claim(s *server, tr *DirReport, address string) error {
 	})
 }
 
+// yieldFailed rejects the heartbeat of a process whose disk has failed, if another process is waiting for the directory. The
+// disk was then moved, and the heartbeats would make it count as a copy. The caller holds the lock.
+func (ss *Chunkservers) yieldFailed(s *server, b *Heartbeat) error {
+	r := &s.dir.rival
+	if b.DiskError == "" || b.Run == r.run || ss.t.o.Now().Sub(r.last) > rivalMax {
+		return nil
+	}
+	return apierr.New(apierr.Denied, "the disk of chunkserver %d has failed here, and is now at %s: this process must not serve any more", b.ID, r.address)
+}
+
 // awaitClaim waits up to claimMax for the decision whether a registering process may use the directory.
 func (ss *Chunkservers) awaitClaim(ctx context.Context, r *Registration) error {
 	end := time.NewTimer(claimMax)

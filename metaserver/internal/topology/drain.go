@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -64,7 +65,7 @@ func (ss *Chunkservers) DrainAll(ctx context.Context, machine string, ids []layo
 			defer ss.mu.RUnlock()
 			var todo []*server
 			for _, id := range ids {
-				if s := ss.get(id); s != nil && s.rec.Draining == cancel && !s.rec.Removing {
+				if s := ss.get(id); s != nil && s.rec.Draining == cancel && !s.rec.BeingRemoved() {
 					todo = append(todo, s)
 				}
 			}
@@ -148,6 +149,7 @@ func (ss *Chunkservers) drained(s *server, o DrainOptions) ChunkserverRecord {
 		rec.DrainUnixMs = ss.t.o.Now().UnixMilli()
 	}
 	rec.Removing = !o.Cancel && (rec.Removing || o.Remove)
+	rec.RemoveAfterDrain = rec.RemoveAfterDrain && rec.Draining && !rec.Removing
 	return rec
 }
 
@@ -156,13 +158,14 @@ func (ss *Chunkservers) put(x *metastore.Tx, s *server, rec *ChunkserverRecord) 
 	x.Put(chunkserverTable, key(uint64(rec.ID)), rec)
 	x.Apply(func() {
 		s.rec = rec
+		s.removable = time.Time{}
 		ss.t.planner.hurryLocked()
 	})
 }
 
 // checkDrain tests the conditions of a drain. The caller holds the lock.
 func (ss *Chunkservers) checkDrain(s *server, o DrainOptions) error {
-	if o.Cancel && o.KeepRemoval && s.rec.Removing {
+	if o.Cancel && o.KeepRemoval && s.rec.BeingRemoved() {
 		return apierr.New(apierr.Denied, "chunkserver %d is being removed: only a user with the role admin can cancel that", s.rec.ID)
 	}
 	if o.Cancel || !o.IfPossible && !o.IfDispensable {
@@ -253,10 +256,10 @@ func drainable(s *server, c *placement.Cluster) error {
 func (ss *Chunkservers) removeDrained(ctx context.Context) error {
 	var removed layout.ChunkserverID
 	err := ss.t.w.Update(ctx, func(x *metastore.Tx) error {
-		ss.mu.RLock()
-		defer ss.mu.RUnlock()
+		ss.mu.Lock()
+		defer ss.mu.Unlock()
 		for id, s := range ss.mu.servers {
-			if s.rec.Removing && !s.up && ss.removable(s) == nil {
+			if s.rec.Removing && !s.up && ss.removable(s) == nil && !ss.awaitsAgent(s) {
 				removed = id
 				ss.remove(x, s)
 				break

@@ -14,6 +14,7 @@ func (t *Topology) state() *placement.Cluster {
 		Servers: t.Chunkservers.states(), Pools: t.Pools.states(), Level: t.o.Level, Limits: t.o.Limits, Balancing: t.planner.mu.balancing,
 	}
 	placement.SetSuccessors(c.Servers, t.o.DownAfter)
+	t.Chunkservers.clearSuccessors(c.Servers)
 	c.Copysets = make([]*placement.CopysetState, 0, len(t.Copysets.mu.copysets))
 	for _, cs := range t.Copysets.mu.copysets {
 		c.Copysets = append(c.Copysets, t.Copysets.state(cs))

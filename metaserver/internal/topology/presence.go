@@ -86,3 +86,30 @@ func (p *PresenceProber) ask(ctx context.Context, id layout.ChunkserverID, addre
 	r, err := chunkv1.NewPresenceClient(conn).ShowPresence(ctx, &chunkv1.ShowPresenceRequest{ClusterId: p.Cluster[:], Chunkserver: uint64(id), Metaserver: p.Address})
 	return r.GetMetaservers(), err
 }
+
+// absenceMin is how long a term, and a chunkserver's lack of heartbeats, must have lasted to rule out that it serves.
+const absenceMin = 10 * time.Second
+
+// Presence is the record of a chunkserver, and whether it uses its disk.
+type Presence struct {
+	ChunkserverRecord
+	// Serves is true if the chunkserver is up or silent, and has no disk error.
+	Serves bool
+	// Unknown is true if it is too early to tell that it does not.
+	Unknown bool
+}
+
+// Presences returns the presence of all chunkservers. Unlike that of a View, its cost does not depend on the copysets.
+func (ss *Chunkservers) Presences() map[layout.ChunkserverID]Presence {
+	ss.mu.RLock()
+	defer ss.mu.RUnlock()
+	now := ss.t.o.Now()
+	young := now.Sub(ss.t.began) < absenceMin
+	out := make(map[layout.ChunkserverID]Presence, len(ss.mu.servers))
+	for id, s := range ss.mu.servers {
+		works := s.diskError == ""
+		serves := works && (s.up || ss.t.links.Silent(id, now))
+		out[id] = Presence{ChunkserverRecord: *s.rec, Serves: serves, Unknown: young || works && !serves && now.Sub(s.beat) < absenceMin}
+	}
+	return out
+}

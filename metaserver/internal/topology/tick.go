@@ -69,6 +69,9 @@ func (t *Topology) Tick(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := t.Chunkservers.advanceRemovals(ctx); err != nil {
+		return err
+	}
 	if err := t.Chunkservers.removeDrained(ctx); err != nil {
 		return err
 	}
