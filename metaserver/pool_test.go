@@ -119,7 +119,7 @@ func TestPoolGrowsAndShrinks(t *testing.T) {
 			warnings := must(admin.ShowPool(t.Context(), &metav1.ShowPoolRequest{Name: "default"}))(t).GetWarnings()
 			return len(warnings) == 1 && strings.Contains(warnings[0], "in 2 more zones")
 		})
-		st := awaitRemedy(t, admin, "copysets-degraded", `Add a chunkserver to pool "default" in a zone other than zone-1, or lower the replica count (ashlar pool set default --replicas 1).`)
+		st := awaitRemedy(t, admin, "copysets-degraded", `Add a disk to pool "default" in a zone other than zone-1, or lower the replica count (ashlar pool set default --replicas 1).`)
 		if tasks := st.GetTasks(); len(tasks) != 1 || tasks[0].GetKind() != "replicas" || !strings.Contains(tasks[0].GetError(), "free zone") {
 			t.Errorf("tasks: %v", tasks)
 		}
@@ -181,11 +181,11 @@ func TestPoolRules(t *testing.T) {
 			s.Start()
 		}
 		relocate("other", "zone-2")
-		awaitRemedy(t, admin, "wrong-pool", `Restart chunkserver 2 with the setting pool: default, or add a chunkserver to pool "default" in a zone other than zone-1, zone-3.`)
+		awaitRemedy(t, admin, "wrong-pool", `Restart the daemon of disk 2 at 10.0.0.2:7500 with the setting pool: default, or add a disk to pool "default" in a zone other than zone-1, zone-3.`)
 		_, err := admin.DeletePool(t.Context(), &metav1.DeletePoolRequest{Name: "other", Force: true})
 		wantCode(t, err, codes.FailedPrecondition, `has replicas of pool "default"`)
 		relocate("default", "zone-1")
-		awaitRemedy(t, admin, "zone-shared", `Add a chunkserver to pool "default" in a zone other than zone-1, zone-3.`)
+		awaitRemedy(t, admin, "zone-shared", `Add a disk to pool "default" in a zone other than zone-1, zone-3.`)
 		c.addDisk(2)
 		awaitReplicas(t, admin, 3)
 	})
@@ -223,7 +223,7 @@ func TestRecommendedRemoval(t *testing.T) {
 		must(admin.DrainChunkserver(t.Context(), &metav1.DrainChunkserverRequest{Id: 3}))(t)
 		eventually(t, "chunkserver 3 is drained", func() bool { return left(t, admin, 3) == 0 })
 		c.Chunkservers[0].Kill()
-		awaitRemedy(t, admin, "chunkserver-down", "Restart chunkserver 1. If its disk is lost, replace the disk")
+		awaitRemedy(t, admin, "chunkserver-down", "Restart the daemon of disk 1 at 10.0.0.1:7500. If its disk is lost, replace the disk")
 		must(admin.RemoveChunkserver(t.Context(), &metav1.RemoveChunkserverRequest{Id: 2}))(t)
 	})
 }
@@ -317,10 +317,10 @@ func TestRemedyFollowsTheCause(t *testing.T) {
 			awaitRemedy(t, admin, "copysets-degraded", remedy)
 		}
 		c.Chunkservers[2].Kill()
-		expect("Restart chunkserver 3. If its disk is lost, replace the disk")
+		expect("Restart the daemon of disk 3 at 10.0.0.3:7500. If its disk is lost, replace the disk")
 		spare := c.AddChunkserver(c.Machines[2])
 		spare.Disk.Resize(diskSize - must(spare.Disk.Files().Space("/"))(t).Free)
-		expect(`If its disk is lost, add a chunkserver to pool "default" in a zone other than zone-1, zone-2, or free space`)
+		expect(`If its disk is lost, add a disk to pool "default" in a zone other than zone-1, zone-2, or free space`)
 		spare.Disk.Resize(diskSize)
 		expect("min. If its disk is lost, drain it to rebuild them now (ashlar chunkserver drain 3).")
 		must(admin.DrainChunkserver(t.Context(), &metav1.DrainChunkserverRequest{Id: 3}))(t)

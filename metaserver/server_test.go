@@ -246,7 +246,7 @@ func TestStatus(t *testing.T) {
 		})
 		all := strings.Join(st.GetProblems(), "\n")
 		for _, want := range []string{
-			"Chunkserver 1 (10.0.0.1:7500", ") is down, last seen", "Start chunkservers 1, 2.",
+			"Chunkserver 1 (10.0.0.1:7500", ") is down, last seen", "Start the daemons of disk 1",
 			"4 copysets (1, 2, 3, 4) are without quorum", "I/O to part of volume wait is stalled: copyset",
 		} {
 			if !strings.Contains(all, want) {

@@ -81,7 +81,7 @@ groups:
         labels: {id: chunkserver-down, severity: warning}
         annotations:
           summary: "A chunkserver is down"
-          description: "Restart the chunkserver. If its disk is lost, replace the disk with ashlar machine disk remove and add or, if the chunkserver was started by hand, start it with an empty directory. Run ashlar cluster status for the details."
+          description: "Restart the disk's daemon. If its disk is lost, replace the disk with ashlar machine disk remove and add or, if its daemon was started by hand, start that with an empty directory. Run ashlar cluster status for the details."
       - alert: AshlarChunkserverReplaced
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-replaced\"}) > 0"
         for: 2m
@@ -97,7 +97,7 @@ groups:
         labels: {id: no-chunkservers, severity: warning}
         annotations:
           summary: "There are no chunkservers"
-          description: "Add disks (ashlar machine disk add). Chunkservers that are started by hand need the metaservers' addresses in their configuration. Run ashlar cluster status for the details."
+          description: "Add disks (ashlar machine disk add). Daemons that are started by hand need the setting \"metaservers\". Run ashlar cluster status for the details."
       - alert: AshlarChunkserverClock
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-clock\"}) > 0"
         for: 2m
@@ -105,7 +105,7 @@ groups:
         labels: {id: chunkserver-clock, severity: warning}
         annotations:
           summary: "A chunkserver's clock is off"
-          description: "Check time synchronization on the chunkserver. Data is not at risk. Run ashlar cluster status for the details."
+          description: "Check time synchronization on the disk's machine. Data is not at risk. Run ashlar cluster status for the details."
       - alert: AshlarDrainStuck
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"drain-stuck\"}) > 0"
         for: 2m
@@ -113,7 +113,7 @@ groups:
         labels: {id: drain-stuck, severity: warning}
         annotations:
           summary: "A drain is stuck"
-          description: "Add a chunkserver to the pool, or cancel the drain (ashlar chunkserver drain ID --cancel). Run ashlar cluster status for the details."
+          description: "Add a disk to the pool, or cancel the drain (ashlar chunkserver drain ID --cancel). Run ashlar cluster status for the details."
       - alert: AshlarDrainRunning
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"drain-running\"}) > 0"
         for: 2m
@@ -121,7 +121,7 @@ groups:
         labels: {id: drain-running, severity: warning}
         annotations:
           summary: "A chunkserver is being drained"
-          description: "Wait for the drain before you stop the chunkserver (ashlar cluster tasks). Run ashlar cluster status for the details."
+          description: "Wait for the drain before you take the disk out (ashlar cluster tasks). Run ashlar cluster status for the details."
       - alert: AshlarStrayReplicas
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"stray-replicas\"}) > 0"
         for: 2m
@@ -129,7 +129,7 @@ groups:
         labels: {id: stray-replicas, severity: warning}
         annotations:
           summary: "A chunkserver has replicas that are not in the metadata"
-          description: "Start all chunkservers, so that the metadata can be completed. If this is then the only alarm left, restart the chunkserver with an empty directory, and keep the old one until you have checked your volumes. Run ashlar cluster status for the details."
+          description: "Bring all disks online, so that the metadata can be completed. If this is then the only alarm left, restart the disk's daemon with an empty directory, and keep the old one until you have checked your volumes. Run ashlar cluster status for the details."
       - alert: AshlarDiskFailed
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-failed\"}) > 0"
         for: 2m
@@ -137,7 +137,7 @@ groups:
         labels: {id: disk-failed, severity: warning}
         annotations:
           summary: "A disk has failed"
-          description: "On the chunkserver's machine, replace the disk with ashlar machine disk remove and add or, if the chunkserver was started by hand, start it with an empty directory. Run ashlar cluster status for the details."
+          description: "On the disk's machine, replace the disk with ashlar machine disk remove and add or, if its daemon was started by hand, start that with an empty directory. Run ashlar cluster status for the details."
       - alert: AshlarDiskSlow
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-slow\"}) > 0"
         for: 2m
@@ -145,7 +145,7 @@ groups:
         labels: {id: disk-slow, severity: warning}
         annotations:
           summary: "A disk is slow"
-          description: "Check the disk, its controller and other processes that use it. If it stays slower than the others, add a chunkserver to its zone and drain the slow one (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
+          description: "Check the disk, its controller and other processes that use it. If it stays slower than the others, add a disk to its zone and drain the slow one (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
       - alert: AshlarDiskFilling
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-filling\"}) > 0"
         for: 2m
@@ -185,7 +185,7 @@ groups:
         labels: {id: blocks-damaged, severity: critical}
         annotations:
           summary: "Damaged blocks cannot be repaired"
-          description: "Start any chunkservers that are down: they may have good copies. Otherwise overwrite the damaged ranges from a host, for example with the data of a backup, and delete the damaged snapshots. List the damage with ashlar chunkserver show ID. Run ashlar cluster status for the details."
+          description: "Bring back any disks that are offline: they may have good copies. Otherwise overwrite the damaged ranges from a host, for example with the data of a backup, and delete the damaged snapshots. List the damage with ashlar chunkserver show ID. Run ashlar cluster status for the details."
       - alert: AshlarReplicaKept
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"replica-kept\"}) > 0"
         for: 2m
@@ -201,7 +201,7 @@ groups:
         labels: {id: index-damaged, severity: warning}
         annotations:
           summary: "A chunkserver's index is damaged"
-          description: "Add a chunkserver to the same zone, and drain the damaged one (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
+          description: "Add a disk to the same zone, and drain the damaged one (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
       - alert: AshlarNetworkFault
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"network-fault\"}) > 0"
         for: 2m
@@ -217,7 +217,7 @@ groups:
         labels: {id: chunkserver-unreached, severity: warning}
         annotations:
           summary: "A chunkserver is unreachable"
-          description: "Correct the chunkserver's advertise setting, or open its port. All daemons connect to the advertised address. Run ashlar cluster status for the details."
+          description: "Open the disk's port, or correct the setting \"advertise\" of the disk's daemon. All daemons connect to the advertised address. Run ashlar cluster status for the details."
       - alert: AshlarChunkserverSilent
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-silent\"}) > 0"
         for: 2m
@@ -225,7 +225,7 @@ groups:
         labels: {id: chunkserver-silent, severity: warning}
         annotations:
           summary: "A chunkserver's heartbeats do not reach the metaservers"
-          description: "Allow connections from the silent chunkservers to the active metaserver. Run ashlar cluster status for the details."
+          description: "Allow connections from the machines of the silent disks to the active metaserver. Run ashlar cluster status for the details."
       - alert: AshlarListLacksActive
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"list-lacks-active\"}) > 0"
         for: 2m
@@ -249,7 +249,7 @@ groups:
         labels: {id: gateway-cut-off, severity: critical}
         annotations:
           summary: "A gateway cannot reach some copysets"
-          description: "Fix the network between the gateway and the chunkservers. Run ashlar cluster status for the details."
+          description: "Fix the network between the gateway and the machines with the disks. Run ashlar cluster status for the details."
       - alert: AshlarNoCopysets
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"no-copysets\"}) > 0"
         for: 2m
@@ -257,7 +257,7 @@ groups:
         labels: {id: no-copysets, severity: warning}
         annotations:
           summary: "There are no copysets"
-          description: "Start chunkservers in one zone per replica (see ashlar chunkserver list). Copysets are then created automatically. Run ashlar cluster status for the details."
+          description: "Add disks until there is one zone with a disk for each replica (ashlar machine list has the zones). Run ashlar cluster status for the details."
       - alert: AshlarNoQuorum
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"no-quorum\"}) > 0"
         for: 30s
@@ -265,7 +265,7 @@ groups:
         labels: {id: no-quorum, severity: critical}
         annotations:
           summary: "Copysets have no quorum"
-          description: "Restart the chunkservers that are down, with their original disks. If a majority of the disks is permanently lost, run the salvage command that ashlar cluster status names (docs/disaster-recovery.md). Run ashlar cluster status for the details."
+          description: "Bring back the disks that are offline, with their data. If a majority of the disks is permanently lost, run the salvage command that ashlar cluster status names (docs/disaster-recovery.md). Run ashlar cluster status for the details."
       - alert: AshlarSalvageRunning
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"salvage-running\"}) > 0"
         for: 30s
@@ -289,7 +289,7 @@ groups:
         labels: {id: copysets-degraded, severity: warning}
         annotations:
           summary: "Copysets are missing a replica"
-          description: "Restart the chunkservers that are down. Lost replicas are rebuilt automatically if a free zone has a disk with enough space. Run ashlar cluster status for the details."
+          description: "Bring back the disks that are offline. Lost replicas are rebuilt automatically if a free zone has a disk with enough space. Run ashlar cluster status for the details."
       - alert: AshlarZoneShared
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"zone-shared\"}) > 0"
         for: 2m
@@ -297,7 +297,7 @@ groups:
         labels: {id: zone-shared, severity: warning}
         annotations:
           summary: "Copysets have several replicas in one zone"
-          description: "The replicas move automatically if the pool has a chunkserver in a free zone. Otherwise add one, or correct the zone setting. Run ashlar cluster status for the details."
+          description: "The replicas move automatically if the pool has a disk in a free zone. Otherwise add one, or correct the zone setting. Run ashlar cluster status for the details."
       - alert: AshlarWrongPool
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"wrong-pool\"}) > 0"
         for: 2m
@@ -305,7 +305,7 @@ groups:
         labels: {id: wrong-pool, severity: warning}
         annotations:
           summary: "Copysets have replicas outside their pool"
-          description: "The replicas move automatically if their pool has a chunkserver in a free zone. Otherwise add one, or correct the pool setting. Run ashlar cluster status for the details."
+          description: "The replicas move automatically if their pool has a disk in a free zone. Otherwise add one, or correct the pool setting. Run ashlar cluster status for the details."
       - alert: AshlarSurplusReplicas
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"surplus-replicas\"}) > 0"
         for: 2m
@@ -321,7 +321,7 @@ groups:
         labels: {id: copysets-oversized, severity: warning}
         annotations:
           summary: "Copysets are too large to be balanced"
-          description: "Move the volumes that the status names to other copysets (ashlar volume move NAME). Run ashlar cluster status for the details."
+          description: "Move the volumes that the status names, which spreads them evenly (ashlar volume move NAME). Run ashlar cluster status for the details."
       - alert: AshlarNoRedundancy
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"no-redundancy\"}) > 0"
         for: 2m
@@ -377,7 +377,7 @@ groups:
         labels: {id: replicas-lagging, severity: warning}
         annotations:
           summary: "Replicas are lagging"
-          description: "A restarted chunkserver catches up automatically. Otherwise, check the network and the disk of the chunkservers that are behind. Run ashlar cluster status for the details."
+          description: "A disk that was offline catches up automatically. Otherwise, check that disk and its machine's network. Run ashlar cluster status for the details."
       - alert: AshlarMoveWaits
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"move-waits\"}) > 0"
         for: 2m
@@ -385,7 +385,7 @@ groups:
         labels: {id: move-waits, severity: warning}
         annotations:
           summary: "A replica move is waiting for a chunkserver that is down"
-          description: "Restart the chunkserver that is down. Otherwise the replica goes to another chunkserver after a minute, if one can take it. Run ashlar cluster status for the details."
+          description: "Bring the disk back. Otherwise the replica goes to another disk after a minute, if one can take it. Run ashlar cluster status for the details."
       - alert: AshlarReplicaDiffers
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"replica-differs\"}) > 0"
         for: 2m
@@ -401,7 +401,7 @@ groups:
         labels: {id: replicas-differ, severity: critical}
         annotations:
           summary: "Replicas differ and there is no majority"
-          description: "Start any chunkservers that are down and run ashlar copyset verify COPYSET, which also lists the chunks that differ. Run ashlar cluster status for the details."
+          description: "Bring back any disks that are offline, and run ashlar copyset verify COPYSET, which also lists the chunks that differ. Run ashlar cluster status for the details."
       - alert: AshlarGatewayDown
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"gateway-down\"}) > 0"
         for: 2m
@@ -465,7 +465,7 @@ groups:
         labels: {id: gateway-clock, severity: warning}
         annotations:
           summary: "A gateway's clock is off"
-          description: "Check time synchronization on the gateway. Data is not at risk. Run ashlar cluster status for the details."
+          description: "Check time synchronization on the gateway's machine. Data is not at risk. Run ashlar cluster status for the details."
       - alert: AshlarGatewayRefuses
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"gateway-refuses\"}) > 0"
         for: 30s
@@ -497,7 +497,7 @@ groups:
         labels: {id: volume-waits, severity: critical}
         annotations:
           summary: "I/O to a volume is stalled"
-          description: "I/O resumes when the volume's copysets have a quorum. Run ashlar cluster status for the details."
+          description: "I/O resumes when most replicas of the volume's data are available. Run ashlar cluster status for the details."
       - alert: AshlarVolumesWait
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volumes-wait\"}) > 0"
         for: 30s
@@ -553,7 +553,7 @@ groups:
         labels: {id: volume-unrecorded, severity: warning}
         annotations:
           summary: "Copysets have data of unknown volumes"
-          description: "Start all machines, and the volumes return by themselves. Those from before feature level 7 need a later metadata backup, such as a copy in DIR/records of a chunkserver: ashlar metadata restore FILE. To give a volume up and free its space: ashlar volume purge ID. Run ashlar cluster status for the details."
+          description: "Start all machines, and the volumes return by themselves. Those from before the upgrade from 0.4.0 was finished need a later metadata backup, such as a copy in DIR/records of a disk: ashlar metadata restore FILE. To give a volume up and free its space: ashlar volume purge ID. Run ashlar cluster status for the details."
       - alert: AshlarVolumeTruncated
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-truncated\"}) > 0"
         for: 30s
@@ -601,7 +601,7 @@ groups:
         labels: {id: target-untold, severity: warning}
         annotations:
           summary: "Access revocation has not reached all copysets"
-          description: "The metaserver keeps retrying. Run ashlar cluster status for the details."
+          description: "The cluster keeps retrying. Run ashlar cluster status for the details."
       - alert: AshlarAccessLate
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"access-late\"}) > 0"
         for: 2m
@@ -609,7 +609,7 @@ groups:
         labels: {id: access-late, severity: warning}
         annotations:
           summary: "Copysets have not confirmed an access revocation"
-          description: "The metaserver keeps retrying. Run ashlar cluster status for the details."
+          description: "The cluster keeps retrying. Run ashlar cluster status for the details."
       - alert: AshlarAccessWaits
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"access-waits\"}) > 0"
         for: 2m
@@ -617,7 +617,7 @@ groups:
         labels: {id: access-waits, severity: warning}
         annotations:
           summary: "An access revocation is waiting for a quorum"
-          description: "Start the chunkservers that are down. Run ashlar cluster status for the details."
+          description: "Bring back the disks that are offline. Run ashlar cluster status for the details."
       - alert: AshlarDeletionWaits
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"deletion-waits\"}) > 0"
         for: 2m
@@ -625,7 +625,7 @@ groups:
         labels: {id: deletion-waits, severity: warning}
         annotations:
           summary: "A volume deletion is waiting for a quorum"
-          description: "Start the chunkservers that are down. Run ashlar cluster status for the details."
+          description: "Bring back the disks that are offline. Run ashlar cluster status for the details."
       - alert: AshlarScheduleFails
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"schedule-fails\"}) > 0"
         for: 2m
@@ -633,7 +633,7 @@ groups:
         labels: {id: schedule-fails, severity: warning}
         annotations:
           summary: "A snapshot schedule is failing"
-          description: "The metaserver keeps retrying. Run ashlar cluster status for the details."
+          description: "The cluster keeps retrying. Run ashlar cluster status for the details."
       - alert: AshlarSchedulesFail
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"schedules-fail\"}) > 0"
         for: 2m
@@ -649,7 +649,7 @@ groups:
         labels: {id: work-stuck, severity: warning}
         annotations:
           summary: "A task on a volume is stuck"
-          description: "The metaserver keeps retrying. Run ashlar cluster status for the details."
+          description: "The cluster keeps retrying. Run ashlar cluster status for the details."
       - alert: AshlarMoreWorkStuck
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"more-work-stuck\"}) > 0"
         for: 2m
@@ -737,7 +737,7 @@ groups:
         labels: {id: metaserver-down, severity: warning}
         annotations:
           summary: "A metaserver is down"
-          description: "Restart the metaserver, or check its log. If it is permanently gone, remove it (ashlar cluster remove-metaserver NAME). Run ashlar cluster status for the details."
+          description: "Restart the metadata service on that machine, or check its log. If it is permanently gone, remove it (ashlar cluster remove-metaserver NAME). Run ashlar cluster status for the details."
       - alert: AshlarMetaserverHindered
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"metaserver-hindered\"}) > 0"
         for: 2m
@@ -745,7 +745,7 @@ groups:
         labels: {id: metaserver-hindered, severity: warning}
         annotations:
           summary: "A metaserver cannot take over"
-          description: "Check the log of the metaserver that cannot take over. Run ashlar cluster status for the details."
+          description: "Check the log of the metadata service. Run ashlar cluster status for the details."
       - alert: AshlarRecordsLost
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"records-lost\"}) > 0"
         for: 30s
@@ -753,7 +753,7 @@ groups:
         labels: {id: records-lost, severity: critical}
         annotations:
           summary: "The cluster's metadata is lost"
-          description: "Restore the metadata with ashlar metadata restore FILE. Chunkservers keep copies in DIR/records. Run ashlar cluster status for the details."
+          description: "Restore the metadata with ashlar metadata restore FILE. The disks have copies in DIR/records. Run ashlar cluster status for the details."
       - alert: AshlarEtcdRefuses
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-refuses\"}) > 0"
         for: 30s
@@ -761,7 +761,7 @@ groups:
         labels: {id: etcd-refuses, severity: critical}
         annotations:
           summary: "Etcd is not accepting changes"
-          description: "Check the log of etcd. Run ashlar cluster status for the details."
+          description: "Check the log of the metadata store. Run ashlar cluster status for the details."
       - alert: AshlarEtcdMemberDown
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-member-down\"}) > 0"
         for: 2m
@@ -769,7 +769,7 @@ groups:
         labels: {id: etcd-member-down, severity: warning}
         annotations:
           summary: "An etcd member is not responding"
-          description: "Restart the etcd member. If you run it yourself and it has moved, correct etcd in the metaservers' configuration. Administration continues while more than half of the members respond. Run ashlar cluster status for the details."
+          description: "Restart the metadata store. If you run it yourself and it has moved, correct the setting \"etcd\". Administration continues while more than half of the copies respond. Run ashlar cluster status for the details."
       - alert: AshlarEtcdSlow
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-slow\"}) > 0"
         for: 2m
@@ -777,7 +777,7 @@ groups:
         labels: {id: etcd-slow, severity: warning}
         annotations:
           summary: "The disk of an etcd member is slow"
-          description: "Find out what keeps that disk busy (iostat -x 1), and stop or move it. The built-in etcd uses the disk of /var/lib/ashlar, which should be an SSD without guests or data. Meanwhile, give commands a longer --timeout. Run ashlar cluster status for the details."
+          description: "Find out what keeps that disk busy (iostat -x 1), and stop or move it. The built-in metadata store uses the disk of /var/lib/ashlar, which should be an SSD without guests or data. Meanwhile, give commands a longer --timeout. Run ashlar cluster status for the details."
       - alert: AshlarEtcdNotRedundant
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-not-redundant\"}) > 0"
         for: 2m
@@ -785,7 +785,7 @@ groups:
         labels: {id: etcd-not-redundant, severity: warning}
         annotations:
           summary: "The built-in etcd has fewer than three voters"
-          description: "Add machines until three have the role metaserver: ashlar machine token prints the command for one. Run ashlar cluster status for the details."
+          description: "Add machines until three can keep the metadata (ashlar machine token prints the command for one). Run ashlar cluster status for the details."
       - alert: AshlarEtcdFilling
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-filling\"}) > 0"
         for: 2m
@@ -793,7 +793,7 @@ groups:
         labels: {id: etcd-filling, severity: warning}
         annotations:
           summary: "Etcd's database is nearly full"
-          description: "If the alarm persists, give etcd a larger --quota-backend-bytes. Run ashlar cluster status for the details."
+          description: "If the alarm persists, give the metadata store a larger --quota-backend-bytes. Run ashlar cluster status for the details."
       - alert: AshlarEtcdNotCompacted
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-not-compacted\"}) > 0"
         for: 2m
@@ -801,7 +801,7 @@ groups:
         labels: {id: etcd-not-compacted, severity: warning}
         annotations:
           summary: "The metaservers are not permitted to compact etcd"
-          description: "Run etcdctl user grant-role USER root for the etcd-user of the metaservers. Unless etcd is full already, you can instead start each member with --auto-compaction-retention=5m. Run ashlar cluster status for the details."
+          description: "Run etcdctl user grant-role USER root for the user in the setting \"etcd-user\". Unless the store is full already, you can instead start each member with --auto-compaction-retention=5m. Run ashlar cluster status for the details."
       - alert: AshlarEtcdFull
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-full\"}) > 0"
         for: 30s
@@ -809,7 +809,7 @@ groups:
         labels: {id: etcd-full, severity: critical}
         annotations:
           summary: "Etcd is full"
-          description: "If the alarm lasts for a minute, give etcd a larger quota. Run ashlar cluster status for the details."
+          description: "If the alarm lasts for a minute, give the metadata store a larger quota. Run ashlar cluster status for the details."
       - alert: AshlarAuditLogFilling
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"audit-log-filling\"}) > 0"
         for: 2m
@@ -817,7 +817,7 @@ groups:
         labels: {id: audit-log-filling, severity: warning}
         annotations:
           summary: "The audit log is filling up"
-          description: "Check the calls with ashlar cluster audit. If they are legitimate, raise audit-max-bytes on each metaserver and restart them. Run ashlar cluster status for the details."
+          description: "Check the calls with ashlar cluster audit. If they are legitimate, raise audit-max-bytes of each metadata service, and restart them. Run ashlar cluster status for the details."
       - alert: AshlarChannelFailing
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"channel-failing\"}) > 0"
         for: 2m
@@ -825,7 +825,7 @@ groups:
         labels: {id: channel-failing, severity: warning}
         annotations:
           summary: "Notifications cannot be delivered"
-          description: "Check the receiver, and that the metaservers can reach it (ashlar cluster notify test CHANNEL). If the channel's settings are wrong, remove it (ashlar cluster notify remove CHANNEL) and add it again. Run ashlar cluster status for the details."
+          description: "Check the receiver, and that the machines can reach it (ashlar cluster notify test CHANNEL). If the channel's settings are wrong, remove it (ashlar cluster notify remove CHANNEL) and add it again. Run ashlar cluster status for the details."
       - alert: AshlarMetaserverClock
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"metaserver-clock\"}) > 0"
         for: 2m
@@ -833,7 +833,7 @@ groups:
         labels: {id: metaserver-clock, severity: warning}
         annotations:
           summary: "The active metaserver's clock is off"
-          description: "Correct the clock of the active metaserver. Run ashlar cluster status for the details."
+          description: "Correct the clock of the machine whose metadata service is active. Run ashlar cluster status for the details."
       - alert: AshlarMachineClock
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"machine-clock\"}) > 0"
         for: 2m
@@ -841,7 +841,7 @@ groups:
         labels: {id: machine-clock, severity: warning}
         annotations:
           summary: "A machine's clock is far off"
-          description: "Correct the machine's clock. Run ashlar cluster status for the details."
+          description: "Correct the clock of that machine. Run ashlar cluster status for the details."
       - alert: AshlarCertificateEnds
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"certificate-ends\"}) > 0"
         for: 2m
@@ -849,7 +849,7 @@ groups:
         labels: {id: certificate-ends, severity: warning}
         annotations:
           summary: "A machine's certificate expires soon"
-          description: "Start a daemon on the machine, which renews the certificate. Run ashlar cluster status for the details."
+          description: "Start a daemon on that machine, which renews the certificate. Run ashlar cluster status for the details."
       - alert: AshlarCertificateEnded
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"certificate-ended\"}) > 0"
         for: 2m
@@ -881,7 +881,7 @@ groups:
         labels: {id: lost-secrets-accepted, severity: warning}
         annotations:
           summary: "A metaserver accepts the loss of all secrets"
-          description: "Set the lost secrets again (ashlar cluster rotate-seal-key --status). Then remove the setting, and restart the metaserver. Run ashlar cluster status for the details."
+          description: "Set the lost secrets again (ashlar cluster rotate-seal-key --status). Then remove the setting, and restart the metadata service. Run ashlar cluster status for the details."
       - alert: AshlarStandbyUncertified
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"standby-uncertified\"}) > 0"
         for: 2m
@@ -889,7 +889,7 @@ groups:
         labels: {id: standby-uncertified, severity: warning}
         annotations:
           summary: "A standby metaserver has no certificate"
-          description: "Check in the standby's log that it reaches the active metaserver, and fix the network if not. Otherwise join its machine with the roles of all its daemons (ashlar machine token --roles metaserver,chunkserver,gateway). Run ashlar cluster status for the details."
+          description: "Check in the log of the metadata service that it reaches the active one, and fix the network if not. Otherwise join its machine with the roles of all its daemons (ashlar machine token --roles metaserver,chunkserver,gateway). Run ashlar cluster status for the details."
       - alert: AshlarNoMetaserver
         expr: "absent(ashlar_metaserver_active == 1)"
         for: 30s
@@ -903,4 +903,4 @@ groups:
         labels: {id: scrub-overdue, severity: warning}
         annotations:
           summary: "A scrub is overdue"
-          description: "Raise scrub.rate-max-bytes, or check the chunkserver's log."
+          description: "Raise scrub.rate-max-bytes, or check the log on the disk's machine."

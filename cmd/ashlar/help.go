@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 )
@@ -15,10 +16,11 @@ type helpGroup struct {
 // helpGroups has the sections of the long lists. Cobra puts the remaining subcommands at the end.
 var helpGroups = map[string][]helpGroup{
 	"ashlar": {
-		{"Start", []string{"setup", "status", "volume"}},
-		{"Daily use", []string{"backup", "cluster", "context", "host", "machine", "pool", "repository", "session", "standby", "target", "top", "user"}},
-		{"Repair", []string{"copyset", "fsck", "metadata", "selftest"}},
-		{"Daemons", []string{"chunkserver", "console", "csi", "dev", "etcd", "gateway", "metaserver", "worker"}},
+		{"Start", []string{"dev", "setup", "status"}},
+		{"Machines and disks", []string{"machine", "pool"}},
+		{"Volumes and hosts", []string{"host", "session", "target", "volume"}},
+		{"Backups and recovery", []string{"backup", "repository", "standby"}},
+		{"Administration", []string{"cluster", "context", "top", "user"}},
 	},
 	"ashlar cluster": {
 		{"Inspect", []string{"events", "report", "space", "status", "tasks"}},
@@ -31,6 +33,12 @@ var helpGroups = map[string][]helpGroup{
 // manualOnly are the commands that only a cluster without "ashlar setup" needs. The help does not list them, but the
 // reference, the manual pages and the completion have them.
 var manualOnly = []string{"ashlar cluster init", "ashlar cluster remove-metaserver", "ashlar machine join"}
+
+// advanced are the commands for single daemons and for diagnosis. The help of "ashlar" has only their names.
+var advanced = []string{"chunkserver", "console", "copyset", "csi", "etcd", "fsck", "gateway", "metadata", "metaserver", "selftest", "worker"}
+
+// advancedPerLine keeps the list of the advanced commands within 80 columns.
+const advancedPerLine = 7
 
 const rootHelp = `.
 
@@ -58,11 +66,11 @@ func assignGroups(c *cobra.Command) {
 	}
 }
 
-// printUsage prints cobra's usage of a command, without the subcommands in manualOnly.
+// printUsage prints cobra's usage of a command, without the subcommands in manualOnly and advanced.
 func printUsage(c *cobra.Command) error {
 	var unlisted []*cobra.Command
 	for _, sub := range c.Commands() {
-		if slices.Contains(manualOnly, sub.CommandPath()) {
+		if slices.Contains(manualOnly, sub.CommandPath()) || !c.HasParent() && slices.Contains(advanced, sub.Name()) {
 			unlisted = append(unlisted, sub)
 			sub.Hidden = true
 		}
@@ -72,7 +80,13 @@ func printUsage(c *cobra.Command) error {
 	for _, sub := range unlisted {
 		sub.Hidden = false
 	}
-	if len(unlisted) > 0 {
+	switch {
+	case !c.HasParent():
+		c.Println("\nAdvanced commands, for single daemons and for diagnosis:")
+		for names := range slices.Chunk(advanced, advancedPerLine) {
+			c.Println("  " + strings.Join(names, "  "))
+		}
+	case len(unlisted) > 0:
 		c.Printf("For daemons that are started by hand, \"man ashlar-%s\" lists more commands.\n", c.Name())
 	}
 	return err

@@ -11,8 +11,9 @@ import (
 // TestHelpGroups: the help begins with the way in, and every command that it lists has a group.
 func TestHelpGroups(t *testing.T) {
 	for line, want := range map[string]string{
-		"--help": `Start:\n  setup .*\n  status .*\n  volume .*\n\nDaily use:\n(  .*\n)+\nRepair:\n(  .*\n)+\nDaemons:\n(  .*\n)+\n` +
-			`Additional Commands:\n  completion .*\n  help .*\n  version .*\n\nFlags:`,
+		"--help": `Start:\n  dev .*\n  setup .*\n  status .*\n\nMachines and disks:\n(  .*\n)+\nVolumes and hosts:\n(  .*\n)+\n` +
+			`Backups and recovery:\n(  .*\n)+\nAdministration:\n(  .*\n)+\n` +
+			`Additional Commands:\n  completion .*\n  help .*\n  version .*\n\nFlags:(?s:.*)\nAdvanced .*\n  chunkserver  console `,
 		"cluster --help": `Inspect:\n(  .*\n)+\nOperate:\n(  .*\n)+\nSecurity:\n(  .*\n)+\nRepair:\n(  .*\n)+\nFlags:`,
 	} {
 		help, err := enter(t, strings.Fields(line)...)
@@ -50,7 +51,8 @@ func TestManualOnlyCommands(t *testing.T) {
 		}
 	}
 	page, err := os.ReadFile(filepath.Join(dir, "ashlar.1"))
-	if err != nil || !strings.Contains(string(page), ".SH COMMANDS\n.SS Start\n.TP\n.BR ashlar\\-setup (1)") {
+	if err != nil || !strings.Contains(string(page), ".SH COMMANDS\n.SS Start\n.TP\n.BR ashlar\\-dev (1)") ||
+		!strings.Contains(string(page), ".BR ashlar\\-copyset (1)") {
 		t.Errorf("%v\n%s", err, page)
 	}
 }

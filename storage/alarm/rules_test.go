@@ -11,9 +11,16 @@ import (
 var inWords = strings.NewReplacer(
 	" in {time}", " shortly",
 	"zone {zone}", "the zone of that disk",
-	"disk of {chunkservers}", "disk of the chunkservers that are behind",
+	"on {machine}", "on that machine",
+	"of {machine}", "of that machine",
+	"Join {machine}", "Join the machine",
+	"disk {chunkserver} back", "the disk back",
+	"gateway {gateway} and", "the gateway and",
+	"service {name}", "service",
+	"store {member}", "store",
+	"the port of {address}", "the disk's port",
 	"Add {address} to", "Add the missing metaserver's address to",
-	"metaserver at {address}", "metaserver",
+	"disks to {address}", "disks to the active metaserver",
 )
 
 // needsValue reports whether a step has a value outside of its commands. In a command, a name in capitals is the usual

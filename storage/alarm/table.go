@@ -7,6 +7,8 @@ import "github.com/ashlar-storage/ashlar/internal/base/action"
 // Each remedy has to make sense next to the Title alone, because the manual and the Prometheus rules omit the Text. If
 // the right remedy depends on the cause, the row has the general one, and the status replaces it (Alarm.WithSteps).
 //
+// Incidents repeat the remedies, so these speak of machines, disks, volumes and hosts. Titles and texts may name internals.
+//
 // A row must not refer to another variable of this package, because that would change the order of initialization.
 var All []*Kind
 
@@ -59,11 +61,11 @@ var (
 	DaemonFailing = row(Kind{
 		ID: "daemon-failing", Severity: Warning, Title: "A daemon keeps failing",
 		Text: "On machine {machine}, {daemon} keeps failing: {cause}.",
-	}, action.Words("Fix the cause; the service keeps restarting the daemon. Its log is on that machine (journalctl -u ashlar)."))
+	}, action.Words("Fix the cause; the service keeps restarting the daemon. Its log is on {machine} (journalctl -u ashlar)."))
 	MachineConfig = row(Kind{
 		ID: "machine-config-invalid", Severity: Warning, Title: "A machine's configuration file is invalid",
 		Text: "Machine {machine} runs with its previous configuration, and would not start with the current file: {cause}.",
-	}, action.Format("Correct /etc/ashlar/machine.yaml on that machine (%s tests it). The service applies it without a restart.",
+	}, action.Format("Correct /etc/ashlar/machine.yaml on {machine} (%s tests it). The service applies it without a restart.",
 		action.CheckConfig.On("{machine}")))
 	SystemDiskFilling = row(Kind{
 		ID: "system-disk-filling", Severity: Warning, Title: "A system disk is 85 % full",
@@ -82,7 +84,7 @@ func systemDiskRemedy() action.Text {
 }
 
 func replaceDisk() action.Text {
-	return action.Format("replace the disk with %s and add or, if the chunkserver was started by hand, start it with an empty directory.",
+	return action.Format("replace the disk with %s and add or, if its daemon was started by hand, start that with an empty directory.",
 		action.DiskRemoveAny)
 }
 
@@ -92,7 +94,7 @@ var (
 		ID: "chunkserver-down", Severity: Warning, Title: "A chunkserver is down",
 		Text: "Chunkserver {chunkserver} ({disk}) is down, {since}.",
 	},
-		action.Words("Restart the chunkserver."),
+		action.Words("Restart the disk's daemon."),
 		action.Format("If its disk is lost, %s", replaceDisk().If(action.Lost)),
 	)
 	ChunkserverReplaced = row(Kind{
@@ -103,39 +105,39 @@ var (
 	NoChunkservers = row(Kind{
 		ID: "no-chunkservers", Severity: Warning, Title: "There are no chunkservers",
 		Text: "No chunkserver has registered.",
-	}, action.Format("Add disks (%s). Chunkservers that are started by hand need the metaservers' addresses in their configuration.",
+	}, action.Format("Add disks (%s). Daemons that are started by hand need the setting \"metaservers\".",
 		action.DiskAddAny))
 	ChunkserverClock = row(Kind{
 		ID: "chunkserver-clock", Severity: Warning, Title: "A chunkserver's clock is off",
 		Text: "The clock of chunkserver {chunkserver} ({address}) differs from this metaserver's by {time}.",
-	}, action.Words("Check time synchronization on the chunkserver. Data is not at risk."))
+	}, action.Words("Check time synchronization on the disk's machine. Data is not at risk."))
 	DrainStuck = row(Kind{
 		ID: "drain-stuck", Severity: Warning, Title: "A drain is stuck",
 		Text: "Chunkserver {chunkserver} ({disk}) is being drained, but the drain is stuck: {count} copysets remain. {cause}.",
-	}, action.Format("Add a chunkserver to the pool, or cancel the drain (%s).", action.DrainCancel.If(action.Otherwise)))
+	}, action.Format("Add a disk to the pool, or cancel the drain (%s).", action.DrainCancel.If(action.Otherwise)))
 	Draining = row(Kind{
 		ID: "drain-running", Severity: Warning, Title: "A chunkserver is being drained",
 		Text: "Chunkserver {chunkserver} ({disk}) is being drained, and still has replicas of {count} copysets.",
-	}, action.Format("Wait for the drain before you stop the chunkserver (%s).", action.Tasks))
+	}, action.Format("Wait for the drain before you take the disk out (%s).", action.Tasks))
 	Strays = row(Kind{
 		ID: "stray-replicas", Severity: Warning, Title: "A chunkserver has replicas that are not in the metadata",
 		Text: "Chunkserver {chunkserver} ({disk}) holds {count} replicas that are not in the cluster's metadata, and keeps them. This " +
 			"happens after etcd is restored from an older backup.",
 	},
-		action.Words("Start all chunkservers, so that the metadata can be completed."),
-		action.Words("If this is then the only alarm left, restart the chunkserver with an empty directory, and keep the old one until you "+
+		action.Words("Bring all disks online, so that the metadata can be completed."),
+		action.Words("If this is then the only alarm left, restart the disk's daemon with an empty directory, and keep the old one until you "+
 			"have checked your volumes."),
 	)
 	DiskFailed = row(Kind{
 		ID: "disk-failed", Severity: Warning, Title: "A disk has failed",
 		Text: "The disk of chunkserver {chunkserver} ({disk}) has failed: {cause}. {progress}.",
-	}, action.Format("On the chunkserver's machine, %s", replaceDisk()))
+	}, action.Format("On the disk's machine, %s", replaceDisk()))
 	DiskSlow = row(Kind{
 		ID: "disk-slow", Severity: Warning, Title: "A disk is slow",
 		Text: "The disk of chunkserver {chunkserver} ({disk}) is slow: {cause}. Faster disks, if there are any, lead its copysets.",
 	},
 		action.Words("Check the disk, its controller and other processes that use it."),
-		action.Format("If it stays slower than the others, add a chunkserver to its zone and drain the slow one (%s).", action.Drain.If(action.Checked)),
+		action.Format("If it stays slower than the others, add a disk to its zone and drain the slow one (%s).", action.Drain.If(action.Checked)),
 	)
 	DiskFilling = row(Kind{
 		ID: "disk-filling", Severity: Warning, Title: "A disk is 85 % full",
@@ -157,7 +159,7 @@ var (
 		ID: "blocks-damaged", Severity: Critical, Title: "Damaged blocks cannot be repaired",
 		Text: "Chunkserver {chunkserver} ({disk}) has damaged blocks that no replica could repair: {count}.",
 	},
-		action.Words("Start any chunkservers that are down: they may have good copies."),
+		action.Words("Bring back any disks that are offline: they may have good copies."),
 		action.Words("Otherwise overwrite the damaged ranges from a host, for example with the data of a backup, and delete the damaged snapshots."),
 		action.Format("List the damage with %s.", action.ChunkserverShow),
 	)
@@ -172,7 +174,7 @@ var (
 	IndexDamaged = row(Kind{
 		ID: "index-damaged", Severity: Warning, Title: "A chunkserver's index is damaged",
 		Text: "The index of chunkserver {chunkserver} ({disk}) is damaged: {count} chunks cannot be read.",
-	}, action.Format("Add a chunkserver to the same zone, and drain the damaged one (%s).", action.Drain.If(action.Checked)))
+	}, action.Format("Add a disk to the same zone, and drain the damaged one (%s).", action.Drain.If(action.Checked)))
 )
 
 // The network between daemons.
@@ -184,12 +186,12 @@ var (
 	Unreached = row(Kind{
 		ID: "chunkserver-unreached", Severity: Warning, Title: "A chunkserver is unreachable",
 		Text: "Chunkserver {chunkserver} is up, but {daemons} not reach it at {address}: {cause}.",
-	}, action.Words("Correct the chunkserver's advertise setting, or open its port. All daemons connect to the advertised address."))
+	}, action.Words("Open the port of {address}, or correct the setting \"advertise\" of the disk's daemon. All daemons connect to the advertised address."))
 	Silent = row(Kind{
 		ID: "chunkserver-silent", Severity: Warning, Title: "A chunkserver's heartbeats do not reach the metaservers",
 		Text: "{chunkservers} but silent: no heartbeats reach the metaservers. That alone does not stop I/O. After recover-after, the affected " +
 			"replicas are rebuilt elsewhere.",
-	}, action.Words("Allow connections from the silent chunkservers to the active metaserver at {address}."))
+	}, action.Words("Allow connections from the machines of the silent disks to {address}."))
 	ListLacksActive = row(Kind{
 		ID: "list-lacks-active", Severity: Warning, Title: "Daemons are not configured with the active metaserver",
 		Text: "{daemons} the list of metaservers [{list}], which lacks the active one, {name}. No heartbeat comes from " +
@@ -203,7 +205,7 @@ var (
 	GatewayCutOff = row(Kind{
 		ID: "gateway-cut-off", Severity: Critical, Title: "A gateway cannot reach some copysets",
 		Text: "Gateway {gateway} cannot reach {chunkservers}, and the leaders cannot be moved to chunkservers that it reaches. {effect}.",
-	}, action.Words("Fix the network between the gateway and the chunkservers."))
+	}, action.Words("Fix the network between gateway {gateway} and the machines with the disks."))
 )
 
 // Copysets.
@@ -211,12 +213,12 @@ var (
 	NoCopysets = row(Kind{
 		ID: "no-copysets", Severity: Warning, Title: "There are no copysets",
 		Text: "There are no copysets, so no volume can be created.",
-	}, action.Format("Start chunkservers in one zone per replica (see %s). Copysets are then created automatically.", action.ChunkserverList))
+	}, action.Format("Add disks until there is one zone with a disk for each replica (%s has the zones).", action.MachineList))
 	NoQuorum = row(Kind{
 		ID: "no-quorum", Severity: Critical, Title: "Copysets have no quorum",
 		Text: "{copysets} without quorum, so reads and writes there wait. For example {example}.",
 	},
-		action.Words("Restart the chunkservers that are down, with their original disks."),
+		action.Words("Bring back the disks that are offline, with their data."),
 		action.Format("If a majority of the disks is permanently lost, run the salvage command that %s names (docs/disaster-recovery.md).",
 			action.Status.If(action.Lost)),
 	)
@@ -231,19 +233,19 @@ var (
 	Degraded = row(Kind{
 		ID: "copysets-degraded", Severity: Warning, Title: "Copysets are missing a replica",
 		Text: "{copysets} fewer replicas than they should have: {risk}. For example copyset {copyset}: {example}.",
-	}, action.Words("Restart the chunkservers that are down. Lost replicas are rebuilt automatically if a free zone has a disk with enough space."))
+	}, action.Words("Bring back the disks that are offline. Lost replicas are rebuilt automatically if a free zone has a disk with enough space."))
 	ZoneShared = row(Kind{
 		ID: "zone-shared", Severity: Warning, Title: "Copysets have several replicas in one zone",
 		Text: "{copysets} more than one replica in a zone, so the loss of that zone may stop I/O. For example copyset {copyset} in zone {zone}.",
 	},
-		action.Words("The replicas move automatically if the pool has a chunkserver in a free zone."),
+		action.Words("The replicas move automatically if the pool has a disk in a free zone."),
 		action.Words("Otherwise add one, or correct the zone setting."),
 	)
 	WrongPool = row(Kind{
 		ID: "wrong-pool", Severity: Warning, Title: "Copysets have replicas outside their pool",
 		Text: "{copysets} a replica outside their pool. For example chunkserver {chunkserver} is in pool \"{other}\", and has replicas of pool \"{pool}\".",
 	},
-		action.Words("The replicas move automatically if their pool has a chunkserver in a free zone."),
+		action.Words("The replicas move automatically if their pool has a disk in a free zone."),
 		action.Words("Otherwise add one, or correct the pool setting."),
 	)
 	Surplus = row(Kind{
@@ -253,7 +255,7 @@ var (
 	CopysetsOversized = row(Kind{
 		ID: "copysets-oversized", Severity: Warning, Title: "Copysets are too large to be balanced",
 		Text: "{copysets} much larger than the others in pool {pool}: up to {size}, which is {percent} % of a typical disk.",
-	}, action.Format("Move the volumes that the status names to other copysets (%s).", action.VolumeMoveAny))
+	}, action.Format("Move the volumes that the status names, which spreads them evenly (%s).", action.VolumeMoveAny))
 	NoRedundancy = row(Kind{
 		ID: "no-redundancy", Severity: Warning, Title: "A pool has no redundancy",
 		Text: "Pool {pool} has no redundancy: it keeps one replica, so a failed disk loses data.",
@@ -290,13 +292,13 @@ var (
 		Text: "{copysets} a replica that is behind: data is safe, but one more failure may stop I/O. For example copyset {copyset}: " +
 			"{example}.",
 	},
-		action.Words("A restarted chunkserver catches up automatically."),
-		action.Words("Otherwise, check the network and the disk of {chunkservers}."),
+		action.Words("A disk that was offline catches up automatically."),
+		action.Words("Otherwise, check that disk and its machine's network."),
 	)
 	MoveWaits = row(Kind{
 		ID: "move-waits", Severity: Warning, Title: "A replica move is waiting for a chunkserver that is down",
 		Text: "{copysets} due to get a replica on chunkserver {chunkserver}, which is down.",
-	}, action.Words("Restart the chunkserver that is down. Otherwise the replica goes to another chunkserver after a minute, if one can take it."))
+	}, action.Words("Bring disk {chunkserver} back. Otherwise the replica goes to another disk after a minute, if one can take it."))
 	ReplicaOdd = row(Kind{
 		ID: "replica-differs", Severity: Warning, Title: "A replica differs from the others",
 		Text: "The replicas of copyset {copyset} differed at index {index}: {peers} against a majority of the others. A replica that differs " +
@@ -306,7 +308,7 @@ var (
 		ID: "replicas-differ", Severity: Critical, Title: "Replicas differ and there is no majority",
 		Text: "The replicas of copyset {copyset} differed at index {index}, and no majority shows which is correct ({peers} were compared). " +
 			"Nothing was changed.",
-	}, action.Format("Start any chunkservers that are down and run %s, which also lists the chunks that differ.",
+	}, action.Format("Bring back any disks that are offline, and run %s, which also lists the chunks that differ.",
 		action.CopysetVerify.If(action.Checked)))
 )
 
@@ -353,7 +355,7 @@ var (
 	GatewayClock = row(Kind{
 		ID: "gateway-clock", Severity: Warning, Title: "A gateway's clock is off",
 		Text: "The clock of gateway {gateway} differs from this metaserver's by {time}.",
-	}, action.Words("Check time synchronization on the gateway. Data is not at risk."))
+	}, action.Words("Check time synchronization on the gateway's machine. Data is not at risk."))
 	GatewayRefuses = row(Kind{
 		ID: "gateway-refuses", Severity: Critical, Title: "A gateway is at a limit and refuses hosts",
 		Text: "Gateway {gateway} refuses hosts because it has reached a limit: {limit}.",
@@ -375,7 +377,7 @@ var (
 	VolumeWaits = row(Kind{
 		ID: "volume-waits", Severity: Critical, Title: "I/O to a volume is stalled",
 		Text: "I/O to part of volume {volume} is stalled: {cause}.",
-	}, action.Words("I/O resumes when the volume's copysets have a quorum."))
+	}, action.Words("I/O resumes when most replicas of the volume's data are available."))
 	VolumesWait = row(Kind{
 		ID: "volumes-wait", Severity: Critical, Title: "I/O to more volumes is stalled",
 		Text: "I/O to parts of {count} more volumes is stalled.",
@@ -417,7 +419,8 @@ var (
 			"copyset has reported their layout. They may also be copies that a move has left behind.",
 	},
 		action.Words("Start all machines, and the volumes return by themselves."),
-		action.Format("Those from before feature level 7 need a later metadata backup, such as a copy in DIR/records of a chunkserver: %s.",
+		action.Format("Those from before the upgrade from 0.4.0 was finished need a later metadata backup, "+
+			"such as a copy in DIR/records of a disk: %s.",
 			action.RestoreAny.If(action.Checked)),
 		action.Format("To give a volume up and free its space: %s", action.VolumePurgeAnyID.If(action.Otherwise)),
 	)
@@ -452,24 +455,24 @@ var (
 	TargetUntold = row(Kind{
 		ID: "target-untold", Severity: Warning, Title: "Access revocation has not reached all copysets",
 		Text: "Access to volumes of target {target} was revoked, but not all copysets can be notified: {cause}.",
-	}, action.Words("The metaserver keeps retrying."))
+	}, action.Words("The cluster keeps retrying."))
 	AccessLate = row(Kind{
 		ID: "access-late", Severity: Warning, Title: "Copysets have not confirmed an access revocation",
 		Text: "Access to volume {volume} was revoked, but {copysets} not been notified: {cause}.",
-	}, action.Words("The metaserver keeps retrying."))
+	}, action.Words("The cluster keeps retrying."))
 	AccessWaits = row(Kind{
 		ID: "access-waits", Severity: Warning, Title: "An access revocation is waiting for a quorum",
 		Text: "Access to volume {volume} was revoked, but {copysets} without quorum and will be notified after recovering. Until then, " +
 			"nothing is read or written there.",
-	}, action.Words("Start the chunkservers that are down."))
+	}, action.Words("Bring back the disks that are offline."))
 	DeletionWaits = row(Kind{
 		ID: "deletion-waits", Severity: Warning, Title: "A volume deletion is waiting for a quorum",
 		Text: "Volume {volume} was deleted, but {copysets} without quorum and will free its space after recovering.",
-	}, action.Words("Start the chunkservers that are down."))
+	}, action.Words("Bring back the disks that are offline."))
 	ScheduleFails = row(Kind{
 		ID: "schedule-fails", Severity: Warning, Title: "A snapshot schedule is failing",
 		Text: "The snapshot schedule of {volumes} is failing: {cause}.",
-	}, action.Words("The metaserver keeps retrying."))
+	}, action.Words("The cluster keeps retrying."))
 	SchedulesFail = row(Kind{
 		ID: "schedules-fail", Severity: Warning, Title: "More snapshot schedules are failing",
 		Text: "{count} more snapshot schedules are failing.",
@@ -477,7 +480,7 @@ var (
 	WorkStuck = row(Kind{
 		ID: "work-stuck", Severity: Warning, Title: "A task on a volume is stuck",
 		Text: "The {work} of volume {volume} is stuck: {cause}.",
-	}, action.Words("The metaserver keeps retrying."))
+	}, action.Words("The cluster keeps retrying."))
 	MoreWorkStuck = row(Kind{
 		ID: "more-work-stuck", Severity: Warning, Title: "Tasks on more volumes are stuck",
 		Text: "Tasks on {count} more volumes are stuck.",
@@ -544,7 +547,7 @@ var (
 func listRemedy() action.Remedy {
 	return action.Remedy{
 		action.Format("Give all machines a certificate (%s), and their daemons store the addresses by themselves.", action.MachineJoinAny),
-		action.Words("Or add {address} to metaservers in the daemons' configuration, and restart them one at a time."),
+		action.Words("Or add {address} to the setting \"metaservers\" of the daemons, and restart them one at a time."),
 	}
 }
 
@@ -558,91 +561,91 @@ var (
 		ID: "metaserver-down", Severity: Warning, Title: "A metaserver is down",
 		Text: "Metaserver {name} ({address}) on machine {machine} is down or cannot reach etcd, so it cannot take over.",
 	},
-		action.Words("Restart the metaserver, or check its log."),
+		action.Words("Restart the metadata service on {machine}, or check its log."),
 		action.Format("If it is permanently gone, remove it (%s).", action.MetaserverRemove.If(action.Lost)),
 	)
 	Hindered = row(Kind{
 		ID: "metaserver-hindered", Severity: Warning, Title: "A metaserver cannot take over",
 		Text: "Metaserver {name} cannot take over: {cause}.",
-	}, action.Words("Check the log of the metaserver that cannot take over."))
+	}, action.Words("Check the log of the metadata service {name}."))
 	RecordsLost = row(Kind{
 		ID: "records-lost", Severity: Critical, Title: "The cluster's metadata is lost",
 		Text: "This cluster is new and empty, but chunkservers of cluster {cluster} are connecting to it: etcd has lost the metadata, and " +
 			"the metaservers have lost their directories.",
-	}, action.Format("Restore the metadata with %s. Chunkservers keep copies in DIR/records.", action.RestoreAny))
+	}, action.Format("Restore the metadata with %s. The disks have copies in DIR/records.", action.RestoreAny))
 	EtcdRefuses = row(Kind{
 		ID: "etcd-refuses", Severity: Critical, Title: "Etcd is not accepting changes",
 		Text: "Nothing can be changed or attached: {cause}.",
-	}, action.Words("Check the log of etcd."))
+	}, action.Words("Check the log of the metadata store."))
 	EtcdSilent = row(Kind{
 		ID: "etcd-member-down", Severity: Warning, Title: "An etcd member is not responding",
 		Text: "The etcd member {member} is not responding.",
 	},
-		action.Words("Restart the etcd member."),
-		action.Words("If you run it yourself and it has moved, correct etcd in the metaservers' configuration. Administration continues "+
-			"while more than half of the members respond."),
+		action.Words("Restart the metadata store {member}."),
+		action.Words("If you run it yourself and it has moved, correct the setting \"etcd\". Administration continues "+
+			"while more than half of the copies respond."),
 	)
 	EtcdSlow = row(Kind{
 		ID: "etcd-slow", Severity: Warning, Title: "The disk of an etcd member is slow",
 		Text: "The disk of the etcd member {member} is slow: {measured}. Administration, reservations, the first I/O of a new host and " +
 			"the failover of the metaserver can take much longer.",
 	},
-		action.Words("Find out what keeps that disk busy (iostat -x 1), and stop or move it. The built-in etcd uses the disk of "+
+		action.Words("Find out what keeps that disk busy (iostat -x 1), and stop or move it. The built-in metadata store uses the disk of "+
 			"/var/lib/ashlar, which should be an SSD without guests or data."),
 		action.Words("Meanwhile, give commands a longer --timeout."),
 	)
 	EtcdNotRedundant = row(Kind{
 		ID: "etcd-not-redundant", Severity: Warning, Title: "The built-in etcd has fewer than three voters",
 		Text: "Etcd has fewer than three voters, so administration stops if {machines} fails.",
-	}, action.Format("Add machines until three have the role metaserver: %s prints the command for one.", action.MachineToken))
+	}, action.Format("Add machines until three can keep the metadata (%s prints the command for one).", action.MachineToken))
 	EtcdFilling = row(Kind{
 		ID: "etcd-filling", Severity: Warning, Title: "Etcd's database is nearly full",
 		Text: "The etcd database at {address} takes {size} MiB, {used} MiB of them in use, of a quota of {quota} MiB. The metaservers " +
 			"automatically reclaim the space of old revisions.",
-	}, action.Words("If the alarm persists, give etcd a larger --quota-backend-bytes."))
+	}, action.Words("If the alarm persists, give the metadata store a larger --quota-backend-bytes."))
 	EtcdDenied = row(Kind{
 		ID: "etcd-not-compacted", Severity: Warning, Title: "The metaservers are not permitted to compact etcd",
 		Text: "The etcd user of the metaservers lacks the role root, so they cannot compact or defragment etcd. It grows until it refuses every change.",
 	},
-		action.Words("Run etcdctl user grant-role USER root for the etcd-user of the metaservers."),
-		action.Words("Unless etcd is full already, you can instead start each member with --auto-compaction-retention=5m."),
+		action.Words("Run etcdctl user grant-role USER root for the user in the setting \"etcd-user\"."),
+		action.Words("Unless the store is full already, you can instead start each member with --auto-compaction-retention=5m."),
 	)
 	EtcdFull = row(Kind{
 		ID: "etcd-full", Severity: Critical, Title: "Etcd is full",
 		Text: "Etcd is full and refuses every change: nothing can be created or changed, and a host that uses a gateway for the first time " +
 			"has to wait. That alone does not stop the I/O of other hosts.",
-	}, action.Words("If the alarm lasts for a minute, give etcd a larger quota."))
+	}, action.Words("If the alarm lasts for a minute, give the metadata store a larger quota."))
 	AuditFilling = row(Kind{
 		ID: "audit-log-filling", Severity: Warning, Title: "The audit log is filling up",
 		Text: "The audit log is {percent} % full, and the entries of {caller} take {share} % of its capacity. A caller whose entries take more than " +
 			"the free space cannot make changes, except for root on a metaserver.",
 	},
 		action.Format("Check the calls with %s.", action.Audit),
-		action.Words("If they are legitimate, raise audit-max-bytes on each metaserver and restart them."),
+		action.Words("If they are legitimate, raise audit-max-bytes of each metadata service, and restart them."),
 	)
 	ChannelFailing = row(Kind{
 		ID: "channel-failing", Severity: Warning, Title: "Notifications cannot be delivered",
 		Text: "Notifications to channel {channel} ({destination}) have been failing since {time} (UTC): {cause}.",
 	},
-		action.Format("Check the receiver, and that the metaservers can reach it (%s).", action.NotifyTest),
+		action.Format("Check the receiver, and that the machines can reach it (%s).", action.NotifyTest),
 		action.Format("If the channel's settings are wrong, remove it (%s) and add it again.", action.NotifyRemove.If(action.Checked)),
 	)
 	MetaserverClock = row(Kind{
 		ID: "metaserver-clock", Severity: Warning, Title: "The active metaserver's clock is off",
 		Text: "The clock of the active metaserver shows {time} (UTC), and most machines disagree. No certificates are renewed.",
-	}, action.Words("Correct the clock of the active metaserver."))
+	}, action.Words("Correct the clock of the machine whose metadata service is active."))
 	MachineClock = row(Kind{
 		ID: "machine-clock", Severity: Warning, Title: "A machine's clock is far off",
 		Text: "The clock of machine {machine} is more than an hour off, so its certificate is not renewed.",
-	}, action.Words("Correct the machine's clock."))
+	}, action.Words("Correct the clock of {machine}."))
 	CertificateEnds = row(Kind{
 		ID: "certificate-ends", Severity: Warning, Title: "A machine's certificate expires soon",
 		Text: "The certificate of machine {machine} expires on {time} (UTC).",
-	}, action.Words("Start a daemon on the machine, which renews the certificate."))
+	}, action.Words("Start a daemon on {machine}, which renews the certificate."))
 	CertificateEnded = row(Kind{
 		ID: "certificate-ended", Severity: Warning, Title: "A machine's certificate is no longer valid",
 		Text: "The certificate of machine {machine} is no longer valid.",
-	}, action.Format("Join the machine again (%s), or remove it (%s).", action.MachineToken, action.MachineRemove.If(action.Otherwise)))
+	}, action.Format("Join {machine} again (%s), or remove it (%s).", action.MachineToken, action.MachineRemove.If(action.Otherwise)))
 	AuthorityExpires = row(Kind{
 		ID: "authority-expires", Severity: Warning, Title: "The certificate authority expires soon",
 		Text: "The certificate authority is valid only until {time} (UTC).",
@@ -656,13 +659,13 @@ var (
 		Text: "Metaserver {name} has the setting accept-lost-secrets.",
 	},
 		action.Format("Set the lost secrets again (%s).", action.SealKeyStatus),
-		action.Words("Then remove the setting, and restart the metaserver."),
+		action.Words("Then remove the setting, and restart the metadata service {name}."),
 	)
 	StandbyUncertified = row(Kind{
 		ID: "standby-uncertified", Severity: Warning, Title: "A standby metaserver has no certificate",
 		Text: "Standby metaserver {name} ({address}) has not presented a certificate with the role metaserver.",
 	},
-		action.Words("Check in the standby's log that it reaches the active metaserver, and fix the network if not."),
+		action.Words("Check in the log of the metadata service {name} that it reaches the active one, and fix the network if not."),
 		action.Format("Otherwise join its machine with the roles of all its daemons (%s).", action.MachineTokenAll.If(action.Checked)),
 	)
 )
@@ -678,5 +681,5 @@ var (
 		ID: "scrub-overdue", Severity: Warning, Title: "A scrub is overdue",
 		Text:   "A chunkserver has not completed a scrub for two weeks.",
 		Metric: "time() - (ashlar_chunkserver_scrub_last_pass_timestamp_seconds > 0) > 14 * 86400",
-	}, action.Words("Raise scrub.rate-max-bytes, or check the chunkserver's log."))
+	}, action.Words("Raise scrub.rate-max-bytes, or check the log on the disk's machine."))
 )

@@ -311,7 +311,7 @@ func clusterFlow(b *tab) {
 	b.press("Tasks", "drain", "chunkserver 4", fmt.Sprintf("of %d copysets", drained.Copysets), "move")
 	b.await(`document.querySelector("#verdict .critical")?.innerText.includes("problem")`)
 	b.check("work")
-	b.press("Overview", "alarms with this cause", "2 of 4 up", "Start chunkservers 1, 2", "copysets stopped")
+	b.press("Overview", "alarms with this cause", "2 of 4 up", "Start the daemons of disk 1", "copysets stopped")
 	b.check("overview-problems")
 	b.toggle("Pause")
 	e2e.Must(b.t, b.cl.Signal("chunkserver-1", syscall.SIGCONT))

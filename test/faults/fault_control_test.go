@@ -142,7 +142,7 @@ func stopEtcd(t *testing.T, cl *cluster.Cluster, r *e2e.Workload) {
 		}
 	}
 	_, err := cl.Admin(t.Context(), "volume", "list", "--timeout", "1s")
-	if text := fmt.Sprint(err); !strings.Contains(text, "is etcd reachable?") && !strings.Contains(text, "etcd is unavailable") { // after a longer wait
+	if text := fmt.Sprint(err); !strings.Contains(text, "is etcd reachable?") && !strings.Contains(text, "metadata store is unavailable") { // after a longer wait
 		t.Errorf("administration while etcd is away: %v", err)
 	}
 	time.Sleep(time.Until(start.Add(away)))

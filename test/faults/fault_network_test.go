@@ -202,7 +202,7 @@ func TestFaultNetwork(t *testing.T) {
 
 	r.drop("ip daddr %s tcp dport 7500", ip("c3"))
 	out, exit := r.await(truthMax, "the data port of chunkserver 3 was dropped", "Chunkserver 3 is up, but chunkservers 1, 2 and gateways g1, g2", ip("c3")+":7500: no answer",
-		"6 copysets", "have a replica that is behind", "disk of chunkserver 3")
+		"6 copysets", "have a replica that is behind", "network and disk 3")
 	if exit != 1 || strings.Contains(out, "down") {
 		t.Errorf("exit status %d: %s", exit, out)
 	}

@@ -100,7 +100,7 @@ func TestFaultCertificates(t *testing.T) {
 		f.kill("c1/chunkserver")
 		f.start("c1/chunkserver")
 		r.Flow(200)
-		f.await("the status names the clock", func() bool { return strings.Contains(f.on("m1", "cluster status"), "The clock of machine c1") })
+		f.await("the status names the clock", func() bool { return strings.Contains(f.on("m1", "cluster status"), "The clock of c1 is wrong") })
 		r.Check("the clock of c1 is off by "+shift.String(), 0)
 	}
 	f.logs("c1/chunkserver", "correct the wrong clock")

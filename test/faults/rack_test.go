@@ -158,7 +158,7 @@ func (r *rack) awaitStatus(event string, limit time.Duration, happened func(rack
 			return s
 		}
 		if e2e.Elapsed(began) > limit {
-			r.t.Fatalf("not within %v: %s\n%s%s", limit, event, r.run("cluster status"), r.run("cluster tasks"))
+			r.t.Fatalf("not within %v: %s\n%s%s", limit, event, r.run("cluster status --verbose"), r.run("cluster tasks"))
 		}
 	}
 }

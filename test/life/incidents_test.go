@@ -1,15 +1,11 @@
 package life
 
 import (
-	"regexp"
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
-
-// internals matches the words that the titles and impacts of incidents do without.
-var internals = regexp.MustCompile(`(?i)copyset|chunkserver|etcd|quorum|raft|%!`)
 
 // checkIncidents checks that the incidents divide the alarms among them.
 func checkIncidents(status *metav1.ClusterStatusReply) {
@@ -27,7 +23,12 @@ func checkIncidents(status *metav1.ClusterStatusReply) {
 		if incident.GetSeverity() != severity || incident.GetId() != cause.GetId() || cause.GetPartOf() != "" || incident.GetRemedy() == "" {
 			violated("status", "the incident %v does not match its alarms %v", incident, alarms)
 		}
-		if word := internals.FindString(incident.GetTitle() + incident.GetImpact()); word != "" {
+		summary := incident.GetTitle() + ". " + incident.GetImpact()
+		text := strings.Join([]string{summary, incident.GetText(), incident.GetRemedy()}, " ")
+		if strings.Contains(summary, "quorum") || strings.Contains(text, "%!") {
+			violated("status", "the incident %v is badly worded", incident)
+		}
+		if word := apistate.Internal(text); word != "" {
 			violated("status", "the incident %v has the word %q", incident, word)
 		}
 	}

@@ -178,7 +178,7 @@ func (l *life) await(property string, limit time.Duration, check func() error) {
 // describe returns what an administrator would look at.
 func (l *life) describe() string {
 	var text strings.Builder
-	for _, command := range []string{"cluster status", "cluster tasks", "chunkserver list", "copyset list", "volume list", "backup jobs"} {
+	for _, command := range []string{"cluster status --verbose", "cluster tasks", "chunkserver list", "copyset list", "volume list", "backup jobs"} {
 		fmt.Fprintf(&text, "$ ashlar %s\n%s", command, l.run("ashlar %s --timeout 3s", command).Output)
 	}
 	return text.String()

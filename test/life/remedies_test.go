@@ -263,7 +263,7 @@ func (l *life) applies(action *metav1.Action) bool {
 	return false
 }
 
-var asksForDisk = regexp.MustCompile(`(?i)add (a chunkserver (to|in)|machines until)|start one with a new disk|replace the disk|start chunkservers in one zone`)
+var asksForDisk = regexp.MustCompile(`(?i)add (a disk to (pool|the pool|the same zone|its zone)|machines until|disks until)|replace (the disk|disk \d)`)
 
 // followWords follows the remedies that need a new disk, or a host.
 func (l *life) followWords(a *metav1.Alarm) bool {

@@ -125,7 +125,7 @@ func TestFaultEtcdRecovery(t *testing.T) {
 	m1.boot()
 	m2.boot()
 	m2.awaitEtcd("m1 m2 m3")
-	m2.awaitOutput("ashlar cluster status", "Etcd was recovered")
+	m2.awaitOutput("ashlar cluster status", "The metadata was recovered")
 	m1.awaitOutput("ashlar volume list", `(?m)^kept .* active .*\nnewer .* active `) // the copysets have described it
 	m1.awaitHealthy()
 	h.verify("the recovery")

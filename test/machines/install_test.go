@@ -37,11 +37,11 @@ func (m *machine) join(token string) {
 
 func (m *machine) portal() string { return m.address + ":3260" }
 
-// awaitStatus waits until the status contains each of the texts.
+// awaitStatus waits until the verbose status contains each of the texts.
 func (m *machine) awaitStatus(texts ...string) {
 	m.t.Helper()
 	eventually(m.t, fmt.Sprintf("a status with %q", texts), func() error {
-		out, _, err := m.try("ashlar cluster status")
+		out, _, err := m.try("ashlar cluster status --verbose")
 		if err == nil && slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(out, s) }) {
 			return fmt.Errorf("the status is:\n%s", out)
 		}

@@ -27,7 +27,7 @@ func (m *machine) reinstall(devices ...string) {
 // printedJoin follows the status of the cluster, and returns the join command to which it leads.
 func (m *machine) printedJoin() string {
 	m.t.Helper()
-	status := m.awaitOutput("ashlar status", `(?s).*data\s+disks\s+\(ashlar machine token\s+prints.*`)
+	status := m.awaitOutput("ashlar status --verbose", `(?s).*data\s+disks\s+\(ashlar machine token\s+prints.*`)
 	harmless := regexp.MustCompile(`data\s+disks\s+\((ashlar machine token)\s+prints`).FindStringSubmatchIndex(status)
 	if harmful := regexp.MustCompile(`ashlar (cluster salvage|machine remove)|--force`).FindStringIndex(status); harmful != nil && harmful[0] < harmless[0] {
 		m.t.Errorf("the status names a harmful command first:\n%s", status)

@@ -186,7 +186,7 @@ func TestDoor(t *testing.T) {
 func (r *rack) commandsThrough(d *doorway, token string) {
 	must(r.t, os.WriteFile(r.script.Dir+"/token", []byte("\xef\xbb\xbf"+token+"\r\n"), 0o600))
 	for line, want := range map[string]string{
-		"volume resize db --size 2M": "2MiB", "cluster status": "Chunkserver 3", "chunkserver show 1": "Scrub", "user list": "operator",
+		"volume resize db --size 2M": "2MiB", "cluster status -v": "Chunkserver 3", "chunkserver show 1": "Scrub", "user list": "operator",
 		"volume show gone": "there is no volume", "metadata backup $DIR/backup.gz": "does not work through a console",
 		"volume list --api-fingerprint 00": "does not match the fingerprint", "volume list --api-fingerprint=": "pass --api-fingerprint",
 	} {

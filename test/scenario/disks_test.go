@@ -95,7 +95,7 @@ func TestDiskFails(t *testing.T) {
 				r.awaitWhole(failed...)
 				r.awaitProblem("All its replicas have moved")
 			} else {
-				r.awaitProblem("no other chunkserver in a free zone")
+				r.awaitProblem("no other disk in a free zone")
 				if !r.settled(func(peers []*metav1.Peer) bool { return len(peers) == 3 }) {
 					t.Errorf("%s: %v", c.name, r.copysets())
 				}

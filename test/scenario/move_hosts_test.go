@@ -42,7 +42,7 @@ func (r *rack) moveSays(volume string, state metav1.MoveState, text string) {
 	if m.GetState() != state {
 		r.t.Fatalf("the move is %v, want %v: %s", m, state, text)
 	}
-	for _, command := range []string{"volume show " + volume, "cluster status"} {
+	for _, command := range []string{"volume show " + volume, "cluster status --verbose"} {
 		says(r.t, strings.Join(strings.Fields(r.try(command).Output), " "), text)
 	}
 }

@@ -168,7 +168,7 @@ func TestEtcdAloneIsDown(t *testing.T) {
 		in.expect(r, "")
 
 		r.script.Must("stop etcd")
-		says(t, r.outageStatus("", "I/O continues"), "etcd is unavailable", "reaches all machines")
+		says(t, r.outageStatus("", "I/O continues"), "metadata store is unavailable", "reaches all machines")
 		r.script.Must("write payroll second")
 		withoutMetaserver := "--identity-dir " + r.Machines[3].IdentityDir
 		r.outageStatus(withoutMetaserver, "I/O continues")
@@ -185,7 +185,7 @@ func TestEtcdAloneIsDown(t *testing.T) {
 		r.script.Must("power-off machine-1")
 		in.expect(r, "started")
 		r.script.Must("power-off machine-2 machine-3")
-		says(t, r.outageStatus(withoutMetaserver, "no metaserver is available"), "machine-4 reaches no other machine", "machine-1, machine-2 and machine-3", "is unknown")
+		says(t, r.outageStatus(withoutMetaserver, "no metadata service is available"), "machine-4 reaches no other machine", "machine-1, machine-2 and machine-3", "is unknown")
 	})
 }
 

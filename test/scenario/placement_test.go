@@ -164,7 +164,7 @@ func TestPoolGrows(t *testing.T) {
 
 		old := r.id(first)
 		first.Kill()
-		r.awaitRemedy("chunkserver-down", "replace the disk and start the chunkserver with an empty directory")
+		r.awaitRemedy("chunkserver-down", "replace the disk and start its daemon with an empty directory")
 		host.flow(200)
 		host.verify("without the first machine")
 

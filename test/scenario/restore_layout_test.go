@@ -136,7 +136,7 @@ func TestRestoreFindsNewerVolumes(t *testing.T) {
 		r.script.Must("verify child two 1MiB 2MiB")
 		r.run("volume undelete trashed")
 		r.refused("volume show purged", "no volume")
-		says(t, r.run("cluster status"), "recovered from their copysets")
+		says(t, r.run("cluster status"), "recovered from the disks")
 		r.healthy()
 	})
 }

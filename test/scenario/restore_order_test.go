@@ -214,7 +214,7 @@ func TestRestoreFindsOldCopyOfDeletedVolume(t *testing.T) {
 		r.loseMetadata("deleted")
 		restart(fast)
 		r.awaitBack("db")
-		says(t, r.try("cluster status").Output, "ashlar volume accept db")
+		says(t, r.try("cluster status --verbose").Output, "ashlar volume accept db")
 	})
 }
 

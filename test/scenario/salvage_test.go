@@ -135,7 +135,7 @@ func TestSalvageFromStaleSurvivor(t *testing.T) {
 		r.Gateways[0].Isolate()
 		r.restartMetaservers() // the gateway's stream ends, so it misses all exports but the last
 
-		r.refused("cluster salvage --lost 1,2 --apply", "Chunkserver 3 may have more recent data", "Start chunkserver 3")
+		r.refused("cluster salvage --lost 1,2 --apply", "Chunkserver 3 may have more recent data", "Start the daemon of disk 3")
 		restart(survivor)
 		says(t, r.salvage("1,2"), "lacks what was written while it was down", "Gateway gateway-1 cannot be reached")
 		r.run("volume accept db")
@@ -267,7 +267,7 @@ func TestSalvageClosed(t *testing.T) {
 				replaceDisk(s)
 			}
 			line := "cluster salvage --lost " + ids
-			r.await("the advice to salvage", func() bool { return strings.Contains(r.try("cluster status").Stdout, line) })
+			r.await("the advice to salvage", func() bool { return strings.Contains(r.try("cluster status --verbose").Stdout, line) })
 			r.refused(line + " --apply --identity-dir " + r.Machines[1].IdentityDir)
 			r.run("%s --apply", line)
 			r.run("volume accept --all")

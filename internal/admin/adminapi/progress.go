@@ -1,11 +1,13 @@
 package adminapi
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
 // Progress is a task formatted for display. Unknown values are "-".
@@ -75,6 +77,28 @@ func (p *Progress) setTransfer(x *metav1.Transfer) {
 	if left := x.GetSecondsLeft(); left > 0 {
 		p.Left = format.TimeLeft(left)
 	}
+}
+
+// Brief returns the task in one line that names no internals.
+func (p Progress) Brief() string {
+	subject := p.GetSubject()
+	switch {
+	case p.GetChunkserver() != 0:
+		subject = fmt.Sprint("disk ", p.GetChunkserver())
+	case p.GetKind() == "salvage":
+		subject = "the stalled volumes"
+	}
+	text := p.GetKind() + " of " + subject
+	if p.Percent >= 0 {
+		text += fmt.Sprintf(", %d %% done", p.Percent)
+	}
+	if p.Left != "-" {
+		text += ", " + p.Left + " left"
+	}
+	if p.GetError() != "" {
+		text += ", " + cmp.Or(apistate.ShortCause(p.GetError()), "delayed (ashlar cluster tasks says why)")
+	}
+	return text
 }
 
 // Summary returns the task in one line, without the values that are not known.

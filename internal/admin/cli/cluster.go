@@ -110,7 +110,7 @@ func clusterCommand() *cobra.Command {
 }
 
 func clusterStatus() *cobra.Command {
-	var check, alarms bool
+	var check, alarms, verbose bool
 	c := newCommand("status", "Show the health of the cluster", cobra.NoArgs,
 		func(ctx context.Context, inv *invocation, _ []string) error {
 			r, err := inv.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
@@ -120,26 +120,29 @@ func clusterStatus() *cobra.Command {
 			addDamage(r, inv.requestScrubs(ctx, r.GetChunkservers()))
 			o := newStatusOut(r)
 			if check {
-				return o.printCheck(inv, alarms)
+				return o.printCheck(inv, alarms || verbose)
 			}
 			return inv.Print(o, func(w io.Writer) {
-				o.writeIncidents(w, alarms)
-				o.table(w)
+				o.writeIncidents(w, alarms || verbose, verbose)
+				o.table(w, verbose)
 			})
 		})
 	c.Long = c.Short + `.
 
 The status begins with the incidents: each has one cause, its impact on volumes
-and hosts, and what to do next. The alarms (alerts) that follow from the cause
-are only counted; --alarms and -o json list them. Then come the space that hosts
-can still write, the running tasks, which machine may be rebooted next, and the
-machines with their daemons. Use --check for a monitoring system such as Nagios.`
+and hosts, and what to do next. Then come the space that hosts can still write,
+the running tasks, which machine may be rebooted next, and a line for each
+machine. Use --check for a monitoring system such as Nagios.
+
+--verbose adds what to do if the next step does not help, the alarms (alerts) of
+each incident with the daemons' complete errors, and the state of each daemon.`
+	c.Flags().BoolVarP(&verbose, "verbose", "v", false, "show all steps and alarms of each incident, and all daemons")
 	c.Flags().BoolVar(&alarms, "alarms", false, "list all alarms of each incident")
 	c.Flags().BoolVar(&check, "check", false, "for monitoring: exit with 0 (healthy), 1 (warning), 2 (critical or no response) or 3 (check failed)")
 	return c
 }
 
-func (o *statusOut) table(w io.Writer) {
+func (o *statusOut) table(w io.Writer, verbose bool) {
 	health := "healthy"
 	if !o.Healthy {
 		health = fmt.Sprintf("problems: %d", len(o.Incidents))
@@ -155,20 +158,45 @@ func (o *statusOut) table(w io.Writer) {
 		writeField(w, "Usable space", p.text)
 	}
 	writeField(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, format.Size(o.ProvisionedBytes)))
+	if verbose {
+		o.writeInternals(w)
+	} else {
+		o.writeOverview(w)
+	}
+	for _, n := range o.Notes {
+		writeField(w, "Note", n)
+	}
+}
+
+// writeOverview writes the tasks and the machines.
+func (o *statusOut) writeOverview(w io.Writer) {
+	for _, t := range o.Tasks {
+		if t.Kind != "move" { // of one replica, as a part of another task
+			writeField(w, "Task", t.progress.Brief())
+		}
+	}
+	o.writeOkToStop(w)
+	o.writeMachines(w)
+}
+
+// writeInternals is writeOverview for --verbose.
+func (o *statusOut) writeInternals(w io.Writer) {
 	space := adminapi.UsageText(o.UsedBytes, o.CapacityBytes, o.UsageUnknown)
 	if !o.UsageUnknown {
 		space += ", all copies counted"
 	}
 	writeField(w, "Space", space)
 	writeField(w, "Copysets", fmt.Sprintf("%d, %d degraded, %d without quorum", o.Copysets, o.CopysetsDegraded, o.CopysetsWithoutQuorum))
+	writeField(w, "Feature level", o.Level)
 	for _, t := range o.Tasks {
 		writeField(w, "Task", t.progress.Summary())
 	}
+	o.writeOkToStop(w)
+	o.writeDaemons(w)
+}
+
+func (o *statusOut) writeOkToStop(w io.Writer) {
 	if o.OkToStop != nil {
 		writeField(w, "Ok to stop", o.OkToStop.text)
-	}
-	o.writeDaemons(w)
-	for _, n := range o.Notes {
-		writeField(w, "Note", n)
 	}
 }

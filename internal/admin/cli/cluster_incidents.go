@@ -12,8 +12,13 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
-// affectedMax bounds the volumes, and the hosts, that the text of an incident lists.
-const affectedMax = 5
+const (
+	// affectedMax bounds the volumes, and the hosts, that the text of an incident lists.
+	affectedMax = 5
+	// nextStepsMax bounds the steps of an incident without --verbose, and moreSteps follows them if it has others.
+	nextStepsMax = 2
+	moreSteps    = "If that is not possible or not enough, --verbose has further steps."
+)
 
 // incidentOut is an incident in JSON. See metav1.Incident for the fields.
 type incidentOut struct {
@@ -57,17 +62,20 @@ func (i *incidentOut) line() string {
 
 // writeIncidents writes the beginning of the status. Its first line is a sentence about the whole cluster, which is the
 // title of the incident if there is only one.
-func (o *statusOut) writeIncidents(w io.Writer, withAlarms bool) {
+func (o *statusOut) writeIncidents(w io.Writer, withAlarms, allSteps bool) {
 	if len(o.Incidents) != 1 {
 		writeRow(w, o.headline())
 		writeRow(w)
 	}
 	for _, incident := range o.Incidents {
 		incident.write(w)
+		if allSteps {
+			writeAllSteps(w, incident.steps)
+		} else {
+			writeNextStep(w, incident.steps)
+		}
 		if withAlarms {
 			o.writeAlarms(w, incident.Alarms)
-		} else if n := len(incident.Alarms); n > 1 {
-			writeLabeled(w, "Alarms", fmt.Sprintf("%d (--alarms lists them)", n))
 		}
 		writeRow(w)
 	}
@@ -101,7 +109,7 @@ func (o *statusOut) writeAlarms(w io.Writer, indexes []uint32) {
 	}
 }
 
-// write writes an incident without its alarms.
+// write writes an incident without its steps and alarms.
 func (i *incidentOut) write(w io.Writer) {
 	severity := "Warning"
 	if i.Severity == apistate.SeverityCritical {
@@ -112,15 +120,70 @@ func (i *incidentOut) write(w io.Writer) {
 	writeLabeled(w, "Volumes", listAffected(i.Volumes, i.VolumeCount))
 	writeLabeled(w, "Hosts", listAffected(i.Hosts, i.HostCount))
 	writeLabeled(w, "Details", i.Text)
+}
+
+// writeAllSteps writes each step of a remedy, with its commands below it.
+func writeAllSteps(w io.Writer, steps apistate.Steps) {
 	label := "Next"
-	for _, step := range i.steps {
+	for _, step := range steps {
 		writeLabeled(w, label, cmp.Or(step.GetCaption(), step.GetText()))
 		label = ""
 		for _, a := range step.GetActions() {
-			writeLabeled(w, "", "    "+action.Line(a.GetCommand(), a.GetArguments()))
+			writeLabeled(w, "", "    "+commandOf(a))
 		}
 	}
 }
+
+// writeNextStep writes the beginning of a remedy, with at most one command. That is never a command for something that is
+// lost for good, nor an alternative.
+func writeNextStep(w io.Writer, steps apistate.Steps) {
+	label := "Next"
+	omitted := false
+	for n, step := range steps {
+		next := nextAction(step)
+		if n >= nextStepsMax || n > 0 && next == nil && len(step.GetActions()) > 0 {
+			omitted = true
+			break
+		}
+		writeLabeled(w, label, captionFor(step, next))
+		label = ""
+		if next != nil {
+			writeLabeled(w, "", "    "+commandOf(next))
+		}
+		if len(step.GetActions()) > 0 {
+			omitted = n < len(steps)-1 || next == nil || len(step.GetActions()) > 1
+			break
+		}
+	}
+	if omitted {
+		writeLabeled(w, "", moreSteps)
+	}
+}
+
+// nextAction returns the first command of a step that is no alternative and gives up nothing, or nil.
+func nextAction(step *metav1.RemedyStep) *metav1.Action {
+	for _, a := range step.GetActions() {
+		if c := action.Condition(a.GetCondition()); c == "" || c == action.Checked {
+			return a
+		}
+	}
+	return nil
+}
+
+// captionFor returns the text of a step for a reader who sees one of its commands below it, or none if next is nil. It
+// omits the commands that are in parentheses.
+func captionFor(step *metav1.RemedyStep, next *metav1.Action) string {
+	if next != nil && step.GetCaption() != "" {
+		return step.GetCaption()
+	}
+	text := step.GetText()
+	for _, a := range step.GetActions() {
+		text = strings.Replace(text, " ("+commandOf(a)+")", "", 1)
+	}
+	return text
+}
+
+func commandOf(a *metav1.Action) string { return action.Line(a.GetCommand(), a.GetArguments()) }
 
 // writeLabeled writes a line of an incident, unless text is empty. A line without a label continues the one before.
 func writeLabeled(w io.Writer, label, text string) {

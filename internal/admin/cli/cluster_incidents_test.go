@@ -37,8 +37,33 @@ func TestStepsOfIncident(t *testing.T) {
 		incident := newIncidentOut(&metav1.Incident{Title: "Down", Remedy: steps.Plain(), Actions: steps.Actions(), Steps: c.steps})
 		var got strings.Builder
 		incident.write(&got)
+		writeAllSteps(&got, incident.steps)
 		if got.String() != c.want {
 			t.Errorf("%s:\n%s\nwant:\n%s", name, &got, c.want)
+		}
+	}
+}
+
+// TestNextStep: the plain status offers one command at most, and none that gives something up.
+func TestNextStep(t *testing.T) {
+	start := action.Words("Start it.")
+	follow := action.Format("Follow it (%s).", action.Tasks)
+	remove := action.Format("If it is lost, remove it (%s).", action.MachineRemove.With("m").If(action.Lost))
+	either := action.Format("Follow it (%s), or cancel it (%s).", action.Tasks, action.ShutdownCancel.If(action.Otherwise))
+	cancel := action.Format("Wait, or cancel it (%s).", action.ShutdownCancel.If(action.Otherwise))
+	for want, remedy := range map[string]action.Remedy{
+		"Start it.": {start},
+		"Start it. Follow it. ashlar cluster tasks":                  {start, follow},
+		"Start it. Start it. " + moreSteps:                           {start, start, follow},
+		"Start it. " + moreSteps:                                     {start, remove, follow},
+		"Follow it. ashlar cluster tasks " + moreSteps:               {follow, follow},
+		"Follow it, or cancel it. ashlar cluster tasks " + moreSteps: {either},
+		"Wait, or cancel it. " + moreSteps:                           {cancel},
+	} {
+		var out strings.Builder
+		writeNextStep(&out, apistate.NewSteps(remedy))
+		if got := strings.Join(strings.Fields(out.String()), " "); got != "Next: "+want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

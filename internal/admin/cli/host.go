@@ -215,8 +215,14 @@ func hostList() *cobra.Command {
 			} else if err != nil {
 				return err
 			}
+			if len(all) == 0 {
+				defer inv.Err.Note("No volume is attached to this host. To list the cluster's hosts: ashlar target hosts")
+			}
 			return inv.Print(all, func(w io.Writer) { writeAttachments(w, all) })
 		})
+	c.Long = c.Short + `.
+
+"ashlar target hosts" lists all hosts of the cluster.`
 	c.Example = "  ashlar host list -o json"
 	f.addStateDir(c)
 	return c

@@ -79,7 +79,7 @@ func newTargetOut(t *metav1.Target) targetOut {
 func targetCommand() *cobra.Command {
 	return newGroup("target", "Manage iSCSI targets and host groups, their LUNs and access lists",
 		targetCreate(), targetList(), targetShow(), targetDelete(), targetMap(), targetUnmap(), targetAllow(), targetDeny(), targetRedirect(),
-		targetScript())
+		targetScript(), targetHostList())
 }
 
 // printTarget prints one target.

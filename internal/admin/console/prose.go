@@ -24,7 +24,7 @@ var (
 	// timeForm matches the ways in which the releases write a time. All are in UTC.
 	timeForm   = regexp.MustCompile(`\b(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:Z| UTC| \(UTC\))`)
 	manualForm = regexp.MustCompile(`(?:/usr(?:/local)?/share/doc/ashlar/)?\b(docs/[a-z/-]+\.md)\b`)
-	diskForm   = regexp.MustCompile(`\b[Cc]hunkserver (\d+)\b`)
+	diskForm   = regexp.MustCompile(`\b(?:[Cc]hunkserver|[Dd]isk) (\d+)\b`)
 	// commandEnd matches what can follow a command. A full stop within a name does not end it, and neither does a flag.
 	commandEnd = regexp.MustCompile(`^(\.?($|[)\n])|[.,;:] | [^-/])`)
 )
@@ -71,7 +71,7 @@ func (v *visit) Prose(s string, actions ...[]*metav1.Action) []piece {
 			return piece{Text: m[0]}
 		}
 		named[m[1]] = true
-		if strings.Contains(s, d.GetLocation().GetMachine()+":"+d.GetLocation().GetDir()) {
+		if strings.Contains(s, d.GetLocation().GetDir()) || strings.Contains(s, m[0]+" on ") {
 			return piece{Kind: "link", Text: m[0], URL: d.URL()}
 		}
 		return piece{Kind: "link", Text: m[0] + " (" + d.Name + ")", URL: d.URL()}

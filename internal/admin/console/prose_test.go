@@ -25,6 +25,7 @@ func TestProse(t *testing.T) {
 		"Seen 2026-12-28T13:53:11Z, 2026-12-28 13:54:13 (UTC).":             "Seen [time 2026-12-28 13:53:11 UTC], [time 2026-12-28 13:54:13 UTC].",
 		"Use multipath (docs/hosts.md).":                                    "Use multipath ([file /usr/share/doc/ashlar/docs/hosts.md]).",
 		"Chunkserver 4 is down, not chunkserver 41. Start chunkserver 4.":   "[link Chunkserver 4 (m2 /dev/sdb)] is down, not chunkserver 41. Start chunkserver 4.",
+		"Check disk 4 on m2.":                                               "Check [link disk 4] on m2.",
 		"Chunkserver 4 (m2:/srv/d1) is slow.":                               "[link Chunkserver 4] (m2:/srv/d1) is slow.",
 	} {
 		got := ""

@@ -127,9 +127,9 @@ func (f *Facts) title() string {
 	title := "The cluster has no quorum"
 	switch {
 	case f.Etcd == nil:
-		title = "No metaserver is available"
+		title = "No metadata service is available"
 	case f.Etcd.External:
-		title = "Etcd is unavailable"
+		title = "The metadata store is unavailable"
 	}
 	switch down := f.names(probe.Silent, probe.Refused); len(down) {
 	case 0:
@@ -221,7 +221,7 @@ func (f *Facts) restart() (sentences []string) {
 	}
 	if f.Etcd == nil {
 		if len(sentences) == 0 {
-			return []string{"Start a metaserver, and read its log if it exits."}
+			return []string{"Start a metadata service, and read its log if it exits."}
 		}
 		return sentences
 	}
@@ -229,11 +229,11 @@ func (f *Facts) restart() (sentences []string) {
 	idle := slices.DeleteFunc(slices.Clone(f.Etcd.Missing), func(name string) bool { return !slices.Contains(running, name) })
 	switch {
 	case f.Etcd.External:
-		sentences = append(sentences, "Check that etcd is running, and that the metaservers can reach it.")
+		sentences = append(sentences, "Check that your metadata store is running, and that the machines can reach it.")
 	case len(idle) > 0:
-		sentences = append(sentences, "Find out why etcd does not respond on "+list(idle)+": see journalctl -u ashlar there.")
+		sentences = append(sentences, "Find out why the metadata store does not respond on "+list(idle)+": see journalctl -u ashlar there.")
 	case len(sentences) == 0:
-		sentences = append(sentences, "Check that the machines can reach each other's etcd port, and read the log of etcd on each (journalctl -u ashlar).")
+		sentences = append(sentences, "Check the network and the firewalls between the machines, and read the log on each (journalctl -u ashlar).")
 	}
 	return sentences
 }

@@ -43,7 +43,7 @@ func TestIncident(t *testing.T) {
 		},
 		"only etcd fails": {
 			Facts{Machines: machines(probe.Works, probe.Works, probe.Works), Etcd: twoMissing, Data: &Data{Gateway: true}},
-			[]string{"The cluster has no quorum\n", "I/O continues", "why etcd does not respond on m1 and m2"},
+			[]string{"The cluster has no quorum\n", "I/O continues", "why the metadata store does not respond on m1 and m2"},
 		},
 		"no gateway": {
 			Facts{Machines: machines(probe.Silent, probe.Silent, probe.Works), Etcd: twoMissing, Data: &Data{}},
@@ -55,7 +55,7 @@ func TestIncident(t *testing.T) {
 		},
 		"no member": {
 			Facts{Machines: machines(probe.Works, probe.Works, probe.Works), Etcd: &Etcd{}},
-			[]string{"is unknown", "etcd port", "Only if all etcd members are lost for good, run ashlar metadata recover --empty as root on m3"},
+			[]string{"is unknown", "the firewalls", "Only if all etcd members are lost for good, run ashlar metadata recover --empty as root on m3"},
 		},
 	} {
 		c.facts.Self = "m3"

@@ -22,11 +22,11 @@ func (us *Users) Notes() (notes []action.Text) {
 		}
 	}
 	if exposed > 0 {
-		notes = append(notes, action.Format("Passwords that an earlier release stored unsealed: %d. Old backups and copies on chunkservers have their "+
+		notes = append(notes, action.Format("Passwords that an earlier release stored unsealed: %d. Old backups and copies on the disks have their "+
 			"hashes, so change them. %s names the users.", exposed, action.UserList))
 	}
 	if unreadable > 0 {
-		notes = append(notes, action.Format("Passwords that the active metaserver cannot unseal: %d. Give it the correct seal-key-file, "+
+		notes = append(notes, action.Format("Passwords that the metadata service cannot unseal: %d. Give it the correct seal-key-file, "+
 			"or have the users sign in with their tokens and set new passwords.", unreadable))
 	}
 	return notes

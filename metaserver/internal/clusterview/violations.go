@@ -24,17 +24,17 @@ func MostUrgent(vs []placement.Violation) placement.Violation {
 func Obstacle(v placement.Violation) string {
 	switch v.Blocker {
 	case placement.NoZone:
-		return "no other chunkserver in a free zone can take the replicas"
+		return "no other disk in a free zone can take the replicas"
 	case placement.NoSpace:
 		return fmt.Sprintf("the disks that could take the replicas would be more than %d %% full", placement.FullShare)
 	case placement.LevelTooLow:
 		return "the upgrade is not finished"
 	case placement.NoQuorum:
-		return "the copysets have no quorum"
+		return "too few replicas of the data are available"
 	case placement.InMaintenance:
 		return "the disks that could take the replicas are in maintenance"
 	}
-	return "other replicas of the copysets are down or behind"
+	return "other replicas are down or behind"
 }
 
 // findViolations returns the scheduler's violations. An election blocks a repair only briefly, so it does not count as

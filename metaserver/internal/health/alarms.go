@@ -11,15 +11,15 @@ import (
 )
 
 // addAlarms adds alarms to a cluster's status.
-func addAlarms(out *metav1.ClusterStatusReply, alarms []alarm.Alarm) {
+func (p *cluster) addAlarms(out *metav1.ClusterStatusReply, alarms []alarm.Alarm) {
 	for _, a := range alarms {
-		addAlarm(out, a, apistate.NewSteps(a.Steps()))
+		p.addAlarm(out, a, apistate.NewSteps(a.Steps()))
 	}
 	out.Healthy = len(out.Problems) == 0
 }
 
 // addAlarm adds an alarm to a cluster's status, with the given remedy.
-func addAlarm(out *metav1.ClusterStatusReply, a alarm.Alarm, remedy apistate.Steps) {
+func (p *cluster) addAlarm(out *metav1.ClusterStatusReply, a alarm.Alarm, remedy apistate.Steps) {
 	id, _ := a.With["chunkserver"].(layout.ChunkserverID)
 	role, _ := a.With[roleKey].(string)
 	m := &metav1.Alarm{
@@ -28,6 +28,7 @@ func addAlarm(out *metav1.ClusterStatusReply, a alarm.Alarm, remedy apistate.Ste
 	}
 	apistate.SetRemedy(m, remedy)
 
+	p.alarms = append(p.alarms, a)
 	out.Alarms = append(out.Alarms, m)
 	out.Problems = append(out.Problems, m.GetText()+" "+m.GetRemedy())
 	out.Healthy = false

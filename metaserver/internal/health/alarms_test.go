@@ -150,7 +150,7 @@ func TestStoppedUpgrade(t *testing.T) {
 		steps, actions int
 	}{{steps, 2, 1}, {nil, 1, 0}} {
 		status := &metav1.ClusterStatusReply{Healthy: true}
-		addUpgrade(status, &metav1.UpgradeProgress{State: apistate.UpgradeStopped, Remedy: text, RemedySteps: c.stored})
+		new(cluster).addUpgrade(status, &metav1.UpgradeProgress{State: apistate.UpgradeStopped, Remedy: text, RemedySteps: c.stored})
 		a := status.GetAlarms()[0]
 		if a.GetRemedy() != text || len(a.GetSteps()) != c.steps || len(a.GetActions()) != c.actions || status.GetHealthy() {
 			t.Errorf("the status is %v", status)
@@ -161,7 +161,7 @@ func TestStoppedUpgrade(t *testing.T) {
 // describe formats the objects and actions of an alarm, one per line.
 func describe(a alarm.Alarm) string {
 	status := &metav1.ClusterStatusReply{}
-	addAlarms(status, []alarm.Alarm{a})
+	new(cluster).addAlarms(status, []alarm.Alarm{a})
 	var lines []string
 	for _, o := range status.GetAlarms()[0].GetObjects() {
 		lines = append(lines, o.GetKind()+"="+o.GetName())

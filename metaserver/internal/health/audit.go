@@ -8,9 +8,9 @@ import (
 
 // addAudit adds an alarm to the status if a caller is close to its limit in the audit log, which is the log's free
 // space.
-func addAudit(out *metav1.ClusterStatusReply, u metastore.AuditUsage) {
+func (p *cluster) addAudit(out *metav1.ClusterStatusReply, u metastore.AuditUsage) {
 	if 2*u.CallerTotal > u.Max-u.Total {
-		addAlarms(out, []alarm.Alarm{alarm.AuditFilling.Raise(alarm.With{
+		p.addAlarms(out, []alarm.Alarm{alarm.AuditFilling.Raise(alarm.With{
 			"percent": 100 * u.Total / u.Max, "caller": u.Caller, "share": 100 * u.CallerTotal / u.Max,
 		})})
 	}

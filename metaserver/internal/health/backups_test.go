@@ -36,7 +36,7 @@ func TestNoWorkerBesidePlannedWork(t *testing.T) {
 		p.machineProblems()
 		p.backupProblems()
 		status := &metav1.ClusterStatusReply{Machines: machines}
-		addAlarms(status, p.out)
+		p.addAlarms(status, p.out)
 		p.addIncidents(status, nil)
 		// The first alarm is that about the failing worker.
 		if len(status.GetAlarms()) != 1+c.alarms || len(status.GetIncidents()) != 1 {

@@ -9,10 +9,10 @@ import (
 )
 
 // addChannels adds an alarm to the status for each channel that keeps failing.
-func addChannels(out *metav1.ClusterStatusReply, channels []notify.Info) {
+func (p *cluster) addChannels(out *metav1.ClusterStatusReply, channels []notify.Info) {
 	for _, c := range channels {
 		if c.Broken {
-			addAlarms(out, []alarm.Alarm{alarm.ChannelFailing.Raise(alarm.With{
+			p.addAlarms(out, []alarm.Alarm{alarm.ChannelFailing.Raise(alarm.With{
 				"channel": c.Name, "destination": c.Destination, "time": c.FailingSince.UTC().Format(time.DateTime), "cause": sentence(c.Error),
 			})})
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/maintenance"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -68,6 +69,8 @@ type cluster struct {
 	lost func() []*metav1.LostPath
 	// network has the faults between machines, once their alarms are raised.
 	network []*probe.Fault
+	// alarms are those that the status has so far, in its order.
+	alarms []alarm.Alarm
 
 	copysets map[layout.CopysetID]topology.Copyset
 	// volumes has the volumes by their ids, and copies by the ids of their copies.

@@ -13,9 +13,9 @@ import (
 func (p *cluster) addDiskKey(out *metav1.ClusterStatusReply, c *auth.Credentials) {
 	switch {
 	case c.DiskKeyUnsaved():
-		addAlarms(out, []alarm.Alarm{alarm.DiskKeyUnsaved.Raise(alarm.With{})})
+		p.addAlarms(out, []alarm.Alarm{alarm.DiskKeyUnsaved.Raise(alarm.With{})})
 	case c.DiskKey() == nil && clusterview.NeedDiskKey(p.Cluster.Chunkservers):
-		addAlarms(out, []alarm.Alarm{alarm.DiskKeyMissing.Raise(alarm.With{})})
+		p.addAlarms(out, []alarm.Alarm{alarm.DiskKeyMissing.Raise(alarm.With{})})
 	}
 }
 

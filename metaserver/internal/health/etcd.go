@@ -12,9 +12,9 @@ import (
 
 // addEtcd adds what prevents the metaservers from maintaining etcd to the status: missing permissions and an unknown
 // quota.
-func addEtcd(out *metav1.ClusterStatusReply, members []etcdclient.MemberStatus) {
+func (p *cluster) addEtcd(out *metav1.ClusterStatusReply, members []etcdclient.MemberStatus) {
 	if slices.ContainsFunc(members, func(m etcdclient.MemberStatus) bool { return m.Denied }) {
-		addAlarms(out, []alarm.Alarm{alarm.EtcdDenied.Raise(alarm.With{})})
+		p.addAlarms(out, []alarm.Alarm{alarm.EtcdDenied.Raise(alarm.With{})})
 	}
 	var old []string
 	for _, m := range members {
@@ -23,7 +23,7 @@ func addEtcd(out *metav1.ClusterStatusReply, members []etcdclient.MemberStatus) 
 		}
 	}
 	if len(old) > 0 {
-		addNotes(out, action.Format("Etcd at %s is older than 3.6 and does not report its quota. The metaservers assume 2 GiB, "+
-			"so a smaller quota fills up without a warning: upgrade etcd.", strings.Join(old, ", ")))
+		addNotes(out, action.Format("The metadata store at %s is older than 3.6 and does not report its quota. The cluster assumes 2 GiB, "+
+			"so a smaller quota fills up without a warning: upgrade the store.", strings.Join(old, ", ")))
 	}
 }

@@ -32,20 +32,20 @@ func (p *problems) etcdMemberProblems(v *etcdmembers.View) {
 		a := alarm.EtcdSilent.Raise(alarm.With{"member": fmt.Sprintf("on %s (%s)", name, cmp.Or(m.Address, m.Name))}).On(m.MachineName)
 		switch {
 		case m.Gone:
-			a = a.WithRemedy("The cluster replaces this member by itself, as soon as that leaves a quorum.")
+			a = a.WithRemedy("The cluster replaces this copy by itself, as soon as that leaves a quorum.")
 		case m.Responds:
-			a = a.WithRemedy(fmt.Sprintf("Its daemon runs, but does not keep up with the leader: check that %s and the other members can reach each "+
-				"other's etcd port, and read the log of etcd on %[1]s.", name))
+			a = a.WithRemedy(fmt.Sprintf("Its daemon runs, but does not keep up with the others: check the network and the firewall between %s "+
+				"and the other machines, and read the log there (journalctl -u ashlar).", name))
 		default:
 			remove := action.MachineRemoveAny
 			if m.MachineName != "" {
 				remove = action.MachineRemove.With(m.MachineName)
 			}
 			a = a.WithSteps(action.Remedy{
-				action.Format("Start the service ashlar on %s, and read the log of etcd there.", name),
+				action.Format("Start the service ashlar on %s, and read its log there (journalctl -u ashlar).", name),
 				rejoinRemedy(1),
 				action.Format("If it is lost with its disks, remove it: %s.", remove.If(action.Lost)),
-				action.Words("Administration continues while more than half of the voters respond."),
+				action.Words("Administration continues while more than half of the copies respond."),
 			})
 		}
 		p.out = append(p.out, a)
@@ -53,7 +53,7 @@ func (p *problems) etcdMemberProblems(v *etcdmembers.View) {
 	if voters := etcdVoters(v); len(voters) < etcdmembers.Wanted && v.Machines > 1 {
 		a := alarm.EtcdNotRedundant.Raise(alarm.With{"machines": strings.Join(voters, " or ")})
 		if staying := slices.DeleteFunc(slices.Clone(v.Members), func(m etcdmembers.Member) bool { return m.Gone }); len(staying)+len(v.Spares) >= etcdmembers.Wanted {
-			a = a.WithRemedy("The cluster is adding members. They get their votes once all three are running and have caught up.")
+			a = a.WithRemedy("The cluster is adding copies. They count once all three are running and have caught up.")
 		}
 		p.out = append(p.out, a)
 	}
@@ -62,9 +62,9 @@ func (p *problems) etcdMemberProblems(v *etcdmembers.View) {
 // failingEtcdRemedy returns the remedy for a machine whose etcd daemon keeps failing.
 func failingEtcdRemedy(m *metav1.Machine) action.Remedy {
 	return action.Remedy{
-		action.Words("If etcd crashes, wait. After three crashes in a row, the daemon sets its member aside and gets a new one, " +
-			"as soon as the other members have a quorum."),
-		action.Format("Otherwise fix the cause, and check the system disk of %s (dmesg). The log of etcd is on that machine (journalctl -u ashlar).",
+		action.Words("If the metadata store crashes, wait. After three crashes in a row, it sets its copy aside and gets a new one, " +
+			"as soon as the others have a quorum."),
+		action.Format("Otherwise fix the cause, and check the system disk of %s (dmesg). The log is on that machine (journalctl -u ashlar).",
 			m.GetName()),
 	}
 }
@@ -113,7 +113,7 @@ func etcdNotes(out *metav1.ClusterStatusReply, v *etcdmembers.View) {
 		return
 	}
 	if !v.Recovered.IsZero() {
-		addNotes(out, action.Format("Etcd was recovered on %s UTC. Changes made just before, or by members that were cut off, may be missing: "+
+		addNotes(out, action.Format("The metadata was recovered on %s UTC. Changes made just before, or by machines that were cut off, may be missing: "+
 			"see %s for the last ones that it has.", v.Recovered.UTC().Format(time.DateTime), action.Audit))
 	}
 	if v.Machines <= 1 {

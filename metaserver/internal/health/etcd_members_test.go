@@ -19,12 +19,12 @@ func TestEtcdMemberProblems(t *testing.T) {
 		"":                                  {a, b, {MachineName: "c", Down: time.Second}},
 		"on c (c:1) is not responding":      {a, b, {MachineName: "c", Address: "c:1", Down: time.Minute}},
 		"ashlar machine remove c":           {a, b, {MachineName: "c", Down: time.Minute}},
-		"check that c and the other":        {a, b, {MachineName: "c", Down: time.Minute, Responds: true}},
-		"replaces this member by itself":    {a, b, {MachineName: "c", Down: time.Minute, Gone: true}},
+		"between c and the other":           {a, b, {MachineName: "c", Down: time.Minute, Responds: true}},
+		"replaces this copy by itself":      {a, b, {MachineName: "c", Down: time.Minute, Gone: true}},
 		"stops if a fails":                  {a, learner},
 		"stops if a or b fails":             {a, b},
-		"Add machines until three have the": {a, learner},
-		"The cluster is adding members":     {a, learner, {MachineName: "c", Learner: true, Responds: true, Down: 10 * time.Second}},
+		"Add machines until three can keep": {a, learner},
+		"The cluster is adding copies":      {a, learner, {MachineName: "c", Learner: true, Responds: true, Down: 10 * time.Second}},
 	} {
 		p := &problems{}
 		got := ""

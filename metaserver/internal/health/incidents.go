@@ -17,7 +17,7 @@ import (
 
 // An incident is one cause with its consequences. incidents_causes.go says which alarms follow from which,
 // incidents_titles.go which causes count as one and what they are called, and incidents_impact.go what they mean for hosts.
-// incidents_io.go decides whether I/O continues.
+// incidents_text.go has their details, and incidents_io.go decides whether I/O continues.
 //
 // Invariants:
 //  1. Each alarm is in exactly one incident.
@@ -25,6 +25,7 @@ import (
 //     it too, or if its own remedy becomes part of the incident's.
 //  3. An incident says that I/O continues only if the gateways have measured that no command waits, and each copyset
 //     has a leader and a majority that can append.
+//  4. An incident names no internals (apistate.Internal), and quotes at most one short cause. Its alarms have the rest.
 
 // remediesMax bounds the alarms of one kind whose texts and remedies an incident repeats.
 const remediesMax = 3
@@ -33,6 +34,8 @@ const remediesMax = 3
 type alarmNode struct {
 	*metav1.Alarm
 	index int
+	// raised is the alarm with its values.
+	raised alarm.Alarm
 	// follows is the rule by which the alarm follows from others. It is nil for a cause.
 	follows *consequence
 	// cause is the alarm whose remedy alone ends this one, or nil.
@@ -144,7 +147,7 @@ func (p *cluster) newGrouping(status *metav1.ClusterStatusReply, attachments fun
 	g.hosts = sync.OnceValue(g.hostsByVolume)
 	g.continuity = sync.OnceValue(p.continuity)
 	for i, a := range status.GetAlarms() {
-		node := &alarmNode{Alarm: a, index: i}
+		node := &alarmNode{Alarm: a, index: i, raised: p.alarms[i]}
 		g.all = append(g.all, node)
 		g.byID[a.GetId()] = append(g.byID[a.GetId()], node)
 		for _, o := range a.GetObjects() {
@@ -256,26 +259,9 @@ func (g *grouping) incident(members alarmList) *metav1.Incident {
 	return out
 }
 
-// text returns what the causes of an incident say.
-func (g *grouping) text(causes alarmList) string {
-	var sentences []string
-	shown, omitted := fewOfEach(causes)
-	for _, a := range shown {
-		if a.is(alarm.MachineDown) { // its own text lists daemons and copysets, which the impact replaces
-			sentences = append(sentences, "Machine "+a.GetMachine()+" was "+lastHeard(lastSeen(g.machineNamed(a.GetMachine())))+".")
-		} else {
-			sentences = append(sentences, a.GetText())
-		}
-	}
-	if omitted > 0 {
-		sentences = append(sentences, fmt.Sprintf("There %s %d more like that.", one(omitted, "is", "are"), omitted))
-	}
-	return strings.Join(sentences, " ")
-}
-
 // steps returns the remedy of an incident: the distinct remedies of some alarms.
 func (g *grouping) steps(advising alarmList) (out apistate.Steps) {
-	if remedy := g.spaceRemedy(advising).Or(g.linksRemedy(advising)); !remedy.Empty() {
+	if remedy := g.spaceRemedy(advising).Or(g.linksRemedy(advising)).Or(g.clocksRemedy(advising)); !remedy.Empty() {
 		return apistate.NewSteps(remedy)
 	}
 
@@ -289,9 +275,6 @@ func (g *grouping) steps(advising alarmList) (out apistate.Steps) {
 	})
 
 	shown, omitted := fewOfEach(advising)
-	if omitted > 0 {
-		out = append(out, &metav1.RemedyStep{Text: fmt.Sprintf("Begin as follows; the status then shows what to do about %d more.", omitted)})
-	}
 	var previous apistate.Steps
 	for _, a := range shown {
 		if n := len(out); n > 0 {
@@ -299,6 +282,10 @@ func (g *grouping) steps(advising alarmList) (out apistate.Steps) {
 		}
 		out = append(out, withoutOpeningOf(previous, a.GetSteps())...)
 		previous = a.GetSteps()
+	}
+	if omitted > 0 {
+		out[len(out)-1] = withFullStop(out[len(out)-1])
+		out = append(out, &metav1.RemedyStep{Text: fmt.Sprintf("The status then shows what to do about %d more.", omitted)})
 	}
 	return out
 }

@@ -2,7 +2,6 @@ package health
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -70,7 +69,8 @@ func (p *problems) group() *metav1.ClusterStatusReply {
 	p.salvageProblems()
 	p.nameMachines()
 	status := &metav1.ClusterStatusReply{}
-	addAlarms(status, p.out)
+	p.alarms = nil
+	p.addAlarms(status, p.out)
 	p.addIncidents(status, nil)
 	return status
 }
@@ -137,17 +137,6 @@ func TestRestoreKeepsEachRemedy(t *testing.T) {
 	want := []string{"volume accept v0", "volume accept v1", "volume accept v2", "volume delete old"}
 	if len(incidents) != 1 || !slices.Equal(commands, want) || !strings.Contains(incidents[0].GetRemedy(), "2 more") || incidents[0].GetVolumeCount() != 6 {
 		t.Errorf("the incidents are %v", incidents)
-	}
-}
-
-func TestTitlesNameNoInternals(t *testing.T) {
-	internals := regexp.MustCompile(`(?i)copyset|chunkserver|etcd|quorum|%!`)
-	for _, kind := range alarm.All {
-		p := twoDown(3, 0)
-		p.out = []alarm.Alarm{kind.Raise(alarm.With{"chunkserver": layout.ChunkserverID(3), "machine": "m3"})}
-		if title := titles(p.group())[0]; kind.Metric == "" && internals.MatchString(title) {
-			t.Errorf("%s: %s", kind.ID, title)
-		}
 	}
 }
 

@@ -50,7 +50,7 @@ var families = []family{
 	{kinds: kinds{alarm.IndexDamaged}, title: naming("chunkserver", "the index of disk %s is damaged", "")},
 	{kinds: kinds{alarm.Draining}, key: machineOf, title: naming("chunkserver", "disk %s is being drained", "disks %s are being drained")},
 	{kinds: kinds{alarm.DrainStuck}, key: machineOf, title: naming("chunkserver", "the drain of disk %s is stuck", "the drains of disks %s are stuck")},
-	{kinds: kinds{alarm.ChunkserverClock, alarm.GatewayClock}, key: together, title: saying("the machines' clocks differ")},
+	{kinds: clockAlarms, key: together, title: (*grouping).clocksTitle},
 
 	{kinds: kinds{alarm.NetworkFault}, key: together, title: (*grouping).networkFaultTitle},
 	{kinds: kinds{alarm.Unreached, alarm.Silent, alarm.GatewayCutOff}, key: together, title: (*grouping).networkTitle},
@@ -73,6 +73,10 @@ var families = []family{
 	{kinds: kinds{alarm.RepositoryUnreachable}, title: naming("repository", "repository %s cannot be accessed", "")},
 	{kinds: kinds{alarm.BackupFailing}, title: naming("volume", "the backups of volume %s are failing", "the backups of volumes %s are failing")},
 	{kinds: kinds{alarm.BackupOverdue}, title: naming("volume", "the backup of volume %s is overdue", "the backup of volumes %s is overdue")},
+	{kinds: kinds{alarm.MetaserverDown}, title: naming("machine", "the metadata service on %s is down", "")},
+	{kinds: kinds{alarm.CertificateEnds}, title: naming("machine", "the certificate of %s expires soon", "")},
+	{kinds: kinds{alarm.CertificateEnded}, title: naming("machine", "the certificate of %s is no longer valid", "")},
+	{kinds: kinds{alarm.MachineConfig}, title: naming("machine", "the configuration file of %s is invalid", "")},
 	{kinds: kinds{alarm.EtcdSilent}, key: together, title: saying("a copy of the cluster's metadata is not responding")},
 	{kinds: kinds{alarm.EtcdSlow}, key: together, title: saying("the disk with the cluster's metadata is slow")},
 	{kinds: kinds{alarm.EtcdFilling}, key: together, title: saying("the metadata store is nearly full")},
@@ -98,6 +102,14 @@ var plainTitles = map[string]string{
 	alarm.EtcdNotRedundant.ID: "the metadata has fewer than three copies",
 	alarm.EtcdDenied.ID:       "the metadata store cannot be compacted",
 	alarm.EtcdFull.ID:         "the metadata store is full",
+
+	alarm.PoolBelowSetting.ID:    "a pool has fewer replicas than the setting for new pools",
+	alarm.ListLacks.ID:           "daemons are not configured with every metadata service",
+	alarm.ListLacksActive.ID:     "daemons are not configured with the active metadata service",
+	alarm.Young.ID:               "the metadata service has just started or moved",
+	alarm.Hindered.ID:            "a standby metadata service cannot take over",
+	alarm.StandbyUncertified.ID:  "a standby metadata service has no certificate",
+	alarm.LostSecretsAccepted.ID: "a metadata service accepts the loss of all secrets",
 }
 
 func together(*grouping, *alarmNode) string { return "" }

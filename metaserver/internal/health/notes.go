@@ -21,7 +21,7 @@ func (p *cluster) snapshotNotes(out *metav1.ClusterStatusReply) {
 		}
 	}
 	if len(unrecorded) > 0 {
-		addNotes(out, action.Format("Copysets hold snapshots of %s that are not in the metadata. They were taken after the "+
+		addNotes(out, action.Format("The disks hold snapshots of %s that are not in the metadata. They were taken after the "+
 			"metadata backup that was restored, and cannot be read. To free their space: %s", format.Few(unrecorded, listMax), action.DeleteUnrecordedAny))
 	}
 }
@@ -80,7 +80,7 @@ func (p *cluster) trashNotes(out *metav1.ClusterStatusReply, cat *catalog.Catalo
 // standbyNotes adds a note if there is only one metaserver.
 func (p *cluster) standbyNotes(out *metav1.ClusterStatusReply) {
 	if len(out.GetMetaservers())+len(out.GetDownMetaservers()) < 2 {
-		addNotes(out, action.Format("There is no standby metaserver. If this one stops, volumes cannot be created or "+
+		addNotes(out, action.Format("There is only one metadata service. If it stops, volumes cannot be created or "+
 			"attached until it restarts. %s", p.addMetaserver()))
 	}
 }
@@ -90,5 +90,5 @@ func (p *cluster) addMetaserver() action.Text {
 	if p.supervised() {
 		return action.Format("Set up more machines for failover (%s).", action.MachineToken)
 	}
-	return action.Words("Start a second metaserver for fast failover.")
+	return action.Words("Start a second one for fast failover.")
 }

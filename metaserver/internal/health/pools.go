@@ -39,7 +39,7 @@ func (p *cluster) poolWarnings(m *metav1.Pool, stored uint64) (out []string) {
 		return append(out, "This metaserver has just become active, and the usable space lacks the disks that have not reported yet.")
 	}
 	if fits := m.UsableCapacity / 100 * placement.FullShare; m.CopysetsBelow > 0 && stored > fits {
-		out = append(out, fmt.Sprintf("Pool %q stores %s, but with %d replicas only %s fit below %d %% of its disks. Add chunkservers or delete data.",
+		out = append(out, fmt.Sprintf("Pool %q stores %s, but with %d replicas only %s fit below %d %% of its disks. Add disks or delete data.",
 			m.Name, format.RoundedSize(stored), m.Replicas, format.RoundedSize(fits), placement.FullShare))
 	}
 	return out
@@ -47,6 +47,6 @@ func (p *cluster) poolWarnings(m *metav1.Pool, stored uint64) (out []string) {
 
 // zonesLacking says that a pool has fewer zones than replicas, and what to do.
 func zonesLacking(pool string, have, need int) string {
-	return fmt.Sprintf("Pool %q has working chunkservers in %d %s, and needs %d for its replicas. Start chunkservers of this pool in %d more %s.",
+	return fmt.Sprintf("Pool %q has working disks in %d %s, and needs %d for its replicas. Add disks to this pool in %d more %s.",
 		pool, have, one(have, "zone", "zones"), need, need-have, one(need-have, "zone", "zones"))
 }

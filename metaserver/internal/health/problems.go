@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -27,6 +28,13 @@ func (p *problems) advise(remedy action.Remedy) {
 	last := &p.out[len(p.out)-1]
 	if !remedy.Empty() {
 		*last = last.WithSteps(remedy)
+	}
+}
+
+// locate names the machine in the last alarm, unless m is nil.
+func (p *problems) locate(m *metav1.Machine) {
+	if last := &p.out[len(p.out)-1]; m != nil {
+		*last = last.On(m.GetName())
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 func (p *problems) copysetProblems() {
 	ids := map[clusterview.Condition][]layout.CopysetID{}
 	examples := map[clusterview.Condition]topology.Copyset{}
-	var behind []placement.Daemon
+	var behind []layout.ChunkserverID
 	for _, c := range p.Cluster.Copysets {
 		h := p.Condition(c)
 		ids[h] = append(ids[h], c.Record.ID)
@@ -26,8 +26,8 @@ func (p *problems) copysetProblems() {
 			examples[h] = c
 		}
 		for _, l := range p.Cluster.Links.Behind[c.Record.ID] {
-			if d := (placement.Daemon{Chunkserver: l.Chunkserver}); h == clusterview.Lagging && !slices.Contains(behind, d) {
-				behind = append(behind, d)
+			if h == clusterview.Lagging && !slices.Contains(behind, l.Chunkserver) {
+				behind = append(behind, l.Chunkserver)
 			}
 		}
 	}
@@ -44,7 +44,11 @@ func (p *problems) copysetProblems() {
 		if l.Entries == 0 {
 			example = fmt.Sprintf("chunkserver %d has lost contact with the leader on chunkserver %d", l.Chunkserver, c.LeaderOn)
 		}
-		p.raise(alarm.Lagging, alarm.With{"copysets": copysetsHave(ids[clusterview.Lagging]), "copyset": c.Record.ID, "example": example, "chunkservers": p.named(behind)})
+		p.raise(alarm.Lagging, alarm.With{"copysets": copysetsHave(ids[clusterview.Lagging]), "copyset": c.Record.ID, "example": example})
+		p.advise(action.Remedy{
+			action.Words("A disk that was offline catches up automatically."),
+			action.Format("Otherwise, check the network and %s.", p.disksOn(ascending(behind)...)),
+		})
 	}
 	p.moveProblems()
 	p.digestProblems()

@@ -40,7 +40,7 @@ func (p *problems) chunkserverProblems() {
 			p.upProblems(c, kept[c.ID])
 		case clusterview.Retired(c) && p.lacksVoteOf(c):
 			p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "since": lastHeard(c.Seen)})
-			p.advise(action.Remedy{action.Format("%s. It was drained, but a copyset without a quorum may still need its vote.", p.restart(c.ID))})
+			p.advise(action.Remedy{action.Format("%s. It was drained, but the stalled data may still need it.", p.restart(c.ID))})
 		case clusterview.Retired(c) || c.Silent || c.Orphaned: // the alarms about its copysets cover an orphan
 		case c.Successor == 0:
 			p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "since": lastHeard(c.Seen)})
@@ -72,19 +72,19 @@ func (p *cluster) downRemedy(c topology.Chunkserver) action.Remedy {
 func (p *cluster) retiredNotes() (out []action.Text) {
 	for _, c := range p.Cluster.Chunkservers {
 		if c.Orphaned && !clusterview.Retired(c) {
-			out = append(out, action.Format("Chunkserver %d (%s) belonged to a machine that was removed. It disappears once its %d replicas are rebuilt.",
+			out = append(out, action.Format("Disk %d (%s) belonged to a machine that was removed. It disappears once its %d replicas are rebuilt.",
 				c.ID, diskName(c), c.Copysets))
 		}
 		if !clusterview.Retired(c) || p.young {
 			continue
 		}
-		next := action.Words("It can be removed once all replicas of its former copysets are up and have stored the change.")
+		next := action.Words("It can be removed once the disks that shared its data are up and have stored the change.")
 		if c.Removing {
-			next = action.Words("It is removed automatically once all replicas of its former copysets are up and have stored the change.")
+			next = action.Words("It is removed automatically once the disks that shared its data are up and have stored the change.")
 		} else if p.Removable(c) {
 			next = action.Format("If it is permanently gone, remove it (%s).", p.ifLost(c, action.ChunkserverRemove))
 		}
-		out = append(out, action.Format("Chunkserver %d (%s) is down and has no replicas left. %s", c.ID, diskName(c), next))
+		out = append(out, action.Format("Disk %d (%s) is down and has no replicas left. %s", c.ID, diskName(c), next))
 	}
 	return out
 }
@@ -107,7 +107,7 @@ func (p *problems) upProblems(c topology.Chunkserver, kept []keptReplica) {
 
 func lastHeard(last time.Time) string {
 	if last.IsZero() {
-		return "not seen since this metaserver became active"
+		return "not seen since the metadata service last started or moved"
 	}
 	return "last seen " + last.UTC().Format(time.RFC3339)
 }
@@ -124,6 +124,7 @@ func (p *problems) gatewayProblems(unknown bool) {
 			p.gatewayDown(g)
 		case g.Skew.Abs() > skewMax:
 			p.raise(alarm.GatewayClock, alarm.With{"gateway": g.Name, "time": g.Skew.Round(time.Millisecond)})
+			p.locate(p.MachineByID(g.Machine))
 		}
 		if g.NoLink {
 			down = append(down, g.Name)
@@ -168,10 +169,7 @@ func (p *problems) gatewayDown(g topology.Gateway) {
 		"gateway": action.Name(g.Name), "portals": strings.Join(g.Addresses(), ", "), "since": lastHeard(g.Seen), "effect": p.otherPaths(g.Name),
 	})
 	m := p.MachineByID(g.Machine)
-	if m == nil {
-		return
-	}
-	p.out[len(p.out)-1] = p.out[len(p.out)-1].On(m.GetName())
+	p.locate(m)
 	if m.GetSupervised() {
 		p.advise(action.Remedy{
 			action.Format("%s.", capital(checkService(m))),

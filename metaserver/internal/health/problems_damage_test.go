@@ -57,7 +57,7 @@ func TestStallIsShown(t *testing.T) {
 		t.Errorf("the operation: %q", got)
 	}
 	got := newCluster(v).remedy([]placement.Violation{{Copyset: 4, Rule: placement.RuleReplicas, Running: true}}).Plain()
-	if !strings.HasPrefix(got, "Check the logs of chunkservers 1 and 2: copyset 4 has made "+cause) {
+	if !strings.HasPrefix(got, "Check disk 1 and disk 2, because the move of a replica has stalled: connection reset.") {
 		t.Errorf("the remedy: %q", got)
 	}
 }

@@ -52,12 +52,12 @@ func (p *problems) checkProblems(c topology.Chunkserver) {
 	}
 
 	p.raise(alarm.Draining, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": c.FormerCopysets})
-	p.advise(action.Remedy{action.Words("Wait before you stop the chunkserver. Other replicas are being read, to make sure that they have all its blocks.")})
+	p.advise(action.Remedy{action.Words("Wait before you take the disk out. Other replicas are being read, to make sure that they have all its blocks.")})
 }
 
 func keptRemedy(k keptReplica) action.Remedy {
 	if !k.Unreadable {
-		return action.Remedy{action.Format("Start the chunkservers of the copyset that are down, and upgrade those of an older release (%s).",
+		return action.Remedy{action.Format("Bring back the disks with the other replicas, and upgrade those of an older release (%s lists them).",
 			action.CopysetShow.With(k.copyset))}
 	}
 

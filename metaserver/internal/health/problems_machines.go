@@ -57,6 +57,7 @@ func (p *problems) daemonFailing(m *metav1.Machine, d *metav1.MachineDaemon) {
 		"machine": m.GetName(), "daemon": name, "cause": sentence(cmp.Or(d.GetError(), "it has exited several times within minutes")),
 	})
 	p.out[len(p.out)-1].With[roleKey] = d.GetRole()
+	p.out[len(p.out)-1].With["service"] = serviceName(d)
 	if d.GetChunkserver() != 0 {
 		p.about("chunkserver", fmt.Sprint(d.GetChunkserver()))
 	} else if d.GetName() != "" && (d.GetRole() == clusterview.RoleGateway || d.GetRole() == clusterview.RoleMetaserver) {
@@ -68,6 +69,17 @@ func (p *problems) daemonFailing(m *metav1.Machine, d *metav1.MachineDaemon) {
 	if d.GetRole() == clusterview.RoleEtcd {
 		p.advise(failingEtcdRemedy(m))
 	}
+}
+
+// serviceName names a daemon by what it does.
+func serviceName(d *metav1.MachineDaemon) string {
+	switch {
+	case d.GetChunkserver() != 0:
+		return fmt.Sprintf("the daemon of disk %d (%s)", d.GetChunkserver(), d.GetDir())
+	case d.GetRole() == clusterview.RoleChunkserver:
+		return "the daemon of the disk at " + d.GetDir()
+	}
+	return "the " + apistate.Service(d.GetRole())
 }
 
 // daemonsMax bounds the daemons that the alarm of a machine lists.
@@ -124,7 +136,7 @@ func (p *cluster) machineRemedy(m *metav1.Machine, vs []placement.Violation) act
 		if m.GetSupervised() {
 			return append(steps, action.Format("%s and replace it (%s).", remove, newMachine.If(action.Lost)))
 		}
-		return append(steps, action.Format("%s and %s.", remove, p.addChunkserver(v).If(action.Lost)))
+		return append(steps, action.Format("%s and %s.", remove, p.addDisk(v).If(action.Lost)))
 	case placement.Waiting:
 		wait := p.Cluster.Placement.Limits.RecoverAfter - p.Cluster.Placement.Servers[v.Chunkserver].Down
 		return append(steps,
@@ -162,10 +174,10 @@ func (p *cluster) startAll(ids []layout.ChunkserverID) (out action.Remedy) {
 		out = append(out, rejoinRemedy(len(machines)))
 	}
 	if len(others) > 0 {
-		out = append(out, action.Format("Start %s.", chunkserverList(others)))
+		out = append(out, action.Format("Start the %s of %s.", one(len(others), "daemon", "daemons"), p.disksOn(others...)))
 	}
 	if len(orphans) > 0 {
-		out = append(out, action.Format("Join a machine with the data of %s again (%s).", chunkserverList(orphans), action.MachineToken))
+		out = append(out, action.Format("Join a machine with %s again (%s).", p.disksOn(orphans...), action.MachineToken))
 	}
 	return out
 }

@@ -34,13 +34,19 @@ func (p *problems) plannedProblems() {
 	case p.planned.Shutdown.Stopping():
 		p.raise(alarm.ClusterShutdown, alarm.With{"phase": s.GetPhase()})
 		if len(s.GetByHand()) > 0 {
-			p.advise(action.Remedy{action.Format("Stop %s by hand, or cancel the shutdown (%s).", format.Few(s.GetByHand(), listMax), action.ShutdownCancel.If(action.Otherwise))})
+			p.advise(action.Remedy{action.Format("Stop %s by hand, or cancel the shutdown (%s).", listServices(s.GetByHand()), action.ShutdownCancel.If(action.Otherwise))})
 		}
 	case len(s.GetPending()) > 0:
-		p.raise(alarm.ClusterStarting, alarm.With{"missing": format.Few(s.GetPending(), listMax), "until": clockTime(s.GetUntilUnixMs())})
+		p.raise(alarm.ClusterStarting, alarm.With{"missing": listServices(s.GetPending()), "until": clockTime(s.GetUntilUnixMs())})
 	}
 	p.out = append(p.out, others...)
 }
+
+// serviceWords replaces the roles in the names of daemons.
+var serviceWords = strings.NewReplacer("chunkserver ", "the daemon of disk ", "metaserver ", "metadata service ")
+
+// listServices formats the first few names of machines and daemons.
+func listServices(names []string) string { return serviceWords.Replace(format.Few(names, listMax)) }
 
 func clockTime(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format(time.RFC3339) }
 

@@ -97,13 +97,13 @@ func moveRemedy(moves, templates []string) action.Remedy {
 		}
 		return action.Join(all, "; ")
 	}
-	text := action.Format("Move %s to other copysets, while hosts keep running: %s.", one(len(moves), "this volume", "these volumes"), commands(moves))
+	text := action.Format("Move %s to a better placement, while hosts keep running: %s.", one(len(moves), "this volume", "these volumes"), commands(moves))
 	if rest := len(moves) - listMax; rest > 0 {
 		text = action.Format("%s The status then names the next ones, about %d more.", text, rest)
 	}
 	steps := action.Remedy{text}
 	if len(templates) > 0 {
-		steps = append(steps, action.Format("New clones of %s would use the same copysets, so move %s too: %s.",
+		steps = append(steps, action.Format("New clones of %s would get the same placement, so move %s too: %s.",
 			phrase("volume", templates), one(len(templates), "it", "them"), commands(templates)))
 	}
 	return steps

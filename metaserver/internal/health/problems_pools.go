@@ -45,7 +45,7 @@ func (p *problems) poolProblems() {
 			p.raise(alarm.PoolBelowSetting, alarm.With{"pool": action.Name(pool.Name), "count": pool.Replicas, "replicas": p.Cluster.Replicas})
 			p.advise(action.Remedy{
 				action.Format("Add the replicas (%s).", action.PoolReplicas.With(pool.Name, p.Cluster.Replicas)),
-				action.Format("To keep the count, set replicas: %d on the metaservers.", pool.Replicas),
+				action.Format("To keep the count, set replicas: %d for the metadata services.", pool.Replicas),
 			})
 		}
 	}
@@ -101,7 +101,7 @@ func (p *cluster) poolNotes() (out []action.Text) {
 		case pool.Replicas < pool.Goal:
 			out = append(out, action.Format("Pool %q has %d of %d replicas. %s", pool.Name, pool.Replicas, pool.Goal, p.growthRemedy(pool).Text()))
 		case pool.Replicas != p.Cluster.Replicas && !p.belowSetting(pool):
-			out = append(out, action.Format("Pool %q has a replica count of %d. The metaserver's setting replicas: %d applies only to new pools; "+
+			out = append(out, action.Format("Pool %q has a replica count of %d. The setting replicas: %d applies only to new pools; "+
 				"change a pool with %s.", pool.Name, pool.Replicas, p.Cluster.Replicas, action.PoolSetAny))
 		}
 		if filled[pool.Name] || len(filled) == 0 {

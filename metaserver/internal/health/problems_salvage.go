@@ -66,18 +66,18 @@ func (p *cluster) regainQuorum(copysets []topology.Copyset, missing []layout.Chu
 	hopeless := func(c topology.Copyset) bool { return v.Remains(p.Cluster.Placement, c.CopysetState).Hopeless }
 	switch {
 	case !data && abandoned:
-		return action.Remedy{action.Words("The copysets without a quorum hold no data, and are retired automatically.")}
+		return action.Remedy{action.Words("The lost replicas hold no data, and are retired automatically.")}
 	case !data && len(missing) > 0:
-		return p.bringBackOr(missing, action.Format("run %s: the copysets without a quorum hold no data.", drainCommands(missing)))
+		return p.bringBackOr(missing, action.Format("run %s: the unavailable replicas hold no data.", drainCommands(missing)))
 	case len(missing) > 0:
 		return p.bringBackOrSalvage(missing, nil)
 	case slices.ContainsFunc(copysets, hopeless):
 		return action.Remedy{
 			action.Format("Too many replicas are lost or do not work. "+
-				"Fix any errors that their chunkservers report, or see what a salvage can recover: %s", salvageCommand().If(action.Otherwise)),
+				"Fix any errors that their disks report, or see what a salvage can recover: %s", salvageCommand().If(action.Otherwise)),
 		}
 	}
-	return action.Remedy{action.Words("Fix the errors that the chunkservers report, and check the network between them.")}
+	return action.Remedy{action.Words("Fix the errors that the disks report, and check the network between their machines.")}
 }
 
 // QuorumRemedy returns what to do if a chunkserver has peers of copysets without a quorum, and nothing otherwise.

@@ -109,7 +109,7 @@ func (p *problems) workProblems(cat *catalog.Catalog) {
 		default:
 			p.raise(alarm.WorkStuck, alarm.With{"work": "move", "volume": v.Name, "cause": move.Text})
 			p.advise(action.Remedy{
-				action.Words("The metaserver keeps retrying."),
+				action.Words("The cluster keeps retrying."),
 				action.Format("To give up the move: %s", action.VolumeMoveCancel.With(v.Name).If(action.Checked)),
 			})
 		}

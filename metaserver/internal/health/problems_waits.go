@@ -1,6 +1,7 @@
 package health
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
@@ -35,6 +36,7 @@ func (p *problems) waitProblems() {
 		where = "for " + example + ", " + where
 	}
 	p.raise(alarm.CommandsWait, alarm.With{"volumes": phrase("volume", names), "example": where})
+	p.out[len(p.out)-1].With["wait"] = fmt.Sprintf("one has waited at gateway %s for %s", longest.Gateway, clusterview.Roughly(longest.For))
 	p.about("volume", names...)
 	p.advise(p.waitRemedy(longest))
 }
@@ -46,9 +48,9 @@ func (p *cluster) waitRemedy(w clusterview.Wait) action.Remedy {
 		return nil
 	}
 	return action.Remedy{
-		action.Format("Look for a replica that is behind (%s), and check the leader's disk (%s).",
-			action.CopysetShow.With(w.Copyset), action.ChunkserverShow.With(c.LeaderOn)),
-		action.Format("Read the logs of gateway %s and chunkserver %d, and check the network between their machines, also with large packets.",
+		action.Format("Check %s, which has the command (%s).", p.disksOn(c.LeaderOn), action.ChunkserverShow.With(c.LeaderOn)),
+		action.Format("Look for a replica that is behind (%s).", action.CopysetShow.With(w.Copyset)),
+		action.Format("Read the logs of gateway %s and disk %d, and check the network between their machines, also with large packets.",
 			w.Gateway, c.LeaderOn),
 		action.Words("If you find nothing, see docs/troubleshooting.md, Commands are not completing."),
 	}

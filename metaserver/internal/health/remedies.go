@@ -1,12 +1,14 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -32,7 +34,7 @@ func (p *cluster) remedy(vs []placement.Violation) action.Remedy {
 	case placement.NoZone:
 		return p.zoneRemedy(v)
 	case placement.NoSpace:
-		text := action.Format("%s, or free space (%s): %s.", p.addChunkserver(v), action.Space.If(action.Otherwise), clusterview.Obstacle(v))
+		text := action.Format("%s, or free space (%s): %s.", p.addDisk(v), action.Space.If(action.Otherwise), clusterview.Obstacle(v))
 		if down && !s.Draining {
 			return action.Remedy{
 				action.Format("%s.", p.restart(s.ID)),
@@ -41,7 +43,7 @@ func (p *cluster) remedy(vs []placement.Violation) action.Remedy {
 		}
 		return action.Remedy{text.Capital()}
 	case placement.LevelTooLow:
-		return action.Remedy{action.Format("Finish the upgrade, which lets copysets gain and lose replicas (%s).", action.UpgradeFinish)}
+		return action.Remedy{action.Format("Finish the upgrade, which lets the number of replicas change (%s).", action.UpgradeFinish)}
 	case placement.NotExplicit:
 		return p.surplusRemedy(v)
 	case placement.InMaintenance:
@@ -59,7 +61,7 @@ func (p *cluster) remedy(vs []placement.Violation) action.Remedy {
 		}
 	case placement.Unblocked:
 		if c, ok := p.FirstStalled(vs); ok {
-			return stallRemedy(c)
+			return p.stallRemedy(c)
 		}
 		return p.progress(v)
 	}
@@ -67,13 +69,28 @@ func (p *cluster) remedy(vs []placement.Violation) action.Remedy {
 	case down:
 		return action.Remedy{action.Format("%s.", p.restart(s.ID))}
 	case v.Blocker == placement.NoQuorum:
-		return action.Remedy{action.Words("Restore the quorum of the copysets first.")}
+		return action.Remedy{action.Words("First repair the data that has too few replicas to be used.")}
 	}
-	return action.Remedy{action.Words("Wait until the other replicas of the copysets are up and have caught up.")}
+	return action.Remedy{action.Words("Wait until the other replicas are up and have caught up.")}
 }
 
 // newMachine says how to add a machine to a cluster of supervised ones.
 var newMachine = action.Format("%s prints the %s command for a new machine", action.MachineToken, action.SetupJoinAny)
+
+// disksOn names disks with their machines, as in "disk 2 on m2 and disk 3 on m3".
+func (p *cluster) disksOn(ids ...layout.ChunkserverID) string {
+	var names []string
+	for _, id := range ids {
+		name := "disk " + id.String()
+		if m := p.MachineOf(id); m != nil {
+			name += " on " + m.GetName()
+		} else if address := p.Servers[id].Address; address != "" {
+			name += " at " + address
+		}
+		names = append(names, name)
+	}
+	return enumerate(names, listMax)
+}
 
 // restart says how to bring a chunkserver back, in the first words of a sentence.
 func (p *cluster) restart(id layout.ChunkserverID) action.Text { return p.restartClause(id).Capital() }
@@ -81,17 +98,17 @@ func (p *cluster) restart(id layout.ChunkserverID) action.Text { return p.restar
 // restartClause says the same within a sentence. A supervisor keeps restarting its own chunkservers.
 func (p *cluster) restartClause(id layout.ChunkserverID) action.Text {
 	if d, managed := p.managed(p.Servers[id]); managed && d.dir == "" { // it was left out of a join, or removed
-		return action.Format("add the disk of chunkserver %d to %s again, which keeps its data (%s)", id, d.machine, action.DiskAddAny.On(d.machine))
+		return action.Format("add disk %d to %s again, which keeps its data (%s)", id, d.machine, action.DiskAddAny.On(d.machine))
 	}
 	if m := p.MachineOf(id); m.GetSupervised() {
-		return action.Format("bring chunkserver %d back (journalctl -u ashlar on %s says why it is down)", id, m.GetName())
+		return action.Format("bring disk %d back (journalctl -u ashlar on %s says why it is down)", id, m.GetName())
 	}
-	return action.Format("restart chunkserver %d", id)
+	return action.Format("restart the daemon of %s", p.disksOn(id))
 }
 
 // zoneRemedy returns the remedy for a violation whose replica no chunkserver can take.
 func (p *cluster) zoneRemedy(v placement.Violation) action.Remedy {
-	add := p.addChunkserver(v)
+	add := p.addDisk(v)
 	s, known := p.Servers[v.Chunkserver]
 	d, managed := p.managed(s)
 	givenUp := !s.Up && (s.Draining || d.dir == "")
@@ -114,22 +131,22 @@ func (p *cluster) zoneRemedy(v placement.Violation) action.Remedy {
 			action.Format("If its disk is lost, %s: %s.", p.replaceDisk(s).If(action.Lost), clusterview.Obstacle(v)),
 		}
 	case s.DiskError != "":
-		return action.Remedy{action.Format("Replace the disk, and start chunkserver %d with an empty directory.", s.ID)}
+		return action.Remedy{action.Format("Replace %s, and start its daemon with an empty directory.", p.disksOn(s.ID))}
 	case v.Rule == placement.RuleZones:
 		return action.Remedy{
 			action.Format("%s.", add.Capital()),
-			action.Words("If a chunkserver's zone is wrong, correct the setting and restart it."),
+			action.Words("If a disk's zone is wrong, correct the setting and restart its daemon."),
 		}
 	case v.Rule == placement.RulePool && d.dir != "":
 		return action.Remedy{action.Format("Set pool: %s for the disk %s in machine.yaml on %s, or %s.", v.Pool, d.dir, d.machine, add.If(action.Otherwise))}
 	case v.Rule == placement.RulePool:
-		return action.Remedy{action.Format("Restart chunkserver %d with the setting pool: %s, or %s.", s.ID, v.Pool, add.If(action.Otherwise))}
+		return action.Remedy{action.Format("Restart the daemon of %s with the setting pool: %s, or %s.", p.disksOn(s.ID), v.Pool, add.If(action.Otherwise))}
 	}
 	return action.Remedy{action.Format("%s.", add.Capital())}
 }
 
-// addChunkserver says how to get a chunkserver that can take a violation's replica.
-func (p *cluster) addChunkserver(v placement.Violation) action.Text {
+// addDisk says how to get a disk that can take a violation's replica.
+func (p *cluster) addDisk(v placement.Violation) action.Text {
 	rec := p.copysets[v.Copyset].Record
 	var taken []string
 	for _, m := range rec.Peers {
@@ -138,7 +155,7 @@ func (p *cluster) addChunkserver(v placement.Violation) action.Text {
 		}
 	}
 	slices.Sort(taken)
-	text := action.Format("add a chunkserver to pool %q", v.Pool)
+	text := action.Format("add a disk to pool %q", v.Pool)
 	taken = slices.Compact(taken)
 	if len(taken) > 0 {
 		text = action.Format("%s in a zone other than %s", text, strings.Join(taken, ", "))
@@ -210,11 +227,13 @@ func (p *cluster) violationsWhere(f func(placement.Violation) bool) (out []place
 }
 
 // stallRemedy says what to do about a stalled operation.
-func stallRemedy(c topology.Copyset) action.Remedy {
-	op := c.Record.Op
-	where := fmt.Sprintf("the log of chunkserver %d", c.LeaderOn)
-	if op.NewChunkserver != 0 && op.NewChunkserver != c.LeaderOn {
-		where = fmt.Sprintf("the logs of chunkservers %d and %d", c.LeaderOn, op.NewChunkserver)
+func (p *cluster) stallRemedy(c topology.Copyset) action.Remedy {
+	disks := []layout.ChunkserverID{c.LeaderOn}
+	if to := c.Record.Op.NewChunkserver; to != 0 && to != c.LeaderOn {
+		disks = append(disks, to)
 	}
-	return action.Remedy{action.Format("Check %s: copyset %d has made %s. It is retried, and other copysets continue (%s).", where, c.Record.ID, clusterview.Stall(c), action.Tasks)}
+	return action.Remedy{
+		action.Format("Check %s, because the move of a replica has stalled: %s. It is retried, and the others continue (%s).",
+			p.disksOn(disks...), cmp.Or(apistate.ShortCause(clusterview.Stall(c)), "it makes no progress"), action.Tasks),
+	}
 }

@@ -45,7 +45,7 @@ func (p *cluster) managed(c topology.Chunkserver) (managedDisk, bool) {
 func (p *cluster) replaceDisk(c topology.Chunkserver) action.Text {
 	switch d, ok := p.managed(c); {
 	case !ok:
-		return action.Words("replace the disk and start the chunkserver with an empty directory")
+		return action.Words("replace the disk and start its daemon with an empty directory")
 	case d.dir == "":
 		return action.Format("add a new disk on %s (%s)", d.machine, d.add)
 	default:
@@ -76,7 +76,7 @@ func (d managedDisk) swap() action.Text {
 
 func (d managedDisk) straysRemedy() action.Remedy {
 	return action.Remedy{
-		action.Words("Bring all chunkservers up, so that the metadata can be completed."),
+		action.Words("Bring all disks online, so that the metadata can be completed."),
 		action.Format("If this is then the only alarm left, %s Keep the old disk until you have checked your volumes.", d.swap().If(action.Checked)),
 	}
 }

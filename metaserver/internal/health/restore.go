@@ -68,10 +68,10 @@ func (p *cluster) restoreNotes(out *metav1.ClusterStatusReply) {
 		}
 	}
 	if len(reconciling) > 0 {
-		addNotes(out, action.Format("After the metadata restore, these volumes are still being compared with their copysets: %s.", format.Few(reconciling, listMax)))
+		addNotes(out, action.Format("After the metadata restore, these volumes are still being compared with the disks: %s.", format.Few(reconciling, listMax)))
 	}
 	if len(discovered) > 0 {
-		addNotes(out, action.Format("These volumes were created after the metadata backup, and have been recovered from their copysets: %s. "+
+		addNotes(out, action.Format("These volumes were created after the metadata backup, and have been recovered from the disks: %s. "+
 			"Check their LUNs, and set their schedules again.", format.Few(discovered, listMax)))
 	}
 	if len(recovered) > 0 {

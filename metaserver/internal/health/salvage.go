@@ -1,11 +1,13 @@
 package health
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -62,12 +64,12 @@ func (p *cluster) bringBack(ids []layout.ChunkserverID) action.Remedy {
 	}
 	var out action.Remedy
 	if n := len(replaced); n > 0 {
-		out = append(out, action.Format("Mount the original %s of %s, and restart %s.", one(n, "disk", "disks"), chunkserverList(replaced),
-			one(n, "the chunkserver that runs in its place", "the chunkservers that run in their place")))
+		out = append(out, action.Format("Mount the original %s again, and restart %s.", p.disksOn(replaced...),
+			one(n, "the daemon that runs in its place", "the daemons that run in their place")))
 	}
 	if n := len(failed); n > 0 {
-		out = append(out, action.Format("Try to fix the %s of %s without erasing %s, and restart %[3]s.", one(n, "disk", "disks"),
-			chunkserverList(failed), one(n, "it", "them")))
+		out = append(out, action.Format("Try to fix %s without erasing %s.", p.disksOn(failed...),
+			one(n, "it, and restart its daemon", "them, and restart their daemons")))
 	}
 	return append(out, p.startAll(down)...)
 }
@@ -75,7 +77,7 @@ func (p *cluster) bringBack(ids []layout.ChunkserverID) action.Remedy {
 // bringBackOr is the remedy for chunkservers whose replicas are needed. giveUp ends the sentence about their loss.
 func (p *cluster) bringBackOr(ids []layout.ChunkserverID, giveUp action.Text) action.Remedy {
 	if up := slices.DeleteFunc(slices.Clone(ids), func(id layout.ChunkserverID) bool { return !p.Servers[id].Up }); len(up) > 0 {
-		stop := action.Words("stop " + chunkserverList(up))
+		stop := action.Words("stop " + p.disksOn(up...))
 		for _, id := range up {
 			if d, _ := p.managed(p.Servers[id]); d.dir != "" {
 				stop = action.Format("%s (on %s: %s)", stop, d.machine, action.DiskRemoveForce.With(d.dir).On(d.machine))
@@ -94,15 +96,15 @@ func (p *cluster) bringBackOrSalvage(ids, named []layout.ChunkserverID) action.R
 // salvageWaits returns why the salvage of a copyset needs an administrator, or nothing if it proceeds by itself. o is its
 // order, or nil. named are the chunkservers that a command has to name besides.
 func (p *cluster) salvageWaits(l *placement.Loss, c topology.Copyset, r *placement.Remains, o *placement.SalvageOrder, named []layout.ChunkserverID) action.Remedy {
-	id := c.Record.ID
 	needs := func(ids ...layout.ChunkserverID) action.Remedy {
 		steps := p.bringBackOrSalvage(ids, named)
-		steps[0] = action.Format("Copyset %d is waiting for %s. %s", id, chunkserverList(ids), steps[0])
+		steps[0] = action.Format("The salvage is waiting for %s. %s", p.disksOn(ids...), steps[0])
 		return steps
 	}
 	failing := func(on layout.ChunkserverID, why string) action.Remedy {
 		return action.Remedy{
-			action.Format("The last replica of copyset %d, on chunkserver %d, does not work: %s. Fix that and restart the chunkserver.", id, on, why),
+			action.Format("The last replica of some data, on %s, does not work: %s. Fix that and restart the disk's daemon.",
+				p.disksOn(on), cmp.Or(apistate.ShortCause(why), "its log says why")),
 			action.Format("Otherwise drain it (%s), stop it when no other replicas are left, and give up this one: %s",
 				action.Drain.With(on), salvageCommand(named, []layout.ChunkserverID{on})).If(action.Otherwise),
 		}
@@ -121,7 +123,7 @@ func (p *cluster) salvageWaits(l *placement.Loss, c topology.Copyset, r *placeme
 	case len(r.Survivors) == 0 && len(r.Failed) > 0:
 		return failing(r.Failed[0].Chunkserver, r.Failed[0].Error)
 	case r.Nothing() && l.Destination(p.Cluster.Placement, c.Record.Pool, nil) == 0:
-		return action.Remedy{action.Format("No chunkserver of pool %q can take copyset %d. Start one with a new disk.", c.Record.Pool, id)}
+		return action.Remedy{action.Format("No disk can take the salvaged data. Add a disk to pool %q.", c.Record.Pool)}
 	}
 	return nil
 }
@@ -143,11 +145,11 @@ func (p *cluster) salvageStuck() action.Remedy {
 			return why
 		}
 		if r.Nothing() && !slices.Contains(v.Run.Empty, id) && (o == nil || v.Superseded(c.CopysetState, &r, o)) {
-			return action.Remedy{action.Format("Copyset %d has lost its last replica. See what it means to continue without its data: %s", id, salvageCommand())}
+			return action.Remedy{action.Format("Some data has lost its last replica. See what it means to continue without it: %s", salvageCommand())}
 		}
 	}
 	if v.Failure != "" {
-		return action.Remedy{action.Words(capital(v.Failure) + ". The metaserver keeps retrying.")}
+		return action.Remedy{action.Words(capital(cmp.Or(apistate.ShortCause(v.Failure), "a step has failed")) + ". The cluster keeps retrying.")}
 	}
 	return nil
 }

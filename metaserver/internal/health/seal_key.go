@@ -9,7 +9,7 @@ import (
 )
 
 // addSealKey adds the alarms and the note about the seal key to the status.
-func addSealKey(out *metav1.ClusterStatusReply, keys *sealkey.Keys, candidates []election.Candidate) {
+func (p *cluster) addSealKey(out *metav1.ClusterStatusReply, keys *sealkey.Keys, candidates []election.Candidate) {
 	var alarms []alarm.Alarm
 	if keys.RecoveryKeyOutdated() {
 		alarms = append(alarms, alarm.RecoveryKeyOutdated.Raise(alarm.With{}))
@@ -19,8 +19,8 @@ func addSealKey(out *metav1.ClusterStatusReply, keys *sealkey.Keys, candidates [
 			alarms = append(alarms, alarm.LostSecretsAccepted.Raise(alarm.With{"name": c.Name}))
 		}
 	}
-	addAlarms(out, alarms)
-	if p := keys.Progress(); p != "" {
-		addNotes(out, action.Format("The seal key is being replaced: %s. See %s.", p, action.SealKeyStatus))
+	p.addAlarms(out, alarms)
+	if progress := keys.Progress(); progress != "" {
+		addNotes(out, action.Format("The seal key is being replaced: %s. See %s.", progress, action.SealKeyStatus))
 	}
 }

@@ -59,7 +59,7 @@ type Input struct {
 func Status(v *clusterview.View, in *Input) *metav1.ClusterStatusReply {
 	p := newCluster(v)
 	out := v.Status(in.ClusterID, in.Metaserver)
-	addAlarms(out, p.problems(in.Catalog, in))
+	p.addAlarms(out, p.problems(in.Catalog, in))
 
 	etcdNotes(out, in.EtcdMembers)
 	p.snapshotNotes(out)
@@ -73,15 +73,15 @@ func Status(v *clusterview.View, in *Input) *metav1.ClusterStatusReply {
 	p.upgradeNotes(out, in.Metaserver)
 	p.standbyNotes(out)
 
-	addTrust(out, in.Credentials, in.ClearEtcd)
-	addSealKey(out, in.SealKeys, in.Candidates)
-	addEtcd(out, in.Etcd)
-	addAudit(out, in.Audit)
+	p.addTrust(out, in.Credentials, in.ClearEtcd)
+	p.addSealKey(out, in.SealKeys, in.Candidates)
+	p.addEtcd(out, in.Etcd)
+	p.addAudit(out, in.Audit)
 	p.addDiskKey(out, in.Credentials)
-	addChannels(out, in.Channels)
+	p.addChannels(out, in.Channels)
 	addCoverage(out, in.Coverage)
 	if in.Upgrade != nil {
-		addUpgrade(out, in.Upgrade)
+		p.addUpgrade(out, in.Upgrade)
 	}
 
 	p.addIncidents(out, in.Catalog.Attachments.Of)

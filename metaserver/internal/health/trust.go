@@ -12,7 +12,7 @@ import (
 
 // addTrust adds the cluster's access mode to its status, with the related alarms and notes. clearEtcd lists the etcd
 // members that are reached without TLS.
-func addTrust(out *metav1.ClusterStatusReply, c *auth.Credentials, clearEtcd []string) {
+func (p *cluster) addTrust(out *metav1.ClusterStatusReply, c *auth.Credentials, clearEtcd []string) {
 	access := c.State().Access
 	out.Access = access.String()
 	alarms := c.Followers.Problems()
@@ -21,13 +21,13 @@ func addTrust(out *metav1.ClusterStatusReply, c *auth.Credentials, clearEtcd []s
 			alarms = append(alarms, alarm.StandbyUncertified.Raise(alarm.With{"name": m.GetName(), "address": m.GetAddress()}))
 		}
 	}
-	addAlarms(out, alarms)
+	p.addAlarms(out, alarms)
 	addNotes(out, c.Users.Notes()...)
-	if p := c.Rotation.Progress(); p != "" {
-		addNotes(out, action.Format("The certificate authority is being replaced: %s. See %s.", p, action.RotateCAHelp))
+	if progress := c.Rotation.Progress(); progress != "" {
+		addNotes(out, action.Format("The certificate authority is being replaced: %s. See %s.", progress, action.RotateCAHelp))
 	}
 	if access == auth.AccessClosed && len(clearEtcd) > 0 {
-		addNotes(out, action.Format("The cluster is closed, but etcd (%s) does not use TLS. Any etcd client can change the metadata: "+
+		addNotes(out, action.Format("The cluster is closed, but its metadata store (%s) does not use TLS. Any client of it can change the metadata: "+
 			"see docs/security.md.", strings.Join(clearEtcd, ", ")))
 	}
 }

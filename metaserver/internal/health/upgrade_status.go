@@ -18,20 +18,19 @@ var mixedVersionsNote = action.Format("The daemons run different versions: see %
 func (p *cluster) upgradeNotes(out *metav1.ClusterStatusReply, m clusterview.Metaserver) {
 	switch {
 	case m.Level < level.Newest:
-		addNotes(out, action.Format("The cluster is at feature level %d, and this metaserver supports level %d: see %s.",
-			m.Level, level.Newest, action.UpgradeStatus))
+		addNotes(out, action.Format("The upgrade is not finished, so the newest features are off: see %s.", action.UpgradeStatus))
 	case mixedBuilds(p.Daemons(m)) != "":
 		addNotes(out, mixedVersionsNote)
 	}
 }
 
 // addUpgrade adds a rolling upgrade that is running, paused or stopped to the status.
-func addUpgrade(out *metav1.ClusterStatusReply, u *metav1.UpgradeProgress) {
+func (p *cluster) addUpgrade(out *metav1.ClusterStatusReply, u *metav1.UpgradeProgress) {
 	out.Upgrade = u
 	removeNote(out, mixedVersionsNote)
 	if u.GetState() == upgrade.Stopped {
 		a := alarm.UpgradeStopped.Raise(alarm.With{"version": u.GetVersion(), "cause": sentence(u.GetProblem())})
-		addAlarm(out, a, stoppedRemedy(u))
+		p.addAlarm(out, a, stoppedRemedy(u))
 		return
 	}
 	done := len(slices.DeleteFunc(slices.Clone(u.GetMachines()), func(m *metav1.UpgradeMachine) bool { return m.GetState() != upgrade.Done }))

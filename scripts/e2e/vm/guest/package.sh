@@ -11,7 +11,7 @@
 #   adopted   they run after a reboot, and their units do not
 #   release   for test-release.sh: with the arguments URL and VERSION, apt upgrades old/ from that repository while the host writes
 set -eEuo pipefail
-trap 'echo "line $LINENO, called from ${BASH_LINENO[*]}: $BASH_COMMAND"; ashlar cluster status || true; journalctl -b -u ashlar -n 20 -o cat | cut -c1-300' ERR
+trap 'echo "line $LINENO, called from ${BASH_LINENO[*]}: $BASH_COMMAND"; ashlar cluster status --verbose || true; journalctl -b -u ashlar -n 20 -o cat | cut -c1-300' ERR
 export DEBIAN_FRONTEND=noninteractive
 mountpoint -q /mnt || mount -t 9p -o msize=512000 share /mnt
 

@@ -1,0 +1,122 @@
+package health
+
+import (
+	"go/ast"
+	"go/token"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// placeholder matches a value in the text of an alarm.
+var placeholder = regexp.MustCompile(`\{(\w+)\}`)
+
+// exampleValues returns values for an alarm. Those that name internals in a real one do so here.
+func exampleValues(kind *alarm.Kind) alarm.With {
+	const internal = "copyset 1 on chunkserver 3"
+	special := alarm.With{
+		"chunkserver": layout.ChunkserverID(3), "machine": "m3", "cause": internal + ": timeout. Restart the chunkserver.",
+		"copysets": internal, "chunkservers": internal, "example": internal, "peers": internal, "progress": internal, "daemon": internal,
+		"daemons": internal, "effects": internal, "state": internal, "phase": internal,
+	}
+	values := alarm.With{"service": "x", "wait": "x"}
+	for _, m := range placeholder.FindAllStringSubmatch(kind.Text+kind.Remedy, -1) {
+		values[m[1]] = "x"
+		if v, ok := special[m[1]]; ok {
+			values[m[1]] = v
+		}
+	}
+	return values
+}
+
+// TestIncidentsArePlain checks the incident of each kind of alarm, and the wording of every remedy and note. The random
+// test of package life checks the incidents of a running cluster.
+func TestIncidentsArePlain(t *testing.T) {
+	malformed := regexp.MustCompile(`[{}]|%!|Restart the chunkserver`)
+	for _, kind := range alarm.All {
+		if kind.Metric != "" {
+			continue
+		}
+		p := twoDown(3, 0)
+		p.Cluster.Copysets = nil // a lost quorum would replace the remedy
+		p.out = []alarm.Alarm{kind.Raise(exampleValues(kind))}
+		i := p.group().GetIncidents()[0]
+		text := strings.Join([]string{i.GetTitle(), i.GetImpact(), i.GetText(), i.GetRemedy()}, " | ")
+		if apistate.Internal(text) != "" || malformed.MatchString(text) || strings.Contains(i.GetTitle(), "quorum") {
+			t.Errorf("%s: %s", kind.ID, text)
+		}
+	}
+
+	sources := []string{"*.go", "../auth/notes.go", "../upgrade/problem.go"}
+	inspectSources(t, sources, notInStatus, func(at token.Position, n ast.Node) {
+		call, ok := n.(*ast.CallExpr)
+		if !ok || actionName(call.Fun) != "Format" && actionName(call.Fun) != "Words" {
+			return
+		}
+		if text, _ := constantText(call.Args[0]); apistate.Internal(text) != "" {
+			t.Errorf("%s: %q names internals", at, text)
+		}
+	})
+}
+
+// TestIncidentQuotesOneShortCause: the alarms keep the whole errors.
+func TestIncidentQuotesOneShortCause(t *testing.T) {
+	const cause = "/srv/d is not writable. It used to be, and now it is not. Check it, and start the chunkserver again"
+	p := twoDown(3, 0)
+	p.out = nil
+	for _, volume := range []string{"a", "b"} {
+		p.raise(alarm.VolumeUnreconciled, alarm.With{"volumes": volume, "cause": cause})
+	}
+	p.Cluster.Copysets = nil
+	p.daemonFailing(p.machineNamed("m3"), &metav1.MachineDaemon{Role: clusterview.RoleEtcd, Error: cause})
+	status := p.group()
+	if len(status.GetIncidents()) != 2 {
+		t.Fatalf("the incidents are %q", titles(status))
+	}
+	for _, i := range status.GetIncidents() {
+		if strings.Count(i.GetText(), ": /srv/d is not writable.") != 1 || strings.Contains(i.GetText(), "It used to be") {
+			t.Errorf("the text is %q", i.GetText())
+		}
+	}
+	for _, a := range status.GetAlarms() {
+		if !strings.Contains(a.GetText(), cause) {
+			t.Errorf("the alarm is %q", a.GetText())
+		}
+	}
+}
+
+// TestWrongClockNamesItsMachine: the alarms compare with the active metaserver, whose own clock may be the wrong one.
+func TestWrongClockNamesItsMachine(t *testing.T) {
+	skewed := func(id layout.ChunkserverID) []alarm.Alarm {
+		machine := "m" + id.String()
+		return []alarm.Alarm{
+			alarm.ChunkserverClock.Raise(alarm.With{"chunkserver": id, "time": -2 * time.Hour}),
+			alarm.GatewayClock.Raise(alarm.With{"gateway": action.Name(machine), "time": -2 * time.Hour}).On(machine),
+		}
+	}
+	for name, c := range map[string]struct {
+		active string
+		alarms []alarm.Alarm
+	}{
+		"another machine":          {"m1", append(skewed(2), alarm.MachineClock.Raise(alarm.With{"machine": "m2"}))},
+		"the active one, a little": {"m2", append(skewed(1), skewed(3)...)},
+		"the active one, far":      {"m2", append(skewed(1), alarm.MetaserverClock.Raise(alarm.With{"time": "then"}))},
+	} {
+		p := twoDown(3, 0)
+		p.machineNamed(c.active).KnownDaemons = []*metav1.MachineDaemon{{Role: clusterview.RoleMetaserver, Active: true}}
+		p.out = c.alarms
+		all := p.group().GetIncidents()
+		if len(all) != 1 || all[0].GetTitle() != "The clock of m2 is wrong" || !strings.HasPrefix(all[0].GetText(), "The clocks differ by 2h0m0s.") ||
+			all[0].GetRemedy() != "Check time synchronization on m2 (timedatectl)." {
+			t.Errorf("%s: the incidents are %v", name, all)
+		}
+	}
+}
