@@ -52,6 +52,7 @@ changelog() {
 # stage_files prepares the files that are the same for all architectures, with the layout of /usr.
 stage_files() {
   put lib/systemd/system/ashlar.service <packaging/ashlar.service
+  put lib/systemd/system/ashlar-disks.service <packaging/ashlar-disks.service
   put lib/systemd/system/ashlar-host.service <packaging/ashlar-host.service
   ashlar man "$stage/share/man/man1"
   gzip -9n "$stage"/share/man/man1/*

@@ -16,6 +16,7 @@ description: |-
 contents:
   - {src: bin/ashlar, dst: /usr/bin/ashlar}
   - {src: lib/systemd/system/ashlar.service, dst: /usr/lib/systemd/system/ashlar.service}
+  - {src: lib/systemd/system/ashlar-disks.service, dst: /usr/lib/systemd/system/ashlar-disks.service}
   - {src: lib/systemd/system/ashlar-host.service, dst: /usr/lib/systemd/system/ashlar-host.service}
   - {src: share/man/man1/*, dst: /usr/share/man/man1/}
   - {src: share/bash-completion/completions/ashlar, dst: /usr/share/bash-completion/completions/ashlar}
@@ -35,16 +36,16 @@ scripts:
   postinstall: packaging/scripts/postinstall.sh
   preremove: packaging/scripts/preremove.sh
   postremove: packaging/scripts/postremove.sh
-# useradd creates the user. The others are for --format; util-linux is essential on Debian. Only --encrypt needs the
-# recommended ones; older distributions have systemd-cryptsetup in the package systemd.
+# useradd creates the user. The others are for --format; util-linux is essential on Debian. The recommended ones are for
+# --encrypt and for the health of drives.
 overrides:
   deb:
     depends: [passwd, mount, xfsprogs]
-    recommends: [cryptsetup-bin, systemd-cryptsetup | systemd (<< 256)]
+    recommends: [cryptsetup-bin, smartmontools]
     suggests: [qemu-utils, open-iscsi, multipath-tools]
   rpm:
     depends: [/usr/sbin/useradd, util-linux, xfsprogs]
-    recommends: [cryptsetup]
+    recommends: [cryptsetup, smartmontools]
     suggests: [qemu-img, iscsi-initiator-utils, device-mapper-multipath]
 rpm:
   buildhost: localhost

@@ -33,6 +33,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/admin/dev"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
+	"github.com/ashlar-storage/ashlar/internal/machine/diskagent"
 )
 
 func main() {
@@ -98,7 +99,7 @@ func newRoot() *cobra.Command {
 			continue
 		}
 		if c.Name() == "machine" {
-			c.AddCommand(machine.Command())
+			c.AddCommand(machine.Command(), diskagent.Command())
 		}
 		root.AddCommand(c)
 	}

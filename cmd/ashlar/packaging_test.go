@@ -95,6 +95,7 @@ case $1 in
   enable) touch enabled ;;
   disable) rm enabled ;;
 esac
+[ "${2-}" != ashlar-disks.service ] || set -- "$1-agent"
 echo "$1" >>log
 `
 
@@ -132,7 +133,7 @@ func TestPackagingScripts(t *testing.T) {
 			for _, path := range []string{machine.DefaultFile, "active", "enabled"} {
 				writeText(t, filepath.Join(root, path), "kept")
 			}
-			expect("upgrade", steps.upgrade, "")
+			expect("upgrade", steps.upgrade, "restart-agent")
 			expect("removal", steps.remove, "stop disable")
 			if got := readText(t, root, machine.DefaultFile) + readText(t, root, "var/lib/ashlar/data"); got != "keptkept" {
 				t.Errorf("after the removal: %q", got)

@@ -33,7 +33,8 @@ concerns. An invalid file is reported and ignored.
 
 A daemon that exits is restarted within 10 seconds, or immediately after SIGHUP.
 SIGTERM stops the gateway first and etcd last. The logs of all daemons go to
-stderr. Started as root, it switches to the user who has run the daemons before.
+stderr. Started as root, it starts the disk agent, which mounts the machine's
+disks, and switches to the user who has run the daemons before.
 
 A new binary at the same path changes nothing until "ashlar cluster upgrade start"
 or "ashlar machine upgrade". After "ashlar cluster shutdown" it exits with status 0.`,
@@ -90,10 +91,12 @@ func run(ctx context.Context, file string, stopMax time.Duration, stderr io.Writ
 		sv.installed = &installation{path: saved.Installed}
 		sv.runID = saved.Run
 		tails = saved.Logs
+		go startAgent(file, stderr) // an earlier release has started none
 	} else {
 		if c, err = sv.source.first(); err != nil {
 			return err
 		}
+		startAgent(file, stderr)
 		if err := becomeOwner(c); err != nil {
 			return err
 		}

@@ -39,5 +39,6 @@
 //	report.go etcd.go                       the connection to the cluster; the member of the built-in etcd
 //	files.go                                a daemon's files for "ashlar cluster report"
 //	adopt.go user.go                        the configuration for daemons that were started by hand; dropping root
+//	agent.go                                starting the disk agent on a machine without systemd
 //	status.go socket.go                     the state for local commands, and the lock; their requests
 package machine

@@ -98,6 +98,19 @@ func (s *supervisor) stop(p *process) {
 	}
 }
 
+// restart stops a daemon if it is running, and lets it start without delay.
+func (s *supervisor) restart(name string) {
+	for _, p := range s.processes {
+		if p.spec.name != name {
+			continue
+		}
+		p.next = time.Time{}
+		if p.running != nil {
+			s.stop(p)
+		}
+	}
+}
+
 // start starts a daemon if it is due and can run.
 func (s *supervisor) start(p *process) {
 	if time.Now().Before(p.next) {

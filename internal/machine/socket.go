@@ -34,6 +34,8 @@ type request struct {
 	RestartGateway bool                 `json:"restart_gateway,omitempty"`
 	// Files names a daemon whose files the supervisor responds with.
 	Files string `json:"files,omitempty"`
+	// Restart names a daemon to start again without delay.
+	Restart string `json:"restart,omitempty"`
 }
 
 // listen creates the socket, unless it exists. The caller holds the lock of the directory.
@@ -108,10 +110,21 @@ func (s *supervisor) serveRequest(ctx context.Context, conn *net.UnixConn) {
 	if r.Files != "" {
 		_ = json.NewEncoder(conn).Encode(s.collect(ctx, r.Files)) // the caller reports errors
 	}
+	if r.Restart != "" {
+		_ = s.call(ctx, func() { s.restart(r.Restart) }) // a supervisor that is stopping starts nothing
+	}
 	if r.Upgrade != nil {
 		o := &metav1.MachineOrder{Id: r.Order, Action: &metav1.MachineOrder_Upgrade{Upgrade: r.Upgrade}}
 		_ = s.call(ctx, func() { s.accept(o, r.RestartGateway) }) // the caller sees the order in the state
 	}
+}
+
+// Restart makes the supervisor of a configuration stop a daemon if it is running, and start it without delay. It does not wait.
+func Restart(c *Config, daemon string) error {
+	_, err := exchange(c, func(_ *State, conn net.Conn, _ *json.Decoder) error {
+		return json.NewEncoder(conn).Encode(request{Restart: daemon})
+	})
+	return err
 }
 
 // Upgrade makes the supervisor of a configuration carry out an upgrade, and returns its outcome. It calls progress with each

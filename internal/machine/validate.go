@@ -89,7 +89,7 @@ func (c *Config) validateDisks() error {
 		case !filepath.IsAbs(d.Dir):
 			return keyError(key+".dir", "each disk needs the full path of a directory, such as /srv/d1")
 		case strings.HasPrefix(dir, "/dev/") && !strings.HasPrefix(dir, "/dev/shm/"):
-			return keyError(key+".dir", "%q names a device, not a directory: remove the entry, and run ashlar machine disk add %s --format", d.Dir, d.Dir)
+			return keyError(key+".dir", "%q names a device, not a directory: remove the entry, and run ashlar disk add %s --format", d.Dir, d.Dir)
 		case slices.ContainsFunc(c.Disks[:i], func(o Disk) bool { return filepath.Clean(o.Dir) == dir }):
 			return keyError(key+".dir", "another disk has the directory %s", dir)
 		case moved:

@@ -28,3 +28,4 @@ sh share/ashlar/postinstall.sh
 sync -f /usr/local
 PATH=$PATH:/usr/sbin:/sbin command -v mkfs.xfs >/dev/null || echo "ashlar: to use --format, install xfsprogs."
 PATH=$PATH:/usr/sbin:/sbin command -v cryptsetup >/dev/null || echo "ashlar: to use --encrypt, install cryptsetup."
+PATH=$PATH:/usr/sbin:/sbin command -v smartctl >/dev/null || echo "ashlar: to see the health of drives, install smartmontools."

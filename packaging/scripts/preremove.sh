@@ -12,7 +12,7 @@ if [ -d "$root/var/lib/ashlar-host" ]; then
   systemctl --quiet disable ashlar-host.service 2>/dev/null || true
 fi
 if [ -d "$root/run/systemd/system" ]; then
-  "$(command -v deb-systemd-invoke || echo systemctl)" stop ashlar.service
+  "$(command -v deb-systemd-invoke || echo systemctl)" stop ashlar.service ashlar-disks.service
 fi
 if systemctl --quiet is-enabled ashlar.service 2>/dev/null; then
   [ ! -e "$root/etc/ashlar/machine.yaml" ] || touch "$root/etc/ashlar/enable-on-install"

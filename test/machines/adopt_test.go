@@ -285,7 +285,7 @@ func TestFaultAdoptOpenCluster(t *testing.T) {
 	m3.refuses("ashlar setup --adopt", "name its file with --config FILE")
 	m3.run("umount /srv/d1")
 	m3.refuses("ashlar setup --adopt --config /etc/ashlar/chunkserver.yaml", "mount its disk")
-	m3.run("mount /srv/d1")
+	m3.mountImage()
 	m3.adopt(" --config /etc/ashlar/chunkserver.yaml")
 	m1.adopt("")
 	m2.adopt("")

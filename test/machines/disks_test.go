@@ -17,7 +17,15 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
 )
 
-// blankDevice returns a loop device, which all machines see. It disappears with the test.
+// blankDevice plugs a new device into the machine.
+func (m *machine) blankDevice(name string) string {
+	m.t.Helper()
+	device := m.site.blankDevice(name)
+	m.plug(device)
+	return device
+}
+
+// blankDevice returns a loop device, which no machine sees yet. It disappears with the test.
 func (s *site) blankDevice(name string) string {
 	s.t.Helper()
 	image := filepath.Join(s.dir, name+".img")
@@ -88,14 +96,13 @@ func (m *machine) diskCommandFails(line, why string) {
 
 // TestFaultReplacedDisks replaces, moves and removes disks of three machines with one disk each, under verified load.
 func TestFaultReplacedDisks(t *testing.T) {
-	const disk1, disk2 = "/srv/ashlar/disk-1", "/srv/ashlar/disk-2"
 	s := newSite(t)
-	a := s.blankDevice("a")
-	b := s.blankDevice("b")
-	c := s.blankDevice("c")
 	m1 := s.add("m1")
 	m2 := s.add("m2")
 	m3 := s.add("m3")
+	a := m2.blankDevice("a")
+	b := m2.blankDevice("b")
+	c := m3.blankDevice("c")
 	var first struct {
 		Tokens []string `json:"join_tokens"`
 	}
@@ -135,6 +142,8 @@ func TestFaultReplacedDisks(t *testing.T) {
 	m1.awaitDisks("m1:/srv/d1 m2:" + disk1 + " m3:" + disk2)
 	h.verify("a new disk was added, and then a missing one removed")
 
+	m2.unplug(a)
+	m1.plug(a)
 	m1.run("ashlar machine disk add " + a + " --format")
 	m1.run("ashlar machine disk remove /srv/d1")
 	m1.awaitDisks("m2:" + disk1 + " m3:" + disk2 + " m1:" + disk2)
@@ -146,6 +155,8 @@ func TestFaultReplacedDisks(t *testing.T) {
 	}
 	m1.awaitHealthy()
 	m3.run("ashlar machine disk remove --force " + c)
+	m3.unplug(c)
+	m2.plug(c)
 	m2.run("ashlar machine disk add " + c)
 	m3.run("mkdir /srv/d2 && ashlar machine disk add /srv/d2")
 	m1.awaitDisks("m2:" + disk1 + " m2:" + disk2 + " m1:" + disk2 + " m3:/srv/d2")
@@ -156,7 +167,7 @@ func TestFaultReplacedDisks(t *testing.T) {
 func TestDiskAddErase(t *testing.T) {
 	s := newSite(t)
 	m1 := s.add("m1")
-	device := s.blankDevice("a")
+	device := m1.blankDevice("a")
 	m1.run("ashlar setup --disk /srv/d1")
 	m1.run("ashlar machine disk add " + device + " --format")
 	m1.run("ashlar machine disk remove " + device)

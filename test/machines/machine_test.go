@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -32,9 +33,12 @@ type machine struct {
 	dir, link string
 	// init is PID 1 of the machine, or nil while it is off.
 	init *exec.Cmd
+	// devices are the block devices that are plugged in.
+	devices []string
 }
 
-// bootScript is PID 1. It mounts the system disk over the directories that ashlar writes to, and reaps orphans.
+// bootScript is PID 1. It mounts the system disk over the directories that ashlar writes to, and reaps orphans. The machine gets
+// a /dev without block devices, because its disk agent would take those of other machines.
 const bootScript = `set -e
 hostname "$1"
 mount -t proc proc /proc
@@ -48,6 +52,15 @@ if [ ! -d system/etc ]; then
 fi
 for d in etc var/lib var/log srv; do mount --bind system/$d /$d; done
 mount -a || true
+mkdir /run/dev /run/all-devices
+cp -a /dev/{null,zero,random,urandom,tty} /run/dev
+mkdir /run/dev/{pts,shm}
+mount --bind /dev/pts /run/dev/pts
+ln -s /proc/self/fd /run/dev/fd
+ln -s fd/0 /run/dev/stdin; ln -s fd/1 /run/dev/stdout; ln -s fd/2 /run/dev/stderr
+cp -a /dev/ptmx /run/dev
+mount --rbind /dev /run/all-devices
+mount --rbind /run/dev /dev
 ip link set lo up
 echo up
 while :; do sleep 1000 & wait; done`
@@ -101,7 +114,40 @@ func (m *machine) boot() {
 	system(m.t, "ip", "link", "set", m.link, "master", m.site.bridge(), "up")
 	m.run("ip link set eth0 up")
 	m.setAddress(m.address)
+	for _, device := range m.devices {
+		m.makeNode(device)
+	}
 	m.run("[ ! -e /etc/ashlar/machine.yaml ] || setsid -f ashlar machine run >>/var/log/boot.log 2>&1 </dev/null")
+}
+
+// plug gives the machine a block device, also while it is off.
+func (m *machine) plug(device string) {
+	m.t.Helper()
+	m.devices = append(m.devices, device)
+	if m.init != nil {
+		m.makeNode(device)
+	}
+}
+
+func (m *machine) makeNode(device string) {
+	m.t.Helper()
+	m.run("cp -a /run/all-devices/" + filepath.Base(device) + " /dev")
+}
+
+// unplug takes away a device that is not mounted.
+func (m *machine) unplug(device string) {
+	m.t.Helper()
+	m.devices = slices.DeleteFunc(m.devices, func(d string) bool { return d == device })
+	if m.init != nil {
+		m.run("rm " + device)
+	}
+}
+
+// mountImage mounts /srv/d1, which needs a loop device.
+func (m *machine) mountImage() {
+	m.t.Helper()
+	m.run("d=$(unshare -m sh -c 'mount --rbind /run/all-devices /dev; losetup -f'); cp -a /run/all-devices/{loop-control,${d#/dev/}} /dev && " +
+		"mount /srv/d1 && rm /dev/loop-control $d")
 }
 
 func (m *machine) pid() string { return strconv.Itoa(m.init.Process.Pid) }

@@ -19,9 +19,8 @@ func (m *machine) reinstall(devices ...string) {
 	image := filepath.Join(m.dir, "system.img")
 	e2e.Must(m.t, os.Remove(image))
 	makeImage(m.t, image)
+	m.devices = devices
 	m.boot()
-	nodes := strings.Join(append([]string{"/dev/{null,zero,random,urandom,tty}"}, devices...), " ")
-	m.run("mkdir /run/dev && cp -a " + nodes + " /run/dev && ln -s /proc/self/fd /run/dev/fd && mount --bind /run/dev /dev")
 }
 
 // printedJoin follows the status of the cluster, and returns the join command to which it leads.
@@ -83,7 +82,7 @@ func (m *machine) withVolume() *host {
 func TestReinstallFirstOfTwo(t *testing.T) {
 	s := newSite(t)
 	m1 := s.add("m1")
-	device := s.blankDevice("data")
+	device := m1.blankDevice("data")
 	m1.setup("--zone rack-1 --portal "+m1.address+":3261 --format --disk "+device, "created")
 	m2 := s.add("m2").setUp(m1)
 	m2.awaitEtcd("m1 m2*")

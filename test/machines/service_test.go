@@ -120,7 +120,8 @@ func TestFaultServiceStartsAnyway(t *testing.T) {
 	m2.setAddress(address)
 	awaitState("is the disk mounted")
 	awaitState(`machine.yaml:[0-9]+: key "disks"`)
-	m2.run("mount /srv/d1; sed -i s/noauto/nofail/ /etc/fstab; sed -i /oops/d /etc/ashlar/machine.yaml")
+	m2.mountImage()
+	m2.run("sed -i s/noauto/nofail/ /etc/fstab; sed -i /oops/d /etc/ashlar/machine.yaml")
 	awaitState("^m2 .* up ")
 	m1.retry("ashlar cluster status >/run/status && ! grep machine.yaml /run/status")
 

@@ -162,7 +162,7 @@ func TestSetupRefusals(t *testing.T) {
 		}
 	}
 	m1.run("mkdir /srv/d2")
-	m1.refusesSetup("--disk /srv/d2", "ashlar machine disk add /srv/d2")
+	m1.refusesSetup("--disk /srv/d2", "ashlar disk add /srv/d2")
 	m1.refusesSetup("--zone other", "already set up in the zone m1", "change zone in /etc/ashlar/machine.yaml")
 	m2.refusesSetup("--reset", "ashlar machine remove m2")
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // System is a machine's view of its devices and mounts.
@@ -139,6 +140,24 @@ func (s System) udev(number, key string) string {
 		}
 	}
 	return ""
+}
+
+// Ready reports whether udev has examined a device, and has not reserved it as one path of a multipath device or the like.
+// Without udev, every device is ready.
+func (s System) Ready(d Device) bool {
+	if _, err := os.Stat(s.path("run/udev/control")); err != nil {
+		return true
+	}
+	return !s.Changed(d).IsZero() && s.udev(d.Number, "SYSTEMD_READY") != "0"
+}
+
+// Changed returns when udev last examined a device, which it does after a program has written to it. It is zero if udev has not.
+func (s System) Changed(d Device) time.Time {
+	info, err := os.Stat(s.path("run/udev/data", "b"+d.Number))
+	if err != nil {
+		return time.Time{}
+	}
+	return info.ModTime()
 }
 
 // attribute returns the content of an optional file, or "".

@@ -38,9 +38,9 @@ var hiddenDirs = []string{"/boot", "/efi", "/etc", "/home", "/root", "/run/user"
 // typing error does not fill the system disk.
 func (p *Plan) checkDirectory(d *Planned, exists bool) error {
 	m := p.mounts.Of(d.Dir)
-	if point := p.fstab.missing(d.Dir, m); point != "" {
-		if line, _ := p.fstab.at(point); mappingUUID(line.source) != "" {
-			return fmt.Errorf("the encrypted disk of %s is not mounted: specify its device, /dev/disk/by-uuid/%s", point, mappingUUID(line.source))
+	if point := p.expected.missing(d.Dir, m); point != "" {
+		if e, own := p.expected.Holding(point); own {
+			return fmt.Errorf("the disk of %s is not mounted: plug it in, and specify its device, /dev/disk/by-uuid/%s", point, e.UUID)
 		}
 		return fmt.Errorf("%s lists a file system at %s, but it is not mounted: mount it (mount %s), or remove its line", p.host.fstab, point, point)
 	}
@@ -210,12 +210,13 @@ func measureSync(dir string) (time.Duration, error) {
 // warnPlace warns about a directory whose data will be missing after a reboot, or that competes with the system.
 func (p *Plan) warnPlace(dir string, m blockdev.Mount) {
 	device, _ := p.host.sys.DeviceOf(m)
-	line, listed := p.fstab.at(m.Point)
+	line, listed := p.expected.fstab.at(m.Point)
+	_, own := p.expected.Holding(m.Point)
 	switch {
 	case volatile(m) || inMemory(device):
 		p.warn("%s is in memory, so its data is lost at every reboot. Use it only for tests.", dir)
 		return
-	case m.Point == "/" || m.Type == "zfs" || p.host.hasMountUnit(m.Point):
+	case own || m.Point == "/" || m.Type == "zfs" || p.host.hasMountUnit(m.Point):
 	case !listed || line.has("noauto") && !line.has("x-systemd.automount"):
 		p.warn("%s does not mount %s at boot, so its chunkserver will not start after a reboot. Add a line with the option nofail.", p.host.fstab, m.Point)
 	case !line.has("nofail") && !p.onSystemDisk(m):
@@ -263,7 +264,7 @@ func (p *Plan) warnShared() {
 	var storage [][]string
 	for _, e := range p.request.Existing {
 		dir := blockdev.Resolve(e.Dir)
-		if m := p.mounts.Of(dir); p.fstab.missing(dir, m) == "" {
+		if m := p.mounts.Of(dir); p.expected.missing(dir, m) == "" {
 			dirs, storage = append(dirs, e.Dir), append(storage, p.storage(m))
 		}
 	}

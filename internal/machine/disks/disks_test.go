@@ -37,7 +37,7 @@ func newDiskLab(t *testing.T) *diskLab {
 	}
 	dir := lab.Dir
 	l := &diskLab{Lab: lab, Host: Host{
-		fstab: dir + "/fstab", crypttab: dir + "/crypttab", units: dir, mounts: dir + "/srv/ashlar", keys: dir + "/keys",
+		table: dir + "/disks.json", fstab: dir + "/fstab", crypttab: dir + "/crypttab", units: dir, mounts: dir + "/srv/ashlar", keys: dir + "/keys",
 	}}
 	l.Must(os.WriteFile(l.fstab, []byte(labFstab), 0o640))
 	return l
@@ -101,18 +101,17 @@ func TestDiskIsFormattedOnce(t *testing.T) {
 	}
 	l.Must(p.Apply(t.Context(), 1234, 1234))
 	l.Sh("echo data >%s/LOCK", dir)
-	table := l.Sh("cat %s", l.fstab)
-	l.Says(table, labFstab+"\nUUID=")
-	l.Says(table, ",nofail,")
-	l.Says(l.Sh("stat -c %%u:%%a %s %s", dir, l.fstab), "1234:755\n0:640")
+	table := l.Sh("cat %s", l.table)
+	l.Says(table, dir)
+	l.Says(l.Sh("stat -c %%u:%%a %s", dir), "1234:755")
 
 	// Each state is that after an interruption or a reboot.
-	for _, undo := range []string{"true", "umount $d", "head -n 2 $f >$f.1; cp $f.1 $f", "umount $d; rmdir $d; cp $f.1 $f", "umount $d; mount -T $f $d"} {
-		l.Sh("d=%s f=%s; %s", dir, l.fstab, undo)
+	for _, undo := range []string{"true", "umount $d", "rm $f", "umount $d; rmdir $d; rm $f"} {
+		l.Sh("d=%s f=%s; %s", dir, l.table, undo)
 		l.Must(p.Apply(t.Context(), 1234, 1234))
-		l.Sh("d=%s f=%s; %s", dir, l.fstab, undo)
-		if again := l.add(nil, alias); again.Disks[0].Dir != dir || again.Disks[0].Format || l.Sh("cat %s/LOCK %s", dir, l.fstab) != "data\n"+table {
-			t.Errorf("after %q: %+v\n%s", undo, again.Disks, l.Sh("cat %s", l.fstab))
+		l.Sh("d=%s f=%s; %s", dir, l.table, undo)
+		if again := l.add(nil, alias); again.Disks[0].Dir != dir || again.Disks[0].Format || l.Sh("cat %s/LOCK %s", dir, l.table) != "data\n"+table {
+			t.Errorf("after %q: %+v\n%s", undo, again.Disks, l.Sh("cat %s", l.table))
 		}
 	}
 	if again := l.add(p.Config(), device, dir); len(again.Disks) != 1 || !again.Disks[0].Known || len(again.Config()) != 1 {
@@ -126,7 +125,7 @@ func TestDiskIsFormattedOnce(t *testing.T) {
 	}
 	l.Must(l.Release(t.Context(), dir))
 	l.Must(l.Release(t.Context(), dir))
-	if got := l.Sh("cat %s; ls -A %s", l.fstab, l.mounts); got != labFstab+"\ndisk-1\n" {
+	if got := l.Sh("cat %s; ls -A %s", l.fstab, l.mounts); got != labFstab+"disk-1\n" {
 		t.Errorf("after the release: %s", got)
 	}
 	l.Says(l.Sh("cat %s/LOCK", l.add(nil, device).Disks[0].Dir), "data")
@@ -295,7 +294,9 @@ func TestMovedDisk(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 	l.Must(l.Release(t.Context(), p.Disks[0].Dir))
-	l.Says(l.Sh("tail -n 1 %s", l.fstab), "/dev/other")
+	if table := l.readTable(); len(table.Disks) > 0 {
+		t.Errorf("%+v", table)
+	}
 }
 
 func TestDirectories(t *testing.T) {

@@ -1,6 +1,6 @@
 // Package disks finds, checks, formats, encrypts and mounts the disks of a machine's chunkservers. Host.Check turns a
 // Request into a Plan, and Plan.Apply carries it out. The package neither calls the cluster nor controls the machine's
-// service: the commands in package setup do.
+// service: the commands in package setup and the disk agent do.
 //
 // Invariants:
 //
@@ -15,7 +15,9 @@
 //
 //	plan.go             the request and the plan; the numbers of disks
 //	dir.go probe.go     whether a directory or a device can be used
-//	format.go fstab.go  formatting and mounting a device, also at boot
+//	format.go mount.go  formatting a device; mounting and unmounting it
+//	table.go fstab.go   the devices that ashlar mounts; those that the administrator mounts
+//	scan.go             the devices that are not in use
 //	luks.go keys.go     encryption; passphrases and key files
 //	owner.go            changing a directory that the service's user owns
 //	find.go state.go    searching for the data of chunkservers; the state of a disk that the machine has

@@ -68,7 +68,7 @@ func (h Host) Search(ctx context.Context) []Found {
 				continue
 			}
 			seen = append(seen, info)
-			if onDevice && h.ownMount(mounts, device) == dir { // an interrupted setup may not have listed it in fstab
+			if onDevice && h.ownMount(mounts, device) == dir { // an interrupted setup may not have listed it in the table
 				dir = h.outer(device).Path
 			}
 			paths = append(paths, dir)

@@ -27,7 +27,7 @@ import (
 //     never held data, and is the only one that is formatted again.
 //  3. The marker is removed.
 //  4. The file system is mounted, and its content is checked like that of a directory.
-//  5. fstab gets a line.
+//  5. The table gets an entry.
 
 // diskLabel is the label of the file systems that ashlar makes. It permits mounting a device, never formatting it.
 const diskLabel = "ashlar"
@@ -145,6 +145,9 @@ func (p *Plan) checkDevice(ctx context.Context, d *Planned) error {
 	}
 	d.Format = c.uuid == ""
 	d.Encrypted = c.encrypted
+	if p.request.Serial != "" && (!d.Format || d.device.Serial != p.request.Serial) {
+		return fmt.Errorf("%s is not a blank drive with the serial number %s: run ashlar disk add %[1]s on its machine to see why", d.Path, p.request.Serial)
+	}
 	if d.Format {
 		d.Encrypted = p.request.encrypts()
 		if !p.request.Format {
@@ -155,8 +158,11 @@ func (p *Plan) checkDevice(ctx context.Context, d *Planned) error {
 		}
 	}
 	d.Dir = mounted
-	if line, ok := p.fstab.of(c.uuid); ok && !d.Format && mounted == "" {
-		d.Dir = line.point
+	if point := p.expected.pointOf(c.uuid); point != "" && !d.Format && mounted == "" {
+		d.Dir = point
+		if _, own := p.expected.Holding(point); own && p.mounts.Of(point).Point == point {
+			return fmt.Errorf("%s is a copy of the disk at %s: unplug it or, if its data is not needed, %s", d.Path, point, d.HowToErase())
+		}
 		if p.host.mountNumber(d.Dir) == 0 || p.mounts.Of(d.Dir).Point == d.Dir {
 			return fmt.Errorf("%s mounts the file system of %s at %s: specify that directory instead, or remove the line", p.host.fstab, d.Path, d.Dir)
 		}
@@ -194,7 +200,7 @@ func (p *Plan) checkDevice(ctx context.Context, d *Planned) error {
 // vacant reports whether nothing claims the mount point with a number, and a mount there would hide nothing.
 func (p *Plan) vacant(number int) bool {
 	point := p.host.mountPoint(number)
-	if _, listed := p.fstab.at(point); listed || p.mounts.Of(point).Point == point {
+	if slices.Contains(p.expected.points(), point) || p.mounts.Of(point).Point == point {
 		return false
 	}
 	entries, _ := os.ReadDir(point) // it usually does not exist
@@ -244,7 +250,7 @@ func (p *Plan) applyDevice(ctx context.Context, d *Planned) error {
 	before := d.location
 	after := h.sys.Describe(now)
 	if err != nil || now.Size != d.device.Size || now.Medium != d.device.Medium || !before.Equal(&after) {
-		return fmt.Errorf("%s is no longer the device that was checked: see ashlar machine disk list, and run the command again", d.Path)
+		return fmt.Errorf("%s is no longer the device that was checked: see ashlar disk list, and run the command again", d.Path)
 	}
 	d.device = now
 	mounts, err := h.sys.Mounts()
@@ -266,24 +272,17 @@ func (p *Plan) applyDevice(ctx context.Context, d *Planned) error {
 		return err
 	}
 	device := d.Device
-	source := "UUID=" + c.uuid
 	if d.Encrypted {
 		if device, err = h.attach(ctx, d.device, c.uuid); err != nil {
 			return err
 		}
-		source = device
 	}
 	if mounted == "" {
 		if err := p.mount(d, device); err != nil {
 			return errors.Join(err, h.closeMapping(ctx, c.uuid))
 		}
 	}
-	if d.Encrypted {
-		if err := h.setCrypttab(c.uuid, true); err != nil {
-			return err
-		}
-	}
-	return h.addToFstab(c.uuid, source, d.Dir)
+	return h.Remember(Entry{UUID: c.uuid, Encrypted: d.Encrypted, Dir: d.Dir})
 }
 
 // format formats a device that is blank, or that has the content c of an interrupted attempt. It returns the UUID.
@@ -350,54 +349,14 @@ func (h Host) unmark(uuid string) error {
 	return vfs.SyncDir(vfs.OS(), h.mounts)
 }
 
-// mount mounts the file system of d, which is on device, unless its content is refused. The mount point belongs to root, so the service cannot
-// write to it while the disk is missing.
+// mount mounts the file system of d, which is on device, unless its content is refused.
 func (p *Plan) mount(d *Planned, device string) error {
-	if err := makeDiskDir(d.Dir); err != nil {
-		return err
-	}
-	if err := unix.Mount(device, d.Dir, "xfs", unix.MS_NOATIME, ""); err != nil {
+	if err := mountXFS(device, d.Dir); err != nil {
 		_ = os.Remove(d.Dir) // only if it is empty
 		return fmt.Errorf("cannot mount %s: %w. See dmesg for the reason. If its data is no longer needed, %s", d.Path, err, d.HowToErase())
 	}
 	if err := p.checkContent(d, d.Dir); err != nil {
 		return errors.Join(err, unix.Unmount(d.Dir, 0), os.Remove(d.Dir))
-	}
-	return nil
-}
-
-// Release unmounts the directory of a stopped chunkserver and removes its line from fstab, if ashlar has mounted it. An
-// encrypted disk is closed, and its key file is deleted. It erases nothing, and works if the disk has failed or is missing.
-func (h Host) Release(ctx context.Context, dir string) error {
-	t, err := readFstab(h.fstab)
-	if err != nil {
-		return err
-	}
-	line, listed := t.find(func(l fstabLine) bool { return l.point == dir && l.has(ownOption) })
-	if !listed {
-		return nil
-	}
-	mounts, err := h.sys.Mounts()
-	if err != nil {
-		return err
-	}
-	if mounts.Of(dir).Point == dir {
-		if err := unmount(dir); err != nil {
-			return err
-		}
-	}
-	if uuid := mappingUUID(line.source); uuid != "" {
-		if err := h.detach(ctx, uuid); err != nil {
-			return err
-		}
-	}
-	return h.dropFromFstab(dir)
-}
-
-// unmount succeeds if systemd was faster.
-func unmount(dir string) error {
-	if err := unix.Unmount(dir, 0); err != nil && !errors.Is(err, unix.EINVAL) {
-		return fmt.Errorf("cannot unmount %s: %w. Stop the processes that use it (fuser -vm %s), and run the command again", dir, err, dir)
 	}
 	return nil
 }

@@ -13,12 +13,9 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 )
 
-const (
-	// ownOption marks the lines that ashlar has written. mount ignores options that start with "x-".
-	ownOption = "x-ashlar.disk"
-	// mountOptions let the machine boot without the disk.
-	mountOptions = "noatime,nofail,x-systemd.device-timeout=30s," + ownOption
-)
+// ownOption marks the lines that releases up to 0.4.0 have written for their disks. Such a line stays as long as its disk does,
+// so that the machine can go back to that release.
+const ownOption = "x-ashlar.disk"
 
 // fstab is the content of /etc/fstab, with comments and blank lines.
 type fstab []fstabLine
@@ -31,6 +28,16 @@ type fstabLine struct {
 }
 
 func (l fstabLine) has(option string) bool { return slices.Contains(l.options, option) }
+
+// entry returns the disk of a line with ownOption.
+func (l fstabLine) entry() (e Entry, ok bool) {
+	e = Entry{Dir: l.point, UUID: mappingUUID(l.source)}
+	e.Encrypted = e.UUID != ""
+	if !e.Encrypted {
+		e.UUID = strings.TrimPrefix(strings.TrimPrefix(l.source, "UUID="), "/dev/disk/by-uuid/")
+	}
+	return e, l.has(ownOption)
+}
 
 // readFstab parses a file in the format of fstab(5). A missing file is empty.
 func readFstab(file string) (fstab, error) {
@@ -69,45 +76,18 @@ func (t fstab) find(match func(fstabLine) bool) (fstabLine, bool) {
 	return fstabLine{}, false
 }
 
-// missing returns the mount point of a file system that should hold dir but is not mounted, or "". m holds dir now.
-func (t fstab) missing(dir string, m blockdev.Mount) string {
-	l, _ := t.find(func(l fstabLine) bool { return len(l.point) > len(m.Point) && blockdev.Within(dir, l.point) })
-	return l.point
-}
-
-// addToFstab makes the machine mount a file system at boot, unless a line already does.
-func (h Host) addToFstab(uuid, source, point string) error {
-	t, err := readFstab(h.fstab)
-	if err != nil {
-		return err
-	}
-	if l, ok := t.of(uuid); ok && l.point == point {
-		return atomicfile.SyncDir(filepath.Dir(blockdev.Resolve(h.fstab))) // an interrupted run may have stopped short of this
-	}
-	if n := len(t); n > 0 && !strings.HasSuffix(t[n-1].text, "\n") {
-		t[n-1].text += "\n"
-	}
-	escaped := strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace(point)
-	return h.writeFstab(append(t, fstabLine{text: fmt.Sprintf("%s %s xfs %s 0 0\n", source, escaped, mountOptions)}))
-}
-
-// dropFromFstab removes the line that ashlar has written for a mount point, and the empty directory.
+// dropFromFstab removes the line with ownOption for a mount point, if there is one. The file keeps its owner and mode.
 func (h Host) dropFromFstab(point string) error {
 	t, err := readFstab(h.fstab)
 	if err != nil {
 		return err
 	}
-	if err := h.writeFstab(slices.DeleteFunc(t, func(l fstabLine) bool { return l.point == point && l.has(ownOption) })); err != nil {
-		return err
+	own := func(l fstabLine) bool { return l.point == point && l.has(ownOption) }
+	if !slices.ContainsFunc(t, own) {
+		return nil
 	}
-	_ = os.Remove(point) // only if it is empty
-	return nil
-}
-
-// writeFstab replaces the file atomically and durably, and keeps its owner and mode.
-func (h Host) writeFstab(t fstab) error {
 	var text []byte
-	for _, l := range t {
+	for _, l := range slices.DeleteFunc(t, own) {
 		text = append(text, l.text...)
 	}
 	if err := atomicfile.Rewrite(blockdev.Resolve(h.fstab), text, 0o644); err != nil {

@@ -17,7 +17,7 @@ import (
 // PassphraseSource returns the passphrase of the disk with a LUKS UUID.
 type PassphraseSource func(ctx context.Context, uuid string) (string, error)
 
-var errNoKey = errors.New(`add the disk to a machine of its cluster with "ashlar machine disk add", join that cluster with "ashlar setup --join TOKEN" ` +
+var errNoKey = errors.New(`add the disk to a machine of its cluster with "ashlar disk add", join that cluster with "ashlar setup --join TOKEN" ` +
 	`or, if none of its machines is left, run "ashlar setup --recover" with --recovery-key-file FILE`)
 
 // passphrase asks the source of the host, or else reads the key file.
@@ -124,7 +124,7 @@ func (h Host) ForgetKeys(ctx context.Context) (kept []string, err error) {
 		return nil, nil
 	}
 	devices, err2 := h.sys.Devices()
-	t, err3 := readFstab(h.fstab)
+	t, err3 := h.ReadTable()
 	if err := errors.Join(err, err2, err3); err != nil {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func (h Host) ForgetKeys(ctx context.Context) (kept []string, err error) {
 
 // forgetDisk undoes whichever of its steps Apply has taken to mount an encrypted disk. The key file goes last, so that an
 // interrupted reset finds the disk again.
-func (h Host) forgetDisk(ctx context.Context, t fstab, uuid string) error {
+func (h Host) forgetDisk(ctx context.Context, t *Table, uuid string) error {
 	mounts, err := h.sys.Mounts()
 	if err != nil {
 		return err
@@ -165,10 +165,11 @@ func (h Host) forgetDisk(ctx context.Context, t fstab, uuid string) error {
 			}
 		}
 	}
-	if line, listed := t.of(uuid); listed {
-		if err := h.dropFromFstab(line.point); err != nil {
+	if e, listed := t.find(func(e Entry) bool { return e.UUID == uuid }); listed {
+		if err := h.unlist(e.Dir); err != nil {
 			return err
 		}
+		_ = os.Remove(e.Dir) // only if it is empty
 	}
 	return h.detach(ctx, uuid)
 }

@@ -27,7 +27,7 @@ import (
 //  3. mkfs.xfs makes a file system on that mapping.
 //  4. The label becomes diskLabel.
 //
-// crypttab gets a line before fstab does, so systemd opens the disk at boot, and the service needs no key.
+// The disk agent opens the disk at boot with the key file, so the service needs no key.
 //
 // Invariants:
 //
@@ -40,8 +40,6 @@ const (
 	unfinishedLabel = "ashlar-unfinished"
 	// mappingPrefix and the UUID of a header make the path of the opened device.
 	mappingPrefix = "/dev/mapper/ashlar-"
-	// crypttabOptions let the machine boot without the disk, and never ask for a passphrase.
-	crypttabOptions = "luks,discard,nofail,headless=true,x-systemd.device-timeout=30s"
 	// secondHeader is the offset of the second copy of a header, and headerBytes covers the fixed parts of both.
 	secondHeader = 16 << 10
 	headerBytes  = secondHeader + 4096
@@ -135,23 +133,15 @@ func cryptsetup(ctx context.Context, passphrase string, args ...string) error {
 	return err
 }
 
-// checkCryptsetup returns an error unless this machine can open encrypted disks, now and at boot.
-func (p *Plan) checkCryptsetup() error {
+// checkCryptsetup returns an error unless this machine can open encrypted disks.
+func checkCryptsetup() error {
 	if _, err := findTool("cryptsetup", "cryptsetup"); err != nil {
 		return err
 	}
-	exists := func(path string) bool {
-		_, err := os.Stat(path)
-		return err == nil
-	}
-	const generator = "/lib/systemd/system-generators/systemd-cryptsetup-generator"
-	switch {
-	case !exists("/dev/mapper/control") && !exists("/sys/class/misc/device-mapper"):
+	_, noNode := os.Stat("/dev/mapper/control")
+	_, noDriver := os.Stat("/sys/class/misc/device-mapper")
+	if noNode != nil && noDriver != nil {
 		return errors.New("the kernel has no device mapper, which encrypted disks need: run modprobe dm-crypt, or use another kernel")
-	case !p.request.Systemd:
-		p.warn("Make sure that this machine opens the devices in %s at boot, before it mounts those in %s.", p.host.crypttab, p.host.fstab)
-	case !exists(generator) && !exists("/usr"+generator):
-		return errors.New("systemd cannot open encrypted disks at boot: install the package systemd-cryptsetup")
 	}
 	return nil
 }
@@ -175,9 +165,9 @@ func (p *Plan) checkEncryption(ctx context.Context, d *Planned) error {
 			return fmt.Errorf("%s is on the same drive as its key would be (%s), so encrypting it protects nothing: "+
 				"use another device, or specify --encrypt=false", d.Path, h.keys)
 		}
-		return p.checkCryptsetup()
+		return checkCryptsetup()
 	case d.Encrypted:
-		return p.checkCryptsetup()
+		return checkCryptsetup()
 	case !p.request.encrypts() || device.Name != "" && h.sys.Describe(device).Encrypted:
 	case p.request.Encrypt == nil:
 		p.warn("%s is not encrypted, although the cluster encrypts its disks. Only a blank device is encrypted, with --format.", d.Path)
@@ -195,6 +185,9 @@ func (h Host) keyFile(uuid string) string { return filepath.Join(h.keys, uuid) }
 
 // storeKey durably writes a file in the directory of the keys, which only root can read.
 func (h Host) storeKey(file string, key []byte) error {
+	if stored, err := os.ReadFile(file); err == nil && bytes.Equal(stored, key) { // the system disk may be full
+		return errors.Join(atomicfile.SyncDir(h.keys), atomicfile.SyncDir(filepath.Dir(h.keys)))
+	}
 	if err := atomicfile.MakeDir(filepath.Dir(h.keys)); err != nil {
 		return err
 	}
@@ -207,6 +200,9 @@ func (h Host) storeKey(file string, key []byte) error {
 	return atomicfile.SyncDir(filepath.Dir(h.keys))
 }
 
+// ErrWrongKey means that a passphrase does not open an encrypted disk.
+var ErrWrongKey = errors.New("the key does not open it, so it belongs to another cluster or its header is damaged")
+
 // testedPassphrase returns the passphrase of an encrypted device, if it opens it.
 func (h Host) testedPassphrase(ctx context.Context, d blockdev.Device, uuid string) (string, error) {
 	passphrase, err := h.passphrase(ctx, uuid)
@@ -215,8 +211,8 @@ func (h Host) testedPassphrase(ctx context.Context, d blockdev.Device, uuid stri
 	}
 	err = cryptsetup(ctx, passphrase, "open", "--test-passphrase", "--key-file=-", d.Path)
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == wrongPassphrase {
-		return "", fmt.Errorf("%s is an encrypted disk, and the key does not open it, so it belongs to another cluster or its header is damaged: "+
-			"use the join command or the recovery key file of the disk's own cluster, or leave the disk out", d.Path)
+		return "", fmt.Errorf("%s is an encrypted disk, and %w: "+
+			"use the join command or the recovery key file of the disk's own cluster, or leave the disk out", d.Path, ErrWrongKey)
 	}
 	if err != nil {
 		return "", fmt.Errorf("cannot open the encrypted disk %s: %w", d.Path, err)
@@ -342,8 +338,8 @@ func (h Host) attach(ctx context.Context, d blockdev.Device, uuid string) (strin
 	return mapping.Path, nil
 }
 
-// setCrypttab makes the machine open a disk at boot, or no longer. It keeps a line that the administrator has edited.
-func (h Host) setCrypttab(uuid string, open bool) error {
+// dropFromCrypttab removes the line that a release up to 0.4.0 has written for a disk, if there is one.
+func (h Host) dropFromCrypttab(uuid string) error {
 	file := blockdev.Resolve(h.crypttab)
 	text, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -351,28 +347,22 @@ func (h Host) setCrypttab(uuid string, open bool) error {
 	}
 	own := func(line string) bool { return slices.Index(strings.Fields(line), mappingName(uuid)) == 0 }
 	lines := slices.Collect(strings.Lines(string(text)))
-	if slices.ContainsFunc(lines, own) == open {
-		return atomicfile.SyncDir(filepath.Dir(file)) // an interrupted run may have stopped short of this
+	if !slices.ContainsFunc(lines, own) {
+		return nil
 	}
 	next := strings.Join(slices.DeleteFunc(lines, own), "")
-	if open {
-		if next != "" && !strings.HasSuffix(next, "\n") {
-			next += "\n"
-		}
-		next += fmt.Sprintf("%s UUID=%s %s %s\n", mappingName(uuid), uuid, h.keyFile(uuid), crypttabOptions)
-	}
 	if err := atomicfile.Rewrite(file, []byte(next), 0o644); err != nil {
 		return fmt.Errorf("cannot update %s: %w. Correct that, and run the command again", h.crypttab, err)
 	}
 	return nil
 }
 
-// detach closes an encrypted disk that is not mounted, and removes its line from crypttab and its key file.
+// detach closes an encrypted disk that is not mounted, and removes its key file.
 func (h Host) detach(ctx context.Context, uuid string) error {
 	if err := h.closeMapping(ctx, uuid); err != nil {
 		return err
 	}
-	if err := h.setCrypttab(uuid, false); err != nil {
+	if err := h.dropFromCrypttab(uuid); err != nil {
 		return err
 	}
 	return atomicfile.Remove(h.keyFile(uuid))

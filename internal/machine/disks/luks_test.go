@@ -110,29 +110,26 @@ func TestInterruptedEncryption(t *testing.T) {
 	}
 }
 
+// TestCrypttab: only the line that release 0.4.0 has written for the disk is removed.
 func TestCrypttab(t *testing.T) {
-	h := Host{crypttab: t.TempDir() + "/crypttab", keys: "/keys"}
+	h := Host{crypttab: t.TempDir() + "/crypttab"}
 	uuid := newUUID()
-	other := "# " + mappingName(uuid) + "\nroot UUID=1 none luks"
-	if err := os.WriteFile(h.crypttab, []byte(other), 0o600); err != nil {
+	other := "# " + mappingName(uuid) + "\nroot UUID=1 none luks\n"
+	line := "ashlar-" + uuid + " UUID=" + uuid + " /keys/" + uuid + " luks,discard,nofail\n"
+	if err := os.WriteFile(h.crypttab, []byte(other+line), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	line := "ashlar-" + uuid + " UUID=" + uuid + " /keys/" + uuid + " " + crypttabOptions + "\n"
-	for _, open := range []bool{true, true, false, false} {
-		want := other + "\n"
-		if open {
-			want += line
-		}
-		if err := h.setCrypttab(uuid, open); err != nil {
+	for range 2 {
+		if err := h.dropFromCrypttab(uuid); err != nil {
 			t.Fatal(err)
 		}
-		if got, _ := os.ReadFile(h.crypttab); string(got) != want {
-			t.Errorf("open %v:\n%s", open, got)
+		if got, _ := os.ReadFile(h.crypttab); string(got) != other {
+			t.Errorf("crypttab:\n%s", got)
 		}
 	}
 }
 
-// The UUID becomes the name of a file and a line of crypttab.
+// The UUID becomes the name of a file and of a mapping.
 func TestLUKSHeaderWithInvalidUUID(t *testing.T) {
 	valid := newUUID()
 	for uuid, want := range map[string]string{valid: valid, "": "", "../x": "", valid + "\nx": "", strings.ToUpper("a" + valid[1:]): ""} {

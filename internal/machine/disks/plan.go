@@ -20,7 +20,9 @@ import (
 
 // Host is the machine whose disks are prepared. Tests use their own paths.
 type Host struct {
-	sys             blockdev.System
+	sys blockdev.System
+	// table is the file of the Table.
+	table           string
 	fstab, crypttab string
 	// units holds the administrator's systemd units, which may mount file systems too.
 	units string
@@ -34,7 +36,10 @@ type Host struct {
 
 // ThisHost returns the machine that the process runs on.
 func ThisHost() Host {
-	return Host{fstab: "/etc/fstab", crypttab: "/etc/crypttab", units: "/etc/systemd/system", mounts: "/srv/ashlar", keys: "/etc/ashlar/keys"}
+	return Host{
+		table: "/etc/ashlar/disks.json", fstab: "/etc/fstab", crypttab: "/etc/crypttab", units: "/etc/systemd/system",
+		mounts: "/srv/ashlar", keys: "/etc/ashlar/keys",
+	}
 }
 
 // Request names the disks to add to a machine.
@@ -43,6 +48,10 @@ type Request struct {
 	Paths []string
 	// Format permits formatting blank devices.
 	Format bool
+	// Serial, unless it is empty, refuses everything but a blank drive with this serial number.
+	Serial string
+	// Chunkserver, unless it is 0, refuses everything but the data of that chunkserver.
+	Chunkserver uint64
 	// Encrypt says whether they are encrypted, and if true refuses disks that are not. If it is nil, ClusterEncrypts decides.
 	Encrypt *bool
 	// ClusterEncrypts means that the cluster has a disk key.
@@ -112,10 +121,10 @@ type Plan struct {
 	// Warnings are sentences about disks that work, but probably not as the administrator intends.
 	Warnings []string
 
-	host    Host
-	request Request
-	mounts  blockdev.Mounts
-	fstab   fstab
+	host     Host
+	request  Request
+	mounts   blockdev.Mounts
+	expected expected
 	// former is request.Former by path. No two of its disks, and none of the existing ones, share a number.
 	former map[string]machine.Disk
 }
@@ -126,7 +135,7 @@ func (h Host) Check(ctx context.Context, r Request) (_ *Plan, err error) {
 	if p.mounts, err = h.sys.Mounts(); err != nil {
 		return nil, fmt.Errorf("cannot list the mounted file systems: %w", err)
 	}
-	if p.fstab, err = readFstab(h.fstab); err != nil {
+	if p.expected, err = h.readExpected(); err != nil {
 		return nil, err
 	}
 	p.reserveFormer(ctx)
@@ -169,8 +178,8 @@ func (p *Plan) add(ctx context.Context, path string) error {
 	d.Pool = cmp.Or(p.request.Pool, d.Pool)
 	info, err := os.Stat(abs)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && blockdev.Within(abs, "/dev"):
-		return fmt.Errorf("there is no device %s: see ashlar machine disk list", path)
+	case errors.Is(err, fs.ErrNotExist) && blockdev.Within(abs, "/dev"), p.request.Serial != "" && (err != nil || info.IsDir()):
+		return fmt.Errorf("there is no device %s: see ashlar disk list", path)
 	case errors.Is(err, fs.ErrNotExist), err == nil && info.IsDir():
 		if d.Dir, err = systemd.ResolveSafely(abs); err == nil {
 			err = p.checkDirectory(&d, info != nil)
@@ -179,7 +188,7 @@ func (p *Plan) add(ctx context.Context, path string) error {
 		return fmt.Errorf("cannot use %s: %w", path, err)
 	case info.Mode().Type() == fs.ModeDevice:
 		if d.device, err = p.host.device(info); err != nil {
-			return fmt.Errorf("the kernel does not know the device %s: see ashlar machine disk list", path)
+			return fmt.Errorf("the kernel does not know the device %s: see ashlar disk list", path)
 		}
 		if slices.ContainsFunc(p.Disks, func(o Planned) bool { return o.device.Number == d.device.Number }) {
 			return nil
@@ -192,11 +201,14 @@ func (p *Plan) add(ctx context.Context, path string) error {
 	if err != nil || slices.ContainsFunc(p.Disks, func(o Planned) bool { return p.sameDir(o.Dir, d.Dir) }) {
 		return err
 	}
+	if p.request.Chunkserver != 0 && d.Chunkserver != p.request.Chunkserver {
+		return fmt.Errorf("%s no longer holds the data of disk %d: see ashlar disk list", path, p.request.Chunkserver)
+	}
 	if err := p.checkEncryption(ctx, &d); err != nil {
 		return err
 	}
 	if d.Known && p.request.Pool != "" && p.request.Pool != cmp.Or(d.Pool, "default") {
-		return fmt.Errorf("%s is already a disk of pool %s: to change that, remove the disk first (ashlar machine disk remove %s)",
+		return fmt.Errorf("%s is already a disk of pool %s: to change that, remove the disk first (ashlar disk remove %s)",
 			path, cmp.Or(d.Pool, "default"), d.Dir)
 	}
 	if d.Number == 0 {

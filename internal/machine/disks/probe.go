@@ -45,7 +45,7 @@ func unusable(remedy, reason string, args ...any) error {
 	return &unusableError{reason: format.Escape(fmt.Sprintf(reason, args...)), remedy: remedy}
 }
 
-const useAnother = "use another device (ashlar machine disk list)"
+const useAnother = "use another device (ashlar disk list)"
 
 // deviceContent is what an unused device holds. It is zero for a blank device.
 type deviceContent struct {
@@ -329,45 +329,4 @@ func runToolWith(ctx context.Context, stdin, name, systemPackage string, args ..
 		return "", "", fmt.Errorf("%s: %w", strings.TrimSuffix(name+": "+stderr, ": "), err)
 	}
 	return out.String(), stderr, nil
-}
-
-// Device is a block device that is not a disk of the machine.
-type Device struct {
-	Path string
-	// Size is in bytes.
-	Size          int64
-	Model, Serial string
-	// Formatted means that ashlar has formatted the device, so it is added with its data.
-	Formatted bool
-	// Encrypted means that it has encrypted the device too.
-	Encrypted bool
-	// Unusable is the reason why the device cannot be added, or empty.
-	Unusable string
-}
-
-// FreeDevices returns the machine's block devices, and says which of them can be added. It leaves out those that ashlar
-// has mounted, and those without a medium.
-func FreeDevices(ctx context.Context) ([]Device, error) { return ThisHost().freeDevices(ctx) }
-
-func (h Host) freeDevices(ctx context.Context) ([]Device, error) {
-	mounts, err1 := h.sys.Mounts()
-	all, err2 := h.sys.Devices()
-	if err := errors.Join(err1, err2); err != nil {
-		return nil, fmt.Errorf("cannot list the block devices: %w", err)
-	}
-	var out []Device
-	for _, d := range all {
-		if d.Size == 0 || d.Hidden || inMemory(d) || mappingUUID(d.Path) != "" || h.ownMount(mounts, d) != "" {
-			continue
-		}
-		l := h.sys.Describe(d)
-		c, err := h.probe(ctx, d)
-		free := Device{Path: l.Device, Size: d.Size, Model: l.Models(), Serial: l.Serials(), Formatted: c.uuid != ""}
-		free.Encrypted = free.Formatted && c.encrypted
-		if refusal := (*unusableError)(nil); errors.As(err, &refusal) {
-			free.Unusable = refusal.reason
-		}
-		out = append(out, free)
-	}
-	return out, nil
 }

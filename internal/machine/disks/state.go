@@ -34,7 +34,7 @@ func Inspect(dir string) State { return ThisHost().inspect(dir) }
 
 func (h Host) inspect(dir string) State {
 	mounts, _ := h.sys.Mounts() // without them, a missing disk looks empty
-	t, _ := readFstab(h.fstab)
+	t, _ := h.readExpected()
 	resolved := blockdev.Resolve(dir)
 	if t.missing(resolved, mounts.Of(resolved)) != "" {
 		return State{Missing: true}
@@ -61,7 +61,7 @@ func (h Host) inspect(dir string) State {
 }
 
 // Find returns the disk that a directory or a device names. If an interrupted command has left a disk mounted that
-// is not among disks, the result has only its Dir.
+// is not among disks, or if the disk agent has just taken the disk off the machine, the result has only its Dir.
 func Find(disks []machine.Disk, path string) (machine.Disk, error) {
 	return ThisHost().find(disks, path)
 }
@@ -69,7 +69,7 @@ func Find(disks []machine.Disk, path string) (machine.Disk, error) {
 func (h Host) find(disks []machine.Disk, path string) (machine.Disk, error) {
 	abs, err1 := filepath.Abs(path)
 	mounts, err2 := h.sys.Mounts()
-	t, err3 := readFstab(h.fstab)
+	t, err3 := h.readExpected()
 	if err := cmp.Or(err1, err2, err3); err != nil {
 		return machine.Disk{}, err
 	}
@@ -79,7 +79,7 @@ func (h Host) find(disks []machine.Disk, path string) (machine.Disk, error) {
 		device, _ := h.device(info) // an unknown device matches nothing
 		_, uuid := h.encryptedDisk(abs)
 		named = func(dir string) bool {
-			if line, listed := t.at(dir); listed && uuid != "" && mappingUUID(line.source) == uuid { // it may be closed
+			if uuid != "" && t.pointOf(uuid) == dir { // it may be closed
 				return true
 			}
 			d, ok := h.sys.DeviceOf(mounts.Of(dir))
@@ -92,20 +92,36 @@ func (h Host) find(disks []machine.Disk, path string) (machine.Disk, error) {
 			found = append(found, d)
 		}
 	}
-	switch left, ok := t.find(func(l fstabLine) bool { return l.has(ownOption) && named(l.point) }); {
+	switch left, ok := t.find(func(e Entry) bool { return named(e.Dir) }); {
 	case len(found) == 1:
 		return found[0], nil
 	case len(found) > 1:
 		return machine.Disk{}, fmt.Errorf("%s holds both %s and %s: specify the directory", path, found[0].Dir, found[1].Dir)
 	case ok:
 		for _, d := range disks {
-			if blockdev.Within(blockdev.Resolve(d.Dir), left.point) {
+			if blockdev.Within(blockdev.Resolve(d.Dir), left.Dir) {
 				return machine.Disk{}, fmt.Errorf("%s holds the disk %s: specify that directory", path, d.Dir)
 			}
 		}
-		return machine.Disk{Dir: left.point}, nil
+		return machine.Disk{Dir: left.Dir}, nil
+	case h.wasForgotten(mounts, abs):
+		return machine.Disk{Dir: abs}, nil
 	}
-	return machine.Disk{}, fmt.Errorf("%s is not a disk of this machine, or was removed already: see ashlar machine disk list", path)
+	return machine.Disk{}, fmt.Errorf("%s is not a disk of this machine, or was removed already: see ashlar disk list", path)
+}
+
+// wasForgotten reports whether a path is an empty mount point that Forget has left, or an unused device that ashlar has formatted.
+func (h Host) wasForgotten(mounts blockdev.Mounts, path string) bool {
+	info, err := os.Stat(path)
+	if err != nil {
+		return false
+	}
+	if info.IsDir() {
+		entries, err := os.ReadDir(path)
+		return h.mountNumber(path) != 0 && mounts.Of(path).Point != path && err == nil && len(entries) == 0
+	}
+	d, err := h.device(info)
+	return err == nil && h.checkUnclaimed(d) == nil && hasLabel(d)
 }
 
 // IsEncrypted reports whether a directory is on a disk that ashlar has encrypted.

@@ -32,6 +32,11 @@ func AddDisks(ctx context.Context, cluster Cluster, request disks.Request, erase
 		return nil, nil, err
 	}
 	defer unlock()
+	return addDisks(ctx, cluster, request, erase, note)
+}
+
+// addDisks is AddDisks for a caller that holds the lock.
+func addDisks(ctx context.Context, cluster Cluster, request disks.Request, erase bool, note func(format string, args ...any)) (*machine.Config, *disks.Plan, error) {
 	a := &diskAddition{cluster: cluster, note: note}
 	if err := a.check(ctx, request); err != nil {
 		return nil, nil, err
@@ -118,9 +123,9 @@ func (a *diskAddition) check(ctx context.Context, request disks.Request) (err er
 	return CheckPorts(ctx, ports)
 }
 
-// call makes a call that needs only the machine's certificate.
-func (a *diskAddition) call(ctx context.Context, timeout time.Duration, f func(context.Context, metav1.TrustClient) error) error {
-	client, err := dialCluster(a.cfg)
+// callAsMachine makes a call that needs only the machine's certificate.
+func callAsMachine(ctx context.Context, cfg *machine.Config, timeout time.Duration, f func(context.Context, metav1.TrustClient) error) error {
+	client, err := dialCluster(cfg)
 	if err != nil {
 		return err
 	}
@@ -132,19 +137,13 @@ func (a *diskAddition) call(ctx context.Context, timeout time.Duration, f func(c
 
 // planDisks asks the cluster whether it encrypts its disks, and checks the request.
 func (a *diskAddition) planDisks(ctx context.Context, request disks.Request) (err error) {
-	a.membershipErr = a.call(ctx, membershipWait, func(ctx context.Context, cluster metav1.TrustClient) (err error) {
+	a.membershipErr = callAsMachine(ctx, a.cfg, membershipWait, func(ctx context.Context, cluster metav1.TrustClient) (err error) {
 		a.membership, err = cluster.CheckJoin(ctx, &metav1.CheckJoinRequest{})
 		return err
 	})
 	request.ClusterEncrypts = a.membership.GetEncrypted()
 	host := disks.ThisHost()
-	host.Source = fromCluster(func(ctx context.Context, q *metav1.DiskPassphraseRequest) (reply *metav1.DiskPassphraseReply, err error) {
-		err = a.call(ctx, a.cluster.Timeout, func(ctx context.Context, cluster metav1.TrustClient) (err error) {
-			reply, err = cluster.DiskPassphrase(ctx, q)
-			return err
-		})
-		return reply, err
-	})
+	host.Source = Passphrases(a.cfg, a.cluster.Timeout)
 	a.plan, err = host.Check(ctx, request)
 	if err != nil {
 		return err
@@ -160,7 +159,7 @@ func (a *diskAddition) planDisks(ctx context.Context, request disks.Request) (er
 // apply prepares the disks, starts their chunkservers, and waits for them.
 func (a *diskAddition) apply(ctx context.Context) error {
 	if a.plan.NeedsNewKey() {
-		if err := a.call(ctx, a.cluster.Timeout, createDiskKey); err != nil {
+		if err := callAsMachine(ctx, a.cfg, a.cluster.Timeout, createDiskKey); err != nil {
 			return err
 		}
 		if a.membership != nil {
@@ -224,7 +223,7 @@ func (a *diskAddition) await(ctx context.Context, d disks.Planned) error {
 	})
 	switch {
 	case errors.Is(err, errChunkserverExited):
-		if err := dropDisk(ctx, a.cfg, a.service, d.Disk, a.cluster.Timeout); err != nil {
+		if err := dropDisk(ctx, a.cfg, a.service, d.Disk, a.cluster.Timeout, disks.ThisHost().Release); err != nil {
 			return fmt.Errorf("the chunkserver of %s has failed (%s), and cannot be removed: %w", d.Path, reason, err)
 		}
 		if d.Chunkserver != 0 && d.Device != "" {
@@ -232,7 +231,7 @@ func (a *diskAddition) await(ctx context.Context, d disks.Planned) error {
 		}
 		return fmt.Errorf("%s was not added: %s", d.Path, reason)
 	case err != nil && starting.Err() != nil:
-		return fmt.Errorf("%s is added, but its chunkserver is not up yet: %s. It keeps trying: see ashlar machine disk list", d.Path, reason)
+		return fmt.Errorf("%s is added, but its chunkserver is not up yet: %s. It keeps trying: see ashlar disk list", d.Path, reason)
 	}
 	return err
 }

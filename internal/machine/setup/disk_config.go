@@ -10,7 +10,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/machine"
-	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/internal/machine/systemd"
 )
 
@@ -49,8 +48,8 @@ func saveDisks(ctx context.Context, cfg *machine.Config, disks []machine.Disk) e
 	return nil
 }
 
-// dropDisk takes a disk off the machine: it stops the chunkserver, and undoes the mount. The caller holds the lock.
-func dropDisk(ctx context.Context, cfg *machine.Config, service *Service, d machine.Disk, timeout time.Duration) error {
+// dropDisk takes a disk off the machine: it stops the chunkserver, and calls unmount. The caller holds the lock.
+func dropDisk(ctx context.Context, cfg *machine.Config, service *Service, d machine.Disk, timeout time.Duration, unmount func(context.Context, string) error) error {
 	others := slices.DeleteFunc(slices.Clone(cfg.Disks), func(o machine.Disk) bool { return o.Dir == d.Dir })
 	if err := saveDisks(ctx, cfg, others); err != nil {
 		return err
@@ -67,7 +66,7 @@ func dropDisk(ctx context.Context, cfg *machine.Config, service *Service, d mach
 	if err != nil {
 		return err
 	}
-	if err := disks.ThisHost().Release(ctx, d.Dir); err != nil {
+	if err := unmount(ctx, d.Dir); err != nil {
 		return err
 	}
 	return systemd.SetDisks(ctx, DiskDirs(cfg))

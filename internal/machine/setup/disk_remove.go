@@ -22,7 +22,9 @@ import (
 //  1. A chunkserver that works is drained.
 //  2. The metaserver confirms that it may stop, and from then on removes it by itself.
 //  3. The disk leaves machine.yaml, and the service stops the chunkserver.
-//  4. The disk is unmounted, and leaves fstab. Until then, its line shows that the removal is not finished.
+//  4. The disk is unmounted, and leaves the machine's table.
+//
+// After step 2, the disk agent takes the remaining steps too, so the command may find them done.
 
 // ErrDrainCanceled means that somebody has canceled the drain of a disk that was being removed.
 var ErrDrainCanceled = errors.New("the drain was canceled, so the disk stays")
@@ -166,12 +168,12 @@ func (r *DiskRemoval) Finish(ctx context.Context) (next string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if err := dropDisk(ctx, cfg, r.service, r.Disk, r.cluster.Timeout); err != nil {
+	if err := dropDisk(ctx, cfg, r.service, r.Disk, r.cluster.Timeout, disks.ThisHost().Release); err != nil {
 		return "", err
 	}
 	switch {
 	case r.force:
-		return "Its chunkserver stays in the cluster, and is down until the disk is added to a machine (ashlar machine disk add).", nil
+		return "Its chunkserver stays in the cluster, and is down until the disk is plugged into a machine, or added here again (ashlar disk add DEVICE).", nil
 	case r.Chunkserver != nil:
 		return r.afterRemoval(ctx), nil
 	}
@@ -226,7 +228,7 @@ func (r *DiskRemoval) afterRemoval(ctx context.Context) string {
 	// The chunkserver is being drained already, so this only asks whether that can succeed.
 	_, err := r.cluster.drain(ctx, &metav1.DrainChunkserverRequest{Id: c.GetId(), IfPossible: true})
 	if status.Code(err) == codes.FailedPrecondition {
-		add := "ashlar machine disk add DEVICE --format"
+		add := "ashlar disk add DEVICE --format"
 		if c.GetPool() != "default" {
 			add += " --pool " + c.GetPool()
 		}

@@ -55,7 +55,7 @@ func (r *run) readDiskKey(ctx context.Context, p *recoveryPlan) (err error) {
 			"got its first encrypted disk", encrypted[0], r.Recover.KeyFile)
 	case p.diskKey == nil && r.Encrypt != nil && *r.Encrypt:
 		return errors.New("--encrypt needs a recovery key file with a disk key: leave it out, and add encrypted disks afterwards " +
-			"with ashlar machine disk add")
+			"with ashlar disk add")
 	}
 	r.host.Source = disks.DerivedFrom(p.diskKey)
 	return r.host.CheckKeys(ctx, r.Disks)

@@ -88,7 +88,7 @@ func (r *run) checkSame(ctx context.Context) error {
 	}
 	for _, d := range planned.Disks {
 		if !d.Known {
-			add := "ashlar machine disk add " + quote(d.Path)
+			add := "ashlar disk add " + quote(d.Path)
 			if d.Format {
 				add += " --format"
 			}

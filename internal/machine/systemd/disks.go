@@ -75,7 +75,7 @@ func SetDropIn(ctx context.Context, unit, name, text string) error {
 // that a missing disk does not keep the other daemons from running.
 func dropIn(dirs, writable []string, onNetwork bool) string {
 	var b strings.Builder
-	b.WriteString("# Written by \"ashlar setup\" and \"ashlar machine disk\". For your own settings, use \"systemctl edit ashlar\".\n[Unit]\n")
+	b.WriteString("# Written by \"ashlar setup\" and \"ashlar disk\". For your own settings, use \"systemctl edit ashlar\".\n[Unit]\n")
 	for _, unit := range mountUnits(dirs) {
 		fmt.Fprintf(&b, "After=%s\n", unit)
 	}

@@ -1,0 +1,28 @@
+// Package diskagent is the part of a machine that needs root: it mounts the machine's disks by their labels, takes in disks of
+// the cluster that are plugged in, reports devices and their health to the active metaserver, and formats blank drives on request.
+// systemd runs it as ashlar-disks.service. Without systemd, "ashlar machine run" starts it.
+//
+// Rules:
+//
+//  1. The disks in the machine's table are mounted without a metaserver, and with a full system disk. Nothing that the agent does
+//     is needed for I/O afterwards.
+//  2. A device is formatted only for an order that came over TLS, if it is the only drive with the order's serial number, and if
+//     package disks finds it unused and blank. The agent erases nothing.
+//  3. Another disk is mounted for writing only if it has the identity of this cluster, and a recent reply of the metaserver says
+//     that it is available. Until then it is only read, without replaying its log.
+//  4. A disk that stays visible while another machine uses it is shared, or a copy. It is never taken in by itself, because the
+//     silence of that machine would not prove that it has stopped writing.
+//  5. A disk leaves the machine only on a positive answer: its chunkserver is removed or may stop for good, or the disk is missing
+//     here and has registered from another machine.
+//  6. A mounted disk is detached only when the kernel has removed its device.
+//  7. Changes exclude "ashlar setup" and "ashlar disk", and happen only while the service starts or runs.
+//
+// The files:
+//
+//	command.go          the process
+//	agent.go            one pass over the machine
+//	own.go              the disks in the machine's configuration
+//	others.go           the other devices
+//	orders.go           formatting a drive
+//	report.go health.go the connection to the cluster; SMART
+package diskagent

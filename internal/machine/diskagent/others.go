@@ -1,0 +1,313 @@
+package diskagent
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/chunkserver"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
+)
+
+const (
+	// A device that seems unchanged is read again after a pause that doubles from rescanMin to rescanMax. Another machine may
+	// have written to it, and a refusal may have passed.
+	rescanMin = 5 * time.Second
+	rescanMax = 10 * time.Minute
+	// scanWait is how long a pass waits for devices that it reads.
+	scanWait = 10 * time.Second
+	// scansMax bounds the devices that are read at once, each of which needs a large buffer.
+	scansMax = 8
+	// sharedAfter is how long another machine must use a disk that this one sees until the disk counts as shared. It exceeds the
+	// time in which the cluster notices that a machine was switched off.
+	sharedAfter = time.Minute
+)
+
+// otherDevice is a block device that is not mounted as a disk of the machine.
+type otherDevice struct {
+	disks.Device
+	// scanning delivers the result of a scan that is in progress, or is nil. The next one starts at rescan.
+	scanning chan disks.Device
+	rescan   time.Time
+	pause    time.Duration
+
+	// owner is whose data is on a device that ashlar has formatted, or zero. ownerErr is why it could not be read.
+	owner    chunkserver.DirOwner
+	ownerErr error
+	// askAfter is when an owner that is not known may be read again.
+	askAfter time.Time
+	// elsewhereSince is since when every reply has said that another machine has the disk, or zero.
+	elsewhereSince time.Time
+	// refusal says why the disk could not be added. It is not tried again before retry.
+	refusal string
+	retry   time.Time
+}
+
+// identified reports whether there is no point in reading the device again.
+func (d *otherDevice) identified() bool {
+	return d.Unusable == "" && (d.owner.ID != 0 || errors.Is(d.ownerErr, disks.ErrWrongKey))
+}
+
+// scanOthers makes p.others match the machine's devices, and reads those that are new or due.
+func (p *pass) scanOthers(ctx context.Context) error {
+	if generation := p.host.Generation(); generation != p.generation || time.Since(p.listed) > rescanMax {
+		all, err := p.host.Devices()
+		if err != nil {
+			return err
+		}
+		p.devices = all
+		p.generation = generation
+		p.listed = time.Now()
+		p.forgetUnplugged(all)
+	}
+	previous := maps.Clone(p.others)
+	clear(p.others)
+	var started []*otherDevice
+	for _, device := range p.devices {
+		if p.inUse(device) {
+			continue
+		}
+		d := previous[device.Path].after(device)
+		p.others[device.Path] = d
+		if d.scanning == nil && !d.identified() && !time.Now().Before(d.rescan) {
+			done := make(chan disks.Device, 1)
+			d.scanning = done
+			host := p.host
+			go func() { done <- p.scan(ctx, host, device) }() // on a disk that hangs, it ends with the process
+			started = append(started, d)
+		}
+	}
+	waiting, cancel := context.WithTimeout(ctx, scanWait)
+	defer cancel()
+	for _, d := range started {
+		select {
+		case result := <-d.scanning:
+			d.scanned(result)
+		case <-waiting.Done():
+			d.Unusable = "does not respond"
+		}
+	}
+	for _, d := range p.others {
+		if len(d.scanning) > 0 {
+			d.scanned(<-d.scanning)
+		}
+	}
+	return nil
+}
+
+// scan reads a device. It waits for its turn, but not for long behind devices that hang.
+func (a *agent) scan(ctx context.Context, host disks.Host, device disks.Device) disks.Device {
+	select {
+	case a.scans <- struct{}{}:
+		defer func() { <-a.scans }()
+	case <-time.After(scanWait / 2):
+	}
+	return host.Scan(ctx, device)
+}
+
+// after returns the state of a device that was d, or nil, in the last pass.
+func (d *otherDevice) after(now disks.Device) *otherDevice {
+	switch {
+	case d == nil:
+		return &otherDevice{Device: now}
+	case d.Stamp != now.Stamp && d.scanning == nil:
+		// Our own look at an encrypted disk changes the stamp too, so its owner is kept until the scan finds another UUID.
+		d.Stamp = now.Stamp
+		d.Unusable = "is being examined"
+		d.rescan = time.Time{}
+	}
+	return d
+}
+
+// scanned takes the result of a scan.
+func (d *otherDevice) scanned(result disks.Device) {
+	if result.UUID != d.UUID {
+		*d = otherDevice{}
+	}
+	d.Device = result
+	d.scanning = nil
+	d.pause = min(max(2*d.pause, rescanMin), rescanMax)
+	d.rescan = time.Now().Add(d.pause)
+}
+
+// inUse reports whether a device holds a disk of the machine's configuration.
+func (p *pass) inUse(device disks.Device) bool {
+	for _, place := range p.places {
+		if place.Device == device.Path {
+			return true
+		}
+	}
+	return false
+}
+
+// forgetUnplugged stops ignoring the disks that have gone, so that they are taken in when they come back.
+func (p *pass) forgetUnplugged(present []disks.Device) {
+	for path, d := range p.others {
+		gone := !slices.ContainsFunc(present, func(o disks.Device) bool { return o.Path == path })
+		if gone && slices.Contains(p.table.Ignored, d.UUID) && len(p.withUUID(d.UUID)) == 1 {
+			p.complain("cannot update the table of disks", path, p.host.SetIgnored(d.UUID, false))
+		}
+	}
+}
+
+func (a *agent) sortedOthers() []*otherDevice {
+	return slices.SortedFunc(maps.Values(a.others), func(a, b *otherDevice) int { return strings.Compare(a.Path, b.Path) })
+}
+
+func (a *agent) withUUID(uuid string) []*otherDevice {
+	return slices.DeleteFunc(a.sortedOthers(), func(d *otherDevice) bool { return d.UUID != uuid })
+}
+
+// identifyOthers reads whose data is on the devices that ashlar has formatted. An encrypted one needs the cluster for that.
+func (p *pass) identifyOthers(ctx context.Context) {
+	for _, d := range p.sortedOthers() {
+		if !d.Formatted || d.Unusable != "" || time.Now().Before(d.askAfter) || d.identified() || p.isOwn(d) || p.link.recent() == nil {
+			continue
+		}
+		d.askAfter = time.Now().Add(d.pause)
+		d.owner, d.ownerErr = p.host.Owner(ctx, d.Device)
+	}
+}
+
+// isOwn reports whether a device has the label of a disk in the machine's configuration.
+func (p *pass) isOwn(d *otherDevice) bool {
+	for _, disk := range p.cfg.Disks {
+		if e, labeled := p.entry(disk); labeled && e.UUID == d.UUID {
+			return true
+		}
+	}
+	return false
+}
+
+// chunkserverOn returns the id of the chunkserver of this cluster whose data is on a device, or 0.
+func (p *pass) chunkserverOn(d *otherDevice) uint64 {
+	if !bytes.Equal(d.owner.Cluster[:], p.link.clusterID()) {
+		return 0
+	}
+	return uint64(d.owner.ID)
+}
+
+// describe returns a device as the report has it.
+func (p *pass) describe(d *otherDevice) *metav1.OtherDevice {
+	m := &metav1.OtherDevice{Device: d.Path, Size: uint64(d.Size), Model: d.Model, Serial: d.Serial, Chunkserver: p.chunkserverOn(d)}
+	switch {
+	case d.Unusable != "":
+		m.Reason = d.Unusable
+	case !d.Formatted:
+		m.Free = true
+	case p.isOwn(d):
+		m.Reason = "has the label of another disk of this machine, or cannot be mounted"
+	case m.Chunkserver != 0:
+		m.Reason = fmt.Sprintf("has the data of disk %d, %s", m.Chunkserver, p.whyNotTaken(d))
+	case d.owner.ID != 0 || errors.Is(d.ownerErr, disks.ErrWrongKey):
+		m.Reason = "belongs to another cluster"
+	case d.ownerErr != nil:
+		m.Reason = fmt.Sprintf("was formatted by ashlar, and cannot be read (%v)", d.ownerErr)
+	default:
+		m.Reason = "was formatted by ashlar, and may have data"
+	}
+	return m
+}
+
+// whyNotTaken completes the reason in describe.
+func (p *pass) whyNotTaken(d *otherDevice) string {
+	switch use := p.link.use(p.chunkserverOn(d)); {
+	case use.GetState() == apistate.UseRemoved || use.GetState() == apistate.UseRemoving:
+		return "which was removed"
+	case use.GetState() == apistate.UseUnregistered:
+		return "which the cluster does not know"
+	case use.GetState() == apistate.UseElsewhere:
+		return "which " + use.GetMachine() + " has too"
+	case d.refusal != "":
+		return "and cannot be added (" + d.refusal + ")"
+	case slices.Contains(p.table.Ignored, d.UUID):
+		return "and was detached by hand, or is shared with another machine"
+	case p.hasTwin(d):
+		return "and so has another device"
+	}
+	return "and is being added"
+}
+
+// hasTwin reports whether the machine has another disk or device with the same chunkserver.
+func (p *pass) hasTwin(d *otherDevice) bool {
+	id := p.chunkserverOn(d)
+	for _, own := range p.own {
+		if own.chunkserver == id {
+			return true
+		}
+	}
+	return slices.ContainsFunc(p.sortedOthers(), func(o *otherDevice) bool { return o != d && p.chunkserverOn(o) == id })
+}
+
+// takeOne adds a disk of the cluster that has come to this machine, and reports whether it has tried.
+func (p *pass) takeOne(ctx context.Context) bool {
+	for _, d := range p.sortedOthers() {
+		use := p.link.use(p.chunkserverOn(d))
+		if use == nil || p.isOwn(d) {
+			continue
+		}
+		p.finishForgetting(ctx, d, use)
+		if slices.Contains(p.table.Ignored, d.UUID) {
+			continue
+		}
+		if d.isShared(use, time.Now()) {
+			p.log.Warn("another machine uses a disk that this one sees, so only an administrator can add it here",
+				zap.String("disk", d.Path), zap.String("machine", use.GetMachine()))
+			p.complain("cannot update the table of disks", d.Path, p.host.SetIgnored(d.UUID, true))
+		}
+		if use.GetState() == apistate.UseAvailable && d.Unusable == "" && !p.hasTwin(d) && !time.Now().Before(d.retry) {
+			p.take(ctx, d, use)
+			return true
+		}
+	}
+	return false
+}
+
+// finishForgetting unmounts a removed disk that has left only the configuration, because its chunkserver was slow to stop.
+func (p *pass) finishForgetting(ctx context.Context, d *otherDevice, use *metav1.DiskUse) {
+	for _, e := range p.table.Disks {
+		if e.UUID == d.UUID && whyForget(use, true, false) != "" {
+			p.complain("cannot take a disk off the machine", e.Dir, p.host.Forget(ctx, e.Dir))
+		}
+	}
+}
+
+// isShared records a reply about the disk, and reports whether another machine has had the disk for sharedAfter.
+func (d *otherDevice) isShared(use *metav1.DiskUse, now time.Time) bool {
+	switch {
+	case use.GetState() != apistate.UseElsewhere:
+		d.elsewhereSince = time.Time{}
+		return false
+	case d.elsewhereSince.IsZero():
+		d.elsewhereSince = now
+	}
+	return now.Sub(d.elsewhereSince) >= sharedAfter
+}
+
+func (p *pass) take(ctx context.Context, d *otherDevice, use *metav1.DiskUse) {
+	p.log.Info("adding a disk of the cluster", zap.String("disk", d.Path), zap.Uint64("id", use.GetChunkserver()), zap.String("from", use.GetMachine()))
+	request := disks.Request{Paths: []string{d.Path}, Pool: configuredPool(use.GetPool()), Chunkserver: use.GetChunkserver()}
+	_, err := p.lock.AddDisk(ctx, request, p.log.Sugar().Infof)
+	p.complain("cannot add a disk of the cluster", d.Path, err)
+	if err != nil {
+		d.refusal = err.Error()
+		d.retry = time.Now().Add(sharedAfter)
+	}
+}
+
+// configuredPool returns a pool's name as machine.yaml has it.
+func configuredPool(name string) string {
+	if name == "default" {
+		return ""
+	}
+	return name
+}
