@@ -33,7 +33,7 @@ mapping() { echo "ashlar-$(cryptsetup luksUUID "$1")"; }
 
 # forgotten: the machine has no trace of an encrypted disk.
 forgotten() {
-  not has ashlar /etc/fstab /etc/crypttab
+  not has uuid /etc/ashlar/disks.json
   dmsetup ls | not has ashlar
   [ -z "$(ls -A /etc/ashlar/keys)" ]
 }
@@ -111,14 +111,12 @@ step_format() {
   local name
   name=$(mapping $one)
   cryptsetup close "$name" # as a reboot does
-  touch /etc/crypttab
-  stopped_at /etc/crypttab "${setup[@]}"
-  stopped_at /etc/fstab "${setup[@]}"
+  stopped_at /etc/ashlar/disks.json "${setup[@]}"
   say the same command finishes
   "${setup[@]}"
   [ "$(findmnt -no SOURCE /srv/ashlar/disk-1)" = "/dev/mapper/$name" ]
   [ "$(stat -c '%n %U %a' /etc/ashlar/keys/*)" = "/etc/ashlar/keys/${name#ashlar-} root 400" ]
-  [ "$(grep -c "$name" /etc/crypttab /etc/fstab | xargs)" = '/etc/crypttab:1 /etc/fstab:1' ]
+  [ "$(grep -c "${name#ashlar-}" /etc/ashlar/disks.json)" = 1 ]
   "${setup[@]}" -o json | jq -e '.outcome == "unchanged"'
   ashlar machine disk list -o json | jq -e '.disks[0].encrypted and (.devices | all(.formatted | not))'
   ashlar chunkserver list | has encrypted
@@ -148,17 +146,11 @@ step_reboot() {
   name=$(mapping $one)
   systemctl stop ashlar
   umount /srv/ashlar/disk-1
-  systemctl stop "systemd-cryptsetup@$(systemd-escape "$name").service"
-  [ ! -e "/dev/mapper/$name" ]
+  cryptsetup close "$name"
   rm /etc/ashlar/keys/*
-  not timeout 20 systemctl start "systemd-cryptsetup@$(systemd-escape "$name").service"
   systemctl start ashlar
-  await ashlar machine list
-  ashlar machine disk list
-  refused 'specify its device' ashlar machine disk add /srv/ashlar/disk-1
-  ashlar machine disk add "$(grep -o '/dev/disk/by-uuid/[0-9a-f-]*' refusal)" --timeout 5m
-  [ -s "/etc/ashlar/keys/${name#ashlar-}" ]
   await serving 1
+  [ -s "/etc/ashlar/keys/${name#ashlar-}" ]
 
   say the disk is taken out, and added again
   ashlar machine disk remove $one --force
@@ -175,7 +167,7 @@ boot_second() {
   rm -rf /second
   mkdir /second
   cp -a /etc /second/etc
-  rm -r /second/etc/{ashlar,fstab,crypttab}
+  rm -r /second/etc/ashlar
   mkdir /second/{srv,lib}
   unshare --mount --pid --fork --kill-child --mount-proc bash -ec '
     umount /srv/ashlar/disk-1
@@ -183,6 +175,7 @@ boot_second() {
     mount --bind /second/srv /srv
     mount --bind /second/lib /var/lib/ashlar
     mount -t tmpfs none /run/systemd
+    for lock in disks change setup; do touch /second/$lock /run/ashlar-$lock.lock; mount --bind /second/$lock /run/ashlar-$lock.lock; done
     touch /second/up
     while :; do sleep 1000; done' &
   second=$!
@@ -212,7 +205,7 @@ step_recover() {
   say "$command"
   ${command% FILE} <(cat recovery.key) --timeout 5m
   read_back
-  has "$(mapping $one)" /etc/crypttab
+  has "$(cryptsetup luksUUID $one)" /etc/ashlar/disks.json
   diff <(grep ^disk-key recovery.key) <(grep -h ^disk-key /etc/ashlar/recovery-*.key)
   [ ! -e /etc/ashlar/keys/cluster ]
 
@@ -225,6 +218,7 @@ step_recover() {
   await serving 2
 
   say it is reinstalled
+  systemctl stop ashlar-disks # both machines see the disk, and the first would take it in
   kill -9 $second
   await cryptsetup close "$(mapping $two)"
   await serving 1

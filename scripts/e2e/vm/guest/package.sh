@@ -234,7 +234,7 @@ step_missing() {
   say without the second device
   [ "$(state)" = active ]
   await serving 2
-  names_disk() { ashlar cluster status | has /srv/ashlar/disk-2; }
+  names_disk() { ashlar cluster status | has 'is missing'; }
   await names_disk
   ashlar cluster status || true
   ashlar machine disk list
@@ -245,11 +245,12 @@ step_remove() {
   say the device is back
   read_back
 
-  say a disk that is mounted after the service has started
+  say a disk stays unmounted while the service is stopped
   systemctl stop ashlar
   umount /srv/ashlar/disk-2
+  sleep 5
+  not mountpoint /srv/ashlar/disk-2
   systemctl start ashlar
-  mount /srv/ashlar/disk-2
   await serving 3
 
   say purge
@@ -320,7 +321,7 @@ step_recover() {
   $command --recovery-key-file recovery.key --timeout 5m
   [ "$(state)" = active ]
   systemctl is-enabled ashlar
-  has /srv/ashlar/disk-1 /etc/fstab
+  has /srv/ashlar/disk-1 /etc/ashlar/disks.json
   await serving 1
   attach
   mkdir /volume
