@@ -25,7 +25,7 @@ open: false
 # Whether to run the single etcd member of an adopted cluster that was started with "ashlar etcd". Its settings are in
 # overrides.etcd, and the key etcd has its address.
 standalone-etcd: false
-# One entry for each disk, with its own chunkserver. Use "ashlar machine disk add" and "ashlar machine disk remove" to
+# One entry for each disk, with its own chunkserver. Use "ashlar disk add" and "ashlar disk remove" to
 # change the list. An entry has the keys number (1 to 100; disk N uses the ports 7500+N-1 and 7600+N-1), dir (the data
 # directory), pool (default if empty) and overrides (keys for this chunkserver only).
 disks:
