@@ -17,7 +17,7 @@ type helpGroup struct {
 var helpGroups = map[string][]helpGroup{
 	"ashlar": {
 		{"Start", []string{"dev", "setup", "status"}},
-		{"Machines and disks", []string{"machine", "pool"}},
+		{"Machines and disks", []string{"disk", "machine", "pool"}},
 		{"Volumes and hosts", []string{"host", "session", "target", "volume"}},
 		{"Backups and recovery", []string{"backup", "repository", "standby"}},
 		{"Administration", []string{"cluster", "context", "top", "user"}},

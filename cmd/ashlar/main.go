@@ -62,7 +62,9 @@ func isTerminal(f *os.File) bool {
 func runs(d *cobra.Command) string {
 	var verbs []string
 	for _, v := range d.Commands() {
-		verbs = append(verbs, v.Name())
+		if !v.Hidden {
+			verbs = append(verbs, v.Name())
+		}
 	}
 	return fmt.Sprintf("This runs a %s until Ctrl-C. For administration, use a subcommand: %s %s.", d.Name(), d.CommandPath(), strings.Join(verbs, "|"))
 }

@@ -443,7 +443,9 @@ type RemoveDiskRequest struct {
 	// id is the id of the disk.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	// cancel keeps a disk whose data is still being moved.
-	Cancel        bool `protobuf:"varint,2,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	Cancel bool `protobuf:"varint,2,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	// anyway starts the drain although the removal is refused for now. The disk is not released until that is safe.
+	Anyway        bool `protobuf:"varint,3,opt,name=anyway,proto3" json:"anyway,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -492,6 +494,13 @@ func (x *RemoveDiskRequest) GetCancel() bool {
 	return false
 }
 
+func (x *RemoveDiskRequest) GetAnyway() bool {
+	if x != nil {
+		return x.Anyway
+	}
+	return false
+}
+
 var File_api_meta_v1_disk_admin_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_disk_admin_proto_rawDesc = "" +
@@ -530,10 +539,11 @@ const file_api_meta_v1_disk_admin_proto_rawDesc = "" +
 	"\apending\x18\x01 \x01(\bR\apending\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\tR\x04step\x12(\n" +
 	"\x04disk\x18\x03 \x01(\v2\x14.ashlar.meta.v1.DiskR\x04disk\x12\x1a\n" +
-	"\bwarnings\x18\x04 \x03(\tR\bwarnings\";\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"S\n" +
 	"\x11RemoveDiskRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
-	"\x06cancel\x18\x02 \x01(\bR\x06cancelB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\x06cancel\x18\x02 \x01(\bR\x06cancel\x12\x16\n" +
+	"\x06anyway\x18\x03 \x01(\bR\x06anywayB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_disk_admin_proto_rawDescOnce sync.Once

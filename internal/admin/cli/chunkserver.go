@@ -208,8 +208,8 @@ A chunkserver stores replicas on one disk. LOCATION has the machine, directory,
 device and serial number of that disk, also while the chunkserver is down. It
 ends with "encrypted" if the disk is.
 
-To add capacity, run "ashlar machine disk add" on a machine, or start another
-chunkserver: the cluster rebalances copysets onto it. If a chunkserver stays
+To add capacity, run "ashlar disk add", or start another chunkserver by hand:
+the cluster rebalances copysets onto it. If a chunkserver stays
 down for the metaserver's recover-after (10 minutes by default), its replicas
 are rebuilt on other chunkservers. "ashlar cluster tasks" shows the progress of
 a rebuild or rebalance.`
@@ -347,10 +347,9 @@ func chunkserverDrain() *cobra.Command {
 		})
 	c.Long = c.Short + `.
 
-The replicas are moved in the background, while I/O continues. To decommission a
-chunkserver or replace its disk, run "ashlar machine disk remove" on its
-machine, which also drains it. If the chunkserver was started by hand, drain it,
-stop it, and run "ashlar chunkserver remove".`
+The replicas are moved in the background, while I/O continues. "ashlar disk
+remove" has replaced this command: it also removes the drained chunkserver.`
+	c.Hidden = true
 	c.Example = "  ashlar chunkserver drain 3\n  ashlar chunkserver drain 3 --cancel"
 	c.Flags().BoolVar(&q.Cancel, "cancel", false, "cancel the drain")
 	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show progress (by default, give up after 6h without progress)")
@@ -381,19 +380,8 @@ func drainProgress(c *metav1.Chunkserver, tasks []*metav1.Task) progress {
 			task = t
 		}
 	}
-	x := task.GetTransfer()
-	p := progress{Text: drainText(c), Stage: "moving", Position: fmt.Sprint(c.GetCopysets(), x.GetDoneBytes())}
-	if x.GetTotalBytes() > 0 {
-		p.Text += fmt.Sprintf(", %s of %s copied", format.Size(x.GetDoneBytes()), format.Size(x.GetTotalBytes()))
-	}
-	if x.GetSecondsLeft() > 0 {
-		p.Text += ", about " + format.TimeLeft(x.GetSecondsLeft()) + " left"
-	}
-	if task.GetError() != "" {
-		p.Text += "; " + task.GetError() + ": see ashlar cluster status"
-		p.Stage = "stalled"
-	}
-	return p
+	position := fmt.Sprint(c.GetCopysets(), task.GetTransfer().GetDoneBytes())
+	return withTask(progress{Text: drainText(c), Stage: "moving", Position: position}, task)
 }
 
 // awaitDrain waits for a drain to finish and prints its progress on stderr.
@@ -436,7 +424,9 @@ func chunkserverRemove() *cobra.Command {
 		})
 	c.Long = c.Short + `.
 
-Its ID is never reused, and its data directory cannot be used again.`
+Its ID is never reused, and its data directory cannot be used again. "ashlar disk
+remove" has replaced this command.`
+	c.Hidden = true
 	c.Example = "  ashlar chunkserver remove 3"
 	return c
 }

@@ -232,7 +232,7 @@ func (inv *invocation) requestScrubs(ctx context.Context, all []*metav1.Chunkser
 // Errors returned by scrub --wait if damage remains. The command's output says where.
 var (
 	errUnrepairable = errors.New("some blocks could not be repaired from any replica: start the chunkservers that are down and scrub again, or see ashlar cluster status")
-	errSkipped      = errors.New("some chunks could not be read because the chunkserver's index is damaged: replace the chunkserver with ashlar chunkserver drain")
+	errSkipped      = errors.New("some chunks could not be read because the chunkserver's index is damaged: replace its disk with ashlar disk replace")
 )
 
 func chunkserverScrub() *cobra.Command {

@@ -50,7 +50,7 @@ var flagCompleters = map[string]completer{
 	"salvage lost": chunkserverIDs, "limit iops": fixedValues(adminapi.NoLimit), "limit bandwidth": fixedValues(adminapi.NoLimit),
 	"diff from": snapshotsOf, "diff to": snapshotsOf, "rollback to": snapshotsOf, "create format": fixedValues("raw", "qcow2"),
 	"commands": fixedValues("linux", "windows", "esxi", "qemu"), "output": fixedValues("table", "json"), "context": contextNames,
-	"events machine": machineNames, "events kind": fixedValues(eventKinds...), "events severity": fixedValues("info", "warning", "critical"),
+	"events machine": machineNames, "add machine": machineNames, "events kind": fixedValues(eventKinds...), "events severity": fixedValues("info", "warning", "critical"),
 	"add severity": fixedValues("warning", "critical"), "smtp-tls": fixedValues("starttls", "implicit", "none"),
 	"repository": repositoryNames, "schedule backup": repositoryNames, "create snapshot": snapshotsOf, "addressing": fixedValues("path", "virtual-host"),
 	"role": fixedValues("viewer", "operator", "admin"), "roles": fixedValues("metaserver", "chunkserver", "gateway", "worker"),

@@ -21,7 +21,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
 )
 
-// listClusterTimeout limits how long "machine disk list" waits for the cluster, which it can do without.
+// listClusterTimeout limits how long a list of disks waits for the cluster, which it can do without.
 const listClusterTimeout = 3 * time.Second
 
 func machineDiskCommand() *cobra.Command {
@@ -32,6 +32,7 @@ func machineDiskCommand() *cobra.Command {
 		markLongRunning(leaf)
 		leaf.Annotations[credentialsOptional] = "yes" // root is an administrator only on a machine with a metaserver
 	}
+	c.Hidden = true // "ashlar disk" has replaced it
 	add.ValidArgsFunction = nil
 	remove.ValidArgsFunction = completeDiskDirs
 	return c
@@ -129,7 +130,7 @@ type otherDeviceOut struct {
 	SizeBytes int64  `json:"size_bytes"`
 	Model     string `json:"model"`
 	Serial    string `json:"serial"`
-	// Usable means that "machine disk add" may take the device. Otherwise Reason says why not.
+	// Usable means that "disk add" may take the device. Otherwise Reason says why not.
 	Usable bool   `json:"usable"`
 	Reason string `json:"reason"`
 	// Formatted means that ashlar has formatted the device, which may hold a chunkserver's data.
@@ -172,43 +173,47 @@ func (o diskListOut) table(w io.Writer) {
 
 func machineDiskList() *cobra.Command {
 	c := newCommand("list", "List the disks of this machine, and the devices that can be added", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
-		o := diskListOut{Disks: []localDiskOut{}, Devices: []otherDeviceOut{}}
-		var used []string
-		if cfg, err := machine.Load(machine.DefaultFile); err == nil && len(cfg.Disks) > 0 {
-			service, err := machine.Status(cfg)
-			if err != nil {
-				inv.Err.Note("The state of the chunkservers is unknown: %v", err)
-			}
-			cluster, err := inv.ownCluster().Status(ctx, cfg, min(inv.Timeout, listClusterTimeout))
-			if err != nil && !setup.LacksRights(err) {
-				inv.Err.Note("The cluster's status is not available, so this list has only what the machine knows.")
-			}
-			for _, d := range cfg.Disks {
-				disk := disks.Inspect(d.Dir)
-				o.Disks = append(o.Disks, newLocalDiskOut(cfg, d, disk, service, cluster))
-				used = append(used, disk.Location.Device)
-			}
-		} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		devices, err := disks.FreeDevices(ctx)
+		o, err := inv.localDisks(ctx, true)
 		if err != nil {
 			return err
-		}
-		for _, d := range devices {
-			if !slices.Contains(used, d.Path) {
-				o.Devices = append(o.Devices, otherDeviceOut{d.Path, d.Size, d.Model, d.Serial, d.Unusable == "", d.Unusable, d.Formatted})
-			}
 		}
 		return inv.Print(o, o.table)
 	})
 	c.Long = c.Short + `.
 
-Run it as root. It also works before "ashlar setup", and while the cluster is
-down. USED and SIZE describe the file system. For a disk that is missing, the
-device, model and serial number are those that the cluster has last seen.
-
-"ashlar chunkserver list" shows the disks of all machines.`
-	c.Example = "  ashlar machine disk list"
+This is the earlier name of "ashlar disk list --local".`
 	return c
+}
+
+// localDisks returns the disks and devices of this machine. ask adds what the cluster knows about the disks.
+func (inv *invocation) localDisks(ctx context.Context, ask bool) (diskListOut, error) {
+	o := diskListOut{Disks: []localDiskOut{}, Devices: []otherDeviceOut{}}
+	var used []string
+	if cfg, err := machine.Load(machine.DefaultFile); err == nil && len(cfg.Disks) > 0 {
+		service, err := machine.Status(cfg)
+		if err != nil {
+			inv.Err.Note("The state of the chunkservers is unknown: %v", err)
+		}
+		var cluster *metav1.ClusterStatusReply
+		if ask {
+			cluster, err = inv.ownCluster().Status(ctx, cfg, min(inv.Timeout, listClusterTimeout))
+			if err != nil && !setup.LacksRights(err) {
+				inv.Err.Note("The cluster's status is not available, so this list has only what the machine knows.")
+			}
+		}
+		for _, d := range cfg.Disks {
+			disk := disks.Inspect(d.Dir)
+			o.Disks = append(o.Disks, newLocalDiskOut(cfg, d, disk, service, cluster))
+			used = append(used, disk.Location.Device)
+		}
+	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return o, err
+	}
+	devices, err := disks.FreeDevices(ctx)
+	for _, d := range devices {
+		if !slices.Contains(used, d.Path) {
+			o.Devices = append(o.Devices, otherDeviceOut{d.Path, d.Size, d.Model, d.Serial, d.Unusable == "", d.Unusable, d.Formatted})
+		}
+	}
+	return o, err
 }

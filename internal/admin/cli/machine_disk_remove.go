@@ -13,7 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
 )
 
-// diskRemoveOut is the result of "machine disk remove" in JSON.
+// diskRemoveOut is the result of "disk remove" with a path in JSON.
 type diskRemoveOut struct {
 	// Removed is the directory.
 	Removed string `json:"removed"`
@@ -30,42 +30,32 @@ func machineDiskRemove() *cobra.Command {
 	var force bool
 	c := newCommand("remove DISK", "Move the data off a disk of this machine, and remove the disk", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
-			o, err := inv.removeDisk(ctx, args[0], force)
-			if err != nil {
-				return err
-			}
-			return inv.Print(o, func(w io.Writer) {
-				name := o.Removed
-				if o.Location != nil {
-					name = o.Location.Summary
-				}
-				writeRow(w, "The disk "+name+" is removed. It was not erased.")
-				if o.Next != "" {
-					writeRow(w, o.Next)
-				}
-			})
+			return inv.removeLocalDisk(ctx, args[0], force)
 		})
 	c.Long = c.Short + `.
 
-DISK is the directory or the device. The command drains the chunkserver, stops
-it, and removes it from the cluster. If ashlar has mounted the disk, it also
-unmounts it and removes its line from /etc/fstab. It never erases data. It
-refuses to start if the other disks cannot take the data. If it is interrupted,
-the drain continues; run the command again to finish.
-
-A failed or missing disk is removed immediately, provided that its copysets have
-a quorum without it. Its replicas are rebuilt as soon as there is a disk for
-them, so you can add the replacement before or after.
-
-On a machine without a metaserver, the command needs an administrator's token:
-see "ashlar context add".
-
---force only stops the chunkserver and unmounts the disk. The cluster then has
-fewer replicas, and some volumes may stop. Use it to move a disk with its data
-to another machine, or before a salvage.`
-	c.Example = "  ashlar machine disk remove /srv/ashlar/disk-1\n  ashlar machine disk remove /dev/sdb --force"
+This is the earlier name of "ashlar disk remove PATH".`
+	c.Example = "  ashlar machine disk remove /srv/ashlar/disk-1"
 	c.Flags().BoolVar(&force, "force", false, "do not drain the disk, and do not ask the cluster whether its data is needed")
 	return c
+}
+
+// removeLocalDisk removes the disk of this machine that has a device or directory, and prints the result.
+func (inv *invocation) removeLocalDisk(ctx context.Context, path string, force bool) error {
+	o, err := inv.removeDisk(ctx, path, force)
+	if err != nil {
+		return err
+	}
+	return inv.Print(o, func(w io.Writer) {
+		name := o.Removed
+		if o.Location != nil {
+			name = o.Location.Summary
+		}
+		writeRow(w, "The disk "+name+" is removed. It was not erased.")
+		if o.Next != "" {
+			writeRow(w, o.Next)
+		}
+	})
 }
 
 func (inv *invocation) removeDisk(ctx context.Context, path string, force bool) (diskRemoveOut, error) {
@@ -90,8 +80,8 @@ func (inv *invocation) removeDisk(ctx context.Context, path string, force bool) 
 func (inv *invocation) followDiskDrain(ctx context.Context, r *setup.DiskRemoval) error {
 	w := work{
 		Name:   fmt.Sprintf("the drain of chunkserver %d", r.Chunkserver.GetId()),
-		Resume: "ashlar machine disk remove " + action.QuoteUnless(r.Disk.Dir, "/._-"),
-		Cancel: fmt.Sprintf("ashlar chunkserver drain %d --cancel", r.Chunkserver.GetId()),
+		Resume: "ashlar disk remove " + action.QuoteUnless(r.Disk.Dir, "/._-"),
+		Cancel: fmt.Sprintf("ashlar disk remove %d --cancel", r.Chunkserver.GetId()),
 	}
 	return inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
 		drain, err := r.Advance(ctx)

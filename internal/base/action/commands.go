@@ -73,6 +73,8 @@ var (
 
 // Commands for disks, pools and copysets.
 var (
+	DiskReplace         = changes("disk replace", "{chunkserver}")
+	DiskReplaceWith     = changes("disk replace", "{chunkserver}", "{serial}")
 	DiskAddAny          = changesIfCompleted("machine disk add")
 	DiskAddDevice       = changesIfCompleted("machine disk add", "DEVICE", "--format")
 	DiskAddDeviceToPool = changesIfCompleted("machine disk add", "DEVICE", "--format", "--pool", "{pool}")

@@ -24,6 +24,9 @@ const commandMax = time.Hour
 // machineCommands change the machine on which they run.
 var machineCommands = []string{"ashlar machine disk add", "ashlar machine disk remove", "ashlar host attach", "ashlar host detach", "ashlar host repair"}
 
+// diskCommands do so if they are given a path.
+var diskCommands = []string{"ashlar disk add", "ashlar disk remove"}
+
 // Isolate hides the developer's environment from the commands. Call it from TestMain. Otherwise New does, which races
 // with parallel tests that read the time zone.
 func Isolate() { isolated.Do(resetEnvironment) }
@@ -98,7 +101,8 @@ func (c *Call) execute(ctx context.Context, stdin io.Reader) error {
 		words = words[1:]
 	}
 	if command, _, err := root.Find(words); err == nil {
-		if slices.Contains(machineCommands, command.CommandPath()) {
+		hasPath := slices.ContainsFunc(words, func(word string) bool { return strings.Contains(word, "/") })
+		if slices.Contains(machineCommands, command.CommandPath()) || hasPath && slices.Contains(diskCommands, command.CommandPath()) {
 			return mistakef("%s needs a real machine", command.CommandPath())
 		}
 		command.Flags().VisitAll(c.setDefault)

@@ -43,6 +43,9 @@
 //	disk CHUNKSERVER FAULT                 slow DURATION, fail, fail-reads (of blocks), repair, fill [LEAVE], unfill, resize SIZE,
 //	                                       damage PATTERN OFFSET, encrypt MAPPING, zone ZONE (restarts the chunkserver there), lose,
 //	                                       or put-back; the last two kill the chunkserver
+//	agent MACHINE...                       starts a disk agent; the disk with the id N gets the serial number DISK-N
+//	drive MACHINE SERIAL CHANGE            plug [SIZE] (a blank one), plug-used, plug-disk ID (with the data of that disk), pull,
+//	                                       worn, failing, or no-smart
 //	add machine [metaserver]
 //	add gateway|worker|metaserver MACHINE
 //	add disk MACHINE [KEY=VALUE...]        starts another chunkserver

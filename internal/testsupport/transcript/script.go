@@ -25,9 +25,10 @@ type Script struct {
 // site is a cluster, and what the steps remember of it.
 type site struct {
 	*testcluster.Cluster
-	name  string
-	hosts map[string]*testcluster.Host // by volume
-	lost  map[string]*testcluster.Disk // by chunkserver
+	name   string
+	hosts  map[string]*testcluster.Host      // by volume
+	lost   map[string]*testcluster.Disk      // by chunkserver
+	agents map[string]*testcluster.DiskAgent // by machine
 }
 
 // Result is the outcome of a step.
@@ -70,7 +71,7 @@ func (s *Script) Named(name string) *testcluster.Cluster {
 
 // Adopt adds a cluster that the test has started itself. The record does not show it.
 func (s *Script) Adopt(name string, c *testcluster.Cluster) {
-	s.sites = append(s.sites, &site{c, name, map[string]*testcluster.Host{}, map[string]*testcluster.Disk{}})
+	s.sites = append(s.sites, &site{c, name, map[string]*testcluster.Host{}, map[string]*testcluster.Disk{}, map[string]*testcluster.DiskAgent{}})
 	s.site = s.sites[0]
 }
 

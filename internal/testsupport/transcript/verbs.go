@@ -55,6 +55,8 @@ var verbs = map[string]Verb{
 	"heal":      {0, heal},
 	"slow-etcd": {1, slowEtcd},
 	"disk":      {2, diskFault},
+	"agent":     {1, startAgents},
+	"drive":     {3, driveFault},
 
 	"unplug":      {1, unplug},
 	"cut-hosts":   {1, cutHosts},

@@ -212,7 +212,7 @@ func (s *Server) finishAddition(ctx context.Context, add inventory.Addition) err
 	refusal := ""
 	if old, ok := p.Servers[layout.ChunkserverID(add.Request.GetReplaces())]; ok && old.ID != id {
 		audited := metastore.WithEntry(metastore.WithRequest(ctx, ""), nil) // when the addition began
-		switch err := t.Topology.Chunkservers.RemoveDisk(audited, old.ID, p.DiskIntact(old)); {
+		switch err := t.Topology.Chunkservers.RemoveDisk(audited, old.ID, topology.RemovalOptions{Intact: p.DiskIntact(old)}); {
 		case apierr.Is(err, apierr.Precondition):
 			refusal = fmt.Sprintf("Disk %d stays: %v. Then run ashlar disk remove %d.", old.ID, err, old.ID)
 		case err != nil && !apierr.Is(err, apierr.NotFound):

@@ -110,7 +110,7 @@ func (a *adminServer) RemoveDisk(ctx context.Context, r *metav1.RemoveDiskReques
 	case r.GetCancel():
 		err = servers.Drain(ctx, id, true)
 	default:
-		err = servers.RemoveDisk(ctx, id, intact(ctx, p, c))
+		err = servers.RemoveDisk(ctx, id, topology.RemovalOptions{Intact: intact(ctx, p, c), Anyway: r.GetAnyway()})
 	}
 	if err != nil && !alreadyApplied(ctx, err) {
 		return nil, err

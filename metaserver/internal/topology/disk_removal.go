@@ -43,9 +43,16 @@ func NoDisk(id layout.ChunkserverID) error {
 	return apierr.New(apierr.NotFound, "there is no disk %d: see ashlar disk list", id)
 }
 
-// RemoveDisk starts the removal of a chunkserver. intact means that its disk is known to work even if it is not up, so
-// that it is drained first.
-func (ss *Chunkservers) RemoveDisk(ctx context.Context, id layout.ChunkserverID, intact bool) error {
+// RemovalOptions modify a removal.
+type RemovalOptions struct {
+	// Intact means that the disk is known to work even if the chunkserver is not up, so that it is drained first.
+	Intact bool
+	// Anyway takes step 1 if the removal would be refused.
+	Anyway bool
+}
+
+// RemoveDisk starts the removal of a chunkserver.
+func (ss *Chunkservers) RemoveDisk(ctx context.Context, id layout.ChunkserverID, o RemovalOptions) error {
 	defer ss.t.wake()
 	return ss.t.w.Update(ctx, func(x *metastore.Tx) error {
 		ss.mu.RLock()
@@ -54,11 +61,17 @@ func (ss *Chunkservers) RemoveDisk(ctx context.Context, id layout.ChunkserverID,
 		if s == nil {
 			return NoDisk(id)
 		}
-		rec, err := ss.beginRemoval(s, intact)
-		if err == nil && rec != *s.rec {
+		rec, err := ss.beginRemoval(s, o.Intact)
+		if err != nil && !o.Anyway {
+			return err
+		}
+		if err != nil {
+			rec = ss.drainedForRemoval(s)
+		}
+		if rec != *s.rec {
 			ss.put(x, s, &rec)
 		}
-		return err
+		return nil
 	})
 }
 
@@ -76,7 +89,7 @@ func (ss *Chunkservers) CheckReplace(id layout.ChunkserverID, intact bool) error
 	}
 }
 
-// dead reports whether the chunkserver's disk cannot serve its data. intact is as in RemoveDisk.
+// dead reports whether the chunkserver's disk cannot serve its data. intact is as in RemovalOptions.
 func (s *server) dead(intact bool) bool { return !s.up && !intact || s.up && s.diskError != "" }
 
 // beginRemoval returns the record of a chunkserver whose removal has started. The caller holds the lock.
@@ -94,15 +107,23 @@ func (ss *Chunkservers) beginRemoval(s *server, intact bool) (ChunkserverRecord,
 	if unneeded(s, c) {
 		return ss.drained(s, DrainOptions{Remove: true}), nil
 	}
+	if s.rec.Draining { // the status says if it is stuck
+		return ss.drainedForRemoval(s), nil
+	}
+	return ss.drainedForRemoval(s), cmp.Or(drainable(s, c), electing(s, c))
+}
+
+// drainedForRemoval returns the record of a chunkserver after step 1. The caller holds the lock.
+func (ss *Chunkservers) drainedForRemoval(s *server) ChunkserverRecord {
 	rec := ss.drained(s, DrainOptions{})
 	rec.RemoveAfterDrain = ss.t.o.Level >= level.DiskRemovals
-	return rec, cmp.Or(drainable(s, c), electing(s, c))
+	return rec
 }
 
 // electing returns an error if none of a chunkserver's copysets has a leader. It is not known then where their replicas can go.
 func electing(s *server, c *placement.Cluster) error {
 	held := slices.DeleteFunc(slices.Clone(c.Copysets), func(cs *placement.CopysetState) bool { return !cs.Record.Holds(s.rec.ID) })
-	if len(held) == 0 || s.rec.Draining || slices.ContainsFunc(held, func(cs *placement.CopysetState) bool { return cs.Quorum(c) }) {
+	if len(held) == 0 || slices.ContainsFunc(held, func(cs *placement.CopysetState) bool { return cs.Quorum(c) }) {
 		return nil
 	}
 	return apierr.New(apierr.Precondition, "the data of disk %d cannot move while its copysets elect their leaders: retry in a few seconds", s.rec.ID)
