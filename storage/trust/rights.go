@@ -110,6 +110,7 @@ var methods = map[string]Right{
 	metav1.Admin_ClusterSpace_FullMethodName:     view,
 	metav1.Admin_ListTasks_FullMethodName:        view,
 	metav1.Admin_ListEvents_FullMethodName:       view,
+	metav1.Admin_ListIncidents_FullMethodName:    view,
 	metav1.Admin_ListChannels_FullMethodName:     view,
 	metav1.Admin_ListPools_FullMethodName:        view,
 	metav1.Admin_ShowPool_FullMethodName:         view,

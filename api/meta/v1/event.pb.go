@@ -166,7 +166,9 @@ type ListEventsRequest struct {
 	// before selects events with a lower id. For the next page, set it to the next of the last response.
 	Before uint64 `protobuf:"varint,6,opt,name=before,proto3" json:"before,omitempty"`
 	// after selects events with a higher id. To follow the history, set it to the last of an earlier response.
-	After         uint64 `protobuf:"varint,7,opt,name=after,proto3" json:"after,omitempty"`
+	After uint64 `protobuf:"varint,7,opt,name=after,proto3" json:"after,omitempty"`
+	// until_unix_ms omits later events, unless it is 0.
+	UntilUnixMs   int64 `protobuf:"varint,8,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -250,6 +252,13 @@ func (x *ListEventsRequest) GetAfter() uint64 {
 	return 0
 }
 
+func (x *ListEventsRequest) GetUntilUnixMs() int64 {
+	if x != nil {
+		return x.UntilUnixMs
+	}
+	return 0
+}
+
 type ListEventsReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// events are the newest events that match, newest first.
@@ -313,6 +322,229 @@ func (x *ListEventsReply) GetLast() uint64 {
 	return 0
 }
 
+// IncidentRecord is an incident in the cluster's history: a cause and what followed from it, from the start of the first
+// alarm to the end of the last.
+type IncidentRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	StartedUnixMs int64                  `protobuf:"varint,1,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`
+	// ended_unix_ms is 0 while the incident is ongoing.
+	EndedUnixMs int64 `protobuf:"varint,2,opt,name=ended_unix_ms,json=endedUnixMs,proto3" json:"ended_unix_ms,omitempty"`
+	// cause, severity, title and impact are the id, severity, title and impact of the Incident at its worst.
+	Cause    string `protobuf:"bytes,3,opt,name=cause,proto3" json:"cause,omitempty"`
+	Severity string `protobuf:"bytes,4,opt,name=severity,proto3" json:"severity,omitempty"`
+	Title    string `protobuf:"bytes,5,opt,name=title,proto3" json:"title,omitempty"`
+	Impact   string `protobuf:"bytes,6,opt,name=impact,proto3" json:"impact,omitempty"`
+	// machine is the name of the machine of the cause, or empty.
+	Machine string `protobuf:"bytes,7,opt,name=machine,proto3" json:"machine,omitempty"`
+	// current_title and current_impact describe an ongoing incident as it is now. They are empty while that is not known.
+	CurrentTitle  string `protobuf:"bytes,8,opt,name=current_title,json=currentTitle,proto3" json:"current_title,omitempty"`
+	CurrentImpact string `protobuf:"bytes,9,opt,name=current_impact,json=currentImpact,proto3" json:"current_impact,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IncidentRecord) Reset() {
+	*x = IncidentRecord{}
+	mi := &file_api_meta_v1_event_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IncidentRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IncidentRecord) ProtoMessage() {}
+
+func (x *IncidentRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_event_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IncidentRecord.ProtoReflect.Descriptor instead.
+func (*IncidentRecord) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_event_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *IncidentRecord) GetStartedUnixMs() int64 {
+	if x != nil {
+		return x.StartedUnixMs
+	}
+	return 0
+}
+
+func (x *IncidentRecord) GetEndedUnixMs() int64 {
+	if x != nil {
+		return x.EndedUnixMs
+	}
+	return 0
+}
+
+func (x *IncidentRecord) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *IncidentRecord) GetSeverity() string {
+	if x != nil {
+		return x.Severity
+	}
+	return ""
+}
+
+func (x *IncidentRecord) GetTitle() string {
+	if x != nil {
+		return x.Title
+	}
+	return ""
+}
+
+func (x *IncidentRecord) GetImpact() string {
+	if x != nil {
+		return x.Impact
+	}
+	return ""
+}
+
+func (x *IncidentRecord) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *IncidentRecord) GetCurrentTitle() string {
+	if x != nil {
+		return x.CurrentTitle
+	}
+	return ""
+}
+
+func (x *IncidentRecord) GetCurrentImpact() string {
+	if x != nil {
+		return x.CurrentImpact
+	}
+	return ""
+}
+
+type ListIncidentsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// limit is the maximum number of past incidents: 100 by default, and at most 1,000. The first page also has those that are
+	// ongoing, or have ended in the last 5 minutes.
+	Limit uint32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	// before is 0, or the next of the last response.
+	Before        uint64 `protobuf:"varint,2,opt,name=before,proto3" json:"before,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListIncidentsRequest) Reset() {
+	*x = ListIncidentsRequest{}
+	mi := &file_api_meta_v1_event_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListIncidentsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListIncidentsRequest) ProtoMessage() {}
+
+func (x *ListIncidentsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_event_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListIncidentsRequest.ProtoReflect.Descriptor instead.
+func (*ListIncidentsRequest) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_event_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ListIncidentsRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ListIncidentsRequest) GetBefore() uint64 {
+	if x != nil {
+		return x.Before
+	}
+	return 0
+}
+
+type ListIncidentsReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// incidents has the ongoing ones first, and is otherwise sorted by start, newest first.
+	Incidents []*IncidentRecord `protobuf:"bytes,1,rep,name=incidents,proto3" json:"incidents,omitempty"`
+	// next is the value of before for the next page, or 0 if there are no older incidents.
+	Next          uint64 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListIncidentsReply) Reset() {
+	*x = ListIncidentsReply{}
+	mi := &file_api_meta_v1_event_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListIncidentsReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListIncidentsReply) ProtoMessage() {}
+
+func (x *ListIncidentsReply) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_event_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListIncidentsReply.ProtoReflect.Descriptor instead.
+func (*ListIncidentsReply) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_event_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ListIncidentsReply) GetIncidents() []*IncidentRecord {
+	if x != nil {
+		return x.Incidents
+	}
+	return nil
+}
+
+func (x *ListIncidentsReply) GetNext() uint64 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
 var File_api_meta_v1_event_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_event_proto_rawDesc = "" +
@@ -331,7 +563,7 @@ const file_api_meta_v1_event_proto_rawDesc = "" +
 	"\vduration_ms\x18\t \x01(\x04R\n" +
 	"durationMs\x12\x18\n" +
 	"\aomitted\x18\n" +
-	" \x01(\rR\aomitted\"\xc7\x01\n" +
+	" \x01(\rR\aomitted\"\xeb\x01\n" +
 	"\x11ListEventsRequest\x12\"\n" +
 	"\rsince_unix_ms\x18\x01 \x01(\x03R\vsinceUnixMs\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12\x14\n" +
@@ -339,11 +571,28 @@ const file_api_meta_v1_event_proto_rawDesc = "" +
 	"\bseverity\x18\x04 \x01(\tR\bseverity\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\rR\x05limit\x12\x16\n" +
 	"\x06before\x18\x06 \x01(\x04R\x06before\x12\x14\n" +
-	"\x05after\x18\a \x01(\x04R\x05after\"o\n" +
+	"\x05after\x18\a \x01(\x04R\x05after\x12\"\n" +
+	"\runtil_unix_ms\x18\b \x01(\x03R\vuntilUnixMs\"o\n" +
 	"\x0fListEventsReply\x124\n" +
 	"\x06events\x18\x01 \x03(\v2\x1c.ashlar.meta.v1.ClusterEventR\x06events\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x12\x12\n" +
-	"\x04last\x18\x03 \x01(\x04R\x04lastB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\x04last\x18\x03 \x01(\x04R\x04last\"\xa2\x02\n" +
+	"\x0eIncidentRecord\x12&\n" +
+	"\x0fstarted_unix_ms\x18\x01 \x01(\x03R\rstartedUnixMs\x12\"\n" +
+	"\rended_unix_ms\x18\x02 \x01(\x03R\vendedUnixMs\x12\x14\n" +
+	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x1a\n" +
+	"\bseverity\x18\x04 \x01(\tR\bseverity\x12\x14\n" +
+	"\x05title\x18\x05 \x01(\tR\x05title\x12\x16\n" +
+	"\x06impact\x18\x06 \x01(\tR\x06impact\x12\x18\n" +
+	"\amachine\x18\a \x01(\tR\amachine\x12#\n" +
+	"\rcurrent_title\x18\b \x01(\tR\fcurrentTitle\x12%\n" +
+	"\x0ecurrent_impact\x18\t \x01(\tR\rcurrentImpact\"D\n" +
+	"\x14ListIncidentsRequest\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\rR\x05limit\x12\x16\n" +
+	"\x06before\x18\x02 \x01(\x04R\x06before\"f\n" +
+	"\x12ListIncidentsReply\x12<\n" +
+	"\tincidents\x18\x01 \x03(\v2\x1e.ashlar.meta.v1.IncidentRecordR\tincidents\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\x04R\x04nextB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_event_proto_rawDescOnce sync.Once
@@ -357,19 +606,23 @@ func file_api_meta_v1_event_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_event_proto_rawDescData
 }
 
-var file_api_meta_v1_event_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_api_meta_v1_event_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_api_meta_v1_event_proto_goTypes = []any{
-	(*ClusterEvent)(nil),      // 0: ashlar.meta.v1.ClusterEvent
-	(*ListEventsRequest)(nil), // 1: ashlar.meta.v1.ListEventsRequest
-	(*ListEventsReply)(nil),   // 2: ashlar.meta.v1.ListEventsReply
+	(*ClusterEvent)(nil),         // 0: ashlar.meta.v1.ClusterEvent
+	(*ListEventsRequest)(nil),    // 1: ashlar.meta.v1.ListEventsRequest
+	(*ListEventsReply)(nil),      // 2: ashlar.meta.v1.ListEventsReply
+	(*IncidentRecord)(nil),       // 3: ashlar.meta.v1.IncidentRecord
+	(*ListIncidentsRequest)(nil), // 4: ashlar.meta.v1.ListIncidentsRequest
+	(*ListIncidentsReply)(nil),   // 5: ashlar.meta.v1.ListIncidentsReply
 }
 var file_api_meta_v1_event_proto_depIdxs = []int32{
 	0, // 0: ashlar.meta.v1.ListEventsReply.events:type_name -> ashlar.meta.v1.ClusterEvent
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	3, // 1: ashlar.meta.v1.ListIncidentsReply.incidents:type_name -> ashlar.meta.v1.IncidentRecord
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_event_proto_init() }
@@ -383,7 +636,7 @@ func file_api_meta_v1_event_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_event_proto_rawDesc), len(file_api_meta_v1_event_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -10797,7 +10797,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bPeerRole\x12\x19\n" +
 	"\x15PEER_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPEER_ROLE_VOTER\x10\x01\x12\x15\n" +
-	"\x11PEER_ROLE_LEARNER\x10\x022\xb8F\n" +
+	"\x11PEER_ROLE_LEARNER\x10\x022\x93G\n" +
 	"\x05Admin\x12K\n" +
 	"\fCreateVolume\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vListVolumes\x12\".ashlar.meta.v1.ListVolumesRequest\x1a .ashlar.meta.v1.ListVolumesReply\x12G\n" +
@@ -10875,7 +10875,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\vShowFigures\x12\".ashlar.meta.v1.ShowFiguresRequest\x1a .ashlar.meta.v1.ShowFiguresReply\x12M\n" +
 	"\tListTasks\x12 .ashlar.meta.v1.ListTasksRequest\x1a\x1e.ashlar.meta.v1.ListTasksReply\x12P\n" +
 	"\n" +
-	"ListEvents\x12!.ashlar.meta.v1.ListEventsRequest\x1a\x1f.ashlar.meta.v1.ListEventsReply\x12H\n" +
+	"ListEvents\x12!.ashlar.meta.v1.ListEventsRequest\x1a\x1f.ashlar.meta.v1.ListEventsReply\x12Y\n" +
+	"\rListIncidents\x12$.ashlar.meta.v1.ListIncidentsRequest\x1a\".ashlar.meta.v1.ListIncidentsReply\x12H\n" +
 	"\n" +
 	"AddChannel\x12!.ashlar.meta.v1.AddChannelRequest\x1a\x17.ashlar.meta.v1.Channel\x12V\n" +
 	"\fListChannels\x12#.ashlar.meta.v1.ListChannelsRequest\x1a!.ashlar.meta.v1.ListChannelsReply\x12Y\n" +
@@ -11155,99 +11156,101 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*ShowFiguresRequest)(nil),            // 194: ashlar.meta.v1.ShowFiguresRequest
 	(*ListTasksRequest)(nil),              // 195: ashlar.meta.v1.ListTasksRequest
 	(*ListEventsRequest)(nil),             // 196: ashlar.meta.v1.ListEventsRequest
-	(*AddChannelRequest)(nil),             // 197: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),           // 198: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),          // 199: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),            // 200: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),              // 201: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),               // 202: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),             // 203: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),                // 204: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),             // 205: ashlar.meta.v1.DeletePoolRequest
-	(*ListDisksRequest)(nil),              // 206: ashlar.meta.v1.ListDisksRequest
-	(*AddDiskRequest)(nil),                // 207: ashlar.meta.v1.AddDiskRequest
-	(*RemoveDiskRequest)(nil),             // 208: ashlar.meta.v1.RemoveDiskRequest
-	(*PlanSalvageRequest)(nil),            // 209: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),                // 210: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),       // 211: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),              // 212: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),         // 213: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),           // 214: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),        // 215: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),            // 216: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),           // 217: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),           // 218: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),          // 219: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),          // 220: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),           // 221: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),            // 222: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),                // 223: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),       // 224: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),             // 225: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),           // 226: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),           // 227: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),              // 228: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),            // 229: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),             // 230: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),        // 231: ashlar.meta.v1.ResolveTransferRequest
-	(*ClearVolumeReservationReply)(nil),   // 232: ashlar.meta.v1.ClearVolumeReservationReply
-	(*CreateSnapshotReply)(nil),           // 233: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),            // 234: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                      // 235: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),           // 236: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),            // 237: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),            // 238: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),             // 239: ashlar.meta.v1.ReadSnapshotReply
-	(*MoveVolumeReply)(nil),               // 240: ashlar.meta.v1.MoveVolumeReply
-	(*WriteImportReply)(nil),              // 241: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),             // 242: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                    // 243: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),         // 244: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),         // 245: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),              // 246: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),                 // 247: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                           // 248: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),              // 249: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),               // 250: ashlar.meta.v1.ShowBackupReply
-	(*Standby)(nil),                       // 251: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),             // 252: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),              // 253: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),           // 254: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),            // 255: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),           // 256: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),               // 257: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),             // 258: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),             // 259: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),              // 260: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),                // 261: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),               // 262: ashlar.meta.v1.ListEventsReply
-	(*Channel)(nil),                       // 263: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),             // 264: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),            // 265: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),              // 266: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),                // 267: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                          // 268: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),               // 269: ashlar.meta.v1.DeletePoolReply
-	(*ListDisksReply)(nil),                // 270: ashlar.meta.v1.ListDisksReply
-	(*AddDiskReply)(nil),                  // 271: ashlar.meta.v1.AddDiskReply
-	(*Disk)(nil),                          // 272: ashlar.meta.v1.Disk
-	(*SalvagePlan)(nil),                   // 273: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),         // 274: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),                // 275: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),           // 276: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),             // 277: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),          // 278: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                   // 279: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),             // 280: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),              // 281: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                  // 282: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),               // 283: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),             // 284: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),             // 285: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),                // 286: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),              // 287: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),               // 288: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),          // 289: ashlar.meta.v1.ResolveTransferReply
+	(*ListIncidentsRequest)(nil),          // 197: ashlar.meta.v1.ListIncidentsRequest
+	(*AddChannelRequest)(nil),             // 198: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),           // 199: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),          // 200: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),            // 201: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),              // 202: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),               // 203: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),             // 204: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),                // 205: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),             // 206: ashlar.meta.v1.DeletePoolRequest
+	(*ListDisksRequest)(nil),              // 207: ashlar.meta.v1.ListDisksRequest
+	(*AddDiskRequest)(nil),                // 208: ashlar.meta.v1.AddDiskRequest
+	(*RemoveDiskRequest)(nil),             // 209: ashlar.meta.v1.RemoveDiskRequest
+	(*PlanSalvageRequest)(nil),            // 210: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),                // 211: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),       // 212: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),              // 213: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),         // 214: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),           // 215: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),        // 216: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),            // 217: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),           // 218: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),           // 219: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),          // 220: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),          // 221: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),           // 222: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),            // 223: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),                // 224: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),       // 225: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),             // 226: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),           // 227: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),           // 228: ashlar.meta.v1.ReportWorkerRequest
+	(*ClaimWorkRequest)(nil),              // 229: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),            // 230: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),             // 231: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),        // 232: ashlar.meta.v1.ResolveTransferRequest
+	(*ClearVolumeReservationReply)(nil),   // 233: ashlar.meta.v1.ClearVolumeReservationReply
+	(*CreateSnapshotReply)(nil),           // 234: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),            // 235: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                      // 236: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),           // 237: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),            // 238: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),            // 239: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),             // 240: ashlar.meta.v1.ReadSnapshotReply
+	(*MoveVolumeReply)(nil),               // 241: ashlar.meta.v1.MoveVolumeReply
+	(*WriteImportReply)(nil),              // 242: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),             // 243: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                    // 244: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),         // 245: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),         // 246: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),              // 247: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),                 // 248: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                           // 249: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),              // 250: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),               // 251: ashlar.meta.v1.ShowBackupReply
+	(*Standby)(nil),                       // 252: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),             // 253: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),              // 254: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),           // 255: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),            // 256: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),           // 257: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),               // 258: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),             // 259: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),             // 260: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),              // 261: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),                // 262: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),               // 263: ashlar.meta.v1.ListEventsReply
+	(*ListIncidentsReply)(nil),            // 264: ashlar.meta.v1.ListIncidentsReply
+	(*Channel)(nil),                       // 265: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),             // 266: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),            // 267: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),              // 268: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),                // 269: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                          // 270: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),               // 271: ashlar.meta.v1.DeletePoolReply
+	(*ListDisksReply)(nil),                // 272: ashlar.meta.v1.ListDisksReply
+	(*AddDiskReply)(nil),                  // 273: ashlar.meta.v1.AddDiskReply
+	(*Disk)(nil),                          // 274: ashlar.meta.v1.Disk
+	(*SalvagePlan)(nil),                   // 275: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),         // 276: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),                // 277: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),           // 278: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),             // 279: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),          // 280: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                   // 281: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),             // 282: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),              // 283: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                  // 284: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),               // 285: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),             // 286: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),             // 287: ashlar.meta.v1.ReportWorkerReply
+	(*ClaimWorkReply)(nil),                // 288: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),              // 289: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),               // 290: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),          // 291: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	122, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
@@ -11428,195 +11431,197 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	194, // 175: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
 	195, // 176: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
 	196, // 177: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	197, // 178: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	198, // 179: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	199, // 180: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	200, // 181: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	201, // 182: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	202, // 183: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	203, // 184: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	204, // 185: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	205, // 186: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	46,  // 187: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	48,  // 188: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	51,  // 189: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	206, // 190: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
-	207, // 191: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
-	208, // 192: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
-	52,  // 193: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	209, // 194: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	210, // 195: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	54,  // 196: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	56,  // 197: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	211, // 198: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	212, // 199: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	213, // 200: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	214, // 201: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	215, // 202: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	60,  // 203: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	62,  // 204: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	63,  // 205: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	58,  // 206: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	73,  // 207: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	74,  // 208: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	216, // 209: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	217, // 210: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	218, // 211: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	219, // 212: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	220, // 213: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	221, // 214: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	113, // 215: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	115, // 216: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	77,  // 217: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	79,  // 218: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	93,  // 219: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	93,  // 220: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	95,  // 221: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	102, // 222: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	222, // 223: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	104, // 224: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	108, // 225: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	110, // 226: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	223, // 227: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	224, // 228: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	225, // 229: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	226, // 230: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	117, // 231: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	227, // 232: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	228, // 233: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	229, // 234: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	230, // 235: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	231, // 236: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	6,   // 237: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	11,  // 238: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	6,   // 239: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 240: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	17,  // 241: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	6,   // 242: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 243: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 244: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 245: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 246: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	131, // 247: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
-	232, // 248: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
-	233, // 249: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	234, // 250: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	235, // 251: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	236, // 252: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	237, // 253: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	237, // 254: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	238, // 255: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	239, // 256: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	6,   // 257: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 258: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	240, // 259: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
-	6,   // 260: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 261: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	241, // 262: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	6,   // 263: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	242, // 264: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	243, // 265: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	243, // 266: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	244, // 267: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	245, // 268: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	246, // 269: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	247, // 270: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	248, // 271: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	248, // 272: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	248, // 273: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	249, // 274: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	250, // 275: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	248, // 276: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	248, // 277: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	248, // 278: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	248, // 279: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	251, // 280: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	252, // 281: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	253, // 282: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	254, // 283: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	255, // 284: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	256, // 285: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	257, // 286: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	258, // 287: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	19,  // 288: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	25,  // 289: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	19,  // 290: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	28,  // 291: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	19,  // 292: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 293: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
-	19,  // 294: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 295: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 296: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
-	36,  // 297: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
-	19,  // 298: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 299: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	65,  // 300: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	69,  // 301: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	259, // 302: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	260, // 303: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	261, // 304: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	262, // 305: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	263, // 306: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	264, // 307: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	265, // 308: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	266, // 309: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	267, // 310: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	268, // 311: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	268, // 312: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	268, // 313: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	269, // 314: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	47,  // 315: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	49,  // 316: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	39,  // 317: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	270, // 318: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
-	271, // 319: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
-	272, // 320: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
-	53,  // 321: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	273, // 322: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	273, // 323: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	55,  // 324: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	57,  // 325: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	274, // 326: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	275, // 327: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	276, // 328: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	277, // 329: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	278, // 330: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	61,  // 331: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	43,  // 332: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	43,  // 333: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	59,  // 334: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	75,  // 335: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	75,  // 336: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	279, // 337: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	143, // 338: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	143, // 339: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	143, // 340: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	143, // 341: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	280, // 342: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	114, // 343: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	116, // 344: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	78,  // 345: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	83,  // 346: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	94,  // 347: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	94,  // 348: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	100, // 349: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	103, // 350: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	281, // 351: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	105, // 352: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	109, // 353: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	111, // 354: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	282, // 355: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	150, // 356: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	283, // 357: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	284, // 358: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	118, // 359: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	285, // 360: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	286, // 361: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	287, // 362: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	288, // 363: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	289, // 364: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	237, // [237:365] is the sub-list for method output_type
-	109, // [109:237] is the sub-list for method input_type
+	197, // 178: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
+	198, // 179: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	199, // 180: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	200, // 181: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	201, // 182: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	202, // 183: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	203, // 184: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	204, // 185: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	205, // 186: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	206, // 187: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	46,  // 188: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	48,  // 189: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	51,  // 190: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	207, // 191: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
+	208, // 192: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
+	209, // 193: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
+	52,  // 194: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	210, // 195: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	211, // 196: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	54,  // 197: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	56,  // 198: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	212, // 199: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	213, // 200: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	214, // 201: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	215, // 202: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	216, // 203: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	60,  // 204: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	62,  // 205: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	63,  // 206: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	58,  // 207: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	73,  // 208: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	74,  // 209: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	217, // 210: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	218, // 211: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	219, // 212: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	220, // 213: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	221, // 214: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	222, // 215: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	113, // 216: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	115, // 217: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	77,  // 218: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	79,  // 219: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	93,  // 220: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	93,  // 221: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	95,  // 222: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	102, // 223: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	223, // 224: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	104, // 225: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	108, // 226: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	110, // 227: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	224, // 228: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	225, // 229: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	226, // 230: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	227, // 231: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	117, // 232: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	228, // 233: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	229, // 234: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	230, // 235: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	231, // 236: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	232, // 237: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	6,   // 238: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	11,  // 239: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	6,   // 240: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 241: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	17,  // 242: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	6,   // 243: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 244: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 245: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 246: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 247: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	131, // 248: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
+	233, // 249: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
+	234, // 250: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	235, // 251: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	236, // 252: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	237, // 253: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	238, // 254: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	238, // 255: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	239, // 256: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	240, // 257: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	6,   // 258: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 259: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	241, // 260: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
+	6,   // 261: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 262: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	242, // 263: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	6,   // 264: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	243, // 265: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	244, // 266: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	244, // 267: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	245, // 268: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	246, // 269: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	247, // 270: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	248, // 271: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	249, // 272: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	249, // 273: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	249, // 274: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	250, // 275: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	251, // 276: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	249, // 277: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	249, // 278: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	249, // 279: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	249, // 280: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	252, // 281: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	253, // 282: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	254, // 283: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	255, // 284: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	256, // 285: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	257, // 286: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	258, // 287: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	259, // 288: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	19,  // 289: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	25,  // 290: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	19,  // 291: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	28,  // 292: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	19,  // 293: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 294: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
+	19,  // 295: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 296: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 297: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
+	36,  // 298: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
+	19,  // 299: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 300: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	65,  // 301: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	69,  // 302: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	260, // 303: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	261, // 304: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	262, // 305: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	263, // 306: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	264, // 307: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
+	265, // 308: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	266, // 309: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	267, // 310: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	268, // 311: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	269, // 312: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	270, // 313: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	270, // 314: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	270, // 315: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	271, // 316: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	47,  // 317: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	49,  // 318: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	39,  // 319: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	272, // 320: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
+	273, // 321: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
+	274, // 322: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
+	53,  // 323: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	275, // 324: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	275, // 325: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	55,  // 326: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	57,  // 327: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	276, // 328: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	277, // 329: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	278, // 330: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	279, // 331: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	280, // 332: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	61,  // 333: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	43,  // 334: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	43,  // 335: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	59,  // 336: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	75,  // 337: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	75,  // 338: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	281, // 339: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	143, // 340: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	143, // 341: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	143, // 342: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	143, // 343: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	282, // 344: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	114, // 345: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	116, // 346: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	78,  // 347: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	83,  // 348: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	94,  // 349: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	94,  // 350: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	100, // 351: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	103, // 352: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	283, // 353: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	105, // 354: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	109, // 355: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	111, // 356: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	284, // 357: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	150, // 358: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	285, // 359: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	286, // 360: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	118, // 361: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	287, // 362: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	288, // 363: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	289, // 364: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	290, // 365: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	291, // 366: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	238, // [238:367] is the sub-list for method output_type
+	109, // [109:238] is the sub-list for method input_type
 	109, // [109:109] is the sub-list for extension type_name
 	109, // [109:109] is the sub-list for extension extendee
 	0,   // [0:109] is the sub-list for field type_name

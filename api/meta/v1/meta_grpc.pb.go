@@ -95,6 +95,7 @@ const (
 	Admin_ShowFigures_FullMethodName            = "/ashlar.meta.v1.Admin/ShowFigures"
 	Admin_ListTasks_FullMethodName              = "/ashlar.meta.v1.Admin/ListTasks"
 	Admin_ListEvents_FullMethodName             = "/ashlar.meta.v1.Admin/ListEvents"
+	Admin_ListIncidents_FullMethodName          = "/ashlar.meta.v1.Admin/ListIncidents"
 	Admin_AddChannel_FullMethodName             = "/ashlar.meta.v1.Admin/AddChannel"
 	Admin_ListChannels_FullMethodName           = "/ashlar.meta.v1.Admin/ListChannels"
 	Admin_RemoveChannel_FullMethodName          = "/ashlar.meta.v1.Admin/RemoveChannel"
@@ -511,6 +512,8 @@ type AdminClient interface {
 	//
 	// Errors: INVALID_ARGUMENT if a kind or the severity is unknown.
 	ListEvents(ctx context.Context, in *ListEventsRequest, opts ...grpc.CallOption) (*ListEventsReply, error)
+	// ListIncidents returns a page of the ongoing and past incidents.
+	ListIncidents(ctx context.Context, in *ListIncidentsRequest, opts ...grpc.CallOption) (*ListIncidentsReply, error)
 	// AddChannel adds a receiver of notifications. It is notified of the alarms that are already raised.
 	//
 	// Errors: INVALID_ARGUMENT if a setting is invalid. ALREADY_EXISTS if the name is taken. FAILED_PRECONDITION if the
@@ -1389,6 +1392,16 @@ func (c *adminClient) ListEvents(ctx context.Context, in *ListEventsRequest, opt
 	return out, nil
 }
 
+func (c *adminClient) ListIncidents(ctx context.Context, in *ListIncidentsRequest, opts ...grpc.CallOption) (*ListIncidentsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListIncidentsReply)
+	err := c.cc.Invoke(ctx, Admin_ListIncidents_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) AddChannel(ctx context.Context, in *AddChannelRequest, opts ...grpc.CallOption) (*Channel, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Channel)
@@ -2166,6 +2179,8 @@ type AdminServer interface {
 	//
 	// Errors: INVALID_ARGUMENT if a kind or the severity is unknown.
 	ListEvents(context.Context, *ListEventsRequest) (*ListEventsReply, error)
+	// ListIncidents returns a page of the ongoing and past incidents.
+	ListIncidents(context.Context, *ListIncidentsRequest) (*ListIncidentsReply, error)
 	// AddChannel adds a receiver of notifications. It is notified of the alarms that are already raised.
 	//
 	// Errors: INVALID_ARGUMENT if a setting is invalid. ALREADY_EXISTS if the name is taken. FAILED_PRECONDITION if the
@@ -2560,6 +2575,9 @@ func (UnimplementedAdminServer) ListTasks(context.Context, *ListTasksRequest) (*
 }
 func (UnimplementedAdminServer) ListEvents(context.Context, *ListEventsRequest) (*ListEventsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListEvents not implemented")
+}
+func (UnimplementedAdminServer) ListIncidents(context.Context, *ListIncidentsRequest) (*ListIncidentsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListIncidents not implemented")
 }
 func (UnimplementedAdminServer) AddChannel(context.Context, *AddChannelRequest) (*Channel, error) {
 	return nil, status.Error(codes.Unimplemented, "method AddChannel not implemented")
@@ -3941,6 +3959,24 @@ func _Admin_ListEvents_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_ListIncidents_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListIncidentsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ListIncidents(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ListIncidents_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ListIncidents(ctx, req.(*ListIncidentsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_AddChannel_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(AddChannelRequest)
 	if err := dec(in); err != nil {
@@ -4907,6 +4943,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListEvents",
 			Handler:    _Admin_ListEvents_Handler,
+		},
+		{
+			MethodName: "ListIncidents",
+			Handler:    _Admin_ListIncidents_Handler,
 		},
 		{
 			MethodName: "AddChannel",

@@ -1,4 +1,4 @@
-// Package events keeps the history of a cluster, which "ashlar cluster events" shows.
+// Package events keeps the history of a cluster, which "ashlar cluster events" shows, and its past incidents (incident.go).
 //
 // The table event has one record per event, under its id in hexadecimal. Backups omit the table, a restore keeps it,
 // and earlier releases ignore it.
@@ -80,6 +80,8 @@ type Event struct {
 	Text     string        `json:"text"`
 	Duration time.Duration `json:"duration,omitempty"`
 	Omitted  uint32        `json:"omitted,omitempty"`
+	// Impact is set only for an incident.
+	Impact string `json:"impact,omitempty"`
 }
 
 // DaemonStarted returns the event for the start of a daemon, such as "chunkserver 3". machine may be empty.
@@ -128,19 +130,21 @@ func Shorten(text string, limit int) string {
 	return strings.ToValidUTF8(text[:limit-len(ellipsis)], "") + ellipsis
 }
 
-// Filter selects events. The zero value selects all.
+// Filter selects events. The zero value selects all of Kinds.
 type Filter struct {
-	Since    time.Time
-	Machine  string
-	Kinds    []Kind
-	Severity Severity
+	// Since and Until are inclusive bounds of the time. The zero time means none.
+	Since, Until time.Time
+	Machine      string
+	Kinds        []Kind
+	Severity     Severity
 	// Before and After are exclusive bounds of the id. 0 means none.
 	Before, After uint64
 }
 
 func (f *Filter) matches(e *Event) bool {
-	inRange := e.ID > f.After && (f.Before == 0 || e.ID < f.Before) && !e.Time.Before(f.Since)
+	inRange := e.ID > f.After && (f.Before == 0 || e.ID < f.Before)
+	inPeriod := !e.Time.Before(f.Since) && (f.Until.IsZero() || !e.Time.After(f.Until))
 	ofMachine := f.Machine == "" || e.Machine == f.Machine
-	ofKind := len(f.Kinds) == 0 || slices.Contains(f.Kinds, e.Kind)
-	return inRange && ofMachine && ofKind && e.Severity.AtLeast(f.Severity)
+	ofKind := len(f.Kinds) == 0 && e.Kind != incidentKind || slices.Contains(f.Kinds, e.Kind)
+	return inRange && inPeriod && ofMachine && ofKind && e.Severity.AtLeast(f.Severity)
 }

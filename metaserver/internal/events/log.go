@@ -42,6 +42,8 @@ type Log struct {
 		// unstored is set if an entry may not be stored. obsolete are the keys of the records to delete.
 		unstored bool
 		obsolete []string
+		// open are the incidents that are not in the history yet.
+		open []Incident
 	}
 }
 

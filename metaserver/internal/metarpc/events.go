@@ -35,6 +35,22 @@ func (a *adminServer) ListEvents(ctx context.Context, r *metav1.ListEventsReques
 	return out, err
 }
 
+func (a *adminServer) ListIncidents(ctx context.Context, r *metav1.ListIncidentsRequest) (*metav1.ListIncidentsReply, error) {
+	all, next, err := termOf(ctx).Events.Incidents(ctx, r.GetBefore(), int(min(cmp.Or(r.GetLimit(), eventsDefault), eventsMax)))
+	out := &metav1.ListIncidentsReply{Next: next}
+	for _, i := range all {
+		record := &metav1.IncidentRecord{
+			StartedUnixMs: i.Started.UnixMilli(), Cause: i.Cause, Severity: string(i.Severity), Title: i.Title, Impact: i.Impact,
+			Machine: i.Machine, CurrentTitle: i.CurrentTitle, CurrentImpact: i.CurrentImpact,
+		}
+		if !i.Ended.IsZero() {
+			record.EndedUnixMs = i.Ended.UnixMilli()
+		}
+		out.Incidents = append(out.Incidents, record)
+	}
+	return out, err
+}
+
 // StatusAndTasks returns what events and notifications are derived from, or nil outside a term.
 func (s *Server) StatusAndTasks(ctx context.Context) (*metav1.ClusterStatusReply, []*metav1.Task) {
 	t := s.enter()
@@ -61,6 +77,9 @@ func eventFilter(r *metav1.ListEventsRequest) (events.Filter, error) {
 	f := events.Filter{
 		Since: time.UnixMilli(r.GetSinceUnixMs()), Machine: r.GetMachine(), Severity: cmp.Or(events.Severity(r.GetSeverity()), events.Info),
 		Before: r.GetBefore(), After: r.GetAfter(),
+	}
+	if until := r.GetUntilUnixMs(); until != 0 {
+		f.Until = time.UnixMilli(until)
 	}
 	if !slices.Contains(events.Severities, f.Severity) {
 		return f, apierr.New(apierr.Invalid, "%.40q is not a severity: use info, warning or critical", f.Severity)

@@ -19,7 +19,7 @@ import (
 var refusedCalls = strings.Fields(`
 	AcceptVolume SetSchedule CreateTarget DeleteTarget MapLUN UnmapLUN AllowInitiator DenyInitiator RedirectTarget
 	MapVolumes AllowHosts ShowHostSecrets
-	ClusterStatus ClusterSpace ListTasks ListEvents ListChannels AddChannel RemoveChannel TestChannel CollectFiles
+	ClusterStatus ClusterSpace ListTasks ListEvents ListIncidents ListChannels AddChannel RemoveChannel TestChannel CollectFiles
 	CreatePool SetPool DeletePool ListChunkservers ShowChunkserver DrainChunkserver RemoveChunkserver RemoveGateway RemoveMetaserver
 	MoveVolume ShowCopyset ReplacePeer PlanSalvage Salvage Scrub Digest CheckStop DrainMachine SetMaintenance ShutdownCluster
 	UpgradeStatus PlanUpgrade StartUpgrade PauseUpgrade ResumeUpgrade CancelUpgrade FinishUpgrade Backup Restore

@@ -59,6 +59,8 @@ type alarmRecord struct {
 	Since       time.Time       `json:"since"`
 	// Shown is since when no other alarm has implied it, or zero.
 	Shown time.Time `json:"shown,omitzero"`
+	// Incident is the id of its incidentRecord, or empty if only planned work has caused it.
+	Incident string `json:"incident,omitempty"`
 }
 
 func alarmKey(a *metav1.Alarm) string {
@@ -144,6 +146,7 @@ func (m *Monitor) observeAlarms(s *status, now time.Time) (out []notify.Alarm) {
 		}
 		out = append(out, n)
 	}
+	m.observeIncidents(s, raised, now)
 	maps.DeleteFunc(m.alarmTimes, func(key string, _ sighting) bool {
 		_, open := m.alarms.now[key]
 		return !open && raised[key] == nil
@@ -222,6 +225,7 @@ func (m *Monitor) alarmAbsent(s *status, key string, now time.Time) bool {
 		Kind: events.Alarm, Action: "ended", Severity: r.Severity, Machine: r.Machine, Subject: r.ID, Duration: lasted,
 		Text: fmt.Sprintf("Ended after %s: %s.", events.Lasted(lasted), what),
 	})
+	m.alarmEnded(r, r.Since.Add(lasted), now)
 	delete(m.alarms.now, key)
 	return true
 }

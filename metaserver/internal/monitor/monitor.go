@@ -1,9 +1,9 @@
-// Package monitor observes the cluster's status once a second. It records the changes as events, and passes the alarms
-// on for notification.
+// Package monitor observes the cluster's status once a second. It records the changes as events and incidents, and passes
+// the alarms on for notification.
 //
 // The table observed holds what was last seen, so that a new term reports only what has changed. Its keys begin with
-// alarm/, task/, daemon/, machine/, exits/ or term/. Backups omit the table, a restore keeps it, and earlier releases
-// ignore it.
+// alarm/, incident/, task/, daemon/, machine/, exits/ or term/. Backups omit the table, a restore keeps it, and earlier
+// releases ignore the keys that they do not know.
 //
 // Invariants:
 //
@@ -64,11 +64,12 @@ type Monitor struct {
 	o     Options
 	began time.Time
 
-	alarms   records[alarmRecord]
-	tasks    records[taskRecord]
-	daemons  records[daemonRecord]
-	machines records[machineRecord]
-	terms    records[termRecord]
+	alarms    records[alarmRecord]
+	incidents records[incidentRecord]
+	tasks     records[taskRecord]
+	daemons   records[daemonRecord]
+	machines  records[machineRecord]
+	terms     records[termRecord]
 	// exits counts the unplanned exits of supervised daemons.
 	exits records[uint32]
 	// alarmTimes and taskTimes say when this term has seen each alarm and task.
@@ -81,11 +82,12 @@ func New(o Options) *Monitor {
 		o: o, began: time.Now(), alarmTimes: sightings{}, taskTimes: sightings{},
 		alarms: newRecords[alarmRecord]("alarm/"), tasks: newRecords[taskRecord]("task/"), daemons: newRecords[daemonRecord]("daemon/"),
 		machines: newRecords[machineRecord]("machine/"), terms: newRecords[termRecord]("term/"), exits: newRecords[uint32]("exits/"),
+		incidents: newRecords[incidentRecord]("incident/"),
 	}
 }
 
 func (m *Monitor) tables() []recordSet {
-	return []recordSet{&m.alarms, &m.tasks, &m.daemons, &m.machines, &m.terms, &m.exits}
+	return []recordSet{&m.incidents, &m.alarms, &m.tasks, &m.daemons, &m.machines, &m.terms, &m.exits}
 }
 
 // Run observes the cluster until ctx is done or the Store becomes unusable.
@@ -98,6 +100,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 				return err
 			}
 			loaded = true
+			m.publishIncidents(nil, time.Now())
 		}
 		began := time.Now()
 		if o := m.o.Observe(ctx); o.Status != nil {

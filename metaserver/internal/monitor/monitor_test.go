@@ -236,7 +236,7 @@ func TestManyAlarms(t *testing.T) {
 		if len(got) != perKindMax+2 || !slices.Contains(got, "A disk has failed: 980 more alarms of this kind.") || !slices.Contains(got, "no-quorum ") {
 			t.Errorf("events %q", got)
 		}
-		c.raise(5 * time.Second)
+		c.raise(relatedWithin + 5*time.Second)
 		if len(c.recent()) != len(got) || len(c.store.Table(table)) != 1 {
 			t.Errorf("not all have ended: %d records", len(c.store.Table(table)))
 		}

@@ -44,11 +44,19 @@ func newStatus(r *metav1.ClusterStatusReply) *status {
 		if slices.Contains(blindAlarms, incident.GetId()) || slices.Contains(plannedAlarms, incident.GetId()) {
 			continue
 		}
-		for _, index := range incident.GetAlarms() {
-			s.incidentOf[r.GetAlarms()[index]] = incident
+		for _, a := range s.alarmsOf(incident) {
+			s.incidentOf[a] = incident
 		}
 	}
 	return s
+}
+
+// alarmsOf returns the alarms of an incident, that of the cause first.
+func (s *status) alarmsOf(i *metav1.Incident) (out []*metav1.Alarm) {
+	for _, index := range i.GetAlarms() {
+		out = append(out, s.GetAlarms()[index])
+	}
+	return out
 }
 
 // console returns the address of a console that is up, or "" if there is none. It prefers the machine of the active

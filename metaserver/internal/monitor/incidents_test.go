@@ -1,0 +1,105 @@
+package monitor
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+)
+
+// history checks the incidents, each as its severity, its title, and its length in minutes or its current title.
+func (c *cluster) history(want ...string) {
+	c.t.Helper()
+	all, _, err := c.log.Incidents(c.t.Context(), 0, 100)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	var got []string
+	for _, i := range all {
+		end := fmt.Sprint(i.Ended.Sub(i.Started).Round(time.Minute).Minutes(), " min")
+		if i.Ended.IsZero() {
+			end = "now " + i.CurrentTitle
+		}
+		got = append(got, fmt.Sprintf("%s: %s; %s", i.Severity, i.Title, end))
+	}
+	if !slices.Equal(got, want) {
+		c.t.Fatalf("incidents:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}
+
+// TestRepairIsOneIncident: the stages of a reinstalled machine are one incident, also across failovers. An unrelated
+// alarm is another.
+func TestRepairIsOneIncident(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		const down = "warning: A machine is down; "
+		late := raised(alarm.AccessLate, "volume old")
+		degraded := raised(alarm.Degraded, "")
+		replaced := raised(alarm.ChunkserverReplaced, "chunkserver 2")
+		replaced.Machine = "m2"
+		c.raise(5*time.Second, late)
+		c.raise(10*time.Minute, raised(alarm.MachineDown, "machine m2"), late)
+		c.failOver("b")
+		c.after(time.Minute)
+		c.history(down + "now A machine is down")
+		c.raise(time.Minute, replaced, degraded)
+		c.raise(time.Minute, degraded, raised(alarm.BackupOverdue, "volume db"))
+		c.raise(time.Minute, degraded)
+		overdue := "warning: " + alarm.BackupOverdue.Title + " (volume db); 1 min"
+		c.history(down+"now "+alarm.Degraded.Title, overdue)
+		c.raise(time.Minute)
+		c.history(overdue, down+"14 min")
+		c.after(relatedWithin)
+		c.failOver("a")
+		c.after(time.Second)
+		c.history(overdue, down+"14 min")
+		if n := len(c.store.Table(table)); n != 1 {
+			t.Errorf("%d records remain, besides that of the term", n-1)
+		}
+		page, _ := c.log.List(c.t.Context(), events.Filter{}, 100)
+		if slices.ContainsFunc(page.Events, func(e events.Event) bool { return !slices.Contains(events.Kinds, e.Kind) }) {
+			t.Errorf("the events include incidents: %v", page.Events)
+		}
+		first, next, _ := c.log.Incidents(c.t.Context(), 0, 1)
+		second, end, _ := c.log.Incidents(c.t.Context(), next, 1)
+		if len(first) != 1 || len(second) != 1 || first[0] == second[0] || end != 0 {
+			t.Errorf("the pages are %v and %v", first, second)
+		}
+	})
+}
+
+// TestOutageDuringOldIncident: an outage has its own start and end, although the status joins it to an old warning. So has
+// a critical alarm that the status does not explain.
+func TestOutageDuringOldIncident(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		const disk = "A disk has failed (chunkserver 1)"
+		failed := raised(alarm.DiskFailed, "chunkserver 1")
+		c.raise(10*time.Minute, failed)
+		c.change(2*time.Minute, func(o *Observation) {
+			o.Status.Alarms = []*metav1.Alarm{failed, raised(alarm.MachineDown, "machine m2"), raised(alarm.NoQuorum, "")}
+			o.Status.Incidents = []*metav1.Incident{{Id: alarm.DiskFailed.ID, Severity: "critical", Title: "Both", Alarms: []uint32{0, 1, 2}}}
+		})
+		c.change(0, func(o *Observation) { o.Status.Incidents = nil })
+		c.raise(time.Minute, failed, raised(alarm.NoGateway, ""))
+		c.raise(time.Minute, failed)
+		c.history("warning: "+disk+"; now "+disk, "critical: No gateway is up; 1 min", "critical: Both; 2 min")
+	})
+}
+
+// TestNextMachineIsNextIncident: a machine that fails while the replicas of another still catch up is not hidden.
+func TestNextMachineIsNextIncident(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		lagging := raised(alarm.Lagging, "")
+		c.raise(2*time.Minute, raised(alarm.MachineDown, "machine m1"))
+		c.raise(time.Minute, lagging)
+		part := raised(alarm.Lagging, "")
+		part.PartOf = alarm.MachineDown.ID
+		c.raise(time.Minute, raised(alarm.MachineDown, "machine m2"), part)
+		c.raise(time.Minute)
+		c.history("warning: A machine is down; 1 min", "warning: A machine is down; 4 min")
+	})
+}
