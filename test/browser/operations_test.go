@@ -31,6 +31,7 @@ func maintenance(b *tab) {
 	b.press("Start maintenance", "Maintenance set", "4 h left")
 	b.press("End maintenance", "Maintenance ended")
 	b.press("Activity")
+	b.press("Events")
 	b.fill("Kind", "maint")
 	b.press("Filter", "ashlar cluster events --kind maintenance")
 	b.await(`document.querySelectorAll("tbody tr").length === 2`)

@@ -47,6 +47,7 @@ func TestDefaultSchedulesInTheConsole(t *testing.T) {
 		d := s.startConsole("127.0.0.1:7490")
 		says(t, d.page("/default-schedules"), "No default schedules", "no default schedule selects it")
 		says(t, d.page("/volumes"), "no schedule")
+		says(t, d.page("/"), "No schedule backs up db", "Set up backups")
 		says(t, d.page("/volume?name=db"), "No schedule backs up this volume")
 
 		form := url.Values{"do": {"schedule"}, "selector": {"tier=gold"}, "every": {"1d"}, "keep": {"7"}, "backup": {"offsite"}}
@@ -55,8 +56,8 @@ func TestDefaultSchedulesInTheConsole(t *testing.T) {
 		says(t, d.page("/volume?name=db"), "default schedule</a> for")
 
 		const edit = "/default-schedules?edit=yes&selector=tier%3Dgold"
-		says(t, d.page(edit), `value="1d"`, "Remove schedule")
-		form = url.Values{"do": {"schedule"}, "every": {"1d"}, "keep": {"1"}, "backup": {"offsite"}}
+		says(t, d.page(edit), `name="keep-latest" value="7"`, "Remove schedule")
+		form = url.Values{"do": {"schedule"}, "every-count": {"1"}, "every-unit": {"d"}, "keep-latest": {"1"}, "keep-backups-latest": {"7"}, "backup": {"offsite"}}
 		says(t, d.submit(edit, form), "choose “Delete snapshots that are kept now”", `name="delete-snapshots"`)
 		form.Set("delete-snapshots", "on")
 		says(t, d.submit(edit, form), "Schedule saved")

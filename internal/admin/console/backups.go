@@ -208,14 +208,10 @@ func backupTrouble(m *metav1.Volume) (out badge) {
 	return out
 }
 
-// gapCommand matches the command that ends the explanation of a backup gap.
-var gapCommand = regexp.MustCompile(`^(.*) \((ashlar [^()]+)\)$`)
+// gapAdvice matches the advice for the command line that ends the explanation of a backup gap.
+var gapAdvice = regexp.MustCompile(`: [^:]* \(ashlar [^()]+\)$`)
 
-// gapProse explains why no schedule backs up a volume, with the command that changes this.
-func gapProse(g *metav1.BackupGap) []piece {
-	m := gapCommand.FindStringSubmatch(g.GetDetail())
-	if m == nil {
-		return []piece{{Text: capital(g.GetDetail()) + "."}}
-	}
-	return []piece{{Text: capital(m[1]) + " with "}, {Kind: "command", Text: m[2]}}
+// gapText explains why no schedule backs up a volume.
+func gapText(g *metav1.BackupGap) string {
+	return capital(gapAdvice.ReplaceAllString(g.GetDetail(), "")) + "."
 }

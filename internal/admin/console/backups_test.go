@@ -139,10 +139,8 @@ func TestVolumeBackups(t *testing.T) {
 	f.reply("ListRepositories", `repositories { name: "far" read_only: true } repositories { name: "near" } repositories { name: "theirs" read_only: true }`)
 	f.reply("ListSchedules", `extended: true schedules { `+schedule+`backup_repository: "far" keep_backups: "30d" }`)
 	f.see("/volumes", "", "Last backup", "overdue")
-	page := f.see("/volume?name=db", "", "backed up to far, with a retention of 30d", "Together with log", "!theirs").Body.String()
-	if _, form, _ := strings.Cut(page, `name="backup"`); !strings.Contains(form, "<option selected>far") || !strings.Contains(form, `value="30d"`) {
-		t.Errorf("the schedule form lacks the backup settings: %s", form)
-	}
+	f.see("/volume?name=db", "", "every hour, and keeps 24 hourly", "backed up to far, which keeps 30 daily")
+	f.see("/volume?name=db&form=backup", "", "Together with log", "near", "!theirs")
 	f.see("/volume?name=db", "do=backup&repository=near&with=log", "Backup started")
 	f.called("CreateBackup", `volumes: "db" volumes: "log" repository: "near"`)
 	for form, want := range map[string]string{
@@ -157,9 +155,9 @@ func TestVolumeBackups(t *testing.T) {
 		f.called("SetSchedule", schedule+want)
 	}
 	f.reply("ShowVolume", `name: "db" work { kind: "restore" done: 1 total: 2 }`)
-	f.see("/volume?name=db", "", "being restored from a backup (50 %)", "!Bind to a host", "!Back up now", "!Resize")
+	f.see("/volume?name=db", "", "being restored from a backup (50 %)", "!Bind to a host", "!Back up", "!Resize")
 	f.reply("ShowVolume", `name: "db" work { kind: "standby" }`)
-	f.see("/volume?name=db", "", "until it is promoted", "!Bind to a host", "!Take snapshot")
+	f.see("/volume?name=db", "", "until it is promoted", "!Bind to a host", "!Clone")
 }
 
 func TestStandbyPages(t *testing.T) {

@@ -2,7 +2,6 @@ package console
 
 import (
 	"context"
-	"fmt"
 	"strings"
 
 	"google.golang.org/grpc/status"
@@ -42,43 +41,36 @@ func defaultSchedulesPage(ctx context.Context, v *visit) (data, error) {
 			gaps = append(gaps, m)
 		}
 	}
+	offered := writable(repositories, edited.GetBackupRepository())
+	form := v.scheduleForm(edited)
+	if edited == nil && form.Backup == "" && len(offered) > 0 {
+		form.Backup = offered[0]
+	}
 	return data{
-		"Defaults": r.GetDefaults(), "Edited": edited, "Form": v.scheduleForm(edited), "Gaps": paged(v, gaps),
-		"HasRepositories": len(repositories) > 0, "Repositories": writable(repositories, edited.GetBackupRepository()),
+		"Defaults": r.GetDefaults(), "Edited": edited, "ScheduleForm": form, "Gaps": paged(v, gaps),
+		"HasRepositories": len(repositories) > 0, "Repositories": offered,
 	}, err
 }
 
-// defaultScheduleRequest returns the request that removes the default schedule in the form.
-func (v *visit) defaultScheduleRequest() *metav1.SetScheduleRequest {
-	return &metav1.SetScheduleRequest{
-		Selector:        &metav1.VolumeSelector{Labels: v.Field("selector"), Pool: v.Field("pool")},
-		DeleteSnapshots: v.r.PostForm.Get("delete-snapshots") != "", DeleteBackups: v.r.PostForm.Get("delete-backups") != "",
-	}
-}
-
-func setDefaultSchedule(ctx context.Context, v *visit) (_ string, err error) {
-	f := v.scheduleForm(nil)
-	q := v.defaultScheduleRequest()
-	q.Keep = f.Keep
-	q.TimeOfDay = f.At
-	q.TimeZone = f.TimeZone
-	q.NoBackups = f.Backup == noBackups
-	if !q.GetNoBackups() {
-		q.BackupRepository = f.Backup
-		q.KeepBackups = f.KeepBackups
-	}
-	if q.EverySeconds, q.EveryMonths, err = adminapi.ParseEvery(f.Every); err != nil {
-		return "", fmt.Errorf("the interval %w", err)
+func setDefaultSchedule(ctx context.Context, v *visit) (string, error) {
+	q, err := v.scheduleRequest()
+	if err != nil {
+		return "", err
 	}
 	return "/default-schedules?done=schedule", v.changeDefaultSchedule(ctx, q)
 }
 
 func removeDefaultSchedule(ctx context.Context, v *visit) (string, error) {
-	return "/default-schedules?done=unschedule", v.changeDefaultSchedule(ctx, v.defaultScheduleRequest())
+	return "/default-schedules?done=unschedule", v.changeDefaultSchedule(ctx, &metav1.SetScheduleRequest{})
 }
 
+// changeDefaultSchedule gives the default schedule in the form the settings in q.
 func (v *visit) changeDefaultSchedule(ctx context.Context, q *metav1.SetScheduleRequest) error {
+	q.Selector = &metav1.VolumeSelector{Labels: v.Field("selector"), Pool: v.Field("pool")}
+	q.DeleteSnapshots = v.r.PostForm.Get("delete-snapshots") != ""
+	q.DeleteBackups = v.r.PostForm.Get("delete-backups") != ""
 	_, err := v.admin.SetSchedule(ctx, q)
+	v.AskDelete = advises(err, action.DeleteSnapshots, action.DeleteBackups)
 	return withAdvice(err, defaultScheduleAdvice)
 }
 

@@ -32,6 +32,7 @@
 //	sections.go                       the menu: the sections, their tabs, and who sees them
 //	overview.go summary.go            the overview; its figures and its gauge
 //	incidents.go prose.go             incidents; the commands, times and disks in the metaserver's texts
+//	incident_history.go               the list of ongoing and past incidents
 //	hosts.go hosts_page.go            hosts and their paths; their page, with sessions and refused logins
 //	gateways.go                       gateways
 //	disks.go cluster.go               disks and their names; the diagram's page, and the charts of a disk or gateway
@@ -41,7 +42,8 @@
 //	events.go notifications.go        the cluster's history; the receivers of its alarms
 //	report.go                         the download of the archive for support
 //	remedy.go                         buttons for the actions of incidents and notes
-//	volumes.go volume*.go             all volumes and the trash; one volume
+//	volumes.go volume*.go             all volumes and the trash; one volume, its actions and their forms
+//	schedule_*.go                     a schedule in words and in a form
 //	bind.go targets.go                binding a volume to a host; the other targets, which are host groups
 //	group_*.go script.go              adding hosts and volumes to a group; the script for its hosts
 //	candidates.go                     the hosts that a form offers, and names for them

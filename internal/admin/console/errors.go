@@ -1,6 +1,7 @@
 package console
 
 import (
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc/status"
@@ -19,11 +20,19 @@ var formAdvice = map[action.Field]string{
 	action.ForceMaintenance: "choose “Start the maintenance anyway”",
 	action.ForceSetPool:     "type the pool name in the form",
 	action.ForceShutdown:    "choose “Shut down although hosts may be logged in”",
-	action.KeepBackups:      "enter a backup retention that keeps them",
-	action.KeepSnapshots:    "enter a retention that keeps them",
+	action.KeepBackups:      "keep more backups",
+	action.KeepSnapshots:    "keep more snapshots",
 	action.LongSecrets:      "ashlar target allow --long-secrets",
 	action.ReplaceUser:      "choose “New token” in the user's row",
 	action.RollbackAttached: "choose “Hosts may stay logged in”",
+}
+
+// advises reports whether an error advises to set one of the fields.
+func advises(err error, fields ...action.Field) bool {
+	return slices.ContainsFunc(status.Convert(err).Details(), func(detail any) bool {
+		a, _ := detail.(*metav1.Advice)
+		return slices.Contains(fields, action.Field(a.GetField()))
+	})
 }
 
 // sentence returns an error as a sentence. Where the metaserver has marked advice about a command-line flag, the

@@ -40,7 +40,7 @@ func TestSentence(t *testing.T) {
 		{"any wording", refusal("in use: use -a now", say(action.RollbackAttached, "use -a")), "In use: choose “Hosts may stay logged in” now."},
 		{
 			"two fields", refusal("use -k, or use -d", say(action.KeepSnapshots, "use -k"), say(action.DeleteSnapshots, "use -d")),
-			"Enter a retention that keeps them, or type the volume name in the form.",
+			"Keep more snapshots, or type the volume name in the form.",
 		},
 		{"a field of a later release", refusal("use --new", say("NewRequest.new", "use --new")), "Use --new."},
 		{"no text", refusal("in use", say(action.RollbackAttached, "")), "In use."},
@@ -113,6 +113,6 @@ func TestRefusalsOfACluster(t *testing.T) {
 			return err
 		})
 		_, err = c.Admin.SetSchedule(ctx, &metav1.SetScheduleRequest{Volumes: []string{"db"}, EverySeconds: 60, Keep: "1"})
-		refused(err, "enter a retention that keeps them, or type the volume name in the form.")
+		refused(err, "keep more snapshots, or type the volume name in the form.")
 	})
 }

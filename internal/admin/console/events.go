@@ -44,16 +44,20 @@ func events(r *metav1.ListEventsReply) (out []event) {
 	return out
 }
 
-// recentEvents returns the last events about a machine, or about anything if machine is empty. An older metaserver has none.
+// recentEvents returns the last events about a machine. An older metaserver has none.
 func (v *visit) recentEvents(ctx context.Context, machine string) ([]event, error) {
 	r, err := v.admin.ListEvents(ctx, &metav1.ListEventsRequest{Machine: machine, Limit: overviewRows})
 	return events(r), unlessOlder(err)
 }
 
-// eventsPage shows a page of the events that match the filters, which are named after the flags of the command.
+// eventsPage shows a page of the events that match the filters, which are named after the flags of the command. The fields
+// "from" and "until" have the period of an incident, in Unix milliseconds.
 func eventsPage(ctx context.Context, v *visit) (data, error) {
 	q := &metav1.ListEventsRequest{Machine: v.Field("machine"), Severity: v.Field("severity"), Limit: rowsMax}
 	q.Before, _ = strconv.ParseUint(v.Field("before"), 10, 64) // 0 starts at the newest event
+	q.SinceUnixMs, _ = strconv.ParseInt(v.Field("from"), 10, 64)
+	q.UntilUnixMs, _ = strconv.ParseInt(v.Field("until"), 10, 64)
+	from := q.GetSinceUnixMs()
 	if kind := v.Field("kind"); kind != "" {
 		q.Kinds = []string{kind}
 	}
@@ -73,6 +77,7 @@ func eventsPage(ctx context.Context, v *visit) (data, error) {
 	r, err := v.admin.ListEvents(ctx, q)
 	return data{
 		"Events": events(r), "Next": r.GetNext(), "Kinds": eventKinds, "Command": command, "Filtered": len(command) > 2, "Older": older(err),
+		"From": from, "Until": q.GetUntilUnixMs(),
 	}, unlessOlder(err)
 }
 

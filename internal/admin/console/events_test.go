@@ -22,7 +22,6 @@ func TestEvents(t *testing.T) {
 	}
 	f.see("/alarms", "", "m2 is back.")
 	f.called("ListEvents", `kinds: "alarm" limit: 100`)
-	f.see("/", "", "Recent events", "m2 is back.")
 	f.see("/events?since=soon", "", "must be a duration")
 
 	f.see("/events?since=7d", "", "ashlar cluster events --since 7d")
@@ -31,4 +30,19 @@ func TestEvents(t *testing.T) {
 	if age := time.Since(time.UnixMilli(q.GetSinceUnixMs())); age.Round(time.Hour) != 7*24*time.Hour {
 		t.Errorf("the events of the last %v", age)
 	}
+}
+
+func TestIncidentHistory(t *testing.T) {
+	f := newFake(t)
+	f.reply("ListIncidents", `next: 7
+		incidents { started_unix_ms: 900000 severity: "warning" title: "M1 is down" current_title: "Too few replicas" }
+		incidents { started_unix_ms: 60000 ended_unix_ms: 240000 severity: "critical" title: "M2 is <b>down" impact: "I/O is stalled." }`)
+	const ended = "critical M2 is <b>down I/O is stalled. 1970-01-01 00:01:00 UTC 1970-01-01 00:04:00 UTC after 3 min"
+	page := f.see("/incidents", "", "M1 is down Now: Too few replicas. 1970-01-01 00:15:00 UTC ongoing", ended, "Older").Body.String()
+	if !strings.Contains(page, "events?from=30000&amp;until=270000") {
+		t.Errorf("no link to the events of the incident: %s", page)
+	}
+	f.see("/events?from=30000&until=270000", "", "from 1970-01-01 00:00:30 UTC to 1970-01-01 00:04:30 UTC")
+	f.called("ListEvents", `since_unix_ms: 30000 until_unix_ms: 270000 limit: 100`)
+	f.see("/", "", "Past incidents", ended, "!M1 is down")
 }

@@ -29,6 +29,8 @@ type host struct {
 	ReadBytes, WrittenBytes uint64
 	// Local is true if the host uses the unannounced gateway of its machine, and so needs no other path. markLocal sets it.
 	Local bool
+	// Absent is true for a host that has access to its Targets, but has neither a session nor a lost path.
+	Absent bool
 }
 
 // Title returns the host's readable name, or else its initiator name.
@@ -141,6 +143,10 @@ func hostsOf(r *metav1.ListSessionsReply) []*host {
 			addOnce(&h.Stranded, p.GetTarget())
 		}
 	}
+	return sortedHosts(all)
+}
+
+func sortedHosts(all map[string]*host) []*host {
 	return slices.SortedFunc(maps.Values(all), func(a, b *host) int {
 		return cmp.Or(strings.Compare(a.Title(), b.Title()), strings.Compare(a.Name, b.Name))
 	})

@@ -31,6 +31,27 @@ func (x targetIndex) Links(iqn string) (out []piece) {
 // Name returns the short name of a target, or else iqn.
 func (x targetIndex) Name(iqn string) string { return cmp.Or(x[iqn].GetName(), iqn) }
 
+// absentHosts returns the hosts that have access to a target and are not among the present ones, sorted by name.
+func absentHosts(targets []*metav1.Target, present []*host) []*host {
+	skipped := map[string]bool{"*": true}
+	for _, h := range present {
+		skipped[h.Name] = true
+	}
+	absent := map[string]*host{}
+	for _, t := range targets {
+		for _, i := range t.GetInitiators() {
+			if skipped[i.GetName()] {
+				continue
+			}
+			h := cmp.Or(absent[i.GetName()], &host{Name: i.GetName(), Absent: true})
+			h.Label = cmp.Or(h.Label, i.GetHost())
+			addOnce(&h.Targets, t.GetIqn())
+			absent[h.Name] = h
+		}
+	}
+	return sortedHosts(absent)
+}
+
 // hostsPage lists all hosts, or shows the one in the field "host" with its sessions.
 func hostsPage(ctx context.Context, v *visit) (data, error) {
 	name := v.Field("host")
@@ -55,6 +76,7 @@ func hostsPage(ctx context.Context, v *visit) (data, error) {
 		}
 	}
 	hosts := hostsOf(sessions)
+	hosts = append(hosts, absentHosts(targets.GetTargets(), hosts)...)
 	refused := sessions.GetRefusedLogins()
 	var own []*metav1.Session
 	if name != "" {

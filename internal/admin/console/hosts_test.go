@@ -33,3 +33,13 @@ func TestConfirmationsNameLoggedInHosts(t *testing.T) {
 	f.see("/remove?kind=host&iqn=iqn.t&name=iqn.a", "", warning)
 	f.see("/remove?kind=host&iqn=iqn.t&name=iqn.b", "", "!logged in now")
 }
+
+func TestHostsThatAreNotLoggedIn(t *testing.T) {
+	f := newFake(t)
+	f.reply("ListTargets", `
+		targets { iqn: "iqn.t" luns { volume: "db" } initiators { name: "iqn.a" host: "esx1" } initiators { name: "iqn.b" } initiators { name: "*" } }
+		targets { iqn: "iqn.u" luns { volume: "log" } initiators { name: "iqn.a" } }`)
+	f.reply("ListSessions", `sessions { initiator: "iqn.b" target: "iqn.t" gateway: "m1" }`)
+	f.see("/hosts", "", "esx1 iqn.a not logged in db log", "iqn.b 1 of", "!iqn.b not logged in", "!*")
+	f.see("/hosts?host=iqn.a", "", "Host esx1", "not logged in", "!iqn.b")
+}

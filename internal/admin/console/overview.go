@@ -35,8 +35,13 @@ func overview(ctx context.Context, v *visit) (data, error) {
 	if err != nil {
 		return nil, err
 	}
-	recent, err := v.recentEvents(ctx, "")
+	ended, err := v.endedIncidents(ctx)
 	if err != nil {
+		return nil, err
+	}
+	repositories, err := v.repositories(ctx)
+	noRepository := err == nil && s.GetVolumes() > 0 && len(writable(repositories, "")) == 0
+	if unlessOlder(err) != nil {
 		return nil, err
 	}
 	markLocal(hosts, s.GetGateways())
@@ -53,7 +58,7 @@ func overview(ctx context.Context, v *visit) (data, error) {
 		"Status": s, "Incidents": incidents(s), "Sentence": healthSentence(s, figures), "Figures": figures, "Gauges": gauges(s),
 		"Announced": countIf(s.GetGateways(), announced), "Machines": overviewMachines(s), "Charts": v.charts("cluster", 0),
 		"Fullest": first(fullest), "Disks": first(slow), "Volumes": slowest(f.GetVolumes()), "Hosts": first(hosts),
-		"Tasks": first(tasks), "Events": recent,
+		"Tasks": first(tasks), "History": ended, "NoRepository": noRepository,
 	}, nil
 }
 

@@ -10,7 +10,7 @@ func TestOverviewOfHealthyCluster(t *testing.T) {
 	f.reply("ClusterStatus", `copysets: 100 usable { pool: "a" replicas: 3 capacity: 4294967296 free: 1073741824 provisioned: 17179869184 }`)
 	f.see("/", "", "Healthy Everything is running, and all data has 3 replicas.", "75 % used", "1 GiB of 4 GiB", "4.0 × the capacity")
 	f.reply("ClusterStatus", `copysets: 100 copysets_degraded: 100 usable { pool: "a" replicas: 3 capacity: 1 provisioned: 17179869184 }`)
-	f.see("/", "", "Nothing needs your attention", "100 of 100 copysets degraded", "100 % used", "!the capacity", "!all data has")
+	f.see("/", "", "Nothing needs your attention", "Reduced for all data", "100 % used", "!the capacity", "!all data has")
 }
 
 func TestIncidentAppearsOnce(t *testing.T) {
@@ -90,4 +90,16 @@ func TestEncryptedDisk(t *testing.T) {
 	f.see("/disks", "", "chunkserver 1, encrypted", "!chunkserver 2, encrypted")
 	f.see("/charts?kind=disk&id=1", "", "Encrypted yes")
 	f.see("/charts?kind=disk&id=2", "", "Encrypted no")
+}
+
+func TestOverviewSaysWhatIsNotBackedUp(t *testing.T) {
+	const none = "No volume is being backed up"
+	f := newFake(t)
+	f.see("/", "", "!"+none)
+	f.reply("ClusterStatus", `volumes: 2`)
+	f.see("/", "", "Healthy", none, "Set up backups")
+	f.reply("ListRepositories", `repositories { name: "theirs" read_only: true }`)
+	f.see("/", "", none)
+	f.reply("ListRepositories", `repositories { name: "far" }`)
+	f.see("/", "", "!"+none, "!Set up backups")
 }

@@ -13,14 +13,25 @@ import (
 // pool is a pool in a table.
 type pool struct {
 	*metav1.Pool
-	Overcommit, CopysetText string
+	Overcommit string
+}
+
+// Changing says how much of the pool's data does not have its replica count, or is empty.
+func (p pool) Changing() string {
+	switch {
+	case p.GetCopysetsBelow() > 0:
+		return "fewer " + dataShare(p.GetCopysetsBelow(), p.GetCopysets())
+	case p.GetCopysetsAbove() > 0:
+		return "more " + dataShare(p.GetCopysetsAbove(), p.GetCopysets())
+	}
+	return ""
 }
 
 func poolsPage(ctx context.Context, v *visit) (data, error) {
 	r, err := v.admin.ListPools(ctx, &metav1.ListPoolsRequest{})
 	var pools []pool
 	for _, p := range r.GetPools() {
-		pools = append(pools, pool{p, adminapi.Overcommit(p), adminapi.PoolCopysets(p)})
+		pools = append(pools, pool{p, adminapi.Overcommit(p)})
 	}
 	return data{"Pools": paged(v, pools), "Counts": []uint32{1, 3, 5, 7}}, err
 }

@@ -58,6 +58,8 @@ var commandButtons = map[string]struct {
 	"gateway list":           {nil, linkTo("Show the gateways", "/gateways")},
 	"session list":           {nil, linkTo("Show the hosts", "/hosts")},
 	"volume list":            {nil, linkTo("Show the volumes", "/volumes")},
+
+	"volume snapshot default-schedule": {nil, linkTo("Set up backups", "/default-schedules")},
 }
 
 func linkTo(label, to string) func(*visit, *metav1.Action) button {

@@ -29,7 +29,7 @@ var sections = []section{
 		{"Overview", "/", []string{"overview"}, nil},
 	}},
 	{"Volumes", "M5 6c0-4 14-4 14 0s-14 4-14 0v12c0 4 14 4 14 0V6M5 12c0 4 14 4 14 0", []tab{
-		{"Volumes", "/volumes", []string{"volumes", "volume", "move", "bind", "connect", "confirm"}, everyone},
+		{"Volumes", "/volumes", []string{"volumes", "volume", "volume-form", "move", "bind", "connect", "confirm"}, everyone},
 		{"Space", "/space", []string{"space"}, nil},
 		{"Trash", "/trash", []string{"trash"}, everyone},
 	}},
@@ -50,6 +50,7 @@ var sections = []section{
 		{"Standbys", "/standby", []string{"standby", "test-standby", "promote"}, nil},
 	}},
 	{"Activity", "M3 12h4l3-7 4 14 3-7h4", []tab{
+		{"Incidents", "/incidents", []string{"incidents"}, nil},
 		{"Events", "/events", []string{"events"}, nil},
 		{"Tasks", "/work", []string{"work"}, nil},
 		{"Audit log", "/audit", []string{"audit"}, admins},

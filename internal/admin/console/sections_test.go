@@ -48,7 +48,7 @@ func TestReleasedRoutes(t *testing.T) {
 }
 
 func TestMenuFollowsRights(t *testing.T) {
-	const common = "Overview Volumes Space Trash Hosts Host groups Gateways Machines Disks Diagram Backups Default schedules Jobs Standbys Events Tasks "
+	const common = "Overview Volumes Space Trash Hosts Host groups Gateways Machines Disks Diagram Backups Default schedules Jobs Standbys Incidents Events Tasks "
 	for user, want := range map[*metav1.User]string{
 		{Role: "admin"}:                    common + "Audit log Notifications Pools Users Upgrade Report",
 		{Role: "operator"}:                 common + "Notifications Pools Upgrade Report",

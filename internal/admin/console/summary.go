@@ -71,20 +71,29 @@ func hostsFigure(hosts []*host) figure {
 
 // dataFigure says whether the data has its replicas.
 func dataFigure(s *metav1.ClusterStatusReply) figure {
-	f := figure{Name: "Replicas", URL: "/disks", Value: "Complete", Detail: countText(int(s.GetCopysets()), "copyset")}
+	f := figure{Name: "Replicas", URL: "/disks", Value: "Complete", Detail: "for all data"}
 	switch {
 	case s.GetCopysetsWithoutQuorum() > 0:
 		f.Value = "Too few"
-		f.Detail = fmt.Sprintf("%d of %d copysets stopped", s.GetCopysetsWithoutQuorum(), s.GetCopysets())
+		f.Detail = dataShare(s.GetCopysetsWithoutQuorum(), s.GetCopysets())
 		f.Severity = apistate.SeverityCritical
 	case s.GetCopysetsDegraded() > 0:
 		f.Value = "Reduced"
-		f.Detail = fmt.Sprintf("%d of %d copysets degraded", s.GetCopysetsDegraded(), s.GetCopysets())
+		f.Detail = dataShare(s.GetCopysetsDegraded(), s.GetCopysets())
 		f.Severity = apistate.SeverityWarning
 	case s.GetCopysets() == 0:
 		f.Value = "None"
+		f.Detail = "no data yet"
 	}
 	return f
+}
+
+// dataShare estimates how much of the data is in some of the copysets.
+func dataShare(some, all uint32) string {
+	if some >= all {
+		return "for all data"
+	}
+	return fmt.Sprintf("for about %d\u00a0%% of the data", max(percent(uint64(some), uint64(all)), 1))
 }
 
 // healthSentence describes a cluster without incidents. During planned work, parts of it can be down.

@@ -37,7 +37,8 @@ var templateFuncs = template.FuncMap{
 	"span":          format.Duration,
 	"hex":           hex.EncodeToString,
 	"selector":      adminapi.SelectorText,
-	"every":         adminapi.ScheduleText,
+	"every":         intervalText,
+	"kept":          retentionText,
 	"percent":       percent,
 	"fullness":      fullness,
 	"stalled":       stalled,
@@ -62,7 +63,8 @@ var templateFuncs = template.FuncMap{
 	"lastBackup":    lastBackup,
 	"backupTrouble": backupTrouble,
 	"okToStop":      adminapi.OkToStopText,
-	"gapProse":      gapProse,
+	"gapText":       gapText,
+	"filling":       filling,
 	"startAgain":    func() []piece { return (&visit{}).Prose(adminapi.StartAgain) },
 }
 

@@ -69,6 +69,8 @@ type visit struct {
 	Error string
 	// AskReuse means that the action has failed because a LUN last had another volume.
 	AskReuse bool
+	// AskDelete means that a schedule was refused because it would delete snapshots or backups.
+	AskDelete bool
 	// Token is a token that the action has created.
 	Token string
 	// Warnings come from an action that has succeeded.
@@ -124,10 +126,10 @@ func (v *visit) With(name string, value any) string {
 // successMessages are shown after actions. The URL carries only the key, so a link cannot inject text into the page.
 var successMessages = map[string]string{
 	"created": "Volume created. Now bind it to a host.", "resized": "Volume resized. Hosts see the new size after they rescan their disks.",
-	"snapshot": "Snapshot created.", "cloned": "Clone created.", "flatten": "Flatten started.", "limit": "Limit and weight saved.",
+	"snapshot": "Snapshot created.", "cloned": "Clone created.", "flatten": "Flatten started.", "limit": "Limits saved.",
 	"rollback": "Volume rolled back. Its previous content was saved as a new snapshot.", "delete-snapshot": "Snapshot deleted.",
 	"unbind": "Host unbound.", "delete": "Volume moved to the trash.", "purge": "Volume deleted permanently.",
-	"unbind-pending": "Host unbound. Some copysets have no quorum, so writes that were in flight may still take effect there.",
+	"unbind-pending": "Host unbound. Some data has too few replicas, so writes that were in flight may still take effect there.",
 	"undeleted":      "Volume restored.", "drain": "Drain started. Its progress is under Activity, Tasks.", "undrain": "Drain canceled.",
 	"pool-created": "Pool created.", "pool-set": "Pool changed.", "pool-deleted": "Pool deleted.",
 	"salvage": "Salvage started.", "accepted": "Volume accepted. Check its file system before you mount it.",
@@ -141,7 +143,7 @@ var successMessages = map[string]string{
 	"volumes-added":       "Volumes added. Run the script on new hosts. Connected hosts only need to rescan their disks.",
 	"reservation-cleared": "Reservation cleared.",
 	"reservation-pending": "Reservation cleared. Some gateways have not confirmed that yet, and may still apply the old one.",
-	"revoke-pending":      "Target changed. Some copysets have no quorum, so revoked writes that were in flight may still take effect there.",
+	"revoke-pending":      "Target changed. Some data has too few replicas, so revoked writes that were in flight may still take effect there.",
 	"disk-removed":        "Disk removed.", "gateway-removed": "Gateway removed.",
 	"disk-removing":   "The disk is removed once its replicas are rebuilt. The progress is under Activity, Tasks.",
 	"machine-removed": "The machine is being removed. Its disks stay listed until their replicas are rebuilt.",

@@ -98,16 +98,13 @@ func (v *visit) accessList(ctx context.Context, t *metav1.Target) (out []access,
 	return out, groupOf(t, hosts), err
 }
 
+// volume shows the page of a volume, or the form of one of its actions.
 func volume(ctx context.Context, v *visit) (data, error) {
 	m, err := v.volume(ctx)
 	if err != nil {
 		return nil, err
 	}
 	accesses, groups, err := v.accesses(ctx, m)
-	if err != nil {
-		return nil, err
-	}
-	f, err := v.admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{Volume: m.GetName()})
 	if err != nil {
 		return nil, err
 	}
@@ -122,16 +119,28 @@ func volume(ctx context.Context, v *visit) (data, error) {
 		}
 	}
 	r, err := v.admin.ListSnapshots(ctx, &metav1.ListSnapshotsRequest{Volume: m.GetName()})
+	if err != nil {
+		return nil, err
+	}
 	ready := slices.DeleteFunc(r.GetSnapshots(), func(s *metav1.Snapshot) bool { return s.GetState() != metav1.SnapshotState_SNAPSHOT_STATE_READY })
 	slices.Reverse(ready)
 	schedule := scheduleOf(schedules, m.GetName())
+	actions := v.volumeActions(m)
+
+	if form := v.openForm(actions); form != "" {
+		v.Page = "volume-form"
+		return data{
+			"Volume": m, "Form": form, "Snapshots": ready, "Targets": otherTargets(m, groups), "LimitForm": v.limitForm(m.GetLimit()),
+			"Schedule": schedule, "ScheduleForm": v.scheduleForm(schedule), "Repositories": writable(repositories, schedule.GetBackupRepository()),
+			"Group": slices.DeleteFunc(slices.Clone(schedule.GetVolumes()), func(name string) bool { return name == m.GetName() }),
+		}, nil
+	}
+	f, err := v.admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{Volume: m.GetName()})
 	bound := slices.DeleteFunc(slices.Clone(accesses), func(a access) bool { return !a.Bound })
 	return data{
+		"Volume": m, "Actions": actions, "Figures": f.GetTotal(), "Charts": v.charts("volume", m.GetId()),
 		"Accesses": paged(v, bound), "Groups": groups, "Registrants": registrants(m.GetReservation(), accesses),
-		"Volume": m, "Figures": f.GetTotal(), "Snapshots": pagedBy(v, "snapshots-from", ready), "Charts": v.charts("volume", m.GetId()),
-		"Targets": otherTargets(m, groups), "Schedule": schedule, "ScheduleForm": v.scheduleForm(schedule), "LimitForm": v.limitForm(m.GetLimit()),
-		"HasRepositories": len(repositories) > 0, "Repositories": writable(repositories, schedule.GetBackupRepository()),
-		"Group": slices.DeleteFunc(slices.Clone(schedule.GetVolumes()), func(name string) bool { return name == m.GetName() }),
+		"Snapshots": pagedBy(v, "snapshots-from", ready), "Schedule": schedule, "HasRepositories": len(repositories) > 0,
 	}, err
 }
 
@@ -153,11 +162,24 @@ func rename(ctx context.Context, v *visit) (string, error) {
 	return address("/volume", "name", m.GetName(), "done", "renamed"), err
 }
 
+// resize grows a volume. If the form has the field "confirmed", a size far beyond the pool's is accepted only once that
+// field repeats it.
 func resize(ctx context.Context, v *visit) (string, error) {
 	n, err := v.size()
-	if err == nil {
-		_, err = v.admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: v.Field("name"), Size: n})
+	if err != nil {
+		return "", err
 	}
+	if v.r.PostForm.Has("confirmed") && v.Field("confirmed") != v.Field("size") {
+		warning, err := adminapi.ResizeWarning(ctx, v.admin, v.Field("name"), n)
+		if unlessOlder(err) != nil {
+			return "", err
+		}
+		if warning != "" {
+			v.Warnings = []string{units(warning) + "."}
+			return "", nil
+		}
+	}
+	_, err = v.admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: v.Field("name"), Size: n})
 	return v.back("resized"), err
 }
 

@@ -20,7 +20,7 @@ func TestLabels(t *testing.T) {
 	f.see("/volumes?find=claim%3DOrders", "", "pvc-1", "!web")
 	f.see("/volumes?find=claim%3DOrd", "", "No volumes match")
 	f.see("/volumes?find=!claim", "", "web", "!pvc-1")
-	f.see("/volume?name=pvc-1", "do=label&key=team&value=shop", "Labels saved", "claim Orders")
+	f.see("/volume?name=pvc-1", "do=label&key=team&value=shop", "Labels saved", "claim=Orders")
 	f.called("LabelVolume", `name: "pvc-1" set { key: "team" value: "shop" }`)
 	f.see("/volume?name=pvc-1", "do=unlabel&removed=claim", "Labels saved")
 	f.called("LabelVolume", `name: "pvc-1" remove: "claim"`)

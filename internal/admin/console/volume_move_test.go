@@ -13,7 +13,7 @@ func TestMoveShowsItsPlanFirst(t *testing.T) {
 	f := newFake(t)
 	f.reply("ShowVolume", `name: "db" pool: "hdd" base { name: "golden@v1" }`)
 	f.reply("ListPools", `pools { name: "hdd" } pools { name: "ssd" usable_free: 8589934592 }`)
-	f.see("/volume?name=db", "", "Pool hdd", "Plan a move", "Flatten")
+	f.see("/volume?name=db", "", "Pool hdd", "Rename Move", "Flatten")
 	f.see("/move?name=db", "", "hdd (current)", "ssd, 8 GiB free", "Move to pool hdd")
 	f.called("MoveVolume", `name: "db" pool: "hdd" dry_run: true`)
 
@@ -44,7 +44,7 @@ func TestMoveProgressAndCancel(t *testing.T) {
 	f.reply("ListVolumes", "volumes {"+running+"}")
 	f.see("/volumes", "", "moving")
 	f.see("/volume?name=db", "", "moving to pool ssd", "25 %", "1 GiB of about 4 GiB", "Hosts are slowed", "a backup is reading a snapshot",
-		"Cancel the move", "!Plan a move", "!Flatten")
+		"Cancel the move", "!Rename Move", "!Flatten")
 	f.see("/move?name=db", "", "Cancel the move", "!Show the plan")
 	f.called("MoveVolume", "none")
 	f.see("/move?name=db", "do=cancel", "Move canceled")
@@ -54,7 +54,7 @@ func TestMoveProgressAndCancel(t *testing.T) {
 	f.see("/volume?name=db", "", "25 %", "!Cancel the move")
 	f.see("/move?name=db", "", "25 %", "!Cancel the move")
 	f.reply("ShowVolume", `name: "db" move { id: 7 state: MOVE_STATE_FAILED pool: "ssd" error: "its copysets were salvaged" }`)
-	f.see("/volume?name=db", "", "The move to pool ssd failed", "its copysets were salvaged", "!Plan a move")
+	f.see("/volume?name=db", "", "The move to pool ssd failed", "its copysets were salvaged", "!Rename Move")
 	f.see("/move?name=db", "", "Only an operator")
 	f.called("MoveVolume", "none")
 }

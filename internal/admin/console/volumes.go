@@ -90,7 +90,7 @@ func cutMapping(mapping string) (iqn, lun string) {
 // size parses the form's size field. A bare number means bytes, so a short one is rejected as a likely mistake.
 func (v *visit) size() (uint64, error) {
 	if text := v.Field("size"); strings.Trim(text, "0123456789.") == "" && len(text) < len("1048576") {
-		return 0, errors.New("enter the size with a unit, such as 100G or 1.5T")
+		return 0, errors.New("enter the size with a unit, such as 100 GB or 1.5 TB")
 	}
 	n, err := format.ParseSize(v.Field("size"))
 	return uint64(n), err
