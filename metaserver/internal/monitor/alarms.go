@@ -59,7 +59,7 @@ type alarmRecord struct {
 	Since       time.Time       `json:"since"`
 	// Shown is since when no other alarm has implied it, or zero.
 	Shown time.Time `json:"shown,omitzero"`
-	// Incident is the id of its incidentRecord, or empty if only planned work has caused it.
+	// Incident is the id of its incidentRecord, or empty if it has none, as when planned work has caused it.
 	Incident string `json:"incident,omitempty"`
 }
 

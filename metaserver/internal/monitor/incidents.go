@@ -29,6 +29,9 @@ var symptomAlarms = []string{
 	alarm.EtcdNotRedundant.ID, alarm.NoWorker.ID, alarm.ListLacks.ID, alarm.ListLacksActive.ID, alarm.StandbyUncertified.ID,
 }
 
+// setupAlarms are raised by every new cluster, so they are no incidents in its history.
+var setupAlarms = []string{alarm.NoChunkservers.ID, alarm.NoCopysets.ID}
+
 // incidentRecord is an incident that is ongoing, or has ended within relatedWithin. Its Ended is that of the last alarm
 // that has ended, even while others remain.
 type incidentRecord struct {
@@ -56,7 +59,7 @@ func (m *Monitor) observeIncidents(s *status, raised map[string]*metav1.Alarm, n
 	for _, key := range slices.Sorted(maps.Keys(m.alarms.now)) {
 		i := s.incidentOf[raised[key]]
 		switch {
-		case i == nil:
+		case i == nil || slices.Contains(setupAlarms, i.GetId()):
 			continue
 		case members[i] != nil:
 		case isSymptom(i.GetId(), events.Severity(i.GetSeverity())):
