@@ -128,6 +128,9 @@ func (p *cluster) salvageWaits(l *placement.Loss, c topology.Copyset, r *placeme
 	return nil
 }
 
+// retryingSalvage is the remedy for a salvage whose last step has failed. Its task has the error.
+var retryingSalvage = action.Remedy{action.Format("A step has failed, and the cluster keeps retrying. Read its error (%s).", action.Tasks)}
+
 // salvageStuck returns why the salvage in progress needs an administrator, or nothing if it does not.
 func (p *cluster) salvageStuck() action.Remedy {
 	v := &p.Cluster.Salvage
@@ -149,7 +152,7 @@ func (p *cluster) salvageStuck() action.Remedy {
 		}
 	}
 	if v.Failure != "" {
-		return action.Remedy{action.Words(capital(cmp.Or(apistate.ShortCause(v.Failure), "a step has failed")) + ". The cluster keeps retrying.")}
+		return retryingSalvage
 	}
 	return nil
 }
@@ -171,8 +174,12 @@ func (p *cluster) withSalvage(tasks []*metav1.Task) []*metav1.Task {
 	if run == nil {
 		return tasks
 	}
+	trouble := p.salvageStuck().Plain()
+	if trouble == retryingSalvage.Plain() {
+		trouble = p.Cluster.Salvage.Failure
+	}
 	return slices.Insert(tasks, 0, &metav1.Task{
 		Kind: "salvage", Subject: "copysets without a quorum", Done: uint64(run.Total - len(run.Copysets)), Total: uint64(run.Total),
-		StartedUnixMs: run.StartedUnixMs, Error: p.salvageStuck().Plain(),
+		StartedUnixMs: run.StartedUnixMs, Error: trouble,
 	})
 }

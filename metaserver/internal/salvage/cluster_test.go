@@ -407,7 +407,14 @@ func (c *cluster) steps() (calls []string) {
 // awaitClosed waits until the survivors lead their copysets, which pause keeps closed.
 func (c *cluster) awaitClosed() {
 	c.t.Helper()
-	c.awaitRemedy("salvage-stuck", "cannot be opened", "keeps retrying")
+	c.awaitRemedy("salvage-stuck", "keeps retrying", "ashlar cluster tasks")
+	c.Await("the error of the salvage", patience, func() error {
+		reply, err := c.Admin.ListTasks(c.ctx, &metav1.ListTasksRequest{})
+		if tasks := reply.GetTasks(); err == nil && (len(tasks) == 0 || !strings.Contains(tasks[0].GetError(), "cannot be opened")) {
+			return fmt.Errorf("the tasks are %v", tasks)
+		}
+		return err
+	})
 }
 
 // failReplicas replaces a chunkserver by its heartbeats, in which each replica has an error, and a log that is ahead of

@@ -23,7 +23,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-const mountOriginals = "Mount the original disks of chunkservers 1, 2, and restart the chunkservers that run in their place. " +
+const mountOriginals = "Mount the original disk 1 at 10.0.0.1:7500 and disk 2 at 10.0.0.2:7500 again, " +
+	"and restart the daemons that run in their place. " +
 	"If those disks are permanently lost, see what a salvage can recover: ashlar cluster salvage --lost 1,2"
 
 func (c *cluster) drain(id uint64, cancel bool) error {
@@ -148,7 +149,7 @@ func TestNoRetirementWhileOnlyDown(t *testing.T) {
 		c := startCluster(t, 3, 3)
 		c.kill(1, 2)
 		c.plan()
-		c.says(c.remove(1), "Start chunkservers 1, 2.", "ashlar chunkserver drain 1; ashlar chunkserver drain 2")
+		c.says(c.remove(1), "Start the daemons of disk 1 at 10.0.0.1:7500 and disk 2 at", "ashlar chunkserver drain 1; ashlar chunkserver drain 2")
 		c.refuses("No copyset needs a salvage", 1, 2)
 		c.must(c.drain(1, false))
 		c.must(c.drain(2, false))
