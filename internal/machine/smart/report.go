@@ -38,7 +38,7 @@ type report struct {
 		} `json:"scsi"`
 	} `json:"smart_status"`
 	Temperature struct {
-		Current *int32 `json:"current"`
+		Current int32 `json:"current"` // also 0 for a SCSI disk without a sensor
 	} `json:"temperature"`
 	PowerOnTime struct {
 		Hours *float64 `json:"hours"`
@@ -101,7 +101,9 @@ func (a attribute) raw() *uint64 {
 func (r *report) copyValues(health *metav1.DriveHealth) {
 	health.Model = printable(cmp.Or(r.ModelName, r.SCSIModelName))
 	health.Serial = printable(r.SerialNumber)
-	health.TemperatureCelsius = r.Temperature.Current
+	if r.Temperature.Current != 0 {
+		health.TemperatureCelsius = new(r.Temperature.Current)
+	}
 	health.PowerOnHours = counter(r.PowerOnTime.Hours)
 	health.WearPercent = cmp.Or(r.NVMe.PercentageUsed, r.SCSIWear, r.statisticsWear(), r.attributeWear())
 	health.MediaErrors = cmp.Or(counter(r.NVMe.MediaErrors), r.scsiErrors(),

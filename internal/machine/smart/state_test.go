@@ -147,7 +147,7 @@ var samples = []struct {
 		name: "SMART is off", output: object(`"smart_support": {"available": true, "enabled": false}`, passed),
 		want: `state: "unknown" reason: 'has SMART turned off: run "smartctl --smart=on /dev/sdx" on its machine'`,
 	},
-	{name: "virtual SCSI disk", status: 4, output: object(`"smart_support": {"available": false}`), want: noSMART},
+	{name: "virtual SCSI disk", output: object(`"smart_support": {"available": false}, "temperature": {"current": 0}`), want: noSMART},
 	{name: "virtio disk", status: 1, output: object(message("error", "/dev/vda: Unable to detect device type")), want: noSMART},
 	{
 		name: "RAID", status: 2, output: object(message("error", "DELL or MegaRaid controller, please try adding '-d megaraid,N'")),
