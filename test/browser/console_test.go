@@ -319,8 +319,9 @@ func users(b *tab) {
 
 // clusterFlow drains a chunkserver while the others hang for a moment, so that a move lasts.
 func clusterFlow(b *tab) {
-	b.open("/disks", "chunkserver 4")
+	b.open("/disks", "ID 4")
 	name := b.eval(`document.querySelector("tbody a[href*='id=4']").textContent`)
+	b.press(name, "Health unknown")
 	b.work(b.cl.Portals[0], b.cl.Target, hostName, light)
 	var drained struct{ Copysets int } // 12, or one more if the chunkserver has registered late
 	e2e.Must(b.t, json.Unmarshal([]byte(b.admin("chunkserver", "show", "4", "-o", "json")), &drained))
@@ -347,7 +348,7 @@ func clusterFlow(b *tab) {
 	b.check("incidents")
 	b.press("Its events", "These are the events", "alarm")
 	b.check("incident-events")
-	b.open("/disks")
+	b.open("/charts?kind=disk&id=4")
 	b.press("Cancel drain "+name, "Drain canceled")
 }
 

@@ -42,7 +42,7 @@ func deadMachine(b *tab) {
 	b.check("dead-machine")
 	b.press("m2 /dev/nvme1n1", "as last reported 1 TiB of 4 TiB", "/dev/nvme1n1", "Example 4 TB")
 	b.check("dead-disk")
-	b.open("/remove?kind=chunkserver&name=1", "Disk m1 /dev/nvme1n1 is running")
+	b.open("/remove?kind=chunkserver&name=1", "Its data (1 TiB) moves to other disks first")
 	b.press("Machines", "degraded")
 	b.check("dead-machines")
 	b.press("m3", "/srv/ashlar/disk-2 is not mounted", "failed")

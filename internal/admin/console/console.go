@@ -288,6 +288,10 @@ var allPages = map[string]page{
 		"schedule": setDefaultSchedule, "unschedule": removeDefaultSchedule,
 	}},
 
+	"/add-disk":     {name: "add-disk", show: addDiskPage, actions: actions{"add": addDisk}},
+	"/replace-disk": {name: "replace-disk", show: replaceDiskPage},
+	"/disk-removal": {name: "disk-removal", show: diskRemovalPage, actions: actions{"cancel": cancelDiskRemoval}},
+
 	"/shutdown":  {name: "shutdown", show: shutdownPage, actions: actions{"shutdown": shutDown, "cancel": cancelShutdown}},
 	"/report":    {name: "report", show: reportPage, download: sendReport},
 	"/incidents": {name: "incidents", show: incidentsPage},

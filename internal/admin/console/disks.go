@@ -2,12 +2,14 @@ package console
 
 import (
 	"context"
+	"slices"
 	"strconv"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
 // disk is a chunkserver in a table.
@@ -16,6 +18,8 @@ type disk struct {
 	Name    string
 	Badge   badge
 	Figures *metav1.Figures
+	// Listed is nil unless the page has called listDisks, and the metaserver has that call.
+	Listed *metav1.Disk
 }
 
 func (d disk) share() float64 { return float64(d.GetUsed()) / float64(max(d.GetCapacity(), 1)) }
@@ -27,11 +31,39 @@ func (d disk) URL() string { return diskAddress(d.GetId()) }
 func (d disk) Serials() (out []string) {
 	for _, drive := range d.GetLocation().GetDrives() {
 		if drive.GetSerial() != "" {
-			out = append(out, drive.GetSerial())
+			addOnce(&out, drive.GetSerial())
 		}
 	}
 	return out
 }
+
+// Models returns the models of the drives below the disk.
+func (d disk) Models() (out []string) {
+	for _, drive := range d.GetLocation().GetDrives() {
+		if drive.GetModel() != "" {
+			addOnce(&out, drive.GetModel())
+		}
+	}
+	return out
+}
+
+// Health returns the worst health of the drives below the disk.
+func (d disk) Health() driveHealth {
+	worst := apistate.WorstDrive(d.Listed.GetDrives())
+	if worst.GetState() != d.Listed.GetHealth() { // a drive has not reported
+		return driveHealth{}
+	}
+	return driveHealth{worst}
+}
+
+// Troubled reports whether the disk or one of its drives has a problem.
+func (d disk) Troubled() bool { return d.Badge.Severity != "" || d.Health().Bad() }
+
+// Leaving reports whether the disk is being removed.
+func (d disk) Leaving() bool { return d.GetRemoving() || d.Listed.GetState() == apistate.DiskRemoving }
+
+// Dead reports whether the disk cannot serve its data.
+func (d disk) Dead() bool { return d.Down() || d.GetDiskError() != "" }
 
 // Down reports whether the chunkserver neither sends heartbeats nor serves I/O.
 func (d disk) Down() bool { return !serves(d.Chunkserver) }
@@ -57,10 +89,38 @@ func disks(s *metav1.ClusterStatusReply, f *metav1.ShowFiguresReply) (out []disk
 		users[device(c.GetLocation())]++
 	}
 	for _, c := range s.GetChunkservers() {
-		out = append(out, disk{c, diskName(c, users[device(c.GetLocation())] > 1), chunkserverState(c, s.GetAlarms()), figures[c.GetId()]})
+		name := diskName(c, users[device(c.GetLocation())] > 1)
+		out = append(out, disk{Chunkserver: c, Name: name, Badge: chunkserverState(c, s.GetAlarms()), Figures: figures[c.GetId()]})
 	}
 	return out
 }
+
+// listDisks returns the disks with their health and the statistics in f, which may be nil. It also sets v.diskList.
+func (v *visit) listDisks(ctx context.Context, f *metav1.ShowFiguresReply) ([]disk, error) {
+	s, err := v.status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	v.diskList, err = v.admin.ListDisks(ctx, &metav1.ListDisksRequest{})
+	listed := map[uint64]*metav1.Disk{}
+	for _, d := range v.diskList.GetDisks() {
+		listed[d.GetId()] = d
+	}
+	all := disks(s, f)
+	for i, d := range all {
+		all[i].Listed = listed[d.GetId()]
+		switch state := all[i].Listed.GetState(); state {
+		case apistate.DiskMissing, apistate.DiskFailed:
+			all[i].Badge = badge{state, "critical"}
+		case apistate.DiskRemoving:
+			all[i].Badge = badge{state, "warning"}
+		}
+	}
+	return all, unlessOlder(err)
+}
+
+// MayManageDisks reports whether the visitor may add, replace and remove disks. The page must have called listDisks.
+func (v *visit) MayManageDisks() bool { return v.diskList != nil && v.May("AddDisk") }
 
 // diskName names a disk by its machine and device. shared means that another chunkserver has the same ones, such as the
 // disk that this one has replaced.
@@ -105,17 +165,16 @@ func (d disk) Label() string {
 	return "disk " + d.Name
 }
 
-// disk returns the disk with an id and its statistics. f may be nil.
+// disk returns the disk with an id, as listDisks does.
 func (v *visit) disk(ctx context.Context, id string, f *metav1.ShowFiguresReply) (disk, error) {
-	if _, err := v.status(ctx); err != nil {
+	all, err := v.listDisks(ctx, f)
+	if err != nil {
 		return disk{}, err
 	}
-	d, ok := v.knownDisk(id)
-	if !ok {
-		return disk{}, status.Error(codes.NotFound, "disk not found")
+	if at := slices.IndexFunc(all, func(d disk) bool { return text(d.GetId()) == id }); at >= 0 {
+		return all[at], nil
 	}
-	d.Figures = byID(f.GetDisks())[d.GetId()]
-	return d, nil
+	return disk{}, status.Error(codes.NotFound, "disk not found")
 }
 
 func chunkserverState(c *metav1.Chunkserver, alarms []*metav1.Alarm) badge {
@@ -140,12 +199,12 @@ func chunkserverState(c *metav1.Chunkserver, alarms []*metav1.Alarm) badge {
 }
 
 func disksPage(ctx context.Context, v *visit) (data, error) {
-	s, err := v.status(ctx)
+	f, err := v.admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{})
 	if err != nil {
 		return nil, err
 	}
-	f, err := v.admin.ShowFigures(ctx, &metav1.ShowFiguresRequest{})
-	return data{"Status": s, "Disks": paged(v, disks(s, f))}, err
+	all, err := v.listDisks(ctx, f)
+	return data{"Status": v.health, "Disks": paged(v, all), "Devices": v.devices("")}, err
 }
 
 // drain starts or cancels a drain.

@@ -36,6 +36,8 @@
 //	hosts.go hosts_page.go            hosts and their paths; their page, with sessions and refused logins
 //	gateways.go                       gateways
 //	disks.go cluster.go               disks and their names; the diagram's page, and the charts of a disk or gateway
+//	drives.go                         the health of drives; the devices that are not disks
+//	disk_add.go disk_remove.go        adding and replacing a disk; removing one
 //	machines.go                       all machines, one machine, and adding one
 //	maintenance.go                    whether a machine can be stopped; its maintenance and its drain
 //	upgrade.go shutdown.go            the rolling upgrade; the shutdown of the cluster

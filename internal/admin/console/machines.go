@@ -79,6 +79,11 @@ func (m machine) Space() (out usage) {
 // HasSealKey reports whether the machine was given the seal key.
 func (m machine) HasSealKey() bool { return slices.Contains(m.GetRoles(), string(trust.Metaserver)) }
 
+// HasChunkserver reports whether the machine has the role that disks need.
+func (m machine) HasChunkserver() bool {
+	return slices.Contains(m.GetRoles(), string(trust.Chunkserver))
+}
+
 // Expired reports whether the machine's certificate has expired.
 func (m machine) Expired() bool { return time.Now().UnixMilli() > m.GetExpiresUnixMs() }
 
@@ -249,6 +254,10 @@ func machinePage(ctx context.Context, v *visit) (data, error) {
 	if err != nil {
 		return nil, err
 	}
+	all, err := v.listDisks(ctx, f)
+	if err != nil {
+		return nil, err
+	}
 	recent, err := v.recentEvents(ctx, m.GetName())
 	if err != nil {
 		return nil, err
@@ -258,10 +267,11 @@ func machinePage(ctx context.Context, v *visit) (data, error) {
 	if at := slices.IndexFunc(plan.GetMachines(), func(u *metav1.UpgradeMachine) bool { return u.GetName() == m.GetName() }); at >= 0 {
 		versions = plan.GetMachines()[at]
 	}
-	own := slices.DeleteFunc(disks(v.health, f), func(d disk) bool { return !m.hasDisk(d.GetId()) })
+	own := slices.DeleteFunc(all, func(d disk) bool { return !m.hasDisk(d.GetId()) })
 	trouble := incidentsWith(v.health, func(a *metav1.Alarm) bool { return a.GetMachine() == m.GetName() || m.hasDisk(a.GetChunkserver()) })
 	return data{
-		"Machine": m, "Daemons": m.daemons(v.health), "Disks": own, "Incidents": trouble, "Events": recent, "Versions": versions, "Stop": v.checkStop(ctx, m),
+		"Machine": m, "Daemons": m.daemons(v.health), "Disks": own, "Devices": v.devices(m.GetName()),
+		"Incidents": trouble, "Events": recent, "Versions": versions, "Stop": v.checkStop(ctx, m),
 	}, unlessOlder(err)
 }
 

@@ -78,7 +78,7 @@ func TestDiskNames(t *testing.T) {
 		chunkservers { id: 3 location { machine: "m2" dir: "/b" device: "/dev/sdb" } }
 		chunkservers { id: 4 location { machine: "m3" dir: "/c" } }
 		chunkservers { id: 5 address: "10.0.0.5:7500" }`)
-	f.see("/disks", "", "m1 /dev/sdb chunkserver 1", "serial S1", "m2 /dev/sdb #2", "m2 /dev/sdb #3", "m3 /c", "chunkserver 5 10.0.0.5:7500")
+	f.see("/disks", "", "m1 /dev/sdb ID 1", "serial S1", "m2 /dev/sdb #2", "m2 /dev/sdb #3", "m3 /c", "chunkserver 5 10.0.0.5:7500")
 	f.see("/charts?kind=disk&id=1", "", "Disk m1 /dev/sdb")
 }
 
@@ -87,7 +87,7 @@ func TestEncryptedDisk(t *testing.T) {
 	f.reply("ClusterStatus", `
 		chunkservers { id: 1 location { machine: "m1" dir: "/a" encrypted: true } }
 		chunkservers { id: 2 location { machine: "m2" dir: "/a" } }`)
-	f.see("/disks", "", "chunkserver 1, encrypted", "!chunkserver 2, encrypted")
+	f.see("/disks", "", "ID 1, encrypted", "!ID 2, encrypted")
 	f.see("/charts?kind=disk&id=1", "", "Encrypted yes")
 	f.see("/charts?kind=disk&id=2", "", "Encrypted no")
 }

@@ -61,25 +61,6 @@ func remove(ctx context.Context, v *visit) (string, error) {
 	return r.run(ctx)
 }
 
-// diskRemoval removes a chunkserver that is down. If it has replicas, the metaserver does that after rebuilding them.
-func (v *visit) diskRemoval(ctx context.Context, id string) (*removal, error) {
-	d, err := v.disk(ctx, id, nil)
-	if err == nil && !d.Down() {
-		err = status.Errorf(codes.FailedPrecondition, "%s is running: drain it and stop it first", d.Label())
-	}
-	return &removal{d, "Remove " + d.Label(), id, diskAddress(d.GetId()), func(ctx context.Context) (string, error) {
-		if d.GetCopysets() > 0 {
-			c, err := v.admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: d.GetId(), Remove: true})
-			if !c.GetRemoving() { // an older metaserver only drains it
-				return "/disks?done=drain", err
-			}
-			return "/disks?done=disk-removing", err
-		}
-		_, err := v.admin.RemoveChunkserver(ctx, &metav1.RemoveChunkserverRequest{Id: d.GetId()})
-		return "/disks?done=disk-removed", err
-	}}, err
-}
-
 func (v *visit) gatewayRemoval(ctx context.Context, name string) (*removal, error) {
 	s, err := v.status(ctx)
 	if err != nil {

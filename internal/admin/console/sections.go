@@ -40,7 +40,7 @@ var sections = []section{
 	}},
 	{"Machines", "M4 4h16v6H4zM4 14h16v6H4zM7.5 7h.5M7.5 17h.5", []tab{
 		{"Machines", "/machines", []string{"machines", "machine", "machine-step", "shutdown"}, nil},
-		{"Disks", "/disks", []string{"disks", "salvage"}, nil},
+		{"Disks", "/disks", []string{"disks", "add-disk", "replace-disk", "disk-removal", "salvage"}, nil},
 		{"Diagram", "/cluster", []string{"cluster"}, nil},
 	}},
 	{"Backups", "M3 4h18v5H3zM5 9v11h14V9M10 13h4", []tab{

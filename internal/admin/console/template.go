@@ -52,6 +52,7 @@ var templateFuncs = template.FuncMap{
 	"moveFailed":    moveFailed,
 	"fullIn":        adminapi.FullIn,
 	"limit":         adminapi.LimitText,
+	"health":        func(h *metav1.DriveHealth) driveHealth { return driveHealth{h} },
 	"labels":        labelsText,
 	"limited":       adminapi.Limited,
 	"atLimit":       adminapi.LimitedText,

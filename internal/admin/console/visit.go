@@ -60,6 +60,10 @@ type visit struct {
 	health *metav1.ClusterStatusReply
 	// disksByID is the cache of knownDisk.
 	disksByID map[string]disk
+	// diskList is nil until listDisks is called, and with an older metaserver.
+	diskList *metav1.ListDisksReply
+	// addition is the last reply to the action that adds a disk, or nil.
+	addition *metav1.AddDiskReply
 
 	Page string
 	// User has no name if the visitor is not signed in.
@@ -144,8 +148,8 @@ var successMessages = map[string]string{
 	"reservation-cleared": "Reservation cleared.",
 	"reservation-pending": "Reservation cleared. Some gateways have not confirmed that yet, and may still apply the old one.",
 	"revoke-pending":      "Target changed. Some data has too few replicas, so revoked writes that were in flight may still take effect there.",
-	"disk-removed":        "Disk removed.", "gateway-removed": "Gateway removed.",
-	"disk-removing":   "The disk is removed once its replicas are rebuilt. The progress is under Activity, Tasks.",
+	"disk-added":          "Disk added.", "gateway-removed": "Gateway removed.",
+	"disk-replaced": "The new disk is in service.", "disk-kept": "Removal canceled. The disk stays in the cluster.",
 	"machine-removed": "The machine is being removed. Its disks stay listed until their replicas are rebuilt.",
 	"maintenance":     "Maintenance set. Stop the machine only when it is ready, and ok to stop.", "maintenance-ended": "Maintenance ended.",
 	"machine-drain": "Drain started.", "finished": "Upgrade finished.", "shutdown-canceled": "The shutdown has ended.",

@@ -91,6 +91,10 @@ if (document.querySelector("main [data-live]") || retry) {
   setTimeout(poll, every);
 }
 
+// A button with data-repeat asks for the progress of its form's work.
+const repeat = document.querySelector("[data-repeat]");
+if (repeat) setTimeout(() => repeat.click(), every);
+
 // copy puts the text of an element on the clipboard, and reports whether that worked. Without a secure context there is
 // no navigator.clipboard, so it selects the text and copies the selection.
 async function copy(source) {
