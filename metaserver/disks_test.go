@@ -251,6 +251,30 @@ func TestDiskUse(t *testing.T) {
 	})
 }
 
+// TestDriveMetrics: a drive's values are exported with its disk's id, and those that it does not report are absent.
+func TestDriveMetrics(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Config{Chunkservers: 1})
+		c.Machines[0].RunDiskAgent().SetHealth("DISK-1", &metav1.DriveHealth{State: apistate.DriveWorn, WearPercent: new(uint32(97))})
+		c.AwaitAlarm("drive-worn", time.Minute)
+		var got []string
+		for _, family := range must(c.meta.Metrics().Gather())(t) {
+			name := strings.TrimPrefix(family.GetName(), "ashlar_metaserver_")
+			if strings.HasPrefix(name, "disk_") || strings.HasPrefix(name, "drive_") {
+				m := family.GetMetric()[0]
+				for _, label := range m.GetLabel() {
+					name += " " + label.GetValue()
+				}
+				got = append(got, fmt.Sprint(name, " ", m.GetGauge().GetValue()))
+			}
+		}
+		const want = "disk_health 1 worn machine-1 1; disk_state 1 machine-1 ok 1; drive_wear_ratio /dev/sdb 1 machine-1 Test SSD DISK-1 0.97"
+		if strings.Join(got, "; ") != want {
+			t.Errorf("the metrics are %q", got)
+		}
+	})
+}
+
 // TestDiskReportsAreLimited: a report is cleaned and truncated, and says nothing about the disks of other machines.
 func TestDiskReportsAreLimited(t *testing.T) {
 	simulate(t, func(t *testing.T) {

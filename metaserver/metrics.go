@@ -2,6 +2,7 @@ package metaserver
 
 import (
 	"context"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -62,7 +63,7 @@ func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	} {
 		ch <- d
 	}
-	for _, d := range backupDescs {
+	for _, d := range slices.Concat(backupDescs, diskDescs) {
 		ch <- d
 	}
 }
@@ -98,6 +99,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(activeDesc, 1)
 	collectStatus(status, gauge)
 	collectBackups(t, ch)
+	collectDisks(c.s.rpc.Disks(context.Background()), ch)
 	gauge(revisionDesc, float64(t.Topology.Revision()))
 	v := t.Topology.View()
 	servers, gateways := map[bool]int{}, map[bool]int{}

@@ -31,13 +31,13 @@ func TestRemoveChunkserver(t *testing.T) {
 			r := must(admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: 2}))(t)
 			return r.GetChunkserver().GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN
 		})
-		wantCode(t, remove(2), codes.FailedPrecondition, "drain it first: ashlar chunkserver drain 2")
+		wantCode(t, remove(2), codes.FailedPrecondition, "drain it first: ashlar disk remove 2")
 		must(admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: 2}))(t)
 		wantCode(t, remove(2), codes.FailedPrecondition, "wait until it is drained")
 		four := c.addDisk(2)
 		eventually(t, "it is empty, and nothing is wrong", func() bool {
 			st := must(admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{}))(t)
-			return left(t, admin, 2) == 0 && st.GetHealthy() && strings.Contains(strings.Join(st.GetNotes(), " "), "(ashlar chunkserver remove 2)")
+			return left(t, admin, 2) == 0 && st.GetHealthy() && strings.Contains(strings.Join(st.GetNotes(), " "), "(ashlar disk remove 2)")
 		})
 		if err := remove(2); err != nil {
 			t.Fatal(err)

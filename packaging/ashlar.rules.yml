@@ -81,7 +81,7 @@ groups:
         labels: {id: chunkserver-down, severity: warning}
         annotations:
           summary: "A chunkserver is down"
-          description: "Restart the disk's daemon. If its disk is lost, replace the disk with ashlar machine disk remove and add or, if its daemon was started by hand, start that with an empty directory. Run ashlar cluster status for the details."
+          description: "Restart the disk's daemon. If its disk is lost, replace the disk (ashlar disk replace ID) or, if its daemon was started by hand, start that with an empty directory. Run ashlar cluster status for the details."
       - alert: AshlarChunkserverReplaced
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-replaced\"}) > 0"
         for: 2m
@@ -97,7 +97,7 @@ groups:
         labels: {id: no-chunkservers, severity: warning}
         annotations:
           summary: "There are no chunkservers"
-          description: "Add disks (ashlar machine disk add). Daemons that are started by hand need the setting \"metaservers\". Run ashlar cluster status for the details."
+          description: "Add disks (ashlar disk add). Daemons that are started by hand need the setting \"metaservers\". Run ashlar cluster status for the details."
       - alert: AshlarChunkserverClock
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-clock\"}) > 0"
         for: 2m
@@ -113,7 +113,7 @@ groups:
         labels: {id: drain-stuck, severity: warning}
         annotations:
           summary: "A drain is stuck"
-          description: "Add a disk to the pool, or cancel the drain (ashlar chunkserver drain ID --cancel). Run ashlar cluster status for the details."
+          description: "Add a disk to the pool, or cancel the drain (ashlar disk remove ID --cancel). Run ashlar cluster status for the details."
       - alert: AshlarDrainRunning
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"drain-running\"}) > 0"
         for: 2m
@@ -137,7 +137,39 @@ groups:
         labels: {id: disk-failed, severity: warning}
         annotations:
           summary: "A disk has failed"
-          description: "On the disk's machine, replace the disk with ashlar machine disk remove and add or, if its daemon was started by hand, start that with an empty directory. Run ashlar cluster status for the details."
+          description: "Replace the disk (ashlar disk replace ID) or, if its daemon was started by hand, start that with an empty directory. Run ashlar cluster status for the details."
+      - alert: AshlarDiskMissing
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-missing\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: disk-missing, severity: warning}
+        annotations:
+          summary: "A disk is missing"
+          description: "Plug it in again. If it is lost, plug in a blank drive and replace the disk (ashlar disk replace ID). Run ashlar cluster status for the details."
+      - alert: AshlarDiskUnused
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-unused\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: disk-unused, severity: warning}
+        annotations:
+          summary: "A disk is plugged in, but not in use"
+          description: "Run ashlar cluster status for the details."
+      - alert: AshlarDriveFailing
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"drive-failing\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: drive-failing, severity: warning}
+        annotations:
+          summary: "A drive is failing"
+          description: "Plug a blank drive into its machine, and replace the disk (ashlar disk replace ID). Run ashlar cluster status for the details."
+      - alert: AshlarDriveWorn
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"drive-worn\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: drive-worn, severity: warning}
+        annotations:
+          summary: "A drive is worn"
+          description: "Plug a blank drive into its machine, and replace the disk (ashlar disk replace ID). Run ashlar cluster status for the details."
       - alert: AshlarDiskSlow
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-slow\"}) > 0"
         for: 2m
@@ -145,7 +177,7 @@ groups:
         labels: {id: disk-slow, severity: warning}
         annotations:
           summary: "A disk is slow"
-          description: "Check the disk, its controller and other processes that use it. If it stays slower than the others, add a disk to its zone and drain the slow one (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
+          description: "Check the disk, its controller and other processes that use it. If it stays slower than the others, add a disk to its zone and remove the slow one (ashlar disk remove ID). Run ashlar cluster status for the details."
       - alert: AshlarDiskFilling
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-filling\"}) > 0"
         for: 2m
@@ -201,7 +233,7 @@ groups:
         labels: {id: index-damaged, severity: warning}
         annotations:
           summary: "A chunkserver's index is damaged"
-          description: "Add a disk to the same zone, and drain the damaged one (ashlar chunkserver drain ID). Run ashlar cluster status for the details."
+          description: "Add a disk to the same zone, and remove the damaged one (ashlar disk remove ID). Run ashlar cluster status for the details."
       - alert: AshlarNetworkFault
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"network-fault\"}) > 0"
         for: 2m
@@ -353,7 +385,7 @@ groups:
         labels: {id: pool-partly-encrypted, severity: warning}
         annotations:
           summary: "Some disks of a pool are not encrypted"
-          description: "Convert one disk at a time: remove it on its machine (ashlar machine disk remove), wipe it, and add it again (ashlar machine disk add DEVICE --format --encrypt). See docs/encryption.md. Run ashlar cluster status for the details."
+          description: "Convert one disk at a time: remove it (ashlar disk remove ID), wipe it, and add it again (ashlar disk add DEVICE --format --encrypt). See docs/encryption.md. Run ashlar cluster status for the details."
       - alert: AshlarDiskKeyUnsaved
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-key-unsaved\"}) > 0"
         for: 2m

@@ -68,7 +68,7 @@ func names(form *regexp.Regexp, text string) []string {
 func TestAdvice(t *testing.T) {
 	a := DrainStuck.Raise(With{"chunkserver": 3})
 	got := a.Advice().Actions()
-	if len(got) != 1 || !slices.Equal(got[0].Arguments, []string{"3", "--cancel"}) || !strings.Contains(a.Remedy(), "(ashlar chunkserver drain 3 --cancel)") {
+	if len(got) != 1 || !slices.Equal(got[0].Arguments, []string{"3", "--cancel"}) || !strings.Contains(a.Remedy(), "(ashlar disk remove 3 --cancel)") {
 		t.Errorf("%q has the actions %v", a.Remedy(), got)
 	}
 	changed := *DrainStuck

@@ -84,8 +84,7 @@ func systemDiskRemedy() action.Text {
 }
 
 func replaceDisk() action.Text {
-	return action.Format("replace the disk with %s and add or, if its daemon was started by hand, start that with an empty directory.",
-		action.DiskRemoveAny)
+	return action.Format("replace the disk (%s) or, if its daemon was started by hand, start that with an empty directory.", action.DiskReplace)
 }
 
 // Chunkservers and their disks.
@@ -114,7 +113,7 @@ var (
 	DrainStuck = row(Kind{
 		ID: "drain-stuck", Severity: Warning, Title: "A drain is stuck",
 		Text: "Chunkserver {chunkserver} ({disk}) is being drained, but the drain is stuck: {count} copysets remain. {cause}.",
-	}, action.Format("Add a disk to the pool, or cancel the drain (%s).", action.DrainCancel.If(action.Otherwise)))
+	}, action.Format("Add a disk to the pool, or cancel the drain (%s).", action.DiskRemoveCancel.If(action.Otherwise)))
 	Draining = row(Kind{
 		ID: "drain-running", Severity: Warning, Title: "A chunkserver is being drained",
 		Text: "Chunkserver {chunkserver} ({disk}) is being drained, and still has replicas of {count} copysets.",
@@ -131,13 +130,32 @@ var (
 	DiskFailed = row(Kind{
 		ID: "disk-failed", Severity: Warning, Title: "A disk has failed",
 		Text: "The disk of chunkserver {chunkserver} ({disk}) has failed: {cause}. {progress}.",
-	}, action.Format("On the disk's machine, %s", replaceDisk()))
+	}, replaceDisk().Capital())
+	DiskMissing = row(Kind{
+		ID: "disk-missing", Severity: Warning, Title: "A disk is missing",
+		Text: "Disk {chunkserver} ({drive}) is unplugged, or does not respond at all.",
+	},
+		action.Words("Plug it in again."),
+		action.Format("If it is lost, plug in a blank drive and replace the disk (%s).", action.DiskReplace.If(action.Lost)),
+	)
+	DiskUnused = row(Kind{
+		ID: "disk-unused", Severity: Warning, Title: "A disk is plugged in, but not in use",
+		Text: "Disk {chunkserver} (last used as {drive}) is now {device} on {other}, which has not taken it: {cause}.",
+	}, action.Format("Make sure that no other machine uses the disk, and add it on {other} (%s).", action.DiskAddPath.If(action.Checked).On("{other}")))
+	DriveFailing = row(Kind{
+		ID: "drive-failing", Severity: Warning, Title: "A drive is failing",
+		Text: "The drive of disk {chunkserver} ({drive}) {reason}.",
+	}, action.Format("Plug a blank drive into its machine, and replace the disk (%s).", action.DiskReplace))
+	DriveWorn = row(Kind{
+		ID: "drive-worn", Severity: Warning, Title: "A drive is worn",
+		Text: "The drive of disk {chunkserver} ({drive}) {reason}.",
+	}, action.Format("Plug a blank drive into its machine, and replace the disk (%s).", action.DiskReplace))
 	DiskSlow = row(Kind{
 		ID: "disk-slow", Severity: Warning, Title: "A disk is slow",
 		Text: "The disk of chunkserver {chunkserver} ({disk}) is slow: {cause}. Faster disks, if there are any, lead its copysets.",
 	},
 		action.Words("Check the disk, its controller and other processes that use it."),
-		action.Format("If it stays slower than the others, add a disk to its zone and drain the slow one (%s).", action.Drain.If(action.Checked)),
+		action.Format("If it stays slower than the others, add a disk to its zone and remove the slow one (%s).", action.DiskRemove.If(action.Checked)),
 	)
 	DiskFilling = row(Kind{
 		ID: "disk-filling", Severity: Warning, Title: "A disk is 85 % full",
@@ -174,7 +192,7 @@ var (
 	IndexDamaged = row(Kind{
 		ID: "index-damaged", Severity: Warning, Title: "A chunkserver's index is damaged",
 		Text: "The index of chunkserver {chunkserver} ({disk}) is damaged: {count} chunks cannot be read.",
-	}, action.Format("Add a disk to the same zone, and drain the damaged one (%s).", action.Drain.If(action.Checked)))
+	}, action.Format("Add a disk to the same zone, and remove the damaged one (%s).", action.DiskRemove.If(action.Checked)))
 )
 
 // The network between daemons.
@@ -274,7 +292,7 @@ var (
 	PoolPartlyEncrypted = row(Kind{
 		ID: "pool-partly-encrypted", Severity: Warning, Title: "Some disks of a pool are not encrypted",
 		Text: "Pool {pool} has encrypted disks, but {disks} not encrypted.",
-	}, action.Format("Convert one disk at a time: remove it on its machine (%s), wipe it, and add it again (%s). See docs/encryption.md.",
+	}, action.Format("Convert one disk at a time: remove it (%s), wipe it, and add it again (%s). See docs/encryption.md.",
 		action.DiskRemoveAny, action.DiskAddEncrypted))
 	DiskKeyUnsaved = row(Kind{
 		ID: "disk-key-unsaved", Severity: Warning, Title: "The key of the encrypted disks is not saved",

@@ -58,6 +58,7 @@ var effects = map[string]func(*life, *command){
 	"metadata restore":       (*life).restoreMetadata,
 	"metadata backup":        func(l *life, c *command) { l.saved[c.args[0]] = time.Now() },
 	"pool set":               func(l *life, c *command) { l.setReplicas(number(c.flag("--replicas"))) },
+	"disk remove":            func(l *life, _ *command) { l.setDrained() },
 	"chunkserver drain":      func(l *life, _ *command) { l.setDrained() },
 }
 

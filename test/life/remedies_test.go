@@ -206,7 +206,7 @@ func (l *life) runActions(a *metav1.Incident) bool {
 			}
 		case action.GetCommand() == "volume delete":
 			return l.act(a.GetId(), "ashlar volume unbind %s", action.GetArguments()[0]) && l.act(a.GetId(), "%s", line)
-		case action.GetCommand() == "chunkserver drain":
+		case action.GetCommand() == "disk remove":
 			return l.drainAll(a)
 		case action.GetChanges():
 			if action.GetCondition() == "checked" && len(l.seen.schedules) > 0 { // only a schedule would act meanwhile
@@ -218,11 +218,11 @@ func (l *life) runActions(a *metav1.Incident) bool {
 	return false
 }
 
-// drainAll runs all drains of an incident that apply. One alone may change nothing, and then stays in the remedy.
+// drainAll runs all removals of disks of an incident that apply. One alone may change nothing, and then stays in the remedy.
 func (l *life) drainAll(a *metav1.Incident) (acted bool) {
 	for _, action := range a.GetActions() {
-		if action.GetCommand() == "chunkserver drain" && !action.GetIncomplete() && l.applies(action) {
-			acted = l.act(a.GetId(), "ashlar chunkserver drain %s", strings.Join(action.GetArguments(), " "))
+		if action.GetCommand() == "disk remove" && !action.GetIncomplete() && l.applies(action) {
+			acted = l.act(a.GetId(), "ashlar disk remove %s --no-wait", strings.Join(action.GetArguments(), " "))
 		}
 	}
 	return acted
@@ -254,8 +254,10 @@ func (l *life) applies(action *metav1.Action) bool {
 	case "checked":
 		return action.GetCommand() == "volume accept" || action.GetCommand() == "volume purge"
 	case "lost":
-		aboutDisks := strings.HasPrefix(action.GetCommand(), "chunkserver ") || action.GetCommand() == "cluster salvage"
-		return aboutDisks && l.areLost(action.GetArguments()[len(action.GetArguments())-1])
+		if action.GetCommand() == "disk remove" {
+			return l.areLost(action.GetArguments()[0])
+		}
+		return action.GetCommand() == "cluster salvage" && l.areLost(action.GetArguments()[len(action.GetArguments())-1])
 	case "otherwise": // a metadata restore has undone a salvage, and no chunkserver has an error to fix instead
 		repairable := func(s *testcluster.Chunkserver) bool { return !l.works(s.Daemon) && !l.hasEmptyDisk(s.Daemon) }
 		return action.GetCommand() == "cluster salvage" && l.restored && l.salvaged && !slices.ContainsFunc(l.cluster.Chunkservers, repairable)

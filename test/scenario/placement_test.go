@@ -172,7 +172,7 @@ func TestPoolGrows(t *testing.T) {
 		replaceDisk(first)
 		r.followTask("rebuild", 3)
 		r.AwaitStatus("the advice to remove the disk", time.Minute, func(s clusterStatus) bool {
-			return strings.Contains(strings.Join(s.GetNotes(), " "), "ashlar chunkserver remove")
+			return strings.Contains(strings.Join(s.GetNotes(), " "), "ashlar disk remove")
 		})
 		r.run("chunkserver remove %d", old)
 

@@ -12,7 +12,7 @@ import (
 func TestStepsOfIncident(t *testing.T) {
 	steps := apistate.NewSteps(action.Remedy{
 		action.Words("Start m1. If it hums, wait."),
-		action.Format("Follow it (%s), or remove it (%s).", action.Tasks, action.DiskRemove.With("/srv/a. b")),
+		action.Format("Follow it (%s), or remove it (%s).", action.Tasks, action.DiskRemovePath.With("/srv/a. b")),
 		action.Format("It is old. Accept it: %s", action.VolumeAccept.With("v")),
 	})
 	for name, c := range map[string]struct {
@@ -21,16 +21,16 @@ func TestStepsOfIncident(t *testing.T) {
 	}{
 		"with steps": {steps, `Warning: Down.
   Next:     Start m1. If it hums, wait.
-            Follow it (ashlar cluster tasks), or remove it (ashlar machine disk remove '/srv/a. b').
+            Follow it (ashlar cluster tasks), or remove it (ashlar disk remove '/srv/a. b').
                 ashlar cluster tasks
-                ashlar machine disk remove '/srv/a. b'
+                ashlar disk remove '/srv/a. b'
             It is old. Accept it:
                 ashlar volume accept v
 `},
 		"from an earlier release": {nil, `Warning: Down.
   Next:     ` + steps.Plain() + `
                 ashlar cluster tasks
-                ashlar machine disk remove '/srv/a. b'
+                ashlar disk remove '/srv/a. b'
                 ashlar volume accept v
 `},
 	} {

@@ -26,10 +26,9 @@ var commandButtons = map[string]struct {
 	role   func(*visit) bool
 	button func(*visit, *metav1.Action) button
 }{
-	"chunkserver drain":      {(*visit).Changes, drainButton},
-	"chunkserver remove":     {(*visit).Administers, removeButton("chunkserver")},
 	"gateway remove":         {(*visit).Administers, removeButton("gateway")},
 	"machine remove":         {(*visit).Administers, removeButton("machine")},
+	"disk remove":            {(*visit).Administers, diskRemoveButton},
 	"volume show":            {nil, volumeButton},
 	"volume resize":          {nil, volumeButton},
 	"volume delete":          {nil, volumeButton},
@@ -74,15 +73,16 @@ func operand(a *metav1.Action) string {
 	return a.GetArguments()[0]
 }
 
-func drainButton(v *visit, a *metav1.Action) button {
+func diskRemoveButton(v *visit, a *metav1.Action) button {
 	switch id := operand(a); {
-	case id == "":
+	case id == "" || strings.Contains(id, "/"): // a path means the command on the machine
 		return button{}
 	case slices.Contains(a.GetArguments(), "--cancel"):
 		return button{Label: "Cancel the drain of " + v.diskLabel(id), Drain: id, Cancel: true}
-	default:
+	case slices.Contains(a.GetArguments(), "--anyway"):
 		return button{Label: "Drain " + v.diskLabel(id), Drain: id}
 	}
+	return removeButton("chunkserver")(v, a)
 }
 
 func removeButton(kind string) func(*visit, *metav1.Action) button {

@@ -10,8 +10,8 @@ import (
 
 func TestRemedyButtons(t *testing.T) {
 	actions := []*metav1.Action{
-		{Command: "chunkserver drain", Arguments: []string{"7"}},
-		{Command: "chunkserver drain", Arguments: []string{"8", "--cancel"}},
+		{Command: "disk remove", Arguments: []string{"7", "--anyway"}},
+		{Command: "disk remove", Arguments: []string{"8", "--cancel"}},
 		{Command: "machine remove", Arguments: []string{"NAME"}, Incomplete: true},
 		{Command: "machine remove", Arguments: []string{"m2.example"}},
 		{Command: "volume show"},
@@ -21,7 +21,7 @@ func TestRemedyButtons(t *testing.T) {
 	}
 	for role, want := range map[string][]string{
 		"viewer":   {"Show the tasks"},
-		"operator": {"Drain chunkserver 7", "Cancel the drain of chunkserver 8", "Show the tasks"},
+		"operator": {"Show the tasks"},
 		"admin":    {"Drain chunkserver 7", "Cancel the drain of chunkserver 8", "Remove machine m2.example", "Show the tasks"},
 	} {
 		var got []string

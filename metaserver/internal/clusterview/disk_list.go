@@ -10,6 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // Serves reports whether a chunkserver runs with a working disk.
@@ -122,6 +123,18 @@ func (p *View) Devices(m *metav1.Machine) (out []*metav1.OtherDevice) {
 	}
 	slices.SortFunc(out, func(a, b *metav1.OtherDevice) int { return cmp.Compare(a.GetDevice(), b.GetDevice()) })
 	return out
+}
+
+// DeviceWith returns a device that has the data of a chunkserver and is not in use as a disk, or nil.
+func (p *View) DeviceWith(id layout.ChunkserverID) *metav1.OtherDevice {
+	has := func(d *metav1.OtherDevice) bool { return d.GetChunkserver() == uint64(id) }
+	for _, m := range p.Machines() {
+		if id != 0 && slices.ContainsFunc(p.DiskReport(m).GetDevices(), has) {
+			devices := p.Devices(m)
+			return devices[slices.IndexFunc(devices, has)]
+		}
+	}
+	return nil
 }
 
 // DiskList returns the disks and the other devices of all machines.

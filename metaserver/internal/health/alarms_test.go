@@ -127,8 +127,6 @@ func TestRemediesHaveTheirOperands(t *testing.T) {
 		method, _ := call.Fun.(*ast.SelectorExpr)
 		switch {
 		case method == nil:
-		case method.Sel.Name == "ifLost":
-			filled[call.Args[1]] = true
 		case method.Sel.Name == "With" && actionName(method.X) != "":
 			filled[method.X] = values[actionName(method.X)] == len(call.Args)
 		case actionName(method) == "Format":

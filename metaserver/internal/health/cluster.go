@@ -27,6 +27,16 @@ type facts interface {
 	Daemons(clusterview.Metaserver) []*metav1.UpgradeDaemon
 	Shutdown() *metav1.Shutdown
 
+	// Disks, as the disk agents report them.
+	DiskReport(*metav1.Machine) *metav1.ReportDisksRequest
+	ReportedDisk(topology.Chunkserver) *metav1.ReportedDisk
+	Disk(topology.Chunkserver) *metav1.Disk
+	DiskMissing(topology.Chunkserver) bool
+	DiskIntact(topology.Chunkserver) bool
+	DriveHealth(topology.Chunkserver) ([]*metav1.DriveHealth, string)
+	Devices(*metav1.Machine) []*metav1.OtherDevice
+	DeviceWith(layout.ChunkserverID) *metav1.OtherDevice
+
 	// Copysets, and why they do not serve.
 	Condition(topology.Copyset) clusterview.Condition
 	MissingReplicas(topology.Copyset) string

@@ -29,6 +29,9 @@ type consequence struct {
 
 // consequences are tried in this order. No alarm may be among the causes of its own causes.
 var consequences = []consequence{
+	{effects: kinds{alarm.ChunkserverDown, alarm.DiskFailed}, causes: ofItsDisk(alarm.DiskUnused, alarm.DiskMissing)},
+	{effects: kinds{alarm.ChunkserverDown, alarm.DriveFailing, alarm.DriveWorn}, causes: ofItsDisk(alarm.DiskFailed)},
+	{effects: kinds{alarm.DaemonFailing, alarm.DiskSlow, alarm.IndexDamaged}, causes: ofItsDisk(alarm.DriveFailing)},
 	{effects: kinds{alarm.ChunkserverDown, alarm.GatewayDown, alarm.MetaserverDown, alarm.EtcdSilent, alarm.NoWorker}, causes: (*grouping).failingDaemon},
 	{
 		effects: kinds{

@@ -21,7 +21,7 @@ import (
 var outageAlarms = kinds{
 	alarm.MachineDown, alarm.Maintenance, alarm.DaemonFailing, alarm.ChunkserverDown, alarm.ChunkserverReplaced, alarm.DiskFailed,
 	alarm.DiskSlow, alarm.Unreached, alarm.Degraded, alarm.Lagging, alarm.GatewayDown, alarm.PortalDown, alarm.MetaserverDown,
-	alarm.EtcdSilent, alarm.Silent,
+	alarm.EtcdSilent, alarm.Silent, alarm.DiskMissing, alarm.DiskUnused, alarm.DriveFailing, alarm.DriveWorn,
 }
 
 // fixedImpacts are the impacts that need no names.

@@ -25,7 +25,7 @@ var plainTexts = map[*alarm.Kind]string{
 	alarm.DrainStuck:          "Disk {chunkserver} ({disk}) still has replicas: {cause}.",
 	alarm.Draining:            "Disk {chunkserver} ({disk}) still has replicas.",
 	alarm.Strays:              "Disk {chunkserver} ({disk}) keeps {count} replicas that are not in the metadata.",
-	alarm.DiskFailed:          "Disk {chunkserver} ({disk}) has failed: {cause}.",
+	alarm.DiskFailed:          "Disk {chunkserver} ({drive}) has failed: {cause}.",
 	alarm.DiskSlow:            "Disk {chunkserver} ({disk}) is slow: {cause}.",
 	alarm.DiskFilling:         "Disk {chunkserver} ({disk}) is {percent} % full.",
 	alarm.DiskNearlyFull:      "Disk {chunkserver} ({disk}) is {percent} % full, and will soon reject writes.",
@@ -122,6 +122,9 @@ func (g *grouping) plainValues(a *alarmNode) alarm.With {
 		values["disk"] = c.Address
 		if c.Location != nil {
 			values["disk"] = c.Location.String()
+		}
+		if values["drive"] == nil {
+			values["drive"] = g.driveName(c)
 		}
 	}
 	return values

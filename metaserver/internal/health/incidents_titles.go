@@ -35,12 +35,17 @@ var spaceAlarms = kinds{alarm.DiskFull, alarm.DiskNearlyFull, alarm.DiskFilling}
 var families = []family{
 	{kinds: kinds{alarm.MachineDown}, key: together, title: naming("machine", "machine %s is down", "machines %s are down")},
 	{kinds: kinds{alarm.Maintenance}, title: naming("machine", "machine %s is in maintenance", "machines %s are in maintenance")},
+	{kinds: kinds{alarm.DaemonFailing}, only: isDiskDaemon, title: byDiskID("disk %s does not start", "disks %s do not start")},
 	{kinds: kinds{alarm.DaemonFailing}, title: naming("machine", "a daemon on %s keeps failing", "daemons on %s keep failing")},
 	{kinds: kinds{alarm.SystemDiskFull, alarm.SystemDiskFilling}, key: together, title: naming("machine",
 		"the system disk of %s is running out of space", "the system disks of %s are running out of space")},
 
 	{kinds: kinds{alarm.ChunkserverDown}, key: machineOf, title: naming("chunkserver", "disk %s is offline", "disks %s are offline")},
-	{kinds: kinds{alarm.DiskFailed}, key: machineOf, title: naming("chunkserver", "disk %s has failed", "disks %s have failed")},
+	{kinds: kinds{alarm.DiskFailed}, key: machineOf, title: byDiskID("disk %s has failed", "disks %s have failed")},
+	{kinds: kinds{alarm.DiskMissing}, key: machineOf, title: byDiskID("disk %s is missing", "disks %s are missing")},
+	{kinds: kinds{alarm.DiskUnused}, title: byDiskID("disk %s is plugged in, but not in use", "disks %s are plugged in, but not in use")},
+	{kinds: kinds{alarm.DriveFailing}, title: byDiskID("disk %s is failing", "disks %s are failing")},
+	{kinds: kinds{alarm.DriveWorn}, title: byDiskID("disk %s is worn", "disks %s are worn")},
 	{kinds: kinds{alarm.DiskSlow}, key: machineOf, title: naming("chunkserver", "disk %s is slow", "disks %s are slow")},
 	{kinds: kinds{alarm.ChunkserverReplaced}, title: naming("chunkserver", "disk %s has lost its data", "disks %s have lost their data")},
 	{kinds: spaceAlarms, key: poolOf, title: (*grouping).spaceTitle},

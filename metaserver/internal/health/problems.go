@@ -58,6 +58,7 @@ func (p *cluster) problems(cat *catalog.Catalog, m *Input) []alarm.Alarm {
 		out.pendingProblems(cat.Access.Pending())
 	}
 	out.linkProblems()
+	out.driveProblems()
 	out.diskProblems()
 	out.encryptionProblems()
 	out.damageProblems(cat.StoredCopies)

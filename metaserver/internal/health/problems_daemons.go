@@ -63,7 +63,7 @@ func (p *cluster) lacksVoteOf(c topology.Chunkserver) bool {
 // downRemedy returns the remedy for a chunkserver that is down.
 func (p *cluster) downRemedy(c topology.Chunkserver) action.Remedy {
 	if c.Copysets == 0 && p.Removable(c) {
-		return action.Remedy{action.Format("%s or, if it is permanently gone, remove it (%s).", p.restart(c.ID), p.ifLost(c, action.ChunkserverRemove))}
+		return action.Remedy{action.Format("%s or, if it is permanently gone, remove it (%s).", p.restart(c.ID), p.ifLost(c))}
 	}
 	return p.remedy(p.violationsOn(c.ID)).Or(action.Remedy{action.Format("%s.", p.restart(c.ID))})
 }
@@ -79,10 +79,10 @@ func (p *cluster) retiredNotes() (out []action.Text) {
 			continue
 		}
 		next := action.Words("It can be removed once the disks that shared its data are up and have stored the change.")
-		if c.Removing {
+		if c.BeingRemoved() {
 			next = action.Words("It is removed automatically once the disks that shared its data are up and have stored the change.")
 		} else if p.Removable(c) {
-			next = action.Format("If it is permanently gone, remove it (%s).", p.ifLost(c, action.ChunkserverRemove))
+			next = action.Format("If it is permanently gone, remove it (%s).", p.ifLost(c))
 		}
 		out = append(out, action.Format("Disk %d (%s) is down and has no replicas left. %s", c.ID, diskName(c), next))
 	}

@@ -29,7 +29,7 @@ func (p *problems) machineProblems() {
 			p.raise(alarm.MachineConfig, alarm.With{"machine": m.GetName(), "cause": sentence(m.GetConfigError())})
 		}
 		for _, d := range m.GetKnownDaemons() {
-			if d.GetFailing() && m.GetState() != apistate.MachineDown {
+			if d.GetFailing() && m.GetState() != apistate.MachineDown && !p.daemonLacksDisk(d) {
 				p.daemonFailing(m, d)
 			}
 			blocked := slices.ContainsFunc(p.m.Blocked, func(b clusterview.Blocked) bool { return b.Name == d.GetName() })

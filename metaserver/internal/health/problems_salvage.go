@@ -68,7 +68,7 @@ func (p *cluster) regainQuorum(copysets []topology.Copyset, missing []layout.Chu
 	case !data && abandoned:
 		return action.Remedy{action.Words("The lost replicas hold no data, and are retired automatically.")}
 	case !data && len(missing) > 0:
-		return p.bringBackOr(missing, action.Format("run %s: the unavailable replicas hold no data.", drainCommands(missing)))
+		return p.bringBackOr(missing, action.Format("run %s: the unavailable replicas hold no data.", removeCommands(missing)))
 	case len(missing) > 0:
 		return p.bringBackOrSalvage(missing, nil)
 	case slices.ContainsFunc(copysets, hopeless):
@@ -129,7 +129,7 @@ func (q *lostQuorum) causes(a alarm.Alarm) bool {
 	switch a.Kind {
 	case alarm.NoQuorum, alarm.VolumeWaits, alarm.DeletionWaits, alarm.AccessWaits, alarm.VolumeUnreconciled:
 		return true
-	case alarm.ChunkserverDown, alarm.ChunkserverReplaced, alarm.DiskFailed:
+	case alarm.ChunkserverDown, alarm.ChunkserverReplaced, alarm.DiskFailed, alarm.DiskMissing, alarm.DiskUnused, alarm.DriveFailing, alarm.DriveWorn:
 		return slices.Contains(q.missing, id)
 	case alarm.DrainStuck:
 		return slices.Contains(q.members, id)

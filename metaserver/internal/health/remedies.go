@@ -49,7 +49,7 @@ func (p *cluster) remedy(vs []placement.Violation) action.Remedy {
 	case placement.InMaintenance:
 		return action.Remedy{action.Format("Wait for the end of the maintenance (%s): %s.", action.MachineList, clusterview.Obstacle(v))}
 	case placement.RecoveryOff:
-		return action.Remedy{action.Format("%s or, if its disk is lost, drain it (%s).", p.restart(s.ID), p.ifLost(s, action.Drain))}
+		return action.Remedy{action.Format("%s or, if its disk is lost, remove it (%s).", p.restart(s.ID), p.ifLost(s))}
 	case placement.Waiting:
 		if !down {
 			return action.Remedy{action.Words("If the replicas do not recover within a minute, they are rebuilt automatically.")}
@@ -57,7 +57,7 @@ func (p *cluster) remedy(vs []placement.Violation) action.Remedy {
 		wait := p.Cluster.Placement.Limits.RecoverAfter - p.Cluster.Placement.Servers[s.ID].Down
 		return action.Remedy{
 			action.Format("%s. Otherwise its replicas are rebuilt in %s.", p.restart(s.ID), clusterview.Roughly(wait)),
-			action.Format("If its disk is lost, drain it to rebuild them now (%s).", p.ifLost(s, action.Drain)),
+			action.Format("If its disk is lost, remove it to rebuild them now (%s).", p.ifLost(s)),
 		}
 	case placement.Unblocked:
 		if c, ok := p.FirstStalled(vs); ok {
@@ -97,6 +97,9 @@ func (p *cluster) restart(id layout.ChunkserverID) action.Text { return p.restar
 
 // restartClause says the same within a sentence. A supervisor keeps restarting its own chunkservers.
 func (p *cluster) restartClause(id layout.ChunkserverID) action.Text {
+	if text := p.returnClause(p.Servers[id]); !text.Empty() {
+		return text
+	}
 	if d, managed := p.managed(p.Servers[id]); managed && d.dir == "" { // it was left out of a join, or removed
 		return action.Format("add disk %d to %s again, which keeps its data (%s)", id, d.machine, action.DiskAddAny.On(d.machine))
 	}
@@ -121,7 +124,7 @@ func (p *cluster) zoneRemedy(v placement.Violation) action.Remedy {
 		}
 	case !known || s.Successor != 0:
 	case s.Draining && s.Up && s.DiskError == "":
-		return action.Remedy{action.Format("%s, or cancel the drain (%s).", add.Capital(), action.DrainCancel.With(s.ID).If(action.Otherwise))}
+		return action.Remedy{action.Format("%s, or cancel the drain (%s).", add.Capital(), action.DiskRemoveCancel.With(s.ID).If(action.Otherwise))}
 	case managed && (s.DiskError != "" || givenUp):
 		return action.Remedy{action.Format("%s.", p.replaceDisk(s).Capital())}
 	case !s.Up && s.Draining:

@@ -40,29 +40,31 @@ func salvageCommand(lost ...[]layout.ChunkserverID) action.Text {
 	return action.SalvagePlan
 }
 
-// drainCommands returns the commands that drain chunkservers.
-func drainCommands(ids []layout.ChunkserverID) action.Text {
+// removeCommands returns the commands that start the removal of disks, even if copysets without a quorum keep it from finishing.
+func removeCommands(ids []layout.ChunkserverID) action.Text {
 	var all []action.Text
 	for _, id := range ids {
-		all = append(all, action.Drain.With(id))
+		all = append(all, action.DiskRemoveAnyway.With(id))
 	}
 	return action.Join(all, "; ")
 }
 
 // bringBack says how chunkservers that do not work can return with their data.
 func (p *cluster) bringBack(ids []layout.ChunkserverID) action.Remedy {
+	var out action.Remedy
 	var replaced, failed, down []layout.ChunkserverID
 	for _, id := range ids {
 		switch s := p.Servers[id]; {
 		case s.Successor != 0:
 			replaced = append(replaced, id)
+		case p.absenceKnown(s):
+			out = append(out, action.Format("%s.", p.restart(id)))
 		case s.Up:
 			failed = append(failed, id)
 		default:
 			down = append(down, id)
 		}
 	}
-	var out action.Remedy
 	if n := len(replaced); n > 0 {
 		out = append(out, action.Format("Mount the original %s again, and restart %s.", p.disksOn(replaced...),
 			one(n, "the daemon that runs in its place", "the daemons that run in their place")))
@@ -90,6 +92,9 @@ func (p *cluster) bringBackOr(ids []layout.ChunkserverID, giveUp action.Text) ac
 
 // bringBackOrSalvage is the remedy for chunkservers whose data is needed. named are given up in any case.
 func (p *cluster) bringBackOrSalvage(ids, named []layout.ChunkserverID) action.Remedy {
+	if remedy := p.beforeSalvage(ids); !remedy.Empty() {
+		return remedy
+	}
 	return p.bringBackOr(ids, action.Format("see what a salvage can recover: %s", salvageCommand(ids, named)))
 }
 
@@ -106,7 +111,7 @@ func (p *cluster) salvageWaits(l *placement.Loss, c topology.Copyset, r *placeme
 			action.Format("The last replica of some data, on %s, does not work: %s. Fix that and restart the disk's daemon.",
 				p.disksOn(on), cmp.Or(apistate.ShortCause(why), "its log says why")),
 			action.Format("Otherwise drain it (%s), stop it when no other replicas are left, and give up this one: %s",
-				action.Drain.With(on), salvageCommand(named, []layout.ChunkserverID{on})).If(action.Otherwise),
+				action.DiskRemoveAnyway.With(on), salvageCommand(named, []layout.ChunkserverID{on})).If(action.Otherwise),
 		}
 	}
 	switch {

@@ -88,7 +88,7 @@ func (b *salvagePlan) checkNames() error {
 			continue
 		}
 		if id == 0 || b.loss.RestoredBelow == 0 || id > highest+idsAhead {
-			return apierr.New(apierr.NotFound, "there is no chunkserver %d: see ashlar chunkserver list", id)
+			return apierr.New(apierr.NotFound, "there is no chunkserver %d: see ashlar disk list", id)
 		}
 		b.warn("Chunkserver %d is not in the restored metadata. Check that the id is correct.", id)
 	}
@@ -109,7 +109,7 @@ func (b *salvagePlan) running() bool {
 		case s.Up && s.DiskError != "":
 			why = "is running, although its disk has failed. Stop it first."
 		case s.Up:
-			why = "is up, so it is not lost. Check the ids (ashlar chunkserver list): a chunkserver gets a new id with a new disk."
+			why = "is up, so it is not lost. Check the ids (ashlar disk list): a chunkserver gets a new id with a new disk."
 		case s.Silent:
 			why = "sends no heartbeats, but it is running. Fix its connection to the metaservers, or stop it."
 		default:
@@ -194,8 +194,7 @@ func (b *salvagePlan) instead() {
 		b.effect("Some have no quorum at the moment. %s", b.bringBackOrSalvage(b.needed, b.named).Plain())
 	}
 	if known := slices.DeleteFunc(b.fresh, func(id layout.ChunkserverID) bool { return b.Servers[id].ID == 0 }); len(known) > 0 {
-		b.effect("To give up %s without losing data, run %s. Then remove %s (ashlar chunkserver remove ID).", chunkserverList(known),
-			drainCommands(known).Plain(), one(len(known), "it", "them"))
+		b.effect("To give up %s without losing data, run %s.", chunkserverList(known), removeCommands(known).Plain())
 	}
 }
 

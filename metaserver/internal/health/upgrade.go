@@ -39,7 +39,7 @@ func (p *cluster) lateDaemons(m clusterview.Metaserver, to level.Level, lost ...
 		case c.Up:
 			older(fmt.Sprintf("Chunkserver %d", c.ID), c.Address, c.Version, c.Level)
 		case c.Copysets > 0 && !slices.Contains(lost, c.ID):
-			remedy := fmt.Sprintf("Start chunkserver %d (%s) with the new release. If its disk is lost, drain it (ashlar chunkserver drain %d).",
+			remedy := fmt.Sprintf("Start chunkserver %d (%s) with the new release. If its disk is lost, remove it (ashlar disk remove %d).",
 				c.ID, c.Address, c.ID)
 			if slices.Contains(quorum.missing, c.ID) {
 				remedy = quorum.remedy.Plain()

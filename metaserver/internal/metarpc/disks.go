@@ -98,6 +98,16 @@ func (a *adminServer) ListDisks(ctx context.Context, _ *metav1.ListDisksRequest)
 	return a.s.viewOf(ctx).DiskList(), nil
 }
 
+// Disks returns the disks of the cluster for the metrics, or nil if this metaserver is not active.
+func (s *Server) Disks(ctx context.Context) []*metav1.Disk {
+	t := s.enter()
+	if t == nil {
+		return nil
+	}
+	defer t.calls.Done()
+	return s.viewOf(context.WithValue(ctx, termKey{}, t)).DiskList().GetDisks()
+}
+
 // RemoveDisk implements metav1.AdminServer.
 func (a *adminServer) RemoveDisk(ctx context.Context, r *metav1.RemoveDiskRequest) (*metav1.Disk, error) {
 	id := layout.ChunkserverID(r.GetId())

@@ -119,7 +119,7 @@ func (t *activeTerm) checkCopysets(p *clusterview.View, m *auth.Machine) error {
 	slices.Sort(needed)
 	var drains []string
 	for _, id := range slices.Compact(needed) {
-		drains = append(drains, fmt.Sprintf("ashlar chunkserver drain %d --wait", id))
+		drains = append(drains, fmt.Sprintf("ashlar disk remove %d", id))
 	}
 	return apierr.New(apierr.Precondition, "%d copysets would have no quorum without the chunkservers of %s, and I/O would stall: first repair the "+
 		"problems in ashlar cluster status or move the replicas away (%s), or add --force", copysets, m.Name, strings.Join(drains, "; "))

@@ -193,7 +193,7 @@ func (s *Server) beginMaintenance(ctx context.Context, m *metav1.Machine, r *met
 func (a *adminServer) DrainMachine(ctx context.Context, r *metav1.DrainMachineRequest) (*metav1.DrainMachineReply, error) {
 	t := termOf(ctx)
 	out := &metav1.DrainMachineReply{}
-	m, err := a.s.findMachine(ctx, r.GetName(), "drain each chunkserver of the server (ashlar chunkserver drain ID --wait)")
+	m, err := a.s.findMachine(ctx, r.GetName(), "remove each disk of the server (ashlar disk remove ID)")
 	if err != nil {
 		return nil, err
 	}

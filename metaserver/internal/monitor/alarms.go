@@ -75,7 +75,7 @@ var impliedAlarms = []string{
 
 func isImplied(a *metav1.Alarm) bool {
 	switch a.GetPartOf() {
-	case alarm.MachineDown.ID:
+	case alarm.MachineDown.ID, alarm.DiskMissing.ID, alarm.DiskUnused.ID:
 		return slices.Contains(impliedAlarms, a.GetId())
 	case alarm.DaemonFailing.ID:
 		return slices.Contains(impliedAlarms, a.GetId()) || a.GetId() == alarm.NoWorker.ID

@@ -48,7 +48,7 @@ func TestPlan(t *testing.T) {
 		c.disk(4).Stop()
 		c.write(c.db, "second")
 		c.kill(1, 4)
-		c.refuses("No copyset needs a salvage. To give up chunkservers 1, 4 without losing data, run ashlar chunkserver drain 1; ashlar chunkserver drain 4.", 1, 4)
+		c.refuses("No copyset needs a salvage. To give up chunkservers 1, 4 without losing data, run ashlar disk remove 1 --anyway; ashlar disk remove 4 --anyway.", 1, 4)
 		c.kill(2, 3, 5)
 		c.start(4)
 		c.refuses("Start the daemons of disk 3 at 10.0.0.3:7500 and disk 5 at 10.0.0.5:7500. "+

@@ -312,7 +312,7 @@ func (r *Registration) identify(x *metastore.Tx, ss *Chunkservers) (layout.Chunk
 		return 0, apierr.New(apierr.Denied, "chunkserver %d is another disk. A metadata restore may have given its id twice, so keep this "+
 			"directory: it may have the only copy of some data. Reuse the disk only once ashlar cluster status is healthy without it", r.ID)
 	case !known && n >= chunkserversMax:
-		return 0, apierr.New(apierr.Exhausted, "the cluster has %d chunkservers, which is the limit: remove those that are gone (ashlar chunkserver remove)", n)
+		return 0, apierr.New(apierr.Exhausted, "the cluster has %d chunkservers, which is the limit: remove those that are gone (ashlar disk remove ID)", n)
 	case !known && r.ID != 0:
 		// Etcd may have been restored from a backup that lacks it. Its data is worth more than the record.
 		ss.t.o.Log.Warn("readmitting a chunkserver of this cluster that is not in the metadata", zap.Uint64("chunkserver", uint64(r.ID)))

@@ -58,7 +58,7 @@ func (ss *Chunkservers) removable(s *server) error {
 	now := ss.t.o.Now()
 	switch {
 	case s.up:
-		return apierr.New(apierr.Precondition, "chunkserver %d is up: drain it (ashlar chunkserver drain %d), then stop it, and remove it when it is down", id, id)
+		return apierr.New(apierr.Precondition, "chunkserver %d is up: move its data away first (ashlar disk remove %d)", id, id)
 	case s.beat.IsZero() && ss.t.young(now):
 		return ss.t.tooYoung(now)
 	}
@@ -83,10 +83,10 @@ func Needed(s ChunkserverRecord, copysets []*placement.CopysetState) error {
 	}
 	switch {
 	case peers > 0 && s.Draining:
-		return apierr.New(apierr.Precondition, "%d copysets still have a peer on chunkserver %d: wait until it is drained (ashlar chunkserver drain %d --wait)",
+		return apierr.New(apierr.Precondition, "%d copysets still have a peer on chunkserver %d: wait until it is drained (ashlar disk remove %d)",
 			peers, id, id)
 	case peers > 0:
-		return apierr.New(apierr.Precondition, "%d copysets have a peer on chunkserver %d: drain it first: ashlar chunkserver drain %d", peers, id, id)
+		return apierr.New(apierr.Precondition, "%d copysets have a peer on chunkserver %d: drain it first: ashlar disk remove %d", peers, id, id)
 	case moving != 0:
 		return apierr.New(apierr.Precondition, "copyset %d is moving a replica from or to chunkserver %d: wait for it to finish (ashlar copyset show %d)",
 			moving, id, moving)
