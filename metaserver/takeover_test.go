@@ -232,3 +232,16 @@ func TestTakeoverUnderNewAuthority(t *testing.T) {
 		c.AwaitHealthy(2 * time.Minute)
 	})
 }
+
+// TestJoinAfterFailure: a joining machine is not asked to reach the daemons of a machine that has just failed.
+func TestJoinAfterFailure(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Config{Metaservers: 3, Chunkservers: 3})
+		a := c.newApplicant("new", otherAddress)
+		c.AwaitStatus("all daemons", time.Minute, func(*metav1.ClusterStatusReply) bool { return len(must(a.check(false))(t).GetDaemons()) == 6 })
+		c.Machines[2].PowerOff()
+		if daemons := must(a.check(false))(t).GetDaemons(); len(daemons) != 4 {
+			t.Errorf("the machine has to reach %q", daemons)
+		}
+	})
+}

@@ -82,7 +82,12 @@ func (ts *trustServer) CheckJoin(ctx context.Context, r *metav1.CheckJoinRequest
 	if slices.Contains(roles, trust.Metaserver) {
 		out.ExternalEtcd = ts.s.o.ExternalEtcd()
 	}
+	var wg sync.WaitGroup
+	if !r.GetIdentify() {
+		wg.Go(func() { out.Daemons = ts.s.listening(ctx, out.GetDaemons()) })
+	}
 	out.UnreachablePorts = unreachablePorts(ctx, out.GetCallerAddress(), r.GetPorts())
+	wg.Wait()
 	out.TimeUnixMs = time.Now().UnixMilli()
 	return out, nil
 }
@@ -97,6 +102,28 @@ func (t *activeTerm) joinRoles(ctx context.Context, r *metav1.CheckJoinRequest) 
 		return t.Credentials.CheckMember(&caller)
 	}
 	return t.Credentials.CheckInvitation(r.GetSecret(), r.GetRequest())
+}
+
+// listening returns the daemons that accept a connection from this metaserver. A daemon counts as up for some time after it
+// has failed, and a joining machine would blame its own network.
+func (s *Server) listening(ctx context.Context, daemons []string) []string {
+	reached := slices.Clone(daemons)
+	var wg sync.WaitGroup
+	for n, address := range daemons {
+		if address == s.o.Address {
+			continue
+		}
+		wg.Go(func() {
+			conn, err := s.o.Identity.DialTCP(ctx, &net.Dialer{Timeout: callerDialMax}, address)
+			if err != nil {
+				reached[n] = ""
+				return
+			}
+			_ = conn.Close() // nothing was written
+		})
+	}
+	wg.Wait()
+	return slices.DeleteFunc(reached, func(address string) bool { return address == "" })
 }
 
 // unreachablePorts returns the ports of a host that accept no connection. It sends no data. host must be the caller's
