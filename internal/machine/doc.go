@@ -19,11 +19,15 @@
 //  9. An upgrade stops one daemon at a time, and the next only when that one is ready again. It hands the gateway over.
 //  10. An accepted order needs no metaserver. An order to stop never applies to a later start of the supervisor.
 //  11. A port that is in use does not stop the worker, and the worker never takes a port of another daemon in the file.
+//  12. A supervisor starts no daemon, and reports nothing, before the machine has its address. A copy of a machine whose original
+//     has been seen never does.
 //
 // The supervisor writes only below DIR/run:
 //
 //	NAME.yaml      the generated configuration of a daemon
 //	machine.yaml   the last valid configuration
+//	address        the address at which the daemons have last been started
+//	copy           the id of the machine, once this one is known to be a copy of it
 //	removed        the id of the machine, once it was removed from the cluster
 //	stop-orders    the ids of the last orders to stop
 //	status         the socket for local commands
@@ -37,6 +41,7 @@
 //	order.go upgrade.go                     orders, and the one to stop; the one to upgrade
 //	installed.go exec.go                    the installed binary; re-executing into it
 //	report.go etcd.go                       the connection to the cluster; the member of the built-in etcd
+//	copy.go                                 recognizing a cloned system disk
 //	files.go                                a daemon's files for "ashlar cluster report"
 //	adopt.go user.go                        the configuration for daemons that were started by hand; dropping root
 //	agent.go                                starting the disk agent on a machine without systemd

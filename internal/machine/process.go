@@ -120,6 +120,9 @@ func (s *supervisor) start(p *process) {
 	err := s.checkCertificate(p.spec.role)
 	if err == nil {
 		state = apistate.ProcessFailed
+		err = s.address.blocker
+	}
+	if err == nil {
 		err = s.cfg.checkPorts(p.spec)
 	}
 	if err != nil {
@@ -169,7 +172,7 @@ func (c *Config) checkPorts(s *spec) error {
 		case errors.Is(err, unix.EADDRINUSE):
 			return fmt.Errorf("another program listens on %s: find it with \"ss -ltnp sport = :%s\", and stop it", p.Address, port)
 		case errors.Is(err, unix.EADDRNOTAVAIL) && host == c.Address:
-			return fmt.Errorf("the machine does not have the address %s: bring up its network or, if the address has changed, run ashlar setup --address NEW", host)
+			return errNoAddress(host)
 		case errors.Is(err, unix.EADDRNOTAVAIL):
 			return fmt.Errorf("the machine does not have the address %s: bring up its network, or change the key %s in machine.yaml", host, c.sourceOf(s, p.key))
 		}

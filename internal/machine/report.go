@@ -70,12 +70,13 @@ func (s *supervisor) removed() bool {
 	return id != "" && (id == s.removedID || slices.Contains(s.identity.State().GetRemoved(), id))
 }
 
-// followCertificate keeps a link while the machine has a certificate.
+// followCertificate keeps a link while the machine has a certificate, and cannot be a copy.
 func (s *supervisor) followCertificate() {
 	s.certificateError = s.identity.Reload()
+	s.checkAddress()
 	holder := s.identity.Holder()
 	key := ""
-	if len(holder.Roles) > 0 && !s.removed() {
+	if len(holder.Roles) > 0 && !s.removed() && s.address.blocker == nil {
 		key = fmt.Sprint(holder.ID, s.cfg.Metaservers())
 	}
 	if s.link != nil && s.link.key != key {

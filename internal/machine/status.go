@@ -30,6 +30,8 @@ type State struct {
 	Applied string `json:"applied"`
 	// ConfigError says why the file is not used, or is empty.
 	ConfigError string `json:"config_error"`
+	// MayBeCopy means that the supervisor waits for the machine's address, or has seen its original. Nothing may speak for the machine.
+	MayBeCopy bool `json:"may_be_copy"`
 	// Removed means that the machine was removed from the cluster.
 	Removed bool                   `json:"removed"`
 	Daemons []*metav1.DaemonStatus `json:"daemons"`

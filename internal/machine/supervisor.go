@@ -77,6 +77,7 @@ type supervisor struct {
 	// removedID is the id under which the machine was removed.
 	removedID string
 	link      *link
+	address   addressCheck
 
 	published atomic.Pointer[snapshot]
 	// summary is the last status line for systemd.
@@ -263,6 +264,7 @@ func (s *supervisor) reconcile(wanted []*spec) bool {
 // state describes the supervisor and its daemons.
 func (s *supervisor) state() *State {
 	state := &State{Running: true, PID: os.Getpid(), Version: daemon.Version, Applied: s.applied, ConfigError: s.source.problem(), Removed: s.removed()}
+	state.MayBeCopy = s.address.blocker != nil
 	for _, p := range s.processes {
 		state.Daemons = append(state.Daemons, p.status())
 	}

@@ -79,7 +79,7 @@ func (p *pass) run(ctx context.Context, first bool) (err error) {
 	if p.service, err = machine.Status(p.cfg); err != nil {
 		p.service = &machine.State{}
 	}
-	if !first && (!p.service.Running || p.service.Removed) { // the administrator may be repairing a file system
+	if !first && (!p.service.Running || p.service.Removed || p.service.MayBeCopy) { // the administrator may be repairing a file system
 		p.link.publish(nil, nil)
 		return nil
 	}

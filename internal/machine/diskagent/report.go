@@ -3,13 +3,11 @@ package diskagent
 import (
 	"context"
 	"errors"
-	"net"
 	"slices"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
@@ -133,9 +131,6 @@ func (l *link) session(ctx context.Context) error {
 	if cfg == nil || !cfg.Has(trust.Chunkserver) {
 		return nil
 	}
-	if !hasAddress(ctx, cfg.Address) {
-		return errors.New("the machine does not have the address " + cfg.Address + ", so its system disk may be a copy")
-	}
 	client, cluster, err := setup.Dial(cfg)
 	if err != nil {
 		return err
@@ -178,13 +173,4 @@ func (l *link) send(ctx context.Context, client *metaclient.Client, report *meta
 	l.mu.reply = reply
 	l.mu.asked = asked
 	return nil
-}
-
-// hasAddress reports false if an address is known not to be one of this machine.
-func hasAddress(ctx context.Context, address string) bool {
-	conn, err := (&net.ListenConfig{}).ListenPacket(ctx, "udp", net.JoinHostPort(address, "0"))
-	if err == nil {
-		_ = conn.Close() // nothing was sent
-	}
-	return !errors.Is(err, unix.EADDRNOTAVAIL)
 }
