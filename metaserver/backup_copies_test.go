@@ -112,7 +112,7 @@ func TestRestoreOlder(t *testing.T) {
 		must(restore(t.Context(), admin, old, true))(t)
 		must(admin.ShowVolume(t.Context(), &metav1.ShowVolumeRequest{Name: "v"}))(t)
 		loseEtcd(c.Etcd)
-		c.awaitBlocked("ashlar metadata restore")
+		c.awaitBlocked("ashlar recover")
 		must(restore(t.Context(), admin, file, true))(t)
 		must(admin.ShowVolume(t.Context(), &metav1.ShowVolumeRequest{Name: "renamed"}))(t)
 	})

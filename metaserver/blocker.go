@@ -33,6 +33,8 @@ type blocker struct {
 	text string
 	// empty is set if etcd has no usable metadata, so a backup may be restored.
 	empty bool
+	// backup is the path of this metaserver's newest backup of the lost metadata, or empty.
+	backup string
 }
 
 func (h *blocker) Error() string { return h.text }
@@ -48,8 +50,9 @@ func (s *Server) opened(ctx context.Context, err error) error {
 	var h *blocker
 	switch {
 	case errors.As(err, &foreign) && foreign.Found == (topology.ClusterID{}):
-		h = &blocker{empty: true, text: foreign.Error() + ": restore etcd with ashlar metadata restore FILE. " + s.whereCopies(foreign.Want) +
+		h = &blocker{empty: true, text: foreign.Error() + ": restore it with ashlar recover. " + s.whereCopies(foreign.Want) +
 			" See docs/disaster-recovery.md. To start a new cluster instead, remove " + s.cfg.clusterFile()}
+		_, h.backup, _ = s.copies.newest(foreign.Want)
 	case errors.As(err, &foreign):
 		h = &blocker{text: foreign.Error() + ": correct the etcd setting. To have this metaserver serve the other cluster instead, remove " + s.cfg.clusterFile()}
 	case !errors.As(err, &h):
@@ -99,6 +102,15 @@ func (s *Server) why() string {
 		return err.Error()
 	}
 	return ""
+}
+
+// metadataLost reports whether this metaserver waits for a restore, and returns the path of its newest backup, if it has one.
+func (s *Server) metadataLost() (backup string, lost bool) {
+	h := s.blocked.Load()
+	if h == nil || !h.empty {
+		return "", false
+	}
+	return h.backup, true
 }
 
 // blockedOthers returns the other metaservers that were recently blocked, or nil if etcd does not respond.

@@ -144,7 +144,7 @@ func TestRestore(t *testing.T) {
 		if _, err := restore(t.Context(), admin, file[:9], false); err == nil || strings.Contains(err.Error(), "still has its metadata") {
 			t.Errorf("just after the loss: %v", err)
 		}
-		c.awaitBlocked("ashlar metadata restore FILE")
+		c.awaitBlocked("ashlar recover")
 		for name, bad := range map[string][]byte{"truncated": file[:len(file)/2], "not a metadata backup": []byte("something")} {
 			_, err := restore(t.Context(), admin, bad, false)
 			wantCode(t, err, codes.InvalidArgument, name)
@@ -198,7 +198,7 @@ func TestRestoreCutOff(t *testing.T) {
 		file, _ := save(t, admin)
 		long := longer(t, file)
 		loseEtcd(c.Etcd)
-		c.awaitBlocked("ashlar metadata restore")
+		c.awaitBlocked("ashlar recover")
 		etcd := etcdClient(t)
 		c.Etcd.SetWriteDelay(100 * time.Millisecond)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

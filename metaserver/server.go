@@ -115,7 +115,8 @@ func New(cfg Config, o Options) (*Server, error) {
 	s.outage = s.newOutageWatcher()
 	s.rpc = metarpc.New(metarpc.Options{
 		Log: s.log, Version: o.Version, Address: cfg.advertised(), Candidates: s.election.Candidates, StartGrace: cfg.DownAfter,
-		Blocker: s.why, Blocked: s.blockedOthers, Etcd: s.maintainer.Members, ExternalEtcd: s.externalEtcd, LoopbackCalls: cfg.LoopbackCalls(),
+		MetadataLost: s.metadataLost,
+		Blocker:      s.why, Blocked: s.blockedOthers, Etcd: s.maintainer.Members, ExternalEtcd: s.externalEtcd, LoopbackCalls: cfg.LoopbackCalls(),
 		Restore: s.metadataRestorer.restore, LatestBackup: s.copies.last, Identity: o.Identity, ClearEtcd: func() []string { return etcd.On("") },
 		EtcdWriteTime: etcd.WriteTime, Outage: s.outage,
 	})

@@ -92,7 +92,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		return &blocker{text: err.Error()}
 	}
 	if interrupted, err := metabackup.RestoreInterrupted(ctx, store); err != nil || interrupted {
-		return cmp.Or(err, error(&blocker{empty: true, text: "a metadata restore was interrupted: run it again with ashlar metadata restore FILE"}))
+		return cmp.Or(err, error(&blocker{empty: true, text: "a metadata restore was interrupted: run it again with ashlar recover --metadata-file FILE"}))
 	}
 	if t.history, err = metabackup.OpenHistory(ctx, store, time.Now); errors.As(err, new(*metabackup.SplitBrainError)) {
 		return &blocker{text: err.Error()}

@@ -19,7 +19,7 @@ var helpGroups = map[string][]helpGroup{
 		{"Start", []string{"dev", "setup", "status"}},
 		{"Machines and disks", []string{"disk", "machine", "pool"}},
 		{"Volumes and hosts", []string{"host", "session", "target", "volume"}},
-		{"Backups and recovery", []string{"backup", "repository", "standby"}},
+		{"Backups and recovery", []string{"backup", "recover", "repository", "standby"}},
 		{"Administration", []string{"cluster", "context", "top", "user"}},
 	},
 	"ashlar cluster": {

@@ -4,6 +4,7 @@
 //	ashlar dev                                   a whole cluster on this machine
 //	ashlar setup                                 creates a cluster on this machine, or joins one
 //	ashlar status                                the health of the cluster, and what to do
+//	ashlar recover                               finds out what is lost, and brings the cluster back
 //	ashlar machine run                           all daemons of one machine of a cluster
 //	ashlar metaserver|chunkserver|gateway|etcd   one daemon each, --config FILE
 //	ashlar worker                                the daemon for backups, restores, exports and imports

@@ -45,7 +45,7 @@ func TestFaultRecordsLost(t *testing.T) {
 	r.Check("before the loss", 0)
 	r.Flow(50)
 	m.move()
-	if _, err := cl.Admin(t.Context(), "volume", "list", "--timeout", "8s"); err == nil || !strings.Contains(err.Error(), "ashlar metadata restore FILE") {
+	if _, err := cl.Admin(t.Context(), "volume", "list", "--timeout", "8s"); err == nil || !strings.Contains(err.Error(), "ashlar recover") {
 		t.Errorf("administration without records: %v", err)
 	}
 	r.Check("while there are no records", controlPause)

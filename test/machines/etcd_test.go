@@ -111,15 +111,17 @@ func TestFaultEtcdRecovery(t *testing.T) {
 	h := attach(t, initiator, binding.Target, m1.address+":3260", m3.address+":3260")
 	m1.awaitHealthy()
 	m1.awaitOutput("ashlar metadata recover --yes", "needs no recovery")
+	m1.awaitOutput("ashlar recover --yes", "Nothing needs a recovery")
 
 	cutPower(m3)
 	m1.run("ashlar volume create newer --size 1G")
 	h.verify("the loss of m3")
 	cutPower(m1, m2)
 	m3.boot()
-	m3.awaitOutput("ashlar cluster status --timeout 5s", `(?s)no quorum: m1 and m2 do not respond.*I/O has stopped.*Run ashlar metadata recover as root on m3`)
+	m3.awaitOutput("ashlar cluster status --timeout 5s", `(?s)no quorum: m1 and m2 do not respond.*I/O has stopped.*Run ashlar recover as root on m3`)
 	m3.awaitOutput("ashlar metadata recover", "are lost(.|\n)*nothing was changed")
-	m3.run("ashlar metadata recover --yes")
+	t.Log(m3.awaitOutput("ashlar recover", "(?s).*Start m1 and m2.*It gives up.*add --yes"))
+	m3.onTerminal("ashlar recover", "recover")
 	m3.awaitEtcd("m3")
 	m3.run("grep -q 'raising ids and fencing numbers' /var/log/boot.log") // although no chunkserver here has seen the newer volume
 	m1.boot()
@@ -130,14 +132,11 @@ func TestFaultEtcdRecovery(t *testing.T) {
 	m1.awaitHealthy()
 	h.verify("the recovery")
 
-	m1.run("ashlar metadata backup /var/lib/backup.gz")
 	for _, m := range []*machine{m1, m2, m3} {
 		m.run("mv /var/lib/ashlar/etcd /var/lib/lost-etcd")
 	}
-	m1.awaitOutput("ashlar cluster status --timeout 5s", "(?s)no quorum.*metadata recover --empty")
-	m1.run("ashlar metadata recover --empty --yes")
-	m1.awaitOutput("ashlar cluster status --timeout 5s", "ashlar metadata restore FILE")
-	m1.run("ashlar metadata restore --older /var/lib/backup.gz")
+	m1.awaitOutput("ashlar cluster status --timeout 5s", "(?s)no quorum.*all etcd members are lost.*ashlar recover")
+	t.Log(m1.run("ashlar recover --yes"))
 	m3.awaitEtcd("m1 m2 m3")
 	m3.awaitHealthy()
 	h.verify("the restore")

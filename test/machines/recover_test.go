@@ -117,10 +117,10 @@ func (c *doomedCluster) loseSystemDisks() {
 	}
 }
 
-var recoverCommand = regexp.MustCompile(`"ashlar setup (--recover [^"]+)"`)
+var recoverCommand = regexp.MustCompile(`"(ashlar recover [^"]+)"`)
 
-// recoverFlags returns the flags of the recovery that a refused setup names.
-func (m *machine) recoverFlags(refused string) string {
+// namedRecovery returns the command that a refused setup names.
+func (m *machine) namedRecovery(refused string) string {
 	m.t.Helper()
 	_, stderr, err := m.try("ashlar setup " + refused)
 	match := recoverCommand.FindStringSubmatch(stderr)
@@ -128,6 +128,20 @@ func (m *machine) recoverFlags(refused string) string {
 		m.t.Fatalf("%s: setup %s: %v: %s", m.name, refused, err, stderr)
 	}
 	return match[1]
+}
+
+// recoverFromDisks runs a command line of "ashlar recover" that must recover the cluster from the machine's disks.
+func (m *machine) recoverFromDisks(line string) setupResult {
+	m.t.Helper()
+	var out struct {
+		Applied bool
+		Setup   setupResult
+	}
+	m.runJSON(line+" --yes", &out)
+	if !out.Applied || out.Setup.Outcome != "recovered" {
+		m.t.Fatalf("%s: %s: %+v", m.name, line, out)
+	}
+	return out.Setup
 }
 
 // joinAll runs each printed join command on the machine that it names.
@@ -223,18 +237,27 @@ func TestRecover(t *testing.T) {
 			c := newDoomedCluster(t, x.size, "")
 			c.loseSystemDisks()
 			m1 := c.machines[0]
-			flags := m1.recoverFlags("")
+			line := "ashlar recover"
 			if !x.keyLost {
-				flags += " --recovery-key-file " + c.keyFile
+				line = m1.namedRecovery("") + " --recovery-key-file " + c.keyFile
 			}
-			r := m1.setup(flags, "recovered")
+			before := m1.footprint()
+			plan := m1.run(line + " --dry-run")
+			t.Log(plan)
+			if _, stderr, err := m1.try(line); err == nil || !strings.Contains(stderr, "add --yes") || m1.footprint() != before {
+				t.Fatalf("without --yes: %v: %s", err, stderr)
+			}
+			if strings.Contains(plan, "CHAP secrets") != x.keyLost {
+				t.Error("the plan is wrong about the secrets")
+			}
+			r := m1.recoverFromDisks(line)
 			t.Logf("%q", r.Next)
 			for _, m := range c.machines[1:] {
-				m.refusesSetup("--recover --disk /srv/d1", "still running at "+m1.address, "ashlar setup --join")
+				m.refusesCommand("ashlar recover --yes", "still running at "+m1.address, "ashlar setup --join")
 			}
 			c.joinAll(r)
-			m1.setup(flags, "unchanged")
 			c.checkRecovered(r, x.keyLost)
+			m1.awaitOutput(line+" --yes", "Nothing needs a recovery")
 		})
 	}
 }
@@ -247,25 +270,25 @@ func TestRecoverMistakes(t *testing.T) {
 	m.run("ashlar metadata backup " + kept + "/records.gz; cp /var/lib/ashlar/identity/seal.key " + kept)
 	c.loseSystemDisks()
 	m.setAddress(m.site.address(9))
-	flags := m.recoverFlags("--disk /srv/d1")
+	line := m.namedRecovery("--disk /srv/d1")
 	m.refusesSetup("--recover", "--disk /srv/d1")
-	m.refusesSetup(flags+" --name other", "leave out --name")
-	m.refusesSetup(flags+" --recovery-key-file /run/missing", "no such file")
-	m.refusesSetup(flags+" --recovery-key-file "+c.secretFile, "neither a recovery key file nor a seal key")
+	m.refusesCommand(line+" --name other", "leave out --name")
+	m.refusesCommand(line+" --recovery-key-file /run/missing", "no such file")
+	m.refusesCommand(line+" --recovery-key-file "+c.secretFile, "neither a recovery key file nor a seal key")
 	m.run("printf %064d 0 >/run/wrong; sed 's/^cluster: ..../cluster: 0123/' " + c.keyFile + " >/run/foreign")
-	m.refusesSetup(flags+" --recovery-key-file /run/wrong", "does not decrypt", "leave out --recovery-key-file")
-	m.refusesSetup(flags+" --recovery-key-file /run/foreign", "is the key of cluster 0123")
+	m.refusesCommand(line+" --recovery-key-file /run/wrong", "does not decrypt", "leave out --recovery-key-file")
+	m.refusesCommand(line+" --recovery-key-file /run/foreign", "is the key of cluster 0123")
 
 	m.run("mkdir /srv/spare")
-	if _, stderr, err := m.try("ashlar setup --disk /srv/spare"); err != nil || !strings.Contains(stderr, flags) {
+	if _, stderr, err := m.try("ashlar setup --disk /srv/spare"); err != nil || !strings.Contains(stderr, line) {
 		t.Fatalf("a new cluster beside the disk: %v: %s", err, stderr)
 	}
-	m.refusesSetup(flags, "ashlar setup --reset")
+	m.refusesCommand(line, "ashlar setup --reset")
 	m.run("ashlar setup --reset")
 
 	m.run("truncate -s -1 /srv/d1/records/*")
-	m.refusesSetup(flags, "no intact copy", "--metadata-file")
-	r := m.setup(flags+" --seal-key-file "+kept+"/seal.key --metadata-file "+kept+"/records.gz", "recovered")
+	m.refusesCommand(line, "no intact copy", "--metadata-file")
+	r := m.recoverFromDisks(line + " --recovery-key-file " + kept + "/seal.key --metadata-file " + kept + "/records.gz")
 	if !strings.Contains(strings.Join(r.Next, "\n"), "-p "+m.portal()) {
 		t.Errorf("the hosts are not told of the new portal: %q", r.Next)
 	}
@@ -302,7 +325,8 @@ func TestRecoverQuestions(t *testing.T) {
 	c.loseSystemDisks()
 	m1.run("rm -r /srv/d1/records && mv /srv/d1/records{.old,}")
 	m1.onTerminal("! ashlar setup --recover --disk /srv/d1 && test ! -e /etc/ashlar/setup.json", "none", "no")
-	shown := m1.onTerminal("ashlar setup --recover --disk /srv/d1", c.keyFile, "yes")
+	m1.onTerminal("! ashlar recover && test ! -e /etc/ashlar/setup.json", "none", "no")
+	shown := m1.onTerminal("ashlar recover", c.keyFile, "recover")
 	join := "--name m2 --join " + joinTokens(t, shown, 1)[0]
 	m2.setup(join+" --older", "joined") // as release 0.4.0 required
 	eventually(t, "the later volume", func() error { _, _, err := m2.try("ashlar volume show later"); return err })
@@ -333,7 +357,7 @@ func TestRecoverWithExternalEtcd(t *testing.T) {
 	c.machines = []*machine{m, other}
 	c.loseSystemDisks()
 	startEtcd()
-	m.setup("--recover "+flags, "recovered")
+	m.recoverFromDisks("ashlar recover " + flags)
 	m.run("ashlar volume show last; test ! -e /var/lib/ashlar/etcd")
 }
 
@@ -348,18 +372,18 @@ func TestFaultRecoverInterrupted(t *testing.T) {
 			c := newDoomedCluster(t, 1, "")
 			c.loseSystemDisks()
 			m := c.machines[0]
-			flags := "--recover --disk /srv/d1"
-			m.interrupt("ashlar setup "+flags, f, "Starting the service")
+			line := "ashlar recover"
+			m.interrupt(line+" --yes", f, "Starting the service")
 			m.run("ashlar setup --reset")
-			m.interrupt("ashlar setup "+flags, f, "Starting the service")
+			m.interrupt(line+" --yes", f, "Starting the service")
 			if _, stderr, _ := m.try("ashlar setup --disk /srv/d1"); !strings.Contains(stderr, "unfinished") {
-				t.Fatalf("without --recover: %s", stderr)
+				t.Fatalf("a setup during the recovery: %s", stderr)
 			}
-			flags += " --recovery-key-file " + c.keyFile
+			line += " --recovery-key-file " + c.keyFile
 			for n := range steps { // the previous run may have completed a step before its signal arrived
-				m.interrupt("ashlar setup "+flags, f, steps[n:]...)
+				m.interrupt(line+" --yes", f, steps[n:]...)
 			}
-			c.checkRecovered(m.setup(flags, "recovered"), false)
+			c.checkRecovered(m.recoverFromDisks(line), false)
 		})
 	}
 }

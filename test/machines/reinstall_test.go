@@ -37,7 +37,7 @@ func (m *machine) printedJoin() string {
 // recoverAsPrinted runs the command that the status names when etcd has lost its quorum.
 func (m *machine) recoverAsPrinted() {
 	m.t.Helper()
-	command := m.awaitOutput("ashlar status --timeout 5s", `[Rr]un\s+(ashlar\s+metadata\s+recover)`)
+	command := m.awaitOutput("ashlar status --timeout 5s", `[Rr]un\s+(ashlar\s+recover)`)
 	if out := m.run(strings.Join(strings.Fields(command), " ") + " --yes"); !strings.Contains(out, "ashlar machine token") {
 		m.t.Errorf("the recovery does not say how a reinstalled machine returns:\n%s", out)
 	}

@@ -18,7 +18,7 @@ func TestRecoverAfterNewSealKey(t *testing.T) {
 	e2e.Must(t, c.loginWithCHAP())
 	c.change("later", m1)
 	c.loseSystemDisks()
-	flags := m1.recoverFlags("") + " --recovery-key-file "
-	m1.refusesSetup(flags+oldKeyFile, "if the seal key was replaced")
-	c.checkRecovered(m1.setup(flags+c.keyFile, "recovered"), false)
+	line := m1.namedRecovery("") + " --recovery-key-file "
+	m1.refusesCommand(line+oldKeyFile, "if the seal key was replaced")
+	c.checkRecovered(m1.recoverFromDisks(line+c.keyFile), false)
 }

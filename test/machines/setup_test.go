@@ -59,20 +59,26 @@ func (m *machine) footprint() string {
 // refusesSetup checks that "ashlar setup" fails with one line that has all the texts, and changes nothing.
 func (m *machine) refusesSetup(flags string, texts ...string) {
 	m.t.Helper()
+	m.refusesCommand("ashlar setup "+flags, texts...)
+}
+
+// refusesCommand is refusesSetup for any command line.
+func (m *machine) refusesCommand(line string, texts ...string) {
+	m.t.Helper()
 	before := m.footprint()
-	out, stderr, err := m.try("ashlar setup " + flags)
+	out, stderr, err := m.try(line)
 	_, message, _ := strings.Cut("\n"+stderr, "\nashlar: ")
 	m.t.Logf("%s: %s", m.name, message)
 	if err == nil || out != "" || strings.Count(message, "\n") != 1 {
-		m.t.Fatalf("%s: setup %s: %v, stdout %q, stderr %q", m.name, flags, err, out, stderr)
+		m.t.Fatalf("%s: %s: %v, stdout %q, stderr %q", m.name, line, err, out, stderr)
 	}
 	for _, text := range texts {
 		if !strings.Contains(message, text) {
-			m.t.Errorf("%s: setup %s: the message lacks %q", m.name, flags, text)
+			m.t.Errorf("%s: %s: the message lacks %q", m.name, line, text)
 		}
 	}
 	if after := m.footprint(); after != before {
-		m.t.Fatalf("%s: setup %s has changed the machine from\n%s\nto\n%s", m.name, flags, before, after)
+		m.t.Fatalf("%s: %s has changed the machine from\n%s\nto\n%s", m.name, line, before, after)
 	}
 }
 

@@ -17,7 +17,7 @@ func (r *rack) loseMetadata(file string) string {
 	r.t.Helper()
 	r.Etcd.Wipe()
 	r.Etcd.Start()
-	r.await("the metaservers notice", func() bool { return strings.Contains(r.try("cluster status --timeout 3s").Output, "metadata restore") })
+	r.await("the metaservers notice", func() bool { return strings.Contains(r.try("cluster status --timeout 3s").Output, "ashlar recover") })
 	return r.run("metadata restore $DIR/%s --older", file)
 }
 
@@ -218,14 +218,14 @@ func TestRestoreBelowLayouts(t *testing.T) {
 		r.script.Must("write newer one")
 		r.run("metadata backup $DIR/after")
 
-		says(t, r.loseMetadata("before"), "it has moved", "ashlar metadata restore")
+		says(t, r.loseMetadata("before"), "it has moved", "ashlar recover --metadata-file")
 		r.refused("volume purge 2", "may hold the data of a volume that has moved")
 		r.refused("metadata restore $DIR/before", "still has its metadata")
-		r.run("metadata restore $DIR/moved")
+		r.run("recover --metadata-file $DIR/moved --yes")
 		r.awaitBack("golden")
 		v.whole("with a later backup")
-		says(t, r.AwaitAlarm("volume-unrecorded", waitMax).GetRemedy(), "ashlar metadata restore FILE")
-		r.run("metadata restore $DIR/after")
+		says(t, r.AwaitAlarm("volume-unrecorded", waitMax).GetRemedy(), "ashlar recover --metadata-file FILE")
+		r.run("recover --metadata-file $DIR/after --yes")
 		r.awaitBack("newer")
 		r.run("volume accept newer")
 		r.script.Must("verify newer one")

@@ -271,7 +271,12 @@ type NotActive struct {
 	// and what that means for hosts. Releases up to 0.3.0 omit it.
 	Incident *Incident `protobuf:"bytes,260,opt,name=incident,proto3" json:"incident,omitempty"`
 	// notifying means that this metaserver sends the notifications about the incident.
-	Notifying     bool `protobuf:"varint,261,opt,name=notifying,proto3" json:"notifying,omitempty"`
+	Notifying bool `protobuf:"varint,261,opt,name=notifying,proto3" json:"notifying,omitempty"`
+	// metadata_lost means that etcd is running, but has no metadata, and that this metaserver accepts a backup to restore.
+	// Releases up to 0.4.0 omit it.
+	MetadataLost bool `protobuf:"varint,780,opt,name=metadata_lost,json=metadataLost,proto3" json:"metadata_lost,omitempty"`
+	// metadata_copy is set with it: the path of the newest metadata backup on the metaserver's machine, if that has one.
+	MetadataCopy  string `protobuf:"bytes,781,opt,name=metadata_copy,json=metadataCopy,proto3" json:"metadata_copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -332,6 +337,20 @@ func (x *NotActive) GetNotifying() bool {
 		return x.Notifying
 	}
 	return false
+}
+
+func (x *NotActive) GetMetadataLost() bool {
+	if x != nil {
+		return x.MetadataLost
+	}
+	return false
+}
+
+func (x *NotActive) GetMetadataCopy() string {
+	if x != nil {
+		return x.MetadataCopy
+	}
+	return ""
 }
 
 // Advice is the detail of an error that the caller can avoid by setting a field of its request. Releases up to 0.3.0 do
@@ -9950,12 +9969,14 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/backup.proto\x1a\x19api/meta/v1/binding.proto\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x1capi/meta/v1/disk_admin.proto\x1a\x17api/meta/v1/event.proto\x1a\x16api/meta/v1/host.proto\x1a\x1aapi/meta/v1/incident.proto\x1a\x15api/meta/v1/job.proto\x1a\x17api/meta/v1/label.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/move.proto\x1a\x18api/meta/v1/notify.proto\x1a\x16api/meta/v1/pool.proto\x1a\x19api/meta/v1/recover.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/repository.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x19api/meta/v1/standby.proto\x1a\x1aapi/meta/v1/transfer.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a$api/meta/v1/volume_reservation.proto\x1a\x17api/meta/v1/watch.proto\x1a\x16api/meta/v1/work.proto\"\x8b\x01\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/backup.proto\x1a\x19api/meta/v1/binding.proto\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x1capi/meta/v1/disk_admin.proto\x1a\x17api/meta/v1/event.proto\x1a\x16api/meta/v1/host.proto\x1a\x1aapi/meta/v1/incident.proto\x1a\x15api/meta/v1/job.proto\x1a\x17api/meta/v1/label.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/move.proto\x1a\x18api/meta/v1/notify.proto\x1a\x16api/meta/v1/pool.proto\x1a\x19api/meta/v1/recover.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/repository.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x19api/meta/v1/standby.proto\x1a\x1aapi/meta/v1/transfer.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a$api/meta/v1/volume_reservation.proto\x1a\x17api/meta/v1/watch.proto\x1a\x16api/meta/v1/work.proto\"\xd7\x01\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\x125\n" +
 	"\bincident\x18\x84\x02 \x01(\v2\x18.ashlar.meta.v1.IncidentR\bincident\x12\x1d\n" +
-	"\tnotifying\x18\x85\x02 \x01(\bR\tnotifying\"2\n" +
+	"\tnotifying\x18\x85\x02 \x01(\bR\tnotifying\x12$\n" +
+	"\rmetadata_lost\x18\x8c\x06 \x01(\bR\fmetadataLost\x12$\n" +
+	"\rmetadata_copy\x18\x8d\x06 \x01(\tR\fmetadataCopy\"2\n" +
 	"\x06Advice\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\"\xaf\r\n" +

@@ -47,7 +47,7 @@ func backupExtractMetadata() *cobra.Command {
 	c.Long = c.Short + `.
 
 Each writable repository regularly receives the file of "ashlar metadata backup".
-Use it with "ashlar metadata restore" if etcd has lost the metadata, and no disk
+Give it to "ashlar recover" if etcd has lost the metadata, and no disk
 has a newer copy in DIR/records. If the whole cluster is lost, you do not need
 it: use "ashlar cluster recover". FILE must not exist.
 

@@ -34,7 +34,7 @@ import "github.com/spf13/cobra"
 // command.
 func Commands() []*cobra.Command {
 	return []*cobra.Command{
-		statusCommand(), volumeCommand(), hostCommand(), targetCommand(), sessionCommand(), topCommand(),
+		statusCommand(), recoverCommand(), volumeCommand(), hostCommand(), targetCommand(), sessionCommand(), topCommand(),
 		backupCommand(), repositoryCommand(), standbyCommand(), workerCommand(),
 		clusterCommand(), metadataCommand(), poolCommand(), chunkserverCommand(), gatewayCommand(), copysetCommand(),
 		machineCommand(), diskCommand(), userCommand(), contextCommand(),

@@ -30,9 +30,7 @@ A volume that exists with the same identity is not restored, but gets its LUNs,
 limit and schedule. That completes a standby site after a promotion; add
 --no-restore there to leave out all other volumes.
 
-If the disks of the cluster still have their data, use another command:
-"ashlar metadata recover" if etcd has lost its quorum, or
-"ashlar metadata restore" if etcd has lost the metadata.`
+If the disks of the cluster still have their data, run "ashlar recover" instead.`
 
 // recoveryOut is the plan or the result of a recovery in JSON.
 type recoveryOut struct {

@@ -8,15 +8,20 @@ import (
 )
 
 func metadataCommand() *cobra.Command {
-	c := newGroup("metadata", "Back up, restore and recover the cluster's metadata", metadataBackup(), metadataRestore(), metadataRecover(),
-		metadataRecoveryKey(), metadataRestoreDiskKey())
+	c := newGroup("metadata", "Back up the cluster's metadata and keys", metadataBackup(), metadataRecoveryKey(), metadataRestoreDiskKey(),
+		replacedByRecover(metadataRestore()), replacedByRecover(metadataRecover()))
 	c.Long = c.Short + `.
 
 The metadata lists the volumes, snapshots, targets and users. It is stored in
-etcd. For the data of volumes, see "ashlar backup".
+etcd. For the data of volumes, see "ashlar backup". If the metadata is lost, run
+"ashlar recover".`
+	return c
+}
 
-Three commands also work under their earlier names: "ashlar cluster backup",
-"ashlar cluster restore" and "ashlar cluster recover-etcd".`
+// replacedByRecover hides a command that only released scripts call.
+func replacedByRecover(c *cobra.Command) *cobra.Command {
+	c.Long += "\n\n\"ashlar recover\" has replaced this command."
+	c.Hidden = true
 	return c
 }
 

@@ -49,7 +49,7 @@ refused while another machine's etcd is running but does not report its state,
 for example behind a faulty network. Repair that, or stop the service there.`
 	c.Example = "  ashlar metadata recover\n  ashlar metadata recover --empty"
 	c.Flags().StringVar(&file, "config", machine.DefaultFile, "the machine's configuration `FILE`")
-	c.Flags().BoolVar(&empty, "empty", false, "all members are lost: start an empty etcd, for ashlar metadata restore")
+	c.Flags().BoolVar(&empty, "empty", false, "all members are lost: start an empty etcd, for the restore of a backup")
 	c.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	markLongRunning(c)
 	return c
@@ -78,16 +78,11 @@ func (inv *invocation) recoverEtcd(ctx context.Context, in io.Reader, file strin
 	if err != nil {
 		return err
 	}
-	send := func(apply bool) (*metav1.EtcdState, error) {
-		ctx, cancel := context.WithTimeout(ctx, inv.Timeout)
-		defer cancel()
-		return etcdmember.Recover(ctx, dir, &metav1.EtcdRecovery{Apply: apply, Empty: empty})
-	}
-	before, err := send(false)
+	before, err := inv.requestRecovery(ctx, dir, &metav1.EtcdRecovery{Empty: empty})
 	if err != nil {
 		return err
 	}
-	others := slices.DeleteFunc(before.GetMembers(), func(m *metav1.EtcdPeer) bool { return m.GetName() == before.GetSelf().GetName() })
+	others := otherMembers(before)
 	_, _ = io.WriteString(inv.Err, recoveryRisk(name, others, empty))
 	f, ok := in.(*os.File)
 	if !yes {
@@ -98,7 +93,31 @@ func (inv *invocation) recoverEtcd(ctx context.Context, in io.Reader, file strin
 			return err
 		}
 	}
-	if _, err := send(true); err != nil {
+	if err := inv.forceEtcd(ctx, file, dir, empty); err != nil {
+		return err
+	}
+	out := recoverEtcdOut{Machine: name, Empty: empty, Dropped: []string{}}
+	for _, m := range others {
+		out.Dropped = append(out.Dropped, m.GetMachine())
+	}
+	return inv.Print(out, out.table)
+}
+
+// requestRecovery sends a request, which may be nil, to the etcd daemon of this machine.
+func (inv *invocation) requestRecovery(ctx context.Context, dir string, r *metav1.EtcdRecovery) (*metav1.EtcdState, error) {
+	ctx, cancel := context.WithTimeout(ctx, inv.Timeout)
+	defer cancel()
+	return etcdmember.Recover(ctx, dir, r)
+}
+
+func otherMembers(s *metav1.EtcdState) []*metav1.EtcdPeer {
+	return slices.DeleteFunc(slices.Clone(s.GetMembers()), func(m *metav1.EtcdPeer) bool { return m.GetName() == s.GetSelf().GetName() })
+}
+
+// forceEtcd makes this machine's member the only one of a new etcd, and waits until the metaserver has noticed. The daemon
+// repeats its checks first.
+func (inv *invocation) forceEtcd(ctx context.Context, file, dir string, empty bool) error {
+	if _, err := inv.requestRecovery(ctx, dir, &metav1.EtcdRecovery{Apply: true, Empty: empty}); err != nil {
 		return err
 	}
 	if err := awaitEtcdLeader(ctx, dir, inv.Timeout); err != nil {
@@ -111,11 +130,7 @@ func (inv *invocation) recoverEtcd(ctx context.Context, in io.Reader, file strin
 	if err := awaitRecovered(starting, file, empty); err != nil {
 		inv.Err.Note("Etcd is running, but the metaserver is not ready yet: %s", status.Convert(err).Message())
 	}
-	out := recoverEtcdOut{Machine: name, Empty: empty, Dropped: []string{}}
-	for _, m := range others {
-		out.Dropped = append(out.Dropped, m.GetMachine())
-	}
-	return inv.Print(out, out.table)
+	return nil
 }
 
 // recoveryRisk says what a recovery does, and what it can lose.
@@ -147,7 +162,7 @@ func (o recoverEtcdOut) table(w io.Writer) {
 	next := "Run ashlar cluster status. A machine that has lost only its system disk joins again with its data disks: ashlar machine token prints\n" +
 		"the command. Remove only a machine whose data disks are lost too, with ashlar machine remove NAME."
 	if o.Empty {
-		next = "Run ashlar cluster status, which names a backup, and then ashlar metadata restore FILE."
+		next = "Run ashlar recover, which restores a backup of the metadata."
 	}
 	_, _ = fmt.Fprintf(w, "Etcd runs on %s as a new cluster. Other machines get new members by themselves.\n%s\n", o.Machine, next)
 }

@@ -32,7 +32,7 @@ func metadataRecoveryKey() *cobra.Command {
 
 The key decrypts the secrets in the metadata: the certificate authority, CHAP
 secrets, passwords, and the credentials of repositories and notifications. If
-all system disks are lost, "ashlar setup --recover" brings the volumes back
+all system disks are lost, "ashlar recover" brings the volumes back
 without it, but not those secrets. Encrypted disks cannot be recovered without
 it, so write the file again after you have encrypted the first disk.
 

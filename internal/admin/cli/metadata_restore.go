@@ -35,7 +35,11 @@ func metadataRestore() *cobra.Command {
 	older := false
 	c := newCommand("restore FILE", "Restore the cluster's metadata from a backup", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
-			return inv.restore(ctx, args[0], older)
+			o, err := inv.restore(ctx, args[0], older)
+			if err != nil {
+				return err
+			}
+			return inv.Print(o, o.table)
 		})
 	c.Long = c.Short + `.
 
@@ -71,28 +75,28 @@ func (o *restoreOut) table(w io.Writer) {
 }
 
 // restore sends the backup to a metaserver that has stepped down, and waits for the cluster to recover.
-func (inv *invocation) restore(ctx context.Context, name string, older bool) error {
+func (inv *invocation) restore(ctx context.Context, name string, older bool) (*restoreOut, error) {
 	f, err := os.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return &callError{Text: name + " does not exist: specify a file written by ashlar metadata backup, or a copy in DIR/records of a chunkserver", Cause: err}
+		return nil, &callError{Text: name + " does not exist: specify a file written by ashlar metadata backup, or a copy in DIR/records of a chunkserver", Cause: err}
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer f.Close() //nolint:errcheck // only read
 	info, err := f.Stat()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	last, err := inv.offerBackup(ctx, f, older)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	o := &restoreOut{backupOut: newBackupOut(name, uint64(info.Size()), last.GetFile())}
 	if inv.awaitActive(ctx) {
 		o.Users, o.Todo = inv.restoredUsers(ctx), inv.awaitReconciled(ctx)
 	}
-	return inv.Print(o, o.table)
+	return o, nil
 }
 
 // offerBackup tries the metaservers in turn until one accepts the file. It returns a refusal by the active metaserver

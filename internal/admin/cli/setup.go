@@ -36,11 +36,6 @@ that is set up, the same command changes nothing.
 cluster encrypts all new devices. The machine opens them by itself at boot. If all
 system disks are lost, only the recovery key file opens them.
 
---recover brings back a cluster whose machines have all lost their system disks.
-Run it on one machine, with that machine's data disks. It restores the metadata
-from them, and prints a join command for each other machine. Without the recovery
-key file, CHAP secrets and passwords are lost, and encrypted disks stay closed.
-
 --address moves a machine that is set up to a new address. If several machines
 move at once, run it on each, and name the others with --peer.
 
@@ -54,15 +49,16 @@ daemon when no copyset and no host depends on it. If the cluster used "ashlar et
 --builtin-etcd then lets that member grow to three: run it on its machine first.
 
 --reset undoes a setup if no data can be lost: the machine was removed from its
-cluster, or it is the only machine of a cluster without volumes. It also undoes
---recover until another machine has joined.`
+cluster, is a copy of another machine's system disk, or is the only machine of a
+cluster without volumes.
+
+If all machines of a cluster have lost their system disks, run "ashlar recover".`
 
 const setupExample = `  ashlar setup --disk /srv/d1
   ashlar setup --disk /dev/nvme1n1 --format --encrypt
   ashlar setup --join TOKEN --disk /dev/nvme1n1 --disk /dev/nvme2n1 --format
   ashlar setup --join - --zone rack-2 --portal 10.1.0.12 --disk /srv/d1 < token
   ashlar setup --join TOKEN --announce=false
-  ashlar setup --recover --disk /dev/nvme1n1 --recovery-key-file recovery.key
   ashlar setup --address 10.0.0.9
   ashlar setup --address 10.2.0.1 --peer m2=10.2.0.2 --peer m3=10.2.0.3
   ashlar setup --adopt
@@ -149,17 +145,24 @@ func (f *setupFlags) add(flags *pflag.FlagSet, o *setup.Options) {
 	flags.BoolVar(&f.announce, "announce", true, "offer the gateway to hosts; with --announce=false it serves only this machine")
 	flags.StringSliceVar(&o.Peers, "peer", nil, "record that another machine has moved, as `NAME=IP` (repeatable)")
 	flags.StringSliceVar(&o.Meta, "meta", nil, "look for the cluster's metaservers at `HOST:PORT[,...]` (default: those in the token)")
-	flags.BoolVar(&o.Force, "force", false, "change the address without checking it, for example before the machine has it; with --adopt, do not wait until a restart is safe; with --recover, accept a key file with an outdated seal key")
+	flags.BoolVar(&o.Force, "force", false, "change the address without checking it, for example before the machine has it; with --adopt, do not wait until a restart is safe")
 	flags.BoolVar(&f.recover, "recover", false, "bring back the cluster on the disks, after all its system disks were lost")
 	flags.StringVar(&f.recovery.KeyFile, "recovery-key-file", "", "with --recover, read the recovery key, or the seal key, from `FILE`")
 	flags.StringVar(&f.recovery.KeyFile, "seal-key-file", "", "the same as --recovery-key-file `FILE`")
 	flags.StringVar(&f.recovery.MetadataFile, "metadata-file", "", "with --recover, use the metadata backup in `FILE` if the disks have no newer copy")
 	flags.Bool("older", false, "has no effect; scripts for release 0.4.0 pass it")
-	_ = flags.MarkHidden("older") // the flag exists
+	for _, name := range []string{"recover", "recovery-key-file", "seal-key-file", "metadata-file", "older"} { // "ashlar recover" has replaced them
+		_ = flags.MarkHidden(name) // the flag exists
+	}
 	flags.BoolVar(&f.adopt, "adopt", false, "let the service take over the daemons that were started by hand")
 	flags.StringArrayVar(&f.configs, "config", nil, "with --adopt, include the stopped daemon that `[ROLE=]FILE` configures (repeatable)")
 	flags.BoolVar(&f.builtinEtcd, "builtin-etcd", false, "switch an adopted machine from \"ashlar etcd\" to the built-in etcd")
 	flags.BoolVar(&f.reset, "reset", false, "undo the setup of this machine, if no data can be lost")
+	addEtcdFlags(flags, o)
+}
+
+// addEtcdFlags adds the flags for an external etcd.
+func addEtcdFlags(flags *pflag.FlagSet, o *setup.Options) {
 	flags.StringSliceVar(&o.Etcd.Endpoints, "etcd", nil, "use the external etcd at `URL[,...]` instead of the built-in one")
 	flags.StringVar(&o.Etcd.CA, "etcd-ca", "", "read the certificate authority of that etcd from `FILE`")
 	flags.StringVar(&o.Etcd.Cert, "etcd-cert", "", "read the client certificate for that etcd from `FILE`")
@@ -173,13 +176,9 @@ func (f *setupFlags) add(flags *pflag.FlagSet, o *setup.Options) {
 func checkSetupFlags(flags *pflag.FlagSet, o *setup.Options) (err error) {
 	set := func(name string) bool { return flags.Lookup(name).Value.String() == "true" }
 	flags.Visit(func(f *pflag.Flag) {
-		values := []string{f.Value.String()}
-		if list, ok := f.Value.(pflag.SliceValue); ok {
-			values = list.GetSlice()
-		}
-		switch {
-		case len(values) == 0 || slices.Contains(values, ""):
-			err = fmt.Errorf("--%s is empty: specify a value or omit the flag", f.Name)
+		switch bad := checkSetupValue(f); {
+		case bad != nil:
+			err = bad
 		case set("reset") && !slices.Contains([]string{"reset", "output", "timeout"}, f.Name):
 			err = fmt.Errorf("--reset cannot be combined with --%s: reset the machine first, and then set it up", f.Name)
 		case set("adopt") && !slices.Contains([]string{"adopt", "config", "name", "address", "force", "output", "timeout"}, f.Name):
@@ -189,9 +188,7 @@ func checkSetupFlags(flags *pflag.FlagSet, o *setup.Options) (err error) {
 		case set("recover") && slices.Contains([]string{"join", "older", "erase", "peer"}, f.Name):
 			err = fmt.Errorf("--recover cannot be combined with --%s: run it on one machine, and the join commands that it prints on the others", f.Name)
 		case !set("recover") && slices.Contains([]string{"recovery-key-file", "seal-key-file", "metadata-file"}, f.Name):
-			err = fmt.Errorf("--%s is for the machine that recovers a cluster: add --recover, or leave it out", f.Name)
-		case f.Name == "etcd" && strings.Contains(strings.Join(values, ","), "@"):
-			err = errors.New("--etcd cannot contain a user or a password: use --etcd-user and --etcd-password-file")
+			err = fmt.Errorf("--%s is for the machine that recovers a cluster: run ashlar recover, or leave it out", f.Name)
 		case f.Name == "config" && !set("adopt"):
 			err = errors.New("--config names a daemon to adopt: add --adopt")
 		}
@@ -202,6 +199,21 @@ func checkSetupFlags(flags *pflag.FlagSet, o *setup.Options) (err error) {
 		}
 	}
 	return err
+}
+
+// checkSetupValue checks the value of a flag that was given to "setup" or "recover".
+func checkSetupValue(f *pflag.Flag) error {
+	values := []string{f.Value.String()}
+	if list, ok := f.Value.(pflag.SliceValue); ok {
+		values = list.GetSlice()
+	}
+	switch {
+	case len(values) == 0 || slices.Contains(values, ""):
+		return fmt.Errorf("--%s is empty: specify a value or omit the flag", f.Name)
+	case f.Name == "etcd" && strings.Contains(strings.Join(values, ","), "@"):
+		return errors.New("--etcd cannot contain a user or a password: use --etcd-user and --etcd-password-file")
+	}
+	return nil
 }
 
 // readToken sets the token of --join.

@@ -96,7 +96,12 @@ var setupHeadlines = map[setup.Outcome]string{
 
 func (inv *invocation) printSetup(r *setup.Result) error {
 	o := newSetupOut(r)
-	return inv.Print(o, func(w io.Writer) {
+	return inv.Print(o, setupTable(r, o))
+}
+
+// setupTable returns the function that writes a result as text.
+func setupTable(r *setup.Result, o setupOut) func(io.Writer) {
+	return func(w io.Writer) {
 		if r.Config == nil && !o.Changed {
 			writeRow(w, "This machine is not set up. Nothing was changed.")
 			return
@@ -124,7 +129,7 @@ func (inv *invocation) printSetup(r *setup.Result) error {
 			}
 			writeRow(w, line)
 		}
-	})
+	}
 }
 
 // writeKeyAdvice says what to do with the recovery key file, if one was written.

@@ -16,7 +16,7 @@ import (
 func TestSetupFlags(t *testing.T) {
 	for line, want := range map[string]string{
 		"--recover --join TOKEN":         "cannot be combined with --join",
-		"--recovery-key-file key":        "add --recover",
+		"--recovery-key-file key":        "run ashlar recover",
 		"--recover --recovery-key-file=": "is empty",
 		"--join= --disk /srv/d1":         "--join is empty",
 		"--join --disk /srv/d1":          "--join lacks its token",

@@ -67,8 +67,8 @@ func explainNoCluster(err error) error {
 	return &callError{fmt.Sprintf("%s\nUnless you start the metaserver by hand or with ashlar dev, %s.", status.Convert(err).Message(), setupAdvice), err}
 }
 
-// withAddressWarning makes a status command warn if this machine has lost its address. The cluster can only tell that
-// the machine is down.
+// withAddressWarning makes a status command warn if this machine has lost its address, or is a copy of another one. The
+// cluster cannot tell either.
 func withAddressWarning(c *cobra.Command) *cobra.Command {
 	c.PreRun = func(c *cobra.Command, _ []string) {
 		if c.Flag("check").Changed || c.Flag("output").Value.String() == "json" {
@@ -78,7 +78,7 @@ func withAddressWarning(c *cobra.Command) *cobra.Command {
 		if err != nil {
 			return
 		}
-		if warning := setup.AddressWarning(cfg); warning != "" {
+		if warning := setup.AddressWarning(c.Context(), cfg); warning != "" {
 			fmt.Fprintln(c.ErrOrStderr(), "Warning: "+format.Escape(warning))
 		}
 	}

@@ -30,7 +30,7 @@ func TestIncident(t *testing.T) {
 			Facts{Machines: machines(probe.Silent, probe.Silent, probe.Works), Etcd: twoMissing, Data: &Data{All: true, Elsewhere: true}},
 			[]string{
 				"The cluster has no quorum: m1 and m2 do not respond", "Machine m3 reaches no other machine.", "I/O has stopped for all volumes, unless",
-				"Start m1 and m2", "ashlar metadata recover as root on m3", "ashlar machine token", "salvage",
+				"Start m1 and m2", "ashlar recover as root on m3", "ashlar machine token", "salvage",
 			},
 		},
 		"two are stopped": {
@@ -51,11 +51,11 @@ func TestIncident(t *testing.T) {
 		},
 		"the fault of a machine that is no voter": {
 			Facts{Machines: machines(probe.Silent, probe.Silent, probe.Works, probe.SmallOnly), Etcd: twoMissing},
-			[]string{"The cluster has no quorum: m1 and m2 do not respond", "ashlar metadata recover"},
+			[]string{"The cluster has no quorum: m1 and m2 do not respond", "ashlar recover"},
 		},
 		"no member": {
 			Facts{Machines: machines(probe.Works, probe.Works, probe.Works), Etcd: &Etcd{}},
-			[]string{"is unknown", "the firewalls", "Only if all etcd members are lost for good, run ashlar metadata recover --empty as root on m3"},
+			[]string{"is unknown", "the firewalls", "Only if all etcd members are lost for good, run ashlar recover as root on m3"},
 		},
 	} {
 		c.facts.Self = "m3"

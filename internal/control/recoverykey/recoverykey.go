@@ -54,7 +54,7 @@ func (k Key) Text() string {
 	}
 	return fmt.Sprintf(`%s%d
 # Keep this file outside the cluster, and keep it secret.
-# If all system disks are lost: ashlar setup --recover --recovery-key-file FILE
+# If all system disks are lost: ashlar recover --recovery-key-file FILE
 cluster: %x
 %sseal-key: %x
 `, title, version, k.Cluster, optional, k.Seal)

@@ -108,7 +108,7 @@ func (p *Plan) checkContent(d *Planned, dir string) error {
 	}
 	if owner.ID != 0 && !bytes.Equal(owner.Cluster[:], p.request.Cluster) {
 		return fmt.Errorf("%s holds the data of chunkserver %d of another cluster (%x). To keep it, join that cluster with this disk "+
-			"(ashlar machine token on one of its machines prints the command) or, if none of them is left, run ashlar setup --recover --disk %s. "+
+			"(ashlar machine token on one of its machines prints the command) or, if none of them is left, run ashlar recover --disk %s. "+
 			"Otherwise use another disk or, if that data is no longer needed, %s", d.Path, owner.ID, owner.Cluster, action.QuoteUnless(d.Path, "/._-:,@=+"), d.HowToErase())
 	}
 	if !d.Known && inUse(dir) {

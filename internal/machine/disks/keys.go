@@ -18,7 +18,7 @@ import (
 type PassphraseSource func(ctx context.Context, uuid string) (string, error)
 
 var errNoKey = errors.New(`add the disk to a machine of its cluster with "ashlar disk add", join that cluster with "ashlar setup --join TOKEN" ` +
-	`or, if none of its machines is left, run "ashlar setup --recover" with --recovery-key-file FILE`)
+	`or, if none of its machines is left, run "ashlar recover" with --recovery-key-file FILE`)
 
 // passphrase asks the source of the host, or else reads the key file.
 func (h Host) passphrase(ctx context.Context, uuid string) (string, error) {

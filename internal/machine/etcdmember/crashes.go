@@ -75,7 +75,7 @@ func (d *Daemon) retireIfDamaged(others []*metav1.EtcdState) error {
 	}
 	if !othersHaveQuorum(d.mu.state, others) {
 		d.o.Log.Error("this machine's etcd member keeps crashing, and is kept because no other members have a quorum. Start their machines. " +
-			"If that gives no quorum, run ashlar metadata recover on another machine with a member. If there is none, see docs/disaster-recovery.md")
+			"If that gives no quorum, run ashlar recover on another machine with a member. If there is none, see docs/disaster-recovery.md")
 		return nil
 	}
 	return d.retire("it keeps crashing, and the other members have a quorum")

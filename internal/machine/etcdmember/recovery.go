@@ -95,6 +95,11 @@ func (d *Daemon) restored(name string) error {
 	return nil
 }
 
+// CanContinue reports whether a daemon has a member from which a recovery can continue.
+func CanContinue(s *metav1.EtcdState) bool {
+	return s.GetPhase() == etcdwire.Member || s.GetPhase() == etcdwire.Stale && s.GetSelf().GetId() != 0
+}
+
 // checkRecovery returns an error if a recovery is not needed, or would lose more metadata than necessary. others are
 // the daemons that respond.
 func checkRecovery(own *metav1.EtcdState, others []*metav1.EtcdState, empty bool) error {
@@ -107,14 +112,14 @@ func checkRecovery(own *metav1.EtcdState, others []*metav1.EtcdState, empty bool
 			return fmt.Errorf("etcd needs no recovery, because most of its voters are running (%s): see ashlar cluster status", etcdwire.Machines(running))
 		}
 	}
-	hasData := own.GetPhase() == etcdwire.Member || own.GetPhase() == etcdwire.Stale && own.GetSelf().GetId() != 0
+	hasData := CanContinue(own)
 	switch stale := slices.IndexFunc(others, func(s *metav1.EtcdState) bool { return s.GetPhase() == etcdwire.Stale }); {
 	case best != nil && best != own:
-		return fmt.Errorf("%s has more recent metadata than this machine: run ashlar metadata recover there", best.GetSelf().GetMachine())
+		return fmt.Errorf("%s has more recent metadata than this machine: run ashlar recover there", best.GetSelf().GetMachine())
 	case hasData && empty:
 		return errors.New("this machine still has a member with the metadata: run the command without --empty")
 	case !hasData && stale >= 0:
-		return fmt.Errorf("%s still has a member with the metadata: run ashlar metadata recover there", others[stale].GetSelf().GetMachine())
+		return fmt.Errorf("%s still has a member with the metadata: run ashlar recover there", others[stale].GetSelf().GetMachine())
 	case !hasData && !empty:
 		return errors.New("this machine has no etcd member, and no machine that has one responds: start such a machine and run the command there. " +
 			"If all members are lost, add --empty, and then restore a backup (docs/disaster-recovery.md)")

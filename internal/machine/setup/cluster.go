@@ -96,7 +96,8 @@ func untrusted(err error) bool {
 }
 
 func unreachable(metaservers []string, err error) error {
-	return fmt.Errorf("cannot reach the cluster at %s (%s): check that it is running, and check --address, the route and the firewalls",
+	return fmt.Errorf("cannot reach the cluster at %s (%s): check that it is running, and check --address, the route and the firewalls. "+
+		"If only those machines are down, get a new join command on another one with ashlar machine token",
 		strings.Join(metaservers, ", "), reason(err))
 }
 

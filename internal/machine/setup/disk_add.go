@@ -68,7 +68,7 @@ type diskAddition struct {
 
 // check changes nothing.
 func (a *diskAddition) check(ctx context.Context, request disks.Request) (err error) {
-	a.cfg, err = loadSetUpMachine()
+	a.cfg, err = loadSetUpMachine(ctx)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func (*AgentLock) AddDisk(ctx context.Context, request disks.Request, note func(
 
 // ForgetDisk stops the chunkserver of a disk, and takes the disk off the machine. It erases nothing.
 func (*AgentLock) ForgetDisk(ctx context.Context, dir string) error {
-	cfg, err := loadSetUpMachine()
+	cfg, err := loadSetUpMachine(ctx)
 	if err != nil {
 		return err
 	}

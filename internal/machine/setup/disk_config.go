@@ -23,12 +23,15 @@ func DiskDirs(cfg *machine.Config) []string {
 }
 
 // loadSetUpMachine reads the configuration of a machine whose disks are to be changed.
-func loadSetUpMachine() (*machine.Config, error) {
+func loadSetUpMachine(ctx context.Context) (*machine.Config, error) {
 	cfg, err := machine.Load(machine.DefaultFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, errors.New("this machine is not set up: run ashlar setup, or run this command on the machine that has the disk")
 	}
-	return cfg, err
+	if err != nil {
+		return nil, err
+	}
+	return cfg, cfg.CheckOriginal(ctx)
 }
 
 // saveDisks stores a new list of disks, and gives the service access to them. The sandbox is opened before a

@@ -61,7 +61,7 @@ func BeginDiskRemoval(ctx context.Context, cluster Cluster, path string, force b
 	if err != nil {
 		return nil, err
 	}
-	cfg, err := loadSetUpMachine()
+	cfg, err := loadSetUpMachine(ctx)
 	unlock()
 	if err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func (r *DiskRemoval) Finish(ctx context.Context) (next string, err error) {
 		return "", err
 	}
 	defer unlock()
-	cfg, err := loadSetUpMachine() // a disk may have been added meanwhile
+	cfg, err := loadSetUpMachine(ctx) // a disk may have been added meanwhile
 	if err != nil {
 		return "", err
 	}

@@ -10,7 +10,8 @@
 //  5. Start the service, [close the cluster and create the user admin,] and wait for the daemons (finish.go).
 //  6. Print the result, and remove setup.json.
 //
-// A machine that recovers a cluster from its disks takes other steps (recover.go).
+// A machine that recovers a cluster from its disks takes other steps (recover.go). One that is a copy of another machine
+// can only be reset (copy.go).
 //
 // The disks are prepared by package disks. The passphrases of encrypted ones come from the cluster's disk key (disk_keys.go).
 //

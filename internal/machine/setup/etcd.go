@@ -145,7 +145,7 @@ func (e *ExternalEtcd) check(ctx context.Context, cluster *metav1.CheckJoinReply
 	case err != nil:
 		return fmt.Errorf("cannot use etcd at %s (%s): check --etcd and the flags for its TLS files and user", strings.Join(e.Endpoints, ","), reason(err))
 	case used && cluster == nil:
-		return fmt.Errorf("%w: join that cluster with --join, or add --recover if its machines have lost their system disks; "+
+		return fmt.Errorf("%w: join that cluster with --join, or run ashlar recover with the same --etcd if its machines have lost their system disks; "+
 			"if it is gone for good, delete the keys below %s/", errEtcdInUse, m.Prefix())
 	case !used && cluster != nil:
 		return fmt.Errorf("this etcd does not hold the cluster's metadata: use --etcd %s", strings.Join(cluster.GetExternalEtcd(), ","))

@@ -39,6 +39,7 @@ func (r *run) finish(ctx context.Context, cfg *machine.Config) error {
 		return err
 	}
 	result := r.newResult(cfg, Joined)
+	result.Next = append(result.Next, r.journal.Next...)
 	if cfg.Has(trust.Metaserver) {
 		if err := r.finishAsAdmin(ctx, cfg, result); err != nil {
 			return err

@@ -23,6 +23,8 @@ type journal struct {
 	Command string `json:"command"`
 	// Previous is the configuration of a removed machine that is joining again.
 	Previous *machine.Config `json:"previous,omitempty"`
+	// Next is added to Result.Next.
+	Next []string `json:"next,omitempty"`
 	// Recovery is set if the machine recovers a cluster.
 	Recovery *recovery `json:"recovery,omitempty"`
 }

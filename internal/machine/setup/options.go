@@ -52,11 +52,16 @@ type Options struct {
 // command returns the command line that is equivalent to the options, with a placeholder for the token.
 func (o *Options) command() string {
 	line := commandLine{"ashlar", "setup"}
-	if o.Token != nil {
+	guided := o.Recover != nil && o.Recover.Confirm != nil
+	switch {
+	case o.Token != nil:
 		line.add("join", "TOKEN")
+	case guided:
+		line = commandLine{"ashlar", "recover"}
+	case o.Recover != nil:
+		line = append(line, "--recover")
 	}
 	if o.Recover != nil {
-		line = append(line, "--recover")
 		line.add("recovery-key-file", o.Recover.KeyFile)
 		line.add("metadata-file", o.Recover.MetadataFile)
 	}
@@ -65,10 +70,12 @@ func (o *Options) command() string {
 	}
 	line.add("meta", strings.Join(o.Meta, ","))
 	line.add("name", o.Name)
-	line.add("zone", o.Zone)
+	if !guided { // a recovery finds the zone and the gateway's settings in the metadata
+		line.add("zone", o.Zone)
+	}
 	line.add("address", o.Address)
 	line.add("portal", o.Portals...)
-	if o.Announce != nil {
+	if o.Announce != nil && !guided {
 		line = append(line, "--announce="+strconv.FormatBool(*o.Announce))
 	}
 	line.add("disk", o.Disks...)

@@ -35,10 +35,39 @@ import (
 //  2. Nothing is deleted from a disk that has data, not even by a reset.
 //  3. A key that does not fit is an error. Secrets are given up only if there is no key, or with Options.Force.
 
-// RecoverOptions are the flags of "ashlar setup --recover". Both files are optional.
+// RecoverOptions are the options of a recovery. All are optional.
 type RecoverOptions struct {
 	// KeyFile is a recovery key file or a seal key. MetadataFile is a metadata backup.
 	KeyFile, MetadataFile string
+	// Confirm is called after all checks, and before the first change. An error ends the command. It is nil for
+	// "ashlar setup --recover".
+	Confirm func(*RecoverySummary) error
+}
+
+// RecoverySummary says what a recovery is about to do.
+type RecoverySummary struct {
+	// Machine is the name that this machine gets. Disks are its disks, as in Options.
+	Machine string
+	Disks   []string
+	// Time is that of the metadata, or zero if an external etcd still has it.
+	Time time.Time
+	// Others are the machines that have to join afterwards, and Metaservers those of them with that role.
+	Others, Metaservers []string
+	// KeyLost means that the secrets are given up.
+	KeyLost bool
+	// Restored means that an interrupted recovery has already restored the metadata.
+	Restored bool
+}
+
+func (r *run) summarize(name string, rec *recovery) *RecoverySummary {
+	s := &RecoverySummary{Machine: name, Disks: r.Disks, Time: rec.Time, KeyLost: rec.KeyLost}
+	for _, m := range rec.Others {
+		s.Others = append(s.Others, m.Name)
+		if slices.Contains(m.Roles, string(trust.Metaserver)) {
+			s.Metaservers = append(s.Metaservers, m.Name)
+		}
+	}
+	return s
 }
 
 // recovery is the part of the journal that step 4 needs.
@@ -78,8 +107,7 @@ func (r *run) recoverCluster(ctx context.Context) error {
 	case j.Recovery == nil || r.Recover == nil:
 		return fmt.Errorf(`the setup of this machine is unfinished: run "%s" again, or undo it with "ashlar setup --reset"`, j.Command)
 	case r.current != nil && identity(r.current).Machine().ID != "":
-		r.Note("Continuing the unfinished recovery: %s", j.Command)
-		return r.unfinished(r.finishRecovery(ctx, r.current))
+		return r.continueRecovery(ctx)
 	}
 	p, err := r.planRecovery(ctx)
 	if err != nil {
@@ -92,8 +120,29 @@ func (r *run) recoverCluster(ctx context.Context) error {
 	return r.unfinished(r.finishRecovery(ctx, p.cfg))
 }
 
+// continueRecovery takes the last steps on a machine that has its certificate.
+func (r *run) continueRecovery(ctx context.Context) error {
+	if confirm := r.Recover.Confirm; confirm != nil {
+		summary := r.summarize(r.current.Name, r.journal.Recovery)
+		summary.Restored = true
+		if err := confirm(summary); err != nil {
+			return err
+		}
+	}
+	r.Note("Continuing the unfinished recovery: %s", r.journal.Command)
+	return r.unfinished(r.finishRecovery(ctx, r.current))
+}
+
 // revisitRecovered handles a machine that is set up.
 func (r *run) revisitRecovered(ctx context.Context) error {
+	if err := r.checkOwnDisks(ctx); err != nil {
+		return err
+	}
+	return r.revisit(ctx)
+}
+
+// checkOwnDisks refuses the disks of another cluster on a machine that is set up.
+func (r *run) checkOwnDisks(ctx context.Context) error {
 	own := ownClusterID(r.current)
 	for _, d := range r.host.Identify(ctx, r.Disks) {
 		if !bytes.Equal(d.Cluster[:], own) {
@@ -101,7 +150,7 @@ func (r *run) revisitRecovered(ctx context.Context) error {
 				"which keeps this disk as it is, and run this command again", d.Path, d.Cluster)
 		}
 	}
-	return r.revisit(ctx)
+	return nil
 }
 
 // planRecovery makes all checks. It changes nothing.
@@ -147,7 +196,7 @@ func (r *run) planRecovery(ctx context.Context) (*recoveryPlan, error) {
 	if err := r.chooseKey(ctx, p); err != nil {
 		return nil, err
 	}
-	return p, r.confirmOthersLost(ctx, p)
+	return p, r.confirmRecovery(ctx, p)
 }
 
 // describeRecovered completes the configuration with the settings that the machine had.

@@ -22,6 +22,7 @@ const copyMax = 1 << 30
 // metadataCopy is an intact metadata backup.
 type metadataCopy struct {
 	*metaserver.BackupInfo
+	file    string
 	content []byte
 }
 
@@ -37,7 +38,7 @@ func newer(a, b *metadataCopy) *metadataCopy {
 	return a
 }
 
-// readCopy reads and verifies a metadata backup of a cluster.
+// readCopy reads and verifies a metadata backup of a cluster, or of any if that is zero.
 func readCopy(file string, cluster [16]byte) (*metadataCopy, error) {
 	content, err := readLimited(file, copyMax)
 	if err != nil {
@@ -47,10 +48,10 @@ func readCopy(file string, cluster [16]byte) (*metadataCopy, error) {
 	if err != nil {
 		return nil, err
 	}
-	if info.Cluster != cluster {
+	if info.Cluster != cluster && cluster != [16]byte{} {
 		return nil, fmt.Errorf("it is a backup of cluster %x, but the disks are of cluster %x", info.Cluster, cluster)
 	}
-	return &metadataCopy{info, content}, nil
+	return &metadataCopy{info, file, content}, nil
 }
 
 // readLimited reads a file or a pipe of at most limit bytes.
@@ -67,23 +68,34 @@ func readLimited(file string, limit int64) ([]byte, error) {
 	return content, err
 }
 
+// copiesIn returns the files in a directory of automatic backups, which need not exist.
+func copiesIn(dir string) (files []string, err error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	for _, e := range entries {
+		if e.Type().IsRegular() && filepath.Ext(e.Name()) == ".gz" {
+			files = append(files, filepath.Join(dir, e.Name()))
+		}
+	}
+	return files, nil
+}
+
 // eachCopy calls use for each intact copy in the directory of a disk, and warns of the others. It reads all of them,
 // because a name is no proof of the content.
 func (r *run) eachCopy(d disks.Found, dir string, use func(*metadataCopy)) error {
-	entries, err := os.ReadDir(filepath.Join(dir, "records"))
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
+	files, err := copiesIn(filepath.Join(dir, "records"))
+	if err != nil {
 		return err
 	}
-	for _, e := range entries {
-		if !e.Type().IsRegular() || filepath.Ext(e.Name()) != ".gz" {
-			continue
-		}
-		c, err := readCopy(filepath.Join(dir, "records", e.Name()), d.Cluster)
+	for _, file := range files {
+		c, err := readCopy(file, d.Cluster)
 		switch {
 		case errors.Is(err, metaserver.ErrNewerBackup):
 			return err
 		case err != nil:
-			r.warn(fmt.Sprintf("skipping records/%s on %s: %v", e.Name(), d.Path, err))
+			r.warn(fmt.Sprintf("skipping records/%s on %s: %v", filepath.Base(file), d.Path, err))
 		default:
 			use(c)
 		}

@@ -79,7 +79,7 @@ func (r *run) restore(ctx context.Context, p *recoveryPlan) error {
 	}))
 }
 
-// startEmptyEtcd creates the first member as "ashlar metadata recover --empty" does. Unlike the etcd of a new cluster, it
+// startEmptyEtcd creates the first member as a recovery without any member does. Unlike the etcd of a new cluster, it
 // replaces old members that return.
 func startEmptyEtcd(ctx context.Context, cfg *machine.Config) error {
 	state, err := etcdmember.Recover(ctx, cfg.EtcdDir(), nil)

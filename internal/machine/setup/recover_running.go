@@ -82,14 +82,14 @@ func sight(ctx context.Context, address string, cluster [16]byte) sighting {
 	return nobody
 }
 
-// confirmOthersLost asks about the other metaservers, which may be merely off, or at new addresses.
-func (r *run) confirmOthersLost(ctx context.Context, p *recoveryPlan) error {
-	var names []string
-	for _, m := range p.Others {
-		if slices.Contains(m.Roles, string(trust.Metaserver)) {
-			names = append(names, m.Name)
-		}
+// confirmRecovery has the administrator confirm a recovery. Without RecoverOptions.Confirm, it only asks about the other
+// metaservers, which may be merely off, or at new addresses.
+func (r *run) confirmRecovery(ctx context.Context, p *recoveryPlan) error {
+	summary := r.summarize(p.name, &p.recovery)
+	if r.Recover.Confirm != nil {
+		return r.Recover.Confirm(summary)
 	}
+	names := summary.Metaservers
 	if len(names) == 0 {
 		return nil
 	}
@@ -120,7 +120,7 @@ func (r *run) checkLostCluster(ctx context.Context) error {
 		}
 	}
 	const choices = `if one of its machines still has its system disk, run "ashlar machine token" there, ` +
-		`and "ashlar setup --join TOKEN" here; if none has, run "ashlar setup --recover %s`
+		`and "ashlar setup --join TOKEN" here; if none has, run "ashlar recover %s`
 	var advice, otherwise string
 	switch encrypted := r.host.UnusedEncryptedDisks(ctx); {
 	case len(encrypted) > 0:

@@ -12,11 +12,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/probe"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -113,7 +116,7 @@ func (r *run) recognize(ctx context.Context, p *plan, questions bool) (err error
 	if len(paths) == 0 {
 		found = r.host.Search(ctx)
 	}
-	if p.returned, err = r.askOwners(ctx, p, own, found); err != nil {
+	if p.returned, err = r.awaitOwners(ctx, p, own, found); err != nil {
 		return err
 	}
 	if len(paths) == 0 {
@@ -132,6 +135,43 @@ func (r *run) recognize(ctx context.Context, p *plan, questions bool) (err error
 		return nil
 	}
 	return r.chooseFound(p, p.name == own, questions)
+}
+
+// noticeMax bounds the wait until the cluster has noticed that the machine of a disk has failed.
+const noticeMax = time.Minute
+
+// awaitOwners is askOwners once the cluster knows which of the disks' machines are down. Until then, it would take the disk
+// of a machine that has just failed for a copy.
+func (r *run) awaitOwners(ctx context.Context, p *plan, name string, found []disks.Found) (all returnedDisks, err error) {
+	deadline := time.Now().Add(min(noticeMax, r.Timeout))
+	noted := false
+	err = wait.Until(ctx, time.Second, func() (bool, error) {
+		if all, err = r.askOwners(ctx, p, name, found); err != nil {
+			return false, err
+		}
+		silent := all.silentOwner(ctx)
+		if silent != "" && !noted {
+			noted = true
+			r.Note("Waiting for the cluster to notice that %s is down", silent)
+		}
+		return silent == "" || time.Now().After(deadline), nil
+	})
+	return all, err
+}
+
+// silentOwner returns a machine that does not respond although the cluster does not list it as down, or "".
+func (all returnedDisks) silentOwner(ctx context.Context) string {
+	var names, addresses []string
+	for _, d := range all {
+		if d.known.GetMachine() != "" && !d.known.GetMachineDown() {
+			names = append(names, d.known.GetMachine())
+			addresses = append(addresses, d.known.GetAddress())
+		}
+	}
+	if n := slices.IndexFunc(probeAll(ctx, "", addresses), func(o probe.Outcome) bool { return o.Result == probe.Silent }); n >= 0 {
+		return names[n]
+	}
+	return ""
 }
 
 // askOwners returns those of the disks that belong to the cluster.
@@ -194,7 +234,8 @@ func (r *run) chooseFound(p *plan, named, questions bool) error {
 	case len(own) == 0:
 		return fmt.Errorf(`this machine has disks with data of the cluster: add "%s" to join with them, which keeps their data`, p.returned.flags())
 	case !named:
-		return fmt.Errorf(`this machine has the disks of %s, which is down: add "%s" to take its place, which keeps their data`, p.name, own.flags())
+		return fmt.Errorf(`this machine has the disks of %s, which is down: add "%s" to take its place, which keeps their data. `+
+			"To join with them as a new machine, also add --name NAME", p.name, own.flags())
 	}
 	r.Disks = own.paths()
 	return nil
@@ -224,6 +265,23 @@ func (r *run) takePlace(p *plan) error {
 		p.cfg.Zone = r.Zone
 	}
 	return r.inherit(p.cfg, former)
+}
+
+// formerMachineAdvice returns the lines of Result.Next about the machines that are down, and whose disks or place this one takes.
+func (p *plan) formerMachineAdvice() (lines []string) {
+	if p.cluster.GetFormer() != nil {
+		lines = append(lines, fmt.Sprintf("This machine has taken the place of %s, so no machine has to be removed. If the former system "+
+			`starts again, the cluster refuses it: run "ashlar setup --reset" on it.`, p.cfg.Name))
+	}
+	named := []string{p.cfg.Name}
+	for _, d := range p.returned {
+		if name := d.known.GetMachine(); d.known.GetMachineDown() && !slices.Contains(named, name) {
+			named = append(named, name)
+			lines = append(lines, fmt.Sprintf("The cluster still lists %s, which is down. If it will not return, first move any other disks "+
+				"of it, and then remove it:", name), "  ashlar machine remove "+quote(name))
+		}
+	}
+	return lines
 }
 
 // inherit gives the machine the gateway of a former one. Flags take precedence.

@@ -43,7 +43,7 @@ func interruptedReset() string {
 }
 
 // Reset undoes the setup of a machine, if no data can be lost: the setup has not got as far as a certificate, the
-// machine was removed from its cluster, or it is the only machine of a cluster without volumes.
+// machine was removed from its cluster, is a copy of another one, or is the only machine of a cluster without volumes.
 func Reset(ctx context.Context, o *Options) error {
 	unlock, err := Lock()
 	if err != nil {
@@ -56,6 +56,7 @@ func Reset(ctx context.Context, o *Options) error {
 	}
 	file := interruptedReset()
 	cfg := cmp.Or(r.previous(), machine.Default())
+	r.isCopy = cfg.CheckOriginal(ctx) != nil
 	switch {
 	case file != "":
 		if cfg, err = machine.Load(file); err == nil && cfg.HasRun() {
@@ -130,6 +131,9 @@ func (r *run) beginReset(ctx context.Context, cfg *machine.Config) (file string,
 
 // checkReset returns an error if a reset could lose data. erase means that an empty cluster ends with this machine.
 func (r *run) checkReset(ctx context.Context, cfg *machine.Config) (erase bool, err error) {
+	if r.isCopy {
+		return false, nil
+	}
 	id := identity(cfg)
 	used := slices.ContainsFunc(cfg.Disks, func(d machine.Disk) bool {
 		s := disks.Inspect(d.Dir)
@@ -153,6 +157,10 @@ func (r *run) checkReset(ctx context.Context, cfg *machine.Config) (erase bool, 
 			"to discard it anyway, stop the service, and remove %s and the contents of %s", machine.DefaultFile, cfg.Dir)
 	case askMembership(ctx, cfg, metaservers) == removed:
 		return false, nil
+	case r.current != nil && cfg.LacksAddress():
+		return false, fmt.Errorf("this machine is set up as %s, but does not have the address %s, and %[1]s does not respond there: "+
+			`if this is a copy, start the original, and run this command again; if it has moved, first run "ashlar setup --address NEW"`,
+			cfg.Name, cfg.Address)
 	case !cfg.Has(trust.Metaserver) || r.current == nil:
 		return false, remove
 	case !running(cfg):
@@ -203,6 +211,9 @@ func (r *run) reset(ctx context.Context, cfg *machine.Config, file string) error
 	own := func(o chunkserver.DirOwner) bool { return bytes.Equal(o.Cluster[:], cluster) }
 	r.Note("Deleting the machine's keys and metadata")
 	result := &Result{Outcome: WasReset}
+	if r.isCopy {
+		result.Next = []string{copyJoinAdvice(cfg)}
+	}
 	for _, d := range cfg.Disks {
 		switch held, err := chunkserver.ReadDir(d.Dir); {
 		case err == nil && held.ID == 0:
@@ -210,6 +221,9 @@ func (r *run) reset(ctx context.Context, cfg *machine.Config, file string) error
 			if err := disks.Erase(d.Dir, own); err != nil {
 				return err
 			}
+		case r.isCopy && err != nil: // the copy lacks this disk
+		case r.isCopy && !r.host.IsEncrypted(d.Dir):
+			result.Next = append(result.Next, copiedDiskAdvice(cfg, d.Dir)...)
 		case !r.host.IsEncrypted(d.Dir):
 			result.Next = append(result.Next, d.Dir+" keeps its data. Empty it before you use it in another cluster.")
 		}
@@ -221,7 +235,7 @@ func (r *run) reset(ctx context.Context, cfg *machine.Config, file string) error
 	for _, device := range kept {
 		result.Next = append(result.Next, "The encrypted disk "+device+" keeps its data, and is closed. Only its cluster, or the recovery key file, opens it.")
 	}
-	if len(cfg.Etcd) > 0 && (erase || r.journal != nil && !r.journal.Join) {
+	if len(cfg.Etcd) > 0 && !r.isCopy && (erase || r.journal != nil && !r.journal.Join) {
 		result.Next = append(result.Next, "The external etcd still has the cluster's keys. Delete them:",
 			"  etcdctl del --prefix "+new(metaserver.Default()).Prefix()+"/")
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -31,6 +30,9 @@ func (r *run) revisit(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := r.confirmMove(ctx, next); err != nil {
+		return err
+	}
 	moved, err := r.move(ctx, next)
 	switch {
 	case err != nil:
@@ -42,21 +44,12 @@ func (r *run) revisit(ctx context.Context) error {
 		return r.finishMove(ctx, next)
 	}
 	result := r.newResult(cfg, Unchanged)
-	if warning := AddressWarning(cfg); warning != "" {
+	if warning := AddressWarning(ctx, cfg); warning != "" {
 		result.Next = append(result.Next, warning)
 	} else if running(cfg) {
 		result.Redundancy = currentRedundancy(ctx, cfg)
 	}
 	return r.Print(result)
-}
-
-// AddressWarning says what to do if this machine no longer has the address in its configuration. Otherwise it returns "".
-func AddressWarning(cfg *machine.Config) string {
-	if net.ParseIP(cfg.Address) == nil || isLocal(cfg.Address) {
-		return ""
-	}
-	return fmt.Sprintf("This machine, %s, no longer has the address %s; it has %s. If it has moved, run ashlar setup --address NEW. Otherwise bring up its network.",
-		cfg.Name, cfg.Address, listOwnAddresses())
 }
 
 // checkSame returns an error if the options contradict what cannot be changed.

@@ -28,6 +28,8 @@ type run struct {
 	// current is the content of machine.yaml, and journal that of setup.json. Each is nil without its file.
 	current *machine.Config
 	journal *journal
+	// isCopy is set in a reset of a machine that is a copy of another one.
+	isCopy bool
 	// keyFiles has the recovery key files that were read.
 	keyFiles map[string]recoverykey.Key
 }
@@ -73,6 +75,11 @@ func Run(ctx context.Context, o *Options) error {
 func (r *run) dispatch(ctx context.Context) error {
 	if err := r.pointToAdoption(); err != nil {
 		return err
+	}
+	if r.current != nil {
+		if err := r.current.CheckOriginal(ctx); err != nil {
+			return err
+		}
 	}
 	if interruptedReset() != "" {
 		return errors.New(`a reset of this machine was interrupted: finish it with "ashlar setup --reset", then run this command again`)
@@ -132,7 +139,7 @@ func (r *run) apply(ctx context.Context, p *plan) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	j := &journal{Join: r.Token != nil, Command: r.command(), Previous: r.previous()}
+	j := &journal{Join: r.Token != nil, Command: r.command(), Previous: r.previous(), Next: p.formerMachineAdvice()}
 	if err := j.write(); err != nil {
 		return fmt.Errorf("%w: make sure that the file system is writable and not full", err)
 	}
@@ -257,10 +264,4 @@ func (r *run) prepareDisks(ctx context.Context, p *plan) error {
 }
 
 // identity returns the machine's identity, which has no certificate if its files are missing or damaged.
-func identity(cfg *machine.Config) *trust.Identity {
-	id, _ := trust.Open(cfg.IdentityDir, trust.Metaserver, nil)
-	if roles := id.Holder().Roles; id.Machine().ID == "" && len(roles) > 0 {
-		id, _ = trust.Open(cfg.IdentityDir, roles[0], nil)
-	}
-	return id
-}
+func identity(cfg *machine.Config) *trust.Identity { return cfg.OpenIdentity() }

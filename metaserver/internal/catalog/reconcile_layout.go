@@ -22,7 +22,7 @@ import (
 
 // errMovedAway means that a seal names a copy whose layout is unknown.
 var errMovedAway = errors.New("it has moved, and no copyset has reported its new layout: start all machines. " +
-	"After a move below feature level 7, add a later metadata backup with ashlar metadata restore")
+	"After a move below feature level 7, add a later metadata backup with ashlar recover --metadata-file FILE")
 
 // sealedIn reports whether any copyset has sealed a copy.
 func sealedIn(states snapshots.CopysetStates) bool {

@@ -140,6 +140,8 @@ type Options struct {
 	// recently could not. Both may be nil.
 	Blocker func() string
 	Blocked func(context.Context) []clusterview.Blocked
+	// MetadataLost returns the fields metadata_copy and metadata_lost of metav1.NotActive. It may be nil.
+	MetadataLost func() (backup string, lost bool)
 	// Outage describes a cluster without a quorum. It may be nil.
 	Outage Outage
 	// Etcd returns the etcd members and whether etcd is full. It may be nil.

@@ -54,6 +54,9 @@ func (s *Server) standby(trusted bool) *metav1.NotActive {
 		detail.Incident = s.o.Outage.Incident()
 		detail.Notifying = s.o.Outage.Notifying()
 	}
+	if trusted && s.o.MetadataLost != nil {
+		detail.MetadataCopy, detail.MetadataLost = s.o.MetadataLost()
+	}
 	if !trusted {
 		detail.Incident = outage.Public(detail.GetIncident())
 	}

@@ -229,7 +229,7 @@ func (r *Registration) check(cluster ClusterID) error {
 		return apierr.New(apierr.Invalid, "a chunkserver must register with the address at which others reach it")
 	case r.Cluster != ClusterID{} && r.Cluster != cluster:
 		return apierr.New(apierr.Denied, "the disk belongs to cluster %s, but this is cluster %s: connect the chunkserver to its own metaservers. "+
-			"If they have lost their metadata, keep the disk as it is and restore the metadata (ashlar metadata restore). "+
+			"If they have lost their metadata, keep the disk as it is and restore the metadata (ashlar recover). "+
 			"To add a chunkserver to this cluster, use another directory", r.Cluster, cluster)
 	}
 	for _, f := range []string{r.Address, r.AdminAddress, r.Pool, r.Zone, r.Server, r.Version} {

@@ -190,7 +190,7 @@ step_recover() {
   local header command
   header=$(head -c 32M $one | sha256sum)
   refused 'is an encrypted disk of an existing cluster' ashlar setup
-  command=$(grep -o 'ashlar setup --recover [^"]*' refusal)
+  command=$(grep -o 'ashlar recover [^"]*' refusal)
   refused 'is an encrypted disk of an existing cluster' ashlar setup --disk $one --format --encrypt
   refused 'add --recovery-key-file' ashlar setup --recover --disk $one --format
   sed '/^disk-key/d' recovery.key >old.key
@@ -203,7 +203,7 @@ step_recover() {
   dmsetup ls | not has ashlar
 
   say "$command"
-  ${command% FILE} <(cat recovery.key) --timeout 5m
+  ${command% FILE} <(cat recovery.key) --yes --timeout 5m
   read_back
   has "$(cryptsetup luksUUID $one)" /etc/ashlar/disks.json
   diff <(grep ^disk-key recovery.key) <(grep -h ^disk-key /etc/ashlar/recovery-*.key)

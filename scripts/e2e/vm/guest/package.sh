@@ -315,10 +315,10 @@ step_recover() {
   not ashlar setup 2>refusal </dev/null
   cat refusal
   not has wipefs refusal
-  command=$(grep -o 'ashlar setup --recover [^"]*' refusal)
+  command=$(grep -o 'ashlar recover [^"]*' refusal)
 
   say "$command"
-  $command --recovery-key-file recovery.key --timeout 5m
+  $command --recovery-key-file recovery.key --yes --timeout 5m
   [ "$(state)" = active ]
   systemctl is-enabled ashlar
   has /srv/ashlar/disk-1 /etc/ashlar/disks.json
