@@ -86,6 +86,26 @@ func awaitUse(c *cluster, a *testcluster.DiskAgent, id uint64, state, machine st
 	})
 }
 
+// TestAddDiskAwaitsAgent: an agent that is slow to find a new metaserver does not fail an addition, but one that stays away does.
+func TestAddDiskAwaitsAgent(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c, agents := withAgents(t)
+		agents[1].Plug("NEW")
+		agents[1].Stop()
+		agents[2].Stop()
+		c.restart()
+		time.Sleep(15 * time.Second)
+		request := &metav1.AddDiskRequest{Machine: "machine-2", Serial: "NEW", Id: "x"}
+		if reply := must(c.Admin.AddDisk(t.Context(), request))(t); !reply.GetPending() {
+			t.Errorf("the reply is %v", reply)
+		}
+		agents[1].Start()
+		must(c.addDrive(request))(t)
+		_, err := c.addDrive(&metav1.AddDiskRequest{Machine: "machine-3", Serial: "OTHER"})
+		wantCode(t, err, codes.FailedPrecondition, "does not report")
+	})
+}
+
 // TestReplaceDisk: a replacement is validated first, is audited once, and continues through changes of the metaserver.
 func TestReplaceDisk(t *testing.T) {
 	simulate(t, func(t *testing.T) {

@@ -112,6 +112,14 @@ func (d *Disks) Current() map[string]*DiskReport {
 // Settled reports whether the term is old enough for every running disk agent to have reported.
 func (d *Disks) Settled() bool { return d.v.o.Now().Sub(d.v.began) > sightMin }
 
+// Expected reports whether the term is so new that the first report of a machine's agent may still come. After a failover
+// under load, that can take longer than Settled allows.
+func (d *Disks) Expected(machine string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.mu.reports[machine] == nil && d.v.o.Now().Sub(d.v.began) < 2*diskReportLife
+}
+
 // Sight reports whether a machine has seen a disk for long enough to use it. It also returns the id of another machine
 // that sees the disk, or "". A machine that has fallen silent still counts if both saw the disk at the same time: they
 // share a shelf or have copies, and it may only be cut off.

@@ -39,7 +39,7 @@ func (a *adminServer) AddDisk(ctx context.Context, r *metav1.AddDiskRequest) (*m
 	switch {
 	case known && !proto.Equal(add.Request, r):
 		return nil, apierr.New(apierr.Invalid, "the id %q belongs to another request: choose a random one", r.GetId())
-	case !known && (!t.Inventory.Disks.Settled() || !t.Topology.Heard()):
+	case !known && (!t.Inventory.Disks.Settled() || !t.Topology.Heard() || awaitsAgent(ctx, r.GetMachine())):
 		return &metav1.AddDiskReply{Pending: true}, nil
 	case !known:
 		if err := a.s.beginAddition(ctx, r); err != nil {
@@ -54,6 +54,13 @@ func (a *adminServer) AddDisk(ctx context.Context, r *metav1.AddDiskRequest) (*m
 		add, _ = t.Inventory.Disks.Addition(r.GetId())
 	}
 	return a.s.additionReply(ctx, add)
+}
+
+// awaitsAgent reports whether the disk agent of a machine may not have found this metaserver yet.
+func awaitsAgent(ctx context.Context, machine string) bool {
+	t := termOf(ctx)
+	m := t.Credentials.Find(machine)
+	return machine != "" && m != nil && t.Inventory.Disks.Expected(m.ID)
 }
 
 func checkAddition(r *metav1.AddDiskRequest) error {
