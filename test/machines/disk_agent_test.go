@@ -91,7 +91,7 @@ func TestDisksThatAreLeftAlone(t *testing.T) {
 	system(t, "xfs_repair", "-L", twin)
 	system(t, "xfs_admin", "-U", "generate", twin) // one kernel cannot mount a UUID twice
 	m2.plug(twin)
-	m1.awaitOutput("ashlar disk list", "(belongs to another cluster)")
+	m1.awaitOutput("ashlar disk list --all", "(belongs to another cluster)")
 	m1.awaitOutput("ashlar disk list", "(has the data of disk 3, which m3 has too)")
 	m2.retry("grep ignored /etc/ashlar/disks.json")
 

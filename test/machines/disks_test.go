@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -48,23 +47,6 @@ func (m *machine) breakDisk(dir string) {
 	e2e.Must(m.t, f.Close())
 }
 
-// awaitDiskRemedy waits until the status names a disk and the commands that replace it, and returns those.
-func (m *machine) awaitDiskRemedy(disk, device string) (remove, add string) {
-	m.t.Helper()
-	remedy := regexp.MustCompile(regexp.QuoteMeta(disk) + `.*\((ashlar machine disk remove \S+)\) and add a new one there \((ashlar [^)]+)\)`)
-	eventually(m.t, "the remedy for "+disk, func() error {
-		out, _, err := m.try("ashlar cluster status --alarms")
-		match := remedy.FindStringSubmatch(out)
-		if match == nil {
-			return fmt.Errorf("%v\n%s", err, out) //nolint:errorlint // err may be nil
-		}
-		remove = match[1]
-		add = strings.Replace(match[2], "DEVICE", device, 1)
-		return nil
-	})
-	return remove, add
-}
-
 // awaitDisks waits until the cluster is healthy and has exactly these disks, given as MACHINE:DIR in the order of their ids.
 func (m *machine) awaitDisks(want string) {
 	m.t.Helper()
@@ -94,7 +76,8 @@ func (m *machine) diskCommandFails(line, why string) {
 	}
 }
 
-// TestFaultReplacedDisks replaces, moves and removes disks of three machines with one disk each, under verified load.
+// TestFaultReplacedDisks replaces, moves and removes disks of three machines with one disk each, under verified load. It
+// uses devices without serial numbers, and mostly the commands of release 0.4.0.
 func TestFaultReplacedDisks(t *testing.T) {
 	s := newSite(t)
 	m1 := s.add("m1")
@@ -118,10 +101,10 @@ func TestFaultReplacedDisks(t *testing.T) {
 	m2.diskCommandFails("ashlar machine disk remove "+a, "nowhere to go")
 
 	m2.breakDisk(disk1)
-	remove, add := m1.awaitDiskRemedy("m2:"+disk1+", "+a, b)
+	m1.awaitOutput("ashlar status", `(?s)Disk 2 of m2.*(ashlar\s+disk\s+replace\s+2)`)
 	// /proc/mounts also lists what the test's own host has mounted.
-	unmounted := "! grep ashlar /etc/fstab && ! grep -e '^" + a + " ' -e ' /srv/ashlar' /proc/mounts"
-	m2.run(remove + " && " + unmounted + " && " + add)
+	unmounted := "! grep disk-1 /etc/ashlar/disks.json && ! grep -e '^" + a + " ' -e ' /srv/ashlar' /proc/mounts"
+	m2.run("ashlar machine disk remove " + disk1 + " && " + unmounted + " && ashlar machine disk add " + b + " --format")
 	m1.awaitDisks("m1:/srv/d1 m3:/srv/d1 m2:" + disk1)
 	h.verify("a failed disk was removed, and then a new one added")
 	// If the disk failed soon after its first use, the chunkserver's identity is only in the log of its file system. The
@@ -137,8 +120,8 @@ func TestFaultReplacedDisks(t *testing.T) {
 	m3.run("sed -i 's/d1.img/pulled.img/' /etc/fstab && sync /etc/fstab /etc")
 	cutPower(m3)
 	m3.boot()
-	remove, add = m1.awaitDiskRemedy("m3:/srv/d1, /dev/loop", c)
-	m3.run(add + " && " + remove)
+	m1.awaitOutput("ashlar status", `(?s)Disk 3 of m3.*(ashlar\s+disk\s+replace\s+3)`)
+	m3.run("ashlar disk add " + c + " --format && ashlar disk remove 3")
 	m1.awaitDisks("m1:/srv/d1 m2:" + disk1 + " m3:" + disk2)
 	h.verify("a new disk was added, and then a missing one removed")
 
