@@ -585,7 +585,7 @@ groups:
         labels: {id: volume-unrecorded, severity: warning}
         annotations:
           summary: "Copysets have data of unknown volumes"
-          description: "Start all machines, and the volumes return by themselves. Those from before the upgrade from 0.4.0 was finished need a later metadata backup, such as a copy in DIR/records of a disk: ashlar metadata restore FILE. To give a volume up and free its space: ashlar volume purge ID. Run ashlar cluster status for the details."
+          description: "Start all machines, and the volumes return by themselves. Those from before the upgrade from 0.4.0 was finished need a later metadata backup, such as a copy in DIR/records of a disk: ashlar recover --metadata-file FILE. To give a volume up and free its space: ashlar volume purge ID. Run ashlar cluster status for the details."
       - alert: AshlarVolumeTruncated
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-truncated\"}) > 0"
         for: 30s
@@ -785,7 +785,7 @@ groups:
         labels: {id: records-lost, severity: critical}
         annotations:
           summary: "The cluster's metadata is lost"
-          description: "Restore the metadata with ashlar metadata restore FILE. The disks have copies in DIR/records. Run ashlar cluster status for the details."
+          description: "Restore the metadata with ashlar recover --metadata-file FILE. The disks have copies in DIR/records. Run ashlar cluster status for the details."
       - alert: AshlarEtcdRefuses
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-refuses\"}) > 0"
         for: 30s
