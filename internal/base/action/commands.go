@@ -56,7 +56,6 @@ var (
 	MachineToken     = changes("machine token")
 	MachineTokenAll  = changes("machine token", "--roles", "metaserver,chunkserver,gateway")
 	MachineJoinAny   = changesIfCompleted("machine join")
-	SetupJoinAny     = changesIfCompleted("setup", "--join")
 	MachineRemove    = changes("machine remove", "{machine}")
 	MachineRemoveAny = changesIfCompleted("machine remove", "NAME")
 	MachineOKToStop  = shows("machine ok-to-stop", "{machine}")

@@ -97,11 +97,13 @@ func moveRemedy(moves, templates []string) action.Remedy {
 		}
 		return action.Join(all, "; ")
 	}
-	text := action.Format("Move %s to a better placement, while hosts keep running: %s.", one(len(moves), "this volume", "these volumes"), commands(moves))
-	if rest := len(moves) - listMax; rest > 0 {
-		text = action.Format("%s The status then names the next ones, about %d more.", text, rest)
+	steps := action.Remedy{action.Format("Move this volume to a better placement, while hosts keep running: %s.", commands(first(moves, 1)))}
+	if len(moves) > 1 {
+		steps = append(steps, action.Format("Then do the same for the next: %s.", commands(first(moves, listMax)[1:])))
 	}
-	steps := action.Remedy{text}
+	if rest := len(moves) - listMax; rest > 0 {
+		steps = append(steps, action.Format("The status then names the next ones, about %d more.", rest))
+	}
 	if len(templates) > 0 {
 		steps = append(steps, action.Format("New clones of %s would get the same placement, so move %s too: %s.",
 			phrase("volume", templates), one(len(templates), "it", "them"), commands(templates)))

@@ -43,8 +43,9 @@ func TestOversizedByClones(t *testing.T) {
 	p.oversizeProblems()
 	incident := p.group().GetIncidents()[0]
 	got := fmt.Sprintln(incident.GetTitle(), incident.GetVolumes(), len(incident.GetActions()), incident.GetRemedy())
-	want := "Some volumes of pool p have outgrown their placement [debian vm-1 vm-3] 3 Move these volumes to a better placement, while hosts keep running: " +
-		"ashlar volume move vm-3; ashlar volume move vm-1. New clones of volume debian would get the same placement, so move it too: " +
+	want := "Some volumes of pool p have outgrown their placement [debian vm-1 vm-3] 3 Move this volume to a better placement, while hosts keep running: " +
+		"ashlar volume move vm-3. Then do the same for the next: ashlar volume move vm-1. " +
+		"New clones of volume debian would get the same placement, so move it too: " +
 		"ashlar volume move debian.\n"
 	if got != want {
 		t.Errorf("got  %swant %s", got, want)

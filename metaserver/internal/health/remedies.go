@@ -75,7 +75,7 @@ func (p *cluster) remedy(vs []placement.Violation) action.Remedy {
 }
 
 // newMachine says how to add a machine to a cluster of supervised ones.
-var newMachine = action.Format("%s prints the %s command for a new machine", action.MachineToken, action.SetupJoinAny)
+var newMachine = action.Format("%s prints the command for a new machine", action.MachineToken)
 
 // disksOn names disks with their machines, as in "disk 2 on m2 and disk 3 on m3".
 func (p *cluster) disksOn(ids ...layout.ChunkserverID) string {

@@ -8,6 +8,8 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 )
 
@@ -64,6 +66,7 @@ func TestScenarios(t *testing.T) {
 					}
 				}
 				s := w.s.Status(w.ctx)
+				checkPlain(t, s)
 				fmt.Fprintf(&out, "healthy: %v; %d degraded, %d without quorum; leaders %v\n", s.GetHealthy(), s.GetCopysetsDegraded(), s.GetCopysetsWithoutQuorum(), w.leaders())
 				for _, g := range termOf(w.ctx).Exports.build(nil, termOf(w.ctx).Topology, termOf(w.ctx).Catalog).GetGateways() {
 					if !g.GetUp() {
@@ -82,4 +85,18 @@ func TestScenarios(t *testing.T) {
 			})
 		})
 	})
+}
+
+// checkPlain checks that the incidents and the notes of a status name no internals.
+func checkPlain(t *testing.T, s *metav1.ClusterStatusReply) {
+	t.Helper()
+	texts := slices.Clone(s.GetNotes())
+	for _, i := range s.GetIncidents() {
+		texts = append(texts, i.GetTitle(), i.GetImpact(), i.GetText(), i.GetRemedy())
+	}
+	for _, text := range texts {
+		if word := apistate.Internal(text); word != "" {
+			t.Errorf("the status has the word %q: %s", word, text)
+		}
+	}
 }
