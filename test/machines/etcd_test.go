@@ -118,7 +118,7 @@ func TestFaultEtcdRecovery(t *testing.T) {
 	h.verify("the loss of m3")
 	cutPower(m1, m2)
 	m3.boot()
-	m3.awaitOutput("ashlar cluster status --timeout 5s", `(?s)no quorum: m1 and m2 do not respond.*I/O has stopped.*Run ashlar recover as root on m3`)
+	m3.awaitOutput("ashlar cluster status --timeout 5s", `(?s)no quorum: m1 and m2 do not respond.*I/O has stopped.*run ashlar recover as root on m3`)
 	m3.awaitOutput("ashlar metadata recover", "are lost(.|\n)*nothing was changed")
 	t.Log(m3.awaitOutput("ashlar recover", "(?s).*Start m1 and m2.*It gives up.*add --yes"))
 	m3.onTerminal("ashlar recover", "recover")
@@ -135,7 +135,7 @@ func TestFaultEtcdRecovery(t *testing.T) {
 	for _, m := range []*machine{m1, m2, m3} {
 		m.run("mv /var/lib/ashlar/etcd /var/lib/lost-etcd")
 	}
-	m1.awaitOutput("ashlar cluster status --timeout 5s", "(?s)no quorum.*all etcd members are lost.*ashlar recover")
+	m1.awaitOutput("ashlar cluster status --timeout 5s", "(?s)no quorum.*all copies of the metadata are lost.*ashlar recover")
 	t.Log(m1.run("ashlar recover --yes"))
 	m3.awaitEtcd("m1 m2 m3")
 	m3.awaitHealthy()

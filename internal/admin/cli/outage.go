@@ -74,10 +74,10 @@ func (inv *invocation) runWithOutage(ctx context.Context, run func(context.Conte
 	case !unanswered || incident == nil:
 		return explain(err)
 	case confirmed:
-		return outageError(describeOutage(incident))
+		return outageError(describeOutage(inv.command, incident))
 	}
 	// The metaservers may also have moved.
-	return outageError(describeOutage(incident) + "\n\nDetails: " + explainError(explain(err), strings.Join(inv.Meta, ",")).Error())
+	return outageError(describeOutage(inv.command, incident) + "\n\nDetails: " + explainError(explain(err), strings.Join(inv.Meta, ",")).Error())
 }
 
 // outageOr returns the outage as a machine without the role metaserver sees it. If there is none, it returns refusal, which
@@ -97,7 +97,7 @@ func outageOr(ctx context.Context, c *cobra.Command, refusal error) error {
 	case incident == nil:
 		return refusal
 	case showsIncidents(c):
-		return outageError(describeOutage(incident))
+		return outageError(describeOutage(c, incident))
 	}
 	return outageError(outage.Short(incident) + ".")
 }
@@ -121,8 +121,9 @@ func outageError(text string) error {
 	return &callError{text, status.Error(codes.Unavailable, text)}
 }
 
-// describeOutage returns an incident as an error message. Its first line is a summary for monitoring systems.
-func describeOutage(i *metav1.Incident) string {
+// describeOutage returns an incident as the error of the status command c. Its first line is a summary for monitoring
+// systems.
+func describeOutage(c *cobra.Command, i *metav1.Incident) string {
 	var b strings.Builder
 	b.WriteString(outage.Headline(i) + "\n\n")
 	writeLine := func(label, text string) { fmt.Fprintf(&b, "%-10s %s\n", label, text) }
@@ -135,12 +136,14 @@ func describeOutage(i *metav1.Incident) string {
 		}
 		writeLine("Volumes:", text)
 	}
-	for n, step := range apistate.StepsOf(i).Texts() {
-		if n == 0 {
-			writeLine("Next:", step)
-		} else {
-			b.WriteString("\n" + step)
-		}
+	steps := apistate.StepsOf(i).Texts()
+	if verbose, _ := c.Flags().GetBool("verbose"); !verbose && len(steps) > nextStepsMax {
+		steps = append(steps[:nextStepsMax], moreSteps)
+	}
+	label := "Next:"
+	for _, step := range steps {
+		writeLine(label, step)
+		label = ""
 	}
 	return strings.TrimSpace(b.String())
 }

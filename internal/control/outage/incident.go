@@ -199,14 +199,16 @@ func (f *Facts) steps() action.Remedy {
 	case f.Etcd.External:
 		return append(steps, action.Format("If the metadata store is lost for good, start an empty one, and run %s (docs/disaster-recovery.md).", action.Recover).If(action.Lost))
 	case f.Etcd.Survivor == "":
-		return append(steps, action.Format("Only if all etcd members are lost for good, run %s as root on %s, which restores a backup "+
+		return append(steps, action.Format("Only if all copies of the metadata are lost for good, run %s as root on %s, which restores a backup "+
 			"(docs/disaster-recovery.md).", action.Recover.On(f.Self), f.self()).If(action.Lost))
 	case f.Etcd.Needed <= 0:
 		return steps
 	default:
-		steps = append(steps, action.Format("If a machine no longer boots, keep its data disks. Run %s as root on %s. Then reinstall the machine, "+
-			"and run the command there that %s prints (docs/tasks/reinstall-a-machine.md).",
-			action.Recover.On(f.Etcd.Survivor), f.Etcd.Survivor, action.MachineToken).If(action.Lost))
+		steps = append(steps,
+			action.Format("If a machine no longer boots, keep its data disks, and run %s as root on %s.",
+				action.Recover.On(f.Etcd.Survivor), f.Etcd.Survivor).If(action.Lost),
+			action.Format("Then reinstall the machine, and run the command there that %s prints (docs/tasks/reinstall-a-machine.md).",
+				action.MachineToken).If(action.Lost))
 	}
 	return append(steps, action.Words("Only if the data disks are lost too, see docs/disaster-recovery.md: a salvage can lose the last writes."))
 }

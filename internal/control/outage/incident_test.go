@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ashlar-storage/ashlar/internal/base/probe"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
 // machines returns m1, m2 and so on with the given results.
@@ -55,11 +56,14 @@ func TestIncident(t *testing.T) {
 		},
 		"no member": {
 			Facts{Machines: machines(probe.Works, probe.Works, probe.Works), Etcd: &Etcd{}},
-			[]string{"is unknown", "the firewalls", "Only if all etcd members are lost for good, run ashlar recover as root on m3"},
+			[]string{"is unknown", "the firewalls", "Only if all copies of the metadata are lost for good, run ashlar recover as root on m3"},
 		},
 	} {
 		c.facts.Self = "m3"
 		i := c.facts.Incident()
+		if word := apistate.Internal(strings.Join([]string{i.GetTitle(), i.GetText(), i.GetImpact(), i.GetRemedy()}, " ")); word != "" {
+			t.Errorf("%s: the incident has the word %q: %v", name, word, i)
+		}
 		all := strings.Join([]string{i.GetTitle(), i.GetText(), i.GetImpact(), i.GetRemedy()}, "\n")
 		rest := all
 		for _, want := range c.want {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
@@ -164,7 +165,11 @@ func (p *cluster) addDisk(v placement.Violation) action.Text {
 		text = action.Format("%s in a zone other than %s", text, strings.Join(taken, ", "))
 	}
 	if p.supervised() {
-		text = action.Format("%s (%s; %s adds a disk to a machine)", text, newMachine, action.DiskAddAny.If(action.Otherwise))
+		how := newMachine
+		if slices.ContainsFunc(p.Machines(), func(m *metav1.Machine) bool { return canTakeDisk(m) && !slices.Contains(taken, m.GetZone()) }) {
+			how = action.DiskAddAny
+		}
+		text = action.Format("%s (%s)", text, how)
 	}
 	for _, s := range p.Cluster.Chunkservers {
 		if s.Pool == v.Pool && !s.Up && !s.Draining && s.Successor == 0 && !rec.Holds(s.ID) && !slices.Contains(taken, s.Zone) {
@@ -172,6 +177,11 @@ func (p *cluster) addDisk(v placement.Violation) action.Text {
 		}
 	}
 	return text
+}
+
+// canTakeDisk reports whether a disk can be added to a machine, in a known zone.
+func canTakeDisk(m *metav1.Machine) bool {
+	return m.GetSupervised() && m.GetState() == apistate.MachineUp && m.GetZone() != ""
 }
 
 // uncapital is the inverse of capital.
