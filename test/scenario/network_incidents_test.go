@@ -51,7 +51,7 @@ func (r *rack) oneNetworkIncident(texts ...string) {
 		if hasAlarmID(s, "no-quorum") {
 			r.t.Errorf("the problems are %q", s.GetProblems())
 		}
-		saysNot(r.t, strings.Join(s.GetProblems(), "\n"), "systemctl", "open its port", "remove")
+		saysNot(r.t, strings.Join(s.GetProblems(), "\n"), "systemctl", "Open the port", "remove")
 	}
 	r.Heal()
 	r.AwaitHealthy(2 * time.Minute)
