@@ -21,7 +21,7 @@ func TestProse(t *testing.T) {
 		"See ashlar cluster salvage --lost 1,4":                             "See [command ashlar cluster salvage --lost 1,4]",
 		"Run ashlar machine remove m2.example. Then wait.":                  "Run [command ashlar machine remove m2.example]. Then wait.",
 		"Run ashlar disk remove 3 --unknown 5.":                             "Run ashlar disk remove 3 --unknown 5.",
-		"Run ashlar disk add /dev/sdc.":                                     "Run ashlar disk add /dev/sdc.",
+		"Run ashlar disk add /dev/sdc.":                                     "Run [command ashlar disk add /dev/sdc].",
 		"Seen 2026-12-28T13:53:11Z, 2026-12-28 13:54:13 (UTC).":             "Seen [time 2026-12-28 13:53:11 UTC], [time 2026-12-28 13:54:13 UTC].",
 		"Use multipath (docs/hosts.md).":                                    "Use multipath ([file /usr/share/doc/ashlar/docs/hosts.md]).",
 		"Chunkserver 4 is down, not chunkserver 41. Start chunkserver 4.":   "[link Chunkserver 4 (m2 /dev/sdb)] is down, not chunkserver 41. Start chunkserver 4.",
