@@ -191,7 +191,7 @@ func TestPoolRules(t *testing.T) {
 	})
 }
 
-// TestRecommendedRemoval: the status names "chunkserver remove" only when the command is accepted, and later changes of
+// TestRecommendedRemoval: the status names the removal only when the command is accepted, and later changes of
 // the membership do not make it fail again.
 func TestRecommendedRemoval(t *testing.T) {
 	testenv.Slow(t)

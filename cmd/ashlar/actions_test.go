@@ -60,8 +60,8 @@ func TestActionsParse(t *testing.T) {
 	}
 	for _, wrong := range []action.Action{
 		{Command: "cluster task"},
-		{Command: "chunkserver drain"},
-		{Command: "chunkserver drain", Arguments: []string{"3", "--stop"}},
+		{Command: "disk remove"},
+		{Command: "disk remove", Arguments: []string{"3", "--stop"}},
 		{Command: "volume show", Arguments: []string{"VOLUME"}},
 		{Command: "pool set", Arguments: []string{"fast", "--replicas", "many"}},
 		{Command: "pool set", Arguments: []string{"--copies"}, Incomplete: true},
