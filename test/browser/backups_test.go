@@ -50,7 +50,7 @@ func backups(b *tab) {
 	b.press("Save schedule", "Schedule saved")
 	b.press("Schedule")
 	b.fill("Latest snapshots", "3")
-	b.press("Save schedule", "keeps the latest 3, 7 daily and 4 weekly", "backed up to local, which keeps 30 daily")
+	b.press("Save schedule", "keeps the 3 latest, 7 daily and 4 weekly", "backed up to local, which keeps 30 daily")
 	b.check("volume-backups")
 	b.press("Schedule")
 	b.press("Stop schedule")

@@ -114,6 +114,7 @@ func bind(b *tab) {
 	defer second.Close()
 	b.see("Connected through 2 of 2 gateways")
 	b.await(`document.activeElement.matches("[data-copy]")`) // the refresh has left the focus alone
+	second.Close()                                           // it answers no pings, so a slow run would report a lost path
 	b.check("connected")
 	b.press("Go to the volume", "connected")
 	b.await(`parseFloat(document.querySelector(".key.line1 strong").textContent) > 0 && document.querySelector("path.line").getAttribute("d")`)

@@ -63,7 +63,7 @@ func retentionCounts(rules string) map[string]string {
 	return out
 }
 
-// retentionText puts rules into words, such as "the latest 10, 24 hourly and 7 daily".
+// retentionText puts rules into words, such as "the 10 latest, 24 hourly and 7 daily".
 func retentionText(rules string) string {
 	counts := retentionCounts(rules)
 	var parts []string
@@ -71,7 +71,7 @@ func retentionText(rules string) string {
 		switch n := counts[u.suffix]; {
 		case n == "":
 		case u.suffix == "":
-			parts = append(parts, "the latest "+n)
+			parts = append(parts, "the "+n+" latest")
 		default:
 			parts = append(parts, n+" "+u.name)
 		}

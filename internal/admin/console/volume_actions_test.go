@@ -85,8 +85,8 @@ func TestScheduleSurvivesItsForm(t *testing.T) {
 	f.reply("ListRepositories", `repositories { name: "far" } repositories { name: "near" }`)
 	const near = ` backup_repository: "near" keep_backups: "3,12mo"`
 	for settings, words := range map[string]string{
-		`every_seconds: 90 keep: "10"`:                                                             "every 90 seconds, and keeps the latest 10.",
-		`every_seconds: 216000 keep: "1,2h,3d,4w,5mo"`:                                             "every 60 hours, and keeps the latest 1, 2 hourly, 3 daily, 4 weekly and 5 monthly.",
+		`every_seconds: 90 keep: "10"`:                                                             "every 90 seconds, and keeps the 10 latest.",
+		`every_seconds: 216000 keep: "1,2h,3d,4w,5mo"`:                                             "every 60 hours, and keeps the 1 latest, 2 hourly, 3 daily, 4 weekly and 5 monthly.",
 		`every_seconds: 2592000 keep: "7d"`:                                                        "every 30 days, and keeps 7 daily.",
 		`every_seconds: 604800 keep: "4w" time_of_day: "03:30" time_zone: "Europe/Berlin"`:         "every week at 03:30 Europe/Berlin,",
 		`every_seconds: 7776000 every_months: 3 keep: "4mo" time_of_day: "00:00" time_zone: "UTC"`: "every 3 months at 00:00 UTC,",
