@@ -44,6 +44,7 @@ func overview(ctx context.Context, v *visit) (data, error) {
 	if unlessOlder(err) != nil {
 		return nil, err
 	}
+	tasks = slices.DeleteFunc(tasks, func(t adminapi.Progress) bool { return t.GetKind() == "move" }) // the steps of other tasks
 	markLocal(hosts, s.GetGateways())
 	fullest := disks(s, f)
 	slow := slices.DeleteFunc(disks(s, f), disk.Down)
