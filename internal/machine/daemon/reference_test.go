@@ -176,6 +176,7 @@ func TestReferenceMetrics(t *testing.T) {
 	for name, r := range map[string]*prometheus.Registry{"common": common, "active": active, "chunkserver": chunkserver, "gateway": gateway, "worker": worker} {
 		waitUntil(t, "every metric ("+name+") has a value; extend this test, then run make reference", func() error {
 			page[name] = gatherRows(t, r)
+			maps.Copy(page[name], gatherRows(t, sampleDrive(r)))
 			return checkComplete(r, page[name])
 		})
 	}
@@ -292,7 +293,7 @@ func useRepositories(t *testing.T, meta, dir string) {
 type metricRow struct{ Name, Type, Labels, Help string }
 
 // openLabels are the labels whose values the page does not list.
-var openLabels = []string{"id", "member", "repository", "volume", "volumes"}
+var openLabels = []string{"id", "member", "repository", "volume", "volumes", "disk", "machine", "device", "model", "serial"}
 
 // gatherRows returns the metrics that have a value, by name.
 func gatherRows(t *testing.T, r *prometheus.Registry) map[string]metricRow {
@@ -322,15 +323,41 @@ func gatherRows(t *testing.T, r *prometheus.Registry) map[string]metricRow {
 	return rows
 }
 
-// checkComplete returns an error for each registered metric that has no row.
-func checkComplete(r *prometheus.Registry, rows map[string]metricRow) (err error) {
+// describe returns the registered metrics by name.
+func describe(r *prometheus.Registry) map[string]*prometheus.Desc {
 	descs := make(chan *prometheus.Desc)
 	go func() {
 		defer close(descs)
 		r.Describe(descs)
 	}()
+	all := map[string]*prometheus.Desc{}
 	for d := range descs {
-		if name := strings.Split(d.String(), `"`)[1]; rows[name].Name == "" { // Desc{fqName: "NAME", …
+		all[strings.Split(d.String(), `"`)[1]] = d // Desc{fqName: "NAME", …
+	}
+	return all
+}
+
+// sampleDrive returns a registry with values for the metrics of drives in r. Real ones need a machine with a certificate, which
+// the metaserver's TestDriveMetrics has.
+func sampleDrive(r *prometheus.Registry) *prometheus.Registry {
+	sample := prometheus.NewRegistry()
+	for name, d := range describe(r) {
+		kind := prometheus.GaugeValue
+		if strings.HasSuffix(name, "_total") {
+			kind = prometheus.CounterValue
+		}
+		if strings.HasPrefix(name, "ashlar_metaserver_drive_") {
+			metric := prometheus.MustNewConstMetric(d, kind, 0, "1", "m1", "/dev/sdb", "model", "serial")
+			sample.MustRegister(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) { ch <- metric }))
+		}
+	}
+	return sample
+}
+
+// checkComplete returns an error for each registered metric that has no row.
+func checkComplete(r *prometheus.Registry, rows map[string]metricRow) (err error) {
+	for name := range describe(r) {
+		if rows[name].Name == "" {
 			err = errors.Join(err, fmt.Errorf("%s has no value", name))
 		}
 	}

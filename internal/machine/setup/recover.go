@@ -239,7 +239,7 @@ func (r *run) describeRecovered(ctx context.Context, p *recoveryPlan, own *metas
 	}
 	for _, id := range absentDisks(own, found) {
 		r.warn(fmt.Sprintf("the disk of chunkserver %d of %s is not among the disks, and may have newer metadata. If it is intact, "+
-			"ashlar machine disk add brings back its data afterwards", id, own.Name))
+			"ashlar disk add brings back its data afterwards", id, own.Name))
 	}
 	return nil
 }

@@ -255,7 +255,7 @@ func (r *run) takePlace(p *plan) error {
 	r.Note("This machine takes the place of %s, which is down", r.Name)
 	for _, id := range former.GetMissingChunkservers() {
 		r.warn(fmt.Sprintf("the disk of chunkserver %d of %s is not among the disks. If it is intact, add it afterwards with "+
-			"ashlar machine disk add, which keeps its data", id, r.Name))
+			"ashlar disk add, which keeps its data", id, r.Name))
 	}
 	if r.previous() != nil {
 		return nil
