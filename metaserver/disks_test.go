@@ -191,6 +191,41 @@ func TestRemoveMissingDisk(t *testing.T) {
 	})
 }
 
+// TestRemovedDiskRestoresQuorum: a disk that was given up keeps serving if it returns after another one has failed.
+func TestRemovedDiskRestoresQuorum(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c, agents := withAgents(t)
+		agents[1].Stop()
+		c.Chunkservers[1].Kill()
+		c.Await("the removal", time.Minute, func() error {
+			_, err := c.removeDisk(2)
+			return err
+		})
+		agents[2].Pull("DISK-3")
+		c.awaitDisk(3, apistate.DiskMissing)
+
+		c.Chunkservers[1].Start()
+		agents[1].Start()
+		time.Sleep(10 * time.Second)
+		if !c.Chunkservers[1].Running() {
+			t.Fatalf("the disk was released, because its agent was told %v", agents[1].Use(2))
+		}
+		c.AwaitStatus("a quorum", time.Minute, func(s *metav1.ClusterStatusReply) bool { return s.GetCopysetsWithoutQuorum() == 0 })
+
+		agents[1].Plug("NEW-2")
+		agents[2].Plug("NEW-3")
+		time.Sleep(3 * time.Second)
+		must(c.addDrive(&metav1.AddDiskRequest{Serial: "NEW-2"}))(t)
+		must(c.addDrive(&metav1.AddDiskRequest{Serial: "NEW-3", Replaces: 3}))(t)
+		c.Await("the release of the disk", 5*time.Minute, func() error {
+			if c.Chunkservers[1].Running() {
+				return fmt.Errorf("its agent is told %v", agents[1].Use(2))
+			}
+			return nil
+		})
+	})
+}
+
 // TestRemoveStoppedDisk: an intact disk whose chunkserver is only stopped is not given up while its data has nowhere to go.
 func TestRemoveStoppedDisk(t *testing.T) {
 	simulate(t, func(t *testing.T) {

@@ -76,7 +76,7 @@ func (t *activeTerm) diskUse(from *trust.Machine, id layout.ChunkserverID, serve
 		out.State = apistate.UseRemoved
 	case !registered:
 		out.State = apistate.UseUnregistered
-	case c.Removing && !c.Orphaned: // another machine may take the disk of a removed one
+	case c.Removing && !c.Orphaned && t.Topology.Chunkservers.MayStop(id): // another machine may take the disk of a removed one
 		out.State = apistate.UseRemoving
 	case c.Serves && !out.GetHere():
 		out.State = apistate.UseElsewhere

@@ -17,7 +17,7 @@ import (
 //
 //  1. RemoveDisk starts the drain of a working disk, and sets RemoveAfterDrain.
 //  2. advanceRemovals sets Removing once the chunkserver is dispensable. RemoveDisk does so for a dead disk.
-//  3. The disk agent, or an administrator, stops the chunkserver.
+//  3. The disk agent stops the chunkserver while MayStop holds, or an administrator does.
 //  4. removeDrained deletes it.
 
 // agentWaitMax bounds how long the deletion of a chunkserver waits for its disk agent to release the disk.
@@ -155,6 +155,15 @@ func (ss *Chunkservers) advanceRemovals(ctx context.Context) error {
 		}
 		return nil
 	})
+}
+
+// MayStop reports whether a chunkserver may stop for good now. A dead disk that was given up can return after another one has
+// failed, and is needed then.
+func (ss *Chunkservers) MayStop(id layout.ChunkserverID) bool {
+	ss.mu.RLock()
+	defer ss.mu.RUnlock()
+	s := ss.get(id)
+	return s != nil && s.rec.Removing && dispensable(s, ss.t.state()) == nil
 }
 
 // awaitsAgent reports whether a chunkserver that could be deleted stays until its disk agent has released the disk. The
