@@ -211,6 +211,9 @@ func (s *supervisor) searchOriginal(former string) {
 	if a.searching || time.Now().Before(a.next) || s.identity.Holder().ID == "" {
 		return
 	}
+	if !s.cfg.lacks(former) { // the machine's own daemons would respond
+		return
+	}
 	a.searching = true
 	cfg := s.cfg
 	hadAddress := !cfg.LacksAddress()

@@ -75,6 +75,18 @@ func TestClonedSystemDisk(t *testing.T) {
 	m1.awaitHealthy()
 }
 
+// TestMistypedAddress: a machine does not take its own daemons, which still run at the former address, for an original.
+func TestMistypedAddress(t *testing.T) {
+	s := newSite(t)
+	m1 := s.add("m1").setUp(nil)
+	mistyped := m1.address + "0"
+	m1.run("sed -i 's/" + m1.address + "/" + mistyped + "/' /etc/ashlar/machine.yaml")
+	m1.awaitLog("the machine does not have the address " + mistyped)
+	m1.run("sed -i 's/" + mistyped + "/" + m1.address + "/' /etc/ashlar/machine.yaml")
+	m1.run("! grep 'this is a copy' /var/log/boot.log")
+	m1.awaitPrinted("ashlar machine list | tr -s ' '", "m1 "+m1.address+" up")
+}
+
 // TestClonedGateway: a machine with only a gateway has no daemon that presents a certificate.
 func TestClonedGateway(t *testing.T) {
 	s := newSite(t)
