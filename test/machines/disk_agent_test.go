@@ -72,6 +72,23 @@ func TestDisksSwapMachines(t *testing.T) {
 	h.verify("a reboot")
 }
 
+// TestTableIsRebuilt: a machine whose table of disks is deleted lists them again, whether or not they are mounted.
+func TestTableIsRebuilt(t *testing.T) {
+	const table = "/etc/ashlar/disks.json"
+	m := newSite(t).add("m1")
+	m.run("ashlar setup --format --disk " + m.blankDevice("d1"))
+	m.run("echo damaged >" + table + " && sync")
+	cutPower(m)
+	m.boot()
+	m.awaitLog("is damaged")
+	for range 2 {
+		m.run("rm " + table)
+		m.retry("grep " + disk1 + " " + table + " && mountpoint " + disk1)
+		m.awaitPrinted("ashlar disk list | tr -s ' '", " ok ")
+	}
+	m.awaitDisks("m1:" + disk1)
+}
+
 // TestDisksThatAreLeftAlone: a machine takes neither the disk of another cluster, nor a copy of one that it has seen in use, nor one
 // that the administrator has detached.
 func TestDisksThatAreLeftAlone(t *testing.T) {

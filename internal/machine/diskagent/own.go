@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -179,6 +180,37 @@ func (p *pass) identifyOwn() {
 			p.complain("cannot update the table of disks", d.Dir, p.host.Remember(e))
 		}
 	}
+}
+
+// relistOwn restores the entries of a table that was deleted.
+func (p *pass) relistOwn(ctx context.Context) {
+	for _, d := range p.cfg.Disks {
+		if _, labeled := p.entry(d); labeled || !p.host.Unlisted(d.Dir) {
+			continue
+		}
+		if device, ok := p.deviceOf(ctx, d); ok {
+			e := disks.Entry{UUID: device.UUID, Encrypted: device.Encrypted, Dir: d.Dir, Chunkserver: p.own[d.Dir].chunkserver}
+			p.complain("cannot update the table of disks", d.Dir, p.host.Remember(e))
+		}
+	}
+}
+
+// deviceOf finds the device that ashlar has formatted for a disk that the table lacks. It is mounted there, or it has the data of
+// the chunkserver that has last registered from that directory.
+func (p *pass) deviceOf(ctx context.Context, d machine.Disk) (disks.Device, bool) {
+	if device, ok := p.host.FormattedAt(ctx, d.Dir); ok {
+		return device, true
+	}
+	id := p.own[d.Dir].chunkserver
+	use := p.link.use(id)
+	if disks.Inspect(d.Dir).Owner.ID != 0 || use.GetState() != apistate.UseAvailable || use.GetDir() != d.Dir {
+		return disks.Device{}, false
+	}
+	found := slices.DeleteFunc(p.sortedOthers(), func(o *otherDevice) bool { return p.chunkserverOn(o) != id })
+	if len(found) != 1 {
+		return disks.Device{}, false
+	}
+	return found[0].Device, true
 }
 
 // hasStopped reports whether a disk has no chunkserver that could still register.

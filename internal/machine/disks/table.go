@@ -1,6 +1,7 @@
 package disks
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -122,6 +123,27 @@ func (h Host) unlist(point string) error {
 	return h.updateTable(func(t *Table) {
 		t.Disks = slices.DeleteFunc(t.Disks, func(e Entry) bool { return e.Dir == point })
 	})
+}
+
+// Unlisted reports whether a directory is one of ashlar's mount points that neither the table nor fstab has.
+func (h Host) Unlisted(dir string) bool {
+	if h.mountNumber(dir) == 0 {
+		return false
+	}
+	x, err := h.readExpected()
+	return err == nil && !slices.Contains(x.points(), dir)
+}
+
+// FormattedAt returns the device that is mounted at one of ashlar's mount points, if ashlar has formatted it.
+func (h Host) FormattedAt(ctx context.Context, dir string) (Device, bool) {
+	mounts, err1 := h.sys.Mounts()
+	all, err2 := h.devices(mounts)
+	i := slices.IndexFunc(all, func(d Device) bool { return h.ownMount(mounts, d.node) == dir })
+	if err1 != nil || err2 != nil || i < 0 {
+		return Device{}, false
+	}
+	d := h.Scan(ctx, all[i])
+	return d, d.Formatted
 }
 
 // expected is what a machine should have mounted: the disks of its table, and the administrator's file systems.
