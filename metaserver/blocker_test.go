@@ -42,7 +42,7 @@ func TestEmptyEtcd(t *testing.T) {
 		d = start(t, cfg, metaserver.Options{})
 		eventually(t, "the metaserver says why it is not active", func() bool {
 			_, text := statusOf(t, d.address)
-			return d.Active() || strings.Contains(text, "etcd has no metadata for cluster "+was.GetClusterId()) && strings.Contains(text, "restore etcd")
+			return d.Active() || strings.Contains(text, "etcd has no metadata for cluster "+was.GetClusterId()) && strings.Contains(text, "ashlar recover")
 		})
 		if d.Active() {
 			t.Error("it is active")

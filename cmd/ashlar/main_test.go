@@ -26,7 +26,7 @@ func enter(t *testing.T, line ...string) (string, error) {
 // TestRoot: the names of daemons are groups of verbs too, help lists both, and errors keep their exit status.
 func TestRoot(t *testing.T) {
 	help, err := enter(t)
-	for _, want := range []string{"Daemons:\n  chunkserver Manage chunkservers", "  fsck "} {
+	for _, want := range []string{"Machines and disks:\n  disk ", " chunkserver", " fsck"} {
 		if err != nil || !strings.Contains(help, want) {
 			t.Errorf("%v: %q is not in\n%s", err, want, help)
 		}

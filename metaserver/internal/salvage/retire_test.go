@@ -149,7 +149,7 @@ func TestNoRetirementWhileOnlyDown(t *testing.T) {
 		c := startCluster(t, 3, 3)
 		c.kill(1, 2)
 		c.plan()
-		c.says(c.remove(1), "Start chunkservers 1, 2.", "ashlar disk remove 1 --anyway; ashlar disk remove 2 --anyway")
+		c.says(c.remove(1), "Start the daemons of", "ashlar disk remove 1 --anyway; ashlar disk remove 2 --anyway")
 		c.refuses("No copyset needs a salvage", 1, 2)
 		c.must(c.drain(1, false))
 		c.must(c.drain(2, false))
