@@ -67,6 +67,7 @@ func TestConsole(t *testing.T) {
 		{"another site", anotherSite},
 		{"users", users},
 		{"dead machine", deadMachine},
+		{"failing disk", failingDisk},
 		{"incident", incident},
 		{"planned work", plannedWork},
 		{"catch-up", catchUp},

@@ -56,7 +56,7 @@ func TestReplaceDisk(t *testing.T) {
 		}
 		old := "DISK-" + id
 		agent.SetHealth(old, &metav1.DriveHealth{State: apistate.DriveWorn, Reason: "has used 97 % of its rated life", WearPercent: new(uint32(97))})
-		f.awaitText("/disks", "worn")
+		f.awaitText("/", "replace-disk?id="+id)
 		f.see("/disks", "", testcluster.DriveModel+" serial "+old, "worn wear 97 %", "No free drives")
 		f.see("/charts?kind=disk&id="+id, "", "The drive has used 97 % of its rated life.", "Wear 97 %", "!Temperature")
 		f.see("/replace-disk?id="+id, "", "leave it in", "Plug a blank drive into "+machine)

@@ -26,6 +26,8 @@ var commandButtons = map[string]struct {
 	role   func(*visit) bool
 	button func(*visit, *metav1.Action) button
 }{
+	"disk replace":           {(*visit).Administers, diskReplaceButton},
+	"disk add":               {(*visit).Administers, linkTo("Show the free drives", "/disks#free")},
 	"gateway remove":         {(*visit).Administers, removeButton("gateway")},
 	"machine remove":         {(*visit).Administers, removeButton("machine")},
 	"disk remove":            {(*visit).Administers, diskRemoveButton},
@@ -83,6 +85,14 @@ func diskRemoveButton(v *visit, a *metav1.Action) button {
 		return button{Label: "Drain " + v.diskLabel(id), Drain: id}
 	}
 	return removeButton("chunkserver")(v, a)
+}
+
+func diskReplaceButton(v *visit, a *metav1.Action) button {
+	id := operand(a)
+	if id == "" {
+		return button{}
+	}
+	return button{Label: "Replace " + v.diskLabel(id), To: address("/replace-disk", "id", id)}
 }
 
 func removeButton(kind string) func(*visit, *metav1.Action) button {
