@@ -9,12 +9,16 @@
 #   --ocfs2          like --systemd, but with the image of build-ocfs2.sh and this machine's clock
 #   --link OWN PEER  add eth1, connected to the VM that was given these two socket paths in the opposite order
 #   --drive FILE     add a raw disk, /dev/disk/by-id/virtio-NAME, where NAME is the file's name; can be repeated
+#   --slot KIND FILE add a raw disk of the kind scsi, sata or nvme in the next slot, with the file's name as its serial number
+#                    and QEMU's id; can be repeated. Only the image of --systemd has the drivers
+#   --monitor SOCKET serve QMP, for example to plug a scsi-hd into the bus scsi.0, which exists with --slot scsi
+#   --forward HOST GUEST  forward the TCP port HOST of 127.0.0.1 to the guest's port GUEST
 #   --share DIR      offer DIR read-only, for "modprobe -a 9p 9pnet_virtio; mount -t 9p share /mnt"
 # Without systemd, the guest has the other storage of neighbour.sh, and the run fails if SCRIPT changes it.
 # The status is 125 when the VM ended without reporting one. Without --disk, changes to the image are dropped.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-accel=tcg mem=768 limit=300 log=4 disk= build=build.sh devices=() link=() options=
+accel=tcg mem=768 limit=300 log=4 disk= build=build.sh devices=() link=() options= forward= scsi=0 sata=0
 while [[ ${1-} == --* ]]; do
   case $1 in
     --accel) accel=$2; shift ;;
@@ -38,6 +42,22 @@ while [[ ${1-} == --* ]]; do
       devices+=(-drive "file=${2//,/,,},format=raw,if=none,id=$id" -device "virtio-blk-pci,drive=$id,serial=${2##*/}")
       shift
       ;;
+    --slot)
+      id=${3##*/}
+      case $2 in
+        scsi)
+          [ $scsi != 0 ] || devices+=(-device virtio-scsi-pci,id=scsi)
+          kind=scsi-hd,bus=scsi.0,scsi-id=$((scsi++))
+          ;;
+        sata) kind=ide-hd,bus=ide.$((sata++)) ;;
+        nvme) kind=nvme ;;
+        *) echo "run.sh: --slot $2: choose scsi, sata or nvme" >&2; exit 125 ;;
+      esac
+      devices+=(-drive "file=${3//,/,,},format=raw,if=none,id=file-$id" -device "$kind,id=$id,drive=file-$id,serial=$id")
+      shift 2
+      ;;
+    --monitor) devices+=(-qmp "unix:${2//,/,,},server=on,wait=off"); shift ;;
+    --forward) forward+=,hostfwd=tcp:127.0.0.1:$2-10.0.2.15:$3; shift 2 ;;
     --share) devices+=(-virtfs "local,path=${2//,/,,},mount_tag=share,security_model=none,readonly=on"); shift ;;
     *) sed -n '2,/^# The status/s/^# \?//p' "$0"; exit 125 ;;
   esac
@@ -85,7 +105,7 @@ timeout -k 5 "$limit" qemu-system-x86_64 -M q35 "${machine[@]}" -smp 1 -m "$mem"
   -nodefaults -no-user-config -display none -no-reboot \
   -kernel "$image/vmlinux" -initrd "$image/initrd" -append "$kernel $options" \
   -drive "$root,if=none,id=root" -device virtio-blk-pci,drive=root "${devices[@]}" \
-  -netdev user,id=n0,net=10.0.2.0/24,host=10.0.2.2 -device virtio-net-pci,netdev=n0,romfile= -device virtio-rng-pci "${link[@]}" \
+  -netdev "user,id=n0,net=10.0.2.0/24,host=10.0.2.2$forward" -device virtio-net-pci,netdev=n0,romfile= -device virtio-rng-pci "${link[@]}" \
   -chardev stdio,id=console,signal=off -serial chardev:console -serial "file:$tmp/status" \
   -fw_cfg "name=opt/ashlar/script,file=$script" -fw_cfg "name=opt/ashlar/args,file=$tmp/args" </dev/null &
 vm=$!
