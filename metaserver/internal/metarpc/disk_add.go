@@ -97,6 +97,9 @@ func (s *Server) beginAddition(ctx context.Context, r *metav1.AddDiskRequest) er
 		return err
 	}
 	if !resumed {
+		if err := checkUnneeded(ctx, p, r.GetSerial()); err != nil {
+			return err
+		}
 		if err := t.Audit.Note(ctx); err != nil {
 			return err
 		}
@@ -154,12 +157,29 @@ func checkFree(m *metav1.Machine, d *metav1.OtherDevice) error {
 	return nil
 }
 
+// checkUnneeded refuses the drive of a disk that cannot be given up. A drive whose superblock is damaged looks blank.
+func checkUnneeded(ctx context.Context, p *clusterview.View, serial string) error {
+	for _, c := range p.Cluster.Chunkservers {
+		if !isOnDrive(c, serial) {
+			continue
+		}
+		if err := termOf(ctx).Topology.Chunkservers.CheckReplace(c.ID, p.DiskIntact(c)); err != nil {
+			return apierr.New(apierr.Precondition, "the drive %s looks blank, but is disk %d, which may only be damaged: %v", serial, c.ID, err)
+		}
+	}
+	return nil
+}
+
+// isOnDrive reports whether the disk of a chunkserver was last seen on the drive with a serial number.
+func isOnDrive(c topology.Chunkserver, serial string) bool {
+	return c.Location != nil && slices.ContainsFunc(c.Location.Drives, func(d blockdev.Drive) bool { return d.Serial == serial })
+}
+
 // addedBefore returns a done addition if the drive of a request is a disk of one of the machines, and otherwise why it is unknown.
 func addedBefore(p *clusterview.View, machines []*metav1.Machine, r *metav1.AddDiskRequest) (inventory.Addition, error) {
-	named := func(d blockdev.Drive) bool { return d.Serial == r.GetSerial() }
 	for _, c := range slices.Backward(p.Cluster.Chunkservers) {
 		m := p.MachineOf(c.ID)
-		if c.Location == nil || !slices.ContainsFunc(c.Location.Drives, named) || !slices.Contains(machines, m) {
+		if !isOnDrive(c, r.GetSerial()) || !slices.Contains(machines, m) {
 			continue
 		}
 		if c.Draining || !p.DiskIntact(c) || uint64(c.ID) == r.GetReplaces() {
