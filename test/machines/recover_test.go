@@ -315,6 +315,25 @@ func TestRecoverFromStaleCopy(t *testing.T) {
 	c.checkRecovered(r, false)
 }
 
+// TestRecoverLeavesSharedDisk: a machine that sees a disk of a running cluster does not write to it. Its file system has not
+// been unmounted, so it looks like one that another machine is using.
+func TestRecoverLeavesSharedDisk(t *testing.T) {
+	s := newSite(t)
+	m1, m2 := s.add("m1"), s.add("m2")
+	device := m2.blankDevice("shared")
+	m2.run(m1.setup("--disk /srv/d1", "created").Commands[0] + " --format --disk " + device)
+	m2.retry("ls " + disk1 + "/records/*.gz")
+	m2.run("fsfreeze --freeze " + disk1 + " && fsfreeze --unfreeze " + disk1)
+	cutPower(m2)
+	m2.reinstall(device)
+	statistics := "cat /sys/class/block/" + filepath.Base(device) + "/stat"
+	before := strings.Fields(m2.run(statistics))[6]
+	m2.refusesCommand("ashlar recover --dry-run", "still running")
+	if after := strings.Fields(m2.run(statistics))[6]; after != before {
+		t.Errorf("the number of sectors written to the disk has risen from %s to %s", before, after)
+	}
+}
+
 // TestRecoverQuestions: on a terminal, the recovery asks for the key and about the other machine. That one has newer
 // metadata.
 func TestRecoverQuestions(t *testing.T) {

@@ -153,7 +153,7 @@ func (r *run) checkOwnDisks(ctx context.Context) error {
 	return nil
 }
 
-// planRecovery makes all checks. It changes nothing.
+// planRecovery makes all checks. It changes nothing, but replays the logs of the disks' file systems.
 func (r *run) planRecovery(ctx context.Context) (*recoveryPlan, error) {
 	p := &recoveryPlan{plan: plan{cfg: machine.Default()}}
 	if err := r.checkUnrecovered(p.cfg); err != nil {
@@ -170,6 +170,9 @@ func (r *run) planRecovery(ctx context.Context) (*recoveryPlan, error) {
 	p.Cluster = found[0].Cluster
 	if j := r.journal; j != nil && j.Recovery.Cluster != p.Cluster {
 		return nil, fmt.Errorf(`this machine has begun to recover another cluster: run "%s" again, or undo it with "ashlar setup --reset"`, j.Command)
+	}
+	if err := r.checkBeforeReplay(ctx, found); err != nil {
+		return nil, err
 	}
 	if p.source, err = r.chooseCopy(ctx, found); err != nil {
 		return nil, err

@@ -38,6 +38,16 @@ func newer(a, b *metadataCopy) *metadataCopy {
 	return a
 }
 
+// newestOf returns the newest of a copy, which may be nil, and of the intact copies in some files.
+func newestOf(newest *metadataCopy, files []string, cluster [16]byte) *metadataCopy {
+	for _, file := range files {
+		if c, err := readCopy(file, cluster); err == nil {
+			newest = newer(newest, c)
+		}
+	}
+	return newest
+}
+
 // readCopy reads and verifies a metadata backup of a cluster, or of any if that is zero.
 func readCopy(file string, cluster [16]byte) (*metadataCopy, error) {
 	content, err := readLimited(file, copyMax)

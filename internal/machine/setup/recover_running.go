@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -63,6 +65,26 @@ func (r *run) checkClusterGone(ctx context.Context, b *metaserver.BackupInfo) er
 	return ctx.Err()
 }
 
+// checkBeforeReplay is checkClusterGone with the metadata that devices show without a replay of their logs. A replay writes to
+// the device, which corrupts a file system that another machine has mounted, as in a shared enclosure.
+func (r *run) checkBeforeReplay(ctx context.Context, found []disks.Found) error {
+	var newest *metadataCopy
+	for _, d := range found {
+		if info, err := os.Stat(d.Path); err != nil || info.IsDir() {
+			continue
+		}
+		_ = r.host.Read(ctx, d.Path, false, func(dir string) error { // chooseCopy reports what is still unreadable after the replay
+			files, err := copiesIn(filepath.Join(dir, "records"))
+			newest = newestOf(newest, files, d.Cluster)
+			return err
+		})
+	}
+	if newest == nil {
+		return nil
+	}
+	return r.checkClusterGone(ctx, newest.BackupInfo)
+}
+
 // sight looks at the certificate of a program that listens. It cannot verify it, because a recovery may have replaced the authority.
 func sight(ctx context.Context, address string, cluster [16]byte) sighting {
 	ctx, cancel := context.WithTimeout(ctx, searchMax)
@@ -82,9 +104,17 @@ func sight(ctx context.Context, address string, cluster [16]byte) sighting {
 	return nobody
 }
 
-// confirmRecovery has the administrator confirm a recovery. Without RecoverOptions.Confirm, it only asks about the other
-// metaservers, which may be merely off, or at new addresses.
+// confirmRecovery has the administrator confirm a recovery, who may start the other machines before answering.
 func (r *run) confirmRecovery(ctx context.Context, p *recoveryPlan) error {
+	if err := r.askToRecover(ctx, p); err != nil {
+		return err
+	}
+	return r.checkClusterGone(ctx, p.source.BackupInfo)
+}
+
+// askToRecover calls RecoverOptions.Confirm. Without that, it only asks about the other metaservers, which may be merely off,
+// or at new addresses.
+func (r *run) askToRecover(ctx context.Context, p *recoveryPlan) error {
 	summary := r.summarize(p.name, &p.recovery)
 	if r.Recover.Confirm != nil {
 		return r.Recover.Confirm(summary)

@@ -81,12 +81,7 @@ func ReadBackup(cfg *machine.Config, file string) (*Backup, error) {
 // machine is not set up.
 func NewestBackup(cfg *machine.Config, files []string) *Backup {
 	cluster := lostCluster(cfg)
-	var newest *metadataCopy
-	for _, file := range slices.Concat(files, automaticBackups(cfg, cluster)) {
-		if c, err := readCopy(file, cluster); err == nil {
-			newest = newer(newest, c)
-		}
-	}
+	newest := newestOf(nil, slices.Concat(files, automaticBackups(cfg, cluster)), cluster)
 	if newest == nil {
 		return nil
 	}
