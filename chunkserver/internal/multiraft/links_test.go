@@ -168,3 +168,22 @@ func TestStayEndsWhileIdle(t *testing.T) {
 		}
 	})
 }
+
+// TestStayIsBounded: a leader whose links never become good serves, and quiesces after its minute.
+func TestStayIsBounded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRated(t, quick)
+		r.mustRead(0, 1)
+		r.rate(linkquality.Late, 1, 2, 3)
+		time.Sleep(60 * testTick)
+		lead := r.leader()
+		r.rate(linkquality.Recovering, 1, 2, 3)
+		r.retry(r.command(0, 2))
+		time.Sleep(600 * testTick)
+		r.hushed(1, 2, 3)
+		if !r.group(lead).Leading() {
+			t.Error("the leader has changed")
+		}
+	})
+}
