@@ -97,6 +97,9 @@ func replacementHarm(old *metav1.Disk, drive *metav1.OtherDevice) harm {
 	if drive != nil && drive.GetMachine() != old.GetMachine() {
 		h.Effects = append(h.Effects, "that drive is in another machine, so it may not be able to take the data.")
 	}
+	if old.GetState() == apistate.DiskDown {
+		h.Effects = append(h.Effects, fmt.Sprintf("disk %d is down, but may be intact. Its data is rebuilt from the other replicas.", old.GetId()))
+	}
 	if old.GetState() != apistate.DiskRemoving {
 		h.Effects = append(h.Effects, fmt.Sprintf("%s then leaves the cluster for good.", diskText(old)))
 	}
