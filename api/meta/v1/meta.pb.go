@@ -497,7 +497,10 @@ type Volume struct {
 	// copy_id is the id under which the copysets store the volume since its last move. It is 0 if they use id.
 	CopyId uint64 `protobuf:"varint,581,opt,name=copy_id,json=copyId,proto3" json:"copy_id,omitempty"`
 	// pool is the pool that stores the volume. Earlier releases leave it empty.
-	Pool          string `protobuf:"bytes,589,opt,name=pool,proto3" json:"pool,omitempty"`
+	Pool string `protobuf:"bytes,589,opt,name=pool,proto3" json:"pool,omitempty"`
+	// schedule_note is set by LabelVolume if the change affects which default schedule selects the volume. It says what
+	// becomes of the volume's schedule.
+	ScheduleNote  string `protobuf:"bytes,790,opt,name=schedule_note,json=scheduleNote,proto3" json:"schedule_note,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -829,6 +832,13 @@ func (x *Volume) GetCopyId() uint64 {
 func (x *Volume) GetPool() string {
 	if x != nil {
 		return x.Pool
+	}
+	return ""
+}
+
+func (x *Volume) GetScheduleNote() string {
+	if x != nil {
+		return x.ScheduleNote
 	}
 	return ""
 }
@@ -9979,7 +9989,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rmetadata_copy\x18\x8d\x06 \x01(\tR\fmetadataCopy\"2\n" +
 	"\x06Advice\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\xaf\r\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xd5\r\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -10027,7 +10037,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\vreservation\x18\xb8\x03 \x01(\v2!.ashlar.meta.v1.ReservationStatusR\vreservation\x12/\n" +
 	"\x04move\x18\xc4\x04 \x01(\v2\x1a.ashlar.meta.v1.VolumeMoveR\x04move\x12\x18\n" +
 	"\acopy_id\x18\xc5\x04 \x01(\x04R\x06copyId\x12\x13\n" +
-	"\x04pool\x18\xcd\x04 \x01(\tR\x04pool\x1a9\n" +
+	"\x04pool\x18\xcd\x04 \x01(\tR\x04pool\x12$\n" +
+	"\rschedule_note\x18\x96\x06 \x01(\tR\fscheduleNote\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Q\n" +

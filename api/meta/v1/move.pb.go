@@ -160,7 +160,10 @@ type MoveVolumeReply struct {
 	// volume_id is the id of the volume.
 	VolumeId uint64 `protobuf:"varint,1,opt,name=volume_id,json=volumeId,proto3" json:"volume_id,omitempty"`
 	// move is the move that was started, is in progress, or was canceled. For a dry run it is the plan, with the id 0.
-	Move          *VolumeMove `protobuf:"bytes,2,opt,name=move,proto3" json:"move,omitempty"`
+	Move *VolumeMove `protobuf:"bytes,2,opt,name=move,proto3" json:"move,omitempty"`
+	// schedule_note is set if the move affects which default schedule selects the volume. It says what becomes of the
+	// volume's schedule.
+	ScheduleNote  string `protobuf:"bytes,790,opt,name=schedule_note,json=scheduleNote,proto3" json:"schedule_note,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -207,6 +210,13 @@ func (x *MoveVolumeReply) GetMove() *VolumeMove {
 		return x.Move
 	}
 	return nil
+}
+
+func (x *MoveVolumeReply) GetScheduleNote() string {
+	if x != nil {
+		return x.ScheduleNote
+	}
+	return ""
 }
 
 // VolumeMove is a move of a volume to a fresh placement.
@@ -361,10 +371,11 @@ const file_api_meta_v1_move_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x16\n" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\x12\x17\n" +
-	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"^\n" +
+	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"\x84\x01\n" +
 	"\x0fMoveVolumeReply\x12\x1b\n" +
 	"\tvolume_id\x18\x01 \x01(\x04R\bvolumeId\x12.\n" +
-	"\x04move\x18\x02 \x01(\v2\x1a.ashlar.meta.v1.VolumeMoveR\x04move\"\xeb\x02\n" +
+	"\x04move\x18\x02 \x01(\v2\x1a.ashlar.meta.v1.VolumeMoveR\x04move\x12$\n" +
+	"\rschedule_note\x18\x96\x06 \x01(\tR\fscheduleNote\"\xeb\x02\n" +
 	"\n" +
 	"VolumeMove\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12/\n" +

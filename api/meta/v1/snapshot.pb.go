@@ -1132,8 +1132,11 @@ type ListSchedulesReply struct {
 	Defaults []*Schedule `protobuf:"bytes,350,rep,name=defaults,proto3" json:"defaults,omitempty"`
 	// defaults_supported is false for an older metaserver, which has no default schedules.
 	DefaultsSupported bool `protobuf:"varint,351,opt,name=defaults_supported,json=defaultsSupported,proto3" json:"defaults_supported,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// notes name the volumes whose schedule or backups end, or that change to another default schedule. Only SetSchedule
+	// with a selector sets them.
+	Notes         []string `protobuf:"bytes,790,rep,name=notes,proto3" json:"notes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListSchedulesReply) Reset() {
@@ -1206,6 +1209,13 @@ func (x *ListSchedulesReply) GetDefaultsSupported() bool {
 		return x.DefaultsSupported
 	}
 	return false
+}
+
+func (x *ListSchedulesReply) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
 }
 
 // DiffSnapshotsRequest identifies snapshots by their cut, so that reusing a name does not affect the result.
@@ -1687,14 +1697,15 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"no_backups\x18\xfd\x01 \x01(\bR\tnoBackups\x12;\n" +
 	"\bselector\x18\xde\x02 \x01(\v2\x1e.ashlar.meta.v1.VolumeSelectorR\bselector\"\x16\n" +
-	"\x14ListSchedulesRequest\"\x97\x02\n" +
+	"\x14ListSchedulesRequest\"\xae\x02\n" +
 	"\x12ListSchedulesReply\x126\n" +
 	"\tschedules\x18\x01 \x03(\v2\x18.ashlar.meta.v1.ScheduleR\tschedules\x12\x1a\n" +
 	"\bexpiring\x18\x02 \x03(\tR\bexpiring\x12\x1a\n" +
 	"\bextended\x18\x03 \x01(\bR\bextended\x12*\n" +
 	"\x10expiring_backups\x18\xfa\x01 \x03(\tR\x0fexpiringBackups\x125\n" +
 	"\bdefaults\x18\xde\x02 \x03(\v2\x18.ashlar.meta.v1.ScheduleR\bdefaults\x12.\n" +
-	"\x12defaults_supported\x18\xdf\x02 \x01(\bR\x11defaultsSupported\"o\n" +
+	"\x12defaults_supported\x18\xdf\x02 \x01(\bR\x11defaultsSupported\x12\x15\n" +
+	"\x05notes\x18\x96\x06 \x03(\tR\x05notes\"o\n" +
 	"\x14DiffSnapshotsRequest\x12\x1b\n" +
 	"\tvolume_id\x18\x01 \x01(\x04R\bvolumeId\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
