@@ -260,7 +260,8 @@ func (x *RecoverClusterReply) GetAsOfUnixMs() int64 {
 // RecoveryStep is one thing that the lost cluster had, and what happens to it.
 type RecoveryStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// kind is volume, target, access-list, lun, limit or schedule.
+	// kind is volume, target, access-list, lun, limit or schedule. A step of the kind description fails if the repository
+	// has none for that time.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// subject is the name of a volume or target, IQN/LUN, or the volumes of a schedule.
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`

@@ -166,7 +166,9 @@ type Repository struct {
 	// format is the format of the repository when this cluster last added or updated it.
 	Format uint32 `protobuf:"varint,300,opt,name=format,proto3" json:"format,omitempty"`
 	// scrub is absent in releases up to 0.3.0.
-	Scrub         *RepositoryScrub `protobuf:"bytes,310,opt,name=scrub,proto3" json:"scrub,omitempty"`
+	Scrub *RepositoryScrub `protobuf:"bytes,310,opt,name=scrub,proto3" json:"scrub,omitempty"`
+	// warnings say what is wrong with a repository that was opened nevertheless. Only AddRepository and UpdateRepository set them.
+	Warnings      []string `protobuf:"bytes,320,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -288,6 +290,13 @@ func (x *Repository) GetFormat() uint32 {
 func (x *Repository) GetScrub() *RepositoryScrub {
 	if x != nil {
 		return x.Scrub
+	}
+	return nil
+}
+
+func (x *Repository) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -642,7 +651,7 @@ const file_api_meta_v1_repository_proto_rawDesc = "" +
 	"\fproxy_secret\x18\x06 \x01(\tR\vproxySecret\x12\"\n" +
 	"\raccess_key_id\x18\a \x01(\tR\vaccessKeyId\x12*\n" +
 	"\x11access_key_secret\x18\b \x01(\tR\x0faccessKeySecret\x12\x10\n" +
-	"\x03key\x18\t \x01(\fR\x03key\"\xfc\x02\n" +
+	"\x03key\x18\t \x01(\fR\x03key\"\x99\x03\n" +
 	"\n" +
 	"Repository\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
@@ -658,7 +667,8 @@ const file_api_meta_v1_repository_proto_rawDesc = "" +
 	" \x01(\x03R\x0emetadataUnixMs\x12\x18\n" +
 	"\acreated\x18\v \x01(\bR\acreated\x12\x17\n" +
 	"\x06format\x18\xac\x02 \x01(\rR\x06format\x126\n" +
-	"\x05scrub\x18\xb6\x02 \x01(\v2\x1f.ashlar.meta.v1.RepositoryScrubR\x05scrub\"\xb6\x01\n" +
+	"\x05scrub\x18\xb6\x02 \x01(\v2\x1f.ashlar.meta.v1.RepositoryScrubR\x05scrub\x12\x1b\n" +
+	"\bwarnings\x18\xc0\x02 \x03(\tR\bwarnings\"\xb6\x01\n" +
 	"\x14AddRepositoryRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\x06access\x18\x02 \x01(\v2 .ashlar.meta.v1.RepositoryAccessR\x06access\x12\x1b\n" +

@@ -1062,7 +1062,8 @@ func (*AsOfWork_Deletions) isAsOfWork_Work() {}
 // OpenWork checks the access to a repository.
 type OpenWork struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// create creates the repository if there is none.
+	// create creates the repository if there is none. For one whose id is known, it only allows the worker to store
+	// ashlar.json again, from the versions of the bucket.
 	Create bool `protobuf:"varint,1,opt,name=create,proto3" json:"create,omitempty"`
 	// write also checks that objects can be written.
 	Write bool `protobuf:"varint,2,opt,name=write,proto3" json:"write,omitempty"`
@@ -1860,17 +1861,21 @@ func (x *PruneWork) GetMarkOnly() bool {
 	return false
 }
 
-// PutDocumentWork stores a file of this cluster that belongs to no volume, and deletes all but the newest of its kind.
+// PutDocumentWork stores a file of this cluster that belongs to no volume.
 type PutDocumentWork struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// kind is metadata (the file of Admin.Backup) or description.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// id has the form of a backup id.
-	Id            string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
-	Content       []byte `protobuf:"bytes,3,opt,name=content,proto3" json:"content,omitempty"`
-	Keep          uint32 `protobuf:"varint,4,opt,name=keep,proto3" json:"keep,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Id      string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Content []byte `protobuf:"bytes,3,opt,name=content,proto3" json:"content,omitempty"`
+	// keep, if not 0, deletes all but that many of the newest documents of the kind.
+	Keep uint32 `protobuf:"varint,4,opt,name=keep,proto3" json:"keep,omitempty"`
+	// expire_descriptions, if not empty, is a backup id. The cluster's descriptions that were replaced before it, and before
+	// every backup in the repository, are deleted too. A worker may ignore it.
+	ExpireDescriptions string `protobuf:"bytes,5,opt,name=expire_descriptions,json=expireDescriptions,proto3" json:"expire_descriptions,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *PutDocumentWork) Reset() {
@@ -1929,6 +1934,13 @@ func (x *PutDocumentWork) GetKeep() uint32 {
 		return x.Keep
 	}
 	return 0
+}
+
+func (x *PutDocumentWork) GetExpireDescriptions() string {
+	if x != nil {
+		return x.ExpireDescriptions
+	}
+	return ""
 }
 
 // GetDocumentWork reads the newest readable document of a kind.
@@ -2837,12 +2849,13 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\x06delete\x18\x02 \x03(\tR\x06delete\x12\x16\n" +
 	"\x06before\x18\x03 \x01(\tR\x06before\x12\x12\n" +
 	"\x04keep\x18\x04 \x03(\tR\x04keep\x12\x1c\n" +
-	"\tmark_only\x18\xd4\x02 \x01(\bR\bmarkOnly\"c\n" +
+	"\tmark_only\x18\xd4\x02 \x01(\bR\bmarkOnly\"\x94\x01\n" +
 	"\x0fPutDocumentWork\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x18\n" +
 	"\acontent\x18\x03 \x01(\fR\acontent\x12\x12\n" +
-	"\x04keep\x18\x04 \x01(\rR\x04keep\"?\n" +
+	"\x04keep\x18\x04 \x01(\rR\x04keep\x12/\n" +
+	"\x13expire_descriptions\x18\x05 \x01(\tR\x12expireDescriptions\"?\n" +
 	"\x0fGetDocumentWork\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\"N\n" +
