@@ -81,9 +81,9 @@ func TestMistypedAddress(t *testing.T) {
 	m1 := s.add("m1").setUp(nil)
 	mistyped := m1.address + "0"
 	m1.run("sed -i 's/" + m1.address + "/" + mistyped + "/' /etc/ashlar/machine.yaml")
-	m1.awaitLog("the machine does not have the address " + mistyped)
+	m1.retry("grep 'the machine does not have the address " + mistyped + "' /var/log/ashlar/machine.log")
 	m1.run("sed -i 's/" + mistyped + "/" + m1.address + "/' /etc/ashlar/machine.yaml")
-	m1.run("! grep 'this is a copy' /var/log/boot.log")
+	m1.run("! grep 'this is a copy' /var/log/ashlar/machine.log")
 	m1.awaitPrinted("ashlar machine list | tr -s ' '", "m1 "+m1.address+" up")
 }
 

@@ -77,6 +77,7 @@ func TestTableIsRebuilt(t *testing.T) {
 	const table = "/etc/ashlar/disks.json"
 	m := newSite(t).add("m1")
 	m.run("ashlar setup --format --disk " + m.blankDevice("d1"))
+	m.run("fsfreeze -f " + disk1 + " && fsfreeze -u " + disk1) // the disk's identity leaves the log, as it does after a minute
 	m.run("echo damaged >" + table + " && sync")
 	cutPower(m)
 	m.boot()
@@ -86,7 +87,7 @@ func TestTableIsRebuilt(t *testing.T) {
 		m.retry("grep " + disk1 + " " + table + " && mountpoint " + disk1)
 		m.awaitPrinted("ashlar disk list | tr -s ' '", " ok ")
 	}
-	m.awaitDisks("m1:" + disk1)
+	m.run("[ $(grep -c /srv/ashlar/disk- /etc/ashlar/machine.yaml) = 1 ]")
 }
 
 // TestDisksThatAreLeftAlone: a machine takes neither the disk of another cluster, nor a copy of one that it has seen in use, nor one

@@ -97,7 +97,9 @@ func (p *pass) run(ctx context.Context, first bool) (err error) {
 	}
 	p.identifyOwn()
 	p.identifyOthers(ctx)
-	p.relistOwn(ctx)
+	if p.relistOwn(ctx) {
+		return nil
+	}
 	p.publish()
 	// Each of these changes the configuration, so a pass does at most one, and a command can get the lock in between.
 	for _, change := range []func(context.Context) bool{p.obeyOne, p.takeOne, p.forgetOne} {

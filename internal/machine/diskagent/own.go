@@ -182,17 +182,20 @@ func (p *pass) identifyOwn() {
 	}
 }
 
-// relistOwn restores the entries of a table that was deleted.
-func (p *pass) relistOwn(ctx context.Context) {
+// relistOwn restores the entries of a table that was deleted, and reports whether it has changed the table.
+func (p *pass) relistOwn(ctx context.Context) (changed bool) {
 	for _, d := range p.cfg.Disks {
 		if _, labeled := p.entry(d); labeled || !p.host.Unlisted(d.Dir) {
 			continue
 		}
 		if device, ok := p.deviceOf(ctx, d); ok {
-			e := disks.Entry{UUID: device.UUID, Encrypted: device.Encrypted, Dir: d.Dir, Chunkserver: p.own[d.Dir].chunkserver}
-			p.complain("cannot update the table of disks", d.Dir, p.host.Remember(e))
+			e := disks.Entry{UUID: device.UUID, Encrypted: device.Encrypted, Dir: d.Dir}
+			err := p.host.Remember(e)
+			p.complain("cannot update the table of disks", d.Dir, err)
+			changed = changed || err == nil
 		}
 	}
+	return changed
 }
 
 // deviceOf finds the device that ashlar has formatted for a disk that the table lacks. It is mounted there, or it has the data of
@@ -201,9 +204,9 @@ func (p *pass) deviceOf(ctx context.Context, d machine.Disk) (disks.Device, bool
 	if device, ok := p.host.FormattedAt(ctx, d.Dir); ok {
 		return device, true
 	}
-	id := p.own[d.Dir].chunkserver
+	id := newestAt(p.link.recent(), d.Dir)
 	use := p.link.use(id)
-	if disks.Inspect(d.Dir).Owner.ID != 0 || use.GetState() != apistate.UseAvailable || use.GetDir() != d.Dir {
+	if disks.Inspect(d.Dir).Owner.ID != 0 || use.GetState() != apistate.UseAvailable {
 		return disks.Device{}, false
 	}
 	found := slices.DeleteFunc(p.sortedOthers(), func(o *otherDevice) bool { return p.chunkserverOn(o) != id })
