@@ -73,7 +73,7 @@ func newClusterDiskOut(d *metav1.Disk) clusterDiskOut {
 		return blockdev.Drive{Model: drive.GetModel(), Serial: drive.GetSerial()}
 	})}
 	return clusterDiskOut{
-		ID: d.GetId(), Machine: d.GetMachine(), State: d.GetState(), Error: d.GetError(), Pool: d.GetPool(), Dir: l.GetDir(), Device: l.GetDevice(),
+		ID: d.GetId(), Machine: d.GetMachine(), State: d.GetState(), Error: d.GetError(), Pool: d.GetPool(), Dir: l.GetDir(), Device: adminapi.DiskDevice(l),
 		Model: drives.Models(), Serial: drives.Serials(), Encrypted: l.GetEncrypted(), UsedBytes: d.GetUsed(), CapacityBytes: d.GetCapacity(),
 		UsageUnknown: d.GetUsageUnknown(), Health: d.GetHealth(), Drives: collect(d.GetDrives(), newDriveHealthOut),
 	}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
@@ -84,7 +85,7 @@ func byID(all []*metav1.NamedFigures) map[uint64]*metav1.Figures {
 func disks(s *metav1.ClusterStatusReply, f *metav1.ShowFiguresReply) (out []disk) {
 	figures := byID(f.GetDisks())
 	users := map[[2]string]int{}
-	device := func(l *metav1.DiskLocation) [2]string { return [2]string{l.GetMachine(), l.GetDevice()} }
+	device := func(l *metav1.DiskLocation) [2]string { return [2]string{l.GetMachine(), adminapi.DiskDevice(l)} }
 	for _, c := range s.GetChunkservers() {
 		users[device(c.GetLocation())]++
 	}
@@ -132,9 +133,9 @@ func diskName(c *metav1.Chunkserver, shared bool) string {
 	case l.GetDevice() == "":
 		return l.GetMachine() + " " + l.GetDir()
 	case shared:
-		return l.GetMachine() + " " + l.GetDevice() + " #" + text(c.GetId())
+		return l.GetMachine() + " " + adminapi.DiskDevice(l) + " #" + text(c.GetId())
 	}
-	return l.GetMachine() + " " + l.GetDevice()
+	return l.GetMachine() + " " + adminapi.DiskDevice(l)
 }
 
 // knownDisk returns the disk with an id, if the status has been fetched.
