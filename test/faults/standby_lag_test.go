@@ -88,7 +88,7 @@ func TestStandbyLag(t *testing.T) {
 		t.Fatal("E2E_RATE and E2E_MIB must be positive")
 	}
 	var flags []string
-	if format := e2e.Number(t, "E2E_FORMAT", 2); format != 1 { // release 0.3.0 lacks the flag
+	if format := e2e.Number(t, "E2E_FORMAT", 0); format != 0 {
 		flags = []string{fmt.Sprint("--format ", format)}
 	}
 	bucket := newSharedBucket(t)

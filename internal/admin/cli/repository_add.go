@@ -79,7 +79,7 @@ func repositoryAdd() *cobra.Command {
 			out.repositoryOut = newRepositoryOut(r)
 			out.Created = r.GetCreated() || out.KeyGenerated
 			err = inv.printAddedRepository(out)
-			if out.Format < q.GetFormat() || out.Created && q.GetFormat() == 0 && inv.interactive() {
+			if out.Format < cmp.Or(q.GetFormat(), repository.FormatNewest) && !q.GetReadOnly() {
 				inv.Err.Note("It has format 1. If no cluster of release 0.3.0 will use it, make backups after small writes smaller with: ashlar repository upgrade %s", out.Name)
 			}
 			return err
@@ -92,7 +92,8 @@ func repositoryAdd() *cobra.Command {
 	c.Flag("key-file").Usage = "`FILE` with the encryption key, or - for stdin; written for a new repository if it does not exist (default NAME.key)"
 	c.Flags().BoolVar(&q.ReadOnly, "read-only", false, "never write to the repository; implies --existing")
 	c.Flags().BoolVar(&q.Existing, "existing", false, "fail if the location has no repository, instead of creating one")
-	c.Flags().Uint32Var(&q.Format, "format", 0, "format `N` of a new repository: 1 (the default), or 2 to upload only the changed blocks")
+	c.Flags().Uint32Var(&q.Format, "format", 0, "format `N` of a new repository: 1 for clusters of release 0.3.0")
+	c.Flag("format").Hidden = true
 	setDefaultTimeout(c, repositoryTimeout)
 	return c
 }

@@ -16,7 +16,7 @@ const repositoryUpgradeHelp = `Change a repository to format 2, in which backups
 
 In format 1, a write of 4 KiB makes the next backup upload up to 256 KiB. In
 format 2, it uploads only the changed blocks. That matters for databases, and
-for a standby.
+for a standby. Format 2 also stores its indexes twice. New repositories have it.
 
 Clusters and commands of release 0.3.0 can then no longer use the repository,
 not even its older backups, and a standby of that release stops following.

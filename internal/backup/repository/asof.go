@@ -50,7 +50,7 @@ func (p *Past) shows(o bucket.Object) bool {
 	if len(parts) < 4 || strings.HasSuffix(o.Name, "/") {
 		return true
 	}
-	started, _, dated := backuporder.ParseID(parts[len(parts)-1])
+	started, _, dated := backuporder.ParseID(strings.TrimSuffix(parts[len(parts)-1], copySuffix))
 	switch {
 	case parts[1] == "documents", parts[2] == "backup":
 		return !dated || started.Before(p.before)
@@ -150,7 +150,7 @@ func (r *Repository) CheckObjects(ctx context.Context, ref Ref) error {
 	}
 	for _, s := range m.Slices {
 		var found findings
-		if err := r.verifySlice(ctx, m, s.Slice, false, nil, &found); err != nil {
+		if err := r.verifySlice(ctx, VerifySpec{}, m, s.Slice, nil, &found); err != nil {
 			return err
 		}
 		if list := found.sorted(); len(list) > 0 {

@@ -34,6 +34,9 @@ type sliceBackup struct {
 	unusable map[string]bool
 	// layered selects format 2.
 	layered bool
+	changed *sliceChanges
+	// known compares data with old if there is no base, or is nil.
+	known *comparer
 	// survey.same becomes the new index. Each batch writes only the entries of its own extents.
 	survey *survey
 	// startUpload takes over a full pack. It waits while too many are in flight.
@@ -52,7 +55,15 @@ type openPack struct {
 	pack   *pack
 	cipher objectCipher
 	object []byte
+	// hashes is the table with which the pack will end.
+	hashes []byte
 	put    func()
+}
+
+// newRecord is an extent that is ready to be added to a pack.
+type newRecord struct {
+	*extent
+	payload, hashes []byte
 }
 
 // BackupSlice uploads what is new in a planned slice. Its result is for FinishBackup, and at most 1 KiB.
@@ -67,48 +78,99 @@ func (r *Repository) BackupSlice(ctx context.Context, s BackupSpec, state []byte
 	}
 	defer share.release()
 	b := &sliceBackup{r: r, snapshot: s.Snapshot, slice: slice, name: objectName{s.Backup.Ref, kindIndex, newToken()}, share: share, progress: p}
-	parent, err := b.readParent(ctx, plan)
-	if errors.Is(err, ErrDamaged) {
-		parent = nil
-		b.old = new(index)
-		b.layers = nil
-	} else if err != nil {
+	ref, err := b.run(ctx, plan, s.Base)
+	if err != nil {
 		return nil, err
 	}
-	// A slice never returns to format 1, even if ashlar.json does.
-	inherited, _ := parent.slice(slice)
-	b.layered = r.format >= FormatBlocks || inherited.layered()
-	if parent == nil || !plan.Inherit {
-		s.Base = nil
-	}
-	if b.survey, err = surveySlice(ctx, s.Snapshot, s.Base, b.old, slice); err != nil {
-		return nil, err
-	}
-	for n, blocks := range &b.survey.lost {
-		if blocks != 0 {
-			return nil, lostBlocks(extentOffset(slice, n) + int64(bits.TrailingZeros64(blocks))*blockSize)
+	result := sliceResult{Ref: ref, Uploaded: b.mu.uploaded}
+	if ref.Index == b.name.String() {
+		size := ref.Size
+		if ref.layered() {
+			size *= 2
 		}
-	}
-	if err := b.upload(ctx); err != nil {
-		return nil, err
-	}
-	result := sliceResult{Uploaded: b.mu.uploaded}
-	x := &b.survey.same
-	if *x == *b.old && !b.replacesLayers() {
-		result.Ref = inherited
-	} else if len(x.extents()) > 0 {
-		if result.Ref, err = b.writeIndex(ctx, x); err != nil {
-			return nil, err
-		}
-		result.Uploaded += result.Ref.Size
-		p.add(0, result.Ref.Size)
+		result.Uploaded += size
+		p.add(0, size)
 	}
 	return mustJSON(result), nil
 }
 
+// run returns the slice's entry in the manifest, which is zero if it has no data.
+func (b *sliceBackup) run(ctx context.Context, plan backupState, base volumeio.Snapshot) (sliceRef, error) {
+	var parent *manifest
+	if plan.Parent != (Ref{}) {
+		var err error
+		if parent, err = b.r.manifest(ctx, plan.Parent); err != nil && !errors.Is(err, ErrDamaged) {
+			return sliceRef{}, err
+		}
+	}
+	if parent == nil || !plan.Inherit {
+		base = nil
+	}
+	// A slice never returns to format 1, even if ashlar.json does.
+	inherited, _ := parent.slice(b.slice)
+	b.layered = b.r.format >= FormatBlocks || inherited.layered()
+	if err := b.listChanges(ctx, base); err != nil {
+		return sliceRef{}, err
+	}
+	repair := plan.RepairAll || slices.Contains(plan.Repair, b.slice)
+	if !repair && base != nil && base.Size() == b.snapshot.Size() {
+		if ref, done, err := b.addLayer(ctx, inherited); !errors.Is(err, ErrDamaged) && (done || err != nil) {
+			return ref, err
+		}
+	}
+
+	err := b.readParent(ctx, parent, repair)
+	if errors.Is(err, ErrDamaged) {
+		inherited = sliceRef{}
+		b.old = new(index)
+		b.layers = nil
+		err = b.listChanges(ctx, nil)
+	}
+	if err != nil {
+		return sliceRef{}, err
+	}
+	return b.rewrite(ctx, inherited)
+}
+
+func (b *sliceBackup) listChanges(ctx context.Context, base volumeio.Snapshot) (err error) {
+	if b.changed, err = listChanges(ctx, b.snapshot, base, b.slice); err != nil {
+		return err
+	}
+	for n, blocks := range &b.changed.lost {
+		if blocks != 0 {
+			return lostBlocks(extentOffset(b.slice, n) + int64(bits.TrailingZeros64(blocks))*blockSize)
+		}
+	}
+	return nil
+}
+
+// rewrite stores the changed blocks, and then those that remain in packs that are damaged or too costly.
+func (b *sliceBackup) rewrite(ctx context.Context, inherited sliceRef) (sliceRef, error) {
+	b.survey = b.changed.survey(b.old)
+	if b.layered && !b.changed.relative {
+		b.known = b.r.newComparer(b.old)
+	}
+	err := b.upload(ctx, func(ctx context.Context) error {
+		if err := b.store(ctx, b.changedBlocks(), true); err != nil {
+			return err
+		}
+		return b.store(ctx, b.blocksToMove(), false)
+	})
+	x := &b.survey.same
+	switch {
+	case err != nil:
+		return sliceRef{}, err
+	case *x == *b.old && !b.replacesLayers():
+		return inherited, nil
+	case len(x.extents()) == 0:
+		return sliceRef{}, nil
+	}
+	return b.writeIndex(ctx, x)
+}
+
 // replacesLayers reports whether an index of the parent is damaged, or may name a damaged pack.
 func (b *sliceBackup) replacesLayers() bool {
-	if slices.ContainsFunc(b.layers, func(l layer) bool { return b.unusable[l.Index] }) {
+	if slices.ContainsFunc(b.layers, func(l layer) bool { return l.fromCopy || b.unusable[l.Index] }) {
 		return true
 	}
 	for p := range b.old.packUse() {
@@ -129,32 +191,24 @@ func (b *sliceBackup) writeIndex(ctx context.Context, x *index) (sliceRef, error
 	return b.r.writeLayer(ctx, b.name, b.slice, x, b.old, b.layers)
 }
 
-// readParent sets old, layers and unusable. It returns nil for a full backup.
-func (b *sliceBackup) readParent(ctx context.Context, plan backupState) (parent *manifest, err error) {
-	if plan.Parent != (Ref{}) {
-		if parent, err = b.r.manifest(ctx, plan.Parent); err != nil {
-			return nil, err
-		}
+// readParent sets old and layers. With repair, it also sets unusable. parent is nil for a full backup.
+func (b *sliceBackup) readParent(ctx context.Context, parent *manifest, repair bool) (err error) {
+	if b.old, b.layers, err = b.r.readLayers(ctx, parent, b.slice); err != nil || !repair || parent == nil {
+		return err
 	}
-	if b.old, b.layers, err = b.r.readLayers(ctx, parent, b.slice); err != nil || !plan.RepairAll && !slices.Contains(plan.Repair, b.slice) {
-		return parent, err
-	}
-	if b.unusable, err = b.r.reportedDamage(ctx, b.name.Cluster, plan.Parent); err != nil {
-		return nil, err
-	}
-	if ref, _ := parent.slice(b.slice); b.unusable[ref.Index] {
-		return nil, damaged(ref.Index, "a verification found damage")
+	if b.unusable, err = b.r.reportedDamage(ctx, b.name.Cluster, parent.Ref); err != nil {
+		return err
 	}
 	var found findings
 	err = b.r.lookUpPacks(ctx, b.old, &found)
 	for name := range found.byName {
 		b.unusable[name] = true
 	}
-	return parent, err
+	return err
 }
 
-// upload stores the changed blocks, and then those that remain in packs that are damaged or too costly.
-func (b *sliceBackup) upload(ctx context.Context) error {
+// upload calls fill, and stores the packs that it makes.
+func (b *sliceBackup) upload(ctx context.Context, fill func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	uploads, ctx := errgroup.WithContext(ctx)
@@ -169,10 +223,7 @@ func (b *sliceBackup) upload(ctx context.Context) error {
 			return nil
 		})
 	}
-	err := b.store(ctx, b.changedBlocks(), true)
-	if err == nil {
-		err = b.store(ctx, b.blocksToMove(), false)
-	}
+	err := fill(ctx)
 	b.mu.Lock()
 	if err == nil {
 		b.flushLocked()
@@ -195,7 +246,7 @@ func (b *sliceBackup) changedBlocks() []wanted {
 	var list []wanted
 	for _, w := range b.survey.read {
 		unchanged := w.blocks &^ b.survey.written[w.number]
-		if b.layered && 4*blockBytes(unchanged) > blockBytes(w.blocks) {
+		if b.layered && worthKeeping(unchanged, w.blocks) {
 			b.survey.same[w.number] = b.old[w.number].patched(w.number, unchanged)
 			w.blocks &^= unchanged
 		}
@@ -216,38 +267,40 @@ func (b *sliceBackup) store(ctx context.Context, list []wanted, compare bool) er
 			return err
 		}
 		defer put()
-		var extents []*extent
-		var payloads [][]byte
+		var records []newRecord
 		spare := buffer[len(buffer)/2:]
 		for _, w := range batch {
 			x[w.number] = x[w.number].patched(w.number, ^w.blocks)
 		}
-		err = readBatch(ctx, b.snapshot, b.slice, batch, buffer, func(n int, content fingerprint, data []byte, repeats bool) {
+		err = readBatch(ctx, b.snapshot, b.slice, batch, buffer, func(n int, content fingerprint, data []byte, repeats bool) (err error) {
 			if compare {
 				b.progress.add(int64(blockBytes(b.survey.written[n])), 0)
+				content, data, err = b.keepEqual(ctx, n, content, data)
 			}
-			switch old := b.old[n]; {
-			case content.blocks == 0:
-			case compare && x[n] == nil && old != nil && old.fingerprint == content:
-				x[n] = old
-			default:
-				if repeats || compressible(data) {
-					if frame := b.r.pool.encoder.EncodeAll(data, spare[:0]); len(frame) < len(data) {
-						data = frame
-						spare = spare[len(frame):]
-					}
+			if err != nil || content.blocks == 0 {
+				return err
+			}
+			record := newRecord{extent: &extent{fingerprint: content, number: n}, payload: data}
+			if b.layered {
+				record.hashes = b.r.hashBlocks(data)
+			}
+			if repeats || compressible(data) {
+				if frame := b.r.pool.encoder.EncodeAll(data, spare[:0]); len(frame) < len(data) {
+					record.payload = frame
+					spare = spare[len(frame):]
 				}
-				extents = append(extents, &extent{fingerprint: content, number: n})
-				payloads = append(payloads, data)
 			}
+			records = append(records, record)
+			return nil
 		})
 		if err != nil {
 			return err
 		}
-		if err := b.add(ctx, extents, payloads); err != nil {
+		if err := b.add(ctx, records); err != nil {
 			return err
 		}
-		for _, e := range extents {
+		for _, record := range records {
+			e := record.extent
 			if rest := x[e.number]; rest != nil {
 				e = rest.patched(e.number, allBlocks, e.asPieces()...)
 			}
@@ -257,14 +310,39 @@ func (b *sliceBackup) store(ctx context.Context, list []wanted, compare bool) er
 	})
 }
 
+// keepEqual puts the blocks of an extent that the parent has already into the new index, and returns the others.
+func (b *sliceBackup) keepEqual(ctx context.Context, n int, content fingerprint, data []byte) (fingerprint, []byte, error) {
+	x := &b.survey.same
+	old := b.old[n]
+	switch {
+	case content.blocks == 0 || x[n] != nil || old == nil:
+		return content, data, nil
+	case old.fingerprint == content:
+		x[n] = old
+		return fingerprint{}, nil, nil
+	case b.known == nil:
+		return content, data, nil
+	}
+	equal, err := b.known.equal(ctx, n, content, data)
+	if err != nil || !worthKeeping(equal, content.blocks) {
+		return content, data, err
+	}
+	x[n] = old.patched(n, equal)
+	content, data = content.without(equal, data)
+	return content, data, nil
+}
+
+// worthKeeping reports whether enough of an extent's blocks are unchanged to store only the others.
+func worthKeeping(unchanged, all uint64) bool { return 4*blockBytes(unchanged) > blockBytes(all) }
+
 // add encrypts a batch into the open pack, and sets where its extents are. The lock keeps them together, so that a
 // restore can read them with one request. Waiting under it is safe, because uploads do not take it.
-func (b *sliceBackup) add(ctx context.Context, extents []*extent, payloads [][]byte) error {
+func (b *sliceBackup) add(ctx context.Context, records []newRecord) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for i, e := range extents {
-		e.length = len(payloads[i]) + tagSize
-		if b.mu.open != nil && len(b.mu.open.object)+e.length > b.r.pool.packMax {
+	for _, e := range records {
+		e.length = len(e.payload) + tagSize
+		if b.mu.open != nil && b.mu.open.sizeWith(e) > b.r.pool.packMax {
 			b.flushLocked()
 		}
 		if b.mu.open == nil {
@@ -274,15 +352,27 @@ func (b *sliceBackup) add(ctx context.Context, extents []*extent, payloads [][]b
 			}
 			name := objectName{b.name.Ref, kindPack, b.name.file + "-" + strconv.Itoa(b.mu.packs)}
 			p := &pack{Name: name.String(), Salt: random(saltSize)}
-			b.mu.open = &openPack{p, b.r.cipher(p.Name, p.Salt), b.r.appendHeader(buffer[:0], p.Salt), put}
+			b.mu.open = &openPack{pack: p, cipher: b.r.cipher(p.Name, p.Salt), object: b.r.appendHeader(buffer[:0], p.Salt), put: put}
 			b.mu.packs++
 		}
 		open := b.mu.open
 		e.pack = open.pack
 		e.offset = len(open.object)
-		open.object = open.cipher.seal(open.object, payloads[i])
+		open.object = open.cipher.seal(open.object, e.payload)
+		if e.hashes != nil {
+			open.hashes = appendHashEntry(open.hashes, e.extent, e.hashes)
+		}
 	}
 	return nil
+}
+
+// sizeWith returns the size that the pack has if it ends after another record.
+func (p *openPack) sizeWith(e newRecord) int {
+	size := len(p.object) + e.length
+	if e.hashes != nil {
+		size += len(p.hashes) + hashEntrySize + len(e.hashes) + tagSize
+	}
+	return size
 }
 
 // flushLocked starts the upload of the open pack.
@@ -292,6 +382,10 @@ func (b *sliceBackup) flushLocked() {
 		return
 	}
 	b.mu.open = nil
+	if open.hashes != nil {
+		open.pack.Hashes = int64(len(open.object))
+		open.object = open.cipher.seal(open.object, open.hashes)
+	}
 	open.pack.Size = int64(len(open.object))
 	b.mu.uploaded += open.pack.Size
 	b.startUpload(open)

@@ -136,15 +136,16 @@ func TestSparsePackIsReplaced(t *testing.T) {
 
 func TestDamagedParentDoesNotSpread(t *testing.T) {
 	for name, damage := range map[string]func(s *site, parent Ref){
-		"missing pack":     func(s *site, _ Ref) { s.mem.SetObject(s.names("/data/")[0], nil) },
-		"truncated pack":   func(s *site, _ Ref) { s.mem.SetObject(s.names("/data/")[0], []byte("short")) },
-		"missing index":    func(s *site, _ Ref) { s.mem.SetObject(s.names("/index/")[0], nil) },
-		"damaged index":    func(s *site, _ Ref) { s.flip(s.names("/index/")[0], -1) },
-		"damaged manifest": func(s *site, parent Ref) { s.flip(parent.manifestName(), -1) },
-		"missing manifest": func(s *site, parent Ref) { s.mem.SetObject(parent.manifestName(), nil) },
+		"missing pack":       func(s *site, _ Ref) { s.mem.SetObject(s.names("/data/")[0], nil) },
+		"truncated pack":     func(s *site, _ Ref) { s.mem.SetObject(s.names("/data/")[0], []byte("short")) },
+		"missing index":      func(s *site, _ Ref) { s.mem.SetObject(s.names("/index/")[0], nil) },
+		"damaged index":      func(s *site, _ Ref) { s.flip(s.names("/index/")[0], -1) },
+		"damaged only index": func(s *site, _ Ref) { s.flip(s.alone(s.names("/index/")[0]), -1) },
+		"damaged manifest":   func(s *site, parent Ref) { s.flip(s.alone(parent.manifestName()), -1) },
+		"missing manifest":   func(s *site, parent Ref) { s.mem.SetObject(s.alone(parent.manifestName()), nil) },
 		"damaged pack that a verification found": func(s *site, parent Ref) {
 			name := s.names("/data/")[0]
-			s.flip(name, -1)
+			s.flip(name, s.dataEnd(name)-1)
 			s.expect(s.verify(VerifySpec{Backup: parent, Data: true, Cluster: clusterA}), ErrDamaged, name)
 		},
 	} {

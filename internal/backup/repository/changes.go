@@ -63,19 +63,26 @@ func (p slicePlan) list() []PlannedSlice {
 	return list
 }
 
+// sliceChanges is what Changes reports about a slice of a snapshot.
+type sliceChanges struct {
+	// relative means that it was compared with a base. Otherwise written has all its data.
+	relative bool
+	// written, lost and cleared have the blocks of each extent that were reported as data, as lost, and as without data.
+	written, lost, cleared cover
+}
+
 // survey is what is known about a slice of a snapshot without reading it.
 type survey struct {
+	*sliceChanges
 	// same has the extents that have not changed since the base.
 	same index
 	// read has the extents that must be read. Those in neither are zeroes.
 	read []wanted
-	// written and lost have the blocks of each extent that Changes reported as data, and as lost.
-	written, lost [sliceExtents]uint64
 }
 
-// surveySlice compares a slice with base, whose content is old. If base is nil or gone, all data must be read.
-func surveySlice(ctx context.Context, of, base volumeio.Snapshot, old *index, slice uint32) (*survey, error) {
-	s, cleared := new(survey), new([sliceExtents]uint64)
+// listChanges compares a slice with base, which may be nil or gone.
+func listChanges(ctx context.Context, of, base volumeio.Snapshot, slice uint32) (*sliceChanges, error) {
+	s := &sliceChanges{relative: base != nil}
 	start := extentOffset(slice, 0)
 	err := changes(ctx, of, base, start, start+SliceSize, func(r volumeio.Range) error {
 		for at, end := int((r.Offset-start)/blockSize), int((padded(r.Offset+r.Length)-start)/blockSize); at < end; {
@@ -88,28 +95,39 @@ func surveySlice(ctx context.Context, of, base volumeio.Snapshot, old *index, sl
 			if r.Data || r.Lost {
 				s.written[n] |= blocks
 			} else {
-				cleared[n] |= blocks
+				s.cleared[n] |= blocks
 			}
 			at = next
 		}
 		return nil
 	})
 	if base != nil && errors.Is(err, volumeio.ErrGone) {
-		return surveySlice(ctx, of, nil, nil, slice)
-	} else if err != nil {
-		return nil, err
+		return listChanges(ctx, of, nil, slice)
 	}
-	for n, blocks := range &s.written {
-		if base != nil && old[n] != nil {
-			if blocks == 0 && old[n].blocks&cleared[n] == 0 {
+	return s, err
+}
+
+// cover returns the blocks that may differ from the base.
+func (c *sliceChanges) cover() *cover {
+	covers := c.written
+	covers.add(&c.cleared)
+	return &covers
+}
+
+// survey applies the changes to the content of the base.
+func (c *sliceChanges) survey(old *index) *survey {
+	s := &survey{sliceChanges: c}
+	for n, blocks := range &c.written {
+		if c.relative && old[n] != nil {
+			if blocks == 0 && old[n].blocks&c.cleared[n] == 0 {
 				s.same[n] = old[n]
 				continue
 			}
-			blocks |= old[n].blocks &^ cleared[n]
+			blocks |= old[n].blocks &^ c.cleared[n]
 		}
 		if blocks != 0 {
 			s.read = append(s.read, wanted{n, blocks})
 		}
 	}
-	return s, nil
+	return s
 }

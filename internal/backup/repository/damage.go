@@ -37,22 +37,102 @@ func (r *Repository) damagedSlices(ctx context.Context, cluster string, parent *
 	return bad, err
 }
 
+// sliceIntact reports whether a listing has all objects that a slice needs.
 func (r *Repository) sliceIntact(ctx context.Context, m *manifest, ref sliceRef, objects map[uint64]stamp) (bool, error) {
-	listed := objects[r.pool.key(ref.Index)]
-	if listed.size != ref.Size {
+	needed, err := r.namedObjects(ctx, ref, objects)
+	if err == nil && !listsAll(objects, needed) { // a pack that has only replaced blocks does not matter
+		needed, err = r.usedObjects(ctx, m, ref, objects)
+	}
+	if errors.Is(err, ErrDamaged) {
 		return false, nil
 	}
-	summary, ok := cached[*indexSummary](r, ref.Index)
-	if !ok || summary.listed != listed || time.Since(summary.checked) > indexTrustMax {
-		x, layers, err := r.readLayers(ctx, m, ref.Slice)
-		if errors.Is(err, ErrDamaged) {
-			return false, nil
-		} else if err != nil {
-			return false, err
-		}
-		summary = r.summarize(ref.Index, x, layers, listed)
+	return err == nil && listsAll(objects, needed), err
+}
+
+// objectKey stands for a pack or an index.
+type objectKey struct {
+	key  uint64
+	size int64
+}
+
+func listsAll(objects map[uint64]stamp, needed []objectKey) bool {
+	return !slices.ContainsFunc(needed, func(o objectKey) bool { return objects[o.key].size != o.size })
+}
+
+// checkedIndex is the cached result of reading an index completely.
+type checkedIndex struct {
+	needed []objectKey
+	older  []indexRef
+	// checked is when it was read, and listed is what a listing said about it then.
+	checked time.Time
+	listed  stamp
+}
+
+// checkIndex returns what read makes of an index, from the cache if that is recent.
+func (r *Repository) checkIndex(key string, ref indexRef, objects map[uint64]stamp, read func() (checkedIndex, error)) (checkedIndex, error) {
+	listed := objects[r.pool.key(ref.Index)]
+	if listed.size != ref.Size {
+		return checkedIndex{}, damaged(ref.Index, "it is missing, has the wrong size, or was reported")
 	}
-	return !slices.ContainsFunc(summary.packs, func(p packKey) bool { return objects[p.key].size != p.size }), nil
+	c, ok := cached[checkedIndex](r, key)
+	if ok && c.listed == listed && time.Since(c.checked) <= indexTrustMax {
+		return c, nil
+	}
+	c, err := read()
+	if err == nil {
+		c.checked = time.Now()
+		c.listed = listed
+		r.remember(key, c, 16*len(c.needed)+200*len(c.older))
+	}
+	return c, err
+}
+
+// namedObjects returns the packs that the layers of a slice name. It reads only the layers that it has not read lately.
+func (r *Repository) namedObjects(ctx context.Context, ref sliceRef, objects map[uint64]stamp) ([]objectKey, error) {
+	check := func(layer indexRef) (checkedIndex, error) {
+		return r.checkIndex(layer.Index+" named", layer, objects, func() (c checkedIndex, err error) {
+			o, err := r.readIndexObject(ctx, layer, ref.Slice)
+			if err != nil {
+				return c, err
+			}
+			if o.fromCopy {
+				return c, damaged(layer.Index, "only its copy can be read")
+			}
+			for _, p := range o.Packs {
+				c.needed = append(c.needed, objectKey{r.pool.key(p.Name), p.Size})
+			}
+			c.older = o.Older
+			return c, nil
+		})
+	}
+	newest, err := check(ref.indexRef)
+	if err != nil {
+		return nil, err
+	}
+	needed := slices.Clone(newest.needed)
+	for _, layer := range newest.older {
+		c, err := check(layer)
+		if err != nil {
+			return nil, err
+		}
+		needed = append(needed, c.needed...)
+	}
+	return needed, nil
+}
+
+// usedObjects returns the packs that have blocks of a slice.
+func (r *Repository) usedObjects(ctx context.Context, m *manifest, ref sliceRef, objects map[uint64]stamp) ([]objectKey, error) {
+	c, err := r.checkIndex(ref.Index+" used", ref.indexRef, objects, func() (c checkedIndex, err error) {
+		x, err := r.readIndex(ctx, m, ref.Slice)
+		if err != nil {
+			return c, err
+		}
+		for p := range x.packUse() {
+			c.needed = append(c.needed, objectKey{r.pool.key(p.Name), p.Size})
+		}
+		return c, nil
+	})
+	return c.needed, err
 }
 
 // listUsable lists the packs and indexes that m may refer to, without those that were reported as damaged.

@@ -71,15 +71,15 @@ func TestDamageCostsOnlyItsBlocks(t *testing.T) {
 	testenv.Slow(t)
 	intact := newSite(t)
 	v, refs := intact.history()
-	for i, name := range slices.Concat(intact.names("/data/"), intact.names("/index/")) {
+	for i, name := range slices.Concat(intact.names("/data/"), intact.originals("/index/")) {
 		for _, fault := range []string{"flipped", "unreadable", "missing"} {
 			t.Run(fmt.Sprint(i, fault), func(t *testing.T) {
 				s := intact.clone()
 				s.t = t
-				size := int64(len(s.mem.Object(name)))
+				size := int64(s.dataEnd(s.alone(name)))
 				switch fault {
 				case "flipped":
-					s.flip(name, -1)
+					s.flip(name, int(size)-1)
 					size = extentSize
 				case "unreadable":
 					s.mem.SetUnreadable(name, size-2)
@@ -115,8 +115,8 @@ func TestScrubReadsDataOnce(t *testing.T) {
 	s := newSite(t)
 	_, refs := s.history()
 	stored := int64(0)
-	for _, name := range slices.Concat(s.names("/data/"), s.names("/index/")) {
-		stored += int64(len(s.mem.Object(name)))
+	for _, name := range slices.Concat(s.names("/data/"), s.originals("/index/")) {
+		stored += int64(s.dataEnd(name))
 	}
 	var p Progress
 	if found := s.scrub(refs, &p); len(found) > 0 || p.Transferred.Load() > stored || p.Transferred.Load() < stored-kib {

@@ -47,7 +47,7 @@ func (r *Repository) compareLayers(ctx context.Context, s RestoreSpec, m *manife
 		return nil, err
 	}
 	shared := 0
-	for shared < min(len(newer), len(older)) && newer[shared] == older[shared] {
+	for shared < min(len(newer), len(older)) && newer[shared].Index == older[shared].Index {
 		shared++
 	}
 	if shared == 0 {

@@ -116,7 +116,7 @@ func runsToRead(batch []wanted) []run {
 // readBatch reads a batch, checks the CRCs, and calls f for each extent. data has the blocks that are not zero, and is
 // a part of buffer. repeats means that two of them are probably equal.
 func readBatch(ctx context.Context, from volumeio.Snapshot, slice uint32, batch []wanted, buffer []byte,
-	f func(number int, content fingerprint, data []byte, repeats bool),
+	f func(number int, content fingerprint, data []byte, repeats bool) error,
 ) error {
 	start := extentOffset(slice, batch[0].number)
 	crcs := make([]uint32, len(batch)*extentBlocks)
@@ -153,7 +153,9 @@ func readBatch(ctx context.Context, from volumeio.Snapshot, slice uint32, batch 
 		if stored > 0 {
 			content.crc, content.hash = combineCRCs(sums[:stored]), contentHash(content.blocks, data)
 		}
-		f(w.number, content, data, repeats)
+		if err := f(w.number, content, data, repeats); err != nil {
+			return err
+		}
 	}
 	return nil
 }

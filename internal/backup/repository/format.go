@@ -12,7 +12,7 @@ import (
 const (
 	// FormatExtents stores a whole extent if one of its blocks has changed. Every release can use it.
 	FormatExtents = 1
-	// FormatBlocks stores only the changed blocks.
+	// FormatBlocks stores only the changed blocks, with their hashes, and stores manifests and indexes twice.
 	FormatBlocks = 2
 	// FormatNewest is the newest format that this release knows.
 	FormatNewest = FormatBlocks

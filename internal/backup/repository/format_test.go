@@ -272,7 +272,7 @@ func TestFormat2DamagedLayer(t *testing.T) {
 			s := newSite(t)
 			v, ref, layers := s.layered()
 			next := s.backup(v, ref).Ref // which also fills the cache
-			name := layers[i].Index
+			name := s.alone(layers[i].Index)
 			intact := s.mem.Object(name)
 			s.flip(name, headerSize)
 			if missing {
@@ -299,7 +299,8 @@ func TestFormat2DamagedLayer(t *testing.T) {
 func TestFormat2DamagedPieceCostsOnlyItsBlocks(t *testing.T) {
 	s := newSite(t)
 	v, ref, layers := s.layered()
-	s.flip(strings.Replace(layers[1].Index, "/index/", "/data/", 1)+"-0", -1)
+	name := strings.Replace(layers[1].Index, "/index/", "/data/", 1) + "-0"
+	s.flip(name, s.dataEnd(name)-1)
 	if lost := s.checkRescue(ref); lost.Bytes != 8*blockSize {
 		t.Errorf("a record of 8 blocks costs %v", lost)
 	}
@@ -326,7 +327,7 @@ func FuzzFormat2Index(f *testing.F) {
 	f.Add(entries[:len(entries)-1])
 	f.Fuzz(func(t *testing.T, entries []byte) {
 		x := must(s.readIndex(t.Context(), m, 0))
-		_, err := x.apply(&indexObject{indexHead{Packs: packs}, layers[2].indexRef, entries})
+		_, err := x.apply(&indexObject{indexHead: indexHead{Packs: packs}, ref: layers[2].indexRef, entries: entries})
 		if errors.Join(err, x.checkSize(m.Slices[0], v.size)) != nil {
 			return
 		}

@@ -63,7 +63,7 @@ func FuzzIndex(f *testing.F) {
 			return
 		}
 		x := new(index)
-		if _, err := x.apply(&indexObject{parsed, ref.indexRef, entries}); err != nil || x.checkSize(ref, m.Size) != nil {
+		if _, err := x.apply(&indexObject{indexHead: parsed, ref: ref.indexRef, entries: entries}); err != nil || x.checkSize(ref, m.Size) != nil {
 			return
 		}
 		share := must(s.pool.reserve(t.Context(), false))

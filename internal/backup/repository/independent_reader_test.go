@@ -8,6 +8,7 @@ import (
 	"crypto/aes"
 	"crypto/cipher"
 	"crypto/hkdf"
+	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
@@ -42,8 +43,9 @@ func TestReaderFromReference(t *testing.T) {
 		r.open(string(ok(os.ReadFile(dir + "/key"))))
 		got, want := map[string]string{}, map[string]string{}
 		for _, name := range ok(fs.Glob(r.objects, "*/*/backup/*")) {
-			if !r.deleted(path.Dir(path.Dir(name)), path.Base(name)) {
-				got[name] = r.digest(name)
+			original := strings.TrimSuffix(name, ".copy")
+			if !r.deleted(path.Dir(path.Dir(name)), path.Base(original)) {
+				got[original] = r.digest(name) // from the copy, if there is one
 			}
 		}
 		parse(ok(os.ReadFile(dir+"/backups.json")), &want)
@@ -140,9 +142,9 @@ type indexEntry struct {
 }
 
 type packEntry struct {
-	Name string
-	Size int
-	Salt []byte
+	Name         string
+	Size, Hashes int
+	Salt         []byte
 }
 
 // source is where a block is: in a record, which has the blocks in Mask.
@@ -177,6 +179,9 @@ func (r *reader) digest(name string) string {
 
 // index applies an index to the blocks of a slice.
 func (r *reader) index(e indexEntry, slice int64, newest bool, blocks map[int]*source) {
+	if _, err := fs.Stat(r.objects, e.Index+".copy"); err == nil {
+		e.Index += ".copy"
+	}
 	object := r.object(e.Index)
 	var head struct {
 		Slice int64
@@ -268,5 +273,21 @@ func (r *reader) block(s *source, b int) []byte {
 	}
 	hash := sha256.Sum256(append(binary.LittleEndian.AppendUint64(nil, s.Mask), stored...))
 	require(crc32.Checksum(crcs, table) == s.CRC && (s.hash == nil || bytes.Equal(s.hash, hash[:])), "the checksums of a record")
-	return stored[4096*bits.OnesCount64(s.Mask&(1<<b-1)):][:4096]
+	position := bits.OnesCount64(s.Mask & (1<<b - 1))
+	block := stored[4096*position:][:4096]
+	if s.pack.Hashes != 0 {
+		mac := hmac.New(sha256.New, r.hkdf(ok(hex.DecodeString(r.id)), "ashlar block hash"))
+		mac.Write(block)
+		require(bytes.Equal(r.hashes(s, pack)[16*position:][:16], mac.Sum(nil)[:16]), "the hash of a block")
+	}
+	return block
+}
+
+// hashes returns those of a record's blocks.
+func (r *reader) hashes(s *source, pack []byte) []byte {
+	table := r.record(s.pack.Name, s.pack.Salt, pack, s.pack.Hashes, len(pack))
+	for binary.LittleEndian.Uint32(table) != s.Offset {
+		table = table[7+16*int(table[6]):]
+	}
+	return table[7:]
 }

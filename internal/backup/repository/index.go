@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"math/bits"
 	"slices"
-	"time"
 )
 
 const (
@@ -25,6 +24,8 @@ type pack struct {
 	Name string `json:"name"`
 	Size int64  `json:"size"`
 	Salt []byte `json:"salt"`
+	// Hashes is the offset of the table of block hashes, or 0.
+	Hashes int64 `json:"hashes,omitempty"`
 }
 
 // holds reports whether the pack can have a record with some blocks at an offset.
@@ -72,6 +73,8 @@ type indexObject struct {
 	indexHead
 	ref     indexRef
 	entries []byte
+	// fromCopy means that the original is damaged.
+	fromCopy bool
 }
 
 func (x *index) extents() []*extent {
@@ -157,7 +160,7 @@ func parseIndexHead(ref indexRef, slice uint32, content []byte) (head indexHead,
 	}
 	own, _ := parseObjectName(ref.Index)
 	for _, p := range head.Packs {
-		if p == nil || p.Size <= headerSize || p.Size > packMax || len(p.Salt) != saltSize {
+		if p == nil || p.Size <= headerSize || p.Size > packMax || len(p.Salt) != saltSize || p.Hashes < 0 || p.Hashes >= p.Size {
 			return head, damaged(ref.Index, "an entry of its pack table is not valid")
 		}
 		if name, ok := parseObjectName(p.Name); !ok || name.kind != kindPack || name.Family != own.Family {
@@ -211,13 +214,13 @@ func (x *index) checkSize(ref sliceRef, volumeSize int64) error {
 	return nil
 }
 
-// readIndexHead reads the first length bytes of an index, and returns its first record.
-func (r *Repository) readIndexHead(ctx context.Context, ref indexRef, slice uint32, length int64) (indexHead, objectCipher, []byte, error) {
-	object, err := r.get(ctx, nil, ref.Index, 0, length)
-	if err := checkLength(ref.Index, object, length, err); err != nil {
+// readIndexHead reads the first length bytes of an index or of its copy, as name says, and returns its first record.
+func (r *Repository) readIndexHead(ctx context.Context, name string, ref indexRef, slice uint32, length int64) (indexHead, objectCipher, []byte, error) {
+	object, err := r.get(ctx, nil, name, 0, length)
+	if err := checkLength(name, object, length, err); err != nil {
 		return indexHead{}, objectCipher{}, nil, err
 	}
-	c, err := r.openHeader(ref.Index, object)
+	c, err := r.openHeader(name, object)
 	if err != nil {
 		return indexHead{}, c, nil, err
 	}
@@ -230,43 +233,20 @@ func (r *Repository) readIndexHead(ctx context.Context, ref indexRef, slice uint
 }
 
 func (r *Repository) readIndexObject(ctx context.Context, ref indexRef, slice uint32) (*indexObject, error) {
-	head, c, object, err := r.readIndexHead(ctx, ref, slice, ref.Size)
-	if err != nil {
-		return nil, err
-	}
-	entries, err := r.openCompressed(c, object[ref.headSize():], int(ref.headSize()), layerMax)
-	return &indexObject{head, ref, entries}, err
+	return readEither(ref.Index, func(name string) (*indexObject, error) {
+		head, c, object, err := r.readIndexHead(ctx, name, ref, slice, ref.Size)
+		if err != nil {
+			return nil, err
+		}
+		entries, err := r.openCompressed(c, object[ref.headSize():], int(ref.headSize()), layerMax)
+		return &indexObject{indexHead: head, ref: ref, entries: entries, fromCopy: name != ref.Index}, err
+	})
 }
 
 // readIndex returns the extents of a slice of a backup. There are none if the slice has no data or m is nil.
 func (r *Repository) readIndex(ctx context.Context, m *manifest, slice uint32) (*index, error) {
 	x, _, err := r.readLayers(ctx, m, slice)
 	return x, err
-}
-
-// indexSummary is the cached list of the packs and indexes that a slice needs.
-type indexSummary struct {
-	packs []packKey
-	// checked is when the indexes were read, and listed is what a listing said about the newest then.
-	checked time.Time
-	listed  stamp
-}
-
-type packKey struct {
-	key  uint64
-	size int64
-}
-
-func (r *Repository) summarize(name string, x *index, layers []layer, listed stamp) *indexSummary {
-	s := &indexSummary{checked: time.Now(), listed: listed}
-	for p := range x.packUse() {
-		s.packs = append(s.packs, packKey{r.pool.key(p.Name), p.Size})
-	}
-	for _, l := range layers {
-		s.packs = append(s.packs, packKey{r.pool.key(l.Index), l.Size})
-	}
-	r.remember(name, s, 16*len(s.packs))
-	return s
 }
 
 func extentOffset(slice uint32, number int) int64 {

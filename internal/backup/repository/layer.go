@@ -30,6 +30,8 @@ type indexRef struct {
 	Size  int64  `json:"size"`
 	Split int64  `json:"split,omitempty"`
 	Head  int64  `json:"head,omitempty"`
+	// Blocks is the number of blocks that the index covers, or 0 if that is not known.
+	Blocks int `json:"blocks,omitempty"`
 }
 
 func (i indexRef) layered() bool { return i.Head != 0 }
@@ -67,7 +69,8 @@ func (c *cover) add(other *cover) {
 // layer is an index, and the blocks that it replaces.
 type layer struct {
 	indexRef
-	covers *cover
+	covers   *cover
+	fromCopy bool
 }
 
 // readLayers returns the extents of a slice of a backup, and its layers, oldest first. Both are empty if the slice has
@@ -117,7 +120,7 @@ func stack(objects []*indexObject) (*index, []layer, error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		layers = append(layers, layer{o.ref, covers})
+		layers = append(layers, layer{o.ref, covers, o.fromCopy})
 	}
 	return x, layers, nil
 }
@@ -141,11 +144,16 @@ func (x *index) changesSince(old *index) *cover {
 	return covers
 }
 
+// absorbs reports whether a new layer takes in the one below it, given the blocks that they cover and the number of older layers.
+func absorbs(blocks, below, layers int) bool {
+	return layerRatio*blocks >= below || layers >= layersMax
+}
+
 // absorb adds the newest layers to c for as long as they are not much larger, and returns the others.
 func (c *cover) absorb(layers []layer) []indexRef {
 	for len(layers) > 0 {
 		last := layers[len(layers)-1]
-		if layerRatio*c.count() < last.covers.count() && len(layers) < layersMax {
+		if !absorbs(c.count(), last.covers.count(), len(layers)) {
 			break
 		}
 		c.add(last.covers)
@@ -153,6 +161,7 @@ func (c *cover) absorb(layers []layer) []indexRef {
 	}
 	var older []indexRef
 	for _, l := range layers {
+		l.Blocks = l.covers.count()
 		older = append(older, l.indexRef)
 	}
 	return older
@@ -161,24 +170,29 @@ func (c *cover) absorb(layers []layer) []indexRef {
 // writeLayer stores x, which is not empty, as an index of format 2. It builds on layers, which describe old.
 func (r *Repository) writeLayer(ctx context.Context, name objectName, slice uint32, x, old *index, layers []layer) (sliceRef, error) {
 	ref := x.describe(name, slice)
-	head := indexHead{Slice: slice}
 	covers := x.changesSince(old)
+	var older []indexRef
 	if ref.NewBytes < ref.DataBytes {
-		head.Older = covers.absorb(layers)
+		older = covers.absorb(layers)
 	}
-	if len(head.Older) == 0 {
+	if len(older) == 0 {
 		covers = x.changesSince(new(index))
 	}
-	for _, older := range head.Older {
-		n, _ := parseObjectName(older.Index)
+	for _, l := range older {
+		n, _ := parseObjectName(l.Index)
 		ref.Foreign = ref.Foreign || n.Cluster != name.Cluster
 	}
-	var entries []byte
-	head.Packs, entries = x.encodeLayer(covers)
-	object, headSize := r.sealIndex(ref.Index, head, entries)
+	return r.putLayer(ctx, ref, x, covers, older)
+}
+
+// putLayer stores the covered blocks of x as an index of format 2, and completes its entry for the manifest.
+func (r *Repository) putLayer(ctx context.Context, ref sliceRef, x *index, covers *cover, older []indexRef) (sliceRef, error) {
+	packs, entries := x.encodeLayer(covers)
+	object, headSize := r.sealIndex(ref.Index, indexHead{Slice: ref.Slice, Packs: packs, Older: older}, entries)
 	ref.Head = headSize
 	ref.Size = int64(len(object))
-	return ref, r.bucket.Put(ctx, ref.Index, object)
+	ref.Blocks = covers.count()
+	return ref, r.putIndexTwice(ctx, ref.indexRef, object)
 }
 
 // addLayers marks the older layers of an index as needed, and the packs that any layer names.
@@ -221,7 +235,10 @@ func (r *Repository) summarizeLayer(ctx context.Context, ref indexRef, slice uin
 	if ok {
 		return summary, nil
 	}
-	head, _, _, err := r.readIndexHead(ctx, ref, slice, ref.headSize())
+	head, err := readEither(ref.Index, func(name string) (indexHead, error) {
+		head, _, _, err := r.readIndexHead(ctx, name, ref, slice, ref.headSize())
+		return head, err
+	})
 	if err != nil {
 		return summary, err
 	}

@@ -47,7 +47,7 @@ func (x *index) encodeLayer(covers *cover) (packs []*pack, entries []byte) {
 		}
 		entries = binary.AppendUvarint(entries, uint64(n-next))
 		next = n + 1
-		if e := x[n]; e != nil && e.hashed() {
+		if e := x[n]; e != nil && e.hashed() && blocks == allBlocks {
 			entries = append(entries, wholeExtent)
 			appendPiece(e.asPieces()[0])
 			entries = append(entries, e.hash[:]...)

@@ -25,11 +25,11 @@ func checkListing(keys, keysMax int) error {
 	return nil
 }
 
-// listIDs calls f for the objects in dir that are named after a backup id, unless that is lower than from.
+// listIDs calls f for the objects in dir that are named after a backup id, and for their copies, unless that is lower than from.
 func (r *Repository) listIDs(ctx context.Context, dir, from string, f func(id string, o bucket.Object) error) error {
 	before := from[:max(len(from)-1, 0)]
 	return r.bucket.ListAfter(ctx, dir, before, func(o bucket.Object) error {
-		id := o.Name[len(dir):]
+		id := strings.TrimSuffix(o.Name[len(dir):], copySuffix)
 		if !isID(id) || id < from {
 			return nil
 		}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/ashlar-storage/ashlar/internal/backup/bucket"
 )
@@ -35,6 +36,8 @@ type sliceRef struct {
 	NewBytes  int64 `json:"new_bytes"`
 	// Foreign means that the index needs a pack or an older index of another cluster than its own.
 	Foreign bool `json:"foreign,omitempty"`
+	// Pending is the number of blocks that have changed since a backup has read all indexes. DataBytes does not reflect them.
+	Pending int `json:"pending,omitempty"`
 }
 
 // stamp changes when an object is replaced.
@@ -93,7 +96,7 @@ func (r *Repository) readManifest(ctx context.Context, ref Ref, listed stamp) (*
 	if err := ref.check(); err != nil {
 		return nil, err
 	}
-	content, err := r.getObject(ctx, ref.manifestName(), manifestMax)
+	content, err := readEither(ref.manifestName(), func(name string) ([]byte, error) { return r.getObject(ctx, name, manifestMax) })
 	if err != nil {
 		return nil, err
 	}
@@ -146,9 +149,21 @@ func (r *Repository) explain(ctx context.Context, ref Ref, err error) error {
 	return err
 }
 
+// listedManifest is what a listing says about a manifest and its copy. A stamp is zero if that object is not listed.
 type listedManifest struct {
 	Ref
-	stamp stamp
+	stamp, copyStamp stamp
+}
+
+// objects returns those that are listed.
+func (l listedManifest) objects() (list []bucket.Object) {
+	if l.stamp != (stamp{}) {
+		list = append(list, bucket.Object{Name: l.manifestName(), Size: l.stamp.size})
+	}
+	if l.copyStamp != (stamp{}) {
+		list = append(list, bucket.Object{Name: l.manifestName() + copySuffix, Size: l.copyStamp.size})
+	}
+	return list
 }
 
 // listManifests returns the manifests of a family, newest first, including those of deleted backups.
@@ -156,13 +171,24 @@ func (r *Repository) listManifests(ctx context.Context, cluster, family string) 
 	return r.listManifestsFrom(ctx, cluster, family, "", math.MaxInt)
 }
 
-// listManifestsFrom is listManifests for the ids from a given one. After keysMax manifests, it returns those and
+// listManifestsFrom is listManifests for the ids from a given one. After keysMax objects, it returns those and
 // errLongListing.
 func (r *Repository) listManifestsFrom(ctx context.Context, cluster, family, from string, keysMax int) ([]listedManifest, error) {
 	var list []listedManifest
+	positions := map[string]int{}
+	keys := 0
 	err := r.listIDs(ctx, familyDir(cluster, family)+"backup/", from, func(id string, o bucket.Object) error {
-		list = append(list, listedManifest{Ref{cluster, family, id}, stampOf(o)})
-		return checkListing(len(list), keysMax)
+		if _, seen := positions[id]; !seen {
+			positions[id] = len(list)
+			list = append(list, listedManifest{Ref: Ref{cluster, family, id}})
+		}
+		if l := &list[positions[id]]; strings.HasSuffix(o.Name, copySuffix) {
+			l.copyStamp = stampOf(o)
+		} else {
+			l.stamp = stampOf(o)
+		}
+		keys++
+		return checkListing(keys, keysMax)
 	})
 	byID := func(a, b listedManifest) int { return cmp.Compare(a.ID, b.ID) }
 	if errors.Is(err, errLongListing) && !slices.IsSortedFunc(list, byID) {

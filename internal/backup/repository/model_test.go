@@ -60,6 +60,9 @@ func TestModel(t *testing.T) {
 			}
 			// Of four seeds, one stays at format 1, two start at format 2, and one is upgraded while steps are running.
 			upgradeAt := []int{-1, 0, 100, 0}[seed%4]
+			if seed%4 != 3 {
+				m.pool = layerPool()
+			}
 			for i := range 300 {
 				if i == upgradeAt {
 					m.Repository = m.reopen()

@@ -66,6 +66,13 @@ func parseObjectName(name string) (objectName, bool) {
 	return n, ok && isHex(n.Cluster) && isHex(n.Family) && isID(n.ID) && len(token) == 2*tokenSize && isHex(token)
 }
 
+// parseStoredName is parseObjectName, but takes the copy of an index for its original.
+func parseStoredName(name string) (objectName, bool) {
+	original, isCopy := strings.CutSuffix(name, copySuffix)
+	n, ok := parseObjectName(original)
+	return n, ok && (!isCopy || n.kind == kindIndex)
+}
+
 func (n objectName) String() string { return n.dir() + n.kind + "/" + n.ID + "/" + n.file }
 
 // index returns the name of the index that was written together with a pack.

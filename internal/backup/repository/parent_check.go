@@ -73,7 +73,7 @@ func (r *Repository) lookUpSlice(ctx context.Context, m *manifest, ref sliceRef,
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(layers, func(l layer) bool { return reported[l.Index] }) {
+	if slices.ContainsFunc(layers, func(l layer) bool { return l.fromCopy || reported[l.Index] }) {
 		return ErrDamaged
 	}
 	for p := range x.packUse() {

@@ -1,6 +1,9 @@
 package repository
 
-import "math/bits"
+import (
+	"math/bits"
+	"slices"
+)
 
 // piece is a record from which an extent takes some of its blocks. Only format 2 has pieces.
 type piece struct {
@@ -15,6 +18,14 @@ func (e *extent) used() uint64 { return e.blocks &^ e.replaced }
 
 // hashed reports whether the fingerprint describes the content. Otherwise it must not be compared.
 func (e *extent) hashed() bool { return e.hash != fingerprint{}.hash }
+
+// comparable reports whether data in some blocks can turn out to be equal to a part of e, which may be nil.
+func (e *extent) comparable(blocks uint64) bool {
+	if e != nil && e.hashed() && e.blocks&^blocks == 0 {
+		return true
+	}
+	return slices.ContainsFunc(e.asPieces(), func(p piece) bool { return p.pack.Hashes != 0 && p.used&blocks != 0 })
+}
 
 // asPieces returns the pieces of an extent, which may be nil or have a single record. The caller must not modify them.
 func (e *extent) asPieces() []piece {

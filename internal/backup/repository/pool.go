@@ -39,6 +39,8 @@ type Pool struct {
 	windows, small    sync.Pool
 	// readPause is a field so that tests need not wait.
 	readPause time.Duration
+	// pendingRatio and smallIndexes are fields so that tests need no large indexes.
+	pendingRatio, smallIndexes int64
 
 	encoder *zstd.Encoder
 	decoder *zstd.Decoder
@@ -49,6 +51,8 @@ type Pool struct {
 // NewPool returns a pool whose buffers take at most memory bytes, or what one slice needs. Its caches take 40 MiB more.
 func NewPool(memory int64) *Pool {
 	p := &Pool{packMax: packMax, batchMax: volumeio.TransferMax, readPause: readPause, seed: maphash.MakeSeed()}
+	p.pendingRatio = pendingRatio
+	p.smallIndexes = smallIndexes
 	p.memory = semaphore.NewWeighted(max(memory, p.backupSize()))
 	p.objects = semaphore.NewWeighted(objectMemory)
 	coders := min(runtime.GOMAXPROCS(0), codersMax)

@@ -44,8 +44,8 @@ func (r *Repository) Prune(ctx context.Context, s PruneSpec, progress *Progress)
 	p := &prune{r: r, spec: s, progress: progress}
 	err := p.writeTombstones(ctx)
 	full := errors.Is(err, bucket.ErrFull)
-	if full && p.collect(ctx) == nil { // the objects of earlier deletions may make room
-		err = p.writeTombstones(ctx)
+	if full {
+		err = p.makeRoom(ctx)
 	}
 
 	if err == nil && (full || !s.TombstonesOnly) {
@@ -79,7 +79,7 @@ func (p *prune) collect(ctx context.Context) error {
 		return err
 	}
 
-	used, err := p.r.findUsed(ctx, p.spec)
+	used, err := p.r.findUsed(ctx, p.spec, nil)
 	if err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ func (p *prune) writeTombstones(ctx context.Context) error {
 		return p.r.putMarker(ctx, tombstoneName(p.ref(id)))
 	})
 	if errors.Is(err, bucket.ErrFull) {
-		return fmt.Errorf("a deletion must first write an empty object; free some space or raise the quota: %w", err)
+		return fmt.Errorf("the repository has no room to record the deletion, although its data is freed; delete more backups, or raise the quota: %w", err)
 	}
 	return err
 }
@@ -205,10 +205,10 @@ func (p *prune) deleteManifests(ctx context.Context, used *usage) (map[string]bo
 	var objects []bucket.Object
 	pinned := map[string]bool{}
 	for _, l := range used.deleted {
-		if used.pinned[l.Ref] {
+		if len(used.pinned[l.Ref]) > 0 {
 			pinned[l.manifestName()] = true
 		} else {
-			objects = append(objects, bucket.Object{Name: l.manifestName(), Size: l.stamp.size})
+			objects = append(objects, l.objects()...)
 		}
 	}
 	remaining, err := p.delete(ctx, objects, true)
@@ -229,7 +229,7 @@ func (p *prune) deleteObjects(ctx context.Context, used *usage) error {
 
 	err := p.r.listObjects(ctx, p.spec.Cluster, p.spec.Family, func(o bucket.Object) error {
 		// The objects of a backup that may still be running are in no manifest yet.
-		name, ok := parseObjectName(o.Name)
+		name, ok := parseStoredName(o.Name)
 		ended := ok && name.ID < p.spec.Before && used.own.settled(name.ID)
 		if ended && !used.mayNeed(name) {
 			objects = append(objects, o)
@@ -264,7 +264,7 @@ func (p *prune) cleanState(ctx context.Context, s *state, remaining map[string]b
 
 	// A tombstone is needed until a record deletes the same backup, and the manifest is gone.
 	for id := range s.tombstones {
-		if s.recorded(id) && !remaining[p.ref(id).manifestName()] {
+		if name := p.ref(id).manifestName(); s.recorded(id) && !remaining[name] && !remaining[name+copySuffix] {
 			names = append(names, tombstoneName(p.ref(id)))
 		}
 	}

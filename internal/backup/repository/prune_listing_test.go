@@ -68,7 +68,7 @@ func TestPruneKeepsBackupWithoutManifest(t *testing.T) {
 	s := newSite(t)
 	stalled := s.pruneSpec(clusterA)
 	_, refs := s.chain(2)
-	name := refs[1].manifestName()
+	name := s.alone(refs[1].manifestName())
 	manifest := s.mem.Object(name)
 	s.mem.SetObject(name, nil)
 	spec := s.pruneSpec(clusterA, refs[0])

@@ -311,7 +311,7 @@ func TestCostOfSchedule(t *testing.T) {
 	s.backup(v, refs[kept-1])
 	s.mem.ResetCounters()
 	s.prune(clusterA, refs[1])
-	if c := s.mem.Counters(); c.Calls() > 30 {
+	if c := s.mem.Counters(); c.Calls() > 31 {
 		t.Errorf("prune: %+v", c)
 	}
 	s.mem.ResetCounters()

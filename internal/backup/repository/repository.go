@@ -4,6 +4,7 @@
 //	CLUSTER/FAMILY/data/ID/X-N             pack: the blocks that one attempt at a slice uploaded
 //	CLUSTER/FAMILY/index/ID/X              index: where the blocks of one slice are; see layer.go
 //	CLUSTER/FAMILY/backup/ID               manifest: the volume and its indexes
+//	…/index/ID/X.copy, …/backup/ID.copy    the same again; see copy.go
 //	CLUSTER/FAMILY/state/deleted/ID        tombstone
 //	CLUSTER/FAMILY/state/pruned/ID.X       prune record: which backups below ID still exist
 //	CLUSTER/FAMILY/state/pin/ID.CLUSTER.ID a running backup and its parent
@@ -20,9 +21,11 @@
 //  4. An object is deleted only if its backup is finished or deleted. A manifest that arrives later does not count.
 //  5. A backup writes a pin and then checks that its parent exists. A prune writes its tombstones and then reads the
 //     pins. So at least one of them sees the other. The pin stays until the backup is finished or deleted.
-//  6. A backup that the caller of a prune knows to be finished is deleted only by a tombstone, and never because a
+//     In a full bucket, the prune removes the manifest in place of writing the tombstone: see prune_full.go.
+//  6. A backup that the caller of a prune knows to be finished is deleted only on request, and never because a
 //     listing lacks it or its manifest is missing. The same holds for one that a prune record keeps.
-//  7. An object that cannot be read is never deleted or replaced for that reason, and keeps all that it may refer to.
+//  7. An object that cannot be read is never deleted for that reason, and keeps all that it may refer to. It is replaced
+//     only with the content of its copy.
 //
 // The caller must give every FinishBackup of a backup the same plan and results.
 package repository
@@ -36,6 +39,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -92,7 +96,7 @@ func parseConfig(text []byte) (config, error) {
 
 // Open opens the repository in a bucket.
 func Open(ctx context.Context, b bucket.Bucket, o Options) (*Repository, error) {
-	r := &Repository{bucket: b, pool: o.Pool, key: o.Key, format: cmp.Or(o.Format, FormatExtents)}
+	r := &Repository{bucket: b, pool: o.Pool, key: o.Key, format: cmp.Or(o.Format, FormatNewest)}
 	if err := checkFormat(r.format); err != nil {
 		return nil, err
 	}
@@ -210,6 +214,9 @@ func (r *Repository) recoverID(ctx context.Context) (found, readable bool, err e
 		if err != nil && !errors.Is(err, enough) {
 			return false, false, err
 		}
+	}
+	if len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, copySuffix) }) {
+		r.format = FormatExtents // nothing shows that all its users know a later one
 	}
 	for _, name := range names {
 		header, err := r.bucket.Get(ctx, nil, name, 0, headerSize)

@@ -157,8 +157,8 @@ func (r *Repository) findDifference(ctx context.Context, share *share, s Restore
 	return &difference{want: want, have: have}, lost, nil
 }
 
-// currentContent returns the fingerprints of the volume's extents. Those that were not read have only their blocks set,
-// which equals no fingerprint.
+// currentContent returns the volume's extents. One that has changed since the base has the blocks that may have data, and
+// the pieces of want that it is known to have.
 func (r *Repository) currentContent(ctx context.Context, share *share, s RestoreSpec, slice uint32, want *index) (*index, error) {
 	if s.Current == nil {
 		return new(index), nil
@@ -173,28 +173,30 @@ func (r *Repository) currentContent(ctx context.Context, share *share, s Restore
 	} else if err != nil {
 		return nil, err
 	}
-	survey, err := surveySlice(ctx, s.Current, s.Base, old, slice)
+	changed, err := listChanges(ctx, s.Current, s.Base, slice)
 	if err != nil {
 		return nil, err
 	}
+	survey := changed.survey(old)
 	have := &survey.same
 	for _, w := range survey.read {
 		have[w.number] = &extent{fingerprint: fingerprint{blocks: w.blocks}}
 	}
 	// Reading is worthwhile only where the content can be equal.
 	compare := slices.DeleteFunc(survey.read, func(w wanted) bool {
-		return want[w.number] == nil || !want[w.number].hashed() || want[w.number].blocks&^w.blocks != 0 || survey.lost[w.number] != 0
+		return !want[w.number].comparable(w.blocks) || survey.lost[w.number] != 0
 	})
+	known := r.newComparer(want)
 	return have, forEach(ctx, readsMax, r.pool.batches(compare), func(ctx context.Context, batch []wanted) error {
 		buffer, put, err := share.work.get(ctx)
 		if err != nil {
 			return err
 		}
 		defer put()
-		err = readBatch(ctx, s.Current, slice, batch, buffer, func(n int, content fingerprint, _ []byte, _ bool) {
-			if content == want[n].fingerprint {
-				have[n].fingerprint = content
-			}
+		err = readBatch(ctx, s.Current, slice, batch, buffer, func(n int, content fingerprint, data []byte, _ bool) error {
+			equal, err := known.equal(ctx, n, content, data)
+			have[n].pieces = want[n].patched(n, equal).asPieces()
+			return err
 		})
 		if errors.Is(err, volumeio.ErrLost) {
 			return nil // the extents are overwritten

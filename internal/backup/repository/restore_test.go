@@ -45,6 +45,10 @@ func TestRead(t *testing.T) {
 
 // The volume has the content of an older backup, changed by the case. The newer backup differs in one extent.
 func TestRestoreWritesOnlyDifferences(t *testing.T) {
+	var comparesBlocks int64
+	if formatOf(t) == FormatBlocks {
+		comparesBlocks = 1
+	}
 	for name, c := range map[string]struct {
 		change func(s *site, v *volume, spec *RestoreSpec)
 		// extents is the most that is written, and read the most that is read.
@@ -54,7 +58,7 @@ func TestRestoreWritesOnlyDifferences(t *testing.T) {
 		"no base":   {func(_ *site, _ *volume, spec *RestoreSpec) { spec.Base = nil }, 1, 4},
 		"flattened": {func(_ *site, v *volume, _ *RestoreSpec) { v.flatten() }, 1, 4},
 		"written":   {func(s *site, v *volume, _ *RestoreSpec) { v.fill(s.rng, mib-blockSize, 3*mib, text) }, 2, 1},
-		"unmapped":  {func(_ *site, v *volume, _ *RestoreSpec) { v.unmap(extentSize+blockSize, blockSize) }, 2, 0},
+		"unmapped":  {func(_ *site, v *volume, _ *RestoreSpec) { v.unmap(extentSize+blockSize, blockSize) }, 2, comparesBlocks},
 		"lost":      {func(_ *site, v *volume, _ *RestoreSpec) { v.blocks[70], v.blocks[900] = lostBlock, lostBlock }, 2, 0},
 		"shrunk":    {func(_ *site, v *volume, _ *RestoreSpec) { v.resize(mib - 512) }, 2, 1},
 		"grown": {func(s *site, v *volume, spec *RestoreSpec) {
@@ -94,16 +98,17 @@ func TestDamageIsFound(t *testing.T) {
 	v, refs := s.chain(1)
 	other := s.backup(v, Ref{})
 	restore := RestoreSpec{Backup: refs[0], To: newVolume(v.size), Size: v.size}
-	for _, name := range s.names(refs[0].ID) {
-		intact := s.mem.Object(name)
+	for _, name := range s.originals(refs[0].ID) {
+		intact := s.mem.Object(s.alone(name))
+		end := s.dataEnd(name)
 		isPack := strings.Contains(name, "/data/")
 		twin := s.names(strings.Split(name, "/")[2] + "/" + other.ID)[0]
 		for i, damage := range []func(){
-			func() { s.mem.SetObject(name, intact[:len(intact)-1]) },
+			func() { s.mem.SetObject(name, intact[:end-1]) },
 			func() { s.mem.SetObject(name, []byte{}) },
 			func() { s.mem.SetObject(name, s.mem.Object(twin)) },
 			func() { s.flip(name, headerSize) },
-			func() { s.flip(name, -1) },
+			func() { s.flip(name, end-1) },
 			func() { s.flip(name, 7) },
 			func() { s.flip(name, 8) },
 			func() { s.flip(name, headerSize-1) },

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// A backup uploads unchanged blocks again where their history would make a restore too costly. For each slice that it
-// changes, it ensures that
+// A backup uploads unchanged blocks again where their history would make a restore too costly. For each slice of which it
+// reads all indexes, it ensures that
 //
 //  1. every pack is at least a quarter in use in format 1, and a sixth in format 2, which bounds the bytes that are
 //     stored and downloaded;
@@ -25,7 +25,7 @@ func (p *pack) sparse(use int64, layered bool) bool {
 	if layered {
 		factor += 2 * float64(p.Salt[0]) / 256
 	}
-	return factor*float64(use) < float64(p.Size-headerSize)
+	return factor*float64(use) < float64(cmp.Or(p.Hashes, p.Size)-headerSize)
 }
 
 // blocksToMove returns the blocks of the new index that are in packs of the parent, and must be uploaded again.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -18,6 +19,14 @@ type ScrubSpec struct {
 	Slices     []uint32
 	FirstSlice uint32
 	Share      float64
+}
+
+// repairer returns one that does nothing if the scrub may not write.
+func (s ScrubSpec) repairer(r *Repository, p *Progress) repairer {
+	if s.ReadOnly {
+		return repairer{r: r}
+	}
+	return repairer{r, s.Cluster, p}
 }
 
 // ScrubPlan is the plan of a scrub.
@@ -71,7 +80,11 @@ func (r *Repository) PlanScrub(ctx context.Context, s ScrubSpec) (plan ScrubPlan
 	total := int64(0)
 	last := map[uint32]string{}
 	previous := ""
+	var repaired Progress
 	for _, l := range list {
+		if err := s.repairer(r, &repaired).manifest(ctx, l.Ref); err != nil {
+			return plan, err
+		}
 		switch m, err := r.readManifest(ctx, l.Ref, l.stamp); {
 		case isMissing(err): // deleted since the listing
 		case errors.Is(err, ErrDamaged):
@@ -93,6 +106,9 @@ func (r *Repository) PlanScrub(ctx context.Context, s ScrubSpec) (plan ScrubPlan
 			}
 		}
 		previous = l.ID
+	}
+	if n := repaired.Spared.Load(); n > 0 {
+		plan.Warnings = append(plan.Warnings, fmt.Sprintf("%d manifests were damaged, but their second copies are intact: check the storage", n))
 	}
 	plan.choose(s, work.list(), total)
 	return plan, nil
@@ -133,6 +149,9 @@ type sliceScrub struct {
 	progress *Progress
 	found    findings
 	packs    map[string]error
+	repairer repairer
+	// layers has the indexes whose copies have been checked.
+	layers map[string]bool
 	// records has only those of the last index. A record that an index drops does not return in that of a descendant.
 	records map[recordPlace]error
 }
@@ -149,7 +168,7 @@ func (r *Repository) ScrubSlice(ctx context.Context, s ScrubSpec, slice uint32, 
 	if err != nil {
 		return Damage{}, err
 	}
-	scrub := &sliceScrub{r: r, share: share, progress: p, packs: map[string]error{}}
+	scrub := &sliceScrub{r: r, share: share, progress: p, packs: map[string]error{}, repairer: s.repairer(r, p), layers: map[string]bool{}}
 	indexes := map[string]error{}
 	causes := map[string]error{}
 	for _, l := range list {
@@ -176,8 +195,11 @@ func (r *Repository) ScrubSlice(ctx context.Context, s ScrubSpec, slice uint32, 
 
 // index checks the slice of a backup.
 func (s *sliceScrub) index(ctx context.Context, m *manifest, slice uint32) error {
-	x, err := s.r.readIndex(ctx, m, slice)
+	x, layers, err := s.r.readLayers(ctx, m, slice)
 	if err != nil {
+		return err
+	}
+	if err := s.repairLayers(ctx, layers); err != nil {
 		return err
 	}
 	ref, _ := m.slice(slice)
@@ -219,6 +241,20 @@ func (s *sliceScrub) index(ctx context.Context, m *manifest, slice uint32) error
 	}
 	s.records = next
 	return first
+}
+
+// repairLayers checks both instances of the indexes that no earlier backup has.
+func (s *sliceScrub) repairLayers(ctx context.Context, layers []layer) error {
+	for _, l := range layers {
+		if s.layers[l.Index] {
+			continue
+		}
+		if err := s.repairer.index(ctx, l.indexRef); err != nil {
+			return err
+		}
+		s.layers[l.Index] = true
+	}
+	return nil
 }
 
 // checkPacks checks the size and the header of the packs that no earlier index has named.

@@ -30,13 +30,23 @@ const (
 var testKey = Key([]byte("a key for tests and nothing else"))
 
 // smallPool has packs of 1 MiB, so that little data fills several, and memory for any number of stalled steps.
-var smallPool = sync.OnceValue(func() *Pool {
+var smallPool = sync.OnceValue(newSmallPool)
+
+// layerPool also treats small indexes like large ones, so that most backups do not read them all.
+var layerPool = sync.OnceValue(func() *Pool {
+	p := newSmallPool()
+	p.smallIndexes = 0
+	p.pendingRatio = 1000
+	return p
+})
+
+func newSmallPool() *Pool {
 	p := NewPool(1 << 40)
-	p.packMax = mib + kib
+	p.packMax = mib + 5*kib
 	p.batchMax = 2 * extentSize
 	p.readPause = 0
 	return p
-})
+}
 
 // site is a repository in memory, and the content that its backups must have.
 type site struct {
@@ -196,6 +206,33 @@ func (s *site) flip(name string, offset int) {
 	s.mem.SetObject(name, object)
 }
 
+// alone removes the copy of an object, if it has one, and returns its name.
+func (s *site) alone(name string) string {
+	s.mem.SetObject(name+copySuffix, nil)
+	return name
+}
+
+// originals is names without the copies.
+func (s *site) originals(part string) []string {
+	return slices.DeleteFunc(s.names(part), func(name string) bool { return strings.HasSuffix(name, copySuffix) })
+}
+
+// dataEnd returns the size of an object without the hashes at the end of a pack.
+func (s *site) dataEnd(name string) int {
+	end := len(s.mem.Object(name))
+	for _, l := range must(s.listManifests(s.t.Context(), clusterA, family)) {
+		m := must(s.manifest(s.t.Context(), l.Ref))
+		for _, ref := range m.Slices {
+			for p := range must(s.readIndex(s.t.Context(), m, ref.Slice)).packUse() {
+				if p.Name == name && p.Hashes != 0 {
+					end = int(p.Hashes)
+				}
+			}
+		}
+	}
+	return end
+}
+
 // checkRestores checks that a backup restores to its content, and allocates no block of zeroes.
 func (s *site) checkRestores(ref Ref) {
 	s.t.Helper()
@@ -231,11 +268,13 @@ func (s *site) checkTidy(cluster string) {
 	for _, ref := range s.existing() {
 		m := must(s.readManifest(s.t.Context(), ref, stamp{}))
 		want[ref.manifestName()] = true
+		want[ref.manifestName()+copySuffix] = true
 		for _, slice := range m.Slices {
 			_, layers, err := s.readLayers(s.t.Context(), m, slice.Slice)
 			s.check(err)
 			for _, l := range layers {
 				want[l.Index] = true
+				want[l.Index+copySuffix] = true
 				for _, p := range must(s.readIndexObject(s.t.Context(), l.indexRef, slice.Slice)).Packs {
 					want[p.Name] = true
 				}

@@ -72,6 +72,8 @@ type Backup struct {
 type Progress struct {
 	// Done is in the unit of PlannedSlice.Bytes. Transferred is the bytes moved to or from the bucket.
 	Done, Transferred atomic.Int64
+	// Spared counts the damaged manifests and indexes that have cost nothing, because they are stored twice.
+	Spared atomic.Int64
 }
 
 func (p *Progress) add(done, transferred int64) {
@@ -191,7 +193,7 @@ type Options struct {
 	ID string
 	// Create creates the repository if the location has none and ID is empty.
 	Create bool
-	// Format is the format of a repository that is created. 0 selects FormatExtents.
+	// Format is the format of a repository that is created. 0 selects FormatNewest.
 	Format int
 	// WithoutConfig opens a repository that has lost its ashlar.json.
 	WithoutConfig bool

@@ -19,7 +19,7 @@ func TestUnreadableObjectIsRevised(t *testing.T) {
 	for _, kind := range []string{"/data/", "/index/", "/backup/"} {
 		s := newSite(t)
 		v, refs := s.chain(1)
-		name := s.names(kind)[0]
+		name := s.alone(s.names(kind)[0])
 		before := s.mem.Clone()
 		s.mem.SetUnreadable(name, 0)
 		s.mem.SetUnreadable(name, headerSize+1)
@@ -146,7 +146,7 @@ func TestPruneKeepsWhatUnreadableObjectsMightName(t *testing.T) {
 			v, refs := s.chain(1)
 			v.fill(s.rng, 0, blockSize, noise)
 			b := s.run(s.spec(cluster, v, refs[0]))
-			name := s.names(kind + b.ID)[0]
+			name := s.alone(s.names(kind + b.ID)[0])
 			s.mem.SetUnreadable(name, 0)
 			s.dropCache()
 			if result := s.prune(clusterA, refs[0]); len(result.Warnings) != 1 || !strings.Contains(result.Warnings[0], name) {

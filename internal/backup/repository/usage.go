@@ -18,8 +18,11 @@ type usage struct {
 	spec PruneSpec
 
 	// own is the state of the cluster before the pins were read.
-	own    *state
-	pinned map[Ref]bool
+	own *state
+	// removed has the cluster's backups that count as deleted, although they have no tombstone yet.
+	removed []string
+	// pinned has the running backups of each pinned parent.
+	pinned map[Ref][]Ref
 	// deleted has the manifests of the cluster's deleted backups.
 	deleted []listedManifest
 	found   findings
@@ -42,9 +45,9 @@ func (u *usage) mayNeed(name objectName) bool {
 	return name.ID <= u.packsThrough || u.needed[u.r.pool.key(name.String())] || u.needed[u.r.pool.key(name.index())]
 }
 
-func (r *Repository) findUsed(ctx context.Context, spec PruneSpec) (*usage, error) {
+func (r *Repository) findUsed(ctx context.Context, spec PruneSpec, removed []string) (*usage, error) {
 	for range racesMax {
-		u := &usage{r: r, spec: spec, pinned: map[Ref]bool{}, parents: map[Ref]Ref{}, needed: map[uint64]bool{}}
+		u := &usage{r: r, spec: spec, removed: removed, pinned: map[Ref][]Ref{}, parents: map[Ref]Ref{}, needed: map[uint64]bool{}}
 		if err := u.find(ctx); !errors.Is(err, errRaced) {
 			return u, err
 		}
@@ -54,7 +57,7 @@ func (r *Repository) findUsed(ctx context.Context, spec PruneSpec) (*usage, erro
 
 // find reads the deletions, then the pins, then the manifests. A backup that starts later has a parent that was not
 // deleted at first, and one that has removed its pin has a manifest. If no deletion was added meanwhile, none of those
-// manifests can have vanished before it was listed.
+// manifests can have vanished before it was listed, except in a full bucket. For that case, they are also listed before the pins.
 func (u *usage) find(ctx context.Context) error {
 	clusters, err := u.r.hexDirs(ctx, "")
 	if err != nil {
@@ -69,11 +72,17 @@ func (u *usage) find(ctx context.Context) error {
 		return err
 	}
 	u.own = first[u.spec.Cluster]
+	early := map[string][]listedManifest{}
+	for _, cluster := range clusters {
+		if early[cluster], err = u.r.listManifests(ctx, cluster, u.spec.Family); err != nil {
+			return err
+		}
+	}
 	if err := u.addPinned(ctx, clusters, first); err != nil {
 		return err
 	}
 	for _, cluster := range clusters {
-		if err := u.addExisting(ctx, cluster, first[cluster]); err != nil {
+		if err := u.addExisting(ctx, cluster, first[cluster], early[cluster]); err != nil {
 			return err
 		}
 	}
@@ -106,6 +115,9 @@ func (u *usage) readStates(ctx context.Context, clusters []string) (map[string]*
 		}
 		states[cluster] = s
 	}
+	for _, id := range u.removed {
+		states[u.spec.Cluster].tombstones[id] = true
+	}
 	return states, nil
 }
 
@@ -113,7 +125,7 @@ func (u *usage) addPinned(ctx context.Context, clusters []string, first map[stri
 	for _, cluster := range slices.Concat(clusters, clusters) { // either listing may be incomplete
 		err := u.r.listPins(ctx, cluster, u.spec.Family, func(p pin) {
 			if !first[cluster].settled(p.child.ID) {
-				u.pinned[p.parent] = true
+				u.pinned[p.parent] = append(u.pinned[p.parent], p.child)
 			}
 		})
 		if err != nil {
@@ -121,23 +133,36 @@ func (u *usage) addPinned(ctx context.Context, clusters []string, first map[stri
 		}
 	}
 
-	// A backup that exists is a root anyway.
-	refs := slices.DeleteFunc(slices.Collect(maps.Keys(u.pinned)), func(ref Ref) bool {
-		return first[ref.Cluster] == nil || !first[ref.Cluster].deleted(ref.ID)
-	})
-	return forEach(ctx, requestsMax/2, refs, func(ctx context.Context, ref Ref) error {
+	// A parent without a manifest counts as unreadable. The pin may have come too late, but in a full bucket it may also have
+	// come just before the manifest was removed.
+	return forEach(ctx, requestsMax/2, slices.Collect(maps.Keys(u.pinned)), func(ctx context.Context, ref Ref) error {
 		m, err := u.r.readManifest(ctx, ref, stamp{})
 		if isMissing(err) {
-			return nil // the pin came too late, or is no longer needed
+			err = damaged(ref.manifestName(), "it does not exist, but backup "+u.pinned[ref][0].ID+" has pinned it")
 		}
 		return u.addRoot(ref, m, err)
 	})
 }
 
-func (u *usage) addExisting(ctx context.Context, cluster string, s *state) error {
+// pinnedBeyond reports whether a backup is pinned by any other than those of the cluster with some ids.
+func (u *usage) pinnedBeyond(ref Ref, ids []string) bool {
+	return slices.ContainsFunc(u.pinned[ref], func(child Ref) bool { return child.Cluster != u.spec.Cluster || !slices.Contains(ids, child.ID) })
+}
+
+// addExisting adds the manifests of a cluster. early is a listing from before the pins were read.
+func (u *usage) addExisting(ctx context.Context, cluster string, s *state, early []listedManifest) error {
 	list, lost, err := u.r.findManifests(ctx, u.spec, cluster, s)
 	if err != nil {
 		return err
+	}
+	listed := map[string]bool{}
+	for _, l := range list {
+		listed[l.ID] = true
+	}
+	for _, l := range early {
+		if !listed[l.ID] && !s.deleted(l.ID) {
+			list = append(list, listedManifest{Ref: l.Ref})
+		}
 	}
 
 	// A finished backup without a manifest counts as unreadable, so everything that it may refer to stays.
@@ -196,7 +221,7 @@ func (r *Repository) findManifests(ctx context.Context, spec PruneSpec, cluster 
 	var mu sync.Mutex
 	err = forEach(ctx, requestsMax, unlisted, func(ctx context.Context, id string) error {
 		l := listedManifest{Ref: Ref{cluster, spec.Family, id}}
-		exists, err := r.mayExist(ctx, l.manifestName())
+		exists, err := r.manifestMayExist(ctx, l.Ref)
 		mu.Lock()
 		defer mu.Unlock()
 		switch {

@@ -17,6 +17,9 @@ func (r *Repository) PlanVerify(ctx context.Context, s VerifySpec) (Plan, error)
 	if err != nil {
 		return Plan{}, err
 	}
+	if err := (repairer{r: r, cluster: s.Cluster}).manifest(ctx, s.Backup); err != nil {
+		return Plan{}, err
+	}
 	var plan Plan
 	for _, ref := range m.Slices {
 		plan.Slices = append(plan.Slices, PlannedSlice{ref.Slice, ref.DataBytes})
@@ -31,7 +34,7 @@ func (r *Repository) VerifySlice(ctx context.Context, s VerifySpec, slice uint32
 		return r.explain(ctx, s.Backup, err)
 	}
 	var found findings
-	if err := found.note(r.verifySlice(ctx, m, slice, s.Data, p, &found)); err != nil || len(found.byName) == 0 {
+	if err := found.note(r.verifySlice(ctx, s, m, slice, p, &found)); err != nil || len(found.byName) == 0 {
 		return err
 	}
 	if err := r.confirmDamage(ctx, s.Backup, s.Cluster, &found); err != nil {
@@ -44,22 +47,27 @@ func (r *Repository) VerifySlice(ctx context.Context, s VerifySpec, slice uint32
 	return list[0]
 }
 
-func (r *Repository) verifySlice(ctx context.Context, m *manifest, slice uint32, data bool, p *Progress, found *findings) error {
+func (r *Repository) verifySlice(ctx context.Context, s VerifySpec, m *manifest, slice uint32, p *Progress, found *findings) error {
 	share, err := r.pool.reserve(ctx, false)
 	if err != nil {
 		return err
 	}
 	defer share.release()
-	x, err := r.readIndex(ctx, m, slice)
+	x, layers, err := r.readLayers(ctx, m, slice)
 	if err != nil {
 		return err
+	}
+	for _, l := range layers {
+		if err := (repairer{r, s.Cluster, p}).index(ctx, l.indexRef); err != nil {
+			return err
+		}
 	}
 	ref, _ := m.slice(slice)
 	p.add(0, ref.Size)
 	if err := r.lookUpPacks(ctx, x, found); err != nil {
 		return err
 	}
-	if !data {
+	if !s.Data {
 		p.add(ref.DataBytes, 0)
 		return nil
 	}

@@ -84,7 +84,7 @@ func (w *manifestWalk) loadByName(ctx context.Context) error {
 		return nil
 	}
 	ref := Ref{w.cluster, w.family, w.spec.ID}
-	exists, err := w.r.mayExist(ctx, ref.manifestName())
+	exists, err := w.r.manifestMayExist(ctx, ref)
 	if !exists {
 		return err
 	}

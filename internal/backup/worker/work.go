@@ -105,6 +105,9 @@ func (w *Worker) carryOut(ctx context.Context, c *claim, a *metav1.Assignment) {
 	default:
 		q.Result = result
 		result.Transferred = c.progress.transferred.Load()
+		if n := c.progress.work.Spared.Load(); n > 0 {
+			result.Warnings = append(result.Warnings, fmt.Sprintf("%d indexes were damaged, but their second copies are intact: check the storage", n))
+		}
 		if a.GetJob() != 0 && len(result.GetWarnings()) > 0 {
 			log.Warn("a step has warnings", zap.Strings("warnings", result.GetWarnings()))
 		}

@@ -19,21 +19,12 @@ const (
 
 func (b *bench) scattered(ctx context.Context) error {
 	fmt.Printf("\nBackups of %d MiB, each after %d scattered writes of 4 KiB\n\n", scatteredMiB, scatteredWrites)
-	fmt.Print("| format | backups | uploaded, relative to the writes | restore, MiB/s | its time, relative to that after one backup |\n|--:|--:|--:|--:|--:|\n")
-	err := b.withRepository(ctx, func(s *site) error { return b.scatteredRows(ctx, s, 1, 1) })
-	if err != nil {
-		return err
-	}
-	return b.withRepository(ctx, func(s *site) error {
-		if _, err := s.c.Admin(ctx, "repository", "upgrade", "bench", "--yes"); err != nil {
-			return err
-		}
-		return b.scatteredRows(ctx, s, 2, scatteredBackups)
-	})
+	fmt.Print("| backups | uploaded, relative to the writes | restore, MiB/s | its time, relative to that after one backup |\n|--:|--:|--:|--:|\n")
+	return b.withRepository(ctx, func(s *site) error { return b.scatteredRows(ctx, s) })
 }
 
 // scatteredRows prints a row after the first incremental backup, and after the last.
-func (b *bench) scatteredRows(ctx context.Context, s *site, format, backups int) error {
+func (b *bench) scatteredRows(ctx context.Context, s *site) error {
 	session, err := b.filled(ctx, s, "data", scatteredMiB)
 	if err != nil {
 		return err
@@ -43,7 +34,7 @@ func (b *bench) scatteredRows(ctx context.Context, s *site, format, backups int)
 	}
 	var uploaded int64
 	var first float64
-	for n := 1; n <= backups; n++ {
+	for n := 1; n <= scatteredBackups; n++ {
 		blocks := mathrand.New(mathrand.NewPCG(uint64(n), 0)).Perm(scatteredMiB * mib / blockSize)
 		err := host.Each(8, scatteredWrites, func(i int) error {
 			block := make([]byte, blockSize)
@@ -58,7 +49,7 @@ func (b *bench) scatteredRows(ctx context.Context, s *site, format, backups int)
 			return err
 		}
 		uploaded += m.stored
-		if n != 1 && n != backups {
+		if n != 1 && n != scatteredBackups {
 			continue
 		}
 		took, err := b.restoreSeconds(ctx, s, id)
@@ -68,7 +59,7 @@ func (b *bench) scatteredRows(ctx context.Context, s *site, format, backups int)
 		if n == 1 {
 			first = took
 		}
-		fmt.Printf("| %d | %d | %.2f | %.0f | %.2f |\n", format, n, float64(uploaded)/float64(n*scatteredWrites*blockSize), scatteredMiB/took, took/first)
+		fmt.Printf("| %d | %.2f | %.0f | %.2f |\n", n, float64(uploaded)/float64(n*scatteredWrites*blockSize), scatteredMiB/took, took/first)
 	}
 	return nil
 }
