@@ -311,7 +311,7 @@ type AddRepositoryRequest struct {
 	ReadOnly bool `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// existing refuses a location that has no repository, instead of creating one.
 	Existing bool `protobuf:"varint,4,opt,name=existing,proto3" json:"existing,omitempty"`
-	// format is the format of a repository that is created. 0 selects format 1, which every release can use.
+	// format is the format of a repository that is created. 0 selects the default of the release, which is 2.
 	Format        uint32 `protobuf:"varint,300,opt,name=format,proto3" json:"format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
