@@ -78,6 +78,8 @@ func (im *Image) writeRaw(ctx context.Context, f *imageFormat, input string) err
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
+	case err != nil && overFileSize.MatchString(said+err.Error()):
+		return tooLarge(fmt.Errorf("%q, %w", said, err))
 	case err != nil && outOfSpace.MatchString(said+err.Error()):
 		return noSpace(fmt.Errorf("%q, %w", said, err))
 	case err != nil:
@@ -95,8 +97,11 @@ func (im *Image) readConverted(out *os.File) error {
 	return im.peek()
 }
 
-// outOfSpace matches ENOSPC, EDQUOT and EFBIG in the output of qemu-img, which is not localized, and SIGXFSZ.
-var outOfSpace = regexp.MustCompile(`(?i)no space left|quota exceeded|file too large|file size limit`)
+// outOfSpace matches ENOSPC and EDQUOT in the output of qemu-img, which is not localized. overFileSize matches EFBIG and SIGXFSZ.
+var (
+	outOfSpace   = regexp.MustCompile(`(?i)no space left|quota exceeded`)
+	overFileSize = regexp.MustCompile(`(?i)file too large|file size limit`)
+)
 
 // check runs qemu-img check. Leaked clusters do no harm.
 func (im *Image) check(ctx context.Context, input string) error {

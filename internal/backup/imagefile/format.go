@@ -57,6 +57,7 @@ const (
 	toRaw       = "convert it first (qemu-img convert -O raw FILE disk.raw)"
 	trustedOnly = "if you trust it, " + toRaw
 	wrongLink   = "use the URL of the image itself"
+	rbdExport   = "export that as a raw disk (rbd export POOL/IMAGE disk.raw), and import the result"
 )
 
 // foreign are the known formats that cannot be imported, each with its remedy.
@@ -80,6 +81,26 @@ var foreign = []struct {
 	{magic(0, "COWD", "\xbe\xba\xfe\xca\x00\x00\x00\x00"), "a part of an ESXi snapshot", "convert its descriptor first (qemu-img convert -O raw DESCRIPTOR.vmdk disk.raw)"},
 	{magic(0, "\x3a\xff\x26\xed"), "an Android sparse image", "convert it first (simg2img FILE disk.raw)"},
 	{magic(0, "VMA\x00"), "a Proxmox backup", "unpack it first (vma extract FILE DIRECTORY)"},
+	{
+		magic(0, "rbd diff v1\n", "rbd diff v2\n"), "a stream of rbd export-diff",
+		"apply it to an image in Ceph (rbd import-diff FILE POOL/IMAGE), " + rbdExport,
+	},
+	{
+		magic(0, "rbd image v2\n"), "an export of Ceph in format 2",
+		"load it into Ceph (rbd import --export-format 2 FILE POOL/IMAGE), " + rbdExport,
+	},
+	{
+		isZFSStream, "a stream of zfs send",
+		"receive it (zfs receive POOL/NAME <FILE), and import the device /dev/zvol/POOL/NAME, or the disk image among the received files",
+	},
+	{
+		magic(0, "btrfs-stream\x00"), "a stream of btrfs send",
+		"receive it (btrfs receive -f FILE DIRECTORY), and import the disk image among the received files",
+	},
+	{magic(0, "xFSdump0"), "an xfsdump archive of files", "restore it (xfsrestore -f FILE DIRECTORY), and import the disk image among the restored files"},
+	{magic(0, "partclone-image"), "an image of Partclone or Clonezilla", "convert it first (partclone.restore --restore_raw_file -C -s FILE -o disk.raw)"},
+	{magic(0, "\x00ntfsclone-image"), "an ntfsclone image", "convert it first (ntfsclone --restore-image --output disk.raw FILE)"},
+	{magic(0, "EVF\t\r\n\xff\x00"), "an EWF (E01) image", "convert it first (ewfexport -u -f raw -t disk FILE)"},
 	{magic(0, "MSWIM\x00"), "a WIM archive of files", "specify a disk image"},
 	{magic(0, "version https://git-lfs"), "a Git LFS pointer", "fetch the image first (git lfs pull)"},
 	{isMarkup, "a web page or an XML document", wrongLink},
@@ -104,6 +125,11 @@ func magic(at int, texts ...string) func([]byte) bool {
 // isLZMA recognizes the usual properties, a dictionary of a multiple of 64 KiB, and a length that is unknown or plausible.
 func isLZMA(head []byte) bool {
 	return has(head, 0, "\x5d\x00\x00") && !has(head, 3, "\x00\x00") && magic(11, "\xff\xff\x00", "\x00\x00\x00")(head)
+}
+
+// isZFSStream recognizes the record DRR_BEGIN, whose type is 0, with DMU_BACKUP_MAGIC in the byte order of the sender.
+func isZFSStream(head []byte) bool {
+	return has(head, 0, "\x00\x00\x00\x00") && magic(8, "\xac\xcb\xba\xf5\x02\x00\x00\x00", "\x00\x00\x00\x02\xf5\xba\xcb\xac")(head)
 }
 
 // isText reports whether the first sector has no binary data.

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
@@ -85,7 +86,7 @@ func refuses(t *testing.T, o Options, want string) string {
 	return fmt.Sprint(err)
 }
 
-const makeOVA = `to vmdk d.vmdk -o subformat=streamOptimized; echo '<Envelope/>' >d.ovf; echo 'SHA1(d.vmdk)= 0' >d.mf; `
+const makeOVA = `to vmdk d.vmdk -o subformat=streamOptimized; echo '<Envelope/>' >d.ovf; sha1sum --tag d.vmdk >d.mf; `
 
 // images has the command that makes each image, as $F.
 var images = map[string]string{
@@ -368,7 +369,7 @@ func TestSizeOfSource(t *testing.T) {
 		t.Errorf("a character device has the size %d, and gives %d pieces: %v", im.Size, len(pieces), err)
 	}
 	file := (&workshop{t: t, dir: t.TempDir()}).write("disk", bytes.Repeat([]byte{1}, 8192))
-	im, err = Open(t.Context(), Options{From: file})
+	im, err = Open(t.Context(), Options{From: file, Note: t.Logf})
 	must(t, err)
 	defer im.Close()
 	must(t, os.Truncate(file, 0))
@@ -393,7 +394,10 @@ func TestProgressAndTemporarySpace(t *testing.T) {
 	must(t, err)
 	must(t, os.Chmod(w.write("qemu-img", []byte("#!/bin/sh\nulimit -f 100\nexec "+tool+` "$@"`)), 0o700))
 	t.Setenv("PATH", w.dir)
-	refuses(t, Options{From: w.path("d.qcow2")}, "with TMPDIR set to")
+	refuses(t, Options{From: w.path("d.qcow2")}, "more free space does not help")
+	if err := writeError(&os.PathError{Op: "truncate", Err: syscall.EFBIG}); !strings.Contains(err.Error(), "more free space does not help") {
+		t.Error(err)
+	}
 	t.Setenv("TMPDIR", w.path("missing"))
 	refuses(t, Options{From: w.path("d.qcow2.gz")}, "set TMPDIR")
 }

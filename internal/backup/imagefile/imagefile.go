@@ -5,7 +5,8 @@
 //	                                                                                  inspected, then converted by qemu-img
 //
 // Invariants:
-//  1. Next returns io.EOF only after every layer was read to its end, so that all checksums were compared.
+//  1. Next returns io.EOF only after every layer was read to its end, so that all checksums were compared, including
+//     those in the manifest of an OVA.
 //  2. qemu-img reads zeroes past the end of a file. It only gets an image whose tables point to nothing beyond that end.
 //  3. qemu-img never probes a format, and never gets an image that refers to another file.
 //  4. Memory is bounded whatever an image declares. Time is in proportion to the size of the file and of its disk.
@@ -114,6 +115,7 @@ func (im *Image) prepare(ctx context.Context) error {
 	}
 	if im.o.Format == "" {
 		im.partitionsEnd = partitionsEnd(im.head)
+		im.warnIfUnknown()
 	}
 	if im.file == nil && !im.verbatim() {
 		im.stream = bufio.NewReader(&withoutFooter{r: im.stream})

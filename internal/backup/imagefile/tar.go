@@ -51,6 +51,7 @@ type archive struct {
 	members int
 	// skipped is the name of the last file in pieces that is not a disk.
 	skipped string
+	ova     *ova
 }
 
 // member is a disk in an archive, or one of its pieces.
@@ -72,12 +73,13 @@ var errXVA = errors.New("it is an XVA export of XCP-ng or XenServer, which canno
 	"(xe vm-import filename=FILE), list its disks (xe vm-disk-list vm=NAME), export each (xe vdi-export uuid=VDI-UUID format=raw filename=disk.raw), " +
 	"and import that file")
 
-// untar adds a layer that reads the disk in an archive. A second disk is found when the image is verified.
+// untar adds a layer that reads the disk in an archive. A second disk, or a mismatch with the manifest, is found when the
+// image is verified.
 func (im *Image) untar() error {
 	if err := im.countLayer(); err != nil {
 		return err
 	}
-	a := &archive{r: tar.NewReader(im.stream)}
+	a := &archive{r: tar.NewReader(im.stream), ova: newOVA(im.inner)}
 	disk, err := a.nextDisk()
 	switch {
 	case errors.Is(err, io.EOF):
@@ -92,16 +94,17 @@ func (im *Image) untar() error {
 		if err == nil {
 			return secondDisk(disk, second)
 		} else if errors.Is(err, io.EOF) {
-			return nil
+			return im.verifyOVA(a.ova, disk.name)
 		}
 		return err
 	})
 	im.inner = strings.ToLower(path.Base(disk.name))
 	if disk.piece == notSplit {
 		im.o.Note("%s is a tar archive: reading %q", im.Name, disk.name)
-		im.push(disk.content, disk.size)
+		im.push(a.ova.watch(disk), disk.size)
 	} else {
 		im.o.Note("%s is a tar archive: joining the pieces of %q", im.Name, disk.name)
+		disk.content = a.ova.watch(disk)
 		im.push(&joinedPieces{archive: a, current: disk}, -1)
 	}
 	return nil
@@ -145,6 +148,9 @@ func (a *archive) nextDisk() (member, error) {
 			a.members++
 			if m.piece == 0 && !isCompanion(m.name) {
 				a.skipped = m.name
+			}
+			if err := a.ova.read(m); err != nil {
+				return member{}, err
 			}
 		}
 	}

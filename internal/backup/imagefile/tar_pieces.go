@@ -55,6 +55,7 @@ func (j *joinedPieces) advance() error {
 	case next.piece != j.current.piece+1:
 		return layerError{missingPiece(next, j.current.piece+1)}
 	}
+	next.content = j.archive.ova.watch(next)
 	j.current = next
 	return nil
 }

@@ -58,7 +58,10 @@ func (im *Image) spool() error {
 
 // writeError explains a failed write to a temporary file.
 func writeError(err error) error {
-	for _, full := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG} {
+	if errors.Is(err, syscall.EFBIG) {
+		return tooLarge(syscall.EFBIG)
+	}
+	for _, full := range []error{syscall.ENOSPC, syscall.EDQUOT} {
 		if errors.Is(err, full) {
 			return noSpace(full)
 		}
@@ -69,4 +72,11 @@ func writeError(err error) error {
 func noSpace(cause error) error {
 	return fmt.Errorf("not enough temporary space in %s (%w): run the command again with TMPDIR set to a directory that has space for the unpacked image "+
 		"and for the data of its disk. A raw image needs none if you pass --size", os.TempDir(), cause)
+}
+
+// tooLarge explains a limit on the size of a file, which also counts its holes.
+func tooLarge(cause error) error {
+	return fmt.Errorf("the disk is larger than a file in %s can be (%w), and more free space does not help: run the command again with TMPDIR set to "+
+		"a directory on a file system for larger files, such as XFS (ext4 allows 16 TiB), and check that ulimit -f is unlimited. "+
+		"A raw image needs no such file if you pass --size", os.TempDir(), cause)
 }

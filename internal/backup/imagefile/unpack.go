@@ -15,8 +15,9 @@ import (
 	"github.com/mikelolasagasti/xz"
 )
 
-// headBytes is how much of a layer is used for detection. It covers the entries of a GPT with 4 KiB blocks.
-const headBytes = 32 << 10
+// headBytes is how much of a layer is used for detection. It covers the entries of a GPT with 4 KiB blocks, and the superblocks
+// at 64 KiB.
+const headBytes = 68 << 10
 
 // compression is a compressed format.
 type compression struct {
