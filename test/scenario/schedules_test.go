@@ -3,8 +3,10 @@ package scenario
 import (
 	"net/url"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 )
 
 // TestSettingsOutliveTheCluster recovers default schedules, and restores a volume that the lost cluster had deleted.
@@ -36,6 +38,71 @@ func TestSettingsOutliveTheCluster(t *testing.T) {
 		s.run("backup restore gone@latest --keep-identity --wait")
 		says(t, s.run("volume show gone"), "team=a", "5000")
 		says(t, s.run("volume snapshot schedule gone"), "3d at 03:00", "offsite")
+	})
+}
+
+// TestTakeoverReplacesDefaultSchedule: promoted volumes follow the default schedule of their new site until the recovery. They
+// then get their own schedule back, and lose no snapshot.
+func TestTakeoverReplacesDefaultSchedule(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		old := newRecoverySite(newRack(t, recoverySettings))
+		for _, name := range []string{"db", "log", "web"} {
+			old.run("volume create %s --size 8MiB", name)
+		}
+		old.run("volume snapshot schedule db,log --every 1m --keep 1 --backup offsite --keep-backups 60,24h,30d")
+		old.run("volume snapshot default-schedule --all --every 1h --keep 24h,7d --backup offsite --keep-backups 24h,30d")
+		old.await("all volumes have a backup", func() bool { return strings.Count(old.run("volume list --no-backup"), "\n") == 1 })
+		old.awaitDocuments()
+		old.killAll()
+
+		s := newRecoverySite(old.second(recoverySettings))
+		s.run("volume snapshot default-schedule --all --every 1d --keep 7 --backup offsite --keep-backups 30d")
+		for _, group := range []string{"db,log", "web"} {
+			s.run("standby create --volumes %s --wait", group)
+			s.run("standby promote %s", group)
+		}
+		s.await("all follow the default schedule", func() bool { return strings.Count(s.run("volume snapshot schedule"), "(default)") == 3 })
+		first := ""
+		s.await("the first snapshot", func() bool {
+			first = regexp.MustCompile(`auto-\S+`).FindString(s.run("volume snapshot list db"))
+			return first != ""
+		})
+		time.Sleep(10 * time.Second)
+
+		says(t, s.run("cluster recover --no-restore"), "replaces a default schedule", "it exists with other settings")
+		says(t, s.recover("--no-restore --apply --wait"), "schedule db,log create", "schedule web create")
+		says(t, strings.Join(strings.Fields(s.run("volume snapshot schedule")), " "), "db,log 1m 1 offsite 60,24h,30d", "web 1h 24h,7d offsite 24h,30d")
+		says(t, s.recover("--no-restore"), "schedule db,log keep", "schedule web keep")
+		time.Sleep(time.Minute) // the recovered rules keep only one snapshot
+		says(t, s.run("volume snapshot list db"), first)
+	})
+}
+
+// TestMoveAndDefaultSchedules: a move never ends a schedule, and a move or label that changes one says so.
+func TestMoveAndDefaultSchedules(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		s := newRecoverySite(newRack(t, "small"))
+		s.addPool(1024)
+		s.run("volume create db --size 8MiB")
+		s.run("volume snapshot default-schedule --pool default --every 1m --keep 10 --backup offsite")
+		backups := func() int { return strings.Count(s.run("backup list db"), " db ") }
+		s.await("the first backup", func() bool { return backups() > 0 })
+
+		const keeps = "In pool fast, no default schedule selects volume db, so it keeps its schedule (every 1m, keep 10, backups to offsite"
+		says(t, s.try("volume move db --pool fast --dry-run").Stderr, keeps)
+		says(t, s.try("volume move db --pool fast --wait").Stderr, keeps)
+		s.run("volume snapshot default-schedule --pool default --off")
+		before := backups()
+		time.Sleep(time.Minute)
+		s.await("another backup", func() bool { return backups() > before })
+
+		s.run("volume snapshot default-schedule --selector tier=test --every 1d --keep 30")
+		says(t, s.try("volume label db tier=test").Stderr, "follows a default schedule (every 1d", "no longer backed up to repository offsite")
+		s.await("the event", func() bool {
+			return strings.Contains(s.run("cluster events"), "the default schedule for tier=test applies now")
+		})
+		says(t, s.try("volume label db --remove tier").Stderr, "ashlar volume snapshot schedule db --off")
+		says(t, s.run("volume snapshot schedule db --off"), "no schedule takes snapshots of db")
 	})
 }
 

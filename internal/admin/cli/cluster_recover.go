@@ -27,8 +27,8 @@ it again to continue. Each volume is mapped when its restore is complete, even
 if the command has exited.
 
 A volume that exists with the same identity is not restored, but gets its LUNs,
-limit and schedule. That completes a standby site after a promotion; add
---no-restore there to leave out all other volumes.
+limit and schedule, which replaces a default schedule. That completes a standby
+site after a promotion; add --no-restore there to leave out all other volumes.
 
 If the disks of the cluster still have their data, run "ashlar recover" instead.`
 

@@ -36,6 +36,10 @@ own. If several select a volume, the one with the most conditions applies, and
 among equals the oldest. The label ashlar.dev/default-schedule=off exempts a
 volume. The volumes run one by one, up to 15 minutes after the scheduled time.
 
+A volume that no default schedule selects any more, after a move or a change of
+its labels, keeps its schedule. --off ends the schedules of the selected volumes,
+unless another default schedule selects them.
+
 The times and rules are those of "ashlar volume snapshot schedule". To change
 only the backup settings, omit --every and --keep. A change that would delete
 snapshots or backups that are currently kept needs --delete-snapshots or
@@ -122,11 +126,21 @@ func (f *defaultScheduleFlags) set(ctx context.Context, inv *invocation) error {
 		return err
 	}
 	noteExpiring(inv, r)
+	for _, note := range r.GetNotes() {
+		inv.noteSchedule(note)
+	}
 	if !f.off || inv.JSON {
 		return printDefaultSchedules(inv, r)
 	}
 	_, err = fmt.Fprintf(inv.Out, "the default schedule for %s is removed; the snapshots and backups stay\n", adminapi.SelectorText(f.q.GetSelector()))
 	return err
+}
+
+// noteSchedule prints what the metaserver says about the schedules of volumes, if anything.
+func (inv *invocation) noteSchedule(note string) {
+	if note != "" {
+		inv.Err.Note("%s", note)
+	}
 }
 
 func printDefaultSchedules(inv *invocation, r *metav1.ListSchedulesReply) error {

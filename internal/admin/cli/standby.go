@@ -291,7 +291,7 @@ func (inv *invocation) notePromotion(before *metav1.Standby, asked []string, r *
 	inv.noteKept(before)
 	inv.Err.Note("Next steps:\n  1. Make sure that no host uses these volumes in the other cluster.")
 	if len(r.GetUnmapped()) > 0 {
-		inv.Err.Note("  2. Recreate their targets and access lists: ashlar cluster recover --repository %s --cluster %s --no-restore --apply --wait", repository, before.GetCluster())
+		inv.Err.Note("  2. Recreate their targets, access lists and schedules: ashlar cluster recover --repository %s --cluster %s --no-restore --apply --wait", repository, before.GetCluster())
 	} else {
 		inv.Err.Note("  2. Their mappings work again: let the hosts log in.")
 	}

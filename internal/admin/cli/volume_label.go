@@ -34,6 +34,7 @@ func volumeLabel() *cobra.Command {
 			if len(v.GetLabels()) == 0 {
 				inv.Err.Note("Volume %s has no labels.", v.GetName())
 			}
+			inv.noteSchedule(v.GetScheduleNote())
 			return inv.Print(newVolumeOut(v), func(w io.Writer) {
 				for _, pair := range labels.Pairs(v.GetLabels()) {
 					writeRow(w, pair)

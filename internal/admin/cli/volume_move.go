@@ -103,6 +103,7 @@ func volumeMove() *cobra.Command {
 			if err != nil {
 				return inv.explainUnfinished(err, "move", q.GetName())
 			}
+			inv.noteSchedule(r.GetScheduleNote())
 			if !wait {
 				return inv.printMove(q.GetName(), r.GetVolumeId(), r.GetMove())
 			}
@@ -126,7 +127,8 @@ until the gateways are up and reach the destination. --wait gives up if that
 takes longer than --timeout, and the move continues.
 
 The volume keeps its name, identity, snapshots, bindings, reservations, limits
-and schedules, and its next backup is incremental. A moved clone becomes
+and schedule, and its next backup is incremental. If another default schedule
+applies to it in the new pool, the command says so. A moved clone becomes
 independent of its base. Clones of a moved volume stay where they are.
 
 If the volume is already moving, the command shows that move, or waits for it.

@@ -32,6 +32,7 @@ func movePage(ctx context.Context, v *visit) (data, error) {
 		return out, nil
 	}
 	out["Plan"] = adminapi.MovePlan(r.GetMove())
+	out["ScheduleNote"] = r.GetScheduleNote()
 	return out, nil
 }
 

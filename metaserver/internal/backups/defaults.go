@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/control/labels"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -161,12 +162,32 @@ func (b *Backups) Defaults() []*Default {
 	return b.defaults.all
 }
 
-// HasDefault reports whether a default schedule selects a volume.
-func (b *Backups) HasDefault(id layout.VolumeID) bool {
+// WillFollow reports whether a volume's default schedule is the same as spec, and would cost it no snapshot.
+func (b *Backups) WillFollow(id layout.VolumeID, spec snapshots.ScheduleSpec) bool {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	v := b.o.Catalog.Volumes.Record(id)
-	return v != nil && defaultOf(b.defaults.all, v) != nil
+	if v == nil {
+		return false
+	}
+	d := defaultOf(b.defaults.all, v)
+	if d == nil || d.ScheduleSpec != spec {
+		return false
+	}
+	schedules := b.o.Catalog.Snapshots.Schedules
+	_, lost := schedules.Expiring(schedules.Follower(d.template, id))
+	return len(lost) == 0
+}
+
+// checkRemovable refuses to remove a copy of a default schedule that the volume would get again immediately. The caller holds
+// the turn.
+func (b *Backups) checkRemovable(id layout.VolumeID) error {
+	v := b.o.Catalog.Volumes.Record(id)
+	if !b.o.Catalog.Snapshots.Schedules.Of(id).Follows() || defaultOf(b.defaults.all, v) == nil {
+		return nil
+	}
+	return apierr.New(apierr.Precondition, "volume %s has no schedule of its own, but follows a default schedule: "+
+		"exempt it with a label (ashlar volume label %[1]s %s=%s)", v.Name, labels.DefaultSchedule, labels.Off)
 }
 
 // DefaultRequest sets a default schedule or, without an interval, removes it.
@@ -225,14 +246,22 @@ func (q *DefaultRequest) parse(all []*Default) (d *Default, err error) {
 	return d, nil
 }
 
-// SetDefault carries out a request. Run then applies the change to the volumes.
-func (b *Backups) SetDefault(ctx context.Context, q *DefaultRequest) (expiry Expiry, err error) {
+// DefaultResult is what a change of a default schedule means for the volumes.
+type DefaultResult struct {
+	Expiry
+	// Notes name the volumes whose schedule or backups end, or that change to another default schedule.
+	Notes []string
+}
+
+// SetDefault carries out a request. A removal ends the schedules of the volumes that no other default schedule selects. Run
+// applies all other changes to the volumes.
+func (b *Backups) SetDefault(ctx context.Context, q *DefaultRequest) (result DefaultResult, err error) {
 	if q.Repository != "" && !q.DeleteBackups {
 		if _, err := b.o.Jobs.Repositories.FindWritable(q.Repository); err != nil {
-			return expiry, err
+			return result, err
 		}
 		if err := b.awaitScanned(ctx, q.Repository); err != nil {
-			return expiry, err
+			return result, err
 		}
 	}
 	err = b.update(ctx, func(x *metastore.Tx) error {
@@ -245,16 +274,28 @@ func (b *Backups) SetDefault(ctx context.Context, q *DefaultRequest) (expiry Exp
 			return err
 		}
 		permits := map[layout.VolumeID]permit{}
+		schedules := b.o.Catalog.Snapshots.Schedules
+		var ending []*catalog.VolumeRecord
+		notes := volumeNotes{}
 		for v := range b.o.Catalog.Volumes.Each() {
+			from := defaultOf(b.defaults.all, v)
 			to := defaultOf(next, v)
-			if to != nil && (to == d || to != defaultOf(b.defaults.all, v)) && b.differs(v, to) {
+			old := schedules.Of(v.ID)
+			switch {
+			case to == nil && from != nil && old.Follows():
+				ending = append(ending, v)
+				notes.addChange(v, old, from, nil)
+			case to != nil && (to == d || to != from) && b.differs(v, to):
 				permits[v.ID] = permit{to, q.DeleteSnapshots, q.DeleteBackups}
-				b.addExpiry(&expiry, v, b.o.Catalog.Snapshots.Schedules.Follower(to.template, v.ID))
+				b.addExpiry(&result.Expiry, v, schedules.Follower(to.template, v.ID))
+				notes.addChange(v, old, from, to)
 			}
 		}
-		if err := expiry.check(q); err != nil {
+		if err := result.check(q); err != nil {
 			return err
 		}
+		result.Notes = notes.texts()
+		x = b.endSchedules(x, ending, d)
 		if d.template == nil {
 			x.Delete(defaultTable, d.key())
 		} else {
@@ -270,7 +311,23 @@ func (b *Backups) SetDefault(ctx context.Context, q *DefaultRequest) (expiry Exp
 		})
 		return nil
 	})
-	return expiry, err
+	return result, err
+}
+
+// endSchedules ends the schedules of the volumes whose default schedule is being removed. It returns the transaction for that
+// removal, which is committed last. After an interruption, the default schedule therefore still applies to all of them.
+func (b *Backups) endSchedules(x *metastore.Tx, volumes []*catalog.VolumeRecord, removed *Default) *metastore.Tx {
+	schedules := b.o.Catalog.Snapshots.Schedules
+	ended := endedBackups{}
+	for _, v := range volumes {
+		if x.Len() >= changesMax {
+			x = x.Then()
+		}
+		ended.add(v, schedules.Of(v.ID), nil, events.Info, fmt.Sprintf("the default schedule for %s was removed", removed.Selector))
+		schedules.RemoveFollower(x, v.ID)
+	}
+	b.recordEnded(x, ended)
+	return x
 }
 
 // replaced returns the default schedules after d has replaced or removed the one with its selector.
@@ -297,7 +354,7 @@ func (b *Backups) replaced(d *Default) ([]*Default, error) {
 	return next, nil
 }
 
-// addExpiry adds to e what a volume's new schedule will delete. The caller holds the turn.
+// addExpiry adds to e what a volume's new schedule will delete. The caller holds the turn or the lock.
 func (b *Backups) addExpiry(e *Expiry, v *catalog.VolumeRecord, c *snapshots.Schedule) {
 	schedules := b.o.Catalog.Snapshots.Schedules
 	all, lost := schedules.Expiring(c)

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/control/labels"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -39,7 +39,8 @@ func (b *Backups) governed(v *catalog.VolumeRecord) bool {
 	return v.Trash == nil && !v.Clone.Preparing() && (c == nil || c.Follows())
 }
 
-// differs reports whether the schedule of a volume has to change if d, which may be nil, is its default schedule.
+// differs reports whether the schedule of a volume has to change if d, which may be nil, is its default schedule. A
+// volume that no default schedule selects any more keeps its copy, unless it is exempt (invariant 15).
 func (b *Backups) differs(v *catalog.VolumeRecord, d *Default) bool {
 	c := b.o.Catalog.Snapshots.Schedules.Of(v.ID)
 	switch {
@@ -47,8 +48,10 @@ func (b *Backups) differs(v *catalog.VolumeRecord, d *Default) bool {
 		return false
 	case c == nil:
 		return d != nil
+	case d == nil:
+		return exempt(v)
 	}
-	return d == nil || !c.Like(d.template)
+	return !c.Like(d.template)
 }
 
 // whyBlocked returns why a volume does not follow its default schedule d, or "". The caller holds the turn or the lock.
@@ -92,16 +95,11 @@ func (b *Backups) applyDefaults(ctx context.Context) error {
 		return nil
 	}
 	return b.update(ctx, func(x *metastore.Tx) error {
-		ended := map[string][]string{}
+		ended := endedBackups{}
 		for _, v := range b.dueFollowers() {
-			if repository := b.follow(x, v); repository != "" {
-				ended[repository] = append(ended[repository], v.Name)
-			}
+			b.follow(x, v, ended)
 		}
-		for repository, volumes := range ended {
-			b.record(x, repository, "unscheduled", events.Info, "Scheduled backups of %s to repository %s have ended, because a label or a default "+
-				"schedule has changed. Existing backups are kept.", format.Few(volumes, namesMax), repository)
-		}
+		b.recordEnded(x, ended)
 		x.Apply(func() {
 			maps.DeleteFunc(b.defaults.permits, func(id layout.VolumeID, p permit) bool { return !b.awaits(id, p.of) })
 			maps.DeleteFunc(b.defaults.blocked, func(id layout.VolumeID, k blockage) bool { return !b.awaits(id, k.of) })
@@ -116,30 +114,29 @@ func (b *Backups) awaits(id layout.VolumeID, d *Default) bool {
 	return v != nil && defaultOf(b.defaults.all, v) == d && b.differs(v, d)
 }
 
-// follow adds the change of a volume's schedule to x, or notes why it is blocked. It returns the repository to which the
-// volume is no longer backed up, if any.
-func (b *Backups) follow(x *metastore.Tx, v *catalog.VolumeRecord) (ended string) {
+// follow adds the change of a volume's schedule to x and to ended, or notes why it is blocked.
+func (b *Backups) follow(x *metastore.Tx, v *catalog.VolumeRecord, ended endedBackups) {
 	schedules := b.o.Catalog.Snapshots.Schedules
-	if old := schedules.Of(v.ID); old != nil && old.Backup != nil {
-		ended = old.Backup.Repository
-	}
+	old := schedules.Of(v.ID)
 	d := defaultOf(b.defaults.all, v)
 	if d == nil {
 		schedules.RemoveFollower(x, v.ID)
-		return ended
+		ended.add(v, old, nil, events.Info, fmt.Sprintf("the label %s=%s was set", labels.DefaultSchedule, labels.Off))
+		return
 	}
 	if why := b.obstacle(v, d); why != "" {
 		x.Apply(func() {
 			b.defaults.blocked[v.ID] = blockage{d, b.o.Now(), why}
 			delete(b.defaults.permits, v.ID)
 		})
-		return ""
+		return
 	}
 	schedules.PutFollower(x, schedules.Follower(d.template, v.ID))
-	if d.Repository == ended {
-		return ""
+	if b.defaults.permits[v.ID].of == d {
+		ended.add(v, old, d, events.Info, "a default schedule was changed")
+	} else {
+		ended.add(v, old, d, events.Warning, fmt.Sprintf("the default schedule for %s applies now", d.Selector))
 	}
-	return ended
 }
 
 // obstacle returns why a volume cannot start to follow d, or "". The caller holds the turn.

@@ -148,3 +148,60 @@ func TestSettingsLastAsLongAsBackups(t *testing.T) {
 		}
 	})
 }
+
+// Only a request to end a schedule ends it (invariant 15).
+func TestUnselectedVolumeKeepsItsSchedule(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		gold := hourlyDefault("!plain", "10")
+		must(r.SetDefault(r.ctx, gold))(t)
+		r.awaitKeep("db", "10")
+		r.awaitKeep("log", "10")
+		end := func(volume string) error {
+			_, _, err := r.SetSchedule(r.ctx, &snapshots.ScheduleRequest{Volumes: []string{volume}}, false)
+			return err
+		}
+		r.refused(end("db"), apierr.Precondition, "exempt it")
+
+		r.label("db", "plain")
+		r.failover()
+		result := must(r.SetDefault(r.ctx, &DefaultRequest{Selector: gold.Selector}))(t)
+		want := []string{"These volumes are no longer backed up to repository " + repo + ": log", "These volumes have no schedule any more: log"}
+		if !slices.Equal(result.Notes, want) || r.keepOf("log") != "" {
+			t.Errorf("log has the rules %q after %q", r.keepOf("log"), result.Notes)
+		}
+		for range 2 {
+			n := len(r.ids("db", false))
+			r.pass(time.Hour)
+			r.await("another backup", func() bool { return len(r.ids("db", false)) > n })
+		}
+
+		// The schedule has not become the volume's own.
+		must(r.SetDefault(r.ctx, hourlyDefault("plain,!other", "20")))(t)
+		r.awaitKeep("db", "20")
+		r.label("db", "other")
+		r.must(end("db"))
+		r.awaitKeep("db", "")
+	})
+}
+
+// The removal of a default schedule ends more schedules than one transaction holds.
+func TestRemovalEndsAllSchedules(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		for n := range changesMax {
+			r.volume(fmt.Sprint("v", n))
+		}
+		q := hourlyDefault("", "1")
+		q.Repository = ""
+		must(r.SetDefault(r.ctx, q))(t)
+		r.await("all schedules", func() bool { return len(r.cat.Snapshots.Schedules.List()) == changesMax+2 })
+		must(r.SetDefault(r.ctx, &DefaultRequest{}))(t)
+		r.failover()
+		if left := r.cat.Snapshots.Schedules.List(); len(left)+len(r.Defaults()) > 0 {
+			t.Errorf("%d schedules and %d default schedules are left", len(left), len(r.Defaults()))
+		}
+	})
+}

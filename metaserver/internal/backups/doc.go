@@ -61,4 +61,6 @@
 //     and for the scan after a metadata restore.
 //  14. Whether a schedule or a standby is late depends on the age of its newest protected snapshot (backuporder.Late), and
 //     never on the progress of a job. Manifests have the interval, so that a standby needs nothing else from its source.
+//  15. A schedule ends only on a request to end it: its removal, that of its default schedule, or the exempting label. A
+//     move or another label can only replace a copy of a default schedule, and the reply says so.
 package backups

@@ -168,8 +168,10 @@ func (b *Backups) SetSchedule(ctx context.Context, p *snapshots.ScheduleRequest,
 }
 
 // RecoverSchedule is SetSchedule for the schedule of a lost cluster. It accepts a read-only repository, so that the rules for
-// the backups are not lost. Health reports the schedule as failing until the repository is writable.
+// the backups are not lost. Health reports the schedule as failing until the repository is writable. The snapshots that a
+// default schedule has taken meanwhile are no obstacle.
 func (b *Backups) RecoverSchedule(ctx context.Context, p *snapshots.ScheduleRequest) error {
+	p.SpareFollowers = true
 	_, _, err := b.setSchedule(ctx, p, false, b.o.Jobs.Repositories.Find)
 	return err
 }
@@ -187,6 +189,7 @@ func (b *Backups) setSchedule(
 		}
 	}
 
+	p.CheckRemoval = b.checkRemovable
 	p.CheckBackups = func(c *snapshots.Schedule) (err error) {
 		if _, err := find(c.Backup.Repository); err != nil {
 			return err

@@ -120,9 +120,13 @@ func (b *Backups) restoreSchedule(x *metastore.Tx, r *Revival, group []*Settings
 	}
 	template.LastUnixMs = b.lastScheduled(spec.Repository, group[0].Family)
 	schedules := b.o.Catalog.Snapshots.Schedules
-	if group[0].Follows && defaultOf(b.defaults.all, members[0]) != nil {
+	if d := defaultOf(b.defaults.all, members[0]); group[0].Follows && d != nil {
 		schedules.PutFollower(x, schedules.Follower(template, ids[0]))
-		r.restored("schedule", subject, "it follows a default schedule again")
+		detail := "it follows a default schedule again"
+		if !template.Like(d.template) {
+			detail += fmt.Sprintf(" (%s), which differs from its previous one (%s)", ScheduleText(d.ScheduleSpec), ScheduleText(spec))
+		}
+		r.restored("schedule", subject, detail)
 		return
 	}
 	schedules.Add(x, template, ids)

@@ -40,13 +40,14 @@ func (a *adminServer) setDefaultSchedule(ctx context.Context, r *metav1.SetSched
 		}
 	}
 	b := termOf(ctx).VolumeBackups
-	expiry, err := b.SetDefault(ctx, q)
+	result, err := b.SetDefault(ctx, q)
 	if err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
 	out := clusterview.Schedules(nil)
 	clusterview.AddDefaults(out, slices.DeleteFunc(b.ListDefaults(), func(d backups.DefaultInfo) bool { return d.Selector != q.Selector }))
-	out.Expiring = expiry.Snapshots[:min(len(expiry.Snapshots), expiringMax)]
-	out.ExpiringBackups = expiry.Backups[:min(len(expiry.Backups), expiringMax)]
+	out.Expiring = result.Snapshots[:min(len(result.Snapshots), expiringMax)]
+	out.ExpiringBackups = result.Backups[:min(len(result.Backups), expiringMax)]
+	out.Notes = result.Notes
 	return out, nil
 }

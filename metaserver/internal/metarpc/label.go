@@ -29,9 +29,12 @@ func (a *adminServer) LabelVolume(ctx context.Context, r *metav1.LabelVolumeRequ
 	if err := a.s.admitLabels(ctx, r.GetSet(), func() error { return volumes.CheckExists(r.GetName()) }); err != nil {
 		return nil, err
 	}
+	note := termOf(ctx).VolumeBackups.LabelNote(r.GetName(), r.GetSet(), r.GetRemove())
 	v, err := volumes.Label(ctx, r.GetName(), r.GetSet(), r.GetRemove())
 	if err != nil {
 		return a.changedVolume(ctx, 0, r.GetName(), err)
 	}
-	return a.volumeMessage(ctx, v), nil
+	out := a.volumeMessage(ctx, v)
+	out.ScheduleNote = note
+	return out, nil
 }

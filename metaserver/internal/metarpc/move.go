@@ -24,7 +24,11 @@ func (a *adminServer) MoveVolume(ctx context.Context, r *metav1.MoveVolumeReques
 	if err != nil {
 		return nil, err
 	}
-	return &metav1.MoveVolumeReply{VolumeId: uint64(v.ID), Move: clusterview.Move(&v.Move)}, nil
+	out := &metav1.MoveVolumeReply{VolumeId: uint64(v.ID), Move: clusterview.Move(&v.Move)}
+	if !r.GetCancel() {
+		out.ScheduleNote = termOf(ctx).VolumeBackups.MoveNote(v.Name, out.GetMove().GetPool())
+	}
+	return out, nil
 }
 
 func (a *adminServer) moveVolume(ctx context.Context, r *metav1.MoveVolumeRequest) (*catalog.VolumeRecord, error) {

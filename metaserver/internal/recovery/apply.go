@@ -21,6 +21,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/restores"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -146,10 +147,17 @@ func (r *Recoverer) jobsOf(p *plan) (out []uint64) {
 }
 
 func (r *Recoverer) local(pool string, gone map[backups.Ref]error) *local {
-	l := &local{view: r.o.Catalog.View(), scheduled: map[layout.VolumeID]bool{}, repositories: r.o.Jobs.Repositories.All()}
+	l := &local{
+		view: r.o.Catalog.View(), repositories: r.o.Jobs.Repositories.All(),
+		scheduled: map[layout.VolumeID]bool{}, followed: map[layout.VolumeID]snapshots.ScheduleSpec{},
+	}
 	for _, c := range r.o.Catalog.Snapshots.Schedules.List() {
 		for _, id := range c.Volumes {
-			l.scheduled[id] = true
+			if c.Follows() {
+				l.followed[id] = r.o.Backups.Portable(c.Spec())
+			} else {
+				l.scheduled[id] = true
+			}
 		}
 	}
 	l.promised = r.promised()

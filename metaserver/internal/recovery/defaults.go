@@ -37,8 +37,12 @@ func (r *Recoverer) planDefaults(p *plan) {
 	for _, d := range p.src.Defaults {
 		step := p.add("default-schedule", d.String(), skip, "")
 		spec := r.o.Backups.Local(d.ScheduleSpec)
+		same := slices.IndexFunc(here, func(o *backups.Default) bool { return o.Selector == d.Selector })
 		switch {
-		case slices.ContainsFunc(here, func(o *backups.Default) bool { return o.Selector == d.Selector }):
+		case same >= 0 && here[same].ScheduleSpec != spec:
+			step.Action = keep
+			step.Detail = "it exists with other settings, so the recovered volumes get schedules of their own"
+		case same >= 0:
 			step.Action = keep
 			step.Detail = "it exists"
 		case d.Pool != "" && !r.hasPool(d.Pool):
@@ -50,6 +54,32 @@ func (r *Recoverer) planDefaults(p *plan) {
 			step.Detail = backups.ScheduleText(spec)
 			p.defaults = append(p.defaults, defaultPlan{step, backups.DefaultRequest{Selector: d.Selector, ScheduleSpec: spec}})
 		}
+	}
+}
+
+// planReplacement says so if a recovered schedule replaces copies of default schedules. One without backups takes over theirs.
+func (p *plan) planReplacement(out *schedulePlan) {
+	replaces := false
+	backedUp := false
+	for _, v := range out.volumes {
+		spec, ok := p.local.followed[v.id]
+		replaces = replaces || ok
+		backedUp = backedUp || spec.Repository != ""
+	}
+	if !replaces {
+		return
+	}
+	out.step.Detail += "; replaces a default schedule"
+	if backedUp && out.Repository == "" {
+		out.step.Detail += ", and continues its backups"
+	}
+	p.note("If a default schedule has taken snapshots that are beyond the rules of a recovered schedule, they stay until you delete them.")
+}
+
+// spec returns the schedule with this timing and with backups as in snapshots.ScheduleSpec.
+func (t timing) spec(repository, keepBackups string) snapshots.ScheduleSpec {
+	return snapshots.ScheduleSpec{
+		EverySeconds: t.EverySeconds, Months: t.Months, At: t.At, Zone: t.Zone, Keep: t.Keep, Repository: repository, KeepBackups: keepBackups,
 	}
 }
 
@@ -68,7 +98,12 @@ func (r *Recoverer) hasPool(name string) bool {
 // their volumes.
 func (r *Recoverer) createDefaults(ctx context.Context, p *plan) error {
 	for _, d := range p.defaults {
-		_, err := r.o.Backups.SetDefault(ctx, &d.request)
+		result, err := r.o.Backups.SetDefault(ctx, &d.request)
+		if err == nil {
+			for _, note := range result.Notes {
+				p.note("%s.", note)
+			}
+		}
 		if err = rejected(err, d.step); err != nil {
 			return err
 		}

@@ -176,23 +176,29 @@ func (r *Recoverer) export(ctx context.Context, p *pending, name string) error {
 	return nil
 }
 
+// setSchedule gives volumes their recovered schedule, unless one has its own. A default schedule applies instead only if the volume
+// followed one with the same settings.
 func (r *Recoverer) setSchedule(ctx context.Context, p *pending, names []string) error {
-	schedules := r.o.Catalog.Snapshots.Schedules
+	var own, following bool
 	w := r.o.Catalog.Writer()
 	w.RLock()
-	scheduled := slices.ContainsFunc(p.Volumes, func(id layout.VolumeID) bool { return schedules.Of(id) != nil })
+	for _, id := range p.Volumes {
+		c := r.o.Catalog.Snapshots.Schedules.Of(id)
+		own = own || c != nil && !c.Follows()
+		following = following || c.Follows()
+	}
 	w.RUnlock()
-	if scheduled || (p.Schedule.Follows && r.o.Backups.HasDefault(p.Volumes[0])) {
+	s := p.Schedule
+	if own || s.Follows && r.o.Backups.WillFollow(p.Volumes[0], s.spec(s.Repository, s.KeepBackups)) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, scheduleWait)
 	defer cancel()
-	s := p.Schedule
 	err := r.o.Backups.RecoverSchedule(ctx, &snapshots.ScheduleRequest{
 		Volumes: names, Every: time.Duration(s.EverySeconds) * time.Second, Months: s.Months, At: s.At, Zone: s.Zone, Keep: s.Keep,
 		Repository: s.Repository, KeepBackups: s.KeepBackups,
 	})
-	return r.report(s.explainRetention(err, names), "schedule "+strings.Join(names, ","))
+	return r.report(s.explainRetention(err, names, following), "schedule "+strings.Join(names, ","))
 }
 
 // report records err if it is a rejection, which a retry would not change. It returns any other error.

@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -29,8 +30,10 @@ const (
 
 // local is the state of this cluster.
 type local struct {
-	view         *catalog.View
+	view *catalog.View
+	// scheduled has the volumes with a schedule of their own, and followed the copies of default schedules, in portable form.
 	scheduled    map[layout.VolumeID]bool
+	followed     map[layout.VolumeID]snapshots.ScheduleSpec
 	repositories []*jobs.Repository
 	// promised has, by IQN, the volumes that an earlier recovery will map when they are complete.
 	promised map[string][]layout.VolumeID
@@ -384,7 +387,7 @@ func (p *plan) planSchedules() {
 				continue
 			}
 			out.volumes, members = append(out.volumes, v), append(members, v.step.GetSubject())
-			if p.local.scheduled[v.id] {
+			if p.local.scheduled[v.id] || s.Follows && p.local.followed[v.id] == s.spec(s.Repository, s.KeepBackups) {
 				scheduled++
 			}
 		}
@@ -405,6 +408,7 @@ func (p *plan) planSchedules() {
 		}
 		out.step = p.add("schedule", subject, create, s.text())
 		p.planBackups(out, &s)
+		p.planReplacement(out)
 		p.schedules = append(p.schedules, out)
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // explainRetention adds the command for a schedule to a refusal that one of its flags would lift. That happens when a
 // cluster recovers its own volumes: retention would then go on to delete their backups, which the user has to allow.
-func (s *pendingSchedule) explainRetention(err error, volumes []string) error {
+func (s *pendingSchedule) explainRetention(err error, volumes []string, replacesDefault bool) error {
 	why, ok := errors.AsType[*apierr.Error](err)
 	if !ok || len(why.Advice) == 0 || s.Repository == "" {
 		return err
@@ -29,5 +29,8 @@ func (s *pendingSchedule) explainRetention(err error, volumes []string) error {
 		command += " --time-zone " + s.Zone
 	}
 	command += fmt.Sprintf(" --keep %s --backup %s --keep-backups %s --delete-backups", s.Keep, names.Shell(s.Repository), s.KeepBackups)
+	if replacesDefault {
+		command += " --delete-snapshots"
+	}
 	return apierr.New(why.Kind, "%s. When you have checked the restored data, resume the schedule and its retention with: %s", why.Text, command)
 }

@@ -8,7 +8,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 )
 
 // Revival looks up the settings of the volumes of one backup, for a restore with their identity. This cluster knows those of
@@ -79,9 +78,7 @@ func (d *description) settingsOf(family string) *backups.Settings {
 		if !slices.Contains(s.Families, family) {
 			continue
 		}
-		out.Schedule = snapshots.ScheduleSpec{
-			EverySeconds: s.EverySeconds, Months: s.Months, At: s.At, Zone: s.Zone, Keep: s.Keep, Repository: s.Repository, KeepBackups: s.KeepBackups,
-		}
+		out.Schedule = s.spec(s.Repository, s.KeepBackups)
 		out.Follows = s.Follows
 		out.Together = slices.DeleteFunc(slices.Clone(s.Families), func(other string) bool { return other == family })
 	}

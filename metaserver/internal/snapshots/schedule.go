@@ -79,6 +79,11 @@ type ScheduleRequest struct {
 	NoBackups               bool
 	// CheckBackups may refuse a new schedule that makes backups. It is called with the turn held, and may be nil.
 	CheckBackups func(*Schedule) error
+	// CheckRemoval may refuse the removal of a volume's schedule. It is called with the turn held, and may be nil.
+	CheckRemoval func(layout.VolumeID) error
+	// SpareFollowers keeps the snapshots that the new schedule would cost a volume that follows a default schedule. They
+	// become like manual ones.
+	SpareFollowers bool
 }
 
 // Schedules holds the schedules. A volume is in at most one schedule.
@@ -218,31 +223,25 @@ func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []st
 		if err := cs.resolve(c, p); err != nil {
 			return err
 		}
-		cs.sweep(x)
-		named := func(id layout.VolumeID) bool { return slices.Contains(c.Volumes, id) }
-		for _, old := range cs.mu.all {
-			if !slices.ContainsFunc(old.Volumes, named) {
-				continue
-			}
-			if slices.Equal(old.Volumes, c.Volumes) {
-				c.LastUnixMs = old.LastUnixMs
-			}
-			rest := *old
-			rest.Volumes = slices.DeleteFunc(slices.Clone(old.Volumes), named)
-			cs.put(x, &rest)
+		if old := cs.Of(c.Volumes[0]); old != nil && slices.Equal(old.Volumes, c.Volumes) {
+			c.LastUnixMs = old.LastUnixMs
 		}
 		if c.Every == 0 {
-			return cs.checkRemovable(c.Volumes)
+			cs.leave(x, c.Volumes)
+			return p.checkRemoval(c.Volumes)
 		}
-		var lost []string
-		if expiring, lost = cs.expiring(c); len(lost) > 0 && !p.Delete {
-			return lossError(lost)
+		e := cs.expiring(c, p.SpareFollowers)
+		if len(e.lost) > 0 && !p.Delete {
+			return lossError(e.lost)
 		}
+		expiring = e.all
 		if c.Backup != nil && p.CheckBackups != nil {
 			if err := p.CheckBackups(c); err != nil {
 				return err
 			}
 		}
+		x = cs.spare(x, e.spared)
+		cs.leave(x, c.Volumes)
 		ids := cs.s.ids.In(x)
 		c.ID = ids.Schedule
 		ids.Schedule++
@@ -253,6 +252,44 @@ func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []st
 		return nil
 	})
 	return expiring, err
+}
+
+func (p *ScheduleRequest) checkRemoval(volumes []layout.VolumeID) error {
+	if p.CheckRemoval == nil {
+		return nil
+	}
+	for _, id := range volumes {
+		if err := p.CheckRemoval(id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// leave adds to x that volumes leave their schedules.
+func (cs *Schedules) leave(x *metastore.Tx, volumes []layout.VolumeID) {
+	cs.sweep(x)
+	named := func(id layout.VolumeID) bool { return slices.Contains(volumes, id) }
+	for _, old := range cs.mu.all {
+		if slices.ContainsFunc(old.Volumes, named) {
+			rest := *old
+			rest.Volumes = slices.DeleteFunc(slices.Clone(old.Volumes), named)
+			cs.put(x, &rest)
+		}
+	}
+}
+
+// spare takes snapshots out of the reach of schedules. It returns a transaction that is committed after that.
+func (cs *Schedules) spare(x *metastore.Tx, records []*Record) *metastore.Tx {
+	for batch := range slices.Chunk(records, volumesMax) {
+		for _, r := range batch {
+			manual := *r
+			manual.Scheduled = false
+			cs.s.put(x, &manual)
+		}
+		x = x.Then()
+	}
+	return x
 }
 
 // sweep adds the removal of one calendar without a schedule to x.

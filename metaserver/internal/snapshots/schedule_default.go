@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/control/labels"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -115,8 +114,11 @@ func (cs *Schedules) Follower(template *Schedule, volume layout.VolumeID) *Sched
 }
 
 // Expiring returns the names of the snapshots that the result of Follower would delete, and those of them that are kept
-// now. The caller holds the turn.
-func (cs *Schedules) Expiring(c *Schedule) (all, lost []string) { return cs.expiring(c) }
+// now. The caller holds the turn or the lock.
+func (cs *Schedules) Expiring(c *Schedule) (all, lost []string) {
+	e := cs.expiring(c, false)
+	return e.all, e.lost
+}
 
 // PutFollower adds the result of Follower to x, in two changes. Its volume has no schedule of its own.
 func (cs *Schedules) PutFollower(x *metastore.Tx, c *Schedule) {
@@ -143,15 +145,4 @@ func (cs *Schedules) Add(x *metastore.Tx, template *Schedule, volumes []layout.V
 	if c.Calendar != nil {
 		x.Put(calendarTable, c.key(), c.Calendar)
 	}
-}
-
-// checkRemovable returns an error if one of the volumes follows a default schedule, which it would get again at once.
-func (cs *Schedules) checkRemovable(volumes []layout.VolumeID) error {
-	for _, id := range volumes {
-		if cs.Of(id).Follows() {
-			return apierr.New(apierr.Precondition, "volume %s has no schedule of its own, but follows a default schedule: "+
-				"exempt it with a label (ashlar volume label %[1]s %s=%s)", cs.s.o.Volumes.Get(id).Name, labels.DefaultSchedule, labels.Off)
-		}
-	}
-	return nil
 }

@@ -53,21 +53,34 @@ func (cs *Schedules) expired(c *Schedule) (out []*Record) {
 	return out
 }
 
-// expiring returns the names of the snapshots that a new schedule will delete, either with its next snapshot, or later
-// because its rules do not reach as far back as the current ones. lost is the subset that the volume's current schedule
-// would not delete with its own next snapshot. The caller holds the turn.
-func (cs *Schedules) expiring(c *Schedule) (all, lost []string) {
+// expiry is what a new schedule does to the existing snapshots.
+type expiry struct {
+	// all has the names of those that it will delete, either with its next snapshot, or later because its rules do not reach
+	// as far back as the current ones. lost is the subset that the volume's current schedule would not delete with its own
+	// next snapshot.
+	all, lost []string
+	// spared would be lost, but for ScheduleRequest.SpareFollowers.
+	spared []*Record
+}
+
+// expiring returns the expiry of a new schedule. The caller holds the turn or the lock.
+func (cs *Schedules) expiring(c *Schedule, spareFollowers bool) (e expiry) {
 	for _, id := range c.Volumes {
+		old := cs.Of(id)
 		records := slices.DeleteFunc(slices.Clone(cs.s.of(id)), func(r *Record) bool { return r.State != Ready && r.State != Cutting })
-		for r, isLost := range c.expiring(cs.Of(id), records, cs.s.o.Now()) {
+		for r, isLost := range c.expiring(old, records, cs.s.o.Now()) {
+			if isLost && spareFollowers && old.Follows() && r.State == Ready {
+				e.spared = append(e.spared, r)
+				continue
+			}
 			name := cs.s.o.Volumes.Get(id).Name + "@" + r.Name
-			all = append(all, name)
+			e.all = append(e.all, name)
 			if isLost {
-				lost = append(lost, name)
+				e.lost = append(e.lost, name)
 			}
 		}
 	}
-	return all, lost
+	return e
 }
 
 // expiring is Schedules.expiring for the records of one volume, whose current schedule old may be nil. It yields the
