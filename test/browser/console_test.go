@@ -358,7 +358,7 @@ func clusterFlow(b *tab) {
 func noMetaserver(b *tab) {
 	b.open("/volumes", "demo")
 	e2e.Must(b.t, b.cl.Kill("metaserver-1"))
-	b.see("This page was last updated at", "No metaserver")
+	b.see("This page was last updated at", "No metadata service is available")
 	b.open("/volumes", "Nothing can be")
 	b.check("no-metaserver")
 	e2e.Must(b.t, b.cl.StartRole(b.t.Context(), "metaserver-1"))

@@ -128,7 +128,7 @@ func TestConsoleOfMachines(t *testing.T) {
 	other.await("/", "", "Machine m1 is down", "Remove machine m1", host+" no path")
 	other.await("/charts?kind=disk&id=1", "", "In use, as last reported", "Directory /srv/d1")
 	other.await("/remove?kind=gateway&name=m1", "do=remove&typed=m1", "Gateway removed")
-	other.await("/remove?kind=chunkserver&name=1", "do=remove&typed=1", "removed once its replicas are rebuilt", "being removed")
+	other.await("/remove?kind=chunkserver&name=1", "do=remove&typed=1", "Removal of disk 1", "Its data is being rebuilt")
 	other.await("/remove?kind=machine&name=m1", "do=remove&typed=m1", "The machine is being removed")
 	other.await("/", "", "Machines 2 of 2 up")
 }
