@@ -28,10 +28,6 @@ exist, a new repository is created and its key is written to that file. Keep a
 copy outside the cluster: without the key, no backup can be restored after the
 cluster is lost. To add an existing repository, specify its key file.
 
-A new repository has format 1, which every release can use. With --format 2,
-backups after small writes upload far less, but clusters of release 0.3.0
-cannot use the repository. ashlar repository upgrade changes the format later.
-
 ` + credentialsHelp + `
 AWS_ENDPOINT_URL and AWS_REGION apply if --endpoint and --region are omitted.`
 

@@ -84,10 +84,11 @@ func (rs *Repositories) add(ctx context.Context, q *metav1.AddRepositoryRequest,
 	}
 	r := withAccess(Repository{Name: q.GetName(), ReadOnly: q.GetReadOnly(), AddedUnixMs: rs.e.o.Now().UnixMilli()}, q.GetAccess())
 	create := !q.GetExisting() && !q.GetReadOnly()
+	wanted := cmp.Or(q.GetFormat(), rs.e.Workers.defaultFormat())
 	// A directory that only some workers see must not be created again by another one.
-	opened, err := rs.open(ctx, r, &metav1.OpenWork{Create: create && !isDirectory(r.URL), Format: q.GetFormat()})
+	opened, err := rs.open(ctx, r, &metav1.OpenWork{Create: create && !isDirectory(r.URL), Format: wanted})
 	if create && isDirectory(r.URL) && FailureOf(err) == metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY {
-		opened, err = rs.open(ctx, r, &metav1.OpenWork{Create: true, Format: q.GetFormat()})
+		opened, err = rs.open(ctx, r, &metav1.OpenWork{Create: true, Format: wanted})
 	}
 	switch kind := FailureOf(err); {
 	case kind == metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY && !create:

@@ -29,6 +29,17 @@ func (ws *Workers) checkFormat(wanted uint32) error {
 		"A worker that stays down is forgotten after a day, or when its machine is removed", wanted, format.List(old))
 }
 
+// defaultFormat returns the newest repository format that all workers can use.
+func (ws *Workers) defaultFormat() uint32 {
+	ws.e.mu.Lock()
+	defer ws.e.mu.Unlock()
+	newest := uint32(repositoryFormatMax)
+	for _, w := range ws.all {
+		newest = min(newest, max(w.Format, 1))
+	}
+	return newest
+}
+
 // checkUpgrade fails if this cluster must not raise a repository to a format. 0 asks for no upgrade.
 func (rs *Repositories) checkUpgrade(r *repository, wanted uint32) error {
 	if wanted != 0 && r.ReadOnly {

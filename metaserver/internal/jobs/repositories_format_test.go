@@ -22,3 +22,17 @@ func TestFormatNeedsAllWorkers(t *testing.T) {
 		}
 	})
 }
+
+func TestNewRepositoryHasFormatOfOldestWorker(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		w := newWorld(t) // its worker names no format, like one of release 0.3.0
+		added := w.add("s", "s3://bucket/s")
+		a := w.claim("w")
+		if format := a.GetSpec().GetOpen().GetFormat(); format != 1 {
+			t.Errorf("the worker is asked for format %d, which lets a newer one choose its default", format)
+		}
+		w.finish("w", a, &metav1.WorkResult{RepositoryId: "id-s"})
+		w.must(<-added)
+	})
+}
