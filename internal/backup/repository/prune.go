@@ -113,7 +113,8 @@ func (p *prune) writeTombstones(ctx context.Context) error {
 		return p.r.putMarker(ctx, tombstoneName(p.ref(id)))
 	})
 	if errors.Is(err, bucket.ErrFull) {
-		return fmt.Errorf("the repository has no room to record the deletion, although its data is freed; delete more backups, or raise the quota: %w", err)
+		return fmt.Errorf("the repository has no room to record the deletion; raise the quota, "+
+			"or delete more backups unless the bucket has versioning or refuses deletions: %w", err)
 	}
 	return err
 }

@@ -75,6 +75,15 @@ func TestFormat2PruneOfBucketThatRefusesTombstones(t *testing.T) {
 	s.checkTidy(clusterA)
 }
 
+func TestFormat2PruneOfFullBucketThatRefusesDeletions(t *testing.T) {
+	s := newSite(t)
+	_, refs := s.independent(2)
+	s.refuse(func(c buckettest.Call) bool { return c.Op == buckettest.Delete }, bucket.ErrDenied)
+	_, err := s.through(overQuota{s.mem, s.mem, mib}).Prune(t.Context(), s.pruneSpec(clusterA, refs[0]), nil)
+	s.expect(err, bucket.ErrFull, "raise the quota", "refuses deletions")
+	s.checkAll(refs...)
+}
+
 // The bucket refuses only the pruning cluster's uploads here, so that another one can pin the backup at any moment. The prune
 // may stop at any call, and a later one finishes the deletion.
 func TestFormat2BackupBesidePruneOfFullBucket(t *testing.T) {
