@@ -86,11 +86,13 @@ func TestParseCredentials(t *testing.T) {
 
 func TestServerInCredentials(t *testing.T) {
 	const key = "aws_access_key_id=ID\naws_secret_access_key=hunter2\n"
+	const services = "[services local]\nsqs =\n  endpoint_url = http://sqs\ns3 =\n  endpoint_url = http://s3\nsts =\n  endpoint_url = http://sts\n"
 	for _, c := range []struct{ text, endpoint, region, problem string }{
 		{text: key},
 		{text: key + "AWS_ENDPOINT_URL=http://host:9000/\nAWS_DEFAULT_REGION=b", endpoint: "http://host:9000", region: "b"},
 		{text: key + "AWS_ENDPOINT_URL=http://a\nexport AWS_ENDPOINT_URL_S3='http://b' AWS_REGION=a AWS_DEFAULT_REGION=b", endpoint: "http://b", region: "a"},
 		{text: "[other]\nendpoint_url = http://a\nregion = a\n[work]\n" + key + "region = b", region: "b"},
+		{text: "[default]\nendpoint_url = http://a\n[work]\n" + key, problem: `"default"`},
 		{text: "[remote]\n" + key + "endpoint = s3.example.com\nregion = auto", endpoint: "https://s3.example.com", region: "auto"},
 		{text: "[default]\n" + key + "host_base = host:7480\nuse_https = False", endpoint: "http://host:7480"},
 		{text: "[default]\n" + key + "host_base = s3.amazonaws.com\nbucket_location = US"},
@@ -98,6 +100,15 @@ func TestServerInCredentials(t *testing.T) {
 		{text: `{"endpoint": "http://host", "key": {"accessKey": "ID", "secretKey": "hunter2"}}`, endpoint: "http://host"},
 		{text: "Access key ID,Secret access key,Endpoint,Region\nID,hunter2,https://host,a", endpoint: "https://host", region: "a"},
 		{text: key + "AWS_REGION=${REGION}"},
+		{text: "[default]\n" + key + "bucket_location = eu-north-1\nwebsite_endpoint = http://%(bucket)s.example.com/", region: "eu-north-1"},
+		{text: "[default]\n" + key + "bucket_location = EU\nuse_fips_endpoint = true", region: "eu-west-1"},
+		{text: "[default]\n" + key + "services = local\nendpoint_url = http://all\n" + services, endpoint: "http://s3"},
+		{text: "[default]\n" + key + "[other]\n" + key + "services = local\n" + services},
+		{text: "[default]\n" + key + services, problem: `"services local"`},
+		{text: "[default]\n" + key + "services = elsewhere", problem: "section of services"},
+		{text: key + "R2_ENDPOINT=https://host", problem: "another name"},
+		{text: key + "S3_URL=https://host", problem: "another name"},
+		{text: `{"s3": {"endpoint": "http://host"}, "key": {"accessKey": "ID", "secretKey": "hunter2"}}`, problem: `"s3"`},
 		{text: key + "AWS_ENDPOINT_URL=http://$HOST", problem: "not a URL"},
 		{text: key + "AWS_ENDPOINT_URL=http://ID:hunter2@host", problem: "not a URL"},
 		{text: key + "AWS_ENDPOINT_URL=http://a\nAWS_ENDPOINT_URL=http://b", problem: "several"},

@@ -88,6 +88,12 @@ const (
 	fieldRegion
 	fieldDefaultRegion
 	fieldHTTPS
+	// fieldLocation is s3cmd's name for the region.
+	fieldLocation
+	// fieldServices names the section of an AWS configuration that has the endpoints of a profile.
+	fieldServices
+	// fieldUnknownEndpoint looks like the address of the server, but no known tool uses its name.
+	fieldUnknownEndpoint
 )
 
 // fieldOf recognizes the names that tools use, in any case and with any punctuation.
@@ -118,6 +124,17 @@ func fieldOf(name string) field {
 		return fieldDefaultRegion
 	case "usehttps":
 		return fieldHTTPS
+	case "bucketlocation":
+		return fieldLocation
+	case "services":
+		return fieldServices
+	case "websiteendpoint", "stsendpoint": // of s3cmd and rclone, for other purposes
+		return fieldOther
+	case "url", "host", "hostname", "server", "serverurl":
+		return fieldUnknownEndpoint
+	}
+	if strings.HasSuffix(name, "endpoint") || strings.HasSuffix(name, "endpointurl") {
+		return fieldUnknownEndpoint
 	}
 	return fieldOther
 }
@@ -127,7 +144,8 @@ type profiles map[string]map[field][]string
 
 func (p profiles) add(profile string, f field, value string) {
 	value = strings.TrimSpace(value)
-	if f == fieldOther || value == "" {
+	isSwitch := f == fieldUnknownEndpoint && (isFalse(value) || strings.EqualFold(value, "true")) // such as use_fips_endpoint
+	if f == fieldOther || value == "" || isSwitch {
 		return
 	}
 	if p[profile] == nil {
@@ -195,12 +213,25 @@ func (p profiles) addCSV(lines []string) bool {
 
 func (p profiles) addAssignments(lines []string) {
 	profile := ""
+	// In a section [services NAME], a line "SERVICE =" starts the settings of a service.
+	otherService := false
 	for _, line := range lines {
 		if section, _, ok := strings.Cut(line, "]"); ok && line[0] == '[' {
 			profile = strings.TrimSpace(strings.TrimPrefix(section[1:], "profile "))
+			if words := strings.Fields(profile); len(words) > 1 && words[0] == "services" {
+				profile = servicesSection + unquote(strings.TrimPrefix(profile, "services"))
+			}
+			otherService = false
 			continue
 		}
 		line, _, _ = strings.Cut(line, " # ")
+		service, value, ok := strings.Cut(line, "=")
+		if ok && strings.HasPrefix(profile, servicesSection) && unquote(value) == "" {
+			otherService = !strings.EqualFold(strings.TrimSpace(service), "s3")
+		}
+		if otherService {
+			continue
+		}
 		for assignment := range strings.Lines(nextAssignment.ReplaceAllString(powerShell.ReplaceAllString(line, ""), "\n$1")) {
 			if i := strings.IndexAny(assignment, "=:"); i >= 0 {
 				p.add(profile, fieldOf(assignment[:i]), unquote(strings.TrimSuffix(assignment[i+1:], ";")))
@@ -231,10 +262,12 @@ func unquote(s string) string {
 	return s
 }
 
+func (p profiles) hasCredentials(name string) bool {
+	return len(p[name][fieldID])+len(p[name][fieldSecret])+len(p[name][fieldToken]) > 0
+}
+
 func (p profiles) choose(profile string) (Credentials, error) {
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(p)), func(name string) bool {
-		return len(p[name][fieldID])+len(p[name][fieldSecret])+len(p[name][fieldToken]) == 0
-	})
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(p)), func(name string) bool { return !p.hasCredentials(name) })
 	if len(names) == 0 {
 		return Credentials{}, errors.New("the file has no credentials; it needs the lines AWS_ACCESS_KEY_ID=KEY and AWS_SECRET_ACCESS_KEY=SECRET")
 	}

@@ -2,6 +2,8 @@ package bucket
 
 import (
 	"errors"
+	"fmt"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -9,6 +11,9 @@ import (
 
 // amazonEndpoint is what s3cmd writes for Amazon S3. It serves only one region, so it counts as no endpoint.
 const amazonEndpoint = "https://s3.amazonaws.com"
+
+// servicesSection starts the name of a section with the endpoints of services, in an AWS configuration.
+const servicesSection = "services "
 
 // setting returns the values of the first of the fields that is set in a profile, or else outside all profiles.
 func (p profiles) setting(profile map[field][]string, fields ...field) []string {
@@ -24,18 +29,31 @@ func (p profiles) setting(profile map[field][]string, fields ...field) []string 
 
 // region returns the region of a profile, if it has exactly one. A server that expects another region names it.
 func (p profiles) region(profile map[field][]string) string {
-	values := p.setting(profile, fieldRegion, fieldDefaultRegion)
+	values := p.setting(profile, fieldRegion, fieldDefaultRegion, fieldLocation)
 	if len(values) != 1 || !regionPattern.MatchString(values[0]) {
 		return ""
+	}
+	switch values[0] { // s3cmd's names
+	case "US": // its default, whatever the server
+		return ""
+	case "EU":
+		return "eu-west-1"
 	}
 	return values[0]
 }
 
 // endpoint returns the URL of a profile's server, or "" if it names none.
 func (p profiles) endpoint(profile map[field][]string) (string, error) {
-	values := p.setting(profile, fieldS3Endpoint, fieldEndpoint)
+	var values []string
+	for _, name := range profile[fieldServices] {
+		section := p[servicesSection+name]
+		values = append(values, section[fieldEndpoint]...)
+	}
 	if len(values) == 0 {
-		return "", nil
+		values = p.setting(profile, fieldS3Endpoint, fieldEndpoint)
+	}
+	if len(values) == 0 {
+		return "", p.checkNoEndpoint(profile)
 	}
 	if len(values) > 1 {
 		return "", errors.New("the file has several endpoints")
@@ -58,6 +76,35 @@ func (p profiles) endpoint(profile map[field][]string) (string, error) {
 		return "", nil
 	}
 	return endpoint, nil
+}
+
+// checkNoEndpoint returns an error if the file has an endpoint that may be meant for a profile without one. Its access
+// key would otherwise be sent to Amazon.
+func (p profiles) checkNoEndpoint(profile map[field][]string) error {
+	if len(p.setting(profile, fieldUnknownEndpoint)) > 0 {
+		return errors.New("the file seems to have an endpoint, but under another name than AWS_ENDPOINT_URL")
+	}
+	// The sections that clearly belong to other profiles.
+	taken := map[string]bool{}
+	for name, section := range p {
+		isGeneral := name == "default" || strings.EqualFold(name, "s3") || strings.HasPrefix(name, servicesSection)
+		if !isGeneral || p.hasCredentials(name) {
+			taken[name] = true
+		}
+		for _, services := range section[fieldServices] {
+			taken[servicesSection+services] = true
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(p)) {
+		section := p[name]
+		if !taken[name] && len(section[fieldS3Endpoint])+len(section[fieldEndpoint])+len(section[fieldUnknownEndpoint]) > 0 {
+			return fmt.Errorf("the file has an endpoint in the section %.40q, which does not apply to its access key", name)
+		}
+	}
+	if len(profile[fieldServices]) > 0 {
+		return errors.New("the profile refers to a section of services, but the file has none of that name with an endpoint for S3")
+	}
+	return nil
 }
 
 func isFalse(value string) bool {
