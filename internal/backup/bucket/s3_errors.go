@@ -147,7 +147,7 @@ func (b *s3Bucket) explainReply(r *reply) *failure {
 		return final(ErrDenied, "the object is in an archive storage class; restore it on the server, and exclude the repository from lifecycle rules")
 	case "QuotaExceeded", "XMinioAdminBucketQuotaExceeded", "XMinioStorageFull", "InsufficientStorage", "InsufficientCapacity", "NoSpaceLeftOnDevice":
 		return final(ErrFull, "%v: the bucket is full or over its quota (%s)", ErrFull, r.code)
-	case "ObjectLocked", "ObjectUnderActiveHold", "RetentionPolicyNotMet":
+	case "ObjectLocked", "ObjectLockedByBucketPolicy", "ObjectUnderActiveHold", "RetentionPolicyNotMet":
 		return final(ErrDenied, "access denied: the object is locked (%s)", r.code)
 	case "RequestTimeout", "IncompleteBody", "BadDigest", "XAmzContentChecksumMismatch", "ConditionalRequestConflict", "OperationAborted":
 		return temporary("the upload was interrupted or damaged (%v)", r)

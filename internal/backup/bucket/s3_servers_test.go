@@ -49,6 +49,7 @@ func TestS3Replies(t *testing.T) {
 		{403, "RequestTimeTooSkewed", "", bucket.ErrDenied, "differ by 2h0m0s"},
 		{403, "InvalidObjectState", "", bucket.ErrDenied, "archive storage class"},
 		{301, "PermanentRedirect", "", bucket.ErrDenied, "region eu-north-1, not us-east-1"},
+		{409, "ObjectLockedByBucketPolicy", "", bucket.ErrDenied, "locked"},
 		{507, "XMinioStorageFull", "", bucket.ErrFull, "full"},
 		{403, "AccessDenied", "no\nhunter2", bucket.ErrDenied, "no [secret]"},
 		{404, "", "", nil, "does not answer like an S3 server"},
