@@ -57,7 +57,7 @@ func (s *recoverySite) deleteVolumes(c *peer.CHAP) {
 	s.run("volume delete log --now --with-snapshots")
 }
 
-// TestRecoverAfterTheft: an administrator deletes everything, and makes more changes than descriptions are kept. The
+// TestRecoverAfterTheft: an administrator deletes everything, and then makes many more changes. The
 // repository is append-only: it ends up with the deletions, and with all that they were meant to remove.
 func TestRecoverAfterTheft(t *testing.T) {
 	scenario(t, func(t *testing.T) {
@@ -160,5 +160,64 @@ func TestRecoverAfterRansomware(t *testing.T) {
 			return err == nil && p.MustDo([]byte{peer.Inquiry, 0, 0, 0, 36, 0}, 36, nil).Data[0] == 0
 		})
 		s.expectVolumes(c, naa)
+	})
+}
+
+// TestDescriptionsLastAsLongAsBackups: a repository gets a description only after a change, and has that of each time for
+// which it has a backup.
+func TestDescriptionsLastAsLongAsBackups(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		old := newRecoverySite(newRack(t, recoverySettings))
+		descriptions := func() []string {
+			names, err := filepath.Glob(old.script.Dir + "/repository/*/documents/description/*")
+			must(t, err)
+			return names
+		}
+		old.run("volume create gone --size 8MiB")
+		old.run("backup create gone --wait")
+		old.run("volume delete gone --now --with-snapshots")
+		c, _ := old.populate()
+		before := pause()
+		early := descriptions()
+		for i := range 55 {
+			old.run("volume label db n=%d", i)
+			time.Sleep(3 * time.Second)
+		}
+
+		// A new term finds that the description is current, unless it is damaged.
+		restart := func() {
+			since := time.Now().UnixMilli()
+			for _, d := range old.Metaservers {
+				d.Kill()
+				d.Start()
+			}
+			old.await("the repository has the metadata", func() bool {
+				var all []struct {
+					MetadataUnixMs int64 `json:"metadata_unix_ms"`
+				}
+				old.decode("repository list", &all)
+				return all[0].MetadataUnixMs > since
+			})
+		}
+		all := descriptions()
+		restart()
+		if now := descriptions(); len(all) < len(early)+55 || !slices.Equal(now, all) {
+			t.Fatalf("there were %d descriptions, %d after 55 changes, and %d after a restart", len(early), len(all), len(now))
+		}
+		must(t, os.Truncate(all[len(all)-1], 10))
+		restart()
+		if now := descriptions(); len(now) != len(all)+1 {
+			t.Fatalf("there are %d descriptions after the last of %d was damaged", len(now), len(all))
+		}
+		old.killAll()
+
+		s := newRecoverySite(old.second(recoverySettings))
+		says(t, s.recover("--as-of "+before), "volume gone skip", "volume db create", "lun "+c.Name+"/0 create", "schedule db,log create")
+		for _, name := range early {
+			must(t, os.Remove(name))
+		}
+		s.refused("cluster recover --apply --wait --as-of "+before, "the recovery is incomplete")
+		says(t, s.recover("--no-restore --apply --wait --as-of "+pause()+" --cluster "+filepath.Base(filepath.Join(early[0], "../../.."))),
+			"volume db keep", "lun "+c.Name+"/0 create")
 	})
 }

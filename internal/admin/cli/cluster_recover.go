@@ -144,7 +144,7 @@ func (inv *invocation) recoverCluster(ctx context.Context, q *metav1.RecoverClus
 	inv.noteAsOf(q.GetAsOfUnixMs(), nil)
 	o := newRecoveryOut(r, !q.GetDryRun())
 	if o.DescribedUnixMs != 0 {
-		inv.Err.Note("Cluster %s in repository %s, as of %s.", o.ClusterID, o.Repository, localMinute(o.DescribedUnixMs))
+		inv.Err.Note("Cluster %s in repository %s, with the configuration of %s.", o.ClusterID, o.Repository, localMinute(o.DescribedUnixMs))
 	}
 	for _, text := range o.Notes {
 		inv.Err.Note("%s", text)

@@ -79,9 +79,7 @@ func (e *executor) execute(ctx context.Context, a *metav1.Assignment, p *progres
 	case *metav1.WorkSpec_Prune:
 		return s.prune(ctx, work.Prune)
 	case *metav1.WorkSpec_PutDocument:
-		d := work.PutDocument
-		document := repository.Document{Cluster: a.GetCluster(), Kind: d.GetKind(), ID: d.GetId(), Content: d.GetContent()}
-		return &metav1.WorkResult{}, repo.PutDocument(ctx, document, int(d.GetKeep()))
+		return &metav1.WorkResult{}, s.putDocument(ctx, work.PutDocument)
 	case *metav1.WorkSpec_GetDocument:
 		return s.documents(ctx, work.GetDocument)
 	case *metav1.WorkSpec_AsOf:
@@ -230,6 +228,15 @@ func (s *step) prune(ctx context.Context, w *metav1.PruneWork) (*metav1.WorkResu
 	return &metav1.WorkResult{
 		DeletedObjects: uint64(r.DeletedObjects), DeletedBytes: uint64(r.DeletedBytes), Undeleted: uint64(r.Undeleted), Warnings: warningTexts(r.Warnings),
 	}, err
+}
+
+func (s *step) putDocument(ctx context.Context, w *metav1.PutDocumentWork) error {
+	document := repository.Document{Cluster: s.GetCluster(), Kind: w.GetKind(), ID: w.GetId(), Content: w.GetContent()}
+	err := s.repo.PutDocument(ctx, document, int(w.GetKeep()))
+	if err != nil || w.GetExpireDescriptions() == "" {
+		return err
+	}
+	return s.repo.ExpireDocuments(ctx, s.GetCluster(), "description", w.GetExpireDescriptions())
 }
 
 func (s *step) documents(ctx context.Context, w *metav1.GetDocumentWork) (*metav1.WorkResult, error) {

@@ -217,7 +217,11 @@ func familiesOf(view *catalog.View) map[layout.VolumeID]string {
 
 func isStandby(v *catalog.VolumeRecord) bool { return v.Clone.Inbound.Kind == snapshots.InboundStandby }
 
+// sum identifies the content of a description, without UnixMs and LastBackup.
 func (d *description) sum() [sha256.Size]byte {
-	text, _ := json.Marshal(d) // it has only strings, numbers and lists
+	content := *d
+	content.UnixMs = 0
+	content.LastBackup = ""
+	text, _ := json.Marshal(content) // it has only strings, numbers and lists
 	return sha256.Sum256(text)
 }

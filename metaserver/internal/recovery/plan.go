@@ -85,12 +85,20 @@ type schedulePlan struct {
 func newPlan(src *source, l *local, q *metav1.RecoverClusterRequest) *plan {
 	p := &plan{src: src, local: l, q: q, notes: slices.Clone(src.warnings), volumes: map[string]*volumePlan{}}
 	if src.UnixMs == 0 {
-		p.note("The repository has no readable description of the cluster, so only volumes can be recovered, including deleted ones.")
+		p.add("description", src.cluster, fail, missingDescription(q))
 	}
 	p.planVolumes()
 	p.planTargets()
 	p.planSchedules()
 	return p
+}
+
+func missingDescription(q *metav1.RecoverClusterRequest) string {
+	const effect = ", so targets, labels and schedules are not recovered, and deleted volumes are: "
+	if q.GetAsOfUnixMs() == 0 {
+		return "the repository has no readable one" + effect + "set those up by hand"
+	}
+	return "the repository has no readable one for that time" + effect + "to get those of a later time, repeat the command with that time and --no-restore"
 }
 
 func (p *plan) note(format string, args ...any) {

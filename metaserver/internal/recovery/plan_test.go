@@ -237,7 +237,7 @@ func TestChoiceOfTheCluster(t *testing.T) {
 	f.describe("empty", description{})
 	refused("", "no backups of another cluster")
 	f.backUp("old", 1, "a")
-	f.expect(nil, "volume a create 001", "The repository has no readable description")
+	f.expect(nil, "description old fail the repository has no readable one", "volume a create 001")
 	f.describe("future", description{Format: descriptionFormat + 1})
 	refused("", "--cluster ID:\n  future: with an unreadable description\n  old: ")
 	refused("f", "install the release that wrote it")
@@ -296,7 +296,7 @@ func TestNothingIsOverwritten(t *testing.T) {
 func TestWhenDocumentsAreDue(t *testing.T) {
 	start := time.Now()
 	v := version{changes: 1}
-	s := published{description: v, metadata: v, described: start, backedUp: start}
+	s := published{description: v.description, metadata: v, described: start, backedUp: start, checked: start}
 	snapshot := version{changes: 2}
 	changed := version{[32]byte{1}, 2}
 	for _, c := range []struct {

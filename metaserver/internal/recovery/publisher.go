@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/backup/backuporder"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
@@ -23,17 +24,22 @@ const (
 	// describeEvery is the shortest interval between two descriptions in a repository.
 	describeEvery = 2 * time.Second
 	// The metadata follows a new description, but at most every metadataSoon. After other changes, such as snapshots, it
-	// is stored every metadataEvery. Both documents are stored every refreshEvery in any case.
+	// is stored every metadataEvery, and in any case every refreshEvery. The stored description is read back that often.
 	metadataSoon, metadataEvery, refreshEvery = 10 * time.Second, 10 * time.Minute, 24 * time.Hour
 	// retryMin and retryMax bound the backoff after a failure.
 	retryMin, retryMax = 2 * time.Second, 5 * time.Minute
-	// documentsKept is the number of documents of each kind that a repository keeps.
-	documentsKept = 50
+	// metadataKept is the number of metadata backups that a repository keeps.
+	metadataKept = 50
+	// descriptionLife is how long a description is kept after it was replaced, even if there is no backup of its time.
+	descriptionLife = 24 * time.Hour
 	// documentMax limits a document, in bytes, so that it fits into a message to a worker.
 	documentMax = 60 << 20
 )
 
 // Publisher stores the cluster's description and metadata in each writable repository.
+//
+// A description is stored only if it differs from the last one. It is kept until every backup is newer than its successor,
+// so a recovery finds one for each time for which it finds a backup.
 type Publisher struct {
 	o  Options
 	mu struct {
@@ -52,10 +58,13 @@ type version struct {
 
 // published is what a repository has received in this term.
 type published struct {
-	// id is that of the newest document, or empty if that is not known yet.
-	id                    string
-	description, metadata version
-	described, backedUp   time.Time
+	// id is that of the newest document of either kind.
+	id string
+	// description is the sum of the newest one, and metadata the version of the newest metadata backup.
+	description [sha256.Size]byte
+	metadata    version
+	// checked is when the newest documents were last read, and expired when old descriptions were last deleted.
+	described, backedUp, checked, expired time.Time
 }
 
 // outbox is the state of one repository.
@@ -63,6 +72,8 @@ type outbox struct {
 	published
 	repositoryID string
 	busy         bool
+	// changed means that the repository was updated. Its documents may be gone, as after its bucket was emptied.
+	changed bool
 	// After a failure, the next attempt waits until retry.
 	err   error
 	pause time.Duration
@@ -84,6 +95,7 @@ func (p *Publisher) retryNow(r *jobs.Repository) {
 		b.err = nil
 		b.pause = 0
 		b.retry = time.Time{}
+		b.changed = true
 	}
 }
 
@@ -102,15 +114,15 @@ func (p *Publisher) complete(m *metav1.Repository) {
 	}
 }
 
-// due reports whether the description has to be stored, and whether the metadata has to be stored with it.
-func (s *published) due(v version, now time.Time) (description, metadata bool) {
+// due reports whether there is anything to publish, and whether that includes the metadata.
+func (s *published) due(v version, now time.Time) (anything, metadata bool) {
 	age := now.Sub(s.backedUp)
 	recordsChanged := s.metadata.changes != v.changes && age >= metadataEvery
 	descriptionChanged := s.metadata.description != v.description && age >= metadataSoon
 	metadata = age >= refreshEvery || recordsChanged || descriptionChanged
 
-	descriptionDue := s.description.description != v.description && now.Sub(s.described) >= describeEvery
-	return metadata || descriptionDue, metadata
+	descriptionDue := s.description != v.description && now.Sub(s.described) >= describeEvery
+	return metadata || descriptionDue || now.Sub(s.checked) >= refreshEvery, metadata
 }
 
 // Run publishes the documents until ctx is done.
@@ -146,6 +158,10 @@ func (p *Publisher) start(ctx context.Context, wg *sync.WaitGroup, all []*jobs.R
 			b = &outbox{repositoryID: r.ID}
 		}
 		p.mu.outboxes[r.Name] = b
+		if b.changed && !b.busy {
+			b.changed = false
+			b.checked = time.Time{}
+		}
 		due, metadata := b.due(v, now)
 		if !due || r.ReadOnly || b.busy || now.Before(b.retry) {
 			continue
@@ -172,15 +188,11 @@ func (p *Publisher) start(ctx context.Context, wg *sync.WaitGroup, all []*jobs.R
 	}
 }
 
-// publish stores the description, and then the metadata under the same id. It updates s after each step.
+// publish stores the description if it has changed, and then the metadata. It updates s after each step.
 func (p *Publisher) publish(ctx context.Context, repository string, s *published, metadata bool) error {
-	if s.id == "" { // the new documents must sort last, even if the clock has gone back
-		r, err := p.o.Jobs.Ask(ctx, repository, getDescriptions(p.o.Jobs.Cluster()))
-		if err != nil {
+	if time.Since(s.checked) >= refreshEvery {
+		if err := p.check(ctx, repository, s); err != nil {
 			return err
-		}
-		for _, d := range r.GetDocuments() {
-			s.id = d.GetId()
 		}
 	}
 	// This is read first, so that the description has the volumes of all backups up to it.
@@ -192,41 +204,89 @@ func (p *Publisher) publish(ctx context.Context, repository string, s *published
 	v := version{changes: p.o.Store.Changes()}
 	d := p.o.describe()
 	v.description = d.sum()
-	d.UnixMs = now.UnixMilli()
-	d.LastBackup = last
 	s.id = p.o.Jobs.DocumentID(s.id)
-	content, err := d.encode()
-	if err == nil {
-		err = p.put(ctx, repository, kindDescription, s.id, content)
+	if v.description != s.description {
+		d.UnixMs = now.UnixMilli()
+		d.LastBackup = last
+		content, err := d.encode()
+		if err != nil {
+			return err
+		}
+		s.description = [sha256.Size]byte{} // a failed attempt may take effect
+		if err := p.put(ctx, repository, &metav1.PutDocumentWork{Kind: kindDescription, Id: s.id, Content: content}); err != nil {
+			return err
+		}
+		s.description, s.described = v.description, now
 	}
-	if err != nil {
-		return err
-	}
-	s.description, s.described = v, now
 	if !metadata {
 		return nil
 	}
+
 	var file bytes.Buffer
 	if err := p.o.Backup(ctx, &file); err != nil {
 		return err
 	}
-	if err := p.put(ctx, repository, kindMetadata, s.id, file.Bytes()); err != nil {
+	work := &metav1.PutDocumentWork{Kind: kindMetadata, Id: s.id, Content: file.Bytes(), Keep: metadataKept}
+	if now.Sub(s.expired) >= refreshEvery {
+		work.ExpireDescriptions = p.expiry(now)
+		s.expired = now // if this is what fails, the next attempt stores the metadata without it
+	}
+	if err := p.put(ctx, repository, work); err != nil {
 		return err
 	}
 	s.metadata, s.backedUp = v, now
 	return nil
 }
 
-func (p *Publisher) put(ctx context.Context, repository, kind, id string, content []byte) error {
-	if len(content) > documentMax {
-		return fmt.Errorf("the %s has %d MiB, but the limit is %d MiB: use ashlar metadata backup instead", kind, len(content)>>20, documentMax>>20)
+// check reads the newest documents, so that a description that is missing or damaged is stored again, and new documents
+// sort last even if the clock has gone back.
+func (p *Publisher) check(ctx context.Context, repository string, s *published) error {
+	now := time.Now()
+	if s.backedUp.IsZero() {
+		r, err := p.o.Jobs.Ask(ctx, repository, getDocuments(kindMetadata, p.o.Jobs.Cluster()))
+		if err != nil {
+			return err
+		}
+		for _, doc := range r.GetDocuments() {
+			s.id = max(s.id, doc.GetId())
+		}
 	}
-	_, err := p.o.Jobs.Ask(ctx, repository, &metav1.WorkSpec{Work: &metav1.WorkSpec_PutDocument{
-		PutDocument: &metav1.PutDocumentWork{Kind: kind, Id: id, Content: content, Keep: documentsKept},
-	}})
+	r, err := p.o.Jobs.Ask(ctx, repository, getDescriptions(p.o.Jobs.Cluster()))
+	if err != nil {
+		return err
+	}
+	s.description = [sha256.Size]byte{}
+	for _, doc := range r.GetDocuments() {
+		s.id = max(s.id, doc.GetId())
+		if d, err := decodeDescription(doc.GetContent()); err == nil && len(r.GetWarnings()) == 0 {
+			s.description = d.sum()
+		}
+	}
+	s.checked = now
+	return nil
+}
+
+// expiry returns the id before which only the backups in a repository need descriptions. A running backup is not there yet.
+func (p *Publisher) expiry(now time.Time) string {
+	before := backuporder.FormatID(now.Add(-descriptionLife), 0)
+	for _, j := range p.o.Jobs.Jobs() {
+		if j.Backup != "" {
+			before = min(before, j.Backup)
+		}
+	}
+	return before
+}
+
+func (p *Publisher) put(ctx context.Context, repository string, w *metav1.PutDocumentWork) error {
+	if size := len(w.GetContent()); size > documentMax {
+		return fmt.Errorf("the %s has %d MiB, but the limit is %d MiB: use ashlar metadata backup instead", w.GetKind(), size>>20, documentMax>>20)
+	}
+	_, err := p.o.Jobs.Ask(ctx, repository, &metav1.WorkSpec{Work: &metav1.WorkSpec_PutDocument{PutDocument: w}})
 	return err
 }
 
-func getDescriptions(cluster string) *metav1.WorkSpec {
-	return &metav1.WorkSpec{Work: &metav1.WorkSpec_GetDocument{GetDocument: &metav1.GetDocumentWork{Kind: kindDescription, Cluster: cluster}}}
+func getDescriptions(cluster string) *metav1.WorkSpec { return getDocuments(kindDescription, cluster) }
+
+func getDocuments(kind, cluster string) *metav1.WorkSpec {
+	return &metav1.WorkSpec{Work: &metav1.WorkSpec_GetDocument{GetDocument: &metav1.GetDocumentWork{Kind: kind, Cluster: cluster}}}
 }
