@@ -5,6 +5,7 @@
 //	fault_history_test.go                    linearizability of blocks that hosts share through two gateways
 //	fault_trust_test.go, strangers_test.go   closed clusters (mutual TLS and tokens), set up by fleet_test.go
 //	fault_backup_*_test.go                   backups and restores while requests to the bucket fail
+//	ransomware_test.go                       the manual's runbook, on a bucket with object lock
 //	standby_*_test.go                        the loss of a site that has a standby
 //
 // Environment, besides that of internal/testsupport/e2e:

@@ -21,17 +21,18 @@ import (
 
 // openDirectly opens a repository for reading, even if it has lost its ashlar.json.
 func openDirectly(ctx context.Context, inv *invocation, b bucket.Bucket, key repository.Key) (*repository.Repository, error) {
-	o := repository.Options{Key: key, Pool: repository.NewPool(repository.MemoryDefault)}
-	r, err := repository.Open(ctx, b, o)
-	if !errors.Is(err, repository.ErrLostConfig) {
-		return r, err
+	r, err := repository.Open(ctx, b, repository.Options{Key: key, Pool: repository.NewPool(repository.MemoryDefault), WithoutConfig: true})
+	if err != nil {
+		return nil, err
 	}
-	o.WithoutConfig = true
-	r, again := repository.Open(ctx, b, o)
-	if again == nil {
-		inv.Err.Note("Warning: %v", err)
+	inv.noteWarnings(r.Warnings())
+	return r, nil
+}
+
+func (inv *invocation) noteWarnings(warnings []string) {
+	for _, warning := range warnings {
+		inv.Err.Note("Warning: %s", warning)
 	}
-	return r, again
 }
 
 // repositoryQuery selects backups. Empty fields select all.
@@ -105,9 +106,7 @@ func findDirectly(ctx context.Context, inv *invocation, r *repository.Repository
 	if err != nil {
 		return nil, err
 	}
-	for _, warning := range found.warnings {
-		inv.Err.Note("Warning: %s", warning)
-	}
+	inv.noteWarnings(found.warnings)
 	if err := found.checkOneCluster(); err != nil {
 		return nil, err
 	}

@@ -112,6 +112,7 @@ func repositoryUpdate() *cobra.Command {
 			if changesScrub(q) && r.GetScrub() == nil {
 				return errors.New("the active metaserver knows neither --scrub-days nor --accept-damage: upgrade it")
 			}
+			inv.noteWarnings(r.GetWarnings())
 			o := newRepositoryOut(r)
 			if named := a.inFile.Endpoint; a.endpoint == "" && named != "" && named != strings.TrimRight(o.Endpoint, "/") {
 				inv.Err.Note("The credentials file names another endpoint, %s. Only --endpoint changes that of a repository.", named)

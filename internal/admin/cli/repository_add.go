@@ -72,6 +72,7 @@ func repositoryAdd() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			inv.noteWarnings(r.GetWarnings())
 			out.repositoryOut = newRepositoryOut(r)
 			out.Created = r.GetCreated() || out.KeyGenerated
 			err = inv.printAddedRepository(out)

@@ -20,8 +20,10 @@ const knownVersionsMax = 1 << 14
 // ErrNoVersions means that the server or the access key does not allow a listing of versions.
 var ErrNoVersions = errors.New("the versions of objects cannot be listed")
 
-// versions is a view of an S3 bucket. Only its reads differ from those of the bucket.
-type versions struct {
+// Versions is a view of an S3 bucket, in which every object exists that still has a version, even behind a delete marker.
+// It has the content of its last version from before a time or, if it is younger, of its first. Only the reads of the view
+// differ from those of the bucket.
+type Versions struct {
 	*s3Bucket
 	before time.Time
 
@@ -31,15 +33,13 @@ type versions struct {
 	}
 }
 
-// Undeleted returns a view of b in which every object exists that still has a version, even behind a delete marker. It
-// has the content of its last version from before a time or, if it is younger, of its first. For a directory, the view is
-// b itself.
-func Undeleted(ctx context.Context, b Bucket, before time.Time) (Bucket, error) {
-	remote, ok := b.(*s3Bucket)
-	if !ok {
-		return b, nil
+// OpenVersions returns a view of b, or nil if b is a directory or empty. b is from Open, or wraps such a bucket and has the
+// method Unwrap() Bucket.
+func OpenVersions(ctx context.Context, b Bucket, before time.Time) (*Versions, error) {
+	v := &Versions{s3Bucket: remoteOf(b), before: before}
+	if v.s3Bucket == nil {
+		return nil, nil
 	}
-	v := &versions{s3Bucket: remote, before: before}
 	page, err := v.page(ctx, &s3.ListObjectVersionsInput{Bucket: &v.bucket, Prefix: &v.prefix, MaxKeys: aws.Int32(1)})
 	if f, ok := errors.AsType[*failure](err); ok && !f.retry {
 		return nil, fmt.Errorf("%w: %w", ErrNoVersions, f)
@@ -48,13 +48,60 @@ func Undeleted(ctx context.Context, b Bucket, before time.Time) (Bucket, error) 
 		return nil, err
 	}
 	if len(page.Versions)+len(page.DeleteMarkers) == 0 { // it is empty, or the server has sent an ordinary listing
-		return b, nil
+		return nil, nil
 	}
 	v.mu.known = map[string]*string{}
 	return v, nil
 }
 
-func (v *versions) page(ctx context.Context, in *s3.ListObjectVersionsInput) (page *s3.ListObjectVersionsOutput, err error) {
+func remoteOf(b Bucket) *s3Bucket {
+	switch b := b.(type) {
+	case *s3Bucket:
+		return b
+	case *Versions:
+		return b.s3Bucket
+	case interface{ Unwrap() Bucket }:
+		return remoteOf(b.Unwrap())
+	}
+	return nil
+}
+
+// History returns the first bytes of the versions of an object, newest first. It looks at no more than count versions and
+// delete markers, and leaves out those that cannot be read.
+func (v *Versions) History(ctx context.Context, name string, count int32, length int64) ([][]byte, error) {
+	if err := CheckRange(name, 0, length); err != nil {
+		return nil, err
+	}
+	page, err := v.page(ctx, &s3.ListObjectVersionsInput{Bucket: &v.bucket, Prefix: aws.String(v.prefix + name), MaxKeys: &count})
+	if err != nil {
+		return nil, err
+	}
+	var contents [][]byte
+	for _, o := range page.Versions {
+		if aws.ToString(o.Key) != v.prefix+name {
+			continue
+		}
+		content, err := v.getVersion(ctx, nil, name, idOf(&o), 0, length)
+		if errors.Is(err, ErrNotFound) || errors.Is(err, ErrUnreadable) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		contents = append(contents, content)
+	}
+	return contents, nil
+}
+
+// idOf returns nil if the bucket has no versioning.
+func idOf(o *types.ObjectVersion) *string {
+	if aws.ToBool(o.IsLatest) && aws.ToString(o.VersionId) == "null" {
+		return nil
+	}
+	return o.VersionId
+}
+
+func (v *Versions) page(ctx context.Context, in *s3.ListObjectVersionsInput) (page *s3.ListObjectVersionsOutput, err error) {
 	err = v.retry(ctx, "list the versions of", strings.TrimPrefix(*in.Prefix, v.prefix), func(ctx context.Context, a *attempt) (err error) {
 		page, err = v.client.ListObjectVersions(ctx, in, a.use)
 		if err == nil && page.IsTruncated == nil && page.Name == nil {
@@ -67,7 +114,7 @@ func (v *versions) page(ctx context.Context, in *s3.ListObjectVersionsInput) (pa
 
 // walk calls f for the chosen version of each key that starts with prefix, in the order of the keys. If subdir is not
 // nil, it gets the subdirectories instead of f getting their keys.
-func (v *versions) walk(ctx context.Context, prefix string, subdir func(string) error, f func(*types.ObjectVersion) error) error {
+func (v *Versions) walk(ctx context.Context, prefix string, subdir func(string) error, f func(*types.ObjectVersion) error) error {
 	in := s3.ListObjectVersionsInput{Bucket: &v.bucket, Prefix: aws.String(v.prefix + prefix), MaxKeys: &v.pageSize}
 	if subdir != nil {
 		in.Delimiter = aws.String("/")
@@ -112,7 +159,8 @@ func (v *versions) walk(ctx context.Context, prefix string, subdir func(string) 
 	return fmt.Errorf("list the versions of %s: the listing does not end", v.url(prefix))
 }
 
-func (v *versions) List(ctx context.Context, dir string, recursive bool, f func(Object) error) error {
+// List implements Bucket.
+func (v *Versions) List(ctx context.Context, dir string, recursive bool, f func(Object) error) error {
 	if err := CheckDir(dir); err != nil {
 		return err
 	}
@@ -137,7 +185,8 @@ func (v *versions) List(ctx context.Context, dir string, recursive bool, f func(
 	})
 }
 
-func (v *versions) ListAfter(ctx context.Context, dir, after string, f func(Object) error) error {
+// ListAfter implements Bucket.
+func (v *Versions) ListAfter(ctx context.Context, dir, after string, f func(Object) error) error {
 	return v.List(ctx, dir, false, func(o Object) error {
 		if o.Name <= dir+after || strings.HasSuffix(o.Name, "/") {
 			return nil
@@ -146,7 +195,8 @@ func (v *versions) ListAfter(ctx context.Context, dir, after string, f func(Obje
 	})
 }
 
-func (v *versions) Get(ctx context.Context, dst []byte, name string, offset, length int64) ([]byte, error) {
+// Get implements Bucket.
+func (v *Versions) Get(ctx context.Context, dst []byte, name string, offset, length int64) ([]byte, error) {
 	if err := CheckRange(name, offset, length); err != nil {
 		return dst, err
 	}
@@ -154,8 +204,12 @@ func (v *versions) Get(ctx context.Context, dst []byte, name string, offset, len
 	if err != nil {
 		return dst, err
 	}
+	return v.getVersion(ctx, dst, name, id, offset, length)
+}
+
+func (v *Versions) getVersion(ctx context.Context, dst []byte, name string, id *string, offset, length int64) ([]byte, error) {
 	var data []byte
-	err = v.retry(ctx, "read", name, func(ctx context.Context, a *attempt) (err error) {
+	err := v.retry(ctx, "read", name, func(ctx context.Context, a *attempt) (err error) {
 		data, err = v.get(ctx, a, dst, name, id, offset, min(length, math.MaxInt64-offset))
 		if hasCode(err, "NoSuchVersion") {
 			return final(ErrNotFound, "%v", ErrNotFound)
@@ -169,7 +223,7 @@ func (v *versions) Get(ctx context.Context, dst []byte, name string, offset, len
 }
 
 // versionOf returns the id of an object's chosen version. It is nil if the object is missing, or the bucket has no versioning.
-func (v *versions) versionOf(ctx context.Context, name string) (*string, error) {
+func (v *Versions) versionOf(ctx context.Context, name string) (*string, error) {
 	v.mu.Lock()
 	id, ok := v.mu.known[name]
 	v.mu.Unlock()
@@ -178,9 +232,8 @@ func (v *versions) versionOf(ctx context.Context, name string) (*string, error) 
 	}
 	enough := errors.New("the key itself sorts first")
 	err := v.walk(ctx, name, nil, func(o *types.ObjectVersion) error {
-		unversioned := aws.ToBool(o.IsLatest) && aws.ToString(o.VersionId) == "null"
-		if aws.ToString(o.Key) == v.prefix+name && !unversioned {
-			id = o.VersionId
+		if aws.ToString(o.Key) == v.prefix+name {
+			id = idOf(o)
 		}
 		return enough
 	})

@@ -10,14 +10,13 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/buckettest"
 )
 
-// TestUndeleted reads objects that were deleted or overwritten, from a real server and in pages of three versions.
-func TestUndeleted(t *testing.T) {
+// TestVersions reads objects that were deleted or overwritten, from a real server and in pages of three versions.
+func TestVersions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test: run make test-long")
 	}
 	ctx := t.Context()
-	b := open(t, buckettest.StartVersionedServer(t).NewConfig())
-	bucket.EnableVersioning(t, b)
+	b := open(t, buckettest.StartLockedServer(t).NewConfig())
 	names := []string{"d/x-1", "d/x-10", "d/x-2", "d/gone/y"}
 	for _, name := range names {
 		must(t, b.Put(ctx, name, []byte("replaced in time")))
@@ -36,7 +35,7 @@ func TestUndeleted(t *testing.T) {
 	}
 	wantList(t, b, "d/", true, "d/later")
 
-	view, err := bucket.Undeleted(ctx, b, before)
+	view, err := bucket.OpenVersions(ctx, b, before)
 	must(t, err)
 	wantList(t, view, "d/", true, "d/gone/y", "d/later", "d/x-1", "d/x-10", "d/x-2")
 	wantList(t, view, "d/", false, "d/gone/", "d/later", "d/x-1", "d/x-10", "d/x-2")
@@ -46,5 +45,9 @@ func TestUndeleted(t *testing.T) {
 	wantObject(t, view, "d/later", []byte("0"))
 	if _, err := view.Get(ctx, nil, "d/x", 0, 1); !errors.Is(err, bucket.ErrNotFound) {
 		t.Errorf("an object that never existed: %v", err)
+	}
+	history, err := view.History(ctx, "d/x-1", 20, 5)
+	if got := fmt.Sprintf("%s", history); err != nil || got != "[overw overw overw overw d/x-1 d/x-1 repla]" {
+		t.Errorf("the history is %s: %v", got, err)
 	}
 }

@@ -31,18 +31,21 @@ type Past struct {
 // The time is rounded down to a second, as ids are.
 func NewPast(ctx context.Context, b bucket.Bucket, before time.Time) (*Past, error) {
 	p := &Past{Bucket: b, before: before.Truncate(time.Second)}
-	undeleted, err := bucket.Undeleted(ctx, b, p.before)
+	versions, err := bucket.OpenVersions(ctx, b, p.before)
 	switch {
 	case errors.Is(err, bucket.ErrNoVersions):
 		p.notes = []string{"The versions of objects cannot be listed. If the bucket has object lock or versioning, deleted backups are " +
 			"found only with an access key that has s3:ListBucketVersions and s3:GetObjectVersion."}
 	case err != nil:
 		return nil, err
-	default:
-		p.Bucket = undeleted
+	case versions != nil:
+		p.Bucket = versions
 	}
 	return p, nil
 }
+
+// Unwrap returns the bucket behind the view.
+func (p *Past) Unwrap() bucket.Bucket { return p.Bucket }
 
 // shows reports whether an entry of a listing belongs to the view.
 func (p *Past) shows(o bucket.Object) bool {

@@ -64,6 +64,8 @@ type Repository struct {
 	id      [idSize]byte
 	format  int
 	created bool
+	// warning says what is wrong with ashlar.json.
+	warning string
 }
 
 // config is the content of ashlar.json. Checksum tells a damaged file from a wrong key.
@@ -101,12 +103,12 @@ func Open(ctx context.Context, b bucket.Bucket, o Options) (*Repository, error) 
 		return nil, err
 	}
 	err := r.readConfig(ctx)
-	if errors.Is(err, ErrDamaged) {
+	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrWrongKey) {
 		err = r.openWithoutConfig(ctx, o, err)
 	} else if errors.Is(err, bucket.ErrNoBucket) && o.Create && o.ID == "" {
 		err = r.create(ctx) // an empty directory looks like a missing one
 	}
-	if o.ID != "" && r.id != [idSize]byte{} && r.ID() != o.ID {
+	if o.ID != "" && r.id != [idSize]byte{} && r.ID() != o.ID && (err != nil || !r.precedes(ctx, o.ID)) {
 		return nil, fmt.Errorf("%w: its id is %s, not %s; check the URL and the mount", ErrOtherRepository, r.ID(), o.ID)
 	}
 	if err != nil {
@@ -120,6 +122,14 @@ func (r *Repository) ID() string { return hex.EncodeToString(r.id[:]) }
 
 // Created reports whether Open created the repository.
 func (r *Repository) Created() bool { return r.created }
+
+// Warnings returns what is or was wrong with ashlar.json, if Open has succeeded nevertheless.
+func (r *Repository) Warnings() []string {
+	if r.warning == "" {
+		return nil
+	}
+	return []string{r.warning}
+}
 
 func (r *Repository) derive(salt []byte, info string) []byte {
 	key, err := hkdf.Key(sha256.New, r.key[:], salt, info, len(r.key))
@@ -140,6 +150,11 @@ func (r *Repository) readConfig(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	return r.useConfig(text)
+}
+
+// useConfig sets the id and the format, even if it returns ErrWrongKey.
+func (r *Repository) useConfig(text []byte) error {
 	c, err := parseConfig(text)
 	if err != nil {
 		return err
@@ -154,31 +169,6 @@ func (r *Repository) readConfig(ctx context.Context) error {
 	return nil
 }
 
-// openWithoutConfig handles the damage of ashlar.json. If the storage fails to read that file, the error includes
-// bucket.ErrUnreadable, because a retry may fix it.
-func (r *Repository) openWithoutConfig(ctx context.Context, o Options, damage error) error {
-	found, readable, err := r.recoverID(ctx)
-	switch {
-	case err != nil:
-		return err
-	case readable && o.WithoutConfig:
-		return nil
-	case readable && isUnreadable(damage):
-		return fmt.Errorf("%w (%w): if that persists, store this line there as %s: %s", ErrLostConfig, bucket.ErrUnreadable, configName, mustJSON(r.config()))
-	case isUnreadable(damage):
-		return fmt.Errorf("read %s: %w", configName, bucket.ErrUnreadable)
-	case readable:
-		return fmt.Errorf("%w: store this line there as %s: %s", ErrLostConfig, configName, mustJSON(r.config()))
-	case found:
-		return fmt.Errorf("%w, and the key does not open them: try again with their key, or use an empty location", ErrLostConfig)
-	case !isMissing(damage):
-		return fmt.Errorf("%w, and its %s is not valid: check the URL, or remove that file", ErrNoRepository, configName)
-	case !o.Create || o.ID != "":
-		return fmt.Errorf("%w (%s is missing): check the URL and the mount", ErrNoRepository, configName)
-	}
-	return r.create(ctx)
-}
-
 func (r *Repository) create(ctx context.Context) error {
 	id := [idSize]byte(random(idSize))
 	r.id = id
@@ -191,8 +181,9 @@ func (r *Repository) create(ctx context.Context) error {
 	return err
 }
 
-// recoverID reports whether the location has objects of a repository, and sets the id if the key opens one of them.
-func (r *Repository) recoverID(ctx context.Context) (found, readable bool, err error) {
+// recoverID reports whether the location has objects of a repository, and sets the id if the key opens one of them. It
+// lists at most keysMax objects of each cluster.
+func (r *Repository) recoverID(ctx context.Context, keysMax int) (found, readable bool, err error) {
 	clusters, err := r.hexDirs(ctx, "")
 	if err != nil {
 		return false, false, err
@@ -200,13 +191,15 @@ func (r *Repository) recoverID(ctx context.Context) (found, readable bool, err e
 	var names []string
 	enough := errors.New("enough objects")
 	for _, cluster := range clusters {
+		keys := 0
 		err := r.bucket.List(ctx, cluster+"/", true, func(o bucket.Object) error {
+			keys++
 			if _, ok := parseObjectName(o.Name); ok {
 				found = true
 			} else if strings.Contains(o.Name, "/backup/") || strings.Contains(o.Name, "/documents/") {
 				names = append(names, o.Name)
 			}
-			if len(names) >= recoveryTriesMax {
+			if len(names) >= recoveryTriesMax || keys >= keysMax {
 				return enough
 			}
 			return nil

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 	"unicode/utf16"
 
 	"github.com/ashlar-storage/ashlar/internal/backup/bucket"
@@ -91,6 +92,88 @@ func TestLostConfig(t *testing.T) {
 	}
 }
 
+func TestConfigOfOtherRepository(t *testing.T) {
+	s, other := newSite(t), newSite(t)
+	_, refs := s.chain(1)
+	good := s.mem.Object(configName)
+	other.mem.SetObject(configName, nil)
+	must(other.open(Options{Key: NewKey(), Create: true}))
+	s.mem.SetObject(configName, other.mem.Object(configName))
+	_, err := s.open(Options{Key: testKey, Create: true, RestoreConfig: true})
+	s.expect(err, ErrReplacedConfig, string(bytes.TrimSpace(good)))
+	_, err = s.open(Options{Key: NewKey(), WithoutConfig: true})
+	s.expect(err, ErrWrongKey)
+	s.Repository = must(s.open(Options{Key: testKey, ID: s.ID(), WithoutConfig: true}))
+	s.checkAll(refs[0])
+}
+
+// TestConfigInVersions: whatever has happened to the objects of a locked bucket, its past can be opened, and no repository
+// takes the place of another.
+func TestConfigInVersions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a server")
+	}
+	ctx := t.Context()
+	server := buckettest.StartLockedServer(t)
+	configOf := func(key Key) []byte {
+		mem := newSite(t).mem
+		mem.SetObject(configName, nil)
+		must(Open(ctx, mem, Options{Key: key, Pool: smallPool(), Create: true}))
+		return mem.Object(configName)
+	}
+	for name, c := range map[string]struct {
+		// configs are stored after all objects were deleted.
+		configs           [][]byte
+		restored, sameKey bool
+	}{
+		"deleted":     {restored: true},
+		"garbage":     {configs: [][]byte{[]byte("pay")}, restored: true},
+		"many times":  {configs: slices.Repeat([][]byte{[]byte("pay")}, configVersionsMax+1), restored: true},
+		"another key": {configs: [][]byte{configOf(NewKey())}},
+		"same key":    {configs: [][]byte{configOf(testKey)}, sameKey: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t)
+			b := must(bucket.Open(server.NewConfig()))
+			o := Options{Key: testKey, Pool: s.pool, Create: true}
+			first := must(Open(ctx, b, o))
+			s.check(first.PutDocument(ctx, Document{clusterA, "description", "1", []byte("content")}, 0))
+			before := time.Now().Truncate(time.Second).Add(time.Second)
+			time.Sleep(time.Until(before) + 100*time.Millisecond)
+			s.check(errors.Join(b.Delete(ctx, configName), b.Delete(ctx, clusterA+"/documents/description/1")))
+			for _, config := range c.configs {
+				s.check(b.Put(ctx, configName, config))
+			}
+
+			added := must(Open(ctx, b, Options{Key: testKey, Pool: s.pool, WithoutConfig: true}))
+			past := must(Open(ctx, must(NewPast(ctx, b, before)), Options{Key: testKey, Pool: s.pool, ID: added.ID(), WithoutConfig: true}))
+			if documents, _, err := past.Documents(ctx, "", "description"); err != nil || len(documents) != 1 {
+				t.Errorf("the past has %v: %v", documents, err)
+			}
+			_, err := Open(ctx, must(NewPast(ctx, b, before)), Options{Key: testKey, Pool: s.pool, ID: newToken(), WithoutConfig: true})
+			s.expect(err, ErrOtherRepository)
+			if c.sameKey {
+				return
+			}
+
+			_, err = Open(ctx, b, o)
+			s.expect(err, ErrReplacedConfig, "--as-of")
+			o.RestoreConfig = true
+			again, err := Open(ctx, b, o)
+			if !c.restored {
+				s.expect(err, ErrReplacedConfig, "--read-only", "delete ashlar.json")
+				s.check(b.Delete(ctx, configName))
+				again, err = Open(ctx, b, o)
+			}
+			s.check(err)
+			if again.ID() != first.ID() || again.Created() || len(again.Warnings()) != 1 {
+				t.Errorf("opened %s instead of %s, with the warnings %q", again.ID(), first.ID(), again.Warnings())
+			}
+			must(Open(ctx, b, Options{Key: testKey, Pool: s.pool, ID: first.ID()}))
+		})
+	}
+}
+
 func TestObjectIsBoundToRepositoryAndName(t *testing.T) {
 	s, other := newSite(t), newSite(t)
 	object := s.sealObject("a/b", []byte("content"))
@@ -146,6 +229,40 @@ func TestDocuments(t *testing.T) {
 	if err != nil || len(names) != 2 || len(warnings) != 1 || len(got) != 2 || string(got[0].Content) != "two" || got[1].Cluster != clusterB {
 		t.Errorf("%q: %v, %q, %v", names, got, warnings, err)
 	}
+}
+
+func TestExpireDocuments(t *testing.T) {
+	s := newSite(t)
+	v, refs := s.chain(3)
+	foreign := s.run(s.spec(clusterB, v, refs[2])).Ref
+	// Two documents are from before all backups, and one follows each backup.
+	ids := []string{"0", "00"}
+	for _, ref := range append(refs, foreign) {
+		ids = append(ids, ref.ID+"-later")
+	}
+	for _, id := range ids {
+		s.check(s.PutDocument(t.Context(), Document{clusterA, "description", id, nil}, 0))
+	}
+	expect := func(before string, want []string) {
+		t.Helper()
+		s.check(s.ExpireDocuments(t.Context(), clusterA, "description", before))
+		got := must(s.documentIDs(t.Context(), clusterA+"/documents/description/"))
+		slices.Reverse(got)
+		if !slices.Equal(got, want) {
+			t.Fatalf("before %s: %v are left, want %v", before, got, want)
+		}
+	}
+	expect("00", ids)
+	s.refuse(func(c buckettest.Call) bool { return c.Op == buckettest.List && strings.HasSuffix(c.Name, "/backup/") }, errInjected)
+	s.expect(s.ExpireDocuments(t.Context(), clusterA, "description", "9"), errInjected)
+	s.mem.SetHook(nil)
+	expect("9", ids[1:])
+	s.prune(clusterA, refs[0])
+	expect("9", ids[2:])
+	s.prune(clusterA, refs[1:]...)
+	expect("9", ids[4:])
+	s.prune(clusterB, foreign)
+	expect("9", ids[5:])
 }
 
 func TestDocumentStaysUntilSuccessorIsStored(t *testing.T) {

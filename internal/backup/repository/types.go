@@ -17,6 +17,7 @@ var (
 	ErrNoRepository    = errors.New("there is no repository at this location")
 	ErrOtherRepository = errors.New("this location has a different repository")
 	ErrLostConfig      = errors.New("this location has backups, but its ashlar.json is missing or damaged")
+	ErrReplacedConfig  = errors.New("the repository's ashlar.json has been overwritten")
 	ErrNewerFormat     = errors.New("the repository has a newer format")
 	ErrWrongKey        = errors.New("the key does not belong to this repository")
 	ErrDamaged         = errors.New("damaged or missing object")
@@ -195,6 +196,8 @@ type Options struct {
 	Create bool
 	// Format is the format of a repository that is created. 0 selects FormatNewest.
 	Format int
-	// WithoutConfig opens a repository that has lost its ashlar.json.
+	// WithoutConfig opens a repository that has lost its ashlar.json, with a warning.
 	WithoutConfig bool
+	// RestoreConfig stores a lost ashlar.json again, if the bucket has kept versions of the repository.
+	RestoreConfig bool
 }

@@ -53,6 +53,9 @@ type meteredBucket struct {
 	progress *progress
 }
 
+// Unwrap gives access to the versions of objects.
+func (b *meteredBucket) Unwrap() bucket.Bucket { return b.Bucket }
+
 func (b *meteredBucket) Put(ctx context.Context, name string, data []byte) error {
 	return b.send(ctx, b.Bucket.Put, name, data)
 }

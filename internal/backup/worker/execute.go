@@ -106,11 +106,21 @@ func (e *executor) open(ctx context.Context, a *metav1.Assignment, p *progress) 
 		return nil, fmt.Errorf("%w: %w", repository.ErrInvalid, err)
 	}
 	metered := &meteredBucket{Bucket: b, up: e.up, down: e.down, limited: a.GetStep() == metav1.WorkStep_WORK_STEP_SLICE, progress: p}
+	o := repository.Options{Key: key, Pool: e.pool, ID: a.GetRepositoryId()}
 	if w := a.GetSpec().GetAsOf(); w != nil {
-		return openPast(ctx, w, metered, repository.Options{Key: key, Pool: e.pool, ID: a.GetRepositoryId()})
+		o.WithoutConfig = true
+		return openPast(ctx, w, metered, o)
 	}
-	w := a.GetSpec().GetOpen()
-	return repository.Open(ctx, metered, repository.Options{Key: key, Pool: e.pool, ID: a.GetRepositoryId(), Create: w.GetCreate(), Format: int(w.GetFormat())})
+	// A recovery from a read-only repository needs the list of this cluster's backups before it creates a schedule.
+	o.WithoutConfig = a.GetReadOnly() && a.GetSpec().GetScan().GetCluster() == a.GetCluster()
+	if w := a.GetSpec().GetOpen(); w != nil {
+		adding := o.ID == ""
+		o.Create = w.GetCreate()
+		o.Format = int(w.GetFormat())
+		o.RestoreConfig = w.GetWrite() && (adding || w.GetCreate())
+		o.WithoutConfig = adding && !w.GetWrite()
+	}
+	return repository.Open(ctx, metered, o)
 }
 
 func (s *step) check(ctx context.Context, w *metav1.OpenWork) (*metav1.WorkResult, error) {
@@ -124,7 +134,9 @@ func (s *step) check(ctx context.Context, w *metav1.OpenWork) (*metav1.WorkResul
 			return nil, err
 		}
 	}
-	return &metav1.WorkResult{RepositoryId: s.repo.ID(), Created: s.repo.Created(), RepositoryFormat: uint32(s.repo.Format())}, nil
+	return &metav1.WorkResult{
+		RepositoryId: s.repo.ID(), Created: s.repo.Created(), RepositoryFormat: uint32(s.repo.Format()), Warnings: warningTexts(s.repo.Warnings()),
+	}, nil
 }
 
 func (s *step) scan(ctx context.Context, w *metav1.ScanWork) (*metav1.WorkResult, error) {

@@ -27,6 +27,7 @@ var failureKinds = []struct {
 	{repository.ErrWrongKey, metav1.FailureKind_FAILURE_KIND_WRONG_KEY},
 	{repository.ErrNoRepository, metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY},
 	{repository.ErrOtherRepository, metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY},
+	{repository.ErrReplacedConfig, metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY},
 	{bucket.ErrNoBucket, metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY},
 	{errPrivateTemp, metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY},
 	{repository.ErrGone, metav1.FailureKind_FAILURE_KIND_GONE},

@@ -46,12 +46,6 @@ func StartServer(t testing.TB) *Server {
 	return startLocal(t)
 }
 
-// StartVersionedServer runs a versitygw whose bucket allows versioning to be enabled.
-func StartVersionedServer(t testing.TB) *Server {
-	t.Helper()
-	return startLocal(t, "VGW_VERSIONING_DIR="+t.TempDir())
-}
-
 func startLocal(t testing.TB, env ...string) *Server {
 	t.Helper()
 	s := &Server{Region: "us-east-1", Bucket: "backups", AccessKeyID: "ashlar-test", AccessKeySecret: rand.Text()}

@@ -41,6 +41,8 @@ type repository struct {
 
 	// access is nil if Sealed cannot be opened.
 	access *metav1.RepositoryAccess
+	// warnings are from the call that has added or last updated it. They are not stored.
+	warnings []string
 }
 
 func (r *repository) place() string { return "repository\x00" + r.Name + "\x00" + r.ID }

@@ -75,6 +75,7 @@ func (rs *Repositories) Add(ctx context.Context, q *metav1.AddRepositoryRequest,
 	}
 	m := rs.message(r)
 	m.Created = r.Created
+	m.Warnings = r.warnings
 	return m, nil
 }
 
@@ -103,6 +104,7 @@ func (rs *Repositories) add(ctx context.Context, q *metav1.AddRepositoryRequest,
 	next.Created = opened.GetCreated()
 	next.Format = opened.GetRepositoryFormat()
 	next.Call = call
+	next.warnings = opened.GetWarnings()
 	return &next, rs.store(ctx, &next, func() error {
 		for _, other := range rs.records() {
 			if other.ID == next.ID && other.Name != next.Name {
@@ -203,11 +205,12 @@ func (rs *Repositories) Update(ctx context.Context, q *metav1.UpdateRepositoryRe
 	}
 	if !r.ReadOnly || !proto.Equal(r.access, old.access) { // writes can be stopped while the repository is unreachable
 		probe := *r
-		opened, err := rs.open(ctx, &probe, &metav1.OpenWork{Format: q.GetFormat(), Upgrade: q.GetFormat() != 0})
+		opened, err := rs.open(ctx, &probe, &metav1.OpenWork{Create: !r.ReadOnly, Format: q.GetFormat(), Upgrade: q.GetFormat() != 0})
 		if err != nil {
 			return nil, err
 		}
 		r.Format = opened.GetRepositoryFormat()
+		r.warnings = opened.GetWarnings()
 	}
 	err = rs.store(ctx, r, func() error {
 		if now, _ := rs.find(old.Name, false); now != old { // nil if it was removed
@@ -218,7 +221,9 @@ func (rs *Repositories) Update(ctx context.Context, q *metav1.UpdateRepositoryRe
 	if err != nil {
 		return nil, err
 	}
-	return rs.message(r), nil
+	m := rs.message(r)
+	m.Warnings = r.warnings
+	return m, nil
 }
 
 // checkUnused fails if a job of the selected kinds uses a repository.

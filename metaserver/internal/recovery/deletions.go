@@ -34,9 +34,9 @@ func (d *description) size() int {
 	return n
 }
 
-// explainNothing adds advice to the error of a recovery that has found no cluster, if one has been emptied.
+// explainNothing adds advice to the error of a recovery that has found no cluster, if one has been emptied, or the bucket.
 func (r *reader) explainNothing(ctx context.Context, cause error, prefix string, documents []*metav1.Document) error {
-	lines := []string{cause.Error()}
+	lines := append([]string{cause.Error()}, r.adviseVersions(ctx, prefix, documents)...)
 	for _, doc := range documents {
 		d, err := decodeDescription(doc.GetContent())
 		if err != nil || len(d.Volumes) > 0 || !strings.HasPrefix(doc.GetCluster(), prefix) {
@@ -74,11 +74,46 @@ func (r *reader) adviseAsOf(ctx context.Context, cluster string) string {
 	if start.IsZero() {
 		return strings.Join(deletions.GetNotes(), " ")
 	}
-	command := "ashlar cluster recover --cluster " + cluster + " --as-of " + backups.TimeArgument(start)
+	return "Volumes or backups were deleted. For the state just before that, run: " + r.command(cluster, start)
+}
+
+func (r *reader) command(cluster string, asOf time.Time) string {
+	command := "ashlar cluster recover --cluster " + cluster + " --as-of " + backups.TimeArgument(asOf)
 	if r.repository != "" {
 		command += " --repository " + r.repository
 	}
-	return "Volumes or backups were deleted. For the state just before that, run: " + command
+	return command
+}
+
+// adviseVersions returns a sentence for each cluster whose descriptions are not among the present ones, but behind delete
+// markers, and one if objects may have been overwritten.
+func (r *reader) adviseVersions(ctx context.Context, prefix string, present []*metav1.Document) (lines []string) {
+	if len(r.warnings) > 0 {
+		lines = append(lines, "Some objects are damaged. If they were overwritten in a bucket with versioning, use --as-of with a time before that.")
+	}
+	if r.asOf != 0 {
+		return lines
+	}
+	now := time.Now()
+	kept, err := r.ask(ctx, backups.AsOf(now.UnixMilli(), getDescriptions("")))
+	if err != nil {
+		return lines
+	}
+	for _, doc := range kept.GetDocuments() {
+		cluster := doc.GetCluster()
+		d, err := decodeDescription(doc.GetContent())
+		isPresent := slices.ContainsFunc(present, func(other *metav1.Document) bool { return other.GetCluster() == cluster })
+		switch {
+		case err != nil || isPresent || !strings.HasPrefix(cluster, prefix):
+		case len(d.Volumes) > 0:
+			lines = append(lines, "Objects were deleted from the bucket, which has kept them. For the last state, run: "+r.command(cluster, now))
+		default:
+			if advice := r.adviseAsOf(ctx, cluster); advice != "" {
+				lines = append(lines, advice)
+			}
+		}
+	}
+	return lines
 }
 
 // startOfShrinking returns the time of the description that followed a cluster's fullest recent one, or the zero time if

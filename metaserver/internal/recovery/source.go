@@ -87,7 +87,7 @@ func (r *reader) read(ctx context.Context, prefix string) (*source, error) {
 }
 
 // choose selects the lost cluster. It ignores clusters that have stored nothing but an empty description, and this one
-// unless an earlier time is wanted.
+// unless an earlier time is wanted. Even then, it prefers another one if this one had nothing to restore.
 func (r *reader) choose(prefix string, documents []*metav1.Document, newest []*metav1.VolumeBackup) (*source, error) {
 	all := map[string]string{}
 	described := map[string]*description{}
@@ -105,10 +105,11 @@ func (r *reader) choose(prefix string, documents []*metav1.Document, newest []*m
 		case err != nil:
 			all[id] = "with an unreadable description"
 		case len(d.Volumes)+len(d.Targets) > 0:
-			all[id] = fmt.Sprintf("%d volumes, as of %s UTC", len(d.Volumes), time.UnixMilli(d.UnixMs).UTC().Format(time.DateTime))
+			all[id] = fmt.Sprintf("%d volumes, last changed %s UTC", len(d.Volumes), time.UnixMilli(d.UnixMs).UTC().Format(time.DateTime))
 		}
 	}
-	if r.asOf == 0 {
+	ownIsNew := last[r.own] == "" && unreadable[r.own] == nil && !described[r.own].hasOrigins()
+	if r.asOf == 0 || ownIsNew && prefix == "" && len(all) > 1 {
 		delete(all, r.own)
 	}
 
@@ -137,6 +138,11 @@ func (r *reader) choose(prefix string, documents []*metav1.Document, newest []*m
 		s.description = *d
 	}
 	return s, nil
+}
+
+// hasOrigins reports whether a volume was restored or promoted from a backup. d may be nil.
+func (d *description) hasOrigins() bool {
+	return d != nil && slices.ContainsFunc(d.Volumes, func(v volume) bool { return v.Origin != backups.Ref{} })
 }
 
 // listing has the newest manifests of a family, newest first. There may be older ones if it has limit entries.

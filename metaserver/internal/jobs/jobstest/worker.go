@@ -152,7 +152,7 @@ func (rs *Repositories) Do(_ context.Context, a *metav1.Assignment) (*metav1.Wor
 	key := string(a.GetAccess().GetKey())
 	out := &metav1.WorkResult{}
 	r := rs.all[url]
-	if r == nil && a.GetSpec().GetOpen().GetCreate() {
+	if r == nil && a.GetSpec().GetOpen().GetCreate() && a.GetRepositoryId() == "" {
 		r = &repository{key: key, documents: map[string]map[string]*metav1.Document{"metadata": {}, "description": {}}}
 		if rs.all == nil {
 			rs.all = map[string]*repository{}
