@@ -20,11 +20,11 @@ import (
 
 const diskUUID = "0f8fad5b-d9cb-469f-a165-70867728950e"
 
-// savedDiskKey returns the disk key in a new recovery key file.
+// savedDiskKey returns the disk key in a new recovery key file, which it gets as release 0.4.0 does.
 func savedDiskKey(t *testing.T, c metav1.TrustClient) []byte {
 	t.Helper()
 	file := must(c.ExportRecoveryKey(t.Context(), &metav1.ExportRecoveryKeyRequest{}))(t).GetSecret()
-	return must(recoverykey.Parse([]byte(file)))(t).Disk
+	return must(recoverykey.Parse([]byte(file)))(t).Disk.Bytes()
 }
 
 func createDiskKey(t *testing.T, c metav1.TrustClient, key []byte) (created bool, err error) {

@@ -134,10 +134,13 @@ func (r *sealRig) kindsToChange() string {
 	return strings.Join(slices.Compact(kinds), " ")
 }
 
+// recoveryKey saves a recovery key file.
 func (r *sealRig) recoveryKey() (recoverykey.Key, string) {
 	r.t.Helper()
-	text := must(r.trust.ExportRecoveryKey(r.t.Context(), &metav1.ExportRecoveryKeyRequest{}))(r.t).GetSecret()
-	return must(recoverykey.Parse([]byte(text)))(r.t), text
+	text := must(r.trust.ExportRecoveryKey(r.t.Context(), &metav1.ExportRecoveryKeyRequest{Confirms: true}))(r.t).GetSecret()
+	key := must(recoverykey.Parse([]byte(text)))(r.t)
+	must(r.trust.ConfirmRecoveryKey(r.t.Context(), &metav1.ConfirmRecoveryKeyRequest{Sum: key.Sum()}))(r.t)
+	return key, text
 }
 
 // stored returns all records in etcd, by table and key.

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver"
@@ -30,7 +31,7 @@ import (
 
 // sealCalls has the table for each call of Sealer.Seal, by file.
 var sealCalls = map[string][]string{
-	"internal/auth/disk_key.go":            {"diskkey"},
+	"internal/auth/disk_key.go":            {"diskkey", "diskkey"},
 	"internal/auth/password.go":            {"password"},
 	"internal/auth/rotation.go":            {"trust"},
 	"internal/catalog/grant.go":            {"grant"},
@@ -95,9 +96,10 @@ func TestEverySealedFieldIsResealed(t *testing.T) {
 			if have := r.kindsToChange(); have != "password repository-key channel binding chap" {
 				t.Errorf("round %d lists %q", round, have)
 			}
-			if key.Disk == nil || !bytes.Equal(key.Disk, before.Disk) {
-				t.Errorf("round %d has changed the disk key", round)
+			if !key.Disk.Earlier().Equal(before.Disk) {
+				t.Errorf("round %d has not replaced the disk key, or has lost one", round)
 			}
+			before = key
 			old = key.Seal
 		}
 		if users := must(r.trust.ListUsers(t.Context(), &metav1.ListUsersRequest{}))(t).GetUsers(); !users[0].GetHasPassword() {
@@ -186,6 +188,8 @@ func TestSealKeyKilledAtEachStep(t *testing.T) {
 					r.allowChosen(n, "secret-of-host")
 				}
 				authority := must(r.trust.ShowTrust(t.Context(), &metav1.ShowTrustRequest{}))(t).GetTrust().GetAuthorities()[0]
+				diskKeys := recoverykey.DiskKeys{recoverykey.NewDiskKey()}
+				must(createDiskKey(t, r.trust, diskKeys[0]))(t)
 				finish := r.load()
 				r.Etcd.SetWriteDelay(100 * time.Millisecond)
 				r.rotate(false)
@@ -213,6 +217,9 @@ func TestSealKeyKilledAtEachStep(t *testing.T) {
 				}
 				r.AwaitAlarm(alarm.RecoveryKeyOutdated.ID, time.Minute)
 				key := r.expectReplaced(r.first)
+				if !key.Disk.Earlier().Equal(diskKeys) {
+					t.Errorf("there are %d disk keys, or the first one is lost", len(key.Disk))
+				}
 				r.AwaitHealthy(time.Minute)
 				finish()
 				if n := len(r.awaitProgress("").GetChanges()); n != 101 {

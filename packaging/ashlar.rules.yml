@@ -393,7 +393,7 @@ groups:
         labels: {id: disk-key-unsaved, severity: warning}
         annotations:
           summary: "The key of the encrypted disks is not saved"
-          description: "Write a new recovery key file (ashlar metadata recovery-key FILE), and replace your copies outside the cluster. Run ashlar cluster status for the details."
+          description: "Write a new recovery key file (ashlar metadata recovery-key FILE), and replace your copies outside the cluster. If you have a current copy, add --verify. Run ashlar cluster status for the details."
       - alert: AshlarDiskKeyMissing
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-key-missing\"}) > 0"
         for: 2m

@@ -266,6 +266,8 @@ var methods = map[string]Right{
 	metav1.Trust_ShowCaller_FullMethodName:        view,
 	metav1.Trust_ListAudit_FullMethodName:         admin,
 
+	metav1.Trust_ConfirmRecoveryKey_FullMethodName: keys,
+
 	metav1.Trust_CreateDiskKey_FullMethodName:  {Machines: []Role{Chunkserver}, Least: Admin, Always: true}, // with a key: see Method
 	metav1.Trust_DiskPassphrase_FullMethodName: bySecret,                                                    // like CheckJoin, with the role chunkserver
 

@@ -248,7 +248,7 @@ func TestKeptRecovery(t *testing.T) {
 // checkPrimary checks the keys, the snapshots, the first backup and the volumes of the primary cluster, and makes the fourth write.
 func (in *installations) checkPrimary(want keptManifest) {
 	if want.Passphrase != "" {
-		in.primary.run("ashlar metadata recovery-key - | grep -v '^#' | cmp - <(grep -v '^#' " + filepath.Join(in.dir, keptKeyFile) + ")")
+		in.primary.run("ashlar metadata recovery-key - | grep -Ev '^(#|check)' | cmp - <(grep -Ev '^(#|check)' " + filepath.Join(in.dir, keptKeyFile) + ")")
 		if in.passphrase() != want.Passphrase {
 			in.t.Error("an encrypted disk has another passphrase")
 		}

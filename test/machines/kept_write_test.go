@@ -124,9 +124,9 @@ func (in *installations) addKeys(manifest *keptManifest) {
 	ctx, client := in.dial()
 	_, err := client.Trust().CreateDiskKey(ctx, &metav1.CreateDiskKeyRequest{})
 	e2e.Must(in.t, err)
-	manifest.Passphrase = in.passphrase()
 	in.primary.run("ashlar cluster rotate-seal-key")
 	in.primary.run("ashlar metadata recovery-key " + filepath.Join(in.dir, keptKeyFile))
+	manifest.Passphrase = in.passphrase()
 	in.primary.awaitHealthy()
 	(&doomedCluster{t: in.t}).change("last", in.machines[:3]...)
 }

@@ -275,8 +275,10 @@ func TestRecoverMistakes(t *testing.T) {
 	m.refusesCommand(line+" --name other", "leave out --name")
 	m.refusesCommand(line+" --recovery-key-file /run/missing", "no such file")
 	m.refusesCommand(line+" --recovery-key-file "+c.secretFile, "neither a recovery key file nor a seal key")
-	m.run("printf %064d 0 >/run/wrong; sed 's/^cluster: ..../cluster: 0123/' " + c.keyFile + " >/run/foreign")
+	m.run("printf %064d 0 >/run/wrong; sed '/^check/d; s/^cluster: ..../cluster: 0123/' " + c.keyFile + " >/run/foreign")
 	m.refusesCommand(line+" --recovery-key-file /run/wrong", "does not decrypt", "leave out --recovery-key-file")
+	m.run("sed 's/^cluster: ..../cluster: 0123/' " + c.keyFile + " >/run/mistyped")
+	m.refusesCommand(line+" --recovery-key-file /run/mistyped", "a digit is wrong")
 	m.refusesCommand(line+" --recovery-key-file /run/foreign", "is the key of cluster 0123")
 
 	m.run("mkdir /srv/spare")

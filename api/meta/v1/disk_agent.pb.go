@@ -108,7 +108,9 @@ type ReportedDisk struct {
 	// missing means that the disk is not mounted.
 	Missing bool `protobuf:"varint,3,opt,name=missing,proto3" json:"missing,omitempty"`
 	// error says why a disk that is plugged in cannot be mounted or read, or is empty.
-	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	// key is set for a mounted disk that ashlar has encrypted.
+	Key           *DiskKeyState `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -171,6 +173,86 @@ func (x *ReportedDisk) GetError() string {
 	return ""
 }
 
+func (x *ReportedDisk) GetKey() *DiskKeyState {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+// DiskKeyState says which key opens an encrypted disk.
+type DiskKeyState struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// uuid is the UUID in the disk's LUKS header.
+	Uuid string `protobuf:"bytes,1,opt,name=uuid,proto3" json:"uuid,omitempty"`
+	// passphrase_id identifies the passphrase in the machine's key file, which cannot be derived from it.
+	PassphraseId string `protobuf:"bytes,2,opt,name=passphrase_id,json=passphraseId,proto3" json:"passphrase_id,omitempty"`
+	// disk_keys_id is the last value of ReportDisksReply.disk_keys_id for which the agent has found that no earlier key opens the disk.
+	DiskKeysId string `protobuf:"bytes,3,opt,name=disk_keys_id,json=diskKeysId,proto3" json:"disk_keys_id,omitempty"`
+	// error says why the disk could not be given the current key, or is empty.
+	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiskKeyState) Reset() {
+	*x = DiskKeyState{}
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskKeyState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskKeyState) ProtoMessage() {}
+
+func (x *DiskKeyState) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskKeyState.ProtoReflect.Descriptor instead.
+func (*DiskKeyState) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_disk_agent_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *DiskKeyState) GetUuid() string {
+	if x != nil {
+		return x.Uuid
+	}
+	return ""
+}
+
+func (x *DiskKeyState) GetPassphraseId() string {
+	if x != nil {
+		return x.PassphraseId
+	}
+	return ""
+}
+
+func (x *DiskKeyState) GetDiskKeysId() string {
+	if x != nil {
+		return x.DiskKeysId
+	}
+	return ""
+}
+
+func (x *DiskKeyState) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // OtherDevice is a block device that is not a disk of its machine.
 type OtherDevice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -197,7 +279,7 @@ type OtherDevice struct {
 
 func (x *OtherDevice) Reset() {
 	*x = OtherDevice{}
-	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[2]
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -209,7 +291,7 @@ func (x *OtherDevice) String() string {
 func (*OtherDevice) ProtoMessage() {}
 
 func (x *OtherDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[2]
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -222,7 +304,7 @@ func (x *OtherDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OtherDevice.ProtoReflect.Descriptor instead.
 func (*OtherDevice) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_disk_agent_proto_rawDescGZIP(), []int{2}
+	return file_api_meta_v1_disk_agent_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *OtherDevice) GetMachine() string {
@@ -320,7 +402,7 @@ type DriveHealth struct {
 
 func (x *DriveHealth) Reset() {
 	*x = DriveHealth{}
-	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[3]
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -332,7 +414,7 @@ func (x *DriveHealth) String() string {
 func (*DriveHealth) ProtoMessage() {}
 
 func (x *DriveHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[3]
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -345,7 +427,7 @@ func (x *DriveHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriveHealth.ProtoReflect.Descriptor instead.
 func (*DriveHealth) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_disk_agent_proto_rawDescGZIP(), []int{3}
+	return file_api_meta_v1_disk_agent_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *DriveHealth) GetDevice() string {
@@ -437,14 +519,17 @@ type ReportDisksReply struct {
 	// chunkservers has an entry for each chunkserver that the request names, and for each one whose location is on the machine.
 	Chunkservers []*DiskUse `protobuf:"bytes,1,rep,name=chunkservers,proto3" json:"chunkservers,omitempty"`
 	// additions are the drives to add. Each is repeated until a report shows it as done or failed.
-	Additions     []*DiskOrder `protobuf:"bytes,2,rep,name=additions,proto3" json:"additions,omitempty"`
+	Additions []*DiskOrder `protobuf:"bytes,2,rep,name=additions,proto3" json:"additions,omitempty"`
+	// disk_keys_id identifies the cluster's disk keys, if there are several and a recovery key file has them all. The agent then gives
+	// each encrypted disk the current key, and removes the earlier ones.
+	DiskKeysId    string `protobuf:"bytes,3,opt,name=disk_keys_id,json=diskKeysId,proto3" json:"disk_keys_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportDisksReply) Reset() {
 	*x = ReportDisksReply{}
-	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[4]
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -456,7 +541,7 @@ func (x *ReportDisksReply) String() string {
 func (*ReportDisksReply) ProtoMessage() {}
 
 func (x *ReportDisksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[4]
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -469,7 +554,7 @@ func (x *ReportDisksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportDisksReply.ProtoReflect.Descriptor instead.
 func (*ReportDisksReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_disk_agent_proto_rawDescGZIP(), []int{4}
+	return file_api_meta_v1_disk_agent_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReportDisksReply) GetChunkservers() []*DiskUse {
@@ -484,6 +569,13 @@ func (x *ReportDisksReply) GetAdditions() []*DiskOrder {
 		return x.Additions
 	}
 	return nil
+}
+
+func (x *ReportDisksReply) GetDiskKeysId() string {
+	if x != nil {
+		return x.DiskKeysId
+	}
+	return ""
 }
 
 // DiskUse tells a disk agent what the cluster knows about the disk of a chunkserver.
@@ -513,7 +605,7 @@ type DiskUse struct {
 
 func (x *DiskUse) Reset() {
 	*x = DiskUse{}
-	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[5]
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -525,7 +617,7 @@ func (x *DiskUse) String() string {
 func (*DiskUse) ProtoMessage() {}
 
 func (x *DiskUse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[5]
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -538,7 +630,7 @@ func (x *DiskUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskUse.ProtoReflect.Descriptor instead.
 func (*DiskUse) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_disk_agent_proto_rawDescGZIP(), []int{5}
+	return file_api_meta_v1_disk_agent_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DiskUse) GetChunkserver() uint64 {
@@ -599,7 +691,7 @@ type DiskOrder struct {
 
 func (x *DiskOrder) Reset() {
 	*x = DiskOrder{}
-	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[6]
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -611,7 +703,7 @@ func (x *DiskOrder) String() string {
 func (*DiskOrder) ProtoMessage() {}
 
 func (x *DiskOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[6]
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -624,7 +716,7 @@ func (x *DiskOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskOrder.ProtoReflect.Descriptor instead.
 func (*DiskOrder) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_disk_agent_proto_rawDescGZIP(), []int{6}
+	return file_api_meta_v1_disk_agent_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DiskOrder) GetId() string {
@@ -669,7 +761,7 @@ type DiskOrderStatus struct {
 
 func (x *DiskOrderStatus) Reset() {
 	*x = DiskOrderStatus{}
-	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[7]
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -681,7 +773,7 @@ func (x *DiskOrderStatus) String() string {
 func (*DiskOrderStatus) ProtoMessage() {}
 
 func (x *DiskOrderStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[7]
+	mi := &file_api_meta_v1_disk_agent_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -694,7 +786,7 @@ func (x *DiskOrderStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskOrderStatus.ProtoReflect.Descriptor instead.
 func (*DiskOrderStatus) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_disk_agent_proto_rawDescGZIP(), []int{7}
+	return file_api_meta_v1_disk_agent_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DiskOrderStatus) GetId() string {
@@ -748,11 +840,18 @@ const file_api_meta_v1_disk_agent_proto_rawDesc = "" +
 	"\x05disks\x18\x01 \x03(\v2\x1c.ashlar.meta.v1.ReportedDiskR\x05disks\x125\n" +
 	"\adevices\x18\x02 \x03(\v2\x1b.ashlar.meta.v1.OtherDeviceR\adevices\x123\n" +
 	"\x06drives\x18\x03 \x03(\v2\x1b.ashlar.meta.v1.DriveHealthR\x06drives\x12=\n" +
-	"\tadditions\x18\x04 \x03(\v2\x1f.ashlar.meta.v1.DiskOrderStatusR\tadditions\"r\n" +
+	"\tadditions\x18\x04 \x03(\v2\x1f.ashlar.meta.v1.DiskOrderStatusR\tadditions\"\xa2\x01\n" +
 	"\fReportedDisk\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12 \n" +
 	"\vchunkserver\x18\x02 \x01(\x04R\vchunkserver\x12\x18\n" +
 	"\amissing\x18\x03 \x01(\bR\amissing\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\x12.\n" +
+	"\x03key\x18\x05 \x01(\v2\x1c.ashlar.meta.v1.DiskKeyStateR\x03key\"\x7f\n" +
+	"\fDiskKeyState\x12\x12\n" +
+	"\x04uuid\x18\x01 \x01(\tR\x04uuid\x12#\n" +
+	"\rpassphrase_id\x18\x02 \x01(\tR\fpassphraseId\x12 \n" +
+	"\fdisk_keys_id\x18\x03 \x01(\tR\n" +
+	"diskKeysId\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\"\x84\x02\n" +
 	"\vOtherDevice\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x16\n" +
@@ -784,10 +883,12 @@ const file_api_meta_v1_disk_agent_proto_rawDesc = "" +
 	"\r_media_errorsB\x16\n" +
 	"\x14_reallocated_sectorsB\x12\n" +
 	"\x10_pending_sectorsB\x11\n" +
-	"\x0f_power_on_hours\"\x88\x01\n" +
+	"\x0f_power_on_hours\"\xaa\x01\n" +
 	"\x10ReportDisksReply\x12;\n" +
 	"\fchunkservers\x18\x01 \x03(\v2\x17.ashlar.meta.v1.DiskUseR\fchunkservers\x127\n" +
-	"\tadditions\x18\x02 \x03(\v2\x19.ashlar.meta.v1.DiskOrderR\tadditions\"\x95\x01\n" +
+	"\tadditions\x18\x02 \x03(\v2\x19.ashlar.meta.v1.DiskOrderR\tadditions\x12 \n" +
+	"\fdisk_keys_id\x18\x03 \x01(\tR\n" +
+	"diskKeysId\"\x95\x01\n" +
 	"\aDiskUse\x12 \n" +
 	"\vchunkserver\x18\x01 \x01(\x04R\vchunkserver\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x18\n" +
@@ -819,30 +920,32 @@ func file_api_meta_v1_disk_agent_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_disk_agent_proto_rawDescData
 }
 
-var file_api_meta_v1_disk_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_api_meta_v1_disk_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_api_meta_v1_disk_agent_proto_goTypes = []any{
 	(*ReportDisksRequest)(nil), // 0: ashlar.meta.v1.ReportDisksRequest
 	(*ReportedDisk)(nil),       // 1: ashlar.meta.v1.ReportedDisk
-	(*OtherDevice)(nil),        // 2: ashlar.meta.v1.OtherDevice
-	(*DriveHealth)(nil),        // 3: ashlar.meta.v1.DriveHealth
-	(*ReportDisksReply)(nil),   // 4: ashlar.meta.v1.ReportDisksReply
-	(*DiskUse)(nil),            // 5: ashlar.meta.v1.DiskUse
-	(*DiskOrder)(nil),          // 6: ashlar.meta.v1.DiskOrder
-	(*DiskOrderStatus)(nil),    // 7: ashlar.meta.v1.DiskOrderStatus
+	(*DiskKeyState)(nil),       // 2: ashlar.meta.v1.DiskKeyState
+	(*OtherDevice)(nil),        // 3: ashlar.meta.v1.OtherDevice
+	(*DriveHealth)(nil),        // 4: ashlar.meta.v1.DriveHealth
+	(*ReportDisksReply)(nil),   // 5: ashlar.meta.v1.ReportDisksReply
+	(*DiskUse)(nil),            // 6: ashlar.meta.v1.DiskUse
+	(*DiskOrder)(nil),          // 7: ashlar.meta.v1.DiskOrder
+	(*DiskOrderStatus)(nil),    // 8: ashlar.meta.v1.DiskOrderStatus
 }
 var file_api_meta_v1_disk_agent_proto_depIdxs = []int32{
 	1, // 0: ashlar.meta.v1.ReportDisksRequest.disks:type_name -> ashlar.meta.v1.ReportedDisk
-	2, // 1: ashlar.meta.v1.ReportDisksRequest.devices:type_name -> ashlar.meta.v1.OtherDevice
-	3, // 2: ashlar.meta.v1.ReportDisksRequest.drives:type_name -> ashlar.meta.v1.DriveHealth
-	7, // 3: ashlar.meta.v1.ReportDisksRequest.additions:type_name -> ashlar.meta.v1.DiskOrderStatus
-	3, // 4: ashlar.meta.v1.OtherDevice.health:type_name -> ashlar.meta.v1.DriveHealth
-	5, // 5: ashlar.meta.v1.ReportDisksReply.chunkservers:type_name -> ashlar.meta.v1.DiskUse
-	6, // 6: ashlar.meta.v1.ReportDisksReply.additions:type_name -> ashlar.meta.v1.DiskOrder
-	7, // [7:7] is the sub-list for method output_type
-	7, // [7:7] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	3, // 1: ashlar.meta.v1.ReportDisksRequest.devices:type_name -> ashlar.meta.v1.OtherDevice
+	4, // 2: ashlar.meta.v1.ReportDisksRequest.drives:type_name -> ashlar.meta.v1.DriveHealth
+	8, // 3: ashlar.meta.v1.ReportDisksRequest.additions:type_name -> ashlar.meta.v1.DiskOrderStatus
+	2, // 4: ashlar.meta.v1.ReportedDisk.key:type_name -> ashlar.meta.v1.DiskKeyState
+	4, // 5: ashlar.meta.v1.OtherDevice.health:type_name -> ashlar.meta.v1.DriveHealth
+	6, // 6: ashlar.meta.v1.ReportDisksReply.chunkservers:type_name -> ashlar.meta.v1.DiskUse
+	7, // 7: ashlar.meta.v1.ReportDisksReply.additions:type_name -> ashlar.meta.v1.DiskOrder
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_disk_agent_proto_init() }
@@ -850,14 +953,14 @@ func file_api_meta_v1_disk_agent_proto_init() {
 	if File_api_meta_v1_disk_agent_proto != nil {
 		return
 	}
-	file_api_meta_v1_disk_agent_proto_msgTypes[3].OneofWrappers = []any{}
+	file_api_meta_v1_disk_agent_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_disk_agent_proto_rawDesc), len(file_api_meta_v1_disk_agent_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -28,7 +28,13 @@ type CreateDiskKeyRequest struct {
 	// secret is the key, 32 bytes. If it is empty, the metaserver chooses one.
 	Secret []byte `protobuf:"bytes,1,opt,name=secret,proto3" json:"secret,omitempty"`
 	// cluster_id, unless it is empty, is the id of the cluster that the key belongs to.
-	ClusterId     []byte `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	ClusterId []byte `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// earlier_secrets are the keys that secret has replaced, newest first.
+	EarlierSecrets [][]byte `protobuf:"bytes,3,rep,name=earlier_secrets,json=earlierSecrets,proto3" json:"earlier_secrets,omitempty"`
+	// verified means that the keys cannot be mistyped: their file has a check line, or they have opened a disk.
+	Verified bool `protobuf:"varint,4,opt,name=verified,proto3" json:"verified,omitempty"`
+	// unsaved means that the keys are not from a recovery key file.
+	Unsaved       bool `protobuf:"varint,5,opt,name=unsaved,proto3" json:"unsaved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -77,10 +83,33 @@ func (x *CreateDiskKeyRequest) GetClusterId() []byte {
 	return nil
 }
 
+func (x *CreateDiskKeyRequest) GetEarlierSecrets() [][]byte {
+	if x != nil {
+		return x.EarlierSecrets
+	}
+	return nil
+}
+
+func (x *CreateDiskKeyRequest) GetVerified() bool {
+	if x != nil {
+		return x.Verified
+	}
+	return false
+}
+
+func (x *CreateDiskKeyRequest) GetUnsaved() bool {
+	if x != nil {
+		return x.Unsaved
+	}
+	return false
+}
+
 type CreateDiskKeyReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// created is false if the cluster had the key already.
-	Created       bool `protobuf:"varint,1,opt,name=created,proto3" json:"created,omitempty"`
+	Created bool `protobuf:"varint,1,opt,name=created,proto3" json:"created,omitempty"`
+	// unverified means that the cluster has stored the key although it could not test it.
+	Unverified    bool `protobuf:"varint,2,opt,name=unverified,proto3" json:"unverified,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -118,6 +147,13 @@ func (*CreateDiskKeyReply) Descriptor() ([]byte, []int) {
 func (x *CreateDiskKeyReply) GetCreated() bool {
 	if x != nil {
 		return x.Created
+	}
+	return false
+}
+
+func (x *CreateDiskKeyReply) GetUnverified() bool {
+	if x != nil {
+		return x.Unverified
 	}
 	return false
 }
@@ -187,8 +223,13 @@ func (x *DiskPassphraseRequest) GetUuid() string {
 
 type DiskPassphraseReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// secret is the passphrase.
-	Secret        string `protobuf:"bytes,1,opt,name=secret,proto3" json:"secret,omitempty"`
+	// secret is the passphrase that the disk should have.
+	Secret string `protobuf:"bytes,1,opt,name=secret,proto3" json:"secret,omitempty"`
+	// earlier_secrets are the passphrases that it may still have, from the disk keys that were replaced.
+	EarlierSecrets []string `protobuf:"bytes,2,rep,name=earlier_secrets,json=earlierSecrets,proto3" json:"earlier_secrets,omitempty"`
+	// unsaved means that the disk key was replaced, and that no recovery key file is known to have the new one. No disk may be
+	// given secret yet.
+	Unsaved       bool `protobuf:"varint,3,opt,name=unsaved,proto3" json:"unsaved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -230,13 +271,29 @@ func (x *DiskPassphraseReply) GetSecret() string {
 	return ""
 }
 
+func (x *DiskPassphraseReply) GetEarlierSecrets() []string {
+	if x != nil {
+		return x.EarlierSecrets
+	}
+	return nil
+}
+
+func (x *DiskPassphraseReply) GetUnsaved() bool {
+	if x != nil {
+		return x.Unsaved
+	}
+	return false
+}
+
 // SealedDiskKey is the copy of the disk key that the metaservers' machines keep, in case older metadata is restored.
 type SealedDiskKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// sum is the SHA-256 of the key.
 	Sum []byte `protobuf:"bytes,1,opt,name=sum,proto3" json:"sum,omitempty"`
 	// sealed is the key, encrypted with the seal key.
-	Sealed        []byte `protobuf:"bytes,2,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	Sealed []byte `protobuf:"bytes,2,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	// earlier has the keys that it has replaced, newest first, encrypted with the seal key. It is empty if there are none.
+	Earlier       []byte `protobuf:"bytes,3,opt,name=earlier,proto3" json:"earlier,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -285,26 +342,42 @@ func (x *SealedDiskKey) GetSealed() []byte {
 	return nil
 }
 
+func (x *SealedDiskKey) GetEarlier() []byte {
+	if x != nil {
+		return x.Earlier
+	}
+	return nil
+}
+
 var File_api_meta_v1_disk_key_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_disk_key_proto_rawDesc = "" +
 	"\n" +
-	"\x1aapi/meta/v1/disk_key.proto\x12\x0eashlar.meta.v1\"M\n" +
+	"\x1aapi/meta/v1/disk_key.proto\x12\x0eashlar.meta.v1\"\xac\x01\n" +
 	"\x14CreateDiskKeyRequest\x12\x16\n" +
 	"\x06secret\x18\x01 \x01(\fR\x06secret\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\fR\tclusterId\".\n" +
+	"cluster_id\x18\x02 \x01(\fR\tclusterId\x12'\n" +
+	"\x0fearlier_secrets\x18\x03 \x03(\fR\x0eearlierSecrets\x12\x1a\n" +
+	"\bverified\x18\x04 \x01(\bR\bverified\x12\x18\n" +
+	"\aunsaved\x18\x05 \x01(\bR\aunsaved\"N\n" +
 	"\x12CreateDiskKeyReply\x12\x18\n" +
-	"\acreated\x18\x01 \x01(\bR\acreated\"]\n" +
+	"\acreated\x18\x01 \x01(\bR\acreated\x12\x1e\n" +
+	"\n" +
+	"unverified\x18\x02 \x01(\bR\n" +
+	"unverified\"]\n" +
 	"\x15DiskPassphraseRequest\x12\x16\n" +
 	"\x06secret\x18\x01 \x01(\tR\x06secret\x12\x18\n" +
 	"\arequest\x18\x02 \x01(\fR\arequest\x12\x12\n" +
-	"\x04uuid\x18\x03 \x01(\tR\x04uuid\"-\n" +
+	"\x04uuid\x18\x03 \x01(\tR\x04uuid\"p\n" +
 	"\x13DiskPassphraseReply\x12\x16\n" +
-	"\x06secret\x18\x01 \x01(\tR\x06secret\"9\n" +
+	"\x06secret\x18\x01 \x01(\tR\x06secret\x12'\n" +
+	"\x0fearlier_secrets\x18\x02 \x03(\tR\x0eearlierSecrets\x12\x18\n" +
+	"\aunsaved\x18\x03 \x01(\bR\aunsaved\"S\n" +
 	"\rSealedDiskKey\x12\x10\n" +
 	"\x03sum\x18\x01 \x01(\fR\x03sum\x12\x16\n" +
-	"\x06sealed\x18\x02 \x01(\fR\x06sealedB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\x06sealed\x18\x02 \x01(\fR\x06sealed\x12\x18\n" +
+	"\aearlier\x18\x03 \x01(\fR\aearlierB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_disk_key_proto_rawDescOnce sync.Once

@@ -240,12 +240,14 @@ type SealKeyReply struct {
 	ReplacedUnixMs int64 `protobuf:"varint,2,opt,name=replaced_unix_ms,json=replacedUnixMs,proto3" json:"replaced_unix_ms,omitempty"`
 	// rotation describes the progress of a replacement in one sentence, or is empty.
 	Rotation string `protobuf:"bytes,3,opt,name=rotation,proto3" json:"rotation,omitempty"`
-	// recovery_key_outdated means that no recovery key file has been written since the key was replaced.
+	// recovery_key_outdated means that no recovery key file has been saved since the key was replaced.
 	RecoveryKeyOutdated bool `protobuf:"varint,4,opt,name=recovery_key_outdated,json=recoveryKeyOutdated,proto3" json:"recovery_key_outdated,omitempty"`
 	// changes are the secrets that should be changed, in that order. The list is empty during a replacement.
-	Changes       []*NeededChange `protobuf:"bytes,5,rep,name=changes,proto3" json:"changes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Changes []*NeededChange `protobuf:"bytes,5,rep,name=changes,proto3" json:"changes,omitempty"`
+	// disk_key_replaced means that the cluster has a disk key that has replaced another one.
+	DiskKeyReplaced bool `protobuf:"varint,6,opt,name=disk_key_replaced,json=diskKeyReplaced,proto3" json:"disk_key_replaced,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *SealKeyReply) Reset() {
@@ -313,11 +315,18 @@ func (x *SealKeyReply) GetChanges() []*NeededChange {
 	return nil
 }
 
+func (x *SealKeyReply) GetDiskKeyReplaced() bool {
+	if x != nil {
+		return x.DiskKeyReplaced
+	}
+	return false
+}
+
 // NeededChange names a secret that the holder of an earlier seal key may know, or that cannot be decrypted.
 type NeededChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// kind is repository-key, repository-credentials, repository-proxy, repository, channel, password, authority, chap,
-	// binding, host or disk-key.
+	// binding, host, disk-key or disk.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// subject says which secret it is, in a few words.
 	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
@@ -413,13 +422,14 @@ const file_api_meta_v1_seal_proto_rawDesc = "" +
 	"\apending\x18\x02 \x03(\tR\apending\",\n" +
 	"\x14RotateSealKeyRequest\x12\x14\n" +
 	"\x05force\x18\x01 \x01(\bR\x05force\"\x14\n" +
-	"\x12ShowSealKeyRequest\"\xd0\x01\n" +
+	"\x12ShowSealKeyRequest\"\xfc\x01\n" +
 	"\fSealKeyReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12(\n" +
 	"\x10replaced_unix_ms\x18\x02 \x01(\x03R\x0ereplacedUnixMs\x12\x1a\n" +
 	"\brotation\x18\x03 \x01(\tR\brotation\x122\n" +
 	"\x15recovery_key_outdated\x18\x04 \x01(\bR\x13recoveryKeyOutdated\x126\n" +
-	"\achanges\x18\x05 \x03(\v2\x1c.ashlar.meta.v1.NeededChangeR\achanges\"\x84\x01\n" +
+	"\achanges\x18\x05 \x03(\v2\x1c.ashlar.meta.v1.NeededChangeR\achanges\x12*\n" +
+	"\x11disk_key_replaced\x18\x06 \x01(\bR\x0fdiskKeyReplaced\"\x84\x01\n" +
 	"\fNeededChange\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x12\n" +

@@ -522,7 +522,10 @@ func (*Removed) Descriptor() ([]byte, []int) {
 }
 
 type ExportRecoveryKeyRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// confirms means that the keys count as saved only after ConfirmRecoveryKey. Without it, this call counts, except for a disk key
+	// that has replaced another one.
+	Confirms      bool `protobuf:"varint,1,opt,name=confirms,proto3" json:"confirms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -555,6 +558,13 @@ func (x *ExportRecoveryKeyRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ExportRecoveryKeyRequest.ProtoReflect.Descriptor instead.
 func (*ExportRecoveryKeyRequest) Descriptor() ([]byte, []int) {
 	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ExportRecoveryKeyRequest) GetConfirms() bool {
+	if x != nil {
+		return x.Confirms
+	}
+	return false
 }
 
 type ExportRecoveryKeyReply struct {
@@ -620,6 +630,87 @@ func (x *ExportRecoveryKeyReply) GetDiskKeyMissing() bool {
 	return false
 }
 
+type ConfirmRecoveryKeyRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// sum is the SHA-256 of the file's lines with the cluster's id and the keys, as ExportRecoveryKey returns them.
+	Sum           []byte `protobuf:"bytes,1,opt,name=sum,proto3" json:"sum,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmRecoveryKeyRequest) Reset() {
+	*x = ConfirmRecoveryKeyRequest{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmRecoveryKeyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmRecoveryKeyRequest) ProtoMessage() {}
+
+func (x *ConfirmRecoveryKeyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmRecoveryKeyRequest.ProtoReflect.Descriptor instead.
+func (*ConfirmRecoveryKeyRequest) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ConfirmRecoveryKeyRequest) GetSum() []byte {
+	if x != nil {
+		return x.Sum
+	}
+	return nil
+}
+
+type ConfirmRecoveryKeyReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmRecoveryKeyReply) Reset() {
+	*x = ConfirmRecoveryKeyReply{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmRecoveryKeyReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmRecoveryKeyReply) ProtoMessage() {}
+
+func (x *ConfirmRecoveryKeyReply) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmRecoveryKeyReply.ProtoReflect.Descriptor instead.
+func (*ConfirmRecoveryKeyReply) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{9}
+}
+
 type InitRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Machine *CertificateRequest    `protobuf:"bytes,1,opt,name=machine,proto3" json:"machine,omitempty"`
@@ -636,7 +727,7 @@ type InitRequest struct {
 
 func (x *InitRequest) Reset() {
 	*x = InitRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[8]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -648,7 +739,7 @@ func (x *InitRequest) String() string {
 func (*InitRequest) ProtoMessage() {}
 
 func (x *InitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[8]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -661,7 +752,7 @@ func (x *InitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitRequest.ProtoReflect.Descriptor instead.
 func (*InitRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{8}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *InitRequest) GetMachine() *CertificateRequest {
@@ -707,7 +798,7 @@ type CertificateRequest struct {
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[9]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -719,7 +810,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[9]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -732,7 +823,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{9}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CertificateRequest) GetName() string {
@@ -768,7 +859,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[10]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -780,7 +871,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[10]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -793,7 +884,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{10}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *JoinRequest) GetMachine() *CertificateRequest {
@@ -826,7 +917,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[11]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -838,7 +929,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[11]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -851,7 +942,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{11}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RenewRequest) GetMachine() *CertificateRequest {
@@ -885,7 +976,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[12]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -897,7 +988,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[12]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -910,7 +1001,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{12}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *JoinReply) GetCertificate() []byte {
@@ -1028,7 +1119,7 @@ type Machine struct {
 
 func (x *Machine) Reset() {
 	*x = Machine{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[13]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1040,7 +1131,7 @@ func (x *Machine) String() string {
 func (*Machine) ProtoMessage() {}
 
 func (x *Machine) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[13]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1053,7 +1144,7 @@ func (x *Machine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Machine.ProtoReflect.Descriptor instead.
 func (*Machine) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{13}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Machine) GetId() string {
@@ -1211,7 +1302,7 @@ type ShowTrustRequest struct {
 
 func (x *ShowTrustRequest) Reset() {
 	*x = ShowTrustRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[14]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1223,7 +1314,7 @@ func (x *ShowTrustRequest) String() string {
 func (*ShowTrustRequest) ProtoMessage() {}
 
 func (x *ShowTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[14]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1236,7 +1327,7 @@ func (x *ShowTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowTrustRequest.ProtoReflect.Descriptor instead.
 func (*ShowTrustRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{14}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{16}
 }
 
 type SetTrustRequest struct {
@@ -1256,7 +1347,7 @@ type SetTrustRequest struct {
 
 func (x *SetTrustRequest) Reset() {
 	*x = SetTrustRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[15]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1268,7 +1359,7 @@ func (x *SetTrustRequest) String() string {
 func (*SetTrustRequest) ProtoMessage() {}
 
 func (x *SetTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[15]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1281,7 +1372,7 @@ func (x *SetTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTrustRequest.ProtoReflect.Descriptor instead.
 func (*SetTrustRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{15}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SetTrustRequest) GetAccess() Access {
@@ -1330,7 +1421,7 @@ type TrustReply struct {
 
 func (x *TrustReply) Reset() {
 	*x = TrustReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[16]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1433,7 @@ func (x *TrustReply) String() string {
 func (*TrustReply) ProtoMessage() {}
 
 func (x *TrustReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[16]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1446,7 @@ func (x *TrustReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustReply.ProtoReflect.Descriptor instead.
 func (*TrustReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{16}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TrustReply) GetTrust() *TrustState {
@@ -1403,7 +1494,7 @@ type RotateAuthorityRequest struct {
 
 func (x *RotateAuthorityRequest) Reset() {
 	*x = RotateAuthorityRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[17]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1415,7 +1506,7 @@ func (x *RotateAuthorityRequest) String() string {
 func (*RotateAuthorityRequest) ProtoMessage() {}
 
 func (x *RotateAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[17]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1428,7 +1519,7 @@ func (x *RotateAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*RotateAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{17}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RotateAuthorityRequest) GetForce() bool {
@@ -1450,7 +1541,7 @@ type InviteMachineRequest struct {
 
 func (x *InviteMachineRequest) Reset() {
 	*x = InviteMachineRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[18]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1462,7 +1553,7 @@ func (x *InviteMachineRequest) String() string {
 func (*InviteMachineRequest) ProtoMessage() {}
 
 func (x *InviteMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[18]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1475,7 +1566,7 @@ func (x *InviteMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InviteMachineRequest.ProtoReflect.Descriptor instead.
 func (*InviteMachineRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{18}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *InviteMachineRequest) GetRoles() []string {
@@ -1503,7 +1594,7 @@ type InviteReply struct {
 
 func (x *InviteReply) Reset() {
 	*x = InviteReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[19]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1606,7 @@ func (x *InviteReply) String() string {
 func (*InviteReply) ProtoMessage() {}
 
 func (x *InviteReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[19]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1619,7 @@ func (x *InviteReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InviteReply.ProtoReflect.Descriptor instead.
 func (*InviteReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{19}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *InviteReply) GetInvitation() string {
@@ -1553,7 +1644,7 @@ type ListMachinesRequest struct {
 
 func (x *ListMachinesRequest) Reset() {
 	*x = ListMachinesRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[20]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1565,7 +1656,7 @@ func (x *ListMachinesRequest) String() string {
 func (*ListMachinesRequest) ProtoMessage() {}
 
 func (x *ListMachinesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[20]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1578,7 +1669,7 @@ func (x *ListMachinesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMachinesRequest.ProtoReflect.Descriptor instead.
 func (*ListMachinesRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{20}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{22}
 }
 
 type ListMachinesReply struct {
@@ -1591,7 +1682,7 @@ type ListMachinesReply struct {
 
 func (x *ListMachinesReply) Reset() {
 	*x = ListMachinesReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[21]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1603,7 +1694,7 @@ func (x *ListMachinesReply) String() string {
 func (*ListMachinesReply) ProtoMessage() {}
 
 func (x *ListMachinesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[21]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1616,7 +1707,7 @@ func (x *ListMachinesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMachinesReply.ProtoReflect.Descriptor instead.
 func (*ListMachinesReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{21}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListMachinesReply) GetMachines() []*Machine {
@@ -1637,7 +1728,7 @@ type RemoveMachineRequest struct {
 
 func (x *RemoveMachineRequest) Reset() {
 	*x = RemoveMachineRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[22]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1740,7 @@ func (x *RemoveMachineRequest) String() string {
 func (*RemoveMachineRequest) ProtoMessage() {}
 
 func (x *RemoveMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[22]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1753,7 @@ func (x *RemoveMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMachineRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMachineRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{22}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RemoveMachineRequest) GetName() string {
@@ -1687,7 +1778,7 @@ type RemoveMachineReply struct {
 
 func (x *RemoveMachineReply) Reset() {
 	*x = RemoveMachineReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[23]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1699,7 +1790,7 @@ func (x *RemoveMachineReply) String() string {
 func (*RemoveMachineReply) ProtoMessage() {}
 
 func (x *RemoveMachineReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[23]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1712,7 +1803,7 @@ func (x *RemoveMachineReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMachineReply.ProtoReflect.Descriptor instead.
 func (*RemoveMachineReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{23}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{25}
 }
 
 type User struct {
@@ -1740,7 +1831,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[24]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1752,7 +1843,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[24]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1765,7 +1856,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{24}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *User) GetName() string {
@@ -1851,7 +1942,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[25]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1863,7 +1954,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[25]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1876,7 +1967,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{25}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -1933,7 +2024,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[26]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1945,7 +2036,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[26]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1958,7 +2049,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{26}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -1983,7 +2074,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[27]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1995,7 +2086,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[27]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2008,7 +2099,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{27}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{29}
 }
 
 type ListUsersReply struct {
@@ -2023,7 +2114,7 @@ type ListUsersReply struct {
 
 func (x *ListUsersReply) Reset() {
 	*x = ListUsersReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2035,7 +2126,7 @@ func (x *ListUsersReply) String() string {
 func (*ListUsersReply) ProtoMessage() {}
 
 func (x *ListUsersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[28]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2048,7 +2139,7 @@ func (x *ListUsersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersReply.ProtoReflect.Descriptor instead.
 func (*ListUsersReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{28}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListUsersReply) GetUsers() []*User {
@@ -2081,7 +2172,7 @@ type RestoredUsers struct {
 
 func (x *RestoredUsers) Reset() {
 	*x = RestoredUsers{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2093,7 +2184,7 @@ func (x *RestoredUsers) String() string {
 func (*RestoredUsers) ProtoMessage() {}
 
 func (x *RestoredUsers) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[29]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2106,7 +2197,7 @@ func (x *RestoredUsers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoredUsers.ProtoReflect.Descriptor instead.
 func (*RestoredUsers) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{29}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RestoredUsers) GetKept() []string {
@@ -2140,7 +2231,7 @@ type RemoveUserRequest struct {
 
 func (x *RemoveUserRequest) Reset() {
 	*x = RemoveUserRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2152,7 +2243,7 @@ func (x *RemoveUserRequest) String() string {
 func (*RemoveUserRequest) ProtoMessage() {}
 
 func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[30]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2165,7 +2256,7 @@ func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserRequest.ProtoReflect.Descriptor instead.
 func (*RemoveUserRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{30}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RemoveUserRequest) GetName() string {
@@ -2183,7 +2274,7 @@ type RemoveUserReply struct {
 
 func (x *RemoveUserReply) Reset() {
 	*x = RemoveUserReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2195,7 +2286,7 @@ func (x *RemoveUserReply) String() string {
 func (*RemoveUserReply) ProtoMessage() {}
 
 func (x *RemoveUserReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[31]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2208,7 +2299,7 @@ func (x *RemoveUserReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserReply.ProtoReflect.Descriptor instead.
 func (*RemoveUserReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{31}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{33}
 }
 
 type SetPasswordRequest struct {
@@ -2226,7 +2317,7 @@ type SetPasswordRequest struct {
 
 func (x *SetPasswordRequest) Reset() {
 	*x = SetPasswordRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2238,7 +2329,7 @@ func (x *SetPasswordRequest) String() string {
 func (*SetPasswordRequest) ProtoMessage() {}
 
 func (x *SetPasswordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[32]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2251,7 +2342,7 @@ func (x *SetPasswordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPasswordRequest.ProtoReflect.Descriptor instead.
 func (*SetPasswordRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{32}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SetPasswordRequest) GetName() string {
@@ -2283,7 +2374,7 @@ type SetPasswordReply struct {
 
 func (x *SetPasswordReply) Reset() {
 	*x = SetPasswordReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2295,7 +2386,7 @@ func (x *SetPasswordReply) String() string {
 func (*SetPasswordReply) ProtoMessage() {}
 
 func (x *SetPasswordReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[33]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2308,7 +2399,7 @@ func (x *SetPasswordReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPasswordReply.ProtoReflect.Descriptor instead.
 func (*SetPasswordReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{33}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{35}
 }
 
 type SignInRequest struct {
@@ -2323,7 +2414,7 @@ type SignInRequest struct {
 
 func (x *SignInRequest) Reset() {
 	*x = SignInRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2335,7 +2426,7 @@ func (x *SignInRequest) String() string {
 func (*SignInRequest) ProtoMessage() {}
 
 func (x *SignInRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[34]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2348,7 +2439,7 @@ func (x *SignInRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignInRequest.ProtoReflect.Descriptor instead.
 func (*SignInRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{34}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SignInRequest) GetName() string {
@@ -2382,7 +2473,7 @@ type SignInReply struct {
 
 func (x *SignInReply) Reset() {
 	*x = SignInReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2394,7 +2485,7 @@ func (x *SignInReply) String() string {
 func (*SignInReply) ProtoMessage() {}
 
 func (x *SignInReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[35]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2407,7 +2498,7 @@ func (x *SignInReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignInReply.ProtoReflect.Descriptor instead.
 func (*SignInReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{35}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SignInReply) GetSecret() string {
@@ -2432,7 +2523,7 @@ type SignOutRequest struct {
 
 func (x *SignOutRequest) Reset() {
 	*x = SignOutRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[36]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2444,7 +2535,7 @@ func (x *SignOutRequest) String() string {
 func (*SignOutRequest) ProtoMessage() {}
 
 func (x *SignOutRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[36]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2457,7 +2548,7 @@ func (x *SignOutRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignOutRequest.ProtoReflect.Descriptor instead.
 func (*SignOutRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{36}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{38}
 }
 
 type SignOutReply struct {
@@ -2468,7 +2559,7 @@ type SignOutReply struct {
 
 func (x *SignOutReply) Reset() {
 	*x = SignOutReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[37]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2480,7 +2571,7 @@ func (x *SignOutReply) String() string {
 func (*SignOutReply) ProtoMessage() {}
 
 func (x *SignOutReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[37]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2493,7 +2584,7 @@ func (x *SignOutReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignOutReply.ProtoReflect.Descriptor instead.
 func (*SignOutReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{37}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{39}
 }
 
 type ShowCallerRequest struct {
@@ -2504,7 +2595,7 @@ type ShowCallerRequest struct {
 
 func (x *ShowCallerRequest) Reset() {
 	*x = ShowCallerRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[38]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2516,7 +2607,7 @@ func (x *ShowCallerRequest) String() string {
 func (*ShowCallerRequest) ProtoMessage() {}
 
 func (x *ShowCallerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[38]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2529,7 +2620,7 @@ func (x *ShowCallerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowCallerRequest.ProtoReflect.Descriptor instead.
 func (*ShowCallerRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{38}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{40}
 }
 
 type ListAuditRequest struct {
@@ -2547,7 +2638,7 @@ type ListAuditRequest struct {
 
 func (x *ListAuditRequest) Reset() {
 	*x = ListAuditRequest{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[39]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2559,7 +2650,7 @@ func (x *ListAuditRequest) String() string {
 func (*ListAuditRequest) ProtoMessage() {}
 
 func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[39]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2572,7 +2663,7 @@ func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{39}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListAuditRequest) GetLimit() uint32 {
@@ -2615,7 +2706,7 @@ type ListAuditReply struct {
 
 func (x *ListAuditReply) Reset() {
 	*x = ListAuditReply{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[40]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2627,7 +2718,7 @@ func (x *ListAuditReply) String() string {
 func (*ListAuditReply) ProtoMessage() {}
 
 func (x *ListAuditReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[40]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2640,7 +2731,7 @@ func (x *ListAuditReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditReply.ProtoReflect.Descriptor instead.
 func (*ListAuditReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{40}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ListAuditReply) GetEntries() []*AuditEntry {
@@ -2675,7 +2766,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_api_meta_v1_trust_proto_msgTypes[41]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2687,7 +2778,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_trust_proto_msgTypes[41]
+	mi := &file_api_meta_v1_trust_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2700,7 +2791,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{41}
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AuditEntry) GetNumber() uint64 {
@@ -2788,13 +2879,17 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x05leave\x18\x02 \x01(\bR\x05leave\x12?\n" +
 	"\taddresses\x18\xa0\x01 \x01(\v2 .ashlar.meta.v1.ClusterAddressesR\taddresses\x126\n" +
 	"\tseal_keys\x18\xf4\x03 \x01(\v2\x18.ashlar.meta.v1.SealKeysR\bsealKeys\"\t\n" +
-	"\aRemoved\"\x1a\n" +
-	"\x18ExportRecoveryKeyRequest\"z\n" +
+	"\aRemoved\"6\n" +
+	"\x18ExportRecoveryKeyRequest\x12\x1a\n" +
+	"\bconfirms\x18\x01 \x01(\bR\bconfirms\"z\n" +
 	"\x16ExportRecoveryKeyReply\x12\x16\n" +
 	"\x06secret\x18\x01 \x01(\tR\x06secret\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\fR\tclusterId\x12)\n" +
-	"\x10disk_key_missing\x18\x88\x04 \x01(\bR\x0ediskKeyMissing\"\x8d\x01\n" +
+	"\x10disk_key_missing\x18\x88\x04 \x01(\bR\x0ediskKeyMissing\"-\n" +
+	"\x19ConfirmRecoveryKeyRequest\x12\x10\n" +
+	"\x03sum\x18\x01 \x01(\fR\x03sum\"\x19\n" +
+	"\x17ConfirmRecoveryKeyReply\"\x8d\x01\n" +
 	"\vInitRequest\x12<\n" +
 	"\amachine\x18\x01 \x01(\v2\".ashlar.meta.v1.CertificateRequestR\amachine\x12\x14\n" +
 	"\x05roles\x18\x02 \x03(\tR\x05roles\x12\x14\n" +
@@ -2946,7 +3041,7 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x06Access\x12\x0f\n" +
 	"\vACCESS_OPEN\x10\x00\x12\x10\n" +
 	"\fACCESS_MIXED\x10\x01\x12\x11\n" +
-	"\rACCESS_CLOSED\x10\x022\xc1\x11\n" +
+	"\rACCESS_CLOSED\x10\x022\xab\x12\n" +
 	"\x05Trust\x12>\n" +
 	"\x04Init\x12\x1b.ashlar.meta.v1.InitRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12>\n" +
 	"\x04Join\x12\x1b.ashlar.meta.v1.JoinRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12M\n" +
@@ -2961,7 +3056,8 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x0fRotateAuthority\x12&.ashlar.meta.v1.RotateAuthorityRequest\x1a\x1a.ashlar.meta.v1.TrustReply\x12S\n" +
 	"\rRotateSealKey\x12$.ashlar.meta.v1.RotateSealKeyRequest\x1a\x1c.ashlar.meta.v1.SealKeyReply\x12O\n" +
 	"\vShowSealKey\x12\".ashlar.meta.v1.ShowSealKeyRequest\x1a\x1c.ashlar.meta.v1.SealKeyReply\x12e\n" +
-	"\x11ExportRecoveryKey\x12(.ashlar.meta.v1.ExportRecoveryKeyRequest\x1a&.ashlar.meta.v1.ExportRecoveryKeyReply\x12Y\n" +
+	"\x11ExportRecoveryKey\x12(.ashlar.meta.v1.ExportRecoveryKeyRequest\x1a&.ashlar.meta.v1.ExportRecoveryKeyReply\x12h\n" +
+	"\x12ConfirmRecoveryKey\x12).ashlar.meta.v1.ConfirmRecoveryKeyRequest\x1a'.ashlar.meta.v1.ConfirmRecoveryKeyReply\x12Y\n" +
 	"\rCreateDiskKey\x12$.ashlar.meta.v1.CreateDiskKeyRequest\x1a\".ashlar.meta.v1.CreateDiskKeyReply\x12\\\n" +
 	"\x0eDiskPassphrase\x12%.ashlar.meta.v1.DiskPassphraseRequest\x1a#.ashlar.meta.v1.DiskPassphraseReply\x12R\n" +
 	"\rInviteMachine\x12$.ashlar.meta.v1.InviteMachineRequest\x1a\x1b.ashlar.meta.v1.InviteReply\x12V\n" +
@@ -2993,164 +3089,168 @@ func file_api_meta_v1_trust_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_trust_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_meta_v1_trust_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_api_meta_v1_trust_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_api_meta_v1_trust_proto_goTypes = []any{
-	(Access)(0),                      // 0: ashlar.meta.v1.Access
-	(*TrustState)(nil),               // 1: ashlar.meta.v1.TrustState
-	(*UserCredentials)(nil),          // 2: ashlar.meta.v1.UserCredentials
-	(*ExpiryGrace)(nil),              // 3: ashlar.meta.v1.ExpiryGrace
-	(*FollowRequest)(nil),            // 4: ashlar.meta.v1.FollowRequest
-	(*FollowReply)(nil),              // 5: ashlar.meta.v1.FollowReply
-	(*Removed)(nil),                  // 6: ashlar.meta.v1.Removed
-	(*ExportRecoveryKeyRequest)(nil), // 7: ashlar.meta.v1.ExportRecoveryKeyRequest
-	(*ExportRecoveryKeyReply)(nil),   // 8: ashlar.meta.v1.ExportRecoveryKeyReply
-	(*InitRequest)(nil),              // 9: ashlar.meta.v1.InitRequest
-	(*CertificateRequest)(nil),       // 10: ashlar.meta.v1.CertificateRequest
-	(*JoinRequest)(nil),              // 11: ashlar.meta.v1.JoinRequest
-	(*RenewRequest)(nil),             // 12: ashlar.meta.v1.RenewRequest
-	(*JoinReply)(nil),                // 13: ashlar.meta.v1.JoinReply
-	(*Machine)(nil),                  // 14: ashlar.meta.v1.Machine
-	(*ShowTrustRequest)(nil),         // 15: ashlar.meta.v1.ShowTrustRequest
-	(*SetTrustRequest)(nil),          // 16: ashlar.meta.v1.SetTrustRequest
-	(*TrustReply)(nil),               // 17: ashlar.meta.v1.TrustReply
-	(*RotateAuthorityRequest)(nil),   // 18: ashlar.meta.v1.RotateAuthorityRequest
-	(*InviteMachineRequest)(nil),     // 19: ashlar.meta.v1.InviteMachineRequest
-	(*InviteReply)(nil),              // 20: ashlar.meta.v1.InviteReply
-	(*ListMachinesRequest)(nil),      // 21: ashlar.meta.v1.ListMachinesRequest
-	(*ListMachinesReply)(nil),        // 22: ashlar.meta.v1.ListMachinesReply
-	(*RemoveMachineRequest)(nil),     // 23: ashlar.meta.v1.RemoveMachineRequest
-	(*RemoveMachineReply)(nil),       // 24: ashlar.meta.v1.RemoveMachineReply
-	(*User)(nil),                     // 25: ashlar.meta.v1.User
-	(*CreateUserRequest)(nil),        // 26: ashlar.meta.v1.CreateUserRequest
-	(*SetQuotaRequest)(nil),          // 27: ashlar.meta.v1.SetQuotaRequest
-	(*ListUsersRequest)(nil),         // 28: ashlar.meta.v1.ListUsersRequest
-	(*ListUsersReply)(nil),           // 29: ashlar.meta.v1.ListUsersReply
-	(*RestoredUsers)(nil),            // 30: ashlar.meta.v1.RestoredUsers
-	(*RemoveUserRequest)(nil),        // 31: ashlar.meta.v1.RemoveUserRequest
-	(*RemoveUserReply)(nil),          // 32: ashlar.meta.v1.RemoveUserReply
-	(*SetPasswordRequest)(nil),       // 33: ashlar.meta.v1.SetPasswordRequest
-	(*SetPasswordReply)(nil),         // 34: ashlar.meta.v1.SetPasswordReply
-	(*SignInRequest)(nil),            // 35: ashlar.meta.v1.SignInRequest
-	(*SignInReply)(nil),              // 36: ashlar.meta.v1.SignInReply
-	(*SignOutRequest)(nil),           // 37: ashlar.meta.v1.SignOutRequest
-	(*SignOutReply)(nil),             // 38: ashlar.meta.v1.SignOutReply
-	(*ShowCallerRequest)(nil),        // 39: ashlar.meta.v1.ShowCallerRequest
-	(*ListAuditRequest)(nil),         // 40: ashlar.meta.v1.ListAuditRequest
-	(*ListAuditReply)(nil),           // 41: ashlar.meta.v1.ListAuditReply
-	(*AuditEntry)(nil),               // 42: ashlar.meta.v1.AuditEntry
-	nil,                              // 43: ashlar.meta.v1.TrustState.ChunkserversEntry
-	(*SealedDiskKey)(nil),            // 44: ashlar.meta.v1.SealedDiskKey
-	(*SealKeyIDs)(nil),               // 45: ashlar.meta.v1.SealKeyIDs
-	(*ClusterAddresses)(nil),         // 46: ashlar.meta.v1.ClusterAddresses
-	(*SealKeys)(nil),                 // 47: ashlar.meta.v1.SealKeys
-	(*PresentedDisk)(nil),            // 48: ashlar.meta.v1.PresentedDisk
-	(*MachineDaemon)(nil),            // 49: ashlar.meta.v1.MachineDaemon
-	(*MachineDisk)(nil),              // 50: ashlar.meta.v1.MachineDisk
-	(*Maintenance)(nil),              // 51: ashlar.meta.v1.Maintenance
-	(*MachineDrain)(nil),             // 52: ashlar.meta.v1.MachineDrain
-	(*SystemDisk)(nil),               // 53: ashlar.meta.v1.SystemDisk
-	(*CheckJoinRequest)(nil),         // 54: ashlar.meta.v1.CheckJoinRequest
-	(*ReportMachineRequest)(nil),     // 55: ashlar.meta.v1.ReportMachineRequest
-	(*ReportDisksRequest)(nil),       // 56: ashlar.meta.v1.ReportDisksRequest
-	(*SendFilesRequest)(nil),         // 57: ashlar.meta.v1.SendFilesRequest
-	(*RotateSealKeyRequest)(nil),     // 58: ashlar.meta.v1.RotateSealKeyRequest
-	(*ShowSealKeyRequest)(nil),       // 59: ashlar.meta.v1.ShowSealKeyRequest
-	(*CreateDiskKeyRequest)(nil),     // 60: ashlar.meta.v1.CreateDiskKeyRequest
-	(*DiskPassphraseRequest)(nil),    // 61: ashlar.meta.v1.DiskPassphraseRequest
-	(*CheckJoinReply)(nil),           // 62: ashlar.meta.v1.CheckJoinReply
-	(*ReportMachineReply)(nil),       // 63: ashlar.meta.v1.ReportMachineReply
-	(*ReportDisksReply)(nil),         // 64: ashlar.meta.v1.ReportDisksReply
-	(*SendFilesReply)(nil),           // 65: ashlar.meta.v1.SendFilesReply
-	(*SealKeyReply)(nil),             // 66: ashlar.meta.v1.SealKeyReply
-	(*CreateDiskKeyReply)(nil),       // 67: ashlar.meta.v1.CreateDiskKeyReply
-	(*DiskPassphraseReply)(nil),      // 68: ashlar.meta.v1.DiskPassphraseReply
+	(Access)(0),                       // 0: ashlar.meta.v1.Access
+	(*TrustState)(nil),                // 1: ashlar.meta.v1.TrustState
+	(*UserCredentials)(nil),           // 2: ashlar.meta.v1.UserCredentials
+	(*ExpiryGrace)(nil),               // 3: ashlar.meta.v1.ExpiryGrace
+	(*FollowRequest)(nil),             // 4: ashlar.meta.v1.FollowRequest
+	(*FollowReply)(nil),               // 5: ashlar.meta.v1.FollowReply
+	(*Removed)(nil),                   // 6: ashlar.meta.v1.Removed
+	(*ExportRecoveryKeyRequest)(nil),  // 7: ashlar.meta.v1.ExportRecoveryKeyRequest
+	(*ExportRecoveryKeyReply)(nil),    // 8: ashlar.meta.v1.ExportRecoveryKeyReply
+	(*ConfirmRecoveryKeyRequest)(nil), // 9: ashlar.meta.v1.ConfirmRecoveryKeyRequest
+	(*ConfirmRecoveryKeyReply)(nil),   // 10: ashlar.meta.v1.ConfirmRecoveryKeyReply
+	(*InitRequest)(nil),               // 11: ashlar.meta.v1.InitRequest
+	(*CertificateRequest)(nil),        // 12: ashlar.meta.v1.CertificateRequest
+	(*JoinRequest)(nil),               // 13: ashlar.meta.v1.JoinRequest
+	(*RenewRequest)(nil),              // 14: ashlar.meta.v1.RenewRequest
+	(*JoinReply)(nil),                 // 15: ashlar.meta.v1.JoinReply
+	(*Machine)(nil),                   // 16: ashlar.meta.v1.Machine
+	(*ShowTrustRequest)(nil),          // 17: ashlar.meta.v1.ShowTrustRequest
+	(*SetTrustRequest)(nil),           // 18: ashlar.meta.v1.SetTrustRequest
+	(*TrustReply)(nil),                // 19: ashlar.meta.v1.TrustReply
+	(*RotateAuthorityRequest)(nil),    // 20: ashlar.meta.v1.RotateAuthorityRequest
+	(*InviteMachineRequest)(nil),      // 21: ashlar.meta.v1.InviteMachineRequest
+	(*InviteReply)(nil),               // 22: ashlar.meta.v1.InviteReply
+	(*ListMachinesRequest)(nil),       // 23: ashlar.meta.v1.ListMachinesRequest
+	(*ListMachinesReply)(nil),         // 24: ashlar.meta.v1.ListMachinesReply
+	(*RemoveMachineRequest)(nil),      // 25: ashlar.meta.v1.RemoveMachineRequest
+	(*RemoveMachineReply)(nil),        // 26: ashlar.meta.v1.RemoveMachineReply
+	(*User)(nil),                      // 27: ashlar.meta.v1.User
+	(*CreateUserRequest)(nil),         // 28: ashlar.meta.v1.CreateUserRequest
+	(*SetQuotaRequest)(nil),           // 29: ashlar.meta.v1.SetQuotaRequest
+	(*ListUsersRequest)(nil),          // 30: ashlar.meta.v1.ListUsersRequest
+	(*ListUsersReply)(nil),            // 31: ashlar.meta.v1.ListUsersReply
+	(*RestoredUsers)(nil),             // 32: ashlar.meta.v1.RestoredUsers
+	(*RemoveUserRequest)(nil),         // 33: ashlar.meta.v1.RemoveUserRequest
+	(*RemoveUserReply)(nil),           // 34: ashlar.meta.v1.RemoveUserReply
+	(*SetPasswordRequest)(nil),        // 35: ashlar.meta.v1.SetPasswordRequest
+	(*SetPasswordReply)(nil),          // 36: ashlar.meta.v1.SetPasswordReply
+	(*SignInRequest)(nil),             // 37: ashlar.meta.v1.SignInRequest
+	(*SignInReply)(nil),               // 38: ashlar.meta.v1.SignInReply
+	(*SignOutRequest)(nil),            // 39: ashlar.meta.v1.SignOutRequest
+	(*SignOutReply)(nil),              // 40: ashlar.meta.v1.SignOutReply
+	(*ShowCallerRequest)(nil),         // 41: ashlar.meta.v1.ShowCallerRequest
+	(*ListAuditRequest)(nil),          // 42: ashlar.meta.v1.ListAuditRequest
+	(*ListAuditReply)(nil),            // 43: ashlar.meta.v1.ListAuditReply
+	(*AuditEntry)(nil),                // 44: ashlar.meta.v1.AuditEntry
+	nil,                               // 45: ashlar.meta.v1.TrustState.ChunkserversEntry
+	(*SealedDiskKey)(nil),             // 46: ashlar.meta.v1.SealedDiskKey
+	(*SealKeyIDs)(nil),                // 47: ashlar.meta.v1.SealKeyIDs
+	(*ClusterAddresses)(nil),          // 48: ashlar.meta.v1.ClusterAddresses
+	(*SealKeys)(nil),                  // 49: ashlar.meta.v1.SealKeys
+	(*PresentedDisk)(nil),             // 50: ashlar.meta.v1.PresentedDisk
+	(*MachineDaemon)(nil),             // 51: ashlar.meta.v1.MachineDaemon
+	(*MachineDisk)(nil),               // 52: ashlar.meta.v1.MachineDisk
+	(*Maintenance)(nil),               // 53: ashlar.meta.v1.Maintenance
+	(*MachineDrain)(nil),              // 54: ashlar.meta.v1.MachineDrain
+	(*SystemDisk)(nil),                // 55: ashlar.meta.v1.SystemDisk
+	(*CheckJoinRequest)(nil),          // 56: ashlar.meta.v1.CheckJoinRequest
+	(*ReportMachineRequest)(nil),      // 57: ashlar.meta.v1.ReportMachineRequest
+	(*ReportDisksRequest)(nil),        // 58: ashlar.meta.v1.ReportDisksRequest
+	(*SendFilesRequest)(nil),          // 59: ashlar.meta.v1.SendFilesRequest
+	(*RotateSealKeyRequest)(nil),      // 60: ashlar.meta.v1.RotateSealKeyRequest
+	(*ShowSealKeyRequest)(nil),        // 61: ashlar.meta.v1.ShowSealKeyRequest
+	(*CreateDiskKeyRequest)(nil),      // 62: ashlar.meta.v1.CreateDiskKeyRequest
+	(*DiskPassphraseRequest)(nil),     // 63: ashlar.meta.v1.DiskPassphraseRequest
+	(*CheckJoinReply)(nil),            // 64: ashlar.meta.v1.CheckJoinReply
+	(*ReportMachineReply)(nil),        // 65: ashlar.meta.v1.ReportMachineReply
+	(*ReportDisksReply)(nil),          // 66: ashlar.meta.v1.ReportDisksReply
+	(*SendFilesReply)(nil),            // 67: ashlar.meta.v1.SendFilesReply
+	(*SealKeyReply)(nil),              // 68: ashlar.meta.v1.SealKeyReply
+	(*CreateDiskKeyReply)(nil),        // 69: ashlar.meta.v1.CreateDiskKeyReply
+	(*DiskPassphraseReply)(nil),       // 70: ashlar.meta.v1.DiskPassphraseReply
 }
 var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.TrustState.access:type_name -> ashlar.meta.v1.Access
-	43, // 1: ashlar.meta.v1.TrustState.chunkservers:type_name -> ashlar.meta.v1.TrustState.ChunkserversEntry
+	45, // 1: ashlar.meta.v1.TrustState.chunkservers:type_name -> ashlar.meta.v1.TrustState.ChunkserversEntry
 	2,  // 2: ashlar.meta.v1.TrustState.user_credentials:type_name -> ashlar.meta.v1.UserCredentials
 	3,  // 3: ashlar.meta.v1.TrustState.grace:type_name -> ashlar.meta.v1.ExpiryGrace
-	44, // 4: ashlar.meta.v1.TrustState.disk_key:type_name -> ashlar.meta.v1.SealedDiskKey
-	45, // 5: ashlar.meta.v1.FollowRequest.seal_key_ids:type_name -> ashlar.meta.v1.SealKeyIDs
+	46, // 4: ashlar.meta.v1.TrustState.disk_key:type_name -> ashlar.meta.v1.SealedDiskKey
+	47, // 5: ashlar.meta.v1.FollowRequest.seal_key_ids:type_name -> ashlar.meta.v1.SealKeyIDs
 	1,  // 6: ashlar.meta.v1.FollowReply.trust:type_name -> ashlar.meta.v1.TrustState
-	46, // 7: ashlar.meta.v1.FollowReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
-	47, // 8: ashlar.meta.v1.FollowReply.seal_keys:type_name -> ashlar.meta.v1.SealKeys
-	10, // 9: ashlar.meta.v1.InitRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
-	10, // 10: ashlar.meta.v1.JoinRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
-	48, // 11: ashlar.meta.v1.JoinRequest.disks:type_name -> ashlar.meta.v1.PresentedDisk
-	10, // 12: ashlar.meta.v1.RenewRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
+	48, // 7: ashlar.meta.v1.FollowReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
+	49, // 8: ashlar.meta.v1.FollowReply.seal_keys:type_name -> ashlar.meta.v1.SealKeys
+	12, // 9: ashlar.meta.v1.InitRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
+	12, // 10: ashlar.meta.v1.JoinRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
+	50, // 11: ashlar.meta.v1.JoinRequest.disks:type_name -> ashlar.meta.v1.PresentedDisk
+	12, // 12: ashlar.meta.v1.RenewRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
 	1,  // 13: ashlar.meta.v1.JoinReply.trust:type_name -> ashlar.meta.v1.TrustState
-	14, // 14: ashlar.meta.v1.JoinReply.machine:type_name -> ashlar.meta.v1.Machine
-	46, // 15: ashlar.meta.v1.JoinReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
-	49, // 16: ashlar.meta.v1.Machine.known_daemons:type_name -> ashlar.meta.v1.MachineDaemon
-	50, // 17: ashlar.meta.v1.Machine.disks:type_name -> ashlar.meta.v1.MachineDisk
-	51, // 18: ashlar.meta.v1.Machine.maintenance:type_name -> ashlar.meta.v1.Maintenance
-	52, // 19: ashlar.meta.v1.Machine.drain:type_name -> ashlar.meta.v1.MachineDrain
-	53, // 20: ashlar.meta.v1.Machine.system_disks:type_name -> ashlar.meta.v1.SystemDisk
+	16, // 14: ashlar.meta.v1.JoinReply.machine:type_name -> ashlar.meta.v1.Machine
+	48, // 15: ashlar.meta.v1.JoinReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
+	51, // 16: ashlar.meta.v1.Machine.known_daemons:type_name -> ashlar.meta.v1.MachineDaemon
+	52, // 17: ashlar.meta.v1.Machine.disks:type_name -> ashlar.meta.v1.MachineDisk
+	53, // 18: ashlar.meta.v1.Machine.maintenance:type_name -> ashlar.meta.v1.Maintenance
+	54, // 19: ashlar.meta.v1.Machine.drain:type_name -> ashlar.meta.v1.MachineDrain
+	55, // 20: ashlar.meta.v1.Machine.system_disks:type_name -> ashlar.meta.v1.SystemDisk
 	0,  // 21: ashlar.meta.v1.SetTrustRequest.access:type_name -> ashlar.meta.v1.Access
 	1,  // 22: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
-	14, // 23: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
-	25, // 24: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
-	30, // 25: ashlar.meta.v1.ListUsersReply.restored:type_name -> ashlar.meta.v1.RestoredUsers
-	42, // 26: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
-	9,  // 27: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
-	11, // 28: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
-	54, // 29: ashlar.meta.v1.Trust.CheckJoin:input_type -> ashlar.meta.v1.CheckJoinRequest
-	12, // 30: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
+	16, // 23: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
+	27, // 24: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
+	32, // 25: ashlar.meta.v1.ListUsersReply.restored:type_name -> ashlar.meta.v1.RestoredUsers
+	44, // 26: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
+	11, // 27: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
+	13, // 28: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
+	56, // 29: ashlar.meta.v1.Trust.CheckJoin:input_type -> ashlar.meta.v1.CheckJoinRequest
+	14, // 30: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
 	4,  // 31: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
-	55, // 32: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
-	56, // 33: ashlar.meta.v1.Trust.ReportDisks:input_type -> ashlar.meta.v1.ReportDisksRequest
-	57, // 34: ashlar.meta.v1.Trust.SendFiles:input_type -> ashlar.meta.v1.SendFilesRequest
-	15, // 35: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
-	16, // 36: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
-	18, // 37: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
-	58, // 38: ashlar.meta.v1.Trust.RotateSealKey:input_type -> ashlar.meta.v1.RotateSealKeyRequest
-	59, // 39: ashlar.meta.v1.Trust.ShowSealKey:input_type -> ashlar.meta.v1.ShowSealKeyRequest
+	57, // 32: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
+	58, // 33: ashlar.meta.v1.Trust.ReportDisks:input_type -> ashlar.meta.v1.ReportDisksRequest
+	59, // 34: ashlar.meta.v1.Trust.SendFiles:input_type -> ashlar.meta.v1.SendFilesRequest
+	17, // 35: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
+	18, // 36: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
+	20, // 37: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
+	60, // 38: ashlar.meta.v1.Trust.RotateSealKey:input_type -> ashlar.meta.v1.RotateSealKeyRequest
+	61, // 39: ashlar.meta.v1.Trust.ShowSealKey:input_type -> ashlar.meta.v1.ShowSealKeyRequest
 	7,  // 40: ashlar.meta.v1.Trust.ExportRecoveryKey:input_type -> ashlar.meta.v1.ExportRecoveryKeyRequest
-	60, // 41: ashlar.meta.v1.Trust.CreateDiskKey:input_type -> ashlar.meta.v1.CreateDiskKeyRequest
-	61, // 42: ashlar.meta.v1.Trust.DiskPassphrase:input_type -> ashlar.meta.v1.DiskPassphraseRequest
-	19, // 43: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
-	21, // 44: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
-	23, // 45: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
-	26, // 46: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
-	27, // 47: ashlar.meta.v1.Trust.SetQuota:input_type -> ashlar.meta.v1.SetQuotaRequest
-	28, // 48: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
-	31, // 49: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
-	33, // 50: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
-	35, // 51: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
-	37, // 52: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
-	39, // 53: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
-	40, // 54: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
-	13, // 55: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
-	13, // 56: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
-	62, // 57: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
-	13, // 58: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
-	5,  // 59: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
-	63, // 60: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
-	64, // 61: ashlar.meta.v1.Trust.ReportDisks:output_type -> ashlar.meta.v1.ReportDisksReply
-	65, // 62: ashlar.meta.v1.Trust.SendFiles:output_type -> ashlar.meta.v1.SendFilesReply
-	17, // 63: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
-	17, // 64: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
-	17, // 65: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
-	66, // 66: ashlar.meta.v1.Trust.RotateSealKey:output_type -> ashlar.meta.v1.SealKeyReply
-	66, // 67: ashlar.meta.v1.Trust.ShowSealKey:output_type -> ashlar.meta.v1.SealKeyReply
-	8,  // 68: ashlar.meta.v1.Trust.ExportRecoveryKey:output_type -> ashlar.meta.v1.ExportRecoveryKeyReply
-	67, // 69: ashlar.meta.v1.Trust.CreateDiskKey:output_type -> ashlar.meta.v1.CreateDiskKeyReply
-	68, // 70: ashlar.meta.v1.Trust.DiskPassphrase:output_type -> ashlar.meta.v1.DiskPassphraseReply
-	20, // 71: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
-	22, // 72: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
-	24, // 73: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
-	20, // 74: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
-	25, // 75: ashlar.meta.v1.Trust.SetQuota:output_type -> ashlar.meta.v1.User
-	29, // 76: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
-	32, // 77: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
-	34, // 78: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
-	36, // 79: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
-	38, // 80: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
-	25, // 81: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
-	41, // 82: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
-	55, // [55:83] is the sub-list for method output_type
-	27, // [27:55] is the sub-list for method input_type
+	9,  // 41: ashlar.meta.v1.Trust.ConfirmRecoveryKey:input_type -> ashlar.meta.v1.ConfirmRecoveryKeyRequest
+	62, // 42: ashlar.meta.v1.Trust.CreateDiskKey:input_type -> ashlar.meta.v1.CreateDiskKeyRequest
+	63, // 43: ashlar.meta.v1.Trust.DiskPassphrase:input_type -> ashlar.meta.v1.DiskPassphraseRequest
+	21, // 44: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
+	23, // 45: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
+	25, // 46: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
+	28, // 47: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
+	29, // 48: ashlar.meta.v1.Trust.SetQuota:input_type -> ashlar.meta.v1.SetQuotaRequest
+	30, // 49: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
+	33, // 50: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
+	35, // 51: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
+	37, // 52: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
+	39, // 53: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
+	41, // 54: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
+	42, // 55: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
+	15, // 56: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
+	15, // 57: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
+	64, // 58: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
+	15, // 59: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
+	5,  // 60: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
+	65, // 61: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
+	66, // 62: ashlar.meta.v1.Trust.ReportDisks:output_type -> ashlar.meta.v1.ReportDisksReply
+	67, // 63: ashlar.meta.v1.Trust.SendFiles:output_type -> ashlar.meta.v1.SendFilesReply
+	19, // 64: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
+	19, // 65: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
+	19, // 66: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
+	68, // 67: ashlar.meta.v1.Trust.RotateSealKey:output_type -> ashlar.meta.v1.SealKeyReply
+	68, // 68: ashlar.meta.v1.Trust.ShowSealKey:output_type -> ashlar.meta.v1.SealKeyReply
+	8,  // 69: ashlar.meta.v1.Trust.ExportRecoveryKey:output_type -> ashlar.meta.v1.ExportRecoveryKeyReply
+	10, // 70: ashlar.meta.v1.Trust.ConfirmRecoveryKey:output_type -> ashlar.meta.v1.ConfirmRecoveryKeyReply
+	69, // 71: ashlar.meta.v1.Trust.CreateDiskKey:output_type -> ashlar.meta.v1.CreateDiskKeyReply
+	70, // 72: ashlar.meta.v1.Trust.DiskPassphrase:output_type -> ashlar.meta.v1.DiskPassphraseReply
+	22, // 73: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
+	24, // 74: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
+	26, // 75: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
+	22, // 76: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
+	27, // 77: ashlar.meta.v1.Trust.SetQuota:output_type -> ashlar.meta.v1.User
+	31, // 78: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
+	34, // 79: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
+	36, // 80: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
+	38, // 81: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
+	40, // 82: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
+	27, // 83: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
+	43, // 84: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
+	56, // [56:85] is the sub-list for method output_type
+	27, // [27:56] is the sub-list for method input_type
 	27, // [27:27] is the sub-list for extension type_name
 	27, // [27:27] is the sub-list for extension extendee
 	0,  // [0:27] is the sub-list for field type_name
@@ -3169,15 +3269,15 @@ func file_api_meta_v1_trust_proto_init() {
 	file_api_meta_v1_report_proto_init()
 	file_api_meta_v1_maintenance_proto_init()
 	file_api_meta_v1_seal_proto_init()
-	file_api_meta_v1_trust_proto_msgTypes[15].OneofWrappers = []any{}
-	file_api_meta_v1_trust_proto_msgTypes[16].OneofWrappers = []any{}
+	file_api_meta_v1_trust_proto_msgTypes[17].OneofWrappers = []any{}
+	file_api_meta_v1_trust_proto_msgTypes[18].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_trust_proto_rawDesc), len(file_api_meta_v1_trust_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   43,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

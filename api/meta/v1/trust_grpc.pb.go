@@ -21,34 +21,35 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Trust_Init_FullMethodName              = "/ashlar.meta.v1.Trust/Init"
-	Trust_Join_FullMethodName              = "/ashlar.meta.v1.Trust/Join"
-	Trust_CheckJoin_FullMethodName         = "/ashlar.meta.v1.Trust/CheckJoin"
-	Trust_Renew_FullMethodName             = "/ashlar.meta.v1.Trust/Renew"
-	Trust_Follow_FullMethodName            = "/ashlar.meta.v1.Trust/Follow"
-	Trust_ReportMachine_FullMethodName     = "/ashlar.meta.v1.Trust/ReportMachine"
-	Trust_ReportDisks_FullMethodName       = "/ashlar.meta.v1.Trust/ReportDisks"
-	Trust_SendFiles_FullMethodName         = "/ashlar.meta.v1.Trust/SendFiles"
-	Trust_ShowTrust_FullMethodName         = "/ashlar.meta.v1.Trust/ShowTrust"
-	Trust_SetTrust_FullMethodName          = "/ashlar.meta.v1.Trust/SetTrust"
-	Trust_RotateAuthority_FullMethodName   = "/ashlar.meta.v1.Trust/RotateAuthority"
-	Trust_RotateSealKey_FullMethodName     = "/ashlar.meta.v1.Trust/RotateSealKey"
-	Trust_ShowSealKey_FullMethodName       = "/ashlar.meta.v1.Trust/ShowSealKey"
-	Trust_ExportRecoveryKey_FullMethodName = "/ashlar.meta.v1.Trust/ExportRecoveryKey"
-	Trust_CreateDiskKey_FullMethodName     = "/ashlar.meta.v1.Trust/CreateDiskKey"
-	Trust_DiskPassphrase_FullMethodName    = "/ashlar.meta.v1.Trust/DiskPassphrase"
-	Trust_InviteMachine_FullMethodName     = "/ashlar.meta.v1.Trust/InviteMachine"
-	Trust_ListMachines_FullMethodName      = "/ashlar.meta.v1.Trust/ListMachines"
-	Trust_RemoveMachine_FullMethodName     = "/ashlar.meta.v1.Trust/RemoveMachine"
-	Trust_CreateUser_FullMethodName        = "/ashlar.meta.v1.Trust/CreateUser"
-	Trust_SetQuota_FullMethodName          = "/ashlar.meta.v1.Trust/SetQuota"
-	Trust_ListUsers_FullMethodName         = "/ashlar.meta.v1.Trust/ListUsers"
-	Trust_RemoveUser_FullMethodName        = "/ashlar.meta.v1.Trust/RemoveUser"
-	Trust_SetPassword_FullMethodName       = "/ashlar.meta.v1.Trust/SetPassword"
-	Trust_SignIn_FullMethodName            = "/ashlar.meta.v1.Trust/SignIn"
-	Trust_SignOut_FullMethodName           = "/ashlar.meta.v1.Trust/SignOut"
-	Trust_ShowCaller_FullMethodName        = "/ashlar.meta.v1.Trust/ShowCaller"
-	Trust_ListAudit_FullMethodName         = "/ashlar.meta.v1.Trust/ListAudit"
+	Trust_Init_FullMethodName               = "/ashlar.meta.v1.Trust/Init"
+	Trust_Join_FullMethodName               = "/ashlar.meta.v1.Trust/Join"
+	Trust_CheckJoin_FullMethodName          = "/ashlar.meta.v1.Trust/CheckJoin"
+	Trust_Renew_FullMethodName              = "/ashlar.meta.v1.Trust/Renew"
+	Trust_Follow_FullMethodName             = "/ashlar.meta.v1.Trust/Follow"
+	Trust_ReportMachine_FullMethodName      = "/ashlar.meta.v1.Trust/ReportMachine"
+	Trust_ReportDisks_FullMethodName        = "/ashlar.meta.v1.Trust/ReportDisks"
+	Trust_SendFiles_FullMethodName          = "/ashlar.meta.v1.Trust/SendFiles"
+	Trust_ShowTrust_FullMethodName          = "/ashlar.meta.v1.Trust/ShowTrust"
+	Trust_SetTrust_FullMethodName           = "/ashlar.meta.v1.Trust/SetTrust"
+	Trust_RotateAuthority_FullMethodName    = "/ashlar.meta.v1.Trust/RotateAuthority"
+	Trust_RotateSealKey_FullMethodName      = "/ashlar.meta.v1.Trust/RotateSealKey"
+	Trust_ShowSealKey_FullMethodName        = "/ashlar.meta.v1.Trust/ShowSealKey"
+	Trust_ExportRecoveryKey_FullMethodName  = "/ashlar.meta.v1.Trust/ExportRecoveryKey"
+	Trust_ConfirmRecoveryKey_FullMethodName = "/ashlar.meta.v1.Trust/ConfirmRecoveryKey"
+	Trust_CreateDiskKey_FullMethodName      = "/ashlar.meta.v1.Trust/CreateDiskKey"
+	Trust_DiskPassphrase_FullMethodName     = "/ashlar.meta.v1.Trust/DiskPassphrase"
+	Trust_InviteMachine_FullMethodName      = "/ashlar.meta.v1.Trust/InviteMachine"
+	Trust_ListMachines_FullMethodName       = "/ashlar.meta.v1.Trust/ListMachines"
+	Trust_RemoveMachine_FullMethodName      = "/ashlar.meta.v1.Trust/RemoveMachine"
+	Trust_CreateUser_FullMethodName         = "/ashlar.meta.v1.Trust/CreateUser"
+	Trust_SetQuota_FullMethodName           = "/ashlar.meta.v1.Trust/SetQuota"
+	Trust_ListUsers_FullMethodName          = "/ashlar.meta.v1.Trust/ListUsers"
+	Trust_RemoveUser_FullMethodName         = "/ashlar.meta.v1.Trust/RemoveUser"
+	Trust_SetPassword_FullMethodName        = "/ashlar.meta.v1.Trust/SetPassword"
+	Trust_SignIn_FullMethodName             = "/ashlar.meta.v1.Trust/SignIn"
+	Trust_SignOut_FullMethodName            = "/ashlar.meta.v1.Trust/SignOut"
+	Trust_ShowCaller_FullMethodName         = "/ashlar.meta.v1.Trust/ShowCaller"
+	Trust_ListAudit_FullMethodName          = "/ashlar.meta.v1.Trust/ListAudit"
 )
 
 // TrustClient is the client API for Trust service.
@@ -134,13 +135,19 @@ type TrustClient interface {
 	// Errors: PERMISSION_DENIED without TLS. FAILED_PRECONDITION if the cluster is open or the metaserver has no usable
 	// seal key.
 	ExportRecoveryKey(ctx context.Context, in *ExportRecoveryKeyRequest, opts ...grpc.CallOption) (*ExportRecoveryKeyReply, error)
+	// ConfirmRecoveryKey reports that the caller has read a recovery key file from the place where it is kept. That ends the alarms
+	// about unsaved keys, and lets the encrypted disks change to a new disk key.
+	//
+	// Errors: FAILED_PRECONDITION if the file does not have the cluster's current keys, or as for ExportRecoveryKey.
+	ConfirmRecoveryKey(ctx context.Context, in *ConfirmRecoveryKeyRequest, opts ...grpc.CallOption) (*ConfirmRecoveryKeyReply, error)
 	// CreateDiskKey gives the cluster its disk key, unless it has it already. From then on, new disks are encrypted by
-	// default. A machine with the role chunkserver may call it too, without a key. With a key, it also replaces one that
+	// default. A machine with the role chunkserver may call it too, without a key. With keys, it also restores those that
 	// the metadata has lost.
 	//
-	// Errors: INVALID_ARGUMENT if the key has the wrong size or is for another cluster. ALREADY_EXISTS if the cluster has
-	// another key. FAILED_PRECONDITION if the cluster is open or the metaserver has no usable seal key. Without a key,
-	// also if encrypted disks need a key that is lost, or if the metaservers run different releases.
+	// Errors: INVALID_ARGUMENT if the key has the wrong size or is for another cluster. ALREADY_EXISTS if the key is not
+	// verified, and the cluster or its disks have another one. FAILED_PRECONDITION if the cluster is open or the metaserver
+	// has no usable seal key. Without a key, also if encrypted disks need a key that is lost, or if the metaservers run
+	// different releases.
 	CreateDiskKey(ctx context.Context, in *CreateDiskKeyRequest, opts ...grpc.CallOption) (*CreateDiskKeyReply, error)
 	// DiskPassphrase returns the passphrase of an encrypted disk to a machine with the role chunkserver, or with an
 	// invitation for that role. The audit log records the call.
@@ -344,6 +351,16 @@ func (c *trustClient) ExportRecoveryKey(ctx context.Context, in *ExportRecoveryK
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ExportRecoveryKeyReply)
 	err := c.cc.Invoke(ctx, Trust_ExportRecoveryKey_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *trustClient) ConfirmRecoveryKey(ctx context.Context, in *ConfirmRecoveryKeyRequest, opts ...grpc.CallOption) (*ConfirmRecoveryKeyReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ConfirmRecoveryKeyReply)
+	err := c.cc.Invoke(ctx, Trust_ConfirmRecoveryKey_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -573,13 +590,19 @@ type TrustServer interface {
 	// Errors: PERMISSION_DENIED without TLS. FAILED_PRECONDITION if the cluster is open or the metaserver has no usable
 	// seal key.
 	ExportRecoveryKey(context.Context, *ExportRecoveryKeyRequest) (*ExportRecoveryKeyReply, error)
+	// ConfirmRecoveryKey reports that the caller has read a recovery key file from the place where it is kept. That ends the alarms
+	// about unsaved keys, and lets the encrypted disks change to a new disk key.
+	//
+	// Errors: FAILED_PRECONDITION if the file does not have the cluster's current keys, or as for ExportRecoveryKey.
+	ConfirmRecoveryKey(context.Context, *ConfirmRecoveryKeyRequest) (*ConfirmRecoveryKeyReply, error)
 	// CreateDiskKey gives the cluster its disk key, unless it has it already. From then on, new disks are encrypted by
-	// default. A machine with the role chunkserver may call it too, without a key. With a key, it also replaces one that
+	// default. A machine with the role chunkserver may call it too, without a key. With keys, it also restores those that
 	// the metadata has lost.
 	//
-	// Errors: INVALID_ARGUMENT if the key has the wrong size or is for another cluster. ALREADY_EXISTS if the cluster has
-	// another key. FAILED_PRECONDITION if the cluster is open or the metaserver has no usable seal key. Without a key,
-	// also if encrypted disks need a key that is lost, or if the metaservers run different releases.
+	// Errors: INVALID_ARGUMENT if the key has the wrong size or is for another cluster. ALREADY_EXISTS if the key is not
+	// verified, and the cluster or its disks have another one. FAILED_PRECONDITION if the cluster is open or the metaserver
+	// has no usable seal key. Without a key, also if encrypted disks need a key that is lost, or if the metaservers run
+	// different releases.
 	CreateDiskKey(context.Context, *CreateDiskKeyRequest) (*CreateDiskKeyReply, error)
 	// DiskPassphrase returns the passphrase of an encrypted disk to a machine with the role chunkserver, or with an
 	// invitation for that role. The audit log records the call.
@@ -690,6 +713,9 @@ func (UnimplementedTrustServer) ShowSealKey(context.Context, *ShowSealKeyRequest
 }
 func (UnimplementedTrustServer) ExportRecoveryKey(context.Context, *ExportRecoveryKeyRequest) (*ExportRecoveryKeyReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ExportRecoveryKey not implemented")
+}
+func (UnimplementedTrustServer) ConfirmRecoveryKey(context.Context, *ConfirmRecoveryKeyRequest) (*ConfirmRecoveryKeyReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ConfirmRecoveryKey not implemented")
 }
 func (UnimplementedTrustServer) CreateDiskKey(context.Context, *CreateDiskKeyRequest) (*CreateDiskKeyReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateDiskKey not implemented")
@@ -1002,6 +1028,24 @@ func _Trust_ExportRecoveryKey_Handler(srv interface{}, ctx context.Context, dec 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(TrustServer).ExportRecoveryKey(ctx, req.(*ExportRecoveryKeyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Trust_ConfirmRecoveryKey_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConfirmRecoveryKeyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrustServer).ConfirmRecoveryKey(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trust_ConfirmRecoveryKey_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrustServer).ConfirmRecoveryKey(ctx, req.(*ConfirmRecoveryKeyRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1320,6 +1364,10 @@ var Trust_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ExportRecoveryKey",
 			Handler:    _Trust_ExportRecoveryKey_Handler,
+		},
+		{
+			MethodName: "ConfirmRecoveryKey",
+			Handler:    _Trust_ConfirmRecoveryKey_Handler,
 		},
 		{
 			MethodName: "CreateDiskKey",

@@ -21,11 +21,16 @@ import (
 const saveRecoveryKey = "Save the recovery key file again now, and replace your copies: ashlar metadata recovery-key FILE. " +
 	"The old file does not open new metadata backups. The new one opens all."
 
+// volumeKeysStay is the note for a cluster whose disk key was replaced.
+const volumeKeysStay = "A new disk key does not change the LUKS volume key of an existing disk. Whoever had the old key and a copy of a disk's " +
+	"header, or was root on its machine, can read that disk until it is formatted again. Removed disks keep the old key. See docs/encryption.md."
+
 // sealKeyOut describes the seal key in JSON.
 type sealKeyOut struct {
 	ID                  string            `json:"id"`
 	Rotation            string            `json:"rotation"`
 	RecoveryKeyOutdated bool              `json:"recovery_key_outdated"`
+	DiskKeyReplaced     bool              `json:"disk_key_replaced"`
 	SecretsToChange     []neededChangeOut `json:"secrets_to_change"`
 }
 
@@ -70,7 +75,12 @@ and after a crash. Run the command again to follow one that is in progress.
 
 Afterwards, save the recovery key file again. The command also lists the secrets
 that the holder of the old key may know, and how to change each. --status shows
-what is left of that list.`
+what is left of that list.
+
+The key of the encrypted disks is replaced too. Once the recovery key file is
+saved, each machine gives its disks the new key and removes the old one. Until
+then, no encrypted disk is formatted. The LUKS volume key of a disk, which
+encrypts its data, changes only when the disk is formatted again.`
 	c.Example = "  ashlar cluster rotate-seal-key\n  ashlar cluster rotate-seal-key --status"
 	c.Flags().BoolVar(&q.Force, "force", false, "do not wait for machines without a running daemon; they must join again")
 	c.Flags().BoolVar(&show, "status", false, "only show the progress and the secrets that should be changed")
@@ -110,6 +120,10 @@ func (inv *invocation) printSealKey(r *metav1.SealKeyReply) error {
 	o := sealKeyOut{ID: r.GetId(), Rotation: r.GetRotation(), RecoveryKeyOutdated: r.GetRecoveryKeyOutdated(), SecretsToChange: []neededChangeOut{}}
 	for _, c := range r.GetChanges() {
 		o.SecretsToChange = append(o.SecretsToChange, neededChangeOut{c.GetKind(), c.GetSubject(), c.GetLost(), c.GetAdvice(), orEmpty(c.GetCommands())})
+	}
+	o.DiskKeyReplaced = r.GetDiskKeyReplaced()
+	if o.DiskKeyReplaced {
+		defer inv.Err.Note(volumeKeysStay)
 	}
 	if o.RecoveryKeyOutdated {
 		defer inv.Err.Note(saveRecoveryKey)

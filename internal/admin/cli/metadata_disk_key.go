@@ -31,7 +31,9 @@ func metadataRestoreDiskKey() *cobra.Command {
 
 Use it if "ashlar status" reports that the cluster has lost that key. This
 happens if the seal key is lost, or if a new metaserver restores metadata that
-is older than the first encrypted disk. It never replaces a key that works.
+is older than the disk key. The cluster keeps the keys that it has. It refuses
+a mistyped key: by the file's check line or, for a file of release 0.4.0, by
+comparing the key with those of the running machines' disks.
 
 Only an admin can run it. If FILE is -, the file is read from stdin.`
 	c.Example = "  ashlar metadata restore-disk-key recovery.key"
@@ -46,12 +48,17 @@ func (inv *invocation) restoreDiskKey(ctx context.Context, name string) error {
 	if key.Disk == nil {
 		return fmt.Errorf("%s has no disk key: use a recovery key file that was written after the cluster got its first encrypted disk", name)
 	}
-	reply, err := inv.Trust.CreateDiskKey(ctx, &metav1.CreateDiskKeyRequest{Secret: key.Disk, ClusterId: key.Cluster[:]})
+	reply, err := inv.Trust.CreateDiskKey(ctx, &metav1.CreateDiskKeyRequest{
+		Secret: key.Disk[0], EarlierSecrets: key.Disk.Earlier(), ClusterId: key.Cluster[:], Verified: key.Checked,
+	})
 	if status.Code(err) == codes.Unimplemented {
 		return errors.New("the active metaserver runs a release without encrypted disks: upgrade the cluster first")
 	}
 	if err != nil {
 		return err
+	}
+	if reply.GetUnverified() {
+		inv.Err.Note("The file has no check line, and no machine reports an encrypted disk, so the key could not be tested. Keep the file.")
 	}
 	text := "The cluster already has this disk key."
 	if reply.GetCreated() {

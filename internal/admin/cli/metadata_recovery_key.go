@@ -1,12 +1,15 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
@@ -14,6 +17,9 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
+	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
+	"github.com/ashlar-storage/ashlar/internal/machine"
 )
 
 // recoveryKeyOut describes a recovery key file in JSON.
@@ -24,8 +30,12 @@ type recoveryKeyOut struct {
 
 func metadataRecoveryKey() *cobra.Command {
 	force := false
+	verify := false
 	c := newCommand("recovery-key FILE", "Write the cluster's recovery key to a file", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
+			if verify {
+				return inv.verifyRecoveryKey(ctx, args[0])
+			}
 			return inv.writeRecoveryKey(ctx, args[0], force)
 		})
 	c.Long = c.Short + `.
@@ -37,9 +47,15 @@ without it, but not those secrets. Encrypted disks cannot be recovered without
 it, so write the file again after you have encrypted the first disk.
 
 Keep the file outside the cluster, and keep it secret. Only an admin can write
-it, and the audit log shows that. If FILE is -, the key is written to stdout.`
-	c.Example = "  ashlar metadata recovery-key recovery.key"
+it, and the audit log shows that. If FILE is -, the key is written to stdout.
+
+The key counts as saved when this command has read the file back, unless that is
+in /etc/ashlar. For a copy that you have made or typed, or one from stdout, use
+--verify. It reads FILE, or stdin for -, and fails unless it has the current keys.`
+	c.Example = "  ashlar metadata recovery-key recovery.key\n  ashlar metadata recovery-key --verify /mnt/usb/recovery.key"
 	c.Flags().BoolVar(&force, "force", false, "overwrite FILE if it exists")
+	c.Flags().BoolVar(&verify, "verify", false, "do not write FILE, but check that it has the current keys")
+	c.MarkFlagsMutuallyExclusive("force", "verify")
 	return c
 }
 
@@ -49,7 +65,7 @@ func (inv *invocation) writeRecoveryKey(ctx context.Context, name string, force 
 	if exists && (!force || !info.Mode().IsRegular()) {
 		return fmt.Errorf("%s already exists: choose another name, or use --force to overwrite a regular file", name)
 	}
-	reply, err := inv.Trust.ExportRecoveryKey(ctx, &metav1.ExportRecoveryKeyRequest{})
+	reply, err := inv.Trust.ExportRecoveryKey(ctx, &metav1.ExportRecoveryKeyRequest{Confirms: true})
 	switch {
 	case status.Code(err) == codes.Unimplemented:
 		return errors.New("the active metaserver runs an earlier release: upgrade the cluster, or keep a copy of /var/lib/ashlar/identity/seal.key, which works too")
@@ -62,14 +78,81 @@ func (inv *invocation) writeRecoveryKey(ctx context.Context, name string, force 
 		inv.Err.Note("The cluster has lost the key of its encrypted disks, so this file does not open them. Keep your earlier file too.")
 	}
 	if name == "-" {
+		inv.Err.Note("The key counts as saved when you have checked your copy: ashlar metadata recovery-key --verify FILE")
 		_, err = io.WriteString(inv.Out, reply.GetSecret())
 		return err
 	}
-	if err := atomicfile.Write(name, []byte(reply.GetSecret()), 0o600); err != nil {
+	key, err := storeRecoveryKey(ctx, name, reply.GetSecret())
+	if err != nil {
+		return err
+	}
+	if besideConfiguration(name) {
+		inv.Err.Note(copyRecoveryKey)
+		return inv.printRecoveryKey(name, key)
+	}
+	_, err = inv.Trust.ConfirmRecoveryKey(ctx, &metav1.ConfirmRecoveryKeyRequest{Sum: key.Sum()})
+	if err != nil && status.Code(err) != codes.Unimplemented { // an earlier release has counted the export
+		inv.Err.Note("The file was written, but the cluster does not count the key as saved.")
 		return err
 	}
 	inv.Err.Note("Keep this file outside the cluster, and keep it secret.")
-	o := recoveryKeyOut{File: name, ClusterID: hex.EncodeToString(reply.GetClusterId())}
+	return inv.printRecoveryKey(name, key)
+}
+
+// storeRecoveryKey writes the file, and returns what it then reads from it.
+func storeRecoveryKey(ctx context.Context, name, text string) (recoverykey.Key, error) {
+	key, err := recoverykey.Parse([]byte(text))
+	if err != nil {
+		return key, fmt.Errorf("cannot use the cluster's recovery key: %w", err)
+	}
+	old, _ := readRecoveryKey(ctx, name) // usually there is none
+	if old.Cluster == key.Cluster && slices.ContainsFunc(old.Disk, func(k []byte) bool { return !key.Disk.Has(k) }) {
+		return key, fmt.Errorf("%s has a disk key that the cluster lacks, and may be the only copy: "+
+			"run ashlar metadata restore-disk-key with that file first, or choose another name", name)
+	}
+	if err := atomicfile.Write(name, []byte(text), 0o600); err != nil {
+		return key, err
+	}
+	stored, err := readRecoveryKey(ctx, name)
+	if err != nil {
+		return key, fmt.Errorf("cannot read %s back: %w. Write the file to another place", name, err)
+	}
+	if !bytes.Equal(stored.Sum(), key.Sum()) {
+		return key, fmt.Errorf("%s does not have the keys that were written to it: write the file to another place", name)
+	}
+	return stored, nil
+}
+
+const copyRecoveryKey = "A file in /etc/ashlar is lost with the system disk, so it does not count as saved. " +
+	"Copy it to a place outside the cluster, and check that copy: ashlar metadata recovery-key --verify FILE"
+
+// besideConfiguration reports whether a file is in the directory in which setup leaves its copy.
+func besideConfiguration(name string) bool {
+	path, err := filepath.Abs(name)
+	return name != "-" && err == nil && blockdev.Within(blockdev.Resolve(path), blockdev.Resolve(filepath.Dir(machine.DefaultFile)))
+}
+
+func (inv *invocation) verifyRecoveryKey(ctx context.Context, name string) error {
+	if besideConfiguration(name) {
+		return errors.New(copyRecoveryKey)
+	}
+	key, err := readRecoveryKey(ctx, name)
+	if err != nil {
+		return fmt.Errorf("cannot use %s: %w", name, err)
+	}
+	_, err = inv.Trust.ConfirmRecoveryKey(ctx, &metav1.ConfirmRecoveryKeyRequest{Sum: key.Sum()})
+	if status.Code(err) == codes.Unimplemented {
+		return errors.New("the active metaserver runs an earlier release: upgrade the cluster first, see ashlar cluster upgrade status")
+	}
+	if err != nil {
+		return err
+	}
+	inv.Err.Note("The file has the cluster's current keys.")
+	return inv.printRecoveryKey(name, key)
+}
+
+func (inv *invocation) printRecoveryKey(name string, key recoverykey.Key) error {
+	o := recoveryKeyOut{File: name, ClusterID: hex.EncodeToString(key.Cluster[:])}
 	return inv.Print(o, func(w io.Writer) {
 		writeField(w, "File", o.File)
 		writeField(w, "Cluster", o.ClusterID)

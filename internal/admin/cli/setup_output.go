@@ -137,8 +137,13 @@ func writeKeyAdvice(w io.Writer, r *setup.Result) {
 	if r.RecoveryKeyFile == "" {
 		return
 	}
-	fmt.Fprintf(w, "\nCopy the recovery key %s to a safe place\n"+
-		"outside the cluster. If all system disks are lost, it brings back the secrets.\n", r.RecoveryKeyFile)
+	fmt.Fprintf(w, "\nCopy the recovery key %s to a safe place\noutside the cluster. ", r.RecoveryKeyFile)
+	if r.KeyOpensDisks {
+		fmt.Fprint(w, "If all system disks are lost, only this file opens the\nencrypted disks: without it, ALL DATA IS LOST.\n")
+	} else {
+		fmt.Fprint(w, "If all system disks are lost, only this file brings back\nthe CHAP secrets, passwords and keys of repositories. The volumes do not need it.\n")
+	}
+	writeRow(w, "Then check your copy: ashlar metadata recovery-key --verify FILE")
 	if r.KeyReplaced {
 		writeRow(w, "The key is new, and so is the certificate authority. Earlier key files are void.")
 	}

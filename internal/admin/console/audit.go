@@ -36,7 +36,7 @@ var auditActions = map[string]string{
 	"ReadSnapshot": "Export snapshot", "RollbackVolume": "Roll back volume", "SetSchedule": "Set snapshot schedule",
 	"CreateDiskKey": "Store disk key", "DiskPassphrase": "Fetch disk passphrase",
 	"ReplacePeer": "Move replica", "Init": "Create certificate authority", "RotateAuthority": "Rotate certificate authority",
-	"RotateSealKey": "Replace seal key",
+	"RotateSealKey": "Replace seal key", "ConfirmRecoveryKey": "Verify recovery key file",
 	"InviteMachine": "Create machine token", "Join": "Join machine", "SetTrust": "Change access settings",
 	"Backup": "Back up metadata", "Restore": "Restore metadata", "ListAudit": "Read audit log",
 	"ShutdownCluster": "Shut down cluster", "CollectFiles": "Collect files for a report", "AddChannel": "Add notification channel",

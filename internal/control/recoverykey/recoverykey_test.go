@@ -19,13 +19,23 @@ seal-key: ` + sealDigits + "\n"
 
 var example = Key{Cluster: [16]byte{1}, Seal: bytes.Repeat([]byte{2}, 32)}
 
+// utf16LE encodes ASCII text as PowerShell does.
+func utf16LE(text string) string {
+	return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
+}
+
 func TestParse(t *testing.T) {
 	bare := Key{Seal: example.Seal}
+	checked := example
+	checked.Checked = true
 	for file, want := range map[string]Key{
-		version1:       example,
-		example.Text(): example,
+		version1:                                 example,
+		example.Text():                           checked,
+		strings.ToUpper(example.Text()):          checked,
+		utf16LE(example.Text()):                  checked,
+		utf16LE(sealDigits + "\r\n"):             bare,
+		strings.ReplaceAll(version1, "\n", "\r"): example,
 		"\uFEFF\n" + strings.ReplaceAll(version1, "\n", " \r\n"): example,
-		version1 + "later-key: 00\nlater-key: 01\n":              example,
 		sealDigits + "\n":    bare,
 		string(example.Seal): bare,
 	} {
@@ -37,10 +47,13 @@ func TestParse(t *testing.T) {
 
 func TestParseRefusals(t *testing.T) {
 	for file, want := range map[string]string{
-		"":                  "neither",
-		sealDigits[1:]:      "neither",
-		"\xff\xfea\x00":     "UTF-16",
-		version1 + version1: `one line "cluster", and has 2`,
+		"":                                   "neither",
+		sealDigits[1:]:                       "neither",
+		"\xff\xfea\x00":                      "neither",
+		version1 + version1:                  "line 6 does not begin with a known name",
+		version1 + "disk_key: " + sealDigits: "line 6 does not begin with a known name",
+		version1 + "disk-key " + sealDigits:  "line 6 does not begin with a known name",
+		version1 + "Seal-key: " + sealDigits: `one line "seal-key", and has 2`,
 		strings.Replace(version1, "version 1", "version 2", 1): "install the release that wrote it",
 		strings.Replace(version1, "0202\n", "020x\n", 1):       "64 hexadecimal digits",
 	} {
@@ -61,7 +74,7 @@ func TestTruncated(t *testing.T) {
 }
 
 func TestEarlierKeys(t *testing.T) {
-	key := Key{Seal: bytes.Repeat([]byte{3}, 32), Earlier: [][]byte{bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)}}
+	key := Key{Checked: true, Seal: bytes.Repeat([]byte{3}, 32), Earlier: [][]byte{bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)}}
 	if have, err := Parse([]byte(key.Text())); err != nil || !reflect.DeepEqual(have, key) {
 		t.Errorf("%v, %v", have, err)
 	}

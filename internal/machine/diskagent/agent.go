@@ -101,8 +101,8 @@ func (p *pass) run(ctx context.Context, first bool) (err error) {
 		return nil
 	}
 	p.publish()
-	// Each of these changes the configuration, so a pass does at most one, and a command can get the lock in between.
-	for _, change := range []func(context.Context) bool{p.obeyOne, p.takeOne, p.forgetOne} {
+	// Each of these changes the configuration or a disk, so a pass does at most one, and a command can get the lock in between.
+	for _, change := range []func(context.Context) bool{p.obeyOne, p.takeOne, p.forgetOne, p.rekeyOne} {
 		if change(ctx) {
 			break
 		}
@@ -149,7 +149,9 @@ func (p *pass) publish() {
 	for _, d := range p.cfg.Disks {
 		place := p.places[d.Dir]
 		own := p.own[d.Dir]
-		report.Disks = append(report.Disks, &metav1.ReportedDisk{Dir: d.Dir, Chunkserver: own.chunkserver, Missing: place.Missing, Error: own.problem})
+		report.Disks = append(report.Disks, &metav1.ReportedDisk{
+			Dir: d.Dir, Chunkserver: own.chunkserver, Missing: place.Missing, Error: own.problem, Key: p.keyState(d),
+		})
 		drives = append(drives, place.Drives...)
 	}
 	for _, d := range p.sortedOthers() {

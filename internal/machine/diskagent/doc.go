@@ -16,6 +16,7 @@
 //     here and has registered from another machine.
 //  6. A mounted disk is detached only when the kernel has removed its device.
 //  7. Changes exclude "ashlar setup" and "ashlar disk", and happen only while the service starts or runs.
+//  8. Only a mounted disk of the machine gets a new key, and only one that the metaserver calls saved.
 //
 // The files:
 //
@@ -24,5 +25,6 @@
 //	own.go              the disks in the machine's configuration
 //	others.go           the other devices
 //	orders.go           formatting a drive
+//	keys.go             replacing the key of an encrypted disk
 //	report.go health.go the connection to the cluster; SMART
 package diskagent

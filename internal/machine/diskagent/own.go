@@ -35,6 +35,7 @@ type ownDisk struct {
 	// mounting delivers the result of a mount that is in progress, or is nil. None starts before retry.
 	mounting chan error
 	retry    time.Time
+	key      diskKey
 }
 
 // trackOwn makes p.own match the configuration.
@@ -151,6 +152,7 @@ func (p *pass) finishMount(ctx context.Context, d machine.Disk) bool {
 		return false
 	}
 	own.problem = ""
+	own.key = diskKey{}
 	p.log.Info("mounted a disk", zap.String("disk", d.Dir))
 	e, _ := p.entry(d)
 	p.restartChunkservers(e)

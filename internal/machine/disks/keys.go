@@ -14,55 +14,77 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 )
 
-// PassphraseSource returns the passphrase of the disk with a LUKS UUID.
-type PassphraseSource func(ctx context.Context, uuid string) (string, error)
+// Passphrases are the passphrases that may open a disk.
+type Passphrases struct {
+	// Current is the one that the disk should have. Earlier are from disk keys that were replaced.
+	Current string
+	Earlier []string
+	// Unsaved means that Current has replaced another one, and is not in a recovery key file yet. No disk may get it.
+	Unsaved bool
+}
+
+// PassphraseSource returns the passphrases of the disk with a LUKS UUID.
+type PassphraseSource func(ctx context.Context, uuid string) (Passphrases, error)
+
+var errUnsaved = errors.New(`the disk key was replaced, and no recovery key file has the new one yet: ` +
+	`write one with "ashlar metadata recovery-key FILE", and run the command again`)
 
 var errNoKey = errors.New(`add the disk to a machine of its cluster with "ashlar disk add", join that cluster with "ashlar setup --join TOKEN" ` +
 	`or, if none of its machines is left, run "ashlar recover" with --recovery-key-file FILE`)
 
-// passphrase asks the source of the host, or else reads the key file.
-func (h Host) passphrase(ctx context.Context, uuid string) (string, error) {
+// passphrases asks the source of the host, or else reads the key file.
+func (h Host) passphrases(ctx context.Context, uuid string) (Passphrases, error) {
 	if h.Source != nil {
 		return h.Source(ctx, uuid)
 	}
 	text, err := os.ReadFile(h.keyFile(uuid))
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", errNoKey
+		return Passphrases{}, errNoKey
 	}
-	return string(text), err
+	return Passphrases{Current: string(text)}, err
 }
 
-// DerivedFrom returns the source for a disk key, which may be nil.
-func DerivedFrom(key []byte) PassphraseSource {
-	return func(_ context.Context, uuid string) (string, error) {
-		if key == nil {
-			return "", errNoKey
+// PassphraseID identifies the passphrase in the key file of a disk. It is "" if that file cannot be read.
+func (h Host) PassphraseID(uuid string) string {
+	text, err := os.ReadFile(h.keyFile(uuid))
+	if err != nil {
+		return ""
+	}
+	return recoverykey.PassphraseID(string(text))
+}
+
+// DerivedFrom returns the source for disk keys, which may be nil.
+func DerivedFrom(keys recoverykey.DiskKeys) PassphraseSource {
+	return func(_ context.Context, uuid string) (Passphrases, error) {
+		if keys == nil {
+			return Passphrases{}, errNoKey
 		}
-		return recoverykey.DiskPassphrase(key, uuid), nil
+		all := keys.Passphrases(uuid)
+		return Passphrases{Current: all[0], Earlier: all[1:]}, nil
 	}
 }
 
-// pendingKeyFile holds the disk key during a setup that creates or recovers a cluster.
+// pendingKeyFile holds the disk keys during a setup that creates or recovers a cluster.
 func (h Host) pendingKeyFile() string { return filepath.Join(h.keys, "cluster") }
 
-// PendingKey returns the disk key that SetPendingKey has stored, or nil.
-func (h Host) PendingKey() ([]byte, error) {
+// PendingKey returns the disk keys that SetPendingKey has stored, or nil.
+func (h Host) PendingKey() (recoverykey.DiskKeys, error) {
 	key, err := os.ReadFile(h.pendingKeyFile())
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, nil
-	case err == nil && len(key) != recoverykey.DiskKeySize:
+	case err == nil && (len(key) == 0 || len(key)%recoverykey.DiskKeySize != 0):
 		return nil, fmt.Errorf(`%s is damaged: undo the setup with "ashlar setup --reset", and run it again`, h.pendingKeyFile())
 	}
-	return key, err
+	return recoverykey.SplitDiskKeys(key), err
 }
 
-// SetPendingKey stores a disk key until the cluster has it. nil removes it.
-func (h Host) SetPendingKey(key []byte) error {
-	if key == nil {
+// SetPendingKey stores disk keys until the cluster has them. nil removes them.
+func (h Host) SetPendingKey(keys recoverykey.DiskKeys) error {
+	if keys == nil {
 		return atomicfile.Remove(h.pendingKeyFile())
 	}
-	return h.storeKey(h.pendingKeyFile(), key)
+	return h.storeKey(h.pendingKeyFile(), keys.Bytes())
 }
 
 // NeedsNewKey reports whether the request asks for encryption in a cluster without a disk key.

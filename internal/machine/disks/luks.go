@@ -33,7 +33,7 @@ import (
 //
 //  1. A file system is mounted for writing only while both copies of its header have diskLabel. A device on which neither
 //     has it has therefore never held data, and is the only one that is formatted again.
-//  2. A disk is added only if the cluster's passphrase opens it, so the recovery key file opens every disk.
+//  2. A disk is added only if one of the cluster's passphrases opens it, so the recovery key file opens every disk.
 //  3. A missing or wrong key changes nothing, and its error does not suggest erasing the disk.
 
 const (
@@ -201,23 +201,38 @@ func (h Host) storeKey(file string, key []byte) error {
 }
 
 // ErrWrongKey means that a passphrase does not open an encrypted disk.
-var ErrWrongKey = errors.New("the key does not open it, so it belongs to another cluster or its header is damaged")
+var ErrWrongKey = errors.New("the key does not open it, so it has a newer key, belongs to another cluster or has a damaged header")
 
-// testedPassphrase returns the passphrase of an encrypted device, if it opens it.
+// testedPassphrase returns the newest passphrase that opens an encrypted device.
 func (h Host) testedPassphrase(ctx context.Context, d blockdev.Device, uuid string) (string, error) {
-	passphrase, err := h.passphrase(ctx, uuid)
+	all, err := h.passphrases(ctx, uuid)
 	if err != nil {
 		return "", fmt.Errorf("%s is an encrypted disk, and its key is missing: %w", d.Path, err)
 	}
-	err = cryptsetup(ctx, passphrase, "open", "--test-passphrase", "--key-file=-", d.Path)
+	return all.opening(ctx, d.Path)
+}
+
+// opening returns the newest of the passphrases that opens a device.
+func (p Passphrases) opening(ctx context.Context, device string) (string, error) {
+	for _, passphrase := range append([]string{p.Current}, p.Earlier...) {
+		if ok, err := opens(ctx, device, passphrase); ok || err != nil {
+			return passphrase, err
+		}
+	}
+	return "", fmt.Errorf("%s is an encrypted disk, and %w: "+
+		"use the join command or the newest recovery key file of the disk's own cluster, or leave the disk out", device, ErrWrongKey)
+}
+
+// opens reports whether a device has a key slot for a passphrase.
+func opens(ctx context.Context, device, passphrase string) (bool, error) {
+	err := cryptsetup(ctx, passphrase, "open", "--test-passphrase", "--key-file=-", device)
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == wrongPassphrase {
-		return "", fmt.Errorf("%s is an encrypted disk, and %w: "+
-			"use the join command or the recovery key file of the disk's own cluster, or leave the disk out", d.Path, ErrWrongKey)
+		return false, nil
 	}
 	if err != nil {
-		return "", fmt.Errorf("cannot open the encrypted disk %s: %w", d.Path, err)
+		return false, fmt.Errorf("cannot open the encrypted disk %s: %w", device, err)
 	}
-	return passphrase, nil
+	return true, nil
 }
 
 // openMapping opens an encrypted device unless it is open, and returns its mapping.
@@ -276,10 +291,14 @@ func (h Host) withFileSystem(ctx context.Context, d blockdev.Device, c deviceCon
 // formatEncrypted takes steps 1 to 3 on a blank device.
 func (h Host) formatEncrypted(ctx context.Context, d blockdev.Device) (uuid string, err error) {
 	uuid = newUUID()
-	passphrase, err := h.passphrase(ctx, uuid)
+	all, err := h.passphrases(ctx, uuid)
 	if err != nil {
 		return "", err
 	}
+	if all.Unsaved { // an earlier key may be stolen
+		return "", fmt.Errorf("%s was not formatted, because %w", d.Path, errUnsaved)
+	}
+	passphrase := all.Current
 	sector, err := logicalSector(d)
 	if err != nil {
 		return "", err

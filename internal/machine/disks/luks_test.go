@@ -15,7 +15,7 @@ import (
 
 // These tests need no device mapper, so they never open a disk. The suite packages does.
 
-var labDiskKey = bytes.Repeat([]byte{1}, recoverykey.DiskKeySize)
+var labDiskKey = recoverykey.DiskKeys{bytes.Repeat([]byte{1}, recoverykey.DiskKeySize)}
 
 // newLUKSLab returns a lab with a device whose encryption was interrupted after cryptsetup had written the header.
 func newLUKSLab(t *testing.T) (l *diskLab, d blockdev.Device, uuid string) {
@@ -51,7 +51,7 @@ func TestEncryptedDiskIsNeverFormatted(t *testing.T) {
 	for _, c := range []struct {
 		source PassphraseSource
 		why    string
-	}{{nil, "its key is missing"}, {DerivedFrom(nil), "its key is missing"}, {DerivedFrom(recoverykey.NewDiskKey()), "the key does not open it"}} {
+	}{{nil, "its key is missing"}, {DerivedFrom(nil), "its key is missing"}, {DerivedFrom(recoverykey.DiskKeys{recoverykey.NewDiskKey()}), "the key does not open it"}} {
 		l.Source = c.source
 		l.refuses(d.Path, c.why)
 		_, err := l.Check(t.Context(), Request{Paths: []string{d.Path}})

@@ -3,6 +3,7 @@ package setup
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -18,17 +19,17 @@ import (
 
 // fromCluster returns a source that makes one successful call for each disk, because each call is audited.
 func fromCluster(call func(context.Context, *metav1.DiskPassphraseRequest) (*metav1.DiskPassphraseReply, error)) disks.PassphraseSource {
-	known := map[string]string{}
-	return func(ctx context.Context, uuid string) (string, error) {
-		if known[uuid] != "" {
-			return known[uuid], nil
+	known := map[string]*metav1.DiskPassphraseReply{}
+	return func(ctx context.Context, uuid string) (disks.Passphrases, error) {
+		if known[uuid] == nil {
+			reply, err := call(ctx, &metav1.DiskPassphraseRequest{Uuid: uuid})
+			if err != nil {
+				return disks.Passphrases{}, diskKeyError(err)
+			}
+			known[uuid] = reply
 		}
-		reply, err := call(ctx, &metav1.DiskPassphraseRequest{Uuid: uuid})
-		if err != nil {
-			return "", diskKeyError(err)
-		}
-		known[uuid] = reply.GetSecret()
-		return known[uuid], nil
+		reply := known[uuid]
+		return disks.Passphrases{Current: reply.GetSecret(), Earlier: reply.GetEarlierSecrets(), Unsaved: reply.GetUnsaved()}, nil
 	}
 }
 
@@ -48,13 +49,19 @@ func createDiskKey(ctx context.Context, cluster metav1.TrustClient) error {
 const saveRecoveryKey = `This is the cluster's first encrypted disk, and the recovery key files that you have saved do not open it. ` +
 	`Write a new one with "ashlar metadata recovery-key FILE", and keep it outside the cluster.`
 
-// handOverKey gives the pending key, if there is one, to the cluster.
+// handOverKey gives the pending keys, if there are any, to the cluster. Those of a new cluster are in no saved file.
 func (r *run) handOverKey(ctx context.Context, cluster metav1.TrustClient) error {
-	key, err := r.host.PendingKey()
-	if key == nil || err != nil {
+	keys, err := r.host.PendingKey()
+	if keys == nil || err != nil {
 		return err
 	}
-	if _, err := cluster.CreateDiskKey(ctx, &metav1.CreateDiskKeyRequest{Secret: key}); err != nil {
+	table, err := r.host.ReadTable()
+	if err != nil {
+		return err
+	}
+	request := &metav1.CreateDiskKeyRequest{Secret: keys[0], EarlierSecrets: keys.Earlier(), Unsaved: r.journal.Recovery == nil}
+	request.Verified = slices.ContainsFunc(table.Disks, func(e disks.Entry) bool { return e.Encrypted })
+	if _, err := cluster.CreateDiskKey(ctx, request); err != nil {
 		return diskKeyError(err)
 	}
 	return r.host.SetPendingKey(nil)
@@ -79,7 +86,7 @@ func (r *run) chooseDiskKey(ctx context.Context, p *plan) (err error) {
 		p.diskKey, err = r.host.PendingKey()
 	}
 	if p.diskKey == nil && r.Encrypt != nil && *r.Encrypt {
-		p.diskKey = recoverykey.NewDiskKey()
+		p.diskKey = recoverykey.DiskKeys{recoverykey.NewDiskKey()}
 	}
 	r.host.Source = disks.DerivedFrom(p.diskKey)
 	return err

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -29,7 +30,7 @@ type plan struct {
 	returned returnedDisks
 	name     string
 	// diskKey is set if the machine creates or recovers a cluster with encrypted disks.
-	diskKey []byte
+	diskKey recoverykey.DiskKeys
 	// defaultZone means that nobody has chosen the zone.
 	defaultZone bool
 }

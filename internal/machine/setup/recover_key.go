@@ -23,12 +23,17 @@ func recoveryKeyFile(cluster []byte) string {
 	return filepath.Join(filepath.Dir(machine.DefaultFile), fmt.Sprintf("recovery-%.4x.key", cluster))
 }
 
-// writeRecoveryKey writes the recovery key file, and adds it to the result.
+// writeRecoveryKey writes the recovery key file, and adds it to the result. A file on the system disk does not count as saved.
 func writeRecoveryKey(ctx context.Context, cluster metav1.TrustClient, result *Result) error {
-	reply, err := cluster.ExportRecoveryKey(ctx, &metav1.ExportRecoveryKeyRequest{})
+	reply, err := cluster.ExportRecoveryKey(ctx, &metav1.ExportRecoveryKeyRequest{Confirms: true})
 	if err != nil {
 		return callError(err)
 	}
+	key, err := recoverykey.Parse([]byte(reply.GetSecret()))
+	if err != nil {
+		return fmt.Errorf("cannot use the cluster's recovery key: %w", err)
+	}
+	result.KeyOpensDisks = key.Disk != nil
 	result.RecoveryKeyFile = recoveryKeyFile(reply.GetClusterId())
 	return atomicfile.Write(result.RecoveryKeyFile, []byte(reply.GetSecret()), 0o600)
 }

@@ -37,6 +37,8 @@ type Result struct {
 	// RecoveryKeyFile is the path of that file, if it was written. KeyReplaced means that it has a new key for an old cluster.
 	RecoveryKeyFile string
 	KeyReplaced     bool
+	// KeyOpensDisks means that the file has a disk key.
+	KeyOpensDisks bool
 	// MetadataTime is the time of the metadata from which the cluster was recovered, or zero.
 	MetadataTime time.Time
 	// Redundancy says which failures the cluster survives. It is empty if this machine cannot tell.

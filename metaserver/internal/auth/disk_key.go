@@ -5,30 +5,53 @@ import (
 	"context"
 	"crypto/sha256"
 	"reflect"
+	"slices"
 
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
+
+// The disk key is replaced after each replacement of the seal key, in these steps:
+//
+//  1. The first term with the new seal key draws a disk key, and keeps the others as earlier keys (replaceExposedDiskKey).
+//  2. An administrator saves a recovery key file, and the command reads it back (DiskKeysSaved).
+//  3. Each disk agent gives its disks the new key, and removes the earlier ones (disks.Host.Rekey).
+//
+// The invariant is that the cluster's keys and the last saved recovery key file each open every disk, at every moment:
+//
+//   - No usable key is forgotten. A disk that was off, unplugged or moved opens with an earlier key, and then takes step 3.
+//   - No disk gets a key that has replaced another one before step 2, neither in step 3 nor when it is formatted.
+//   - A restore merges the keys in the metadata with those on the machine's disk, and never makes a replaced key the current one.
+//     If the cluster still lacks a disk's key, that disk is not changed, and the file brings the key back (CreateDiskKey).
 
 const (
-	diskKeyTable  = "diskkey"
-	diskKeyRecord = "key"
-	diskKeyPlace  = "disk key"
+	diskKeyTable         = "diskkey"
+	diskKeyRecord        = "key"
+	diskKeyPlace         = "disk key"
+	earlierDiskKeysPlace = "earlier disk keys"
 )
 
-// DiskKey is the record of the cluster's disk key. It is immutable.
+// DiskKey is the record of the cluster's disk keys. It is immutable.
 type DiskKey struct {
-	// Sum is the SHA-256 of the key, which identifies it even if the seal key is lost.
+	// Sum is the SHA-256 of the current key, which identifies it even if the seal key is lost.
 	Sum    []byte `json:"sum"`
 	Sealed []byte `json:"sealed"`
-	// Unsaved means that no recovery key file is known to have the key.
+	// Earlier has the keys that were replaced, sealed, or is nil.
+	Earlier []byte `json:"earlier,omitempty"`
+	// Unsaved means that no recovery key file is known to have all keys.
 	Unsaved bool `json:"unsaved,omitempty"`
+	// Unverified means that the key was restored from a file without a check line, while no disk could confirm it.
+	Unverified bool `json:"unverified,omitempty"`
 }
 
 // ErrDiskKeyMissing rejects a call that needs the key of the existing encrypted disks.
 var ErrDiskKeyMissing = apierr.New(apierr.Precondition, "the cluster has lost the key of its encrypted disks: "+
 	"restore it from the recovery key file with ashlar metadata restore-disk-key FILE")
+
+var errOtherDiskKey = apierr.New(apierr.Exists, "the cluster's disks are encrypted with another disk key: "+
+	"use the newest recovery key file, and compare a typed copy with its original")
 
 func (c *Credentials) storedDiskKey() *DiskKey {
 	c.mu.RLock()
@@ -36,11 +59,15 @@ func (c *Credentials) storedDiskKey() *DiskKey {
 	return c.mu.diskKey
 }
 
-// DiskKey returns the disk key, or nil if there is none or it cannot be unsealed.
-func (c *Credentials) DiskKey() []byte { return c.unseal(c.storedDiskKey()) }
+// DiskKeys returns the disk keys, or nil if there are none or they cannot be unsealed. It also reports whether they are unsaved.
+func (c *Credentials) DiskKeys() (keys recoverykey.DiskKeys, unsaved bool) {
+	k := c.storedDiskKey()
+	keys = c.unseal(k)
+	return keys, keys != nil && k.Unsaved
+}
 
-// unseal returns the key in a record, or nil. k may be nil.
-func (c *Credentials) unseal(k *DiskKey) []byte {
+// unseal returns the keys in a record, or nil. k may be nil.
+func (c *Credentials) unseal(k *DiskKey) recoverykey.DiskKeys {
 	if k == nil || c.o.Sealer == nil {
 		return nil
 	}
@@ -48,22 +75,56 @@ func (c *Credentials) unseal(k *DiskKey) []byte {
 	if err != nil {
 		return nil
 	}
-	return []byte(key)
+	earlier, _ := c.o.Sealer.Open(k.Earlier, earlierDiskKeysPlace) // empty before the first replacement
+	return recoverykey.SplitDiskKeys([]byte(key + earlier))
 }
 
-func (c *Credentials) sealDiskKey(key []byte) *DiskKey {
-	sum := sha256.Sum256(key)
-	return &DiskKey{Sum: sum[:], Sealed: c.o.Sealer.Seal(string(key), diskKeyPlace)}
-}
-
-// CreateDiskKey stores the given key, or a random one if it is empty, unless the cluster has a usable one. inUse is true if
-// encrypted disks are known to depend on a disk key.
-func (c *Credentials) CreateDiskKey(ctx context.Context, given []byte, inUse bool) (created bool, err error) {
-	if len(given) != 0 && len(given) != recoverykey.DiskKeySize {
-		return false, apierr.New(apierr.Invalid, "a disk key has %d bytes, but this one has %d", recoverykey.DiskKeySize, len(given))
+// sealDiskKeys returns the record of keys that are unsaved.
+func (c *Credentials) sealDiskKeys(keys recoverykey.DiskKeys) *DiskKey {
+	k := &DiskKey{Sum: sumOf(keys[0]), Sealed: c.o.Sealer.Seal(string(keys[0]), diskKeyPlace), Unsaved: true}
+	if len(keys) > 1 {
+		k.Earlier = c.o.Sealer.Seal(string(keys.Earlier().Bytes()), earlierDiskKeysPlace)
 	}
-	sum := sha256.Sum256(given)
-	err = c.update(ctx, func(x *metastore.Tx) error {
+	return k
+}
+
+func sumOf(key []byte) []byte {
+	sum := sha256.Sum256(key)
+	return sum[:]
+}
+
+// DiskKeyRequest asks for a disk key. See metav1.CreateDiskKeyRequest.
+type DiskKeyRequest struct {
+	// Keys is nil for a random key.
+	Keys              recoverykey.DiskKeys
+	Verified, Unsaved bool
+	// InUse is true if encrypted disks are known to depend on a disk key, and Disks are those that machines report.
+	InUse bool
+	Disks ReportedKeys
+}
+
+// ReportedKeys has the ids of the passphrases that open the mounted disks, by LUKS UUID.
+type ReportedKeys map[string]string
+
+// Opened returns the number of disks that one of the keys opens.
+func (r ReportedKeys) Opened(keys recoverykey.DiskKeys) (n int) {
+	for uuid, id := range r {
+		if slices.ContainsFunc(keys.Passphrases(uuid), func(p string) bool { return recoverykey.PassphraseID(p) == id }) {
+			n++
+		}
+	}
+	return n
+}
+
+// CreateDiskKey adds the given keys to those of the cluster or, without any, draws one unless the cluster has a usable one. It
+// returns the new record, or nil if nothing has changed.
+func (c *Credentials) CreateDiskKey(ctx context.Context, q DiskKeyRequest) (k *DiskKey, err error) {
+	for _, key := range q.Keys {
+		if len(key) != recoverykey.DiskKeySize {
+			return nil, apierr.New(apierr.Invalid, "a disk key has %d bytes, but this one has %d", recoverykey.DiskKeySize, len(key))
+		}
+	}
+	err = c.update(ctx, func(x *metastore.Tx) (err error) {
 		if c.State().Access == AccessOpen {
 			return errOpen
 		}
@@ -71,47 +132,73 @@ func (c *Credentials) CreateDiskKey(ctx context.Context, given []byte, inUse boo
 			return err
 		}
 		old := c.storedDiskKey()
-		usable := c.unseal(old) != nil
-		differs := len(given) > 0 && old != nil && !bytes.Equal(old.Sum, sum[:])
-		var k *DiskKey
 		switch {
-		case differs && (usable || inUse):
-			return apierr.New(apierr.Exists, "the cluster's disks are encrypted with another disk key: use the newest recovery key file")
-		case usable:
-			return nil
-		case len(given) > 0:
-			k = c.sealDiskKey(given)
-		case inUse:
-			return ErrDiskKeyMissing
+		case q.Keys != nil:
+			k, err = c.withDiskKeys(old, q)
+		case c.unseal(old) != nil:
+		case q.InUse:
+			err = ErrDiskKeyMissing
 		default:
-			k = c.sealDiskKey(recoverykey.NewDiskKey())
-			k.Unsaved = true
+			k = c.sealDiskKeys(recoverykey.DiskKeys{recoverykey.NewDiskKey()})
 		}
+		if k != nil {
+			c.putDiskKey(x, k)
+			c.copyToState(x, k)
+		}
+		return err
+	})
+	return k, err
+}
+
+// withDiskKeys returns a record with the keys of old, which may be nil, and those of a request. It returns nil if none is new.
+func (c *Credentials) withDiskKeys(old *DiskKey, q DiskKeyRequest) (k *DiskKey, err error) {
+	have := c.unseal(old)
+	all := have.Merge(q.Keys)
+	if all.Equal(have) {
+		return nil, nil
+	}
+	opens := q.Disks.Opened(q.Keys) > 0
+	recorded := old != nil && bytes.Equal(old.Sum, sumOf(q.Keys[0]))
+	verified := q.Verified || len(q.Keys) > 1 || opens || recorded // only a file with a check line has several keys
+	// A reinstalled machine needs the key before it can report a disk, so a key that nothing contradicts is accepted.
+	contradicted := len(q.Disks) > 0 || old != nil && !old.Unverified && (have != nil || q.InUse)
+	if !verified && contradicted {
+		return nil, errOtherDiskKey
+	}
+	if len(have) == 1 && q.Disks.Opened(have) == 0 && (opens || verified && old.Unverified) { // the cluster's key was mistyped
+		all = q.Keys.Merge(have)
+	}
+	k = c.sealDiskKeys(all)
+	k.Unsaved = q.Unsaved || !all.Equal(q.Keys)
+	k.Unverified = !verified && q.InUse
+	return k, nil
+}
+
+// DiskKeysSaved notes that a recovery key file has the keys, unless the cluster has others by now.
+func (c *Credentials) DiskKeysSaved(ctx context.Context, keys recoverykey.DiskKeys) error {
+	return c.update(ctx, func(x *metastore.Tx) error {
+		if have, unsaved := c.DiskKeys(); unsaved && have.Equal(keys) {
+			k := *c.storedDiskKey()
+			k.Unsaved = false
+			c.putDiskKey(x, &k)
+		}
+		return nil
+	})
+}
+
+// replaceExposedDiskKey takes step 1 if an earlier seal key has sealed the disk key.
+func (c *Credentials) replaceExposedDiskKey(ctx context.Context) error {
+	return c.update(ctx, func(x *metastore.Tx) error {
+		keys, _ := c.DiskKeys()
+		if keys == nil || !c.o.Sealer.Exposed(string(keys[0])) || c.o.Store.Level() < level.DiskKeys {
+			return nil
+		}
+		k := c.sealDiskKeys(recoverykey.DiskKeys{recoverykey.NewDiskKey()}.Merge(keys))
+		c.o.Log.Warn("replacing the disk key: the disks get the new one when the recovery key file has been saved")
 		c.putDiskKey(x, k)
 		c.copyToState(x, k)
-		created = true
 		return nil
 	})
-	return created, err
-}
-
-// DiskKeyUnsaved reports whether the cluster has a usable disk key that no recovery key file is known to have.
-func (c *Credentials) DiskKeyUnsaved() bool {
-	k := c.storedDiskKey()
-	return k != nil && k.Unsaved && c.unseal(k) != nil
-}
-
-// ExportDiskKey returns the disk key for a recovery key file, or nil if there is no usable one.
-func (c *Credentials) ExportDiskKey(ctx context.Context) (key []byte, err error) {
-	err = c.update(ctx, func(x *metastore.Tx) error {
-		k := c.storedDiskKey()
-		key = c.unseal(k)
-		if key != nil && k.Unsaved {
-			c.putDiskKey(x, &DiskKey{Sum: k.Sum, Sealed: k.Sealed})
-		}
-		return nil
-	})
-	return key, err
 }
 
 func (c *Credentials) putDiskKey(x *metastore.Tx, k *DiskKey) {
@@ -119,10 +206,10 @@ func (c *Credentials) putDiskKey(x *metastore.Tx, k *DiskKey) {
 	x.Apply(func() { c.mu.diskKey = k })
 }
 
-// copyToState makes the State carry the key to the metaservers' disks.
+// copyToState makes the State carry the keys to the metaservers' disks.
 func (c *Credentials) copyToState(x *metastore.Tx, k *DiskKey) {
 	s := c.State().next(c.o.Now())
-	copied := &DiskKey{Sum: k.Sum, Sealed: k.Sealed}
+	copied := &DiskKey{Sum: k.Sum, Sealed: k.Sealed, Earlier: k.Earlier}
 	if !reflect.DeepEqual(s.DiskKey, copied) {
 		s.DiskKey = copied
 		c.put(x, s)
@@ -140,18 +227,25 @@ func (c *Credentials) publishDiskKey(ctx context.Context) error {
 	})
 }
 
-// adoptDiskKey stores the key on this machine's disk if the metadata is older than that key.
+// adoptDiskKey adds the keys on this machine's disk if the metadata is older than they are.
 func (c *Credentials) adoptDiskKey(ctx context.Context, kept *State) error {
 	return c.update(ctx, func(x *metastore.Tx) error {
 		old := c.storedDiskKey()
-		if kept.DiskKey == nil || old != nil && (kept.Revision <= c.State().Revision || bytes.Equal(old.Sum, kept.DiskKey.Sum)) {
+		if kept.DiskKey == nil || old != nil && kept.Revision <= c.State().Revision {
 			return nil
 		}
-		k := *kept.DiskKey
-		if key := c.unseal(&k); key != nil { // perhaps with an earlier seal key
-			k = *c.sealDiskKey(key)
+		have := c.unseal(old)
+		all := c.unseal(kept.DiskKey).Merge(have) // perhaps with an earlier seal key
+		var k DiskKey
+		switch {
+		case all == nil && (old == nil || !bytes.Equal(old.Sum, kept.DiskKey.Sum)):
+			k = *kept.DiskKey
+			k.Unsaved = true
+		case all.Equal(have):
+			return nil
+		default:
+			k = *c.sealDiskKeys(all)
 		}
-		k.Unsaved = true
 		c.o.Log.Warn("the metadata is older than the disk key: adopting this machine's copy")
 		c.putDiskKey(x, &k)
 		return nil

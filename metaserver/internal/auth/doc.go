@@ -6,7 +6,7 @@
 //	invitation/SHA-256   invitation (machine token), until it expires
 //	user/NAME            User, with the SHA-256 of the token
 //	password/NAME        sealed hash of the user's password
-//	diskkey/key          DiskKey: the sealed key of the encrypted disks
+//	diskkey/key          DiskKey: the sealed keys of the encrypted disks
 //	restored/users       Restored: what the last restore did with the users
 //	stranger/ADDRESS     the last call of an administrator without a certificate or token, in a mixed cluster
 //
@@ -27,7 +27,6 @@
 //     expired.
 //   - The State identifies each valid token and password, and machines keep it on disk. A restore therefore revives
 //     none that the restoring machine knows to be revoked (Start).
-//   - The disk key is replaced only if it cannot be unsealed and no known disk depends on it. A restore keeps the one
-//     that the restoring machine has on disk (adoptDiskKey).
+//   - The cluster's disk keys and the last saved recovery key file each open every encrypted disk (disk_key.go).
 //   - After a long outage, no certificate is renewed until the State has a Grace for the other machines.
 package auth

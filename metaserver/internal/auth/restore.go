@@ -95,7 +95,8 @@ func (c *Credentials) Start(ctx context.Context, kept *State, restored bool) err
 		return err
 	}
 	for _, step := range []func(context.Context) error{
-		func(ctx context.Context) error { return c.catchUp(ctx, kept) }, c.Users.sealPasswords, c.Users.track, c.grantGrace, c.publishDiskKey,
+		func(ctx context.Context) error { return c.catchUp(ctx, kept) }, c.Users.sealPasswords, c.Users.track, c.grantGrace,
+		c.replaceExposedDiskKey, c.publishDiskKey,
 	} {
 		if err := step(ctx); err != nil {
 			return err

@@ -23,10 +23,26 @@ func SealedTables() []seal.Table {
 		return fields
 	})
 	diskKey := seal.TableOf(diskKeyTable, func(_ string, k *DiskKey) []seal.Field {
-		unchangeable := func(string) []seal.Secret { return nil }
-		return []seal.Field{{Sealed: k.Sealed, Place: diskKeyPlace, Secrets: unchangeable}}
+		replaced := func(string) []seal.Secret { return nil }
+		return []seal.Field{
+			{Sealed: k.Sealed, Place: diskKeyPlace, Secrets: diskKeySecrets},
+			{Sealed: k.Earlier, Place: earlierDiskKeysPlace, Secrets: replaced},
+		}
 	})
 	return []seal.Table{authorities, passwords, diskKey} // Start refreshes State.DiskKey from its record
+}
+
+// diskKeySecrets describes the disk key. It stays exposed only while the feature level does not permit another one.
+func diskKeySecrets(plain string) []seal.Secret {
+	s := seal.Secret{
+		Value: plain, Kind: "disk-key", Subject: "disk key", Commands: []string{seal.Command("cluster upgrade finish")},
+		Advice: "The key of the encrypted disks: the cluster replaces it when the upgrade is finished. Until then it opens new disks too.",
+	}
+	if plain == "" {
+		s.Advice = "The key of the encrypted disks: restore it from a recovery key file."
+		s.Commands = []string{seal.Command("metadata restore-disk-key", "FILE")}
+	}
+	return []seal.Secret{s}
 }
 
 // ReplaceExposed works towards a State without an authority whose key an earlier seal key has sealed, and reports whether that

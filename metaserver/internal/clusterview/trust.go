@@ -50,7 +50,7 @@ func Trust(cluster [16]byte, s *auth.State) *metav1.TrustState {
 func MachineTrust(cluster [16]byte, s *auth.State, roles []trust.Role) *metav1.TrustState {
 	out := Trust(cluster, s)
 	if s.DiskKey != nil && slices.Contains(roles, trust.Metaserver) {
-		out.DiskKey = &metav1.SealedDiskKey{Sum: s.DiskKey.Sum, Sealed: s.DiskKey.Sealed}
+		out.DiskKey = &metav1.SealedDiskKey{Sum: s.DiskKey.Sum, Sealed: s.DiskKey.Sealed, Earlier: s.DiskKey.Earlier}
 	}
 	return out
 }
@@ -68,7 +68,7 @@ func TrustState(m *metav1.TrustState) *auth.State {
 		s.Grace = &auth.Grace{ExpiredAfterUnixMs: g.GetExpiredAfterUnixMs(), FromUnixMs: g.GetFromUnixMs(), UntilUnixMs: g.GetUntilUnixMs()}
 	}
 	if k := m.GetDiskKey(); k != nil {
-		s.DiskKey = &auth.DiskKey{Sum: k.GetSum(), Sealed: k.GetSealed()}
+		s.DiskKey = &auth.DiskKey{Sum: k.GetSum(), Sealed: k.GetSealed(), Earlier: k.GetEarlier()}
 	}
 	for _, der := range m.GetAuthorities() {
 		s.Authorities = append(s.Authorities, auth.Authority{Certificate: der})

@@ -6,6 +6,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/probe"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
@@ -32,6 +33,7 @@ type facts interface {
 	ReportedDisk(topology.Chunkserver) *metav1.ReportedDisk
 	Disk(topology.Chunkserver) *metav1.Disk
 	DiskMissing(topology.Chunkserver) bool
+	LacksDiskKey(recoverykey.DiskKeys) bool
 	DiskIntact(topology.Chunkserver) bool
 	DriveHealth(topology.Chunkserver) ([]*metav1.DriveHealth, string)
 	Devices(*metav1.Machine) []*metav1.OtherDevice

@@ -4,18 +4,17 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // addDiskKey adds the alarms about the disk key to the status.
 func (p *cluster) addDiskKey(out *metav1.ClusterStatusReply, c *auth.Credentials) {
-	switch {
-	case c.DiskKeyUnsaved():
-		p.addAlarms(out, []alarm.Alarm{alarm.DiskKeyUnsaved.Raise(alarm.With{})})
-	case c.DiskKey() == nil && clusterview.NeedDiskKey(p.Cluster.Chunkservers):
+	switch keys, unsaved := c.DiskKeys(); {
+	case p.LacksDiskKey(keys):
 		p.addAlarms(out, []alarm.Alarm{alarm.DiskKeyMissing.Raise(alarm.With{})})
+	case unsaved:
+		p.addAlarms(out, []alarm.Alarm{alarm.DiskKeyUnsaved.Raise(alarm.With{})})
 	}
 }
 

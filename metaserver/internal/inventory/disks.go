@@ -180,6 +180,7 @@ func cleanDisks(r *metav1.ReportDisksRequest) *metav1.ReportDisksRequest {
 	for _, d := range firstOf(r.GetDisks(), daemonsMax) {
 		out.Disks = append(out.Disks, &metav1.ReportedDisk{
 			Dir: names.Clean(d.GetDir(), textMax), Chunkserver: d.GetChunkserver(), Missing: d.GetMissing(), Error: names.Clean(d.GetError(), errorMax),
+			Key: cleanKey(d.GetKey()),
 		})
 	}
 	// The devices with the cluster's data must not be cut off: they keep other machines from using them.
@@ -198,6 +199,16 @@ func cleanDisks(r *metav1.ReportDisksRequest) *metav1.ReportDisksRequest {
 		out.Additions = append(out.Additions, cleanAddition(a))
 	}
 	return out
+}
+
+func cleanKey(k *metav1.DiskKeyState) *metav1.DiskKeyState {
+	if k == nil {
+		return nil
+	}
+	return &metav1.DiskKeyState{
+		Uuid: names.Clean(k.GetUuid(), idMax), PassphraseId: names.Clean(k.GetPassphraseId(), idMax),
+		DiskKeysId: names.Clean(k.GetDiskKeysId(), idMax), Error: names.Clean(k.GetError(), errorMax),
+	}
 }
 
 func cleanHealth(d *metav1.DriveHealth) *metav1.DriveHealth {

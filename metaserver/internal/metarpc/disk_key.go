@@ -19,16 +19,20 @@ func (ts *trustServer) CreateDiskKey(ctx context.Context, r *metav1.CreateDiskKe
 	if cluster := t.Topology.Cluster(); len(r.GetClusterId()) > 0 && !bytes.Equal(r.GetClusterId(), cluster[:]) {
 		return nil, apierr.New(apierr.Invalid, "the key is of cluster %.16x, but this is cluster %v: use its recovery key file", r.GetClusterId(), cluster)
 	}
-	if len(r.GetSecret()) == 0 && t.Credentials.DiskKey() == nil {
+	q := auth.DiskKeyRequest{Verified: r.GetVerified(), Unsaved: r.GetUnsaved(), InUse: t.needsDiskKey(), Disks: ts.s.viewOf(ctx).ReportedKeys()}
+	if len(r.GetSecret()) > 0 {
+		q.Keys = append(recoverykey.DiskKeys{r.GetSecret()}, r.GetEarlierSecrets()...)
+	}
+	if have, _ := t.Credentials.DiskKeys(); q.Keys == nil && have == nil {
 		if err := ts.checkOneRelease(); err != nil {
 			return nil, err
 		}
 	}
-	created, err := t.Credentials.CreateDiskKey(ctx, r.GetSecret(), t.needsDiskKey())
+	stored, err := t.Credentials.CreateDiskKey(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	return &metav1.CreateDiskKeyReply{Created: created}, nil
+	return &metav1.CreateDiskKeyReply{Created: stored != nil, Unverified: stored != nil && stored.Unverified}, nil
 }
 
 // checkOneRelease returns an error if a metaserver of another release could take over. It might let machines format plain disks,
@@ -54,12 +58,13 @@ func (ts *trustServer) DiskPassphrase(ctx context.Context, r *metav1.DiskPassphr
 	if err != nil {
 		return nil, ts.s.o.Identity.Refuse(new(trust.CallerOf(ctx)), "DiskPassphrase", err)
 	}
-	key := t.Credentials.DiskKey()
+	keys, unsaved := t.Credentials.DiskKeys()
 	switch {
 	case !recoverykey.ValidDiskUUID(r.GetUuid()):
 		return nil, apierr.New(apierr.Invalid, "%.64q is not a UUID in lower case: use the one that cryptsetup luksUUID prints", r.GetUuid())
-	case key != nil:
-		return &metav1.DiskPassphraseReply{Secret: recoverykey.DiskPassphrase(key, r.GetUuid())}, nil
+	case keys != nil:
+		all := keys.Passphrases(r.GetUuid())
+		return &metav1.DiskPassphraseReply{Secret: all[0], EarlierSecrets: all[1:], Unsaved: unsaved && len(keys) > 1}, nil
 	case t.needsDiskKey():
 		return nil, auth.ErrDiskKeyMissing
 	}

@@ -37,6 +37,9 @@ func (ts *trustServer) ReportDisks(ctx context.Context, r *metav1.ReportDisksReq
 	}
 	slices.Sort(ids)
 	out := &metav1.ReportDisksReply{Additions: orders}
+	if keys, unsaved := t.Credentials.DiskKeys(); len(keys) > 1 && !unsaved {
+		out.DiskKeysId = keys.ID()
+	}
 	for _, id := range slices.Compact(ids) {
 		out.Chunkservers = append(out.Chunkservers, t.diskUse(from, id, servers))
 	}

@@ -58,7 +58,8 @@ func (ts *trustServer) CheckJoin(ctx context.Context, r *metav1.CheckJoinRequest
 		ClusterId: cluster[:], Level: uint32(t.Level), Version: ts.s.o.Version, CallerAddress: callerAddress(ctx), Daemons: ts.s.RunningMetaservers(),
 		Disks: j.knownDisks(),
 	}
-	out.Encrypted = t.Credentials.DiskKey() != nil || clusterview.NeedDiskKey(view.Chunkservers)
+	diskKeys, _ := t.Credentials.DiskKeys()
+	out.Encrypted = diskKeys != nil || clusterview.NeedDiskKey(view.Chunkservers)
 	if !r.GetIdentify() {
 		out.Former = j.former(name)
 	}

@@ -25,7 +25,7 @@ var refusedCalls = strings.Fields(`
 	UpgradeStatus PlanUpgrade StartUpgrade PauseUpgrade ResumeUpgrade CancelUpgrade FinishUpgrade Backup Restore
 	AddRepository UpdateRepository ListRepositories RemoveRepository PruneRepository ListWorkers ListJobs ShowJob CancelJob
 	CreateBackup ListBackups ShowBackup VerifyBackup DeleteBackup RestoreBackup RecoverCluster
-	CreateDiskKey DiskPassphrase ListDisks AddDisk RemoveDisk
+	ConfirmRecoveryKey CreateDiskKey DiskPassphrase ListDisks AddDisk RemoveDisk
 	CreateStandby ListStandbys TestStandby PromoteStandby DeleteStandby
 	Init Join CheckJoin ListMachines SetTrust RotateAuthority ExportRecoveryKey InviteMachine RemoveMachine
 	RotateSealKey ShowSealKey CreateUser SetQuota ListUsers RemoveUser ListAudit`)

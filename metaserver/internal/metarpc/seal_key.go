@@ -15,8 +15,18 @@ func (ts *trustServer) RotateSealKey(ctx context.Context, r *metav1.RotateSealKe
 }
 
 // ShowSealKey implements metav1.TrustServer.
-func (*trustServer) ShowSealKey(ctx context.Context, _ *metav1.ShowSealKeyRequest) (*metav1.SealKeyReply, error) {
-	return termOf(ctx).SealKeys.Show(ctx)
+func (ts *trustServer) ShowSealKey(ctx context.Context, _ *metav1.ShowSealKeyRequest) (*metav1.SealKeyReply, error) {
+	t := termOf(ctx)
+	out, err := t.SealKeys.Show(ctx)
+	if err != nil {
+		return nil, err
+	}
+	keys, unsaved := t.Credentials.DiskKeys()
+	out.DiskKeyReplaced = len(keys) > 1
+	if out.GetRotation() == "" {
+		out.Changes = append(ts.s.viewOf(ctx).DisksWithEarlierKeys(keys, unsaved), out.Changes...)
+	}
+	return out, nil
 }
 
 // idleWithExposedSecret reports whether a volume has a generated secret that should be revoked, and all gateways confirm that

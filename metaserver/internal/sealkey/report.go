@@ -14,11 +14,11 @@ import (
 // Earlier returns the keys that were replaced, oldest first. The caller must not modify them.
 func (k *Keys) Earlier() [][]byte { return k.earlier }
 
-// RecoveryKeyOutdated reports whether no recovery key file has been written since the key was replaced.
+// RecoveryKeyOutdated reports whether no recovery key file has been saved since the key was replaced.
 func (k *Keys) RecoveryKeyOutdated() bool { return k.record().Unsaved }
 
-// Exported notes that an administrator gets a recovery key file with the keys of this term.
-func (k *Keys) Exported(ctx context.Context) error {
+// Saved notes that a recovery key file has the keys of this term.
+func (k *Keys) Saved(ctx context.Context) error {
 	return k.change(ctx, func(_ *metastore.Tx, r *Record) error {
 		r.Unsaved = false
 		return nil

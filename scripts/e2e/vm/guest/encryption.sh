@@ -1,7 +1,8 @@
 #!/bin/bash
 # encryption.sh STEP - one boot of a machine with encrypted disks. The share has the package.
 #   format    set up and reset; set up with a kill after each step of formatting; write; ends with a power cut
-#   reboot    read without any help; lose the key file; take the disk out and add it again; ends with a power cut
+#   reboot    read without any help; lose the key file; take the disk out and add it again; replace the
+#             disk key; ends with a power cut
 #   recover   on a new system: wrong keys, the recovery, and a second machine that joins and is reinstalled
 set -eEuo pipefail
 trap 'echo "line $LINENO, called from ${BASH_LINENO[*]}: $BASH_COMMAND"; lsblk; journalctl -b -n 40 -o cat | cut -c1-300' ERR
@@ -30,6 +31,9 @@ serving() {
     ashlar gateway list -o json | jq -e '[.. | objects | select(.up? == true)] | length == 1'
 }
 mapping() { echo "ashlar-$(cryptsetup luksUUID "$1")"; }
+alarm() { { ashlar status -o json || true; } | has "\"$1\""; }
+opens() { cryptsetup open --test-passphrase --key-file "$1" $one; }
+disks_to_change() { ashlar cluster rotate-seal-key --status -o json | jq -e "[.secrets_to_change[] | select(.kind == \"disk\")] | length == $1"; }
 
 # forgotten: the machine has no trace of an encrypted disk.
 forgotten() {
@@ -132,8 +136,11 @@ step_format() {
   # The host searches the raw disks for these texts, and must find them on the stick.
   echo written-by-a-host secret-volume /srv/ashlar/disk-1/CHUNKSERVER* >texts
   cp /etc/ashlar/recovery-*.key recovery.key
+  alarm disk-key-unsaved
+  ashlar metadata recovery-key --verify recovery.key
+  not alarm disk-key-unsaved
   tar c recovery.key attach.sh texts | dd of=$stick conv=fsync status=none
-  sync attach.sh .
+  sync attach.sh texts recovery.key .
   power_cut
 }
 
@@ -159,6 +166,24 @@ step_reboot() {
   ashlar machine disk list
   await ashlar machine disk add $one --timeout 5m
   read_back
+
+  say the disk key is replaced
+  mv recovery.key stolen.key
+  cp "/etc/ashlar/keys/${name#ashlar-}" stolen.passphrase
+  ashlar cluster rotate-seal-key --timeout 5m
+  not ashlar metadata recovery-key missing/recovery.key
+  sleep 10 # several reports of the disk agent
+  disks_to_change 1
+  opens stolen.passphrase
+  ashlar metadata recovery-key recovery.key
+  await disks_to_change 0
+  not opens stolen.passphrase
+  opens "/etc/ashlar/keys/${name#ashlar-}"
+  tar c recovery.key stolen.key attach.sh texts | dd of=$stick conv=fsync status=none
+  read_back
+  ashlar volume create after-replacement --size 64MiB
+  copied() { zcat /srv/ashlar/disk-1/records/*.gz | has after-replacement; }
+  await copied
   power_cut
 }
 
@@ -186,19 +211,20 @@ on_second() { nsenter --target "$(pgrep -P $second)" --mount --pid "$@"; }
 step_recover() {
   say on a new system
   install_package
-  tar x recovery.key attach.sh <$stick
+  tar x recovery.key stolen.key attach.sh <$stick
   local header command
   header=$(head -c 32M $one | sha256sum)
   refused 'is an encrypted disk of an existing cluster' ashlar setup
   command=$(grep -o 'ashlar recover [^"]*' refusal)
   refused 'is an encrypted disk of an existing cluster' ashlar setup --disk $one --format --encrypt
   refused 'add --recovery-key-file' ashlar setup --recover --disk $one --format
-  sed '/^disk-key/d' recovery.key >old.key
+  sed '/^check/d; /disk-key/d' recovery.key >old.key
   refused 'has no disk key' ashlar setup --recover --disk $one --format --recovery-key-file old.key
   sed "s/^disk-key.*/disk-key: $(printf '%064d' 1)/" recovery.key >wrong.key
-  refused 'the key does not open it' ashlar setup --recover --disk $one --format --recovery-key-file wrong.key
+  refused 'a digit is wrong' ashlar setup --recover --disk $one --format --recovery-key-file wrong.key
+  refused 'the key does not open it' ashlar setup --recover --disk $one --format --recovery-key-file stolen.key
   [ "$(head -c 32M $one | sha256sum)" = "$header" ]
-  sed "s/^seal-key.*/seal-key: $(printf '%064d' 1)/" recovery.key >outdated.key
+  sed "/^check/d; /^earlier/d; s/^seal-key.*/seal-key: $(printf '%064d' 1)/" recovery.key >outdated.key
   refused 'add --force' ashlar setup --recover --disk $one --recovery-key-file outdated.key
   dmsetup ls | not has ashlar
 
