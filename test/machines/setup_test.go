@@ -221,7 +221,7 @@ func TestSetupForgottenJoin(t *testing.T) {
 func (m *machine) awaitOnlySupervisor() {
 	m.t.Helper()
 	eventually(m.t, "the end of the daemons", func() error {
-		_, _, err := m.try(`! ss -Hltn | grep . && [ "$(pgrep -cx ashlar)" = 1 ]`)
+		_, _, err := m.try(`! ss -Hltn | grep . && [ "$(pgrep -ax ashlar | grep -vc disk-agent)" = 1 ]`)
 		return err
 	})
 }

@@ -13,6 +13,7 @@ import (
 
 // TestPast: in a bucket that refuses deletions, the view of each time has the backups that existed then.
 func TestPast(t *testing.T) {
+	smallPool() // the other tests share it, so it must not be created in the bubble
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t)
 		s.pool = NewPool(MemoryDefault) // its channels must belong to this bubble
