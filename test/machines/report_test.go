@@ -72,7 +72,7 @@ func (m *machine) plantSecrets(t *testing.T) map[string]string {
 	secrets["seal key"], secrets["seal key in hex"] = strings.TrimSpace(string(raw)), seal
 	secrets["machine key"] = strings.TrimSpace(m.run("sed -n '/BEGIN.*PRIVATE/{n;n;p}' /var/lib/ashlar/identity/machine.pem"))
 	m.run(`printf '# planted-comment\netcd-password: planted-etcd\n' >>/etc/ashlar/machine.yaml`)
-	m.awaitOutput("ashlar cluster status", "etcd-password")
+	m.awaitOutput("ashlar cluster status --verbose", "etcd-password")
 	return secrets
 }
 
