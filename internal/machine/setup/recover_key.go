@@ -39,12 +39,16 @@ func writeRecoveryKey(ctx context.Context, cluster metav1.TrustClient, result *R
 }
 
 // chooseKey sets the seal key of a recovery, or notes that it is lost.
-func (r *run) chooseKey(ctx context.Context, p *recoveryPlan) (err error) {
+func (r *run) chooseKey(ctx context.Context, p *recoveryPlan) error {
 	b := p.source.BackupInfo
 	if r.Recover.KeyFile == "" {
-		p.sealKey, err = r.keyOnMachine(p.cfg, b)
-		if p.sealKey != nil || err != nil {
+		key, err := r.keyOnMachine(p.cfg, b)
+		if err != nil {
 			return err
+		}
+		if key != nil {
+			p.useKey(key)
+			return nil
 		}
 	}
 	if r.Recover.KeyFile == "" && r.Ask != nil {
@@ -57,9 +61,10 @@ func (r *run) chooseKey(ctx context.Context, p *recoveryPlan) (err error) {
 		}
 	}
 	if r.Recover.KeyFile != "" {
-		p.sealKey, err = r.readRecoveryKey(r.Recover.KeyFile, b)
+		key, err := r.readRecoveryKey(r.Recover.KeyFile, b)
 		switch {
 		case err == nil:
+			p.useKey(key)
 			return nil
 		case !slices.ContainsFunc(p.disks.Disks, func(d disks.Planned) bool { return d.Encrypted && !d.Format }):
 			return fmt.Errorf("%w; if the cluster's key is lost, leave out --recovery-key-file, and the volumes come back without the secrets", err)
@@ -74,6 +79,12 @@ func (r *run) chooseKey(ctx context.Context, p *recoveryPlan) (err error) {
 	p.KeyLost = true
 	p.Next = append(p.Next, lostSecrets(b)...)
 	return nil
+}
+
+// useKey takes all keys of a file. Even if this machine's disks are plain, those of others may have a key that the metadata lacks.
+func (p *recoveryPlan) useKey(key *recoverykey.Key) {
+	p.sealKey = key
+	p.diskKey = key.Disk
 }
 
 // keyOnMachine returns the seal key if the administrator, or an earlier attempt, has put it on this machine.
