@@ -46,8 +46,9 @@ func (r *Repository) openWithoutConfig(ctx context.Context, o Options, cause err
 		kept, versionsErr = r.findInVersions(ctx, o.ID, !readable, keysMax)
 	}
 
+	displaces := kept != nil && o.RestoreConfig && readable && present.id != kept.id // a later repository with the same key
 	switch {
-	case kept != nil:
+	case kept != nil && !displaces:
 		r.id, r.format = kept.id, kept.format
 		return r.openFromVersions(ctx, o, foreign)
 	case readable:

@@ -174,6 +174,27 @@ func TestConfigInVersions(t *testing.T) {
 	}
 }
 
+// TestConfigOfSuccessor: a repository was created in an emptied bucket, with the same key, and has lost its ashlar.json too.
+// The cluster that still knows the first repository must not store that one's.
+func TestConfigOfSuccessor(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a server")
+	}
+	ctx := t.Context()
+	s := newSite(t)
+	b := must(bucket.Open(buckettest.StartLockedServer(t).NewConfig()))
+	first := must(Open(ctx, b, Options{Key: testKey, Pool: s.pool, Create: true}))
+	s.check(b.Put(ctx, configName, s.mem.Object(configName)))
+	second := must(Open(ctx, b, Options{Key: testKey, Pool: s.pool}))
+	s.check(second.PutDocument(ctx, Document{clusterB, "description", "1", []byte("content")}, 0))
+	s.check(b.Delete(ctx, configName))
+
+	_, err := Open(ctx, b, Options{Key: testKey, Pool: s.pool, ID: first.ID(), RestoreConfig: true})
+	s.expect(err, ErrOtherRepository)
+	must(Open(ctx, b, Options{Key: testKey, Pool: s.pool, ID: second.ID(), RestoreConfig: true}))
+	must(Open(ctx, b, Options{Key: testKey, Pool: s.pool, ID: second.ID()}))
+}
+
 func TestObjectIsBoundToRepositoryAndName(t *testing.T) {
 	s, other := newSite(t), newSite(t)
 	object := s.sealObject("a/b", []byte("content"))
