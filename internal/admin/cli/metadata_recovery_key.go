@@ -96,6 +96,9 @@ func (inv *invocation) writeRecoveryKey(ctx context.Context, name string, force 
 		return err
 	}
 	inv.Err.Note("Keep this file outside the cluster, and keep it secret.")
+	if len(key.Disk) > 1 {
+		inv.Err.Note("Copy it there now: a file from before the disk key was replaced will no longer open the encrypted disks.")
+	}
 	return inv.printRecoveryKey(name, key)
 }
 
