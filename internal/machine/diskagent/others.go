@@ -45,6 +45,8 @@ type otherDevice struct {
 	ownerErr error
 	// askAfter is when an owner that is not known may be read again.
 	askAfter time.Time
+	// askedWith identifies the cluster's disk keys at the last attempt.
+	askedWith string
 	// elsewhereSince is since when every reply has said that another machine has the disk, or zero.
 	elsewhereSince time.Time
 	// refusal says why the disk could not be added. It is not tried again before retry.
@@ -169,11 +171,16 @@ func (a *agent) withUUID(uuid string) []*otherDevice {
 
 // identifyOthers reads whose data is on the devices that ashlar has formatted. An encrypted one needs the cluster for that.
 func (p *pass) identifyOthers(ctx context.Context) {
+	keys := p.link.recent().GetDiskKeysId()
 	for _, d := range p.sortedOthers() {
+		if keys != "" && keys != d.askedWith && errors.Is(d.ownerErr, disks.ErrWrongKey) { // its key may have been restored
+			d.ownerErr = nil
+		}
 		if !d.Formatted || d.Unusable != "" || time.Now().Before(d.askAfter) || d.identified() || p.isOwn(d) || p.link.recent() == nil {
 			continue
 		}
 		d.askAfter = time.Now().Add(d.pause)
+		d.askedWith = keys
 		d.owner, d.ownerErr = p.host.Owner(ctx, d.Device)
 	}
 }
