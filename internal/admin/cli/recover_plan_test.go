@@ -57,11 +57,13 @@ func TestPlanRecovery(t *testing.T) {
 		"survivor with a file": {lossFacts{Outage: silent, Etcd: member, Backup: backup, Named: true}, lostQuorum, continueFromMember, nil},
 		"refused": {
 			lossFacts{Outage: silent, Backup: backup, Etcd: &etcdFacts{Refusal: "m2 has more recent metadata"}},
-			lostQuorum, "", []string{"Start m1 and m2", "m2 has more recent metadata"},
+			lostQuorum, "",
+			[]string{"Start m1 and m2", "m2 has more recent metadata"},
 		},
 		"no member": {
 			lossFacts{Outage: silent, Etcd: &etcdFacts{Machine: "m3"}, Backup: backup},
-			lostMetadata, restoreIntoNewEtcd, []string{"Start m1 and m2", "empty etcd on m3", "a.gz", "gives up"},
+			lostMetadata, restoreIntoNewEtcd,
+			[]string{"Start m1 and m2", "empty etcd on m3", "a.gz", "gives up"},
 		},
 		"no member, no copy": {lossFacts{Outage: silent, Etcd: &etcdFacts{Machine: "m3"}}, lostMetadata, "", []string{"Start m1 and m2", "--metadata-file"}},
 		"from elsewhere":     {lossFacts{Outage: silent, Backup: backup}, lostQuorum, "", []string{"Start m1 and m2", "ashlar recover as root on m3"}},
@@ -71,7 +73,8 @@ func TestPlanRecovery(t *testing.T) {
 
 		"system disks": {
 			lossFacts{Disks: &setup.RecoverySummary{Machine: "m1", Disks: []string{"/dev/sdb"}, Time: at, Others: []string{"m2"}, Metaservers: []string{"m2"}, KeyLost: true}},
-			lostSystemDisks, recoverFromDisks, []string{"Start m2", "--recovery-key-file", "/dev/sdb", "gives up", "since 2026-12-01 10:00", "CHAP secrets"},
+			lostSystemDisks, recoverFromDisks,
+			[]string{"Start m2", "--recovery-key-file", "/dev/sdb", "gives up", "since 2026-12-01 10:00", "CHAP secrets"},
 		},
 		"interrupted": {lossFacts{Disks: &setup.RecoverySummary{Restored: true}}, lostSystemDisks, recoverFromDisks, []string{"interrupted"}},
 		"blank":       {lossFacts{NoCluster: true}, lostUnknown, "", []string{"--disk", "ashlar cluster recover"}},

@@ -26,10 +26,19 @@ import (
 // electionMax is how long the metaservers get to elect one of them, or to say why they cannot.
 const electionMax = 30 * time.Second
 
+// isOwnIdentity reports whether an identity directory is that of this machine.
+func isOwnIdentity(dir string) bool {
+	if dir == trust.DefaultDir {
+		return true
+	}
+	cfg, err := machine.Load(machine.DefaultFile)
+	return err == nil && cfg.IdentityDir == dir
+}
+
 // surveyMachine returns the state of this machine. It ignores the machine if the command has another one's identity.
 func (r *recoverRun) surveyMachine(ctx context.Context) (local setup.Local, ours bool, err error) {
 	dir := r.inv.command.Flag("identity-dir").Value.String()
-	if cfg, err := machine.Load(machine.DefaultFile); dir != trust.DefaultDir && (err != nil || cfg.IdentityDir != dir) {
+	if !isOwnIdentity(dir) {
 		return local, false, nil
 	}
 	local, err = setup.Survey(ctx, r.options.Disks)

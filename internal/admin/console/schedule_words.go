@@ -20,8 +20,12 @@ type intervalUnit struct {
 
 // intervalUnits are sorted by length.
 var intervalUnits = []intervalUnit{
-	{"s", "second", 1, false}, {"m", "minute", 60, false}, {"h", "hour", 3600, false},
-	{"d", "day", 24 * 3600, true}, {"w", "week", 7 * 24 * 3600, true}, {"mo", "month", 0, true},
+	{"s", "second", 1, false},
+	{"m", "minute", 60, false},
+	{"h", "hour", 3600, false},
+	{"d", "day", 24 * 3600, true},
+	{"w", "week", 7 * 24 * 3600, true},
+	{"mo", "month", 0, true},
 }
 
 // intervalOf returns the interval of a schedule in the largest unit that divides it.
