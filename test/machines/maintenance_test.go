@@ -170,7 +170,11 @@ func (m *machine) processesOf(command string) (pids []string) {
 	e2e.Must(m.t, err)
 	for _, file := range files {
 		line, _ := os.ReadFile(file) // the process may have exited
-		if args := strings.Split(string(line), "\x00"); len(args) > 1 && filepath.Base(args[0]) == "ashlar" && (command == "" || args[1] == command) {
+		args := strings.Split(string(line), "\x00")
+		if command == "machine" && slices.Contains(args, "disk-agent") { // that command means the supervisor
+			continue
+		}
+		if len(args) > 1 && filepath.Base(args[0]) == "ashlar" && (command == "" || args[1] == command) {
 			pids = append(pids, filepath.Base(filepath.Dir(file)))
 		}
 	}
