@@ -101,25 +101,42 @@ func (a *auditedRepository) record(name string, object []byte, from, to int) []b
 	return content
 }
 
-// referenced returns a manifest, its indexes, and the packs in which they have an extent.
-func (a *auditedRepository) referenced(manifestName string) []string {
-	const header, entrySize = 48, 60
-	var manifest struct {
-		Slices []struct {
-			Index string
-			Split int
-		}
+// auditedIndex is the reference to an index of format 2.
+type auditedIndex struct {
+	Index string
+	Head  int
+}
+
+// indexHead is the first record of an index.
+type indexHead struct {
+	Older []auditedIndex
+	Packs []struct {
+		Name   string
+		Hashes int
 	}
+}
+
+const objectHeader = 48
+
+func (a *auditedRepository) head(ref auditedIndex) (head indexHead) {
+	e2e.Must(a.t, json.Unmarshal(a.record(ref.Index, a.get(ref.Index), objectHeader, ref.Head), &head))
+	return head
+}
+
+// referenced returns a manifest and its indexes with their copies, and the packs that these name. Each has the offset of
+// its hashes if it is a pack, and otherwise 0.
+func (a *auditedRepository) referenced(manifestName string) map[string]int {
+	var manifest struct{ Slices []auditedIndex }
 	object := a.get(manifestName)
-	names := []string{manifestName}
-	e2e.Must(a.t, json.Unmarshal(a.record(manifestName, object, header, len(object)), &manifest))
-	for _, s := range manifest.Slices {
-		var head struct{ Packs []struct{ Name string } }
-		object = a.get(s.Index)
-		names = append(names, s.Index)
-		e2e.Must(a.t, json.Unmarshal(a.record(s.Index, object, header, s.Split), &head))
-		for entry := range slices.Chunk(a.record(s.Index, object, s.Split, len(object)), entrySize) {
-			names = append(names, head.Packs[binary.LittleEndian.Uint32(entry[4:])].Name)
+	names := map[string]int{manifestName: 0, manifestName + ".copy": 0}
+	e2e.Must(a.t, json.Unmarshal(a.record(manifestName, object, objectHeader, len(object)), &manifest))
+	for _, newest := range manifest.Slices {
+		for _, layer := range append(a.head(newest).Older, newest) {
+			names[layer.Index] = 0
+			names[layer.Index+".copy"] = 0
+			for _, p := range a.head(layer).Packs {
+				names[p.Name] = p.Hashes
+			}
 		}
 	}
 	return names
@@ -167,7 +184,7 @@ func (r *backupRig) checkObjects() {
 			if i < 0 {
 				r.t.Fatalf("the manifest of %s@%s is missing", v.name, b.id)
 			}
-			for _, name := range r.repo.referenced(have[i]) {
+			for name := range r.repo.referenced(have[i]) {
 				want[name] = true
 			}
 		}

@@ -3,6 +3,7 @@
 package faults
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -65,12 +66,16 @@ func TestFaultBackupDamage(t *testing.T) {
 	e2e.AwaitHealthy(t, r.cl, backupCallMax)
 }
 
-// damage damages an object that a backup has written for its first volume, and returns its name.
+// damage damages an object that a backup has written for its first volume, deletes its copy, and returns its name.
 func (r *backupRig) damage(b *expectedBackup, c objectDamage) string {
 	var own, others []string
+	var hashes map[string]int
 	for _, name := range r.repo.list() {
+		if strings.HasSuffix(name, b.volumes[0].family+"/backup/"+b.id) {
+			hashes = r.repo.referenced(name)
+		}
 		switch {
-		case objectKind(name) != c.kind || !strings.Contains(name, b.volumes[0].family):
+		case objectKind(name) != c.kind || !strings.Contains(name, b.volumes[0].family) || strings.HasSuffix(name, ".copy"):
 		case strings.Contains(name, b.id):
 			own = append(own, name)
 		default:
@@ -80,12 +85,15 @@ func (r *backupRig) damage(b *expectedBackup, c objectDamage) string {
 	name := own[r.rnd.IntN(len(own))]
 	object := r.repo.get(name)
 	r.logf("%s: %s", c.how, name)
+	if c.kind != "data" {
+		e2e.Must(r.t, r.repo.bucket.Delete(r.t.Context(), name+".copy"))
+	}
+	end := cmp.Or(hashes[name], len(object)) // a restore needs neither the header nor the hashes of a pack
 	switch c.how {
 	case "flipped":
-		const header = 48 // a restore does not need that of a pack
-		object[header+r.rnd.IntN(len(object)-header)] ^= 1 << r.rnd.IntN(8)
+		object[objectHeader+r.rnd.IntN(end-objectHeader)] ^= 1 << r.rnd.IntN(8)
 	case "truncated":
-		object = object[:r.rnd.IntN(len(object))]
+		object = object[:r.rnd.IntN(end)]
 	case "swapped":
 		object = r.repo.get(others[r.rnd.IntN(len(others))])
 	case "missing":
