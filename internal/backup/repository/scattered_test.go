@@ -12,6 +12,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/cryptotest"
 
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
@@ -113,6 +114,7 @@ func (s *site) bytesIn(part string) (size int64) {
 // changes 117 blocks of a slice, as one minute does there. With -week-mib 4096, there are as many backups as there.
 func TestFormat2WeekOfScatteredWrites(t *testing.T) {
 	testenv.Slow(t)
+	cryptotest.SetGlobalRandom(t, 1) // the salt of a pack decides when it is uploaded again
 	const perSlice, minutes = 117, 7 * 24 * 60
 	s := newSite(t)
 	s.pool = NewPool(MemoryDefault)
