@@ -186,7 +186,7 @@ func TestFaultBackupAccess(t *testing.T) {
 // checkSchedulesRecover makes three repositories inaccessible after their first scheduled backup, and then repairs them.
 // otherConfig is the ashlar.json of a repository with another key.
 func (r *backupRig) checkSchedulesRecover(otherConfig []byte) {
-	causes := map[string]string{"revoked": "secret", "vanished": "bucket does not exist", "replaced": "different repository"}
+	causes := map[string]string{"revoked": "secret", "vanished": "bucket does not exist", "replaced": "another repository"}
 	repos := map[string]*auditedRepository{}
 	volumes := map[string]*backupVolume{}
 	for name := range causes {
