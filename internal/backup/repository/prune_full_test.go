@@ -3,7 +3,6 @@ package repository
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 	"testing"
 
@@ -95,7 +94,6 @@ func TestFormat2BackupBesidePruneOfFullBucket(t *testing.T) {
 	parent := start.backup(v, Ref{}).Ref
 	v.fill(start.rng, 0, blockSize, noise)
 
-	finished := 0
 	for calls, ended := 0, false; !ended; calls++ {
 		for _, crash := range []bool{false, true} {
 			s := start.clone()
@@ -123,15 +121,10 @@ func TestFormat2BackupBesidePruneOfFullBucket(t *testing.T) {
 				results[slice.Slice] = must(s.BackupSlice(t.Context(), spec, plan.State, slice.Slice, nil))
 			}
 			must(s.FinishBackup(t.Context(), spec, plan.State, results))
-			if slices.Contains(s.checkAll(), spec.Backup.Ref) {
-				finished++
-			}
+			s.checkAll(spec.Backup.Ref)
 			s.prune(clusterB)
 			s.prune(clusterA)
 			s.checkTidy(clusterA)
 		}
-	}
-	if finished == 0 {
-		t.Error("no backup has finished")
 	}
 }
