@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
@@ -79,7 +80,7 @@ func TestWriteAllocations(t *testing.T) {
 	write := newTestbed(t, 1).writer()
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // a collection empties the pools
 	large := uint64(160 << 10)
-	if raceEnabled() {
+	if testenv.Race {
 		large = 1600 << 10 // its pools drop a quarter of the buffers
 	}
 	for _, c := range []struct {
@@ -109,15 +110,4 @@ func TestWriteAllocations(t *testing.T) {
 			t.Errorf("a write of %d bytes allocates more than %d objects or %d bytes", c.size, c.objects, c.bytes)
 		}
 	}
-}
-
-// raceEnabled reports whether the test was built with the race detector.
-func raceEnabled() bool {
-	info, _ := debug.ReadBuildInfo()
-	for _, s := range info.Settings {
-		if s.Key == "-race" {
-			return s.Value == "true"
-		}
-	}
-	return false
 }

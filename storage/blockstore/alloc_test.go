@@ -3,6 +3,7 @@ package blockstore
 import (
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -15,7 +16,7 @@ const (
 
 // TestAllocations bounds what the hot paths leave to the garbage collector.
 func TestAllocations(t *testing.T) {
-	if raceEnabled {
+	if testenv.Race {
 		t.Skip("the race detector allocates, and empties pools at random")
 	}
 	d := newDisk(t)

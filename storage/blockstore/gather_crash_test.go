@@ -257,7 +257,7 @@ func TestCrashGather(t *testing.T) {
 	}{{24, 70, true, 61}, {32, 95, false, 61}} {
 		t.Run(fmt.Sprint(c.percent), func(t *testing.T) {
 			every := scaled(1, c.every)
-			if raceEnabled {
+			if testenv.Race {
 				every *= 5
 			}
 			a := newAgedDisk(t, 0, c.areas, c.percent)

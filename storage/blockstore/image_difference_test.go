@@ -178,7 +178,7 @@ func TestDifferenceModel(t *testing.T) {
 		})
 	}
 	t.Logf("installed: %d with old blocks, %d resumed, %d after a restart, %d merged twice", sum.borrowed, sum.resumed, sum.loaded, sum.overtaken)
-	if !raceEnabled && min(sum.borrowed, sum.resumed, sum.loaded, sum.overtaken) == 0 {
+	if !testenv.Race && min(sum.borrowed, sum.resumed, sum.loaded, sum.overtaken) == 0 {
 		t.Error("a case was not reached")
 	}
 }

@@ -967,7 +967,7 @@ func TestModel(t *testing.T) {
 func TestCrash(t *testing.T) {
 	testenv.Slow(t)
 	seeds := uint64(14)
-	if raceEnabled {
+	if testenv.Race {
 		seeds = uint64(scaled(4, 2))
 	}
 	for seed := range seeds {

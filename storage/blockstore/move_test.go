@@ -47,7 +47,7 @@ func TestMoveKeepsContentAndSpace(t *testing.T) {
 	moved := 0
 	seeds := 4
 	steps := simScaled(200, 80)
-	if raceEnabled { // make test has them all
+	if testenv.Race { // make test has them all
 		seeds = 1
 	}
 	for seed := range uint64(seeds) {

@@ -10,6 +10,7 @@ import (
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -99,7 +100,7 @@ func scaled(full, short int) int {
 // simScaled is like scaled for the simulations. It returns short only under the race detector,
 // which makes them ten times slower.
 func simScaled(full, short int) int {
-	if raceEnabled {
+	if testenv.Race {
 		return scaled(full, short)
 	}
 	return full

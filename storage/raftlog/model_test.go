@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -341,7 +342,7 @@ func scaled(full, short int) int {
 // simScaled is like scaled for the simulations. It returns short only under the race detector,
 // which makes them ten times slower.
 func simScaled(full, short int) int {
-	if raceEnabled {
+	if testenv.Race {
 		return scaled(full, short)
 	}
 	return full

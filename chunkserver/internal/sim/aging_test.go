@@ -4,14 +4,12 @@ import (
 	"fmt"
 	"os"
 	"testing"
-
-	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // TestSimAging: replicas stay intact while defragmentation moves their blocks, also on disks that are 95 % full. It runs further
 // seeds until one has had returns and rewrites together with crashes, clones and a raft snapshot that kept old blocks.
 func TestSimAging(t *testing.T) {
-	testenv.Slow(t)
+	manyRuns(t)
 	const extraMax = 20
 	n := uint64(seedsLags)
 	switch {

@@ -3,8 +3,6 @@ package sim
 import (
 	"os"
 	"testing"
-
-	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // catchUps are the features beside which replicas catch up. reached counts the rarest event of each.
@@ -25,7 +23,7 @@ var catchUps = []struct {
 // until one run has had it together with a raft snapshot that kept old blocks. Without -short, one must also have been
 // resumed after a restart.
 func TestSimCatchUp(t *testing.T) {
-	testenv.Slow(t)
+	manyRuns(t)
 	const extraMax = 20
 	n := uint64(seedsLags)
 	switch {
@@ -66,7 +64,7 @@ func TestSimCatchUp(t *testing.T) {
 // TestSimEveryCrashInCatchUp crashes a follower before and after each change to its disk, while it stages a difference, resumes
 // it, and installs it with blocks of its old content.
 func TestSimEveryCrashInCatchUp(t *testing.T) {
-	testenv.Slow(t)
+	manyRuns(t)
 	const atMost = 200
 	var sum Stats
 	for at := 1; at <= atMost; at++ {

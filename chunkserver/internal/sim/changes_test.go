@@ -3,13 +3,11 @@ package sim
 import (
 	"os"
 	"testing"
-
-	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // TestSimChanges changes the membership in every way, under partitions, slow syncs, crashes and read errors that pass.
 func TestSimChanges(t *testing.T) {
-	testenv.Slow(t)
+	manyRuns(t)
 	n := uint64(seedsShort)
 	switch {
 	case testing.Short():

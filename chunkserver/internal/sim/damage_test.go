@@ -3,13 +3,11 @@ package sim
 import (
 	"os"
 	"testing"
-
-	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // TestSimDamage rebuilds replicas from ones with damaged blocks, also from the last one, beside the usual faults.
 func TestSimDamage(t *testing.T) {
-	testenv.Slow(t)
+	manyRuns(t)
 	const seedsFew = 10
 	n := uint64(seedsFew)
 	if os.Getenv("SIM_SEED") != "" && !testing.Short() {

@@ -3,14 +3,12 @@ package sim
 import (
 	"os"
 	"testing"
-
-	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // TestSimUneven fills disks of uneven sizes. Every third seed runs without faults. In the others, the smallest disk
 // misses more writes than it can hold, beside the usual faults.
 func TestSimUneven(t *testing.T) {
-	testenv.Slow(t)
+	manyRuns(t)
 	n := uint64(seedsLags)
 	if os.Getenv("SIM_SEED") != "" && !testing.Short() {
 		n = seedsClones

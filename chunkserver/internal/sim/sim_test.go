@@ -64,12 +64,22 @@ func run(t *testing.T, o Options) Result {
 	return r
 }
 
+// manyRuns marks a test that needs many runs, and skips it under the race detector. That sees nothing here, because one
+// goroutine runs at a time, and it keeps 6 KiB for each coroutine that has ended. The other tests shrink to a few runs.
+func manyRuns(t *testing.T) {
+	t.Helper()
+	testenv.Slow(t)
+	if testenv.Race {
+		t.Skip("needs too much memory with the race detector")
+	}
+}
+
 // TestSim simulates clusters under faults of all kinds.
 func TestSim(t *testing.T) { simulate(t, Options{}, seedsLong) }
 
 // TestSimAllSlow has all disks slow in each run.
 func TestSimAllSlow(t *testing.T) {
-	testenv.Slow(t)
+	manyRuns(t)
 	first := number(t, "SIM_SEED", 1)
 	for seed := first; seed < first+number(t, "SIM_SEEDS", 8); seed++ {
 		if r := run(t, Options{Seed: seed, AllSlow: true}); r.Err != nil || r.Stats.AllSlow == 0 {
@@ -118,7 +128,7 @@ func simulate(t *testing.T, o Options, seeds uint64) {
 	}
 	first, n := number(t, "SIM_SEED", 1), number(t, "SIM_SEEDS", seeds)
 	switch {
-	case raced:
+	case testenv.Race:
 		n = 1
 	case os.Getenv("SIM_SEED") == "" && o.Lags:
 		n = seedsLags
@@ -170,7 +180,7 @@ func TestSimRepeats(t *testing.T) {
 	}
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	last := uint64(8)
-	if raced {
+	if testenv.Race {
 		last = 1
 	}
 	for seed := uint64(1); seed <= last; seed++ {
@@ -189,7 +199,7 @@ func TestSimEveryCrash(t *testing.T) {
 	const atMost, few = 2000, 60
 	step := 1
 	switch {
-	case raced:
+	case testenv.Race:
 		step = few / 2
 	case testing.Short():
 		step = 3
@@ -240,7 +250,7 @@ func TestSimBugs(t *testing.T) {
 	}
 	const tries = 200
 	for bug := NoBug + 1; bug < bugs; bug++ {
-		if raced && bug > LogNotSynced {
+		if testenv.Race && bug > LogNotSynced {
 			break
 		}
 		if (mistakes[bug] != 0 || storeMistakes[bug] != 0 || bug == AheadInherited || bug == OldMembersAnswered) && !lease.Mistakes {

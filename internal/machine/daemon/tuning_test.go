@@ -14,6 +14,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // inChild says that a test runs in a process of its own, which alone makes the process's heap.
@@ -42,7 +44,7 @@ func TestHugeHeap(t *testing.T) {
 	}
 	before := memory(t, "Rss")
 	useHugePages()
-	if grown := memory(t, "Rss") - before; grown > 4*heapPiece && !raceEnabled {
+	if grown := memory(t, "Rss") - before; grown > 4*heapPiece && !testenv.Race {
 		t.Errorf("%d MiB of memory were taken at once", grown>>20)
 	}
 	const size = 64 << 20
@@ -72,7 +74,7 @@ func TestTouchAhead(t *testing.T) {
 			t.Skip("the kernel cannot fault in pages on request: ", err)
 		}
 	}
-	if grown := memory(t, "Rss") - before; grown >= touchAheadMin && !raceEnabled {
+	if grown := memory(t, "Rss") - before; grown >= touchAheadMin && !testenv.Race {
 		t.Errorf("a heap at rest took %d MiB", grown>>20)
 	}
 	var kept [][]byte

@@ -88,7 +88,7 @@ func simulate(t *testing.T, o cluster.Options) {
 	}
 	first, n := setting(t, "SIM_SEED", 1), setting(t, "SIM_SEEDS", count)
 	switch {
-	case raced:
+	case testenv.Race:
 		n = seedsRaced
 	case os.Getenv("SIM_SEED") == "" && (o.Handovers || o.Discards || o.Moves || o.Firmware) && testing.Short():
 		n = seedsShort / 2
@@ -127,7 +127,7 @@ func TestHostsRepeats(t *testing.T) {
 	}
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	n, same := uint64(seedsShort), uint64(0)
-	if raced {
+	if testenv.Race {
 		n = 1
 	}
 	for seed := uint64(1); seed <= n; seed++ {
@@ -138,7 +138,7 @@ func TestHostsRepeats(t *testing.T) {
 		}
 	}
 	t.Logf("%d of %d seeds did the same again", same, n)
-	if same < n/4 && !raced {
+	if same < n/4 && !testenv.Race {
 		t.Error("a seed does not repeat what it has found")
 	}
 }
@@ -158,7 +158,7 @@ func TestHostsBugs(t *testing.T) {
 	}
 	const tries = 1000
 	for bug := cluster.NoBug + 1; bug < cluster.Bugs; bug++ {
-		if raced {
+		if testenv.Race {
 			break
 		}
 		seed := seeds[bug]

@@ -8,13 +8,14 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // TestCrowd has as many sessions as a gateway is made for, which all come at the same time. Each of them is served, also with commands that
 // need more memory than its place has.
 func TestCrowd(t *testing.T) {
 	sessions := 2000
-	if race || testing.Short() {
+	if testenv.Race || testing.Short() {
 		sessions = 400 // the race detector has room for 8,128 goroutines, and takes its time
 	}
 	cfg := Default()

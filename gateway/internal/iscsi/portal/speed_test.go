@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
 // batch is a list of commands that are sent together, and whose responses are read together, without allocations.
@@ -70,7 +71,7 @@ func (b *batch) run() error {
 
 // TestNoAllocation counts the allocations per command after a warm-up.
 func TestNoAllocation(t *testing.T) {
-	if race {
+	if testenv.Race {
 		t.Skip("the pools of package sync forget on purpose under the race detector")
 	}
 	for _, mode := range []int32{always, never} {
