@@ -84,7 +84,7 @@ func TestMissedLeavesAtAnySize(t *testing.T) {
 	long(t)
 	for _, size := range []int64{8, 80, 800} {
 		t.Run(fmt.Sprint(size, "MiB"), func(t *testing.T) {
-			scenario(t, func(t *testing.T) { missedLeaves(t, size*mib) })
+			sizedScenario(t, size*mib, func(t *testing.T) { missedLeaves(t, size*mib) })
 		})
 	}
 }
@@ -92,8 +92,9 @@ func TestMissedLeavesAtAnySize(t *testing.T) {
 // TestMissedLeavesOnFullDisk: the difference fits where a second copy of the replica would not.
 func TestMissedLeavesOnFullDisk(t *testing.T) {
 	long(t)
-	scenario(t, func(t *testing.T) {
-		s := newScattered(t, 512*mib, noRetention, "disk=16GiB")
+	const size = 512 * mib
+	sizedScenario(t, size, func(t *testing.T) {
+		s := newScattered(t, size, noRetention, "disk=16GiB")
 		a, absent, b := s.roles()
 		absent.Stop()
 		s.outrunLog(64)
@@ -140,7 +141,7 @@ func TestCopyResumesAfterResets(t *testing.T) {
 	long(t)
 	for _, size := range []int64{80, 800} {
 		t.Run(fmt.Sprint(size, "MiB"), func(t *testing.T) {
-			scenario(t, func(t *testing.T) {
+			sizedScenario(t, size*mib, func(t *testing.T) {
 				s := newScattered(t, size*mib, noRetention, "disk=16GiB")
 				a, absent, b := s.roles()
 				written := s.interruptedCopy(absent, func(int) {

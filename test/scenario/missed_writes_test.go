@@ -139,7 +139,7 @@ func TestMissedWritesAtAnySize(t *testing.T) {
 	long(t)
 	for _, size := range []int64{6, 60, 600} {
 		t.Run(fmt.Sprint(size, "MiB"), func(t *testing.T) {
-			scenario(t, func(t *testing.T) {
+			sizedScenario(t, size*mib, func(t *testing.T) {
 				s := newScattered(t, size*mib)
 				_, absent, _ := s.roles()
 				absent.Stop()
@@ -155,9 +155,10 @@ func TestMissedWritesAtAnySize(t *testing.T) {
 // checkpointed more often, and its space is given back. The catch-up outruns the writes, although reading the log is slow.
 func TestMissedWritesUnderLoad(t *testing.T) {
 	long(t)
-	scenario(t, func(t *testing.T) {
+	const size = 300 * mib
+	sizedScenario(t, size, func(t *testing.T) {
 		const logBytes = 256 * mib
-		s := newScattered(t, 300*mib, "disk=16GiB", "chunkserver.checkpoint-every=10s")
+		s := newScattered(t, size, "disk=16GiB", "chunkserver.checkpoint-every=10s")
 		leader, absent, _ := s.roles()
 		var logReads, checkpoints atomic.Int64
 		leader.Disk.SetFault(func(op vfs.Op) vfs.Fault {
@@ -214,8 +215,9 @@ func TestMissedWritesOfSlowDisk(t *testing.T) {
 // error. The absent replica then needs a raft snapshot.
 func TestMissedWritesOnFullDisks(t *testing.T) {
 	long(t)
-	scenario(t, func(t *testing.T) {
-		s := newScattered(t, 512*mib, "disk=16GiB")
+	const size = 512 * mib
+	sizedScenario(t, size, func(t *testing.T) {
+		s := newScattered(t, size, "disk=16GiB")
 		leader, absent, follower := s.roles()
 		capacity := func() int64 { return int64(reported(s.status(), leader).GetCapacity()) }
 		before := capacity()
@@ -259,8 +261,9 @@ func TestMissedWritesOfLostReplica(t *testing.T) {
 	long(t)
 	for name, limit := range map[string]int64{"limit": 64 * mib, "replaced": 1024 * mib} {
 		t.Run(name, func(t *testing.T) {
-			scenario(t, func(t *testing.T) {
-				s := newScattered(t, 400*mib, "disk=16GiB", fmt.Sprint("chunkserver.retain-log-bytes=", limit))
+			const size = 400 * mib
+			sizedScenario(t, size, func(t *testing.T) {
+				s := newScattered(t, size, "disk=16GiB", fmt.Sprint("chunkserver.retain-log-bytes=", limit))
 				leader, lost, follower := s.roles()
 				lost.Kill()
 				s.write(10_000, 32<<10, 20*time.Second)

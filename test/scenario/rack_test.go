@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -80,6 +81,22 @@ func scenario(t *testing.T, f func(*testing.T)) {
 // mainScenario is scenario for the few that "make test" runs: one for each common task or fault.
 func mainScenario(t *testing.T, f func(*testing.T)) {
 	t.Parallel()
+	simnet.Test(t, f)
+}
+
+// sizedScenario is scenario for a volume with the given bytes of data. Its replicas and logs are in memory, so a large one
+// runs alone and with frequent garbage collections. The race detector would multiply that memory, and gets only small ones.
+func sizedScenario(t *testing.T, size int64, f func(*testing.T)) {
+	if size < 256*mib {
+		scenario(t, f)
+		return
+	}
+	testenv.Slow(t)
+	if testenv.Race {
+		t.Skip("needs too much memory with the race detector")
+	}
+	defer debug.FreeOSMemory()
+	defer debug.SetGCPercent(debug.SetGCPercent(25))
 	simnet.Test(t, f)
 }
 
