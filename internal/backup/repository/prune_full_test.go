@@ -100,10 +100,7 @@ func TestFormat2BackupBesidePruneOfFullBucket(t *testing.T) {
 			s.refuse(func(c buckettest.Call) bool {
 				return strings.HasPrefix(c.Name, clusterA) && (c.Op == buckettest.Put || c.Op == buckettest.Create)
 			}, bucket.ErrFull)
-			prune := s.start(func(ctx context.Context, r *Repository) error {
-				_, err := r.Prune(ctx, s.pruneSpec(clusterA, parent), nil)
-				return err
-			})
+			prune := s.startPrune(clusterA, parent)
 			ended = prune.advance(calls)
 			spec := s.spec(clusterB, v, parent)
 			plan := must(s.PlanBackup(t.Context(), spec))
