@@ -19,8 +19,9 @@ const (
 	// off, which is left to PingTimeout.
 	largeMin = 1024
 	// multipathPingInterval is Config.PingInterval for a host that could fail over. A ping is the only way to learn of a
-	// command that was lost with its data.
-	multipathPingInterval = time.Second
+	// command that was lost with its data. It also restarts the host's timers, which take 9 s on Linux. If the gateway can
+	// send but not receive, the host's pause therefore grows by this interval and a tick.
+	multipathPingInterval = 500 * time.Millisecond
 )
 
 var errStalled = errors.New("portal: data does not get through: check the MTU and the packet loss between the host and the portal")
