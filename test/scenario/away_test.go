@@ -31,6 +31,8 @@ type passiveHost struct {
 	// lost counts the connections that have ended, and turn the commands.
 	lost atomic.Int32
 	turn int
+	// unguided means that the host has chosen the first path while it knew no optimized one.
+	unguided bool
 }
 
 // passivePath is a path through one gateway.
@@ -102,7 +104,9 @@ func (h *passiveHost) choose(ctx context.Context) *passivePath {
 			best := slices.DeleteFunc(slices.Clone(h.paths), func(p *passivePath) bool { return p.priority.Load() != priority })
 			if len(best) > 0 {
 				h.turn++
-				return best[h.turn%len(best)]
+				p := best[h.turn%len(best)]
+				h.unguided = h.unguided || priority == 1 && p == h.paths[0]
+				return p
 			}
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -209,7 +213,13 @@ func TestIsolatedGateway(t *testing.T) {
 				h := w.newPassiveHost(3)
 				w.Machines[0].Impair(fault)
 				h.pausesBriefly(50 * time.Second)
-				h.hasLost(1)
+				// The active metaserver is on the lossy machine. It may keep its lease, although its exports do not reach the
+				// other gateways. The host then fails back as it does without a metaserver.
+				if fault == simnet.Loss && h.unguided {
+					h.hasLost(2)
+				} else {
+					h.hasLost(1)
+				}
 				h.returns()
 			})
 		})
