@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/contexts"
+	"github.com/ashlar-storage/ashlar/internal/hosts/host"
 )
 
 // completeTimeout bounds the wait for names during tab completion.
@@ -236,21 +237,60 @@ func addCompletion(c *cobra.Command) {
 		}
 	}
 	c.Flags().VisitAll(func(f *pflag.Flag) {
-		l := flagCompleters[f.Name]
-		if own := flagCompleters[c.Name()+" "+f.Name]; own != nil {
-			l = own
-		}
-		values := cobra.NoFileCompletions
-		switch {
+		switch own := c.Name() + " " + f.Name; {
+		case f.Annotations[completionAnnotation] != nil:
 		case strings.HasSuffix(f.Name, "-file"), f.Name == "identity-dir", f.Name == "config":
-			return
-		case l != nil:
-			values = func(c *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
-				return completeNames(c, l, args, begun)
-			}
+		case flagCompleters[own] != nil:
+			completeFlags(c, own, f.Name)
+		case flagCompleters[f.Name] != nil:
+			completeFlags(c, f.Name, f.Name)
+		default:
+			completeFlags(c, withNothing, f.Name)
 		}
-		_ = c.RegisterFlagCompletionFunc(f.Name, values) // it fails only for an unknown flag
 	})
+}
+
+// completionAnnotation says what a flag is completed with: a key of flagCompleters, or one of the constants below.
+const completionAnnotation = "ashlar-completion"
+
+const (
+	withNothing     = "(nothing)"
+	withFiles       = "(files)"
+	withFileSystems = "(file systems)"
+)
+
+// completeFlags sets the completionAnnotation of flags. addCompletion does not replace it.
+func completeFlags(c *cobra.Command, with string, names ...string) {
+	for _, name := range names {
+		_ = c.Flags().SetAnnotation(name, completionAnnotation, []string{with}) // it fails only for an unknown flag
+	}
+}
+
+// registerFlagCompletions passes the completions of the flags of c and its subcommands to cobra, which keeps them in a global
+// map that is never cleared. Tests run thousands of command lines in one process, so only a completion calls this.
+func registerFlagCompletions(c *cobra.Command) {
+	c.Flags().VisitAll(func(f *pflag.Flag) {
+		if with := f.Annotations[completionAnnotation]; with != nil {
+			_ = c.RegisterFlagCompletionFunc(f.Name, flagCompletion(with[0])) // it fails only for a flag that has one
+		}
+	})
+	for _, sub := range c.Commands() {
+		registerFlagCompletions(sub)
+	}
+}
+
+func flagCompletion(with string) cobra.CompletionFunc {
+	switch with {
+	case withNothing:
+		return cobra.NoFileCompletions
+	case withFiles:
+		return cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)
+	case withFileSystems:
+		return cobra.FixedCompletions(host.FileSystems, cobra.ShellCompDirectiveNoFileComp)
+	}
+	return func(c *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
+		return completeNames(c, flagCompleters[with], args, begun)
+	}
 }
 
 // completableName matches the names that are safe to offer. Hosts and daemons choose their own names, and a shell's

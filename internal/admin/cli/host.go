@@ -103,7 +103,7 @@ formatted.`
 	c.Flags().BoolVar(&o.Guest, "guest", false, "the volume is a virtual machine's disk: keep this host from activating its partitions, LVM and RAID")
 	c.Flags().BoolVar(&o.Shared, "shared", false, "allow several hosts; they must use a file system designed for shared disks")
 	c.Flags().StringArrayVar(&o.Portals, "portal", nil, "also use a gateway at `HOST:PORT`, such as one that listens on 0.0.0.0; can be repeated")
-	_ = c.RegisterFlagCompletionFunc("fs", cobra.FixedCompletions(host.FileSystems, cobra.ShellCompDirectiveNoFileComp)) // the flag exists
+	completeFlags(c, withFileSystems, "fs")
 	return c
 }
 

@@ -86,9 +86,7 @@ func recoverCommand() *cobra.Command {
 	markLongRunning(c)
 	setDefaultTimeout(c, 2*time.Minute)
 	c.Annotations[credentialsOptional] = "yes"
-	for _, name := range []string{"disk", "recovery-key-file", "metadata-file", "etcd-ca", "etcd-cert", "etcd-key"} {
-		_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)) // it fails only for an unknown flag
-	}
+	completeFlags(c, withFiles, "disk", "recovery-key-file", "metadata-file", "etcd-ca", "etcd-cert", "etcd-key")
 	addCompletion(c)
 	return c
 }

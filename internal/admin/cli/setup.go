@@ -123,10 +123,8 @@ func SetupCommand() *cobra.Command {
 	markLongRunning(c)
 	setDefaultTimeout(c, 2*time.Minute)
 	f.add(c.Flags(), &o)
-	for _, name := range []string{"disk", "recovery-key-file", "metadata-file", "config", "etcd-ca", "etcd-cert", "etcd-key"} {
-		_ = c.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault)) // it fails only for an unknown flag
-	}
-	_ = c.RegisterFlagCompletionFunc("pool", cobra.NoFileCompletions) // there is no cluster to ask yet
+	completeFlags(c, withFiles, "disk", "recovery-key-file", "metadata-file", "config", "etcd-ca", "etcd-cert", "etcd-key")
+	completeFlags(c, withNothing, "pool") // there is no cluster to ask yet
 	addCompletion(c)
 	return c
 }
