@@ -44,15 +44,6 @@ func (c costs) check(t *testing.T, writes, moved float64) {
 	}
 }
 
-// skipLong leaves only the quick workloads to -short and to the race detector. All workloads run the same goroutines.
-func skipLong(t *testing.T, quick bool) {
-	t.Helper()
-	testenv.Slow(t)
-	if !quick && (testing.Short() || testenv.Race) {
-		t.Skip("runs without -short and -race")
-	}
-}
-
 // TestAged: large I/O stays large on a disk whose hosts are never idle. It checks the last third of the time.
 func TestAged(t *testing.T) {
 	for _, x := range []struct {
@@ -71,7 +62,10 @@ func TestAged(t *testing.T) {
 		{"95 percent", false, 24, 3, workload{percent: 95, kib: mixed}}, // the free space is only a few areas
 	} {
 		t.Run(x.name, func(t *testing.T) {
-			skipLong(t, x.quick)
+			testenv.Slow(t)
+			if testing.Short() && !x.quick {
+				t.Skip("runs without -short")
+			}
 			synctest.Test(t, func(t *testing.T) {
 				a := newAgedDisk(t, *agedMiB*mib, x.workload)
 				a.startDefragmenter()
@@ -97,7 +91,10 @@ func TestAgedRecovers(t *testing.T) {
 		{"85 percent", false, workload{percent: 85, kib: mixed}},
 	} {
 		t.Run(x.name, func(t *testing.T) {
-			skipLong(t, x.quick)
+			testenv.Slow(t)
+			if testing.Short() && !x.quick {
+				t.Skip("runs without -short")
+			}
 			synctest.Test(t, func(t *testing.T) {
 				a := newAgedDisk(t, *agedMiB*mib, x.workload)
 				a.age(*agedDays - 10)
