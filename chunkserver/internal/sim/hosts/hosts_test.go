@@ -88,7 +88,7 @@ func simulate(t *testing.T, o cluster.Options) {
 	}
 	first, n := setting(t, "SIM_SEED", 1), setting(t, "SIM_SEEDS", count)
 	switch {
-	case testenv.Race:
+	case testenv.Race: // the detector is slow, and sees nothing while one goroutine runs at a time
 		n = seedsRaced
 	case os.Getenv("SIM_SEED") == "" && (o.Handovers || o.Discards || o.Moves || o.Firmware) && testing.Short():
 		n = seedsShort / 2
