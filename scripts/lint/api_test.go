@@ -28,7 +28,7 @@ var (
 
 // newPackages are the importable packages that no stored release has. Add one only if it is meant for other programs, because
 // its names can never be removed. Any other new package goes below an internal directory.
-var newPackages = []string{"gateway/gotgt"}
+var newPackages []string
 
 // allowedChanges match the reports of apidiff that are expected in any release.
 var allowedChanges = []*regexp.Regexp{
