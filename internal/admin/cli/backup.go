@@ -22,7 +22,7 @@ failover or a drill, the command lists them: choose one with --cluster.`
 
 func backupCommand() *cobra.Command {
 	c := newGroup("backup", "Back up volumes to a repository, and restore them",
-		backupCreate(), listWithoutCluster(backupList()), backupShow(), verifyWithoutCluster(backupVerify()), backupRestore(), backupExtract(), backupDelete(),
+		backupCreate(), backupList(), backupShow(), backupVerify(), backupRestore(), backupExtract(), backupDelete(),
 		backupExtractMetadata(), backupJobs(), backupWaitCommand(), backupCancel())
 	c.Long = c.Short + `.
 
@@ -102,7 +102,7 @@ has the result, and with --wait damage gives a non-zero exit status.`
 	c.Flags().BoolVar(&q.Data, "data", false, "also download and check all data")
 	addSelectorFlags(c, q.GetBackup())
 	addWaitFlag(c, &wait)
-	return c
+	return verifyWithoutCluster(c)
 }
 
 func backupRestore() *cobra.Command {

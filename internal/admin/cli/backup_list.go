@@ -82,7 +82,7 @@ is the name that the volume had at the time of the backup.`
 	addAsOfFlag(c, &q.AsOfUnixMs)
 	markLongRunning(c)
 	setDefaultTimeout(c, repositoryTimeout)
-	return c
+	return listWithoutCluster(c)
 }
 
 // printBackups prints a list of backups. It returns an error if there are warnings, because the list may be incomplete.

@@ -366,11 +366,7 @@ func (inv *invocation) printScrubs(out []*scrubOut, all bool) error {
 	if !all && inv.JSON && len(out) == 0 {
 		return nil // the caller's error explains why
 	}
-	var v any = out
-	if !all && len(out) == 1 {
-		v = out[0]
-	}
-	return inv.Print(v, func(w io.Writer) {
+	table := func(w io.Writer) {
 		for i, o := range out {
 			if i > 0 {
 				writeRow(w)
@@ -378,5 +374,9 @@ func (inv *invocation) printScrubs(out []*scrubOut, all bool) error {
 			writeField(w, "Chunkserver", o.Chunkserver)
 			o.table(w)
 		}
-	})
+	}
+	if !all && len(out) == 1 {
+		return inv.Print(out[0], table)
+	}
+	return inv.Print(out, table)
 }

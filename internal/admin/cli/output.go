@@ -11,7 +11,8 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
-// Print prints v as JSON with -o json, and otherwise calls table.
+// Print prints v as JSON with -o json, and otherwise calls table. The static type of v is the command's entry in
+// docs/reference/json.md, so it must not be an interface.
 func (inv *invocation) Print(v any, table func(io.Writer)) error {
 	if inv.JSON {
 		return printJSON(inv.Out, v)

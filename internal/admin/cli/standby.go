@@ -299,6 +299,11 @@ func (inv *invocation) notePromotion(before *metav1.Standby, asked []string, r *
 	inv.Err.Note("     Check that they have a schedule with --backup: ashlar volume snapshot schedule --help")
 }
 
+// deletedStandbyOut is the result of deleting a standby in JSON.
+type deletedStandbyOut struct {
+	Volumes []string `json:"volumes"`
+}
+
 func standbyDelete() *cobra.Command {
 	q := &metav1.DeleteStandbyRequest{}
 	c := newCommand("delete VOLUME[,VOLUME...]", "End a standby, and permanently delete its volumes", cobra.ExactArgs(1),
@@ -316,9 +321,7 @@ func standbyDelete() *cobra.Command {
 			if _, err := callWithTimeout(ctx, inv, inv.Admin.DeleteStandby, q); err != nil {
 				return err
 			}
-			return inv.Print(struct {
-				Volumes []string `json:"volumes"`
-			}{q.GetVolumes()}, func(w io.Writer) { writeRow(w, "deleted standby "+args[0]) })
+			return inv.Print(deletedStandbyOut{q.GetVolumes()}, func(w io.Writer) { writeRow(w, "deleted standby "+args[0]) })
 		})
 	c.Long = c.Short + `.
 

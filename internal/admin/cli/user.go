@@ -133,6 +133,11 @@ func userList() *cobra.Command {
 	})
 }
 
+// passwordOut is the result of a password change in JSON.
+type passwordOut struct {
+	Name string `json:"name"`
+}
+
 func userPassword() *cobra.Command {
 	var file string
 	c := newCommand("password USER", "Set a user's console password", cobra.ExactArgs(1),
@@ -146,7 +151,7 @@ func userPassword() *cobra.Command {
 			if _, err := inv.Trust.SetPassword(ctx, &metav1.SetPasswordRequest{Name: args[0], Secret: secret}); err != nil {
 				return err
 			}
-			return inv.Print(map[string]string{"name": args[0]}, func(w io.Writer) { writeRow(w, "User "+args[0]+" has a new password") })
+			return inv.Print(passwordOut{args[0]}, func(w io.Writer) { writeRow(w, "User "+args[0]+" has a new password") })
 		})
 	c.Long = c.Short + ".\n\nWithout --password-file, the command asks for the password on the terminal."
 	c.Example = "  ashlar user password admin\n  ashlar user password anna --password-file password.txt"

@@ -125,11 +125,7 @@ func (inv *invocation) printBindings(bindings []*hostscript.Binding, system *hos
 	if system != nil {
 		inv.noteOnCommands(bindings, system)
 	}
-	var out any = bindings
-	if len(bindings) == 1 {
-		out = last
-	}
-	return inv.Print(out, func(w io.Writer) {
+	table := func(w io.Writer) {
 		if system == nil {
 			writeField(w, "Volume", last.Volume)
 			writeField(w, "Target", last.Target)
@@ -152,7 +148,11 @@ func (inv *invocation) printBindings(bindings []*hostscript.Binding, system *hos
 				writeRow(w, l)
 			}
 		}
-	})
+	}
+	if len(bindings) == 1 {
+		return inv.Print(last, table)
+	}
+	return inv.Print(bindings, table)
 }
 
 // noteOnCommands writes each remark and advice on the commands for a system once.

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"iter"
@@ -87,17 +88,40 @@ is always listed, and marked "lost".`
 	return c
 }
 
+// changeOut is a changed range in JSON.
+type changeOut struct {
+	OffsetBytes int64  `json:"offset_bytes"`
+	LengthBytes int64  `json:"length_bytes"`
+	Kind        string `json:"kind"`
+	Lost        bool   `json:"lost,omitempty"`
+}
+
+// spaceFields adds the spaces of indented JSON to a changeOut, which stays on one line.
+var spaceFields = strings.NewReplacer(":", ": ", ",", ", ")
+
+// row formats a change as a line of the table, or as an element of the JSON array.
+func (c changedRange) row(asJSON bool) string {
+	o := changeOut{OffsetBytes: c.offset, LengthBytes: c.length, Kind: "zero", Lost: c.lost}
+	if c.data {
+		o.Kind = "data"
+	}
+	if asJSON {
+		text, _ := json.Marshal(o) // plain values
+		return "\n  " + spaceFields.Replace(string(text))
+	}
+	if o.Lost {
+		o.Kind += " lost"
+	}
+	return fmt.Sprintf("%-16d  %-16d  %s\n", o.OffsetBytes, o.LengthBytes, o.Kind)
+}
+
 // printChanges streams the changes, because there may be millions. After an error the JSON array is left unterminated.
-func printChanges(w io.Writer, json bool, all iter.Seq2[changedRange, error]) error {
+func printChanges(w io.Writer, asJSON bool, all iter.Seq2[changedRange, error]) error {
 	head := fmt.Sprintf("%-16s  %-16s  KIND\n", "OFFSET", "LENGTH")
-	row := "%-16d  %-16d  %s%s\n"
 	comma := ""
 	tail := ""
-	lost := " lost"
-	if json {
-		lost = `, "lost": true`
+	if asJSON {
 		head = "["
-		row = "\n  {\"offset_bytes\": %d, \"length_bytes\": %d, \"kind\": %q%s}"
 		comma = ","
 		tail = "\n]\n"
 	}
@@ -105,14 +129,7 @@ func printChanges(w io.Writer, json bool, all iter.Seq2[changedRange, error]) er
 		if err != nil {
 			return err
 		}
-		kind, mark := "zero", ""
-		if c.data {
-			kind = "data"
-		}
-		if c.lost {
-			mark = lost
-		}
-		if _, err := fmt.Fprintf(w, head+row, c.offset, c.length, kind, mark); err != nil {
+		if _, err := io.WriteString(w, head+c.row(asJSON)); err != nil {
 			return err
 		}
 		head = comma
