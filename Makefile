@@ -81,11 +81,13 @@ REFERENCE_PKGS = $(dir $(shell find . -path ./scripts/e2e/cache -prune -o -name 
 reference: ## generate docs/reference and packaging/ashlar.rules.yml from the code
 	$(GO) test -vet=off -count=1 -tags $(TAGS) -run '^TestReference' $(REFERENCE_PKGS) -reference.write
 
-# Stores the Go API of a release, which later code has to keep. FROM is a directory with the source of an earlier one.
+# Stores the Go API and the other names of a release, which later code has to keep. With FROM, a directory with the source of an
+# earlier release, it stores only the Go API.
 .PHONY: api
 api:
 	$(if $(RELEASE),,$(error name the release: make api RELEASE=0.5.0))
 	$(GO) test -count=1 -tags lint ./scripts/lint -run '^TestAPI$$' -api.store '$(RELEASE)' -api.from '$(abspath $(FROM))'
+	$(if $(FROM),,$(GO) test -vet=off -count=1 -tags $(TAGS) -run '^TestReference' $(REFERENCE_PKGS) -reference.release '$(RELEASE)')
 
 # Makes the picture in the README; needs Chromium.
 .PHONY: picture

@@ -44,7 +44,9 @@ func TestReferenceAlarms(t *testing.T) {
 		Effect string
 	}
 	var rows []pageRow
+	var ids []string
 	for _, k := range All {
+		ids = append(ids, k.ID)
 		row := pageRow{Kind: *k, Effect: effects[k.ID]}
 		row.Remedy = plain(inWords.Replace(k.Remedy))
 		if row.Effect == "" {
@@ -55,6 +57,7 @@ func TestReferenceAlarms(t *testing.T) {
 	if len(effects) > len(All) {
 		t.Errorf("effects_test.go has %d effects for %d alarms", len(effects), len(All))
 	}
+	reference.Released(t, "alarms", ids)
 	reference.Page(t, "alarms.md", rows)
 }
 

@@ -78,6 +78,13 @@ func TestReferenceAPI(t *testing.T) {
 		p.Types = append(p.Types, p.describe(d))
 	}
 	slices.SortFunc(p.Types, func(a, b apiType) int { return strings.Compare(strings.ToLower(a.Name), strings.ToLower(b.Name)) })
+	var routes []string
+	for _, s := range p.Services {
+		for _, c := range s.Calls {
+			routes = append(routes, "POST "+c.Route)
+		}
+	}
+	reference.Released(t, "api-routes", routes)
 	reference.Page(t, "api.md", p)
 }
 

@@ -39,13 +39,25 @@ type configKey struct {
 
 func TestReferenceConfiguration(t *testing.T) {
 	var daemons []map[string]any
+	var keys []string
+	machine := machineKeys(t)
+	for _, key := range machine {
+		keys = append(keys, "machine "+key.Name)
+	}
 	for _, r := range []Role{Metaserver, Chunkserver, Gateway, Worker, Etcd} {
-		daemons = append(daemons, map[string]any{"Name": r.Name, "Sections": configSections(t, r)})
+		sections := configSections(t, r)
+		daemons = append(daemons, map[string]any{"Name": r.Name, "Sections": sections})
+		for _, section := range sections {
+			for _, key := range section.Keys {
+				keys = append(keys, r.Name+" "+key.Name)
+			}
+		}
 	}
 	if len(daemons) != len(Roles) {
 		t.Errorf("the page has %d of %d daemons: add the new one here and to TestReferenceMetrics, then run make reference", len(daemons), len(Roles))
 	}
-	reference.Page(t, "configuration.md", map[string]any{"Machine": machineKeys(t), "Daemons": daemons})
+	reference.Released(t, "configuration-keys", keys)
+	reference.Page(t, "configuration.md", map[string]any{"Machine": machine, "Daemons": daemons})
 }
 
 // machineKeys describes the keys of configs/machine.yaml. A test of package machine checks that the file has all keys, with
@@ -190,6 +202,16 @@ func TestReferenceMetrics(t *testing.T) {
 	for name := range page["standby"] {
 		delete(page["active"], name)
 	}
+	var names []string
+	for _, rows := range page {
+		for _, row := range rows {
+			names = append(names, row.Name+" "+row.Type)
+			for _, label := range row.labelNames {
+				names = append(names, row.Name+" label "+label)
+			}
+		}
+	}
+	reference.Released(t, "metrics", names)
 	reference.Page(t, "metrics.md", page)
 }
 
@@ -290,7 +312,10 @@ func useRepositories(t *testing.T, meta, dir string) {
 	}
 }
 
-type metricRow struct{ Name, Type, Labels, Help string }
+type metricRow struct {
+	Name, Type, Labels, Help string
+	labelNames               []string
+}
 
 // openLabels are the labels whose values the page does not list.
 var openLabels = []string{"id", "member", "repository", "volume", "volumes", "disk", "machine", "device", "model", "serial"}
@@ -310,7 +335,8 @@ func gatherRows(t *testing.T, r *prometheus.Registry) map[string]metricRow {
 			}
 		}
 		var labels []string
-		for _, name := range slices.Sorted(maps.Keys(values)) {
+		labelNames := slices.Sorted(maps.Keys(values))
+		for _, name := range labelNames {
 			label := "`" + name + "`"
 			if !slices.Contains(openLabels, name) {
 				slices.Sort(values[name])
@@ -318,7 +344,7 @@ func gatherRows(t *testing.T, r *prometheus.Registry) map[string]metricRow {
 			}
 			labels = append(labels, label)
 		}
-		rows[f.GetName()] = metricRow{f.GetName(), strings.ToLower(f.GetType().String()), strings.Join(labels, "<br>"), f.GetHelp()}
+		rows[f.GetName()] = metricRow{f.GetName(), strings.ToLower(f.GetType().String()), strings.Join(labels, "<br>"), f.GetHelp(), labelNames}
 	}
 	return rows
 }

@@ -6,11 +6,15 @@
 //	api.md            internal/admin/adminapi
 //	cli.md            cmd/ashlar
 //	configuration.md  internal/machine/daemon
+//	json.md           cmd/ashlar
 //	limits.md         this package
 //	metrics.md        internal/machine/daemon
 //
-// "make reference" runs the tests named TestReference* in all files named reference_test.go, and makes them write the
-// pages. Any other run of these tests fails if a page differs.
+// "make reference" runs the tests named TestReference* in all packages with a file reference_test.go, and makes them
+// write the pages. Any other run of these tests fails if a page differs.
+//
+// The same tests pass the names that other programs rely on to Released, which fails if a name of a release is gone.
+// "make api" stores the names of a new release.
 package reference
 
 import (
