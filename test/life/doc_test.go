@@ -18,6 +18,9 @@
 // and waits 30 s for a gateway that does not respond. In the seeds with half-broken links (links_test.go), the first host of
 // each volume is a Linux multipath host instead.
 //
+// Hosts choose their data so that a checksum does not identify it. In two thirds of the blocks, all versions have the same
+// CRC32C, and in half of those it is that of zeros (history_test.go). The test compares the bytes.
+//
 // excuses_test.go lists all reasons for which their commands may wait or fail, each with its place in the manual.
 // alarms_test.go lists the causes of each alarm. Do not add an excuse that the manual does not give.
 //

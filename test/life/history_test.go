@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"math"
 	"math/rand/v2"
 	"slices"
+	"testing"
 	"time"
 )
 
@@ -60,7 +62,36 @@ func (s stamp) content(block int) []byte {
 		end = 64
 	}
 	rand.NewChaCha8([32]byte(data)).Read(data[12:end])
+	chooseChecksum(data, block)
 	return data
+}
+
+var (
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+	// zeroBodyChecksum is the CRC32C of a block of zeros without its last four bytes.
+	zeroBodyChecksum = crc32.Checksum(make([]byte, blockSize-crc32.Size), castagnoli)
+)
+
+// The remainder of a block's number by checksumKinds selects the CRC32C of its versions.
+const (
+	// differentChecksums is for ordinary data.
+	differentChecksums = iota
+	// equalChecksums is for blocks that end in their own CRC32C, as ext4's superblock does. They all have the same one.
+	equalChecksums
+	// checksumOfZeros is for blocks whose CRC32C is also that of an unmapped block.
+	checksumOfZeros
+	checksumKinds
+)
+
+// chooseChecksum sets the last four bytes of a block's data, so that it has the CRC32C for the block's number.
+func chooseChecksum(data []byte, block int) {
+	body := data[:blockSize-crc32.Size]
+	switch block % checksumKinds {
+	case equalChecksums:
+		binary.LittleEndian.PutUint32(data[len(body):], crc32.Checksum(body, castagnoli))
+	case checksumOfZeros:
+		binary.LittleEndian.PutUint32(data[len(body):], crc32.Checksum(body, castagnoli)^zeroBodyChecksum)
+	}
 }
 
 func contentOf(s stamp, first, count int) []byte {
@@ -85,6 +116,26 @@ func stampsOf(data []byte, first int) (stamps []stamp) {
 		stamps = append(stamps, s)
 	}
 	return stamps
+}
+
+func TestVersionsWithEqualChecksumsDiffer(t *testing.T) {
+	versions := []stamp{zeros, 1, 2, 3, 6}
+	wantChecksums := map[int]int{differentChecksums: len(versions), equalChecksums: 2, checksumOfZeros: 1}
+	for block := range 2 * checksumKinds {
+		checksums := map[uint32]bool{}
+		for _, s := range versions {
+			data := s.content(block)
+			checksums[crc32.Checksum(data, castagnoli)] = true
+			got := stampsOf(data, block)[0]
+			if got != s {
+				t.Errorf("block %d with %v is taken for %v", block, s, got)
+			}
+		}
+		want := wantChecksums[block%checksumKinds]
+		if len(checksums) != want {
+			t.Errorf("the versions of block %d have %d different checksums, want %d", block, len(checksums), want)
+		}
+	}
 }
 
 // image has the stamps that each block may have. Its last element also stands for all further blocks.
