@@ -11,6 +11,7 @@
 //	6  moves of volumes: copy ids in records and exports, sealed volumes in logs and states
 //	7  descriptions of volumes, with their layouts, in logs and states; records of changes in the index of a disk;
 //	   removals of disks that follow their drains; disk keys that replace others; product IDs in the records of volumes
+//	8  in the metadata: the order of changes, the first snapshot of each range, the outcome of interrupted moves
 //
 // Rules for a new level:
 //
@@ -66,8 +67,11 @@ const (
 	DiskKeys Level = 7
 	// ProductID is the level at which new volumes share one product ID, which their records store.
 	ProductID Level = 7
+	// Stamps is the level from which every metaserver keeps the fields that order the metadata and the descriptions.
+	// They are written at lower levels too, because without them a restore falls back on the access generations.
+	Stamps Level = 8
 	// Newest is the newest level that this release supports. New clusters start at it.
-	Newest = Layouts
+	Newest = Stamps
 )
 
 // Raised returns the level to which the first use of a feature of level l raises a cluster. The features up to level 5

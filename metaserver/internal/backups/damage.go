@@ -106,6 +106,7 @@ func (r *backup) mark(family, text string) {
 	m := r.member(family)
 	r.Accepted = r.Accepted && (m.Damage != "" || text == "")
 	m.Damage = text
+	m.ManifestMissing = false
 }
 
 // suspectParents records the damage that the plans of a backup job have found.

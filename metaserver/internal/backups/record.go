@@ -76,6 +76,8 @@ type member struct {
 	UploadedBytes  uint64 `json:"uploaded_bytes,omitempty"`
 	VerifiedUnixMs int64  `json:"verified_unix_ms,omitempty"`
 	Damage         string `json:"damage,omitempty"`
+	// ManifestMissing means that the damage is only what a scan has found, so a later scan can disprove it.
+	ManifestMissing bool `json:"manifest_missing,omitempty"`
 	// Source is the snapshot that was copied. It is zero for a backup that a scan has found.
 	Source layout.Base `json:"source,omitzero"`
 }

@@ -445,7 +445,7 @@ func reconciled(repository string, old *backup, g []*metav1.VolumeBackup, keep b
 			was := old.member(m.Family)
 			next.Era = old.Era
 			m.Source = was.Source
-			if was.Damage != missingManifest {
+			if !was.lacksOnlyManifest() {
 				m.Damage, m.VerifiedUnixMs = was.Damage, was.VerifiedUnixMs
 			}
 		}
@@ -454,9 +454,16 @@ func reconciled(repository string, old *backup, g []*metav1.VolumeBackup, keep b
 	return next
 }
 
-// missingManifest is the damage that a scan finds.
-// This is hidden state: see metaserver/DESIGN.md.
-const missingManifest = "a manifest is missing or unreadable"
+const (
+	// missingManifest describes the damage that a scan finds.
+	missingManifest = "a manifest is missing or unreadable"
+	// legacyMissingManifest stands for member.ManifestMissing in the records of releases up to 0.5.0. It must never change.
+	legacyMissingManifest = "a manifest is missing or unreadable"
+)
+
+func (m *member) lacksOnlyManifest() bool {
+	return m.ManifestMissing || m.Damage == legacyMissingManifest
+}
 
 // markMissing marks the members of a backup as damaged that are not among the manifests g.
 func markMissing(r *backup, g []*metav1.VolumeBackup) {
@@ -464,6 +471,7 @@ func markMissing(r *backup, g []*metav1.VolumeBackup) {
 		m := &r.Members[i]
 		if m.Damage == "" && !slices.ContainsFunc(g, func(found *metav1.VolumeBackup) bool { return found.GetRef().GetFamily() == m.Family }) {
 			m.Damage = missingManifest
+			m.ManifestMissing = true
 		}
 	}
 }
@@ -495,6 +503,7 @@ func withLost(r *backup, lost []member) *backup {
 		}
 		if next.member(m.Family).Damage == "" {
 			next.mark(m.Family, missingManifest)
+			next.member(m.Family).ManifestMissing = true
 		}
 	}
 	if slices.Equal(next.Members, r.Members) {

@@ -71,6 +71,7 @@ func (b *Backups) endVerify(ctx context.Context, j *jobs.Job, _ []*metav1.WorkRe
 					}
 					m.VerifiedUnixMs = b.o.Now().UnixMilli()
 					m.Damage = ""
+					m.ManifestMissing = false
 				}
 			}
 			b.put(x, r)

@@ -39,6 +39,8 @@ type Move struct {
 	Request   string `json:"request,omitempty"`
 	Snapshots int    `json:"snapshots,omitempty"`
 	Failure   string `json:"failure,omitempty"`
+	// MayHaveSwitched means that a metadata restore has ended the move, and the lost metadata may have had its switch.
+	MayHaveSwitched bool `json:"may_have_switched,omitempty"`
 	// Done and Total are the progress, in bytes per replica. Total is an estimate.
 	Done  uint64 `json:"done,omitempty"`
 	Total uint64 `json:"total,omitempty"`
@@ -55,6 +57,14 @@ type Move struct {
 
 // Running reports whether the move has started and not ended.
 func (m *Move) Running() bool { return m.State == MoveRunning }
+
+// legacyRestoreFailure stands for MayHaveSwitched in the records of releases up to 0.5.0. It must never change.
+const legacyRestoreFailure = "the metadata was restored"
+
+// endedWithoutSwitch reports whether the move is known to have ended before its switch.
+func (m *Move) endedWithoutSwitch() bool {
+	return !m.Running() && !m.MayHaveSwitched && m.Failure != legacyRestoreFailure
+}
 
 // pinned returns the versions of the old copy that the move needs.
 func (m *Move) pinned() []uint64 {
@@ -317,6 +327,12 @@ func (ms *Moves) end(v *VolumeRecord, state MoveState, why string) {
 		ID: m.ID, State: state, Failure: why, Pool: m.Pool, Request: m.Request, Snapshots: m.Snapshots, Done: m.Done, Total: m.Total,
 		StartedUnixMs: m.StartedUnixMs, EndedUnixMs: ms.cat.o.Now().UnixMilli(),
 	}
+}
+
+// endAfterRestore ends the running move in a restored record.
+func (ms *Moves) endAfterRestore(v *VolumeRecord) {
+	ms.end(v, MoveFailed, metadataRestored)
+	v.Move.MayHaveSwitched = true
 }
 
 // discard adds the deletion of a copy to x, as a record of its own.

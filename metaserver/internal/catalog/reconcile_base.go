@@ -8,8 +8,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// metadataRestored is the reason given when a rollback or a move in restored metadata is aborted. gaveUp compares it.
-// This is hidden state: see metaserver/DESIGN.md.
+// metadataRestored is the reason given when a rollback or a move in restored metadata is aborted. Below level.Stamps, a
+// metaserver of release 0.5.0 may take over, which needs it to equal legacyRestoreFailure.
 const metadataRestored = "the metadata was restored"
 
 // lastRebase returns the number of a volume's last REBASE, and its base if any copyset still has it.

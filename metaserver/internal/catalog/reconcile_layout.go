@@ -100,7 +100,7 @@ func (s *survey) successorOf(v *VolumeRecord) (next layout.VolumeID, err error) 
 // gaveUp reports whether a record shows that a move has ended without a switch. An acceptance ends one without knowing that.
 func (v *VolumeRecord) gaveUp(move layout.VolumeID) bool {
 	if v.Move.ID == move {
-		return !v.Move.Running() && v.Move.Failure != metadataRestored
+		return v.Move.endedWithoutSwitch()
 	}
 	return v.Move.ID > move
 }
@@ -273,6 +273,7 @@ func (r *reconciliation) storeMove(x *metastore.Tx, next *VolumeRecord) {
 		r.cat.Moves.discard(x, next.Name+kind, next.Pool, id, r.unused[id])
 	}
 	if next.Move.Running() && r.old.Restore.Pending == Restored {
-		r.cat.Moves.abandon(x, next, MoveFailed, metadataRestored)
+		r.cat.Moves.discard(x, next.Name+" (unused copy)", next.Move.Pool, next.Move.ID, next.Move.Copysets)
+		r.cat.Moves.endAfterRestore(next)
 	}
 }

@@ -274,7 +274,7 @@ func (rc *Reconciler) skip(v *VolumeRecord) error {
 	v.Restore.end()
 	v.Pending = v.copysets()
 	if v.Move.Running() { // its copy stays, because the move may have finished
-		rc.cat.Moves.end(v, MoveFailed, metadataRestored)
+		rc.cat.Moves.endAfterRestore(v)
 	}
 	if v.Clone.Work.Kind == snapshots.WorkRollback && !v.Clone.Work.Decided {
 		v.Clone.GiveUp(metadataRestored)
