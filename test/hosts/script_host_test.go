@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/esxipath"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
@@ -53,8 +54,9 @@ type scriptHost struct {
 	name string
 	// routes leads from the portals that the host can reach to those of the gateways.
 	routes map[string]string
-	// shell runs a file. prelude has the stand-ins, which send each call to command.
+	// shell runs a file, with the variables in env. prelude has the stand-ins, which send each call to command.
 	shell   []string
+	env     []string
 	prelude string
 	command func(words []string) (string, error)
 
@@ -91,7 +93,7 @@ func (h *scriptHost) run(script string, fails bool, want string, env ...string) 
 	defer cancel()
 	var out strings.Builder
 	c := exec.CommandContext(ctx, h.shell[0], append(h.shell[1:], file)...)
-	c.Env = slices.Concat(os.Environ(), env, []string{"POWERSHELL_TELEMETRY_OPTOUT=1", "POWERSHELL_UPDATECHECK=Off"})
+	c.Env = slices.Concat(os.Environ(), h.env, env, []string{"POWERSHELL_TELEMETRY_OPTOUT=1", "POWERSHELL_UPDATECHECK=Off"})
 	c.Stdout, c.Stderr = &out, &out
 	c.ExtraFiles = []*os.File{callsOut, repliesIn}
 	e2e.Must(h.t, c.Start())
@@ -109,7 +111,11 @@ func (h *scriptHost) run(script string, fails bool, want string, env ...string) 
 			fmt.Fprintf(replies, "%s\nexit 0\n", reply)
 		}
 	}
-	if err := c.Wait(); (err != nil) != fails || !strings.Contains(strings.Join(strings.Fields(out.String()), " "), want) {
+	err = c.Wait()
+	if strings.Contains(out.String(), ": not found") {
+		h.t.Errorf("the script needs a program that the host lacks:\n%s", out.String())
+	}
+	if (err != nil) != fails || !strings.Contains(strings.Join(strings.Fields(out.String()), " "), want) {
 		h.t.Fatalf("the script ends with %v; want failure: %t, and %q\n%s", err, fails, want, out.String())
 	}
 }
@@ -276,7 +282,10 @@ func (h *scriptHost) wantLastingPaths(when string, disks int, portals ...string)
 }
 
 func newESXi(t *testing.T, name string, routes map[string]string) *scriptHost {
-	h := newScriptHost(t, name, routes, "esxcli.sh", "busybox", "ash")
+	testenv.Need(t, "busybox")
+	path := esxipath.New(t, "busybox")
+	h := newScriptHost(t, name, routes, "esxcli.sh", filepath.Join(path, "sh"))
+	h.env = []string{"PATH=" + path}
 	h.command = h.esxcli
 	return h
 }

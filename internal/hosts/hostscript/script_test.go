@@ -12,6 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/productid"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/esxipath"
 )
 
 const (
@@ -33,22 +34,21 @@ func awkwardValues() *scriptValues {
 	}
 }
 
-// scriptHost runs a script after the functions in a file of testdata, which stand for a host's commands. They keep their
-// state in the current directory, and log each change.
+// scriptHost runs a script with only ESXi's programs, and the stand-in for esxcli in testdata. That keeps its state in the
+// current directory, and logs each change.
 type scriptHost struct {
-	t       *testing.T
-	dir     string
-	command []string
+	t         *testing.T
+	dir, path string
 }
 
-func newScriptHost(t *testing.T, commands, script string, interpreter ...string) *scriptHost {
+func newScriptHost(t *testing.T, script string) *scriptHost {
 	t.Helper()
-	functions, err := os.ReadFile(filepath.Join("testdata", commands))
+	functions, err := os.ReadFile(filepath.Join("testdata", "esxcli.sh"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := &scriptHost{t, t.TempDir(), append(interpreter, commands)}
-	err = os.WriteFile(filepath.Join(h.dir, commands), append(functions, script...), 0o600)
+	h := &scriptHost{t, t.TempDir(), esxipath.New(t, "")}
+	err = os.WriteFile(filepath.Join(h.dir, "script.sh"), append(functions, script...), 0o600)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,10 +60,13 @@ func (h *scriptHost) run(failure, changes string, env ...string) {
 	h.t.Helper()
 	log := filepath.Join(h.dir, "changes")
 	_ = os.Remove(log)
-	c := exec.CommandContext(h.t.Context(), h.command[0], h.command[1:]...)
+	c := exec.CommandContext(h.t.Context(), filepath.Join(h.path, "sh"), "script.sh")
 	c.Dir = h.dir
-	c.Env = append(os.Environ(), env...)
+	c.Env = append([]string{"PATH=" + h.path}, env...)
 	out, err := c.CombinedOutput()
+	if strings.Contains(string(out), "not found") {
+		h.t.Errorf("%v: the script needs a program that ESXi lacks:\n%s", env, out)
+	}
 	if (err != nil) != (failure != "") || !strings.Contains(string(out), failure) {
 		h.t.Errorf("%v: %v, want the error %q\n%s", env, err, failure, out)
 	}
@@ -94,7 +97,7 @@ func TestESXiSettings(t *testing.T) {
 	}
 	start := func(v *scriptValues) *scriptHost {
 		v.secrets = fromEnvironment
-		return newScriptHost(t, "esxcli.sh", esxiScript(v), "sh")
+		return newScriptHost(t, esxiScript(v))
 	}
 
 	h := start(awkwardValues())
@@ -145,7 +148,7 @@ func TestClusterPortals(t *testing.T) {
 // TestTruncatedScript: a script that has not arrived completely does nothing.
 func TestTruncatedScript(t *testing.T) {
 	script := esxiScript(awkwardValues())
-	newScriptHost(t, "esxcli.sh", strings.TrimSuffix(script, ")\n"), "sh").run("yntax error", "", "NAME=iqn.2026-11.test:open")
+	newScriptHost(t, strings.TrimSuffix(script, ")\n")).run("yntax error", "", "NAME=iqn.2026-11.test:open")
 }
 
 func TestChooseGateways(t *testing.T) {

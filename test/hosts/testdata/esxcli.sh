@@ -1,6 +1,5 @@
 # The commands of an ESXi host. script_host_test.go carries out esxcli.
 sleep() { :; }
-for applet in awk cut grep sed seq sort tr wc; do eval "$applet() { busybox $applet \"\$@\"; }"; done
 esxcli() (
   IFS=$(printf '\t')
   printf '%s\n' "$*" >&3

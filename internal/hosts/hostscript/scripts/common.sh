@@ -68,8 +68,10 @@ join_portal() { # ADDRESS PORT
   case $1 in *:*) echo "[$1]:$2" ;; *) echo "$1:$2" ;; esac
 }
 
+join_lines() { awk '{printf "%s ", $0}'; } # ESXi has no tr
+
 is_in() { # WORD LIST
-  case " $(echo "$2" | tr '\n' ' ') " in *" $1 "*) ;; *) return 1 ;; esac
+  case " $(echo "$2" | join_lines) " in *" $1 "*) ;; *) return 1 ;; esac
 }
 
 # Each system provides these functions. All but the first three take a portal.

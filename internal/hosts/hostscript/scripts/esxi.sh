@@ -47,7 +47,7 @@ paths() { # without those that the administrator has turned off
 }
 
 outdated() { # ESXi does not show a secret
-  own=$(isids "$1" | tr '\n' ' ')
+  own=$(isids "$1" | join_lines)
   run iscsi session list --adapter="$adapter"
   echo "$output" | awk -v target="$target" -v own=" $own" -v chap="${user:+1}" '
     $1 == "Target:" {name = $2}

@@ -1,6 +1,6 @@
 # The commands of an ESXi host that also has other storage at the same portals. Its initiator name is $NAME.
 # The address $DOWN does not respond, and the command with the word $BROKEN fails. The target has no volumes.
-touch targets connections rules
+: >>targets >>connections >>rules
 sleep() { :; }
 change() { (IFS='|'; printf '%s\n' "$*") >>changes; }
 connection_list() { # the address stands for the ISID
@@ -12,7 +12,7 @@ esxcli() {
   case "$*" in
     *"${BROKEN:-nothing}"*) echo broken; return 1 ;;
     'iscsi software get') if [ -e enabled ]; then echo true; else echo false; fi ;;
-    'iscsi software set'*) touch enabled; change 'software set' "$4" ;;
+    'iscsi software set'*) : >enabled; change 'software set' "$4" ;;
     'iscsi adapter list') printf 'Adapter  Driver\nvmhba33  qedi\n'; [ ! -e enabled ] || echo 'vmhba65  iscsi_vmk' ;;
     'iscsi adapter get --adapter=vmhba65') printf 'vmhba65\n   Name: %s\n   Alias:\n   Driver Name: iscsi_vmk\n' "$NAME" ;;
     'storage nmp satp rule list') cat rules ;;
