@@ -64,7 +64,7 @@ func (r *sealRig) restoreMetadata(file []byte) {
 	r.awaitProgress("")
 }
 
-// TestDiskKeyIsReplaced: no disk gets the new key until a file with it was read back, and a disk is listed until its agent
+// TestDiskKeyIsReplaced: no disk gets the new key until a file with it was verified, and a disk is listed until its agent
 // confirms that the old key is gone.
 func TestDiskKeyIsReplaced(t *testing.T) {
 	simulate(t, func(t *testing.T) {
@@ -142,7 +142,8 @@ func TestReplacedDiskKeySurvivesRestore(t *testing.T) {
 	}
 }
 
-// TestNewerDiskKeyIsRestored: the cluster has only a replaced key, as after a restore on a new metaserver.
+// TestNewerDiskKeyIsRestored: the cluster has only a replaced key, as after a restore on a new metaserver. The restored key
+// counts as saved only when its file is verified.
 func TestNewerDiskKeyIsRestored(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		r, stolen := newEncryptedRig(t)
@@ -158,6 +159,15 @@ func TestNewerDiskKeyIsRestored(t *testing.T) {
 			t.Error("the old file has changed the keys")
 		}
 		r.expectDiskKeys(recoverykey.DiskKeys{newer, stolen})
+
+		if r.reportKey(stolen, "") != "" || !r.passphrases().GetUnsaved() {
+			t.Error("a disk may drop its key for one that was restored, but not verified")
+		}
+		r.AwaitAlarm(alarm.DiskKeyUnsaved.ID, 10*time.Second)
+		r.recoveryKey()
+		if r.reportKey(stolen, "") == "" || r.passphrases().GetUnsaved() {
+			t.Error("the disks do not get the verified key")
+		}
 	})
 }
 

@@ -393,7 +393,7 @@ groups:
         labels: {id: disk-key-unsaved, severity: warning}
         annotations:
           summary: "The key of the encrypted disks is not saved"
-          description: "Write a new recovery key file (ashlar metadata recovery-key FILE), and replace your copies outside the cluster. If you have a current copy, add --verify. Run ashlar cluster status for the details."
+          description: "Unless you have a current recovery key file, write one (ashlar metadata recovery-key FILE). Replace your copies outside the cluster, and check one of them (ashlar metadata recovery-key --verify FILE). Run ashlar cluster status for the details."
       - alert: AshlarDiskKeyMissing
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-key-missing\"}) > 0"
         for: 2m
@@ -905,7 +905,7 @@ groups:
         labels: {id: recovery-key-outdated, severity: warning}
         annotations:
           summary: "The recovery key file must be saved again"
-          description: "Write the file (ashlar metadata recovery-key FILE), and replace your copies outside the cluster. Run ashlar cluster status for the details."
+          description: "Write the file (ashlar metadata recovery-key FILE), replace your copies outside the cluster, and check one of them (ashlar metadata recovery-key --verify FILE). Run ashlar cluster status for the details."
       - alert: AshlarLostSecretsAccepted
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"lost-secrets-accepted\"}) > 0"
         for: 2m

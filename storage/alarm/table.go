@@ -297,8 +297,8 @@ var (
 	DiskKeyUnsaved = row(Kind{
 		ID: "disk-key-unsaved", Severity: Warning, Title: "The key of the encrypted disks is not saved",
 		Text: "No recovery key file is known to have the cluster's disk key.",
-	}, action.Format("Write a new recovery key file (%s), and replace your copies outside the cluster. If you have a current copy, add --verify.",
-		action.RecoveryKeyAny))
+	}, action.Format("Unless you have a current recovery key file, write one (%s). Replace your copies outside the cluster, and check one of them (%s).",
+		action.RecoveryKeyAny, action.RecoveryKeyVerify))
 	DiskKeyMissing = row(Kind{
 		ID: "disk-key-missing", Severity: Warning, Title: "The cluster has lost the key of its encrypted disks",
 		Text: "The cluster has encrypted disks, but their key is not in the metadata, or the seal key does not decrypt it.",
@@ -671,8 +671,9 @@ var (
 	}, action.Format("Replace the certificate authority (%s).", action.RotateCA))
 	RecoveryKeyOutdated = row(Kind{
 		ID: "recovery-key-outdated", Severity: Warning, Title: "The recovery key file must be saved again",
-		Text: "The seal key was replaced, and no recovery key file has been saved since.",
-	}, action.Format("Write the file (%s), and replace your copies outside the cluster.", action.RecoveryKeyAny))
+		Text: "The seal key was replaced, and no recovery key file has been verified since.",
+	}, action.Format("Write the file (%s), replace your copies outside the cluster, and check one of them (%s).",
+		action.RecoveryKeyAny, action.RecoveryKeyVerify))
 	LostSecretsAccepted = row(Kind{
 		ID: "lost-secrets-accepted", Severity: Warning, Title: "A metaserver accepts the loss of all secrets",
 		Text: "Metaserver {name} has the setting accept-lost-secrets.",

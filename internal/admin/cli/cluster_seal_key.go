@@ -19,7 +19,7 @@ import (
 
 // saveRecoveryKey is the note for a recovery key file that lacks the current seal key.
 const saveRecoveryKey = "Save the recovery key file again now, and replace your copies: ashlar metadata recovery-key FILE. " +
-	"The old file does not open new metadata backups. The new one opens all."
+	"Then check a copy: ashlar metadata recovery-key --verify FILE. The old file does not open new metadata backups. The new one opens all."
 
 // volumeKeysStay is the note for a cluster whose disk key was replaced.
 const volumeKeysStay = "A new disk key does not change the LUKS volume key of an existing disk. Whoever had the old key and a copy of a disk's " +

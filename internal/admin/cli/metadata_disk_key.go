@@ -35,6 +35,9 @@ is older than the disk key. The cluster keeps the keys that it has. It refuses
 a mistyped key: by the file's check line or, for a file of release 0.4.0, by
 comparing the key with those of the running machines' disks.
 
+If the disk key was ever replaced, the restored key counts as saved only after
+"ashlar metadata recovery-key --verify FILE".
+
 Only an admin can run it. If FILE is -, the file is read from stdin.`
 	c.Example = "  ashlar metadata restore-disk-key recovery.key"
 	return c

@@ -10,12 +10,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
@@ -49,9 +51,10 @@ it, so write the file again after you have encrypted the first disk.
 Keep the file outside the cluster, and keep it secret. Only an admin can write
 it, and the audit log shows that. If FILE is -, the key is written to stdout.
 
-The key counts as saved when this command has read the file back, unless that is
-in /etc/ashlar. For a copy that you have made or typed, or one from stdout, use
---verify. It reads FILE, or stdin for -, and fails unless it has the current keys.`
+The key counts as saved only after --verify, which reads FILE, or stdin for -,
+and fails unless it has the current keys. Verify the copy that you keep outside
+the cluster: if the disk key was replaced, the encrypted disks then drop the old
+key, and earlier files no longer open them. A file in /etc/ashlar is refused.`
 	c.Example = "  ashlar metadata recovery-key recovery.key\n  ashlar metadata recovery-key --verify /mnt/usb/recovery.key"
 	c.Flags().BoolVar(&force, "force", false, "overwrite FILE if it exists")
 	c.Flags().BoolVar(&verify, "verify", false, "do not write FILE, but check that it has the current keys")
@@ -78,7 +81,7 @@ func (inv *invocation) writeRecoveryKey(ctx context.Context, name string, force 
 		inv.Err.Note("The cluster has lost the key of its encrypted disks, so this file does not open them. Keep your earlier file too.")
 	}
 	if name == "-" {
-		inv.Err.Note("The key counts as saved when you have checked your copy: ashlar metadata recovery-key --verify FILE")
+		inv.Err.Note("The key counts as saved when you have checked your copy: %s", inv.verifyCommand("FILE"))
 		_, err = io.WriteString(inv.Out, reply.GetSecret())
 		return err
 	}
@@ -87,19 +90,23 @@ func (inv *invocation) writeRecoveryKey(ctx context.Context, name string, force 
 		return err
 	}
 	if besideConfiguration(name) {
-		inv.Err.Note(copyRecoveryKey)
+		inv.Err.Note("%s", copyRecoveryKey+inv.verifyCommand("FILE"))
 		return inv.printRecoveryKey(name, key)
 	}
-	_, err = inv.Trust.ConfirmRecoveryKey(ctx, &metav1.ConfirmRecoveryKeyRequest{Sum: key.Sum()})
-	if err != nil && status.Code(err) != codes.Unimplemented { // an earlier release has counted the export
-		inv.Err.Note("The file was written, but the cluster does not count the key as saved.")
-		return err
-	}
-	inv.Err.Note("Keep this file outside the cluster, and keep it secret.")
+	inv.Err.Note("Keep this file outside the cluster, and keep it secret. If it is not there yet, copy it, and name the copy in the next step.")
 	if len(key.Disk) > 1 {
-		inv.Err.Note("Copy it there now: a file from before the disk key was replaced will no longer open the encrypted disks.")
+		inv.Err.Note("After that step, files from before the disk key was replaced no longer open the encrypted disks.")
 	}
+	inv.Err.Note("The key counts as saved when you have checked the file: %s", inv.verifyCommand(name))
 	return inv.printRecoveryKey(name, key)
+}
+
+// verifyCommand returns the command that checks a recovery key file at the same cluster.
+func (inv *invocation) verifyCommand(name string) string {
+	if strings.HasPrefix(name, "-") { // it would be a flag
+		name = "./" + name
+	}
+	return inv.commandLine("ashlar metadata recovery-key --verify " + action.QuoteUnless(name, "/._-"))
 }
 
 // storeRecoveryKey writes the file, and returns what it then reads from it.
@@ -127,7 +134,7 @@ func storeRecoveryKey(ctx context.Context, name, text string) (recoverykey.Key, 
 }
 
 const copyRecoveryKey = "A file in /etc/ashlar is lost with the system disk, so it does not count as saved. " +
-	"Copy it to a place outside the cluster, and check that copy: ashlar metadata recovery-key --verify FILE"
+	"Copy it to a place outside the cluster, and check that copy: "
 
 // besideConfiguration reports whether a file is in the directory in which setup leaves its copy.
 func besideConfiguration(name string) bool {
@@ -137,7 +144,7 @@ func besideConfiguration(name string) bool {
 
 func (inv *invocation) verifyRecoveryKey(ctx context.Context, name string) error {
 	if besideConfiguration(name) {
-		return errors.New(copyRecoveryKey)
+		return errors.New(copyRecoveryKey + inv.verifyCommand("FILE"))
 	}
 	key, err := readRecoveryKey(ctx, name)
 	if err != nil {

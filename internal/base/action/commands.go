@@ -86,6 +86,7 @@ var (
 	DiskRemoveForce     = changes("disk remove", "{dir}", "--force")
 	RestoreDiskKey      = changesIfCompleted("metadata restore-disk-key", "FILE")
 	RecoveryKeyAny      = changesIfCompleted("metadata recovery-key", "FILE")
+	RecoveryKeyVerify   = changesIfCompleted("metadata recovery-key", "--verify", "FILE")
 	ChunkserverShow     = shows("chunkserver show", "{chunkserver}")
 	PoolList            = shows("pool list")
 	PoolSetAny          = changesIfCompleted("pool set")

@@ -26,8 +26,9 @@ type Passphrases struct {
 // PassphraseSource returns the passphrases of the disk with a LUKS UUID.
 type PassphraseSource func(ctx context.Context, uuid string) (Passphrases, error)
 
-var errUnsaved = errors.New(`the disk key was replaced, and no recovery key file has the new one yet: ` +
-	`write one with "ashlar metadata recovery-key FILE", and run the command again`)
+var errUnsaved = errors.New(`the disk key was replaced, and no recovery key file is known to have the new one: ` +
+	`write one with "ashlar metadata recovery-key FILE", check your copy with "ashlar metadata recovery-key --verify FILE", ` +
+	`and run the command again`)
 
 var errNoKey = errors.New(`add the disk to a machine of its cluster with "ashlar disk add", join that cluster with "ashlar setup --join TOKEN" ` +
 	`or, if none of its machines is left, run "ashlar recover" with --recovery-key-file FILE`)

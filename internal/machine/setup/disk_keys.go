@@ -47,7 +47,8 @@ func createDiskKey(ctx context.Context, cluster metav1.TrustClient) error {
 }
 
 const saveRecoveryKey = `This is the cluster's first encrypted disk, and the recovery key files that you have saved do not open it. ` +
-	`Write a new one with "ashlar metadata recovery-key FILE", and keep it outside the cluster.`
+	`Write a new one with "ashlar metadata recovery-key FILE", keep it outside the cluster, ` +
+	`and check that copy with "ashlar metadata recovery-key --verify FILE".`
 
 // handOverKey gives the pending keys, if there are any, to the cluster. Those of a new cluster are in no saved file.
 func (r *run) handOverKey(ctx context.Context, cluster metav1.TrustClient) error {

@@ -16,7 +16,7 @@ import (
 // The disk key is replaced after each replacement of the seal key, in these steps:
 //
 //  1. The first term with the new seal key draws a disk key, and keeps the others as earlier keys (replaceExposedDiskKey).
-//  2. An administrator saves a recovery key file, and the command reads it back (DiskKeysSaved).
+//  2. An administrator saves a recovery key file, and verifies it with a separate command (DiskKeysSaved).
 //  3. Each disk agent gives its disks the new key, and removes the earlier ones (disks.Host.Rekey).
 //
 // The invariant is that the cluster's keys and the last saved recovery key file each open every disk, at every moment:
@@ -169,7 +169,7 @@ func (c *Credentials) withDiskKeys(old *DiskKey, q DiskKeyRequest) (k *DiskKey, 
 		all = q.Keys.Merge(have)
 	}
 	k = c.sealDiskKeys(all)
-	k.Unsaved = q.Unsaved || !all.Equal(q.Keys)
+	k.Unsaved = q.Unsaved || len(all) > 1 // disks would drop the earlier keys, and this file may be a temporary copy
 	k.Unverified = !verified && q.InUse
 	return k, nil
 }
@@ -194,7 +194,7 @@ func (c *Credentials) replaceExposedDiskKey(ctx context.Context) error {
 			return nil
 		}
 		k := c.sealDiskKeys(recoverykey.DiskKeys{recoverykey.NewDiskKey()}.Merge(keys))
-		c.o.Log.Warn("replacing the disk key: the disks get the new one when the recovery key file has been saved")
+		c.o.Log.Warn("replacing the disk key: the disks get the new one when a recovery key file has been verified")
 		c.putDiskKey(x, k)
 		c.copyToState(x, k)
 		return nil

@@ -62,7 +62,8 @@ func (p *View) DisksWithEarlierKeys(keys recoverykey.DiskKeys, unsaved bool) (ch
 	advice := "Encrypted disks that the old disk key may still open. Each gets the new key by itself, when it is mounted on a running machine. " +
 		"Remove one that will not come back, and erase it if you have it."
 	if unsaved {
-		advice = "Encrypted disks that the old disk key may still open. They get the new key when you have saved the recovery key file."
+		advice = "Encrypted disks that the old disk key may still open. They get the new key when you have written the recovery key file, " +
+			"and verified a copy that is outside the cluster."
 	}
 	for _, c := range p.Cluster.Chunkservers {
 		key := p.ReportedDisk(c).GetKey()
@@ -79,7 +80,7 @@ func (p *View) DisksWithEarlierKeys(keys recoverykey.DiskKeys, unsaved bool) (ch
 		changes = append(changes, &metav1.NeededChange{Kind: "disk", Subject: subject, Advice: advice})
 	}
 	if unsaved && changes != nil {
-		changes[len(changes)-1].Commands = []string{"ashlar metadata recovery-key FILE"}
+		changes[len(changes)-1].Commands = []string{"ashlar metadata recovery-key FILE", "ashlar metadata recovery-key --verify FILE"}
 	}
 	return changes
 }

@@ -172,10 +172,11 @@ step_reboot() {
   cp "/etc/ashlar/keys/${name#ashlar-}" stolen.passphrase
   ashlar cluster rotate-seal-key --timeout 5m
   not ashlar metadata recovery-key missing/recovery.key
+  ashlar metadata recovery-key recovery.key
   sleep 10 # several reports of the disk agent
   disks_to_change 1
   opens stolen.passphrase
-  ashlar metadata recovery-key recovery.key
+  ashlar metadata recovery-key --verify recovery.key
   await disks_to_change 0
   not opens stolen.passphrase
   opens "/etc/ashlar/keys/${name#ashlar-}"
