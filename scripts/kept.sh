@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # kept.sh COMMIT FILE [--closed]: has the release of a commit write a small cluster, and packs its directory for the tests. Package scripts/kept fills the
-# cluster. META and PORTAL are the addresses that the cluster takes; it needs the 99 ports above META too. --closed adds the features of levels 4 and 6.
+# cluster. META and PORTAL are the addresses that the cluster takes; it needs the 99 ports above META too. --closed adds the features of levels 4, 6 and 7.
 # ASHLAR names a binary of COMMIT, if you have one.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -24,7 +24,7 @@ import (
 )
 
 // TestKeptClusters: this release opens the clusters that earlier ones wrote, finds everything in them again, finishes the upgrade, and finds it
-// once more. scripts/kept.sh has written them: level-1 with 8d75519, level-4 with 95d1281, level-6 with d12c12e8.
+// once more. scripts/kept.sh has written them: level-1 with 8d75519, level-4 with 95d1281, level-6 with d12c12e8, level-7 with 401a3d5d.
 func TestKeptClusters(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
@@ -38,6 +38,9 @@ func TestKeptClusters(t *testing.T) {
 		{"level-6", "", keptClosed},
 		{"level-6", "-backup", keptBackup},
 		{"level-6", "-before-moves", keptBeforeMoves},
+		{"level-7", "", keptLevel7},
+		{"level-7", "-backup", keptBackup},
+		{"level-7", "-descriptions", keptDescriptions},
 	} {
 		t.Run(c.archive+c.suffix, func(t *testing.T) {
 			t.Parallel()
@@ -141,6 +144,28 @@ func keptClosed(t *testing.T, dir, want string) {
 	checkClosed(ctx, t, c, want, false)
 }
 
+// keptLevel7 checks the closed cluster of release 0.5.0 before and after the end of the upgrade.
+func keptLevel7(t *testing.T, dir, want string) {
+	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
+	defer cancel()
+	c := startKept(ctx, t, dir, nil)
+	s, err := c.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
+	if err != nil || s.GetLevel() != uint32(level.Layouts) {
+		t.Fatalf("%v, %v, want level %d", s, err, level.Layouts)
+	}
+	if err := errors.Join(c.AwaitSchedule(ctx), c.Check(ctx), c.CheckLateVolume(ctx)); err != nil {
+		t.Error(err)
+	}
+	await(t, "the upgrade is finished", func() bool {
+		_, err := c.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
+		return err == nil
+	})
+	checkClosed(ctx, t, c, want, false)
+	if err := c.CheckLateVolume(ctx); err != nil {
+		t.Error(err)
+	}
+}
+
 // keptBackup opens the closed cluster without its etcd, and restores its metadata backup.
 func keptBackup(t *testing.T, dir, want string) {
 	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
@@ -153,8 +178,23 @@ func keptBackup(t *testing.T, dir, want string) {
 func keptBeforeMoves(t *testing.T, dir, _ string) {
 	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
 	defer cancel()
-	c := restoreKept(ctx, t, dir, "before-moves.gz", kept.BackupFile)
+	c := restoreKept(ctx, t, dir, kept.EarlyBackupFile, kept.BackupFile)
 	if err := errors.Join(c.Check(ctx), c.CheckTrash(ctx)); err != nil {
+		t.Error(err)
+	}
+}
+
+// keptDescriptions restores the same metadata at level 7, and no later backup. Only the descriptions in the copysets say where
+// the moved volumes are, and that there is a newer volume.
+func keptDescriptions(t *testing.T, dir, _ string) {
+	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
+	defer cancel()
+	c := restoreKept(ctx, t, dir, kept.EarlyBackupFile)
+	await(t, "the newer volume returns", func() bool {
+		r, err := c.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
+		return err == nil && slices.ContainsFunc(r.GetVolumes(), func(v *metav1.Volume) bool { return v.GetName() == "late" && !v.GetReconciling() })
+	})
+	if err := errors.Join(c.Check(ctx), c.CheckTrash(ctx), c.CheckLateVolume(ctx)); err != nil {
 		t.Error(err)
 	}
 }

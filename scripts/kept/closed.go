@@ -16,8 +16,13 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// BackupFile is the metadata backup in the directory of a closed cluster.
-const BackupFile = "backup.gz"
+// The metadata backups in the directory of a closed cluster.
+const (
+	// BackupFile has the final metadata.
+	BackupFile = "backup.gz"
+	// EarlyBackupFile is from before the moves of volumes. It exists from feature level 6 on.
+	EarlyBackupFile = "before-moves.gz"
+)
 
 // Closed is a running closed cluster of "ashlar dev", at feature level 4 or above.
 type Closed struct {

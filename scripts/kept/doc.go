@@ -7,7 +7,8 @@
 //
 // Cluster uses only the features of the first release. Closed adds users, machines, snapshots, a schedule, clones, a
 // rollback, the trash and a metadata backup. From feature level 6 on, it also moves volumes, and keeps a metadata backup
-// from before the moves. The keys, tokens and passwords in the fixtures protect nothing else.
+// from before the moves. From level 7 on, it adds a volume that this backup lacks. The keys, tokens and passwords in the
+// fixtures protect nothing else.
 //
 // The data consists of repeated text and zeros, so it compresses well.
 package kept

@@ -24,8 +24,8 @@ const (
 	imageSize = 2 * mebibyte
 )
 
-// luns has the volume of each LUN of clonesTarget. The last one is in the trash.
-var luns = []string{"db", "log", "test", "nested", "trashed"}
+// luns has the volume of each LUN of clonesTarget. "trashed" is in the trash, and "late" exists from feature level 7 on.
+var luns = []string{"db", "log", "test", "nested", "trashed", "late"}
 
 // patch is a write of a repeated word, in bytes. Without a word it is an UNMAP.
 type patch struct {
@@ -46,6 +46,7 @@ var (
 	nestedHole    = patch{mebibyte - 32<<10, mebibyte - 28<<10, ""}
 	trashedFirst  = patch{mebibyte, mebibyte + 8<<10, "trashed, before its snapshot"}
 	trashedSecond = patch{mebibyte + 4<<10, mebibyte + 12<<10, "trashed, after its snapshot"}
+	lateFirst     = patch{mebibyte - 4<<10, mebibyte + 4<<10, "late, in both chunks"}
 )
 
 // history is what happens to the volumes: each step is a command, followed by writes to a volume.
@@ -83,6 +84,7 @@ var images = map[string][]patch{
 	"nested":       {dbFirst, dbSecond, dbHole, testFirst, nestedHole},
 	"trashed":      {dbFirst, trashedFirst, trashedSecond},
 	"trashed@last": {dbFirst, trashedFirst},
+	"late":         {lateFirst},
 }
 
 func (c Closed) fillVolumes(ctx context.Context) error {
@@ -121,7 +123,7 @@ func (c Closed) moveVolumes(ctx context.Context) error {
 	if err != nil || level.Level(status.GetLevel()) < level.Moves {
 		return err
 	}
-	if _, err := c.Run(ctx, "cluster", "backup", filepath.Join(c.Dir, "before-moves.gz")); err != nil {
+	if _, err := c.Run(ctx, "cluster", "backup", filepath.Join(c.Dir, EarlyBackupFile)); err != nil {
 		return err
 	}
 
@@ -130,8 +132,25 @@ func (c Closed) moveVolumes(ctx context.Context) error {
 			return err
 		}
 	}
-	return nil
+	if level.Level(status.GetLevel()) < level.Layouts {
+		return nil
+	}
+	return c.addLateVolume(ctx)
 }
+
+// addLateVolume creates, enlarges and maps a volume that EarlyBackupFile lacks. After a restore of that file, only its description
+// in the copysets has its name, its layout and its LUN.
+func (c Closed) addLateVolume(ctx context.Context) error {
+	for _, command := range []string{"volume create late --size 1M --chunk-size 1M", "volume resize late --size 2M"} {
+		if _, err := c.Run(ctx, strings.Fields(command)...); err != nil {
+			return err
+		}
+	}
+	return errors.Join(c.mapVolume(ctx, "late"), c.write(ctx, "late", lateFirst))
+}
+
+// CheckLateVolume compares the volume that is newer than EarlyBackupFile. Clusters below feature level 7 lack it.
+func (c Closed) CheckLateVolume(ctx context.Context) error { return c.checkImage(ctx, "late") }
 
 func (c Closed) mapVolume(ctx context.Context, volume string) error {
 	_, err := c.Run(ctx, "target", "map", clonesTarget, "--volume", volume, "--lun", strconv.Itoa(slices.Index(luns, volume)))
@@ -175,10 +194,10 @@ func discard(h *wire.Host, from, to int) error {
 	return err
 }
 
-// checkVolumes compares all images outside the trash.
+// checkVolumes compares the images that every closed cluster has outside the trash.
 func (c Closed) checkVolumes(ctx context.Context) (err error) {
 	for name := range images {
-		if !strings.HasPrefix(name, "trashed") {
+		if !strings.HasPrefix(name, "trashed") && name != "late" {
 			err = errors.Join(err, c.checkImage(ctx, name))
 		}
 	}

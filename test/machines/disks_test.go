@@ -29,6 +29,12 @@ func (s *site) blankDevice(name string) string {
 	s.t.Helper()
 	image := filepath.Join(s.dir, name+".img")
 	system(s.t, "truncate", "-s", "20G", image)
+	return s.deviceOf(image)
+}
+
+// deviceOf returns a loop device with the content of a file, which lasts until the test ends.
+func (s *site) deviceOf(image string) string {
+	s.t.Helper()
 	out, err := exec.Command("losetup", "--find", "--show", image).Output()
 	e2e.Must(s.t, err)
 	f, err := os.Open(strings.TrimSpace(string(out)))

@@ -18,15 +18,18 @@ import (
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
 	"github.com/ashlar-storage/ashlar/scripts/kept"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
 
 // keptSite is the number of an archive's subnet, and keptFiles are the directories that it has of each machine. keptKeyFile
-// is the recovery key file of its primary cluster.
+// is the recovery key file of its primary cluster, and keptDiskImage the device that the standby's machine finds by its label.
 const (
-	keptSite    = 200
-	keptFiles   = "etc/ashlar var/lib/ashlar srv/d1"
-	keptKeyFile = "recovery.key"
+	keptSite      = 200
+	keptFiles     = "etc/ashlar var/lib/ashlar srv/d1"
+	keptKeyFile   = "recovery.key"
+	keptDiskImage = "labeled-disk.img"
 )
 
 // installations are a cluster of three machines, and a standby site of one. They share the directory /srv/backup.
@@ -52,6 +55,12 @@ type keptManifest struct {
 	LUNs       map[string]uint16
 	Snapshots  map[string]keptSnapshot
 	Passphrase string
+
+	// Release 0.4.0 has none of the following, and no labeled disk.
+	Level level.Level
+	// OtherLogins is like Logins, for the volumes that keptContent does not describe.
+	OtherLogins   map[string]wire.Login
+	RepositoryKey string
 }
 
 // keptSnapshot has the arguments of keptContent for a snapshot.
@@ -125,35 +134,66 @@ func keptContent(volume string, writes int) []byte {
 	return content
 }
 
-// read logs in to the primary cluster, and returns a volume's content. It then writes the pieces in which next differs.
-func (in *installations) read(login wire.Login, lun uint16, next []byte) (content []byte) {
+// keptDisk is a host's session with a volume of the primary cluster.
+type keptDisk struct {
+	*wire.Host
+	t *testing.T
+}
+
+// open logs in to the primary cluster.
+func (in *installations) open(login wire.Login, lun uint16) keptDisk {
 	in.t.Helper()
 	h, err := wire.Open(in.t.Context(), in.primary.portal(), login)
 	e2e.Must(in.t, err)
-	defer h.Close()
 	h.Timeout = hangGuard
 	h.Multipath = true
 	h.LUN = wire.LUN(lun)
-	do := func(opcode byte, at, length int, out []byte) []byte {
-		cdb := make([]byte, 16)
-		cdb[0] = opcode
-		binary.BigEndian.PutUint64(cdb[2:], uint64(at/512))
-		binary.BigEndian.PutUint32(cdb[10:], keptPiece/512)
-		r, err := h.Do(cdb, length, out)
-		e2e.Must(in.t, err)
-		e2e.Must(in.t, r.Err())
-		return r.Data
-	}
 	eventually(in.t, "the end of the unit attentions", func() error {
 		r, err := h.Do(make([]byte, 6), 0, nil) // TEST UNIT READY
 		e2e.Must(in.t, err)
 		return r.Err()
 	})
-	const read16, write16 = 0x88, 0x8a
-	for at := 0; at < keptVolumeBytes; at += keptPiece {
-		content = append(content, do(read16, at, keptPiece, nil)...)
-		if next != nil && !bytes.Equal(content[at:], next[at:at+keptPiece]) {
-			do(write16, at, 0, next[at:at+keptPiece])
+	return keptDisk{h, in.t}
+}
+
+// transfer reads length bytes at an offset, or writes out.
+func (d keptDisk) transfer(opcode byte, at, length int, out []byte) []byte {
+	cdb := make([]byte, 16)
+	cdb[0] = opcode
+	binary.BigEndian.PutUint64(cdb[2:], uint64(at/512))
+	binary.BigEndian.PutUint32(cdb[10:], uint32((length+len(out))/512))
+	r, err := d.Do(cdb, length, out)
+	e2e.Must(d.t, err)
+	e2e.Must(d.t, r.Err())
+	return r.Data
+}
+
+// read returns the first size bytes.
+func (d keptDisk) read(size int) (content []byte) {
+	const read16 = 0x88
+	for at := 0; at < size; at += keptPiece {
+		content = append(content, d.transfer(read16, at, keptPiece, nil)...)
+	}
+	return content
+}
+
+func (d keptDisk) write(at int, data []byte) {
+	const write16 = 0x8a
+	for piece := range slices.Chunk(data, keptPiece) {
+		d.transfer(write16, at, 0, piece)
+		at += len(piece)
+	}
+}
+
+// update returns a volume's content, and then writes the pieces in which next differs.
+func (in *installations) update(login wire.Login, lun uint16, next []byte) []byte {
+	in.t.Helper()
+	disk := in.open(login, lun)
+	defer disk.Close()
+	content := disk.read(len(next))
+	for at := 0; at < len(next); at += keptPiece {
+		if !bytes.Equal(content[at:at+keptPiece], next[at:at+keptPiece]) {
+			disk.write(at, next[at:at+keptPiece])
 		}
 	}
 	return content
@@ -163,7 +203,7 @@ func (in *installations) read(login wire.Login, lun uint16, next []byte) (conten
 func (in *installations) write(logins map[string]wire.Login, n int) {
 	in.t.Helper()
 	for volume, login := range logins {
-		if !bytes.Equal(in.read(login, in.luns[volume], keptContent(volume, n)), keptContent(volume, n-1)) {
+		if !bytes.Equal(in.update(login, in.luns[volume], keptContent(volume, n)), keptContent(volume, n-1)) {
 			in.t.Errorf("%s lacks its content after %d writes", volume, n-1)
 		}
 	}
@@ -192,7 +232,12 @@ func unpackInstallations(t *testing.T, archive, files string) (*installations, k
 	in := newInstallations(t, dir)
 	in.luns = manifest.LUNs
 	for _, m := range in.machines {
-		m.run("cd " + filepath.Join(dir, m.name) + " && cp -a --parents " + files + " / && ashlar fsck /srv/d1")
+		m.run("cd " + filepath.Join(dir, m.name) + " && cp -a --parents " + files + " /")
+		if m == in.standby && manifest.Level >= level.Changes {
+			in.plugLabeledDisk()
+		} else {
+			m.run("ashlar fsck /srv/d1")
+		}
 	}
 	return in, manifest
 }
@@ -200,14 +245,22 @@ func unpackInstallations(t *testing.T, archive, files string) (*installations, k
 // TestKeptInstallations starts this release on the files that earlier ones have stored. The metadata and the data are the same,
 // hosts log in with their secrets, the old backups can be restored, and the standby follows and takes over.
 //
-// TestKeptWrite made level-5 with release 0.3.0, and level-6 with 0.4.0. Their keys and passwords protect nothing else.
+// TestKeptWrite made level-5 with release 0.3.0, level-6 with 0.4.0, and level-7 with 0.5.0. Their keys and passwords protect
+// nothing else.
 func TestKeptInstallations(t *testing.T) {
-	t.Run("level-5", func(t *testing.T) { testKeptInstallations(t, "level-5") })
-	t.Run("level-6", func(t *testing.T) { testKeptInstallations(t, "level-6") })
+	for _, archive := range []string{"level-5", "level-6", "level-7"} {
+		t.Run(archive, func(t *testing.T) { testKeptInstallations(t, archive) })
+	}
 }
 
 func testKeptInstallations(t *testing.T, archive string) {
 	in, want := unpackInstallations(t, archive, keptFiles)
+	hasLevel7 := want.Level >= level.Changes
+	var lagging []layout.CopysetID
+	if hasLevel7 {
+		lagging = in.laggingCopysets()
+		in.checkRepositoryCopies(want)
+	}
 	for _, m := range in.machines {
 		m.run("setsid -f ashlar machine run >>/var/log/boot.log 2>&1 </dev/null")
 	}
@@ -218,6 +271,13 @@ func testKeptInstallations(t *testing.T, archive string) {
 		if !hasListing(got, line) {
 			t.Errorf("missing: %s\nin:\n%s", line, got)
 		}
+	}
+
+	if hasLevel7 {
+		in.checkLevel(want.Level)
+		in.standby.retry("mountpoint " + disk1)
+		in.checkCatchUp(want, lagging)
+		in.checkRepositoryHashes(want)
 	}
 
 	in.standby.retry("ashlar standby test db,log --suffix -drill")
@@ -233,9 +293,37 @@ func testKeptInstallations(t *testing.T, archive string) {
 	in.checkSnapshots(want)
 }
 
-// TestKeptRecovery recovers the cluster of release 0.4.0 from its data disks and its recovery key file alone.
+// checkLevel checks the feature level of the primary cluster.
+func (in *installations) checkLevel(want level.Level) {
+	if got := in.level(); got != want {
+		in.t.Errorf("the cluster is at feature level %d, want %d", got, want)
+	}
+}
+
+func (in *installations) level() level.Level {
+	ctx, client := in.dial()
+	r, err := client.Admin().UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
+	e2e.Must(in.t, err)
+	return level.Level(r.GetLevel())
+}
+
+// plugLabeledDisk checks the archive's device, and gives it to the standby's machine without mounting it.
+func (in *installations) plugLabeledDisk() {
+	device := in.standby.site.deviceOf(filepath.Join(in.dir, keptDiskImage))
+	in.standby.plug(device)
+	in.standby.run(`[ "$(blkid -p -o value -s LABEL ` + device + `)" = ashlar ]`)
+	in.standby.run("mkdir /run/disk && mount -o ro " + device + " /run/disk && ashlar fsck /run/disk && umount /run/disk")
+}
+
+// TestKeptRecovery recovers the clusters of earlier releases from their data disks and their recovery key files alone.
 func TestKeptRecovery(t *testing.T) {
-	in, want := unpackInstallations(t, "level-6", "srv/d1")
+	for _, archive := range []string{"level-6", "level-7"} {
+		t.Run(archive, func(t *testing.T) { testKeptRecovery(t, archive) })
+	}
+}
+
+func testKeptRecovery(t *testing.T, archive string) {
+	in, want := unpackInstallations(t, archive, "srv/d1")
 	flags := "--recover --disk /srv/d1 --recovery-key-file " + filepath.Join(in.dir, keptKeyFile)
 	for i, command := range in.primary.setup(flags, "recovered").Commands {
 		in.machines[1+i].run(command + " --disk /srv/d1")
@@ -243,6 +331,9 @@ func TestKeptRecovery(t *testing.T) {
 	in.primary.retry("ashlar volume accept db") // it has a numbered binding
 	in.primary.awaitCluster(in.machines[:3]...)
 	in.checkPrimary(want)
+	if want.Level >= level.Changes {
+		in.checkMissedWrites(want)
+	}
 }
 
 // checkPrimary checks the keys, the snapshots, the first backup and the volumes of the primary cluster, and makes the fourth write.

@@ -4,6 +4,7 @@ package machines
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -24,7 +25,11 @@ func TestKeptWrite(t *testing.T) {
 	for i, token := range a.setup("--disk /srv/d1", "created").Tokens {
 		in.machines[1+i].join(token)
 	}
-	b.setup("--disk /srv/d1", "created")
+	image := filepath.Join(b.dir, keptDiskImage)
+	system(t, "truncate", "-s", "4G", image)
+	device := b.site.deviceOf(image)
+	b.plug(device)
+	b.setup("--format --disk "+device, "created")
 	a.awaitCluster(in.machines[:3]...)
 	for _, command := range []string{
 		"pool set default --overcommit-max 4",
@@ -36,7 +41,12 @@ func TestKeptWrite(t *testing.T) {
 	} {
 		a.run("ashlar " + command)
 	}
-	manifest := keptManifest{Logins: in.bind()}
+	manifest := keptManifest{Logins: in.bind(), Level: in.level(), RepositoryKey: a.run("cat /srv/backup.key")}
+	manifest.OtherLogins = map[string]wire.Login{
+		hashedVolume: in.createAndBind(hashedVolume, keptVolumeBytes),
+		loggedVolume: in.createAndBind(loggedVolume, keptVolumeBytes),
+		copiedVolume: in.createAndBind(copiedVolume, copiedBytes),
+	}
 	in.addHostGroup(&manifest)
 	in.write(manifest.Logins, 1)
 	var job struct{ Backup string }
@@ -46,14 +56,16 @@ func TestKeptWrite(t *testing.T) {
 	in.write(manifest.Logins, 2)
 	a.run("ashlar backup create db,log --wait")
 
-	e2e.Must(t, os.WriteFile(b.path("/srv/backup.key"), []byte(a.run("cat /srv/backup.key")), 0o600))
+	e2e.Must(t, os.WriteFile(b.path("/srv/backup.key"), []byte(manifest.RepositoryKey), 0o600))
 	b.run("ashlar repository add offsite /srv/backup --key-file /srv/backup.key --existing")
 	b.run("ashlar standby create --volumes db,log --wait")
 
 	a.run("ashlar volume create archive --size 2M && ashlar volume snapshot schedule archive --every 1d --keep 3 --backup offsite --keep-backups 5")
 	in.write(manifest.Logins, 3)
+	in.backUpHashed(manifest)
 	in.addKeys(&manifest)
 	manifest.Listings = in.listings()
+	in.leaveMachineBehind(manifest)
 	in.pack(manifest, archive)
 }
 
@@ -66,11 +78,21 @@ func (in *installations) bind() map[string]wire.Login {
 		Initiator: r.GetBinding().GetInitiator(), Target: r.GetBinding().GetTarget(),
 		User: r.GetCredentials().GetChapUser(), Secret: r.GetCredentials().GetChapSecret(),
 	}
-	log := wire.Login{Initiator: readmeHost, User: "host", Secret: "secret-of-host"}
+	return map[string]wire.Login{"db": db, "log": in.bindByCommand("log")}
+}
+
+func (in *installations) bindByCommand(volume string) wire.Login {
+	login := wire.Login{Initiator: readmeHost, User: "host", Secret: "secret-of-host"}
 	var binding struct{ Target string }
-	in.primary.runJSON("echo "+log.Secret+" | ashlar volume bind log --to "+log.Initiator+" --chap-user host --chap-secret-file -", &binding)
-	log.Target = binding.Target
-	return map[string]wire.Login{"db": db, "log": log}
+	in.primary.runJSON("echo "+login.Secret+" | ashlar volume bind "+volume+" --to "+login.Initiator+" --chap-user host --chap-secret-file -", &binding)
+	login.Target = binding.Target
+	return login
+}
+
+// createAndBind creates a volume of one chunk, and binds it to a host.
+func (in *installations) createAndBind(volume string, size int) wire.Login {
+	in.primary.run(fmt.Sprintf("ashlar volume create %s --size %d", volume, size))
+	return in.bindByCommand(volume)
 }
 
 // addHostGroup maps three resized volumes to a group of two hosts with generated secrets. LUN 1 was used, and is free again.
@@ -125,22 +147,27 @@ func (in *installations) addKeys(manifest *keptManifest) {
 	_, err := client.Trust().CreateDiskKey(ctx, &metav1.CreateDiskKeyRequest{})
 	e2e.Must(in.t, err)
 	in.primary.run("ashlar cluster rotate-seal-key")
-	in.primary.run("ashlar metadata recovery-key " + filepath.Join(in.dir, keptKeyFile))
+	file := filepath.Join(in.dir, keptKeyFile)
+	in.primary.run("ashlar metadata recovery-key " + file + " && ashlar metadata recovery-key --verify " + file)
 	manifest.Passphrase = in.passphrase()
 	in.primary.awaitHealthy()
 	(&doomedCluster{t: in.t}).change("last", in.machines[:3]...)
 }
 
-// pack stops the daemons as a power cut would, and archives the machines' files, the repository and the manifest.
+// pack stops the daemons as a power cut would, and archives the machines' files, the labeled disk, the repository and the manifest.
 func (in *installations) pack(manifest keptManifest, archive string) {
 	for _, m := range in.machines {
-		m.run("kill -STOP $(" + processes(".") + " | cut -d/ -f3)")
+		m.run("{ " + processes(".") + " || true; } | cut -d/ -f3 | xargs -r kill -STOP")
 	}
 	for _, m := range in.machines {
 		to := filepath.Join(in.dir, m.name)
 		// The generated configuration and the spare segments of the raft log are made again.
 		m.run("mkdir " + to + " && cd / && rm -r var/lib/ashlar/run && find srv/d1 -name '*.spare' -delete && cp -a --sparse=always --parents " + keptFiles + " " + to)
 	}
+	in.standby.run("find " + disk1 + " -name '*.spare' -delete && sync -f " + disk1 + " && fstrim " + disk1 + " && fsfreeze --freeze " + disk1)
+	system(in.t, "cp", "--sparse=always", filepath.Join(in.standby.dir, keptDiskImage), in.dir)
+	in.standby.run("fsfreeze --unfreeze " + disk1)
+
 	text, err := json.MarshalIndent(manifest, "", "  ")
 	e2e.Must(in.t, err)
 	e2e.Must(in.t, os.WriteFile(filepath.Join(in.dir, "manifest.json"), text, 0o600))

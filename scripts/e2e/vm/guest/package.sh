@@ -385,7 +385,7 @@ step_adopted() {
 documented() { grep "^    .*$1" /mnt/install.md | bash -ex; }
 
 step_release() {
-  say install release 0.4.0
+  say install the previous release
   apt install /mnt/old/ashlar_*.deb
   old=$(ashlar version -o json | jq -r .version)
   set_up
