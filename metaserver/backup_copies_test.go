@@ -101,7 +101,8 @@ func TestRestoreOlder(t *testing.T) {
 		c, _ := lossy(t)
 		admin := c.Admin
 		old, _ := save(t, admin)
-		must(admin.RenameVolume(t.Context(), &metav1.RenameVolumeRequest{Name: "v", NewName: "renamed"}))(t)
+		const iqn = "iqn.2026-11.com.example:empty" // no description has it
+		must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "w", Size: 1 << 20}))(t)
 		newest := awaitCopy(t, c.meta, 2)
 		file := must(os.ReadFile(newest))(t)
@@ -110,11 +111,12 @@ func TestRestoreOlder(t *testing.T) {
 		_, err := restore(t.Context(), admin, old, false)
 		wantCode(t, err, codes.FailedPrecondition, newest)
 		must(restore(t.Context(), admin, old, true))(t)
-		must(admin.ShowVolume(t.Context(), &metav1.ShowVolumeRequest{Name: "v"}))(t)
+		_, err = admin.ShowTarget(t.Context(), &metav1.ShowTargetRequest{Iqn: iqn})
+		wantCode(t, err, codes.NotFound, iqn)
 		loseEtcd(c.Etcd)
 		c.awaitBlocked("ashlar recover")
 		must(restore(t.Context(), admin, file, true))(t)
-		must(admin.ShowVolume(t.Context(), &metav1.ShowVolumeRequest{Name: "renamed"}))(t)
+		must(admin.ShowTarget(t.Context(), &metav1.ShowTargetRequest{Iqn: iqn}))(t)
 	})
 }
 

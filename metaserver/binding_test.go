@@ -247,7 +247,7 @@ func TestUnbindWaitsForCopysets(t *testing.T) {
 	})
 }
 
-// TestBindingsAfterRestore: metadata from before a volume changed hosts neither lets the old host back in nor repeats a number.
+// TestBindingsAfterRestore: metadata from before a volume changed hosts gives it to the new host, and repeats no number.
 func TestBindingsAfterRestore(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBoundVolume(oneDisk(t))
@@ -260,14 +260,15 @@ func TestBindingsAfterRestore(t *testing.T) {
 		b.meta.Stop()
 		setBack(t, before)
 		b.start()
-		eventually(t, "the volume needs confirmation", func() bool {
+		eventually(t, "the new host has the volume", func() bool {
 			_, err := b.Client.Node().GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Level: known, Id: b.gateway.id, Refused: []*metav1.Refused{refused}})
-			return err == nil && b.show().GetState() == metav1.VolumeState_VOLUME_STATE_DOUBTED
+			if err == nil {
+				_, err = b.attach(lost)
+			}
+			return err == nil
 		})
-		_, err := b.attach(old)
-		wantCode(t, err, codes.FailedPrecondition, "must be accepted")
-		b.unbind("a")
-		must(b.Admin.AcceptVolume(ctx, &metav1.AcceptVolumeRequest{Name: "v"}))(t)
+		b.refused(old, "has ended")
+		b.unbind("b")
 		if next := b.bind("c", false).GetBinding(); next.GetNumber() <= lost.GetNumber() {
 			t.Errorf("%v follows %v", next, lost)
 		}

@@ -91,7 +91,7 @@ func TestTwoEtcds(t *testing.T) {
 func TestGatewayRevealsSetBack(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBoundVolume(oneDisk(t))
-		b.bind("a", false)
+		old := b.bind("a", false).GetBinding()
 		before := recordsOf(t)
 		b.unbind("a")
 		refused := &metav1.Refused{Volume: b.id, AccessGeneration: b.show().GetAccessGeneration()}
@@ -104,10 +104,13 @@ func TestGatewayRevealsSetBack(t *testing.T) {
 			t.Fatalf("the old metadata has access generation %d", got)
 		}
 		beat := &metav1.GatewayHeartbeatRequest{Level: known, Id: b.gateway.id, Refused: []*metav1.Refused{refused}}
-		eventually(t, "the volume needs confirmation", func() bool {
+		eventually(t, "the volume's hosts wait", func() bool {
 			_, err := b.Client.Node().GatewayHeartbeat(t.Context(), beat)
-			return err == nil && b.show().GetState() == metav1.VolumeState_VOLUME_STATE_DOUBTED
+			return err == nil && b.show().GetState() == metav1.VolumeState_VOLUME_STATE_RECONCILING
 		})
+		b.Chunkservers[0].Start()
+		eventually(t, "the reconciliation", func() bool { return !b.show().GetReconciling() })
+		b.refused(old, "has ended")
 	})
 }
 

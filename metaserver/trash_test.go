@@ -250,7 +250,8 @@ func TestFullDiskEmptiesTrash(t *testing.T) {
 	})
 }
 
-// TestTrashRestored: a volume that lies in the trash when etcd is set back comes back with an access generation that no copyset has passed.
+// TestTrashRestored: etcd is set back to when a volume was in the trash. It leaves the trash again, with an access generation
+// that no copyset has passed.
 func TestTrashRestored(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const iqn = "iqn.2026-11.com.example:t"
@@ -271,10 +272,8 @@ func TestTrashRestored(t *testing.T) {
 		old[prefix+"history/unsettled"] = string(must(metastore.Encode(metabackup.PendingRecovery{Cause: "a restore"}))(t))
 		setBack(t, old)
 		c.start()
-		if l := deletedVolumes(t, admin); len(l) != 1 || l[0].GetId() != v.GetId() {
-			t.Fatalf("deleted volumes: %v", l)
-		}
-		back := must(admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "v"}))(t)
+		eventually(t, "the volume has left the trash", func() bool { return len(deletedVolumes(t, admin)) == 0 })
+		back := must(admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: "v"}))(t)
 		if got := back.GetAccessGeneration(); got <= seen {
 			t.Errorf("the volume came back with access generation %d, the copysets were at %d", got, seen)
 		}

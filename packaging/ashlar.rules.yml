@@ -553,7 +553,15 @@ groups:
         labels: {id: volume-doubted, severity: critical}
         annotations:
           summary: "A restored volume needs confirmation"
-          description: "Make sure that one side of the host cluster that shares the volume has stopped, then run: ashlar volume accept VOLUME. Run ashlar cluster status for the details."
+          description: "Check that the volume is still in use, and has the right LUNs and hosts. If a host cluster shares it, make sure that one side has stopped. Then run: ashlar volume accept VOLUME. Run ashlar cluster status for the details."
+      - alert: AshlarDeletionUnknown
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"deletion-unknown\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: deletion-unknown, severity: warning}
+        annotations:
+          summary: "A volume in the trash may have been in use"
+          description: "Undelete each volume that you need: ashlar volume undelete NAME. Free the space of the others: ashlar volume purge NAME. Run ashlar cluster status for the details."
       - alert: AshlarVolumeSalvaged
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-salvaged\"}) > 0"
         for: 30s

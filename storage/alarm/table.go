@@ -410,10 +410,18 @@ var (
 	)
 	VolumeDoubted = row(Kind{
 		ID: "volume-doubted", Severity: Critical, Title: "A restored volume needs confirmation",
-		Text: "Hosts cannot access volume {volume}: a host may have been fenced off after the metadata backup, and the restore would have " +
-			"undone that.",
-	}, action.Format("Make sure that one side of the host cluster that shares the volume has stopped, then run: %s",
-		action.VolumeAccept.If(action.Checked)))
+		Text: "Hosts cannot access volume {volume}: a host may have been fenced off or denied after the metadata backup, or the " +
+			"volume unmapped or deleted, and the restore would have undone that.",
+	}, action.Format("Check that the volume is still in use, and has the right LUNs and hosts. If a host cluster shares it, make sure "+
+		"that one side has stopped. Then run: %s", action.VolumeAccept.If(action.Checked)))
+	DeletionUnknown = row(Kind{
+		ID: "deletion-unknown", Severity: Warning, Title: "A volume in the trash may have been in use",
+		Text: "After the metadata restore, the trash has {volumes}, which may have been undeleted since the backup. Nothing purges such a " +
+			"volume automatically.",
+	},
+		action.Format("Undelete each volume that you need: %s", action.VolumeUndeleteAny),
+		action.Format("Free the space of the others: %s", action.VolumePurgeAnyName.If(action.Otherwise)),
+	)
 	VolumeSalvaged = row(Kind{
 		ID: "volume-salvaged", Severity: Critical, Title: "Salvaged volumes need to be accepted",
 		Text: "Hosts cannot access {volumes} after a salvage: the last writes before the failure may be missing. Scheduled snapshots " +

@@ -118,7 +118,9 @@ func TestRestoreFindsNewerVolumes(t *testing.T) {
 		away.Stop()
 
 		r.loseMetadata("before")
-		r.await("the volume whose name is taken", func() bool { return strings.Contains(r.run("volume list"), "renamed-recovered-") })
+		r.awaitBack("other")
+		r.awaitBack("renamed")
+		r.script.Must("verify renamed one")
 		r.run("volume create meanwhile --size 1MiB")
 		r.restartMetaservers()
 		restart(away)

@@ -146,6 +146,9 @@ func TestRestoreCanceledSwitchBelowLayouts(t *testing.T) {
 					r.run("metadata restore $DIR/later")
 				}
 				r.awaitBack("golden")
+				if when == "before" { // nothing describes what has happened since the first restore
+					r.run("volume accept golden")
+				}
 				v.whole("restored twice")
 			})
 		})
@@ -335,7 +338,7 @@ func TestRestoreFindsStaleDescriptionFirst(t *testing.T) {
 	})
 }
 
-// TestRestoreKeepsLaterSecrets: a volume does not return to a restored target that asks its host for less.
+// TestRestoreKeepsLaterSecrets: a volume returns to its target together with the secrets that this had last.
 func TestRestoreKeepsLaterSecrets(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newRack(t, closed)
@@ -356,10 +359,11 @@ func TestRestoreKeepsLaterSecrets(t *testing.T) {
 		time.Sleep(time.Second)
 
 		r.loseMetadata("before")
-		for _, name := range targets {
-			if luns := r.awaitBack(name).GetMappedTo(); (len(luns) > 0) != (name == "same") {
+		for name, secret := range map[string]string{"added": "a-first-secret", "changed": "a-later-secret", "same": "a-third-secret"} {
+			if luns := r.awaitBack(name).GetMappedTo(); len(luns) != 1 {
 				t.Errorf("volume %s has the LUNs %v", name, luns)
 			}
+			r.wantOnlySecret(targetPrefix+name, secret, "", "a-stolen-secret")
 		}
 	})
 }

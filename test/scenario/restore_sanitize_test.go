@@ -97,8 +97,13 @@ func TestRestoreDuringSanitize(t *testing.T) {
 				r.loseMetadata(backup)
 				r.setSyncDelay(0)
 				r.awaitBack("disk")
-				if err := <-result; !sanitizeFailed(err) {
+				// The copysets have a revocation, and nothing says that it was only for a SANITIZE.
+				unknown := !described && backup == "before"
+				if err := <-result; !sanitizeFailed(err) && (!unknown || !refusedWith(err, 0x05, 0x25, 0x00)) {
 					t.Errorf("the unfinished SANITIZE: %v", err)
+				}
+				if unknown {
+					r.run("volume accept disk")
 				}
 				if err := host.write(); (described || backup == "during") && !sanitizeFailed(err) {
 					t.Errorf("write to the partly sanitized volume: %v", err)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
 )
 
@@ -123,10 +124,14 @@ func TestReusedLUNAfterRedirect(t *testing.T) {
 	})
 }
 
-// TestReusedLUNAfterRestore: older metadata gives a LUN its earlier volume, and nobody is asked.
+// TestReusedLUNAfterRestore: without descriptions, older metadata gives a LUN its earlier volume once that is accepted.
 func TestReusedLUNAfterRestore(t *testing.T) {
 	scenario(t, func(t *testing.T) {
-		r, target := newReuseRack(t)
+		r := newRack(t, "small open workers=0")
+		r.lowerLevel()
+		r.volume("old", "16MiB")
+		r.run("volume create new --size 16MiB")
+		target := targetPrefix + "old"
 		r.run("metadata backup $DIR/records.gz")
 		r.unexport("old")
 		r.run("target map %s new --lun 0", target)
@@ -136,7 +141,8 @@ func TestReusedLUNAfterRestore(t *testing.T) {
 		r.script.Must("start etcd")
 		r.script.Must("wait ashlar metadata restore $DIR/records.gz")
 		r.script.Must("wait ashlar volume list")
-		r.try("volume accept old --yes")
+		r.wantState("old", metav1.VolumeState_VOLUME_STATE_DOUBTED)
+		r.run("volume accept old")
 		r.script.Must("wait ashlar target allow %s --initiator %s.other", target, hostName)
 		r.script.Must("sleep 10s")
 

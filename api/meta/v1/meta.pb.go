@@ -461,7 +461,7 @@ type Volume struct {
 	// rollbacks is the number of rollbacks. before_rollback names the snapshot that the last one took.
 	Rollbacks      uint64 `protobuf:"varint,24,opt,name=rollbacks,proto3" json:"rollbacks,omitempty"`
 	BeforeRollback string `protobuf:"bytes,25,opt,name=before_rollback,json=beforeRollback,proto3" json:"before_rollback,omitempty"`
-	// deleted_unix_ms is set for a volume in the trash, and until_unix_ms is when it will be purged.
+	// deleted_unix_ms is set for a volume in the trash, and until_unix_ms is when it will be purged, or 0 if only a command purges it.
 	DeletedUnixMs int64 `protobuf:"varint,40,opt,name=deleted_unix_ms,json=deletedUnixMs,proto3" json:"deleted_unix_ms,omitempty"`
 	UntilUnixMs   int64 `protobuf:"varint,41,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
 	// reconciling is set after a metadata restore, until the volume has been compared with its copysets.

@@ -112,8 +112,12 @@ func (inv *invocation) printDeletedVolumes(out []volumeOut, row func(w io.Writer
 	return inv.Print(out, func(w io.Writer) {
 		row(w, "LABELS", "NAME", "ID", "SIZE", "ALLOCATED", "DELETED", "UNTIL")
 		for _, v := range out {
+			until := "you purge it"
+			if v.UntilUnixMs != 0 {
+				until = localMinute(v.UntilUnixMs)
+			}
 			row(w, format.List(labels.Pairs(v.Labels)),
-				v.Name, v.ID, format.Size(v.SizeBytes), adminapi.SizeText(v.AllocatedBytes, v.AllocatedUnknown), format.Age(v.DeletedUnixMs), localMinute(v.UntilUnixMs))
+				v.Name, v.ID, format.Size(v.SizeBytes), adminapi.SizeText(v.AllocatedBytes, v.AllocatedUnknown), format.Age(v.DeletedUnixMs), until)
 		}
 	})
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // decisionAlarms are those by which a restore asks for a decision about a volume.
-var decisionAlarms = []string{alarm.VolumeTruncated.ID, alarm.ImportUnknown.ID, alarm.VolumeDoubted.ID, alarm.VolumeGone.ID}
+var decisionAlarms = []string{alarm.VolumeTruncated.ID, alarm.ImportUnknown.ID, alarm.VolumeDoubted.ID, alarm.VolumeGone.ID, alarm.DeletionUnknown.ID}
 
 // finishRecovery ends the recovery on a machine that has its certificate.
 func (r *run) finishRecovery(ctx context.Context, cfg *machine.Config) error {

@@ -18,9 +18,9 @@ import (
 type ConfirmReason string
 
 const (
-	// ConfirmReserved means that hosts are registered with the volume or bound under its names, and one of them may have
-	// been fenced since the backup.
-	ConfirmReserved ConfirmReason = "reserved"
+	// ConfirmAccess means that a host may have lost its access since the backup, and the metadata does not show which one.
+	// That applies to reservations, which are not described, and to a revocation that no description has.
+	ConfirmAccess ConfirmReason = "reserved"
 	// ConfirmDeleted means that the volume was deleted after the backup, and its data is gone.
 	ConfirmDeleted ConfirmReason = "deleted"
 )
@@ -63,11 +63,6 @@ func (vs *Volumes) confirmReasons(ctx context.Context, inv snapshots.Inventory) 
 	return out
 }
 
-// fencesHosts reports whether a volume has hosts that may fence each other.
-func (vs *Volumes) fencesHosts(v *VolumeRecord) bool {
-	return vs.cat.Reservations.registered(v.ID) || vs.cat.Targets.passesNamesOn(v)
-}
-
 // registeredSinceBackup reports whether a description, which may be nil, shows registered hosts that the restored metadata
 // lacks. Without their reservation, a host that was preempted could write again.
 func (vs *Volumes) registeredSinceBackup(v *VolumeRecord, d *Description) bool {
@@ -75,13 +70,13 @@ func (vs *Volumes) registeredSinceBackup(v *VolumeRecord, d *Description) bool {
 		return false
 	}
 	// An earlier restore may have dropped the registrations, and nobody has accepted the volume since.
-	return d.Reserved || d.Volume.NeedsConfirmation == ConfirmReserved
+	return d.Reserved || d.Volume.NeedsConfirmation == ConfirmAccess
 }
 
 // movedReason is confirmReason for a volume that may have moved, so that its recorded copysets prove nothing.
 func (vs *Volumes) movedReason(v *VolumeRecord) ConfirmReason {
-	if vs.fencesHosts(v) {
-		return ConfirmReserved
+	if vs.cat.Reservations.registered(v.ID) {
+		return ConfirmAccess
 	}
 	return ""
 }
@@ -90,7 +85,7 @@ func (vs *Volumes) confirmReason(ctx context.Context, v *VolumeRecord, states sn
 	if sealedIn(states) {
 		return vs.movedReason(v)
 	}
-	reserved := vs.fencesHosts(v) || vs.registeredSinceBackup(v, newestDescription(states))
+	reserved := vs.cat.Reservations.registered(v.ID) || vs.registeredSinceBackup(v, newestDescription(states))
 	copysets := v.copysets()
 	mrand.Shuffle(len(copysets), func(i, j int) { copysets[i], copysets[j] = copysets[j], copysets[i] })
 	for _, c := range copysets[:min(len(copysets), probeCopysets)] {
@@ -105,12 +100,12 @@ func (vs *Volumes) confirmReason(ctx context.Context, v *VolumeRecord, states sn
 		case has <= v.Access:
 			return ""
 		case reserved:
-			return ConfirmReserved
+			return ConfirmAccess
 		}
 		return ""
 	}
 	if reserved {
-		return ConfirmReserved
+		return ConfirmAccess
 	}
 	return ""
 }
@@ -131,7 +126,7 @@ func (v *VolumeRecord) AwaitsAcceptance() bool {
 }
 
 // Accept makes a salvaged or restored volume available to its hosts. Each call clears one blocker, because each needs
-// its own decision: first a salvage, then ConfirmReserved, then a reconciliation that cannot finish, then an import. A
+// its own decision: first a salvage, then ConfirmAccess, then a reconciliation that cannot finish, then an import. A
 // volume without blockers is left unchanged.
 func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, error) {
 	var rec *VolumeRecord

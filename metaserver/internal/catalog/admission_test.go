@@ -143,7 +143,7 @@ func (r *rig) enter(id layout.VolumeID, state string) {
 			case "reconciled":
 				v.Restore = Restore{UnixMs: 1}
 			case "unconfirmed":
-				v.NeedsConfirmation = ConfirmReserved
+				v.NeedsConfirmation = ConfirmAccess
 			case "data-gone":
 				v.NeedsConfirmation = ConfirmDeleted
 			case "truncated":

@@ -84,6 +84,7 @@ func (ts *Targets) allow(x *metastore.Tx, t *TargetRecord, g *Grant) error {
 		}
 	}
 	rec := ts.secrets.seal(t.IQN, g)
+	rec.Allowed = ts.cat.Describer.stamp()
 	i, found := t.search(g.Name)
 	list := slices.Clone(t.Grants)
 	more := rec.bytes()
@@ -129,6 +130,7 @@ func (ts *Targets) Deny(ctx context.Context, iqn, host string) (*TargetRecord, [
 		ts.endReservations(x, t, *gone)
 		left := slices.DeleteFunc(slices.Clone(t.Grants), func(g SealedGrant) bool { return g.Name == gone.Name })
 		ts.lists.delete(x, t, left, gone.Name)
+		ts.cat.Describer.stampDenial(t)
 		for _, l := range t.LUNs {
 			raised = append(raised, l.Volume)
 		}

@@ -218,6 +218,7 @@ func (ts *Targets) Unbind(ctx context.Context, volume, host string, number uint6
 // has to be deleted later, because administrators have mapped more volumes there than one transaction can raise.
 func (ts *Targets) unbind(x *metastore.Tx, t *TargetRecord, r *UnbindResult, volumes []layout.VolumeID) (emptied bool) {
 	ts.endReservations(x, t, r.Removed...)
+	ts.cat.Describer.stampDenial(t)
 	if len(r.Left) > 0 {
 		for _, g := range r.Removed {
 			ts.lists.delete(x, t, r.Left, g.Name)

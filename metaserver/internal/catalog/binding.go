@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -188,10 +187,4 @@ func (ts *Targets) endReservations(x *metastore.Tx, t *TargetRecord, removed ...
 			ts.cat.Reservations.end(x, id, initiators...)
 		}
 	}
-}
-
-// passesNamesOn reports whether a host is bound to a volume under a name of the volume. The caller holds the turn or the lock.
-func (ts *Targets) passesNamesOn(v *VolumeRecord) bool {
-	t := ts.get(v.BindingTarget())
-	return t != nil && slices.ContainsFunc(t.Grants, func(g SealedGrant) bool { return g.passesOn() })
 }

@@ -76,6 +76,7 @@ func (r *rig) term() {
 	r.must(err)
 	cat, err := Open(ctx, Options{
 		Store: store, Log: zap.NewNop(), Space: r, Raiser: r, Copysets: r, Revision: put.Header.Revision, TrashKeep: time.Hour, Replicas: r,
+		Topology:  unsalvaged{},
 		Salvaging: func(layout.CopysetID) bool { return r.salvaging.Load() },
 		Owners:    func() []string { return []string{"a", "b"} },
 	})

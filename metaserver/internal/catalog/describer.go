@@ -66,8 +66,8 @@ type Describer struct {
 		plans map[layout.VolumeID]*rangePlan
 		// unreported is the last result of Options.Unreported. Once it is empty, it stays so.
 		unreported map[layout.CopysetID]bool
-		// sent is the counter of the fences.
-		sent layout.Generation
+		// clock is the counter of the fences and the stamps.
+		clock layout.Generation
 		// news is closed and replaced after each attempt.
 		news chan struct{}
 	}
@@ -291,6 +291,7 @@ func (d *Describer) finish(id layout.VolumeID, err error) {
 type describeJob struct {
 	// descriptions is empty if the volume needs none.
 	descriptions []*Description
+	fence        layout.Fence
 	move         describedMove
 	plan         *rangePlan
 }
@@ -307,10 +308,12 @@ func (d *Describer) job(id layout.VolumeID) (describeJob, error) {
 	var j describeJob
 	d.mu.Lock()
 	j.plan = d.planOf(v)
+	d.mu.clock++
+	j.fence = layout.Fence{Epoch: layout.Epoch(d.cat.o.Revision), Generation: d.mu.clock}
 	d.mu.Unlock()
 	if j.plan != nil {
 		v = new(*v)
-		v.Ranges = append(slices.Clone(v.Ranges), j.plan.added)
+		v.addRange(j.plan.added, j.plan.nextSnapshot)
 	}
 	if v.Move.Running() {
 		j.move = describedMove{v.Move.ID, v.chunks()}
@@ -354,12 +357,10 @@ func (d *Describer) update(ctx context.Context, id layout.VolumeID) error {
 	if d.mu.moves[id] != j.move {
 		delete(d.mu.moves, id)
 	}
-	d.mu.sent++
-	fence := layout.Fence{Epoch: layout.Epoch(d.cat.o.Revision), Generation: d.mu.sent}
 	d.mu.Unlock()
 
 	if !current {
-		if err := d.send(ctx, j.descriptions, fence); err != nil {
+		if err := d.send(ctx, j.descriptions, j.fence); err != nil {
 			return err
 		}
 	}

@@ -18,10 +18,11 @@ const planLife = 2 * time.Minute
 // to a place that the copysets do not know of. A plan that is never used leaves an empty range in a description, which is
 // harmless.
 type rangePlan struct {
-	// volume, name, copy and added are immutable. Describer.mu guards the rest.
+	// volume, name, copy, added and nextSnapshot are immutable. Describer.mu guards the rest.
 	volume, copy layout.VolumeID
 	name         string
 	added        layout.Range
+	nextSnapshot uint64
 
 	used time.Time
 	// stored is set once the copysets have the range. err is the failure of the last attempt.
@@ -64,7 +65,7 @@ func (d *Describer) plan(v *VolumeRecord, added layout.Range) error {
 	p := d.mu.plans[v.ID]
 	if p == nil || p.copy != v.CopyID() || !isPrefix([]layout.Range{p.added}, []layout.Range{added}) {
 		added.Copysets = slices.Clone(added.Copysets)
-		p = &rangePlan{volume: v.ID, copy: v.CopyID(), name: v.Name, added: added}
+		p = &rangePlan{volume: v.ID, copy: v.CopyID(), name: v.Name, added: added, nextSnapshot: d.cat.Snapshots.NextNumber()}
 		d.mu.plans[v.ID] = p
 	}
 	p.used = time.Now()

@@ -24,14 +24,20 @@ const (
 // find its data.
 type Description struct {
 	Format int `json:"format"`
+	// Stamp is the fence under which a copyset has stored the description.
+	Stamp Stamp `json:"-"`
 	// Volume is the volume's record with this copy, without its progress and its pending work.
 	Volume *VolumeRecord `json:"volume"`
 	// Partial means that a move was still building the copy. Only the seals of its predecessor say whether it is complete.
 	Partial bool `json:"partial,omitempty"`
 	InTrash bool `json:"in_trash,omitempty"`
+	// Unconfirmed is as in TrashEntry.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 	// Reserved means that hosts had registered with the volume. The reservations are not described.
 	Reserved bool           `json:"reserved,omitempty"`
 	LUNs     []DescribedLUN `json:"luns,omitempty"`
+	// LUNsOmitted means that some LUNs did not fit.
+	LUNsOmitted bool `json:"luns_omitted,omitempty"`
 	// Sanitize is the SANITIZE that was running or had failed, without its progress.
 	Sanitize *reservation.Sanitize `json:"sanitize,omitempty"`
 	// LastSalvage is the number of the cluster's last salvage when the description was stored.
@@ -53,32 +59,65 @@ func (cat *Catalog) describe(v *VolumeRecord) []*Description {
 	plain.Pending = nil
 	plain.Restore = Restore{}
 	plain.Move = Move{}
+	plain.Stamps = VolumeStamps{}
 	plain.Clone.Work.Done = 0
 	own := &Description{
 		Format: descriptionFormat, Volume: &plain, InTrash: v.Trash != nil, Reserved: cat.Reservations.registered(v.ID),
-		LUNs: describeLUNs(v.ID, cat.Targets.mapping(v.ID)), Sanitize: cat.Reservations.sanitizeOf(v.ID).Order(),
+		Unconfirmed: v.Trash != nil && v.Trash.Unconfirmed, Sanitize: cat.Reservations.sanitizeOf(v.ID).Order(),
 	}
+	own.LUNs, own.LUNsOmitted = describeLUNs(v.ID, cat.Targets.mapping(v.ID))
 	if !v.Move.Running() {
 		return []*Description{own}
 	}
 
 	moved := plain
 	moved.useCopy(v.Move.ID, v.Move.Pool, v.Target().Ranges)
-	return []*Description{own, {Format: descriptionFormat, Volume: &moved, Partial: true, Reserved: own.Reserved, LUNs: own.LUNs}}
+	return []*Description{own, {
+		Format: descriptionFormat, Volume: &moved, Partial: true, Reserved: own.Reserved, LUNs: own.LUNs, LUNsOmitted: own.LUNsOmitted,
+	}}
 }
 
 // describeLUNs returns a volume's LUNs in some targets, as far as they fit.
-func describeLUNs(id layout.VolumeID, targets []*TargetRecord) (out []DescribedLUN) {
+func describeLUNs(id layout.VolumeID, targets []*TargetRecord) (out []DescribedLUN, omitted bool) {
 	room := describedLUNsMax
 	for _, t := range targets {
-		l := t.LUNs[t.indexOf(id)]
-		described := DescribedLUN{Target: t.IQN, LUN: l.LUN, ReadOnly: l.ReadOnly, Grants: t.Grants}
-		if size := sizeOf(described); size <= room {
-			room -= size
-			out = append(out, described)
+		described := describeLUN(id, t)
+		size := sizeOf(described)
+		if size > room {
+			omitted = true
+			continue
 		}
+		room -= size
+		out = append(out, described)
 	}
-	return out
+	return out, omitted
+}
+
+func describeLUN(id layout.VolumeID, t *TargetRecord) DescribedLUN {
+	l := t.LUNs[t.indexOf(id)]
+	described := DescribedLUN{Target: t.IQN, LUN: l.LUN, ReadOnly: l.ReadOnly}
+	for _, g := range t.Grants {
+		g.Allowed = Stamp{}
+		described.Grants = append(described.Grants, g)
+	}
+	return described
+}
+
+// lunIn returns the described LUN in a target, or nil.
+func (d *Description) lunIn(iqn string) *DescribedLUN {
+	if i := slices.IndexFunc(d.LUNs, func(l DescribedLUN) bool { return l.Target == iqn }); i >= 0 {
+		return &d.LUNs[i]
+	}
+	return nil
+}
+
+// mayOmit reports whether a volume's LUN in t may be missing from its description only for lack of space. Release 0.5.0 does
+// not set LUNsOmitted.
+func (d *Description) mayOmit(id layout.VolumeID, t *TargetRecord) bool {
+	if d.InTrash || d.lunIn(t.IQN) != nil {
+		return false
+	}
+	return d.LUNsOmitted || sizeOf(d.LUNs)+sizeOf(describeLUN(id, t)) > describedLUNsMax
 }
 
 // describers returns the copysets that store the description of a volume's copy. A resize can add some, and removes none.
@@ -106,7 +145,7 @@ func newestDescription(states snapshots.CopysetStates) *Description {
 			newest = in
 		}
 	}
-	d := &Description{}
+	d := &Description{Stamp: newest.Described}
 	if json.Unmarshal(newest.Description, d) != nil || d.Format != descriptionFormat || d.Volume == nil {
 		return nil
 	}

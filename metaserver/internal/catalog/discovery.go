@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"context"
-	"encoding/hex"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -136,6 +134,7 @@ func (d *Discovery) search(ctx context.Context) error {
 	searched := slices.DeleteFunc(due, func(c layout.CopysetID) bool { return failed[c] != nil })
 
 	described := false
+	var complete []*Description
 	unrecorded := map[layout.VolumeID]bool{}
 	for _, id := range slices.Backward(slices.Sorted(maps.Keys(inv))) { // the latest copy of a volume comes first
 		if uint64(id) >= d.cat.o.RestoredBelow {
@@ -144,12 +143,22 @@ func (d *Discovery) search(ctx context.Context) error {
 		found := newestDescription(inv[id])
 		described = described || found != nil
 		if found != nil && !found.Partial {
-			if err := d.take(ctx, found, volumes[found.Volume.ID]); err != nil {
-				return err
-			}
+			complete = append(complete, found)
 		}
 		if !copies[id] && !deletedIn(inv[id]) {
 			unrecorded[id] = true
+		}
+	}
+
+	// The recorded volumes come first, because a new one may need an identity that one of them has given up.
+	for _, wasRecorded := range []bool{true, false} {
+		for _, found := range complete {
+			if volumes[found.Volume.ID] != wasRecorded {
+				continue
+			}
+			if err := d.take(ctx, found, wasRecorded); err != nil {
+				return err
+			}
 		}
 	}
 	if err := d.record(ctx, searched, unrecorded, described); err != nil {
@@ -189,16 +198,22 @@ func (d *Discovery) record(ctx context.Context, searched []layout.CopysetID, unr
 	})
 }
 
-// take adds the volume of a description to the metadata, or gives an outdated record its layout, because an administrator can
-// skip the reconciliation at any time. One that was skipped begins again. wasRecorded is true if the metadata had the volume
-// before the description was read.
+// take puts a description into the metadata without waiting for the volume's reconciliation, which an administrator can skip
+// at any time. wasRecorded is true if the metadata had the volume before the description was read.
 func (d *Discovery) take(ctx context.Context, found *Description, wasRecorded bool) error {
+	if err := d.takeLayout(ctx, found, wasRecorded); err != nil {
+		return err
+	}
+	return d.cat.adopt(ctx, found)
+}
+
+// takeLayout adds the volume of a description to the metadata, or gives an outdated record its layout. A reconciliation that
+// was skipped then begins again.
+func (d *Discovery) takeLayout(ctx context.Context, found *Description, wasRecorded bool) error {
 	return d.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		old := d.cat.Volumes.any(found.Volume.ID)
 		if old == nil && !wasRecorded {
-			v := d.newRecord(found)
-			v.Restore.Unmapped = true
-			d.add(x, v, found)
+			d.add(x, d.newRecord(found), found)
 			return nil
 		}
 		if old == nil || old.Deleting || !outgrown(old, found) {
@@ -224,18 +239,25 @@ func (d *Discovery) take(ctx context.Context, found *Description, wasRecorded bo
 
 // add adds a result of newRecord to x. A gateway that was cut off may still know the volume's former reservations.
 func (d *Discovery) add(x *metastore.Tx, v *VolumeRecord, found *Description) {
-	d.cat.Volumes.put(x, v)
+	d.cat.Volumes.write(x, v)
 	d.cat.Reservations.restore(x, v, d.cat.o.RestoredBelow, found)
 }
 
 // reconcileAgain returns a record whose hosts wait for another reconciliation.
 func (d *Discovery) reconcileAgain(old *VolumeRecord) *VolumeRecord {
-	return d.cat.Reconciler.begin(old, d.cat.o.RestoredBelow, false, false)
+	return d.cat.Reconciler.begin(old, d.cat.o.RestoredBelow, false)
 }
 
-// newRecord returns the record for a described volume that the metadata lacks. The caller holds the turn.
+// newRecord returns the record for a described volume that the metadata lacks. Its adoption follows, which decides
+// about its name and its LUNs. The caller holds the turn.
 func (d *Discovery) newRecord(found *Description) *VolumeRecord {
+	vs := d.cat.Volumes
 	v := *found.Volume
+	v.Stamps = VolumeStamps{Adopted: found.Stamp}
+	v.Restore = Restore{Discovered: true, Access: v.Access}
+	if found.Reserved {
+		v.NeedsConfirmation = ConfirmAccess
+	}
 	if found.InTrash {
 		v.Trash = &TrashEntry{DeletedUnixMs: d.cat.o.Now().UnixMilli()}
 	}
@@ -248,7 +270,10 @@ func (d *Discovery) newRecord(found *Description) *VolumeRecord {
 	}
 
 	if v.Trash == nil {
-		d.avoidConflicts(&v)
+		if _, taken := vs.mu.names[v.Name]; taken {
+			v.Name = vs.freeName(&v)
+		}
+		vs.avoidTwin(&v)
 	}
 
 	// Its copysets get the new generation from the reconciliation, which first compares theirs with the description.
@@ -256,34 +281,7 @@ func (d *Discovery) newRecord(found *Description) *VolumeRecord {
 	v.Rights = v.Access
 	v.Pending = nil
 	next := d.reconcileAgain(&v)
-	next.Restore.Discovered = true
+	next.Restore.Hold = next.Restore.Hold || found.Stamp != Stamp{} // whatever the restored level, the cluster has had level.Layouts
 	d.cat.o.Log.Warn("recovering a volume that the metadata lacks", zap.String("volume", v.Name), zap.Uint64("id", uint64(v.ID)))
 	return next
-}
-
-// avoidConflicts gives a record another name or identity if a volume has its own. The caller holds the turn.
-func (d *Discovery) avoidConflicts(v *VolumeRecord) {
-	vs := d.cat.Volumes
-	if _, taken := vs.mu.names[v.Name]; taken {
-		v.Name = d.freeName(v)
-	}
-	if _, taken := vs.mu.naas[v.NAA]; taken { // one of the two was restored from a backup of the other
-		d.cat.o.Log.Warn("a recovered volume gets a new identity, because another volume has its own",
-			zap.String("volume", v.Name), zap.String("naa", hex.EncodeToString(v.NAA[:])))
-		v.NAA, v.Serial = vs.identity()
-	}
-}
-
-// freeName returns an unused name that begins like a volume's, and so has the same owner.
-func (d *Discovery) freeName(v *VolumeRecord) string {
-	stem := v.Name
-	for n := uint64(v.ID); ; n++ {
-		suffix := fmt.Sprint("-recovered-", n)
-		for stem != "" && names.Volume(stem+suffix) != nil {
-			stem = stem[:len(stem)-1]
-		}
-		if _, taken := d.cat.Volumes.mu.names[stem+suffix]; !taken {
-			return stem + suffix
-		}
-	}
 }

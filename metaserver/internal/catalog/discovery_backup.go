@@ -55,7 +55,8 @@ func (b *Backup) lunsOf(v *VolumeRecord) []DescribedLUN {
 		}
 		targets = append(targets, t)
 	}
-	return describeLUNs(v.ID, targets)
+	luns, _ := describeLUNs(v.ID, targets)
+	return luns
 }
 
 // Lacking reports whether copysets are known to have volumes that the metadata lacks.
@@ -82,7 +83,12 @@ func (d *Discovery) Supplement(ctx context.Context, b *Backup) (taken int, err e
 			switch old := d.cat.Volumes.any(v.ID); {
 			case old == nil:
 				added = true
-				d.add(x, d.newRecord(found), found)
+				found.LUNs = b.lunsOf(v)
+				next := d.newRecord(found)
+				if len(found.LUNs) > 0 {
+					next.NeedsConfirmation = ConfirmAccess
+				}
+				d.add(x, next, found)
 			case !old.Deleting && v.CopyID() > old.CopyID():
 				next := d.reconcileAgain(old)
 				next.moveTo(v)
@@ -94,8 +100,7 @@ func (d *Discovery) Supplement(ctx context.Context, b *Backup) (taken int, err e
 			return nil
 		})
 		if err == nil && added {
-			found.LUNs = b.lunsOf(v)
-			err = d.mapAgain(ctx, found, true)
+			err = d.cat.adopt(ctx, found)
 		}
 		if err != nil {
 			return taken, err

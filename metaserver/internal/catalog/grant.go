@@ -28,6 +28,8 @@ type SealedGrant struct {
 	// HostName and Generated are as in Grant. Releases up to 0.3.0 drop them when they store the entry.
 	HostName  string `json:"host_name,omitempty"`
 	Generated bool   `json:"generated,omitempty"`
+	// Allowed is the last change of the entry.
+	Allowed Stamp `json:"allowed,omitzero"`
 }
 
 // Grant is an access entry with its secrets in the clear.

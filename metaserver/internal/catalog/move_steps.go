@@ -177,5 +177,6 @@ func (v *VolumeRecord) useCopy(id layout.VolumeID, pool string, ranges []layout.
 	v.Copy = id
 	v.Pool = pool
 	v.Ranges = ranges
+	v.RangeSnapshots = nil
 	v.Clone = snapshots.CloneState{Rollbacks: v.Clone.Rollbacks, Before: v.Clone.Before, Request: v.Clone.Request}
 }

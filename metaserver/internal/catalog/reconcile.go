@@ -58,7 +58,7 @@ func (rc *Reconciler) reconcile(ctx context.Context, id layout.VolumeID, s *surv
 	if err := r.repairSalvaged(ctx); err != nil {
 		return err
 	}
-	if err := r.restoreAccess(ctx); err != nil {
+	if err := r.takeState(ctx); err != nil {
 		return err
 	}
 	r.findUnused(s)
@@ -145,9 +145,11 @@ func (r *reconciliation) fence(ctx context.Context) error {
 // placement puts each chunk where its data is, and finds the data beyond the volume's size.
 func (r *reconciliation) placement(ctx context.Context) error {
 	if r.described == nil {
+		r.next.RangeSnapshots = nil
 		return r.inferPlacement(ctx)
 	}
 
+	r.next.RangeSnapshots = r.described.Volume.RangeSnapshots
 	if ranges := r.described.Volume.Ranges; !isPrefix(ranges, r.old.Ranges) { // the record has a range that was never used
 		r.next.Ranges = ranges
 		r.next.Size = min(r.next.Size, int64(r.next.chunks())*int64(r.next.ChunkSize))
@@ -345,13 +347,13 @@ func (r *reconciliation) recover(ctx context.Context, number uint64) (*snapshots
 
 // stateOf returns the state of a version without a record. Copysets keep a version only after all of them have taken
 // it, so it is complete unless one has dropped it since. A copyset that lacks it either dropped it or joined the volume
-// later. Only a copyset that has never seen so high a number has certainly joined later.
+// later. The latter is certain if its range says so, or if it has never seen so high a number.
 func (r *reconciliation) stateOf(version uint64) snapshots.State {
 	state := snapshots.Ready
 	for c, in := range r.states {
 		v, has := in.Versions[version]
 		kept := has && v.Kept
-		joinedLater := !has && in.Last < version
+		joinedLater := !has && (in.Last < version || r.next.joinedAfter(c, version))
 		switch {
 		case kept, joinedLater:
 		case has, slices.Contains(r.old.Ranges[0].Copysets, c): // a copyset of the first range cannot have joined later
@@ -382,6 +384,7 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 	next.Size = r.next.Size
 	next.DataEnd = r.next.DataEnd
 	next.Ranges = r.next.Ranges
+	next.RangeSnapshots = r.next.RangeSnapshots
 	next.Clone = r.next.Clone
 	next.Restore.end()
 	next.Salvage.Withheld = next.Salvage.Withheld || r.withhold
@@ -403,7 +406,7 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 	// confirmReason has not seen the description if the volume has moved, or its copysets did not respond. Hosts have waited then.
 	hostsWaited := now.Restore.Pending == Restored && now.Restore.Unsafe
 	if hostsWaited && next.NeedsConfirmation == "" && r.cat.Volumes.registeredSinceBackup(now, r.described) {
-		next.NeedsConfirmation = ConfirmReserved
+		next.NeedsConfirmation = ConfirmAccess
 	}
 	if r.next.NeedsConfirmation == ConfirmDeleted {
 		next.NeedsConfirmation = ConfirmDeleted

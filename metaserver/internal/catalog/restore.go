@@ -55,9 +55,13 @@ type Restore struct {
 	Above  uint64 `json:"above,omitempty"`
 	// Former are the copies that the volume has left since the backup. The end of the reconciliation deletes them.
 	Former []layout.VolumeID `json:"former,omitempty"`
-	// Discovered means that the metadata lacked the volume. Unmapped is set until it has got its LUNs back.
+	// Access is the volume's access generation in the restored metadata. Enforced is the highest one from the lost metadata
+	// that a copyset had reported when it was told the new one.
+	Access   layout.AccessGeneration `json:"access,omitempty"`
+	Enforced layout.AccessGeneration `json:"enforced,omitempty"`
+	// Discovered means that the metadata lacked the volume, and Updated that it lacked a change of its state.
 	Discovered bool `json:"discovered,omitempty"`
-	Unmapped   bool `json:"unmapped,omitempty"`
+	Updated    bool `json:"updated,omitempty"`
 }
 
 // Until returns the end of the grace period, in which an administrator is expected to check the restored metadata.
@@ -71,7 +75,7 @@ func (r *Restore) end() {
 	r.Unsafe = false
 	r.Hold = false
 	r.Former = nil
-	r.Unmapped = false
+	r.Enforced = 0
 }
 
 func (v *VolumeRecord) reconciling() bool { return v.Restore.Pending != "" && !v.Deleting }
@@ -120,11 +124,18 @@ func newReconciler(cat *Catalog) *Reconciler {
 	return rc
 }
 
-// safe returns the volumes that hosts can use before their reconciliation. It runs before access generations are raised.
-// inv is what the copysets have reported.
-func (rc *Reconciler) safe(ctx context.Context) (out map[layout.VolumeID]bool, inv snapshots.Inventory) {
+// probe is what the copysets report right after a restore, before access generations are raised.
+type probe struct {
+	inv    snapshots.Inventory
+	failed map[layout.CopysetID]error
+	// safe has the volumes that hosts can use before their reconciliation.
+	safe map[layout.VolumeID]bool
+}
+
+// probe asks the copysets that the restored metadata knows.
+func (rc *Reconciler) probe(ctx context.Context) (p probe) {
 	if rc.cat.o.Replicas == nil {
-		return nil, nil
+		return p
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -144,14 +155,14 @@ func (rc *Reconciler) safe(ctx context.Context) (out map[layout.VolumeID]bool, i
 		pools[v.Pool] = true
 	}
 
-	inv = snapshots.Inventory{}
-	out = map[layout.VolumeID]bool{}
-	failed := rc.cat.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), inv)
+	p.inv = snapshots.Inventory{}
+	p.safe = map[layout.VolumeID]bool{}
+	p.failed = rc.cat.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), p.inv)
 	for v := range rc.cat.Volumes.all() {
-		states := inv[v.CopyID()]
-		out[v.ID] = !v.Restore.Unsafe && servable(v, states, failed) && !rc.mayRollBack(v, states) && !outgrown(v, newestDescription(states))
+		states := p.inv[v.CopyID()]
+		p.safe[v.ID] = !v.Restore.Unsafe && servable(v, states, p.failed) && !rc.mayRollBack(v, states) && !outgrown(v, newestDescription(states))
 	}
-	return out, inv
+	return p
 }
 
 // mayRollBack reports whether copysets show the start of a rollback that is missing from the metadata: a fence and a
@@ -200,37 +211,21 @@ func (rc *Reconciler) takesOver(v *VolumeRecord) bool {
 	return discardsCopy && len(v.Pending) >= len(v.copysets()) && rc.cat.o.Replicas != nil
 }
 
-// begin returns the record of a volume after a restore.
-func (rc *Reconciler) begin(old *VolumeRecord, above uint64, safe, failback bool) *VolumeRecord {
+// mayBeRevived reports whether a restored record is a permanent deletion that no copyset is known to have carried out.
+// Another restore may have brought that volume back.
+func (rc *Reconciler) mayBeRevived(v *VolumeRecord) bool {
+	return rc.cat.o.Replicas != nil && v.Size != 0 && len(v.Pending) >= len(v.copysets())
+}
+
+// begin returns the record of a volume that has to be reconciled after a restore.
+func (rc *Reconciler) begin(old *VolumeRecord, above uint64, safe bool) *VolumeRecord {
 	next := *old
-	inspects := rc.cat.o.Replicas != nil
-
-	if old.Deleting {
-		if !inspects || old.Size == 0 || len(old.Pending) < len(old.copysets()) {
-			return old
-		}
-		// No copyset is known to have deleted the volume, and another restore may have revived it. Reconciliation will
-		// find out.
-		next.Deleting = false
-		next.Access = layout.AccessGeneration(above)
-		next.Trash = &TrashEntry{DeletedUnixMs: rc.cat.o.Now().UnixMilli()}
-	}
-
-	// The time in the trash starts again, because the volume may have been undeleted since the backup.
 	if next.Trash != nil {
-		discarded := *next.Trash
-		discarded.Until = rc.cat.Trash.clock() + max(rc.cat.o.TrashKeep, restoreGrace)
-		discarded.Restored = true
-		next.Trash = &discarded
+		next.Trash = rc.cat.Trash.restoredEntry(*next.Trash)
 	}
-
-	if failback {
-		next.Clone.Inbound = snapshots.Inbound{Kind: snapshots.InboundStandby}
-	}
-	next.Restore = Restore{
-		UnixMs: rc.cat.o.Now().UnixMilli(), Above: above, Former: old.Restore.Former, Discovered: old.Restore.Unmapped, Unmapped: old.Restore.Unmapped,
-	}
-	if inspects {
+	next.Restore.UnixMs = rc.cat.o.Now().UnixMilli()
+	next.Restore.Above = above
+	if rc.cat.o.Replicas != nil {
 		next.Restore.Pending = Restored
 		next.Restore.Unsafe = !safe
 		next.Restore.Hold = !safe && rc.cat.o.Store.Level() >= level.Clones

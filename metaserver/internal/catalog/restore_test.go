@@ -157,7 +157,7 @@ func TestRestoreFinishesRollback(t *testing.T) {
 				r.copysets = 1
 				h := heldData{inv: snapshots.Inventory{1: {1: c.one, 2: c.two}}, chunks: []snapshots.Chunk{{Index: 1, Copyset: 2}}}
 				r.hold(h)
-				if safe, _ := r.Reconciler.safe(t.Context()); safe[1] != (c.want == nil) {
+				if safe := r.Reconciler.probe(t.Context()).safe; safe[1] != (c.want == nil) {
 					t.Errorf("hosts are served before the reconciliation: %v", safe[1])
 				}
 				r.restored(h)
@@ -188,7 +188,7 @@ func TestRollbackOutOfSight(t *testing.T) {
 			state := kept(c.versions...)
 			state.Access = c.access
 			r.hold(heldData{inv: snapshots.Inventory{1: {1: state}}})
-			if safe, _ := r.Reconciler.safe(t.Context()); safe[1] != c.safe {
+			if safe := r.Reconciler.probe(t.Context()).safe; safe[1] != c.safe {
 				t.Errorf("versions %v, access generation %d: hosts are served: %v", c.versions, c.access, safe[1])
 			}
 		}

@@ -31,6 +31,13 @@ type LUN struct {
 	LUN      uint32          `json:"lun"`
 	Volume   layout.VolumeID `json:"volume"`
 	ReadOnly bool            `json:"read_only,omitempty"`
+	Mapped   Stamp           `json:"mapped,omitzero"`
+}
+
+// same reports whether two LUNs differ at most in their stamps.
+func (l LUN) same(other LUN) bool {
+	other.Mapped = l.Mapped
+	return l == other
 }
 
 // TargetRecord is the record of a target in etcd.
@@ -53,6 +60,8 @@ type TargetRecord struct {
 	// Raise lists the volumes whose access generation has yet to be raised after a revocation, because they did not all
 	// fit into one transaction. It is sorted by id and has no duplicates.
 	Raise []layout.VolumeID `json:"raise,omitempty"`
+	// Denied is the last removal of an access entry since a metadata restore.
+	Denied Stamp `json:"denied,omitzero"`
 }
 
 func (t *TargetRecord) clone() *TargetRecord {
@@ -187,10 +196,14 @@ func (ts *Targets) change(ctx context.Context, iqn string, f func(*metastore.Tx,
 
 // put adds a target's record to x. It skips the write if only separately stored access entries have changed.
 func (ts *Targets) put(x *metastore.Tx, t *TargetRecord) {
+	ts.cat.Describer.stampLUNs(t)
 	if old := ts.mu.targets[t.IQN]; old == nil || !ts.lists.apart() || !sameRecord(old, t) {
 		x.Put(targetTable, t.IQN, t)
 	}
-	x.Apply(func() { ts.setLocked(t.IQN, t) })
+	x.Apply(func() {
+		ts.cat.Describer.stamped()
+		ts.setLocked(t.IQN, t)
+	})
 }
 
 // sameRecord reports whether two records encode to the same bytes.
@@ -285,7 +298,7 @@ func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume st
 		want := LUN{LUN: lun, Volume: v.ID, ReadOnly: o.ReadOnly}
 		for _, l := range t.LUNs {
 			switch {
-			case l == want:
+			case l.same(want):
 				return false, nil
 			case l.LUN == lun:
 				return false, apierr.New(apierr.Exists, "LUN %d of %s is in use by volume %q%s: unmap it first, or choose another LUN",

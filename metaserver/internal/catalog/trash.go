@@ -42,9 +42,10 @@ type TrashEntry struct {
 	Until time.Duration `json:"until,omitempty"`
 	// Request identifies the call that deleted the volume.
 	Request string `json:"request,omitempty"`
-	// Restored is true if the deletion comes from restored metadata. The volume may have been undeleted since the
-	// backup, so it is never purged early.
+	// Restored is true if the deletion is from before a metadata restore. The volume is then never purged early.
 	Restored bool `json:"restored,omitempty"`
+	// Unconfirmed means that the volume may have been undeleted in the lost metadata. Only a command purges it.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 }
 
 // trashRecord is a volume in the trash, or the trash's clock.
@@ -208,6 +209,24 @@ func (t *Trash) moveToTrash(x *metastore.Tx, v *VolumeRecord, request string) *V
 	return next
 }
 
+// restoredEntry returns the entry for a deletion from before a metadata restore, whose time in the trash starts again.
+func (t *Trash) restoredEntry(e TrashEntry) *TrashEntry {
+	e.Until = t.clock() + max(t.cat.o.TrashKeep, restoreGrace)
+	e.Restored = true
+	return &e
+}
+
+// takeBack turns a permanent deletion in restored metadata into one that can be undone. Such a record has lost its access
+// generation, so only its Stamp can show that a description is newer.
+func (t *Trash) takeBack(v *VolumeRecord) {
+	stamped := v.Stamps.Name != Stamp{}
+	v.Deleting = false
+	v.Trash = &TrashEntry{DeletedUnixMs: t.cat.o.Now().UnixMilli(), Unconfirmed: !stamped}
+	if stamped {
+		v.Restore.Access = firstAccess
+	}
+}
+
 // gone returns the record of v after its permanent deletion.
 func (t *Trash) gone(v *VolumeRecord) *VolumeRecord {
 	next := *v
@@ -247,7 +266,9 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*Volum
 			}
 			return apierr.New(apierr.Exists, "volume %q was restored from a backup with the identity of this one: delete it first", name)
 		}
-		next := *old
+		// With the next generation, each copyset shows after a metadata restore that a description of the deleted volume is stale.
+		next := *old.raised()
+		next.Rights = next.Access
 		next.Trash = nil
 		next.Name = cmp.Or(as, old.Name)
 		next.Request = request
@@ -259,6 +280,7 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*Volum
 		}
 		rec = &next
 		t.cat.Volumes.put(x, rec)
+		x.Apply(t.cat.revoker.wake)
 		return nil
 	})
 	if err != nil {

@@ -67,7 +67,7 @@ func (t *Trash) due(holdings []placement.Holding, complete bool) (out []*VolumeR
 	var all []placement.TrashedVolume
 	owners := t.cat.o.Owners()
 	for _, v := range t.confirmed() {
-		if left := v.Trash.Until - t.clock(); purgeable(v) || left <= 0 && !v.reconciling() {
+		if left := v.Trash.Until - t.clock(); purgeable(v) || left <= 0 && !v.reconciling() && !v.Trash.Unconfirmed {
 			all = append(all, placement.TrashedVolume{
 				ID: v.ID, Owner: ownerOf(v.Name, owners), Left: left, Attachments: t.cat.Attachments.count(v.ID),
 			})

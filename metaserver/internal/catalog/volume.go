@@ -83,6 +83,28 @@ type VolumeRecord struct {
 	Move Move            `json:"move,omitzero"`
 	// Product is empty for a volume that was created before level.ProductID. It never changes.
 	Product string `json:"product,omitempty"`
+	// RangeSnapshots maps the first chunk of each range that a resize has added to the next snapshot number at that time.
+	// Releases up to 0.5.0 have not stored it. It is replaced, never modified.
+	RangeSnapshots map[uint32]uint64 `json:"range_snapshots,omitempty"`
+	Stamps         VolumeStamps      `json:"stamps,omitzero"`
+}
+
+// deleted reports whether the volume is in the trash, or permanently deleted.
+func (v *VolumeRecord) deleted() bool { return v.Deleting || v.Trash != nil }
+
+// addRange appends a range that no snapshot below the number nextSnapshot has.
+func (v *VolumeRecord) addRange(added layout.Range, nextSnapshot uint64) {
+	v.Ranges = append(slices.Clone(v.Ranges), added)
+	numbers := map[uint32]uint64{}
+	maps.Copy(numbers, v.RangeSnapshots)
+	numbers[added.First] = nextSnapshot
+	v.RangeSnapshots = numbers
+}
+
+// joinedAfter reports whether a copyset is known to have entered the placement after a snapshot.
+func (v *VolumeRecord) joinedAfter(c layout.CopysetID, snapshot uint64) bool {
+	i := slices.IndexFunc(v.Ranges, func(r layout.Range) bool { return slices.Contains(r.Copysets, c) })
+	return i >= 0 && snapshot < v.RangeSnapshots[v.Ranges[i].First]
 }
 
 // ProductID returns the product identification that hosts see.
@@ -168,6 +190,12 @@ func (vs *Volumes) load(ctx context.Context) error {
 
 // put adds a volume's record to x, in either the volume table or the trash table, and removes it from the other.
 func (vs *Volumes) put(x *metastore.Tx, v *VolumeRecord) {
+	vs.cat.Describer.stampVolume(v)
+	vs.write(x, v)
+}
+
+// write is put for a state that comes from a description, and so is no newer than that.
+func (vs *Volumes) write(x *metastore.Tx, v *VolumeRecord) {
 	id := key(uint64(v.ID))
 	v.Clone.DisguiseAsImport()
 	if v.Move.Running() && (v.Deleting || v.Trash != nil && !v.reconciling()) {
@@ -189,6 +217,7 @@ func (vs *Volumes) put(x *metastore.Tx, v *VolumeRecord) {
 		}
 	}
 	x.Apply(func() {
+		vs.cat.Describer.stamped()
 		vs.cat.noteVolume(vs.get(v.ID), v)
 		vs.sortLocked(vs.get(v.ID), v)
 		vs.setLocked(v)
@@ -522,7 +551,7 @@ func (vs *Volumes) extend(v *VolumeRecord) error {
 		}
 	}
 	old := v.copysets()
-	v.Ranges = append(slices.Clone(v.Ranges), added)
+	v.addRange(added, vs.cat.Snapshots.NextNumber())
 	if sizeOf(v.raised()) > metastore.BytesMax { // otherwise access to the volume could not be revoked
 		return apierr.New(apierr.Exhausted, "volume %q has been resized so often that its chunk map would be too large for etcd: enlarge it in "+
 			"fewer steps, or create another volume", v.Name)

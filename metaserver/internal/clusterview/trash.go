@@ -7,8 +7,11 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 )
 
-// Until returns when a volume in the trash will be purged, in Unix milliseconds.
+// Until returns when a volume in the trash will be purged, in Unix milliseconds, or 0 if only a command purges it.
 func Until(cat *catalog.Catalog, v *catalog.VolumeRecord) int64 {
+	if v.Trash.Unconfirmed {
+		return 0
+	}
 	return time.Now().Add(cat.Trash.Left(v)).UnixMilli()
 }
 

@@ -112,7 +112,7 @@ func (x *impact) addUnavailable() {
 			"hosts cannot use %s until you accept it.", "hosts cannot use %s until you accept them.")
 	}
 	if x.alarms.has(alarm.VolumeDoubted) {
-		x.describe(x.volumesWhere(func(v *catalog.VolumeRecord) bool { return v.NeedsConfirmation == catalog.ConfirmReserved }),
+		x.describe(x.volumesWhere(func(v *catalog.VolumeRecord) bool { return v.NeedsConfirmation == catalog.ConfirmAccess }),
 			"hosts cannot use %s until you accept it.", "hosts cannot use %s until you accept them.")
 	}
 	if x.alarms.has(alarm.VolumeLostBlocks) {

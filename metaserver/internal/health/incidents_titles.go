@@ -71,6 +71,7 @@ var families = []family{
 	{
 		kinds: kinds{
 			alarm.VolumeDoubted, alarm.VolumeGone, alarm.VolumeTruncated, alarm.VolumeUnreconciled, alarm.VolumeUnrecorded, alarm.ImportUnknown, alarm.Strays,
+			alarm.DeletionUnknown,
 		},
 		key: together, title: saying("the restored metadata is older than the data on the disks"),
 	},

@@ -26,7 +26,7 @@ func (p *problems) volumeProblems() {
 	waiting := 0
 	for _, v := range p.Catalog.Volumes {
 		switch v.NeedsConfirmation {
-		case catalog.ConfirmReserved:
+		case catalog.ConfirmAccess:
 			p.raise(alarm.VolumeDoubted, alarm.With{"volume": v.Name})
 		case catalog.ConfirmDeleted:
 			p.raise(alarm.VolumeGone, alarm.With{"volume": v.Name})

@@ -38,12 +38,26 @@ func (p *problems) restoreProblems() {
 		p.raise(alarm.VolumeUnreconciled, alarm.With{"volumes": one(len(stuck), "volume ", "volumes ") + format.Few(stuck, listMax), "volume": stuck[0], "cause": cause})
 		p.about("volume", stuck...)
 	}
+	p.unconfirmedDeletions()
 	p.unrecordedProblems()
+}
+
+// unconfirmedDeletions raises the alarm about volumes in the trash that may have been undeleted in the lost metadata.
+func (p *problems) unconfirmedDeletions() {
+	var names []string
+	for _, v := range p.Catalog.Trash {
+		if v.Trash.Unconfirmed {
+			names = append(names, v.Name)
+		}
+	}
+	if len(names) > 0 {
+		p.raise(alarm.DeletionUnknown, alarm.With{"volumes": one(len(names), "volume ", "volumes ") + format.Few(names, listMax)})
+	}
 }
 
 // restoreNotes adds what a recent metadata restore has changed, and what it keeps from being deleted.
 func (p *cluster) restoreNotes(out *metav1.ClusterStatusReply) {
-	var reconciling, discovered, recovered, trashed []string
+	var reconciling, discovered, updated, recovered, trashed []string
 	var until time.Time
 	for _, v := range p.Catalog.Volumes {
 		if v.Deleting {
@@ -52,8 +66,12 @@ func (p *cluster) restoreNotes(out *metav1.ClusterStatusReply) {
 		if v.Restore.Pending != "" {
 			reconciling = append(reconciling, v.Name)
 		}
-		if v.Restore.Discovered && v.Restore.Recent(time.Now()) {
+		switch {
+		case !v.Restore.Recent(time.Now()):
+		case v.Restore.Discovered:
 			discovered = append(discovered, v.Name)
+		case v.Restore.Updated:
+			updated = append(updated, v.Name)
 		}
 		if s := p.Catalog.Snapshots[v.CopyID()]; v.Restore.Recent(time.Now()) && s.Ready+s.Incomplete > 0 {
 			until = v.Restore.Until()
@@ -63,7 +81,7 @@ func (p *cluster) restoreNotes(out *metav1.ClusterStatusReply) {
 		}
 	}
 	for _, v := range p.Catalog.Trash {
-		if v.Trash.Restored {
+		if v.Trash.Restored && !v.Trash.Unconfirmed {
 			trashed = append(trashed, v.Name)
 		}
 	}
@@ -72,16 +90,18 @@ func (p *cluster) restoreNotes(out *metav1.ClusterStatusReply) {
 	}
 	if len(discovered) > 0 {
 		addNotes(out, action.Format("These volumes were created after the metadata backup, and have been recovered from the disks: %s. "+
-			"Check their LUNs, and set their schedules again.", format.Few(discovered, listMax)))
+			"Set their schedules again.", format.Few(discovered, listMax)))
+	}
+	if len(updated) > 0 {
+		addNotes(out, action.Format("These volumes have got their newer name, LUNs, hosts or settings from the disks: %s.", format.Few(updated, listMax)))
 	}
 	if len(recovered) > 0 {
 		addNotes(out, action.Format("Snapshots taken after the metadata backup were recovered under new names, for %s (%s). To delete them: %s",
 			format.Few(recovered, listMax), action.SnapshotListAny, action.DeleteUnrecordedAny))
 	}
 	if len(trashed) > 0 {
-		addNotes(out, action.Format("The restored metadata has these volumes in the trash: %s. They may have been in use since the backup, so a full disk "+
-			"does not purge them. Undelete each one (%s), or free its space (%s).",
-			format.Few(trashed, listMax), action.VolumeUndeleteAny, action.VolumePurgeAnyName.If(action.Otherwise)))
+		addNotes(out, action.Format("These volumes were deleted before the metadata restore: %s. Their time in the trash has started again, and "+
+			"a full disk does not purge them. To free the space now: %s", format.Few(trashed, listMax), action.VolumePurgeAnyName.If(action.Checked)))
 	}
 	if !until.IsZero() {
 		addNotes(out, action.Format("For another %s, schedules delete no snapshot from before the metadata restore. "+

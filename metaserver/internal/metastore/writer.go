@@ -136,6 +136,9 @@ func LoadIDs[T comparable](ctx context.Context, s *Store, key string, first T) (
 	})
 }
 
+// Next returns the next free ids. The caller holds the turn.
+func (i *IDs[T]) Next() T { return i.next }
+
 // In returns the next free ids, for x to allocate from. x stores the record if they have changed when it commits.
 func (i *IDs[T]) In(x *Tx) *T {
 	if next, ok := x.ids[i].(*T); ok {

@@ -262,6 +262,9 @@ func (s *Snapshots) Number(x *metastore.Tx) uint64 {
 	return ids.Cut - 1
 }
 
+// NextNumber returns a number above all that Number has returned for stored changes. The caller holds the turn.
+func (s *Snapshots) NextNumber() uint64 { return s.ids.Next().Cut }
+
 // Use updates the use counts when a record's bases change from was to now. The caller holds the Writer's lock.
 func (s *Snapshots) Use(was, now []layout.Base) {
 	s.mu.uses.Change(was, now)

@@ -1,0 +1,185 @@
+package catalog
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// mappedLater reports whether the volume has got a LUN since the description.
+func (a *adoption) mappedLater() bool {
+	return slices.ContainsFunc(a.cat.Targets.mapping(a.old.ID), func(t *TargetRecord) bool {
+		return !a.replaces(t.LUNs[t.indexOf(a.old.ID)].Mapped)
+	})
+}
+
+// mayGrant reports whether the description may give the volume LUNs and hosts, which a later revocation forbids.
+func (a *adoption) mayGrant() bool {
+	return !older(a.found.Stamp, a.old.Stamps.Revoked) && a.next.NAA == a.found.Volume.NAA
+}
+
+// leaveTargets unmaps the volume from the targets that the description lacks, and reports whether there were any.
+func (a *adoption) leaveTargets() (left bool) {
+	ts := a.cat.Targets
+	for _, t := range ts.mapping(a.old.ID) {
+		i := t.indexOf(a.old.ID)
+		absent := a.found.lunIn(t.IQN) == nil && !a.found.mayOmit(a.old.ID, t)
+		if !absent || !a.revokedSince || !a.replaces(t.LUNs[i].Mapped) {
+			continue
+		}
+		left = true
+		t = t.clone()
+		t.removeLUN(i)
+
+		// A volume's own target ends with its last binding. Entries that stayed would return with the next one.
+		allowedLater := slices.ContainsFunc(t.Grants, func(g SealedGrant) bool { return !a.replaces(g.Allowed) })
+		if t.IQN == a.old.BindingTarget() && len(t.LUNs) == 0 && len(t.Raise) == 0 && !allowedLater {
+			t.Freed = slices.DeleteFunc(t.Freed, func(l LUN) bool { return l.LUN == 0 && l.Volume == a.old.ID })
+			ts.lists.deleteAll(a.x, t)
+			ts.forget(a.x, t)
+		} else {
+			ts.put(a.x, t)
+		}
+		a.then()
+	}
+	return left
+}
+
+// joinTargets takes the described LUNs and their access lists, and creates the targets that the metadata lacks.
+func (a *adoption) joinTargets() {
+	ts := a.cat.Targets
+	for _, l := range a.found.LUNs {
+		old := ts.get(l.Target)
+		if old == nil && !a.mayGrant() {
+			continue
+		}
+		t := ts.newRecord(l.Target)
+		if old != nil {
+			t = old.clone()
+		}
+		if old == nil || a.hasNewestList(old) {
+			a.takeList(t, l.Grants)
+		}
+		a.takeLUN(t, l)
+		if old == nil || !reflect.DeepEqual(old, t) {
+			ts.put(a.x, t)
+			a.then()
+		}
+	}
+}
+
+// takeLUN gives the volume a described LUN of t, unless that LUN or the volume's own in t is newer.
+func (a *adoption) takeLUN(t *TargetRecord, l DescribedLUN) {
+	want := LUN{LUN: l.LUN, Volume: a.old.ID, ReadOnly: l.ReadOnly, Mapped: a.found.Stamp}
+	if i := t.indexOf(want.Volume); i >= 0 {
+		if t.LUNs[i].same(want) || !a.revokedSince || !a.replaces(t.LUNs[i].Mapped) {
+			return
+		}
+		a.revoke(t, want.Volume)
+		t.removeLUN(i)
+	}
+	if !a.mayGrant() {
+		return
+	}
+
+	if i := slices.IndexFunc(t.LUNs, func(other LUN) bool { return other.LUN == l.LUN }); i >= 0 {
+		other := t.LUNs[i]
+		if !a.replaces(a.claim(other)) {
+			a.cat.o.Log.Warn("a recovered volume does not get its LUN back, because a later one has it",
+				zap.String("volume", a.next.Name), zap.String("target", t.IQN), zap.Uint32("lun", l.LUN))
+			return
+		}
+		a.revoke(t, other.Volume)
+		t.removeLUN(i)
+	}
+	t.addLUN(want)
+}
+
+// claim returns the last time at which a LUN is known to have had its volume.
+func (a *adoption) claim(l LUN) Stamp {
+	if v := a.cat.Volumes.any(l.Volume); v != nil {
+		return newest(l.Mapped, v.Stamps.Adopted)
+	}
+	return l.Mapped
+}
+
+// revoke has the access generation of a volume in t raised, if hosts may be using it.
+func (a *adoption) revoke(t *TargetRecord, id layout.VolumeID) {
+	if i, listed := slices.BinarySearch(t.Raise, id); !listed && a.inUse(a.cat.Volumes.get(id)) {
+		t.Raise = slices.Insert(t.Raise, i, id)
+	}
+}
+
+// hasNewestList reports whether the access list of t has not come from a newer description of another volume.
+func (a *adoption) hasNewestList(t *TargetRecord) bool {
+	var known Stamp
+	for _, l := range t.LUNs {
+		if v := a.cat.Volumes.any(l.Volume); v != nil && v.ID != a.old.ID && !older(v.Stamps.Adopted, l.Mapped) {
+			known = newest(known, v.Stamps.Adopted)
+		}
+	}
+	return a.replaces(known)
+}
+
+// takeList gives t a described access list, except for the entries that were allowed or denied later.
+func (a *adoption) takeList(t *TargetRecord, described []SealedGrant) {
+	lists := &a.cat.Targets.lists
+	find := func(list []SealedGrant, name string) (int, bool) {
+		return slices.BinarySearchFunc(list, name, func(g SealedGrant, name string) int { return strings.Compare(g.Name, name) })
+	}
+	makeRoom := func() {
+		if a.x.Len() >= raiseBatch {
+			a.then()
+		}
+	}
+
+	mayAdd := a.mayGrant() && !older(a.found.Stamp, t.Denied)
+	for _, g := range t.Grants {
+		if !a.replaces(g.Allowed) {
+			mayAdd = mayAdd && t.IQN != a.old.BindingTarget() // a later binding may exclude the described ones
+		} else if _, kept := find(described, g.Name); !kept {
+			i, _ := t.search(g.Name)
+			lists.delete(a.x, t, slices.Delete(slices.Clone(t.Grants), i, i+1), g.Name)
+			t.Denied = newest(t.Denied, a.found.Stamp)
+			a.revokeAll(t)
+			makeRoom()
+		}
+	}
+
+	for _, g := range described {
+		g.Allowed = a.found.Stamp
+		i, exists := t.search(g.Name)
+		switch {
+		case !exists && mayAdd:
+			lists.put(a.x, t, slices.Insert(slices.Clone(t.Grants), i, g), g)
+		case exists && a.replaces(t.Grants[i].Allowed) && a.cat.Targets.secrets.improves(t.IQN, t.Grants[i], g):
+			if t.Grants[i].Binding.Number != g.Binding.Number { // the name has passed to another host
+				a.revokeAll(t)
+			}
+			lists.put(a.x, t, slices.Replace(slices.Clone(t.Grants), i, i+1, g), g)
+		}
+		makeRoom()
+	}
+}
+
+func (a *adoption) revokeAll(t *TargetRecord) {
+	for _, l := range t.LUNs {
+		a.revoke(t, l.Volume)
+	}
+}
+
+// improves reports whether a later version of an access entry should replace the current one. It does not if only the key of
+// its secrets differs. One whose secrets cannot be decrypted does all the same, because the current secrets may be revoked.
+func (s grantSealer) improves(iqn string, current, later SealedGrant) bool {
+	later.Allowed = current.Allowed
+	if reflect.DeepEqual(current, later) {
+		return false
+	}
+	was, errCurrent := s.open(iqn, current)
+	now, errLater := s.open(iqn, later)
+	return errCurrent != nil || errLater != nil || was != now
+}

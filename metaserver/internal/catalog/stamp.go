@@ -1,0 +1,80 @@
+package catalog
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+// Stamp orders a change of the metadata and a description, whose fence is a Stamp too. A description includes each change
+// of its history with a Stamp that is not above its own. The zero Stamp is below all others: that of a change by release
+// 0.5.0 or earlier, and of a description from a metadata backup.
+type Stamp = layout.Fence
+
+// stampGap keeps the Stamp of a change above the descriptions that are sent while its transaction is in flight.
+const stampGap = 1 << 20
+
+// VolumeStamps say when the parts of a volume's record have last changed.
+type VolumeStamps struct {
+	// Name covers the name, and whether the volume is deleted.
+	Name Stamp `json:"name,omitzero"`
+	// Settings covers the labels and the limit.
+	Settings Stamp `json:"settings,omitzero"`
+	// Revoked is the last time that the volume may have lost a LUN or a host.
+	Revoked Stamp `json:"revoked,omitzero"`
+	// Adopted is the newest description that the metadata has taken over after a restore.
+	Adopted Stamp `json:"adopted,omitzero"`
+}
+
+func older(a, b Stamp) bool { return a.Compare(b) < 0 }
+
+func newest(stamps ...Stamp) Stamp { return slices.MaxFunc(stamps, Stamp.Compare) }
+
+// stamp returns the Stamp for a change that is being built. The caller holds the turn, and calls stamped when the change is
+// applied. Metadata without descriptions needs none.
+func (d *Describer) stamp() Stamp {
+	if d.cat.o.Store.Level() < level.Layouts && d.cat.o.RestoredBelow == 0 {
+		return Stamp{}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return Stamp{Epoch: layout.Epoch(d.cat.o.Revision), Generation: d.mu.clock + stampGap}
+}
+
+// stamped puts all later descriptions above the changes that are being applied. The caller holds the lock.
+func (d *Describer) stamped() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.clock += stampGap
+}
+
+// stampVolume sets the stamps of the parts in which v differs from the current record. The caller holds the turn.
+func (d *Describer) stampVolume(v *VolumeRecord) {
+	old := d.cat.Volumes.any(v.ID)
+	if old == nil || old.Name != v.Name || old.deleted() != v.deleted() {
+		v.Stamps.Name = d.stamp()
+	}
+	if old != nil && (old.Limit != v.Limit || !maps.Equal(old.Labels, v.Labels)) {
+		v.Stamps.Settings = d.stamp()
+	}
+}
+
+// stampLUNs sets the stamps of the LUNs that t has added to the current record. The caller holds the turn.
+func (d *Describer) stampLUNs(t *TargetRecord) {
+	old := d.cat.Targets.get(t.IQN)
+	for i, l := range t.LUNs {
+		if l.Mapped == (Stamp{}) && (old == nil || !slices.Contains(old.LUNs, l)) {
+			t.LUNs[i].Mapped = d.stamp()
+		}
+	}
+}
+
+// stampDenial notes that t loses an access entry. Only a volume that restored metadata has yet to find can miss that: the
+// others get a new access generation. The caller holds the turn.
+func (d *Describer) stampDenial(t *TargetRecord) {
+	if d.cat.o.RestoredBelow != 0 {
+		t.Denied = d.stamp()
+	}
+}
