@@ -9,9 +9,10 @@ import (
 )
 
 // over returns the bytes that a disk holds beyond placement.FullShare of its capacity. Freed space that is waiting for
-// a checkpoint does not count, because the next checkpoint reclaims it.
+// a checkpoint does not count, because the next checkpoint reclaims it. A failed disk accepts no writes, and so reports
+// itself as full whatever it holds.
 func (s *server) over() uint64 {
-	if !s.up {
+	if !s.up || s.diskError != "" {
 		return 0
 	}
 	return placement.Excess(s.used-s.pending(), s.capacity)

@@ -379,3 +379,18 @@ func TestSilentDiskIsNotFull(t *testing.T) {
 		}
 	})
 }
+
+// TestFailedDiskIsNotFull: a failed disk is no reason to purge the trash, to refuse a snapshot or to give up a move.
+func TestFailedDiskIsNotFull(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		l := newTimeline(t)
+		l.step(10 * time.Second)
+		b := l.beat(3)
+		b.Used = b.Capacity
+		b.DiskError = "input/output error"
+		must(l.Chunkservers.Heartbeat(t.Context(), b))(t)
+		if full, disk := l.NearlyFull(), l.FullDisk(l.CopysetIDs()); len(full) != 0 || disk != 0 {
+			t.Errorf("nearly full are %v and %d", full, disk)
+		}
+	})
+}
