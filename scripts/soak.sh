@@ -48,10 +48,10 @@ soak_life() {
 # The tests that draw operations and faults from SIM_SEED, and compare the result with a model or check the history.
 # session draws a seed of its own, and multiraft depends on the scheduler.
 sim_packages=(
-  ./storage/volume ./chunkserver/internal/{copyset,multiraft,sim,sim/hosts} ./gateway/internal/iscsi/session
+  ./storage/{blockstore,raftlog,volume} ./chunkserver/internal/{copyset,multiraft,sim,sim/hosts} ./gateway/internal/iscsi/session
   ./metaserver/internal/placement
 )
-sim_tests='^Test(Crash.*|Model|AgainstModel|CompareAndWriteTakesEffectOnce|Replicas|PowerCut|Linearizable|Random|Sim.*|Hosts.*)$'
+sim_tests='^Test(Crash.*|Model|DifferenceModel|SideModel|AgainstModel|CompareAndWriteTakesEffectOnce|Replicas|PowerCut|Linearizable|Random|Sim.*|Hosts.*)$'
 
 soak_sim() {
   local end=$((SECONDS + $1)) round=$seed

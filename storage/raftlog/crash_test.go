@@ -28,7 +28,7 @@ type crashRun struct {
 func TestCrashEverywhere(t *testing.T) {
 	testenv.Slow(t)
 	points, torn := 0, 0
-	for seed := range uint64(simScaled(20, 2)) {
+	for seed := range testenv.Seeds(t, simScaled(20, 2)) {
 		p, n := crashOnce(t, seed, seed%2 == 1)
 		points += p
 		torn += n

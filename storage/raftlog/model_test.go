@@ -239,7 +239,7 @@ func randomUpdate(rng *rand.Rand, id layout.CopysetID, g, before *modelGroup) Up
 }
 
 func TestModel(t *testing.T) {
-	for seed := range uint64(simScaled(60, 20)) {
+	for seed := range testenv.Seeds(t, simScaled(60, 20)) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		fs := vfs.NewMem()
 		l := mustOpen(t, fs, testOptions())

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -158,7 +159,7 @@ func heldBy(l *Log) (n int) {
 }
 
 func TestSideModel(t *testing.T) {
-	for seed := range uint64(scaled(30, 10)) {
+	for seed := range testenv.Seeds(t, scaled(30, 10)) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		fs := vfs.NewMem()
 		l, side := openSide(t, fs)
