@@ -52,8 +52,8 @@
 //	index/    a Pebble store without a write-ahead log
 //
 // Packages internal/disk and internal/extent describe the formats. IDENTITY holds the format version of the whole
-// directory. A new store has format 2, Store.Upgrade changes it to 3, Store.AllowSeals to 4, and
-// Store.TrackChanges to 5. Any other version is rejected.
+// directory. A new store has format 2, Store.Upgrade changes it to 3, Store.AllowSeals to 4,
+// Store.TrackChanges to 5, and Store.DateBlocks to 6. Any other version is rejected.
 //
 // # Deltas
 //
@@ -147,6 +147,12 @@
 // CRC32C. It omits the blocks that the receiver has, in its old content or from an interrupted transfer. From format 5 on,
 // each leaf records the index of its last write for that purpose. A leaf from before has the horizon of its copyset
 // instead, so no data is converted. Package internal/image has the invariants and the formats.
+//
+// # Dates
+//
+// Different data can have the same checksum, so a repair needs another way to tell the versions of a block apart. From format 6
+// on, a leaf records the raft index of each block's last write (History.Instances). A block that was written earlier, or
+// came with an image, has only an upper bound: its leaf's index at that time.
 //
 // # Parts
 //

@@ -99,7 +99,7 @@ func TestRefusals(t *testing.T) {
 		}, &ForeignError{}},
 		"newer": {func(t *testing.T, fs *vfs.Mem) {
 			b := readFile(t, fs, identity)
-			b[8] = 6
+			b[8] = 7
 			writeFile(t, fs, identity, append(b, 1, 2, 3))
 		}, &VersionError{}},
 		"earlier": {func(t *testing.T, fs *vfs.Mem) {

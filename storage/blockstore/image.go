@@ -13,6 +13,9 @@ type BlockRun = image.Run
 // Difference is a block in which a version in an image differs from the next newer one.
 type Difference = image.Difference
 
+// DamagedBlock is a block that an image cannot read.
+type DamagedBlock = image.Damaged
+
 // FrameMax is the maximum length of one frame of an image stream, in bytes.
 const FrameMax = image.FrameMax
 

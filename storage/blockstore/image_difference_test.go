@@ -1,12 +1,14 @@
 package blockstore
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"testing"
 
@@ -47,7 +49,7 @@ type replicas struct {
 	// last is the last entry.
 	last uint64
 	// The counts show that the run has reached the cases that it is for.
-	borrowed, resumed, loaded, overtaken int
+	borrowed, resumed, loaded, overtaken, twins int
 }
 
 func (r *replicas) index(h *harness) uint64 { return h.now[1].index }
@@ -73,6 +75,8 @@ func (r *replicas) maintain(h *harness) {
 		h.gather(1)
 	case k < 7:
 		h.fail(h.s.TrackChanges())
+	case k < 8 && h.s.tracked.Load():
+		h.fail(h.s.DateBlocks())
 	}
 }
 
@@ -142,15 +146,48 @@ func (r *replicas) step() {
 	if h.hasCrashed() {
 		h.reopen()
 	}
+	r.checkDates(h, from)
+}
+
+// checkDates compares a few blocks of two replicas. If neither was written after the other replica's index, they are the same.
+func (r *replicas) checkDates(a, b *harness) {
+	chunks := a.copyset(1).Chunks()
+	if len(chunks) == 0 {
+		return
+	}
+	ch := chunks[r.rng.IntN(len(chunks))]
+	current := func(h *harness, block uint32) (written uint64, data []byte) {
+		all, err := h.copyset(1).History().Instances(ch, block)
+		h.fail(err)
+		if len(all) == 0 || all[len(all)-1].Version != 0 {
+			return 0, nil
+		}
+		data = make([]byte, layout.BlockSize)
+		_, err = h.copyset(1).Read(ch, block*layout.BlockSize, data, nil)
+		h.fail(err)
+		return all[len(all)-1].Written, data
+	}
+
+	for range 8 {
+		block := r.rng.Uint32N(2 * extent.LeafBlocks)
+		writtenA, dataA := current(a, block)
+		writtenB, dataB := current(b, block)
+		switch {
+		case dataA == nil || dataB == nil || bytes.Equal(dataA, dataB):
+		case max(writtenA, writtenB) <= min(r.index(a), r.index(b)):
+			r.t.Fatalf("chunk %v block %d differs, with dates %d and %d at %d and %d", ch, block, writtenA, writtenB, r.index(a), r.index(b))
+		case layout.CRC(dataA) == layout.CRC(dataB):
+			r.twins++
+		}
+	}
 }
 
 // TestDifferenceModel: replicas catch up through differences from any other, across interruptions, crashes and the upgrade
-// to format 5. None fails with ErrMismatch, each equals the model, and no block is lost.
+// to formats 5 and 6. None fails with ErrMismatch, each equals the model, and no block is lost.
 func TestDifferenceModel(t *testing.T) {
 	testenv.Slow(t)
 	var sum replicas
-	seeds := uint64(scaled(40, 3))
-	for seed := range seeds {
+	for seed := range testenv.Seeds(t, scaled(40, 3)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := &replicas{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 7))}
 			for i := range uint64(3) {
@@ -173,12 +210,14 @@ func TestDifferenceModel(t *testing.T) {
 			}
 			sum.borrowed += r.borrowed
 			sum.resumed += r.resumed
+			sum.twins += r.twins
 			sum.loaded += r.loaded
 			sum.overtaken += r.overtaken
 		})
 	}
 	t.Logf("installed: %d with old blocks, %d resumed, %d after a restart, %d merged twice", sum.borrowed, sum.resumed, sum.loaded, sum.overtaken)
-	if !testenv.Race && min(sum.borrowed, sum.resumed, sum.loaded, sum.overtaken) == 0 {
+	t.Logf("%d blocks differed between replicas in spite of equal checksums", sum.twins)
+	if !testenv.Race && os.Getenv("SIM_SEED") == "" && min(sum.borrowed, sum.resumed, sum.loaded, sum.overtaken, sum.twins) == 0 {
 		t.Error("a case was not reached")
 	}
 }

@@ -27,7 +27,7 @@ import (
 
 var (
 	largeGiB     = flag.String("large-gib", "4,64", "sizes of the disks of BenchmarkLarge, in GiB; the index takes 3 MiB per GiB")
-	largeMaps    = flag.Int64("large-maps-mib", 32, "Options.CacheSize of BenchmarkLarge, in MiB; the maps take 3.6 MiB per GiB")
+	largeMaps    = flag.Int64("large-maps-mib", 32, "Options.CacheSize of BenchmarkLarge, in MiB; the maps take 4.75 MiB per GiB")
 	largeIndex   = flag.Int64("large-index-mib", DefaultIndexCacheSize>>20, "Options.IndexCacheSize of BenchmarkLarge, in MiB")
 	largeWrites  = flag.Int("large-writes", 200000, "writes that BenchmarkLarge measures, after half as many to warm up")
 	largeSync    = flag.Duration("large-sync", 500*time.Microsecond, "duration of a sync of the raft log in BenchmarkLarge")

@@ -2,11 +2,13 @@ package blockstore
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -457,6 +459,11 @@ func (h *harness) randData(n int) []byte {
 			p[i+j] = byte(x >> (8 * j))
 		}
 	}
+	if x>>63 == 0 { // each sector ends in its own checksum, so that all such blocks have the same one
+		for sector := range slices.Chunk(p, 512) {
+			binary.LittleEndian.PutUint32(sector[508:], layout.CRC(sector[:508]))
+		}
+	}
 	return p
 }
 
@@ -512,7 +519,7 @@ func (h *harness) operate() {
 	case k < 88:
 		h.commitWhileFull(id, m)
 	case k < 90:
-		h.fail(h.s.Upgrade())
+		h.fail([]func() error{h.s.Upgrade, h.s.TrackChanges, h.s.DateBlocks}[h.nextIndex%3]())
 		h.commit()
 	case k < 94:
 		h.snapshot(id, m)
@@ -941,7 +948,7 @@ func TestModel(t *testing.T) {
 	exchanged := 0
 	deltas := uint64(0)
 	seeds := simScaled(6, 2)
-	for seed := range uint64(seeds) {
+	for seed := range testenv.Seeds(t, seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHarness(t, seed)
 			for i := range 400 {
@@ -956,6 +963,9 @@ func TestModel(t *testing.T) {
 			deltas += h.deltas
 		})
 	}
+	if os.Getenv("SIM_SEED") != "" { // a few other seeds need not reach each case
+		return
+	}
 	if deltas == 0 {
 		t.Error("no checkpoint wrote a delta")
 	}
@@ -966,11 +976,11 @@ func TestModel(t *testing.T) {
 
 func TestCrash(t *testing.T) {
 	testenv.Slow(t)
-	seeds := uint64(14)
+	seeds := 14
 	if testenv.Race {
-		seeds = uint64(scaled(4, 2))
+		seeds = scaled(4, 2)
 	}
-	for seed := range seeds {
+	for seed := range testenv.Seeds(t, seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			h := newHarness(t, 1000+seed)
 			for range simScaled(6, 2) {

@@ -55,6 +55,8 @@ func (f dropFile) Preallocate(off, length int64, keepSize bool) error {
 func (f dropFile) PunchHole(int64, int64) error { return nil }
 func (f dropFile) Sync() error                  { return nil }
 
+var scaleDates = flag.Bool("scale-dates", true, "whether BenchmarkScale uses directory format 6, which has dates, or format 5")
+
 // BenchmarkScale fills a volume in order, writes it over at random in 4 KiB pieces, and reports the memory that the store holds
 // then for each TiB, the process' too, and the bytes of the index that are written for each byte of a random write. The data
 // itself goes nowhere.
@@ -66,7 +68,12 @@ func BenchmarkScale(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
+		check(b, s.TrackChanges())
+		if *scaleDates {
+			check(b, s.DateBlocks())
+		}
 		c := create(b, s, 1)
+		index := uint64(0)
 		rng := rand.New(rand.NewPCG(1, 2))
 		p, crcs := make([]byte, 1<<20), make([]uint32, 1<<20/layout.BlockSize)
 		write := func(at uint64, n int) {
@@ -77,6 +84,8 @@ func BenchmarkScale(b *testing.B) {
 			if err := c.Write(ch, uint32(at%layout.DefaultChunkSize), p[:n], crcs[:n/layout.BlockSize]); err != nil {
 				b.Fatal(err)
 			}
+			index++
+			c.SetApplied(index, 1)
 			select {
 			case <-s.Pressure():
 				mustCommit(b, s, c.Freeze(nil))

@@ -40,7 +40,7 @@ func (d *testDisk) open(t testing.TB) *Store {
 	t.Helper()
 	s, err := d.tryOpen(d.fs)
 	if err == nil {
-		err = s.TrackChanges()
+		err = s.DateBlocks()
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -16,6 +16,12 @@ func (s *Store) AllowSeals() error { return s.upgrade(disk.Header{Seals: true}) 
 // level.Changes refuse it.
 func (s *Store) TrackChanges() error { return s.upgrade(disk.Header{Seals: true, Changes: true}) }
 
+// DateBlocks is like Upgrade, for format 6, in which the index records the last write of each block. Releases that do not
+// support level.BlockDates refuse it.
+func (s *Store) DateBlocks() error {
+	return s.upgrade(disk.Header{Seals: true, Changes: true, Dates: true})
+}
+
 // upgrade enables deltas, and the other features that are set in with.
 func (s *Store) upgrade(with disk.Header) error {
 	s.commitMu.Lock()
@@ -27,6 +33,7 @@ func (s *Store) upgrade(with disk.Header) error {
 	h.Deltas = true
 	h.Seals = h.Seals || with.Seals
 	h.Changes = h.Changes || with.Changes
+	h.Dates = h.Dates || with.Dates
 	if h == s.header {
 		return nil
 	}

@@ -129,7 +129,7 @@ func (h History) Holders(ch layout.ChunkID, block, crc uint32) (current bool, ve
 
 // AllHolders reports where a volume has a block with the given checksum: whether in its current content, and in which
 // versions, the newest first. Data that was written twice has two addresses. Of consecutive versions that share one,
-// only the newest and the oldest are listed.
+// only the newest and the oldest are listed. Their data may differ in spite of the checksum; Instances can tell.
 func (h History) AllHolders(ch layout.ChunkID, block, crc uint32) (current bool, versions []uint64, err error) {
 	var ent [1]extent.Entry
 	slot, err := h.c.content.Lookup(ch, block, ent[:])

@@ -21,6 +21,11 @@ const fewRuns = 4
 // A small write (Options.DeferBelow) stays in memory until the next checkpoint, so only larger writes can fail because
 // the file is not writable. After any error (ErrNoSpace, *IOError, *PoisonedError, ErrRange, ErrLost) nothing has changed.
 func (c *Copyset) Write(ch layout.ChunkID, off uint32, data []byte, crcs []uint32) error {
+	return c.write(ch, off, data, crcs, false)
+}
+
+// write is Write. With repair, data is a good copy of one block, which keeps its date.
+func (c *Copyset) write(ch layout.ChunkID, off uint32, data []byte, crcs []uint32, repair bool) error {
 	sp, err := extent.NewSpan(off, len(data))
 	if err != nil {
 		return err
@@ -65,11 +70,15 @@ func (c *Copyset) Write(ch layout.ChunkID, off uint32, data []byte, crcs []uint3
 			ents = append(ents, extent.Entry{Addr: r.Start + extent.Addr(k), CRC: sp.CRC(i, data, crcs, &e)})
 		}
 	}
-	if err := c.content.Remap(ch, sp.First, sp.N, ents, deferred); err != nil {
-		c.s.file.Unallocate(runs)
-		return err
+	if repair {
+		err = c.content.RemapRepaired(ch, sp.First, ents, deferred)
+	} else {
+		err = c.content.Remap(ch, sp.First, sp.N, ents, deferred)
 	}
-	return nil
+	if err != nil {
+		c.s.file.Unallocate(runs)
+	}
+	return err
 }
 
 // canDefer reports whether another write may be deferred, and asks for a checkpoint when deferred writes use too much
@@ -155,6 +164,8 @@ func (c *Copyset) mergeBlock(ch layout.ChunkID, sp extent.Span, i uint32, data [
 // Repair replaces a damaged block with data, the same block from a peer. If data does not match the block's checksum,
 // it changes nothing and returns *ChecksumError. An unallocated block stays unallocated. off must be a multiple of the
 // block size. Owner only.
+//
+// Other versions of the block may have the same checksum, so the caller must know that data is the right one (Instance).
 func (c *Copyset) Repair(ch layout.ChunkID, off uint32, data []byte) error {
 	if off%layout.BlockSize != 0 || len(data) != layout.BlockSize {
 		return fmt.Errorf("%w: %d bytes at %d", ErrRange, len(data), off)
@@ -181,7 +192,7 @@ func (c *Copyset) Repair(ch layout.ChunkID, off uint32, data []byte) error {
 	// they keep the damaged block.
 	inPlace := c.s.file.Write(ent[0].Addr, data)
 	if !inherited {
-		return c.Write(ch, off, data, []uint32{crc})
+		return c.write(ch, off, data, []uint32{crc}, true)
 	}
 	// Giving the volume its own copy would make this replica differ from the others. On a full disk the block stays
 	// where it is.

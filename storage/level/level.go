@@ -70,6 +70,8 @@ const (
 	// Stamps is the level from which every metaserver keeps the fields that order the metadata and the descriptions.
 	// They are written at lower levels too, because without them a restore falls back on the access generations.
 	Stamps Level = 8
+	// BlockDates is the level at which the index of a disk records the last write of each block.
+	BlockDates Level = 8
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Stamps
 )

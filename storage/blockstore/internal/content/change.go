@@ -20,6 +20,17 @@ func (c *Content) Remap(id layout.ChunkID, first, n uint32, ents []extent.Entry,
 		}
 		change.Inherited = inherited
 	}
+	return c.apply(change)
+}
+
+// RemapRepaired is Remap for a good copy of a block that the volume itself has. The block keeps its date.
+func (c *Content) RemapRepaired(id layout.ChunkID, block uint32, ents []extent.Entry, deferred bool) error {
+	return c.apply(extentmap.Change{Chunk: id, First: block, N: 1, Entries: ents, Deferred: deferred, Repair: true})
+}
+
+// apply loads the leaves of a change, and makes it.
+func (c *Content) apply(change extentmap.Change) error {
+	id := change.Chunk
 	c.mu.Lock()
 	change.Index = c.mu.index + 1 // the entry that is being applied
 	for attempt := 0; ; attempt++ {

@@ -159,6 +159,16 @@ func (m Moment) Walk(first layout.ChunkID) *Walk {
 	return newWalk(m.c.sourceLocked(first.Volume), extent.LeafID{Chunk: first})
 }
 
+// WalkPlace returns a walk over one place.
+func (m Moment) WalkPlace(place extent.LeafID) *Walk {
+	w := newChunkWalk(m.c.sourceLocked(place.Chunk.Volume), place)
+	w.Restrict([]extent.Place{extent.PlaceOf(place)})
+	return w
+}
+
+// Horizon returns that of the copyset's record.
+func (m Moment) Horizon() uint64 { return m.c.mu.record.Horizon }
+
 // ReadMaps calls plan, which creates walks, and then the function that plan returns, which uses them. If a checkpoint
 // intervenes, the result is invalid and ReadMaps calls both again.
 func (c *Content) ReadMaps(plan func(Moment) (read func() error)) error {

@@ -24,10 +24,10 @@ func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay, h Hea
 		case l.Empty():
 			err = b.Delete(key, nil)
 		case h.Deltas && id.Version == 0 && l.FewChanges():
-			value = l.AppendDelta(value[:0], h.Changes)
+			value = l.AppendDelta(value[:0], h.Detail())
 			err = b.Merge(key, value, nil)
 		default:
-			value = l.Append(value[:0], h.Changes)
+			value = l.Append(value[:0], h.Detail())
 			err = b.Set(key, value, nil)
 		}
 		if err != nil {

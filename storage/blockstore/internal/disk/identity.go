@@ -24,11 +24,13 @@ const (
 	identityMagic = "ashlarbs"
 	identityLen   = 60
 	// The format versions of the directory: the oldest that can be read, the one whose index may have deltas, the
-	// one in which volumes may also be sealed, and the one whose index also records what has changed.
+	// one in which volumes may also be sealed, the one whose index also records what has changed, and the one in which
+	// blocks also have dates.
 	formatOldest  = 2
 	formatDeltas  = 3
 	formatSeals   = 4
 	formatChanges = 5
+	formatDates   = 6
 
 	StateFormatting = 1
 	StateFormatted  = 2
@@ -53,6 +55,19 @@ type Header struct {
 	Seals bool
 	// Changes means that the index records what has changed. It implies Seals.
 	Changes bool
+	// Dates means that the index records the last write of each block. It implies Changes.
+	Dates bool
+}
+
+// Detail returns how much the index records about writes.
+func (i *Header) Detail() extent.Detail {
+	switch {
+	case i.Dates:
+		return extent.BlockWrites
+	case i.Changes:
+		return extent.LeafWrites
+	}
+	return extent.NoWrites
 }
 
 // appendTo appends the encoding to b.
@@ -61,6 +76,8 @@ func (i *Header) appendTo(b []byte) []byte {
 	b = append(b, identityMagic...)
 	format := uint16(formatOldest)
 	switch {
+	case i.Dates:
+		format = formatDates
 	case i.Changes:
 		format = formatChanges
 	case i.Seals:
@@ -83,8 +100,8 @@ func parseIdentity(b []byte) (Header, error) {
 	}
 	// A newer format may have another length or checksum, so check the version first.
 	format := uint32(binary.LittleEndian.Uint16(b[8:]))
-	if format < formatOldest || format > formatChanges {
-		return Header{}, &extent.VersionError{What: "IDENTITY", Have: format, Knows: formatChanges}
+	if format < formatOldest || format > formatDates {
+		return Header{}, &extent.VersionError{What: "IDENTITY", Have: format, Knows: formatDates}
 	}
 	if len(b) != identityLen || binary.LittleEndian.Uint32(b[56:]) != extent.Checksum(b[:56]) {
 		return Header{}, &extent.CorruptError{What: "IDENTITY: the checksum does not match"}
@@ -92,6 +109,7 @@ func parseIdentity(b []byte) (Header, error) {
 	i := Header{
 		State: b[10], Store: [16]byte(b[40:56]),
 		Deltas: format >= formatDeltas, Seals: format >= formatSeals, Changes: format >= formatChanges,
+		Dates: format >= formatDates,
 	}
 	i.Owner.Cluster = [16]byte(b[16:32])
 	i.Owner.Chunkserver = layout.ChunkserverID(binary.LittleEndian.Uint64(b[32:]))

@@ -17,6 +17,7 @@ const (
 	deltaUnallocated = iota * LeafBlocks
 	deltaZeroed
 	deltaAllocated
+	deltaDated
 )
 
 // FewChanges reports whether a delta is much smaller than the leaf. Otherwise the whole leaf is the better choice,
@@ -25,16 +26,20 @@ func (l *Leaf) FewChanges() bool {
 	return 2*bits.OnesCount64(^l.Clean) < bits.OnesCount64(l.Allocated)
 }
 
-// AppendDelta appends the encoding of the blocks that are not Clean to b; see the package comment. It omits
-// Written unless tracked is set.
-func (l *Leaf) AppendDelta(b []byte, tracked bool) []byte {
+// AppendDelta appends the encoding of the blocks that are not Clean to b; see the package comment. It omits what
+// the Detail excludes.
+func (l *Leaf) AppendDelta(b []byte, detail Detail) []byte {
 	written := uint64(0)
-	if tracked {
+	if detail >= LeafWrites {
 		written = l.Written
 	}
 	b = appendDeltaHeader(b, written)
 	for m := ^l.Clean; m != 0; m &= m - 1 {
 		switch i := bits.TrailingZeros64(m); {
+		case detail >= BlockWrites && l.Dated>>i&1 != 0:
+			b = binary.AppendUvarint(append(b, byte(deltaDated+i)), uint64(l.Addr[i]))
+			b = binary.LittleEndian.AppendUint32(b, l.CRC[i])
+			b = binary.LittleEndian.AppendUint32(b, l.Dates[i])
 		case l.Addr[i] != 0:
 			b = binary.AppendUvarint(append(b, byte(deltaAllocated+i)), uint64(l.Addr[i]))
 			b = binary.LittleEndian.AppendUint32(b, l.CRC[i])
@@ -64,24 +69,33 @@ type change struct {
 	block  uint32
 	entry  Entry
 	zeroed bool
+	dated  bool
+	date   uint32
 }
 
 // parseChange decodes the first change in b, which must not be empty, and returns its length, or 0 if it is damaged.
 func parseChange(b []byte) (c change, n int) {
 	c.block = uint32(b[0] % LeafBlocks)
-	switch state := b[0] - b[0]%LeafBlocks; state {
-	case deltaUnallocated, deltaZeroed:
+	state := b[0] - b[0]%LeafBlocks
+	if state == deltaUnallocated || state == deltaZeroed {
 		c.zeroed = state == deltaZeroed
 		return c, 1
-	case deltaAllocated:
-		addr, k := binary.Uvarint(b[1:])
-		if k <= 0 || addr == 0 || addr > addrMax || len(b) < 1+k+4 {
-			return c, 0
-		}
-		c.entry = Entry{Addr: Addr(addr), CRC: binary.LittleEndian.Uint32(b[1+k:])}
-		return c, 1 + k + 4
 	}
-	return c, 0
+
+	addr, k := binary.Uvarint(b[1:])
+	c.dated = state == deltaDated
+	n = 1 + k + 4
+	if c.dated {
+		n += 4
+	}
+	if k <= 0 || addr == 0 || addr > addrMax || len(b) < n {
+		return c, 0
+	}
+	c.entry = Entry{Addr: Addr(addr), CRC: binary.LittleEndian.Uint32(b[1+k:])}
+	if c.dated {
+		c.date = binary.LittleEndian.Uint32(b[n-4:])
+	}
+	return c, n
 }
 
 // Fold combines consecutive values of a leaf's key into one. The zero value has none.
@@ -167,15 +181,20 @@ func (f *Fold) Result() []byte {
 	if l.Parse(f.leaf) != nil {
 		return f.leaf
 	}
+	l.Written = max(l.Written, f.written)
 	for b := f.changes; len(b) > 0; {
 		c, n := parseChange(b)
 		l.Set(c.block, c.entry)
-		if c.zeroed {
+		switch {
+		case c.zeroed:
 			l.Zeroed |= 1 << c.block
+		case c.dated:
+			l.SetDate(c.block, uint64(c.date))
+		case c.entry.Addr != 0:
+			l.Undated = l.Written
 		}
 		b = b[n:]
 	}
-	l.Written = max(l.Written, f.written)
 	f.out = l.AppendTo(f.out[:0])
 	return f.out
 }

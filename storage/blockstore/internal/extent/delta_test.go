@@ -10,7 +10,8 @@ import (
 
 // history returns a leaf followed by n deltas, and the leaf that they amount to.
 func history(rng *rand.Rand, n int) (values [][]byte, want []byte) {
-	l := &Leaf{Born: rng.Uint64N(3)}
+	l := &Leaf{Born: rng.Uint64N(3), Written: 1 + rng.Uint64N(1<<40)}
+	dated := rng.IntN(2) == 0
 	scramble := func(changes int) {
 		for range changes {
 			i := rng.Uint32N(LeafBlocks)
@@ -23,15 +24,20 @@ func history(rng *rand.Rand, n int) (values [][]byte, want []byte) {
 			default:
 				l.Set(i, Entry{Addr: Addr(1 + rng.Uint64N(1<<rng.IntN(51))), CRC: rng.Uint32()})
 			}
+			if l.Addr[i] != 0 && dated {
+				l.Written += rng.Uint64N(2) << rng.IntN(34)
+				l.SetDate(i, l.Written)
+			}
 		}
 	}
+	l.Undated = l.Written
 	scramble(rng.IntN(200))
 	l.Shared = l.Allocated & rng.Uint64() * rng.Uint64N(2)
 	values = append(values, l.AppendTo(nil))
 	for range n {
 		l.Clean = ^uint64(0)
 		scramble(rng.IntN(20))
-		values = append(values, l.AppendDelta(nil, true))
+		values = append(values, l.AppendDelta(nil, BlockWrites))
 	}
 	return values, l.AppendTo(nil)
 }
@@ -72,7 +78,7 @@ func TestFoldKeepsDamage(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 3))
 	l := Leaf{Clean: ^uint64(0)}
 	l.Set(5, Entry{Addr: 1 << 30, CRC: 7})
-	delta := l.AppendDelta(nil, true)
+	delta := l.AppendDelta(nil, BlockWrites)
 	leaf := l.AppendTo(nil)
 	cases := [][][]byte{
 		{delta, delta},
@@ -101,7 +107,7 @@ func TestDeltaEncoding(t *testing.T) {
 	l.Set(2, Entry{})
 	l.Zeroed = 1 << 2
 	l.Set(63, Entry{Addr: 300, CRC: 0x04030201})
-	if got, want := l.AppendDelta(nil, true), []byte{0x81, 0x01, 0x42, 0xbf, 0xac, 0x02, 1, 2, 3, 4}; !bytes.Equal(got, want) {
+	if got, want := l.AppendDelta(nil, BlockWrites), []byte{0x81, 0x01, 0x42, 0xbf, 0xac, 0x02, 1, 2, 3, 4}; !bytes.Equal(got, want) {
 		t.Errorf("got %x, want %x", got, want)
 	}
 }

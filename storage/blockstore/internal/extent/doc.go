@@ -23,18 +23,20 @@
 //	  or with bases version:1 (2)  flags:1 (0)  last:8  base  { number:8  base  end:1 } of each existing version, ascending
 //	                flags is 1 if a base is lost; the base of a lost version says so, and the version has no leaves
 //	base            volume:8  version:8 (0: none), or a lost base (layout.LostBase)
-//	leaf            version:1 (2)  flags:1  allocated:8 (bit i: block i)  [written uvarint]  [zeroed:8]  [born:8  shared:8]  runs…  crc:4 × allocated blocks
+//	leaf            version:1 (2)  flags:1  allocated:8 (bit i: block i)  [written uvarint]  [dates]  [zeroed:8]  [born:8  shared:8]  runs…  crc:4 × allocated blocks
+//	dates           dated:8 (bit i: block i)  undated uvarint  { uvarint: (written − date) × 64 + blocks − 1 } for the dated blocks in order
 //	run             flags uvarint (0)  address uvarint  blocks uvarint; the runs cover the allocated blocks in order
 //	delta           version:1 (0x81)  change of each changed block, ascending
 //	  or            version:1 (0x82)  written uvarint  changes
-//	change          state × 64 + block:1  [address uvarint  crc:4]; state 0: unallocated, 1: zeroed, 2: allocated
+//	change          state × 64 + block:1  [address uvarint  crc:4  [date:4]]; state 0: unallocated, 1: zeroed, 2: allocated, 3: dated
 //
 // Leaf flag 1 means that born and shared are present; otherwise they are 0. Born is the last version that had been
 // taken when the leaf was created: the versions above it, up to the one in the key, have the leaf. Bit i of shared
 // means that the previous leaf of the same place also has block i, at the same address. The oldest leaf that has a
 // block owns it. Flag 2 means that zeroed is present: the blocks that the leaf does not inherit from its volume's base.
 // Flag 4 means that written is present (Leaf.Written). That flag, deltas of version 0x82 and horizons need directory
-// format 5. A reader rejects a value with an unknown flag.
+// format 5. Flag 8 means that dates are present (dates.go). That flag and state 3 need format 6.
+// A reader rejects a value with an unknown flag.
 //
 // A delta is a merge operand on the key of a head's leaf. Each change replaces the state of one block and clears its
 // shared bit. The index folds deltas into their leaf (Fold), so readers see only leaves.

@@ -28,6 +28,8 @@ const (
 	leafZeroed = 8
 	// flagWritten means that written is present.
 	flagWritten = 4
+	// flagDates means that the dates of blocks are present.
+	flagDates = 8
 	// addrMax is the highest valid address.
 	addrMax = 1 << 51
 	// LeafMemory is the approximate memory use of a leaf in bytes, including its entry in the cache or the overlay.
@@ -122,6 +124,10 @@ type Leaf struct {
 	// Written is a raft index after which no block of the leaf was written, and no earlier than the creation of the
 	// leaf. A copy keeps it. 0 stands for the Horizon of the copyset's record.
 	Written uint64
+	// Dated marks the allocated blocks whose last write is known, and Dates has the low bits of its index (dates.go). No other
+	// block was written after Undated, where 0 stands for the Horizon.
+	Dated, Undated uint64
+	Dates          [LeafBlocks]uint32
 	// Clean marks the blocks that are as the previous checkpoint left them, so that a delta can omit them. It is 0 if
 	// the leaf is new, or was changed other than by Set. It is valid only for a head's leaf in an overlay, and is not
 	// stored.
@@ -142,6 +148,7 @@ func (l *Leaf) Set(i uint32, e Entry) (old Addr, shared bool) {
 	l.Shared &^= 1 << i
 	l.Zeroed &^= 1 << i
 	l.Clean &^= 1 << i
+	l.Dated &^= 1 << i
 	if e.Addr == 0 {
 		l.Allocated &^= 1 << i
 	} else {
@@ -203,6 +210,9 @@ func (l *Leaf) Clone(gen, seq uint64) *Leaf {
 	c.Zeroed = l.Zeroed
 	c.Born = l.Born
 	c.Written = l.Written
+	c.Dated = l.Dated
+	c.Undated = l.Undated
+	c.Dates = l.Dates
 	return c
 }
 
@@ -214,11 +224,21 @@ func (l *Leaf) AppendRuns(runs []Run, mask uint64) []Run {
 	return runs
 }
 
-// AppendTo appends the leaf's encoding to b; see the package comment.
-func (l *Leaf) AppendTo(b []byte) []byte { return l.Append(b, true) }
+// Detail says how much the index records about the writes to a leaf. It depends on the directory's format.
+type Detail uint8
 
-// Append is like AppendTo, but omits Written unless tracked is set. Only directory format 5 has it.
-func (l *Leaf) Append(b []byte, tracked bool) []byte {
+// Each Detail includes the previous ones.
+const (
+	NoWrites    Detail = iota
+	LeafWrites         // Leaf.Written, from format 5 on
+	BlockWrites        // the dates of blocks, from format 6 on
+)
+
+// AppendTo appends the leaf's encoding to b; see the package comment.
+func (l *Leaf) AppendTo(b []byte) []byte { return l.Append(b, BlockWrites) }
+
+// Append is like AppendTo, but omits what the Detail excludes.
+func (l *Leaf) Append(b []byte, detail Detail) []byte {
 	flags := byte(0)
 	if l.Born != 0 || l.Shared != 0 {
 		flags = flagHistory
@@ -226,13 +246,19 @@ func (l *Leaf) Append(b []byte, tracked bool) []byte {
 	if l.Zeroed != 0 {
 		flags |= flagZeroed
 	}
-	if tracked && l.Written != 0 {
+	if detail >= LeafWrites && l.Written != 0 {
 		flags |= flagWritten
+	}
+	if detail >= BlockWrites && l.Dated != 0 {
+		flags |= flagDates
 	}
 	b = append(b, leafVersion, flags)
 	b = binary.LittleEndian.AppendUint64(b, l.Allocated)
 	if flags&flagWritten != 0 {
 		b = binary.AppendUvarint(b, l.Written)
+	}
+	if flags&flagDates != 0 {
+		b = l.appendDates(b)
 	}
 	if flags&flagZeroed != 0 {
 		b = binary.LittleEndian.AppendUint64(b, l.Zeroed)
@@ -290,13 +316,14 @@ func (l *Leaf) parseHeader(b []byte) ([]byte, error) {
 	l.Zeroed = 0
 	l.Born = 0
 	l.Written = 0
+	l.Dated = 0
 	if isDelta(b) {
 		return nil, &CorruptError{What: "leaf: a delta is damaged, or its leaf is missing"}
 	}
 	if len(b) < leafHeader {
 		return nil, &CorruptError{What: "leaf: the value is too short"}
 	}
-	if b[0] != leafVersion || b[1]&^(flagHistory|flagZeroed|flagWritten) != 0 {
+	if b[0] != leafVersion || b[1]&^(flagHistory|flagZeroed|flagWritten|flagDates) != 0 {
 		return nil, &VersionError{What: "leaf", Have: uint32(b[0]) | uint32(b[1])<<8, Knows: leafVersion}
 	}
 	flags := b[1]
@@ -309,6 +336,14 @@ func (l *Leaf) parseHeader(b []byte) ([]byte, error) {
 		}
 		l.Written = written
 		b = b[n:]
+	}
+	l.Undated = l.Written
+	if flags&flagDates != 0 {
+		rest, err := l.parseDates(b)
+		if err != nil {
+			return nil, err
+		}
+		b = rest
 	}
 	if flags&flagZeroed != 0 {
 		if len(b) < leafZeroed {

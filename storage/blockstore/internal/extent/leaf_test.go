@@ -73,7 +73,7 @@ func TestLeafOfNewerFormat(t *testing.T) {
 	var newer *VersionError
 	for _, i := range []int{0, 1, leafHeader} { // version, flags, the run's flags
 		b := l.AppendTo(nil)
-		b[i] = 9
+		b[i] = 16
 		if err := new(Leaf).Parse(b); !errors.As(err, &newer) || newer.Have == newer.Knows {
 			t.Errorf("byte %d: %v", i, err)
 		}

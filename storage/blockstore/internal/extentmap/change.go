@@ -115,6 +115,8 @@ type Change struct {
 	Inherited []uint64
 	// Deferred means that the data of the new blocks is not written yet.
 	Deferred bool
+	// Repair means that the blocks get the data that they should already have, so that it counts as no write.
+	Repair bool
 	// Superseded, if set, is called for each block that is freed.
 	Superseded func(extent.Addr)
 }
@@ -143,10 +145,7 @@ func (m *Map) Switch(c *Change) (freed uint64) {
 			if c.Entries != nil {
 				e = c.Entries[k+b-from]
 			}
-			if e.Addr != 0 && !unrecorded(l, b, e) {
-				l.Written = max(l.Written, c.Index)
-			}
-			old, shared := l.Set(b, e)
+			old, shared := c.set(l, b, e)
 			if e.Addr != 0 {
 				grown++
 				o.Added = extent.AppendRun(o.Added, e.Addr, 1)
@@ -181,6 +180,23 @@ func (m *Map) Switch(c *Change) (freed uint64) {
 	})
 	m.recount(c.Chunk.Volume, grown, kept)
 	return freed
+}
+
+// set is Leaf.Set, and records the write.
+func (c *Change) set(l *extent.Leaf, b uint32, e extent.Entry) (old extent.Addr, shared bool) {
+	dated := l.Dated & (1 << b)
+	written := e.Addr != 0 && !unrecorded(l, b, e)
+	old, shared = l.Set(b, e)
+	switch {
+	case c.Repair && dated != 0:
+		l.Dated |= dated
+	case c.Repair:
+		l.Clean = 0 // in a delta, a block without a date counts as written
+	case written:
+		l.Written = max(l.Written, c.Index)
+		l.SetDate(b, c.Index)
+	}
+	return old, shared
 }
 
 // unrecorded reports whether a deliberate bug keeps the write of block b out of l.Written.

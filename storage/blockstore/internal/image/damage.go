@@ -22,11 +22,30 @@ const damagedMax = 1000
 // no data, the block is sent as damaged. An error ends the stream.
 type Rescue func(e *extent.ChecksumError, crc uint32) ([]byte, error)
 
-// OnDamage makes the stream continue at damaged blocks. It must be called before the image is read, and not for NextRun.
-func (r *Reader) OnDamage(rescue Rescue) { r.rescue = rescue }
+// Damaged is a block that a stream cannot read.
+type Damaged struct {
+	*extent.ChecksumError
+	// CRC is the block's checksum in the image. Written and Exact are the result of extent.Leaf.LastWrite.
+	CRC     uint32
+	Written uint64
+	Exact   bool
+}
+
+// OnDamagedBlock makes the stream continue at damaged blocks, with a function that works like a Rescue. It must be called
+// before the image is read, and not for NextRun.
+func (r *Reader) OnDamagedBlock(rescue func(Damaged) ([]byte, error)) { r.rescue = rescue }
+
+// OnDamage is OnDamagedBlock for a caller that needs only the checksum.
+func (r *Reader) OnDamage(rescue Rescue) {
+	r.rescue = nil
+	if rescue != nil {
+		r.rescue = func(d Damaged) ([]byte, error) { return rescue(d.ChecksumError, d.CRC) }
+	}
+}
 
 // replaceLocked fills dst with a good copy of a damaged block, or with its placeholder.
-func (r *Reader) replaceLocked(e *extent.ChecksumError, ent extent.Entry, dst []byte) error {
+func (r *Reader) replaceLocked(d Damaged, ent extent.Entry, dst []byte) error {
+	e := d.ChecksumError
 	if r.rescue == nil {
 		return e
 	}
@@ -36,7 +55,7 @@ func (r *Reader) replaceLocked(e *extent.ChecksumError, ent extent.Entry, dst []
 			return nil
 		}
 	}
-	good, err := r.rescueLocked(e, ent.CRC)
+	good, err := r.rescueLocked(d)
 	switch {
 	case r.closed:
 		return ErrClosed
@@ -52,10 +71,10 @@ func (r *Reader) replaceLocked(e *extent.ChecksumError, ent extent.Entry, dst []
 }
 
 // rescueLocked releases the lock while it calls rescue, because Close must not wait for other chunkservers.
-func (r *Reader) rescueLocked(e *extent.ChecksumError, crc uint32) ([]byte, error) {
+func (r *Reader) rescueLocked(d Damaged) ([]byte, error) {
 	r.mu.Unlock()
 	defer r.mu.Lock()
-	return r.rescue(e, crc)
+	return r.rescue(d)
 }
 
 // placeholder returns the data that stands for a damaged block with the given checksum. It never has that checksum.

@@ -28,7 +28,7 @@ type merger struct {
 	target *Target
 	// old reads the old content.
 	old        follower
-	tracked    bool
+	detail     extent.Detail
 	batch      *pebble.Batch
 	batches    int
 	key, value []byte
@@ -40,8 +40,11 @@ type merger struct {
 // borrows. Neither is changed. After an error, the caller must delete the incarnation.
 func (in *Receiver) Merge(incarnation uint64, m extentmap.Map, old *Reader) (*Merged, error) {
 	t := in.staging.target
-	g := &merger{Merged: &Merged{Record: in.record, Map: m}, target: t, tracked: t.Space.Tracked(), batch: t.Maps.DB.NewBatch()}
+	g := &merger{Merged: &Merged{Record: in.record, Map: m}, target: t, batch: t.Maps.DB.NewBatch()}
 	defer g.batch.Close() //nolint:errcheck // Close cannot fail here
+	if t.Space.Tracked() {
+		g.detail = extent.LeafWrites // a stream has no dates
+	}
 	g.Record.Incarnation = incarnation
 	g.Record.Horizon = g.Record.Index
 	g.old.ended = old == nil
@@ -116,7 +119,7 @@ func (g *merger) drop(was extent.Chain) (err error) {
 func (g *merger) write(c extent.Chain) error {
 	for _, k := range c {
 		g.key = extent.AppendLeafKey(g.key[:0], g.Record.Incarnation, k.ID)
-		g.value = k.Leaf.Append(g.value[:0], g.tracked)
+		g.value = k.Leaf.Append(g.value[:0], g.detail)
 		_ = g.batch.Set(g.key, g.value, nil) // cannot fail on an in-memory batch
 		g.Map.Note(k.ID, k.Leaf)
 		g.list(k)

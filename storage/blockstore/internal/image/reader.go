@@ -45,7 +45,7 @@ type Reader struct {
 	// changed has the changed leaves of src in order.
 	changed []extent.Link
 	// rescue is nil if a damaged block ends the stream.
-	rescue Rescue
+	rescue func(Damaged) ([]byte, error)
 
 	// mu is held while the image is read and while it is closed.
 	mu     sync.Mutex
@@ -83,6 +83,8 @@ type blockName struct {
 	chunk   layout.ChunkID
 	block   uint32
 	version uint64
+	written uint64
+	exact   bool
 }
 
 // New returns a reader for src, and takes a snapshot of the index. A checkpoint since src.Changed was collected can
@@ -219,7 +221,8 @@ func (r *Reader) queueLocked(run Run) {
 	for k, crc := range run.CRCs {
 		block := run.First + uint32(k)
 		r.unread = append(r.unread, extent.Entry{Addr: r.cur.Addr[block%extent.LeafBlocks], CRC: crc})
-		r.names = append(r.names, blockName{run.Chunk, block, version})
+		written, exact := r.cur.LastWrite(block%extent.LeafBlocks, r.src.Horizon)
+		r.names = append(r.names, blockName{run.Chunk, block, version, written, exact})
 	}
 }
 
@@ -232,7 +235,8 @@ func (r *Reader) readLocked(p []byte) ([]byte, error) {
 	good, err := r.src.File.ReadBulk(ents, p, func(i int, err error) error {
 		bad := names[i]
 		e := &extent.ChecksumError{Copyset: r.src.Copyset, Chunk: bad.chunk, Block: bad.block, Version: bad.version, Err: err}
-		return r.replaceLocked(e, ents[i], p[i*layout.BlockSize:(i+1)*layout.BlockSize])
+		d := Damaged{ChecksumError: e, CRC: ents[i].CRC, Written: bad.written, Exact: bad.exact}
+		return r.replaceLocked(d, ents[i], p[i*layout.BlockSize:(i+1)*layout.BlockSize])
 	})
 	return p[:good*layout.BlockSize], err
 }
