@@ -205,6 +205,8 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 // upgrade switches the store to the formats that the cluster's feature level allows.
 func upgrade(store *blockstore.Store, l level.Level) error {
 	switch {
+	case l >= level.BlockDates:
+		return store.DateBlocks()
 	case l >= level.Changes:
 		return store.TrackChanges()
 	case l >= level.Moves:

@@ -25,7 +25,7 @@ func TestStoreFollowsLevel(t *testing.T) {
 		for i, step := range []struct {
 			level  level.Level
 			format byte
-		}{{level.Deltas - 1, 2}, {level.Deltas, 3}, {level.Moves, 4}, {level.Deltas, 4}, {level.Changes, 5}, {level.Moves, 5}} {
+		}{{level.Deltas - 1, 2}, {level.Deltas, 3}, {level.Moves, 4}, {level.Deltas, 4}, {level.Changes, 5}, {level.Moves, 5}, {level.BlockDates, 6}, {level.Changes, 6}} {
 			revision := int64(i + 1)
 			m := &salvageMeta{reply: &metav1.ChunkserverHeartbeatReply{ElectionRevision: revision, IntervalMs: 50, Level: uint32(step.level)}}
 			if err := b.restartWith(1, m); err != nil {

@@ -156,7 +156,7 @@ var table = []rule{
 		from: "chunkserver/internal/apply",
 		inside: []string{
 			"chunkserver/internal/copyset", "chunkserver/internal/raftsnap", "chunkserver/internal/sched", "chunkserver/internal/sideload",
-			"storage/blockstore", "storage/layout", "storage/raftlog",
+			"internal/base/mistake", "storage/blockstore", "storage/layout", "storage/raftlog",
 		},
 		ban: noIO, why: "a replica reaches raft through its Node",
 	},

@@ -3,6 +3,7 @@ package raftlog
 import (
 	"errors"
 	iofs "io/fs"
+	"math"
 	"math/bits"
 	"sync"
 	"sync/atomic"
@@ -196,6 +197,15 @@ func (g *Group) Read(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 		return nil, err
 	}
 	return g.readAbsent(entries, absent, lo, true)
+}
+
+// ReadHeads is like Read for all entries in [lo, hi), but returns sideloaded entries without their tails.
+func (g *Group) ReadHeads(lo, hi uint64) ([]*raftpb.Entry, error) {
+	entries, absent, err := g.collect(lo, hi, math.MaxUint64, false)
+	if err != nil {
+		return nil, err
+	}
+	return g.readAbsent(entries, absent, lo, false)
 }
 
 // Cached is like Entries, but never waits for the disk. It stops before the first entry that is not in the cache, so it

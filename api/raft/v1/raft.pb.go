@@ -417,7 +417,7 @@ type ReadBlocksRequest struct {
 	// min_applied is the index that the replica must have applied.
 	MinApplied uint64 `protobuf:"varint,8,opt,name=min_applied,json=minApplied,proto3" json:"min_applied,omitempty"`
 	// content_version is the version of the volume to read, or 0 for the current content. A replica that predates the
-	// field returns the current content, which the caller detects by its checksum.
+	// field has no versions, and is never asked for one.
 	ContentVersion uint64 `protobuf:"varint,9,opt,name=content_version,json=contentVersion,proto3" json:"content_version,omitempty"`
 	// salvage is the number of the last salvage that the sender's replica has applied, or 0. If min_applied is set, the
 	// replica must have the same number: after a salvage, the same index is a different entry on the old members.
@@ -543,6 +543,15 @@ type ReadBlocksReply struct {
 	Applied uint64 `protobuf:"varint,3,opt,name=applied,proto3" json:"applied,omitempty"`
 	// found holds the results of the compare and writes after min_applied, as far as the replica remembers them.
 	Found []*Comparison `protobuf:"bytes,4,rep,name=found,proto3" json:"found,omitempty"`
+	// The replica fields name the last entry that the replica had applied before the read, and its last salvage. They are 0
+	// with content_version, and in releases up to 0.5.0.
+	ReplicaIndex   uint64 `protobuf:"varint,5,opt,name=replica_index,json=replicaIndex,proto3" json:"replica_index,omitempty"`
+	ReplicaTerm    uint64 `protobuf:"varint,6,opt,name=replica_term,json=replicaTerm,proto3" json:"replica_term,omitempty"`
+	ReplicaSalvage uint64 `protobuf:"varint,7,opt,name=replica_salvage,json=replicaSalvage,proto3" json:"replica_salvage,omitempty"`
+	// If a single block was read, it was the volume's content at each index from unchanged_from to unchanged_through. That
+	// identifies its version, which a checksum cannot. Both are 0 if it is unknown.
+	UnchangedFrom    uint64 `protobuf:"varint,8,opt,name=unchanged_from,json=unchangedFrom,proto3" json:"unchanged_from,omitempty"`
+	UnchangedThrough uint64 `protobuf:"varint,9,opt,name=unchanged_through,json=unchangedThrough,proto3" json:"unchanged_through,omitempty"`
 	// chunkserver is the sender. Releases below feature level 5 leave it 0.
 	Chunkserver   uint64 `protobuf:"varint,90,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -605,6 +614,41 @@ func (x *ReadBlocksReply) GetFound() []*Comparison {
 		return x.Found
 	}
 	return nil
+}
+
+func (x *ReadBlocksReply) GetReplicaIndex() uint64 {
+	if x != nil {
+		return x.ReplicaIndex
+	}
+	return 0
+}
+
+func (x *ReadBlocksReply) GetReplicaTerm() uint64 {
+	if x != nil {
+		return x.ReplicaTerm
+	}
+	return 0
+}
+
+func (x *ReadBlocksReply) GetReplicaSalvage() uint64 {
+	if x != nil {
+		return x.ReplicaSalvage
+	}
+	return 0
+}
+
+func (x *ReadBlocksReply) GetUnchangedFrom() uint64 {
+	if x != nil {
+		return x.UnchangedFrom
+	}
+	return 0
+}
+
+func (x *ReadBlocksReply) GetUnchangedThrough() uint64 {
+	if x != nil {
+		return x.UnchangedThrough
+	}
+	return 0
 }
 
 func (x *ReadBlocksReply) GetChunkserver() uint64 {
@@ -905,12 +949,17 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"minApplied\x12'\n" +
 	"\x0fcontent_version\x18\t \x01(\x04R\x0econtentVersion\x12\x18\n" +
 	"\asalvage\x18[ \x01(\x04R\asalvage\x12 \n" +
-	"\vchunkserver\x18Z \x01(\x04R\vchunkserver\"\xa7\x01\n" +
+	"\vchunkserver\x18Z \x01(\x04R\vchunkserver\"\xec\x02\n" +
 	"\x0fReadBlocksReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
 	"\x04crcs\x18\x02 \x03(\aR\x04crcs\x12\x18\n" +
 	"\aapplied\x18\x03 \x01(\x04R\aapplied\x120\n" +
-	"\x05found\x18\x04 \x03(\v2\x1a.ashlar.raft.v1.ComparisonR\x05found\x12 \n" +
+	"\x05found\x18\x04 \x03(\v2\x1a.ashlar.raft.v1.ComparisonR\x05found\x12#\n" +
+	"\rreplica_index\x18\x05 \x01(\x04R\freplicaIndex\x12!\n" +
+	"\freplica_term\x18\x06 \x01(\x04R\vreplicaTerm\x12'\n" +
+	"\x0freplica_salvage\x18\a \x01(\x04R\x0ereplicaSalvage\x12%\n" +
+	"\x0eunchanged_from\x18\b \x01(\x04R\runchangedFrom\x12+\n" +
+	"\x11unchanged_through\x18\t \x01(\x04R\x10unchangedThrough\x12 \n" +
 	"\vchunkserver\x18Z \x01(\x04R\vchunkserver\"V\n" +
 	"\n" +
 	"Comparison\x12\x14\n" +

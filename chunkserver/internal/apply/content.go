@@ -211,19 +211,28 @@ func (c *Content) Image() (*blockstore.Image, error) {
 
 // Copy returns blocks for another peer that has applied the entries up to from. They must be applied here too.
 func (c *Content) Copy(ctx context.Context, ch layout.ChunkID, off, length uint32, from uint64) (Copy, error) {
-	got := new(Copy) // may still be written after an error is returned
-	err := c.Own(ctx, func(*blockstore.Copyset) (err error) {
-		*got, err = c.data.Copy(ch, off, length, from, c.state.VersionAfter(ch.Volume, from))
-		return err
+	return owned(ctx, c, func() (Copy, error) {
+		version := c.state.VersionAfter(ch.Volume, from)
+		got, err := c.data.Copy(ch, off, length, from, version)
+		if err != nil {
+			return Copy{}, err
+		}
+
+		got.At.Salvage = c.View().Salvaged().Number
+		got.At.Index, got.At.Term = c.data.Store().Applied()
+		if length != layout.BlockSize || c.data.Ahead() {
+			return got, nil
+		}
+		in, ok := instanceIn(c.data.Store(), version, ch, off)
+		if ok {
+			got.Span = c.spanOf(ch.Volume, in)
+		}
+		return got, nil
 	})
-	if err != nil {
-		return Copy{}, err
-	}
-	return *got, nil
 }
 
-// RepairForEntry replaces a damaged block with another peer's copy. Reads are blocked until all entries that the copy
-// may contain are applied.
+// RepairForEntry replaces a damaged block with another peer's copy, which may be newer. Reads are blocked until all
+// entries that the copy may contain are applied.
 func (c *Content) RepairForEntry(ctx context.Context, ch layout.ChunkID, off uint32, good *Copy) error {
 	return c.Own(ctx, func(*blockstore.Copyset) error {
 		return c.data.RepairForEntry(ch, off, good, func() { c.floor.Store(max(c.floor.Load(), good.Through)) })

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -18,6 +19,12 @@ var errNoPeer = errors.New("apply: there is no other peer")
 
 // repairQueueMax limits the queued repairs. If the queue is full, the entry's next retry requests the repair again.
 const repairQueueMax = 64
+
+// A repair waits up to catchUpMax for this replica to apply the entries that a copy may contain, and checks every catchUpPoll.
+const (
+	catchUpMax  = 2 * time.Second
+	catchUpPoll = 5 * time.Millisecond
+)
 
 // Peers reads the replicas of other chunkservers.
 type Peers interface {
@@ -32,7 +39,7 @@ type Peers interface {
 //
 //	         ┌─ read ── chunkserver 2 (lagging: responds once it has caught up)
 //	block ───┤
-//	         └─ read ── chunkserver 3 ──► checksum matches? ──► replace
+//	         └─ read ── chunkserver 3 ──► the same version? ──► replace
 type Repairer struct {
 	self     layout.ChunkserverID
 	peers    Peers
@@ -91,43 +98,44 @@ func (r *Repairer) Repaired() int64 { return r.repaired.Load() }
 // Waiting returns the number of queued repairs.
 func (r *Repairer) Waiting() int { return len(r.jobs) }
 
-// Repair replaces a damaged block with another peer's copy. The store accepts only data that matches its checksum for
-// the block, so an older or newer copy changes nothing. On failure it returns the last peer's error.
+// Repair replaces a damaged block with another peer's copy of the same version; see identity.go. On failure it returns the
+// last peer's error.
 func (r *Repairer) Repair(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
-	if e.Version != 0 {
-		return r.fetchVersion(ctx, c, e)
-	}
 	return r.fetch(ctx, c, e, false)
 }
 
-// fetchVersion repairs a block of a version, trying the other peers in turn.
-func (r *Repairer) fetchVersion(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
-	err := errNoPeer
-	off := e.Block * layout.BlockSize
-	for _, cs := range r.others(c) {
-		var data []byte
-		if data, err = r.peers.ReadVersion(ctx, cs, c.id, e.Version, e.Chunk, off, layout.BlockSize); err != nil {
-			continue
-		}
-		if err = replaceInVersion(ctx, c, e, data); err == nil {
-			r.repaired.Add(1)
-			return nil
-		}
+// replace puts a good copy into a version that has a damaged block, or into the current content for 0. Only the applier may
+// call it.
+//
+// A version's block is rewritten in place, for the raft snapshots and log entries that share it. It is then moved, because
+// the sector may stay bad. Either step is enough: the sector may reject the write, or the disk may be full.
+func replace(cs *blockstore.Copyset, d Damage, version uint64, data []byte) error {
+	off := d.Block * layout.BlockSize
+	if version == 0 {
+		return cs.Repair(d.Chunk, off, data)
 	}
-	return fmt.Errorf("apply: copyset %d: %w", c.id, err)
-}
-
-// replaceInVersion rewrites a version's block in place, for the raft snapshots and log entries that share it. It then
-// moves the block, because the sector may stay bad. Either step is enough: the sector may reject the write, or the disk
-// may be full.
-func replaceInVersion(ctx context.Context, c *Content, e *blockstore.ChecksumError, data []byte) error {
-	off := e.Block * layout.BlockSize
-	inPlace := c.Store().History().Repair(e.Version, e.Chunk, off, data)
-	err := c.Own(ctx, func(cs *blockstore.Copyset) error { return cs.History().Move(e.Version, e.Chunk, off, data) })
+	inPlace := cs.History().Repair(version, d.Chunk, off, data)
+	err := cs.History().Move(version, d.Chunk, off, data)
 	if inPlace == nil {
 		return nil
 	}
 	return err
+}
+
+// repairNamed puts a good copy where d was read. If the block has been overwritten since, a version may still have it.
+func (c *Content) repairNamed(ctx context.Context, d Damage, data []byte) error {
+	return c.Own(ctx, func(cs *blockstore.Copyset) error {
+		h, err := c.locate(d)
+		switch {
+		case err != nil:
+			return err
+		case d.Version != 0 || h.current:
+			return replace(cs, d, d.Version, data)
+		case len(h.versions) > 0:
+			return replace(cs, d, h.versions[0], data)
+		}
+		return nil
+	})
 }
 
 // others returns the chunkservers of the other peers.
@@ -136,20 +144,57 @@ func (r *Repairer) others(c *Content) []layout.ChunkserverID {
 	return slices.DeleteFunc(where, func(cs layout.ChunkserverID) bool { return cs == r.self })
 }
 
-// fetch requests a block from the other peers and replaces it with the first matching copy. If entry is set, the block
-// is needed to apply an entry, and any undamaged copy from a peer that has applied at least as much is accepted too.
+// fetch requests a block from the other peers and replaces it with the first copy of the same version. If entry is set, the
+// block is needed to apply an entry, and any undamaged copy from a peer that has applied at least as much is accepted too.
 func (r *Repairer) fetch(ctx context.Context, c *Content, e *blockstore.ChecksumError, entry bool) error {
-	off := e.Block * layout.BlockSize
-	read := func(ctx context.Context, a copyRequest) (Copy, error) {
-		return r.peers.ReadBlocks(ctx, a.of, c.id, e.Chunk, off, layout.BlockSize, a.from)
-	}
-	put := func(good Copy) error {
-		if entry {
-			return c.RepairForEntry(ctx, e.Chunk, off, &good)
+	var applied uint64
+	h, err := owned(ctx, c, func() (holding, error) {
+		applied = c.Applied()
+		h, _, err := c.identify(e)
+		if entry && errors.Is(err, errBlockAhead) {
+			return holding{}, nil
 		}
-		return c.Own(ctx, func(cs *blockstore.Copyset) error { return cs.Repair(e.Chunk, off, good.Data) })
+		return h, err
+	})
+	if err != nil {
+		return fmt.Errorf("apply: copyset %d: %w", c.id, err)
 	}
-	if err := firstCopy(ctx, r.clock, r.stopped, copyRequests(r.others(c), c.Applied()), read, put); err != nil {
+	identified := h.ChecksumError != nil
+	if !identified && !entry { // the block has been discarded
+		return nil
+	}
+
+	var requests []copyRequest
+	newer := func(of layout.ChunkserverID) copyRequest { return copyRequest{of: of, chunk: e.Chunk, from: applied} }
+	for _, cs := range r.others(c) {
+		if identified {
+			requests = append(requests, h.requests(cs, true)...)
+		}
+		if entry && !slices.Contains(requests, newer(cs)) {
+			requests = append(requests, newer(cs))
+		}
+	}
+
+	read := func(ctx context.Context, q copyRequest) (response, error) {
+		if identified && q.chunk == h.Chunk {
+			return r.examine(ctx, c, h, q, !entry)
+		}
+		got, err := r.read(ctx, c, q, e.Block)
+		return response{to: q, Copy: got}, err
+	}
+	put := func(got response) error {
+		switch {
+		case got.verdict == sameVersion:
+			return c.repairNamed(ctx, h.Damage, got.Data)
+		case entry && got.to == newer(got.to.of):
+			return c.RepairForEntry(ctx, e.Chunk, e.Block*layout.BlockSize, &got.Copy)
+		case got.verdict == unproven:
+			return fmt.Errorf("%w: %w", ErrOtherVersion, e)
+		}
+		return e
+	}
+	err = firstCopy(ctx, r.clock, r.stopped, requests, read, put)
+	if err != nil {
 		return fmt.Errorf("apply: copyset %d: %w", c.id, err)
 	}
 	r.repaired.Add(1)
@@ -160,17 +205,88 @@ func (r *Repairer) fetch(ctx context.Context, c *Content, e *blockstore.Checksum
 // 0. version is the version to read, or 0 for the current content.
 type copyRequest struct {
 	of            layout.ChunkserverID
+	chunk         layout.ChunkID
 	from, version uint64
 }
 
-// copyRequests returns two requests for each chunkserver. One is served immediately, because a lagging replica may have
-// the copy and never catch up. The other is served once the replica has caught up.
-func copyRequests(of []layout.ChunkserverID, from uint64) []copyRequest {
-	all := make([]copyRequest, 0, 2*len(of))
-	for _, cs := range of {
-		all = append(all, copyRequest{of: cs}, copyRequest{of: cs, from: from})
+// requests returns the requests for a block to one chunkserver. That for its current content is served immediately, because a
+// lagging replica may have the copy, lack the versions, and never catch up. If patient is set, another is served once the
+// replica has caught up.
+func (h holding) requests(of layout.ChunkserverID, patient bool) []copyRequest {
+	all := []copyRequest{{of: of, chunk: h.Chunk}}
+	if patient && !h.span.empty() {
+		all = append(all, copyRequest{of: of, chunk: h.Chunk, from: h.span.Last})
+	}
+	for _, version := range h.versions {
+		all = append(all, copyRequest{of: of, chunk: h.Chunk, version: version})
+	}
+	if h.Version != 0 && !slices.Contains(h.versions, h.Version) { // it was dropped here
+		all = append(all, copyRequest{of: of, chunk: h.Chunk, version: h.Version})
 	}
 	return all
+}
+
+// response is the copy that a request has returned, and how it compares with the damaged block.
+type response struct {
+	Copy
+	to      copyRequest
+	verdict verdict
+}
+
+// read sends a request.
+func (r *Repairer) read(ctx context.Context, c *Content, q copyRequest, block uint32) (got Copy, err error) {
+	off := block * layout.BlockSize
+	if q.version == 0 {
+		return r.peers.ReadBlocks(ctx, q.of, c.id, q.chunk, off, layout.BlockSize, q.from)
+	}
+	got.Data, err = r.peers.ReadVersion(ctx, q.of, c.id, q.version, q.chunk, off, layout.BlockSize)
+	return got, err
+}
+
+// examine sends a request, and finds out whether the copy is the same version as a damaged block. If wait is set, it may wait
+// for this replica to apply further entries.
+func (r *Repairer) examine(ctx context.Context, c *Content, h holding, q copyRequest, wait bool) (response, error) {
+	got, err := r.read(ctx, c, q, h.Block)
+	if err != nil {
+		return response{to: q}, err
+	}
+	v := c.judge(h.Damage, q, &got)
+
+	// The replica may lag behind the block's date, or not have said how far it is.
+	if v == unproven && q.from == 0 && got.At.Index < h.span.First {
+		h.Damage = c.extendByLog(h.Damage, got.At.Index)
+		v = c.judge(h.Damage, q, &got)
+	}
+
+	// A release up to 0.5.0 does not say how far it is, but responds to this request only if it has applied the block's write.
+	if v == unproven && q.from == 0 && got.At.Index == 0 && !h.span.empty() {
+		since := copyRequest{of: q.of, chunk: q.chunk, from: h.span.First}
+		again, err := r.read(ctx, c, since, h.Block)
+		if err == nil {
+			got, v = again, c.judge(h.Damage, since, &again)
+		}
+	}
+
+	// The copy is the same version if the entries that it may contain leave the block unchanged here.
+	if v == unproven && wait && h.current && got.Through > h.span.Last && r.catchUp(ctx, c, got.Through) {
+		later, err := c.holdingOf(ctx, h.Damage)
+		if err == nil {
+			v = c.judge(later.Damage, q, &got)
+		}
+	}
+	return response{Copy: got, to: q, verdict: v}, nil
+}
+
+// catchUp waits a limited time until an entry is applied, and reports whether it is.
+func (r *Repairer) catchUp(ctx context.Context, c *Content, index uint64) bool {
+	deadline := r.clock.Now() + catchUpMax
+	for c.Applied() < index && r.clock.Now() < deadline {
+		err := r.clock.Sleep(ctx, catchUpPoll, r.stopped)
+		if err != nil {
+			return false
+		}
+	}
+	return c.Applied() >= index
 }
 
 // copied is the response to a copyRequest: a copy or an error.

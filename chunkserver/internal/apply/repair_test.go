@@ -73,7 +73,7 @@ func TestFirstCopyStops(t *testing.T) {
 			<-ctx.Done()
 			return 0, ctx.Err()
 		}
-		err := firstCopy(t.Context(), sched.NewClock(nil), stopped, copyRequests([]layout.ChunkserverID{2}, 7), read, func(uint64) error { return nil })
+		err := firstCopy(t.Context(), sched.NewClock(nil), stopped, []copyRequest{{of: 2}, {of: 2, from: 7}}, read, func(uint64) error { return nil })
 		if !errors.Is(err, sched.ErrStopped) {
 			t.Error(err)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// ErrAhead means that a block is newer than the compare and write being applied, and no peer has sent that command's
-// result. Compare returns it with a *blockstore.ChecksumError that names the block.
+// ErrAhead means that a block, or its only copy, may be newer than the compare and write being applied, and no peer has sent
+// that command's result. Compare returns it with a *blockstore.ChecksumError that names the block.
 var ErrAhead = errors.New("apply: a block is newer than the compare and write being applied")
 
 // ErrOldCopy means that a copy lacks entries that are already applied here and would not be applied again. It happens
@@ -36,6 +36,10 @@ type Copy struct {
 	From, Through uint64
 	// Found has the results of the compare and writes after From that the peer still remembers.
 	Found []CompareResult
+	// At is how far the replica was before the read. Span is set for a single block, if it is known. Releases up to 0.5.0
+	// send neither.
+	At   Position
+	Span Span
 }
 
 // replicaData gives a copyset's state machine access to its blocks while entries are applied. It is not safe for
@@ -66,6 +70,10 @@ type replicaData struct {
 	// captured are the blocks that were ahead when a version was taken, with the same indexes. nil when there is none.
 	captured map[capture]uint64
 	needed   need
+	// hit is the damaged block that last kept an entry from being applied.
+	hit need
+	// untold is the last compare and write whose result a peer with a good copy could not supply.
+	untold uint64
 }
 
 // place names a block.
@@ -82,6 +90,16 @@ func (d *replicaData) Store() *blockstore.Copyset { return d.cs }
 
 // Ahead reports whether any block is ahead of the applied index.
 func (d *replicaData) Ahead() bool { return d.ahead != nil }
+
+// aheadAt reports whether a block is ahead, or was captured by a version while it was.
+func (d *replicaData) aheadAt(p place) bool {
+	for k := range d.captured {
+		if k.version.Volume == p.chunk.Volume && k.chunk == p.chunk.Index && k.block == p.block {
+			return true
+		}
+	}
+	return d.ahead[p] != 0
+}
 
 // Begin sets the next entry to apply, and the blocks that already hold its payload.
 func (d *replicaData) Begin(index uint64, blocks []blockstore.Blocks) {
@@ -127,9 +145,9 @@ func (d *replicaData) Copy(ch layout.ChunkID, off, length uint32, from, version 
 	return c, nil
 }
 
-// RepairForEntry replaces a damaged block that an entry needs with another peer's copy. A copy that does not match the
-// checksum contains other entries. In that case bar is called before the block is changed, and reads are forbidden
-// until Through is applied.
+// RepairForEntry replaces a damaged block that an entry needs with another peer's copy, which is not known to be the
+// same version. Whatever its checksum, it may contain later entries. So bar is called before the block is changed, and
+// reads are forbidden until Through is applied.
 func (d *replicaData) RepairForEntry(ch layout.ChunkID, off uint32, c *Copy, bar func()) error {
 	at, _ := d.cs.Applied()
 	p := place{ch, off / layout.BlockSize}
@@ -143,7 +161,8 @@ func (d *replicaData) RepairForEntry(ch layout.ChunkID, off uint32, c *Copy, bar
 	case inherited, d.ahead[p] != 0 && !told && d.readable(ch, off):
 		return fmt.Errorf("%w: the other peer no longer has the result", ErrAhead)
 	case d.ahead[p] == 0:
-		if err := d.cs.Repair(ch, off, c.Data); c.From == 0 || !errors.As(err, new(*blockstore.ChecksumError)) {
+		done, err := d.takeResult(p, c, told)
+		if done || err != nil {
 			return err
 		}
 	}
@@ -163,6 +182,36 @@ func (d *replicaData) RepairForEntry(ch layout.ChunkID, off uint32, c *Copy, bar
 	d.remember(c.Found...)
 	d.reach(at) // the other peer may have been no further
 	return nil
+}
+
+// takeResult decides about a copy that has the damaged block's checksum, and so may be unchanged. Writing it would then end
+// the block's inheritance on this replica alone. So it is written only for an entry that writes the block anyway. A compare
+// and write gets its result instead, and then done is set.
+func (d *replicaData) takeResult(p place, c *Copy, told bool) (done bool, err error) {
+	equal, _, err := d.cs.History().AllHolders(p.chunk, p.block, layout.CRC(c.Data))
+	if err != nil || !equal {
+		return false, err
+	}
+	at, _ := d.cs.Applied()
+	switch {
+	case d.hit.index != at+1 || d.hit.place != p:
+		return false, ErrOtherVersion
+	case !d.hit.compare:
+		return false, nil
+	case !told:
+		d.untold = at + 1
+		return false, fmt.Errorf("%w: the other peer no longer has the result", ErrAhead)
+	}
+	d.remember(c.Found...)
+	return true, nil
+}
+
+// noteDamage records the damaged block that err names as the one that the entry needs, and returns err.
+func (d *replicaData) noteDamage(err error, compare bool) error {
+	if e, ok := errors.AsType[*blockstore.ChecksumError](err); ok {
+		d.hit = need{index: d.index, place: place{e.Chunk, e.Block}, compare: compare}
+	}
+	return err
 }
 
 // readable reports whether a block is undamaged.
@@ -202,7 +251,7 @@ func (d *replicaData) Write(ch layout.ChunkID, off uint32, data []byte, crcs []u
 	if d.blocks != nil && len(data) >= sideload.Min {
 		return d.cs.Adopt(ch, off, data, crcs, d.blocks)
 	}
-	return lostOr(d.cs.Write(ch, off, data, crcs))
+	return lostOr(d.noteDamage(d.cs.Write(ch, off, data, crcs), false))
 }
 
 // lostOr converts the store's error for a lost block into the state machine's.
@@ -234,7 +283,13 @@ func (d *replicaData) Compare(ch layout.ChunkID, off uint32, expect, update []by
 	}
 	have, err := d.read(ch, off, len(expect))
 	if err != nil {
-		return copyset.Comparison{}, lostOr(err)
+		if found, told := find(d.found, d.index); told {
+			return found, nil
+		}
+		if d.untold == d.index {
+			err = fmt.Errorf("%w: %w", ErrAhead, err)
+		}
+		return copyset.Comparison{}, lostOr(d.noteDamage(err, true))
 	}
 	found := copyset.Compare(have, expect, update)
 	d.remember(CompareResult{d.index, found})
@@ -251,7 +306,7 @@ func (d *replicaData) WriteZeroes(ch layout.ChunkID, off, n uint32) error {
 	if err := d.guardEdges(ch, off, n); err != nil {
 		return err
 	}
-	return lostOr(d.cs.WriteZeroes(ch, off, n))
+	return lostOr(d.noteDamage(d.cs.WriteZeroes(ch, off, n), false))
 }
 
 // DeleteVolume implements copyset.Data.

@@ -65,8 +65,8 @@ func compare(m *replicaData, b uint32, v byte) (copyset.Comparison, error) {
 // TestAhead: a block that another peer gave is newer than what is applied until the last entry that it may hold is.
 func TestAhead(t *testing.T) {
 	m, _ := newData(t)
-	if barred, err := mend(m, 0, 5, 14); err != nil || barred || m.Ahead() {
-		t.Errorf("a copy that fits: %v, barred %v, ahead %v", err, barred, m.Ahead())
+	if barred, err := mend(m, 0, 5, 14); !errors.Is(err, ErrOtherVersion) || barred || m.Ahead() {
+		t.Errorf("a copy with an equal checksum that no entry needs: %v, barred %v, ahead %v", err, barred, m.Ahead())
 	}
 	if barred, err := mend(m, 0, 9, 10); err != nil || !barred || m.Ahead() {
 		t.Errorf("a copy with the same entries: %v, barred %v, ahead %v", err, barred, m.Ahead())
@@ -80,7 +80,7 @@ func TestAhead(t *testing.T) {
 	if err := m.RepairForEntry(second, 2*layout.BlockSize, &Copy{Data: blocks(1, 9), From: 9, Through: 14}, bars); !errors.Is(err, ErrOldCopy) {
 		t.Errorf("a copy that lacks an entry: %v", err)
 	}
-	if err := m.RepairForEntry(second, 2*layout.BlockSize, &Copy{Data: blocks(1, 9)}, bars); !errors.As(err, new(*blockstore.ChecksumError)) {
+	if err := m.RepairForEntry(second, 2*layout.BlockSize, &Copy{Data: blocks(1, 9)}, bars); !errors.Is(err, ErrOldCopy) {
 		t.Errorf("a copy of nobody knows when: %v", err)
 	}
 	for index := uint64(11); index <= 15; index++ {

@@ -50,45 +50,49 @@ func Unreadable(err error) bool {
 // or deleted. That replica is the target. A Rescuer is not safe for concurrent use.
 //
 // Invariant: it gives a block up only if the target has reported that it has no good copy. A read error is no such
-// report. The other members need not report, because they keep their copies.
+// report, and neither is a copy that may be the same version. The other members need not report, because they keep their
+// copies.
 type Rescuer struct {
-	r *Repairer
-	c *Content
-	// index is the applied index of the content that is being read.
-	index  uint64
+	r      *Repairer
+	c      *Content
 	target layout.ChunkserverID
-	// silent has the requests that got no response, each with the time until which it is left out.
-	silent  map[copyRequest]time.Duration
+	// silent has the kinds of requests that got no response, each with the time until which it is left out.
+	silent  map[requestKind]time.Duration
 	rereads int
 }
 
-// NewRescuer returns the Rescuer for the content of c at an index.
-func (r *Repairer) NewRescuer(c *Content, index uint64, target layout.ChunkserverID) *Rescuer {
-	return &Rescuer{r: r, c: c, index: index, target: target, silent: map[copyRequest]time.Duration{}}
+// requestKind is what a request has in common with those for other blocks.
+type requestKind struct {
+	of      layout.ChunkserverID
+	waits   bool
+	version uint64
 }
 
-// Damage is a block that this replica could not read, with the checksum that its data must have.
-type Damage struct {
-	*blockstore.ChecksumError
-	CRC uint32
+func (q copyRequest) kind() requestKind { return requestKind{q.of, q.from != 0, q.version} }
+
+// NewRescuer returns the Rescuer for a content.
+func (r *Repairer) NewRescuer(c *Content, target layout.ChunkserverID) *Rescuer {
+	return &Rescuer{r: r, c: c, target: target, silent: map[requestKind]time.Duration{}}
 }
 
-// holding says where this replica has a block: in the current content, and in versions.
-type holding struct {
-	Damage
-	current  bool
-	versions []uint64
+// unprovenError means that the target's copy of a block may be the only good one, but cannot be used. It is treated like a
+// read error, so that the copy is kept.
+type unprovenError struct {
+	target layout.ChunkserverID
+	block  *blockstore.ChecksumError
 }
 
-func (x *Rescuer) locate(d Damage) (holding, error) {
-	current, versions, err := x.c.Store().History().AllHolders(d.Chunk, d.Block, d.CRC)
-	return holding{d, current, versions}, err
+func (e unprovenError) Error() string {
+	return fmt.Sprintf("chunkserver %d has the only intact copy of chunk %v block %d, which may be outdated; overwrite the block, "+
+		"or upgrade the chunkserver if it runs 0.5.0 or earlier", e.target, e.block.Chunk, e.block.Block)
 }
+
+func (unprovenError) Unwrap() error { return ErrUnreadable }
 
 // Find returns a good copy of a block, and tries to repair this replica with it. It returns no data if there is no such
 // copy, and an error if the target may have one.
 func (x *Rescuer) Find(ctx context.Context, d Damage) ([]byte, error) {
-	h, err := x.locate(d)
+	h, err := x.c.holdingOf(ctx, d)
 	if err != nil {
 		return nil, err
 	}
@@ -103,14 +107,14 @@ func (x *Rescuer) Find(ctx context.Context, d Damage) ([]byte, error) {
 		return nil, err
 	}
 
-	_ = x.repair(ctx, h, good) // the scrub tries again
+	_ = x.repair(ctx, h.Damage, good) // the scrub tries again
 	return good, nil
 }
 
 // Restore repairs a block, unless it has become readable or is no longer used. It reports whether the block remains
 // damaged. It returns an error if the target may have a good copy that this replica lacks.
 func (x *Rescuer) Restore(ctx context.Context, d Damage) (damaged bool, err error) {
-	h, err := x.locate(d)
+	h, err := x.c.holdingOf(ctx, d)
 	if err != nil {
 		return true, err
 	}
@@ -120,7 +124,7 @@ func (x *Rescuer) Restore(ctx context.Context, d Damage) (damaged bool, err erro
 
 	good, err := x.search(ctx, h)
 	if good == nil {
-		own, everywhere := x.readOwn(h)
+		own, everywhere := x.readOwn(ctx, h)
 		if everywhere {
 			return false, nil
 		}
@@ -130,35 +134,37 @@ func (x *Rescuer) Restore(ctx context.Context, d Damage) (damaged bool, err erro
 		return true, err
 	}
 
-	err = x.repair(ctx, h, good)
+	err = x.repair(ctx, h.Damage, good)
 	return err != nil, err
 }
 
 // readOwn returns a good copy of the block from this replica, or nil, and reports whether all its copies are good.
-func (x *Rescuer) readOwn(h holding) (good []byte, everywhere bool) {
-	places := h.versions
-	if h.current {
-		places = append([]uint64{0}, places...)
-	}
-
+func (x *Rescuer) readOwn(ctx context.Context, h holding) (good []byte, everywhere bool) {
 	everywhere = true
 	off := h.Block * layout.BlockSize
-	for _, version := range places {
+	for _, version := range h.versions {
 		data := make([]byte, layout.BlockSize)
-		var err error
-		if version != 0 {
-			_, err = x.c.Store().History().Read(version, h.Chunk, off, data, nil)
-		} else {
-			_, err = x.c.Store().Read(h.Chunk, off, data, nil)
-		}
-
-		if err == nil && layout.CRC(data) == h.CRC {
+		_, err := x.c.Store().History().Read(version, h.Chunk, off, data, nil)
+		if err == nil && layout.CRC(data) == h.crc {
 			good = data
 		} else {
 			everywhere = false
 		}
 	}
-	return good, everywhere
+	if !h.current {
+		return good, everywhere
+	}
+
+	data := make([]byte, layout.BlockSize)
+	_, err := x.c.Store().Read(h.Chunk, off, data, nil)
+	if err != nil || layout.CRC(data) != h.crc {
+		return good, false
+	}
+	after, err := x.c.holdingOf(ctx, h.Damage)
+	if err != nil || !after.current { // it may have been overwritten before the read
+		return good, false
+	}
+	return data, everywhere
 }
 
 // reread waits for a read error of this disk to pass, and returns the block if it does. Failed reads are fast, so
@@ -166,7 +172,7 @@ func (x *Rescuer) readOwn(h holding) (good []byte, everywhere bool) {
 func (x *Rescuer) reread(ctx context.Context, h holding) []byte {
 	for x.rereads < rereadsMax && x.r.clock.Sleep(ctx, rescuePause, x.r.stopped) == nil {
 		x.rereads++
-		data, _ := x.readOwn(h)
+		data, _ := x.readOwn(ctx, h)
 		if data != nil {
 			return data
 		}
@@ -175,15 +181,17 @@ func (x *Rescuer) reread(ctx context.Context, h holding) []byte {
 }
 
 // repair replaces this replica's block with a good copy.
-func (x *Rescuer) repair(ctx context.Context, h holding, good []byte) (err error) {
-	for _, version := range h.versions {
-		inVersion := replaceInVersion(ctx, x.c, &blockstore.ChecksumError{Chunk: h.Chunk, Block: h.Block, Version: version}, good)
-		err = errors.Join(err, inVersion)
-	}
-	if h.current {
-		inCurrent := x.c.Own(ctx, func(cs *blockstore.Copyset) error { return cs.Repair(h.Chunk, h.Block*layout.BlockSize, good) })
-		err = errors.Join(err, inCurrent)
-	}
+func (x *Rescuer) repair(ctx context.Context, d Damage, good []byte) error {
+	err := x.c.Own(ctx, func(cs *blockstore.Copyset) error {
+		h, err := x.c.locate(d)
+		for _, version := range h.versions {
+			err = errors.Join(err, replace(cs, d, version, good))
+		}
+		if h.current {
+			err = errors.Join(err, replace(cs, d, 0, good))
+		}
+		return err
+	})
 	if err == nil {
 		x.r.repaired.Add(1)
 	}
@@ -225,69 +233,61 @@ func (x *Rescuer) search(ctx context.Context, h holding) ([]byte, error) {
 }
 
 // ask sends one round of requests. It returns the first good copy. Otherwise it returns the requests that remain open,
-// and an error if the target has had a read error.
+// and an error if the target may have a good copy that is of no use.
 func (x *Rescuer) ask(ctx context.Context, h holding) (good []byte, open []copyRequest, unreadable error) {
-	type response struct {
-		to   copyRequest
-		data []byte
-		err  error
+	type result struct {
+		response
+		err error
 	}
-	off := h.Block * layout.BlockSize
-	read := func(ctx context.Context, a copyRequest) (response, error) {
-		var got Copy
-		var err error
-		if a.version != 0 {
-			got.Data, err = x.r.peers.ReadVersion(ctx, a.of, x.c.id, a.version, h.Chunk, off, layout.BlockSize)
-		} else {
-			got, err = x.r.peers.ReadBlocks(ctx, a.of, x.c.id, h.Chunk, off, layout.BlockSize, a.from)
-		}
+	read := func(ctx context.Context, q copyRequest) (result, error) {
+		got, err := x.r.examine(ctx, x.c, h, q, true)
 		if LacksCopy(err) || Unreadable(err) {
-			return response{to: a, err: err}, nil
+			return result{got, err}, nil
 		}
-		return response{to: a, data: got.Data}, err
+		return result{response: got}, err
 	}
 
-	open = x.requests(h.versions)
-	put := func(r response) error {
-		if r.data != nil && layout.CRC(r.data) == h.CRC {
-			good = r.data
+	open = x.requests(h)
+	put := func(r result) error {
+		switch {
+		case r.verdict == sameVersion:
+			good = r.Data
 			return nil
-		}
-		if r.to.of == x.target && Unreadable(r.err) {
+		case r.to.of != x.target:
+		case Unreadable(r.err):
 			unreadable = fmt.Errorf("chunkserver %d %w (chunk %v block %d)", x.target, ErrUnreadable, h.Chunk, h.Block)
+		case r.verdict == unproven && !h.onlyInVersionsAt(max(r.At.Index, r.Through)):
+			unreadable = unprovenError{x.target, h.ChecksumError}
 		}
-		open = slices.DeleteFunc(open, func(a copyRequest) bool { return a == r.to })
+		open = slices.DeleteFunc(open, func(q copyRequest) bool { return q == r.to })
 		return ErrNoCopy
 	}
 	_ = firstCopy(ctx, x.r.clock, x.r.stopped, slices.Clone(open), read, put) // put has stored the result
 	return good, open, unreadable
 }
 
-// requests returns the requests for a block that the given versions have here. A lagging replica may not have taken them
-// yet, so each is also asked for its current content.
-func (x *Rescuer) requests(versions []uint64) (all []copyRequest) {
+// onlyInVersionsAt reports whether the block had left the current content before an index.
+func (h holding) onlyInVersionsAt(index uint64) bool {
+	return !h.current && !h.span.empty() && index > h.span.Last
+}
+
+// requests returns the requests for a block, without those that are left out.
+func (x *Rescuer) requests(h holding) (all []copyRequest) {
 	replicas := x.r.others(x.c)
 	if !slices.Contains(replicas, x.target) {
 		replicas = append(replicas, x.target)
 	}
-
 	for _, cs := range replicas {
-		all = append(all, copyRequest{of: cs})
-		if cs != x.target { // which may never catch up
-			all = append(all, copyRequest{of: cs, from: x.index})
-		}
-		for _, version := range versions {
-			all = append(all, copyRequest{of: cs, version: version})
-		}
+		all = append(all, h.requests(cs, cs != x.target)...) // the target may never catch up
 	}
 
 	now := x.r.clock.Now()
-	return slices.DeleteFunc(all, func(a copyRequest) bool { return now < x.silent[a] })
+	return slices.DeleteFunc(all, func(a copyRequest) bool { return now < x.silent[a.kind()] })
 }
 
 // leaveOut stops sending requests for a while.
 func (x *Rescuer) leaveOut(silent []copyRequest) {
 	for _, a := range silent {
-		x.silent[a] = x.r.clock.Now() + rescueRest
+		x.silent[a.kind()] = x.r.clock.Now() + rescueRest
 	}
 }

@@ -238,6 +238,23 @@ func RangeOf(data []byte) (ch layout.ChunkID, off, n uint32, ok bool) {
 	return ch, le.Uint32(data[64:]), le.Uint32(data[68:]), true
 }
 
+// MayChange reports whether an entry may change the content of a range. data need not include the payload.
+func MayChange(data []byte, ch layout.ChunkID, off, n uint32) bool {
+	if len(data) == 0 {
+		return false
+	}
+	if len(data) < commandHeader || data[0] != commandVersion {
+		return true
+	}
+	written, first, length, mutates := RangeOf(data)
+	if mutates {
+		return written == ch && first < off+n && off < first+length
+	}
+	op := Op(data[1])
+	volume := layout.VolumeID(binary.LittleEndian.Uint64(data[8:]))
+	return volume == ch.Volume && (op == OpDeleteVolume || op.IsBaseOp() && op != OpFill)
+}
+
 // Decode parses an entry's data into c. The payload aliases data. crcs is scratch space for the checksums and may be
 // nil. Decode returns ErrVersion for an entry from a newer release; any other error is the same on every replica.
 func (c *Command) Decode(data []byte, crcs []uint32) error {

@@ -208,6 +208,19 @@ func (s *State) VersionAfter(id layout.VolumeID, index uint64) uint64 {
 	return 0
 }
 
+// VersionIndex returns the index of the entry that took version n of a volume, or 0 if there is no such version.
+func (s *State) VersionIndex(id layout.VolumeID, n uint64) uint64 {
+	v := s.volumes[id]
+	if v == nil {
+		return 0
+	}
+	i := v.cuts.find(n)
+	if i < 0 {
+		return 0
+	}
+	return v.cuts.versions[i].index
+}
+
 // VersionsOf returns the Versions of an encoded state; nil for a state that has had no cut.
 func VersionsOf(blob []byte) (map[layout.VolumeID][]uint64, error) {
 	if len(blob) == 0 || blob[0]&^blobSalvaged < blobCuts {

@@ -212,9 +212,7 @@ func (g *Group) ReadBlocks(ctx context.Context, ch layout.ChunkID, off, length u
 		return c, fmt.Errorf("multiraft: copyset %d is not running here: %w", g.id, err)
 	}
 	if from == 0 {
-		c.Data = make([]byte, length)
-		c.CRCs, err = g.content.Store().Read(ch, off, c.Data, nil)
-		return c, err
+		return g.content.ReadNow(g.content.Store(), ch, off, length)
 	}
 	return g.content.Copy(ctx, ch, off, length, from)
 }
@@ -234,18 +232,22 @@ func (g *Group) ReadVersion(version uint64, ch layout.ChunkID, off, length uint3
 }
 
 // readLeaving reads a version, or the current content, of a replica that is to be deleted. The replica may have stopped
-// or be distrusted: this is the last chance for its blocks, and the caller accepts only those with the right checksum.
+// or be distrusted: this is the last chance for its blocks, and the caller checks that they are the right version.
 func (g *Group) readLeaving(version uint64, ch layout.ChunkID, off, length uint32) (c apply.Copy, err error) {
 	cs, err := g.host.cfg.Store.Copyset(g.id)
 	if err != nil {
 		return c, err
 	}
 
-	c.Data = make([]byte, length)
 	if version == 0 {
-		c.CRCs, err = cs.Read(ch, off, c.Data, nil)
-	} else {
-		c.CRCs, err = cs.History().Read(version, ch, off, c.Data, nil)
+		return g.content.ReadNow(cs, ch, off, length)
+	}
+
+	barred := g.content.ReadsBlocked() // as in History
+	c.Data = make([]byte, length)
+	c.CRCs, err = cs.History().Read(version, ch, off, c.Data, nil)
+	if err == nil && (barred || g.content.ReadsBlocked()) {
+		return c, errCatchingUp
 	}
 	return c, err
 }

@@ -52,7 +52,7 @@ func (g snapSource) Leads(term uint64) bool { return g.node.Leading() && g.node.
 // fails if the receiver may have one.
 func (g snapSource) Send(ctx context.Context, to layout.ChunkserverID, m *raftpb.Message, im *blockstore.Image, sent *atomic.Int64) error {
 	index, _ := im.Applied()
-	rescuer := g.host.repairs.NewRescuer(g.content, index, to)
+	rescuer := g.host.repairs.NewRescuer(g.content, to)
 	if d := g.obstacle.Load(); d != nil { // first, or each retry would send everything up to that block again
 		_, err := rescuer.Restore(ctx, *d)
 		if errors.Is(err, apply.ErrUnreadable) {
@@ -62,15 +62,15 @@ func (g snapSource) Send(ctx context.Context, to layout.ChunkserverID, m *raftpb
 	}
 
 	carried := false
-	im.OnDamage(func(e *blockstore.ChecksumError, crc uint32) ([]byte, error) {
-		d := apply.Damage{ChecksumError: e, CRC: crc}
+	im.OnDamagedBlock(func(b blockstore.DamagedBlock) ([]byte, error) {
+		d := apply.DamageIn(index, b)
 		good, err := rescuer.Find(ctx, d)
 		if errors.Is(err, apply.ErrUnreadable) {
 			g.obstacle.Store(&d)
 		}
 		if good == nil {
 			carried = carried || err == nil
-			g.reportDamage(e)
+			g.reportDamage(b.ChecksumError)
 		}
 		sent.Add(1) // a part with many bad sectors takes long, but has not stalled
 		return good, err

@@ -162,7 +162,7 @@ func (g *Group) restoreFrom(former layout.ChunkserverID) checkFunc {
 
 func (r *restoration) run(ctx context.Context) error {
 	g := r.g
-	rescuer := g.host.repairs.NewRescuer(g.content, g.Applied(), r.former)
+	rescuer := g.host.repairs.NewRescuer(g.content, r.former)
 	if err := r.retryMissing(ctx, rescuer); err != nil {
 		return err
 	}
@@ -211,8 +211,9 @@ func (r *restoration) readAll(ctx context.Context, rescuer *apply.Rescuer) error
 	defer im.Close()
 
 	var unreadable error
-	im.OnDamage(func(e *blockstore.ChecksumError, crc uint32) ([]byte, error) {
-		err := r.restore(ctx, rescuer, apply.Damage{ChecksumError: e, CRC: crc})
+	index, _ := im.Applied()
+	im.OnDamagedBlock(func(b blockstore.DamagedBlock) ([]byte, error) {
+		err := r.restore(ctx, rescuer, apply.DamageIn(index, b))
 		if errors.Is(err, apply.ErrUnreadable) && len(r.missing) < missingMax {
 			unreadable = err
 			return nil, nil
@@ -354,7 +355,7 @@ func (r *remoteReader) versions(ctx context.Context, im *blockstore.Image) error
 	}
 
 	var failed error
-	err = im.Differences(versions, func(d blockstore.Difference) bool {
+	err = im.Unshared(versions, func(d blockstore.Difference) bool {
 		if d.Allocated {
 			failed = r.readVersions(ctx, versions[d.Chunk.Volume], d)
 		}

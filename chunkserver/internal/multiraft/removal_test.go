@@ -556,6 +556,9 @@ func TestOldReleaseIsReadOnce(t *testing.T) {
 // TestImageWaitsForReadErrors: a raft snapshot does not replace blocks that only its receiver may have with placeholders.
 func TestImageWaitsForReadErrors(t *testing.T) {
 	testRemoval(t, []layout.ChunkserverID{1}, nil, func(t *testing.T, c *removalTest) {
+		for _, s := range c.servers {
+			require(t, s.store.DateBlocks())
+		}
 		c.growWithReadErrors(2, 3)
 		c.net.isolate(1, true)
 		behind := c.group(1).Applied()
@@ -571,6 +574,8 @@ func TestImageWaitsForReadErrors(t *testing.T) {
 		c.until("the refusal", func() bool { return errors.Is(c.group(lead).Report().SendErr, apply.ErrUnreadable) })
 		c.failing.Store(nil)
 		c.equal(1, lead)
+		// The receiver has kept the version's block, so the raft snapshot has not read it.
+		require(t, c.group(lead).Repair(c.ctx(), &blockstore.ChecksumError{Copyset: testCopyset, Chunk: c.chunk, Version: 1}))
 		if !c.hasBlocks(1) || !c.hasBlocks(lead) {
 			t.Error("the blocks are lost")
 		}

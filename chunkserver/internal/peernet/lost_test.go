@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -78,7 +79,10 @@ type blockServer struct {
 
 func (s *blockServer) ReadBlocks(context.Context, *raftv1.ReadBlocksRequest) (*raftv1.ReadBlocksReply, error) {
 	data := make([]byte, layout.BlockSize)
-	return &raftv1.ReadBlocksReply{Data: data, Crcs: []uint32{layout.CRC(data)}, Chunkserver: s.self.Load()}, nil
+	return &raftv1.ReadBlocksReply{
+		Data: data, Crcs: []uint32{layout.CRC(data)}, Chunkserver: s.self.Load(),
+		ReplicaIndex: 9, ReplicaTerm: 2, ReplicaSalvage: 1, UnchangedFrom: 4, UnchangedThrough: 8,
+	}, nil
 }
 
 // TestLostAtSameAddress: blocks from a lost chunkserver at its replacement's address are not used. An older release,
@@ -100,8 +104,12 @@ func TestLostAtSameAddress(t *testing.T) {
 	check := func(self uint64, want bool) {
 		t.Helper()
 		s.self.Store(self)
-		if _, err := a.ReadBlocks(t.Context(), 4, 5, layout.ChunkID{}, 0, layout.BlockSize, 0); (err == nil) != want {
+		got, err := a.ReadBlocks(t.Context(), 4, 5, layout.ChunkID{}, 0, layout.BlockSize, 0)
+		if (err == nil) != want {
 			t.Errorf("a response from %d: %v", self, err)
+		}
+		if want && (got.At != apply.Position{Index: 9, Term: 2, Salvage: 1} || got.Span != apply.Span{First: 4, Last: 8}) {
+			t.Errorf("a copy at %+v with the span %+v", got.At, got.Span)
 		}
 	}
 	check(0, true)

@@ -306,6 +306,8 @@ func (n *Net) ReadBlocks(ctx context.Context, to layout.ChunkserverID, id layout
 		Copyset: uint64(id), Volume: uint64(ch.Volume), Chunk: ch.Index, Offset: off, Length: length, MinApplied: from,
 	})
 	c := apply.Copy{Data: r.GetData(), CRCs: r.GetCrcs(), From: from, Through: r.GetApplied()}
+	c.At = apply.Position{Index: r.GetReplicaIndex(), Term: r.GetReplicaTerm(), Salvage: r.GetReplicaSalvage()}
+	c.Span = apply.Span{First: r.GetUnchangedFrom(), Last: r.GetUnchangedThrough()}
 	for _, f := range r.GetFound() {
 		found := copyset.Comparison{Differs: f.GetDiffers(), Written: f.GetWritten()}
 		c.Found = append(c.Found, apply.CompareResult{Index: f.GetIndex(), Comparison: found})

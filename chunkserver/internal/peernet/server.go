@@ -197,7 +197,11 @@ func (n *Net) readBlocks(ctx context.Context, r *raftv1.ReadBlocksRequest) (*raf
 	case err != nil:
 		return nil, status.Errorf(codes.Unavailable, "peernet: %v", err)
 	}
-	reply := &raftv1.ReadBlocksReply{Data: c.Data, Crcs: c.CRCs, Applied: c.Through, Chunkserver: uint64(n.cfg.Self)}
+	reply := &raftv1.ReadBlocksReply{
+		Data: c.Data, Crcs: c.CRCs, Applied: c.Through, Chunkserver: uint64(n.cfg.Self),
+		ReplicaIndex: c.At.Index, ReplicaTerm: c.At.Term, ReplicaSalvage: c.At.Salvage,
+		UnchangedFrom: c.Span.First, UnchangedThrough: c.Span.Last,
+	}
 	for _, f := range c.Found {
 		reply.Found = append(reply.Found, &raftv1.Comparison{Index: f.Index, Differs: f.Differs, Written: f.Written})
 	}

@@ -130,6 +130,8 @@ const (
 	FreedBeforeDurable
 	// OverwrittenExchanged: the copy of a block that a version shares replaces the data that a host has written since.
 	OverwrittenExchanged
+	// ChecksumProves: a repair takes any copy with the block's checksum for the same version.
+	ChecksumProves
 	bugs
 )
 
@@ -144,6 +146,7 @@ var bugNames = [bugs]string{
 	"WriteUnrecorded", "EqualChecksumKept", "KeptFreed", "KeptNotDurable", "MergeNotRepeated", "HaveTooNew",
 	"StagingTakenAsCurrent", "StagingNotSynced",
 	"VersionsNotRelocated", "FreedBeforeDurable", "OverwrittenExchanged",
+	"ChecksumProves",
 }
 
 func (b Bug) String() string { return bugNames[b] }

@@ -45,6 +45,8 @@ type Options struct {
 	// Aging makes defragmentation return and rewrite blocks, with Full on disks that are 95 % full. It implies CatchUps. A bug in
 	// defragmentation implies it.
 	Aging, Full bool
+	// Twins has a disk damage blocks that all have the same checksum. Half of the other runs without a bug have such blocks too.
+	Twins bool
 	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. The run
 	// has no other faults. With CrashLate, the crash follows the modification. With CatchUps, see crashInCatchUp.
 	CrashAt   int
@@ -127,6 +129,12 @@ func (o *Options) choose() *cluster.Plan {
 	}
 	if o.Bug == NoBug && !p.CatchUps && o.CrashAt == 0 && !o.Uneven && !o.Damage && !o.Links && !p.Salvage && !p.Changes {
 		p.WithSlowDisks(o.Seed, o.AllSlow)
+	}
+	if o.Bug == NoBug {
+		p.DrawTwins(o.Seed)
+	}
+	if o.Twins || o.Bug == ChecksumProves {
+		p.WithTwins()
 	}
 	if o.Bug == CommitForgotten { // the bug shows only when members change
 		p.Nodes = max(p.Nodes, 4)

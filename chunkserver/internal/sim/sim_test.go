@@ -94,6 +94,12 @@ func TestSimLinks(t *testing.T) {
 	simulate(t, Options{Links: true}, seedsLong)
 }
 
+// TestSimTwins repairs blocks whose versions all have the same checksum, beside these faults.
+func TestSimTwins(t *testing.T) {
+	testenv.Slow(t)
+	simulate(t, Options{Twins: true}, seedsCuts)
+}
+
 // TestSimCuts takes snapshots beside these faults.
 func TestSimCuts(t *testing.T) {
 	testenv.Slow(t)
@@ -168,6 +174,9 @@ func TestSimFound(t *testing.T) {
 			t.Errorf("seed %d: %v", seed, r.Err)
 		}
 	}
+	if r := run(t, Options{Seed: 5009, Lags: true}); r.Err != nil {
+		t.Errorf("a replica waits for the result of a compare and write, and does not report it: %v", r.Err)
+	}
 	if r := run(t, Options{Seed: seeds[AheadInherited], Lags: true}); r.Err != nil {
 		t.Errorf("the seed that finds %v: %v", AheadInherited, r.Err)
 	}
@@ -237,10 +246,11 @@ var seeds = [bugs]uint64{
 	VoteForgotten: 9, EpochUnchecked: 3, RetryTwice: 11, WriteSplit: 7, CompareApart: 26, FollowerReads: 2, LeaseUnchecked: 2,
 	WritesLost: 1, ListNotSynced: 5, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 2, LeaseTooLong: 920, ClockDrifts: 143,
 	NoQuarantine: 5861, TicksMadeUp: 231, LeaseInTransfer: 29, CommitForgotten: 207, PromiseForgotten: 68, OlderServes: 438,
-	KeepEarly: 29, HoldLost: 89, AbandonUnnoticed: 19, HoldFirst: 48, NewerInVersion: 328, AheadInherited: 57,
+	KeepEarly: 29, HoldLost: 89, AbandonUnnoticed: 19, HoldFirst: 48, NewerInVersion: 380, AheadInherited: 60,
 	TailDropped: 758, TermTooLow: 111, OldMembersAnswered: 201, OpenedEarly: 13, LostUnchecked: 5, RemovedPeerVotes: 91,
 	WriteUnrecorded: 1, EqualChecksumKept: 4, KeptFreed: 1, KeptNotDurable: 11, MergeNotRepeated: 6, HaveTooNew: 4,
-	StagingTakenAsCurrent: 4, StagingNotSynced: 1, VersionsNotRelocated: 1, FreedBeforeDurable: 13, OverwrittenExchanged: 1,
+	StagingTakenAsCurrent: 4, StagingNotSynced: 1, VersionsNotRelocated: 1, FreedBeforeDurable: 14, OverwrittenExchanged: 1,
+	ChecksumProves: 4,
 }
 
 // TestSimBugs: the simulation finds each deliberate bug.

@@ -1,4 +1,4 @@
-// Package mistake switches on deliberate bugs of the block store, so that the simulator can prove that it finds them. Only a
+// Package mistake switches on deliberate bugs of the block store and its repair, so that the simulator can prove that it finds them. Only a
 // build with the tag invariants can have one. In other builds the compiler removes their code.
 package mistake
 
@@ -15,4 +15,5 @@ const (
 	VersionsNotRelocated
 	FreedBeforeDurable
 	OverwrittenExchanged
+	ChecksumProves
 )

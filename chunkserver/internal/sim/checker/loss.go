@@ -18,7 +18,7 @@ type replica struct {
 //	replica   applied   block 5
 //	1         61        damaged ┐ the only ones that have applied everything: they cannot tell the content
 //	2         61        damaged ┘
-//	3         10        good, but older ──► lost; good, and with the checksum that 1 has ──► it can be repaired
+//	3         10        good, but older ──► lost; good, and not written after 10 ──► it can be repaired
 //
 // lost repairs the repairable blocks. So the replicas must not be in
 // use meanwhile, and the simulation cannot go on with them.
@@ -27,17 +27,18 @@ func lost(ch layout.ChunkID, replicas []replica) bool {
 		return false
 	}
 	last := slices.MaxFunc(replicas, func(a, b replica) int { return int(a.Applied) - int(b.Applied) }).Applied
-	var full, lag []*blockstore.Copyset
+	var full []*blockstore.Copyset
+	var lag []replica
 	for _, r := range replicas {
 		if r.Applied == last {
 			full = append(full, r.Content)
 		} else {
-			lag = append(lag, r.Content)
+			lag = append(lag, r)
 		}
 	}
 	for _, b := range damaged(full[0], ch) {
 		bad := func(c *blockstore.Copyset) bool { return slices.Contains(damaged(c, ch), b) }
-		helps := func(c *blockstore.Copyset) bool { return helps(c, full[0], ch, b) }
+		helps := func(r replica) bool { return helps(r, full[0], ch, b) }
 		if !slices.ContainsFunc(full[1:], func(c *blockstore.Copyset) bool { return !bad(c) }) && !slices.ContainsFunc(lag, helps) {
 			return true
 		}
@@ -62,11 +63,14 @@ func damaged(c *blockstore.Copyset, ch layout.ChunkID) (blocks []uint32) {
 	}
 }
 
-// helps reports whether a block is good in c, and has the checksum that other has for it. It repairs the block in
-// other.
-func helps(c, other *blockstore.Copyset, ch layout.ChunkID, block uint32) bool {
+// helps reports whether a block is good in r, and is the version that other has. It repairs the block in other.
+func helps(r replica, other *blockstore.Copyset, ch layout.ChunkID, block uint32) bool {
+	all, err := other.History().Instances(ch, block)
+	if err != nil || len(all) == 0 || all[len(all)-1].Written > r.Applied {
+		return false
+	}
 	data := make([]byte, layout.BlockSize)
 	off := block * layout.BlockSize
-	_, err := c.Read(ch, off, data, nil)
+	_, err = r.Content.Read(ch, off, data, nil)
 	return err == nil && other.Repair(ch, off, data) == nil
 }

@@ -3,6 +3,7 @@ package checker
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"time"
 
@@ -20,7 +21,7 @@ import (
 type book struct {
 	// length is the size of the part of a chunk that is checked, from its beginning.
 	length int
-	// crcs are the checksums of the versions' content, from version 1 on.
+	// crcs are the checksums of the versions' content, from version 1 on. They are not CRC32C, which hosts make equal.
 	crcs []uint32
 }
 
@@ -34,7 +35,7 @@ func (b *book) Take(cs *blockstore.Copyset, ch layout.ChunkID) error {
 	if _, err := cs.Read(ch, 0, now, nil); err != nil {
 		return err
 	}
-	b.crcs = append(b.crcs, layout.CRC(now))
+	b.crcs = append(b.crcs, crc32.ChecksumIEEE(now))
 	return cs.History().Take(ch.Volume, uint64(len(b.crcs)))
 }
 
@@ -49,7 +50,7 @@ func (b *book) Check(cs *blockstore.Copyset, ch layout.ChunkID) error {
 			return fmt.Errorf("version %d: %w", n, err)
 		case n > uint64(len(b.crcs)):
 			return fmt.Errorf("version %d was never taken", n)
-		case layout.CRC(got) != b.crcs[n-1]:
+		case crc32.ChecksumIEEE(got) != b.crcs[n-1]:
 			return fmt.Errorf("version %d has changed", n)
 		}
 	}

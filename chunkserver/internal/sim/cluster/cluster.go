@@ -214,6 +214,9 @@ func New(opts Options) *Cluster {
 		opts: opts, Plan: opts.Plan, hooks: opts.Hooks, logf: opts.Log, Ctx: context.Background(),
 		Epochs: map[layout.InitiatorID]layout.Epoch{}, access: access,
 	}
+	if cl.Plan.Twins {
+		cl.values = twinValues
+	}
 	cl.Meta = &Metaserver{Cluster: cl}
 	cl.Loop = loop.New(time.Second, cl.rand(tasksStream, 0), cl.bury, cl.wrong)
 	cl.Dice = cl.rand(diceStream, 0)

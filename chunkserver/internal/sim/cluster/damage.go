@@ -151,6 +151,12 @@ func (d *Damage) write(n int) (blocks []*fragile) {
 	for i := range cmd.Payload {
 		cmd.Payload[i] = byte(c.rng.Uint32())
 	}
+	if d.cl.Plan.Twins {
+		for block := range slices.Chunk(cmd.Payload, layout.BlockSize) {
+			d.cl.values++
+			fill(block, d.cl.values)
+		}
+	}
 	cmd.CRCs = layout.AppendCRCs(nil, cmd.Payload, 0)
 	for data := range slices.Chunk(bytes.Clone(cmd.Payload), layout.BlockSize) {
 		blocks = append(blocks, &fragile{data: data})

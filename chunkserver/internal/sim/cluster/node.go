@@ -206,12 +206,14 @@ func (p *Process) run() (err error) {
 // trackAfterMax is the latest time after a start at which a serving store gets directory format 5.
 const trackAfterMax = 5 * time.Second
 
-// upgrade changes the format of the store. Of three disks, one gets the newest at once, one while it serves, and one keeps the
-// oldest until its first restart. After a fault, a store keeps its format.
+// upgrade changes the format of the store. Of three disks, one gets the newest at once, one gets format 5 while it serves, and one
+// keeps the oldest. All get the newest with their first restart. After a fault, a store keeps its format.
 func (p *Process) upgrade() {
 	n, cl := p.Node, p.Node.Cluster
 	first := n.starts == 1 && !cl.Plan.Ballast // such a disk has no space for a whole raft snapshot
 	switch {
+	case cl.Plan.Damaged: // without dates, a former peer's copy may be of no use, and the run requires its repair
+		_ = p.Store.DateBlocks()
 	case first && n.ID%3 == 0:
 	case n.oldRelease():
 		_ = p.Store.Upgrade()
@@ -223,7 +225,7 @@ func (p *Process) upgrade() {
 			_ = p.Store.TrackChanges()
 		})
 	default:
-		_ = p.Store.TrackChanges()
+		_ = p.Store.DateBlocks()
 	}
 }
 

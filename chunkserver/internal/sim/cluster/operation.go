@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -15,6 +16,10 @@ const (
 	BlockSectors = layout.BlockSize / copyset.SectorSize
 	Area         = AreaBlocks * BlockSectors
 )
+
+// twinValues is the first value whose sectors end in their own CRC32C, as ext4's superblock does. All blocks that consist of
+// such sectors have the same checksum.
+const twinValues = 1_000_000_000
 
 // fill writes the sectors of value v, the number of the operation that writes them. So a read names the writer of each
 // sector, and valuesOf detects bytes that no operation wrote.
@@ -29,6 +34,13 @@ func fill(p []byte, v uint32) {
 			word = (uint64(v) + uint64(at)) * 0x9e3779b97f4a7c15
 		}
 		binary.LittleEndian.PutUint64(p[i:], word)
+	}
+	if v < twinValues {
+		return
+	}
+	const end = copyset.SectorSize - 4
+	for sector := range slices.Chunk(p, copyset.SectorSize) {
+		binary.LittleEndian.PutUint32(sector[end:], layout.CRC(sector[:end]))
 	}
 }
 

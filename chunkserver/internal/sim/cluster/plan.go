@@ -93,6 +93,8 @@ type Plan struct {
 	CatchUps bool
 	// Aging: an Ager overwrites a volume that is defragmented. Ballast: another volume makes the disks 95 % full.
 	Aging, Ballast bool
+	// Twins: the blocks that hosts write have equal checksums.
+	Twins bool
 }
 
 // NewPlan returns the plan of a seed.
@@ -134,6 +136,27 @@ func NewPlan(seed uint64) *Plan {
 
 // releaseDraw numbers the random source of the chunkservers' release.
 const releaseDraw = 5
+
+// twinsDraw numbers the random source of Plan.Twins.
+const twinsDraw = 6
+
+// DrawTwins gives half of the runs equal checksums. It spares those whose disks lose or misdirect writes, because only a
+// checksum can reveal that. Likewise, only checksums keep a raft snapshot from omitting the blocks of Plan.Versions, which
+// are not in the log.
+func (p *Plan) DrawTwins(seed uint64) {
+	p.Twins = random(seed, planStream, twinsDraw).IntN(2) == 0 && p.Ill != Losses && p.Ill != Strays && !p.Versions
+}
+
+// WithTwins makes a disk damage blocks with equal checksums, so that it needs repairs while other replicas lag.
+func (p *Plan) WithTwins() {
+	p.Cure()
+	p.Twins = true
+	p.Ill = Flips
+	p.Sick = 1
+	p.DeferBelow = -1
+	p.Versions = false
+	p.Operations = 2 * p.Operations
+}
 
 // Damages reports whether any disk is faulty, at least at times.
 func (p *Plan) Damages() bool { return p.Ill != Healthy || p.ReadOutages }
