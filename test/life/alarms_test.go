@@ -100,7 +100,8 @@ func (l *life) explains(a *metav1.Alarm) bool {
 		return l.salvaged && l.unsettled(l.lastSalvage, l.restoredAt, l.undeleted)
 	case "volume-lost-blocks", "volumes-lost-blocks": // a rollback or a clone can bring back the losses of an earlier period
 		return slices.ContainsFunc(l.seen.volumes, l.mayBeUnreadable)
-	case "stray-replicas", "volume-doubted", "volume-gone", "volume-unreconciled", "volume-unrecorded", "volume-truncated", "import-unknown":
+	case "stray-replicas", "volume-doubted", "volume-gone", "volume-unreconciled", "volume-unrecorded", "volume-truncated", "import-unknown",
+		"deletion-unknown":
 		return l.restored && l.unsettled(l.restoredAt, l.undeleted)
 
 	// Work.

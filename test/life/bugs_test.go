@@ -111,6 +111,17 @@ var plantedBugs = []plantedBug{
 		},
 		seed: 126, features: "moves,metadata", finding: "has zeros, but should have",
 	},
+	{
+		// After a metadata restore, only the volumes that the backup lacks get their names, trash states, LUNs and access lists
+		// from their copysets.
+		name: "OlderMetadataWins",
+		edits: []edit{{
+			"metaserver/internal/catalog",
+			"if a.old.Deleting || !a.found.supersedes(a.old, restored) {",
+			"if a.old.Deleting || !a.found.supersedes(a.old, restored) || !a.old.Restore.Discovered {",
+		}},
+		seed: 6, features: "metadata", finding: "is listed as|has read at LUN",
+	},
 }
 
 // plant returns the new content of the files that a bug changes, by their absolute paths.

@@ -24,6 +24,8 @@ type command struct {
 	args []string
 	// changes are what the command does to the content of volumes.
 	changes []*change
+	// proposals take the error for the settings that the command changes.
+	proposals []func(error)
 	// ended, if set, is called with the result.
 	ended func(transcript.Result)
 }
@@ -41,17 +43,23 @@ func (c *command) flag(name string) string {
 var effects = map[string]func(*life, *command){
 	"volume create":          (*life).planVolume,
 	"volume clone":           (*life).planClone,
-	"volume rename":          func(l *life, c *command) { l.planned[c.args[1]] = l.planned[c.args[0]] },
+	"volume rename":          (*life).renameVolume,
 	"volume rollback":        (*life).rollBack,
 	"volume flatten":         func(l *life, c *command) { l.named(c.args[0]).reshaped = time.Now() },
 	"volume unbind":          (*life).unbindHosts,
 	"volume delete":          (*life).deleteVolume,
-	"volume undelete":        func(l *life, _ *command) { l.undeleted = time.Now() },
+	"volume undelete":        (*life).undeleteVolume,
+	"volume purge":           (*life).purgeVolume,
 	"volume move":            func(l *life, c *command) { l.named(c.args[0]).moving = time.Now() },
 	"volume snapshot create": (*life).takeSnapshot,
 	"backup create":          (*life).takeSnapshot,
 	"volume accept":          (*life).accept,
 	"volume snapshot delete": (*life).deleteSnapshot,
+	"target create":          func(l *life, _ *command) { l.group.created = true },
+	"target map":             (*life).mapVolume,
+	"target unmap":           (*life).unmapVolume,
+	"target allow":           func(l *life, c *command) { l.setAllowed(c, true) },
+	"target deny":            func(l *life, c *command) { l.setAllowed(c, false) },
 	"backup restore":         (*life).planRestore,
 	"backup delete":          (*life).deleteBackup,
 	"cluster salvage":        (*life).salvage,
@@ -84,6 +92,9 @@ func (l *life) do(line string) transcript.Result {
 	l.truth.update()
 	if c.ended != nil {
 		c.ended(r)
+	}
+	for _, proposal := range c.proposals {
+		proposal(r.Err)
 	}
 	if r.Err == nil {
 		l.count(kindOf(strings.Fields(line)))
@@ -152,7 +163,7 @@ func (l *life) named(name string) *volume {
 			return v
 		}
 	}
-	return newVolume()
+	return newVolume(name)
 }
 
 // planVolume also writes the file of an import, whose name ends in its size.
@@ -195,12 +206,6 @@ func (l *life) rollBack(c *command) {
 		v.snapshotted = time.Now()
 	}
 	c.changes = append(c.changes, v.replace(l.snapshotContent(c.args[0]+"@"+c.flag("--to"))))
-}
-
-func (l *life) deleteVolume(c *command) {
-	v := l.named(c.args[0])
-	v.deleted = true
-	v.mayVanish = true
 }
 
 // takeSnapshot notes that the blocks of some volumes are shared from now on, even if no listing shows the snapshot.
@@ -248,6 +253,10 @@ func (l *life) salvage(c *command) {
 	l.salvaged = true
 	l.lastSalvage = time.Now()
 	l.salvagedLosses = l.losses
+	l.described = time.Time{} // a survivor may have an older description, or none
+	if l.recovering {
+		l.forgetChanges(time.Time{})
+	}
 	allLost := l.losses >= l.replicasMin || l.restored
 	for _, v := range l.volumes {
 		earlier := v.during(l.settled, time.Now(), never)
@@ -269,13 +278,18 @@ func (l *life) salvage(c *command) {
 	}
 }
 
-// accept also releases a volume whose restored reservation admits a host that has been preempted since.
-func (l *life) accept(*command) {
+// accept also releases a volume whose restored metadata admits a host that has been preempted since, or unbound at the
+// last moment. If it skips a reconciliation, the volume stays as in the backup.
+func (l *life) accept(c *command) {
 	l.acceptSalvage()
+	if slices.ContainsFunc(c.args, func(name string) bool { return l.seen.volume(name).GetReconciling() }) {
+		l.forgetChanges(time.Time{})
+	}
 	for _, v := range l.volumes {
 		for _, h := range v.hosts {
 			if l.restored {
 				h.endBans(byPreempt)
+				h.endForgottenUnbind()
 			}
 		}
 	}
@@ -297,12 +311,13 @@ func (l *life) restoreMetadata(c *command) {
 	if l.saved[c.args[0]].Before(l.lastSalvage) { // the copysets that the salvage retired are back, without their lost disks
 		l.losses = max(l.losses, l.salvagedLosses)
 	}
+	l.restoreCatalog(l.saved[c.args[0]])
 	for _, v := range l.volumes {
 		newer := time.UnixMilli(v.listed.GetCreatedUnixMs()).After(l.saved[c.args[0]].Add(-noticeMax))
 		v.unrecorded = v.unrecorded || newer || l.restored
 		changed := latest(v.accessChanged, v.reshaped, v.resized, v.moving)
 		v.outdated = l.restored || changed.After(l.saved[c.args[0]].Add(-lookEvery))
-		v.restoreAccess()
+		l.restoreAccess(v)
 		for _, s := range v.snapshots {
 			s.mayVanish = s.mayVanish || l.salvaged
 		}

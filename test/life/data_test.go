@@ -36,6 +36,9 @@ func checkSize(what string, blocks int, want image) {
 func (l *life) checkData() {
 	all := l.seen
 	l.checkNothingIsMissing(&all)
+	for _, listed := range all.snapshots {
+		l.checkSnapshotIsComplete(listed)
+	}
 	for _, listed := range all.volumes {
 		v := l.volumes[listed.GetId()]
 		checkSize("volume "+v.name(), blocksIn(listed.GetSize()), v.now())
@@ -71,8 +74,9 @@ func (l *life) readVolume(v *volume) ([]stamp, error) {
 func (l *life) checkNothingIsMissing(all *listing) {
 	for id, v := range l.volumes {
 		present := slices.ContainsFunc(all.volumes, func(listed *metav1.Volume) bool { return listed.GetId() == id })
+		trashed := slices.ContainsFunc(all.trash, func(listed *metav1.Volume) bool { return listed.GetId() == id })
 		undescribed := v.unrecorded && l.salvaged
-		if !present && !v.mayVanish && !undescribed {
+		if !present && !trashed && !v.mayVanish && !l.mayBePurged(v) && !undescribed {
 			violated("data", "volume %s has vanished", v.name())
 		}
 		for cut, s := range v.snapshots {
@@ -88,6 +92,18 @@ func (l *life) checkNothingIsMissing(all *listing) {
 			violated("remedies", "backup %s of %s has vanished, although it was made by hand, or is the last one before now or before a salvage",
 				key.id, b.listed.GetVolume())
 		}
+	}
+}
+
+// checkSnapshotIsComplete checks that a metadata restore has not given up a snapshot that nothing has deleted.
+func (l *life) checkSnapshotIsComplete(listed *metav1.Snapshot) {
+	v := l.volumes[listed.GetVolumeId()]
+	if v == nil || listed.GetState() != metav1.SnapshotState_SNAPSHOT_STATE_INCOMPLETE || l.mayBePurged(v) {
+		return
+	}
+	s := v.snapshots[listed.GetCut()]
+	if s != nil && !s.mayVanish {
+		violated("data", "snapshot %s from %s is incomplete, although nothing has deleted it", nameOf(listed), clock(s.from))
 	}
 }
 

@@ -1,11 +1,13 @@
 // Package life is a seeded random test of a cluster's life, in virtual time. It has only tests.
 //
 // A seed selects some kinds of operations and faults, and mixes them in a few incidents. After each incident an
-// administrator who knows only the status repairs the cluster. The test checks four properties:
+// administrator who knows only the status repairs the cluster. The test checks five properties:
 //
 //	data      volumes, snapshots, backups and standbys equal a model, and each copy is from one instant; a COMPARE AND WRITE
 //	          is atomic and takes effect once; a fenced host changes nothing; a command fails, or waits for more than 10 s,
 //	          only where the manual says so; a damaged backup yields zeroes only in the ranges that it lists, and gets a mark
+//	catalog   names, trash states, bindings, LUNs and access lists equal the model. A metadata restore may lose only the changes
+//	          that the copysets have had no time to learn of
 //	status    "healthy" means that a write succeeds, redundancy is complete and backups are on time; no alarm is false;
 //	          each alarm is in one incident; what an incident says about I/O is what the hosts experience, and a stalled
 //	          command is a critical incident
@@ -17,6 +19,12 @@
 // counter (workload_test.go). A command that names their volume makes them write faster. A host has one session at a time,
 // and waits 30 s for a gateway that does not respond. In the seeds with half-broken links (links_test.go), the first host of
 // each volume is a Linux multipath host instead.
+//
+// The seeds with metadata restores also have a host group with three LUNs and two readers (group_test.go). Between a metadata
+// backup and its restore, volumes are renamed, deleted, undeleted, remapped and replaced by their clones, and hosts gain and
+// lose access (changes_test.go). If no incident has had such a restore, the life ends with one. During and after the
+// reconciliation, the readers try each LUN. They may get only the current data of the volume that was mapped there last, and
+// only if they are allowed.
 //
 // Hosts choose their data so that a checksum does not identify it. In two thirds of the blocks, all versions have the same
 // CRC32C, and in half of those it is that of zeros (history_test.go). The test compares the bytes.
@@ -72,11 +80,13 @@
 //	save-metadata DELAY FILE
 //	                       takes a metadata backup in the background, during the next steps
 //	lose-metadata [FILE]   wipes etcd. The administrator restores FILE, or else the copy that the status names
+//	read-luns              lets the readers try each LUN of the target iqn.2026-01.example.test:group. The model follows
+//	                       "target map" and "target unmap" with --lun, and "target allow" and "target deny" with --initiator
 //	pause DURATION         watches the status
 //	impact                 tries the I/O that the status says continues, or is stalled
 //	remedy                 follows one remedy of an incident
 //	repair                 follows the remedies until the status is healthy, and checks that it is true
-//	settle                 repairs, ends the remaining faults, waits for all work, readmits the hosts, and compares all data
-//	                       with the model
+//	settle                 repairs, ends the remaining faults, waits for all work, reads at each LUN, readmits the hosts,
+//	                       and compares all data with the model
 //	free-all               deletes all volumes and backups, and waits for their space
 package life

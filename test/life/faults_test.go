@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 )
@@ -193,16 +194,25 @@ func (g *generator) damage() {
 	g.step("damage %s %d %s", listed.GetName(), pick(g, written...), strings.Join(names, " "))
 }
 
-// wipeEtcd also chooses the metadata backup that will be restored. Often a disk of the newest pool does not report afterwards.
+// wipeEtcd also chooses the metadata backup that will be restored.
 func (g *generator) wipeEtcd() {
-	saved := those(slices.Sorted(maps.Keys(g.saved)), func(file string) bool { return filepath.Dir(file) == g.script.Dir })
-	if !g.chance(3) {
-		newest := g.cluster.Chunkservers[len(g.cluster.Chunkservers)-3:]
-		g.cutFromMetaservers(pick(g, newest...).Name)
+	if !g.metadataLost && g.chance(4) { // the copysets may lack the last changes
+		g.changeAndLoseMetadata(pick(g, 10*time.Millisecond, describeMax+time.Second))
+		return
 	}
+	saved := those(slices.Sorted(maps.Keys(g.saved)), func(file string) bool { return filepath.Dir(file) == g.script.Dir })
 	file := pick(g, append(saved, "")...)
 	if g.beforeSecondPool != "" && g.chance(2) {
 		file = g.beforeSecondPool
+	}
+	g.wipeEtcdFor(file)
+}
+
+// wipeEtcdFor lets the administrator restore a file. Often a disk of the newest pool does not report afterwards.
+func (g *generator) wipeEtcdFor(file string) {
+	if !g.chance(3) {
+		newest := g.cluster.Chunkservers[len(g.cluster.Chunkservers)-3:]
+		g.cutFromMetaservers(pick(g, newest...).Name)
 	}
 	g.step("lose-metadata %s", file)
 }

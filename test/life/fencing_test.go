@@ -16,6 +16,7 @@ const reservationMax = 5 * time.Second
 type access struct {
 	// bound is set if the last listing has shown the host's binding, and unbound from a command that removes it until the next bind.
 	bound, unbound bool
+	binding        *setting[bool]
 	// barred is the last time at which the host may have had no binding.
 	barred time.Time
 	// unregistered is set while a reservation may exclude the host. registered is when that has last ended.
@@ -57,6 +58,13 @@ func (a *access) endBans(cause string) {
 	}
 }
 
+// endForgottenUnbind ends the ban of a host that restored metadata may admit, because the description may still do so.
+func (a *access) endForgottenUnbind() {
+	if a.binding.mayBe(true) {
+		a.endBans(byUnbind)
+	}
+}
+
 // banAt returns the first ban that is in force at a time, or nil.
 func (a *access) banAt(t time.Time) *ban {
 	return first(a.bans, func(b *ban) bool { return t.After(b.from) && t.Before(b.to) })
@@ -94,6 +102,7 @@ func (l *life) unbindHosts(c *command) {
 	wasBound := those(hosts, func(h *host) bool { return h.bound })
 	for _, h := range hosts {
 		h.unbound = true
+		propose(c, h.binding, false)
 	}
 	c.ended = func(r transcript.Result) {
 		v.accessChanged = time.Now()
@@ -197,11 +206,14 @@ func (l *life) readmitAll() {
 	})
 }
 
-// restoreAccess follows a metadata restore, after which bindings and reservations are as in the backup. A preempted host
-// stays out until the volume is accepted: see docs/disaster-recovery.md, "After a restore".
-func (v *volume) restoreAccess() {
+// restoreAccess follows a metadata restore, after which reservations are as in the backup, and so are bindings until the
+// volume is reconciled. A host that was preempted or unbound stays out, at least until the volume is accepted: see
+// docs/disaster-recovery.md, "After a restore".
+func (l *life) restoreAccess(v *volume) {
 	for _, h := range v.hosts {
-		h.endBans(byUnbind)
+		if l.salvaged { // the survivors may not know of the revocation
+			h.endForgottenUnbind()
+		}
 		h.unregistered = v.reserved
 		if v.outdated {
 			h.bound = false

@@ -13,6 +13,8 @@ import (
 const (
 	// incidents is the number of incidents in a life. A fixed seed has up to incidentsMax, until all its faults have happened.
 	incidents, incidentsMax = 2, 8
+	// outdatedRestoresMax limits the further incidents of a seed with metadata restores, until one has met a change.
+	outdatedRestoresMax = 3
 	// fixedSeeds is the number of seeds that CI runs, from 1 on. They share all kinds of faults among them.
 	fixedSeeds = 8
 )
@@ -90,6 +92,9 @@ func live(s *transcript.Script, seed uint64, beforeStep func()) error {
 	g.setUp(seed)
 	for n := 0; n < incidents || n < incidentsMax && len(g.owed()) > 0; n++ {
 		g.incident()
+	}
+	for n := 0; n < outdatedRestoresMax && g.features["metadata"] && g.counts[outdatedRestore] == 0; n++ {
+		g.restoreOutdatedMetadata()
 	}
 	g.step("free-all")
 	return g.failure
@@ -186,6 +191,7 @@ func (g *generator) setUp(seed uint64) {
 		g.step("pause 3s")
 	}
 	if g.features["metadata"] {
+		g.createGroup()
 		g.step("pause 12s") // for the first automatic metadata backup
 	}
 }

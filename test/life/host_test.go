@@ -42,6 +42,7 @@ type host struct {
 func newHosts() (hosts [2]*host) {
 	for index := range hosts {
 		hosts[index] = &host{name: fmt.Sprint("host-", index+1), index: index, served: map[string]time.Time{}, requested: make(chan struct{})}
+		hosts[index].binding = newSetting(false)
 		close(hosts[index].requested)
 	}
 	return hosts
@@ -68,7 +69,7 @@ func (l *life) ownGateway(v *volume, h *host) *testcluster.Gateway {
 	return l.cluster.Gateways[(v.pathChanges+h.index)%len(l.cluster.Gateways)]
 }
 
-// tendHosts binds the volumes that lack a binding, which also happens after a metadata restore, and keeps their hosts running.
+// tendHosts binds the volumes that lack a binding, which a metadata restore may have lost, and keeps their hosts running.
 func (l *life) tendHosts() {
 	for id, v := range l.volumes {
 		listed := slices.ContainsFunc(l.seen.volumes, func(listed *metav1.Volume) bool { return listed.GetId() == id })
@@ -84,8 +85,13 @@ func (l *life) tendHosts() {
 	}
 }
 
+// bindingIn returns the host's binding in the listing of a volume, or nil.
+func (h *host) bindingIn(listed *metav1.Volume) *metav1.Binding {
+	return first(listed.GetBindings(), func(b *metav1.Binding) bool { return b.GetHost() == h.name })
+}
+
 func (l *life) tend(v *volume, h *host) {
-	binding := first(v.listed.GetBindings(), func(b *metav1.Binding) bool { return b.GetHost() == h.name })
+	binding := h.bindingIn(v.listed)
 	if binding == nil || !h.bound {
 		h.barred = time.Now()
 	}
@@ -94,7 +100,7 @@ func (l *life) tend(v *volume, h *host) {
 	case h.unbound || !isUsable(v.listed):
 	case h.bound:
 		l.startHost(v, h, binding)
-	case time.Since(h.bindTried) > 2*bindMax:
+	case !v.listed.GetReconciling() && time.Since(h.bindTried) > 2*bindMax:
 		l.bind(v, h)
 	}
 }
@@ -103,7 +109,9 @@ func (l *life) tend(v *volume, h *host) {
 func (l *life) bind(v *volume, h *host) {
 	h.unbound = false
 	h.endBans(byUnbind)
+	proposal := h.binding.try(true)
 	binding, err := l.bindAt(l.cluster, v.name(), h.name)
+	proposal(err)
 	h.bindTried = time.Now()
 	h.barred = time.Now()
 	v.accessChanged = time.Now()
@@ -119,7 +127,7 @@ func (l *life) bindAt(c *testcluster.Cluster, volume, host string) (*metav1.Bind
 	ctx, cancel := l.within(bindMax)
 	defer cancel()
 	bound, err := c.Admin.BindVolume(ctx, &metav1.BindVolumeRequest{
-		Volume: volume, Host: host, Initiator: "iqn.2026-01.example.test:" + host, Shared: true, Credentials: &metav1.BindingCredentials{},
+		Volume: volume, Host: host, Initiator: initiatorPrefix + host, Shared: true, Credentials: &metav1.BindingCredentials{},
 	})
 	if err == nil && bound.GetBinding() == nil {
 		err = errors.New("an earlier revocation is pending")

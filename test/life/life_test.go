@@ -88,6 +88,7 @@ func registerSteps() {
 	register("repository", 1, func(l *life, c *transcript.Call) { l.setRepositoryAway(c.Args[0] == "away") })
 	register("spoil", 3, (*life).spoilStep)
 	register("lose-metadata", 0, func(l *life, c *transcript.Call) { l.loseMetadata(strings.Join(c.Args, "")) })
+	register("read-luns", 0, func(l *life, _ *transcript.Call) { l.sampleLUNs() })
 	register("pause", 1, func(l *life, c *transcript.Call) { l.pause(c.Duration(0)) })
 	register("impact", 0, func(l *life, _ *transcript.Call) { l.impactStep() })
 	register("remedy", 0, func(l *life, _ *transcript.Call) { l.remedy() })
@@ -178,7 +179,7 @@ func (l *life) await(property string, limit time.Duration, check func() error) {
 // describe returns what an administrator would look at.
 func (l *life) describe() string {
 	var text strings.Builder
-	for _, command := range []string{"cluster status --verbose", "cluster tasks", "chunkserver list", "copyset list", "volume list", "backup jobs"} {
+	for _, command := range []string{"cluster status --verbose", "cluster tasks", "chunkserver list", "copyset list", "volume list", "target list", "backup jobs"} {
 		fmt.Fprintf(&text, "$ ashlar %s\n%s", command, l.run("ashlar %s --timeout 3s", command).Output)
 	}
 	return text.String()

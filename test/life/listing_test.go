@@ -1,6 +1,7 @@
 package life
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -26,6 +27,8 @@ type listing struct {
 	snapshots      []*metav1.Snapshot
 	schedules      []*metav1.Schedule
 	jobs           []*metav1.Job
+	// group is the target of the host group, or nil.
+	group *metav1.Target
 	// backups are sorted by id.
 	backups []*metav1.VolumeBackup
 }
@@ -36,12 +39,15 @@ func (l *life) look() error {
 	time.Sleep(tick)
 	l.truth.update()
 	l.recordIO()
+	l.sampleDuringRecovery()
 	registered := l.registeredDisks()
 	all, err := l.list()
 	if err == nil {
 		l.seen = all
 		l.learn(&all)
 		l.learnSpace(&all)
+		l.checkCatalog(&all)
+		l.learnDescribed()
 		l.tendHosts()
 		l.identify(registered, all.status)
 		l.checkAlarms(all.status)
@@ -85,7 +91,17 @@ func (l *life) list() (all listing, err error) {
 	all.schedules = schedules.GetSchedules()
 	all.backups = backups.GetBackups()
 	all.jobs = jobs.GetJobs()
-	return all, errors.Join(volumesErr, trashErr, snapshotsErr, schedulesErr, backupsErr, jobsErr)
+	var groupErr error
+	all.group, groupErr = l.listGroup(ctx)
+	return all, errors.Join(volumesErr, trashErr, snapshotsErr, schedulesErr, backupsErr, jobsErr, groupErr)
+}
+
+func (l *life) listGroup(ctx context.Context) (*metav1.Target, error) {
+	if !l.group.created {
+		return nil, nil
+	}
+	all, err := l.cluster.Admin.ListTargets(ctx, &metav1.ListTargetsRequest{})
+	return first(all.GetTargets(), func(t *metav1.Target) bool { return t.GetIqn() == groupTarget }), err
 }
 
 // volume returns the volume with a name, or nil.

@@ -12,7 +12,8 @@ import (
 // of them have taken effect, and what the schedules have made.
 type model struct {
 	volumes map[uint64]*volume
-	// planned has the content of the volumes that commands have tried to create, by name. Names are not reused.
+	// planned has the content of the volumes that commands have tried to create, by name. A new volume gets a name
+	// that none has had.
 	planned map[string]image
 	backups map[backupKey]*backup
 	// schedules has the time since which a volume's backup schedule has been listed without a change, by volume id.
@@ -21,6 +22,12 @@ type model struct {
 	salvaged, restored bool
 	// restoredAt is the time of the last metadata restore.
 	restoredAt time.Time
+	// recovering is set from a metadata restore until the next settle has seen all volumes reconciled, at the time recovered.
+	recovering bool
+	recovered  time.Time
+	// described is the time before which the copysets know of all changes.
+	described time.Time
+	group     group
 	// undeleted is the last time at which a volume has left the trash, where it may have missed an acceptance.
 	undeleted time.Time
 	// lastSalvage is the time of the last salvage, and salvagedLosses the number of lost disks that it gave up.
@@ -39,6 +46,7 @@ type model struct {
 type volume struct {
 	// listed is the last listing of the volume.
 	listed *metav1.Volume
+	entry
 	history
 	snapshots map[uint64]*snapshot // by write barrier
 	hosts     [2]*host
@@ -49,7 +57,7 @@ type volume struct {
 	// reserved is set once a host has tried to reserve the volume, and heldSince is when one has last succeeded.
 	reserved  bool
 	heldSince time.Time
-	// deleted is set once a command has tried to delete the volume, and mayVanish also while its creation may fail.
+	// deleted is set once a command has tried to delete the volume, and mayVanish while its creation may fail.
 	deleted, mayVanish bool
 	// trimmed is set once a host has discarded most of the volume to free space.
 	trimmed bool
@@ -98,11 +106,11 @@ type schedule struct {
 }
 
 func newModel() model {
-	return model{volumes: map[uint64]*volume{}, planned: map[string]image{}, backups: map[backupKey]*backup{}, moveCounts: map[string]int{}}
+	return model{volumes: map[uint64]*volume{}, planned: map[string]image{}, backups: map[backupKey]*backup{}, moveCounts: map[string]int{}, group: newGroup()}
 }
 
-func newVolume() *volume {
-	return &volume{snapshots: map[uint64]*snapshot{}, hosts: newHosts(), exchanged: map[stamp]*operation{}, reshaped: time.Now()}
+func newVolume(name string) *volume {
+	return &volume{entry: newEntry(name), snapshots: map[uint64]*snapshot{}, hosts: newHosts(), exchanged: map[stamp]*operation{}, reshaped: time.Now()}
 }
 
 func (v *volume) name() string { return v.listed.GetName() }
@@ -144,7 +152,7 @@ func (m *model) learnVolume(listed *metav1.Volume) {
 		if content == nil {
 			violated("data", "volume %s is listed, but no command has created it", listed.GetName())
 		}
-		v = newVolume()
+		v = newVolume(listed.GetName())
 		v.history = history{{count: allBlocks, to: content, certain: true}}
 		// The cluster deletes a volume whose restore or import fails.
 		v.mayVanish = true

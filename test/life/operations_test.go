@@ -40,6 +40,7 @@ var operations = []move{
 	{"pool", 1, (*generator).drain},
 	{"metadata", 2, func(g *generator) { g.ashlar("metadata backup $DIR/%s", g.newName("metadata")) }},
 	{"metadata", 2, (*generator).saveMetadataDuringCommand},
+	{"metadata", 4, func(g *generator) { g.move(catalogChanges) }},
 	{"fencing", 2, func(g *generator) { g.fence(pick(g, "unbind", opPreempt, opAbort)) }},
 	{"damage", 4, (*generator).damage}, // disks also rot between incidents
 }
@@ -109,21 +110,42 @@ func (g *generator) deleteVolume() {
 	if v == nil || len(g.seen.volumes) < 2 {
 		return
 	}
-	g.ashlar("volume unbind %s", v.GetName())
-	g.ashlar("volume delete %s --with-snapshots%s", v.GetName(), pick(g, "", " --now"))
+	g.deleteNamed(v.GetName())
+}
+
+func (g *generator) deleteNamed(name string) {
+	for _, command := range g.releaseCommands(name) {
+		g.ashlar("%s", command)
+	}
+	g.ashlar("volume delete %s --with-snapshots%s", name, pick(g, "", " --now"))
 }
 
 func (g *generator) emptyTrash() {
-	if v := pick(g, g.seen.trash...); v != nil {
-		g.ashlar("volume %s %d", pick(g, "undelete", "undelete", "purge"), v.GetId())
+	v := pick(g, g.seen.trash...)
+	if v != nil {
+		pick(g, (*generator).undelete, (*generator).undelete, (*generator).purge)(g, v)
 	}
+}
+
+func (g *generator) purge(v *metav1.Volume) { g.ashlar("volume purge %d", v.GetId()) }
+
+// undelete chooses a new name if another volume has the old one, or may get it back from its copysets.
+func (g *generator) undelete(v *metav1.Volume) {
+	if g.recovering || g.seen.volume(v.GetName()) != nil {
+		g.ashlar("volume undelete %d --as %s", v.GetId(), g.newName("v"))
+		return
+	}
+	g.ashlar("volume undelete %d", v.GetId())
 }
 
 func (g *generator) resize() {
 	v := g.someVolume()
-	if v == nil {
-		return
+	if v != nil {
+		g.enlarge(v)
 	}
+}
+
+func (g *generator) enlarge(v *metav1.Volume) {
 	blocks := blocksIn(v.GetSize())
 	blocks = max(blocks, min(blocks+1+g.rnd.IntN(64), smallBlocksMax))
 	g.ashlar("volume resize %s --size %dKiB", v.GetName(), 4*blocks)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -85,6 +86,9 @@ func runSeed(t *testing.T, seed uint64) {
 			if l.counts[f.kind] == 0 {
 				t.Fatalf("the fault %q has not happened, only %v", f.kind, l.counts)
 			}
+		}
+		if seed <= fixedSeeds && slices.Contains(featuresOf(seed), "metadata") && l.counts[outdatedRestore] == 0 {
+			t.Fatalf("no %s has happened, only %v", outdatedRestore, l.counts)
 		}
 		t.Logf("passed %v of virtual time with %d writes%s", age(), l.journal.writes.Load(), l.moveSummary())
 	})

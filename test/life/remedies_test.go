@@ -205,7 +205,10 @@ func (l *life) runActions(a *metav1.Incident) bool {
 				return true
 			}
 		case action.GetCommand() == "volume delete":
-			return l.act(a.GetId(), "ashlar volume unbind %s", action.GetArguments()[0]) && l.act(a.GetId(), "%s", line)
+			for _, command := range l.releaseCommands(action.GetArguments()[0]) {
+				l.act(a.GetId(), "ashlar %s", command)
+			}
+			return l.act(a.GetId(), "%s", line)
 		case action.GetCommand() == "disk remove":
 			return l.drainAll(a)
 		case action.GetChanges():
@@ -277,6 +280,8 @@ func (l *life) followWords(a *metav1.Alarm) bool {
 		return l.freeSpace(a)
 	case a.GetId() == "volume-unrecorded":
 		return l.purgeLeftCopies(a)
+	case a.GetId() == "deletion-unknown":
+		return l.decideDeletions(a)
 	case a.GetId() == "backup-damaged":
 		return l.endDamage(a)
 	case a.GetId() == "path-lost" || a.GetId() == "host-without-path":
@@ -309,6 +314,24 @@ func (l *life) purgeLeftCopies(a *metav1.Alarm) (acted bool) {
 	}
 	for id := range strings.SplitSeq(ids[1], ", ") {
 		acted = l.act(a.GetId(), "ashlar volume purge %s", id)
+	}
+	return acted
+}
+
+// decideDeletions undeletes the volumes of an alarm that may have been in use, and purges the others.
+func (l *life) decideDeletions(a *metav1.Alarm) (acted bool) {
+	words := strings.FieldsFunc(a.GetText(), func(r rune) bool { return r == ' ' || r == ',' })
+	for _, listed := range l.seen.trash {
+		if listed.GetReconciling() || !slices.Contains(words, listed.GetName()) {
+			continue
+		}
+		v := l.volumes[listed.GetId()]
+		l.checkTrashState(v, inTrash)
+		if v.trash.mayBe(inUse) {
+			acted = l.act(a.GetId(), "ashlar volume undelete %d --as undeleted-%[1]d", listed.GetId())
+		} else {
+			acted = l.act(a.GetId(), "ashlar volume purge %d", listed.GetId())
+		}
 	}
 	return acted
 }

@@ -25,6 +25,8 @@ func (l *life) settle() {
 		l.repair()
 		return l.checkWorkHasEnded()
 	})
+	l.endRecovery()
+	l.checkLUNs()
 	l.readmitAll()
 	l.checkData()
 	l.checkStandby()
@@ -83,6 +85,7 @@ func (l *life) checkWorkHasEnded() error {
 		return err
 	}
 	unusable := first(l.seen.volumes, func(v *metav1.Volume) bool { return !isUsable(v) || v.GetWork() != nil || v.GetReconciling() })
+	unreconciled := first(l.seen.trash, (*metav1.Volume).GetReconciling)
 	unfinished := first(l.seen.snapshots, func(s *metav1.Snapshot) bool {
 		return s.GetState() == metav1.SnapshotState_SNAPSHOT_STATE_CUTTING || s.GetState() == metav1.SnapshotState_SNAPSHOT_STATE_DELETING
 	})
@@ -93,6 +96,8 @@ func (l *life) checkWorkHasEnded() error {
 		return fmt.Errorf("a job has not ended: %v", jobs.GetJobs()[0])
 	case unusable != nil:
 		return fmt.Errorf("volume %s is %v, with the work %v", unusable.GetName(), unusable.GetState(), unusable.GetWork())
+	case unreconciled != nil:
+		return fmt.Errorf("volume %s in the trash is not reconciled", unreconciled.GetName())
 	case unfinished != nil:
 		return fmt.Errorf("snapshot %s is %v", nameOf(unfinished), unfinished.GetState())
 	case l.seen.deleting > 0:
@@ -156,7 +161,9 @@ func (l *life) garbage(requested map[string]bool) (out []string) {
 // deleteAll deletes the listed volumes and backups.
 func (l *life) deleteAll() {
 	for _, v := range l.seen.volumes {
-		l.do("ashlar volume unbind " + v.GetName())
+		for _, command := range l.releaseCommands(v.GetName()) {
+			l.do("ashlar " + command)
+		}
 		l.do("ashlar volume delete " + v.GetName() + " --with-snapshots --now")
 	}
 	for _, v := range l.seen.trash {
