@@ -148,7 +148,9 @@ func TestBugsCatches(t *testing.T) {
 	expect(t, checkBugs(doc, tests, exists), "a.TestGone", "b.TestOne", "holds: 4", "a.TestOne/gone", "holds: 5", "holds: 6")
 }
 
-func TestLinks(t *testing.T) {
+// readPages maps the path of each Markdown page to its text.
+func readPages(t *testing.T) map[string]string {
+	t.Helper()
 	pages := map[string]string{}
 	walk(t, func(rel, abs string) {
 		if !strings.HasSuffix(rel, ".md") {
@@ -163,7 +165,11 @@ func TestLinks(t *testing.T) {
 	if len(pages) == 0 {
 		t.Fatal("no pages found: the walk is broken")
 	}
-	report(t, checkLinks(pages, inTree(t)))
+	return pages
+}
+
+func TestLinks(t *testing.T) {
+	report(t, checkLinks(readPages(t), inTree(t)))
 }
 
 func TestLinksCatches(t *testing.T) {
@@ -173,4 +179,32 @@ func TestLinksCatches(t *testing.T) {
 	}
 	exists := func(name string) bool { _, ok := pages[name]; return ok }
 	expect(t, checkLinks(pages, exists), "docs/a.md#gone", "gone.md", "#three")
+}
+
+// checkIndex lists the pages of the manual that its index does not link.
+func checkIndex(pages map[string]string) []string {
+	const index = "docs/README.md"
+	linked := map[string]bool{index: true}
+	for _, m := range link.FindAllStringSubmatch(pages[index], -1) {
+		file, _, _ := strings.Cut(m[1], "#")
+		linked[path.Join("docs", file)] = true
+	}
+	var out []string
+	for _, name := range slices.Sorted(maps.Keys(pages)) {
+		if strings.HasPrefix(name, "docs/") && !linked[name] {
+			out = append(out, name+": add it to "+index)
+		}
+	}
+	return out
+}
+
+func TestIndex(t *testing.T) {
+	report(t, checkIndex(readPages(t)))
+}
+
+func TestIndexCatches(t *testing.T) {
+	pages := map[string]string{
+		"docs/README.md": "[a](a.md#one) [b](tasks/b.md)", "docs/a.md": "[c](tasks/c.md)", "docs/tasks/b.md": "", "docs/tasks/c.md": "", "OTHER.md": "",
+	}
+	expect(t, checkIndex(pages), "docs/tasks/c.md")
 }

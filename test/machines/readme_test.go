@@ -18,6 +18,8 @@ func readme(t *testing.T, prefix string, replace ...string) string {
 	e2e.Must(t, err)
 	_, section, _ := strings.Cut(string(text), "\n## Install a cluster\n")
 	section, _, _ = strings.Cut(section, "\n## ")
+	// The tests' machines have a mounted disk instead of a blank drive.
+	section = strings.ReplaceAll(section, "--disk /dev/nvme1n1 --format", "--disk /srv/d1")
 	var found []string
 	for line := range strings.Lines(section) {
 		if strings.HasPrefix(line, "    "+prefix) {
