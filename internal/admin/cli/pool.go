@@ -202,14 +202,14 @@ the count that you set.
 The overcommit limit applies when a volume is created, resized, cloned, imported
 or undeleted. Existing volumes and their writes are not affected.
 
-The backup share is the part of each second in which backups, restores, exports
-and imports use the disks while hosts are busy. The default is 60. With 100 they
-never pause. Running jobs follow a change within 30 seconds.`
+The backup share is the part of each second in which backups, restores, exports,
+imports and volume moves use the disks while hosts are busy. The default is 60.
+With 100 they never pause. Running jobs follow a change within 30 seconds.`
 	c.Example = "  ashlar pool set default --replicas 3\n  ashlar pool set scratch --replicas 1 --force\n  ashlar pool set default --overcommit-max 1.5\n" +
 		"  ashlar pool set default --backup-share 100"
 	c.Flags().Uint32Var(&replicas, "replicas", 0, "keep `N` replicas: 1, 3, 5 or 7")
 	c.Flags().StringVar(&ratio, "overcommit-max", "", overcommitUsage)
-	c.Flags().Uint32Var(&share, "backup-share", 0, "give backups and restores `PERCENT` of the time beside busy hosts: 10 to 100")
+	c.Flags().Uint32Var(&share, "backup-share", 0, "give backups, restores and moves `PERCENT` of the time beside busy hosts: 10 to 100")
 	c.Flags().BoolVar(&q.Force, "force", false, "confirm that replicas are deleted")
 	return c
 }

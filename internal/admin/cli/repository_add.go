@@ -28,6 +28,10 @@ exist, a new repository is created and its key is written to that file. Keep a
 copy outside the cluster: without the key, no backup can be restored after the
 cluster is lost. To add an existing repository, specify its key file.
 
+Unless the repository is read-only, a scrub downloads and checks all data of
+this cluster's backups every 30 days, for which a cloud provider may charge.
+"ashlar repository update NAME --scrub-days N" changes the period.
+
 ` + credentialsHelp + `
 AWS_ENDPOINT_URL and AWS_REGION apply if --endpoint and --region are omitted.`
 
@@ -79,6 +83,7 @@ func repositoryAdd() *cobra.Command {
 			if out.Format < cmp.Or(q.GetFormat(), repository.FormatNewest) && !q.GetReadOnly() {
 				inv.Err.Note("It has format 1. If no cluster of release 0.3.0 will use it, make backups after small writes smaller with: ashlar repository upgrade %s", out.Name)
 			}
+			inv.noteScrubCost(r)
 			return err
 		})
 	c.Long = repositoryAddHelp

@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"strings"
+
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -20,6 +22,17 @@ func newRepositoryScrubOut(m *metav1.RepositoryScrub) *repositoryScrubOut {
 		return nil
 	}
 	return &repositoryScrubOut{m.GetDays(), m.GetPercent(), m.GetFinishedUnixMs(), m.GetDamagedBackups(), m.GetError()}
+}
+
+// noteScrubCost says what the scrub of an S3 repository downloads, because that can be most of a cloud provider's bill.
+func (inv *invocation) noteScrubCost(r *metav1.Repository) {
+	days := r.GetScrub().GetDays()
+	if days == 0 || !strings.HasPrefix(r.GetUrl(), "s3://") {
+		return
+	}
+	inv.Err.Note("\nA scrub downloads and checks all data of this cluster's backups every %d days.\n"+
+		"A cloud provider may charge more for that than for the storage.\n"+
+		"To change the period (0 turns the scrub off): ashlar repository update %s --scrub-days N", days, r.GetName())
 }
 
 // scrubFlags are the flags of "repository update" that concern damage.
