@@ -102,7 +102,6 @@ func (a *Access) nextRights(id layout.VolumeID) *VolumeRecord {
 	}
 	next := old.raised()
 	next.Rights = next.Access
-	next.Stamps.Revoked = a.cat.Describer.stamp()
 	return next
 }
 

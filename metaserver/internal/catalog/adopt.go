@@ -25,7 +25,7 @@ import (
 //  4. No host uses a volume before the newest description in its copysets is adopted, unless an administrator accepts it.
 type adoption struct {
 	cat *Catalog
-	// x is the last transaction of the change. Each record is in only one of them, because memory follows later.
+	// x is the last transaction of the change. Memory follows only after the whole change is built.
 	x     *metastore.Tx
 	found *Description
 	// old is the volume's record, and next replaces it.
@@ -41,14 +41,18 @@ type adoption struct {
 func (cat *Catalog) adopt(ctx context.Context, found *Description) error {
 	return cat.w.Update(ctx, func(x *metastore.Tx) error {
 		v := cat.Volumes.any(found.Volume.ID)
-		// After a restore by release 0.5.0, the changes since the reconciliation have no stamps that would protect them.
-		if v == nil || (v.Restore.Access == 0 && !v.reconciling()) {
-			return nil
+		if v != nil && v.awaitsDescriptions() {
+			a := &adoption{cat: cat, x: x, found: found, old: v, serving: true}
+			a.run(v.Restore.Access)
 		}
-		a := &adoption{cat: cat, x: x, found: found, old: v, serving: true}
-		a.run(v.Restore.Access)
 		return nil
 	})
+}
+
+// awaitsDescriptions reports whether a copyset may have a description that is newer than the record. Of the volumes that
+// release 0.5.0 has left unreconciled, that applies only to those that it has found: its later changes have no stamps.
+func (v *VolumeRecord) awaitsDescriptions() bool {
+	return v.Restore.Access != 0 || v.Restore.Discovered && v.Restore.Pending == Restored
 }
 
 // run builds the change. restored is the access generation that the volume had in the restored metadata.
@@ -72,8 +76,9 @@ func (a *adoption) run(restored layout.AccessGeneration) {
 	// The order keeps a volume in the trash without LUNs, also if the change is interrupted.
 	a.takeName()
 	a.takeSettings()
-	left := a.leaveTargets()
-	a.store(left)
+	a.leaveTargets()
+	a.cat.Volumes.write(a.x, a.next)
+	a.then()
 	if a.next.Trash == nil {
 		a.joinTargets()
 	}
@@ -135,17 +140,6 @@ func (a *adoption) takeSettings() {
 		a.next.Labels = a.found.Volume.Labels
 		a.next.Limit = a.found.Volume.Limit
 	}
-}
-
-// store adds the volume's record to the change. left says that the volume has lost a LUN.
-func (a *adoption) store(left bool) {
-	v := a.next
-	if left && a.inUse(v) {
-		v = v.raised()
-		v.Rights = v.Access
-	}
-	a.cat.Volumes.write(a.x, v)
-	a.then()
 }
 
 // inUse reports whether hosts may have used a volume since the restore.

@@ -13,40 +13,47 @@ import (
 // mappedLater reports whether the volume has got a LUN since the description.
 func (a *adoption) mappedLater() bool {
 	return slices.ContainsFunc(a.cat.Targets.mapping(a.old.ID), func(t *TargetRecord) bool {
-		return !a.replaces(t.LUNs[t.indexOf(a.old.ID)].Mapped)
+		return !a.replaces(t.LUNs[t.indexOf(a.old.ID)].Changed)
 	})
 }
 
-// mayGrant reports whether the description may give the volume LUNs and hosts, which a later revocation forbids.
-func (a *adoption) mayGrant() bool {
-	return !older(a.found.Stamp, a.old.Stamps.Revoked) && a.next.NAA == a.found.Volume.NAA
+// mayGrant reports whether the description may give the volume a LUN or hosts in a target. It may not if a later command has
+// taken the volume out of that.
+func (a *adoption) mayGrant(t *TargetRecord) bool {
+	unmapped := slices.ContainsFunc(t.Freed, func(l LUN) bool { return l.Volume == a.old.ID && older(a.found.Stamp, l.Changed) })
+	unbound := t.IQN == a.old.BindingTarget() && older(a.found.Stamp, a.old.Stamps.Unbound)
+	return !unmapped && !unbound && a.next.NAA == a.found.Volume.NAA
 }
 
-// leaveTargets unmaps the volume from the targets that the description lacks, and reports whether there were any.
-func (a *adoption) leaveTargets() (left bool) {
+// leaveTargets unmaps the volume from the targets that the description lacks.
+func (a *adoption) leaveTargets() {
 	ts := a.cat.Targets
 	for _, t := range ts.mapping(a.old.ID) {
 		i := t.indexOf(a.old.ID)
 		absent := a.found.lunIn(t.IQN) == nil && !a.found.mayOmit(a.old.ID, t)
-		if !absent || !a.revokedSince || !a.replaces(t.LUNs[i].Mapped) {
+		if !absent || !a.revokedSince || !a.replaces(t.LUNs[i].Changed) {
 			continue
 		}
-		left = true
 		t = t.clone()
-		t.removeLUN(i)
+		ts.unmap(t, i, Stamp{})
+		if a.inUse(a.old) {
+			v := a.old.raised()
+			v.Rights = v.Access
+			a.cat.Volumes.write(a.x, v)
+			a.next.Access, a.next.Rights, a.next.Pending = v.Access, v.Rights, v.Pending
+		}
 
 		// A volume's own target ends with its last binding. Entries that stayed would return with the next one.
 		allowedLater := slices.ContainsFunc(t.Grants, func(g SealedGrant) bool { return !a.replaces(g.Allowed) })
 		if t.IQN == a.old.BindingTarget() && len(t.LUNs) == 0 && len(t.Raise) == 0 && !allowedLater {
 			t.Freed = slices.DeleteFunc(t.Freed, func(l LUN) bool { return l.LUN == 0 && l.Volume == a.old.ID })
 			ts.lists.deleteAll(a.x, t)
-			ts.forget(a.x, t)
+			ts.forget(a.x, t, Stamp{})
 		} else {
 			ts.put(a.x, t)
 		}
 		a.then()
 	}
-	return left
 }
 
 // joinTargets takes the described LUNs and their access lists, and creates the targets that the metadata lacks.
@@ -54,12 +61,13 @@ func (a *adoption) joinTargets() {
 	ts := a.cat.Targets
 	for _, l := range a.found.LUNs {
 		old := ts.get(l.Target)
-		if old == nil && !a.mayGrant() {
-			continue
-		}
 		t := ts.newRecord(l.Target)
+		t.Created = Stamp{}
 		if old != nil {
 			t = old.clone()
+		}
+		if a.isReplaced(t) || (old == nil && !a.mayGrant(t)) {
+			continue
 		}
 		if old == nil || a.hasNewestList(old) {
 			a.takeList(t, l.Grants)
@@ -72,17 +80,26 @@ func (a *adoption) joinTargets() {
 	}
 }
 
+// isReplaced reports whether the described target with the name of t has been deleted or created again since.
+func (a *adoption) isReplaced(t *TargetRecord) bool {
+	last := t.Created
+	if deleted := a.cat.Targets.mu.deleted[t.IQN]; deleted != nil {
+		last = newest(last, deleted.Deleted)
+	}
+	return older(a.found.Stamp, last)
+}
+
 // takeLUN gives the volume a described LUN of t, unless that LUN or the volume's own in t is newer.
 func (a *adoption) takeLUN(t *TargetRecord, l DescribedLUN) {
-	want := LUN{LUN: l.LUN, Volume: a.old.ID, ReadOnly: l.ReadOnly, Mapped: a.found.Stamp}
+	want := LUN{LUN: l.LUN, Volume: a.old.ID, ReadOnly: l.ReadOnly, Changed: a.found.Stamp}
 	if i := t.indexOf(want.Volume); i >= 0 {
-		if t.LUNs[i].same(want) || !a.revokedSince || !a.replaces(t.LUNs[i].Mapped) {
+		if t.LUNs[i].same(want) || !a.revokedSince || !a.replaces(t.LUNs[i].Changed) {
 			return
 		}
 		a.revoke(t, want.Volume)
 		t.removeLUN(i)
 	}
-	if !a.mayGrant() {
+	if !a.mayGrant(t) {
 		return
 	}
 
@@ -94,7 +111,7 @@ func (a *adoption) takeLUN(t *TargetRecord, l DescribedLUN) {
 			return
 		}
 		a.revoke(t, other.Volume)
-		t.removeLUN(i)
+		a.cat.Targets.unmap(t, i, Stamp{})
 	}
 	t.addLUN(want)
 }
@@ -102,9 +119,9 @@ func (a *adoption) takeLUN(t *TargetRecord, l DescribedLUN) {
 // claim returns the last time at which a LUN is known to have had its volume.
 func (a *adoption) claim(l LUN) Stamp {
 	if v := a.cat.Volumes.any(l.Volume); v != nil {
-		return newest(l.Mapped, v.Stamps.Adopted)
+		return newest(l.Changed, v.Stamps.Adopted)
 	}
-	return l.Mapped
+	return l.Changed
 }
 
 // revoke has the access generation of a volume in t raised, if hosts may be using it.
@@ -118,11 +135,20 @@ func (a *adoption) revoke(t *TargetRecord, id layout.VolumeID) {
 func (a *adoption) hasNewestList(t *TargetRecord) bool {
 	var known Stamp
 	for _, l := range t.LUNs {
-		if v := a.cat.Volumes.any(l.Volume); v != nil && v.ID != a.old.ID && !older(v.Stamps.Adopted, l.Mapped) {
-			known = newest(known, v.Stamps.Adopted)
+		if l.Volume != a.old.ID {
+			known = newest(known, a.cat.Targets.listKnownBy(l))
 		}
 	}
 	return a.replaces(known)
+}
+
+// listKnownBy returns the Stamp of the adopted description that has a LUN, and with it the access list of its target. It is
+// zero if there is none. The caller holds the turn.
+func (ts *Targets) listKnownBy(l LUN) Stamp {
+	if v := ts.cat.Volumes.any(l.Volume); v != nil && !older(v.Stamps.Adopted, l.Changed) {
+		return v.Stamps.Adopted
+	}
+	return Stamp{}
 }
 
 // takeList gives t a described access list, except for the entries that were allowed or denied later.
@@ -133,11 +159,12 @@ func (a *adoption) takeList(t *TargetRecord, described []SealedGrant) {
 	}
 	makeRoom := func() {
 		if a.x.Len() >= raiseBatch {
+			a.cat.Targets.put(a.x, t.clone()) // a removal must not be stored without its revocation
 			a.then()
 		}
 	}
 
-	mayAdd := a.mayGrant() && !older(a.found.Stamp, t.Denied)
+	mayAdd := a.mayGrant(t) && !older(a.found.Stamp, t.Denied)
 	for _, g := range t.Grants {
 		if !a.replaces(g.Allowed) {
 			mayAdd = mayAdd && t.IQN != a.old.BindingTarget() // a later binding may exclude the described ones

@@ -95,7 +95,7 @@ func (r *rig) dropStamps() {
 		}
 		t := r.Targets.get(groupIQN).clone()
 		for i := range t.LUNs {
-			t.LUNs[i].Mapped = Stamp{}
+			t.LUNs[i].Changed = Stamp{}
 		}
 		x.Put(targetTable, t.IQN, t)
 		return nil
@@ -183,9 +183,6 @@ func TestUndescribedRevocation(t *testing.T) {
 				held := r.reported(missed, b, r.description(3))
 				if late {
 					r.restored(heldData{silent: errors.New("it is down")})
-					if pending := r.volume("b").Pending; len(pending) > 0 {
-						t.Errorf("the new access generation would hide what the copysets %v know", pending)
-					}
 					r.hold(held)
 				} else {
 					r.restored(held)

@@ -130,7 +130,7 @@ func (ts *Targets) Deny(ctx context.Context, iqn, host string) (*TargetRecord, [
 		ts.endReservations(x, t, *gone)
 		left := slices.DeleteFunc(slices.Clone(t.Grants), func(g SealedGrant) bool { return g.Name == gone.Name })
 		ts.lists.delete(x, t, left, gone.Name)
-		ts.cat.Describer.stampDenial(t)
+		t.Denied = ts.cat.Describer.stampAfterRestore()
 		for _, l := range t.LUNs {
 			raised = append(raised, l.Volume)
 		}

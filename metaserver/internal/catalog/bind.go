@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -50,6 +51,9 @@ func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err e
 		return err
 	}
 	v := out.Volume
+	if v.Restore.Hold { // its copysets may know of another binding
+		return errReconciling(v)
+	}
 	t, err := ts.bindingTarget(v, MapOptions{RefuseReuse: q.RefuseReuse})
 	if err != nil {
 		return err
@@ -178,10 +182,7 @@ func (ts *Targets) Unbind(ctx context.Context, volume, host string, number uint6
 		if out.Volume, err = ts.cat.Volumes.named(volume); err != nil {
 			return err
 		}
-		t := ts.get(out.Volume.BindingTarget())
-		if t == nil {
-			return nil
-		}
+		t := cmp.Or(ts.get(out.Volume.BindingTarget()), &TargetRecord{})
 		for _, g := range t.Grants {
 			hostMatches := host == "" || host == g.Host() || host == g.Name
 			numberMatches := number == 0 || number == g.Binding.Number
@@ -191,10 +192,13 @@ func (ts *Targets) Unbind(ctx context.Context, volume, host string, number uint6
 				out.Left = append(out.Left, g)
 			}
 		}
+		if len(out.Removed) == 0 && out.Volume.Restore.Hold { // its copysets may know of the binding
+			return errReconciling(out.Volume)
+		}
 		for _, l := range t.LUNs {
 			raised = append(raised, l.Volume)
 		}
-		if len(out.Removed) > 0 || len(out.Left) == 0 {
+		if t.IQN != "" && (len(out.Removed) > 0 || len(out.Left) == 0) {
 			emptied = ts.unbind(x, t.clone(), &out, raised)
 		}
 		return nil
@@ -218,7 +222,7 @@ func (ts *Targets) Unbind(ctx context.Context, volume, host string, number uint6
 // has to be deleted later, because administrators have mapped more volumes there than one transaction can raise.
 func (ts *Targets) unbind(x *metastore.Tx, t *TargetRecord, r *UnbindResult, volumes []layout.VolumeID) (emptied bool) {
 	ts.endReservations(x, t, r.Removed...)
-	ts.cat.Describer.stampDenial(t)
+	t.Denied = ts.cat.Describer.stampAfterRestore()
 	if len(r.Left) > 0 {
 		for _, g := range r.Removed {
 			ts.lists.delete(x, t, r.Left, g.Name)
@@ -235,11 +239,13 @@ func (ts *Targets) unbind(x *metastore.Tx, t *TargetRecord, r *UnbindResult, vol
 	t.Raise = append(t.Raise, volumes...)
 	if slices.Contains(t.Raise, r.Volume.ID) {
 		t.Raise = slices.DeleteFunc(t.Raise, func(id layout.VolumeID) bool { return id == r.Volume.ID })
-		ts.cat.Volumes.put(x, ts.cat.Access.nextRights(r.Volume.ID))
+		v := ts.cat.Access.nextRights(r.Volume.ID)
+		v.Stamps.Unbound = ts.cat.Describer.stamp()
+		ts.cat.Volumes.put(x, v)
 	}
 	ts.cat.Access.raiseListed(x, t)
 	if len(r.Left) == 0 && len(t.Raise) == 0 {
-		ts.forget(x, t)
+		ts.forget(x, t, Stamp{})
 		return false
 	}
 	ts.put(x, t)

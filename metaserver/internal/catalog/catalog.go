@@ -190,6 +190,7 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	cat.revoker = newRevoker(revokerOptions{
 		Log: o.Log, Raiser: o.Raiser, Retry: o.RaiseRetry, Now: o.Now,
 		Next: cat.Access.raiseTargets, Publish: o.Publish, Unreported: o.Unreported, Acked: cat.Access.recordAcks,
+		BeforeRaise: cat.Reconciler.keepEnforced,
 	})
 	var err error
 	if cat.ids, err = metastore.LoadIDs(ctx, o.Store, "namespace", ids{Volume: 1, Initiator: 1}); err != nil {

@@ -213,7 +213,7 @@ func (d *Discovery) takeLayout(ctx context.Context, found *Description, wasRecor
 	return d.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		old := d.cat.Volumes.any(found.Volume.ID)
 		if old == nil && !wasRecorded {
-			d.add(x, d.newRecord(found), found)
+			d.add(x, d.newRecord(x, found), found)
 			return nil
 		}
 		if old == nil || old.Deleting || !outgrown(old, found) {
@@ -250,7 +250,7 @@ func (d *Discovery) reconcileAgain(old *VolumeRecord) *VolumeRecord {
 
 // newRecord returns the record for a described volume that the metadata lacks. Its adoption follows, which decides
 // about its name and its LUNs. The caller holds the turn.
-func (d *Discovery) newRecord(found *Description) *VolumeRecord {
+func (d *Discovery) newRecord(x *metastore.Tx, found *Description) *VolumeRecord {
 	vs := d.cat.Volumes
 	v := *found.Volume
 	v.Stamps = VolumeStamps{Adopted: found.Stamp}
@@ -273,7 +273,13 @@ func (d *Discovery) newRecord(found *Description) *VolumeRecord {
 		if _, taken := vs.mu.names[v.Name]; taken {
 			v.Name = vs.freeName(&v)
 		}
-		vs.avoidTwin(&v)
+		if twin := vs.get(vs.mu.naas[v.NAA]); twin != nil && twin.NeedsConfirmation == ConfirmDeleted {
+			purged := new(*twin)
+			purged.NAA, purged.Serial = vs.identity()
+			vs.write(x, purged)
+		} else {
+			vs.avoidTwin(&v)
+		}
 	}
 
 	// Its copysets get the new generation from the reconciliation, which first compares theirs with the description.

@@ -84,7 +84,7 @@ func (d *Discovery) Supplement(ctx context.Context, b *Backup) (taken int, err e
 			case old == nil:
 				added = true
 				found.LUNs = b.lunsOf(v)
-				next := d.newRecord(found)
+				next := d.newRecord(x, found)
 				if len(found.LUNs) > 0 {
 					next.NeedsConfirmation = ConfirmAccess
 				}

@@ -140,7 +140,7 @@ func (ts *Targets) reuseError(t *TargetRecord, o MapOptions, reused []LUN) error
 // removeLUN unmaps t.LUNs[i].
 func (t *TargetRecord) removeLUN(i int) {
 	gone := t.LUNs[i]
-	gone.Mapped = Stamp{}
+	gone.Changed = Stamp{}
 	t.LUNs = slices.Delete(t.LUNs, i, i+1)
 	t.Freed = append(slices.DeleteFunc(t.Freed, func(l LUN) bool { return l.LUN == gone.LUN }), gone)
 }

@@ -387,6 +387,7 @@ func (r *reconciliation) store(x *metastore.Tx) error {
 	next.RangeSnapshots = r.next.RangeSnapshots
 	next.Clone = r.next.Clone
 	next.Restore.end()
+	next.Restore.Access = 0
 	next.Salvage.Withheld = next.Salvage.Withheld || r.withhold
 	r.storeMove(x, &next)
 

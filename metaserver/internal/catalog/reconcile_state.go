@@ -10,7 +10,7 @@ import (
 )
 
 // takeState adopts the newest description of a volume whose copysets have all responded. If that may not be the volume's
-// last state, the volume waits for an administrator. takeState runs before all copysets get the new access generation.
+// last state, the volume waits for an administrator.
 func (r *reconciliation) takeState(ctx context.Context) error {
 	if r.old.Restore.Pending != Restored || r.deleted() {
 		return nil
@@ -32,6 +32,33 @@ func (r *reconciliation) takeState(ctx context.Context) error {
 		}
 		if v := new(*old); r.cat.flagUnknownState(v, r.described, enforced) {
 			r.cat.Volumes.put(x, v)
+		}
+		return nil
+	})
+}
+
+// keepEnforced stores the access generation that a copyset has for a held volume, before the revoker overwrites it. That may
+// be the only trace of a revocation in the lost metadata.
+func (rc *Reconciler) keepEnforced(ctx context.Context, id layout.VolumeID, c layout.CopysetID) error {
+	rc.mu.RLock()
+	v := rc.cat.Volumes.any(id)
+	rc.mu.RUnlock()
+	if v == nil || !v.Restore.Hold {
+		return nil
+	}
+	has, err := rc.cat.o.Raiser.RaiseAccess(ctx, c, v.CopyID(), 0)
+	if err != nil {
+		return err
+	}
+	return rc.cat.w.Update(ctx, func(x *metastore.Tx) error {
+		old := rc.cat.Volumes.any(id)
+		if old == nil || !old.Restore.Hold {
+			return nil
+		}
+		next := new(*old)
+		next.Restore.Enforced = old.enforcedInLostMetadata(snapshots.CopysetStates{c: {Access: has}})
+		if next.Restore.Enforced > max(old.Restore.Enforced, old.Restore.Access) {
+			rc.cat.Volumes.put(x, next)
 		}
 		return nil
 	})

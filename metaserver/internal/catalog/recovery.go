@@ -66,12 +66,12 @@ func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error
 	return nil
 }
 
-// adoptProbed adopts the descriptions of the volumes that hosts will use immediately, and returns those that differed. The
-// oldest comes first, so that each contested name and LUN ends with the newest claim.
+// adoptProbed adopts the descriptions that the probe has seen, and returns the volumes that differed. The oldest comes first,
+// so that each contested name and LUN ends with the newest claim.
 func (cat *Catalog) adoptProbed(ctx context.Context, p probe) (updated map[layout.VolumeID]bool, err error) {
 	var descriptions []*Description
 	for v := range cat.Volumes.all() {
-		if found := currentDescription(v, p.inv); found != nil && !v.Restore.Hold {
+		if found := newestDescription(p.inv[v.CopyID()]); found != nil && !v.Deleting && found.supersedes(v, v.restoredAccess()) {
 			descriptions = append(descriptions, found)
 		}
 	}
@@ -84,7 +84,7 @@ func (cat *Catalog) adoptProbed(ctx context.Context, p probe) (updated map[layou
 			if v != nil && cat.differs(v, found) {
 				updated[v.ID] = true
 				a := &adoption{cat: cat, x: x, found: found, old: v}
-				a.run(v.Access)
+				a.run(v.restoredAccess())
 			}
 			return nil
 		})
@@ -106,10 +106,10 @@ func (cat *Catalog) recoverVolume(old *VolumeRecord, above uint64, p probe) *Vol
 		return v
 	}
 
-	// A volume that is still held from an earlier recovery has not been compared yet.
 	if !old.Restore.Hold {
-		v.Restore = Restore{Access: old.Access, Former: old.Restore.Former}
+		v.Restore = Restore{Former: old.Restore.Former}
 	}
+	v.Restore.Access = old.restoredAccess()
 	if old.Deleting {
 		cat.Trash.takeBack(v)
 	}
@@ -120,14 +120,11 @@ func (cat *Catalog) recoverVolume(old *VolumeRecord, above uint64, p probe) *Vol
 
 	states := p.inv[v.CopyID()]
 	found := newestDescription(states)
-	if !old.Restore.Hold && found != nil && found.supersedes(old, old.Access) { // adoptProbed has seen it
+	if found != nil && !old.Deleting && found.supersedes(old, old.restoredAccess()) { // adoptProbed has seen it
 		v.Stamps.Adopted = found.Stamp
 	}
 	v.Restore.Enforced = old.enforcedInLostMetadata(states)
-	if v.Restore.Hold {
-		// The new generation would hide what the other copysets know. They get it from the reconciliation.
-		v.Pending = slices.DeleteFunc(v.Pending, func(c layout.CopysetID) bool { return p.failed[c] != nil })
-	} else if !deletedIn(states) {
+	if !v.Restore.Hold && !deletedIn(states) {
 		cat.flagUnknownState(v, found, v.Restore.Enforced)
 	}
 	return v

@@ -55,8 +55,8 @@ type Restore struct {
 	Above  uint64 `json:"above,omitempty"`
 	// Former are the copies that the volume has left since the backup. The end of the reconciliation deletes them.
 	Former []layout.VolumeID `json:"former,omitempty"`
-	// Access is the volume's access generation in the restored metadata. Enforced is the highest one from the lost metadata
-	// that a copyset had reported when it was told the new one.
+	// Access is the volume's access generation in the restored metadata, until all its copysets have been compared with that.
+	// Enforced is the highest one from the lost metadata that a copyset had before it got the new one.
 	Access   layout.AccessGeneration `json:"access,omitempty"`
 	Enforced layout.AccessGeneration `json:"enforced,omitempty"`
 	// Discovered means that the metadata lacked the volume, and Updated that it lacked a change of its state.
@@ -79,6 +79,12 @@ func (r *Restore) end() {
 }
 
 func (v *VolumeRecord) reconciling() bool { return v.Restore.Pending != "" && !v.Deleting }
+
+// restoredAccess returns the access generation of the state that a restored record has. An earlier recovery may have raised
+// Access without having seen all descriptions.
+func (v *VolumeRecord) restoredAccess() layout.AccessGeneration {
+	return cmp.Or(v.Restore.Access, v.Access)
+}
 
 // MayHaveMoved reports whether the volume may have a later copy than its record, until it is reconciled.
 func (v *VolumeRecord) MayHaveMoved() bool { return v.reconciling() && v.Restore.Unsafe }
@@ -126,8 +132,7 @@ func newReconciler(cat *Catalog) *Reconciler {
 
 // probe is what the copysets report right after a restore, before access generations are raised.
 type probe struct {
-	inv    snapshots.Inventory
-	failed map[layout.CopysetID]error
+	inv snapshots.Inventory
 	// safe has the volumes that hosts can use before their reconciliation.
 	safe map[layout.VolumeID]bool
 }
@@ -157,10 +162,10 @@ func (rc *Reconciler) probe(ctx context.Context) (p probe) {
 
 	p.inv = snapshots.Inventory{}
 	p.safe = map[layout.VolumeID]bool{}
-	p.failed = rc.cat.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), p.inv)
+	failed := rc.cat.o.Replicas.Inspect(ctx, slices.Collect(maps.Keys(used)), p.inv)
 	for v := range rc.cat.Volumes.all() {
 		states := p.inv[v.CopyID()]
-		p.safe[v.ID] = !v.Restore.Unsafe && servable(v, states, p.failed) && !rc.mayRollBack(v, states) && !outgrown(v, newestDescription(states))
+		p.safe[v.ID] = !v.Restore.Unsafe && servable(v, states, failed) && !rc.mayRollBack(v, states) && !outgrown(v, newestDescription(states))
 	}
 	return p
 }

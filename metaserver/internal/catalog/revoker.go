@@ -79,6 +79,8 @@ type revokerOptions struct {
 	Publish func(context.Context) error
 	// Unreported is Options.Unreported. A deletion waits for these copysets, because the metadata may be old.
 	Unreported func() map[layout.CopysetID]bool
+	// BeforeRaise is called before a copyset gets a higher access generation, which it does not if that fails. It may be nil.
+	BeforeRaise func(context.Context, layout.VolumeID, layout.CopysetID) error
 	// Acked records that copysets have acknowledged the access generation of v. It reports whether it must be called
 	// again.
 	Acked func(ctx context.Context, v Revocation, copysets map[layout.CopysetID]bool) (again bool, err error)
@@ -366,7 +368,7 @@ func (r *revoker) notify(ctx context.Context, v Revocation, s *revocationState) 
 			case v.Deleting:
 				err = r.o.Raiser.DeleteVolume(attempt, c, cmp.Or(v.Copy, v.ID))
 			default:
-				_, err = r.o.Raiser.RaiseAccess(attempt, c, cmp.Or(v.Copy, v.ID), v.Access)
+				err = r.raise(attempt, v, c)
 			}
 			if err != nil {
 				if ctx.Err() == nil {
@@ -412,4 +414,14 @@ func (r *revoker) note(v Revocation, s *revocationState, err error) {
 		r.o.Log.Warn("access revocation for a volume has not reached all copysets, retrying",
 			zap.String("volume", v.Name), zap.Error(err))
 	}
+}
+
+func (r *revoker) raise(ctx context.Context, v Revocation, c layout.CopysetID) error {
+	if r.o.BeforeRaise != nil {
+		if err := r.o.BeforeRaise(ctx, v.ID, c); err != nil {
+			return err
+		}
+	}
+	_, err := r.o.Raiser.RaiseAccess(ctx, c, cmp.Or(v.Copy, v.ID), v.Access)
+	return err
 }

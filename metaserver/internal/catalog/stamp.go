@@ -22,8 +22,8 @@ type VolumeStamps struct {
 	Name Stamp `json:"name,omitzero"`
 	// Settings covers the labels and the limit.
 	Settings Stamp `json:"settings,omitzero"`
-	// Revoked is the last time that the volume may have lost a LUN or a host.
-	Revoked Stamp `json:"revoked,omitzero"`
+	// Unbound is the last removal of a binding, whose target may have ended with it.
+	Unbound Stamp `json:"unbound,omitzero"`
 	// Adopted is the newest description that the metadata has taken over after a restore.
 	Adopted Stamp `json:"adopted,omitzero"`
 }
@@ -65,16 +65,17 @@ func (d *Describer) stampVolume(v *VolumeRecord) {
 func (d *Describer) stampLUNs(t *TargetRecord) {
 	old := d.cat.Targets.get(t.IQN)
 	for i, l := range t.LUNs {
-		if l.Mapped == (Stamp{}) && (old == nil || !slices.Contains(old.LUNs, l)) {
-			t.LUNs[i].Mapped = d.stamp()
+		if l.Changed == (Stamp{}) && (old == nil || !slices.Contains(old.LUNs, l)) {
+			t.LUNs[i].Changed = d.stamp()
 		}
 	}
 }
 
-// stampDenial notes that t loses an access entry. Only a volume that restored metadata has yet to find can miss that: the
-// others get a new access generation. The caller holds the turn.
-func (d *Describer) stampDenial(t *TargetRecord) {
-	if d.cat.o.RestoredBelow != 0 {
-		t.Denied = d.stamp()
+// stampAfterRestore returns the Stamp for the removal of an access entry or a target. Only a description that restored
+// metadata has yet to see could undo that, so other metadata stores none. The caller holds the turn.
+func (d *Describer) stampAfterRestore() Stamp {
+	if d.cat.o.RestoredBelow == 0 {
+		return Stamp{}
 	}
+	return d.stamp()
 }

@@ -31,12 +31,13 @@ type LUN struct {
 	LUN      uint32          `json:"lun"`
 	Volume   layout.VolumeID `json:"volume"`
 	ReadOnly bool            `json:"read_only,omitempty"`
-	Mapped   Stamp           `json:"mapped,omitzero"`
+	// Changed is when the LUN was mapped or, in TargetRecord.Freed, when a command has unmapped it.
+	Changed Stamp `json:"changed,omitzero"`
 }
 
 // same reports whether two LUNs differ at most in their stamps.
 func (l LUN) same(other LUN) bool {
-	other.Mapped = l.Mapped
+	other.Changed = l.Changed
 	return l == other
 }
 
@@ -60,8 +61,10 @@ type TargetRecord struct {
 	// Raise lists the volumes whose access generation has yet to be raised after a revocation, because they did not all
 	// fit into one transaction. It is sorted by id and has no duplicates.
 	Raise []layout.VolumeID `json:"raise,omitempty"`
-	// Denied is the last removal of an access entry since a metadata restore.
-	Denied Stamp `json:"denied,omitzero"`
+	// Created is zero for a target that has come from a description. Denied is the last time at which an access entry may
+	// have been removed, as far as that matters since a metadata restore.
+	Created Stamp `json:"created,omitzero"`
+	Denied  Stamp `json:"denied,omitzero"`
 }
 
 func (t *TargetRecord) clone() *TargetRecord {
@@ -270,7 +273,7 @@ func (ts *Targets) Delete(ctx context.Context, iqn string) error {
 		}
 		ts.endReservations(x, t, t.Grants...)
 		ts.lists.deleteAll(x, t.clone())
-		ts.forget(x, t)
+		ts.forget(x, t, ts.cat.Describer.stampAfterRestore())
 		return nil
 	})
 }
@@ -321,7 +324,7 @@ func (ts *Targets) UnmapLUN(ctx context.Context, iqn string, lun uint32) (*Targe
 			return false, apierr.New(apierr.NotFound, "target %s has no LUN %d: see ashlar target show %s", t.Name(), lun, t.Name())
 		}
 		raised = append(raised, t.LUNs[i].Volume)
-		t.removeLUN(i)
+		ts.unmap(t, i, ts.cat.Describer.stamp())
 		ts.cat.Access.revoke(x, t, raised...)
 		return true, nil
 	})
@@ -330,6 +333,13 @@ func (ts *Targets) UnmapLUN(ctx context.Context, iqn string, lun uint32) (*Targe
 	}
 	pending, err := ts.cat.Access.await(ctx, raised...)
 	return t, pending, err
+}
+
+// unmap removes t.LUNs[i]. The target takes over what the volume's description has shown about its access list.
+func (ts *Targets) unmap(t *TargetRecord, i int, at Stamp) {
+	t.Denied = newest(t.Denied, ts.listKnownBy(t.LUNs[i]))
+	t.removeLUN(i)
+	t.Freed[len(t.Freed)-1].Changed = at
 }
 
 func readOnlyNote(readOnly bool) string {

@@ -13,11 +13,12 @@ import (
 const deletedTargetsMax = 1000
 
 // deletedTarget is the record of a deleted target. Hosts take a new target with the same iSCSI name for the old one, so
-// it inherits the freed LUNs. The record only leads to a question, and needs no feature level.
+// it inherits the freed LUNs. The record also keeps a description from bringing the target back.
 type deletedTarget struct {
 	IQN           string `json:"iqn"`
 	Freed         []LUN  `json:"freed"`
 	DeletedUnixMs int64  `json:"deleted_unix_ms"`
+	Deleted       Stamp  `json:"deleted,omitzero"`
 }
 
 // loadDeleted reads the records of deleted targets.
@@ -30,20 +31,21 @@ func (ts *Targets) loadDeleted(ctx context.Context) error {
 
 // newRecord returns the record for a new target. The caller holds the turn.
 func (ts *Targets) newRecord(iqn string) *TargetRecord {
-	t := &TargetRecord{IQN: iqn, CreatedUnixMs: ts.cat.o.Now().UnixMilli()}
+	t := &TargetRecord{IQN: iqn, CreatedUnixMs: ts.cat.o.Now().UnixMilli(), Created: ts.cat.Describer.stamp()}
 	if d := ts.mu.deleted[iqn]; d != nil {
 		t.Freed = slices.Clone(d.Freed)
 	}
 	return t
 }
 
-// forget adds the removal of a target without LUNs to x, and keeps its freed LUNs.
-func (ts *Targets) forget(x *metastore.Tx, t *TargetRecord) {
+// forget adds the removal of a target without LUNs to x, and keeps its freed LUNs and the Stamp of its deletion, which may
+// be zero.
+func (ts *Targets) forget(x *metastore.Tx, t *TargetRecord, at Stamp) {
 	x.Delete(targetTable, t.IQN)
 	x.Apply(func() { ts.setLocked(t.IQN, nil) })
 
 	deletedBefore := ts.mu.deleted[t.IQN] != nil
-	if len(t.Freed) == 0 {
+	if len(t.Freed) == 0 && at == (Stamp{}) {
 		if deletedBefore {
 			ts.dropDeleted(x, t.IQN)
 		}
@@ -56,7 +58,7 @@ func (ts *Targets) forget(x *metastore.Tx, t *TargetRecord) {
 		})
 		ts.dropDeleted(x, oldest.IQN)
 	}
-	d := &deletedTarget{IQN: t.IQN, Freed: t.Freed, DeletedUnixMs: ts.cat.o.Now().UnixMilli()}
+	d := &deletedTarget{IQN: t.IQN, Freed: t.Freed, DeletedUnixMs: ts.cat.o.Now().UnixMilli(), Deleted: at}
 	x.Put(deletedTargetTable, d.IQN, d)
 	x.Apply(func() { ts.mu.deleted[d.IQN] = d })
 }
