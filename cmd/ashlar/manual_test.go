@@ -43,7 +43,7 @@ func TestManualCommands(t *testing.T) {
 	}
 	root := newRoot()
 	found := 0
-	for _, page := range append(pages, "../../README.md") {
+	for _, page := range append(pages, "../../docs/reference/scsi.md", "../../README.md") {
 		for _, c := range manualCommand.FindAllStringSubmatch(readText(t, page), -1) {
 			found++
 			if err := checkCommand(root, strings.Fields(c[1])); err != nil {

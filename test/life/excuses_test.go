@@ -69,7 +69,7 @@ var delays = []delay{
 	{`linux.md, "Timeouts": "A path that loses many packets"`, func(l *life, o *operation) time.Duration {
 		return when(o.host.isMultipath() && l.pathLossy.After(o.start), 5*time.Second)
 	}},
-	{`hosts.md, "Reservations": PREEMPT AND ABORT ends commands without a status`, func(_ *life, o *operation) time.Duration {
+	{`reference/scsi.md, "Reservations": PREEMPT AND ABORT ends commands without a status`, func(_ *life, o *operation) time.Duration {
 		return when(!o.host.aborted.Before(o.start), hostTimeout)
 	}},
 	{`reliability.md, "all disks are slow": five syncs for a write, and three or more for an election`, func(l *life, o *operation) time.Duration {
@@ -88,7 +88,7 @@ var refusals = []struct {
 	{`hosts.md, "A host is refused": the host is not bound`, func(l *life, o *operation) bool {
 		return !isNoSpace(o.err) && !isMediumError(o.err) && !l.lastBarred(o).Before(o.start)
 	}},
-	{`hosts.md, "Reservations"`, func(l *life, o *operation) bool {
+	{`reference/scsi.md, "Reservations"`, func(l *life, o *operation) bool {
 		excluded := o.host.unregistered || !l.unmanaged.learned(o.host.registered).Before(o.start)
 		// The other host may be the holder, and the retry of a preemption finds no key.
 		pointless := o.kind == opReserve || o.isReservation() && len(o.attempts()) > 1
