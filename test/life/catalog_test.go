@@ -33,6 +33,8 @@ type entry struct {
 	trash *setting[trashState]
 	// nameMayBeTaken is set if a metadata restore may have given the volume's name to another one.
 	nameMayBeTaken bool
+	// creationMayBeLost is set if neither a restored backup nor the copysets may have known of the volume.
+	creationMayBeLost bool
 }
 
 func newEntry(name string) entry { return entry{names: newSetting(name), trash: newSetting(inUse)} }
@@ -90,6 +92,14 @@ func (l *life) mayBePurged(v *volume) bool {
 	return v.trash.mayBe(purged) || l.everFull && v.trash.mayBe(inTrash)
 }
 
+// mayHaveLeftNoTrace reports whether a metadata restore may have lost an empty volume, of which no copyset has stored
+// anything.
+func (v *volume) mayHaveLeftNoTrace() bool {
+	isData := func(stamps []stamp) bool { return !slices.Contains(stamps, zeros) }
+	hasData := slices.ContainsFunc(v.history, func(c *change) bool { return c.certain && slices.ContainsFunc(c.to, isData) })
+	return v.creationMayBeLost && !hasData
+}
+
 // learnDescribed notes that the copysets know all but the last changes, if nothing has hindered the metaserver for a while.
 func (l *life) learnDescribed() {
 	hindered := latest(l.changed, l.unmanaged.end, l.quorumLost, l.restartedAlone, l.networkCut, l.slowed, l.filled, l.crowded, l.lastSalvage, l.recovered)
@@ -120,6 +130,7 @@ func (l *life) restoreCatalog(saved time.Time) {
 // forgetChanges allows each change after a time to be lost.
 func (l *life) forgetChanges(after time.Time) {
 	for _, v := range l.volumes {
+		v.creationMayBeLost = v.creationMayBeLost || v.listed.GetCreatedUnixMs() > after.UnixMilli()
 		v.trash.forgetChanges(after)
 		v.names.forgetChanges(when(!l.mayBePurged(v), after)) // a purged volume has no description
 		v.nameMayBeTaken = v.nameMayBeTaken || !v.names.isCertain() || !v.trash.isCertain() || l.mayBePurged(v)

@@ -75,7 +75,7 @@ func (l *life) checkNothingIsMissing(all *listing) {
 	for id, v := range l.volumes {
 		present := slices.ContainsFunc(all.volumes, func(listed *metav1.Volume) bool { return listed.GetId() == id })
 		trashed := slices.ContainsFunc(all.trash, func(listed *metav1.Volume) bool { return listed.GetId() == id })
-		undescribed := v.unrecorded && l.salvaged
+		undescribed := v.unrecorded && l.salvaged || v.mayHaveLeftNoTrace()
 		if !present && !trashed && !v.mayVanish && !l.mayBePurged(v) && !undescribed {
 			violated("data", "volume %s has vanished", v.name())
 		}
