@@ -15,6 +15,8 @@ const (
 	lingerMax = 10 * time.Second
 	// calmMax is how long an alarm that is based on measurements or retries may outlast its fault.
 	calmMax = 2 * time.Minute
+	// pathMovesWindow is the time in which the alarm path-moves counts the moves of a path.
+	pathMovesWindow = 10 * time.Minute
 )
 
 // checkAlarms checks that each alarm is explained by a fault.
@@ -55,6 +57,8 @@ func (l *life) explains(a *metav1.Alarm) bool {
 		return recent(l.gatewayCut)
 	case "path-lost", "host-without-path": // a path that has timed out stays lost until the host logs in again
 		return l.unsettled(l.networkCut) || l.anyHadTrouble("gateway-")
+	case "path-moves": // a host with one session alternates between the gateways while its commands time out
+		return time.Since(l.quorumLost) < pathMovesWindow
 	case "chunkserver-silent", "gateway-cut-off", "chunkserver-unreached":
 		return recent(l.networkCut) || l.anyHadTrouble("") || recent(l.etcdTroubled)
 	case "network-fault":
