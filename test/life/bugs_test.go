@@ -52,8 +52,8 @@ var plantedBugs = []plantedBug{
 		name: "RevocationSkipsCopysets",
 		edits: []edit{{
 			"metaserver/internal/catalog",
-			"RaiseAccess(attempt, c, cmp.Or(v.Copy, v.ID), v.Access)",
-			"RaiseAccess(attempt, c, cmp.Or(v.Copy, v.ID), 0)",
+			"RaiseAccess(ctx, c, cmp.Or(v.Copy, v.ID), v.Access)",
+			"RaiseAccess(ctx, c, cmp.Or(v.Copy, v.ID), 0)",
 		}},
 		seed: 111, features: "fencing", finding: "has succeeded, although the host was",
 	},
