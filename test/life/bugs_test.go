@@ -55,7 +55,7 @@ var plantedBugs = []plantedBug{
 			"RaiseAccess(ctx, c, cmp.Or(v.Copy, v.ID), v.Access)",
 			"RaiseAccess(ctx, c, cmp.Or(v.Copy, v.ID), 0)",
 		}},
-		seed: 111, features: "fencing", finding: "has succeeded, although the host was",
+		seed: 112, features: "fencing", finding: "has succeeded, although the host was",
 	},
 	{
 		// A move switches while a host may still retry a COMPARE AND WRITE, which the new copy does not recognize.
@@ -74,7 +74,7 @@ var plantedBugs = []plantedBug{
 			{"metaserver/internal/catalog", "ms.cat.o.Space.FullDisk(v.copysets())", "ms.cat.o.Space.FullDisk(nil)"},
 			{"metaserver/internal/catalog", "ms.cat.o.Space.FullDisk(m.Copysets)", "ms.cat.o.Space.FullDisk(nil)"},
 		},
-		seed: 144, features: "moves,small disks", finding: "no fault allows that: check condition: sense 07/27/07",
+		seed: 145, features: "moves,small disks", finding: "no fault allows that: check condition: sense 07/27/07",
 	},
 	{
 		// After a metadata restore, the copysets that become known within 30 s are taken for all copysets of a moved volume.
