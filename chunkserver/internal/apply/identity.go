@@ -202,7 +202,7 @@ func (c *Content) judge(d Damage, q copyRequest, got *Copy) verdict {
 		return unproven
 	case got.Span.overlaps(d.span), d.span.First <= got.From && got.From <= got.Through && got.Through <= d.span.Last:
 		return sameVersion
-	case got.At.Index != 0 && got.At.Index < d.span.First && d.exact:
+	case !got.Span.empty() && got.At.Index < d.span.First && d.exact: // without a span, it may have missed only a FILL
 		return otherVersion
 	}
 	return unproven
