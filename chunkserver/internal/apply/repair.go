@@ -182,7 +182,9 @@ func (r *Repairer) fetch(ctx context.Context, c *Content, e *blockstore.Checksum
 		got, err := r.read(ctx, c, q, e.Block)
 		return response{to: q, Copy: got}, err
 	}
+	var newest uint64 // the last entry that a copy may contain
 	put := func(got response) error {
+		newest = max(newest, got.At.Index, got.Through)
 		switch {
 		case got.verdict == sameVersion:
 			return c.repairNamed(ctx, h.Damage, got.Data)
@@ -194,11 +196,25 @@ func (r *Repairer) fetch(ctx context.Context, c *Content, e *blockstore.Checksum
 		return e
 	}
 	err = firstCopy(ctx, r.clock, r.stopped, requests, read, put)
+	if err != nil && !entry && h.current && r.overwritten(ctx, c, h.Damage, newest) {
+		return nil
+	}
 	if err != nil {
 		return fmt.Errorf("apply: copyset %d: %w", c.id, err)
 	}
 	r.repaired.Add(1)
 	return nil
+}
+
+// overwritten reports whether this replica no longer has a damaged block. It first waits for the entries up to index, because
+// the other replicas may have applied a write before this one.
+func (r *Repairer) overwritten(ctx context.Context, c *Content, d Damage, index uint64) bool {
+	r.catchUp(ctx, c, index)
+	h, err := c.holdingOf(ctx, d)
+	if err != nil {
+		return errors.Is(err, errBlockAhead) // an entry has had it replaced
+	}
+	return !h.current && len(h.versions) == 0
 }
 
 // copyRequest asks a chunkserver for a copy. It responds once it has applied the entries up to from, or immediately for
