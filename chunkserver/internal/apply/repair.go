@@ -270,7 +270,7 @@ func (r *Repairer) examine(ctx context.Context, c *Content, h holding, q copyReq
 
 	// The replica may lag behind the block's date, or not have said how far it is.
 	if v == unproven && q.from == 0 && got.At.Index < h.span.First {
-		h.Damage = c.extendByLog(h.Damage, got.At.Index)
+		h.Damage = c.extendByLog(ctx, h.Damage, got.At.Index)
 		v = c.judge(h.Damage, q, &got)
 	}
 

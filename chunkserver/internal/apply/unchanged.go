@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"context"
 	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -17,7 +18,7 @@ const (
 
 // extendByLog returns d with a span that begins at the last entry that may have changed the block, as far as this replica's log
 // shows, or at index goal. It is for blocks without an exact date, which all blocks are in directory formats below 6.
-func (c *Content) extendByLog(d Damage, goal uint64) Damage {
+func (c *Content) extendByLog(ctx context.Context, d Damage, goal uint64) Damage {
 	if d.exact || d.span.empty() {
 		return d
 	}
@@ -27,7 +28,7 @@ func (c *Content) extendByLog(d Damage, goal uint64) Damage {
 	}
 	oldest = max(oldest, goal+1, d.span.First-min(d.span.First, searchMax))
 
-	for d.span.First >= oldest {
+	for d.span.First >= oldest && ctx.Err() == nil {
 		end := d.span.First + 1
 		begin := max(oldest, end-min(end, searchStep))
 		entries, err := c.log.ReadHeads(begin, end)
