@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/peerlist"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/scrub"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -17,7 +18,7 @@ import (
 const identityName = "CHUNKSERVER"
 
 // ownNames are the other entries that a chunkserver creates in its directory.
-var ownNames = []string{"store", "log", "records", "GENERATION", "HISTORY", "LOST", "ORIGIN", peerlist.Name, scrub.Name, probeName}
+var ownNames = []string{"store", "log", "records", "GENERATION", "HISTORY", "LOST", "ORIGIN", peerlist.Name, scrub.Name, probeName, multiraft.SetAsideDir}
 
 // EraseDir deletes the data of a stopped chunkserver, so that the directory is like a new one. Files of other programs
 // stay. After an interruption, ReadDir still returns the owner.

@@ -27,6 +27,11 @@ func (h History) Detach(v layout.VolumeID) { h.c.content.Detach(v) }
 // Fill copies the inherited blocks of a range into the volume itself. The content does not change, even after an error,
 // which may leave only some blocks copied. Lost blocks are skipped. off and length must be multiples of the block size. Owner only.
 func (h History) Fill(ch layout.ChunkID, off, length uint32) error {
+	return h.FillSince(ch, off, length, 0)
+}
+
+// FillSince is Fill for a volume whose base has not changed since an applied index, which becomes the date of the copies.
+func (h History) FillSince(ch layout.ChunkID, off, length uint32, since uint64) error {
 	if length == 0 || (off|length)%layout.BlockSize != 0 || uint64(off)+uint64(length) > extent.ChunkMax {
 		return fmt.Errorf("%w: %d bytes at %d", ErrRange, length, off)
 	}
@@ -44,7 +49,7 @@ func (h History) Fill(ch layout.ChunkID, off, length uint32) error {
 			at := (first + i) * layout.BlockSize
 			p := buf[:k*layout.BlockSize]
 			if crcs, err = h.c.Read(ch, at, p, crcs[:0]); err == nil {
-				err = h.c.Write(ch, at, p, crcs)
+				err = h.c.write(ch, at, p, crcs, origin{inheritedSince: since})
 			}
 		}
 		if err == nil {

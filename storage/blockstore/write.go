@@ -21,11 +21,19 @@ const fewRuns = 4
 // A small write (Options.DeferBelow) stays in memory until the next checkpoint, so only larger writes can fail because
 // the file is not writable. After any error (ErrNoSpace, *IOError, *PoisonedError, ErrRange, ErrLost) nothing has changed.
 func (c *Copyset) Write(ch layout.ChunkID, off uint32, data []byte, crcs []uint32) error {
-	return c.write(ch, off, data, crcs, false)
+	return c.write(ch, off, data, crcs, origin{})
+}
+
+// origin says where the data of a write comes from. It is zero for new data.
+type origin struct {
+	// repair is set for a good copy of the block that is replaced.
+	repair bool
+	// inheritedSince, unless 0, is an index from which the volume has inherited the data.
+	inheritedSince uint64
 }
 
 // write is Write. With repair, data is a good copy of one block, which keeps its date.
-func (c *Copyset) write(ch layout.ChunkID, off uint32, data []byte, crcs []uint32, repair bool) error {
+func (c *Copyset) write(ch layout.ChunkID, off uint32, data []byte, crcs []uint32, from origin) error {
 	sp, err := extent.NewSpan(off, len(data))
 	if err != nil {
 		return err
@@ -70,9 +78,12 @@ func (c *Copyset) write(ch layout.ChunkID, off uint32, data []byte, crcs []uint3
 			ents = append(ents, extent.Entry{Addr: r.Start + extent.Addr(k), CRC: sp.CRC(i, data, crcs, &e)})
 		}
 	}
-	if repair {
+	switch {
+	case from.repair:
 		err = c.content.RemapRepaired(ch, sp.First, ents, deferred)
-	} else {
+	case from.inheritedSince != 0:
+		err = c.content.RemapFilled(ch, sp.First, sp.N, ents, deferred, from.inheritedSince)
+	default:
 		err = c.content.Remap(ch, sp.First, sp.N, ents, deferred)
 	}
 	if err != nil {
@@ -192,7 +203,7 @@ func (c *Copyset) Repair(ch layout.ChunkID, off uint32, data []byte) error {
 	// they keep the damaged block.
 	inPlace := c.s.file.Write(ent[0].Addr, data)
 	if !inherited {
-		return c.write(ch, off, data, []uint32{crc}, true)
+		return c.write(ch, off, data, []uint32{crc}, origin{repair: true})
 	}
 	// Giving the volume its own copy would make this replica differ from the others. On a full disk the block stays
 	// where it is.

@@ -25,6 +25,9 @@ import (
 // *blockstore.ChecksumError that names the block to fetch.
 var errBaseAhead = errors.New("apply: an inherited block was repaired with newer data")
 
+// rebasesMax bounds replicaData.rebasedAt.
+const rebasesMax = 1024
+
 // capture names a block of a version.
 type capture struct {
 	version      layout.Base
@@ -52,8 +55,13 @@ func (d *replicaData) capture(version layout.Base) {
 	}
 }
 
-// rebased forgets the blocks that were ahead in the content that a REBASE has replaced.
+// rebased notes a REBASE, and forgets the blocks that were ahead in the content that it has replaced.
 func (d *replicaData) rebased(id layout.VolumeID) {
+	if len(d.rebasedAt) >= rebasesMax {
+		d.loadedAt = d.index
+		clear(d.rebasedAt)
+	}
+	d.rebasedAt[id] = d.index
 	maps.DeleteFunc(d.ahead, func(p place, _ uint64) bool { return p.chunk.Volume == id })
 }
 

@@ -274,8 +274,10 @@ func (r *Repairer) examine(ctx context.Context, c *Content, h holding, q copyReq
 		v = c.judge(h.Damage, q, &got)
 	}
 
-	// A release up to 0.5.0 does not say how far it is, but responds to this request only if it has applied the block's write.
-	if v == unproven && q.from == 0 && got.At.Index == 0 && !h.span.empty() {
+	// An inherited block has no span, and a release up to 0.5.0 does not even say how far it is. But a replica responds to
+	// this request only if it has applied the block's date.
+	mayHaveApplied := got.At.Index == 0 || got.At.Index >= h.span.First
+	if v == unproven && q.from == 0 && got.Span.empty() && mayHaveApplied && !h.span.empty() {
 		since := copyRequest{of: q.of, chunk: q.chunk, from: h.span.First}
 		again, err := r.read(ctx, c, since, h.Block)
 		if err == nil {

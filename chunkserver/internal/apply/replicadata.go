@@ -74,6 +74,10 @@ type replicaData struct {
 	hit need
 	// untold is the last compare and write whose result a peer with a good copy could not supply.
 	untold uint64
+	// rebasedAt has the index of each volume's last REBASE after the index loadedAt. A block that a FILL copies has been
+	// the content since then, so a replica that has missed only the FILL can still supply it.
+	loadedAt  uint64
+	rebasedAt map[layout.VolumeID]uint64
 }
 
 // place names a block.
@@ -83,7 +87,10 @@ type place struct {
 }
 
 // dataOf returns the replica's data in cs.
-func dataOf(cs *blockstore.Copyset) *replicaData { return &replicaData{cs: cs} }
+func dataOf(cs *blockstore.Copyset) *replicaData {
+	applied, _ := cs.Applied()
+	return &replicaData{cs: cs, loadedAt: applied, rebasedAt: map[layout.VolumeID]uint64{}}
+}
 
 // Store returns the copyset of the store that has the data.
 func (d *replicaData) Store() *blockstore.Copyset { return d.cs }

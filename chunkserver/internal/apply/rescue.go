@@ -50,9 +50,12 @@ func Unreadable(err error) bool {
 // or deleted. That replica is the target. A Rescuer is not safe for concurrent use.
 //
 // Invariant: it gives a block up only if the target has reported that it has no good copy. A read error is no such
-// report, and neither is a copy that may be the same version. The other members need not report, because they keep their
-// copies.
+// report, and neither is a copy that may be the same version, unless that has been set aside. The other members need not
+// report, because they keep their copies.
 type Rescuer struct {
+	// SetAside, unless nil, durably stores a copy that is neither proved nor disproved. The target need not keep it then.
+	SetAside func(block *blockstore.ChecksumError, data []byte) error
+
 	r      *Repairer
 	c      *Content
 	target layout.ChunkserverID
@@ -257,7 +260,9 @@ func (x *Rescuer) ask(ctx context.Context, h holding) (good []byte, open []copyR
 		case Unreadable(r.err):
 			unreadable = fmt.Errorf("chunkserver %d %w (chunk %v block %d)", x.target, ErrUnreadable, h.Chunk, h.Block)
 		case r.verdict == unproven && !h.onlyInVersionsAt(max(r.At.Index, r.Through)):
-			unreadable = unprovenError{x.target, h.ChecksumError}
+			if x.SetAside == nil || x.SetAside(h.ChecksumError, r.Data) != nil {
+				unreadable = unprovenError{x.target, h.ChecksumError}
+			}
 		}
 		open = slices.DeleteFunc(open, func(q copyRequest) bool { return q == r.to })
 		return ErrNoCopy

@@ -43,7 +43,7 @@ func (v versions) Fill(ch layout.ChunkID, off, length uint32) error {
 	if err := v.d.guardAll(ch, off, length); err != nil {
 		return err
 	}
-	return v.d.noteDamage(v.d.cs.History().Fill(ch, off, length), false)
+	return v.d.noteDamage(v.d.cs.History().FillSince(ch, off, length, max(v.d.loadedAt, v.d.rebasedAt[ch.Volume])), false)
 }
 
 // Detach implements copyset.Versions.

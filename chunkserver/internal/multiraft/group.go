@@ -48,7 +48,7 @@ type Group struct {
 	// oldVoters are the voters without a removal check that have responded to the last order; see readThrough.
 	oldVoters atomic.Pointer[[]layout.ChunkserverID]
 	// obstacle is the damaged block at which the last raft snapshot has failed, or nil.
-	obstacle atomic.Pointer[apply.Damage]
+	obstacle atomic.Pointer[snapshotObstacle]
 	// resuming is set while a raft snapshot from Host.ResumeImage is being received.
 	resuming atomic.Bool
 	// truncation orders log truncations before the log's removal. A truncation names only the copyset, which may have

@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"bytes"
+	"errors"
 	"testing"
 	"time"
 
@@ -46,15 +47,6 @@ func (c *twinTest) missFlatten() []byte {
 	return data
 }
 
-// TestImageKeepsOnlyCopyOfFlattenedBlock: the raft snapshot does not overwrite that copy with a placeholder.
-func TestImageKeepsOnlyCopyOfFlattenedBlock(t *testing.T) {
-	testTwins(t, (*blockstore.Store).DateBlocks, func(_ *testing.T, c *twinTest) {
-		data := c.missFlatten()
-		c.catchesUp()
-		c.mustHave(c.behind, 0, data)
-	})
-}
-
 // TestRescueOfFlattenedBlock: that copy repairs the leader, so that the replica catches up.
 func TestRescueOfFlattenedBlock(t *testing.T) {
 	testTwins(t, (*blockstore.Store).DateBlocks, func(t *testing.T, c *twinTest) {
@@ -80,37 +72,78 @@ func (c *twinTest) spoilCurrent(ids ...layout.ChunkserverID) {
 	}
 }
 
+// outdateUndatedCopy writes block 0 and returns it. It stops the replica behind, which then misses writes to a neighbour.
+func (c *twinTest) outdateUndatedCopy() []byte {
+	c.cutOff(false)
+	data := bytes.Repeat([]byte{7}, layout.BlockSize)
+	c.write(0, data)
+	c.equal(1, 2, 3)
+
+	c.checkpointed(c.behind)
+	c.halt(c.behind)
+	c.outrunStopped(c.lead, c.other)
+	c.restart(c.lead)
+	c.restart(c.other)
+	if c.leader() != c.lead {
+		c.lead, c.other = c.other, c.lead
+	}
+	return data
+}
+
 // TestWritesResumeBesideUndatedDamage: one chunkserver is dead, and another returns and needs a raft snapshot. The leader has one
-// damaged block, which nobody has written since. Only a neighbour has changed.
+// damaged block without a date, so the receiver's copy cannot be proved. That is kept until writes wait, and then set aside.
 func TestWritesResumeBesideUndatedDamage(t *testing.T) {
 	testTwins(t, (*blockstore.Store).TrackChanges, func(t *testing.T, c *twinTest) {
-		c.cutOff(false)
-		data := bytes.Repeat([]byte{7}, layout.BlockSize)
-		c.write(0, data)
-		c.equal(1, 2, 3)
-
-		c.checkpointed(c.behind)
-		c.halt(c.behind)
-		c.outrunStopped(c.lead, c.other)
-		c.restart(c.lead)
-		c.restart(c.other)
-		if c.leader() != c.lead {
-			c.lead, c.other = c.other, c.lead
-		}
+		data := c.outdateUndatedCopy()
 		c.spoilCurrent(c.lead)
 		c.halt(c.other)
 
 		c.start(c.behind)
 		c.mustHave(c.behind, 0, data)
-		if !c.catchesUp() {
-			w := make(waiter, 1)
-			cmd := c.command(0, 8)
-			c.group(c.leader()).Propose(&cmd, w)
-			time.Sleep(time.Minute)
-			t.Errorf("no quorum; replies to an overwrite of the block: %d; %v", len(w), c.group(c.lead).Report().SendErr)
+		w := make(waiter, 1)
+		cmd := c.command(2, 8)
+		c.group(c.leader()).Propose(&cmd, w)
+		if !c.catchesUp() || len(w) == 0 {
+			t.Fatalf("writes do not resume: %v", c.group(c.lead).Report().SendErr)
+		}
+		c.mustBeDamaged(c.behind)
+		if saved := c.setAside(c.lead); len(saved) != 1 || !bytes.Equal(saved[0], data) {
+			t.Errorf("%d blocks were set aside, or not the receiver's", len(saved))
+		}
+	})
+}
+
+// TestUnprovenCopyStaysBesideQuorum: while the other replicas commit writes, nothing is set aside.
+func TestUnprovenCopyStaysBesideQuorum(t *testing.T) {
+	testTwins(t, (*blockstore.Store).TrackChanges, func(t *testing.T, c *twinTest) {
+		data := c.outdateUndatedCopy()
+		c.spoilCurrent(c.lead, c.other)
+		c.start(c.behind)
+		for range 600 {
+			c.retry(c.command(2, 8))
+			time.Sleep(100 * time.Millisecond)
 		}
 		c.mustHave(c.behind, 0, data)
+		if saved := len(c.setAside(c.lead)) + len(c.setAside(c.other)); saved > 0 {
+			t.Errorf("%d blocks were set aside", saved)
+		}
 	})
+}
+
+// setAside returns the blocks that a chunkserver has set aside.
+func (c *twinTest) setAside(id layout.ChunkserverID) (blocks [][]byte) {
+	s := c.servers[id]
+	dir := s.host.cfg.Dir + "/" + SetAsideDir
+	names, _ := s.fs.List(dir) // it may not exist
+	for _, name := range names {
+		f, err := s.fs.Open(dir+"/"+name, vfs.ReadWrite)
+		require(c.t, err)
+		block := make([]byte, layout.BlockSize)
+		_, err = f.ReadAt(block, 0)
+		require(c.t, errors.Join(err, f.Close()))
+		blocks = append(blocks, block)
+	}
+	return blocks
 }
 
 // outrunStopped is outrun for a replica that is not running.
@@ -142,36 +175,4 @@ func (c *twinTest) spoilAll(id layout.ChunkserverID, data []byte) {
 		}
 	}
 	require(c.t, f.Close())
-}
-
-// TestSurvivorIsRestoredFromOldMember: the survivor of a salvage has a damaged block. An old member returns with a good copy,
-// which nobody has written since long before the salvage.
-func TestSurvivorIsRestoredFromOldMember(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, nil, func(t *testing.T, c *removalTest) {
-		for _, s := range c.servers {
-			require(t, s.store.DateBlocks())
-		}
-		c.halt(1)
-		c.halt(2)
-		c.salvage(3, salvageOrder(2, 30))
-		c.open(3, 2)
-		for range 20 {
-			c.retry(c.command(1, 9))
-			c.checkpointed(3)
-		}
-		c.damage(3, inCurrent)
-
-		c.start(2)
-		var err error
-		for range 120 {
-			err = c.prepare(2, 3)()
-			if err == nil {
-				break
-			}
-			time.Sleep(time.Second)
-		}
-		if err != nil || !c.hasBlocks(3) {
-			t.Errorf("the survivor has its blocks: %v; the removal of the old member: %v", c.hasBlocks(3), err)
-		}
-	})
 }

@@ -53,9 +53,13 @@ func (g snapSource) Leads(term uint64) bool { return g.node.Leading() && g.node.
 func (g snapSource) Send(ctx context.Context, to layout.ChunkserverID, m *raftpb.Message, im *blockstore.Image, sent *atomic.Int64) error {
 	index, _ := im.Applied()
 	rescuer := g.host.repairs.NewRescuer(g.content, to)
-	if d := g.obstacle.Load(); d != nil { // first, or each retry would send everything up to that block again
-		_, err := rescuer.Restore(ctx, *d)
+	if o := g.obstacle.Load(); o != nil { // first, or each retry would send everything up to that block again
+		if g.node.Report().Commit < o.appended { // writes wait for the receiver, and so would one that ends the damage
+			rescuer.SetAside = g.setAside
+		}
+		_, err := rescuer.Restore(ctx, o.block)
 		if errors.Is(err, apply.ErrUnreadable) {
+			g.noteObstacle(o.block)
 			return err
 		}
 		g.obstacle.Store(nil)
@@ -66,7 +70,7 @@ func (g snapSource) Send(ctx context.Context, to layout.ChunkserverID, m *raftpb
 		d := apply.DamageIn(index, b)
 		good, err := rescuer.Find(ctx, d)
 		if errors.Is(err, apply.ErrUnreadable) {
-			g.obstacle.Store(&d)
+			g.noteObstacle(d)
 		}
 		if good == nil {
 			carried = carried || err == nil
@@ -80,6 +84,20 @@ func (g snapSource) Send(ctx context.Context, to layout.ChunkserverID, m *raftpb
 		return fmt.Errorf("the replica has damaged blocks, which chunkserver %d accepts only if its release is newer than 0.3.0: %w", to, err)
 	}
 	return err
+}
+
+// snapshotObstacle is a damaged block at which a raft snapshot has failed, and the leader's last log index at that time.
+type snapshotObstacle struct {
+	block    apply.Damage
+	appended uint64
+}
+
+func (g snapSource) noteObstacle(d apply.Damage) {
+	o := &snapshotObstacle{block: d}
+	for _, match := range g.node.Report().Match {
+		o.appended = max(o.appended, match)
+	}
+	g.obstacle.Store(o)
 }
 
 func (g snapSource) Sent(to layout.PeerID, err error) { g.node.Sent(to, err) }

@@ -28,6 +28,11 @@ func (c *Content) RemapRepaired(id layout.ChunkID, block uint32, ents []extent.E
 	return c.apply(extentmap.Change{Chunk: id, First: block, N: 1, Entries: ents, Deferred: deferred, Repair: true})
 }
 
+// RemapFilled is Remap for copies of blocks that the volume has inherited since an index.
+func (c *Content) RemapFilled(id layout.ChunkID, first, n uint32, ents []extent.Entry, deferred bool, since uint64) error {
+	return c.apply(extentmap.Change{Chunk: id, First: first, N: n, Entries: ents, Deferred: deferred, Since: since})
+}
+
 // apply loads the leaves of a change, and makes it.
 func (c *Content) apply(change extentmap.Change) error {
 	id := change.Chunk

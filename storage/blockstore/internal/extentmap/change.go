@@ -1,6 +1,7 @@
 package extentmap
 
 import (
+	"cmp"
 	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -117,6 +118,8 @@ type Change struct {
 	Deferred bool
 	// Repair means that the blocks get the data that they should already have, so that it counts as no write.
 	Repair bool
+	// Since, unless 0, is an index before Index from which the volume has had the data of the new blocks. It becomes their date.
+	Since uint64
 	// Superseded, if set, is called for each block that is freed.
 	Superseded func(extent.Addr)
 }
@@ -194,7 +197,7 @@ func (c *Change) set(l *extent.Leaf, b uint32, e extent.Entry) (old extent.Addr,
 		l.Clean = 0 // in a delta, a block without a date counts as written
 	case written:
 		l.Written = max(l.Written, c.Index)
-		l.SetDate(b, c.Index)
+		l.SetDate(b, cmp.Or(c.Since, c.Index))
 	}
 	return old, shared
 }
