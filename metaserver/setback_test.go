@@ -149,7 +149,7 @@ func TestTrashWaitsForItsCopysets(t *testing.T) {
 		c.setBackUnnoticed(recordsOf(t), undelete)
 		c.Gateways[0].Start()
 
-		undelete()
+		eventually(t, "the volume has left the trash", func() bool { return len(deletedVolumes(t, c.Admin)) == 0 })
 		verify()
 	})
 }

@@ -37,8 +37,8 @@ func (r *rack) wantRefused(target, host string) {
 	}
 }
 
-// TestRestoreDefersBindings: no call reports a binding or its end while the copysets may know better.
-func TestRestoreDefersBindings(t *testing.T) {
+// TestRestoreAndBindings: while the copysets may know of another binding, no call reports its end. A repeated bind stays.
+func TestRestoreAndBindings(t *testing.T) {
 	withLateDisk(t, func(t *testing.T, r *rack, late *testcluster.Chunkserver) {
 		first, second := hostName+".a", hostName+".b"
 		r.run("volume create db --size 4MiB --pool fast")
@@ -48,14 +48,29 @@ func TestRestoreDefersBindings(t *testing.T) {
 		r.run("volume bind db --to %s", second)
 		r.loseMetadataWithout(late)
 
-		r.refused("volume bind db --to "+first, "try again")
 		_, err := r.Admin.UnbindVolume(t.Context(), &metav1.UnbindVolumeRequest{Volume: "db", Host: second, AllowPending: true})
 		if err == nil {
 			t.Error("a binding that the metadata lacks counts as removed")
 		}
-		r.returnWith(late, "db")
-		r.run("volume unbind db --from %s", second)
 		r.run("volume bind db --to %s", first)
+		r.returnWith(late, "db")
+		if bindings := r.shown("db").GetBindings(); len(bindings) != 1 || bindings[0].GetInitiator() != first {
+			t.Errorf("the bindings are %v", bindings)
+		}
+	})
+}
+
+// TestRestoreAndOutdatedName: a volume that is bound under a name which it has lost waits for an acceptance.
+func TestRestoreAndOutdatedName(t *testing.T) {
+	withLateDisk(t, func(_ *testing.T, r *rack, late *testcluster.Chunkserver) {
+		r.run("volume create db --size 4MiB --pool fast")
+		r.run("metadata backup $DIR/before")
+		r.run("volume rename db old")
+		r.loseMetadataWithout(late)
+
+		r.run("volume bind db --to %s", hostName)
+		r.returnWith(late, "old")
+		r.wantState("old", metav1.VolumeState_VOLUME_STATE_DOUBTED)
 	})
 }
 
@@ -118,7 +133,7 @@ func TestRestoreAndLaterRevocations(t *testing.T) {
 		r.returnWith(late, "archive")
 		r.awaitBack("db")
 		r.healthy()
-		r.logIn(target, 3).ready().holds(0, 2)
+		r.awaitDisk(target).holds(0, 2)
 		if luns := r.shown("moved").GetMappedTo(); len(luns) > 0 {
 			t.Errorf("the unmapped volume has the LUNs %v", luns)
 		}

@@ -43,6 +43,14 @@ func (r *rack) wantOnlySecret(target, valid string, invalid ...string) {
 	}
 }
 
+// awaitDisk logs in, and waits until LUN 0 is ready. The gateway learns of a reconciliation just after its end.
+func (r *rack) awaitDisk(target string) *disk {
+	r.t.Helper()
+	host := r.logIn(target, 3)
+	r.Await("LUN 0 of "+target, 5*time.Second, host.Ready)
+	return host
+}
+
 // volumeStates returns the id, name and LUNs of each volume, and the id and name of each in the trash.
 func (r *rack) volumeStates() string {
 	r.t.Helper()
@@ -135,7 +143,7 @@ func TestRestoreTakesNewestState(t *testing.T) {
 				r.awaitVolumeStates(want)
 
 				target := targetPrefix + "db"
-				r.logIn(target, 3).ready().holds(0, 2)
+				r.awaitDisk(target).holds(0, 2)
 				if r.admits(target, hostName+".denied", "") || !r.admits(target, hostName+".added", "") {
 					t.Errorf("the access list is outdated:\n%s", r.run("target show %s", target))
 				}
@@ -180,7 +188,7 @@ func TestRestoreKeepsLaterCommands(t *testing.T) {
 				t.Errorf("host %s has the wrong access:\n%s", host, r.run("target show %s", target))
 			}
 		}
-		r.logIn(target, 3).ready().holds(0, 2)
+		r.awaitDisk(target).holds(0, 2)
 	})
 }
 

@@ -109,6 +109,10 @@ func (a *adoption) takeName() {
 		return
 	}
 	v := a.next
+	outdatedName := v.Name != a.found.Volume.Name || a.found.InTrash
+	if outdatedName && v.Restore.Hold && v.NeedsConfirmation == "" && a.old.Stamps.Adopted != a.found.Stamp && a.mappedLater() {
+		v.NeedsConfirmation = ConfirmAccess // that command may have meant the volume that has this name now
+	}
 	v.Name = a.found.Volume.Name
 	switch {
 	case !a.found.InTrash:

@@ -51,9 +51,6 @@ func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err e
 		return err
 	}
 	v := out.Volume
-	if v.Restore.Hold { // its copysets may know of another binding
-		return errReconciling(v)
-	}
 	t, err := ts.bindingTarget(v, MapOptions{RefuseReuse: q.RefuseReuse})
 	if err != nil {
 		return err
@@ -69,7 +66,7 @@ func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err e
 	if err != nil {
 		return err
 	}
-	if old == nil || !ts.holds(t.IQN, old, &g) {
+	if old == nil || v.Restore.Hold || !ts.holds(t.IQN, old, &g) { // a new Stamp keeps the entry from being replaced
 		if err := ts.allow(x, t, &g); err != nil {
 			return err
 		}
