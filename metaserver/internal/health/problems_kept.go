@@ -62,7 +62,7 @@ func keptRemedy(k keptReplica) action.Remedy {
 	}
 
 	steps := action.Remedy{
-		action.Words("If the other replicas can read the blocks again, this ends by itself."),
+		action.Words("If the cause is read errors, and they pass, this ends by itself."),
 		action.Words("Otherwise the blocks are lost: overwrite the damaged ranges from a host and delete the damaged snapshots. " +
 			"The alarm blocks-damaged names them."),
 	}

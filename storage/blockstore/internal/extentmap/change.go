@@ -2,6 +2,7 @@ package extentmap
 
 import (
 	"cmp"
+
 	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
