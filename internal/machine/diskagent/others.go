@@ -39,6 +39,8 @@ type otherDevice struct {
 	scanning chan disks.Device
 	rescan   time.Time
 	pause    time.Duration
+	// refused means that the last complete scan has found the device unusable.
+	refused bool
 
 	// owner is whose data is on a device that ashlar has formatted, or zero. ownerErr is why it could not be read.
 	owner    chunkserver.DirOwner
@@ -136,6 +138,7 @@ func (d *otherDevice) scanned(result disks.Device) {
 		*d = otherDevice{}
 	}
 	d.Device = result
+	d.refused = result.Unusable != ""
 	d.scanning = nil
 	d.pause = min(max(2*d.pause, rescanMin), rescanMax)
 	d.rescan = time.Now().Add(d.pause)

@@ -101,9 +101,20 @@ func (p *pass) restartChunkservers(e disks.Entry) {
 	}
 }
 
-// startMount begins to mount a disk, if exactly one device has its label.
+// candidates returns the devices with a UUID that are not refused or, if all are, one of them. The paths of a multipath device
+// have its UUID too.
+func (a *agent) candidates(uuid string) []*otherDevice {
+	all := a.withUUID(uuid)
+	open := slices.DeleteFunc(slices.Clone(all), func(d *otherDevice) bool { return d.refused })
+	if len(open) > 0 {
+		return open
+	}
+	return all[:min(len(all), 1)]
+}
+
+// startMount begins to mount a disk, if exactly one usable device has its UUID.
 func (p *pass) startMount(ctx context.Context, own *ownDisk, e disks.Entry) {
-	found := p.withUUID(e.UUID)
+	found := p.candidates(e.UUID)
 	switch {
 	case own.mounting != nil || time.Now().Before(own.retry):
 	case len(found) == 0:

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -36,6 +37,8 @@ const diskLabel = "ashlar"
 type superblock struct {
 	uuid, label string
 	inProgress  bool
+	// size is that of the file system, in bytes.
+	size int64
 }
 
 // parseSuperblock decodes the first sector of a device (struct xfs_dsb), and reports whether it holds XFS.
@@ -43,7 +46,10 @@ func parseSuperblock(b []byte) (superblock, bool) {
 	if string(b[:4]) != "XFSB" {
 		return superblock{}, false
 	}
-	return superblock{uuid: uuidText(b[32:48]), label: string(bytes.TrimRight(b[108:120], "\x00")), inProgress: b[126] != 0}, true
+	return superblock{
+		uuid: uuidText(b[32:48]), label: string(bytes.TrimRight(b[108:120], "\x00")), inProgress: b[126] != 0,
+		size: int64(binary.BigEndian.Uint32(b[4:])) * int64(binary.BigEndian.Uint64(b[8:])),
+	}, true
 }
 
 func readSuperblock(d blockdev.Device) (superblock, error) {

@@ -244,8 +244,12 @@ func checkExclusive(d blockdev.Device) error {
 	return f.Close() // holding it would make a mount or mkfs fail while the devices are listed
 }
 
-// readContent searches a device for signatures.
+// readContent identifies a disk that ashlar has formatted, and searches any other device for signatures.
 func (h Host) readContent(ctx context.Context, d blockdev.Device) (deviceContent, error) {
+	c, err := identify(d)
+	if err != nil || c.uuid != "" {
+		return c, err
+	}
 	f, err := openDevice(d, 0)
 	if err != nil {
 		return deviceContent{}, err
@@ -277,8 +281,6 @@ func (h Host) readContent(ctx context.Context, d blockdev.Device) (deviceContent
 		return deviceContent{}, nil
 	case len(types) == 1 && header.uuid != "":
 		return header.content(), nil
-	case len(types) == 1 && sb.label == diskLabel && !sb.inProgress:
-		return deviceContent{uuid: sb.uuid}, nil
 	case len(types) == 1 && sb.label == diskLabel && h.isFormatting(sb.uuid):
 		return deviceContent{unfinished: sb.uuid}, nil
 	}

@@ -104,37 +104,44 @@ func (d Device) with(c deviceContent, err error) Device {
 	return d
 }
 
-// Scan adds the content of a device. It only reads, and opens exclusively only a device that ashlar has formatted, so it
-// does not disturb other programs. Check examines a device more closely before it is used.
+// Scan adds the content of a device. A disk that ashlar has formatted gets its UUID even if it is unusable. Scan only reads, and
+// opens exclusively only such a disk, so it does not disturb other programs. Check examines a device more closely before it is used.
 func (h Host) Scan(ctx context.Context, d Device) Device {
+	c, err := h.scan(ctx, d)
+	if err != nil && c.uuid == "" {
+		c, _ = identify(d.node) // err is the better reason
+	}
+	return d.with(c, probeError(err))
+}
+
+func (h Host) scan(ctx context.Context, d Device) (deviceContent, error) {
 	mounts, err := h.sys.Mounts()
 	if err != nil {
-		return d.with(deviceContent{}, probeError(err))
+		return deviceContent{}, err
 	}
 	if h.ownMount(mounts, d.node) != "" || h.inner(d.node).Number != d.node.Number {
 		c, _, err := h.examine(ctx, mounts, &Planned{Path: d.Path, device: d.node})
-		return d.with(c, err)
+		return c, err
 	}
 	if err := h.checkKind(d.node); err != nil {
-		return d.with(deviceContent{}, err)
+		return deviceContent{}, err
 	}
-	if !d.Whole && (len(d.node.Holders) > 0 || !hasLabel(d.node)) { // a hypervisor has hundreds of logical volumes
-		return d.with(deviceContent{}, unusable(useAnother, "is not a whole drive"))
+	if !d.Whole && !hasLabel(d.node) { // a hypervisor has hundreds of logical volumes
+		return deviceContent{}, unusable(useAnother, "is not a whole drive")
 	}
 	if err := h.checkUnclaimed(d.node); err != nil {
-		return d.with(deviceContent{}, probeError(err))
+		return deviceContent{}, err
 	}
 	c, err := h.readContent(ctx, d.node)
 	if err != nil {
-		return d.with(c, probeError(err))
+		return c, err
 	}
-	_, err = retryWhileBusy(func() (deviceContent, error) {
+	return retryWhileBusy(func() (deviceContent, error) {
 		if err := h.checkUnopened(d.node); err != nil || c.uuid == "" {
 			return c, err
 		}
 		return c, checkExclusive(d.node)
 	})
-	return d.with(c, probeError(err))
 }
 
 // hasLabel reports whether a device can be read, and has a file system or a LUKS header that ashlar has made.
