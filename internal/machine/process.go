@@ -169,6 +169,7 @@ func (c *Config) checkPorts(s *spec) error {
 		case err == nil:
 			_ = l.Close() // it had no connections
 		case p.Optional:
+		case errors.Is(err, unix.EADDRNOTAVAIL) && p.key == "portals": // the gateway serves its other portals meanwhile
 		case errors.Is(err, unix.EADDRINUSE):
 			return fmt.Errorf("another program listens on %s: find it with \"ss -ltnp sport = :%s\", and stop it", p.Address, port)
 		case errors.Is(err, unix.EADDRNOTAVAIL) && host == c.Address:

@@ -36,3 +36,23 @@ func TestJoinChoosesPortal(t *testing.T) {
 		t.Errorf("the status on a machine that has moved says:\n%s", stderr)
 	}
 }
+
+// TestPortalWithoutAddress: a machine that boots without the address of one portal serves the other, says so, and serves
+// both when the address arrives.
+func TestPortalWithoutAddress(t *testing.T) {
+	s := newSite(t)
+	m := s.add("m1")
+	second := fmt.Sprintf("10.%d.1.%d", s.number, m.number)
+	m.run("ip address add " + second + "/24 dev eth0")
+	m.setup("--disk /srv/d1 --address "+m.address+" --portal "+m.address+" --portal "+second, "created")
+	m.run("ip address del " + second + "/24 dev eth0")
+	cutPower(m)
+	m.boot()
+	m.run("! ip address | grep -F " + second)
+
+	m.retry("iscsi-ls iscsi://" + m.address)
+	m.awaitPrinted("ashlar status", second)
+	m.run("ip address add " + second + "/24 dev eth0")
+	m.retry("iscsi-ls iscsi://" + second)
+	m.retry("! ashlar status | grep -F " + second)
+}

@@ -3,6 +3,7 @@ package network
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"sync/atomic"
@@ -72,6 +73,20 @@ func Dial(ctx context.Context, d *net.Dialer, address string) (net.Conn, error) 
 
 // Listen listens at address.
 func Listen(address string) (Listener, error) { return current().Listen(address) }
+
+// ListenAhead listens at an address that the machine does not have yet. Connections arrive once it does.
+func ListenAhead(address string) (Listener, error) {
+	config := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
+		var err error
+		failed := c.Control(func(fd uintptr) { err = syscall.SetsockoptInt(int(fd), syscall.SOL_IP, syscall.IP_FREEBIND, 1) }) // also for IPv6
+		return errors.Join(failed, err)
+	}}
+	l, err := config.Listen(context.Background(), "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	return l.(*net.TCPListener), nil
+}
 
 // Dialer returns a function for grpc.WithContextDialer that calls Dial.
 func Dialer(d *net.Dialer) func(ctx context.Context, address string) (net.Conn, error) {

@@ -78,7 +78,7 @@ func New(cfg Config, registry *target.Registry, log *zap.Logger) (*Portal, error
 		return nil, err
 	}
 	for _, a := range cfg.Addresses {
-		l, err := listen(a)
+		l, err := listen(a, log)
 		if err != nil {
 			p.closeListeners()
 			return nil, err
@@ -108,8 +108,14 @@ func newPortal(cfg Config, registry *target.Registry, log *zap.Logger) (*Portal,
 	return p, nil
 }
 
-func listen(address string) (network.Listener, error) {
+// listen also succeeds for an address that the machine lacks, because an interface without a link often has none. One dead
+// switch must not close the portals in the other networks.
+func listen(address string, log *zap.Logger) (network.Listener, error) {
 	l, err := network.Listen(address)
+	if errors.Is(err, syscall.EADDRNOTAVAIL) {
+		log.Warn("this machine lacks the address of a portal, which serves as soon as it has it", zap.String("portal", address))
+		l, err = network.ListenAhead(address)
+	}
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return nil, fmt.Errorf("portal: %s is in use: another iSCSI target is listening there, stop it or choose another address: %w", address, err)
@@ -130,7 +136,7 @@ func (p *Portal) Listening() (out []string) {
 // Probe checks that a portal could listen on all the addresses right now.
 func Probe(addresses []string) error {
 	for _, a := range addresses {
-		l, err := listen(a)
+		l, err := listen(a, zap.NewNop())
 		if err != nil {
 			return err
 		}
