@@ -146,7 +146,7 @@ func TestDiskIsReplacedFromAfar(t *testing.T) {
 	h.verify("a working disk was replaced")
 
 	m3.blankDrive("NEW-m3")
-	m3.breakDisk(disk1)
+	m3.breakDiskForGood(disk1)
 	command := m1.awaitOutput("ashlar status", `(ashlar\s+disk\s+replace\s+3\s+NEW-m3)`)
 	m1.run(strings.Join(strings.Fields(command), " "))
 	m1.awaitDisks("m1:" + disk1 + " m2:" + disk2 + " m3:" + disk2)

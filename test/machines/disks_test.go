@@ -106,7 +106,7 @@ func TestFaultReplacedDisks(t *testing.T) {
 	m1.awaitDisks("m1:/srv/d1 m2:" + disk1 + " m3:/srv/d1")
 	m2.diskCommandFails("ashlar machine disk remove "+a, "nowhere to go")
 
-	m2.breakDisk(disk1)
+	m2.breakDiskForGood(disk1)
 	m1.awaitOutput("ashlar status", `(?s)Disk 2 of m2.*(ashlar\s+disk\s+replace\s+2)`)
 	// /proc/mounts also lists what the test's own host has mounted.
 	unmounted := "! grep disk-1 /etc/ashlar/disks.json && ! grep -e '^" + a + " ' -e ' /srv/ashlar' /proc/mounts"

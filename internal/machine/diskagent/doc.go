@@ -14,7 +14,7 @@
 //     silence of that machine would not prove that it has stopped writing.
 //  5. A disk leaves the machine only on a positive answer: its chunkserver is removed or may stop for good, or the disk is missing
 //     here and has registered from another machine.
-//  6. A mounted disk is detached only when the kernel has removed its device.
+//  6. A mounted disk is detached only when the kernel has removed its device or, a few times, shut down its file system.
 //  7. Changes exclude "ashlar setup" and "ashlar disk", and happen only while the service starts or runs.
 //  8. Only a mounted disk of the machine gets a new key, and only one that the metaserver calls saved.
 //
@@ -23,6 +23,7 @@
 //	command.go          the process
 //	agent.go            one pass over the machine
 //	own.go              the disks in the machine's configuration
+//	remount.go          file systems that have shut down
 //	others.go           the other devices
 //	orders.go           formatting a drive
 //	keys.go             replacing the key of an encrypted disk

@@ -36,6 +36,7 @@ type ownDisk struct {
 	mounting chan error
 	retry    time.Time
 	key      diskKey
+	remounts remounts
 }
 
 // trackOwn makes p.own match the configuration.
@@ -59,19 +60,22 @@ func (p *pass) entry(d machine.Disk) (disks.Entry, bool) {
 	return p.table.Holding(blockdev.Resolve(d.Dir))
 }
 
-// mountOwn detaches the disks that were pulled, and mounts those that have come. It reports whether the mounts have changed.
+// mountOwn detaches the disks that were pulled or have shut down, and mounts those that have come. It reports whether the mounts have changed.
 func (p *pass) mountOwn(ctx context.Context) (changed bool) {
-	started := map[string]bool{} // several chunkservers may share a file system
+	checked := map[string]bool{} // several chunkservers may share a file system
 	for _, d := range p.cfg.Disks {
 		e, labeled := p.entry(d)
 		switch {
 		case !labeled:
-		case p.places[d.Dir].Missing && !started[e.Dir]:
-			started[e.Dir] = true
+		case p.places[d.Dir].Missing && !checked[e.Dir]:
+			checked[e.Dir] = true
 			p.startMount(ctx, p.own[d.Dir], e)
 		case !p.places[d.Dir].Missing:
 			p.own[d.Dir].problem = ""
-			changed = p.detachIfPulled(d, e) || changed
+			if !checked[e.Dir] {
+				checked[e.Dir] = true
+				changed = p.detachIfPulled(d, e) || p.detachIfShutDown(d, e) || changed
+			}
 		}
 	}
 	waiting, cancel := context.WithTimeout(ctx, mountWait)

@@ -41,7 +41,7 @@ func mountXFS(device, point string) error {
 	if err := makeDiskDir(point); err != nil {
 		return err
 	}
-	return unix.Mount(device, point, "xfs", unix.MS_NOATIME, "")
+	return unix.Mount(device, point, "xfs", unix.MS_NOATIME|unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "")
 }
 
 // DetachPulled unmounts a disk whose device the kernel has removed, and reports whether it has. The file system ends, and the disk
@@ -55,11 +55,35 @@ func (h Host) DetachPulled(e Entry) (bool, error) {
 	if m.Point != e.Dir || m.Type != "xfs" || !h.isGone(m.Number) {
 		return false, nil
 	}
-	err = unix.Unmount(e.Dir, unix.MNT_DETACH)
+	err = Detach(e)
+	return err == nil, err
+}
+
+// Detach unmounts a disk that may be in use. Until its file system has ended, Scan finds the device busy. So the next mount
+// reads everything from the device, and nothing from a cache that a failed sync has left.
+func Detach(e Entry) error {
+	err := unix.Unmount(e.Dir, unix.MNT_DETACH)
 	if err != nil && !errors.Is(err, unix.EINVAL) { // systemd may have been faster
-		return false, fmt.Errorf("cannot unmount %s: %w", e.Dir, err)
+		return fmt.Errorf("cannot unmount %s: %w", e.Dir, err)
 	}
-	return true, nil
+	return nil
+}
+
+// HasShutDown reports whether XFS has given up a mounted disk, as it does after an I/O error in its log or metadata. Only
+// then does it refuse the attributes of its root, which are in memory.
+func HasShutDown(e Entry) bool {
+	var st unix.Stat_t
+	return errors.Is(unix.Stat(e.Dir, &st), unix.EIO)
+}
+
+// CheckReadable reads the beginning of a file system's device, given by its MAJOR:MINOR. It blocks while the device hangs.
+func (h Host) CheckReadable(number string) error {
+	d, err := h.sys.ByNumber(number)
+	if err != nil {
+		return err
+	}
+	_, err = readStart(d, headerBytes)
+	return err
 }
 
 // isGone reports whether the kernel has removed a device, or the disk below the mapping of an encrypted one.
