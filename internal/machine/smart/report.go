@@ -105,7 +105,7 @@ func (r *report) copyValues(health *metav1.DriveHealth) {
 		health.TemperatureCelsius = new(r.Temperature.Current)
 	}
 	health.PowerOnHours = counter(r.PowerOnTime.Hours)
-	health.WearPercent = cmp.Or(r.NVMe.PercentageUsed, r.SCSIWear, r.statisticsWear(), r.attributeWear())
+	health.WearPercent = cmp.Or(r.NVMe.PercentageUsed, r.SCSIWear, r.ataWear())
 	health.MediaErrors = cmp.Or(counter(r.NVMe.MediaErrors), r.scsiErrors(),
 		r.rawValue("Reported_Uncorrect", "Reported_Uncorr_Errors", "Uncorrectable_Error_Cnt", "Uncorrectable_ECC_Ct"))
 	health.ReallocatedSectors = cmp.Or(counter(r.SCSIGrownDefects),

@@ -96,6 +96,29 @@ var samples = []struct {
 		want: `state: "worn" reason: "has used 90 % of its rated life" wear_percent: 90`,
 	},
 	{
+		name: "a statistic of 255 beside an attribute",
+		output: object(passed, attributes(row(233, "Media_Wearout_Indicator", 100, "0")),
+			`"ata_device_statistics": {"pages": [{"number": 7, "table": [{"offset": 8, "value": 255}]}]}`),
+		want: `state: "ok" wear_percent: 0`,
+	},
+	{
+		name:   "a statistic of 255 alone",
+		output: object(passed, `"ata_device_statistics": {"pages": [{"number": 7, "table": [{"offset": 8, "value": 255}]}]}`),
+		want:   `state: "worn" reason: "has used 255 % of its rated life" wear_percent: 255`,
+	},
+	{
+		name: "a statistic that stays at 0",
+		output: object(passed, attributes(row(202, "Percent_Lifetime_Remain", 3, "97")),
+			`"ata_device_statistics": {"pages": [{"number": 7, "table": [{"offset": 8, "value": 0}]}]}`),
+		want: `state: "worn" reason: "has used 97 % of its rated life" wear_percent: 97`,
+	},
+	{
+		name: "an ambiguous attribute does not raise the statistic",
+		output: object(passed, attributes(row(177, "Wear_Leveling_Count", 1, "900")),
+			`"ata_device_statistics": {"pages": [{"number": 7, "table": [{"offset": 8, "value": 4}]}]}`),
+		want: `state: "ok" wear_percent: 4`,
+	},
+	{
 		name: "invalid device statistics",
 		output: object(passed, attributes(row(177, "Wear_Leveling_Count", 11, "900")),
 			`"ata_device_statistics": {"pages": [{"number": 7, "table": [{"offset": 8, "flags": {"valid": false}}]}]}`),

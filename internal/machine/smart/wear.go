@@ -1,5 +1,7 @@
 package smart
 
+import "cmp"
+
 // statisticsWear returns ATA's Percentage Used Endurance Indicator, or nil. Unlike the attributes, it is standardized.
 func (r *report) statisticsWear() *uint32 {
 	const solidStatePage, enduranceOffset = 7, 8
@@ -14,6 +16,22 @@ func (r *report) statisticsWear() *uint32 {
 		}
 	}
 	return nil
+}
+
+// ataWear returns the wear of a SATA SSD, or nil. The statistic is standardized, so it comes before the attributes, except
+// where real drives are known to get it wrong.
+func (r *report) ataWear() *uint32 {
+	const unsupported = 255 // many older models report it from their first day
+	statistic, attribute := r.statisticsWear(), r.attributeWear()
+	switch {
+	case statistic == nil || attribute == nil:
+		return cmp.Or(statistic, attribute)
+	case *statistic == unsupported:
+		return attribute
+	case r.rawValue("Percent_Lifetime_Remain") != nil: // some models leave the statistic at 0
+		return new(max(*statistic, *attribute))
+	}
+	return statistic
 }
 
 // wearAttributes are the ATA attributes that give the wear, best first.
