@@ -29,6 +29,12 @@ var (
 	// separatorLine matches the line that tells Excel the separator.
 	separatorLine = regexp.MustCompile(`^"?sep=[,;]?"?$`)
 	equalsSign    = regexp.MustCompile(`[\pZ\t]*=[\pZ\t]*`)
+	// errorCell matches a row of a table that begins with a spreadsheet's error value, such as #N/A, #NV or #REF!.
+	errorCell = regexp.MustCompile(`^\s*#(N/[AD]|N[VB]|[A-ZÄÖÜ/0]{2,}[!?])\s*[\t;,]`)
+	// numberTitle matches a row of a table whose first cell is #, the usual title of row numbers.
+	numberTitle = regexp.MustCompile(`^\s*#\s*[\t;,]`)
+	// initiatorName finds an initiator name anywhere in a line.
+	initiatorName = regexp.MustCompile(`(?i)\b(iqn\.\d{4}-|eui\.[0-9a-f]{16}|naa\.[0-9a-f]{16})`)
 )
 
 // nameTitles are the titles of a column of host names, best first. PowerCLI has the adapter's name under "Name".
@@ -64,21 +70,42 @@ func ParseHosts(text string, t *metav1.Target) ([]*metav1.Host, error) {
 	return hosts, nil
 }
 
+// CommentedHosts returns the numbers of the lines that ParseHosts skips as comments although they have an initiator name. A
+// cell of a table that begins with # looks the same as a host that is commented out.
+func CommentedHosts(text string) (numbers []int) {
+	parsed := map[int]bool{}
+	for _, r := range splitHostRows(text) {
+		parsed[r.line] = r.hasInitiator()
+	}
+	for i, line := range splitLines(text) {
+		_, comment, _ := strings.Cut(line, "#")
+		if initiatorName.MatchString(comment) && !parsed[i+1] {
+			numbers = append(numbers, i+1)
+		}
+	}
+	return numbers
+}
+
+func splitLines(text string) []string {
+	return strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n")
+}
+
 // splitHostRows returns the rows of a text, except for comments, empty rows and underlines.
 func splitHostRows(text string) []hostRow {
-	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n")
+	// A comment in a table ends with its cell, and otherwise with its line. So bare has no comments, and lines only those in cells.
+	lines := splitLines(text)
 	bare := make([]string, len(lines))
 	for i, line := range lines {
 		lines[i] = equalsSign.ReplaceAllString(strings.TrimPrefix(line, "\uFEFF"), "=")
 		bare[i], _, _ = strings.Cut(lines[i], "#")
-		if strings.TrimSpace(bare[i]) == "" || separatorLine.MatchString(lines[i]) {
+		if separatorLine.MatchString(lines[i]) || strings.TrimSpace(bare[i]) == "" && !beginsWithCell(lines[i]) {
 			bare[i] = ""
 			lines[i] = ""
 		}
 	}
 
 	var rows []hostRow
-	if separator := separatorOf(bare); separator != 0 {
+	if separator := cmp.Or(separatorOf(bare), separatorBelowHeader(lines)); separator != 0 {
 		rows = splitTable(lines, separator)
 	} else {
 		for i, line := range bare {
@@ -86,6 +113,26 @@ func splitHostRows(text string) []hostRow {
 		}
 	}
 	return slices.DeleteFunc(rows, func(r hostRow) bool { return strings.Trim(strings.Join(r.cells, ""), "-") == "" })
+}
+
+// beginsWithCell reports whether the # at the beginning of a line is part of a table's first cell, and not a comment.
+func beginsWithCell(line string) bool {
+	if errorCell.MatchString(line) {
+		return true
+	}
+	titles := newHostRow(0, strings.FieldsFunc(line, func(c rune) bool { return strings.ContainsRune("\t;,", c) }))
+	return numberTitle.MatchString(line) && !initiatorName.MatchString(line) && titles.isHeader()
+}
+
+// separatorBelowHeader is separatorOf for a table in which each row has a # before its initiator name. Only a header shows that
+// these are not comments.
+func separatorBelowHeader(lines []string) rune {
+	separator := separatorOf(lines)
+	isTitles := func(r hostRow) bool { return len(r.cells) > 1 && r.isHeader() }
+	if separator == 0 || !slices.ContainsFunc(splitTable(lines, separator), isTitles) {
+		return 0
+	}
+	return separator
 }
 
 // separatorOf returns the separator with which the most rows have an initiator name in a cell of its own, or 0 for spaces.

@@ -25,19 +25,23 @@ func parsedHosts(text string, t *metav1.Target) string {
 func TestParseHosts(t *testing.T) {
 	for text, want := range map[string]string{
 		"@1": "=@1",
-		"# rack 1\r\n\r\na = @1 # old, slow\r\nb=@2": "a=@1 b=@2",
-		"InitiatorName=@1\rInitiatorName=@2\r":       "=@1 =@2",
-		"a\t=\t@1\t# old\n\t@2\u00a0":                "a=@1 =@2",
-		"server\nnew=old\n@1":                        "=server new=old =@1",
-		"a,@1\nb,@2":                                 "a=@1 b=@2",
-		"@1; a\n;\n@2; b":                            "a=@1 b=@2",
-		"a\t\t@1\nb\t@2":                             "a=@1 b=@2",
-		"a @1\n'@2'  “b”":                            "a=@1 b=@2",
-		"\"NodeAddress\"\n\"@1\"":                    "=@1",
-		"Rechner;IQN\na;@1":                          "a=@1",
-		"Host,Address\na,@1":                         "a=@1",
-		"Host,IQN\na,@1\n\ufeffIQN,Host\n@2,b":       "a=@1 b=@2",
-		"sep=;\nOur hosts;;\n\nRack;IQN;Host name\nRow #1, left;@1;a\n;@2;":                                      "a=@1 =@2",
+		"Asset,Host,IQN\nA1,a,@1\n#N/A,b,@2\n#REF!,c,@3":                    "a=@1 b=@2 c=@3",
+		"#,Host,IQN\n1,a,@1\n#,b,@2\n#3,c,@3":                               "a=@1",
+		"Rack;Host;IQN\nRack #3;a;@1\nRack #4;b;@2":                         "a=@1 b=@2",
+		"#\tour hosts\na=@1\n#b,@2\nserver # was,@3":                        "a=@1 =server",
+		"# rack 1\r\n\r\na = @1 # old, slow\r\nb=@2":                        "a=@1 b=@2",
+		"InitiatorName=@1\rInitiatorName=@2\r":                              "=@1 =@2",
+		"a\t=\t@1\t# old\n\t@2\u00a0":                                       "a=@1 =@2",
+		"server\nnew=old\n@1":                                               "=server new=old =@1",
+		"a,@1\nb,@2":                                                        "a=@1 b=@2",
+		"@1; a\n;\n@2; b":                                                   "a=@1 b=@2",
+		"a\t\t@1\nb\t@2":                                                    "a=@1 b=@2",
+		"a @1\n'@2'  “b”":                                                   "a=@1 b=@2",
+		"\"NodeAddress\"\n\"@1\"":                                           "=@1",
+		"Rechner;IQN\na;@1":                                                 "a=@1",
+		"Host,Address\na,@1":                                                "a=@1",
+		"Host,IQN\na,@1\n\ufeffIQN,Host\n@2,b":                              "a=@1 b=@2",
+		"sep=;\nOur hosts;;\n\nRack;IQN;Host name\nRow #1, left;@1;a\n;@2;": "a=@1 =@2",
 		"\ufeff#TYPE Selected.Port\r\n\"PSComputerName\",\"NodeAddress\",\"Type\"\r\n\"a\",\"@1\",\"iSCSI\"\r\n": "a=@1",
 		"Name,VMHost,IScsiName\nvmhba65,a.example.com,@1":                                                        "a.example.com=@1",
 		"Host,Notes,IQN\na,\"two\nlines, \"\"quoted\"\"\",@1\nb,,@2":                                             "a=@1 b=@2",
@@ -83,5 +87,12 @@ func TestStoredNamesStayUsable(t *testing.T) {
 	stored := &metav1.Target{Initiators: []*metav1.Initiator{{Name: "iqn.1998-01.com.example:hv–1"}}}
 	if got := parsedHosts("a=@HV–1\nb=@2", stored); got != "a=@HV–1 b=@2" {
 		t.Error(got)
+	}
+}
+
+func TestCommentedHosts(t *testing.T) {
+	const text = "# our hosts\nRack,Host,IQN\nRack #3,a,@1\n#3,b,@2\n#N/A,c,@3\nA,d,@4 # was @5\n"
+	if got := CommentedHosts(strings.ReplaceAll(text, "@", "iqn.1998-01.com.example:")); len(got) != 1 || got[0] != 4 {
+		t.Errorf("the hosts in comments are in the lines %v", got)
 	}
 }

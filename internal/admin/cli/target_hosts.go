@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -62,7 +61,7 @@ func (f *groupFlags) request(ctx context.Context, inv *invocation, target string
 			return nil, fmt.Errorf("--host: %w", err)
 		}
 	}
-	listed, err := readHosts(f.file, inv.command.InOrStdin(), t)
+	listed, err := inv.readHosts(f.file, t)
 	if err != nil {
 		return nil, fmt.Errorf("--hosts-file: %w", err)
 	}
@@ -82,17 +81,20 @@ func (f *groupFlags) request(ctx context.Context, inv *invocation, target string
 }
 
 // readHosts reads a list of hosts for t from the named file, or from stdin for "-". It returns none if name is empty.
-func readHosts(name string, stdin io.Reader, t *metav1.Target) ([]*metav1.Host, error) {
+func (inv *invocation) readHosts(name string, t *metav1.Target) ([]*metav1.Host, error) {
 	if name == "" {
 		return nil, nil
 	}
-	b, err := readInput(name, stdin, hostsFileMax)
+	b, err := readInput(name, inv.command.InOrStdin(), hostsFileMax)
 	if err != nil {
 		return nil, err
 	}
 	text, err := format.DecodeText(b)
 	if err != nil {
 		return nil, fmt.Errorf("%s %w", name, err)
+	}
+	for _, line := range adminapi.CommentedHosts(text) {
+		inv.Err.Note("The host in line %d of the hosts file is skipped, because # begins a comment.", line)
 	}
 	return adminapi.ParseHosts(text, t)
 }
