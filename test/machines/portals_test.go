@@ -45,14 +45,18 @@ func TestPortalWithoutAddress(t *testing.T) {
 	second := fmt.Sprintf("10.%d.1.%d", s.number, m.number)
 	m.run("ip address add " + second + "/24 dev eth0")
 	m.setup("--disk /srv/d1 --address "+m.address+" --portal "+m.address+" --portal "+second, "created")
+	const host = "iqn.2026-12.test:host"
+	m.retry("ashlar volume create db --size 1G")
+	m.run("ashlar volume bind db --to " + host)
+	serves := func(portal string) { m.retry("iscsi-ls -i " + host + " iscsi://" + portal) }
 	m.run("ip address del " + second + "/24 dev eth0")
 	cutPower(m)
 	m.boot()
 	m.run("! ip address | grep -F " + second)
 
-	m.retry("iscsi-ls iscsi://" + m.address)
-	m.awaitPrinted("ashlar status", second)
+	serves(m.address)
+	m.retry("ashlar status --alarms | grep -F " + second)
 	m.run("ip address add " + second + "/24 dev eth0")
-	m.retry("iscsi-ls iscsi://" + second)
-	m.retry("! ashlar status | grep -F " + second)
+	serves(second)
+	m.retry("! ashlar status --alarms | grep -F " + second)
 }
