@@ -11,7 +11,7 @@
 //	6  moves of volumes: copy ids in records and exports, sealed volumes in logs and states
 //	7  descriptions of volumes, with their layouts, in logs and states; records of changes in the index of a disk;
 //	   removals of disks that follow their drains; disk keys that replace others; product IDs in the records of volumes
-//	8  in the metadata: the order of changes, the first snapshot of each range, the outcome of interrupted moves
+//	8  in the metadata: the order of changes, the first snapshot of each range, the outcome of interrupted moves, the UUIDs of disks
 //
 // Rules for a new level:
 //
@@ -72,6 +72,9 @@ const (
 	Stamps Level = 8
 	// BlockDates is the level at which the index of a disk records the last write of each block.
 	BlockDates Level = 8
+	// DiskUUIDs is the level from which every metaserver keeps the UUIDs of disks. They are written at lower levels too, so that a
+	// disk can move during an upgrade.
+	DiskUUIDs Level = 8
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Stamps
 )

@@ -42,13 +42,39 @@ func (osFS) Open(name string, flags OpenFlags) (File, error) {
 	if flags&Direct != 0 {
 		mode |= unix.O_DIRECT
 	}
-	f, err := openOS(name, mode)
+	open := openOS
+	if flags&Regular != 0 {
+		open = openRegular
+	}
+	f, err := open(name, mode)
 	if err == nil && flags&Random != 0 {
 		// Only a hint: reads are correct without it.
 		_ = f.control("fadvise", func(fd int) error { return unix.Fadvise(fd, 0, 0, unix.FADV_RANDOM) })
 	}
 	if err != nil {
 		return nil, err
+	}
+	return f, nil
+}
+
+var errNotRegular = errors.New("not a regular file")
+
+// openRegular is openOS with the flag Regular. O_NONBLOCK has no effect on the reads and writes of a regular file.
+func openRegular(name string, mode int) (*osFile, error) {
+	f, err := openOS(name, mode|unix.O_NOFOLLOW|unix.O_NONBLOCK)
+	if err != nil {
+		return nil, err
+	}
+	err = f.control("open", func(fd int) error {
+		var st unix.Stat_t
+		err := unix.Fstat(fd, &st)
+		if err == nil && st.Mode&unix.S_IFMT != unix.S_IFREG {
+			return errNotRegular
+		}
+		return err
+	})
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
 }

@@ -68,6 +68,8 @@ const (
 	Direct
 	// Random declares that reads are not sequential, which disables readahead.
 	Random
+	// Regular refuses a symbolic link, a named pipe and anything else that is not a regular file, without waiting.
+	Regular
 )
 
 // DirectAlign is the alignment that Direct requires, in bytes.

@@ -78,6 +78,7 @@ func TestTableIsRebuilt(t *testing.T) {
 	m := newSite(t).add("m1")
 	m.run("ashlar setup --format --disk " + m.blankDevice("d1"))
 	m.run("fsfreeze -f " + disk1 + " && fsfreeze -u " + disk1) // the disk's identity leaves the log, as it does after a minute
+	time.Sleep(10 * time.Second)                               // the disk agent reports its UUID every 2 s
 	m.run("echo damaged >" + table + " && sync")
 	cutPower(m)
 	m.boot()
@@ -107,7 +108,6 @@ func TestDisksThatAreLeftAlone(t *testing.T) {
 	system(t, "cp", "--sparse=always", filepath.Join(s.dir, "DISK-m3.img"), filepath.Join(s.dir, "twin.img"))
 	m3.run("fsfreeze --unfreeze " + disk1)
 	system(t, "xfs_repair", "-L", twin)
-	system(t, "xfs_admin", "-U", "generate", twin) // one kernel cannot mount a UUID twice
 	m2.plug(twin)
 	m1.awaitOutput("ashlar disk list --all", "(belongs to another cluster)")
 	m1.awaitOutput("ashlar disk list", "(has the data of disk 3, which m3 has too)")

@@ -110,7 +110,9 @@ type ReportedDisk struct {
 	// error says why a disk that is plugged in cannot be mounted or read, or is empty.
 	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	// key is set for a mounted disk that ashlar has encrypted.
-	Key           *DiskKeyState `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
+	Key *DiskKeyState `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
+	// uuid is that in the superblock or LUKS header of a disk that ashlar mounts, also if it is missing. The cluster stores it.
+	Uuid          string `protobuf:"bytes,6,opt,name=uuid,proto3" json:"uuid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -178,6 +180,13 @@ func (x *ReportedDisk) GetKey() *DiskKeyState {
 		return x.Key
 	}
 	return nil
+}
+
+func (x *ReportedDisk) GetUuid() string {
+	if x != nil {
+		return x.Uuid
+	}
+	return ""
 }
 
 // DiskKeyState says which key opens an encrypted disk.
@@ -269,10 +278,16 @@ type OtherDevice struct {
 	Free bool `protobuf:"varint,6,opt,name=free,proto3" json:"free,omitempty"`
 	// reason says why the device is not free, and completes the sentence "DEVICE ...", such as "has partitions (sda1)".
 	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
-	// chunkserver is the id of the chunkserver of this cluster whose data is on the device, or 0.
+	// chunkserver is the id of the chunkserver of this cluster whose data is on the device, or 0. If uuid is set, the
+	// metaserver sets it.
 	Chunkserver uint64 `protobuf:"varint,8,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	// health is as in ReportDisksRequest, or unset. The metaserver sets it.
-	Health        *DriveHealth `protobuf:"bytes,9,opt,name=health,proto3" json:"health,omitempty"`
+	Health *DriveHealth `protobuf:"bytes,9,opt,name=health,proto3" json:"health,omitempty"`
+	// uuid is that in the superblock or LUKS header, if ashlar has formatted the device and it is not in the machine's table.
+	Uuid string `protobuf:"bytes,10,opt,name=uuid,proto3" json:"uuid,omitempty"`
+	// unknown_data means that the device would be free, but has data without a known signature. It is never proposed or chosen.
+	// AddDisk takes it by its serial number.
+	UnknownData   bool `protobuf:"varint,11,opt,name=unknown_data,json=unknownData,proto3" json:"unknown_data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -368,6 +383,20 @@ func (x *OtherDevice) GetHealth() *DriveHealth {
 		return x.Health
 	}
 	return nil
+}
+
+func (x *OtherDevice) GetUuid() string {
+	if x != nil {
+		return x.Uuid
+	}
+	return ""
+}
+
+func (x *OtherDevice) GetUnknownData() bool {
+	if x != nil {
+		return x.UnknownData
+	}
+	return false
 }
 
 // DriveHealth is what a drive reports about itself through SMART. A value that it does not report is absent.
@@ -522,9 +551,11 @@ type ReportDisksReply struct {
 	Additions []*DiskOrder `protobuf:"bytes,2,rep,name=additions,proto3" json:"additions,omitempty"`
 	// disk_keys_id identifies the cluster's disk keys, if there are several and a recovery key file has them all. The agent then gives
 	// each encrypted disk the current key, and removes the earlier ones.
-	DiskKeysId    string `protobuf:"bytes,3,opt,name=disk_keys_id,json=diskKeysId,proto3" json:"disk_keys_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DiskKeysId string `protobuf:"bytes,3,opt,name=disk_keys_id,json=diskKeysId,proto3" json:"disk_keys_id,omitempty"`
+	// chunkserver_by_uuid has the id of the chunkserver for each uuid of the request's devices that the cluster knows.
+	ChunkserverByUuid map[string]uint64 `protobuf:"bytes,4,rep,name=chunkserver_by_uuid,json=chunkserverByUuid,proto3" json:"chunkserver_by_uuid,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ReportDisksReply) Reset() {
@@ -576,6 +607,13 @@ func (x *ReportDisksReply) GetDiskKeysId() string {
 		return x.DiskKeysId
 	}
 	return ""
+}
+
+func (x *ReportDisksReply) GetChunkserverByUuid() map[string]uint64 {
+	if x != nil {
+		return x.ChunkserverByUuid
+	}
+	return nil
 }
 
 // DiskUse tells a disk agent what the cluster knows about the disk of a chunkserver.
@@ -676,7 +714,7 @@ func (x *DiskUse) GetPool() string {
 }
 
 // DiskOrder asks a disk agent to format a drive and add it. The agent refuses unless exactly one whole drive has the serial
-// number, and that drive is unused and blank. The order succeeds if an earlier one has added the drive.
+// number, and that drive is unused and has no signature. The order succeeds if an earlier one has added the drive.
 type DiskOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// id is unique, and has at most 64 bytes.
@@ -684,7 +722,9 @@ type DiskOrder struct {
 	// serial is the drive's serial number.
 	Serial string `protobuf:"bytes,2,opt,name=serial,proto3" json:"serial,omitempty"`
 	// pool is the name of the new chunkserver's pool, or empty for "default".
-	Pool          string `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
+	Pool string `protobuf:"bytes,3,opt,name=pool,proto3" json:"pool,omitempty"`
+	// unknown_data means that the drive was listed with unknown data when it was named, so it need not be blank.
+	UnknownData   bool `protobuf:"varint,4,opt,name=unknown_data,json=unknownData,proto3" json:"unknown_data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -738,6 +778,13 @@ func (x *DiskOrder) GetPool() string {
 		return x.Pool
 	}
 	return ""
+}
+
+func (x *DiskOrder) GetUnknownData() bool {
+	if x != nil {
+		return x.UnknownData
+	}
+	return false
 }
 
 // DiskOrderStatus is the state of a DiskOrder.
@@ -840,19 +887,20 @@ const file_api_meta_v1_disk_agent_proto_rawDesc = "" +
 	"\x05disks\x18\x01 \x03(\v2\x1c.ashlar.meta.v1.ReportedDiskR\x05disks\x125\n" +
 	"\adevices\x18\x02 \x03(\v2\x1b.ashlar.meta.v1.OtherDeviceR\adevices\x123\n" +
 	"\x06drives\x18\x03 \x03(\v2\x1b.ashlar.meta.v1.DriveHealthR\x06drives\x12=\n" +
-	"\tadditions\x18\x04 \x03(\v2\x1f.ashlar.meta.v1.DiskOrderStatusR\tadditions\"\xa2\x01\n" +
+	"\tadditions\x18\x04 \x03(\v2\x1f.ashlar.meta.v1.DiskOrderStatusR\tadditions\"\xb6\x01\n" +
 	"\fReportedDisk\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\tR\x03dir\x12 \n" +
 	"\vchunkserver\x18\x02 \x01(\x04R\vchunkserver\x12\x18\n" +
 	"\amissing\x18\x03 \x01(\bR\amissing\x12\x14\n" +
 	"\x05error\x18\x04 \x01(\tR\x05error\x12.\n" +
-	"\x03key\x18\x05 \x01(\v2\x1c.ashlar.meta.v1.DiskKeyStateR\x03key\"\x7f\n" +
+	"\x03key\x18\x05 \x01(\v2\x1c.ashlar.meta.v1.DiskKeyStateR\x03key\x12\x12\n" +
+	"\x04uuid\x18\x06 \x01(\tR\x04uuid\"\x7f\n" +
 	"\fDiskKeyState\x12\x12\n" +
 	"\x04uuid\x18\x01 \x01(\tR\x04uuid\x12#\n" +
 	"\rpassphrase_id\x18\x02 \x01(\tR\fpassphraseId\x12 \n" +
 	"\fdisk_keys_id\x18\x03 \x01(\tR\n" +
 	"diskKeysId\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\x84\x02\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xbb\x02\n" +
 	"\vOtherDevice\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x16\n" +
 	"\x06device\x18\x02 \x01(\tR\x06device\x12\x12\n" +
@@ -862,7 +910,10 @@ const file_api_meta_v1_disk_agent_proto_rawDesc = "" +
 	"\x04free\x18\x06 \x01(\bR\x04free\x12\x16\n" +
 	"\x06reason\x18\a \x01(\tR\x06reason\x12 \n" +
 	"\vchunkserver\x18\b \x01(\x04R\vchunkserver\x123\n" +
-	"\x06health\x18\t \x01(\v2\x1b.ashlar.meta.v1.DriveHealthR\x06health\"\xb1\x04\n" +
+	"\x06health\x18\t \x01(\v2\x1b.ashlar.meta.v1.DriveHealthR\x06health\x12\x12\n" +
+	"\x04uuid\x18\n" +
+	" \x01(\tR\x04uuid\x12!\n" +
+	"\funknown_data\x18\v \x01(\bR\vunknownData\"\xb1\x04\n" +
 	"\vDriveHealth\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\tR\x06device\x12\x14\n" +
 	"\x05model\x18\x02 \x01(\tR\x05model\x12\x16\n" +
@@ -883,23 +934,28 @@ const file_api_meta_v1_disk_agent_proto_rawDesc = "" +
 	"\r_media_errorsB\x16\n" +
 	"\x14_reallocated_sectorsB\x12\n" +
 	"\x10_pending_sectorsB\x11\n" +
-	"\x0f_power_on_hours\"\xaa\x01\n" +
+	"\x0f_power_on_hours\"\xd9\x02\n" +
 	"\x10ReportDisksReply\x12;\n" +
 	"\fchunkservers\x18\x01 \x03(\v2\x17.ashlar.meta.v1.DiskUseR\fchunkservers\x127\n" +
 	"\tadditions\x18\x02 \x03(\v2\x19.ashlar.meta.v1.DiskOrderR\tadditions\x12 \n" +
 	"\fdisk_keys_id\x18\x03 \x01(\tR\n" +
-	"diskKeysId\"\x95\x01\n" +
+	"diskKeysId\x12g\n" +
+	"\x13chunkserver_by_uuid\x18\x04 \x03(\v27.ashlar.meta.v1.ReportDisksReply.ChunkserverByUuidEntryR\x11chunkserverByUuid\x1aD\n" +
+	"\x16ChunkserverByUuidEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x95\x01\n" +
 	"\aDiskUse\x12 \n" +
 	"\vchunkserver\x18\x01 \x01(\x04R\vchunkserver\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x18\n" +
 	"\amachine\x18\x03 \x01(\tR\amachine\x12\x12\n" +
 	"\x04here\x18\x04 \x01(\bR\x04here\x12\x10\n" +
 	"\x03dir\x18\x05 \x01(\tR\x03dir\x12\x12\n" +
-	"\x04pool\x18\x06 \x01(\tR\x04pool\"G\n" +
+	"\x04pool\x18\x06 \x01(\tR\x04pool\"j\n" +
 	"\tDiskOrder\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06serial\x18\x02 \x01(\tR\x06serial\x12\x12\n" +
-	"\x04pool\x18\x03 \x01(\tR\x04pool\"\x9f\x01\n" +
+	"\x04pool\x18\x03 \x01(\tR\x04pool\x12!\n" +
+	"\funknown_data\x18\x04 \x01(\bR\vunknownData\"\x9f\x01\n" +
 	"\x0fDiskOrderStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x12\n" +
@@ -920,7 +976,7 @@ func file_api_meta_v1_disk_agent_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_disk_agent_proto_rawDescData
 }
 
-var file_api_meta_v1_disk_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_api_meta_v1_disk_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_api_meta_v1_disk_agent_proto_goTypes = []any{
 	(*ReportDisksRequest)(nil), // 0: ashlar.meta.v1.ReportDisksRequest
 	(*ReportedDisk)(nil),       // 1: ashlar.meta.v1.ReportedDisk
@@ -931,6 +987,7 @@ var file_api_meta_v1_disk_agent_proto_goTypes = []any{
 	(*DiskUse)(nil),            // 6: ashlar.meta.v1.DiskUse
 	(*DiskOrder)(nil),          // 7: ashlar.meta.v1.DiskOrder
 	(*DiskOrderStatus)(nil),    // 8: ashlar.meta.v1.DiskOrderStatus
+	nil,                        // 9: ashlar.meta.v1.ReportDisksReply.ChunkserverByUuidEntry
 }
 var file_api_meta_v1_disk_agent_proto_depIdxs = []int32{
 	1, // 0: ashlar.meta.v1.ReportDisksRequest.disks:type_name -> ashlar.meta.v1.ReportedDisk
@@ -941,11 +998,12 @@ var file_api_meta_v1_disk_agent_proto_depIdxs = []int32{
 	4, // 5: ashlar.meta.v1.OtherDevice.health:type_name -> ashlar.meta.v1.DriveHealth
 	6, // 6: ashlar.meta.v1.ReportDisksReply.chunkservers:type_name -> ashlar.meta.v1.DiskUse
 	7, // 7: ashlar.meta.v1.ReportDisksReply.additions:type_name -> ashlar.meta.v1.DiskOrder
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	9, // 8: ashlar.meta.v1.ReportDisksReply.chunkserver_by_uuid:type_name -> ashlar.meta.v1.ReportDisksReply.ChunkserverByUuidEntry
+	9, // [9:9] is the sub-list for method output_type
+	9, // [9:9] is the sub-list for method input_type
+	9, // [9:9] is the sub-list for extension type_name
+	9, // [9:9] is the sub-list for extension extendee
+	0, // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_disk_agent_proto_init() }
@@ -960,7 +1018,7 @@ func file_api_meta_v1_disk_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_disk_agent_proto_rawDesc), len(file_api_meta_v1_disk_agent_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

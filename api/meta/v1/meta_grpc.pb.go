@@ -565,7 +565,7 @@ type AdminClient interface {
 	DrainChunkserver(ctx context.Context, in *DrainChunkserverRequest, opts ...grpc.CallOption) (*Chunkserver, error)
 	// ListDisks lists the disks of all machines with their health, and the other devices.
 	ListDisks(ctx context.Context, in *ListDisksRequest, opts ...grpc.CallOption) (*ListDisksReply, error)
-	// AddDisk has a machine format a blank drive, and add it to the cluster. The machine itself checks that the drive is blank.
+	// AddDisk has a machine format a drive, and add it to the cluster. The machine itself checks that the drive has no signature.
 	//
 	// Errors: NOT_FOUND if the machine, the drive, the pool or the disk to replace does not exist. INVALID_ARGUMENT if the
 	// serial number or the id is invalid. FAILED_PRECONDITION if the machine's disk agent does not report, or refuses the drive.
@@ -2232,7 +2232,7 @@ type AdminServer interface {
 	DrainChunkserver(context.Context, *DrainChunkserverRequest) (*Chunkserver, error)
 	// ListDisks lists the disks of all machines with their health, and the other devices.
 	ListDisks(context.Context, *ListDisksRequest) (*ListDisksReply, error)
-	// AddDisk has a machine format a blank drive, and add it to the cluster. The machine itself checks that the drive is blank.
+	// AddDisk has a machine format a drive, and add it to the cluster. The machine itself checks that the drive has no signature.
 	//
 	// Errors: NOT_FOUND if the machine, the drive, the pool or the disk to replace does not exist. INVALID_ARGUMENT if the
 	// serial number or the id is invalid. FAILED_PRECONDITION if the machine's disk agent does not report, or refuses the drive.

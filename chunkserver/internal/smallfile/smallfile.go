@@ -57,7 +57,7 @@ func (e *VersionError) Error() string {
 // system.
 func (f *File) Read() ([]byte, error) {
 	name := path.Join(f.Dir, f.Name)
-	file, err := f.FS.Open(name, vfs.ReadOnly)
+	file, err := f.FS.Open(name, vfs.Regular) // root reads disks that come from elsewhere
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -115,7 +115,7 @@ func (f *File) Replace(record []byte) (err error) {
 }
 
 func (f *File) write(name string, b []byte) error {
-	file, err := f.FS.Open(name, vfs.CreateMissing)
+	file, err := f.FS.Open(name, vfs.CreateMissing|vfs.Regular)
 	if err != nil {
 		return err
 	}

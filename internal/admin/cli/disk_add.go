@@ -50,6 +50,7 @@ it again.
 SERIAL is the serial number of a free drive in "ashlar disk list". Its machine
 checks that the drive is blank and unused, formats it with XFS, and encrypts it
 if the cluster does. This needs the role admin, and asks first on a terminal.
+You can also name a drive that has unknown data, which is then destroyed.
 
 PATH is a block device, or an empty directory on a mounted file system. Run the
 command as root on its machine. --format formats a blank device. A device that
@@ -98,14 +99,14 @@ func (inv *invocation) addDrives(ctx context.Context, serials []string, machine,
 	return inv.Print(o, func(w io.Writer) { clusterDiskTable(w, o.Disks) })
 }
 
-// freeDrive returns the only device with a serial number, if it is free. Otherwise it returns nil, and AddDisk has the
-// reason. machine may be empty, or an id.
+// freeDrive returns the only device with a serial number, if it is free or has unknown data. Otherwise it returns nil, and
+// AddDisk has the reason. machine may be empty, or an id.
 func freeDrive(list *metav1.ListDisksReply, machine, serial string) *metav1.OtherDevice {
 	found := slices.DeleteFunc(slices.Clone(list.GetDevices()), func(d *metav1.OtherDevice) bool { return d.GetSerial() != serial })
 	if len(found) > 1 {
 		found = slices.DeleteFunc(found, func(d *metav1.OtherDevice) bool { return d.GetMachine() != machine })
 	}
-	if len(found) != 1 || !found[0].GetFree() {
+	if len(found) != 1 || !found[0].GetFree() && !found[0].GetUnknownData() {
 		return nil
 	}
 	return found[0]
@@ -123,6 +124,9 @@ func formatEffects(d *metav1.OtherDevice) []string {
 		return nil
 	}
 	effects := []string{"this formats the blank drive " + driveText(d) + "."}
+	if d.GetUnknownData() {
+		effects = []string{"this formats " + driveText(d) + ", and destroys the unknown data on it."}
+	}
 	if h := d.GetHealth(); apistate.NeedsReplacement(h) {
 		effects = append(effects, fmt.Sprintf("that drive is %s: it %s.", h.GetState(), h.GetReason()))
 	}

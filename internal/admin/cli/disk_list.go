@@ -120,6 +120,8 @@ type clusterDeviceOut struct {
 	Serial    string `json:"serial"`
 	Free      bool   `json:"free"`
 	Reason    string `json:"reason"`
+	// UnknownData means that the drive is not free only because it has data without a known signature.
+	UnknownData bool `json:"unknown_data"`
 	// Disk is the ID of the disk whose data is on the device, or 0.
 	Disk uint64 `json:"disk"`
 	// Health is null if the drive has reported none.
@@ -129,7 +131,7 @@ type clusterDeviceOut struct {
 func newClusterDeviceOut(d *metav1.OtherDevice) clusterDeviceOut {
 	return clusterDeviceOut{
 		Machine: d.GetMachine(), Device: d.GetDevice(), SizeBytes: d.GetSize(), Model: d.GetModel(), Serial: d.GetSerial(), Free: d.GetFree(),
-		Reason: d.GetReason(), Disk: d.GetChunkserver(), Health: newDriveHealthOut(d.GetHealth()),
+		Reason: d.GetReason(), UnknownData: d.GetUnknownData(), Disk: d.GetChunkserver(), Health: newDriveHealthOut(d.GetHealth()),
 	}
 }
 
@@ -190,9 +192,9 @@ func (o clusterDisksOut) freeTable(w io.Writer) {
 	}
 }
 
-// otherTable prints the devices that are not free: all, or those with data of the cluster.
+// otherTable prints the devices that are not free: all, or those with data of the cluster or unknown data.
 func (o clusterDisksOut) otherTable(w io.Writer, all bool) {
-	others := slices.DeleteFunc(slices.Clone(o.Devices), func(d clusterDeviceOut) bool { return d.Free || !all && d.Disk == 0 })
+	others := slices.DeleteFunc(slices.Clone(o.Devices), func(d clusterDeviceOut) bool { return d.Free || !all && d.Disk == 0 && !d.UnknownData })
 	if len(others) == 0 {
 		return
 	}
@@ -238,7 +240,8 @@ drive: ok, worn, failing or unknown. WEAR is the used part of an SSD's rated
 life. The JSON output also has the drive's errors. A disk that is missing or down
 shows the device, model and serial number that it last had.
 
-A free drive is unused and blank, so "ashlar disk add SERIAL" takes it.
+A free drive is unused and blank, so "ashlar disk add SERIAL" takes it. A drive
+with unknown data is not free, and is formatted only if you name it.
 
 On a machine that is not set up, or whose cluster does not respond, the command
 lists the disks and devices of this machine instead. Run it as root then. In

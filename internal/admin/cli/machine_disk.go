@@ -135,6 +135,8 @@ type otherDeviceOut struct {
 	Reason string `json:"reason"`
 	// Formatted means that ashlar has formatted the device, which may hold a chunkserver's data.
 	Formatted bool `json:"formatted"`
+	// UnknownData means that the device has no known signature, but is not blank.
+	UnknownData bool `json:"unknown_data"`
 }
 
 // diskListOut is the result of "machine disk list" in JSON.
@@ -164,6 +166,8 @@ func (o diskListOut) table(w io.Writer) {
 		switch {
 		case !d.Usable:
 			usable = "no: " + d.Reason
+		case d.UnknownData:
+			usable = "has unknown data, which --format destroys"
 		case d.Formatted:
 			usable = "formatted by ashlar; adding it keeps its data"
 		}
@@ -212,7 +216,7 @@ func (inv *invocation) localDisks(ctx context.Context, ask bool) (diskListOut, e
 	devices, err := disks.FreeDevices(ctx)
 	for _, d := range devices {
 		if !slices.Contains(used, d.Path) {
-			o.Devices = append(o.Devices, otherDeviceOut{d.Path, d.Size, d.Model, d.Serial, d.Unusable == "", d.Unusable, d.Formatted})
+			o.Devices = append(o.Devices, otherDeviceOut{d.Path, d.Size, d.Model, d.Serial, d.Unusable == "", d.Unusable, d.Formatted, d.UnknownData})
 		}
 	}
 	return o, err

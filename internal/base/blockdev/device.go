@@ -34,6 +34,8 @@ type Device struct {
 	ReadOnly bool
 	// Hidden marks a device without a node in /dev, such as one path of an NVMe namespace.
 	Hidden bool
+	// Multipath marks a device whose Members are paths to one drive.
+	Multipath bool
 	// Parent is the name of a partition's disk, and empty for other devices.
 	Parent string
 	// Partitions, Holders and Members are the names of the device's partitions, of the devices that are built from it,
@@ -96,6 +98,7 @@ func (s System) Device(name string) (Device, error) {
 	}
 	if mapped := attribute(dir, "dm/name"); mapped != "" {
 		d.Path = "/dev/mapper/" + mapped
+		d.Multipath = strings.HasPrefix(attribute(dir, "dm/uuid"), "mpath-")
 	}
 	if attribute(dir, "partition") != "" {
 		d.Parent = filepath.Base(filepath.Dir(dir))

@@ -61,7 +61,10 @@ func (a *agent) pass(ctx context.Context, first bool) {
 		defer lock.Unlock()
 		err = (&pass{agent: a, lock: lock}).run(ctx, first)
 	}
-	if !errors.Is(err, setup.ErrLocked) && ctx.Err() == nil {
+	switch {
+	case errors.Is(err, setup.ErrLocked): // a command may take long
+		a.link.keepReporting(stuckAfter)
+	case ctx.Err() == nil:
 		a.complain("cannot examine the machine's disks", "", err)
 	}
 }
@@ -96,7 +99,6 @@ func (p *pass) run(ctx context.Context, first bool) (err error) {
 		return nil
 	}
 	p.identifyOwn()
-	p.identifyOthers(ctx)
 	if p.relistOwn(ctx) {
 		return nil
 	}
@@ -149,9 +151,11 @@ func (p *pass) publish() {
 	for _, d := range p.cfg.Disks {
 		place := p.places[d.Dir]
 		own := p.own[d.Dir]
-		report.Disks = append(report.Disks, &metav1.ReportedDisk{
-			Dir: d.Dir, Chunkserver: own.chunkserver, Missing: place.Missing, Error: own.problem, Key: p.keyState(d),
-		})
+		disk := &metav1.ReportedDisk{Dir: d.Dir, Chunkserver: own.chunkserver, Missing: place.Missing, Error: own.problem, Key: p.keyState(d)}
+		if e, labeled := p.entry(d); labeled && e.Dir == d.Dir {
+			disk.Uuid = e.UUID
+		}
+		report.Disks = append(report.Disks, disk)
 		drives = append(drives, place.Drives...)
 	}
 	for _, d := range p.sortedOthers() {
@@ -160,7 +164,7 @@ func (p *pass) publish() {
 		}
 		device := p.describe(d)
 		report.Devices = append(report.Devices, device)
-		if device.GetFree() {
+		if device.GetFree() || device.GetUnknownData() {
 			drives = append(drives, blockdev.Drive{Device: d.Path, Model: d.Model, Serial: d.Serial})
 		}
 	}

@@ -1,5 +1,5 @@
-// Package diskagent is the part of a machine that needs root: it mounts the machine's disks by their labels, takes in disks of
-// the cluster that are plugged in, reports devices and their health to the active metaserver, and formats blank drives on request.
+// Package diskagent is the part of a machine that needs root: it mounts the machine's disks by their UUIDs, takes in disks of
+// the cluster that are plugged in, reports devices and their health to the active metaserver, and formats drives on request.
 // systemd runs it as ashlar-disks.service. Without systemd, "ashlar machine run" starts it.
 //
 // Rules:
@@ -7,16 +7,14 @@
 //  1. The disks in the machine's table are mounted without a metaserver, and with a full system disk. Nothing that the agent does
 //     is needed for I/O afterwards.
 //  2. A device is formatted only for an order that came over TLS, if it is the only drive with the order's serial number, and if
-//     package disks finds it unused and blank. The agent erases nothing.
-//  3. Another disk is mounted for writing only if it has the identity of this cluster, and a recent reply of the metaserver says
-//     that it is available. Until then it is only read, without replaying its log.
-//  4. A disk that stays visible while another machine uses it is shared, or a copy. It is never taken in by itself, because the
-//     silence of that machine would not prove that it has stopped writing.
-//  5. A disk leaves the machine only on a positive answer: its chunkserver is removed or may stop for good, or the disk is missing
+//     package disks finds it unused and without a signature. The agent erases nothing.
+//  3. Another device is mounted only if it is a whole drive that the cluster knows by its UUID, a recent reply says that it is
+//     available, and it has not stayed visible here while another machine used it. Until then only its header is read.
+//  4. A disk leaves the machine only on a positive answer: its chunkserver is removed or may stop for good, or the disk is missing
 //     here and has registered from another machine.
-//  6. A mounted disk is detached only when the kernel has removed its device or, a few times, shut down its file system.
-//  7. Changes exclude "ashlar setup" and "ashlar disk", and happen only while the service starts or runs.
-//  8. Only a mounted disk of the machine gets a new key, and only one that the metaserver calls saved.
+//  5. A mounted disk is detached only when the kernel has removed its device or, a few times, shut down its file system.
+//  6. Changes exclude "ashlar setup" and "ashlar disk", and happen only while the service starts or runs.
+//  7. Only a mounted disk of the machine gets a new key, and only one that the metaserver calls saved.
 //
 // The files:
 //

@@ -3,6 +3,7 @@ package diskagent
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -10,6 +11,9 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 )
+
+// formatMax replaces stuckAfter while a drive is formatted. mkfs.xfs discards all its blocks.
+const formatMax = 15 * time.Minute
 
 // obeyOne carries out an order that the agent has not had before, and reports whether there was one.
 func (p *pass) obeyOne(ctx context.Context) bool {
@@ -24,10 +28,14 @@ func (p *pass) obeyOne(ctx context.Context) bool {
 			p.link.setStatus(&metav1.DiskOrderStatus{Id: order.GetId(), State: apistate.OrderRunning, Step: step})
 		}
 		note("Checking the drive")
+		p.link.keepReporting(formatMax)
 		status, err := p.format(ctx, order, note)
 		if err != nil {
 			log.Warn("cannot add a drive", zap.Error(err))
 			status = &metav1.DiskOrderStatus{State: apistate.OrderFailed, Error: err.Error()}
+			for _, d := range p.others { // the list of drives may be out of date
+				d.rescan = time.Time{}
+			}
 		}
 		status.Id = order.GetId()
 		p.link.setStatus(status)
@@ -36,7 +44,7 @@ func (p *pass) obeyOne(ctx context.Context) bool {
 	return false
 }
 
-// format adds the blank drive of an order.
+// format adds the drive of an order.
 func (p *pass) format(ctx context.Context, order *metav1.DiskOrder, note func(string, ...any)) (*metav1.DiskOrderStatus, error) {
 	drive, err := p.host.BySerial(order.GetSerial())
 	if err != nil {
@@ -45,7 +53,9 @@ func (p *pass) format(ctx context.Context, order *metav1.DiskOrder, note func(st
 	status := &metav1.DiskOrderStatus{State: apistate.OrderDone}
 	dir := p.formatted[drive.Serial]
 	if dir == "" || p.places[dir].Device != drive.Path {
-		request := disks.Request{Paths: []string{drive.Path}, Format: true, Serial: order.GetSerial(), Pool: configuredPool(order.GetPool())}
+		request := disks.Request{
+			Paths: []string{drive.Path}, Format: true, Serial: order.GetSerial(), OnlyBlank: !order.GetUnknownData(), Pool: configuredPool(order.GetPool()),
+		}
 		plan, err := p.lock.AddDisk(ctx, request, note)
 		if err != nil {
 			return nil, err

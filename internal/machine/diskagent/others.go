@@ -1,9 +1,7 @@
 package diskagent
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 )
@@ -42,13 +39,6 @@ type otherDevice struct {
 	// refused means that the last complete scan has found the device unusable.
 	refused bool
 
-	// owner is whose data is on a device that ashlar has formatted, or zero. ownerErr is why it could not be read.
-	owner    chunkserver.DirOwner
-	ownerErr error
-	// askAfter is when an owner that is not known may be read again.
-	askAfter time.Time
-	// askedWith identifies the cluster's disk keys at the last attempt.
-	askedWith string
 	// elsewhereSince is since when every reply has said that another machine has the disk, or zero.
 	elsewhereSince time.Time
 	// refusal says why the disk could not be added. It is not tried again before retry.
@@ -58,7 +48,7 @@ type otherDevice struct {
 
 // identified reports whether there is no point in reading the device again.
 func (d *otherDevice) identified() bool {
-	return d.Unusable == "" && (d.owner.ID != 0 || errors.Is(d.ownerErr, disks.ErrWrongKey))
+	return d.Unusable == "" && d.Formatted
 }
 
 // scanOthers makes p.others match the machine's devices, and reads those that are new or due.
@@ -124,7 +114,7 @@ func (d *otherDevice) after(now disks.Device) *otherDevice {
 	case d == nil:
 		return &otherDevice{Device: now}
 	case d.Stamp != now.Stamp && d.scanning == nil:
-		// Our own look at an encrypted disk changes the stamp too, so its owner is kept until the scan finds another UUID.
+		// An attempt to add the disk changes the stamp too, so its state is kept until the scan finds another UUID.
 		d.Stamp = now.Stamp
 		d.Unusable = "is being examined"
 		d.rescan = time.Time{}
@@ -172,23 +162,7 @@ func (a *agent) withUUID(uuid string) []*otherDevice {
 	return slices.DeleteFunc(a.sortedOthers(), func(d *otherDevice) bool { return d.UUID != uuid })
 }
 
-// identifyOthers reads whose data is on the devices that ashlar has formatted. An encrypted one needs the cluster for that.
-func (p *pass) identifyOthers(ctx context.Context) {
-	keys := p.link.recent().GetDiskKeysId()
-	for _, d := range p.sortedOthers() {
-		if keys != "" && keys != d.askedWith && errors.Is(d.ownerErr, disks.ErrWrongKey) { // its key may have been restored
-			d.ownerErr = nil
-		}
-		if !d.Formatted || d.Unusable != "" || time.Now().Before(d.askAfter) || d.identified() || p.isOwn(d) || p.link.recent() == nil {
-			continue
-		}
-		d.askAfter = time.Now().Add(d.pause)
-		d.askedWith = keys
-		d.owner, d.ownerErr = p.host.Owner(ctx, d.Device)
-	}
-}
-
-// isOwn reports whether a device has the label of a disk in the machine's configuration.
+// isOwn reports whether a device has the UUID of a disk in the machine's configuration.
 func (p *pass) isOwn(d *otherDevice) bool {
 	for _, disk := range p.cfg.Disks {
 		if e, labeled := p.entry(disk); labeled && e.UUID == d.UUID {
@@ -198,32 +172,30 @@ func (p *pass) isOwn(d *otherDevice) bool {
 	return false
 }
 
-// chunkserverOn returns the id of the chunkserver of this cluster whose data is on a device, or 0.
-func (p *pass) chunkserverOn(d *otherDevice) uint64 {
-	if !bytes.Equal(d.owner.Cluster[:], p.link.clusterID()) {
-		return 0
-	}
-	return uint64(d.owner.ID)
-}
+// chunkserverOn returns the id of the chunkserver whose disk has the UUID of a device, or 0.
+func (p *pass) chunkserverOn(d *otherDevice) uint64 { return p.link.chunkserverWith(d.UUID) }
 
 // describe returns a device as the report has it.
 func (p *pass) describe(d *otherDevice) *metav1.OtherDevice {
-	m := &metav1.OtherDevice{Device: d.Path, Size: uint64(d.Size), Model: d.Model, Serial: d.Serial, Chunkserver: p.chunkserverOn(d)}
+	m := &metav1.OtherDevice{Device: d.Path, Size: uint64(d.Size), Model: d.Model, Serial: d.Serial}
+	if !p.isOwn(d) {
+		m.Uuid = d.UUID
+		m.Chunkserver = p.chunkserverOn(d)
+	}
 	switch {
 	case d.Unusable != "":
 		m.Reason = d.Unusable
+	case d.UnknownData:
+		m.UnknownData = true
+		m.Reason = "has unknown data"
 	case !d.Formatted:
 		m.Free = true
 	case p.isOwn(d):
-		m.Reason = "has the label of another disk of this machine, or cannot be mounted"
+		m.Reason = "has the UUID of another disk of this machine, or cannot be mounted"
 	case m.Chunkserver != 0:
 		m.Reason = fmt.Sprintf("has the data of disk %d, %s", m.Chunkserver, p.whyNotTaken(d))
-	case d.owner.ID != 0 || errors.Is(d.ownerErr, disks.ErrWrongKey):
-		m.Reason = "belongs to another cluster"
-	case d.ownerErr != nil:
-		m.Reason = fmt.Sprintf("was formatted by ashlar, and cannot be read (%v)", d.ownerErr)
 	default:
-		m.Reason = "was formatted by ashlar, and may have data"
+		m.Reason = "belongs to another cluster, or is not known to this one"
 	}
 	return m
 }
@@ -233,10 +205,10 @@ func (p *pass) whyNotTaken(d *otherDevice) string {
 	switch use := p.link.use(p.chunkserverOn(d)); {
 	case use.GetState() == apistate.UseRemoved || use.GetState() == apistate.UseRemoving:
 		return "which was removed"
-	case use.GetState() == apistate.UseUnregistered:
-		return "which the cluster does not know"
 	case use.GetState() == apistate.UseElsewhere:
 		return "which " + use.GetMachine() + " has too"
+	case !d.Whole:
+		return "and is not a whole drive"
 	case d.refusal != "":
 		return "and cannot be added (" + d.refusal + ")"
 	case slices.Contains(p.table.Ignored, d.UUID):
@@ -255,7 +227,7 @@ func (p *pass) hasTwin(d *otherDevice) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(p.sortedOthers(), func(o *otherDevice) bool { return o != d && p.chunkserverOn(o) == id })
+	return len(p.candidates(d.UUID)) > 1
 }
 
 // takeOne adds a disk of the cluster that has come to this machine, and reports whether it has tried.
@@ -274,12 +246,18 @@ func (p *pass) takeOne(ctx context.Context) bool {
 				zap.String("disk", d.Path), zap.String("machine", use.GetMachine()))
 			p.complain("cannot update the table of disks", d.Path, p.host.SetIgnored(d.UUID, true))
 		}
-		if use.GetState() == apistate.UseAvailable && d.Unusable == "" && !p.hasTwin(d) && !time.Now().Before(d.retry) {
+		if p.mayTake(d, use) {
 			p.take(ctx, d, use)
 			return true
 		}
 	}
 	return false
+}
+
+// mayTake reports whether a disk can be added without a command. A partition or a logical volume may belong to a virtual machine
+// that is shut down.
+func (p *pass) mayTake(d *otherDevice, use *metav1.DiskUse) bool {
+	return use.GetState() == apistate.UseAvailable && d.Whole && d.Unusable == "" && !p.hasTwin(d) && !time.Now().Before(d.retry)
 }
 
 // finishForgetting unmounts a removed disk that has left only the configuration, because its chunkserver was slow to stop.
@@ -305,7 +283,7 @@ func (d *otherDevice) isShared(use *metav1.DiskUse, now time.Time) bool {
 
 func (p *pass) take(ctx context.Context, d *otherDevice, use *metav1.DiskUse) {
 	p.log.Info("adding a disk of the cluster", zap.String("disk", d.Path), zap.Uint64("id", use.GetChunkserver()), zap.String("from", use.GetMachine()))
-	request := disks.Request{Paths: []string{d.Path}, Pool: configuredPool(use.GetPool()), Chunkserver: use.GetChunkserver()}
+	request := disks.Request{Paths: []string{d.Path}, Pool: configuredPool(use.GetPool()), UUID: d.UUID, Chunkserver: use.GetChunkserver()}
 	_, err := p.lock.AddDisk(ctx, request, p.log.Sugar().Infof)
 	p.complain("cannot add a disk of the cluster", d.Path, err)
 	if err != nil {

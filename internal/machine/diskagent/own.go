@@ -226,7 +226,7 @@ func (p *pass) deviceOf(ctx context.Context, d machine.Disk) (disks.Device, bool
 	if disks.Inspect(d.Dir).Owner.ID != 0 || use.GetState() != apistate.UseAvailable {
 		return disks.Device{}, false
 	}
-	found := slices.DeleteFunc(p.sortedOthers(), func(o *otherDevice) bool { return p.chunkserverOn(o) != id })
+	found := slices.DeleteFunc(p.sortedOthers(), func(o *otherDevice) bool { return o.refused || p.chunkserverOn(o) != id })
 	if len(found) != 1 {
 		return disks.Device{}, false
 	}

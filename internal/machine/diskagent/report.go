@@ -28,6 +28,8 @@ const (
 	callMax     = 5 * time.Second
 	// replyLife is how long after its request a reply is acted on.
 	replyLife = 5 * time.Second
+	// stuckAfter is how long a report is repeated without a new one from a pass. The status then says that the agent does not report.
+	stuckAfter = 2 * time.Minute
 	// warnEvery is the interval between warnings about reports that fail.
 	warnEvery = 10 * time.Minute
 	// statusesMax is the number of orders that the agent remembers.
@@ -42,10 +44,11 @@ type link struct {
 	mu struct {
 		sync.Mutex
 		// cfg and report are nil while there is nothing to report.
-		cfg      *machine.Config
-		report   *metav1.ReportDisksRequest
+		cfg    *machine.Config
+		report *metav1.ReportDisksRequest
+		// expires is when report is no longer sent.
+		expires  time.Time
 		statuses []*metav1.DiskOrderStatus
-		cluster  []byte
 		reply    *metav1.ReportDisksReply
 		// asked is when the request for reply was sent.
 		asked time.Time
@@ -57,6 +60,14 @@ func (l *link) publish(cfg *machine.Config, report *metav1.ReportDisksRequest) {
 	defer l.mu.Unlock()
 	l.mu.cfg = cfg
 	l.mu.report = report
+	l.mu.expires = time.Now().Add(stuckAfter)
+}
+
+// keepReporting lets the last report be sent for some time from now.
+func (l *link) keepReporting(d time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.expires = time.Now().Add(d)
 }
 
 // recent returns the last reply, or nil if it is too old to act on.
@@ -79,10 +90,11 @@ func (l *link) use(chunkserver uint64) *metav1.DiskUse {
 	return nil
 }
 
-func (l *link) clusterID() []byte {
+// chunkserverWith returns the id of the chunkserver whose disk has a UUID according to the last reply, or 0.
+func (l *link) chunkserverWith(uuid string) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.mu.cluster
+	return l.mu.reply.GetChunkserverByUuid()[uuid]
 }
 
 func (l *link) hasStatus(id string) bool {
@@ -103,6 +115,10 @@ func (l *link) next() (*machine.Config, *metav1.ReportDisksRequest) {
 	drives := l.health.results()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.mu.report != nil && time.Now().After(l.mu.expires) {
+		l.log.Error("the disk agent is stuck, and has stopped reporting: look for a disk that hangs (dmesg), and run systemctl restart ashlar-disks")
+		l.mu.report = nil
+	}
 	if l.mu.report == nil {
 		return nil, nil
 	}
@@ -135,10 +151,7 @@ func (l *link) session(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close() //nolint:errcheck // no data can be lost
-	l.mu.Lock()
-	l.mu.cluster = cluster
-	l.mu.Unlock()
+	defer client.Close()   //nolint:errcheck // no data can be lost
 	for len(cluster) > 0 { // only a cluster with certificates takes reports
 		_, report := l.next()
 		if report == nil {

@@ -9,12 +9,14 @@
 //  2. A device is formatted only on request, and only if every probe has succeeded and found it unused and without a
 //     signature. The one exception is a format of our own that did not finish; see format.go and luks.go.
 //  3. Nothing else erases data, except Erase, whose caller names the owner. ForgetKeys wipes only disks without data.
-//  4. After an interruption at any point, Check and Apply with the same request finish the work.
+//  4. A disk is known by the UUID in its superblock or LUKS header. The content of its file system never hides it.
+//  5. After an interruption at any point, Check and Apply with the same request finish the work.
 //
 // The files:
 //
 //	plan.go             the request and the plan; the numbers of disks
 //	dir.go probe.go     whether a directory or a device can be used
+//	identity.go         the UUID of a disk
 //	format.go mount.go  formatting a device; mounting and unmounting it
 //	table.go fstab.go   the devices that ashlar mounts; those that the administrator mounts
 //	scan.go             the devices that are not in use

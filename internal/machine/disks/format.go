@@ -143,21 +143,39 @@ func retryWhileBusy(probe func() (deviceContent, error)) (deviceContent, error) 
 // for a moment.
 const busyMax = time.Second
 
+// examine is Host.examine, but refuses a content that the request excludes.
+func (p *Plan) examine(ctx context.Context, mounts blockdev.Mounts, d *Planned) (c deviceContent, mounted string, err error) {
+	c, mounted, err = p.host.examine(ctx, mounts, d)
+	switch {
+	case err != nil:
+	case p.request.UUID != "" && c.uuid != p.request.UUID:
+		err = fmt.Errorf("%s no longer has the UUID %s: see ashlar disk list", d.Path, p.request.UUID)
+	case p.request.OnlyBlank && c.unknownData:
+		err = fmt.Errorf("%s was listed as blank, but has unknown data now: see ashlar disk list", d.Path)
+	}
+	return c, mounted, err
+}
+
 // checkDevice checks the device of d, and chooses its mount point.
 func (p *Plan) checkDevice(ctx context.Context, d *Planned) error {
-	c, mounted, err := p.host.examine(ctx, p.mounts, d)
+	c, mounted, err := p.examine(ctx, p.mounts, d)
 	if err != nil {
 		return err
 	}
 	d.Format = c.uuid == ""
 	d.Encrypted = c.encrypted
-	if p.request.Serial != "" && (!d.Format || d.device.Serial != p.request.Serial) {
+	if p.request.Serial != "" && (!d.Format || d.location.Serials() != p.request.Serial) {
 		return fmt.Errorf("%s is not a blank drive with the serial number %s: run ashlar disk add %[1]s on its machine to see why", d.Path, p.request.Serial)
 	}
 	if d.Format {
 		d.Encrypted = p.request.encrypts()
-		if !p.request.Format {
+		switch {
+		case !p.request.Format && c.unknownData:
+			return fmt.Errorf("%s has unknown data: if that is no longer needed, add --format to format it with XFS", d.Path)
+		case !p.request.Format:
 			return fmt.Errorf("%s has no file system: add --format to format it with XFS", d.Path)
+		case c.unknownData:
+			p.warn("%s has unknown data, which formatting destroys.", d.Path)
 		}
 		if _, err := findTool("mkfs.xfs", "xfsprogs"); err != nil {
 			return err
@@ -242,7 +260,7 @@ func mountHidden(device string, replay bool) (dir string, release func(), err er
 	if err != nil {
 		return "", nil, err
 	}
-	root, err := unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_RDONLY)
+	root, err := unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_RDONLY|unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOEXEC)
 	if err != nil {
 		return "", nil, err
 	}
@@ -263,7 +281,7 @@ func (p *Plan) applyDevice(ctx context.Context, d *Planned) error {
 	if err != nil {
 		return err
 	}
-	c, mounted, err := h.examine(ctx, mounts, d)
+	c, mounted, err := p.examine(ctx, mounts, d)
 	switch {
 	case err != nil:
 		return err

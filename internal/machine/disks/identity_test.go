@@ -1,21 +1,11 @@
 package disks
 
 import (
-	"slices"
+	"path/filepath"
 	"testing"
-)
 
-// scanned returns a device as the disk agent sees it.
-func (l *diskLab) scanned(path string) Device {
-	l.T.Helper()
-	all, err := l.Devices()
-	l.Must(err)
-	i := slices.IndexFunc(all, func(d Device) bool { return d.Path == path })
-	if i < 0 {
-		l.T.Fatalf("%s is not listed", path)
-	}
-	return l.Scan(l.T.Context(), all[i])
-}
+	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
+)
 
 // released returns a device that ashlar has formatted and does not use, and its UUID.
 func (l *diskLab) released(name string) (device, uuid string) {
@@ -38,7 +28,7 @@ func TestContentDoesNotHideDisk(t *testing.T) {
 	l.Sh(writeRAIDSuperblock, device)
 	l.Says(l.Sh("wipefs %s", device), "linux_raid_member")
 	undo := l.tool("wipefs", "exit 1")
-	if d := l.scanned(device); d.UUID != uuid || d.Unusable != "" {
+	if d := l.scan(device); d.UUID != uuid || d.Unusable != "" {
 		t.Errorf("%+v", d)
 	}
 	if d := l.add(nil, device).Disks[0]; d.Format {
@@ -59,9 +49,74 @@ func TestRefusedDiskKeepsUUID(t *testing.T) {
 	}
 	device, uuid := l.released("a")
 	secondPath := l.Loop("a")
-	d := l.scanned(device)
+	d := l.scan(device)
 	l.Says(d.Unusable, "is the same disk as "+secondPath)
 	if d.UUID != uuid {
 		t.Errorf("%+v", d)
+	}
+}
+
+// Only a device without any data is blank. One with unknown data is formatted if it is named.
+func TestUnknownData(t *testing.T) {
+	l := newDiskLab(t)
+	if l == nil {
+		return
+	}
+	device := l.Loop("a")
+	l.Sh(`head -c 8M /dev/zero | tr '\0' '\377' | dd of=%s bs=1M conv=fsync`, device) // erased flash
+	if d := l.scan(device); d.UnknownData || d.Unusable != "" {
+		t.Errorf("a blank device: %+v", d)
+	}
+	for name, mebibyte := range map[string]int{"start": 7, "middle": 2048, "end": 4095} {
+		device = l.Loop(name)
+		onlyBlank := Request{Paths: []string{device}, Format: true, OnlyBlank: true}
+		p, err := l.Check(t.Context(), onlyBlank)
+		l.Must(err)
+		l.Sh("echo data | dd of=%s bs=1M seek=%d conv=fsync", device, mebibyte)
+		if d := l.scan(device); !d.UnknownData || d.Unusable != "" {
+			t.Errorf("data at the %s: %+v", name, d)
+		}
+		l.Says(p.Apply(t.Context(), -1, -1), "has unknown data now")
+		_, err = l.Check(t.Context(), onlyBlank)
+		l.Says(err, "has unknown data now")
+	}
+	l.Says(l.add(nil, device).Warnings, "has unknown data, which formatting destroys")
+}
+
+// A device that has replaced the one with a known UUID is refused.
+func TestRequestNamesUUID(t *testing.T) {
+	l := newDiskLab(t)
+	if l == nil {
+		return
+	}
+	device, uuid := l.released("a")
+	_, err := l.Check(t.Context(), Request{Paths: []string{device}, UUID: newUUID()})
+	l.Says(err, "no longer has the UUID")
+	_, err = l.Check(t.Context(), Request{Paths: []string{device}, UUID: uuid})
+	l.Must(err)
+}
+
+// A multipath device stands for its drive. A logical volume does not.
+func TestMultipathIsWholeDrive(t *testing.T) {
+	l := newDiskLab(t)
+	if l == nil {
+		return
+	}
+	l.sys = blockdev.System{Root: l.Dir}
+	first, second := filepath.Base(l.Loop("a")), filepath.Base(l.Loop("b"))
+	l.Sh(`cd %s; mkdir -p proc/self sys/class/block; touch proc/self/mountinfo; cd sys/class/block
+		for d in %[2]s %[3]s; do mkdir -p $d/device; cp /sys/class/block/$d/dev /sys/class/block/$d/size $d; echo K1 >$d/device/serial; done
+		for d in dm-0 dm-1; do mkdir -p $d/dm $d/slaves; cp %[2]s/size $d; echo $d >$d/dm/name; done
+		touch dm-0/slaves/%[2]s dm-0/slaves/%[3]s dm-1/slaves/dm-0; echo mpath-3500 >dm-0/dm/uuid; echo LVM-x >dm-1/dm/uuid`,
+		l.Dir, first, second)
+	all, err := l.devices(nil)
+	l.Must(err)
+	if multipath, volume := all[0], all[1]; !multipath.Whole || multipath.Serial != "K1" || volume.Whole {
+		t.Errorf("%+v", all)
+	}
+	listed, err := l.Devices()
+	l.Must(err)
+	if len(listed) != 0 { // only the paths have nodes
+		t.Errorf("the paths are listed: %+v", listed)
 	}
 }

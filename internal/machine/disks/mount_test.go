@@ -28,8 +28,8 @@ func (l *diskLab) scan(path string) Device {
 	return l.Scan(l.T.Context(), all[i])
 }
 
-// TestDiskIsKnownByItsLabel: a disk is mounted from the table under any name, and reading it before writes nothing.
-func TestDiskIsKnownByItsLabel(t *testing.T) {
+// TestDiskIsKnownByItsUUID: a disk is mounted from the table under any name, and reading it before writes nothing.
+func TestDiskIsKnownByItsUUID(t *testing.T) {
 	l := newDiskLab(t)
 	if l == nil {
 		return
@@ -49,8 +49,8 @@ func TestDiskIsKnownByItsLabel(t *testing.T) {
 	before := l.Sh(writes, second)
 	d := l.scan(second)
 	entry := l.readTable().Disks[0]
-	if owner, err := l.Owner(t.Context(), d); err != nil || owner.ID != 7 || d.UUID != entry.UUID || l.Sh(writes, second) != before {
-		t.Errorf("%+v has the owner %+v, %v", d, owner, err)
+	if d.UUID != entry.UUID || l.Sh(writes, second) != before {
+		t.Errorf("%+v is not %+v, or was written", d, entry)
 	}
 	l.Must(l.Mount(t.Context(), entry, d))
 	if places, err := l.Locate([]string{dir}); err != nil || places[dir].Device != second {

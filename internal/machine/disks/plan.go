@@ -46,10 +46,14 @@ func ThisHost() Host {
 type Request struct {
 	// Paths are directories and block devices.
 	Paths []string
-	// Format permits formatting blank devices.
+	// Format permits formatting devices without a signature.
 	Format bool
-	// Serial, unless it is empty, refuses everything but a blank drive with this serial number.
+	// Serial, unless it is empty, refuses everything but a drive with this serial number and without a signature.
 	Serial string
+	// OnlyBlank refuses to format a device with unknown data.
+	OnlyBlank bool
+	// UUID, unless it is empty, refuses any other device before it is mounted.
+	UUID string
 	// Chunkserver, unless it is 0, refuses everything but the data of that chunkserver.
 	Chunkserver uint64
 	// Encrypt says whether they are encrypted, and if true refuses disks that are not. If it is nil, ClusterEncrypts decides.

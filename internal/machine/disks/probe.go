@@ -27,6 +27,9 @@ const (
 	volumeVendor = "ASHLAR"
 	// signatureBytes covers the areas at both ends of a device in which signatures are stored.
 	signatureBytes = 8 << 20
+	// A blank device also has no data in samples of sampleBytes between those areas.
+	samples     = 32
+	sampleBytes = 64 << 10
 	// probeTimeout limits the search for signatures on one device.
 	probeTimeout = 30 * time.Second
 )
@@ -55,9 +58,11 @@ type deviceContent struct {
 	unfinished string
 	// encrypted means that these identify a LUKS header instead.
 	encrypted bool
+	// unknownData means that the device has no signature, but is not blank.
+	unknownData bool
 }
 
-// probe returns the content of a device, or an *unusableError unless the device is unused and either blank or ours.
+// probe returns the content of a device, or an *unusableError unless the device is unused and either ours or without a signature.
 func (h Host) probe(ctx context.Context, d blockdev.Device) (deviceContent, error) {
 	if mapping := h.inner(d); mapping.Number != d.Number {
 		return h.probeOpen(d, mapping)
@@ -257,10 +262,12 @@ func (h Host) readContent(ctx context.Context, d blockdev.Device) (deviceContent
 	defer func() { _ = f.Close() }() // only read
 	// wipefs takes an unreadable device for a blank one.
 	buffer := vfs.Aligned(signatureBytes)
+	blank := true
 	for _, offset := range []int64{(d.Size - signatureBytes) &^ (vfs.DirectAlign - 1), 0} {
 		if _, err := f.ReadAt(buffer, offset); err != nil {
 			return deviceContent{}, err
 		}
+		blank = blank && isUniform(buffer)
 	}
 	types, err := signatures(ctx, d)
 	if err != nil {
@@ -278,7 +285,7 @@ func (h Host) readContent(ctx context.Context, d blockdev.Device) (deviceContent
 	types = slices.Compact(types)
 	switch {
 	case len(types) == 0:
-		return deviceContent{}, nil
+		return deviceContent{unknownData: !blank || !samplesAreUniform(f, d.Size)}, nil
 	case len(types) == 1 && header.uuid != "":
 		return header.content(), nil
 	case len(types) == 1 && sb.label == diskLabel && h.isFormatting(sb.uuid):
@@ -287,6 +294,21 @@ func (h Host) readContent(ctx context.Context, d blockdev.Device) (deviceContent
 	remedy := fmt.Sprintf("if its data is no longer needed, erase it first (wipefs --all %s)", d.Path)
 	return deviceContent{}, unusable("if it may hold the data of a chunkserver, mount it and specify the directory; "+remedy,
 		"has a signature (%s)", strings.Join(types, ", "))
+}
+
+// isUniform reports whether all bytes are equal. An erased drive returns zeros or ones.
+func isUniform(b []byte) bool { return bytes.Equal(b[1:], b[:len(b)-1]) }
+
+// samplesAreUniform reports whether samples from all over a device can be read, and have no data.
+func samplesAreUniform(f *os.File, size int64) bool {
+	sample := vfs.Aligned(sampleBytes)
+	for i := range int64(samples) {
+		_, err := f.ReadAt(sample, (size/samples*i)&^(vfs.DirectAlign-1))
+		if err != nil || !isUniform(sample) {
+			return false
+		}
+	}
+	return true
 }
 
 // openDevice opens a device for reading, bypassing the page cache.

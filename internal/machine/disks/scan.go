@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ashlar-storage/ashlar/chunkserver"
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 )
 
@@ -18,13 +17,15 @@ type Device struct {
 	// Size is in bytes.
 	Size          int64
 	Model, Serial string
-	// Whole means that the device is a drive, and neither a partition nor built from other devices.
+	// Whole means that the device is a drive or its multipath device, and not a partition, a logical volume or a RAID.
 	Whole bool
 	// Formatted means that ashlar has formatted the device, so it is added with its data. UUID is as in Entry then.
 	Formatted bool
 	UUID      string
 	// Encrypted means that it has encrypted the device too.
 	Encrypted bool
+	// UnknownData means that the device has no signature, but is not blank. It is formatted only if an administrator names it.
+	UnknownData bool
 	// Unusable is the reason why the device cannot be added, or empty.
 	Unusable string
 	// Stamp changes when the device is replaced, used, or written by a program that udev notices.
@@ -65,15 +66,22 @@ func (h Host) Generation() string {
 	return generation
 }
 
-// Devices returns the block devices that are ready for use, without their content and without attached volumes. It opens none.
+// Devices returns the block devices that are ready for use, without their content. It leaves out attached volumes and the paths
+// of multipath devices, and opens none.
 func (h Host) Devices() ([]Device, error) {
 	mounts, err1 := h.sys.Mounts()
 	all, err2 := h.devices(mounts)
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, fmt.Errorf("cannot list the block devices: %w", err)
 	}
+	var paths []string
+	for _, d := range all {
+		if d.node.Multipath {
+			paths = append(paths, d.node.Members...)
+		}
+	}
 	return slices.DeleteFunc(all, func(d Device) bool {
-		return !isNode(d.node.Path, d.node.Number) || !h.sys.Ready(d.node) || h.isVolume(d.node)
+		return slices.Contains(paths, d.node.Name) || !isNode(d.node.Path, d.node.Number) || !h.sys.Ready(d.node) || h.isVolume(d.node)
 	}), nil
 }
 
@@ -86,18 +94,21 @@ func (h Host) devices(mounts blockdev.Mounts) (out []Device, err error) {
 		l := h.sys.Describe(d)
 		points := h.mountPoints(mounts, h.inner(d))
 		out = append(out, Device{
-			Path: l.Device, Size: d.Size, Model: l.Models(), Serial: l.Serials(), Whole: d.Parent == "" && len(d.Members) == 0,
+			Path: l.Device, Size: d.Size, Model: l.Models(), Serial: l.Serials(), Whole: isWhole(d),
 			Stamp: fmt.Sprint(d, points, h.sys.Changed(d)), node: d,
 		})
 	}
 	return out, err
 }
 
+func isWhole(d blockdev.Device) bool { return d.Multipath || d.Parent == "" && len(d.Members) == 0 }
+
 // with adds the result of a probe.
 func (d Device) with(c deviceContent, err error) Device {
 	d.UUID = c.uuid
 	d.Formatted = c.uuid != ""
 	d.Encrypted = d.Formatted && c.encrypted
+	d.UnknownData = c.unknownData && err == nil
 	if refusal := (*unusableError)(nil); errors.As(err, &refusal) {
 		d.Unusable = refusal.reason
 	}
@@ -152,16 +163,6 @@ func hasLabel(d blockdev.Device) bool {
 	}
 	sb, _ := parseSuperblock(b) // zero for other content
 	return sb.label == diskLabel || parseLUKSHeader(b).uuid != ""
-}
-
-// Owner returns whose data is on a device that ashlar has formatted. It writes nothing to the device, so it misses an identity
-// that is only in the log of the file system.
-func (h Host) Owner(ctx context.Context, d Device) (owner chunkserver.DirOwner, err error) {
-	err = h.Read(ctx, d.node.Path, false, func(dir string) (err error) {
-		owner, err = chunkserver.ReadDir(dir)
-		return err
-	})
-	return owner, err
 }
 
 // BySerial returns the only drive with a serial number.

@@ -87,5 +87,5 @@ func noDisk(ctx context.Context) error {
 // blankDevices returns the devices that could be formatted.
 func blankDevices(ctx context.Context) []disks.Device {
 	devices, _ := disks.FreeDevices(ctx) // they are only suggestions
-	return slices.DeleteFunc(devices, func(d disks.Device) bool { return d.Unusable != "" || d.Formatted })
+	return slices.DeleteFunc(devices, func(d disks.Device) bool { return d.Unusable != "" || d.Formatted || d.UnknownData })
 }

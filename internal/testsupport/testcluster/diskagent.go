@@ -243,10 +243,12 @@ func (a *DiskAgent) follow(d *drive) {
 // add carries out an order.
 func (a *DiskAgent) add(order *metav1.DiskOrder) *metav1.DiskOrderStatus {
 	for _, d := range a.drives {
-		if d.pulled || !d.device.GetFree() || d.device.GetSerial() != order.GetSerial() {
+		usable := d.device.GetFree() || d.device.GetUnknownData() && order.GetUnknownData()
+		if d.pulled || !usable || d.device.GetSerial() != order.GetSerial() {
 			continue
 		}
 		d.device.Free = false
+		d.device.UnknownData = false
 		d.addition = &metav1.DiskOrderStatus{Id: order.GetId(), State: apistate.OrderRunning, Step: "formatting " + d.device.GetDevice()}
 		d.use(a.machine.cluster.newChunkserver(a.machine, func(s *Chunkserver) {
 			s.Disk.Resize(int64(d.device.GetSize()))

@@ -45,7 +45,7 @@
 //	                                       or put-back; the last two kill the chunkserver
 //	agent MACHINE...                       starts a disk agent; the disk with the id N gets the serial number DISK-N
 //	drive MACHINE SERIAL CHANGE            plug [SIZE] (a blank one), plug-used, plug-disk ID (with the data of that disk), pull,
-//	                                       worn, failing, or no-smart
+//	                                       plug-raw (with unknown data), worn, failing, or no-smart
 //	add machine [metaserver]
 //	add gateway|worker|metaserver MACHINE
 //	add disk MACHINE [KEY=VALUE...]        starts another chunkserver

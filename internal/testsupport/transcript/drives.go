@@ -30,6 +30,8 @@ func driveFault(c *Call) error {
 		a.PlugDevice(&metav1.OtherDevice{Serial: serial, Free: true, Size: uint64(c.Size(3, 0))})
 	case "plug-used":
 		a.PlugDevice(&metav1.OtherDevice{Serial: serial, Reason: "has partitions"})
+	case "plug-raw":
+		a.PlugDevice(&metav1.OtherDevice{Serial: serial, UnknownData: true, Reason: "has unknown data"})
 	case "plug-disk":
 		id, err := strconv.ParseUint(c.arg(3), 10, 64)
 		if err != nil {

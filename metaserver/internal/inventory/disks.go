@@ -180,7 +180,7 @@ func cleanDisks(r *metav1.ReportDisksRequest) *metav1.ReportDisksRequest {
 	for _, d := range firstOf(r.GetDisks(), daemonsMax) {
 		out.Disks = append(out.Disks, &metav1.ReportedDisk{
 			Dir: names.Clean(d.GetDir(), textMax), Chunkserver: d.GetChunkserver(), Missing: d.GetMissing(), Error: names.Clean(d.GetError(), errorMax),
-			Key: cleanKey(d.GetKey()),
+			Key: cleanKey(d.GetKey()), Uuid: names.Clean(d.GetUuid(), idMax),
 		})
 	}
 	// The devices with the cluster's data must not be cut off: they keep other machines from using them.
@@ -190,6 +190,7 @@ func cleanDisks(r *metav1.ReportDisksRequest) *metav1.ReportDisksRequest {
 		out.Devices = append(out.Devices, &metav1.OtherDevice{
 			Device: names.Clean(d.GetDevice(), textMax), Size: d.GetSize(), Model: names.Clean(d.GetModel(), textMax),
 			Serial: names.Clean(d.GetSerial(), textMax), Free: d.GetFree(), Reason: names.Clean(d.GetReason(), errorMax), Chunkserver: d.GetChunkserver(),
+			Uuid: names.Clean(d.GetUuid(), idMax), UnknownData: d.GetUnknownData(),
 		})
 	}
 	for _, d := range firstOf(r.GetDrives(), devicesMax) {

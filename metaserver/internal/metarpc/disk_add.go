@@ -137,6 +137,7 @@ func findDrive(p *clusterview.View, machines []*metav1.Machine, r *metav1.AddDis
 	case 0:
 		return addedBefore(p, machines, r)
 	case 1:
+		add.UnknownData = devices[0].GetUnknownData()
 		return add, checkFree(p.MachineByID(add.Machine), devices[0])
 	}
 	return add, apierr.New(apierr.Precondition, "several devices have the serial number %s (%s): name the machine, or add the drive on it "+
@@ -150,21 +151,21 @@ func checkFree(m *metav1.Machine, d *metav1.OtherDevice) error {
 		return apierr.New(apierr.Precondition, "machine %s is being removed: plug the drive into another one", m.GetName())
 	case !slices.Contains(m.GetRoles(), clusterview.RoleChunkserver):
 		return apierr.New(apierr.Precondition, "machine %s does not have the role chunkserver: plug the drive into one that has", m.GetName())
-	case !d.GetFree():
+	case !d.GetFree() && !d.GetUnknownData():
 		return apierr.New(apierr.Precondition, "%s of %s %s, and only a blank drive can be added by its serial number: see ashlar disk add --help",
 			d.GetDevice(), m.GetName(), cmp.Or(d.GetReason(), "is not blank"))
 	}
 	return nil
 }
 
-// checkUnneeded refuses the drive of a disk that cannot be given up. A drive whose superblock is damaged looks blank.
+// checkUnneeded refuses the drive of a disk that cannot be given up. A drive whose superblock is damaged has no signature.
 func checkUnneeded(ctx context.Context, p *clusterview.View, serial string) error {
 	for _, c := range p.Cluster.Chunkservers {
 		if !isOnDrive(c, serial) {
 			continue
 		}
 		if err := termOf(ctx).Topology.Chunkservers.CheckReplace(c.ID, p.DiskIntact(c)); err != nil {
-			return apierr.New(apierr.Precondition, "the drive %s looks blank, but is disk %d, which may only be damaged: %v", serial, c.ID, err)
+			return apierr.New(apierr.Precondition, "the drive %s has no file system, but is disk %d, which may only be damaged: %v", serial, c.ID, err)
 		}
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -18,6 +19,7 @@ import (
 func (ts *trustServer) ReportDisks(ctx context.Context, r *metav1.ReportDisksRequest) (*metav1.ReportDisksReply, error) {
 	t := termOf(ctx)
 	from := new(trust.CallerOf(ctx).Machine)
+	known := t.identifyDevices(r)
 	report, err := t.Inventory.Disks.Report(from, r)
 	if err != nil {
 		return nil, err
@@ -29,6 +31,9 @@ func (ts *trustServer) ReportDisks(ctx context.Context, r *metav1.ReportDisksReq
 		}
 	}
 	servers := t.Topology.Chunkservers.Presences()
+	if err := t.storeDiskUUIDs(ctx, from, report.GetDisks(), servers); err != nil {
+		ts.s.o.Log.Debug("cannot store the UUID of a disk yet", zap.Error(err))
+	}
 	ids := report.Named()
 	for id, c := range servers {
 		if t.machineOf(c) == from.ID {
@@ -36,7 +41,7 @@ func (ts *trustServer) ReportDisks(ctx context.Context, r *metav1.ReportDisksReq
 		}
 	}
 	slices.Sort(ids)
-	out := &metav1.ReportDisksReply{Additions: orders}
+	out := &metav1.ReportDisksReply{Additions: orders, ChunkserverByUuid: known}
 	if keys, unsaved := t.Credentials.DiskKeys(); len(keys) > 1 && !unsaved {
 		out.DiskKeysId = keys.ID()
 	}
@@ -44,6 +49,40 @@ func (ts *trustServer) ReportDisks(ctx context.Context, r *metav1.ReportDisksReq
 		out.Chunkservers = append(out.Chunkservers, t.diskUse(from, id, servers))
 	}
 	return out, nil
+}
+
+// identifyDevices sets the chunkserver of each device that has a UUID, and returns those that it has found. The agent of release
+// 0.5.0 sends the chunkserver instead.
+func (t *activeTerm) identifyDevices(r *metav1.ReportDisksRequest) map[string]uint64 {
+	known := map[string]uint64{}
+	for _, d := range r.GetDevices() {
+		if d.GetUuid() == "" {
+			continue
+		}
+		d.Chunkserver = uint64(t.Topology.Chunkservers.WithDisk(d.GetUuid(), blockdev.Drive{Model: d.GetModel(), Serial: d.GetSerial()}))
+		if d.GetChunkserver() != 0 {
+			known[d.GetUuid()] = d.GetChunkserver()
+		}
+	}
+	return known
+}
+
+// storeDiskUUIDs stores the UUIDs of a machine's own disks. A missing disk supplies one that the cluster lacks, because it may
+// have moved already. Only a disk that serves replaces one.
+func (t *activeTerm) storeDiskUUIDs(ctx context.Context, from *trust.Machine, disks []*metav1.ReportedDisk, servers map[layout.ChunkserverID]topology.Presence) error {
+	for _, d := range disks {
+		c, registered := servers[layout.ChunkserverID(d.GetChunkserver())]
+		if !registered || d.GetUuid() == "" || d.GetUuid() == c.DiskUUID || t.machineOf(c) != from.ID {
+			continue
+		}
+		if c.DiskUUID != "" && (!c.Serves || d.GetMissing()) {
+			continue
+		}
+		if err := t.Topology.Chunkservers.SetDiskUUID(ctx, c.ID, d.GetUuid()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // machineOf returns the id of a chunkserver's machine, or "". The location stands in for restored metadata that lacks the owner.

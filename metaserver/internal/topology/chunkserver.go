@@ -56,6 +56,9 @@ type ChunkserverRecord struct {
 	Orphaned bool `json:"orphaned,omitempty"`
 	// Location is nil until the chunkserver has reported it. Earlier releases ignore it.
 	Location *blockdev.Location `json:"location,omitempty"`
+	// DiskUUID is that in the superblock or LUKS header of a disk that ashlar mounts, or empty until a disk agent has reported it.
+	// Below level.DiskUUIDs a metaserver may drop it, and the next report restores it.
+	DiskUUID string `json:"disk_uuid,omitempty"`
 }
 
 // BeingRemoved reports whether the chunkserver will be removed without a further command.
@@ -113,7 +116,7 @@ type Chunkservers struct {
 		servers       map[layout.ChunkserverID]*server
 		uuids         map[[16]byte]layout.ChunkserverID
 		// removed are the ids of chunkservers that were removed.
-		removed map[layout.ChunkserverID]struct{}
+		removed map[layout.ChunkserverID]string // the UUIDs of their disks, if known
 		// registered is the time of the last registration of a new chunkserver.
 		registered time.Time
 		// kept is when the state of the directories was last stored.
@@ -128,7 +131,7 @@ func newChunkservers(t *Topology) *Chunkservers {
 	ss.mu.RWMutex = &t.w.RWMutex
 	ss.mu.servers = map[layout.ChunkserverID]*server{}
 	ss.mu.uuids = map[[16]byte]layout.ChunkserverID{}
-	ss.mu.removed = map[layout.ChunkserverID]struct{}{}
+	ss.mu.removed = map[layout.ChunkserverID]string{}
 	ss.mu.registered = t.began
 	return ss
 }
@@ -152,7 +155,7 @@ func (ss *Chunkservers) load(ctx context.Context) error {
 		return err
 	}
 	return metastore.LoadAll(ctx, store, removalTable, func(_ string, v *removal) error {
-		ss.mu.removed[v.ID] = struct{}{}
+		ss.mu.removed[v.ID] = v.DiskUUID
 		return nil
 	})
 }
@@ -346,6 +349,7 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 		rec.RemoveAfterDrain = old.rec.RemoveAfterDrain
 		rec.Removing = old.rec.Removing
 		rec.Orphaned = old.rec.Orphaned
+		rec.DiskUUID = old.rec.DiskUUID
 		if r.Location == nil || r.Location.Equal(old.rec.Location) {
 			rec.Location = old.rec.Location
 		}

@@ -18,6 +18,8 @@ import (
 type removal struct {
 	ID            layout.ChunkserverID `json:"id"`
 	RemovedUnixMs int64                `json:"removed_unix_ms"`
+	// DiskUUID is as in ChunkserverRecord.
+	DiskUUID string `json:"disk_uuid,omitempty"`
 }
 
 // Remove removes a chunkserver from the metadata. It has to be down, and no copyset may need it.
@@ -48,7 +50,7 @@ func (ss *Chunkservers) Remove(ctx context.Context, id layout.ChunkserverID) err
 func (ss *Chunkservers) remove(x *metastore.Tx, s *server) {
 	id := s.rec.ID
 	x.Delete(chunkserverTable, key(uint64(id)))
-	x.Put(removalTable, key(uint64(id)), removal{ID: id, RemovedUnixMs: ss.t.o.Now().UnixMilli()})
+	x.Put(removalTable, key(uint64(id)), removal{ID: id, RemovedUnixMs: ss.t.o.Now().UnixMilli(), DiskUUID: s.rec.DiskUUID})
 	x.Apply(func() { ss.drop(s) })
 }
 
@@ -114,6 +116,6 @@ func (ss *Chunkservers) drop(s *server) {
 		delete(c.reports, id)
 		delete(c.failing, id)
 	}
-	ss.mu.removed[id] = struct{}{}
+	ss.mu.removed[id] = s.rec.DiskUUID
 	ss.t.planner.hurryLocked()
 }

@@ -231,7 +231,11 @@ func (ss *Salvages) lose(x *metastore.Tx, rec salvageRecord, lost []layout.Chunk
 			x = x.Then()
 		}
 		x.Delete(chunkserverTable, key(uint64(id)))
-		x.Put(removalTable, key(uint64(id)), removal{ID: id, RemovedUnixMs: ss.t.o.Now().UnixMilli()})
+		tombstone := removal{ID: id, RemovedUnixMs: ss.t.o.Now().UnixMilli()}
+		if s := ss.t.Chunkservers.get(id); s != nil {
+			tombstone.DiskUUID = s.rec.DiskUUID
+		}
+		x.Put(removalTable, key(uint64(id)), tombstone)
 	}
 }
 

@@ -1,0 +1,81 @@
+package metaserver_test
+
+import (
+	"testing"
+	"time"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/storage/trust"
+)
+
+// reportDisks sends a report of the machine with an index.
+func (c *cluster) reportDisks(machine int, r *metav1.ReportDisksRequest) *metav1.ReportDisksReply {
+	c.t.Helper()
+	client := c.Dial(must(trust.Open(c.Machines[machine].IdentityDir, trust.Chunkserver, nil))(c.t))
+	return must(client.Trust().ReportDisks(c.t.Context(), r))(c.t)
+}
+
+// expectDiskOn checks which chunkserver the cluster finds on a device of the last machine.
+func (c *cluster) expectDiskOn(uuid, serial string, want uint64) {
+	c.t.Helper()
+	device := &metav1.OtherDevice{Device: "/dev/sdx", Uuid: uuid, Serial: serial, Model: testcluster.DriveModel}
+	reply := c.reportDisks(len(c.Machines)-1, &metav1.ReportDisksRequest{Devices: []*metav1.OtherDevice{device}})
+	if got := reply.GetChunkserverByUuid()[uuid]; got != want {
+		c.t.Errorf("the device with the UUID %q and the serial number %q has disk %d, want %d", uuid, serial, got, want)
+	}
+}
+
+// TestDiskUUIDs: the cluster learns the UUID of a disk from its own machine, also after it has moved, and keeps it.
+func TestDiskUUIDs(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c, agents := withAgents(t)
+		for _, a := range agents {
+			a.Stop()
+		}
+		report := func(machine int, uuid string, missing bool) {
+			c.reportDisks(machine, &metav1.ReportDisksRequest{Disks: []*metav1.ReportedDisk{{Chunkserver: 1, Uuid: uuid, Missing: missing}}})
+		}
+		report(1, "first", false) // not its machine
+		c.expectDiskOn("first", "", 0)
+		c.expectDiskOn("first", "OTHER", 0)
+		c.expectDiskOn("first", "DISK-1", 1) // as after release 0.5.0
+
+		report(0, "first", true)
+		c.expectDiskOn("first", "", 1)
+		c.expectDiskOn("reformatted", "DISK-1", 0)
+
+		report(0, "second", true)
+		c.expectDiskOn("second", "", 0)
+		report(0, "second", false)
+		c.expectDiskOn("first", "", 0)
+
+		c.Chunkservers[0].Stop()
+		c.Chunkservers[0].Start()
+		time.Sleep(5 * time.Second)
+		c.restart()
+		c.expectDiskOn("second", "", 1)
+	})
+}
+
+// TestUnknownDataIsFormattedOnlyByName: such a drive is no replacement, but an administrator can name it. The cluster still
+// recognizes the disk that it has replaced.
+func TestUnknownDataIsFormattedOnlyByName(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c, agents := withAgents(t)
+		c.reportDisks(1, &metav1.ReportDisksRequest{Disks: []*metav1.ReportedDisk{{Chunkserver: 2, Uuid: "old"}}})
+		agents[1].PlugDevice(&metav1.OtherDevice{Serial: "RAW", UnknownData: true, Reason: "has unknown data"})
+		agents[1].Plug("BLANK")
+		time.Sleep(3 * time.Second)
+		list := must(c.Admin.ListDisks(t.Context(), &metav1.ListDisksRequest{}))(t)
+		proposed := apistate.Replacements(c.listedDisk(2), list.GetDevices())
+		if len(proposed) != 1 || proposed[0].GetSerial() != "BLANK" {
+			t.Errorf("the replacements are %v", proposed)
+		}
+		must(c.addDrive(&metav1.AddDiskRequest{Serial: "RAW", Replaces: 2}))(t)
+		c.awaitDisk(2, "")
+		c.restart()
+		c.expectDiskOn("old", "", 2)
+	})
+}
