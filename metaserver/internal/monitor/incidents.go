@@ -29,6 +29,10 @@ var symptomAlarms = []string{
 	alarm.EtcdNotRedundant.ID, alarm.NoWorker.ID, alarm.ListLacks.ID, alarm.ListLacksActive.ID, alarm.StandbyUncertified.ID,
 }
 
+// daemonAlarms say that one daemon is down. A restart of a machine's service is too short for the alarm of the machine, and
+// raises several of them.
+var daemonAlarms = []string{alarm.ChunkserverDown.ID, alarm.GatewayDown.ID, alarm.MetaserverDown.ID}
+
 // setupAlarms are raised by every new cluster, so they are no incidents in its history.
 var setupAlarms = []string{alarm.NoChunkservers.ID, alarm.NoCopysets.ID}
 
@@ -166,7 +170,17 @@ func (m *Monitor) recordFor(seen incidentRecord, key string, now time.Time) (bes
 		seen.Started = m.alarms.now[key].Since
 		m.incidents.now[best] = seen
 	}
+	if r := m.incidents.now[best]; seen.isOtherDaemonOf(r) {
+		r.Title = "Several daemons on " + r.Machine + " are down"
+		m.incidents.now[best] = r
+	}
 	return best
+}
+
+// isOtherDaemonOf reports whether two incidents are about different kinds of daemons that are down on the same machine.
+func (r incidentRecord) isOtherDaemonOf(other incidentRecord) bool {
+	sameMachine := r.Machine != "" && r.Machine == other.Machine
+	return sameMachine && r.Cause != other.Cause && slices.Contains(daemonAlarms, r.Cause) && slices.Contains(daemonAlarms, other.Cause)
 }
 
 // continues reports whether the new incident r is the next stage of an earlier one.
@@ -174,7 +188,7 @@ func (r incidentRecord) continues(earlier incidentRecord, now time.Time) bool {
 	switch {
 	case !earlier.recent(now):
 		return false
-	case r.Title == earlier.Title && r.Machine == earlier.Machine:
+	case r.Title == earlier.Title && r.Machine == earlier.Machine, r.isOtherDaemonOf(earlier):
 		return true
 	case isSymptom(r.Cause, r.Severity):
 		return earlier.Hardware || isSymptom(earlier.Cause, earlier.Severity)

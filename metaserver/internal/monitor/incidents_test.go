@@ -103,3 +103,21 @@ func TestNextMachineIsNextIncident(t *testing.T) {
 		c.history("warning: A machine is down; 1 min", "warning: A machine is down; 4 min")
 	})
 }
+
+// TestRestartIsOneIncident: the daemons of a service that restarts are down too briefly for an alarm about their machine.
+func TestRestartIsOneIncident(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		on := func(machine string, k *alarm.Kind, subject string) *metav1.Alarm {
+			a := raised(k, subject)
+			a.Machine = machine
+			return a
+		}
+		c.raise(5*time.Second, on("m2", alarm.ChunkserverDown, "chunkserver 2"), raised(alarm.Degraded, ""),
+			on("m2", alarm.GatewayDown, "gateway m2"), on("m2", alarm.MetaserverDown, "metaserver m2"))
+		c.raise(time.Minute)
+		const restart = "warning: Several daemons on m2 are down; 0 min"
+		c.history(restart)
+		c.raise(time.Minute, on("m3", alarm.GatewayDown, "gateway m3"))
+		c.history("warning: A gateway is down; now A gateway is down", restart)
+	})
+}
