@@ -21,7 +21,7 @@ func (d disk) RemovalURL() string { return address("/disk-removal", "id", d.GetI
 func (v *visit) diskRemoval(ctx context.Context, id string) (*removal, error) {
 	d, err := v.disk(ctx, id, nil)
 	return &removal{d, "Remove " + d.Label(), id, d.URL(), func(ctx context.Context) (string, error) {
-		_, err := v.admin.RemoveDisk(ctx, &metav1.RemoveDiskRequest{Id: d.GetId()})
+		_, err := v.admin.RemoveDisk(ctx, &metav1.RemoveDiskRequest{Id: d.GetId(), Anyway: v.Field("anyway") == "yes"})
 		return d.RemovalURL(), err
 	}}, err
 }

@@ -122,6 +122,24 @@ func TestRemoveDisk(t *testing.T) {
 	f.see("/disk-removal?id=1", "", "Now stop chunkserver 1", "!Cancel the removal")
 }
 
+// TestGiveUpDisk: a disk that is down cannot be drained. Giving it up needs a confirmation.
+func TestGiveUpDisk(t *testing.T) {
+	const page = "/remove?anyway=yes&kind=chunkserver&name=1"
+	lost := &metav1.Action{Command: "disk remove", Arguments: []string{"1", "--anyway"}, Condition: "lost"}
+	want := button{Label: "Give up chunkserver 1", To: page, Conditional: true}
+	if got := (&visit{User: &metav1.User{Role: "admin"}}).buttons([]*metav1.Action{lost}); len(got) != 1 || got[0] != want {
+		t.Errorf("the buttons are %+v, want %+v", got, want)
+	}
+	f := withDisk(t)
+	f.see("/charts?kind=disk&id=1", "", "Drain")
+	f.reply("ClusterStatus", `chunkservers { id: 1 state: CHUNKSERVER_STATE_DOWN copysets: 3 }`)
+	f.see("/charts?kind=disk&id=1", "", "!Drain")
+	f.see(page, "do=remove&typed=2", "only if it is permanently lost", "ashlar disk remove 1 --anyway")
+	f.called("RemoveDisk", "none")
+	f.see(page, "do=remove&typed=1")
+	f.called("RemoveDisk", "id: 1 anyway: true")
+}
+
 func TestDisksOfOlderMetaserver(t *testing.T) {
 	f := withDisk(t)
 	f.reply("ListDisks", status.Error(codes.Unimplemented, "unknown method ListDisks"))

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 )
 
 // button does in the console what a command in a remedy does.
@@ -81,6 +82,8 @@ func diskRemoveButton(v *visit, a *metav1.Action) button {
 		return button{}
 	case slices.Contains(a.GetArguments(), "--cancel"):
 		return button{Label: "Cancel the drain of " + v.diskLabel(id), Drain: id, Cancel: true}
+	case slices.Contains(a.GetArguments(), "--anyway") && action.Condition(a.GetCondition()) == action.Lost:
+		return button{Label: "Give up " + v.diskLabel(id), To: address("/remove", "kind", "chunkserver", "name", id, "anyway", "yes")}
 	case slices.Contains(a.GetArguments(), "--anyway"):
 		return button{Label: "Drain " + v.diskLabel(id), Drain: id}
 	}
