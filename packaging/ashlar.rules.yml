@@ -137,7 +137,7 @@ groups:
         labels: {id: disk-failed, severity: warning}
         annotations:
           summary: "A disk has failed"
-          description: "Replace the disk (ashlar disk replace ID) or, if its daemon was started by hand, start that with an empty directory. Run ashlar cluster status for the details."
+          description: "Mount the disk again and restart its daemon, or reboot its machine. If it still does not work, or fails again, replace the disk (ashlar disk replace ID) or, if its daemon was started by hand, start that with an empty directory. Run ashlar cluster status for the details."
       - alert: AshlarDiskMissing
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-missing\"}) > 0"
         for: 2m
@@ -297,7 +297,7 @@ groups:
         labels: {id: no-quorum, severity: critical}
         annotations:
           summary: "Copysets have no quorum"
-          description: "Bring back the disks that are offline, with their data. If a majority of the disks is permanently lost, run the salvage command that ashlar cluster status names (docs/disaster-recovery.md). Run ashlar cluster status for the details."
+          description: "Bring back the disks that are offline, with their data. Mount failed ones again, and free space on full ones. If a majority of the disks is permanently lost, run the salvage command that ashlar cluster status names (docs/disaster-recovery.md). Run ashlar cluster status for the details."
       - alert: AshlarSalvageRunning
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"salvage-running\"}) > 0"
         for: 30s

@@ -130,7 +130,10 @@ var (
 	DiskFailed = row(Kind{
 		ID: "disk-failed", Severity: Warning, Title: "A disk has failed",
 		Text: "The disk of chunkserver {chunkserver} ({disk}) has failed: {cause}. {progress}.",
-	}, replaceDisk().Capital())
+	},
+		action.Words("Mount the disk again and restart its daemon, or reboot its machine."),
+		action.Format("If it still does not work, or fails again, %s", replaceDisk().If(action.Otherwise)),
+	)
 	DiskMissing = row(Kind{
 		ID: "disk-missing", Severity: Warning, Title: "A disk is missing",
 		Text: "Disk {chunkserver} ({drive}) is unplugged, or does not respond at all.",
@@ -236,7 +239,7 @@ var (
 		ID: "no-quorum", Severity: Critical, Title: "Copysets have no quorum",
 		Text: "{copysets} without quorum, so reads and writes there wait. For example {example}.",
 	},
-		action.Words("Bring back the disks that are offline, with their data."),
+		action.Words("Bring back the disks that are offline, with their data. Mount failed ones again, and free space on full ones."),
 		action.Format("If a majority of the disks is permanently lost, run the salvage command that %s names (docs/disaster-recovery.md).",
 			action.Status.If(action.Lost)),
 	)

@@ -1,6 +1,8 @@
 package life
 
 import (
+	"regexp"
+	"slices"
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -28,7 +30,7 @@ func checkIncidents(status *metav1.ClusterStatusReply) {
 		if strings.Contains(summary, "quorum") || strings.Contains(text, "%!") {
 			violated("status", "the incident %v is badly worded", incident)
 		}
-		if word := apistate.Internal(text); word != "" {
+		if word := apistate.Internal(withoutQuotes(text, alarms)); word != "" {
 			violated("status", "the incident %v has the word %q", incident, word)
 		}
 	}
@@ -38,6 +40,20 @@ func checkIncidents(status *metav1.ClusterStatusReply) {
 		}
 	}
 }
+
+// withoutQuotes removes the ends of error chains that an incident quotes from alarms. They may have any words.
+func withoutQuotes(text string, alarms []*metav1.Alarm) string {
+	for _, quote := range chainEnd.FindAllStringSubmatch(text, -1) {
+		inAlarm := func(a *metav1.Alarm) bool { return strings.Contains(a.GetText(), quote[1]) }
+		if slices.ContainsFunc(alarms, inAlarm) {
+			text = strings.Replace(text, quote[1], "", 1)
+		}
+	}
+	return text
+}
+
+// chainEnd matches what follows the last colon of a sentence.
+var chainEnd = regexp.MustCompile(`: ((?:[^:.]|[:.]\S)+)(?:\. |\.?$)`)
 
 // shownAlarms returns the alarms that an administrator acts on: the cause of each incident, and the others whose remedies
 // the incident repeats.

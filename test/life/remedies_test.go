@@ -286,7 +286,7 @@ func (l *life) followWords(a *metav1.Alarm) bool {
 		return l.endDamage(a)
 	case a.GetId() == "path-lost" || a.GetId() == "host-without-path":
 		return l.logInAgain(a.GetId())
-	case a.GetId() == "machine-down" && strings.HasPrefix(a.GetRemedy(), "Start "+a.GetMachine()+" "):
+	case a.GetId() == "machine-down" && strings.Contains(strings.ToLower(a.GetRemedy()), "start "+a.GetMachine()+" "):
 		daemons, _ := l.subjects(a) // it starts with a new disk
 		return slices.ContainsFunc(daemons, func(d *testcluster.Daemon) bool { return l.revive(a.GetId(), d) })
 	case !asksForDisk.MatchString(a.GetRemedy()) || a.GetId() == "disk-slow" || len(l.cluster.Chunkservers) >= chunkserversMax:

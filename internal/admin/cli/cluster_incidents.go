@@ -18,6 +18,8 @@ const (
 	// nextStepsMax bounds the steps of an incident without --verbose, and moreSteps follows them if it has others.
 	nextStepsMax = 2
 	moreSteps    = "If that is not possible or not enough, --verbose has further steps."
+	// moreCommands follows the last step if one of its commands is not shown.
+	moreCommands = "--verbose has all commands of this step."
 )
 
 // incidentOut is an incident in JSON. See metav1.Incident for the fields.
@@ -138,25 +140,28 @@ func writeAllSteps(w io.Writer, steps apistate.Steps) {
 // lost for good, nor an alternative.
 func writeNextStep(w io.Writer, steps apistate.Steps) {
 	label := "Next"
-	omitted := false
 	for n, step := range steps {
 		next := nextAction(step)
 		if n >= nextStepsMax || n > 0 && next == nil && len(step.GetActions()) > 0 {
-			omitted = true
-			break
+			writeLabeled(w, "", moreSteps)
+			return
 		}
-		writeLabeled(w, label, captionFor(step, next))
+		caption := captionFor(step, next)
+		writeLabeled(w, label, caption)
 		label = ""
 		if next != nil {
 			writeLabeled(w, "", "    "+commandOf(next))
 		}
-		if len(step.GetActions()) > 0 {
-			omitted = n < len(steps)-1 || next == nil || len(step.GetActions()) > 1
-			break
+		if len(step.GetActions()) == 0 {
+			continue
 		}
-	}
-	if omitted {
-		writeLabeled(w, "", moreSteps)
+		hidden := func(a *metav1.Action) bool { return a != next && !strings.Contains(caption, commandOf(a)) }
+		if n < len(steps)-1 {
+			writeLabeled(w, "", moreSteps)
+		} else if slices.ContainsFunc(step.GetActions(), hidden) {
+			writeLabeled(w, "", moreCommands)
+		}
+		return
 	}
 }
 

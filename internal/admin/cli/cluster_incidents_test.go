@@ -53,12 +53,13 @@ func TestNextStep(t *testing.T) {
 	cancel := action.Format("Wait, or cancel it (%s).", action.ShutdownCancel.If(action.Otherwise))
 	for want, remedy := range map[string]action.Remedy{
 		"Start it.": {start},
-		"Start it. Follow it. ashlar cluster tasks":                  {start, follow},
-		"Start it. Start it. " + moreSteps:                           {start, start, follow},
-		"Start it. " + moreSteps:                                     {start, remove, follow},
-		"Follow it. ashlar cluster tasks " + moreSteps:               {follow, follow},
-		"Follow it, or cancel it. ashlar cluster tasks " + moreSteps: {either},
-		"Wait, or cancel it. " + moreSteps:                           {cancel},
+		"Start it. Follow it. ashlar cluster tasks":                     {start, follow},
+		"Start it. Start it. " + moreSteps:                              {start, start, follow},
+		"Start it. " + moreSteps:                                        {start, remove, follow},
+		"Follow it. ashlar cluster tasks " + moreSteps:                  {follow, follow},
+		"Follow it, or cancel it. ashlar cluster tasks " + moreCommands: {either},
+		"Wait, or cancel it. " + moreCommands:                           {cancel},
+		"Wait, or run ashlar cluster tasks.":                            {action.Format("Wait, or run %s.", action.Tasks.If(action.Otherwise))},
 	} {
 		var out strings.Builder
 		writeNextStep(&out, apistate.NewSteps(remedy))

@@ -89,7 +89,7 @@ func newLocalDiskOut(cfg *machine.Config, d machine.Disk, disk disks.State, serv
 		o.State, o.Error = "missing", "the disk is not mounted"
 	case c.GetDiskError() != "" && !setup.IsDown(c):
 		o.State = "failed"
-		o.Error = c.GetDiskError()
+		o.Error = apistate.DiskCause(c.GetDiskError())
 	case disk.Err != nil && !errors.Is(disk.Err, fs.ErrPermission):
 		o.Error = disk.Err.Error()
 		o.State = "failed"

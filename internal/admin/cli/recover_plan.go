@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -188,6 +189,9 @@ func planForLostDisks(s *metav1.ClusterStatusReply) *recoveryPlan {
 		},
 	}
 	for _, a := range s.GetAlarms() {
+		if steps := harmlessSteps(a); a.GetId() == alarm.NoQuorum.ID && len(steps) > 0 {
+			p.TryFirst = append(steps, "If the disks are running and report no errors, repair the network between their machines.")
+		}
 		for _, command := range a.GetActions() {
 			line := "Only if those disks are lost for good, see what a salvage would give up: ashlar " +
 				strings.Join(append([]string{command.GetCommand()}, command.GetArguments()...), " ")
@@ -200,6 +204,21 @@ func planForLostDisks(s *metav1.ClusterStatusReply) *recoveryPlan {
 		p.Next = []string{"Run ashlar status, which says what to do."}
 	}
 	return p
+}
+
+// harmlessSteps returns the steps of an alarm's remedy before the first that gives something up. Metaservers up to 0.4.0
+// send no steps.
+func harmlessSteps(a *metav1.Alarm) (out []string) {
+	givesUp := func(command *metav1.Action) bool {
+		return action.Condition(command.GetCondition()) == action.Lost || command.GetCommand() == "cluster salvage"
+	}
+	for _, step := range a.GetSteps() {
+		if slices.ContainsFunc(step.GetActions(), givesUp) {
+			break
+		}
+		out = append(out, step.GetText())
+	}
+	return out
 }
 
 // planRestore plans the restore of a backup into an etcd that is running.

@@ -2,6 +2,7 @@ package apistate
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -10,9 +11,11 @@ const causeMax = 160
 
 var (
 	// internalForm matches the words that only the verbose status has.
-	internalForm = regexp.MustCompile(`(?i)\b(chunkserver|copyset|metaserver|etcd|leader|voter|learner|raft|feature level)s?\b`)
+	internalForm = regexp.MustCompile(`(?i)\b(chunkserver|copyset|metaserver|etcd|leader|voter|learner|raft|raftlog|multiraft|groupcommit|blockstore|feature level)s?\b`)
 	// literalForm matches what a user has to type as it is: the name of a command, a list of roles, or a name in quotes.
 	literalForm = regexp.MustCompile(`ashlar (cluster )?[a-z-]+|--roles \S+|"[\w.-]+"`)
+	// pathForm matches a path or a URL.
+	pathForm = regexp.MustCompile(`\S*/\S*`)
 	// sentenceEnd matches the end of a sentence or a line.
 	sentenceEnd = regexp.MustCompile(`[.?!] [A-Z]|\n`)
 )
@@ -34,16 +37,32 @@ func Service(role string) string {
 	return role
 }
 
-// ShortCause returns the part of a daemon's error that an incident may quote, without a full stop. It is empty if there
-// is none. That part is the first sentence. Of a chain such as "copyset 3: write: no space left", it is the longest end
-// that is short and names no internals.
+// ShortCause returns the part of a daemon's error that an incident may quote, without a full stop: the end of its first
+// sentence. Of a chain such as "copyset 3: write: no space left", it omits the context that names internals or is too
+// long. The last element is the cause, and may have a user's names, so it stays whatever its words are.
 func ShortCause(cause string) string {
 	cause = strings.TrimSpace(cause)
 	if end := sentenceEnd.FindStringIndex(cause); end != nil {
 		cause = cause[:end[0]+1]
 	}
-	for len(cause) > causeMax || Internal(cause) != "" {
-		_, cause, _ = strings.Cut(cause, ": ")
+	chain := strings.Split(strings.TrimRight(cause, ". \n"), ": ")
+	short := chain[len(chain)-1]
+	for _, context := range slices.Backward(chain[:len(chain)-1]) {
+		longer := context + ": " + short
+		if len(longer) > causeMax || Internal(pathForm.ReplaceAllString(context, "")) != "" {
+			break
+		}
+		short = longer
 	}
-	return strings.TrimRight(cause, ". \n")
+	if len(short) > causeMax {
+		return "…" + strings.ToValidUTF8(short[len(short)-causeMax:], "")
+	}
+	return short
+}
+
+// DiskCause returns the end of a chunkserver's error about its disk, such as "input/output error". The rest only says
+// which file met the error first.
+func DiskCause(diskError string) string {
+	chain := strings.Split(ShortCause(diskError), ": ")
+	return chain[len(chain)-1]
 }

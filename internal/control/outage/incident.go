@@ -233,7 +233,8 @@ func (f *Facts) restart() (sentences []string) {
 	case f.Etcd.External:
 		sentences = append(sentences, "Check that your metadata store is running, and that the machines can reach it.")
 	case len(idle) > 0:
-		sentences = append(sentences, "Find out why the metadata store does not respond on "+list(idle)+": see journalctl -u ashlar there.")
+		sentences = append(sentences, "Find out why the metadata store does not respond on "+list(idle)+": see journalctl -u ashlar there, "+
+			"and check that the system disk is not full (df /var/lib/ashlar).")
 	case len(sentences) == 0:
 		sentences = append(sentences, "Check the network and the firewalls between the machines, and read the log on each (journalctl -u ashlar).")
 	}

@@ -25,6 +25,7 @@ type Disk struct {
 	syncDelay   atomic.Int64
 	failed      atomic.Bool
 	readsFailed atomic.Bool
+	fullBelow   atomic.Bool
 	fault       atomic.Pointer[vfs.Injector]
 }
 
@@ -47,6 +48,9 @@ func (d *Disk) inject(op vfs.Op) vfs.Fault {
 	}
 	if d.readsFailed.Load() && op.Kind == vfs.OpReadAt && op.Base() == "blocks" && op.Offset > 0 { // not the file's header
 		return vfs.Fault{Err: syscall.EIO}
+	}
+	if d.fullBelow.Load() && op.Kind == vfs.OpWriteAt && op.Base() == "blocks" {
+		return vfs.Fault{Err: syscall.ENOSPC}
 	}
 	if op.Kind == vfs.OpSync || op.Kind == vfs.OpDirSync {
 		time.Sleep(time.Duration(d.syncDelay.Load()))
@@ -83,6 +87,9 @@ func (d *Disk) SetFailed(failed bool) { d.failed.Store(failed) }
 
 // SetReadsFailed makes each read of a block in the data file fail with an I/O error, or work again.
 func (d *Disk) SetReadsFailed(failed bool) { d.readsFailed.Store(failed) }
+
+// SetFullBelow makes writes of blocks fail with ENOSPC while the file system shows free space, as on full thin storage.
+func (d *Disk) SetFullBelow(full bool) { d.fullBelow.Store(full) }
 
 // SetFault lets a function choose the fault of each further operation.
 func (d *Disk) SetFault(fault vfs.Injector) { d.fault.Store(&fault) }

@@ -40,7 +40,8 @@
 //	system-disk MACHINE PERCENT            makes the machine report that usage; 0 ends the reports
 //	wipe etcd|METASERVER...                ends it, and deletes its data
 //	slow-etcd DURATION                     delays each write
-//	disk CHUNKSERVER FAULT                 slow DURATION, fail, fail-reads (of blocks), repair, fill [LEAVE], unfill, resize SIZE,
+//	disk CHUNKSERVER FAULT                 slow DURATION, fail, fail-reads (of blocks), full-below (thin storage), repair,
+//	                                       fill [LEAVE], unfill, resize SIZE,
 //	                                       damage PATTERN OFFSET, encrypt MAPPING, zone ZONE (restarts the chunkserver there), lose,
 //	                                       or put-back; the last two kill the chunkserver
 //	agent MACHINE...                       starts a disk agent; the disk with the id N gets the serial number DISK-N

@@ -119,7 +119,10 @@ func diskFault(c *Call) error {
 		s.Disk.SetFailed(true)
 	case "fail-reads":
 		s.Disk.SetReadsFailed(true)
+	case "full-below":
+		s.Disk.SetFullBelow(true)
 	case "repair":
+		s.Disk.SetFullBelow(false)
 		s.Disk.SetReadsFailed(false)
 		s.Disk.SetFailed(false)
 	case "fill":

@@ -61,7 +61,7 @@ func (p *View) Disk(c topology.Chunkserver) *metav1.Disk {
 	out := &metav1.Disk{
 		Id: uint64(c.ID), Machine: p.MachineOf(c.ID).GetName(), State: p.diskState(c), Pool: c.Pool, Capacity: c.Capacity, Used: c.Used,
 		UsageUnknown: usageUnknown(c), Location: locationMessage(c.Location), Copysets: uint32(c.Copysets), Releasable: c.Removing,
-		Managed: reported != nil, Error: cmp.Or(reported.GetError(), c.DiskError),
+		Managed: reported != nil, Error: cmp.Or(reported.GetError(), apistate.DiskCause(c.DiskError)),
 	}
 	out.Machine = cmp.Or(out.GetMachine(), out.GetLocation().GetMachine())
 	switch {

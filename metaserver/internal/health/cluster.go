@@ -80,6 +80,8 @@ type cluster struct {
 	planned maintenance.State
 	// lost returns the hosts' lost paths. They are computed on first use.
 	lost func() []*metav1.LostPath
+	// fullBelow returns the disks whose underlying storage is full. They are computed on first use.
+	fullBelow func() replicaErrors
 	// network has the faults between machines, once their alarms are raised.
 	network []*probe.Fault
 	// alarms are those that the status has so far, in its order.
@@ -100,6 +102,7 @@ func newCluster(v *clusterview.View) *cluster {
 		copies:   map[layout.VolumeID]*catalog.VolumeRecord{},
 		gateways: map[uint64]string{},
 	}
+	p.fullBelow = sync.OnceValue(p.findFullBelow)
 	for _, c := range v.Cluster.Copysets {
 		p.copysets[c.Record.ID] = c
 	}

@@ -25,7 +25,8 @@ import (
 //     it too, or if its own remedy becomes part of the incident's.
 //  3. An incident says that I/O continues only if the gateways have measured that no command waits, and each copyset
 //     has a leader and a majority that can append.
-//  4. An incident names no internals (apistate.Internal), and quotes at most one short cause. Its alarms have the rest.
+//  4. An incident names no internals (apistate.Internal) in its own words, and quotes at most one short cause. Its alarms
+//     have the rest.
 
 // remediesMax bounds the alarms of one kind whose texts and remedies an incident repeats.
 const remediesMax = 3
@@ -317,6 +318,9 @@ func (g *grouping) spaceRemedy(advising alarmList) action.Remedy {
 	}
 	var zones []string
 	for _, a := range advising {
+		if g.fullBelow()[chunkserverOf(a)] != "" {
+			return nil
+		}
 		zones = append(zones, g.Servers[chunkserverOf(a)].Zone)
 	}
 	zones = distinct(zones)

@@ -170,6 +170,9 @@ func (g *grouping) etcdSystemDisk(a *alarmNode) alarmList {
 // diskOutage finds why a chunkserver does not work.
 func (g *grouping) diskOutage(id layout.ChunkserverID) alarmList {
 	own := g.about("chunkserver", id.String(), alarm.ChunkserverDown, alarm.ChunkserverReplaced, alarm.DiskFailed, alarm.DaemonFailing)
+	if g.fullBelow()[id] != "" {
+		own = slices.Concat(own, g.about("chunkserver", id.String(), alarm.DiskFull))
+	}
 	s, known := g.Servers[id]
 	if len(own) > 0 || !known || s.Up || s.Silent {
 		return first(own, 1)

@@ -29,7 +29,7 @@ var plainTexts = map[*alarm.Kind]string{
 	alarm.DiskSlow:            "Disk {chunkserver} ({disk}) is slow: {cause}.",
 	alarm.DiskFilling:         "Disk {chunkserver} ({disk}) is {percent} % full.",
 	alarm.DiskNearlyFull:      "Disk {chunkserver} ({disk}) is {percent} % full, and will soon reject writes.",
-	alarm.DiskFull:            "Disk {chunkserver} ({disk}) rejects writes that need new space.",
+	alarm.DiskFull:            "Disk {chunkserver} ({disk}) rejects writes that need new space: {cause}.",
 	alarm.BlocksDamaged:       "Disk {chunkserver} ({disk}) has damaged blocks that no replica could repair: {count}.",
 	alarm.ReplicaKept:         "Disk {chunkserver} ({disk}) keeps {count} replicas, because they may have blocks that the others lack: {cause}.",
 	alarm.IndexDamaged:        "On disk {chunkserver} ({disk}), {count} chunks cannot be read.",
@@ -81,6 +81,10 @@ var plainTexts = map[*alarm.Kind]string{
 	alarm.StandbyUncertified:  "The metadata service {name} ({address}) has not presented a certificate for its role.",
 }
 
+// replicaCauses are the alarms whose cause is the cluster's own description of some replicas, without a user's paths. An
+// incident omits such a cause if it names internals.
+var replicaCauses = kinds{alarm.DrainStuck, alarm.ReplicaKept, alarm.VolumeUnreconciled, alarm.TargetUntold, alarm.AccessLate}
+
 // withoutCause removes the cause from a text.
 var withoutCause = strings.NewReplacer(": {cause}", "", " {cause}.", "")
 
@@ -118,7 +122,16 @@ func (g *grouping) plainValues(a *alarmNode) alarm.With {
 	maps.Copy(values, a.raised.With)
 	cause, _ := values["cause"].(string)
 	values["cause"] = apistate.ShortCause(cause)
+	if a.is(replicaCauses...) && apistate.Internal(apistate.ShortCause(cause)) != "" {
+		values["cause"] = ""
+	}
 	if c, known := g.Servers[chunkserverOf(a)]; known {
+		switch {
+		case a.is(alarm.DiskFailed) && c.Up:
+			values["cause"] = apistate.DiskCause(cause)
+		case a.is(alarm.DiskFull):
+			values["cause"] = apistate.DiskCause(g.fullBelow()[c.ID])
+		}
 		values["disk"] = c.Address
 		if c.Location != nil {
 			values["disk"] = c.Location.String()

@@ -198,7 +198,7 @@ func (p *problems) diskProblems() {
 		switch {
 		case c.DiskError != "" && c.Up:
 			p.raise(alarm.DiskFailed, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.DiskError, "progress": p.moving(c)})
-			p.advise(action.Remedy{action.Format("%s.", p.replaceDisk(c).Capital())})
+			p.advise(p.failedRemedy(c))
 		case c.Slow != "" && c.Up:
 			p.raise(alarm.DiskSlow, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.Slow})
 			p.adviseManaged(c, managedDisk.slowRemedy)
@@ -211,6 +211,10 @@ func (p *problems) diskProblems() {
 			continue
 		}
 		switch used := c.Used * 100 / c.Capacity; {
+		case p.fullBelow()[c.ID] != "":
+			p.raise(alarm.DiskFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c)})
+			p.advise(p.freeSpace(p.fullBelow().disks()))
+			continue
 		case used >= 100:
 			p.raise(alarm.DiskFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c)})
 		case used >= fullUrgent:

@@ -115,6 +115,12 @@ func (p *cluster) machineRemedy(m *metav1.Machine, vs []placement.Violation) act
 	if q := p.lostQuorum(); slices.ContainsFunc(q.missing, func(id layout.ChunkserverID) bool { return p.MachineOf(id) == m }) {
 		return q.remedy
 	}
+	if p.givenUpInSalvage(m) {
+		return action.Remedy{
+			action.Format("Remove %s, whose disks were given up in a salvage (%s).", m.GetName(), action.MachineRemove.With(m.GetName()).If(action.Checked)),
+			action.Format("To keep the machine instead, start %s with new or emptied disks.", m.GetName()),
+		}
+	}
 
 	steps := action.Remedy{action.Format("Start %s and its daemons, and check its network.", m.GetName())}
 	if m.GetSupervised() {
@@ -146,6 +152,12 @@ func (p *cluster) machineRemedy(m *metav1.Machine, vs []placement.Violation) act
 		return append(steps, action.Format("%s.", remove), action.Format("Its replicas are being rebuilt (%s).", action.Tasks))
 	}
 	return append(steps, action.Format("%s.", remove))
+}
+
+// givenUpInSalvage reports whether a salvage that is complete has left a machine without disks.
+func (p *cluster) givenUpInSalvage(m *metav1.Machine) bool {
+	onMachine := func(id layout.ChunkserverID) bool { return p.MachineOf(id) == m }
+	return p.Cluster.Salvage.Run == nil && len(m.GetDisks()) == 0 && slices.ContainsFunc(p.Cluster.Salvage.Lost, onMachine)
 }
 
 // startAll says how to bring some chunkservers back that are down.

@@ -17,6 +17,8 @@ import (
 type lostQuorum struct {
 	// members are the chunkservers of their peers, and missing those that are down or have a failed disk. Both ascend.
 	members, missing []layout.ChunkserverID
+	// fullBelow are the members whose underlying storage is full.
+	fullBelow []layout.ChunkserverID
 	// remedy is the one remedy for all consequences. It is empty if there are no such copysets.
 	remedy action.Remedy
 }
@@ -37,6 +39,9 @@ func (p *cluster) lostQuorum() (q lostQuorum) {
 		for _, m := range c.Record.Peers {
 			q.members = append(q.members, m.Chunkserver)
 			s := p.Servers[m.Chunkserver]
+			if p.fullBelow()[m.Chunkserver] != "" {
+				q.fullBelow = append(q.fullBelow, m.Chunkserver)
+			}
 			down := !s.Up && !s.Silent
 			unavailable := down || s.DiskError != ""
 			if m.Role == placement.Voter && unavailable && !slices.Contains(v.Lost, m.Chunkserver) {
@@ -55,8 +60,23 @@ func (p *cluster) lostQuorum() (q lostQuorum) {
 	return q
 }
 
-// regainQuorum returns the remedy for copysets without a quorum that are not being salvaged.
+// regainQuorum returns the remedy for copysets without a quorum that are not being salvaged. It proposes no salvage for
+// those that need only free space.
 func (p *cluster) regainQuorum(copysets []topology.Copyset, missing []layout.ChunkserverID) action.Remedy {
+	noSpace, _ := p.failingReplicas(copysets)
+	if len(noSpace) == 0 {
+		return p.regainReplicas(copysets, missing)
+	}
+	steps := p.freeSpace(noSpace.disks())
+	others := slices.DeleteFunc(slices.Clone(copysets), p.lacksOnlySpace)
+	if len(others) == 0 {
+		return append(steps, p.bringBack(missing)...)
+	}
+	return append(steps, p.regainReplicas(others, missing)...)
+}
+
+// regainReplicas returns the remedy for copysets with too many replicas that are missing or fail.
+func (p *cluster) regainReplicas(copysets []topology.Copyset, missing []layout.ChunkserverID) action.Remedy {
 	v, used := &p.Cluster.Salvage, p.usedCopysets()
 	data, abandoned := false, true
 	for _, c := range copysets {
@@ -71,11 +91,16 @@ func (p *cluster) regainQuorum(copysets []topology.Copyset, missing []layout.Chu
 		return p.bringBackOr(missing, action.Format("run %s: the unavailable replicas hold no data.", removeCommands(missing)))
 	case len(missing) > 0:
 		return p.bringBackOrSalvage(missing, nil)
-	case slices.ContainsFunc(copysets, hopeless):
-		return action.Remedy{
-			action.Format("Too many replicas are lost or do not work. "+
-				"Fix any errors that their disks report, or see what a salvage can recover: %s", salvageCommand().If(action.Otherwise)),
-		}
+	}
+	_, failing := p.failingReplicas(copysets)
+	salvage := action.Format("see what a salvage can recover: %s", salvageCommand().If(action.Otherwise))
+	switch lost := slices.ContainsFunc(copysets, hopeless); {
+	case lost && len(failing) > 0:
+		return action.Remedy{p.fixReplicas(failing), action.Format("Only if the replicas still do not work then, %s", salvage)}
+	case len(failing) > 0:
+		return action.Remedy{p.fixReplicas(failing)}
+	case lost:
+		return action.Remedy{action.Format("Too many replicas are lost. Put back any disk that still has them, or %s", salvage)}
 	}
 	return action.Remedy{action.Words("Fix the errors that the disks report, and check the network between their machines.")}
 }
@@ -131,6 +156,8 @@ func (q *lostQuorum) causes(a alarm.Alarm) bool {
 		return true
 	case alarm.ChunkserverDown, alarm.ChunkserverReplaced, alarm.DiskFailed, alarm.DiskMissing, alarm.DiskUnused, alarm.DriveFailing, alarm.DriveWorn:
 		return slices.Contains(q.missing, id)
+	case alarm.DiskFull:
+		return slices.Contains(q.fullBelow, id)
 	case alarm.DrainStuck:
 		return slices.Contains(q.members, id)
 	}

@@ -1,7 +1,6 @@
 package health
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,6 +30,9 @@ func (p *cluster) remedy(vs []placement.Violation) action.Remedy {
 	v := clusterview.MostUrgent(vs)
 	s, known := p.Servers[v.Chunkserver]
 	down := known && !s.Up && s.Successor == 0
+	if p.fullBelow()[v.Chunkserver] != "" && !s.Draining {
+		return p.freeSpace(p.fullBelow().disks())
+	}
 	switch v.Blocker {
 	case placement.NoZone:
 		return p.zoneRemedy(v)
@@ -104,6 +106,9 @@ func (p *cluster) restartClause(id layout.ChunkserverID) action.Text {
 	if d, managed := p.managed(p.Servers[id]); managed && d.dir == "" { // it was left out of a join, or removed
 		return action.Format("add disk %d to %s again, which keeps its data (%s)", id, d.machine, action.DiskAddAny.On(d.machine))
 	}
+	if c := p.Servers[id]; c.DiskError != "" && p.MachineOf(id).GetState() != apistate.MachineDown {
+		return p.remountClause(c)
+	}
 	if m := p.MachineOf(id); m.GetSupervised() {
 		return action.Format("bring disk %d back (journalctl -u ashlar on %s says why it is down)", id, m.GetName())
 	}
@@ -126,7 +131,9 @@ func (p *cluster) zoneRemedy(v placement.Violation) action.Remedy {
 	case !known || s.Successor != 0:
 	case s.Draining && s.Up && s.DiskError == "":
 		return action.Remedy{action.Format("%s, or cancel the drain (%s).", add.Capital(), action.DiskRemoveCancel.With(s.ID).If(action.Otherwise))}
-	case managed && (s.DiskError != "" || givenUp):
+	case s.DiskError != "" && s.Up:
+		return p.failedRemedy(s)
+	case managed && givenUp:
 		return action.Remedy{action.Format("%s.", p.replaceDisk(s).Capital())}
 	case !s.Up && s.Draining:
 	case !s.Up:
@@ -134,8 +141,6 @@ func (p *cluster) zoneRemedy(v placement.Violation) action.Remedy {
 			action.Format("%s.", p.restart(s.ID)),
 			action.Format("If its disk is lost, %s: %s.", p.replaceDisk(s).If(action.Lost), clusterview.Obstacle(v)),
 		}
-	case s.DiskError != "":
-		return action.Remedy{action.Format("Replace %s, and start its daemon with an empty directory.", p.disksOn(s.ID))}
 	case v.Rule == placement.RuleZones:
 		return action.Remedy{
 			action.Format("%s.", add.Capital()),
@@ -245,8 +250,12 @@ func (p *cluster) stallRemedy(c topology.Copyset) action.Remedy {
 	if to := c.Record.Op.NewChunkserver; to != 0 && to != c.LeaderOn {
 		disks = append(disks, to)
 	}
+	cause := apistate.ShortCause(clusterview.Stall(c))
+	if cause == "" || apistate.Internal(cause) != "" { // as for replicaCauses
+		cause = "it makes no progress"
+	}
 	return action.Remedy{
 		action.Format("Check %s, because the move of a replica has stalled: %s. It is retried, and the others continue (%s).",
-			p.disksOn(disks...), cmp.Or(apistate.ShortCause(clusterview.Stall(c)), "it makes no progress"), action.Tasks),
+			p.disksOn(disks...), cause, action.Tasks),
 	}
 }

@@ -73,7 +73,7 @@ func (p *cluster) returnClause(c topology.Chunkserver) action.Text {
 	case p.DiskMissing(c):
 		return action.Format("plug disk %d back into %s", c.ID, machine)
 	case p.unreadable(c):
-		return action.Format("try to make disk %d readable without erasing it (journalctl -u ashlar-disks on %s has the error)", c.ID, machine)
+		return action.Format("%s (journalctl -u ashlar-disks on %s has the disk's error)", p.remountClause(c), machine)
 	}
 	return action.Text{}
 }
@@ -89,7 +89,7 @@ func (p *cluster) absenceRemedy(c topology.Chunkserver) action.Remedy {
 	case p.DiskMissing(c):
 		return action.Remedy{action.Format("%s, or %s.", p.restart(c.ID), p.replaceDisk(c))}
 	}
-	return action.Remedy{action.Format("%s, or %s.", p.restart(c.ID), p.replaceDisk(c).If(action.Checked))}
+	return p.failedRemedy(c)
 }
 
 // beforeSalvage is the remedy for needed chunkservers, if a disk agent shows that one of their disks may well be intact. A

@@ -1,7 +1,6 @@
 package health
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -52,7 +51,7 @@ func removeCommands(ids []layout.ChunkserverID) action.Text {
 // bringBack says how chunkservers that do not work can return with their data.
 func (p *cluster) bringBack(ids []layout.ChunkserverID) action.Remedy {
 	var out action.Remedy
-	var replaced, failed, down []layout.ChunkserverID
+	var replaced, down []layout.ChunkserverID
 	for _, id := range ids {
 		switch s := p.Servers[id]; {
 		case s.Successor != 0:
@@ -60,7 +59,7 @@ func (p *cluster) bringBack(ids []layout.ChunkserverID) action.Remedy {
 		case p.absenceKnown(s):
 			out = append(out, action.Format("%s.", p.restart(id)))
 		case s.Up:
-			failed = append(failed, id)
+			out = append(out, action.Format("%s.", p.remountClause(s).Capital()))
 		default:
 			down = append(down, id)
 		}
@@ -68,10 +67,6 @@ func (p *cluster) bringBack(ids []layout.ChunkserverID) action.Remedy {
 	if n := len(replaced); n > 0 {
 		out = append(out, action.Format("Mount the original %s again, and restart %s.", p.disksOn(replaced...),
 			one(n, "the daemon that runs in its place", "the daemons that run in their place")))
-	}
-	if n := len(failed); n > 0 {
-		out = append(out, action.Format("Try to fix %s without erasing %s.", p.disksOn(failed...),
-			one(n, "it, and restart its daemon", "them, and restart their daemons")))
 	}
 	return append(out, p.startAll(down)...)
 }
@@ -106,10 +101,13 @@ func (p *cluster) salvageWaits(l *placement.Loss, c topology.Copyset, r *placeme
 		steps[0] = action.Format("The salvage is waiting for %s. %s", p.disksOn(ids...), steps[0])
 		return steps
 	}
-	failing := func(on layout.ChunkserverID, why string) action.Remedy {
+	failing := func(on layout.ChunkserverID, rep *placement.ReplicaReport) action.Remedy {
+		if rep.OutOfSpace {
+			return p.freeSpace([]layout.ChunkserverID{on})
+		}
 		return action.Remedy{
-			action.Format("The last replica of some data, on %s, does not work: %s. Fix that and restart the disk's daemon.",
-				p.disksOn(on), cmp.Or(apistate.ShortCause(why), "its log says why")),
+			action.Format("The last replica of some data, on %s, does not work: %s. Fix that and restart the disk's daemon, or reboot its machine.",
+				p.disksOn(on), apistate.ShortCause(rep.Error)),
 			action.Format("Otherwise drain it (%s), stop it when no other replicas are left, and give up this one: %s",
 				action.DiskRemoveAnyway.With(on), salvageCommand(named, []layout.ChunkserverID{on})).If(action.Otherwise),
 		}
@@ -121,12 +119,12 @@ func (p *cluster) salvageWaits(l *placement.Loss, c topology.Copyset, r *placeme
 			return needs(o.Chunkserver)
 		}
 		if rep := c.Reports[o.Chunkserver]; rep != nil && rep.Error != "" && len(r.Survivors) == 0 {
-			return failing(o.Chunkserver, rep.Error)
+			return failing(o.Chunkserver, rep)
 		}
 	case len(r.Absent) > 0:
 		return needs(r.Absent...)
 	case len(r.Survivors) == 0 && len(r.Failed) > 0:
-		return failing(r.Failed[0].Chunkserver, r.Failed[0].Error)
+		return failing(r.Failed[0].Chunkserver, r.Failed[0].ReplicaReport)
 	case r.Nothing() && l.Destination(p.Cluster.Placement, c.Record.Pool, nil) == 0:
 		return action.Remedy{action.Format("No disk can take the salvaged data. Add a disk to pool %q.", c.Record.Pool)}
 	}

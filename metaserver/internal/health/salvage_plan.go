@@ -32,6 +32,8 @@ type salvagePlan struct {
 	absent, needed []layout.ChunkserverID
 	// ahead describes each failed replica that has a more recent log than the survivors of its copyset.
 	ahead []string
+	// starved are the copysets of the plan that need only free space.
+	starved []topology.Copyset
 }
 
 // SalvagePlan returns what a salvage would do if the named chunkservers are lost.
@@ -107,7 +109,8 @@ func (b *salvagePlan) running() bool {
 		var why string
 		switch s := b.Servers[id]; {
 		case s.Up && s.DiskError != "":
-			why = "is running, although its disk has failed. Stop it first."
+			why = "is running, although its disk has failed. Mount the disk again or reboot its machine, which loses nothing. If the disk is " +
+				"permanently lost, stop the chunkserver first."
 		case s.Up:
 			why = "is up, so it is not lost. Check the ids (ashlar disk list): a chunkserver gets a new id with a new disk."
 		case s.Silent:
@@ -138,6 +141,9 @@ func (b *salvagePlan) copyset(c topology.Copyset, used bool) {
 			b.needed = append(b.needed, r.Absent...)
 		}
 		return
+	}
+	if !v.Run.Has(id) && b.lacksOnlySpace(c) {
+		b.starved = append(b.starved, c)
 	}
 	m := &metav1.SalvageOfCopyset{Id: uint64(id), Waits: b.salvageWaits(&b.loss, c, &r, v.Orders[id], b.named).Plain()}
 	if o := v.Orders[id]; r.Hopeless && (o == nil || b.loss.Superseded(c.CopysetState, &r, o)) {
@@ -250,6 +256,10 @@ func lastContact(s *metav1.Survivor) string {
 }
 
 func (b *salvagePlan) warnings() {
+	if noSpace, _ := b.failingReplicas(b.starved); len(noSpace) > 0 {
+		b.warn("Do not salvage yet: %s only free space, and then nothing is lost. %s", counted(len(b.starved), "needs", "need"),
+			b.freeSpace(noSpace.disks()).Plain())
+	}
 	b.warnIntact()
 	if n := len(b.fresh); n > 0 {
 		b.warn("Make sure that %s cannot run with the old %s: power off any machine that is only unreachable. A chunkserver that "+
