@@ -36,7 +36,8 @@ type otherDevice struct {
 	scanning chan disks.Device
 	rescan   time.Time
 	pause    time.Duration
-	// refused means that the last complete scan has found the device unusable.
+	// refused means that the last complete scan has found the device unusable, and not just busy. A busy one may be the disk
+	// itself, so it must not give way to an old copy.
 	refused bool
 
 	// elsewhereSince is since when every reply has said that another machine has the disk, or zero.
@@ -128,7 +129,7 @@ func (d *otherDevice) scanned(result disks.Device) {
 		*d = otherDevice{}
 	}
 	d.Device = result
-	d.refused = result.Unusable != ""
+	d.refused = result.Unusable != "" && !result.Busy
 	d.scanning = nil
 	d.pause = min(max(2*d.pause, rescanMin), rescanMax)
 	d.rescan = time.Now().Add(d.pause)

@@ -94,3 +94,22 @@ func TestStuckPassStopsReports(t *testing.T) {
 		expect(formatMax, false)
 	})
 }
+
+// A disk that is refused for the moment, as while its last mount ends, does not give way to an old copy.
+func TestOldCopyDoesNotReplaceBusyDisk(t *testing.T) {
+	old := disks.Device{Path: "old", UUID: "own"}
+	p := passWith(disks.Device{Path: "disk", UUID: "own", Unusable: "is open in process 7 (dd)", Busy: true}, old)
+	if found := p.devicesFor(&ownDisk{}, disks.Entry{UUID: "own"}); len(found) != 2 {
+		t.Errorf("only %s counts while the disk is busy", found[0].Path)
+	}
+	for _, disk := range []disks.Device{
+		{Path: "disk", UUID: "own"},
+		{Path: "disk", UUID: "own", Unusable: "is read-only"},
+		{Path: "disk", Unusable: "does not respond"},
+	} {
+		found := passWith(disk, old).devicesFor(&ownDisk{remounts: remounts{device: "disk"}}, disks.Entry{UUID: "own"})
+		if len(found) != 1 || found[0].Path != "disk" {
+			t.Errorf("%+v does not return from its own device", disk)
+		}
+	}
+}

@@ -116,9 +116,19 @@ func (a *agent) candidates(uuid string) []*otherDevice {
 	return all[:min(len(all), 1)]
 }
 
+// devicesFor returns the devices from which a disk could be mounted. One that has shut down returns from the same device, as long
+// as that is plugged in, because any other with its UUID is an older copy.
+func (a *agent) devicesFor(own *ownDisk, e disks.Entry) []*otherDevice {
+	if d := a.others[own.remounts.device]; d != nil && (d.UUID == e.UUID || d.UUID == "" && d.Unusable != "") {
+		return []*otherDevice{d}
+	}
+	own.remounts.device = ""
+	return a.candidates(e.UUID)
+}
+
 // startMount begins to mount a disk, if exactly one usable device has its UUID.
 func (p *pass) startMount(ctx context.Context, own *ownDisk, e disks.Entry) {
-	found := p.candidates(e.UUID)
+	found := p.devicesFor(own, e)
 	switch {
 	case own.mounting != nil || time.Now().Before(own.retry):
 	case len(found) == 0:
@@ -168,6 +178,7 @@ func (p *pass) finishMount(ctx context.Context, d machine.Disk) bool {
 	}
 	own.problem = ""
 	own.key = diskKey{}
+	own.remounts.device = ""
 	p.log.Info("mounted a disk", zap.String("disk", d.Dir))
 	e, _ := p.entry(d)
 	p.restartChunkservers(e)

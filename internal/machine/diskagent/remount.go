@@ -25,6 +25,8 @@ type remounts struct {
 	times []time.Time
 	// reading delivers the result of a test of the device that is in progress, or is nil.
 	reading chan error
+	// device is the path from which the disk was detached, until it is mounted again.
+	device string
 }
 
 // allowed reports whether another remount may follow now.
@@ -67,6 +69,7 @@ func (p *pass) detachIfShutDown(d machine.Disk, e disks.Entry) bool {
 		return false
 	}
 	r.times = append(r.times, time.Now())
+	r.device = p.places[d.Dir].Device
 	p.log.Warn("the file system of a disk has shut down, and is mounted again; see dmesg for the cause", zap.String("disk", d.Dir))
 	p.restartChunkservers(e)
 	return true

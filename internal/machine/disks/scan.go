@@ -28,6 +28,8 @@ type Device struct {
 	UnknownData bool
 	// Unusable is the reason why the device cannot be added, or empty.
 	Unusable string
+	// Busy means that it is unusable only because it is open elsewhere, which may pass.
+	Busy bool
 	// Stamp changes when the device is replaced, used, or written by a program that udev notices.
 	Stamp string
 
@@ -111,6 +113,7 @@ func (d Device) with(c deviceContent, err error) Device {
 	d.UnknownData = c.unknownData && err == nil
 	if refusal := (*unusableError)(nil); errors.As(err, &refusal) {
 		d.Unusable = refusal.reason
+		d.Busy = refusal.busy
 	}
 	return d
 }
