@@ -100,3 +100,21 @@ func TestMaintenanceLeaders(t *testing.T) {
 		t.Errorf("a leader moves to the chunkserver in maintenance: %v", m)
 	}
 }
+
+// A disk that has failed and does not return from its remount is rebuilt long before one that is only down.
+func TestFailedDiskThatStaysDown(t *testing.T) {
+	for _, tc := range []struct {
+		diskError string
+		down      time.Duration
+		rebuilt   bool
+	}{{"EIO", 10 * time.Second, false}, {"EIO", 2 * time.Minute, true}, {"", 2 * time.Minute, false}} {
+		c := maintained(4, 3, 2)
+		c.Limits.RecoverAfter = 10 * time.Minute
+		takeDown(c, 1, tc.down)
+		c.Servers[1].Expected = false
+		c.Servers[1].DiskError = tc.diskError
+		if got := len(PlanReplacements(c).Decisions) > 0; got != tc.rebuilt {
+			t.Errorf("%+v: rebuilt is %v", tc, got)
+		}
+	}
+}

@@ -471,7 +471,9 @@ func (l *loads) gone(s *setLoad, m voter) bool {
 	case srv == nil || srv.Successor != 0:
 		return true
 	case !srv.Up:
-		overdue := l.c.Limits.RecoverAfter > 0 && srv.Down > l.c.Limits.RecoverAfter
+		// A disk agent stops the chunkserver of a failed disk to mount it again, which takes only seconds if the drive works.
+		staysFailed := srv.DiskError != "" && srv.Down > failingMax
+		overdue := l.c.Limits.RecoverAfter > 0 && (srv.Down > l.c.Limits.RecoverAfter || staysFailed)
 		// A copyset that has lost another replica cannot afford to wait for planned work.
 		lost := func(o voter) bool { return (o.disk == nil || !o.disk.Expected) && l.gone(s, o) }
 		return overdue && (!srv.Expected || slices.ContainsFunc(s.voters, lost))
