@@ -67,28 +67,36 @@ func freePort(t *testing.T) string {
 	return port
 }
 
-// boot runs a step of the guest's script, and serves its requests. Each slot is a kind of drive and a serial number.
+// boot runs a step of guest/disks.sh. Each slot is a kind of drive and a serial number.
 func (m *machine) boot(step string, slots ...string) {
-	options := []string{
-		"--systemd", "--mem", "2048", "--disk", m.file("root.qcow2"), "--share", m.share,
-		"--monitor", m.file("monitor"), "--forward", m.consolePort, consolePort,
-	}
+	options := []string{"--forward", m.consolePort, consolePort}
 	for _, slot := range slots {
 		kind, serial, _ := strings.Cut(slot, " ")
 		options = slices.Concat(options, []string{"--slot", kind, m.file(serial)})
 	}
+	m.runScript("disks.sh", step, options, m.do)
+}
+
+// requestHandler does what the guest's script asks for.
+type requestHandler func(ctx context.Context, request string, args []string) error
+
+// runScript boots the VM with further options of run.sh, runs a step of a guest script, and serves its requests.
+func (m *machine) runScript(script, step string, options []string, do requestHandler) {
+	options = slices.Concat(options, []string{
+		"--systemd", "--mem", "2048", "--disk", m.file("root.qcow2"), "--share", m.share, "--monitor", m.file("monitor"),
+	})
 	listener, port := listen(m.t)
 	ctx, cancel := context.WithCancel(m.t.Context())
 	var wg sync.WaitGroup
-	wg.Go(func() { m.serve(ctx, listener) })
+	wg.Go(func() { m.serve(ctx, listener, do) })
 	defer wg.Wait()
 	defer listener.Close()
 	defer cancel()
-	e2e.BootVM(m.t, bootMax, options, func(string) {}, "disks.sh", step, port)
+	e2e.BootVM(m.t, bootMax, options, func(string) {}, script, step, port)
 }
 
 // serve answers each line from the guest with "ok" or "failed", until the VM ends.
-func (m *machine) serve(ctx context.Context, listener net.Listener) {
+func (m *machine) serve(ctx context.Context, listener net.Listener, do requestHandler) {
 	conn, err := listener.Accept()
 	if err != nil { // the guest has not started, which BootVM reports
 		return
@@ -97,7 +105,7 @@ func (m *machine) serve(ctx context.Context, listener net.Listener) {
 	for lines := bufio.NewScanner(conn); lines.Scan(); {
 		words := strings.Fields(lines.Text())
 		reply := "ok"
-		if err := m.do(ctx, words[0], words[1:]); err != nil {
+		if err := do(ctx, words[0], words[1:]); err != nil {
 			m.t.Errorf("%s %s: %v", words[0], words[1], err)
 			reply = "failed"
 		}

@@ -4,6 +4,7 @@
 // "make test-deps FOR=packages". The scripts that run in the VM are in scripts/e2e/vm/guest.
 //
 // For TestDiskReplacement, E2E_PACKAGES=DIR uses the package in DIR instead of building one, and E2E_PICTURES=DIR saves screenshots.
+// For TestAccidentsAfterUpgrade, it uses the packages in DIR/old and DIR/new.
 package packages
 
 import (

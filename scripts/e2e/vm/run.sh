@@ -8,6 +8,8 @@
 #   --systemd        boot the image of build-systemd.sh, which has a loopback interface of its own
 #   --ocfs2          like --systemd, but with the image of build-ocfs2.sh and this machine's clock
 #   --link OWN PEER  add eth1, connected to the VM that was given these two socket paths in the opposite order
+#   --paused         wait for the command "cont" at the monitor before booting
+#   --aes            with --systemd, emulate a CPU with the AES instructions, which make dm-crypt faster
 #   --drive FILE     add a raw disk, /dev/disk/by-id/virtio-NAME, where NAME is the file's name; can be repeated
 #   --slot KIND FILE add a raw disk of the kind scsi, sata or nvme in the next slot, with the file's name as its serial number
 #                    and QEMU's id; can be repeated. Only the image of --systemd has the drivers
@@ -21,7 +23,7 @@
 # The status is 125 when the VM ended without reporting one. Without --disk, changes to the image are dropped.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-accel=tcg mem=768 limit=300 log=4 disk= build=build.sh devices=() link=() options= forward= scsi=0 sata=0
+accel=tcg mem=768 limit=300 log=4 disk= build=build.sh devices=() link=() options= cpu=Nehalem forward= scsi=0 sata=0
 while [[ ${1-} == --* ]]; do
   case $1 in
     --accel) accel=$2; shift ;;
@@ -37,7 +39,7 @@ while [[ ${1-} == --* ]]; do
       ;;
     --link)
       link=(-netdev "dgram,id=n1,local.type=unix,local.path=${2//,/,,},remote.type=unix,remote.path=${3//,/,,}")
-      link+=(-device virtio-net-pci,netdev=n1,romfile=)
+      link+=(-device virtio-net-pci,id=eth1,netdev=n1,romfile=)
       shift 2
       ;;
     --drive)
@@ -60,6 +62,8 @@ while [[ ${1-} == --* ]]; do
       shift 2
       ;;
     --initiator) options+=" VM_INITIATOR=$2"; shift ;;
+    --paused) devices+=(-S) ;;
+    --aes) cpu=Westmere ;;
     --watchdog) devices+=(-device i6300esb) ;;
     --monitor) devices+=(-qmp "unix:${2//,/,,},server=on,wait=off"); shift ;;
     --forward) forward+=,hostfwd=tcp:127.0.0.1:$2-10.0.2.15:$3; shift 2 ;;
@@ -97,7 +101,7 @@ case $accel in
 esac
 # That guest runs a whole cluster, whose leases would expire on a busy host. So its clock counts instructions, 2 ns each.
 if [ $build = build-systemd.sh ] && [ "$accel" = tcg ]; then
-  machine=(-accel tcg -icount shift=1 -cpu Nehalem)
+  machine=(-accel tcg -icount shift=1 -cpu "$cpu")
 fi
 kernel="console=ttyS0 loglevel=$log panic=-1 net.ifnames=0 nokaslr mitigations=off nowatchdog random.trust_cpu=on tsc=reliable"
 kernel+=" no_timer_check" # on a busy host that check fails, and the kernel panics
