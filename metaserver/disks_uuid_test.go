@@ -41,6 +41,10 @@ func TestDiskUUIDs(t *testing.T) {
 		c.expectDiskOn("first", "", 0)
 		c.expectDiskOn("first", "OTHER", 0)
 		c.expectDiskOn("first", "DISK-1", 1) // as after release 0.5.0
+		volume := &metav1.OtherDevice{Device: "/dev/vg/guest", Uuid: "guest", Serial: "DISK-1", Model: testcluster.DriveModel, Part: true}
+		if found := c.reportDisks(0, &metav1.ReportDisksRequest{Devices: []*metav1.OtherDevice{volume}}).GetChunkserverByUuid(); len(found) > 0 {
+			t.Errorf("a logical volume on the drive of a disk counts as that disk: %v", found)
+		}
 
 		report(0, "first", true)
 		c.expectDiskOn("first", "", 1)

@@ -91,6 +91,7 @@ func TestUnmountableDiskIsRebuilt(t *testing.T) {
 	_, err = image.WriteAt([]byte("damage"), 400) // only the checksum of the superblock covers these bytes
 	e2e.Must(t, errors.Join(err, image.Sync(), image.Close()))
 	m3.retry("grep 'cannot mount a disk' /var/log/ashlar/machine.log")
+	m1.awaitOutput("ashlar status", `(?s)being\s+mounted.*(ashlar\s+disk\s+(replace|remove)\s+3)`)
 
 	eventually(t, "the rebuild", func() error {
 		var all []struct{ ID, Copysets int }

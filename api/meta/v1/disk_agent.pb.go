@@ -287,7 +287,9 @@ type OtherDevice struct {
 	Uuid string `protobuf:"bytes,10,opt,name=uuid,proto3" json:"uuid,omitempty"`
 	// unknown_data means that the device would be free, but has data without a known signature. It is never proposed or chosen.
 	// AddDisk takes it by its serial number.
-	UnknownData   bool `protobuf:"varint,11,opt,name=unknown_data,json=unknownData,proto3" json:"unknown_data,omitempty"`
+	UnknownData bool `protobuf:"varint,11,opt,name=unknown_data,json=unknownData,proto3" json:"unknown_data,omitempty"`
+	// part is set for a partition, a logical volume or a RAID, which has the serial numbers of the drives below it.
+	Part          bool `protobuf:"varint,12,opt,name=part,proto3" json:"part,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -395,6 +397,13 @@ func (x *OtherDevice) GetUuid() string {
 func (x *OtherDevice) GetUnknownData() bool {
 	if x != nil {
 		return x.UnknownData
+	}
+	return false
+}
+
+func (x *OtherDevice) GetPart() bool {
+	if x != nil {
+		return x.Part
 	}
 	return false
 }
@@ -900,7 +909,7 @@ const file_api_meta_v1_disk_agent_proto_rawDesc = "" +
 	"\rpassphrase_id\x18\x02 \x01(\tR\fpassphraseId\x12 \n" +
 	"\fdisk_keys_id\x18\x03 \x01(\tR\n" +
 	"diskKeysId\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\xbb\x02\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xcf\x02\n" +
 	"\vOtherDevice\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x16\n" +
 	"\x06device\x18\x02 \x01(\tR\x06device\x12\x12\n" +
@@ -913,7 +922,8 @@ const file_api_meta_v1_disk_agent_proto_rawDesc = "" +
 	"\x06health\x18\t \x01(\v2\x1b.ashlar.meta.v1.DriveHealthR\x06health\x12\x12\n" +
 	"\x04uuid\x18\n" +
 	" \x01(\tR\x04uuid\x12!\n" +
-	"\funknown_data\x18\v \x01(\bR\vunknownData\"\xb1\x04\n" +
+	"\funknown_data\x18\v \x01(\bR\vunknownData\x12\x12\n" +
+	"\x04part\x18\f \x01(\bR\x04part\"\xb1\x04\n" +
 	"\vDriveHealth\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\tR\x06device\x12\x14\n" +
 	"\x05model\x18\x02 \x01(\tR\x05model\x12\x16\n" +

@@ -178,7 +178,7 @@ func (p *pass) chunkserverOn(d *otherDevice) uint64 { return p.link.chunkserverW
 
 // describe returns a device as the report has it.
 func (p *pass) describe(d *otherDevice) *metav1.OtherDevice {
-	m := &metav1.OtherDevice{Device: d.Path, Size: uint64(d.Size), Model: d.Model, Serial: d.Serial}
+	m := &metav1.OtherDevice{Device: d.Path, Size: uint64(d.Size), Model: d.Model, Serial: d.Serial, Part: !d.Whole}
 	if !p.isOwn(d) {
 		m.Uuid = d.UUID
 		m.Chunkserver = p.chunkserverOn(d)

@@ -89,7 +89,9 @@ func (p *cluster) absenceRemedy(c topology.Chunkserver) action.Remedy {
 	case p.DiskMissing(c):
 		return action.Remedy{action.Format("%s, or %s.", p.restart(c.ID), p.replaceDisk(c))}
 	}
-	return p.failedRemedy(c)
+	// The disk agent has tried to mount it already.
+	return action.Remedy{action.Format("Correct the error that keeps disk %d from being mounted (journalctl -u ashlar-disks on %s has it). "+
+		"If not even a reboot ends it, %s.", c.ID, p.MachineOf(c.ID).GetName(), p.replaceDisk(c).If(action.Checked))}
 }
 
 // beforeSalvage is the remedy for needed chunkservers, if a disk agent shows that one of their disks may well be intact. A

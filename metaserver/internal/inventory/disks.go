@@ -190,7 +190,7 @@ func cleanDisks(r *metav1.ReportDisksRequest) *metav1.ReportDisksRequest {
 		out.Devices = append(out.Devices, &metav1.OtherDevice{
 			Device: names.Clean(d.GetDevice(), textMax), Size: d.GetSize(), Model: names.Clean(d.GetModel(), textMax),
 			Serial: names.Clean(d.GetSerial(), textMax), Free: d.GetFree(), Reason: names.Clean(d.GetReason(), errorMax), Chunkserver: d.GetChunkserver(),
-			Uuid: names.Clean(d.GetUuid(), idMax), UnknownData: d.GetUnknownData(),
+			Uuid: names.Clean(d.GetUuid(), idMax), UnknownData: d.GetUnknownData(), Part: d.GetPart(),
 		})
 	}
 	for _, d := range firstOf(r.GetDrives(), devicesMax) {

@@ -59,7 +59,11 @@ func (t *activeTerm) identifyDevices(r *metav1.ReportDisksRequest) map[string]ui
 		if d.GetUuid() == "" {
 			continue
 		}
-		d.Chunkserver = uint64(t.Topology.Chunkservers.WithDisk(d.GetUuid(), blockdev.Drive{Model: d.GetModel(), Serial: d.GetSerial()}))
+		var drive blockdev.Drive
+		if !d.GetPart() { // a guest's logical volume may be on the same drive as a disk
+			drive = blockdev.Drive{Model: d.GetModel(), Serial: d.GetSerial()}
+		}
+		d.Chunkserver = uint64(t.Topology.Chunkservers.WithDisk(d.GetUuid(), drive))
 		if d.GetChunkserver() != 0 {
 			known[d.GetUuid()] = d.GetChunkserver()
 		}
