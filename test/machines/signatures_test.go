@@ -125,6 +125,18 @@ func (s *site) threeWithShortLogs() (machines [3]*machine, devices [3]string) {
 		devices[i] = m.blankDrive("DISK-" + m.name)
 		m.run("ashlar disk add --format --pool default " + devices[i])
 	}
+	// A pool without volumes is healthy before it has copysets.
+	machines[0].retry("ashlar volume create first --size 16MiB")
+	eventually(s.t, "the same number of copysets on all disks", func() error {
+		var disks []struct{ Copysets int }
+		machines[0].runJSON("ashlar chunkserver list", &disks)
+		for _, d := range disks {
+			if d.Copysets == 0 || d.Copysets != disks[0].Copysets {
+				return fmt.Errorf("the disks have %v", disks)
+			}
+		}
+		return nil
+	})
 	machines[0].awaitDisks(disksWithShortLogs)
 	return machines, devices
 }
