@@ -30,7 +30,7 @@ func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error
 	// The copysets are asked before any access generation is raised, because a higher one there is the evidence.
 	p := cat.Reconciler.probe(ctx)
 	reasons := cat.Volumes.confirmReasons(ctx, p.inv)
-	failbacks := cat.Reconciler.failbacks(ctx, p.inv)
+	p.failbacks = cat.Reconciler.failbacks(ctx, p.inv)
 	updated, err := cat.adoptProbed(ctx, p)
 	if err != nil {
 		return err
@@ -49,9 +49,6 @@ func (cat *Catalog) RecoverAfterRestore(ctx context.Context, above uint64) error
 				next := cat.recoverVolume(v, above, p)
 				next.Restore.Updated = updated[v.ID] || v.Restore.Hold && v.Restore.Updated
 				next.NeedsConfirmation = cmp.Or(reasons[v.ID], next.NeedsConfirmation)
-				if failbacks[v.ID] && !next.Deleting {
-					next.Clone.Inbound = snapshots.Inbound{Kind: snapshots.InboundStandby}
-				}
 				cat.Volumes.put(x, next)
 				if !next.Deleting {
 					cat.Reservations.restore(x, next, above, currentDescription(v, p.inv))
@@ -112,6 +109,9 @@ func (cat *Catalog) recoverVolume(old *VolumeRecord, above uint64, p probe) *Vol
 	v.Restore.Access = old.restoredAccess()
 	if old.Deleting {
 		cat.Trash.takeBack(v)
+	}
+	if p.failbacks[v.ID] {
+		v.Clone.Inbound = snapshots.Inbound{Kind: snapshots.InboundStandby}
 	}
 	v = cat.Reconciler.begin(v, above, p.safe[v.ID])
 	if !v.reconciling() {

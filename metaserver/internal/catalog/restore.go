@@ -135,6 +135,8 @@ type probe struct {
 	inv snapshots.Inventory
 	// safe has the volumes that hosts can use before their reconciliation.
 	safe map[layout.VolumeID]bool
+	// failbacks is the result of Reconciler.failbacks.
+	failbacks map[layout.VolumeID]bool
 }
 
 // probe asks the copysets that the restored metadata knows.
