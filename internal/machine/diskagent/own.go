@@ -30,7 +30,7 @@ type ownDisk struct {
 	chunkserver uint64
 	// readFor tells the mount and the run of the chunkserver for which the disk was read.
 	readFor string
-	// problem says why the disk is not mounted although it is plugged in.
+	// problem says why the disk is not mounted, or not mounted again, although it is plugged in.
 	problem string
 	// mounting delivers the result of a mount that is in progress, or is nil. None starts before retry.
 	mounting chan error

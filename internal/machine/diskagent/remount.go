@@ -47,6 +47,7 @@ func (p *pass) detachIfShutDown(d machine.Disk, e disks.Entry) bool {
 		return false
 	case !r.allowed(time.Now()):
 		p.complain(failure, d.Dir, errTooManyRemounts)
+		own.problem = errTooManyRemounts.Error()
 		return false
 	case r.reading == nil && !time.Now().Before(own.retry):
 		done := make(chan error, 1)

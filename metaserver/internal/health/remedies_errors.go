@@ -36,7 +36,8 @@ func (p *cluster) remountClause(c topology.Chunkserver) action.Text {
 // failedRemedy is the remedy for a disk that has failed, while its copysets have a quorum.
 func (p *cluster) failedRemedy(c topology.Chunkserver) action.Remedy {
 	drives, _ := p.DriveHealth(c)
-	if c.Draining || apistate.NeedsReplacement(apistate.WorstDrive(drives)) {
+	remountsHaveFailed := c.Up && p.unreadable(c)
+	if c.Draining || remountsHaveFailed || apistate.NeedsReplacement(apistate.WorstDrive(drives)) {
 		return action.Remedy{action.Format("%s.", p.replaceDisk(c).Capital())}
 	}
 	return action.Remedy{
