@@ -85,7 +85,7 @@ reference: ## generate docs/reference and packaging/ashlar.rules.yml from the co
 # earlier release, it stores only the Go API.
 .PHONY: api
 api:
-	$(if $(RELEASE),,$(error name the release: make api RELEASE=0.5.0))
+	$(if $(RELEASE),,$(error name the release: make api RELEASE=0.6.0))
 	$(GO) test -count=1 -tags lint ./scripts/lint -run '^TestAPI$$' -api.store '$(RELEASE)' -api.from '$(abspath $(FROM))'
 	$(if $(FROM),,$(GO) test -vet=off -count=1 -tags $(TAGS) -run '^TestReference' $(REFERENCE_PKGS) -reference.release '$(RELEASE)')
 
