@@ -110,7 +110,9 @@ func TestFaultReplacedDisks(t *testing.T) {
 	m1.awaitOutput("ashlar status", `(?s)Disk 2 of m2.*(ashlar\s+disk\s+replace\s+2)`)
 	// /proc/mounts also lists what the test's own host has mounted.
 	unmounted := "! grep disk-1 /etc/ashlar/disks.json && ! grep -e '^" + a + " ' -e ' /srv/ashlar' /proc/mounts"
-	m2.run("ashlar machine disk remove " + disk1 + " && " + unmounted + " && ashlar machine disk add " + b + " --format")
+	m2.run("ashlar machine disk remove " + disk1 + " && " + unmounted)
+	// A chunkserver that runs as root may have saved its scrub in the bare mount point, whose number would then stay unused.
+	m2.run("rm -f " + disk1 + "/SCRUB && ashlar machine disk add " + b + " --format")
 	m1.awaitDisks("m1:/srv/d1 m3:/srv/d1 m2:" + disk1)
 	h.verify("a failed disk was removed, and then a new one added")
 	// If the disk failed soon after its first use, the chunkserver's identity is only in the log of its file system. The
