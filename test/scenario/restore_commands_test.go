@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -199,6 +200,47 @@ func TestRestoreKeepsIdentity(t *testing.T) {
 		s.wantState("db", metav1.VolumeState_VOLUME_STATE_ACTIVE)
 		if v := s.shown("db"); v.GetSerial() != serial || len(v.GetMappedTo()) != 1 {
 			t.Errorf("the volume is %v", v)
+		}
+	})
+}
+
+// TestRestoreAndUnbindOfSharedTarget: the last unbind also ends the access to another volume in the bound volume's target.
+func TestRestoreAndUnbindOfSharedTarget(t *testing.T) {
+	withLateDisk(t, func(t *testing.T, r *rack, late *testcluster.Chunkserver) {
+		r.run("volume create db --size 4MiB")
+		r.run("volume bind db --to %s", hostName)
+		target := strings.Split(r.shown("db").GetMappedTo()[0], "/")[0]
+		r.run("volume create extra --size 4MiB --pool fast")
+		r.run("target map %s extra --lun 1", target)
+		r.run("metadata backup $DIR/before")
+		r.loseMetadataWithout(late)
+
+		r.awaitBack("db")
+		r.run("volume unbind db --from %s", hostName)
+		r.returnWith(late, "extra")
+		if luns := r.shown("extra").GetMappedTo(); len(luns) > 0 {
+			t.Errorf("the volume has the LUNs %v", luns)
+		}
+	})
+}
+
+// TestRestoreKeepsUnmapOfReusedLUN: an unmap is not undone after another volume has had its LUN.
+func TestRestoreKeepsUnmapOfReusedLUN(t *testing.T) {
+	withLateDisk(t, func(t *testing.T, r *rack, late *testcluster.Chunkserver) {
+		target := targetPrefix + "t"
+		r.run("target create %s", target)
+		r.run("target allow %s --initiator %s", target, hostName)
+		r.run("volume create v --size 4MiB --pool fast")
+		r.run("target map %s v --lun 1", target)
+		r.run("metadata backup $DIR/before")
+		r.loseMetadataWithout(late)
+		r.run("target unmap %s v", target)
+		r.run("volume create w --size 4MiB")
+		r.run("target map %s w --lun 1", target)
+		r.run("target unmap %s w", target)
+		r.returnWith(late, "v")
+		if luns := r.shown("v").GetMappedTo(); len(luns) > 0 {
+			t.Errorf("the volume has the LUNs %v", luns)
 		}
 	})
 }

@@ -18,11 +18,12 @@ func (a *adoption) mappedLater() bool {
 }
 
 // mayGrant reports whether the description may give the volume a LUN or hosts in a target. It may not if a later command has
-// taken the volume out of that.
+// taken the volume out of that, or may have.
 func (a *adoption) mayGrant(t *TargetRecord) bool {
 	unmapped := slices.ContainsFunc(t.Freed, func(l LUN) bool { return l.Volume == a.old.ID && older(a.found.Stamp, l.Changed) })
 	unbound := t.IQN == a.old.BindingTarget() && older(a.found.Stamp, a.old.Stamps.Unbound)
-	return !unmapped && !unbound && a.next.NAA == a.found.Volume.NAA
+	maybeUnmapped := older(a.found.Stamp, t.ForgottenUnmap)
+	return !unmapped && !maybeUnmapped && !unbound && a.next.NAA == a.found.Volume.NAA
 }
 
 // leaveTargets unmaps the volume from the targets that the description lacks.

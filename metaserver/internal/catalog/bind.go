@@ -226,7 +226,7 @@ func (ts *Targets) unbind(x *metastore.Tx, t *TargetRecord, r *UnbindResult, vol
 		}
 	} else {
 		for len(t.LUNs) > 0 {
-			t.removeLUN(0)
+			ts.unmap(t, 0, ts.cat.Describer.stampAfterRestore())
 		}
 		// The next binding has the same LUN 0, so the usual unbind leaves no record.
 		t.Freed = slices.DeleteFunc(t.Freed, func(l LUN) bool { return l.LUN == 0 && l.Volume == r.Volume.ID })

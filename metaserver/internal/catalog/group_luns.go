@@ -141,6 +141,11 @@ func (ts *Targets) reuseError(t *TargetRecord, o MapOptions, reused []LUN) error
 func (t *TargetRecord) removeLUN(i int) {
 	gone := t.LUNs[i]
 	gone.Changed = Stamp{}
+	for _, former := range t.Freed {
+		if former.LUN == gone.LUN && former.Volume != gone.Volume {
+			t.ForgottenUnmap = newest(t.ForgottenUnmap, former.Changed)
+		}
+	}
 	t.LUNs = slices.Delete(t.LUNs, i, i+1)
 	t.Freed = append(slices.DeleteFunc(t.Freed, func(l LUN) bool { return l.LUN == gone.LUN }), gone)
 }

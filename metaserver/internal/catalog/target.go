@@ -48,6 +48,8 @@ type TargetRecord struct {
 	// Freed has the last volume of each LUN that was ever unmapped, in the order of the unmaps. The LUN may be in use again.
 	// That includes the LUNs of a deleted target with the same name.
 	Freed []LUN `json:"freed,omitempty"`
+	// ForgottenUnmap is the newest unmap whose entry in Freed was replaced by that of another volume.
+	ForgottenUnmap Stamp `json:"forgotten_unmap,omitzero"`
 	// Grants are the access entries, sorted by name. A shared list is never modified.
 	Grants []SealedGrant `json:"-"`
 	// Listed holds the same entries below feature level level.Grants. From that level on, each entry is a separate
