@@ -5,7 +5,8 @@
 // bubble keep TCP, and each bubble has its own network, so all of them can run in parallel.
 //
 // A connection is a pair of non-blocking Unix sockets, so code that makes its own system calls works unchanged. The
-// waits are channel operations. The network has no latency, unless a test asks for it. fault.go has half-broken links.
+// waits are channel operations. The network has no latency, unless a test asks for it. port.go has rates and
+// outages, and fault.go half-broken links.
 //
 // Time is deterministic, but the order of goroutines is not. The clock stands still while a goroutine waits for a
 // sync.Mutex, a real socket or a process. So a mutex that is held during a timed wait, and wanted by another goroutine,

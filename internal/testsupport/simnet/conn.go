@@ -80,7 +80,7 @@ func newConn(node *Node, fd int, address netip.AddrPort) *conn {
 func (c *conn) do(w *waiter, try func(fd uintptr) bool) error {
 	w.turn <- struct{}{}
 	defer func() { <-w.turn }()
-	for !w.late() {
+	for c.node.awaitRunning(); !w.late(); c.node.awaitRunning() {
 		var blocked <-chan struct{}
 		if w == c.reading {
 			blocked = c.blocked()

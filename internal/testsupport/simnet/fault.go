@@ -3,7 +3,6 @@ package simnet
 import (
 	"math/rand/v2"
 	"net/netip"
-	"slices"
 	"sync"
 	"time"
 )
@@ -11,7 +10,8 @@ import (
 // Fault is a way in which a link is half broken.
 type Fault string
 
-// These are the faults. TCP sends a lost packet again after 200 ms, and doubles that time with each further loss.
+// These are the faults. TCP sends a lost packet again after 200 ms, and doubles that time with further losses. That
+// timer also runs on after Heal.
 const (
 	// LargePackets loses the packets above an MTU of 1500. One direction of a connection stalls at its first write of more
 	// than 1,448 bytes. New connections, smaller writes before that one, and resets pass.
@@ -47,8 +47,7 @@ const (
 	// segmentMax is the data in a packet of 1,500 bytes.
 	segmentMax = 1448
 	lossRate   = 0.3
-	// slowByte is the time for one byte at 10 Mbit/s.
-	slowByte = 800 * time.Nanosecond
+	slowRate   = 10 * Mbit
 )
 
 // Link reports whether a packet goes from the first end of a link to its second. An end can have many nodes.
@@ -59,37 +58,23 @@ type impairment struct {
 	fault Fault
 	link  Link
 	began time.Time
+	// queues has the directions of a slow link, by the result of link.
+	queues map[bool]*queue
 
 	mu  sync.Mutex
 	rng *rand.Rand
-	// busy has the time at which each direction of a slow link is free again, by the result of link.
-	busy map[bool]time.Time
 }
 
 // Impair gives both directions of a link a fault, until Heal. The seed selects the losses. Where links overlap, the
 // latest fault applies.
 func (n *Network) Impair(link Link, fault Fault, seed uint64) {
-	i := &impairment{fault: fault, link: link, began: time.Now(), rng: rand.New(rand.NewPCG(seed, 0)), busy: map[bool]time.Time{}}
+	i := &impairment{fault: fault, link: link, began: time.Now(), rng: rand.New(rand.NewPCG(seed, 0))}
+	i.queues = map[bool]*queue{false: {rate: slowRate}, true: {rate: slowRate}}
 	n.change(func() { n.impairments = append(n.impairments, i) })
 }
 
 // IP returns the node's address.
 func (node *Node) IP() netip.Addr { return node.ip }
-
-// IsTest reports whether the node stands for the test's own connections.
-func (node *Node) IsTest() bool { return node == node.network.test }
-
-// impairment returns the fault between two nodes or nil, and a channel that is closed when that may change.
-func (n *Network) impairment(a, b *Node) (*impairment, <-chan struct{}) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, i := range slices.Backward(n.impairments) {
-		if !n.ended && (i.link(a, b) || i.link(b, a)) {
-			return i, n.changed
-		}
-	}
-	return nil, n.changed
-}
 
 // isDown reports whether one direction passes nothing at the moment.
 func (i *impairment) isDown(from, to *Node) bool {
@@ -104,27 +89,4 @@ func (i *impairment) loses(from, to *Node, large bool) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.isDown(from, to) || (i.fault == LargePackets || i.fault == RaisedMTU) && large || i.fault == Loss && i.rng.Float64() < lossRate
-}
-
-// occupy queues bytes for the link, and returns the time until they have arrived.
-func (i *impairment) occupy(from, to *Node, bytes int) time.Duration {
-	if i.fault != Slow {
-		return 0
-	}
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	direction := i.link(from, to)
-	wait := max(time.Until(i.busy[direction]), 0) + time.Duration(bytes)*slowByte
-	i.busy[direction] = time.Now().Add(wait)
-	return wait
-}
-
-// losesHandshake decides the fate of one attempt to connect to an address.
-func (node *Node) losesHandshake(to netip.AddrPort) (lost bool, changed <-chan struct{}) {
-	n := node.network
-	n.mu.Lock()
-	owner := n.ownerLocked(to)
-	n.mu.Unlock()
-	i, changed := n.impairment(node, owner)
-	return i != nil && (i.loses(node, owner, false) || i.loses(owner, node, false)), changed
 }

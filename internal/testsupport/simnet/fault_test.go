@@ -99,7 +99,7 @@ func TestSlowLinkIsShared(t *testing.T) {
 		both.Go(func() { wantError(t, pass(l.near, l.far, 1_250_000), nil) })
 		both.Go(func() { wantError(t, pass(near, far, 1_250_000), nil) })
 		both.Wait()
-		if took := time.Since(began); took != 2*time.Second {
+		if took := time.Since(began).Round(time.Millisecond); took != 2*time.Second {
 			t.Errorf("20 Mbit took %v", took)
 		}
 	})
@@ -123,7 +123,7 @@ func TestFaultsDelayDataButKeepIt(t *testing.T) {
 			}
 			took := time.Since(began)
 			permanent := f == LargePackets || f == NoSend || f == NoReceive
-			if took < time.Second || (took == time.Hour) != permanent {
+			if took < flapping[FlapFast].down || (took > time.Hour) != permanent || took > time.Hour+retransmitMax {
 				t.Errorf("%s: it took %v", f, took)
 			}
 		})

@@ -32,6 +32,7 @@ type Network struct {
 	cuts        map[[2]*Node]bool
 	delays      map[[2]*Node]time.Duration
 	impairments []*impairment
+	ports       map[netip.Addr]*Port
 	lastPort    uint16
 	ended       bool
 	// changed is closed and replaced when a link or a node changes.
@@ -42,8 +43,10 @@ type Network struct {
 type Node struct {
 	network *Network
 	ip      netip.Addr
+	port    *Port
+	host    bool
 	// The network's mutex guards these.
-	killed, isolated, unplugged bool
+	killed, isolated, unplugged, paused bool
 }
 
 func newNetwork() *Network {
@@ -53,10 +56,11 @@ func newNetwork() *Network {
 		conns:     map[*conn]struct{}{},
 		cuts:      map[[2]*Node]bool{},
 		delays:    map[[2]*Node]time.Duration{},
+		ports:     map[netip.Addr]*Port{},
 		lastPort:  firstFreePort - 1,
 		changed:   make(chan struct{}),
 	}
-	n.test = &Node{network: n, ip: loopback}
+	n.test = n.NewHost(loopback.String())
 	return n
 }
 
@@ -65,13 +69,15 @@ func (n *Network) NewNode(ip string, ports ...uint16) *Node {
 	node := &Node{network: n, ip: netip.MustParseAddr(ip)}
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	node.port = n.portLocked(node.ip)
 	for _, port := range ports {
 		n.owners[netip.AddrPortFrom(node.ip, port)] = node
 	}
 	return node
 }
 
-// Cut drops all packets between two nodes. Their connections stall, and continue after Heal.
+// Cut drops all packets between two nodes. Their connections stall, and continue immediately after Heal, which TCP would
+// not. So a test that measures a pause uses Impair or Port.SetDown.
 func (n *Network) Cut(a, b *Node) {
 	n.change(func() {
 		n.cuts[[2]*Node{a, b}] = true
@@ -123,18 +129,39 @@ func (n *Network) Links() (map[netip.Addr]network.Link, error) {
 	return links, nil
 }
 
-// Heal undoes Cut, Delay, Firewall and Impair for all nodes.
+// Heal undoes Cut, Delay, Firewall, Impair and Port.SetDown for all nodes.
 func (n *Network) Heal() {
 	n.change(func() {
 		clear(n.cuts)
 		clear(n.delays)
 		n.impairments = nil
+		for _, p := range n.ports {
+			p.down = false
+		}
 	})
 }
 
 // SetIsolated drops all packets from and to the node, or delivers them again.
 func (node *Node) SetIsolated(isolated bool) {
 	node.network.change(func() { node.isolated = isolated })
+}
+
+// SetPaused stops the node's reads, writes and dials, or lets them continue. Its system still accepts connections and
+// acknowledges data, as for a process that gets no CPU time. Unlike those of such a process, its timers keep running.
+func (node *Node) SetPaused(paused bool) { node.network.change(func() { node.paused = paused }) }
+
+// awaitRunning returns when the node is not paused.
+func (node *Node) awaitRunning() {
+	n := node.network
+	for {
+		n.mu.Lock()
+		paused, changed := node.paused && !node.killed && !n.ended, n.changed
+		n.mu.Unlock()
+		if !paused {
+			return
+		}
+		<-changed
+	}
 }
 
 // Kill closes the node's connections, and refuses new ones in both directions until Revive. Others notice at once,
@@ -171,7 +198,7 @@ func (n *Network) blockedLocked(a, b *Node) <-chan struct{} {
 	if a == b || n.ended {
 		return nil
 	}
-	if a.isolated || b.isolated || b.unplugged || n.cuts[[2]*Node{a, b}] {
+	if a.isolated || b.isolated || b.unplugged || n.cuts[[2]*Node{a, b}] || a.host && n.cuts[[2]*Node{n.test, b}] {
 		return n.changed
 	}
 	return nil
@@ -240,7 +267,7 @@ func (n *Network) Listen(address string) (network.Listener, error) {
 
 // Dial implements network.Network.
 func (n *Network) Dial(ctx context.Context, d *net.Dialer, address string) (net.Conn, error) {
-	return n.test.Dial(ctx, d, address)
+	return n.nodeOf(ctx).Dial(ctx, d, address)
 }
 
 // Dial opens a connection that belongs to the node.
@@ -257,11 +284,13 @@ func (node *Node) Dial(ctx context.Context, d *net.Dialer, address string) (net.
 	if d.Timeout > 0 {
 		timeout = time.After(d.Timeout)
 	}
-	for backoff := handshakeMin; ctx.Err() == nil; backoff = min(2*backoff, retransmitMax) {
+	node.awaitRunning()
+	for backoff := handshakeMin; ctx.Err() == nil; {
 		var retry <-chan time.Time
-		lost, changed := node.losesHandshake(to)
-		if lost {
+		var changed <-chan struct{}
+		if node.losesHandshake(to) {
 			retry = time.After(backoff)
+			backoff = min(2*backoff, retransmitMax)
 		} else {
 			c, blocked, err := node.connect(from, to)
 			if blocked == nil {

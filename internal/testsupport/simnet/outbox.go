@@ -8,20 +8,19 @@ import (
 )
 
 const (
-	// flightMax is the data that is lost or delivered together.
-	flightMax = 4 * segmentMax
+	// lossyFlightMax is the data that is lost or delivered together on a link that loses packets.
+	lossyFlightMax = 4 * segmentMax
 	// queueMax limits outbox.queue. The staging socket holds about as much again.
 	queueMax = 256 << 10
-	// These are Linux's times until a retransmission, of data and of a handshake.
-	retransmitMin, handshakeMin, retransmitMax = 200 * time.Millisecond, time.Second, 2 * time.Minute
 )
 
-// outbox is the send buffer of a connection on a link with a Fault. Writers make their own system calls, so they get a
+// outbox is the send buffer of a connection on a route that is not ideal. Writers make their own system calls, so they get a
 // staging socket in place of the real one. A goroutine, conn.transmit, moves the data on as the link permits.
 type outbox struct {
 	woken *waiter
-	// unacknowledged is the fault that has lost the acknowledgment of the last flight. It belongs to transmit.
+	// unacknowledged is the fault that has lost the acknowledgment of the last flight. It and window belong to transmit.
 	unacknowledged *impairment
+	window         window
 
 	mu sync.Mutex
 	// active means that transmit runs, and that staging is open. Only transmit may then use the real socket for output.
@@ -44,13 +43,13 @@ type flight struct {
 	large, reset bool
 }
 
-// activateLocked starts transmit if the link has a fault, and reports whether output has to go through the outbox.
+// activateLocked starts transmit unless the route is ideal, and reports whether output has to go through the outbox.
 func (c *conn) activateLocked(fd int) bool {
 	o := &c.out
 	if o.active {
 		return true
 	}
-	if i, _ := c.node.network.impairment(c.node, c.peer.node); i == nil || c.peer.released.Load() {
+	if c.node.network.route(c.node, c.peer.node).isIdeal() || c.peer.released.Load() {
 		return false
 	}
 	staging, err := socketPair()
@@ -122,7 +121,7 @@ func (c *conn) transmit(fd int) {
 			return
 		}
 		switch {
-		case !c.cross(f):
+		case !c.cross(&f):
 		case f.bytes > 0:
 			c.deliver(fd, f.bytes)
 		default:
@@ -133,6 +132,7 @@ func (c *conn) transmit(fd int) {
 
 // nextFlight deactivates the outbox if there is nothing to send.
 func (c *conn) nextFlight() (f flight, more bool) {
+	i := c.node.network.route(c.node, c.peer.node).impairment
 	o := &c.out
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -143,10 +143,12 @@ func (c *conn) nextFlight() (f flight, more bool) {
 		o.small = 0
 	}
 	switch {
+	case len(o.queue) > 0 && (i == nil || i.fault == Slow):
+		return flight{bytes: min(len(o.queue), o.window.size()), large: o.small == 0}, true
 	case o.small > 0:
-		return flight{bytes: min(o.small, flightMax)}, true
+		return flight{bytes: min(o.small, lossyFlightMax)}, true
 	case len(o.queue) > 0:
-		return flight{bytes: min(len(o.queue), flightMax), large: true}, true
+		return flight{bytes: min(len(o.queue), lossyFlightMax), large: true}, true
 	case o.end != nil:
 		return flight{reset: o.reset}, true
 	}
@@ -156,15 +158,13 @@ func (c *conn) nextFlight() (f flight, more bool) {
 	return flight{}, false
 }
 
-// cross waits until a flight has crossed the link. It returns false if the flight is no longer to be sent.
-func (c *conn) cross(f flight) bool {
+// cross waits until a flight has crossed the link. It shortens a flight that a queue drops, and returns false if the flight
+// is no longer to be sent.
+func (c *conn) cross(f *flight) bool {
 	o := &c.out
-	from, to := c.node, c.peer.node
-	var failed *impairment // has lost the last attempt
 	var retry time.Time
-	backoff := retransmitMin
-	for {
-		i, changed := from.network.impairment(from, to)
+	for losses := 0; ; {
+		r := c.node.network.route(c.node, c.peer.node)
 		o.mu.Lock()
 		reset := o.reset
 		o.mu.Unlock()
@@ -173,26 +173,47 @@ func (c *conn) cross(f flight) bool {
 			return false
 		case c.peer.released.Load():
 			return f.bytes == 0
-		case i == nil, i.fault == RaisedMTU && !c.opened.After(i.began):
-			return true
-		case i == failed && time.Now().Before(retry):
+		case !r.ended && time.Now().Before(retry):
 			select {
 			case <-time.After(time.Until(retry)):
-			case <-changed:
+			case <-r.changed:
 			case <-o.woken.woken:
 			}
-		case i.loses(from, to, f.large) || !f.reset && o.unacknowledged == i && i.isDown(to, from):
-			failed = i
-			retry = time.Now().Add(backoff)
-			backoff = min(2*backoff, retransmitMax)
+		case c.attempt(r, f):
+			return true
 		default:
-			o.unacknowledged = nil
-			if i.isDown(to, from) {
-				o.unacknowledged = i
-			}
-			time.Sleep(i.occupy(from, to, f.bytes))
+			losses++
+			retry = time.Now().Add(retransmitAfter(losses))
+		}
+	}
+}
+
+// attempt sends a flight, and reports whether it has arrived. If not, the sender has to wait for its timer.
+func (c *conn) attempt(r route, f *flight) bool {
+	o := &c.out
+	i := r.impairment
+	keepsItsMTU := i != nil && i.fault == RaisedMTU && !c.opened.After(i.began)
+	if r.loses(f.large && !keepsItsMTU) || !f.reset && i != nil && o.unacknowledged == i && r.losesAcknowledgments() {
+		return false
+	}
+	o.unacknowledged = nil
+	if r.losesAcknowledgments() {
+		o.unacknowledged = i
+	}
+	for {
+		took, dropped := c.node.network.enqueue(r.queues, f.bytes)
+		if !dropped {
+			time.Sleep(took)
+			o.window.grow(f.bytes)
 			return true
 		}
+		noticed := f.bytes >= fastRetransmitMin
+		o.window.shrink(f.bytes)
+		f.bytes = min(f.bytes, o.window.size())
+		if !noticed {
+			return false
+		}
+		time.Sleep(took)
 	}
 }
 

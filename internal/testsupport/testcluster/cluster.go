@@ -78,6 +78,8 @@ type Cluster struct {
 	dir     string
 	daemons []*Daemon
 	log     *logBuffer
+	// hostNodes counts the calls of NewHostNode.
+	hostNodes int
 	// endReports has a function for each machine that has reported its system disk.
 	endReports map[*Machine]func()
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
@@ -73,7 +74,16 @@ func (p *hostPath) priority() priority {
 
 // NewMultipath returns a host for a logical unit that it may use. It starts to log in at once.
 func (c *Cluster) NewMultipath(cfg initiator.Config) *Multipath {
-	ctx, cancel := context.WithCancel(context.Background())
+	return c.newMultipath(context.Background(), cfg)
+}
+
+// NewMultipathOn is NewMultipath for a host with a node from NewHostNode.
+func (c *Cluster) NewMultipathOn(node *simnet.Node, cfg initiator.Config) *Multipath {
+	return c.newMultipath(node.Context(context.Background()), cfg)
+}
+
+func (c *Cluster) newMultipath(ctx context.Context, cfg initiator.Config) *Multipath {
+	ctx, cancel := context.WithCancel(ctx)
 	h := &Multipath{cancel: cancel}
 	for _, g := range c.Gateways {
 		h.paths = append(h.paths, &hostPath{gateway: g})
