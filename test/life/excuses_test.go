@@ -50,7 +50,7 @@ var stalls = []stall{
 	}},
 	{`maintenance.md, "Full disks": another program has taken the last free blocks`, func(l *life, _ *operation) time.Time { return l.filled }},
 	{`hosts.md, "A host is refused": the host is not bound`, (*life).lastBarred},
-	{`disaster-recovery.md, "After a restore", and clones.md, "Rollback": the volume awaits its acceptance, or a rollback`, (*life).lastUnusable},
+	{`disaster-recovery.md, "After a restore", and reference/operations.md, "Rollback": the volume awaits its acceptance, or a rollback`, (*life).lastUnusable},
 }
 
 // delay is a fault that makes commands take longer, but not without a limit.
@@ -97,7 +97,7 @@ var refusals = []struct {
 	{`disaster-recovery.md, "When a majority of the disks is lost" and "After a restore": the volume awaits its acceptance`, func(l *life, o *operation) bool {
 		return !isNoSpace(o.err) && !l.lastUnusable(o).Before(o.start)
 	}},
-	{`snapshots.md, "Lost blocks", and maintenance.md, "Blocks without a good copy"`, func(l *life, o *operation) bool {
+	{`snapshots.md, "Lost blocks", and troubleshooting.md, "Blocks without a good copy"`, func(l *life, o *operation) bool {
 		if !isMediumError(o.err) || o.kind != opExchange {
 			return false
 		}

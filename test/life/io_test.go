@@ -52,7 +52,7 @@ func (l *life) recordEnd(o *operation) {
 	if errors.Is(o.err, initiator.ErrMiscompare) {
 		// A copyset forgets the outcome of an earlier attempt when another command changes the block.
 		o.change.void = len(o.attempts()) == 1 || !isContended(o)
-		// docs/disaster-recovery.md, "After a restore": the initiator has a new id, so the copyset does not recognize its retry.
+		// docs/reference/metadata-restore.md: the initiator has a new id, so the copyset does not recognize its retry.
 		if len(o.attempts()) > 1 && l.unmanaged.learned(l.restoredAt).After(o.start) {
 			o.change.void = false
 		}

@@ -384,7 +384,7 @@ func (l *life) overwriteUnreadable(why string) (acted bool) {
 
 var damageOwner = regexp.MustCompile(`of (snapshot|deleted volume|the base of volume) ([\w@-]+)`)
 
-// deleteDamaged gets rid of a snapshot or a deleted volume that an alarm names, as docs/maintenance.md describes.
+// deleteDamaged gets rid of a snapshot or a deleted volume that an alarm names, as docs/troubleshooting.md describes.
 func (l *life) deleteDamaged(a *metav1.Alarm) (acted bool) {
 	owner := damageOwner.FindStringSubmatch(a.GetText())
 	switch {

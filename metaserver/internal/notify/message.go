@@ -23,7 +23,7 @@ type Cluster struct {
 	ID   string `json:"id"`
 }
 
-// message is what one delivery carries. Its JSON is part of a webhook's body: see docs/notifications.md.
+// message is what one delivery carries. Its JSON is part of a webhook's body: see docs/reference/scripting.md.
 type message struct {
 	ID      string    `json:"id"`
 	Kind    string    `json:"kind"`

@@ -25,7 +25,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// example is the message in docs/notifications.md.
+// example is the message in docs/reference/scripting.md.
 func example() *message {
 	since := time.Date(2026, 12, 27, 8, 0, 5, 0, time.UTC)
 	return &message{
@@ -70,8 +70,9 @@ func TestWebhookBody(t *testing.T) {
 	if err := post(t.Context(), Secrets{URL: url + "/hush?a=b", Authorization: "Bearer t"}, ca, example()); err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile("../../../docs/notifications.md")
-	_, documented, _ := strings.Cut(string(page), "```json\n")
+	page, err := os.ReadFile("../../../docs/reference/scripting.md")
+	_, documented, _ := strings.Cut(string(page), "## Webhooks\n")
+	_, documented, _ = strings.Cut(documented, "```json\n")
 	documented, _, _ = strings.Cut(documented, "```")
 	var got, want any
 	if body := <-bodies; err != nil || json.Unmarshal(body, &got) != nil || json.Unmarshal([]byte(documented), &want) != nil || !reflect.DeepEqual(got, want) {
