@@ -244,3 +244,50 @@ func TestRestoreKeepsUnmapOfReusedLUN(t *testing.T) {
 		}
 	})
 }
+
+// TestRestoreKeepsUnmapFromEndedTarget: an unmap is not undone after the LUN was reused and the target has ended.
+func TestRestoreKeepsUnmapFromEndedTarget(t *testing.T) {
+	withLateDisk(t, func(t *testing.T, r *rack, late *testcluster.Chunkserver) {
+		r.run("volume create db --size 4MiB")
+		r.run("volume bind db --to %s", hostName)
+		target := strings.Split(r.shown("db").GetMappedTo()[0], "/")[0]
+		r.run("volume create extra --size 4MiB --pool fast")
+		r.run("target map %s extra --lun 1", target)
+		r.run("metadata backup $DIR/before")
+		r.loseMetadataWithout(late)
+
+		r.awaitBack("db")
+		r.run("target unmap %s extra", target)
+		r.run("volume create w --size 4MiB")
+		r.run("target map %s w --lun 1", target)
+		r.run("volume unbind db --from %s", hostName)
+		r.returnWith(late, "extra")
+		if luns := r.shown("extra").GetMappedTo(); len(luns) > 0 {
+			t.Errorf("the volume has the LUNs %v", luns)
+		}
+	})
+}
+
+// TestRestoreMapsBesideReusedLUN: the unmaps of other volumes do not cost a late volume its LUN.
+func TestRestoreMapsBesideReusedLUN(t *testing.T) {
+	withLateDisk(t, func(t *testing.T, r *rack, late *testcluster.Chunkserver) {
+		target := targetPrefix + "t"
+		r.run("target create %s", target)
+		r.run("target allow %s --initiator %s", target, hostName)
+		r.run("volume create v --size 4MiB --pool fast")
+		r.run("target map %s v --lun 1", target)
+		r.run("metadata backup $DIR/before")
+		r.run("target unmap %s v", target)
+		r.run("target map %s v --lun 2", target)
+		r.loseMetadataWithout(late)
+		for _, name := range []string{"w1", "w2"} {
+			r.run("volume create %s --size 4MiB", name)
+			r.run("target map %s %s --lun 3", target, name)
+			r.run("target unmap %s %s", target, name)
+		}
+		r.returnWith(late, "v")
+		if luns := r.shown("v").GetMappedTo(); len(luns) != 1 || !strings.HasSuffix(luns[0], "/2") {
+			t.Errorf("the volume has the LUNs %v, want LUN 2", luns)
+		}
+	})
+}

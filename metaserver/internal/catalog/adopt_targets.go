@@ -18,12 +18,11 @@ func (a *adoption) mappedLater() bool {
 }
 
 // mayGrant reports whether the description may give the volume a LUN or hosts in a target. It may not if a later command has
-// taken the volume out of that, or may have.
+// taken the volume out of that.
 func (a *adoption) mayGrant(t *TargetRecord) bool {
-	unmapped := slices.ContainsFunc(t.Freed, func(l LUN) bool { return l.Volume == a.old.ID && older(a.found.Stamp, l.Changed) })
+	unmapped := older(a.found.Stamp, t.unmappedAt(a.old.ID))
 	unbound := t.IQN == a.old.BindingTarget() && older(a.found.Stamp, a.old.Stamps.Unbound)
-	maybeUnmapped := older(a.found.Stamp, t.ForgottenUnmap)
-	return !unmapped && !maybeUnmapped && !unbound && a.next.NAA == a.found.Volume.NAA
+	return !unmapped && !unbound && a.next.NAA == a.found.Volume.NAA
 }
 
 // leaveTargets unmaps the volume from the targets that the description lacks.
@@ -98,7 +97,7 @@ func (a *adoption) takeLUN(t *TargetRecord, l DescribedLUN) {
 			return
 		}
 		a.revoke(t, want.Volume)
-		t.removeLUN(i)
+		a.cat.Targets.removeLUN(t, i)
 	}
 	if !a.mayGrant(t) {
 		return

@@ -138,14 +138,32 @@ func (ts *Targets) reuseError(t *TargetRecord, o MapOptions, reused []LUN) error
 }
 
 // removeLUN unmaps t.LUNs[i].
-func (t *TargetRecord) removeLUN(i int) {
+func (ts *Targets) removeLUN(t *TargetRecord, i int) {
 	gone := t.LUNs[i]
 	gone.Changed = Stamp{}
 	for _, former := range t.Freed {
-		if former.LUN == gone.LUN && former.Volume != gone.Volume {
-			t.ForgottenUnmap = newest(t.ForgottenUnmap, former.Changed)
+		if former.LUN == gone.LUN && former.Changed != (Stamp{}) {
+			ts.keepUnmap(t, former)
 		}
 	}
 	t.LUNs = slices.Delete(t.LUNs, i, i+1)
 	t.Freed = append(slices.DeleteFunc(t.Freed, func(l LUN) bool { return l.LUN == gone.LUN }), gone)
+}
+
+// keepUnmap adds an entry of t.Freed to t.EarlierUnmaps, and drops those of purged volumes.
+func (ts *Targets) keepUnmap(t *TargetRecord, unmap LUN) {
+	unmap.Changed = t.unmappedAt(unmap.Volume)
+	t.EarlierUnmaps = append(slices.DeleteFunc(t.EarlierUnmaps, func(l LUN) bool {
+		return l.Volume == unmap.Volume || ts.cat.Volumes.any(l.Volume) == nil
+	}), unmap)
+}
+
+// unmappedAt returns when a command has last unmapped a volume from t, or zero.
+func (t *TargetRecord) unmappedAt(id layout.VolumeID) (at Stamp) {
+	for _, l := range slices.Concat(t.Freed, t.EarlierUnmaps) {
+		if l.Volume == id {
+			at = newest(at, l.Changed)
+		}
+	}
+	return at
 }

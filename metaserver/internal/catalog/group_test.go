@@ -30,7 +30,7 @@ func TestFreeLUN(t *testing.T) {
 	}
 	target.addLUN(LUN{LUN: lunMax, Volume: 1000})
 	for _, volume := range []layout.VolumeID{1000, 3, 1} {
-		target.removeLUN(target.indexOf(volume))
+		new(Targets).removeLUN(target, target.indexOf(volume))
 	}
 	for n := uint32(3); n <= chosenLUNMax; n++ {
 		add(n)

@@ -48,8 +48,8 @@ type TargetRecord struct {
 	// Freed has the last volume of each LUN that was ever unmapped, in the order of the unmaps. The LUN may be in use again.
 	// That includes the LUNs of a deleted target with the same name.
 	Freed []LUN `json:"freed,omitempty"`
-	// ForgottenUnmap is the newest unmap whose entry in Freed was replaced by that of another volume.
-	ForgottenUnmap Stamp `json:"forgotten_unmap,omitzero"`
+	// EarlierUnmaps has, for each volume, the last entry that Freed has lost to a later unmap of the same LUN.
+	EarlierUnmaps []LUN `json:"earlier_unmaps,omitempty"`
 	// Grants are the access entries, sorted by name. A shared list is never modified.
 	Grants []SealedGrant `json:"-"`
 	// Listed holds the same entries below feature level level.Grants. From that level on, each entry is a separate
@@ -73,7 +73,7 @@ func (t *TargetRecord) clone() *TargetRecord {
 	c := *t
 	c.LUNs, c.Raise = slices.Clone(t.LUNs), slices.Clone(t.Raise)
 	c.Redirects = slices.Clone(t.Redirects)
-	c.Freed = slices.Clone(t.Freed)
+	c.Freed, c.EarlierUnmaps = slices.Clone(t.Freed), slices.Clone(t.EarlierUnmaps)
 	return &c
 }
 
@@ -340,7 +340,7 @@ func (ts *Targets) UnmapLUN(ctx context.Context, iqn string, lun uint32) (*Targe
 // unmap removes t.LUNs[i]. The target takes over what the volume's description has shown about its access list.
 func (ts *Targets) unmap(t *TargetRecord, i int, at Stamp) {
 	t.Denied = newest(t.Denied, ts.listKnownBy(t.LUNs[i]))
-	t.removeLUN(i)
+	ts.removeLUN(t, i)
 	t.Freed[len(t.Freed)-1].Changed = at
 }
 

@@ -17,6 +17,7 @@ const deletedTargetsMax = 1000
 type deletedTarget struct {
 	IQN           string `json:"iqn"`
 	Freed         []LUN  `json:"freed"`
+	EarlierUnmaps []LUN  `json:"earlier_unmaps,omitempty"`
 	DeletedUnixMs int64  `json:"deleted_unix_ms"`
 	Deleted       Stamp  `json:"deleted,omitzero"`
 }
@@ -33,7 +34,7 @@ func (ts *Targets) loadDeleted(ctx context.Context) error {
 func (ts *Targets) newRecord(iqn string) *TargetRecord {
 	t := &TargetRecord{IQN: iqn, CreatedUnixMs: ts.cat.o.Now().UnixMilli(), Created: ts.cat.Describer.stamp()}
 	if d := ts.mu.deleted[iqn]; d != nil {
-		t.Freed = slices.Clone(d.Freed)
+		t.Freed, t.EarlierUnmaps = slices.Clone(d.Freed), slices.Clone(d.EarlierUnmaps)
 	}
 	return t
 }
@@ -45,7 +46,7 @@ func (ts *Targets) forget(x *metastore.Tx, t *TargetRecord, at Stamp) {
 	x.Apply(func() { ts.setLocked(t.IQN, nil) })
 
 	deletedBefore := ts.mu.deleted[t.IQN] != nil
-	if len(t.Freed) == 0 && at == (Stamp{}) {
+	if len(t.Freed) == 0 && len(t.EarlierUnmaps) == 0 && at == (Stamp{}) {
 		if deletedBefore {
 			ts.dropDeleted(x, t.IQN)
 		}
@@ -58,7 +59,7 @@ func (ts *Targets) forget(x *metastore.Tx, t *TargetRecord, at Stamp) {
 		})
 		ts.dropDeleted(x, oldest.IQN)
 	}
-	d := &deletedTarget{IQN: t.IQN, Freed: t.Freed, DeletedUnixMs: ts.cat.o.Now().UnixMilli(), Deleted: at}
+	d := &deletedTarget{IQN: t.IQN, Freed: t.Freed, EarlierUnmaps: t.EarlierUnmaps, DeletedUnixMs: ts.cat.o.Now().UnixMilli(), Deleted: at}
 	x.Put(deletedTargetTable, d.IQN, d)
 	x.Apply(func() { ts.mu.deleted[d.IQN] = d })
 }
