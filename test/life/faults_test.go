@@ -58,6 +58,7 @@ var faults = []fault{
 	}},
 	{"impair machine", weakLinks, 8, (*generator).impairMachine},
 	{"impair pair", weakLinks, 6, (*generator).impairPair},
+	{"outage", weakLinks, 6, (*generator).outage},
 }
 
 func (f fault) needs() []string { return splitFeatures(f.features) }

@@ -171,6 +171,7 @@ func (g *generator) setUp(seed uint64) {
 	g.pools = []string{"default"}
 	if g.features[weakLinks] {
 		g.step("multipath")
+		g.step("do rate %d", pick(g, 100, 1000))
 	}
 	for range pick(g, 1, 2) {
 		g.createVolume()

@@ -10,7 +10,7 @@ import (
 
 // This file has the faults of single links: how they are drawn, and how many of them the cluster has to survive.
 
-// weakLinks is the feature of the seeds with half-broken links and multipath hosts.
+// weakLinks is the feature of the seeds with half-broken links, short outages, ports with a rate, and multipath hosts.
 const weakLinks = "weak links"
 
 // impair half breaks the network of a machine. The argument selects the links, as in the step "impair". The active
@@ -40,6 +40,16 @@ func (g *generator) impairMachine() {
 func (g *generator) impairPair() {
 	m, other := g.someMachines()
 	g.impair(m, other.Name)
+}
+
+// outage takes the port of one machine down for a moment, or all ports. That excuses no alarm and no failed command.
+func (g *generator) outage() {
+	var names []string
+	for _, m := range some(g, pick(g, 1, len(g.cluster.Machines)), g.cluster.Machines) {
+		names = append(names, m.Name)
+	}
+	g.step("do outage %s %s", pick(g, "500ms", "1.5s", "2.3s", "3s"), strings.Join(names, " "))
+	g.step("pause %s", pick(g, "1s", "10s"))
 }
 
 // link is a faulty link between two daemons that may both work.

@@ -147,7 +147,7 @@ func (l *life) countOverlap(words []string) {
 	case "kill", "stop", "wipe":
 		daemon, _, _ := strings.Cut(words[1], "-")
 		l.moveCounts["at "+words[0]+" "+daemon]++
-	case "power-off", "partition", "isolate", "cut", "impair", "unplug", "cut-hosts":
+	case "power-off", "partition", "isolate", "cut", "impair", "outage", "unplug", "cut-hosts":
 		l.moveCounts["at "+words[0]]++
 	case "disk":
 		l.moveCounts["at disk "+words[2]]++

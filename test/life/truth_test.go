@@ -205,7 +205,7 @@ func (t *truth) identify(disks []*disk, status *metav1.ClusterStatusReply) {
 // follow notes a step that is about to run, if it is a fault or a repair.
 func (t *truth) follow(words []string) {
 	switch words[0] {
-	case "ashlar", "on":
+	case "ashlar", "on", "rate":
 		return
 	case "delay": // no fault
 		t.delayed = true

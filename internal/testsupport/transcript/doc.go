@@ -35,6 +35,8 @@
 //	                                       includes its hosts. A FAULT is large-packets, no-send, no-receive, loss, slow,
 //	                                       flap-fast, flap or flap-slow: see simnet.Fault
 //	impair GATEWAY FAULT                   half breaks the link to its hosts, until heal
+//	rate MBITS                             limits the ports of all machines; 0 removes the limit
+//	outage DURATION MACHINE...             takes their ports down, and returns when they are up again
 //	unplug GATEWAY...                      takes the link from its portal, until heal
 //	cut-hosts GATEWAY...                   drops the packets of hosts, until heal; the portal keeps its link
 //	system-disk MACHINE PERCENT            makes the machine report that usage; 0 ends the reports

@@ -66,6 +66,24 @@ func impair(c *Call) error {
 	return nil
 }
 
+func limitPorts(c *Call) error {
+	mbit, err := strconv.Atoi(c.Args[0])
+	if err != nil {
+		return mistakef("%q is not a number of Mbit/s", c.Args[0])
+	}
+	c.Cluster().SetRate(simnet.Rate(mbit) * simnet.Mbit)
+	return nil
+}
+
+func outage(c *Call) error {
+	var ports []*simnet.Port
+	for _, name := range c.Args[1:] {
+		ports = append(ports, c.machine(name).Port())
+	}
+	testcluster.Outage(c.Duration(0), ports...)
+	return nil
+}
+
 func heal(c *Call) error {
 	c.Cluster().Heal()
 	return nil

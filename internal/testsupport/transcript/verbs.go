@@ -52,6 +52,8 @@ var verbs = map[string]Verb{
 	"cut":       {2, cut},
 	"delay":     {3, delay},
 	"impair":    {2, impair},
+	"rate":      {1, limitPorts},
+	"outage":    {2, outage},
 	"heal":      {0, heal},
 	"slow-etcd": {1, slowEtcd},
 	"disk":      {2, diskFault},
