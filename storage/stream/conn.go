@@ -23,6 +23,8 @@ const (
 	// blocks that is longer than blocksMin.
 	readSize  = 128 << 10
 	blocksMin = 64 << 10
+	// idleReadSize is the size of the read buffer until more than that arrives at once. Most streams are idle.
+	idleReadSize = 2 << 10
 	// growMin is the approximate initial size of a long frame's buffer, in bytes. The buffer doubles each time it fills.
 	growMin = 2 << 20
 )
@@ -61,6 +63,7 @@ type Conn struct {
 	in struct {
 		buf        []byte
 		start, end int             // bytes that have been read but not returned
+		filled     bool            // the last read has filled buf
 		long       *payload.Buffer // of the last payload returned; nil if that is in buf
 		apart      []span          // buffer for the spans of a frame
 		header     header          // of the current frame
@@ -270,8 +273,8 @@ func (c *Conn) Buffer() *payload.Buffer { return c.in.long }
 // fill reads until the buffer holds at least n bytes.
 func (c *Conn) fill(n int) error {
 	in := &c.in
-	if in.buf == nil {
-		in.buf = make([]byte, readSize)
+	if len(in.buf) < readSize {
+		c.growBuffer(n)
 	}
 	if in.start+n > len(in.buf) {
 		in.end = copy(in.buf, in.buf[in.start:in.end])
@@ -280,6 +283,7 @@ func (c *Conn) fill(n int) error {
 	for in.end-in.start < n {
 		k, err := c.read(in.buf[in.end:])
 		in.end += k
+		in.filled = in.end == len(in.buf)
 		if err != nil && in.end-in.start < n {
 			if errors.Is(err, io.EOF) && in.end > in.start {
 				err = io.ErrUnexpectedEOF
@@ -288,6 +292,19 @@ func (c *Conn) fill(n int) error {
 		}
 	}
 	return nil
+}
+
+// growBuffer makes a short read buffer hold n bytes. A stream with a limit on delays gets the full size immediately, because it
+// takes a read to empty the socket.
+func (c *Conn) growBuffer(n int) {
+	in := &c.in
+	size := idleReadSize
+	if n > size || in.filled || c.late > 0 {
+		size = readSize
+	}
+	if size > len(in.buf) {
+		in.buf = append(make([]byte, 0, size), in.buf...)[:size]
+	}
 }
 
 // nextLong reads a payload into a buffer of its own. It aligns the first blocks that the frame's checksum skips, so that
