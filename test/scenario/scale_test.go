@@ -1,11 +1,14 @@
 package scenario
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"os"
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -82,6 +85,42 @@ func TestCostOfManyBindings(t *testing.T) {
 			}
 		}
 	})
+}
+
+// idleCost is what an idle cluster costs for each disk.
+type idleCost struct{ sockets, heapKiB int }
+
+// measureIdleCluster starts a cluster in which each disk has 3 copysets, and so at most 6 partners.
+func measureIdleCluster(t *testing.T, disks int) idleCost {
+	r := newRack(t, fmt.Sprintf("small open workers=0 gateways=1 chunkservers=%d metaserver.copysets-per-chunkserver=3", disks))
+	r.run("volume create v --size %dMiB --chunk-size 1MiB", 2*disks)
+	for i := range 2 * disks {
+		r.script.Must("write v one %dMiB 4KiB", i)
+	}
+	time.Sleep(5 * time.Second)
+	runtime.GC()
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	files, err := os.ReadDir("/proc/self/fd")
+	must(t, err)
+	t.Logf("%d disks: %d sockets, %d MiB of heap", disks, len(files), m.HeapAlloc>>20)
+	return idleCost{sockets: len(files) / disks, heapKiB: int(m.HeapAlloc>>10) / disks}
+}
+
+// TestCostOfManyDisks: the sockets and the memory of a disk do not grow with the cluster. It must not run in parallel with
+// other tests.
+func TestCostOfManyDisks(t *testing.T) {
+	testenv.Slow(t)
+	var small idleCost
+	for _, disks := range []int{12, 24, 48} {
+		simnet.Test(t, func(t *testing.T) {
+			cost := measureIdleCluster(t, disks)
+			small = cmp.Or(small, cost)
+			if cost.sockets > small.sockets*5/4 || cost.heapKiB > small.heapKiB*5/4 {
+				t.Errorf("each of %d disks costs %+v, and each of 12 costs %+v", disks, cost, small)
+			}
+		})
+	}
 }
 
 // TestPagesOfCommands: the command that a list prints for its next page works, and keeps the other flags.

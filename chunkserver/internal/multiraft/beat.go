@@ -18,7 +18,7 @@ import (
 func (h *Host) runBeats(ctx context.Context) {
 	var all []layout.ChunkserverID
 	list := func() []layout.ChunkserverID {
-		all = append(h.neighbours(), h.cfg.Self) // the leaders here get a share of the disk like any others
+		all = append(h.Partners(), h.cfg.Self) // the leaders here get a share of the disk like any others
 		return all
 	}
 	send := func(cs layout.ChunkserverID, in quiesce.Incarnation) {
@@ -35,8 +35,8 @@ func (h *Host) runBeats(ctx context.Context) {
 	h.nodes.Liveness().Run(ctx, h.clock, time.Duration(h.cfg.HeartbeatTicks)*h.cfg.Tick, list, send, h.Rouse)
 }
 
-// neighbours lists the chunkservers that share copysets with this one.
-func (h *Host) neighbours() []layout.ChunkserverID {
+// Partners lists the chunkservers that share copysets with this one.
+func (h *Host) Partners() []layout.ChunkserverID {
 	seen := map[layout.ChunkserverID]bool{}
 	for _, g := range h.groups.Load().all {
 		for _, cs := range g.Members().Chunkservers {

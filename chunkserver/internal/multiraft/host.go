@@ -91,7 +91,7 @@ func New(cfg Config) (*Host, error) {
 	if _, reclaim, _ := h.space.Poll(h.now(), h.sampleSpace, cfg.SpaceMargin); reclaim { // before the first entry arrives
 		h.checkpoints.Kick()
 	}
-	h.noteSpace(cfg.Self, h.spaceReport(cfg.Self, len(h.neighbours())+1))
+	h.noteSpace(cfg.Self, h.spaceReport(cfg.Self, len(h.Partners())+1))
 	return h, nil
 }
 

@@ -7,7 +7,9 @@
 //	                     ├─ bulk ════ calls ═══► ReadBlocks (repair), Install (raft snapshots to older releases)
 //	                     └─ a stream for each raft snapshot (raftsnap.go)
 //
-// There are separate connections to each chunkserver, so that a heartbeat never waits behind entries, small entries do
+// Connections stay open only to the chunkservers with which this one shares a copyset (partners.go).
+//
+// There are separate connections to each of them, so that a heartbeat never waits behind entries, small entries do
 // not wait behind the large ones of other copysets, and no entry waits behind a raft snapshot. All messages queued for a
 // stream go into one batch, which the stream's goroutine writes. Queues are limited in
 // messages and bytes. Messages that do not fit, or that are queued when a stream breaks, are dropped and reported as

@@ -102,13 +102,10 @@ func (n *Net) Refuse(ids []layout.ChunkserverID) {
 	if len(added) == 0 || n.ctx.Err() != nil {
 		return
 	}
-	next := maps.Clone(*n.peers.Load())
+	n.disconnectLocked(func(p *peer) bool { return n.lost.has(p.id) })
 	for _, id := range added {
-		if p := next[id]; p != nil {
-			p.close()
-			delete(next, id)
+		if (*n.addresses.Load())[id] != "" {
 			n.log.Info("refusing a lost chunkserver", zap.Uint64("lost", uint64(id)))
 		}
 	}
-	n.peers.Store(&next)
 }

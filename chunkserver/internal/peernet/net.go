@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -58,6 +57,7 @@ type Host interface {
 	ReceiveImage(m multiraft.Message) (*multiraft.Incoming, error)
 	ResumeImage(m multiraft.Message) (*multiraft.Incoming, error)
 	Group(id layout.CopysetID) *multiraft.Group
+	Partners() []layout.ChunkserverID
 }
 
 // Pace throttles raft snapshots.
@@ -98,11 +98,11 @@ type Net struct {
 	ctx    context.Context // canceled by Close, which stops the links' goroutines
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	peers  atomic.Pointer[map[layout.ChunkserverID]*peer]
-	mu     sync.Mutex // serializes changes of peers
-	lost   lostSet
-	// peersMax is the number of peers above which those that are no longer listed are forgotten.
-	peersMax int
+	// addresses has all chunkservers, and peers those that are connected (partners.go). mu serializes their changes.
+	addresses atomic.Pointer[map[layout.ChunkserverID]string]
+	peers     atomic.Pointer[map[layout.ChunkserverID]*peer]
+	mu        sync.Mutex
+	lost      lostSet
 	// rejections counts the MsgAppResp that were rejections.
 	rejections atomic.Uint64
 	// tested is when TestLinks last sent something, or nil.
@@ -111,59 +111,19 @@ type Net struct {
 
 // New returns a Net that drops everything until Bind and SetAddresses are called. The caller must Close it.
 func New(cfg Config) *Net {
-	n := &Net{cfg: cfg, log: cfg.Logger, peersMax: layout.ChunkserversMax}
+	n := &Net{cfg: cfg, log: cfg.Logger}
 	if n.log == nil {
 		n.log = zap.NewNop()
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.peers.Store(&map[layout.ChunkserverID]*peer{})
+	n.addresses.Store(&map[layout.ChunkserverID]string{})
+	n.wg.Go(n.review)
 	return n
 }
 
 // Bind sets the receiver of incoming messages.
 func (n *Net) Bind(h Host) { n.host.Store(&h) }
-
-// SetAddresses sets the addresses of chunkservers, HOST:PORT each. A chunkserver that is not in the map keeps its
-// address, until there are more than a cluster can have.
-func (n *Net) SetAddresses(addresses map[layout.ChunkserverID]string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.ctx.Err() != nil {
-		return
-	}
-	old := *n.peers.Load()
-	var next map[layout.ChunkserverID]*peer
-	for id, address := range addresses {
-		have := old[id]
-		unchanged := have != nil && have.address == address
-		if id == n.cfg.Self || address == "" || n.lost.has(id) || unchanged {
-			continue
-		}
-		p, err := n.dial(id, address)
-		if err != nil {
-			n.log.Warn("invalid chunkserver address", zap.Uint64("chunkserver", uint64(id)), zap.Error(err))
-			continue
-		}
-		if next == nil {
-			next = maps.Clone(old)
-		}
-		if have != nil {
-			have.close()
-		}
-		next[id] = p
-	}
-	if len(next) > n.peersMax {
-		for id, p := range next {
-			if addresses[id] == "" {
-				p.close()
-				delete(next, id)
-			}
-		}
-	}
-	if next != nil {
-		n.peers.Store(&next)
-	}
-}
 
 // Close closes all connections and waits for their goroutines. The servers that serve n must be stopped first.
 func (n *Net) Close() {
@@ -196,7 +156,7 @@ func (n *Net) dial(id layout.ChunkserverID, address string) (*peer, error) {
 
 // Send queues messages; see multiraft.Transport.
 func (n *Net) Send(to layout.ChunkserverID, msgs []multiraft.Message) {
-	if p := (*n.peers.Load())[to]; p != nil {
+	if p := n.reach(to); p != nil {
 		p.send(msgs)
 	}
 }
@@ -221,7 +181,7 @@ func (n *Net) Exact(cs layout.ChunkserverID) bool {
 
 // Install sends a raft snapshot; see multiraft.Transport.
 func (n *Net) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.Message, im *blockstore.Image, sent *atomic.Int64) error {
-	p := (*n.peers.Load())[to]
+	p := n.reach(to)
 	if p == nil {
 		return fmt.Errorf("peernet: no address of chunkserver %d", to)
 	}
@@ -326,7 +286,7 @@ func (n *Net) ReadVersion(ctx context.Context, to layout.ChunkserverID, id layou
 
 // ask requests blocks from another chunkserver and verifies their checksums.
 func (n *Net) ask(ctx context.Context, to layout.ChunkserverID, q *raftv1.ReadBlocksRequest) (*raftv1.ReadBlocksReply, error) {
-	p := (*n.peers.Load())[to]
+	p := n.reach(to)
 	if p == nil {
 		return nil, fmt.Errorf("peernet: no address of chunkserver %d", to)
 	}

@@ -18,7 +18,7 @@ import (
 const routeTick = 100 * time.Millisecond
 
 // peer is the connections to one chunkserver. control and data are always maintained. The other data streams are
-// opened when they are first needed, because most pairs of a large cluster share no copyset.
+// opened when they are first needed, because most pairs of a large cluster share only one copyset.
 type peer struct {
 	net           *Net
 	id            layout.ChunkserverID
@@ -26,6 +26,8 @@ type peer struct {
 	contact       stream.Contact
 	control, data *link
 	bulk          *grpc.ClientConn
+	// idleReviews counts the reviews since the chunkserver was last needed.
+	idleReviews atomic.Int32
 	// smallOnly is when a probe last lost its large packets, or nil.
 	smallOnly atomic.Pointer[time.Time]
 	// mu is taken before the lock of a link. It makes routing and queueing one step.

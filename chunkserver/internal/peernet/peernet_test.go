@@ -2,8 +2,8 @@ package peernet
 
 import (
 	"context"
-	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,6 +16,7 @@ import (
 
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/scripts/freeport"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -30,6 +31,8 @@ type sink struct {
 	got  []multiraft.Message
 	from layout.ChunkserverID
 	lost int
+
+	partners atomic.Pointer[[]layout.ChunkserverID]
 }
 
 func (s *sink) Deliver(from layout.ChunkserverID, msgs []multiraft.Message) {
@@ -57,6 +60,14 @@ func (s *sink) ResumeImage(multiraft.Message) (*multiraft.Incoming, error) {
 
 func (s *sink) Group(layout.CopysetID) *multiraft.Group { return nil }
 
+// Partners returns the chunkservers that the tests start, unless a test has set others.
+func (s *sink) Partners() []layout.ChunkserverID {
+	if p := s.partners.Load(); p != nil {
+		return *p
+	}
+	return []layout.ChunkserverID{1, 2, 3, 4}
+}
+
 func (s *sink) count() (int, int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,7 +84,7 @@ type node struct {
 
 func start(t *testing.T, id layout.ChunkserverID, cluster byte, addr string) *node {
 	t.Helper()
-	lis, err := net.Listen("tcp", addr)
+	lis, err := network.Listen(addr)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,7 +19,7 @@ import (
 
 // CheckRemoval asks a voter whether a replica may be deleted; see multiraft.Transport.
 func (n *Net) CheckRemoval(ctx context.Context, to layout.ChunkserverID, q multiraft.Removal) error {
-	p := (*n.peers.Load())[to]
+	p := n.reach(to)
 	if p == nil {
 		return fmt.Errorf("peernet: no address of chunkserver %d", to)
 	}
