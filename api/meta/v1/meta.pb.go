@@ -6660,7 +6660,9 @@ type ChunkserverHeartbeatRequest struct {
 	LostKnown uint32 `protobuf:"varint,41,opt,name=lost_known,json=lostKnown,proto3" json:"lost_known,omitempty"`
 	LostSum   uint64 `protobuf:"varint,42,opt,name=lost_sum,json=lostSum,proto3" json:"lost_sum,omitempty"`
 	// lost are the stored lost chunkservers that the last reply did not list. Restored metadata learns of them this way.
-	Lost          []uint64 `protobuf:"varint,80,rep,packed,name=lost,proto3" json:"lost,omitempty"`
+	Lost []uint64 `protobuf:"varint,80,rep,packed,name=lost,proto3" json:"lost,omitempty"`
+	// addresses_sum is that of the last reply whose addresses the chunkserver has applied, or 0 to ask for all addresses.
+	AddressesSum  uint64 `protobuf:"fixed64,22,opt,name=addresses_sum,json=addressesSum,proto3" json:"addresses_sum,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6889,6 +6891,13 @@ func (x *ChunkserverHeartbeatRequest) GetLost() []uint64 {
 		return x.Lost
 	}
 	return nil
+}
+
+func (x *ChunkserverHeartbeatRequest) GetAddressesSum() uint64 {
+	if x != nil {
+		return x.AddressesSum
+	}
+	return 0
 }
 
 type CopysetReport struct {
@@ -7342,9 +7351,11 @@ type ChunkserverHeartbeatReply struct {
 	// election_revision is that of the active metaserver. A chunkserver rejects orders with a lower one than it has seen.
 	ElectionRevision int64    `protobuf:"varint,1,opt,name=election_revision,json=electionRevision,proto3" json:"election_revision,omitempty"`
 	Orders           []*Order `protobuf:"bytes,2,rep,name=orders,proto3" json:"orders,omitempty"`
-	// addresses are the addresses of the other chunkservers.
-	Addresses  []*ChunkserverAddress `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"`
-	IntervalMs uint32                `protobuf:"varint,4,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
+	// addresses are those of all chunkservers, or only those that differ from the list with the request's addresses_sum.
+	Addresses []*ChunkserverAddress `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	// addresses_sum is a checksum of all addresses. Releases up to 0.5.0 omit it, and always send all addresses.
+	AddressesSum uint64 `protobuf:"fixed64,8,opt,name=addresses_sum,json=addressesSum,proto3" json:"addresses_sum,omitempty"`
+	IntervalMs   uint32 `protobuf:"varint,4,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
 	// disk_slow notifies the chunkserver that its disk is slow.
 	DiskSlow bool `protobuf:"varint,5,opt,name=disk_slow,json=diskSlow,proto3" json:"disk_slow,omitempty"`
 	// keeps_usage means that the metaserver supports CopysetReport.usage_kept.
@@ -7418,6 +7429,13 @@ func (x *ChunkserverHeartbeatReply) GetAddresses() []*ChunkserverAddress {
 		return x.Addresses
 	}
 	return nil
+}
+
+func (x *ChunkserverHeartbeatReply) GetAddressesSum() uint64 {
+	if x != nil {
+		return x.AddressesSum
+	}
+	return 0
 }
 
 func (x *ChunkserverHeartbeatReply) GetIntervalMs() uint32 {
@@ -10550,7 +10568,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x18RegisterChunkserverReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xde\a\n" +
+	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\x83\b\n" +
 	"\x1bChunkserverHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
@@ -10587,7 +10605,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
 	"lost_known\x18) \x01(\rR\tlostKnown\x12\x19\n" +
 	"\blost_sum\x18* \x01(\x04R\alostSum\x12\x12\n" +
-	"\x04lost\x18P \x03(\x04R\x04lost\"\xa8\b\n" +
+	"\x04lost\x18P \x03(\x04R\x04lost\x12#\n" +
+	"\raddresses_sum\x18\x16 \x01(\x06R\faddressesSum\"\xa8\b\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +
@@ -10636,11 +10655,12 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\tallocated\x18\x02 \x01(\x04R\tallocated\x12\x12\n" +
 	"\x04kept\x18\x03 \x01(\x04R\x04kept\x12\x1a\n" +
 	"\bversions\x18\x04 \x01(\rR\bversions\x12\x14\n" +
-	"\x05based\x18\x05 \x01(\bR\x05based\"\xb5\x03\n" +
+	"\x05based\x18\x05 \x01(\bR\x05based\"\xda\x03\n" +
 	"\x19ChunkserverHeartbeatReply\x12+\n" +
 	"\x11election_revision\x18\x01 \x01(\x03R\x10electionRevision\x12-\n" +
 	"\x06orders\x18\x02 \x03(\v2\x15.ashlar.meta.v1.OrderR\x06orders\x12@\n" +
-	"\taddresses\x18\x03 \x03(\v2\".ashlar.meta.v1.ChunkserverAddressR\taddresses\x12\x1f\n" +
+	"\taddresses\x18\x03 \x03(\v2\".ashlar.meta.v1.ChunkserverAddressR\taddresses\x12#\n" +
+	"\raddresses_sum\x18\b \x01(\x06R\faddressesSum\x12\x1f\n" +
 	"\vinterval_ms\x18\x04 \x01(\rR\n" +
 	"intervalMs\x12\x1b\n" +
 	"\tdisk_slow\x18\x05 \x01(\bR\bdiskSlow\x12\x1f\n" +

@@ -16,7 +16,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -146,23 +145,6 @@ func TestRefusedWhileServing(t *testing.T) {
 		if !errors.As(err, new(*RefusedError)) || !strings.Contains(err.Error(), "rejected by the metaserver") {
 			t.Errorf("%s: %v", at, err)
 		}
-	}
-}
-
-// TestNews: addresses that would not be stored do not count as new. Otherwise every heartbeat would wait for the disk.
-func TestNews(t *testing.T) {
-	b, _, _, _ := newBeat(t)
-	long := map[layout.ChunkserverID]string{3: strings.Repeat("a", addressMax+1)}
-	if b.id.hasNew(long) || !b.id.hasNew(map[layout.ChunkserverID]string{3: "a:1"}) {
-		t.Error("news")
-	}
-	all := map[layout.ChunkserverID]string{}
-	for id := range layout.ChunkserverID(layout.ChunkserversMax) {
-		all[id+1] = "a:1"
-	}
-	more := map[layout.ChunkserverID]string{layout.ChunkserversMax + 1: "a:1"}
-	if err := errors.Join(b.id.learn(all), b.id.learn(more)); err != nil || b.id.hasNew(more) || len(b.id.Addresses()) > layout.ChunkserversMax {
-		t.Errorf("one too many: %v", err)
 	}
 }
 

@@ -80,7 +80,7 @@ type Config struct {
 	Records func(recordcopy.Content)
 	// LacksCertificate reports whether the chunkserver has no certificate, and so accepts all callers. It may be nil.
 	LacksCertificate func() bool
-	// Addresses gets the addresses of the chunkservers.
+	// Addresses gets the addresses of all chunkservers whenever one has changed. It must not modify the map.
 	Addresses func(map[layout.ChunkserverID]string)
 	// Lost gets the chunkservers that a salvage has removed. They must be refused when it returns. It may be nil.
 	Lost func([]layout.ChunkserverID)
@@ -233,7 +233,8 @@ type Beat struct {
 	// stepped is the time of the last Stepped, or nil.
 	stepped atomic.Pointer[time.Time]
 	// upgraded is the last level for which Config.Upgrade has succeeded.
-	upgraded atomic.Uint32
+	upgraded  atomic.Uint32
+	addresses addresses
 
 	// Owned by Run.
 	cached map[layout.CopysetID]cachedReport
@@ -245,18 +246,20 @@ type Beat struct {
 type response struct {
 	revision  int64
 	copied    bool // a copy of the directory was rejected: increment the generation now
-	addresses map[layout.ChunkserverID]string
+	addresses *addressList
 	orders    []*metav1.Order
 	upgrade   level.Level // the cluster's level if it is new, otherwise 0
 }
 
 // New returns a Beat for a chunkserver that has an id.
 func New(meta Meta, host Host, id *Identity, cfg Config) *Beat {
-	return &Beat{
+	b := &Beat{
 		meta: meta, host: host, id: id, cfg: cfg,
 		stores: make(chan *response), moves: make(chan []*metav1.Order), nudge: make(chan struct{}, 1),
 		cached: map[layout.CopysetID]cachedReport{},
 	}
+	b.addresses.start(id.Addresses())
+	return b
 }
 
 // Run sends heartbeats until ctx is done, and then returns nil. It returns a *RefusedError if the metaserver says that
@@ -343,16 +346,16 @@ func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 // dispatch passes a response to the store and move goroutines. If they are busy, the orders are dropped, and the
 // metaserver repeats them.
 func (b *Beat) dispatch(r *metav1.ChunkserverHeartbeatReply) error {
-	a := &response{revision: r.GetElectionRevision(), copied: r.GetCopied(), addresses: make(map[layout.ChunkserverID]string, len(r.GetAddresses()))}
+	a := &response{revision: r.GetElectionRevision(), copied: r.GetCopied()}
 	have := b.id.Revision()
 	if a.revision < have {
 		return fmt.Errorf("chunkserver: rejected orders of election %d: already seen %d", a.revision, have)
 	}
-	for _, ad := range r.GetAddresses() {
-		a.addresses[layout.ChunkserverID(ad.GetId())] = ad.GetAddress()
-	}
 	lost := b.refuse(r.GetLost())
-	b.cfg.Addresses(a.addresses)
+	if b.addresses.update(r) {
+		b.cfg.Addresses(b.addresses.current.all)
+	}
+	a.addresses = b.addresses.current
 	var moves []*metav1.Order
 	for _, o := range r.GetOrders() {
 		if o.GetTransfer() != nil || o.GetChange() != nil {
@@ -366,7 +369,7 @@ func (b *Beat) dispatch(r *metav1.ChunkserverHeartbeatReply) error {
 	}
 	marked := b.id.history.update(r.GetHistory())
 	if a.revision > have || len(a.orders) > 0 || b.id.generation.due() || marked || lost || a.copied || a.upgrade != 0 ||
-		!b.id.Confirmed() || b.id.hasNew(a.addresses) {
+		!b.id.Confirmed() || b.addresses.unstored() {
 		select {
 		case b.stores <- a:
 		default:
@@ -439,7 +442,7 @@ func (b *Beat) persist(a *response) error {
 	if err := errors.Join(b.id.generation.increment(a.copied), b.id.history.persist()); err != nil {
 		return err
 	}
-	return b.id.learn(a.addresses)
+	return b.addresses.persist(b.id, a.addresses)
 }
 
 // move executes the orders that do not need this disk, so that a stalled disk cannot keep leadership here.

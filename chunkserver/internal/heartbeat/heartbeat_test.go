@@ -338,7 +338,11 @@ func (h *quietHost) Reports() []multiraft.Report {
 func TestQuietReport(t *testing.T) {
 	h := &quietHost{peer: 51, still: 1, applied: 9}
 	var sum *digest.Result
-	b := New(nil, h, nil, Config{Digest: func(layout.CopysetID) *digest.Result { return sum }})
+	id, err := OpenIdentity(vfs.NewMem(), "d")
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := New(nil, h, id, Config{Digest: func(layout.CopysetID) *digest.Result { return sum }})
 	told := func() ([]byte, *metav1.CopysetReport) {
 		awake, quiet := b.copyset(&h.Reports()[0])
 		in, r := &metav1.ChunkserverHeartbeatRequest{}, &metav1.ChunkserverHeartbeatRequest{}

@@ -56,7 +56,7 @@ type record struct {
 	uuid, cluster [16]byte
 	id            layout.ChunkserverID
 	revision      int64
-	addresses     map[layout.ChunkserverID]string
+	addresses     map[layout.ChunkserverID]string // replaced, never modified
 }
 
 func identityFile(fs vfs.FS, dir string) smallfile.File {
@@ -153,7 +153,6 @@ func (i *Identity) update(change func(*record)) error {
 	i.storing.Lock()
 	defer i.storing.Unlock()
 	next := *i.now.Load()
-	next.addresses = maps.Clone(next.addresses)
 	change(&next)
 	if err := i.file.Replace(next.encode()); err != nil {
 		return fmt.Errorf("chunkserver: identity: %w", err)
@@ -201,33 +200,4 @@ func (i *Identity) raise(revision int64) (bool, error) {
 		return revision == have, nil
 	}
 	return true, i.update(func(r *record) { r.revision = max(r.revision, revision) })
-}
-
-// hasNew reports whether learn would store any of the addresses.
-func (i *Identity) hasNew(addresses map[layout.ChunkserverID]string) bool {
-	have := i.Addresses()
-	for id, a := range addresses {
-		if have[id] != a && len(a) <= addressMax {
-			return true
-		}
-	}
-	return false
-}
-
-// learn keeps new addresses. Chunkservers that are not listed stay until the limit is exceeded, because restored metadata
-// may lack some that still serve.
-func (i *Identity) learn(addresses map[layout.ChunkserverID]string) error {
-	if !i.hasNew(addresses) {
-		return nil
-	}
-	return i.update(func(r *record) {
-		for id, a := range addresses {
-			if len(a) <= addressMax {
-				r.addresses[id] = a
-			}
-		}
-		if len(r.addresses) > layout.ChunkserversMax {
-			maps.DeleteFunc(r.addresses, func(id layout.ChunkserverID, _ string) bool { return addresses[id] == "" })
-		}
-	})
 }

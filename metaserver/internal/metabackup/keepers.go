@@ -42,6 +42,9 @@ func (k *Keepers) Chosen(id layout.ChunkserverID, zone string, now time.Time) bo
 		if z < zone && now.Sub(have.last) < keeperSilent {
 			before++
 		}
+		if before == keeperZones { // each machine may be a zone, and every heartbeat comes here
+			return false
+		}
 	}
-	return before < keeperZones
+	return true
 }

@@ -133,7 +133,9 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 	for _, o := range a.Salvages {
 		out.Orders = append(out.Orders, clusterview.SalvageOrder(o))
 	}
-	for id, a := range t.Topology.Chunkservers.Addresses() {
+	addresses, sum := t.Topology.Chunkservers.AddressesSince(r.GetAddressesSum())
+	out.AddressesSum = sum
+	for id, a := range addresses {
 		out.Addresses = append(out.Addresses, &metav1.ChunkserverAddress{Id: uint64(id), Address: a})
 	}
 	return out, nil

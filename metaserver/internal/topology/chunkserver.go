@@ -115,6 +115,7 @@ type Chunkservers struct {
 		*sync.RWMutex // the Writer's
 		servers       map[layout.ChunkserverID]*server
 		uuids         map[[16]byte]layout.ChunkserverID
+		addresses     addressChanges
 		// removed are the ids of chunkservers that were removed.
 		removed map[layout.ChunkserverID]string // the UUIDs of their disks, if known
 		// registered is the time of the last registration of a new chunkserver.
@@ -141,6 +142,7 @@ func (ss *Chunkservers) load(ctx context.Context) error {
 	store := ss.t.o.Store
 	err := metastore.LoadAll(ctx, store, chunkserverTable, func(_ string, v *ChunkserverRecord) error {
 		ss.mu.servers[v.ID] = newServer(v)
+		ss.mu.addresses.record(v.ID, "", v.Address)
 		ss.mu.uuids[v.UUID] = v.ID
 		return nil
 	})
@@ -371,9 +373,11 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 		if s == nil {
 			s = newServer(rec)
 			ss.mu.servers[id] = s
+			ss.mu.addresses.record(id, "", rec.Address)
 			ss.mu.registered = ss.t.o.Now()
 			ss.t.Copysets.involve(s)
 		}
+		ss.mu.addresses.record(id, s.rec.Address, rec.Address)
 		s.rec = rec
 		s.version = r.Version
 		s.level = r.Level
@@ -540,7 +544,10 @@ func (ss *Chunkservers) moved(ctx context.Context, b *Heartbeat) error {
 			rec.AdminAddress = b.AdminAddress
 		}
 		x.Put(chunkserverTable, key(uint64(rec.ID)), &rec)
-		x.Apply(func() { ss.mu.servers[rec.ID].rec = &rec })
+		x.Apply(func() {
+			ss.mu.addresses.record(rec.ID, s.rec.Address, rec.Address)
+			s.rec = &rec
+		})
 		return nil
 	})
 	if err == nil {

@@ -110,6 +110,7 @@ func (ss *Chunkservers) RemovedIDs() []layout.ChunkserverID {
 func (ss *Chunkservers) drop(s *server) {
 	id := s.rec.ID
 	delete(ss.mu.servers, id)
+	ss.mu.addresses.record(id, s.rec.Address, "")
 	delete(ss.mu.uuids, s.rec.UUID)
 	for cid := range s.copysets { // replicas that it should have deleted
 		c := ss.t.Copysets.get(cid)
