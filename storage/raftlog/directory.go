@@ -288,7 +288,7 @@ func (d *directory) checkHeader(number uint64, f vfs.File, restore restorer) (co
 		h, ok = restore(number, f)
 	}
 	if !ok {
-		return h, &CorruptError{Segment: name, Reason: "the header is damaged"}
+		return h, headerDamaged(number)
 	}
 	if err := h.Check(name, number, d.opts.Identity, MaxBatchBytes+2*codec.HeaderBlock); err != nil {
 		return h, err

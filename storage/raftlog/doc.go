@@ -57,10 +57,14 @@
 // they continue the chain and the chain then reaches the last durable batch, which copies in a dropped batch never do.
 // An entry whose header was restored cannot be read back.
 //
-// If there is no such copy, Open fails with a CorruptError that gives the location. That happens when two consecutive
-// pages are lost, when the disk cannot read the page in which the log ends, or when an earlier release wrote that part.
-// The lost part may have held a vote of any copyset, so no peer in the log may vote again. The same applies to a
-// missing segment.
+// Without such a copy the log has a gap. That happens when two consecutive pages are lost, or when an earlier release
+// wrote that part. A gap may have held a vote of any copyset, so Open fails with a CorruptError that gives the location,
+// and no peer in the log may vote again. The same applies to a missing segment, and when the disk cannot read the page
+// in which the log ends.
+//
+// The exception is a gap among retained entries, which may be many and old. While a group retains any, Summarize
+// follows each checkpoint with a summary of all copysets. If a summary shows that a gap holds nothing that is needed,
+// Open truncates every copyset at its checkpoint. gap.go has the invariant.
 //
 // Every Open advances seq by a large step, so that a dropped batch can never rejoin the chain, and syncs what it has
 // read before relying on it. After a crash, damage to the very last batch looks like a torn tail unless the disk

@@ -34,8 +34,9 @@ type Group struct {
 		cut int
 	}
 
-	// retained is the value of Retain.
-	retained atomic.Bool
+	// retained is the value of Retain, and checkpointed that of Checkpointed.
+	retained     atomic.Bool
+	checkpointed atomic.Uint64
 
 	// stage is the group's state after the Append in progress. Only the log writer uses it.
 	stage stage
@@ -380,6 +381,7 @@ func (g *Group) setState(st groupState, restart bool, c *cache) {
 	defer g.mu.Unlock()
 	if restart {
 		g.dropAllLocked(c)
+		g.checkpointed.Store(0)
 	}
 	if g.mu.home != nil {
 		g.mu.home.drop(codec.RecordSize(codec.StatePayload))

@@ -33,6 +33,9 @@ type Log struct {
 	// damaged is the result of Damaged. Only Open changes it.
 	damaged []*CorruptError
 
+	// summaryDue is set if the last summary is outdated.
+	summaryDue atomic.Bool
+
 	// written is a counter for Usage.
 	written atomic.Uint64
 
@@ -42,7 +45,7 @@ type Log struct {
 	}
 }
 
-// Damaged returns the damaged records and headers that Open found, at most 1000. A damaged entry cannot be read back,
+// Damaged returns the damaged records, headers and gaps that Open found, at most 1000. A damaged entry cannot be read back,
 // if it is still needed. If the payload of a copyset's last state is damaged, its log is lost and it has no Group.
 func (l *Log) Damaged() []*CorruptError { return l.damaged }
 

@@ -86,7 +86,10 @@ func (l *Log) open() error {
 	if err := l.reserveSpare(); err != nil {
 		return err
 	}
-	return l.removeLost(r.lost)
+	if err := l.removeLost(r.lost); err != nil || r.gaps.first == nil {
+		return err
+	}
+	return l.storeTruncations()
 }
 
 // removeLost durably removes the copysets whose state is lost, so that their other records cannot become part of a new

@@ -28,6 +28,9 @@ type recovery struct {
 	restored restored
 	// lost are the copysets whose last state is damaged.
 	lost []layout.CopysetID
+	gaps gaps
+	// witness is the offset of the header in the last segment that declares the most batches durable.
+	witness int
 }
 
 // builder assembles the log of one copyset while the segments are read, oldest first. Entries whose segment was freed
@@ -38,10 +41,14 @@ type builder struct {
 	slots []slot // with seg nil where the entry is absent
 	// lost describes damage to the state's payload, or is nil.
 	lost *CorruptError
+	// summarized is set if a summary has moved the truncation point ahead of the later records.
+	summarized bool
 }
 
 // run recovers the log from the segments with the given numbers, which are in ascending order.
-func (r *recovery) run(numbers []uint64) error {
+func (r *recovery) run(numbers []uint64) error { return r.gaps.verdict(r.replay(numbers)) }
+
+func (r *recovery) replay(numbers []uint64) error {
 	l := r.l
 	last := numbers[len(numbers)-1]
 	lastSeg, lastHead, err := r.load(last)
@@ -52,6 +59,9 @@ func (r *recovery) run(numbers []uint64) error {
 	r.buf = nil
 	chain := codec.Begin(lastHead, lastSeg.seed, lastBuf)
 	tail, seen, err := r.findEnd(lastSeg, &chain)
+	if r.restored.guessed[last] && tail.Floor == 0 {
+		err = headerDamaged(last)
+	}
 	if err == nil {
 		err = r.replayOlder(numbers, tail.Floor, lastHead)
 	}
@@ -59,9 +69,14 @@ func (r *recovery) run(numbers []uint64) error {
 	if err != nil {
 		return err
 	}
-	l.copies.AddSegment(&lastHead)
-	if err := r.walk(lastSeg, &chain, r.apply); err != nil {
-		return err
+	r.enter(&lastHead)
+	for {
+		if err := r.walk(lastSeg, &chain, true); err != nil {
+			return err
+		}
+		if chain.Off >= tail.Off || !r.skip(lastSeg, &chain, r.brokenChain(lastSeg, &chain)) {
+			break
+		}
 	}
 	l.active = lastSeg
 	l.off = int64(tail.Off)
@@ -110,22 +125,37 @@ func (r *recovery) replaySegment(number uint64, next codec.Segment) error {
 		return err
 	}
 	r.l.kept.segments = append(r.l.kept.segments, seg)
-	r.l.copies.AddSegment(&head)
+	r.enter(&head)
 	c := codec.Begin(head, seg.seed, r.buf)
 	c.Durable = next.Prev // synced before the next segment was started; later batches were torn and dropped
 	for {
-		if err := r.walk(seg, &c, r.apply); err != nil {
+		if err := r.walk(seg, &c, true); err != nil {
 			return err
 		}
 		if next.Number != number+1 || c.Seq == next.Prev {
 			return nil // replayOlder reports a missing segment
 		}
-		if !r.restore(seg, &c) {
-			return &CorruptError{
-				Segment: seg.name(), Offset: int64(c.Off),
-				Reason: fmt.Sprintf("batch %d is the last good one, but the next segment follows batch %d", c.Seq, next.Prev),
-			}
+		if r.restore(seg, &c) {
+			continue
 		}
+		why := &CorruptError{
+			Segment: seg.name(), Offset: int64(c.Off),
+			Reason: fmt.Sprintf("batch %d is the last good one, but the next segment follows batch %d", c.Seq, next.Prev),
+		}
+		if r.restored.guessed[next.Number] {
+			why = headerDamaged(next.Number)
+		}
+		if !r.skip(seg, &c, why) {
+			return nil
+		}
+	}
+}
+
+// brokenChain describes the end of a chain in the last segment that has not reached the last durable batch.
+func (r *recovery) brokenChain(seg *segment, c *codec.Chain) *CorruptError {
+	return &CorruptError{
+		Segment: seg.name(), Offset: int64(c.Off),
+		Reason: fmt.Sprintf("batch %d is the last good one, but offset %d says that %d was durable", c.Seq, r.witness, c.Durable),
 	}
 }
 
@@ -146,9 +176,9 @@ func (r *recovery) load(number uint64) (*segment, codec.Segment, error) {
 	return &segment{number: number, size: int64(h.Size), seed: seed, file: f}, h, nil
 }
 
-// walk follows the chain of intact batches and passes their records to apply. A record or batch that only a newer
+// walk follows the chain of intact batches and, with replay, applies their records. A record or batch that only a newer
 // release understands is an error.
-func (r *recovery) walk(seg *segment, c *codec.Chain, apply func(seg *segment, off uint32, rec codec.Record, payload []byte) error) error {
+func (r *recovery) walk(seg *segment, c *codec.Chain, replay bool) error {
 	for {
 		flags, ok := c.Next()
 		if !ok {
@@ -157,11 +187,16 @@ func (r *recovery) walk(seg *segment, c *codec.Chain, apply func(seg *segment, o
 		if flags != 0 {
 			return &VersionError{Segment: seg.name(), Got: flags, What: "batch flags"}
 		}
-		if apply == nil {
+		if !replay {
 			continue
 		}
 		c.Note(seg.number, &r.l.copies)
-		err := c.Records(func(off uint32, rec codec.Record, payload []byte) error { return apply(seg, off, rec, payload) })
+		err := c.Records(func(off uint32, rec codec.Record, payload []byte) error {
+			if rec.IsSummary() && payload != nil && c.Seq <= c.Durable {
+				r.applySummary(seg, payload)
+			}
+			return r.apply(seg, off, rec, payload)
+		})
 		if err != nil {
 			return err
 		}
@@ -175,17 +210,19 @@ func (r *recovery) findEnd(seg *segment, c *codec.Chain) (tail codec.Chain, seen
 	unread := r.unread
 	seen, durable, at := c.Evidence()
 	c.Durable = durable
+	r.witness = at
 	tail = *c
 	corrupt := func(format string, args ...any) error {
 		return &CorruptError{Segment: seg.name(), Offset: int64(tail.Off), Reason: fmt.Sprintf(format, args...)}
 	}
 	for {
-		if err := r.walk(seg, &tail, nil); err != nil {
+		if err := r.walk(seg, &tail, false); err != nil {
 			return tail, seen, err
 		}
 		if durable > tail.Seq {
-			if !r.restore(seg, &tail) {
-				return tail, seen, corrupt("batch %d is the last good one, but offset %d says that %d was durable", tail.Seq, at, durable)
+			broken := r.brokenChain(seg, &tail)
+			if !r.restore(seg, &tail) && !tail.Skip() {
+				return tail, seen, broken
 			}
 			continue
 		}
@@ -252,10 +289,15 @@ func (r *recovery) apply(seg *segment, off uint32, rec codec.Record, payload []b
 }
 
 func (b *builder) setState(st groupState, restart bool) {
-	b.state = st
 	if restart {
 		b.slots = nil
+		b.summarized = false
 	}
+	if b.summarized && st.trunc < b.state.trunc {
+		st.trunc = b.state.trunc
+		st.truncTerm = b.state.truncTerm
+	}
+	b.state = st
 	b.trim()
 }
 
@@ -285,6 +327,9 @@ func (b *builder) entry(index uint64, s slot, corrupt func(string, ...any) error
 
 // moved replays a rewritten entry, which fills its slot and drops nothing.
 func (b *builder) moved(index uint64, s slot, corrupt func(string, ...any) error) error {
+	if index <= b.state.trunc && b.summarized {
+		return nil
+	}
 	if index <= b.state.trunc {
 		return corrupt("moved entry %d is below the truncation point %d", index, b.state.trunc)
 	}

@@ -47,7 +47,7 @@ func FuzzWalk(f *testing.F) {
 		r := newRecovery(newLog(fs, ".", Options{}))
 		tail, _, err := r.findEnd(l.active, &c)
 		if err == nil {
-			_ = r.walk(l.active, &c, r.apply)
+			_ = r.walk(l.active, &c, true)
 		}
 		if tail.Off > len(b) || err == nil && c.Off > tail.Off {
 			t.Fatalf("walked to %d and %d of %d", tail.Off, c.Off, len(b))

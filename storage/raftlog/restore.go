@@ -13,6 +13,8 @@ const restoredMax = 1000
 type restored struct {
 	// headers are the restored segment headers.
 	headers map[uint64]codec.Segment
+	// guessed are the segments without a header or a copy of it.
+	guessed map[uint64]bool
 	// records are the locations of the restored record headers.
 	records map[recordAt]bool
 	batches int
@@ -30,6 +32,7 @@ type recordAt struct {
 func newRecovery(l *Log) *recovery {
 	r := &recovery{l: l, groups: map[layout.CopysetID]*builder{}}
 	r.restored.headers = map[uint64]codec.Segment{}
+	r.restored.guessed = map[uint64]bool{}
 	r.restored.records = map[recordAt]bool{}
 	return r
 }
@@ -92,7 +95,7 @@ func (r *recovery) header(number uint64) (codec.Segment, error) {
 	return h, f.Close()
 }
 
-// restoreHeader returns the copy of a damaged segment header from the segment's first batch.
+// restoreHeader returns the copy of a damaged segment header from the segment's first batch, or else a guess.
 func (r *recovery) restoreHeader(number uint64, f vfs.File) (codec.Segment, bool) {
 	if h, ok := r.restored.headers[number]; ok {
 		return h, true
@@ -109,8 +112,12 @@ func (r *recovery) restoreHeader(number uint64, f vfs.File) (codec.Segment, bool
 	copies.Search(number, buf, codec.HeaderBlock, codec.Seed(r.l.opts.Identity, number))
 	h, ok := copies.Segment()
 	if ok {
-		r.restored.headers[number] = h
 		r.report(&CorruptError{Segment: segmentName(number), Reason: "the header of the segment is damaged"})
+	} else {
+		h, ok = r.guessHeader(number, f)
+	}
+	if ok {
+		r.restored.headers[number] = h
 	}
 	return h, ok
 }

@@ -8,7 +8,11 @@ import (
 // Retain sets whether the group's entries are kept on purpose, however long the log gets. Compaction stops at the first
 // segment that has such an entry. It neither rewrites the entry nor reports the copyset as pinning. The setting is not
 // stored.
-func (g *Group) Retain(on bool) { g.retained.Store(on) }
+func (g *Group) Retain(on bool) {
+	if g.retained.Swap(on) != on && on {
+		g.log.summaryDue.Store(true)
+	}
+}
 
 // Span returns the size of the segments that the group's entries keep from being freed, in bytes: the oldest one with
 // an entry of the group, and all later ones.

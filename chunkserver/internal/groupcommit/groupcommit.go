@@ -49,6 +49,7 @@ type Log interface {
 	Compact() (raftlog.Compaction, error)
 	CompactPinned() (raftlog.Compaction, error)
 	CompactUnused() (raftlog.Compaction, error)
+	Summarize() error
 	Length() int
 	BatchBytes() int
 }
@@ -335,6 +336,11 @@ func (w *Writer) compact() {
 	w.compacted = w.clock.Now()
 	needed, truncated := w.needsCompaction(), w.truncated
 	w.truncated = false
+	if w.failure == nil {
+		if err := w.log.Summarize(); err != nil {
+			w.fail(err)
+		}
+	}
 	if w.failure != nil || !needed && !truncated {
 		return
 	}

@@ -78,8 +78,9 @@ func (l *fakeLog) CompactUnused() (raftlog.Compaction, error) {
 	return l.compact, nil
 }
 
-func (l *fakeLog) Length() int     { return l.segments }
-func (l *fakeLog) BatchBytes() int { return appendBytesMax }
+func (l *fakeLog) Summarize() error { return nil }
+func (l *fakeLog) Length() int      { return l.segments }
+func (l *fakeLog) BatchBytes() int  { return appendBytesMax }
 
 type hooked struct {
 	failed  chan error

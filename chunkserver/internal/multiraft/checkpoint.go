@@ -63,6 +63,7 @@ func (g *Group) Truncate(applied uint64, how checkpoint.TruncateOptions) {
 		return
 	}
 	applied = min(applied, g.node.RaftApplied()) // raft may read entries until it learns that they are applied
+	g.log.Checkpointed(applied)
 	how.Reclaim = how.Reclaim || g.host.space.Verdict() != diskspace.Open
 	how.NoTail = g.host.space.OverwriteVerdict() != diskspace.Open
 	var least uint64

@@ -33,6 +33,7 @@ func (g *Group) neededLocked() (index uint64, lacking bool) {
 func (g *Group) resumeRetention(applied uint64) {
 	g.truncation.Lock()
 	defer g.truncation.Unlock()
+	g.log.Checkpointed(applied)
 	g.truncation.upto = g.tail.Index(applied, g.host.cfg.TailEntries, g.host.cfg.TailBytes)
 	_, lacking := g.neededLocked()
 	g.log.Retain(lacking)

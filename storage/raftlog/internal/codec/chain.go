@@ -46,6 +46,19 @@ func (c *Chain) Next() (flags uint32, ok bool) {
 	return h.Flags, true
 }
 
+// Skip moves a broken chain to the next later batch whose headers are intact. If there is none, it moves to the end of the
+// segment and returns false. That batch may be left over from a crash, in which case no acknowledged one follows it.
+func (c *Chain) Skip() bool {
+	for c.Off += RecordAlign; c.Off < len(c.Buf); c.Off += RecordAlign {
+		if h, ok := parseHeaders(c.Buf, c.Off, c.Seed); ok && h.Prev >= c.Seq && h.Seq > h.Prev {
+			c.Seq = h.Prev
+			return true
+		}
+	}
+	c.Off = len(c.Buf)
+	return false
+}
+
 // peek returns the header of the batch at c.Off if it continues the chain and all its headers are intact.
 func (c *Chain) peek() (h Batch, ok bool) {
 	h, ok = parseHeaders(c.Buf, c.Off, c.Seed)

@@ -108,7 +108,7 @@ func Fill(b []byte, off int, seq uint64, seed uint32) []byte {
 	return r.Append(b, make([]byte, (end+pageSize-1)&^(pageSize-1)-end), seed)
 }
 
-// isCopy reports whether r holds header copies or padding. Losing such a record loses no data.
+// isCopy reports whether r holds header copies, a summary or padding. Losing such a record loses no data.
 func (r *Record) isCopy() bool { return r.Type == Remove && r.Copyset == 0 }
 
 // Found holds copies of the headers of one segment, keyed by batch offset. Key 0 is the segment header.
