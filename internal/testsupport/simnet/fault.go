@@ -23,6 +23,8 @@ const (
 	NoSend Fault = "no-send"
 	// NoReceive is NoSend in the other direction.
 	NoReceive Fault = "no-receive"
+	// Down loses all packets. The link is not half broken then, so Faults omits it.
+	Down Fault = "down"
 	// Loss loses 30% of all flights. A connection carries about 40 kB/s, and sometimes stalls for many seconds.
 	Loss Fault = "loss"
 	// Slow limits each direction to 10 Mbit/s, which all connections share.
@@ -81,7 +83,7 @@ func (i *impairment) isDown(from, to *Node) bool {
 	if times, ok := flapping[i.fault]; ok {
 		return time.Since(i.began)%(times.down+times.up) < times.down
 	}
-	return i.fault == NoSend && i.link(from, to) || i.fault == NoReceive && i.link(to, from)
+	return i.fault == Down || i.fault == NoSend && i.link(from, to) || i.fault == NoReceive && i.link(to, from)
 }
 
 // loses decides the fate of one attempt to send a flight.

@@ -14,14 +14,26 @@ import (
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
-// These are the times of open-iscsi and multipathd after "ashlar host attach": see docs/linux.md, "Timeouts".
+// HostTimers are the timeouts in which operating systems differ.
+type HostTimers struct {
+	// Ping is the silence after which the host pings, and also how long it waits for the reply.
+	Ping time.Duration
+	// FailAfter is how long a path without a connection holds its commands.
+	FailAfter time.Duration
+}
+
+// AttachedLinux has the times after "ashlar host attach", and DefaultLinux those of open-iscsi: see docs/linux.md, "Timeouts".
+var (
+	AttachedLinux = HostTimers{Ping: 2 * time.Second, FailAfter: 5 * time.Second}
+	DefaultLinux  = HostTimers{Ping: 5 * time.Second, FailAfter: 5 * time.Second}
+	Windows       = HostTimers{Ping: 30 * time.Second, FailAfter: 15 * time.Second}
+)
+
+// These are the times of open-iscsi and multipathd.
 const (
-	pingInterval, pingTimeout = 2 * time.Second, 2 * time.Second
 	// loginMax limits a login, and loginPause precedes the next one.
 	loginMax, loginPause = 15 * time.Second, 2 * time.Second
-	// failAfter is how long a path without a connection holds its commands.
-	failAfter  = 5 * time.Second
-	checkEvery = 5 * time.Second
+	checkEvery           = 5 * time.Second
 )
 
 // PathReturnMax is how long a Multipath host needs to use a failed path again.
@@ -52,11 +64,21 @@ type Multipath struct {
 	mu      sync.Mutex
 	paths   []*hostPath
 	current *hostPath
+	losses  Losses
+}
+
+// Losses counts what has happened to the paths of a host.
+type Losses struct {
+	// Resets are the connections that a gateway has ended, and Timeouts those that the host has given up.
+	Resets, Timeouts int
+	// Refusals are the logins that a gateway has answered with an error.
+	Refusals int
 }
 
 // hostPath leads through one gateway. Multipath.mu guards its other fields.
 type hostPath struct {
-	gateway *Gateway
+	gateway   *Gateway
+	failAfter time.Duration
 	// session is nil while there is no login. lost is when the last one has ended.
 	session *initiator.Session
 	lost    time.Time
@@ -66,7 +88,7 @@ type hostPath struct {
 
 // priority keeps the result of the last check for failAfter after the loss of the connection.
 func (p *hostPath) priority() priority {
-	if p.session == nil && time.Since(p.lost) >= failAfter {
+	if p.session == nil && time.Since(p.lost) >= p.failAfter {
 		return failed
 	}
 	return p.checked
@@ -74,24 +96,29 @@ func (p *hostPath) priority() priority {
 
 // NewMultipath returns a host for a logical unit that it may use. It starts to log in at once.
 func (c *Cluster) NewMultipath(cfg initiator.Config) *Multipath {
-	return c.newMultipath(context.Background(), cfg)
+	return c.newMultipath(context.Background(), AttachedLinux, cfg)
 }
 
 // NewMultipathOn is NewMultipath for a host with a node from NewHostNode.
 func (c *Cluster) NewMultipathOn(node *simnet.Node, cfg initiator.Config) *Multipath {
-	return c.newMultipath(node.Context(context.Background()), cfg)
+	return c.NewMultipathWith(node, AttachedLinux, cfg)
 }
 
-func (c *Cluster) newMultipath(ctx context.Context, cfg initiator.Config) *Multipath {
+// NewMultipathWith is NewMultipathOn for a host with other timers.
+func (c *Cluster) NewMultipathWith(node *simnet.Node, timers HostTimers, cfg initiator.Config) *Multipath {
+	return c.newMultipath(node.Context(context.Background()), timers, cfg)
+}
+
+func (c *Cluster) newMultipath(ctx context.Context, timers HostTimers, cfg initiator.Config) *Multipath {
 	ctx, cancel := context.WithCancel(ctx)
 	h := &Multipath{cancel: cancel}
 	for _, g := range c.Gateways {
-		h.paths = append(h.paths, &hostPath{gateway: g})
+		h.paths = append(h.paths, &hostPath{gateway: g, failAfter: timers.FailAfter})
 	}
 	h.current = h.paths[0]
 	cfg.LoginTimeout = loginMax
-	cfg.PingInterval = pingInterval
-	cfg.PingTimeout = pingTimeout
+	cfg.PingInterval = timers.Ping
+	cfg.PingTimeout = timers.Ping
 	for _, p := range h.paths {
 		h.running.Go(func() { h.stayLoggedIn(ctx, p, cfg) })
 		h.running.Go(func() {
@@ -113,11 +140,39 @@ func (h *Multipath) Close() {
 func (h *Multipath) stayLoggedIn(ctx context.Context, p *hostPath, cfg initiator.Config) {
 	cfg.Portal = p.gateway.Address
 	for ctx.Err() == nil {
-		if s, err := initiator.Dial(ctx, cfg); err == nil {
+		s, err := initiator.Dial(ctx, cfg)
+		if err == nil {
 			h.keep(ctx, p, s)
+			err = s.Ready(ctx)
+		}
+		if ctx.Err() == nil {
+			h.count(err, s != nil)
 		}
 		_ = wait.Sleep(ctx, loginPause) // the loop ends with ctx
 	}
+}
+
+// count records the error that has ended a session or a login.
+func (h *Multipath) count(err error, loggedIn bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch _, refused := errors.AsType[*initiator.LoginError](err); {
+	case refused:
+		h.losses.Refusals++
+	case errors.Is(err, initiator.ErrPingTimeout):
+		h.losses.Timeouts++
+	case loggedIn:
+		h.losses.Resets++
+	}
+}
+
+// TakeLosses returns the losses since the last call.
+func (h *Multipath) TakeLosses() Losses {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	losses := h.losses
+	h.losses = Losses{}
+	return losses
 }
 
 // keep gives a path a session until that ends. A new path is checked at once, and a failed one at its usual time.

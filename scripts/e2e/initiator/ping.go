@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// errPingTimeout ends a session whose target has been silent for too long.
-var errPingTimeout = errors.New("no reply to a ping")
+// ErrPingTimeout ends a session whose target has been silent for too long.
+var ErrPingTimeout = errors.New("no reply to a ping")
 
 // pingLoop works like the timer of the Linux initiator: it pings a target that has sent no PDU for PingInterval, and ends
 // the session if none follows within PingTimeout.
@@ -23,7 +23,7 @@ func (s *Session) pingLoop() error {
 			timer.Reset(s.cfg.PingInterval)
 		case <-timer.C:
 			if pinged {
-				return errPingTimeout
+				return ErrPingTimeout
 			}
 			pinged = true
 			s.ping()
