@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 	"testing"
@@ -176,18 +177,16 @@ func TestMoveToUnreachableDisk(t *testing.T) {
 	})
 }
 
-// TestMoveWithSilentGateway: a gateway without heartbeats may still serve hosts, so the move waits until it returns or is
-// removed.
+// TestMoveWithSilentGateway: a gateway without heartbeats may still serve the hosts that it had, so the move waits until it
+// returns or is removed.
 func TestMoveWithSilentGateway(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newRack(t, threeDisks, "gateways=2")
 		v := r.attach("golden", r.golden())
 		v.write(0, mib)
-		v.client.Close()
-		r.await("the logout", func() bool { return !strings.Contains(r.run("session list"), hostName) })
+		r.await("the login", func() bool { return strings.Contains(r.run("session list"), hostName) })
 		const why = "gateway gateway-1 is down or cannot reach the metaserver"
 
-		// The gateway still counts as up, and its last report has no session.
 		r.Gateways[0].Cut(r.Active().Daemon)
 		v.run("volume move VOL")
 		r.moveSays("golden", metav1.MoveState_MOVE_STATE_RUNNING, why)
@@ -198,16 +197,56 @@ func TestMoveWithSilentGateway(t *testing.T) {
 		r.Heal()
 		v.awaitMove(metav1.MoveState_MOVE_STATE_DONE)
 
-		r.Gateways[1].Stop()
-		v.run("volume move VOL --wait")
-
-		r.Gateways[1].Start()
-		r.healthy()
+		r.path("golden", hostName, 1)
+		time.Sleep(2 * time.Second) // for the session report
 		r.Gateways[1].Kill()
 		v.run("volume move VOL")
 		r.moveSays("golden", metav1.MoveState_MOVE_STATE_RUNNING, "ashlar gateway remove gateway-2")
 		r.run("gateway remove gateway-2")
 		v.awaitMove(metav1.MoveState_MOVE_STATE_DONE)
+		v.whole("moved")
+	})
+}
+
+// TestMoveWithUnusedGateway: a gateway that no host of the volume uses blocks no move, whether it has stopped, has crashed or
+// is cut off. A host that logs in there later gets nothing from the old copy, also when that is deleted.
+func TestMoveWithUnusedGateway(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, threeDisks, "gateways=2")
+		v := r.attach("golden", r.golden())
+		unused := r.Gateways[1]
+		for _, end := range []func(){unused.Stop, unused.Kill} {
+			end()
+			v.run("volume move VOL --wait --timeout 1m")
+			unused.Start()
+			r.healthy()
+		}
+
+		earlier := r.path("golden", hostName, 1) // the gateway can then issue the host's epochs itself
+		must(t, earlier.Write(t.Context(), 0, 512, v.want[:4096]))
+		earlier.Close()
+		time.Sleep(2 * time.Second) // for the session report
+		unused.Cut(r.Active().Daemon)
+		v.run("volume move VOL --wait --timeout 1m")
+		v.write(0, 2*mib)
+		late := r.path("golden", hostName, 1)
+		copy(v.want, bytes.Repeat([]byte{7}, 4096))
+		got := make([]byte, 4096)
+		done := make(chan error, 2)
+		go func() { done <- late.Write(t.Context(), 0, 512, v.want[:4096]) }()
+		go func() { done <- late.Read(t.Context(), mib/512, 512, got) }()
+		select {
+		case err := <-done:
+			t.Fatalf("a command has ended at the gateway with the old placement: %v", err)
+		case <-time.After(time.Minute):
+		}
+
+		r.Heal()
+		must(t, <-done)
+		must(t, <-done)
+		if !bytes.Equal(got, v.want[mib:][:len(got)]) {
+			t.Error("the host has read the old copy")
+		}
 		v.whole("moved")
 	})
 }

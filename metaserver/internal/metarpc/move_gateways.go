@@ -28,11 +28,14 @@ func (m MoveGateways) InUse(volume layout.VolumeID) bool {
 // CheckReady returns a *catalog.MoveWaitError unless the hosts of a volume could continue on other copysets:
 //
 //   - Each gateway confirms a new revision of the exports now, so it will learn of the switch. That includes gateways that
-//     have reported no sessions, because hosts can log in while a gateway is cut off from the metaserver.
+//     have reported no sessions, because a host may have logged in since.
 //   - Each gateway with sessions has reached the voters of the copysets. Those of other volumes count too, because a
 //     gateway that cannot reach an exported volume is reported as unavailable to all its hosts.
 //
-// A gateway that has reported its stop, and had no sessions of the volume, is exempt. So are all if no host has access.
+// A gateway that is down or has stopped is exempt if it had no sessions of the volume. So are all if no host has access.
+//
+// These checks only keep hosts from waiting. Data is safe without them: the old copy is sealed before the switch, and stays so
+// when it is deleted. A gateway that is only cut off and takes a login later thus holds its commands until it has the exports.
 func (m MoveGateways) CheckReady(ctx context.Context, volume layout.VolumeID, copysets []layout.CopysetID) error {
 	targets := m.Catalog.Moves.OpenTargets(volume)
 	if len(targets) == 0 {
@@ -59,7 +62,7 @@ func (m MoveGateways) CheckReady(ctx context.Context, volume layout.VolumeID, co
 func (m MoveGateways) checkReports(targets []string, copysets []layout.CopysetID) (gateways []topology.Serving, _ error) {
 	withSessions := m.Paths.GatewaysOf(targets)
 	for _, g := range m.Topology.Gateways.All() {
-		if g.Left && !withSessions[g.ID] {
+		if (g.Left || g.Down) && !withSessions[g.ID] {
 			continue
 		}
 		if g.Down {
