@@ -99,3 +99,19 @@ func TestAvoidedPath(t *testing.T) {
 		v.during(14, "afterwards", "[[2] [1 2]]")
 	})
 }
+
+// A metaserver that hears only the gateway on its own machine does not take a logout there for the end of all paths.
+func TestCutOffMetaserverKeepsCandidates(t *testing.T) {
+	test(t, func(t *testing.T, v *bench) {
+		v.gateways[3] = true
+		for g := range uint64(3) {
+			v.loggedIn(g+1, true)
+		}
+		v.during(4, "at first", "[none [1 2 3]]")
+		v.gateways[2], v.gateways[3] = false, false
+		v.sessions(1)
+		v.failover()
+		v.gateways[2], v.gateways[3] = true, true
+		v.during(1, "in the next term", "[[2 3]]")
+	})
+}

@@ -208,8 +208,9 @@ func (p *Paths) Report(gateway uint64, sessions []*metav1.Session, timedOut []*m
 }
 
 // pruneLocked drops the paths through gateways that were removed, and the lost paths of hosts that were unbound or have
-// logged out.
+// logged out. While most gateways seem down, a host that has left one may well be working at the others.
 func (p *Paths) pruneLocked(serving map[uint64]bool) {
+	blind := mostAreDown(serving)
 	inUse := func(l Login) bool {
 		return slices.ContainsFunc(p.mu.gateways[l], func(g uint64) bool {
 			s := p.mu.logins[g][l]
@@ -222,7 +223,7 @@ func (p *Paths) pruneLocked(serving map[uint64]bool) {
 			if up && s.lost == "" {
 				continue
 			}
-			if !known || !p.o.Serves(l.Target, l.Initiator) || s.ended && !inUse(l) {
+			if !known || !p.o.Serves(l.Target, l.Initiator) || s.ended && !blind && !inUse(l) {
 				p.dropLocked(l, gateway)
 			}
 		}
