@@ -81,9 +81,13 @@ func newExportsWith(m *metav1.Exports, self uint64, paths []*metav1.Gateway) (*e
 	}
 	var here *metav1.Gateway
 	var down []target.Portal // listed last, because hosts try the portals in order
+	running := 0
 	for _, g := range paths {
 		if g.GetId() == self {
 			here = g
+		}
+		if g.GetUp() {
+			running++
 		}
 		list := &e.targets.Portals
 		if !g.GetUp() && g != here {
@@ -104,6 +108,10 @@ func newExportsWith(m *metav1.Exports, self uint64, paths []*metav1.Gateway) (*e
 	for _, h := range m.GetHostPaths() {
 		l := target.Login{Target: h.GetTarget(), Initiator: h.GetInitiator()}
 		e.targets.HostPaths[l] = h.GetGateways()
+		// A metaserver that considers this gateway down may be cut off itself, and must not draw the hosts to its machine.
+		if !here.GetUp() && len(h.GetGateways()) == running {
+			e.targets.HostPaths[l] = append(slices.Clone(h.GetGateways()), self)
+		}
 		if used := h.GetUsed(); len(used) > 0 {
 			e.targets.Used[l] = used
 		}

@@ -163,3 +163,19 @@ func TestExportsAvoidedGateway(t *testing.T) {
 		t.Errorf("elsewhere %v, gateways %+v", got, e.targets.Gateways)
 	}
 }
+
+// A gateway that is considered down stays a candidate of the hosts that are logged in at all others.
+func TestExportedPathsOfGatewayThatSeemsDown(t *testing.T) {
+	e, err := newExports(&metav1.Exports{
+		Gateways:  []*metav1.Gateway{{Id: 1, Up: true}, {Id: 2, Up: true}, {Id: 3}},
+		HostPaths: []*metav1.HostPaths{{Initiator: "everywhere", Gateways: []uint64{1, 2}}, {Initiator: "single", Gateways: []uint64{1}}},
+	}, 3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for host, want := range map[string][]uint64{"everywhere": {1, 2, 3}, "single": {1}} {
+		if got := e.targets.HostPaths[target.Login{Initiator: host}]; !slices.Equal(got, want) {
+			t.Errorf("%s has the candidates %v, want %v", host, got, want)
+		}
+	}
+}

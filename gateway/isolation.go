@@ -12,8 +12,6 @@ import (
 const (
 	// isolationEvery is how often the gateway checks whether it is isolated.
 	isolationEvery = 250 * time.Millisecond
-	// testLinksEvery is the shortest time between two tests of the links.
-	testLinksEvery = time.Second
 	// readmitAfter is how long the links must work before hosts may return early. Linux has failed over by then.
 	readmitAfter = 6 * time.Second
 )
@@ -22,8 +20,8 @@ const (
 type isolation struct {
 	// avoided means that a command has waited, and that ALUA directs hosts to other gateways.
 	avoided bool
-	// failedAt is when a link was last late or down, and testedAt when the links were last tested.
-	failedAt, testedAt time.Time
+	// failedAt is when most links were last late or down.
+	failedAt time.Time
 }
 
 // watchIsolation sends multipath hosts away while the gateway is isolated, until ctx ends.
@@ -41,8 +39,7 @@ func (g *Gateway) watchIsolation(ctx context.Context) error {
 }
 
 func (g *Gateway) checkIsolation(state *isolation, p *portal.Portal) {
-	if time.Since(state.testedAt) >= testLinksEvery && p.HasSlowCommand() {
-		state.testedAt = time.Now()
+	if p.HasSlowCommand() {
 		g.router.TestLinks()
 	}
 	switch quality := g.serviceQuality(); {

@@ -11,8 +11,8 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/network"
 )
 
-// linkGrace is how long an address has to be without a link before it is down, so that a bond's failover does not count.
-const linkGrace = 2 * time.Second
+// linkGrace is how long an address has to be without a link before it is down, so that an outage of 3 s does not count.
+const linkGrace = 4 * time.Second
 
 // portalLinks is the state of a gateway's portals. It is never modified, and its zero value has no fault.
 type portalLinks struct {

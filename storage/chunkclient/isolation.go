@@ -1,64 +1,76 @@
 package chunkclient
 
 import (
+	"time"
+
 	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// testBytes is the padding that one test sends to all chunkservers together.
-const testBytes = 128 << 10
+const (
+	// testBytes is the padding that a test sends to one chunkserver. testRate limits the average over all, in bytes per second.
+	testBytes, testRate = 16 << 10, 128 << 10
+	// testPauseMin is the shortest time between two tests.
+	testPauseMin = 2 * time.Second
+)
 
 // TestLinks sends large packets over all direct links, so that those that lose them become late. Otherwise only the links
-// that requests are waiting for would.
+// that requests are waiting for would. It does nothing if the last test was too recent.
 func (r *Router) TestLinks() {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Now().Before(r.mu.nextTest) {
+		return
+	}
+	r.mu.nextTest = time.Now().Add(max(testPauseMin, time.Duration(len(r.mu.links))*time.Second*testBytes/testRate))
 	for _, l := range r.mu.links {
 		if l, ok := l.Link.(*routes); ok {
 			if conn := l.direct.small.conn.Load(); conn != nil {
-				conn.Test(testBytes / len(r.mu.links))
+				conn.Test(testBytes)
 			}
 		}
 	}
 }
 
-// Isolation returns Good unless the network impairs the direct links to a majority of the members of at least three
-// quarters of the copysets. In that case it returns the quality of the worst link. Chunkservers that are stopped or have
-// slow disks do not count.
+// Isolation returns the worst quality that the network gives the direct links to a majority of the members of at least three
+// quarters of the copysets. Chunkservers that are stopped or have slow disks count as good.
 func (r *Router) Isolation() linkquality.Level {
-	worst := linkquality.Good
-	impaired := map[layout.ChunkserverID]bool{}
+	impaired := map[layout.ChunkserverID]linkquality.Level{}
 	r.mu.RLock()
 	dir := r.mu.dir
 	for cs, l := range r.mu.links {
 		if l, ok := l.Link.(*routes); ok {
 			if quality := l.direct.network(); quality != linkquality.Good {
-				impaired[cs] = true
-				worst = max(worst, quality)
+				impaired[cs] = quality
 			}
 		}
 	}
 	r.mu.RUnlock()
-	if worst == linkquality.Good {
-		return worst
-	}
-
-	behind := 0
-	for _, members := range dir.Members {
-		n := 0
-		for _, cs := range members {
-			if impaired[cs] {
-				n++
-			}
-		}
-		if 2*n > len(members) {
-			behind++
-		}
-	}
-	if behind == 0 || 4*behind < 3*len(dir.Members) {
+	if len(impaired) == 0 {
 		return linkquality.Good
 	}
-	return worst
+	return isolationOf(dir.Members, impaired)
+}
+
+func isolationOf(copysets map[layout.CopysetID][]layout.ChunkserverID, links map[layout.ChunkserverID]linkquality.Level) linkquality.Level {
+	for level := linkquality.Down; level > linkquality.Good; level-- {
+		behind := 0
+		for _, members := range copysets {
+			n := 0
+			for _, cs := range members {
+				if links[cs] >= level {
+					n++
+				}
+			}
+			if 2*n > len(members) {
+				behind++
+			}
+		}
+		if behind > 0 && 4*behind >= 3*len(copysets) {
+			return level
+		}
+	}
+	return linkquality.Good
 }
 
 // network returns the worse stream's quality, as far as it is due to the network.

@@ -62,6 +62,8 @@ type Router struct {
 		links   map[layout.ChunkserverID]*link
 		lost    map[layout.ChunkserverID]bool
 		closed  bool
+		// nextTest is the earliest time of the next TestLinks.
+		nextTest time.Time
 	}
 }
 

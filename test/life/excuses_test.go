@@ -66,8 +66,8 @@ var delays = []delay{
 	{`linux.md, "Timeouts": a path that has failed returns with its next check`, func(l *life, o *operation) time.Duration {
 		return when(o.host.isMultipath() && latest(l.gatewaysLost, l.quorumLost).After(o.start), testcluster.PathReturnMax)
 	}},
-	{`linux.md, "Timeouts": "A path that loses many packets"`, func(l *life, o *operation) time.Duration {
-		return when(o.host.isMultipath() && l.pathLossy.After(o.start), 5*time.Second)
+	{`reliability.md, "Half-broken networks": a multipath host may pause for 15 s`, func(l *life, o *operation) time.Duration {
+		return when(o.host.isMultipath() && latest(l.gatewayCut, l.networkCut).After(o.start), 5*time.Second)
 	}},
 	{`reference/scsi.md, "Reservations": PREEMPT AND ABORT ends commands without a status`, func(_ *life, o *operation) time.Duration {
 		return when(!o.host.aborted.Before(o.start), hostTimeout)

@@ -70,7 +70,6 @@ func (t *truth) followImpair(args []string) {
 		t.isolate(d.Name)
 		if len(args) > 2 && isGateway(d) {
 			t.hostsCut = true
-			t.losesHostPackets = t.losesHostPackets || simnet.Fault(args[1]) == simnet.Loss
 			t.unreachable[d.Name] = true
 		}
 	}

@@ -31,9 +31,6 @@ type truth struct {
 	spoiled bool
 	// hostsCut is set while the packets between the hosts and a gateway are dropped.
 	hostsCut bool
-	// losesHostPackets is set while a gateway's link to the hosts has simnet.Loss, and pathLossy is the last time of that.
-	losesHostPackets bool
-	pathLossy        time.Time
 	// systemDisks has the machines whose system disks were ever filled. The value is true while they are.
 	systemDisks map[string]bool
 	// metadataLost is set from the loss of etcd's data until the restore. restoreFrom is the file for that, or empty.
@@ -238,7 +235,6 @@ func (t *truth) follow(words []string) {
 		clear(t.unreachable)
 		clear(t.links)
 		t.hostsCut = false
-		t.losesHostPackets = false
 		t.delayed = false
 	case "system-disk":
 		t.systemDisks[words[1]] = words[2] != "0"
@@ -334,7 +330,6 @@ func (t *truth) updateNetwork() {
 	t.unmanaged.update(!active || etcdTroubled || gatewayAlone)
 	mark(&t.etcdTroubled, etcdTroubled)
 	mark(&t.gatewaysLost, !slices.ContainsFunc(t.world.Gateways, serves))
-	mark(&t.pathLossy, t.losesHostPackets)
 	mark(&t.gatewayCut, gatewayCut)
 	mark(&t.networkCut, len(t.cutOff) > 0)
 	mark(&t.obscured, slices.ContainsFunc(t.world.Metaservers, func(m *testcluster.Metaserver) bool { return t.cutOff[m.Name] }))

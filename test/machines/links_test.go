@@ -17,9 +17,8 @@ import (
 )
 
 const (
-	// linkPauseMax is the longest pause of a multipath host that docs/reliability.md allows. hostLossPauseMax applies to its
-	// exceptions, in which the host's own path loses packets.
-	linkPauseMax, hostLossPauseMax = 10 * time.Second, 15 * time.Second
+	// linkPauseMax is the longest pause of a multipath host that docs/reliability.md allows.
+	linkPauseMax = 15 * time.Second
 	// linkFaultTime is how long each fault lasts.
 	linkFaultTime = 30 * time.Second
 	// flapDown and flapUp are the phases of a link that flaps.
@@ -188,11 +187,7 @@ func TestFaultLinks(t *testing.T) {
 				time.Sleep(linkFaultTime)
 				checkStatus(machines[1], f.name)
 				end()
-				limit := linkPauseMax
-				if link.hosts && (f.name == "large-packets-in" || f.name == "loss-30") {
-					limit = hostLossPauseMax
-				}
-				checkPauses(t, f.name, slices.Concat(hosts[at:], hosts[:at]), limit)
+				checkPauses(t, f.name, slices.Concat(hosts[at:], hosts[:at]))
 			}
 			for _, h := range hosts {
 				h.Stop()
@@ -242,11 +237,11 @@ func checkStatus(m *machine, fault string) {
 }
 
 // checkPauses checks the operations of a fault that has just ended. The first host prefers the faulty machine.
-func checkPauses(t *testing.T, fault string, hosts []*e2e.Workload, limit time.Duration) {
-	time.Sleep(limit) // for the operations that are still waiting
+func checkPauses(t *testing.T, fault string, hosts []*e2e.Workload) {
+	time.Sleep(linkPauseMax) // for the operations that are still waiting
 	var pauses []time.Duration
 	for _, h := range hosts {
-		report := h.Check(fault, limit)
+		report := h.Check(fault, linkPauseMax)
 		pauses = append(pauses, report.Latency.Max().Round(100*time.Millisecond))
 	}
 	t.Logf("%s: the hosts paused for %v", fault, pauses)

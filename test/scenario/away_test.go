@@ -21,7 +21,7 @@ import (
 )
 
 // awayPauseMax limits the pause of a multipath host.
-const awayPauseMax = 10 * time.Second
+const awayPauseMax = 15 * time.Second
 
 // passiveHost handles its paths as Linux does, but has no timeouts: it leaves a path only if the gateway ends the connection.
 type passiveHost struct {
@@ -299,8 +299,8 @@ func TestStalledPath(t *testing.T) {
 	watchThree(t, func(t *testing.T, w *watched) {
 		h := w.newPassiveHost(3)
 		w.Gateways[0].ImpairHosts(simnet.LargePackets)
-		h.pausesBriefly(10 * time.Second)
-		for range 6 {
+		h.pausesBriefly(25 * time.Second) // the host may be silent until it is let in again
+		for range 5 {
 			if longest := h.keepUsing(10 * time.Second); longest > time.Second {
 				t.Errorf("a later command took %v", longest)
 			}
@@ -326,6 +326,49 @@ func TestLossyPath(t *testing.T) {
 		h.pausesBriefly(time.Minute)
 		h.returns()
 	})
+}
+
+// TestSlowPath: a multipath host keeps a path of 60 kB/s, and completes commands that take 17 s on it.
+func TestSlowPath(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newBusyRack(t)
+		h := r.hosts[2] // Linux would give up, because the replies to its pings wait behind the data
+		h.node.Port().SetRate(simnet.Mbit / 2)
+		for _, move := range []func(*initiator.Session, context.Context, uint64, int, []byte) error{
+			(*initiator.Session).Write, (*initiator.Session).Read,
+		} {
+			must(t, h.DoContext(t.Context(), func(ctx context.Context, s *initiator.Session) error { return move(s, ctx, 0, 512, make([]byte, mib)) }))
+		}
+		if losses := h.TakeLosses(); losses != (testcluster.Losses{}) {
+			t.Errorf("the host has had %+v", losses)
+		}
+	})
+}
+
+// TestNewHostStays: a host whose login is in no exports is not known to have another path, so it is not sent away.
+func TestNewHostStays(t *testing.T) {
+	for name, fault := range map[string]func(*watched){
+		"stalled path":     func(w *watched) { w.Gateways[0].ImpairHosts(simnet.LargePackets) },
+		"isolated gateway": func(w *watched) { w.Machines[0].Impair(simnet.NoReceive) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			watchThree(t, func(t *testing.T, w *watched) {
+				w.Must("wait healthy")
+				s, err := initiator.Dial(t.Context(), initiator.Config{Portal: w.Gateways[0].Address, Target: dbTarget, Name: hostName})
+				must(t, err)
+				defer s.Close()
+				must(t, s.Ready(t.Context()))
+				must(t, s.Write(t.Context(), 0, 512, make([]byte, 512)))
+				w.Must("kill meta-1 meta-2")
+				fault(w)
+				read := make(chan error, 1)
+				go func() { read <- s.Read(t.Context(), 0, 512, make([]byte, 64<<10)) }()
+				time.Sleep(20 * time.Second)
+				w.Heal()
+				must(t, <-read)
+			})
+		})
+	}
 }
 
 // TestStalledLastPath: the status names the link of a host that has no other, until data passes again.

@@ -81,7 +81,7 @@ func TestOutdatedGatewaySendsHostsAway(t *testing.T) {
 		began := time.Now()
 		select {
 		case <-holder.Done():
-		case <-time.After(5 * time.Second):
+		case <-time.After(10 * time.Second): // a failover takes 5 s more
 			t.Fatal("the host is still waiting at the outdated gateway")
 		}
 		must(t, otherPath.write())

@@ -9061,7 +9061,7 @@ type Exports struct {
 	Gone *ExportsGone `protobuf:"bytes,11,opt,name=gone,proto3" json:"gone,omitempty"`
 	// lost_chunkservers are all chunkservers that a salvage has removed, ascending. The gateway sends them no requests.
 	LostChunkservers []uint64 `protobuf:"varint,12,rep,packed,name=lost_chunkservers,json=lostChunkservers,proto3" json:"lost_chunkservers,omitempty"`
-	// host_paths has the hosts that are logged in to a target at some of the running gateways, but not at all of them.
+	// host_paths has the hosts that are logged in to a target. Up to release 0.5.0, it omits those at all running gateways.
 	HostPaths     []*HostPaths `protobuf:"bytes,430,rep,name=host_paths,json=hostPaths,proto3" json:"host_paths,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

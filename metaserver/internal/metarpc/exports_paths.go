@@ -8,13 +8,13 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 )
 
-// addHostPaths adds what the gateways of x need to choose optimized paths that the hosts have. A host that is logged in at
-// all running gateways needs no entry.
+// addHostPaths adds what the gateways of x need to choose optimized paths that the hosts have, and to know whether a host
+// can be sent to another path.
 //
-// Neither does a host at a gateway of release 0.3.0 or earlier get one: that gateway would ignore it, and contradict the
-// others. Such hosts are directed with avoidAllBut.
+// The candidates of a host at a gateway of release 0.3.0 or earlier are left out: that gateway would ignore them, and
+// contradict the others. Such hosts are directed with avoidAllBut.
 //
-// If there are too many gateways to list them all, each host gets an entry, for the gateways that it uses.
+// If there are too many gateways to list them all, each entry also has the gateways that the host uses.
 func addHostPaths(x *metav1.Exports, all []inventory.Candidates) {
 	var up []uint64
 	for _, g := range x.GetGateways() {
@@ -26,18 +26,17 @@ func addHostPaths(x *metav1.Exports, all []inventory.Candidates) {
 	common := up
 	for _, c := range all {
 		own := intersect(c.Gateways, up)
-		entry := &metav1.HostPaths{Target: c.Target, Initiator: c.Initiator, Gateways: up}
+		entry := &metav1.HostPaths{Target: c.Target, Initiator: c.Initiator}
 		if large {
 			entry.Used = c.Used
 		}
 		switch {
-		case len(own) == 0 || len(own) == len(up):
 		case len(intersect(c.Legacy, up)) == 0:
 			entry.Gateways = own
 		case len(own) > 1: // a host with one gateway cannot alternate, and must not draw all others there
 			common = intersect(common, own)
 		}
-		if large || len(entry.GetGateways()) < len(up) {
+		if large || len(entry.GetGateways()) > 0 {
 			x.HostPaths = append(x.HostPaths, entry)
 		}
 	}

@@ -19,7 +19,7 @@ func TestHostPaths(t *testing.T) {
 		hosts          []inventory.Candidates
 		paths, avoided string
 	}{
-		{"at all gateways", []inventory.Candidates{host(ids{1, 2, 3, 4}), host(ids{1, 2, 3, 4}, 1)}, "[]", "[4]"},
+		{"at all gateways", []inventory.Candidates{host(ids{1, 2, 3, 4}), host(ids{1, 2, 3, 4}, 1)}, "[[1 2 3 4]]", "[4]"},
 		{"at some", []inventory.Candidates{host(ids{1, 2}), host(ids{4, 5})}, "[[1 2] [4]]", "[4]"},
 		{"at none that is offered", []inventory.Candidates{host(ids{5}), host(ids{6}, 6)}, "[]", "[4]"},
 		{"an old gateway that is down", []inventory.Candidates{host(ids{1, 2}, 5)}, "[[1 2]]", "[4]"},

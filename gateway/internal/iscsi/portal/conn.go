@@ -84,7 +84,7 @@ func (c *conn) serve() {
 	c.noteLogin()
 	c.p.timeouts.forget(c.login)
 	c.log.Log(sessionLevel(r.entry), "logged in", zap.String("initiator", r.entry.Initiator()), zap.String("target", r.entry.Target()))
-	c.probeIfStalled()
+	c.probeIfSuspect()
 	c.serveSession()
 }
 

@@ -14,10 +14,8 @@ import (
 )
 
 const (
-	// slowTicks is the time after which a command is slow.
-	slowTicks = 2
-	// patienceTicks is how long a command may wait at an isolated gateway (2.5 s).
-	patienceTicks = 10
+	// slowTicks is the time after which a command is slow (2 s).
+	slowTicks = 8
 	// awayFor is how long the logins of a host that was sent away are refused. A host that can log in again within 15 s may
 	// retry on the same path, and one without any path for 35 s may fail its I/O.
 	awayFor = 20 * time.Second
@@ -79,7 +77,7 @@ func (e *evictions) refuses(l target.Login) bool {
 	return time.Now().Before(e.last[l].until)
 }
 
-// HasSlowCommand reports whether a command has run for about half a second.
+// HasSlowCommand reports whether a command has run for about 2 s.
 func (p *Portal) HasSlowCommand() bool {
 	return slices.ContainsFunc(p.runners(), func(r *runner) bool { return r.longestRun() >= slowTicks })
 }
@@ -97,7 +95,7 @@ func (p *Portal) EvictWaiting() (waiting bool) {
 		}
 		waiting = true
 		// If the exports show no other path, they may be right, so the host is sent away only once.
-		if p.isMultipath(l) || p.registry.MayHaveOtherPath(l, p.cfg.Port.Group) && !p.evictions.has(l) {
+		if p.isMultipath(l) || p.mayBeMultipath(l) && !p.evictions.has(l) {
 			p.evict(l, runners)
 		}
 	}
@@ -147,6 +145,10 @@ func (p *Portal) ForgetEvictions() {
 
 func (p *Portal) isMultipath(l target.Login) bool {
 	return p.registry.HasOtherPath(l, p.cfg.Port.Group)
+}
+
+func (p *Portal) mayBeMultipath(l target.Login) bool {
+	return p.registry.MayHaveOtherPath(l, p.cfg.Port.Group)
 }
 
 func (r *runner) hostLogin() target.Login {

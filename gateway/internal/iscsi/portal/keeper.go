@@ -127,9 +127,8 @@ func (c *conn) checkTime() {
 	cfg := &c.p.cfg
 	interval := cfg.PingInterval
 	if c.watch.path != (pathKey{}) {
-		multipath := c.p.isMultipath(c.watch.path.Login)
-		c.checkStall(multipath)
-		if multipath {
+		c.checkStall()
+		if c.p.isMultipath(c.watch.path.Login) {
 			interval = min(interval, multipathPingInterval)
 		}
 	}

@@ -73,7 +73,7 @@ func (e *loginEnv) LookupTarget(initiator, name string) login.TargetInfo {
 		info.Redirect = nil
 	}
 	l := target.Login{Target: name, Initiator: initiator}
-	e.sentAway = e.p.stalls.noteLogin(pathKey{l, e.host, e.local}) || e.p.evictions.refuses(l)
+	e.sentAway = e.p.stalls.refuses(pathKey{l, e.host, e.local}) || e.p.evictions.refuses(l)
 	info.Unavailable = info.Unavailable || e.sentAway
 	return info
 }

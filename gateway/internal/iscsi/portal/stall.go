@@ -11,10 +11,15 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 )
 
+// Ticks do not count the time for which this process hangs.
 const (
-	// A transfer has stalled if it has neither ended nor advanced by stallBytes within stallTicks (2 s). Ticks do not count
-	// the time for which this process hangs.
-	stallTicks, stallBytes = 8, 256 << 10
+	// patienceTicks is how long data may make no progress, and a command may wait at an isolated gateway (7 s). TCP doubles
+	// the pause between its retransmissions, so an outage of 3 s can stop a connection for more than twice as long.
+	patienceTicks = 28
+	// suspectTicks is the time without progress after which a path is suspect (2 s). A host may give up a connection before
+	// patienceTicks, so its next one is on trial for trialTicks. The login has just shown that the network is up, so
+	// suspectTicks are enough then.
+	suspectTicks, trialTicks = 8, 16
 	// largeMin is the least output that may have been lost for its size. A host that acknowledges not even less is paused or
 	// off, which is left to PingTimeout.
 	largeMin = 1024
@@ -28,35 +33,35 @@ var errStalled = errors.New("portal: data does not get through: check the MTU an
 
 // transfer measures one direction of a connection. The zero value has nothing pending.
 type transfer struct {
-	// goal is the byte count to be reached, or 0. ticks counts the ticks since it was set.
-	goal  uint64
-	ticks int
+	pending bool
+	// done is the byte count at the last tick, and idle the number of ticks for which it has not changed.
+	done uint64
+	idle int
 }
 
-// tick reports whether the transfer has stalled. done counts the bytes so far, and pending those that should follow.
-func (t *transfer) tick(done, pending uint64) (stalled bool) {
-	switch {
-	case pending == 0:
-		*t = transfer{}
-	case t.goal == 0 || done >= t.goal:
-		*t = transfer{goal: done + pending}
-	default:
-		t.ticks++
+// tick returns for how many ticks bytes have been pending without any progress. done counts the bytes so far.
+func (t *transfer) tick(done uint64, pending bool) (idle int) {
+	if pending && t.pending && done == t.done {
+		t.idle++
+	} else {
+		*t = transfer{pending: pending, done: done}
 	}
-	return t.ticks >= stallTicks
+	return t.idle
 }
 
 // stallWatch finds out whether data gets through on a connection. runner.mu guards all fields except path.
 type stallWatch struct {
 	// path is the zero value for a connection that is not watched: a discovery, or one within this machine.
-	path    pathKey
-	in, out transfer
-	// writes is the engine's count at the last tick.
-	writes uint64
+	path           pathKey
+	in, out, reply transfer
 	// probed is the time of the last probe after an unanswered ping, since epoch.
 	probed int64
-	// repairedAt is the count of acknowledged bytes that shows that a stalled path works again. It is 0 if the path works.
+	// trial is the number of ticks for which the connection is still on trial.
+	trial int
+	// repairedAt is the count of acknowledged bytes that shows that a suspect path works. It is 0 if the path is not suspect.
 	repairedAt uint64
+	// stalled means that the path has stalled, and has not been repaired since.
+	stalled bool
 }
 
 // watchPath starts to watch a connection from another machine.
@@ -68,10 +73,11 @@ func (c *conn) watchPath(l target.Login) {
 	}
 }
 
-// probeIfStalled starts a connection with a probe if its path has stalled. If that stalls too, the host's path check never
-// gets its response, and so the host does not fail back.
-func (c *conn) probeIfStalled() {
-	if !c.p.stalls.has(c.watch.path) {
+// probeIfSuspect starts a connection with a probe if its path is suspect. If that stalls, the host's path check never gets
+// its response, and so the host does not fail back.
+func (c *conn) probeIfSuspect() {
+	suspect, stalled := c.p.stalls.state(c.watch.path)
+	if !suspect {
 		return
 	}
 	d, err := deliveryOf(c.nc)
@@ -79,69 +85,93 @@ func (c *conn) probeIfStalled() {
 		return
 	}
 	c.r.locked("probe", func() {
+		c.watch.trial = trialTicks
+		c.watch.stalled = stalled
 		c.watch.repairedAt = d.acknowledged + d.waiting + session.ProbeBytes
 		c.engine.Probe()
 	})
 }
 
-// checkStall runs on each tick. It resets the stalled connection of a multipath host.
-func (c *conn) checkStall(multipath bool) {
+// finding is the result of one check of a connection.
+type finding int
+
+const (
+	unchanged finding = iota
+	repaired
+	suspect
+	// stalledSilently may also be a host that is off or paused, or a long outage.
+	stalledSilently
+	// stalledForSize means that small packets pass.
+	stalledForSize
+)
+
+// checkStall runs on each tick. It resets a stalled connection if its host has another path.
+func (c *conn) checkStall() {
 	d, err := deliveryOf(c.nc)
 	if err != nil {
 		return
 	}
-	w := &c.watch
-	var stalled, responds, repaired bool
+	path := c.watch.path
+	var found finding
 	c.r.locked("keeper", func() {
-		stalled = c.outputStalled(d, multipath) || multipath && c.inputStalled(d)
-		switch {
-		case stalled:
-			w.repairedAt = d.acknowledged + min(d.waiting, session.ProbeBytes) + 1
-			heard := c.in.last.Load()
-			responds = heard < w.probed || sinceEpoch()-heard < int64(time.Second)
-		case w.repairedAt == 0:
-			c.probeIfSilent(d)
-		case d.waiting == 0 || d.acknowledged >= w.repairedAt:
-			w.repairedAt = 0
-			repaired = true
-		}
+		found = c.examine(d)
+		c.probeIfSilent(d)
 	})
-	if repaired {
-		c.p.stalls.remove(w.path)
-	}
-	if !stalled {
-		return
-	}
-	if first := c.p.stalls.add(w.path, d.mtu, responds, multipath); first {
-		c.log.Warn("a path has stalled", zap.String("initiator", w.path.Initiator), zap.String("portal", w.path.portal), zap.Error(errStalled))
-	}
-	if multipath {
-		_ = c.nc.SetLinger(0) // a reset does not wait behind the stalled output
-		c.kill(&c.p.counters.sendTimeouts, errStalled)
+	switch found {
+	case unchanged:
+	case repaired:
+		c.p.stalls.remove(path)
+	case suspect:
+		c.p.stalls.suspect(path)
+	case stalledSilently, stalledForSize:
+		// A metaserver behind the same broken port considers all other gateways down. It may be right, so this happens only once.
+		doubtful := found == stalledForSize && c.p.mayBeMultipath(path.Login) && !c.p.stalls.wasReset(path)
+		reset := doubtful || c.p.isMultipath(path.Login)
+		if first := c.p.stalls.add(path, d.mtu, found == stalledForSize, reset); first {
+			c.log.Warn("a path has stalled", zap.String("initiator", path.Initiator), zap.String("portal", path.portal), zap.Error(errStalled))
+		}
+		if reset {
+			_ = c.nc.SetLinger(0) // a reset does not wait behind the stalled output
+			c.kill(&c.p.counters.sendTimeouts, errStalled)
+		}
 	}
 }
 
-// outputStalled is less strict with a host that has no other path: any progress will do.
-func (c *conn) outputStalled(d delivery, multipath bool) bool {
-	pending := min(d.waiting, stallBytes)
-	switch {
-	case d.waiting < largeMin || d.windowClosed:
-		pending = 0
-	case !multipath:
-		pending = 1
+// examine advances the watch by one tick.
+func (c *conn) examine(d delivery) finding {
+	w := &c.watch
+	received := c.in.total.Load()
+	large := d.waiting >= largeMin
+	out := w.out.tick(d.acknowledged, large && !d.windowClosed)
+	// No data is expected while output is waiting, because the request for it may be part of that.
+	in := w.in.tick(received, !large && (c.in.within || c.engine.OwesData()))
+	reply := w.reply.tick(received, c.engine.Pinging())
+	onTrial := w.trial > 0
+	w.trial = max(w.trial-1, 0)
+
+	switch idle := max(in, out); {
+	case idle >= patienceTicks || onTrial && idle >= suspectTicks:
+		w.stalled = true
+		w.awaitRepair(d)
+		heard := c.in.last.Load()
+		if onTrial || out > 0 && (heard < w.probed || sinceEpoch()-heard < int64(out)*int64(keepTick)) {
+			return stalledForSize
+		}
+		return stalledSilently
+	case max(idle, reply) >= suspectTicks:
+		w.awaitRepair(d)
+		return suspect
+	case w.repairedAt != 0 && (d.waiting == 0 || d.acknowledged >= w.repairedAt):
+		w.repairedAt = 0
+		w.stalled = false
+		return repaired
 	}
-	return c.watch.out.tick(d.acknowledged, pending)
+	return unchanged
 }
 
-// inputStalled expects no data while output is waiting, because the request for it may be part of that.
-func (c *conn) inputStalled(d delivery) bool {
-	writes, owed := c.engine.Writes()
-	var pending uint64
-	if (owed || c.in.within) && writes == c.watch.writes && d.waiting < largeMin {
-		pending = stallBytes
-	}
-	c.watch.writes = writes
-	return c.watch.in.tick(c.in.total.Load(), pending)
+// awaitRepair keeps the path suspect until a large packet of the waiting output has been acknowledged, or all of it.
+func (w *stallWatch) awaitRepair(d delivery) {
+	w.repairedAt = d.acknowledged + min(d.waiting, session.ProbeBytes) + 1
 }
 
 // probeIfSilent sends one probe to a host whose TCP has acknowledged the ping of an earlier tick, but that has sent nothing

@@ -18,51 +18,67 @@ type pathKey struct {
 	host, portal string
 }
 
-// stall is the state of a path on which data has stalled.
+// stall is the state of a suspect path.
 type stall struct {
+	// first is when data first stalled, or zero if the path is only suspect. last is when the entry was last renewed.
 	first, last time.Time
-	mtu         uint32
-	// evicted means that the last stall has reset the connection.
-	evicted bool
+	// refusedUntil is when the host may log in again after a reset.
+	refusedUntil time.Time
+	mtu          uint32
 	// responds means that small packets pass, so the host is not just off.
 	responds bool
 }
 
-// stalls holds the paths that have stalled, until data passes again.
+// stalls holds the paths that are suspect or have stalled, until data passes again.
 type stalls struct {
 	mu  sync.Mutex
 	all map[pathKey]stall
 }
 
-// add records that a path is stalled, and reports whether that is new.
-func (t *stalls) add(key pathKey, mtu uint32, responds, evicted bool) (first bool) {
+// renew changes the entry of a path, and creates it if there is room.
+func (t *stalls) renew(key pathKey, change func(*stall)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s, known := t.all[key]
-	if !known {
-		if len(t.all) >= awayMax {
-			return false
-		}
-		s.first = time.Now()
+	if !known && len(t.all) >= awayMax {
+		return
 	}
 	if t.all == nil {
 		t.all = map[pathKey]stall{}
 	}
-	t.all[key] = stall{first: s.first, last: time.Now(), mtu: mtu, evicted: evicted, responds: s.responds || responds}
-	return !known
+	s.last = time.Now()
+	change(&s)
+	t.all[key] = s
 }
 
-// noteLogin is called for each attempt to log in, and reports whether to refuse it.
-func (t *stalls) noteLogin(key pathKey) (refuse bool) {
+// suspect puts the next connection of a path on trial, and has no other effect.
+func (t *stalls) suspect(key pathKey) { t.renew(key, func(*stall) {}) }
+
+// add records that a path is stalled, and reports whether that is new.
+func (t *stalls) add(key pathKey, mtu uint32, responds, reset bool) (first bool) {
+	t.renew(key, func(s *stall) {
+		if first = s.first.IsZero(); first {
+			s.first = s.last
+		}
+		if reset {
+			s.refusedUntil = s.last.Add(awayFor)
+		}
+		s.mtu = mtu
+		s.responds = s.responds || responds
+	})
+	return first
+}
+
+func (t *stalls) refuses(key pathKey) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s, known := t.all[key]
-	if !known {
-		return false
-	}
-	s.responds = true
-	t.all[key] = s
-	return s.evicted && time.Since(s.last) < awayFor
+	return time.Now().Before(t.all[key].refusedUntil)
+}
+
+func (t *stalls) wasReset(key pathKey) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return !t.all[key].refusedUntil.IsZero()
 }
 
 func (t *stalls) remove(key pathKey) {
@@ -71,11 +87,11 @@ func (t *stalls) remove(key pathKey) {
 	delete(t.all, key)
 }
 
-func (t *stalls) has(key pathKey) bool {
+func (t *stalls) state(key pathKey) (suspect, stalled bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	_, known := t.all[key]
-	return known
+	s, known := t.all[key]
+	return known, !s.first.IsZero()
 }
 
 // Stall is a path on which the host responds, but data does not get through.

@@ -69,7 +69,7 @@ func (c *conn) heard() time.Time {
 // overdue reports whether the initiator is on its way to one of the timeouts of checkTime, or its path has stalled. The
 // caller holds runner.mu.
 func (c *conn) overdue() bool {
-	if c.watch.repairedAt != 0 {
+	if c.watch.stalled {
 		return true
 	}
 	waited := c.out.since.Load()

@@ -22,7 +22,6 @@ type Conn struct {
 	leaving bool              // its Logout Response is waiting for fences
 	fences  []<-chan struct{} // the session's fences when the connection was added
 	text    *login.Exchange
-	writes  uint64 // commands whose data has arrived
 }
 
 // Place is the destination of a PDU's data segment. It holds a reference to the buffer until it is passed to Receive or

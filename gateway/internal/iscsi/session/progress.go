@@ -40,8 +40,8 @@ func (s *Session) Fingerprints(seed maphash.Seed) (out []Fingerprint) {
 	return out
 }
 
-// Writes returns the number of commands whose data has arrived on the connection, and whether the initiator owes more.
-func (c *Conn) Writes() (received uint64, owed bool) { return c.writes, c.sending() }
+// OwesData reports whether the initiator has yet to send data of a write on the connection.
+func (c *Conn) OwesData() bool { return c.sending() }
 
 // probeCopies is the number of PDUs in a probe, and ProbeBytes its least length, which exceeds a jumbo frame.
 const (

@@ -277,9 +277,6 @@ func (t *Task) ready() {
 	s := t.s
 	if t.stage != stageReady {
 		t.wanted.Store(s.ticks.Load())
-		if t.write {
-			t.conn.writes++
-		}
 	}
 	t.stage = stageReady
 	if t.waits || s.gate.holds(t) || s.pause.holds(t) {

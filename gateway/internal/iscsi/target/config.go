@@ -25,7 +25,7 @@ type Config struct {
 	// Gateways are all gateways, sorted by target portal group tag. They are reported to initiators as paths. If there
 	// are none, an initiator only learns of the port that it used.
 	Gateways []Gateway
-	// HostPaths has the IDs of the gateways at which a host is logged in. A host without an entry counts as logged in at all.
+	// HostPaths has the IDs of the gateways at which a host is known to be logged in.
 	HostPaths map[Login][]uint64
 	// Used has the IDs of all gateways at which a host has a path, working or lost. Only a cluster with more than
 	// portgroups.Fixed gateways needs it.

@@ -145,20 +145,19 @@ func (r *Registry) AccessState(l Login, group uint16) scsi.AccessState {
 
 // hasOtherPath reports whether a host is logged in at a running gateway other than that of a target port group.
 func (p pathSet) hasOtherPath(l Login, group uint16) bool {
-	loggedIn, listed := p.hostPaths[l]
-	return l.Target != "" && slices.ContainsFunc(p.gateways, func(g Gateway) bool {
-		return g.Up && g.Port.Group != group && (!listed || slices.Contains(loggedIn, g.ID))
+	loggedIn := p.hostPaths[l]
+	return slices.ContainsFunc(p.gateways, func(g Gateway) bool {
+		return g.Up && g.Port.Group != group && slices.Contains(loggedIn, g.ID)
 	})
 }
 
-// HasOtherPath reports whether a host could fail over from a target port group. That is also true of a host whose first
-// login has not reached the exports yet.
+// HasOtherPath reports whether a host is known to have a path to which it could fail over from a target port group.
 func (r *Registry) HasOtherPath(l Login, group uint16) bool {
 	return r.now.Load().hasOtherPath(l, group)
 }
 
-// MayHaveOtherPath is HasOtherPath for an isolated gateway, which does not believe that all others are down. A metaserver
-// that it still reaches is probably isolated too.
+// MayHaveOtherPath is HasOtherPath for a gateway with a broken network, which does not believe that all others are down. A
+// metaserver that it still reaches probably shares the fault.
 func (r *Registry) MayHaveOtherPath(l Login, group uint16) bool {
 	return r.now.Load().remembered.hasOtherPath(l, group)
 }

@@ -217,7 +217,7 @@ func TestIsolatedGatewayRemembersPaths(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	export(true, map[Login][]uint64{single: {1}})
+	export(true, map[Login][]uint64{single: {1}, both: {1, 2}})
 	export(false, nil)
 	r.SetIsolated(1)
 	if !r.MayHaveOtherPath(both, 1) || !r.Avoids(both) {
@@ -225,6 +225,9 @@ func TestIsolatedGatewayRemembersPaths(t *testing.T) {
 	}
 	if r.MayHaveOtherPath(single, 1) || r.Avoids(single) {
 		t.Error("the host with one path is sent away")
+	}
+	if unlisted := (Login{"target", "new"}); r.MayHaveOtherPath(unlisted, 1) || r.Avoids(unlisted) {
+		t.Error("the host without an entry is sent away")
 	}
 	if r.HasOtherPath(both, 1) {
 		t.Error("a gateway that is down counts as a path")
