@@ -42,7 +42,11 @@ func afterHello(nc *trust.Conn, a *answer, limit int) (*Conn, error) {
 	c.closer = nc
 	c.Version = a.version
 	if a.flags&flagEncrypt != 0 {
-		c.cipher = &cipher{tls: nc, in: bufio.NewReaderSize(readerFunc(c.readSocket), readSize)}
+		size := readSize
+		if limit == 0 { // only keepalives arrive
+			size = idleReadSize
+		}
+		c.cipher = &cipher{tls: nc, in: bufio.NewReaderSize(readerFunc(c.readSocket), size)}
 		nc.Detach(c.cipher.in)
 	}
 	return c, nil
