@@ -3,7 +3,7 @@
 //
 //	identity (file) ─► register, until it has an id ─► heartbeat each second ─► active metaserver
 //	generation (file)                                   │ reports of all copysets      │
-//	                                                    ◄── orders, addresses ─────────┘
+//	                                                    ◄── orders, new addresses ─────┘
 //	                                                    ├─► store: revision, generation, new and removed peers ─► disk
 //	                                                    └─► move: leaders and members ─► multiraft
 //
