@@ -14,6 +14,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
@@ -154,6 +155,24 @@ func TestFailuresAreExplainedAndRetried(t *testing.T) {
 	r.stop()
 	if log := r.read("log"); !strings.Contains(log, "did not stop in time") || !strings.Contains(log, "it was killed (SIGKILL)") {
 		t.Error("the log lacks a reason")
+	}
+}
+
+// TestPausedDaemonIsNotRestarted: a daemon that stands still for longer than it may take to stop keeps its process.
+func TestPausedDaemonIsNotRestarted(t *testing.T) {
+	testenv.Slow(t)
+	r := newRig(t, "gateway")
+	r.save()
+	r.start(100 * time.Millisecond)
+	r.awaitReady()
+	pid := r.pids("gateway")[0]
+
+	check(t, syscall.Kill(pid, syscall.SIGSTOP))
+	time.Sleep(3 * time.Second)
+	check(t, syscall.Kill(pid, syscall.SIGCONT))
+
+	if s := r.awaitReady(); s.Daemon("gateway").GetRestarts() != 0 || len(r.pids("gateway")) != 1 || !alive(pid) {
+		t.Errorf("the daemon was restarted:\n%s", r.read("events"))
 	}
 }
 
