@@ -83,7 +83,7 @@ type Conn struct {
 	// silent is the number of ticks for which the peer has been silent.
 	silent atomic.Int32
 	echoes echoes
-	// contact learns when the stream is late, and suspect when it nearly is. Both may be nil.
+	// contact and suspect learn when the stream is late. Both may be nil.
 	contact atomic.Pointer[Contact]
 	suspect func()
 	ended   atomic.Pointer[error]
@@ -374,7 +374,9 @@ func (c *Conn) readSocket(b []byte) (int, error) {
 	if err == nil {
 		err = in.err
 	}
-	return max(in.n, 0), err
+	n := max(in.n, 0)
+	c.echoes.arrived.Add(int64(n))
+	return n, err
 }
 
 // readStep reads the available bytes. It returns false if there are none, and is then called again when some arrive.

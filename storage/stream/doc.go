@@ -15,7 +15,7 @@
 // Streams and gRPC share one server address: HTTP/2 starts with "PRI * HT" instead of the magic.
 //
 // From version 3 on, the dialing end sends 16 KiB after the answer, and the server then does the same. A stream thus
-// never opens on a link that drops large packets. Keepalives measure the delay of the network (keepalive.go), and a
+// never opens on a link that drops large packets. Keepalives show a stalled direction (keepalive.go), and a
 // Contact rates the link from that. In earlier versions, keepalives are empty, and only idle streams send them.
 //
 // A frame holds a protobuf batch, as documented in api/, or a keepalive. A final frame carries the

@@ -5,73 +5,87 @@ import (
 	"sync/atomic"
 )
 
-// From VersionEcho on, each end sends a keepalive on every tick. It carries the number of that tick, and echoes the last
-// number that has arrived. Keepalives queue behind batches, so an old echo shows that the network delays the stream in one
-// of its directions. An end that is not reading, because its disk is slow, says so, and that delay does not count.
+// A stream is late when its round trip is long, and one of its directions makes no progress. A long round trip alone depends on
+// the load, because keepalives queue behind batches. An end that is not reading, because its disk is slow, needs no progress.
+//
+// From VersionEcho on, each end sends a keepalive on every tick. It carries the number of that tick, echoes the last number
+// that has arrived, and reports the progress of the incoming direction. Release 0.5.0 does not report that, so a stream to it
+// is also late while a single frame takes long.
 
 const (
 	// keepaliveSize is the length of a keepalive without padding, in bytes.
 	keepaliveSize = 9
-	// PaddingMax limits the padding of a keepalive, in bytes.
+	// PaddingMax limits the padding of a keepalive, in bytes. Only release 0.5.0 sends more than a few packets.
 	PaddingMax = 1 << 20
-	// lateTicks is the age of the echo at which a stream is late. That takes a round trip of 1 to 1.5 s, because an echo
-	// waits for the peer's next tick. At suspectTicks it takes half a second less.
-	lateTicks    = 4
-	suspectTicks = 3
+	// lateTicks is the age of the echo at which a round trip is long. That takes 1 to 1.5 s, because an echo waits for the
+	// peer's next tick. stalledTicks is the number of ticks without progress that must come with it.
+	lateTicks, stalledTicks = 4, 2
+	// progressBytes in a tick are progress, and so is a keepalive. TCP moves more even with its smallest window, unless it
+	// spends most of the time waiting to retransmit.
+	progressBytes = 32 << 10
 )
 
 // The flags of a keepalive.
 const (
-	// flagBusy means that the sender is not reading.
-	flagBusy = 1 << iota
-	// flagPad asks the receiver to pad its next keepalive to the same length.
+	// flagProgress means that the sender's incoming direction has made progress in its last tick, or that it was not reading.
+	flagProgress = 1 << iota
+	// flagPad asks the receiver to pad its next keepalive.
 	flagPad
 )
 
-// padding is never written to.
-var padding [PaddingMax]byte
+// padding is larger than any packet. It is never written to.
+var padding [largeSize]byte
 
 // echoes is the state of a stream's keepalives. Tick numbers wrap around.
 type echoes struct {
-	// ticks counts this end's ticks, and echoed is the newest one that the peer has echoed or that needs no echo.
-	ticks, echoed atomic.Uint32
-	// heard is the peer's newest tick.
-	heard atomic.Uint32
-	// busy is set if this end was not reading at its last tick.
-	busy atomic.Bool
-	// test and reply are the padding of the next keepalive, in bytes, as requested by this end and by the peer.
-	test, reply atomic.Int32
+	// ticks counts this end's ticks, and echoed is the newest one that the peer has echoed. heard is the peer's newest tick.
+	ticks, echoed, heard atomic.Uint32
+	// arrived counts the bytes since the last tick, and stalled the consecutive ticks without progress.
+	arrived atomic.Int64
+	stalled atomic.Int32
+	// missed is set if the peer has reported a stall since this end's last tick. unheard counts such ticks, until the peer
+	// reports progress. So the reports that pile up while this process is paused count once.
+	missed  atomic.Bool
+	unheard atomic.Int32
+	// test and reply request padding for the next keepalive, for this end and for the peer.
+	test, reply atomic.Bool
 }
 
-// Test sends n bytes of padding to the peer and back, up to PaddingMax. If the network cannot carry them, the stream
-// becomes late. It does nothing if the peer is of an older version.
-func (c *Conn) Test(n int) { c.echoes.test.Store(int32(min(max(n, largeSize), PaddingMax))) }
+// Test sends a few large packets to the peer and back. If the network loses them, the stream becomes late. It does nothing
+// if the peer is of an older version. The size is ignored, because a test must not load the network.
+func (c *Conn) Test(int) { c.echoes.test.Store(true) }
 
-// tick counts a tick, and returns the age of the echo in ticks. busy is set if this end is not reading.
-func (e *echoes) tick(busy bool) int {
-	now := e.ticks.Add(1)
-	e.busy.Store(busy)
-	if busy { // echoes may be in the socket
-		e.echoed.Store(now)
+// tick counts a tick, and reports whether the stream is late. busy is set if this end is not reading.
+func (e *echoes) tick(busy bool) bool {
+	age := int32(e.ticks.Add(1) - e.echoed.Load())
+	stalled := e.stalled.Load() + 1
+	if e.arrived.Swap(0) >= progressBytes || busy {
+		stalled = 0
 	}
-	return int(int32(now - e.echoed.Load()))
+	e.stalled.Store(stalled)
+	if e.missed.Swap(false) {
+		stalled = max(stalled, e.unheard.Add(1))
+	}
+	return age >= lateTicks && stalled >= stalledTicks
 }
 
 // encode makes f the next keepalive.
 func (e *echoes) encode(f *Frame) {
 	var flags byte
-	if e.busy.Load() {
-		flags |= flagBusy
+	if e.stalled.Load() == 0 {
+		flags |= flagProgress
 	}
-	test := e.test.Swap(0)
-	if test > 0 {
+	test := e.test.Swap(false)
+	if test {
 		flags |= flagPad
 	}
 	f.Reset()
 	f.Buf = le.AppendUint32(f.Buf, e.ticks.Load())
 	f.Buf = le.AppendUint32(f.Buf, e.heard.Load())
 	f.Buf = append(f.Buf, flags)
-	f.Lend(padding[:max(test, e.reply.Swap(0))])
+	if e.reply.Swap(false) || test {
+		f.Lend(padding[:])
+	}
 }
 
 // receive takes the payload of a keepalive.
@@ -79,32 +93,33 @@ func (e *echoes) receive(b []byte) error {
 	if len(b) < keepaliveSize {
 		return fmt.Errorf("%w: a keepalive of %d bytes", ErrFrame, len(b))
 	}
+	e.arrived.Add(progressBytes)
 	e.heard.Store(le.Uint32(b))
 	echo, flags := le.Uint32(b[4:]), b[8]
-	if flags&flagBusy != 0 {
-		echo = e.ticks.Load()
-	}
-	if int32(echo-e.echoed.Load()) > 0 {
-		e.echoed.Store(echo)
+	progress := e.echoed.Swap(echo) != echo || flags&flagProgress != 0
+	e.missed.Store(!progress)
+	if progress {
+		e.unheard.Store(0)
 	}
 	if flags&flagPad != 0 {
-		e.reply.Store(int32(len(b) - keepaliveSize))
+		e.reply.Store(true)
 	}
 	return nil
 }
 
-// measure runs on each tick. It reports a late stream, and returns whether a keepalive is due regardless of other frames.
-func (c *Conn) measure(silent int) bool {
-	echoing := c.Version >= VersionEcho
-	age := silent + 1 // the best guess without echoes
-	if echoing {
-		age = c.echoes.tick(c.taking.Load())
+// measure runs on each tick, and reports a late stream. silent is the number of ticks for which nothing has arrived.
+func (c *Conn) measure(silent int) {
+	late := silent+1 >= lateTicks // the best guess without echoes
+	if c.Version >= VersionEcho {
+		late = c.echoes.tick(c.taking.Load())
 	}
-	if age >= suspectTicks && c.suspect != nil {
+	if !late {
+		return
+	}
+	if c.suspect != nil {
 		c.suspect()
 	}
-	if contact := c.contact.Load(); age >= lateTicks && contact != nil {
+	if contact := c.contact.Load(); contact != nil {
 		contact.late()
 	}
-	return echoing
 }

@@ -3,6 +3,7 @@ package stream
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -13,8 +14,8 @@ import (
 
 const ratedAddress = "10.0.0.1:7000"
 
-// serveRated runs a server at ratedAddress, whose streams pass their batches to take. It returns the link to it.
-func serveRated(t *testing.T, take func([]byte) error) simnet.Link {
+// serveRated runs a server at ratedAddress, whose streams send the responses, and pass their batches to take. It returns the link to it.
+func serveRated(t *testing.T, take func([]byte) error, responses ...[]byte) simnet.Link {
 	t.Helper()
 	at := netip.MustParseAddrPort(ratedAddress)
 	node := simnet.Current().NewNode(at.Addr().String(), at.Port())
@@ -22,7 +23,13 @@ func serveRated(t *testing.T, take func([]byte) error) simnet.Link {
 	if err != nil {
 		t.Fatal(err)
 	}
-	service := Service{Max: testMax, Serve: func(ctx context.Context, c *Conn) { _ = c.Run(ctx, &lines{}, take, nil) }}
+	service := Service{Max: testMax, Serve: func(ctx context.Context, c *Conn) {
+		source := &lines{}
+		for _, b := range responses {
+			source.put(b)
+		}
+		_ = c.Run(ctx, source, take, nil)
+	}}
 	s := NewServer(lis, Config{Cluster: testCluster, Self: good.To, Services: map[Purpose]Service{Chunk: service}})
 	done := make(chan error, 1)
 	go func() { done <- s.Run(t.Context()) }()
@@ -54,29 +61,96 @@ func worstWithin(c *Contact, d time.Duration) (worst linkquality.Level) {
 	return worst
 }
 
-// TestSlowLinkIsLate: a slow link is good while it carries its load, and late when it does not. It is good again only
-// after the recovery time.
-func TestSlowLinkIsLate(t *testing.T) {
-	simnet.Test(t, func(t *testing.T) {
-		simnet.Current().Impair(serveRated(t, discard), simnet.Slow, 1)
-		r, contact := dialRated(t)
-		if q := worstWithin(contact, 10*time.Second); q != linkquality.Good {
-			t.Fatalf("an idle link has the quality %d", q)
+// TestFullLinkIsGood: the keepalives wait for many seconds behind the batches of one direction.
+func TestFullLinkIsGood(t *testing.T) {
+	for _, outgoing := range []bool{true, false} {
+		simnet.Test(t, func(t *testing.T) {
+			var responses [][]byte
+			load := slices.Repeat([][]byte{patterned(3 << 20)}, 4) // each for 2.5 s
+			if !outgoing {
+				load, responses = nil, load
+			}
+			simnet.Current().Impair(serveRated(t, discard, responses...), simnet.Slow, 1)
+			r, contact := dialRated(t)
+			for _, batch := range load {
+				r.put(batch)
+			}
+			r.Flush()
+			if q := worstWithin(contact, 15*time.Second); q != linkquality.Good {
+				t.Errorf("with the load outgoing %v, the link has the quality %d", outgoing, q)
+			}
+		})
+	}
+}
+
+// TestStalledLinkIsLate: a link on which one direction stalls is good again only after the recovery time.
+func TestStalledLinkIsLate(t *testing.T) {
+	for _, fault := range []simnet.Fault{simnet.NoSend, simnet.NoReceive} {
+		simnet.Test(t, func(t *testing.T) {
+			link := serveRated(t, discard)
+			_, contact := dialRated(t)
+			time.Sleep(time.Second + tick/2)
+			simnet.Current().Impair(link, fault, 1)
+			if q := worstWithin(contact, 2600*time.Millisecond); q != linkquality.Late {
+				t.Fatalf("%s: the quality is %d", fault, q)
+			}
+			simnet.Current().Heal()
+			time.Sleep(linkquality.RecoveryTime - 2*time.Second)
+			if q := contact.Quality(); q != linkquality.Recovering {
+				t.Errorf("%s: before the end of the recovery time, the quality is %d", fault, q)
+			}
+			time.Sleep(5 * time.Second)
+			if q := contact.Quality(); q != linkquality.Good {
+				t.Errorf("%s: after the recovery time, the quality is %d", fault, q)
+			}
+		})
+	}
+}
+
+// TestKeepalivesOfPeer: what this end concludes from the keepalives that arrive between its ticks.
+func TestKeepalivesOfPeer(t *testing.T) {
+	keepalive := func(echo uint32, flags byte) []byte { return append(le.AppendUint32(make([]byte, 4), echo), flags) }
+	silence := keepalive(0, 0)
+	for name, c := range map[string]struct {
+		ticks [][][]byte
+		late  bool
+	}{
+		"the peer receives nothing":    {[][][]byte{{silence}, {silence}, {silence}, {silence}}, true},
+		"this end was paused":          {[][][]byte{nil, nil, nil, {silence, silence, silence}, {keepalive(0, flagProgress)}}, false},
+		"keepalives wait behind reads": {[][][]byte{{silence}, nil, nil, nil}, false},
+		"release 0.5.0 only echoes":    {[][][]byte{{keepalive(1, 0)}, {keepalive(2, 0)}, {keepalive(3, 0)}, {keepalive(4, 0)}}, false},
+	} {
+		var e echoes
+		late := false
+		for _, arrived := range c.ticks {
+			for _, b := range arrived {
+				if err := e.receive(b); err != nil {
+					t.Fatal(err)
+				}
+			}
+			e.arrived.Add(progressBytes)
+			late = e.tick(false) || late
 		}
-		r.put(patterned(3 << 20)) // for 2.5 s
-		r.Flush()
-		if q := worstWithin(contact, 5*time.Second); q != linkquality.Late {
-			t.Fatalf("an overloaded link has the quality %d", q)
+		if late != c.late {
+			t.Errorf("%s: late is %v", name, late)
 		}
-		time.Sleep(linkquality.RecoveryTime - 5*time.Second)
-		if q := contact.Quality(); q != linkquality.Recovering {
-			t.Errorf("before the end of the recovery time, the quality is %d", q)
+	}
+}
+
+// TestPaddingIsSmall: neither a caller nor a peer of release 0.5.0 gets more than a few packets.
+func TestPaddingIsSmall(t *testing.T) {
+	var c Conn
+	c.Test(PaddingMax)
+	request := append(make([]byte, keepaliveSize-1), flagPad)
+	if err := c.echoes.receive(append(request, make([]byte, PaddingMax)...)); err != nil {
+		t.Fatal(err)
+	}
+	f := NewFrame(0)
+	for _, want := range []int{keepaliveSize + largeSize, keepaliveSize} {
+		if c.echoes.encode(f); f.Len() != want {
+			t.Errorf("a keepalive has %d bytes, want %d", f.Len(), want)
 		}
-		time.Sleep(5 * time.Second)
-		if q := contact.Quality(); q != linkquality.Good {
-			t.Errorf("after the recovery time, the quality is %d", q)
-		}
-	})
+	}
 }
 
 // TestSlowDiskIsNotLate: the receiver takes seconds for each batch, so the keepalives queue for much longer.
@@ -111,7 +185,7 @@ func TestLostLargePackets(t *testing.T) {
 			t.Fatalf("an idle link has the quality %d", q)
 		}
 		r.Test(0)
-		if q := worstWithin(contact, (lateTicks+1)*tick); q != linkquality.Late {
+		if q := worstWithin(contact, (lateTicks+3)*tick); q != linkquality.Late {
 			t.Errorf("a tested link has the quality %d", q)
 		}
 		_, err := Dial(t.Context(), nil, ratedAddress, good, testMax)

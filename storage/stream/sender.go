@@ -256,8 +256,8 @@ func (c *Conn) send(ctx context.Context, source Source) {
 		timer.Reset(toTick())
 		alive := heard.tick(c.reads.Load())
 		c.silent.Store(int32(heard.silent))
-		due := c.measure(heard.silent)
-		if !s.wrote.Swap(false) || due {
+		c.measure(heard.silent)
+		if !s.wrote.Swap(false) || c.Version >= VersionEcho {
 			s.due.Store(true)
 			c.Flush()
 		}

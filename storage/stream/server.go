@@ -50,7 +50,7 @@ type Config struct {
 	Services map[Purpose]Service
 	// Identity authenticates callers. If nil, all are accepted, without TLS.
 	Identity *trust.Identity
-	// Suspect is called when the stream of a client is nearly late, or a handshake has stalled. The network of either end
+	// Suspect is called when the stream of a client is late, or a handshake has stalled. The network of either end
 	// may be at fault. It must not block, and may be nil.
 	Suspect func()
 	// Peer returns the address of another chunkserver and the state of the link to it, which is nil if there is none. If

@@ -69,7 +69,11 @@ func TestRelay(t *testing.T) {
 						}
 					}
 					r.Machines[0].ImpairLink(r.Machines[2], fault)
-					v.keepWriting(15*time.Second, relayPauseMax)
+					limit := relayPauseMax
+					if fault == simnet.Loss { // the link is kept while it makes progress, and random loss has no bound
+						limit = 15 * time.Second
+					}
+					v.keepWriting(15*time.Second, limit)
 					v.whole("relayed")
 				})
 			})

@@ -12,7 +12,7 @@ const (
 	Good Level = iota
 	// Recovering means that a stream was late within RecoveryTime, or has just ended.
 	Recovering
-	// Late means that a stream has a round trip of more than a second, or is silent.
+	// Late means that one direction of a stream has made no progress for a second. A link that is merely full is not late.
 	Late
 	// Down means that there has been no stream for a second.
 	Down
