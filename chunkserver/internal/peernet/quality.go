@@ -1,6 +1,7 @@
 package peernet
 
 import (
+	"net"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
@@ -10,8 +11,8 @@ import (
 )
 
 const (
-	// testBytes is the padding that one test sends to all chunkservers together. It takes 3 s at 10 Mbit/s.
-	testBytes = 4 << 20
+	// testMachines is the number of machines that one test probes.
+	testMachines = 4
 	// testEvery is the shortest time between two tests.
 	testEvery = 5 * time.Second
 )
@@ -38,30 +39,62 @@ func (n *Net) Links() map[layout.ChunkserverID]*stream.Break {
 	return out
 }
 
-// TestLinks loads the links to the other chunkservers for a moment, so that a bad one becomes late. A leader that serves
-// only reads sends them nothing large. It would otherwise not learn that its own network is why a client gets no data.
+// TestLinks probes whether new connections to a few other machines lose large packets, and makes such links late. A leader
+// would otherwise not learn that its own network is why a client gets no data. Its streams may carry nothing large, or be
+// older than a change of the MTU. They stay open, because all machines may have that fault.
 func (n *Net) TestLinks() {
 	now := time.Now()
 	last := n.tested.Load()
 	if last != nil && now.Sub(*last) < testEvery || !n.tested.CompareAndSwap(last, &now) {
 		return
 	}
-	peers := *n.peers.Load()
-	for _, p := range peers {
-		if conn := p.data.conn.Load(); conn != nil {
-			conn.Test(testBytes / len(peers))
-			n.wg.Go(p.probe)
+	n.wg.Go(func() {
+		peers := *n.peers.Load()
+		results := n.probeMachines(peers)
+		own := blamesOwnPort(results)
+		for _, p := range peers {
+			if own || results[p.machine()] == probe.SmallOnly {
+				p.lostLargePackets()
+			}
 		}
-	}
+	})
 }
 
-// probe makes the link late if a new connection to its chunkserver loses large packets. The streams themselves may work, for
-// example because they are older than a change of the MTU. They would then keep leaders that no gateway can connect to.
-// They stay open, because all machines may have that fault.
-func (p *peer) probe() {
-	if probe.Run(p.net.ctx, p.net.cfg.Identity.DialTCP, p.address).Result != probe.SmallOnly {
-		return
+// probeMachines probes one connected peer on each of up to testMachines arbitrary machines.
+func (n *Net) probeMachines(peers map[layout.ChunkserverID]*peer) map[string]probe.Result {
+	pending := map[string]chan probe.Result{}
+	for _, p := range peers {
+		if len(pending) < testMachines && pending[p.machine()] == nil && p.data.conn.Load() != nil {
+			result := make(chan probe.Result, 1)
+			pending[p.machine()] = result
+			go func() { result <- probe.Run(n.ctx, n.cfg.Identity.DialTCP, p.address).Result }() // awaited below
+		}
 	}
+	results := map[string]probe.Result{}
+	for machine, result := range pending {
+		results[machine] = <-result
+	}
+	return results
+}
+
+// blamesOwnPort reports whether so many probes have lost large packets that the links to all other machines will.
+func blamesOwnPort(results map[string]probe.Result) bool {
+	lost := 0
+	for _, r := range results {
+		if r == probe.SmallOnly {
+			lost++
+		}
+	}
+	return 2*lost > testMachines
+}
+
+// machine returns the host of the peer's address.
+func (p *peer) machine() string {
+	host, _, _ := net.SplitHostPort(p.address) // an invalid address has no stream
+	return host
+}
+
+func (p *peer) lostLargePackets() {
 	known := p.losesLargePackets()
 	p.smallOnly.Store(new(time.Now()))
 	if h := p.net.host.Load(); h != nil && !known {
