@@ -93,8 +93,8 @@ func TestRaisedMTUOnOnePort(t *testing.T) {
 	}
 }
 
-// TestRaisedMTURepairedInPart: idle copysets elect leaders while all links are late, and then all ports but one are
-// repaired. The leaders behind that port still step down when their minute is over.
+// TestRaisedMTURepairedInPart: the links of idle copysets are all late, and then all ports but one are repaired. The
+// leaders behind that port step down when the other links are good again.
 func TestRaisedMTURepairedInPart(t *testing.T) {
 	long(t)
 	scenario(t, func(t *testing.T) {
@@ -112,7 +112,7 @@ func TestRaisedMTURepairedInPart(t *testing.T) {
 		r.withoutOrders()
 		r.Machines[2].Impair(simnet.RaisedMTU)
 		r.restartGateways()
-		time.Sleep(2 * time.Minute) // the repaired link stays late for 30 s, so that machine can be elected once more
+		time.Sleep(40 * time.Second) // the repaired link stays late for 30 s
 		writesBriefly(t, host, "after the repair")
 	})
 }

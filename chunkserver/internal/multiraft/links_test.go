@@ -6,8 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -69,29 +67,6 @@ func TestLeaderWithBadLinksStepsDown(t *testing.T) {
 	}
 }
 
-// TestBadLinksCampaignLast: no election succeeds, so each peer keeps trying.
-func TestBadLinksCampaignLast(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRated(t)
-		var campaigned [4]atomic.Bool
-		r.net.lose(func(_ layout.ChunkserverID, m *raftpb.Message) bool {
-			if m.GetType() == raftpb.MsgPreVote {
-				campaigned[m.GetFrom()/10].Store(true)
-			}
-			return m.GetType() == raftpb.MsgPreVote || m.GetType() == raftpb.MsgTimeoutNow
-		})
-		r.rate(linkquality.Late, r.first)
-		time.Sleep(19 * testTick)
-		for id := layout.ChunkserverID(1); id <= 3; id++ {
-			if campaigned[id].Load() == (id == r.first) {
-				t.Errorf("chunkserver %d has campaigned: %v; the links of %d are late", id, campaigned[id].Load(), r.first)
-			}
-		}
-		r.until("the last campaign", campaigned[r.first].Load)
-	})
-}
-
 func TestOneBadLinkChangesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -112,78 +87,67 @@ func TestOneBadLinkChangesNothing(t *testing.T) {
 	})
 }
 
-func TestAllLinksLate(t *testing.T) {
+// TestLeaderStaysWithoutBetterOne: the leader's links are bad, but no follower has a better quorum.
+func TestLeaderStaysWithoutBetterOne(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRated(t)
-		r.rate(linkquality.Late, 1, 2, 3)
-		if n := r.termsWithin(500); n != 1 {
-			t.Errorf("%d elections, want 1", n)
-		}
-		r.retry(r.command(0, 2))
-		if n := r.termsWithin(600); n != 1 {
-			t.Errorf("%d elections in the next 600 ticks, want 1", n)
-		}
-	})
+	for name, fault := range map[string]func(r *rated){
+		"all links are late": func(r *rated) { r.rate(linkquality.Late, 1, 2, 3) },
+		"all links are down": func(r *rated) { r.rate(linkquality.Down, 1, 2, 3) },
+		"the other links recover first": func(r *rated) {
+			r.rate(linkquality.Recovering, 1, 2, 3)
+			r.rate(linkquality.Late, r.first)
+		},
+		"a machine is off": func(r *rated) {
+			dead := r.first%3 + 1
+			r.halt(dead)
+			r.rate(linkquality.Down, dead)
+			r.rate(linkquality.Late, r.first)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRated(t)
+				fault(r)
+				if n := r.termsWithin(700); n != 0 {
+					t.Errorf("%d elections", n)
+				}
+				r.retry(r.command(0, 2))
+			})
+		})
+	}
 }
 
-// TestLateLinkIsNeeded: the third peer is down, so the copyset depends on a late link.
-func TestLateLinkIsNeeded(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRated(t)
-		dead := r.first%3 + 1
-		r.halt(dead)
-		r.rate(linkquality.Down, dead)
-		r.rate(linkquality.Late, r.first)
-		time.Sleep(100 * testTick)
-		r.retry(r.command(0, 2))
-		if n := r.termsWithin(400); n != 0 {
-			t.Errorf("%d further elections", n)
-		}
-	})
-}
-
-// TestStayEndsWhileIdle: an idle leader is elected while its links recover. Once they have been good, it no longer
-// tolerates late ones.
-func TestStayEndsWhileIdle(t *testing.T) {
+// TestIdleLeaderFindsBetterOne: a leader with bad links does not quiesce, so it learns when the others' links are repaired.
+func TestIdleLeaderFindsBetterOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRated(t, quick)
-		r.mustRead(0, 1)
-		r.rate(linkquality.Late, 1, 2, 3)
-		time.Sleep(60 * testTick)
-		lead := r.leader()
-		r.rate(linkquality.Recovering, 1, 2, 3)
-		time.Sleep(100 * testTick)
-		r.rate(linkquality.Good, 1, 2, 3)
-		time.Sleep(2 * testTick)
 		r.hushed(1, 2, 3)
-
-		r.rate(linkquality.Late, lead)
-		r.servers[lead].host.Rouse(lead%3 + 1)
-		time.Sleep(3 * testTick)
-		if r.group(lead).Leading() {
+		r.rate(linkquality.Late, 1, 2, 3)
+		r.servers[r.first].host.Rouse(r.first%3 + 1)
+		if n := r.termsWithin(200); n != 0 {
+			t.Errorf("%d elections", n)
+		}
+		r.rate(linkquality.Good, r.first%3+1, (r.first+1)%3+1)
+		time.Sleep(4 * testTick)
+		if r.group(r.first).Leading() {
 			t.Error("the leader stays")
 		}
 	})
 }
 
-// TestStayIsBounded: a leader whose links never become good serves, and quiesces after its minute.
-func TestStayIsBounded(t *testing.T) {
+// TestIdleLeaderWithoutStreamsIsReplaced: nothing wakes the leader, so its followers must miss its beats.
+func TestIdleLeaderWithoutStreamsIsReplaced(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRated(t, quick)
-		r.mustRead(0, 1)
-		r.rate(linkquality.Late, 1, 2, 3)
-		time.Sleep(60 * testTick)
-		lead := r.leader()
-		r.rate(linkquality.Recovering, 1, 2, 3)
-		r.retry(r.command(0, 2))
-		time.Sleep(600 * testTick)
-		r.hushed(1, 2, 3)
-		if !r.group(lead).Leading() {
-			t.Error("the leader has changed")
-		}
-	})
+	for level, replaced := range map[linkquality.Level]bool{linkquality.Recovering: false, linkquality.Down: true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRated(t, quick)
+			r.hushed(1, 2, 3)
+			r.rate(level, r.first)
+			time.Sleep(40 * testTick)
+			if r.group(r.first).Leading() == replaced {
+				t.Errorf("level %d: the leader stays: %v", level, !replaced)
+			}
+		})
+	}
 }

@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"errors"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -11,34 +12,17 @@ import (
 )
 
 // Raft keeps a leader whose heartbeats pass, even if its entries do not. So the quality of a peer's links to the other
-// voters decides whether it should lead. A link's quality does not depend on any disk.
+// voters decides whether it should lead. A link's quality depends neither on its load nor on any disk.
 //
-//   - A leader steps down if the links to a quorum are down.
-//   - It also does if they are late. But a leader that was elected in spite of its links first stays for a minute, so that
-//     a network that is slow everywhere causes no series of elections. It does not quiesce, since the minute is counted in ticks.
-//   - A peer without good links to a quorum campaigns only after the others have had their chance.
-//   - A leader with such links accepts no order to transfer its leadership over a link that is not good.
+//   - Each response to a heartbeat says how good the follower's links are to a quorum that does not include the leader.
+//   - A leader steps down only for a follower that is clearly better off: see outranks. There is none if a third voter is
+//     down, or if all links are affected alike.
+//   - A leader with good links to a quorum accepts no order to transfer its leadership over a link that is not good.
 //
-// No message of a follower is withheld, so a bad link still serves a copyset that needs it.
-
-const (
-	// deferTicks is how many ticks a peer without good links lets pass without a leader before it campaigns. It exceeds the
-	// longest election timeout of the default configuration.
-	deferTicks = 20
-	// stayTicks is how long a leader that has never had good links tolerates late ones.
-	stayTicks = 600
-)
+// No message is withheld, so a bad link still serves a copyset that needs it.
 
 // ErrImpaired is the reason why a leader refuses a transfer over a link that is not good.
 var ErrImpaired = errors.New("the link to it was slow or broken a short time ago")
-
-// linkState is what a node remembers of its links. Only the node's worker uses it.
-type linkState struct {
-	// staysUntil is the node's tick count up to which it tolerates late links as the leader.
-	staysUntil int
-	// ledAt is the node's tick count when it last had a leader.
-	ledAt int
-}
 
 // link returns the quality of the link to a peer.
 func (n *Node) link(p layout.PeerID) linkquality.Level {
@@ -49,42 +33,47 @@ func (n *Node) link(p layout.PeerID) linkquality.Level {
 	return quality(n.members.Chunkservers[p])
 }
 
-// hasQuorum reports whether the links to a quorum have at least the given quality.
-func (n *Node) hasQuorum(worst linkquality.Level) bool {
-	suffices := func(p layout.PeerID) uint64 {
-		if n.link(p) > worst {
+// quorumLinks returns the quality of the worst link that this peer needs for a quorum. It does not count on the peer
+// without, which may be 0.
+func (n *Node) quorumLinks(without layout.PeerID) linkquality.Level {
+	return linkquality.Down - linkquality.Level(n.members.Quorum(func(p layout.PeerID) uint64 {
+		if p == without {
 			return 0
 		}
-		return 1
-	}
-	return n.members.Quorum(suffices) == 1
+		return uint64(linkquality.Down - n.link(p))
+	}))
 }
 
-// leadsOverBadLinks reports whether the node is a leader that needs its ticks for watchLinks: to step down, or to end the
-// minute in which it tolerates late links.
+// leadsOverBadLinks reports whether the node is a leader that needs its heartbeats to find a better one.
 func (n *Node) leadsOverBadLinks() bool {
-	return n.state == raft.StateLeader && (n.ticks < n.staysUntil || !n.hasQuorum(linkquality.Recovering))
+	return n.state == raft.StateLeader && n.quorumLinks(0) >= linkquality.Late
 }
 
-// watchLinks runs on each tick, and makes a leader with bad links step down.
-func (n *Node) watchLinks() {
-	if n.lead != 0 {
-		n.ledAt = n.ticks
+// reportLinks adds the quality of a voter's links to its response to a heartbeat. It uses the index, which raft does not
+// read there. 0 is no report, as from releases up to 0.5.0.
+func (n *Node) reportLinks(m *raftpb.Message) {
+	if m.GetType() == raftpb.MsgHeartbeatResp && n.members.Voter(n.peer) {
+		m.Index = new(1 + uint64(n.quorumLinks(layout.PeerID(m.GetTo()))))
 	}
-	if n.state != raft.StateLeader {
+}
+
+// compareLinks makes a leader step down if a response to a recent heartbeat reports clearly better links.
+func (n *Node) compareLinks(m *raftpb.Message) {
+	report := m.GetIndex()
+	if m.GetType() != raftpb.MsgHeartbeatResp || report == 0 || report > 1+uint64(linkquality.Down) || n.state != raft.StateLeader || m.GetTerm() != n.term {
 		return
 	}
-	if n.hasQuorum(linkquality.Good) {
-		n.staysUntil = 0
-		return
-	}
-	tolerated := linkquality.Recovering
-	if n.ticks < n.staysUntil {
-		tolerated = linkquality.Late
-	}
-	if !n.hasQuorum(tolerated) {
+	cfg := n.w.all.cfg
+	recent := n.answers.Within(layout.PeerID(m.GetFrom()), time.Duration(cfg.ElectionTicks)*cfg.Tick, n.w.now)
+	if recent && outranks(linkquality.Level(report-1), n.quorumLinks(0)) {
 		n.stepDown()
 	}
+}
+
+// outranks reports whether a follower's links are clearly better than the leader's. After an outage of all links, some are
+// still late while others already recover, so one level is not enough.
+func outranks(follower, leader linkquality.Level) bool {
+	return follower == linkquality.Good && leader >= linkquality.Late || follower == linkquality.Recovering && leader == linkquality.Down
 }
 
 // stepDown ends the leadership as raft does when it has lost its quorum. Entries that are still on their way would keep
@@ -105,9 +94,4 @@ func (n *Node) stepDown() {
 	if best != 0 {
 		n.w.queue(n.members.Chunkservers[best], Message{Copyset: n.id, Raft: n.timeoutNow(best), Overtakes: true})
 	}
-}
-
-// defersCampaign reports whether m starts a campaign that a peer with better links should win.
-func (n *Node) defersCampaign(m *raftpb.Message) bool {
-	return m.GetType() == raftpb.MsgPreVote && n.ledAt != 0 && n.ticks-n.ledAt < deferTicks && !n.hasQuorum(linkquality.Good)
 }

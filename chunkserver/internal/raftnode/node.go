@@ -95,7 +95,6 @@ type owned struct {
 	largeProposals
 	readLease
 	leaderTransfer
-	linkState
 	quiescence
 	installation
 	salvaging

@@ -56,6 +56,7 @@ func (w *worker) step(n *Node, ev *event) {
 		n.seen[from] = ev.from
 	}
 	_ = n.raw.Step(m) // fails for a peer that is no longer a member
+	n.compareLinks(m)
 	if ev.buffer != nil && len(m.GetEntries()) > 0 {
 		n.arrivals = append(n.arrivals, arrival{ev.buffer, m.GetEntries()})
 	}
@@ -89,11 +90,11 @@ func (w *worker) drain(n *Node) {
 			case m.GetType() == raftpb.MsgSnap:
 				w.claimImage(n, m)
 			case n.dirCheck != nil && !n.dirCheck.Sends(m, n.position()):
-			case n.defersCampaign(m):
 			case agrees && m.GetType() == raftpb.MsgHeartbeatResp:
 				n.agree(m)
 			case w.ticked && m.GetType() == raftpb.MsgHeartbeat && n.inTouch(m):
 			case !n.commits.Keep(m):
+				n.reportLinks(m)
 				w.send(n, m)
 			}
 		}
@@ -140,7 +141,6 @@ func (w *worker) observe(n *Node, rd *raft.Ready) {
 		n.neededFrom = neededUnknown
 		n.reads = nil
 		n.timed = timedEntry{}
-		n.staysUntil = n.ticks + stayTicks
 		n.commitTime.Store(0)
 	}
 	if n.state == raft.StateLeader {

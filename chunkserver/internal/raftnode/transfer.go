@@ -151,7 +151,7 @@ func (s *leaderTransfer) successors(last bool) (all []follower) {
 	if n.state != raft.StateLeader {
 		return nil
 	}
-	connected := n.hasQuorum(linkquality.Good)
+	connected := n.quorumLinks(0) == linkquality.Good
 	n.raw.WithProgress(func(id uint64, _ raft.ProgressType, pr progress) {
 		if p := layout.PeerID(id); p != n.peer && n.members.Voter(p) {
 			there := s.reachable(p) || last && (n.answers.Within(p, election, w.now) || w.all.liveness.Alive(n.members.Chunkservers[p]))

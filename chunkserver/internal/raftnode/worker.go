@@ -341,7 +341,6 @@ func (w *worker) tick(n *Node) {
 		n.tickRaft()
 	}
 	n.ticks++
-	n.watchLinks()
 	if n.ticks%reportTicks == 0 {
 		w.publishReport(n)
 	}
