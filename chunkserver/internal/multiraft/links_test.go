@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -150,4 +152,38 @@ func TestIdleLeaderWithoutStreamsIsReplaced(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestResponseToOldTermCausesNoRaftSnapshot: an append of an earlier term arrives when its sender leads again, and has not
+// yet found the end of the follower's log.
+func TestResponseToOldTermCausesNoRaftSnapshot(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRated(t)
+		second, follower := r.first%3+1, (r.first+1)%3+1
+		oldTerm := r.group(r.first).node.Report().Term
+		var snapshots atomic.Int32
+		r.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool {
+			if m.GetType() == raftpb.MsgSnap {
+				snapshots.Add(1)
+			}
+			return to == follower && m.GetType() == raftpb.MsgApp
+		})
+		for _, step := range [][2]layout.ChunkserverID{{r.first, second}, {second, r.first}} {
+			require(t, r.group(step[0]).TransferLeader(r.ctx(), layout.PeerID(step[1]*10)))
+			time.Sleep(3 * testTick)
+		}
+		if !r.group(r.first).Leading() {
+			t.Fatal("the first leader does not lead again")
+		}
+		late := &raftpb.Message{Type: raftpb.MsgApp.Enum(), From: new(uint64(r.first * 10)), To: new(uint64(follower * 10)), Term: &oldTerm}
+		r.servers[follower].host.Deliver(r.first, []Message{{Copyset: testCopyset, Raft: late}})
+		time.Sleep(3 * testTick)
+		r.net.lose(nil)
+		r.retry(r.command(0, 2))
+		r.equal(1, 2, 3)
+		if n := snapshots.Load(); n != 0 {
+			t.Errorf("%d raft snapshots", n)
+		}
+	})
 }

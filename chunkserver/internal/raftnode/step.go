@@ -40,6 +40,9 @@ func (w *worker) step(n *Node, ev *event) {
 			n.learnNeeded(ev)
 		}
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
+		if n.answersOldTerm(m) {
+			return
+		}
 		n.acknowledge(m, ev.stamp)
 		n.answered(ev)
 	case raftpb.MsgVoteResp:
@@ -63,6 +66,13 @@ func (w *worker) step(n *Node, ev *event) {
 	if m.GetType() == raftpb.MsgAppResp && !m.GetReject() && n.state == raft.StateLeader && n.Report().Match[from] == 0 {
 		w.publishReport(n) // a new peer has its raft snapshot, and the metaserver waits for that
 	}
+}
+
+// answersOldTerm reports whether m only says that a message of an earlier term is outdated, and this peer knows that. Such a
+// response looks as if the follower had accepted index 0. If the same peer leads again, raft would continue from there, with
+// a raft snapshot.
+func (n *Node) answersOldTerm(m *raftpb.Message) bool {
+	return m.GetType() == raftpb.MsgAppResp && !m.GetReject() && m.GetIndex() == 0 && m.GetTerm() <= n.term
 }
 
 // drain processes raft's next Ready.
