@@ -7,13 +7,13 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
 )
 
-// stepDownIfIsolated ends a term when the network to the standbys is impaired. The renewals of the lease may still pass then,
-// but the calls of daemons and administrators do not.
+// stepDownIfIsolated ends a term when the network to the standbys loses large packets. The renewals of the lease may still pass
+// then, but the calls of daemons and administrators do not.
 func (s *Server) stepDownIfIsolated(ctx context.Context, term *election.Term) error {
 	if err := probe.AwaitIsolation(ctx, s.o.Identity.DialTCP, s.standbyAddresses); err != nil {
 		return err
 	}
-	s.log.Warn("stepping down: the network to the other metaservers is slow, or loses packets")
+	s.log.Warn("stepping down: the network to the other metaservers loses large packets")
 	term.End()
 	return nil
 }

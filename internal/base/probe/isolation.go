@@ -21,8 +21,8 @@ const (
 	stayFor = time.Minute
 )
 
-// AwaitIsolation returns nil when the links from this machine to a majority of its group are impaired, and ctx's error when
-// that is done. others returns the addresses of the rest of the group while this machine leads it, and none otherwise.
+// AwaitIsolation returns nil when the links from this machine to a majority of its group lose large packets, and ctx's error
+// when that is done. others returns the addresses of the rest of the group while this machine leads it, and none otherwise.
 // A group of two is never isolated, because either machine may be at fault.
 func AwaitIsolation(ctx context.Context, dial Dial, others func() []string) error {
 	var staysUntil time.Time
@@ -63,15 +63,19 @@ func runAll(ctx context.Context, dial Dial, addresses []string) []Result {
 	return results
 }
 
-// isolated reports whether no majority of a group has working links to this machine. Silence counts only together with an
-// impaired link, because the silent machines may be off.
+// isolated reports whether this machine lacks a majority because large packets are lost, and the others could form one without
+// it. A slow link counts as working, because it may just be full.
 func isolated(others []Result) bool {
-	working, impaired := 1, false
+	majority := (len(others)+1)/2 + 1
+	working, running, lost := 1, 0, false
 	for _, r := range others {
-		impaired = impaired || r.Impaired()
-		if !r.Impaired() && r != Silent {
+		lost = lost || r == SmallOnly
+		if r != SmallOnly && r != Silent {
 			working++
 		}
+		if r.Listens() {
+			running++
+		}
 	}
-	return impaired && working <= (len(others)+1)/2
+	return lost && working < majority && running >= majority
 }

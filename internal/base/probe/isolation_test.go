@@ -8,12 +8,14 @@ func TestIsolated(t *testing.T) {
 		want   bool
 	}{
 		{[]Result{SmallOnly, SmallOnly}, true},
-		{[]Result{Slow, Silent}, true},
+		{[]Result{Slow, Slow}, false},
+		{[]Result{SmallOnly, Silent}, false},
 		{[]Result{SmallOnly, Works}, false},
-		{[]Result{Slow, Refused}, false},
+		{[]Result{SmallOnly, Refused}, false},
 		{[]Result{Silent, Silent}, false},
-		{[]Result{Slow, Slow, Works}, true},
-		{[]Result{Slow, Slow, Works, Works}, false},
+		{[]Result{SmallOnly, SmallOnly, Works}, true},
+		{[]Result{SmallOnly, SmallOnly, Silent, Works}, true},
+		{[]Result{SmallOnly, SmallOnly, Works, Works}, false},
 	} {
 		if got := isolated(c.others); got != c.want {
 			t.Errorf("with %v, isolated is %v", c.others, got)

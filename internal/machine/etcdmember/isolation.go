@@ -15,7 +15,7 @@ const electionPause = 4 * time.Second
 // leader although nothing commits, and a transfer of the leadership waits for the entries that do not arrive.
 func (d *Daemon) restartIfIsolated(ctx context.Context) {
 	for probe.AwaitIsolation(ctx, d.o.Identity.DialTCP, d.followers) == nil {
-		d.o.Log.Warn("restarting etcd to end its leadership: the network to the other members is slow, or loses packets")
+		d.o.Log.Warn("restarting etcd to end its leadership: the network to the other members loses large packets")
 		_ = d.do(ctx, func() error { // Run gets the error
 			d.failed = d.stopEtcd()
 			d.notBefore = time.Now().Add(electionPause)
