@@ -21,8 +21,8 @@ import (
 // bulkVolume is the size of each host's volume, in chunks of 1 MiB.
 const bulkVolume = 48 * mib
 
-// busyRack is three machines with all roles, whose ports have a rate. Its hosts have ports of their own.
-type busyRack struct {
+// limitedRack is three machines with all roles, whose ports have a rate. Its hosts have ports of their own.
+type limitedRack struct {
 	*rack
 	hosts []*testcluster.Multipath
 	rate  simnet.Rate
@@ -30,9 +30,9 @@ type busyRack struct {
 	moved, resets atomic.Int64
 }
 
-// newBusyRack gives each of the first gateways a host with a full volume.
-func newBusyRack(t *testing.T, hosts int, settings ...string) *busyRack {
-	r := &busyRack{rack: newRack(t, append([]string{threeDisks, "metaservers=3 gateways=3"}, settings...)...)}
+// newLimitedRack gives each of the first gateways a host with a full volume.
+func newLimitedRack(t *testing.T, hosts int, settings ...string) *limitedRack {
+	r := &limitedRack{rack: newRack(t, append([]string{threeDisks, "metaservers=3 gateways=3"}, settings...)...)}
 	for n := range hosts {
 		name := fmt.Sprint("bulk-", n+1)
 		r.script.Must("wait ashlar volume create %s --size %d --chunk-size 1MiB", name, bulkVolume)
@@ -49,7 +49,7 @@ func newBusyRack(t *testing.T, hosts int, settings ...string) *busyRack {
 }
 
 // fill overwrites all volumes with data that does not compress.
-func (r *busyRack) fill() {
+func (r *limitedRack) fill() {
 	data := make([]byte, mib)
 	random := rand.NewChaCha8([32]byte{byte(time.Now().Unix())})
 	for _, host := range r.hosts {
@@ -63,7 +63,7 @@ func (r *busyRack) fill() {
 // transfer is Session.Read or Session.Write.
 type transfer = func(*initiator.Session, context.Context, uint64, int, []byte) error
 
-func (r *busyRack) command(host *testcluster.Multipath, move transfer, chunk int, data []byte) {
+func (r *limitedRack) command(host *testcluster.Multipath, move transfer, chunk int, data []byte) {
 	err := host.DoContext(r.t.Context(), func(ctx context.Context, s *initiator.Session) error {
 		err := move(s, ctx, uint64(chunk*mib/512), 512, data)
 		if errors.Is(err, initiator.ErrClosed) {
@@ -78,7 +78,7 @@ func (r *busyRack) command(host *testcluster.Multipath, move transfer, chunk int
 }
 
 // load keeps depth commands of each host in flight until stop is called, which waits for them.
-func (r *busyRack) load(move transfer, depth, size int, pause time.Duration) (stop func()) {
+func (r *limitedRack) load(move transfer, depth, size int, pause time.Duration) (stop func()) {
 	var stopped atomic.Bool
 	var running sync.WaitGroup
 	for _, host := range r.hosts {
@@ -99,18 +99,18 @@ func (r *busyRack) load(move transfer, depth, size int, pause time.Duration) (st
 }
 
 // switchOffThird waits until the cluster has settled without the third machine.
-func (r *busyRack) switchOffThird() {
+func (r *limitedRack) switchOffThird() {
 	r.Machines[2].PowerOff()
 	time.Sleep(time.Minute)
 }
 
-func (r *busyRack) limit(rate simnet.Rate) {
+func (r *limitedRack) limit(rate simnet.Rate) {
 	r.rate = rate
 	r.SetRate(rate)
 }
 
 // terms returns the sum of all copysets' terms, which each election raises.
-func (r *busyRack) terms() (sum uint64) {
+func (r *limitedRack) terms() (sum uint64) {
 	time.Sleep(3 * time.Second) // for the heartbeats
 	for _, c := range r.copysets() {
 		sum += c.GetTerm()
@@ -119,7 +119,7 @@ func (r *busyRack) terms() (sum uint64) {
 }
 
 // undisturbed fails the test if work makes a leader or a metaserver step down, or resets a host. It returns how long work took.
-func (r *busyRack) undisturbed(work func()) time.Duration {
+func (r *limitedRack) undisturbed(work func()) time.Duration {
 	r.t.Helper()
 	logged := len(r.Log())
 	r.moved.Store(0)
@@ -138,7 +138,7 @@ func (r *busyRack) undisturbed(work func()) time.Duration {
 }
 
 // withoutElections is undisturbed for work during which no leader needs to move.
-func (r *busyRack) withoutElections(work func()) time.Duration {
+func (r *limitedRack) withoutElections(work func()) time.Duration {
 	r.t.Helper()
 	terms, snapshots := r.terms(), strings.Count(r.Log(), "raft snapshot sent")
 	took := r.undisturbed(work)
@@ -150,7 +150,7 @@ func (r *busyRack) withoutElections(work func()) time.Duration {
 
 // reaches fails the test unless bytes have taken a share of the time that the busiest port needs for them. That port carries
 // each byte the given number of times.
-func (r *busyRack) reaches(share float64, bytes int64, times float64, took time.Duration) {
+func (r *limitedRack) reaches(share float64, bytes int64, times float64, took time.Duration) {
 	r.t.Helper()
 	got := times * r.rate.Time(bytes).Seconds() / took.Seconds()
 	r.t.Logf("%d MiB in %v is %.2f of what the ports allow", bytes/mib, took.Round(time.Millisecond), got)
@@ -183,7 +183,7 @@ func TestHostsSaturatePorts(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			lasts := min(15*time.Second, c.rate.Time(256*mib))
 			sizedScenario(t, int64(lasts.Seconds())*int64(c.rate)/8, func(t *testing.T) {
-				r := newBusyRack(t, c.hosts)
+				r := newLimitedRack(t, c.hosts)
 				if c.off {
 					r.switchOffThird()
 				}
@@ -202,30 +202,30 @@ func TestHostsSaturatePorts(t *testing.T) {
 func TestCopiesSaturatePorts(t *testing.T) {
 	const hosts = 3
 	const copyBegins = 2 * time.Second // the time for orders and heartbeats, which does not depend on the rate
-	returns := func(r *busyRack) func() {
+	returns := func(r *limitedRack) func() {
 		return func() {
 			restart(r.Chunkservers[2])
 			r.awaitReceived(r.Machines[2], hosts*bulkVolume)
 		}
 	}
-	backup := func(r *busyRack) func() {
+	backup := func(r *limitedRack) func() {
 		r.AddWorker(r.AddMachine()).AwaitReady()
 		newRecoverySite(r.rack)
 		return func() { r.run("backup create bulk-1,bulk-2,bulk-3 --wait") }
 	}
-	for name, prepare := range map[string]func(*busyRack) (work func()){
-		"catch-up": func(r *busyRack) func() {
+	for name, prepare := range map[string]func(*limitedRack) (work func()){
+		"catch-up": func(r *limitedRack) func() {
 			r.Chunkservers[2].Stop()
 			r.fill()
 			return returns(r)
 		},
-		"rebuild": func(r *busyRack) func() {
+		"rebuild": func(r *limitedRack) func() {
 			r.Chunkservers[2].LoseDisk()
 			time.Sleep(5 * time.Second)
 			return returns(r)
 		},
 		"backup": backup,
-		"backup, one machine off": func(r *busyRack) func() {
+		"backup, one machine off": func(r *limitedRack) func() {
 			r.switchOffThird()
 			return backup(r)
 		},
@@ -233,7 +233,7 @@ func TestCopiesSaturatePorts(t *testing.T) {
 		for _, rate := range []simnet.Rate{100 * simnet.Mbit, simnet.Gbit} {
 			t.Run(fmt.Sprintf("%d Mbit, %s", rate/simnet.Mbit, name), func(t *testing.T) {
 				sizedScenario(t, 2*hosts*bulkVolume, func(t *testing.T) {
-					r := newBusyRack(t, hosts)
+					r := newLimitedRack(t, hosts)
 					work := prepare(r)
 					r.limit(rate)
 					took := r.undisturbed(func() {
@@ -248,7 +248,7 @@ func TestCopiesSaturatePorts(t *testing.T) {
 }
 
 // awaitReceived waits until a machine's port has received bytes.
-func (r *busyRack) awaitReceived(m *testcluster.Machine, bytes int64) {
+func (r *limitedRack) awaitReceived(m *testcluster.Machine, bytes int64) {
 	r.await("the copy", func() bool {
 		_, received := m.Port().Bytes()
 		return received >= bytes
@@ -258,7 +258,7 @@ func (r *busyRack) awaitReceived(m *testcluster.Machine, bytes int64) {
 // TestPausedGatewayLoadsNoLink: each chunkserver tests its links when the stream of an idle gateway is late.
 func TestPausedGatewayLoadsNoLink(t *testing.T) {
 	scenario(t, func(t *testing.T) {
-		r := newBusyRack(t, 3)
+		r := newLimitedRack(t, 3)
 		for _, m := range r.Machines {
 			for range 3 {
 				r.AddChunkserver(m).AwaitReady()
