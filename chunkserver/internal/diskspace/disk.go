@@ -28,9 +28,16 @@ const (
 // Each kind of write leaves this fraction of the margin free: 1/growthFloor, and so on.
 const growthFloor, overwriteFloor, lockFloor = 2, 4, 8
 
-// KeptFromImages returns the part of a margin that a raft snapshot leaves free if it enlarges its replica. It is less
-// than growth leaves, so that a replica of a full disk can be replaced in place, and more than overwrites leave.
-func KeptFromImages(margin int64) int64 { return (margin/growthFloor + margin/overwriteFloor) / 2 }
+// KeptFromCatchUps returns the part of a margin that missed entries leave free, and so does a raft snapshot that enlarges
+// its replica. It is less than growth leaves, so that a replica of a full disk can catch up or be replaced in place, and
+// more than overwrites leave.
+func KeptFromCatchUps(margin int64) int64 { return (margin/growthFloor + margin/overwriteFloor) / 2 }
+
+// FreeBeyond returns the space that can be used while keep bytes above the reserve remain. Overwrites borrow from those,
+// so up to two thirds of them may be waiting for a checkpoint.
+func FreeBeyond(u *blockstore.Usage, keep int64) int64 {
+	return u.Free - u.Reserve - keep + min(u.PendingFree, keep*2/3)
+}
 
 // Verdict is the decision about a write.
 type Verdict uint32
@@ -68,12 +75,18 @@ type Disk struct {
 	// spent at which that may be used up.
 	allowance, allowanceEnd atomic.Int64
 	overwriteVerdict        atomic.Uint32
+	// missedEnd is the value of spent up to which missed entries fit. missed is set if one has needed the margin since the
+	// last Poll.
+	missedEnd atomic.Int64
+	missed    atomic.Bool
 
 	// Owned by Poll.
 	growth, overwrites limit
 	// reclaimedAt and reclaimedSpent are the time and the value of spent when reclaiming was last requested.
 	reclaimedAt    time.Duration
 	reclaimedSpent int64
+	// catchUpUntil is how long a catch-up may be the reason why growth has no space. It may yet reach a deletion.
+	catchUpUntil time.Duration
 }
 
 // Verdict returns the current decision about growth.
@@ -95,6 +108,15 @@ func (d *Disk) Spend(n int64) bool {
 
 // Fits reports whether the data file has space for an entry that needs n bytes. The entry may use the margin.
 func (d *Disk) Fits(n int64) bool { return d.spent.Load()+n <= d.end.Load() }
+
+// FitsMissed is like Fits for an entry that was committed without this disk, so that no leader has asked for its space.
+func (d *Disk) FitsMissed(n int64) bool {
+	spent := d.spent.Load() + n
+	if spent > d.upto.Load() {
+		d.missed.Store(true)
+	}
+	return spent <= d.missedEnd.Load()
+}
 
 // Overdraw reports whether an entry that does not fit may wait in the raft log, which all copysets of the disk share.
 // Such entries are accepted up to a total of most bytes, and the first one regardless of its size.
@@ -147,6 +169,8 @@ type Sample struct {
 	blockstore.Usage
 	// Queued is the size of the entries that are on their way to the log and take no space yet, in bytes.
 	Queued int64
+	// Unapplied is the size of the missed entries that are in the log, and may take no space in the data file yet.
+	Unapplied int64
 	// Overdrawn is set if an entry that Overdraw has accepted may not be applied yet.
 	Overdrawn bool
 }
@@ -161,6 +185,7 @@ func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sa
 	d.margin.Store(margin)
 	d.upto.Store(max(1, spent+free-u.Queued-margin))
 	d.end.Store(spent + free - u.Queued)
+	d.missedEnd.Store(spent + FreeBeyond(&u.Usage, KeptFromCatchUps(margin)) - u.Queued - u.Unapplied)
 	allowance := max(0, min(free+u.PendingFree-u.Queued, margin)-margin/growthFloor)
 	d.allowance.Store(allowance)
 	d.allowanceEnd.Store(spent + allowance)
@@ -169,7 +194,10 @@ func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sa
 		d.overdraft.Store(0)
 	}
 
-	verdict, reclaim := d.growth.poll(now, free-margin, u.PendingFree, d.wait(false))
+	if d.missed.Swap(false) {
+		d.catchUpUntil = now + WaitMax
+	}
+	verdict, reclaim := d.growth.poll(now, free-margin, u.PendingFree, d.wait(now < d.catchUpUntil))
 	d.verdict.Store(uint32(verdict))
 
 	left := free - margin/overwriteFloor - sharesInFlight // an empty share admits nothing
@@ -187,7 +215,7 @@ func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sa
 	return u, reclaim, verdict != Open
 }
 
-// wait returns how long writes wait before they are rejected. hopeful means that a checkpoint should make space.
+// wait returns how long writes wait before they are rejected. hopeful means that a checkpoint or a catch-up should make space.
 func (d *Disk) wait(hopeful bool) time.Duration {
 	if hopeful || d.purge.Load() {
 		return WaitMax

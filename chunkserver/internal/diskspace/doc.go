@@ -4,9 +4,10 @@
 //	                   |<────── 1/2 ──────>|<─── 1/4 ───>|<─ 1/8 ─>|<─ 1/8 ─>|
 //	 any write ────────►                   │             │         │         │ the raft log,
 //	 the allowances of volumes ────────────►             │         │         │ the index and
+//	 missed entries ───────────────────────────────►     │         │         │
 //	 overwrites ─────────────────────────────────────────►         │         │ checkpoints
 //	 compare and writes ───────────────────────────────────────────►         │
-//	 entries that a leader has already accepted ─────────────────────────────►
+//	 entries that are not committed yet ─────────────────────────────────────►
 //
 // The store is copy-on-write, so every write needs free blocks. An overwrite returns as many with the next checkpoint.
 // Growth does not: that is a write to blocks that are unallocated, inherited, or shared with a snapshot.
@@ -20,6 +21,7 @@
 //  2. No volume can take all of that first half (allowance.go).
 //  3. Growth waits for at most WaitMax. An overwrite waits for checkpoints, and is rejected if they free nothing for
 //     WaitMax, or after overwriteWaitMax.
+//  4. Entries that were committed without this disk leave 3/8 of the margin, so overwrites keep a part of their space.
 //
-// Only leaders use these rules, before they propose. They have no effect on how an entry is applied.
+// A follower applies the last rule before it appends, and leaders the others before they propose. They have no effect on how an entry is applied.
 package diskspace

@@ -147,15 +147,18 @@ func (s *Shares) Expire(now time.Duration) {
 	s.limited.Store(len(s.mu.of) > 0)
 }
 
-// Full reports whether a chunkserver has reported that its disk is full, and has no space for overwrites either.
-func (s *Shares) Full(cs layout.ChunkserverID) bool {
-	if !s.limited.Load() {
-		return false
-	}
+// Missed says what it means if a chunkserver has dropped missed entries. With Open, its disk is not the reason. With Low,
+// a checkpoint should make space for them. With Full, none will, because even the allowances are gone.
+func (s *Shares) Missed(cs layout.ChunkserverID) Verdict {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	x := s.mu.of[cs]
-	return x != nil && x.Verdict == Full && x.Margin.Overwrites <= 0
+	switch x := s.mu.of[cs]; {
+	case x == nil || x.Verdict == Open:
+		return Open
+	case x.Margin.VolumeGrowth > 0:
+		return Low
+	}
+	return Full
 }
 
 // Limited reports whether any chunkserver sets a limit. If not, Take would accept every write.

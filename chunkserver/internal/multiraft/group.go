@@ -34,10 +34,9 @@ type Group struct {
 	abandoned atomic.Int64
 	refusal   atomic.Pointer[refusal] // of the last salvage, or nil
 	// shortfall is the last entry or raft snapshot rejected for lack of space, and overdrawn the last entry accepted
-	// despite it.
-	shortfall, overdrawn atomic.Pointer[shortfall]
-	resends              map[layout.ChunkserverID]resend // owned by the node's worker
-	tail                 checkpoint.LogTail
+	// despite it. dropped is the first missed entry that was dropped.
+	shortfall, overdrawn, dropped atomic.Pointer[shortfall]
+	tail                          checkpoint.LogTail
 	// intact is when the replica was last known to have no damaged block, on the host's clock, or 0. damaged is set if
 	// one has been found since.
 	intact  atomic.Int64

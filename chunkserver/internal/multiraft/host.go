@@ -67,7 +67,7 @@ func New(cfg Config) (*Host, error) {
 	if h.log == nil {
 		h.log = zap.NewNop()
 	}
-	h.nodes = raftnode.New(&h.cfg.Config, h.clock, h.now, h.stopped, pacedNetwork{h}, h.log)
+	h.nodes = raftnode.New(&h.cfg.Config, h.clock, h.now, h.stopped, cfg.Transport, h.log)
 	for range cfg.Appliers {
 		h.appliers = append(h.appliers, h.newApplier())
 	}

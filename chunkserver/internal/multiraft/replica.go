@@ -6,6 +6,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/groupcommit"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
@@ -34,6 +35,10 @@ func (g replica) Apply(m *raftpb.Message) { g.content.Apply(m) }
 func (g replica) Install(image *raftsnap.Arrival) { g.content.Install(image) }
 
 func (g replica) Blocked() bool { return g.content.Blocked() != nil || g.content.ReadsBlocked() }
+
+func (g replica) SpaceForMissed(cs layout.ChunkserverID) diskspace.Verdict {
+	return g.host.shares.Missed(cs)
+}
 
 func (h *Host) newWriter() *groupcommit.Writer {
 	return groupcommit.New(h.clock, h.cfg.Log, h.cfg.SegmentsMax, sideload.Min, groupcommit.Hooks{

@@ -56,7 +56,7 @@ func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
 }
 
 func (h *Host) sampleSpace() diskspace.Sample {
-	s := diskspace.Sample{Queued: h.nodes.Received() + h.writer.Queued()}
+	s := diskspace.Sample{Queued: h.nodes.Received() + h.writer.Queued(), Unapplied: h.nodes.Unapplied()}
 	s.Usage = h.cfg.Store.Usage()
 	if space, err := h.cfg.FS.Space(h.cfg.Dir); err == nil && space.Free < s.Reserve/reserveFloor {
 		s.Free = min(s.Free, space.Free)
@@ -193,6 +193,7 @@ func (g *Group) inherits(c *copyset.Command) bool {
 type shortfall struct {
 	index, term uint64
 	err         error
+	since       time.Duration // set only in Group.dropped
 }
 
 // noSpace records a shortfall, and asks for space to be reclaimed.
@@ -200,8 +201,12 @@ func (g *Group) noSpace(index, term uint64, err error) {
 	if g.spaceErr() == nil {
 		g.node.Event("replica is out of space", err)
 	}
-	g.shortfall.Store(&shortfall{index, term, err})
-	h := g.host
+	g.shortfall.Store(&shortfall{index: index, term: term, err: err})
+	g.host.reclaim()
+}
+
+// reclaim asks for space to be reclaimed, unless it has just done so.
+func (h *Host) reclaim() {
 	if now, last := int64(h.now()), h.kicked.Load(); now-last >= int64(apply.RetryEvery) && h.kicked.CompareAndSwap(last, now) {
 		h.checkpoints.Kick()
 	}
@@ -243,37 +248,62 @@ func outOfSpace(err error) bool { return errors.Is(err, blockstore.ErrNoSpace) &
 var errEntriesTooLarge = fmt.Errorf("%w for the writes that this replica has missed", blockstore.ErrNoSpace)
 
 // fit shortens a MsgApp to the entries that the disk has space for, and returns false if the message must be dropped.
-// To raft this is a lost message, which the leader resends.
-//
-// Entries that are not committed yet may wait in the log, up to the size of a segment, because no later entry can be
-// committed without them. Committed ones get half of that, so a replica that is far behind cannot use it all.
+// To raft this is a lost message.
 func (g *Group) fit(m *raftpb.Message) bool {
-	h := g.host
 	applied := g.Applied()
-	blocked := outOfSpace(g.content.Blocked())
-	segment := int64(h.cfg.Log.BatchBytes())
 	for i, e := range m.GetEntries() {
 		need := copyset.PayloadNeed(e.GetData())
-		most := segment
 		if need == 0 || e.GetType() != raftpb.EntryNormal || e.GetIndex() <= applied {
 			continue
 		}
+		fits := g.fitsUncommitted
 		if e.GetIndex() <= m.GetCommit() {
-			most /= 2
+			fits = g.fitsMissed
 		}
-		switch {
-		case !blocked && h.space.Fits(need):
-		case h.space.Overdraw(need, most):
-			g.overdrawn.Store(&shortfall{index: e.GetIndex(), term: m.GetTerm()})
-		default:
-			g.noSpace(e.GetIndex(), m.GetTerm(), errEntriesTooLarge)
+		if !fits(need, e.GetIndex(), m.GetTerm()) {
 			m.Entries = m.Entries[:i]
 			// Acknowledging an empty message would make the leader resend immediately, but it must get a rejection.
 			return i > 0 || !g.hasEntry(m.GetIndex(), m.GetLogTerm())
 		}
-		h.spend(need)
+		g.host.spend(need)
 	}
 	return true
+}
+
+// fitsUncommitted decides about an entry that is not committed yet. It may use the whole margin, and then wait in the log,
+// up to the size of a segment for the disk, because no later entry can be committed without it.
+func (g *Group) fitsUncommitted(need int64, index, term uint64) bool {
+	h := g.host
+	switch {
+	case !outOfSpace(g.content.Blocked()) && h.space.Fits(need):
+	case h.space.Overdraw(need, int64(h.cfg.Log.BatchBytes())):
+		g.overdrawn.Store(&shortfall{index: index, term: term})
+	default:
+		g.noSpace(index, term, errEntriesTooLarge)
+		return false
+	}
+	return true
+}
+
+// droppedMax is how long a follower drops the same missed entry before it reports that it is out of space. Until then, a
+// checkpoint or a raft snapshot may help.
+const droppedMax = 10 * time.Second
+
+// fitsMissed decides about an entry that was committed without this replica. It must leave space for overwrites.
+func (g *Group) fitsMissed(need int64, index, term uint64) bool {
+	h := g.host
+	if !outOfSpace(g.content.Blocked()) && h.space.FitsMissed(need) {
+		return true
+	}
+
+	switch first := g.dropped.Load(); {
+	case !g.lacks(first) || index < first.index:
+		g.dropped.Store(&shortfall{index: index, term: term, since: h.now()})
+	case h.now()-first.since >= droppedMax:
+		g.noSpace(index, term, errEntriesTooLarge)
+	}
+	h.reclaim()
+	return false
 }
 
 // hasEntry reports whether the log has an entry, or starts right after it.
@@ -313,7 +343,7 @@ type imageSpace struct {
 func (g *Group) newImageSpace(m *Message) *imageSpace {
 	s := &imageSpace{g: g, index: m.Raft.GetSnapshot().GetMetadata().GetIndex(), term: m.Raft.GetTerm()}
 	if m.ImageBytes > (snapSource{g}).Size() {
-		s.keep = diskspace.KeptFromImages(g.host.cfg.SpaceMargin)
+		s.keep = diskspace.KeptFromCatchUps(g.host.cfg.SpaceMargin)
 	}
 	return s
 }
@@ -338,11 +368,10 @@ func (s *imageSpace) reserve(size int64) error {
 	return nil
 }
 
-// free returns the space that the raft snapshot may use, in bytes. Overwrites borrow from the space that it must keep,
-// so up to two thirds of that may be waiting for a checkpoint.
+// free returns the space that the raft snapshot may use, in bytes.
 func (s *imageSpace) free() int64 {
 	u := s.g.host.cfg.Store.Usage()
-	return u.Free - u.Reserve - s.keep + min(u.PendingFree, s.keep*2/3)
+	return diskspace.FreeBeyond(&u, s.keep)
 }
 
 // take accounts for the next n bytes. It fails if other writes have used the space in the meantime.
@@ -372,44 +401,3 @@ func (s *imageSpace) release() { s.g.host.promised.Add(-s.left) }
 
 // SetPurgePossible records whether the metaserver may free space on this disk by purging deleted volumes.
 func (h *Host) SetPurgePossible(possible bool) { h.space.SetPurgePossible(possible) }
-
-// resendEvery is how often a leader sends the same committed entries to a full disk.
-const resendEvery = 5 * time.Second
-
-// resend records when the entries after index were last sent.
-type resend struct {
-	index uint64
-	at    time.Duration
-}
-
-// pacedNetwork implements raftnode.Network. It drops most retransmissions to a full disk, because raft would resend the
-// entries that a follower drops with every heartbeat.
-type pacedNetwork struct{ h *Host }
-
-// Send implements raftnode.Network.
-func (n pacedNetwork) Send(to layout.ChunkserverID, msgs []Message) {
-	if n.h.shares.Full(to) {
-		msgs = slices.DeleteFunc(msgs, func(m Message) bool {
-			g := n.h.Group(m.Copyset)
-			return g != nil && g.sentRecently(to, m.Raft)
-		})
-	}
-	n.h.cfg.Transport.Send(to, msgs)
-}
-
-// sentRecently reports whether m repeats a recent message that starts with a committed write. Only the group's worker
-// sends entries.
-func (g *Group) sentRecently(to layout.ChunkserverID, m *raftpb.Message) bool {
-	if len(m.GetEntries()) == 0 || m.GetIndex() >= m.GetCommit() || copyset.PayloadNeed(m.GetEntries()[0].GetData()) == 0 {
-		return false
-	}
-	now := g.host.now()
-	if last, ok := g.resends[to]; ok && last.index == m.GetIndex() && now-last.at < resendEvery {
-		return true
-	}
-	if g.resends == nil {
-		g.resends = map[layout.ChunkserverID]resend{}
-	}
-	g.resends[to] = resend{m.GetIndex(), now}
-	return false
-}

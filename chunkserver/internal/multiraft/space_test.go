@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/cut"
@@ -151,7 +152,7 @@ func TestFollowerOutOfSpace(t *testing.T) {
 		c.start(small)
 		g := c.group(small)
 		c.until("dropped entries", func() bool {
-			return g.spaceErr() != nil && g.content.Blocked() != nil && c.servers[c.leader()].host.shares.Full(small)
+			return g.spaceErr() != nil && c.servers[c.leader()].host.shares.Missed(small) == diskspace.Full
 		})
 		if r := g.Report(); !r.OutOfSpace || r.Bytes < smallSize-2*smallMargin || r.Bytes > smallSize {
 			t.Errorf("%+v", r)
@@ -302,7 +303,7 @@ func TestForeignFiles(t *testing.T) {
 		// A fast leader would use up the free blocks before the next poll.
 		c.until("the follower's report", func() bool {
 			s.host.checkpoints.Hurry()
-			return c.servers[c.leader()].host.shares.Full(small)
+			return c.servers[c.leader()].host.shares.Missed(small) == diskspace.Full
 		})
 		c.fill()
 		c.equal(1, 2, 3)

@@ -1,98 +1,214 @@
 package raftnode
 
 import (
-	"context"
 	"math"
 	"slices"
-	"sync"
+	"sync/atomic"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// A follower that catches up needs entries that are only on the disk. The worker must not wait for them, because it also
-// serves other copysets. So raft gets no entries until a logReader has read them, and asks again whenever the follower
-// responds.
+// A follower has missed the entries that were committed before they were sent to it. All copysets of its disk may have
+// missed some, so each message of them needs a share of the window to that chunkserver. Most are only on the disk, for which
+// the worker must not wait. Raft gets no entries until they are ready, and asks again whenever the follower responds.
 //
-//	raft ── Entries ──► not in memory: none ──► logReader ──evRead──► heartbeat ──► response
-//	     ── Entries ──► one message's worth, and the next read starts
+//	raft ── Entries ──► none ──► window ──evRead──► logReader ──evRead──► heartbeat ──► response
+//	     ── Entries ──► one message's worth, and the next read starts     acknowledged ──► the share is released
 //
-// The worker itself reads only the last Config.MessageBytes of the log, and entries that a logReader could not read.
+// The worker itself reads only the last Config.MessageBytes of uncommitted entries, and those that a logReader could not read.
 
-// catchUpMessages is the number of full messages of old entries that a follower may have unacknowledged, or unapplied,
-// before the next one waits. It is small, because all copysets of a disk catch up together.
-const catchUpMessages = 2
+// silenceMax is how long a follower that does not respond keeps its share from the other copysets of its disk.
+const silenceMax = 5 * time.Second
 
-// logRead is a read of the entries for one message.
+// readStage is how far a logRead has come.
+type readStage uint8
+
+const (
+	readQueued   readStage = iota // it waits for the window
+	readAdmitted                  // it has a share
+	readStarted                   // a logReader owns it
+	readReady                     // it has entries
+	readFailed                    // the first entry cannot be read, and the share is released
+)
+
+// logRead is one message of missed entries for a follower. It has been sent once the follower's next index is above lo.
 type logRead struct {
 	n      *Node
-	lo, hi uint64
+	to     layout.PeerID
+	term   uint64
+	lo, hi uint64 // hi is lowered to the end of the message when that is known
+	stage  readStage
+	// admitted is when it got its share.
+	admitted time.Duration
+
+	window  *window
+	share   share
+	urgency atomic.Int32
+
 	// pauseBelow is the backlog, in bytes, below which the follower has gained enough on the writes for the next pause.
-	// The reader updates it, and sets entries, which stays empty if the first one cannot be read.
+	// The logReader updates it, and sets entries.
 	pauseBelow int64
 	entries    []*raftpb.Entry
-	// done is set by the worker once the reader has returned the read.
-	done bool
 }
 
-// oldEntries returns the entries from lo on for a follower, possibly none. It returns false if the caller should read them.
-func (n *Node) oldEntries(lo, hi, size uint64) ([]*raftpb.Entry, bool) {
-	most := n.w.all.cfg.MessageBytes
-	if n.log.BytesAfter(lo-1) <= int64(most) {
-		return nil, false
-	}
-	if cached := n.log.Cached(lo, hi, size); len(cached) > 0 {
-		return cached, true
-	}
-
-	at := slices.IndexFunc(n.reads, func(r *logRead) bool { return r.lo == lo })
-	if at < 0 {
-		n.startRead(lo, hi, math.MaxInt64)
-		return nil, true
-	}
-	r := n.reads[at]
-	if !r.done {
-		return nil, true
-	}
-	if len(r.entries) == 0 {
-		return nil, false
-	}
-	pr := n.followerAt(lo)
-	replicating := pr.State == tracker.StateReplicate
-	if replicating && n.log.BytesAfter(pr.Match)-n.log.BytesAfter(lo-1) >= int64(catchUpMessages*most) {
-		return nil, true
-	}
-
-	n.reads = slices.Delete(n.reads, at, at+1)
-	next := lo + uint64(len(r.entries))
-	if replicating && next < hi && len(n.log.Cached(next, next+1, 0)) == 0 {
-		n.startRead(next, hi, r.pauseBelow)
-	}
-	return r.entries, true
+// catchUps is a leader's state for the followers that have missed entries.
+type catchUps struct {
+	missed   []*logRead
+	refusals map[layout.PeerID]refusal
+	// probeDue is set if a follower has rejected a MsgApp in this round.
+	probeDue bool
 }
 
-// followerAt returns the progress of a follower whose next entry is index, or the zero value.
-func (n *Node) followerAt(index uint64) (found progress) {
+// followerEntries returns the entries from lo on for a follower, possibly none. It returns false if the caller should read them.
+//
+// Raft does not say which follower it means. If several are at lo, all may get the entries, and the share of one covers them.
+func (n *Node) followerEntries(lo, hi, size uint64) (entries []*raftpb.Entry, ok bool, err error) {
+	to := n.replicatingAt(lo)
+	if to == 0 { // a probe carries no entries, because raft repeats it with every heartbeat
+		return nil, true, nil
+	}
+	if lo > n.commit { // these are not missed, and the limits of proposals cover them
+		if n.log.BytesAfter(lo-1) <= int64(n.w.all.cfg.MessageBytes) {
+			return nil, false, nil
+		}
+		if entries = n.log.Cached(lo, hi, size); len(entries) > 0 {
+			return entries, true, nil
+		}
+	}
+	switch refused := n.refusals[to]; {
+	case refused.final && lo <= n.replica.Applied():
+		return nil, true, raft.ErrCompacted
+	case n.w.now < refused.retryAt:
+		return nil, true, nil
+	}
+
+	r := n.readAt(to, lo, hi, math.MaxInt64)
+	if r == nil {
+		return nil, true, nil
+	}
+	switch r.stage {
+	case readQueued, readStarted:
+	case readFailed:
+		return nil, false, nil
+	case readAdmitted:
+		if entries = n.log.Cached(lo, hi, size); len(entries) == 0 {
+			n.startRead(r)
+		}
+	case readReady:
+		entries = r.entries
+	}
+	if len(entries) == 0 {
+		return nil, true, nil
+	}
+
+	r.hi = lo + uint64(len(entries))
+	postAdmitted(r.window.resize(r, Payload(entries), n.w.now))
+	if r.hi < hi && r.hi <= n.commit {
+		n.readAt(to, r.hi, hi, r.pauseBelow)
+	}
+	return entries, true, nil
+}
+
+// replicatingAt returns a follower whose next entry is index, and that is not being probed, or 0. It prefers one that can
+// take the entry.
+func (n *Node) replicatingAt(index uint64) (found layout.PeerID) {
 	n.raw.WithProgress(func(id uint64, _ raft.ProgressType, pr progress) {
-		if id != uint64(n.peer) && pr.Next == index {
-			found = pr
+		p := layout.PeerID(id)
+		if p == n.peer || pr.Next != index || pr.State != tracker.StateReplicate {
+			return
+		}
+		if _, refused := n.refusals[p]; found == 0 || !refused && pr.RecentActive {
+			found = p
 		}
 	})
 	return found
 }
 
-func (n *Node) startRead(lo, hi uint64, pauseBelow int64) {
-	r := &logRead{n: n, lo: lo, hi: hi, pauseBelow: pauseBelow}
-	n.reads = append(n.reads, r)
-	if n.commitsWithout(lo) {
+// readAt returns the read for a follower that begins at lo. It creates one, unless the follower does not respond.
+func (n *Node) readAt(to layout.PeerID, lo, hi uint64, pauseBelow int64) *logRead {
+	if at := slices.IndexFunc(n.missed, func(r *logRead) bool { return r.to == to && r.lo == lo }); at >= 0 {
+		return n.missed[at]
+	}
+	if pr := n.progressOf(to, n.term); !n.responds(to, &pr) {
+		return nil
+	}
+
+	a := n.w.all
+	r := &logRead{n: n, to: to, term: n.term, lo: lo, hi: hi, pauseBelow: pauseBelow}
+	r.window = a.windows.of(n.members.Chunkservers[to], a.cfg)
+	r.urgency.Store(int32(n.urgency(lo)))
+	n.missed = append(n.missed, r)
+	if r.window.acquire(r, min(n.log.BytesAfter(lo-1), int64(a.cfg.MessageBytes)), n.w.now) {
+		n.admit(r)
+	}
+	return r
+}
+
+// responds reports whether a follower has responded lately, however long the round trip was.
+func (n *Node) responds(p layout.PeerID, pr *progress) bool { return pr.RecentActive || n.reachable(p) }
+
+// admit continues a read that has got its share.
+func (n *Node) admit(r *logRead) {
+	r.stage = readAdmitted
+	r.admitted = n.w.now
+	if len(n.log.Cached(r.lo, r.lo+1, 0)) == 0 {
+		n.startRead(r)
+	}
+}
+
+func (n *Node) startRead(r *logRead) {
+	r.stage = readStarted
+	if urgency(r.urgency.Load()) == spareFollower {
 		n.w.all.paced.post(r)
 		return
 	}
 	n.w.all.prompt.post(r)
+}
+
+// continueRead handles a read that has come back from its window or its logReader. One that is no longer listed has
+// released its share.
+func (n *Node) continueRead(r *logRead) {
+	switch {
+	case !slices.Contains(n.missed, r):
+		return
+	case r.stage == readQueued:
+		n.admit(r)
+	case len(r.entries) > 0:
+		r.stage = readReady
+	default:
+		r.stage = readFailed
+		n.release(r, false) // the raft snapshot may have to wait
+	}
+	if r.stage != readStarted {
+		n.beat() // so that raft asks again
+	}
+}
+
+func (n *Node) release(r *logRead, acknowledged bool) {
+	postAdmitted(r.window.release(r, acknowledged, n.w.now))
+}
+
+// postAdmitted returns reads that have got a share to their workers.
+func postAdmitted(reads []*logRead) {
+	for _, r := range reads {
+		r.n.w.post(event{n: r.n, kind: evRead, read: r})
+	}
+}
+
+// urgency returns that of a follower that lacks the entry at index.
+func (n *Node) urgency(index uint64) urgency {
+	switch waiting, _ := n.proposals.Waiting(); {
+	case n.commitsWithout(index):
+		return spareFollower
+	case waiting > 0:
+		return awaitedFollower
+	}
+	return neededFollower
 }
 
 // commitsWithout reports whether a majority of the voters responds and has the entry at index. Hosts then do not wait for
@@ -113,84 +229,56 @@ func (n *Node) commitsWithout(index uint64) bool {
 	return 2*ahead > voters
 }
 
-// finishRead makes raft ask for the entries again. A read of an earlier term is no longer listed, and is dropped.
-func (n *Node) finishRead(r *logRead) {
-	r.done = true
-	if slices.Contains(n.reads, r) {
-		n.beat()
+// reviewCatchUps follows raft's progress after a Ready.
+func (w *worker) reviewCatchUps(n *Node) {
+	if n.probeDue && !n.dead {
+		w.flushCommits(n) // the next probe need not wait for a tick
 	}
-}
-
-// dropUnwantedReads frees the entries that no follower waits for.
-func (n *Node) dropUnwantedReads() {
-	n.reads = slices.DeleteFunc(n.reads, func(r *logRead) bool { return r.done && n.followerAt(r.lo).Next == 0 })
-}
-
-// logReader is a goroutine that reads entries for all nodes, in the order of their requests.
-type logReader struct {
-	clock  *sched.Clock
-	posted chan struct{}
-	pace   PaceFunc // may be nil
-	mu     struct {
-		sync.Mutex
-		queue []*logRead // about one for each follower that lags
+	n.probeDue = false
+	if len(n.missed) == 0 && len(n.refusals) == 0 {
+		return
 	}
-}
 
-func newLogReader(clock *sched.Clock, pace PaceFunc) *logReader {
-	return &logReader{clock: clock, posted: make(chan struct{}, 1), pace: pace}
-}
-
-// post queues a read. It does not block.
-func (l *logReader) post(r *logRead) {
-	l.mu.Lock()
-	l.mu.queue = append(l.mu.queue, r)
-	l.mu.Unlock()
-	select {
-	case l.posted <- struct{}{}:
-	default:
-	}
-}
-
-// take returns the next read, or nil.
-func (l *logReader) take() *logRead {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.mu.queue) == 0 {
-		return nil
-	}
-	r := l.mu.queue[0]
-	l.mu.queue = slices.Delete(l.mu.queue, 0, 1)
-	return r
-}
-
-// run serves until ctx is done.
-func (l *logReader) run(ctx context.Context) {
-	for ctx.Err() == nil {
-		if r := l.take(); r != nil {
-			l.read(ctx, r)
-			continue
+	n.missed = slices.DeleteFunc(n.missed, func(r *logRead) bool {
+		pr := n.progressOf(r.to, r.term)
+		if n.stillNeeds(r, &pr) {
+			return false
 		}
-		_, _ = sched.Recv(ctx, l.clock, l.posted, nil) // fails only if ctx is done
-	}
+		n.release(r, pr.Match >= r.lo)
+		return true
+	})
+	n.dropEndedRefusals()
 }
 
-// read reads the entries and returns them to the worker. It pauses for the hosts only if the follower has gained on the
-// writes since the last pause, so that the throttle cannot keep it behind.
-func (l *logReader) read(ctx context.Context, r *logRead) {
-	n := r.n
-	began := l.clock.Now()
-	r.entries, _ = n.log.Read(r.lo, r.hi, n.w.all.cfg.MessageBytes) // the worker reads a failed entry again, and handles the error
-	took := l.clock.Now() - began
-	bytes := Payload(r.entries)
-	backlog := n.log.BytesAfter(r.lo - 1)
-	gained := backlog < r.pauseBelow
-	if gained {
-		r.pauseBelow = backlog - bytes/2
+// stillNeeds reports whether a read is on its way to its follower, and updates it if so.
+func (n *Node) stillNeeds(r *logRead, pr *progress) bool {
+	hasShare := r.stage != readQueued && r.stage != readFailed
+	switch {
+	case pr.State != tracker.StateReplicate || pr.Next < r.lo:
+		return false
+	case hasShare && n.w.now-r.admitted > silenceMax && !n.responds(r.to, pr):
+		return false
+	case pr.Next == r.lo:
+		r.urgency.Store(int32(n.urgency(r.lo)))
+		first, err := n.log.FirstIndex()
+		return err == nil && first <= r.lo
+	case !hasShare || r.stage == readStarted: // raft has got the entries in another way
+		return false
 	}
+	r.stage = readAdmitted
+	r.entries = nil
+	return pr.Match+1 < min(r.hi, pr.Next)
+}
 
-	n.w.post(event{n: n, kind: evRead, read: r})
-	if gained && l.pace != nil {
-		l.pace(true)(ctx, int(bytes), took)
+// progressOf returns a follower's progress if the node leads in term, or else the zero value.
+func (n *Node) progressOf(p layout.PeerID, term uint64) (found progress) {
+	if n.dead || n.state != raft.StateLeader || n.term != term {
+		return found
 	}
+	n.raw.WithProgress(func(id uint64, _ raft.ProgressType, pr progress) {
+		if id == uint64(p) {
+			found = pr
+		}
+	})
+	return found
 }

@@ -27,13 +27,16 @@
 //	dircheck.go     a peer whose directory may be a stale copy
 //	removed.go      a removed peer tells candidates that its removal is committed
 //	needed.go       which entries other members still need
-//	catchup.go      reading old entries for a follower, without blocking the worker
-//	delayed.go      a follower takes old entries only as fast as it applies them
+//	catchup.go      sending missed entries to a follower, without blocking the worker
+//	window.go       how many of them may be on their way to one chunkserver
+//	logreader.go    the goroutines that read them
+//	refusal.go      a follower has no space for them
+//	delayed.go      a follower takes missed entries only as fast as it applies them
 //	raftsnap.go     installing a raft snapshot
 //	salvage.go      becoming the only voter after the quorum was lost
 //	leaderless.go   how long a peer has had no leader
 //
 // # Lock order
 //
-// worker.mu and proposals.mu are never held together or with any other lock. No I/O happens under them.
+// worker.mu, proposals.mu and the locks of windows and log readers are never held together or with any other lock. No I/O happens under them.
 package raftnode

@@ -34,7 +34,7 @@ const (
 	evFail                         // err: the group stops
 	evBlocked                      // err: an entry cannot be applied
 	evConfirmDir                   // a metaserver confirmed the directory
-	evRead                         // entries for a follower were read: read
+	evRead                         // entries for a follower may be read, or were: read
 	evSalvage                      // salvage, term, reply
 )
 

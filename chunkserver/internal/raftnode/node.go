@@ -87,10 +87,10 @@ type owned struct {
 	timed    timedEntry       // leader
 	ballot   ballot           // without a leader
 
-	neededFrom uint64     // leader: Message.NeededFrom
-	reads      []*logRead // leader
+	neededFrom uint64 // leader: Message.NeededFrom
 	delayed    delayedAppends
 
+	catchUps
 	buffers
 	largeProposals
 	readLease

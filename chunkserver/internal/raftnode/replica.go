@@ -3,8 +3,10 @@ package raftnode
 import (
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/groupcommit"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 )
 
@@ -20,4 +22,6 @@ type Replica interface {
 	Applied() uint64
 	// Blocked reports whether an entry cannot currently be applied, or a repaired block is ahead of the applied index.
 	Blocked() bool
+	// SpaceForMissed says whether another chunkserver has space for missed entries; see diskspace.Shares.Missed.
+	SpaceForMissed(cs layout.ChunkserverID) diskspace.Verdict
 }

@@ -149,7 +149,6 @@ func (w *worker) observe(n *Node, rd *raft.Ready) {
 		n.commits.Drop()
 		n.retries.Forget()
 		n.neededFrom = neededUnknown
-		n.reads = nil
 		n.timed = timedEntry{}
 		n.commitTime.Store(0)
 	}

@@ -38,8 +38,8 @@ func (s *storage) Entries(lo, hi, size uint64) ([]*raftpb.Entry, error) {
 		return s.Heads(lo, hi, size)
 	}
 
-	if entries, ok := s.n.oldEntries(lo, hi, size); ok {
-		return entries, nil
+	if entries, ok, err := s.n.followerEntries(lo, hi, size); ok {
+		return entries, err
 	}
 
 	entries, err := s.Group.Entries(lo, hi, size)

@@ -150,6 +150,8 @@ func (w *worker) round(events []event) {
 		n.dirty = false
 		w.dirty[i] = nil
 		w.guard(n, w.drain)
+		w.reviewCatchUps(n)
+		n.countUnapplied()
 	}
 	w.dirty = w.dirty[:0]
 	for _, to := range w.to {
@@ -203,6 +205,7 @@ func (w *worker) handle(n *Node, ev *event) {
 	n.wakeOnEvent(ev)
 	switch ev.kind {
 	case evMessage:
+		n.noteRejection(ev.msg, ev.from)
 		if !n.delay(ev) {
 			w.all.inbox.Add(-Payload(ev.msg.GetEntries()))
 			w.step(n, ev)
@@ -253,7 +256,7 @@ func (w *worker) control(n *Node, ev *event) {
 	case evSnapOffer:
 		n.beat()
 	case evRead:
-		n.finishRead(ev.read)
+		n.continueRead(ev.read)
 	case evRouse:
 		n.rouse(ev.from)
 	case evChange:
@@ -299,6 +302,7 @@ func (w *worker) stop(n *Node, err error) {
 		return
 	}
 	n.dead = true
+	w.mark(n) // so that it releases its shares of windows
 	if n.askTerm != 0 || n.quiet || n.calling {
 		w.all.liveness.Renew() // wakes the peers that quiesced with this one, which would wait for it forever
 	}
@@ -312,7 +316,6 @@ func (w *worker) stop(n *Node, err error) {
 	n.props = nil
 	n.arrivals = nil
 	n.stepped = nil
-	n.reads = nil
 	w.takeDelayed(n)
 	w.forget(n, len(n.pooled))
 	n.proposals.Abandon(n.failed(), true)
@@ -331,7 +334,6 @@ func (w *worker) tick(n *Node) {
 	if n.state == raft.StateLeader {
 		n.heard.Store(int64(w.now))
 		n.updateNeeded()
-		n.dropUnwantedReads()
 	}
 	w.mark(n)
 	n.idle()

@@ -28,10 +28,12 @@ type Workers struct {
 	workers  []*worker
 	// paced reads old entries for followers that catch up, and prompt for those that a quorum needs.
 	paced, prompt *logReader
+	windows       windows
 
 	nextProposal atomic.Uint64
 	proposed     proposalBytes
 	inbox        atomic.Int64 // bytes of received entries that no worker has processed yet
+	unapplied    atomic.Int64 // see Unapplied
 	pooled       atomic.Int64 // bytes of the entries whose buffers wait to be reused
 }
 
@@ -60,6 +62,9 @@ func (a *Workers) Proposed() int64 { return a.proposed.Bytes() }
 
 // Received returns the size of the received entries that no worker has processed yet, in bytes.
 func (a *Workers) Received() int64 { return a.inbox.Load() }
+
+// Unapplied returns the size of the missed entries that followers here have in their logs, but have yet to apply, in bytes.
+func (a *Workers) Unapplied() int64 { return a.unapplied.Load() }
 
 // Run starts the workers and the log readers as tasks.
 func (a *Workers) Run(tasks *sched.Tasks) {

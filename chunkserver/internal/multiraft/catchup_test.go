@@ -1,0 +1,232 @@
+package multiraft
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// In these tests, chunkserver 1 leads all copysets, and chunkserver 3 has missed writes to each. The peers of the i-th
+// copyset are 100+i, 200+i and 300+i.
+
+const (
+	missingSets, setsMax = 10, 90
+	// messageBytes has space for one large write.
+	messageBytes = 128 << 10
+)
+
+// missingCluster returns the cluster while chunkserver 3 is still halted. It has missed so many large writes to each copyset.
+func missingCluster(t *testing.T, sets, writes int) *cluster {
+	c := newCluster(t, 3, func(cfg *Config) {
+		cfg.MessageBytes = messageBytes
+		cfg.InflightBytes = 16 * messageBytes
+	})
+	c.net.lose(func(_ layout.ChunkserverID, m *raftpb.Message) bool {
+		return m.GetType() == raftpb.MsgPreVote && m.GetFrom() >= 200
+	})
+	for i := range layout.PeerID(sets) {
+		members := map[layout.PeerID]layout.ChunkserverID{100 + i: 1, 200 + i: 2, 300 + i: 3}
+		for p, cs := range members {
+			if err := c.servers[cs].host.Found(c.ctx(), testCopyset+layout.CopysetID(i), p, members); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	write := func(block int) {
+		for _, g := range c.servers[1].host.Groups() {
+			c.until("a write", func() bool {
+				w := make(waiter, 1)
+				cmd := c.large(block, 1)
+				g.Propose(&cmd, w)
+				return (<-w).Status == Done
+			})
+		}
+	}
+	write(0)
+	c.until("equal replicas", func() bool { return c.caughtUp() == sets })
+	c.halt(3)
+	c.servers[1].host.Unreachable(3)
+	for i := range writes {
+		write(i * largeBlocks)
+	}
+	return c
+}
+
+// caughtUp returns the number of copysets that chunkserver 3 has applied as far as chunkserver 1.
+func (c *cluster) caughtUp() (n int) {
+	for id, g := range c.servers[3].host.Groups() {
+		if g.Applied() == c.servers[1].host.Group(id).Applied() {
+			n++
+		}
+	}
+	return n
+}
+
+// countEntries counts the bytes of the entries for chunkserver 3, and loses the messages of which lost says so.
+func (c *cluster) countEntries(lost func(*raftpb.Message) bool) *atomic.Int64 {
+	sent := new(atomic.Int64)
+	c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool {
+		if to == 3 {
+			sent.Add(raftnode.Payload(m.GetEntries()))
+		}
+		return lost(m)
+	})
+	return sent
+}
+
+// TestProbesCarryNoEntries: a follower responds to heartbeats, while its other messages wait on a slow link.
+func TestProbesCarryNoEntries(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := missingCluster(t, 1, 4)
+		sent := c.countEntries(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp && m.GetTo() >= 300 })
+		c.start(3)
+		time.Sleep(100 * testTick)
+		if sent.Load() > 0 {
+			t.Errorf("the probes have carried %d bytes", sent.Load())
+		}
+	})
+}
+
+// TestCopysetsShareWindow: a disk that acknowledges nothing is sent one window, however many copysets lag and however long
+// it takes. Afterwards it gets each entry once.
+func TestCopysetsShareWindow(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const writes = 4
+		c := missingCluster(t, missingSets, writes)
+		last, _ := c.servers[1].host.Group(testCopyset).log.LastIndex()
+		var slow atomic.Bool
+		slow.Store(true)
+		sent := c.countEntries(func(m *raftpb.Message) bool {
+			return slow.Load() && m.GetType() == raftpb.MsgAppResp && m.GetFrom() >= 300 && m.GetIndex() > last-writes
+		})
+		c.start(3)
+		time.Sleep(10 * time.Second)
+		if n := sent.Load(); n == 0 || n > 3*messageBytes {
+			t.Errorf("%d bytes are unacknowledged", n)
+		}
+
+		slow.Store(false)
+		c.until("the catch-up", func() bool { return c.caughtUp() == missingSets })
+		if n := sent.Load(); n > missingSets*writes*largeBytes*101/100 {
+			t.Errorf("%d bytes were sent", n)
+		}
+	})
+}
+
+// TestSilentPeerReleasesWindow: the peers that get the first entries stop responding. The others of their disk catch up.
+func TestSilentPeerReleasesWindow(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := missingCluster(t, missingSets, 4)
+		var silent [missingSets]atomic.Bool
+		var count atomic.Int64
+		c.countEntries(func(m *raftpb.Message) bool {
+			if m.GetTo() < 300 {
+				return false
+			}
+			peer := &silent[m.GetTo()-300]
+			if len(m.GetEntries()) > 0 && count.Load() < 3 && !peer.Swap(true) {
+				count.Add(1)
+			}
+			return peer.Load()
+		})
+		c.start(3)
+		c.until("the other copysets", func() bool { return c.caughtUp() == missingSets-3 })
+	})
+}
+
+// TestLostEntriesAreResent: entries that are lost on the way to a disk with space cost no raft snapshot.
+func TestLostEntriesAreResent(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := missingCluster(t, 1, 8)
+		var lossy atomic.Bool
+		lossy.Store(true)
+		c.countEntries(func(m *raftpb.Message) bool { return lossy.Load() && len(m.GetEntries()) > 0 })
+		c.start(3)
+		time.Sleep(10 * time.Second)
+		lossy.Store(false)
+		c.equal(1, 2, 3)
+		if n := c.servers[1].host.SnapshotBytes(); n > 0 {
+			t.Errorf("%d bytes of raft snapshots", n)
+		}
+	})
+}
+
+// TestDiskLimitsUnappliedEntries: a disk that appends but does not apply takes a bounded amount, although each of its
+// copysets has missed less than its own limit.
+func TestDiskLimitsUnappliedEntries(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := missingCluster(t, setsMax, 2)
+		c.net.isolate(3, true)
+		c.start(3)
+		h := c.servers[3].host
+		resume := make(chan struct{})
+		for _, g := range h.Groups() {
+			go func() { _ = g.Own(c.ctx(), func(*blockstore.Copyset) error { <-resume; return nil }) }()
+		}
+		synctest.Wait()
+		c.net.isolate(3, false)
+		time.Sleep(40 * testTick)
+		if n := h.nodes.Unapplied(); n < 60*messageBytes || n > 100*messageBytes {
+			t.Errorf("%d bytes are unapplied", n)
+		}
+
+		close(resume)
+		c.until("the catch-up", func() bool { return c.caughtUp() == setsMax && h.nodes.Unapplied() == 0 })
+	})
+}
+
+// TestDeletedHistory: a small disk has missed twice its size of writes, which were discarded since. Overwrites continue
+// while it catches up, and it is never reported as out of space.
+func TestDeletedHistory(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := unevenCluster(t, func(cfg *Config) { cfg.MessageBytes = messageBytes })
+		c.retry(c.large(0, 1))
+		c.discard(1, c.overtake())
+		c.start(small)
+		for i := range 100 {
+			if r := c.decide(c.command(0, byte(i))); r.Status != Done || c.group(small).Report().OutOfSpace {
+				t.Fatalf("overwrite %d: %+v, %v", i, r, c.group(small).Report().Err)
+			}
+			time.Sleep(2 * testTick)
+		}
+		c.equal(1, 2, 3)
+		if n := c.servers[leader].host.SnapshotBytes(); n == 0 || n > 4*largeBytes {
+			t.Errorf("%d bytes of raft snapshots", n)
+		}
+	})
+}
+
+// TestOverwrittenHistory: a small disk has missed twice its size of overwrites. Checkpoints make space for them, so it needs
+// no raft snapshot.
+func TestOverwrittenHistory(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := unevenCluster(t, func(cfg *Config) {
+			cfg.MessageBytes = messageBytes
+			cfg.InflightBytes = 2 * messageBytes
+		})
+		c.retry(c.large(0, 1))
+		c.halt(small)
+		for i := range 2 * smallSize / largeBytes {
+			c.retry(c.large(0, byte(i)))
+		}
+		c.start(small)
+		c.equal(1, 2, 3)
+		if n := c.servers[leader].host.SnapshotBytes(); n > 0 {
+			t.Errorf("%d bytes of raft snapshots", n)
+		}
+	})
+}
