@@ -19,7 +19,7 @@ func TestSimUneven(t *testing.T) {
 	// Only some runs have a replica that is out of space, so a few seeds may need more to follow them.
 	incomplete := func() bool { return n >= seedsLags && min(sum.Refusals, sum.Replaced) == 0 }
 	seed := first
-	for ; seed < first+n || incomplete() && seed < first+3*n; seed++ {
+	for ; seed < first+n || incomplete() && seed < first+10*n; seed++ {
 		r := run(t, Options{Seed: seed, Uneven: true, Steady: seed%3 == 0})
 		sum.Add(&r.Stats)
 		if r.Err != nil {
