@@ -45,10 +45,12 @@ func TestPortalLinks(t *testing.T) {
 					sessions = []portal.SessionInfo{{Conns: []portal.ConnInfo{{Initiator: c.from, Portal: first, Heard: time.Now()}}}}
 				}
 				w := &linkWatch{announced: !c.unannounced}
-				if got := w.check(c.listening, links, sessions); len(got.down) > 0 {
-					t.Errorf("%v are down immediately", got.down)
+				for second := range 4 {
+					if got := w.check(c.listening, links, sessions); len(got.down) > 0 {
+						t.Errorf("%v are down after %d s", got.down, second)
+					}
+					time.Sleep(time.Second)
 				}
-				time.Sleep(linkGrace)
 				if c.arriving {
 					sessions[0].Conns[0].Heard = time.Now()
 				}

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 )
 
 // Operation codes of RESERVE(6) and RELEASE(6).
@@ -60,6 +62,31 @@ func TestReserveEndsWithGateway(t *testing.T) {
 			t.Errorf("write of the former holder on its other path: %v", err)
 		}
 		rival.sendLegacy(reserve6)
+	})
+}
+
+// TestReserveSurvivesShortOutages: neither an outage of the gateway's port nor a pause of 3 s ends a RESERVE, whenever they
+// begin between two heartbeats.
+func TestReserveSurvivesShortOutages(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := reservationRack(t)
+		far := 0
+		if r.Gateways[far].Machine == r.Active().Machine {
+			far++
+		}
+		holder := r.node("holder", far)
+		rival := r.node("rival", 1-far)
+		holder.sendLegacy(reserve6)
+		for range 10 {
+			testcluster.Outage(3*time.Second, r.Gateways[far].Machine.Port())
+			time.Sleep(6 * time.Second)
+			testcluster.Pause(3*time.Second, r.Gateways[far].Node)
+			time.Sleep(3100 * time.Millisecond)
+			if err := rival.write(); !conflicts(err) {
+				t.Fatalf("write of another host: %v", err)
+			}
+			must(t, holder.write())
+		}
 	})
 }
 

@@ -52,6 +52,7 @@ func newBusyRack(t *testing.T) *busyRack {
 	}
 	for n, timers := range []testcluster.HostTimers{testcluster.AttachedLinux, testcluster.DefaultLinux, testcluster.Windows} {
 		h := &busyHost{name: fmt.Sprint("host-", n+1), node: r.NewHostNode(), preferred: r.Gateways[n]}
+		h.node.Port().SetRate(10 * simnet.Mbit)
 		h.login = r.bindPreferring(h.name, n)
 		time.Sleep(time.Second) // for the exports
 		h.Multipath = r.NewMultipathWith(h.node, timers, h.login)
@@ -78,8 +79,15 @@ func (r *busyRack) withstands(name string, phase, pauseMax time.Duration, event 
 			running.Go(func() { w.run(ctx, time.Duration(n)*time.Second/writersPerHost) })
 		}
 	}
-	time.Sleep(time.Second + phase)
+	time.Sleep(phase + 700*time.Millisecond)
+	streaming, endStreams := context.WithCancel(ctx)
+	for _, h := range r.hosts {
+		running.Go(func() { h.stream(streaming, (*initiator.Session).Read) })
+		running.Go(func() { h.stream(streaming, (*initiator.Session).Write) })
+	}
+	time.Sleep(300 * time.Millisecond)
 	event()
+	endStreams()
 	for i := range 10 {
 		for _, h := range r.hosts {
 			if i%3 == 0 {
@@ -106,6 +114,14 @@ func (r *busyRack) withstands(name string, phase, pauseMax time.Duration, event 
 	r.t.Logf("%s: the hosts have paused for %v", name, pauses)
 	if s := r.status(); len(s.GetAlarms())+len(s.GetIncidents()) > 0 {
 		r.t.Errorf("%s: the problems are %q", name, s.GetProblems())
+	}
+}
+
+// stream keeps data in flight on the host's path.
+func (h *busyHost) stream(ctx context.Context, move func(*initiator.Session, context.Context, uint64, int, []byte) error) {
+	w := chunkWriter{t: h.writers[0].t, name: h.name, host: h.Multipath, pauseMax: time.Minute, lba: writersPerHost * writerChunk / 512}
+	data := make([]byte, 2*writerChunk)
+	for ctx.Err() == nil && w.do(move, data) {
 	}
 }
 
