@@ -20,7 +20,7 @@ const (
 type isolation struct {
 	// avoided means that a command has waited, and that ALUA directs hosts to other gateways.
 	avoided bool
-	// failedAt is when most links were last late or down.
+	// failedAt is when a command last waited too long, or most links were late or down.
 	failedAt time.Time
 }
 
@@ -42,22 +42,26 @@ func (g *Gateway) checkIsolation(state *isolation, p *portal.Portal) {
 	if p.HasSlowCommand() {
 		g.router.TestLinks()
 	}
-	switch quality := g.serviceQuality(); {
-	case quality >= linkquality.Late:
-		state.failedAt = time.Now()
-		waiting := p.EvictWaiting()
-		if waiting && !state.avoided {
-			g.log.Warn("the gateway cannot reach most chunkservers, or a metaserver that it needs: ALUA directs hosts to other gateways")
-			g.registry.SetIsolated(uint16(g.registration.GetTpgt()))
-			state.avoided = true
+	quality := g.serviceQuality()
+	if quality == linkquality.Good {
+		if state.avoided {
+			g.log.Info("the gateway can serve again")
+			g.registry.SetIsolated(0)
+			p.ForgetEvictions()
+			state.avoided = false
 		}
-	case !state.avoided:
-	case quality == linkquality.Good:
-		g.log.Info("the gateway can serve again")
-		g.registry.SetIsolated(0)
-		p.ForgetEvictions()
-		state.avoided = false
-	case time.Since(state.failedAt) >= readmitAfter:
+		return
+	}
+
+	waiting := p.EvictWaiting()
+	if waiting && !state.avoided {
+		g.log.Warn("the gateway cannot reach most chunkservers, or a metaserver that it needs: ALUA directs hosts to other gateways")
+		g.registry.SetIsolated(uint16(g.registration.GetTpgt()))
+		state.avoided = true
+	}
+	if waiting || quality >= linkquality.Late {
+		state.failedAt = time.Now()
+	} else if time.Since(state.failedAt) >= readmitAfter {
 		p.Readmit()
 	}
 }

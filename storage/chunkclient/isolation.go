@@ -35,13 +35,14 @@ func (r *Router) TestLinks() {
 // Isolation returns the worst quality that the network gives the direct links to a majority of the members of at least three
 // quarters of the copysets. Chunkservers that are stopped or have slow disks count as good.
 func (r *Router) Isolation() linkquality.Level {
-	impaired := map[layout.ChunkserverID]linkquality.Level{}
+	impaired := map[layout.ChunkserverID]impairment{}
 	r.mu.RLock()
 	dir := r.mu.dir
 	for cs, l := range r.mu.links {
 		if l, ok := l.Link.(*routes); ok {
 			if quality := l.direct.network(); quality != linkquality.Good {
-				impaired[cs] = quality
+				b := l.direct.broken()
+				impaired[cs] = impairment{quality: quality, lasting: b != nil && b.For >= linkquality.RecoveryTime}
 			}
 		}
 	}
@@ -52,13 +53,25 @@ func (r *Router) Isolation() linkquality.Level {
 	return isolationOf(dir.Members, impaired)
 }
 
-func isolationOf(copysets map[layout.CopysetID][]layout.ChunkserverID, links map[layout.ChunkserverID]linkquality.Level) linkquality.Level {
+// impairment is the state of a link that is not good.
+type impairment struct {
+	quality linkquality.Level
+	// lasting means that the link has been broken for long, so its machine may be off. It then counts only together with
+	// links that are down, or one delay at the other machine would isolate both that are left.
+	lasting bool
+}
+
+func (i impairment) reaches(level linkquality.Level) bool {
+	return i.quality >= level && (!i.lasting || level == linkquality.Down)
+}
+
+func isolationOf(copysets map[layout.CopysetID][]layout.ChunkserverID, links map[layout.ChunkserverID]impairment) linkquality.Level {
 	for level := linkquality.Down; level > linkquality.Good; level-- {
 		behind := 0
 		for _, members := range copysets {
 			n := 0
 			for _, cs := range members {
-				if links[cs] >= level {
+				if links[cs].reaches(level) {
 					n++
 				}
 			}

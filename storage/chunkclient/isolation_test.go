@@ -10,18 +10,21 @@ import (
 )
 
 func TestIsolationNeedsAMajority(t *testing.T) {
-	type links = map[layout.ChunkserverID]linkquality.Level
+	type links = map[layout.ChunkserverID]impairment
+	wasLate, late := impairment{quality: linkquality.Recovering}, impairment{quality: linkquality.Late}
+	down, off := impairment{quality: linkquality.Down}, impairment{quality: linkquality.Down, lasting: true}
 	copysets := map[layout.CopysetID][]layout.ChunkserverID{1: {1, 2, 3}, 2: {1, 2, 4}}
 	for _, c := range []struct {
 		name  string
 		links links
 		want  linkquality.Level
 	}{
-		{"one machine is off", links{2: linkquality.Down}, linkquality.Good},
-		{"half of the copysets", links{2: linkquality.Down, 3: linkquality.Down}, linkquality.Good},
-		{"one is off, and one was late", links{1: linkquality.Recovering, 2: linkquality.Down}, linkquality.Recovering},
-		{"one is off, and one is late", links{1: linkquality.Late, 2: linkquality.Down}, linkquality.Late},
-		{"all others are silent", links{2: linkquality.Down, 3: linkquality.Down, 4: linkquality.Down}, linkquality.Down},
+		{"one machine is down", links{2: down}, linkquality.Good},
+		{"half of the copysets", links{2: down, 3: down}, linkquality.Good},
+		{"one is down, and one was late", links{1: wasLate, 2: down}, linkquality.Recovering},
+		{"one is down, and one is late", links{1: late, 2: down}, linkquality.Late},
+		{"one is off, and one is late", links{1: late, 2: off}, linkquality.Good},
+		{"all others are silent", links{2: off, 3: off, 4: down}, linkquality.Down},
 	} {
 		if got := isolationOf(copysets, c.links); got != c.want {
 			t.Errorf("%s: the quality is %v, want %v", c.name, got, c.want)

@@ -69,6 +69,9 @@ var delays = []delay{
 	{`reliability.md, "Half-broken networks": a multipath host may pause for 15 s`, func(l *life, o *operation) time.Duration {
 		return when(o.host.isMultipath() && latest(l.gatewayCut, l.networkCut).After(o.start), 5*time.Second)
 	}},
+	{`linux.md, "Multipath settings": "A path that loses many packets"`, func(l *life, o *operation) time.Duration {
+		return when(l.lossy.After(o.start), 25*time.Second)
+	}},
 	{`reference/scsi.md, "Reservations": PREEMPT AND ABORT ends commands without a status`, func(_ *life, o *operation) time.Duration {
 		return when(!o.host.aborted.Before(o.start), hostTimeout)
 	}},

@@ -31,6 +31,9 @@ type truth struct {
 	spoiled bool
 	// hostsCut is set while the packets between the hosts and a gateway are dropped.
 	hostsCut bool
+	// losesPackets is set while a link has simnet.Loss, and lossy is the last time of that.
+	losesPackets bool
+	lossy        time.Time
 	// systemDisks has the machines whose system disks were ever filled. The value is true while they are.
 	systemDisks map[string]bool
 	// metadataLost is set from the loss of etcd's data until the restore. restoreFrom is the file for that, or empty.
@@ -235,6 +238,7 @@ func (t *truth) follow(words []string) {
 		clear(t.unreachable)
 		clear(t.links)
 		t.hostsCut = false
+		t.losesPackets = false
 		t.delayed = false
 	case "system-disk":
 		t.systemDisks[words[1]] = words[2] != "0"
@@ -330,6 +334,7 @@ func (t *truth) updateNetwork() {
 	t.unmanaged.update(!active || etcdTroubled || gatewayAlone)
 	mark(&t.etcdTroubled, etcdTroubled)
 	mark(&t.gatewaysLost, !slices.ContainsFunc(t.world.Gateways, serves))
+	mark(&t.lossy, t.losesPackets)
 	mark(&t.gatewayCut, gatewayCut)
 	mark(&t.networkCut, len(t.cutOff) > 0)
 	mark(&t.obscured, slices.ContainsFunc(t.world.Metaservers, func(m *testcluster.Metaserver) bool { return t.cutOff[m.Name] }))

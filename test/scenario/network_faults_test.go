@@ -21,8 +21,9 @@ import (
 const (
 	// multipathPauseMax is the longest pause of a multipath host in docs/reliability.md.
 	multipathPauseMax = 15 * time.Second
-	// lossyPathPauseMax applies if the host's own path loses packets: see docs/linux.md, "Timeouts".
-	lossyPathPauseMax = 15 * time.Second
+	// lossyPauseMax applies if packets are lost at random: see docs/linux.md, "Multipath settings". A command then crosses
+	// several links that each make progress, but sometimes wait for seconds, and no timer limits the sum.
+	lossyPauseMax = 40 * time.Second
 	// faultLasts is long enough for a host to be sent away twice, and for the slowest flapping link to fail three times.
 	faultLasts = 50 * time.Second
 	// Each host has this many writers, each in a chunk of its own, so that it uses the leaders on all machines.
@@ -52,7 +53,7 @@ var mainNetworkFaults = []networkFault{
 }
 
 // TestNetworkFaults: whatever happens to the network of one machine, or to the link between two, the multipath hosts at all
-// gateways pause for at most 15 s, also when the fault ends, and lose no write.
+// gateways pause for at most 15 s, also when the fault ends, and lose no write. Random loss may cost more.
 func TestNetworkFaults(t *testing.T) {
 	for _, fault := range simnet.Faults {
 		for _, links := range []string{ofMachine, ofPort, ofPair} {
@@ -96,8 +97,8 @@ func (f networkFault) test(t *testing.T) {
 }
 
 func (f networkFault) pauseMax() time.Duration {
-	if f.fault == simnet.Loss && f.links == ofPort {
-		return lossyPathPauseMax
+	if f.fault == simnet.Loss && f.links != ofPair {
+		return lossyPauseMax
 	}
 	return multipathPauseMax
 }

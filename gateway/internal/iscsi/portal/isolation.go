@@ -16,6 +16,9 @@ import (
 const (
 	// slowTicks is the time after which a command is slow (2 s).
 	slowTicks = 8
+	// patienceTicks is how long a command may wait at an isolated gateway (8 s). After a short outage, it waits for TCP's
+	// next retransmission and then for an election.
+	patienceTicks = 32
 	// awayFor is how long the logins of a host that was sent away are refused. A host that can log in again within 15 s may
 	// retry on the same path, and one without any path for 35 s may fail its I/O.
 	awayFor = 20 * time.Second

@@ -13,11 +13,11 @@ import (
 
 // Ticks do not count the time for which this process hangs.
 const (
-	// patienceTicks is how long data may make no progress, and a command may wait at an isolated gateway (7 s). TCP doubles
-	// the pause between its retransmissions, so an outage of 3 s can stop a connection for more than twice as long.
-	patienceTicks = 28
+	// stallTicks is how long data may make no progress (7 s). TCP doubles the pause between its retransmissions, so an outage
+	// of 3 s can stop a connection for more than twice as long.
+	stallTicks = 28
 	// suspectTicks is the time without progress after which a path is suspect (2 s). A host may give up a connection before
-	// patienceTicks, so its next one is on trial for trialTicks. The login has just shown that the network is up, so
+	// stallTicks, so its next one is on trial for trialTicks. The login has just shown that the network is up, so
 	// suspectTicks are enough then.
 	suspectTicks, trialTicks = 8, 16
 	// largeMin is the least output that may have been lost for its size. A host that acknowledges not even less is paused or
@@ -150,7 +150,7 @@ func (c *conn) examine(d delivery) finding {
 	w.trial = max(w.trial-1, 0)
 
 	switch idle := max(in, out); {
-	case idle >= patienceTicks || onTrial && idle >= suspectTicks:
+	case idle >= stallTicks || onTrial && idle >= suspectTicks:
 		w.stalled = true
 		w.awaitRepair(d)
 		heard := c.in.last.Load()
