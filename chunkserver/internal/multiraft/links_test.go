@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"context"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -9,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -154,19 +156,27 @@ func TestIdleLeaderWithoutStreamsIsReplaced(t *testing.T) {
 	}
 }
 
+// snapshotCounter counts the raft snapshots that are sent.
+type snapshotCounter struct {
+	Transport
+	count *atomic.Int32
+}
+
+func (c snapshotCounter) Install(ctx context.Context, to layout.ChunkserverID, m Message, im *blockstore.Image, sent *atomic.Int64) error {
+	c.count.Add(1)
+	return c.Transport.Install(ctx, to, m, im, sent)
+}
+
 // TestResponseToOldTermCausesNoRaftSnapshot: an append of an earlier term arrives when its sender leads again, and has not
 // yet found the end of the follower's log.
 func TestResponseToOldTermCausesNoRaftSnapshot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRated(t)
+		var snapshots atomic.Int32
+		r := newRated(t, func(cfg *Config) { cfg.Transport = snapshotCounter{cfg.Transport, &snapshots} })
 		second, follower := r.first%3+1, (r.first+1)%3+1
 		oldTerm := r.group(r.first).node.Report().Term
-		var snapshots atomic.Int32
 		r.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool {
-			if m.GetType() == raftpb.MsgSnap {
-				snapshots.Add(1)
-			}
 			return to == follower && m.GetType() == raftpb.MsgApp
 		})
 		for _, step := range [][2]layout.ChunkserverID{{r.first, second}, {second, r.first}} {
