@@ -2,16 +2,20 @@ package chunkserver
 
 import (
 	"context"
+	"net"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 	"github.com/ashlar-storage/ashlar/storage/trust/trusttest"
 )
@@ -82,6 +86,39 @@ func TestRefusesBeforeTheBody(t *testing.T) {
 	}
 	if code := callWithoutBody(t, gateway, "/ashlar.chunk.v1.Versions/OfALaterRelease"); code != codes.Unimplemented {
 		t.Errorf("an unknown method: %v", code)
+	}
+}
+
+// TestSilentCallerIsDropped: the server ends the calls of a peer that is gone, but not those that wait out a short outage.
+func TestSilentCallerIsDropped(t *testing.T) {
+	for outage, open := range map[time.Duration]bool{3 * time.Second: true, 10 * time.Second: false} {
+		simnet.Test(t, func(t *testing.T) {
+			const address = "10.0.0.1:7000"
+			node := simnet.Current().NewNode("10.0.0.1", 7000)
+			lis, err := network.Listen(address)
+			if err != nil {
+				t.Fatal(err)
+			}
+			server := newGRPCServer(nil)
+			go server.Serve(lis) //nolint:errcheck // it ends with the test
+			defer server.Stop()
+			dial := func(ctx context.Context, to string) (net.Conn, error) { return network.Dial(ctx, &net.Dialer{}, to) }
+			conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			conn.Connect()
+			time.Sleep(1900 * time.Millisecond) // the first ping is about to be lost
+
+			node.Port().SetDown(true)
+			time.Sleep(outage)
+			node.Port().SetDown(false)
+			time.Sleep(30 * time.Second)
+			if state := conn.GetState(); (state == connectivity.Ready) != open {
+				t.Errorf("after an outage of %v, the connection is %v", outage, state)
+			}
+		})
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,19 +18,23 @@ const ratedAddress = "10.0.0.1:7000"
 // serveRated runs a server at ratedAddress, whose streams send the responses, and pass their batches to take. It returns the link to it.
 func serveRated(t *testing.T, take func([]byte) error, responses ...[]byte) simnet.Link {
 	t.Helper()
+	return serveAtRated(t, Service{Max: testMax, Serve: func(ctx context.Context, c *Conn) {
+		source := &lines{}
+		for _, b := range responses {
+			source.put(b)
+		}
+		_ = c.Run(ctx, source, take, nil)
+	}})
+}
+
+func serveAtRated(t *testing.T, service Service) simnet.Link {
+	t.Helper()
 	at := netip.MustParseAddrPort(ratedAddress)
 	node := simnet.Current().NewNode(at.Addr().String(), at.Port())
 	lis, err := network.Listen(ratedAddress)
 	if err != nil {
 		t.Fatal(err)
 	}
-	service := Service{Max: testMax, Serve: func(ctx context.Context, c *Conn) {
-		source := &lines{}
-		for _, b := range responses {
-			source.put(b)
-		}
-		_ = c.Run(ctx, source, take, nil)
-	}}
 	s := NewServer(lis, Config{Cluster: testCluster, Self: good.To, Services: map[Purpose]Service{Chunk: service}})
 	done := make(chan error, 1)
 	go func() { done <- s.Run(t.Context()) }()
@@ -83,6 +88,26 @@ func TestFullLinkIsGood(t *testing.T) {
 	}
 }
 
+// TestSlowFrameIsNotTooLate: Service.LateMax limits the pauses of a sender, and not the time that a frame takes.
+func TestSlowFrameIsNotTooLate(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		var taken atomic.Int32
+		take := func([]byte) error { taken.Add(1); return nil }
+		link := serveAtRated(t, Service{Max: testMax, LateMax: 2 * time.Second, Serve: func(ctx context.Context, c *Conn) {
+			_ = c.Run(ctx, &lines{}, take, nil)
+		}})
+		simnet.Current().Impair(link, simnet.Slow, 1)
+		r, _ := dialRated(t)
+		r.put(patterned(3 << 20)) // for 2.5 s
+		r.put(patterned(1))
+		r.Flush()
+		time.Sleep(5 * time.Second)
+		if n := taken.Load(); n != 2 {
+			t.Errorf("%d batches have arrived: %v", n, r.failure(nil))
+		}
+	})
+}
+
 // TestStalledLinkIsLate: a link on which one direction stalls is good again only after the recovery time.
 func TestStalledLinkIsLate(t *testing.T) {
 	for _, fault := range []simnet.Fault{simnet.NoSend, simnet.NoReceive} {
@@ -104,6 +129,26 @@ func TestStalledLinkIsLate(t *testing.T) {
 				t.Errorf("%s: after the recovery time, the quality is %d", fault, q)
 			}
 		})
+	}
+}
+
+// TestShortOutageKeepsStream: TCP needs 3.3 s to get over an outage of 3 s, whenever that begins. After a longer one the stream ends.
+func TestShortOutageKeepsStream(t *testing.T) {
+	for outage, open := range map[time.Duration]bool{3 * time.Second: true, 5 * time.Second: false} {
+		for begin := tick / 10; begin < tick; begin += tick / 5 {
+			simnet.Test(t, func(t *testing.T) {
+				serveRated(t, discard)
+				r, _ := dialRated(t)
+				time.Sleep(time.Second + begin)
+				simnet.Current().Port(netip.MustParseAddrPort(ratedAddress).Addr().String()).SetDown(true)
+				time.Sleep(outage)
+				simnet.Current().Heal()
+				time.Sleep(5 * time.Second)
+				if err := r.failure(nil); (err == nil) != open {
+					t.Errorf("after an outage of %v from %v, the stream has the error %v", outage, begin, err)
+				}
+			})
+		}
 	}
 }
 
