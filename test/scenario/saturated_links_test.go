@@ -2,7 +2,6 @@ package scenario
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -26,8 +25,8 @@ type limitedRack struct {
 	*rack
 	hosts []*testcluster.Multipath
 	rate  simnet.Rate
-	// moved counts the bytes of completed commands, and resets the commands that have lost their connection.
-	moved, resets atomic.Int64
+	// moved counts the bytes of completed commands.
+	moved atomic.Int64
 }
 
 // newLimitedRack gives each of the first gateways a host with a full volume.
@@ -65,11 +64,7 @@ type transfer = func(*initiator.Session, context.Context, uint64, int, []byte) e
 
 func (r *limitedRack) command(host *testcluster.Multipath, move transfer, chunk int, data []byte) {
 	err := host.DoContext(r.t.Context(), func(ctx context.Context, s *initiator.Session) error {
-		err := move(s, ctx, uint64(chunk*mib/512), 512, data)
-		if errors.Is(err, initiator.ErrClosed) {
-			r.resets.Add(1)
-		}
-		return err
+		return move(s, ctx, uint64(chunk*mib/512), 512, data)
 	})
 	if err != nil {
 		r.t.Error(err)
@@ -122,6 +117,9 @@ func (r *limitedRack) terms() (sum uint64) {
 func (r *limitedRack) undisturbed(work func()) time.Duration {
 	r.t.Helper()
 	logged := len(r.Log())
+	for _, host := range r.hosts {
+		host.TakeLosses()
+	}
 	r.moved.Store(0)
 	began := time.Now()
 	work()
@@ -131,8 +129,10 @@ func (r *limitedRack) undisturbed(work func()) time.Duration {
 			r.t.Errorf("the log has %q %d times", event, n)
 		}
 	}
-	if n := r.resets.Load(); n > 0 {
-		r.t.Errorf("%d commands have lost their connection", n)
+	for n, host := range r.hosts {
+		if losses := host.TakeLosses(); losses != (testcluster.Losses{}) {
+			r.t.Errorf("host %d has lost connections: %+v", n+1, losses)
+		}
 	}
 	return took
 }
