@@ -22,8 +22,8 @@ import (
 //     the hold time.
 //  3. When new calls take another route, those on a late stream fail immediately. So confirmations over the new route
 //     never keep them waiting, and no request loads both routes. Calls on other streams complete there.
-//  4. Unless the direct link is down, it is left at most once per hold time, which quadruples each time. On a network that
-//     is slow everywhere, each route looks good until it is used.
+//  4. Unless the direct link is down, it is left at most once per hold time, which quadruples each time. If all routes
+//     share the fault, each looks good until it is used.
 
 const (
 	// routeEvery is how often a link chooses its route.

@@ -227,20 +227,34 @@ func TestFewSearches(t *testing.T) {
 	})
 }
 
-// TestSlowEverywhere: writes complete although each makes its stream late. Each hold time costs at most one try of a
-// relay, and so one more write.
-func TestSlowEverywhere(t *testing.T) {
+// TestFullLinkNeedsNoRelay: writes that take seconds on a slow link are sent once, and directly.
+func TestFullLinkNeedsNoRelay(t *testing.T) {
 	testenv.Slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		s := newSite(t)
 		simnet.Current().Impair(func(from, _ *simnet.Node) bool { return from == s.client }, simnet.Slow, 1)
-		const writes, tries, size, each = 6, 3, 4 << 20, 3700 * time.Millisecond
-		var took time.Duration
+		const writes = 4
 		for range writes {
-			took += s.write(size)
+			s.write(4 << 20)
 		}
-		if retries := s.router.Stats().Retries; took > (writes+tries)*each || retries.Link > 2*tries || retries.Timeout > 0 {
-			t.Errorf("the writes took %v, with the retries %+v", took, retries)
+		if s.writes.Load() != writes || s.dials.Load() != 0 {
+			t.Errorf("%d writes, %d dials", s.writes.Load(), s.dials.Load())
+		}
+	})
+}
+
+// TestUselessRelays: if the leader keeps falling silent on all routes, relays are tried ever more rarely.
+func TestUselessRelays(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		for range 20 {
+			s.servers[1].SetPaused(true)
+			time.Sleep(2500 * time.Millisecond)
+			s.servers[1].SetPaused(false)
+			time.Sleep(3 * time.Second)
+		}
+		if dials := s.dials.Load(); dials == 0 || dials > 20 {
+			t.Errorf("%d dials", dials)
 		}
 	})
 }
