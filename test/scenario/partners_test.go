@@ -1,12 +1,14 @@
 package scenario
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -84,6 +86,62 @@ func TestLinksOfPartners(t *testing.T) {
 		members[0].Cut(members[1].Daemon)
 		r.AwaitAlarm(alarm.Unreached.ID, 15*time.Second)
 	})
+}
+
+// loneDisk returns a disk without partners, and a host of a volume on it.
+func (r *rack) loneDisk() (*testcluster.Chunkserver, *load.Client) {
+	lone := r.addPool(1024)
+	r.script.Must("wait ashlar volume create db --size 64MiB --pool fast")
+	db := r.export("db")
+	overwrite(r.t, db, 4, 1000)
+	return lone, db
+}
+
+// TestSilentDiskWithoutPartners: a disk that only gateways are connected to loses the metaservers. It still serves hosts, so
+// a salvage must not give up its data.
+func TestSilentDiskWithoutPartners(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, threeDisks)
+		lone, db := r.loneDisk()
+		id := r.id(lone)
+		for _, m := range r.Metaservers {
+			lone.Cut(m.Daemon)
+		}
+		time.Sleep(10 * time.Second)
+		for range 30 {
+			if !reported(r.status(), lone).GetSilent() {
+				t.Fatal("the disk counts as down")
+			}
+			time.Sleep(time.Second)
+		}
+		overwrite(t, db, 4, 2000)
+		r.refused(fmt.Sprintf("cluster salvage --lost %d --apply", id), "sends no heartbeats, but it is running")
+	})
+}
+
+// TestLostDiskWithoutPartners: the gateways never make a lost disk seem alive, not even if its successor responds at its address.
+func TestLostDiskWithoutPartners(t *testing.T) {
+	for name, lose := range map[string]func(*testcluster.Chunkserver){
+		"killed":   func(s *testcluster.Chunkserver) { s.Kill() },
+		"isolated": func(s *testcluster.Chunkserver) { s.Isolate() },
+		"replaced": replaceDisk,
+	} {
+		t.Run(name, func(t *testing.T) {
+			scenario(t, func(t *testing.T) {
+				r := newRack(t, threeDisks)
+				lone, _ := r.loneDisk()
+				id := r.id(lone)
+				lose(lone)
+				for range 60 {
+					if slices.ContainsFunc(r.status().GetChunkservers(), (*metav1.Chunkserver).GetSilent) {
+						t.Fatal("the disk counts as silent")
+					}
+					time.Sleep(time.Second / 2)
+				}
+				says(t, r.run("cluster salvage --lost %d", id), "To carry out this plan")
+			})
+		})
+	}
 }
 
 // TestUnreachableEmptyDisk: a new disk that the others cannot reach is reported when it gets replicas, although it had no

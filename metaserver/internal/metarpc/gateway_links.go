@@ -121,3 +121,15 @@ func (l *gatewayLinks) reached(gateway uint64, cs layout.ChunkserverID) (ok bool
 	}
 	return true, ""
 }
+
+// overdueReachedBy returns the chunkservers with overdue heartbeats that a gateway has just reached. Nobody else may see that
+// they run: they may have no partners, or only some that are cut off too.
+func (t *activeTerm) overdueReachedBy(gateway uint64) (ids []layout.ChunkserverID) {
+	for id := range t.Topology.Chunkservers.Overdue() {
+		// A gateway's stream does not tell a disk from its replacement at the same address.
+		if ok, _ := t.Exports.links.reached(gateway, id); ok && !t.Topology.Chunkservers.SharesAddress(id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}

@@ -202,7 +202,9 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 	}
 	if r.GetLinks() != nil {
 		t.Exports.links.record(r)
-		t.Topology.ReportLinks(placement.Daemon{Gateway: r.GetId()}, clusterview.Links(t.Exports.links.inUse(r.GetLinks()), 0))
+		links := clusterview.Links(t.Exports.links.inUse(r.GetLinks()), 0)
+		links.Reached = t.overdueReachedBy(r.GetId())
+		t.Topology.ReportLinks(placement.Daemon{Gateway: r.GetId()}, links)
 	}
 	t.stats.gateway(r.GetId(), r.GetTraffic())
 	t.Exports.confirmed(r.GetId(), r.GetExportsRevision())

@@ -636,7 +636,16 @@ func (ss *Chunkservers) Up() map[layout.ChunkserverID]string {
 
 // Overdue returns the addresses of the chunkservers whose heartbeat is late, even if they do not count as down yet.
 func (ss *Chunkservers) Overdue() map[layout.ChunkserverID]string {
-	return addresses(ss, func(s *server) bool { return ss.t.o.Now().Sub(s.beat) > beatCalm*3/2 })
+	now := ss.t.o.Now()
+	return addresses(ss, func(s *server) bool { return now.Sub(s.beat) > beatCalm*3/2 })
+}
+
+// SharesAddress reports whether another chunkserver has the same address.
+func (ss *Chunkservers) SharesAddress(id layout.ChunkserverID) bool {
+	return len(addresses(ss, func(s *server) bool {
+		own := ss.get(id)
+		return own != nil && s != own && s.rec.Address == own.rec.Address
+	})) > 0
 }
 
 func addresses(ss *Chunkservers, wanted func(*server) bool) map[layout.ChunkserverID]string {
