@@ -208,6 +208,27 @@ func TestMoveWithSilentGateway(t *testing.T) {
 	})
 }
 
+// TestMoveAfterUnreportedLogin: a host returns to its gateway while that is cut off, as after a reboot. No session is known, but
+// the move waits, because the host would have to after the switch.
+func TestMoveAfterUnreportedLogin(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, threeDisks, "gateways=2")
+		v := r.attach("golden", r.golden())
+		v.write(0, mib)
+		v.client.Close()
+		time.Sleep(2 * time.Second) // for the session report
+		r.Gateways[0].Cut(r.Active().Daemon)
+		time.Sleep(15 * time.Second)
+		v.write(0, mib)
+
+		v.run("volume move VOL")
+		r.moveSays("golden", metav1.MoveState_MOVE_STATE_RUNNING, "gateway gateway-1 is down or cannot reach the metaserver")
+		v.writesPromptly()
+		r.Heal()
+		v.awaitMove(metav1.MoveState_MOVE_STATE_DONE)
+	})
+}
+
 // TestMoveWithUnusedGateway: a gateway that no host of the volume uses blocks no move, whether it has stopped, has crashed or
 // is cut off. A host that logs in there later gets nothing from the old copy, also when that is deleted.
 func TestMoveWithUnusedGateway(t *testing.T) {
@@ -225,6 +246,7 @@ func TestMoveWithUnusedGateway(t *testing.T) {
 		earlier := r.path("golden", hostName, 1) // the gateway can then issue the host's epochs itself
 		must(t, earlier.Write(t.Context(), 0, 512, v.want[:4096]))
 		earlier.Close()
+		v.write(0, mib)             // takes the path back
 		time.Sleep(2 * time.Second) // for the session report
 		unused.Cut(r.Active().Daemon)
 		v.run("volume move VOL --wait --timeout 1m")

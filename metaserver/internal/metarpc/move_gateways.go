@@ -32,7 +32,8 @@ func (m MoveGateways) InUse(volume layout.VolumeID) bool {
 //   - Each gateway with sessions has reached the voters of the copysets. Those of other volumes count too, because a
 //     gateway that cannot reach an exported volume is reported as unavailable to all its hosts.
 //
-// A gateway that is down or has stopped is exempt if it had no sessions of the volume. So are all if no host has access.
+// A gateway that has stopped is exempt if it had no sessions of the volume. So is one that is down, unless a host has last sent
+// its I/O there: it may have logged in again unnoticed. All are exempt if no host has access.
 //
 // These checks only keep hosts from waiting. Data is safe without them: the old copy is sealed before the switch, and stays so
 // when it is deleted. A gateway that is only cut off and takes a login later thus holds its commands until it has the exports.
@@ -41,7 +42,7 @@ func (m MoveGateways) CheckReady(ctx context.Context, volume layout.VolumeID, co
 	if len(targets) == 0 {
 		return nil
 	}
-	gateways, err := m.checkReports(targets, copysets)
+	gateways, err := m.checkReports(volume, targets, copysets)
 	if err != nil {
 		return err
 	}
@@ -54,15 +55,19 @@ func (m MoveGateways) CheckReady(ctx context.Context, volume layout.VolumeID, co
 		return moveWaits("gateway %s does not confirm changes, and would miss the switch: see ashlar cluster status", strings.Join(behind, ", gateway "))
 	}
 
-	_, err = m.checkReports(targets, copysets) // a gateway that was cut off has only now reported
+	_, err = m.checkReports(volume, targets, copysets) // a gateway that was cut off has only now reported
 	return err
 }
 
 // checkReports checks what the gateways have reported so far, and returns those that have to confirm the exports.
-func (m MoveGateways) checkReports(targets []string, copysets []layout.CopysetID) (gateways []topology.Serving, _ error) {
+func (m MoveGateways) checkReports(volume layout.VolumeID, targets []string, copysets []layout.CopysetID) (gateways []topology.Serving, _ error) {
 	withSessions := m.Paths.GatewaysOf(targets)
+	usedLast := map[uint64]bool{}
+	for _, a := range m.Catalog.Attachments.Of(volume) {
+		usedLast[a.Gateway] = true
+	}
 	for _, g := range m.Topology.Gateways.All() {
-		if (g.Left || g.Down) && !withSessions[g.ID] {
+		if (g.Left || g.Down && !usedLast[g.ID]) && !withSessions[g.ID] {
 			continue
 		}
 		if g.Down {

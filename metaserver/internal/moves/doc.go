@@ -27,8 +27,8 @@
 //  8. A move takes no space that hosts may need. It is given up when a disk of the new copy is nearly full, or one of the
 //     old copy while hosts are logged in (catalog/move_space.go).
 //  9. The volume switches only after the gateways have just confirmed exports, and those with sessions have reached
-//     the chunkservers of the new copy (metarpc/move_gateways.go). A gateway that is down is exempt if it had no sessions
-//     of the volume.
+//     the chunkservers of the new copy (metarpc/move_gateways.go). A gateway that is down is exempt if no host of the
+//     volume uses it, as far as is known.
 //
 // The active metaserver copies the data itself. Hosts wait during the last round, which leaves no time to hand it to a
 // worker, and a cluster need not have one.
