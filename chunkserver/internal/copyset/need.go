@@ -19,8 +19,14 @@ func (c *Command) Need() int64 {
 }
 
 // PayloadNeed is like Command.Need for an encoded command, but counts only data that the entry itself carries.
-func PayloadNeed(data []byte) int64 {
-	if len(data) < commandHeader || data[0] != commandVersion || Op(data[1]) != OpWrite && Op(data[1]) != OpCompareAndWrite {
+func PayloadNeed(data []byte) int64 { return needOf(data, OpWrite) + needOf(data, OpCompareAndWrite) }
+
+// FillNeed is like PayloadNeed for a fill, which copies its data when it is applied.
+func FillNeed(data []byte) int64 { return needOf(data, OpFill) }
+
+// needOf returns the size of the blocks that an encoded command touches, or 0 if it is not of the given kind.
+func needOf(data []byte, op Op) int64 {
+	if len(data) < commandHeader || data[0] != commandVersion || Op(data[1]) != op {
 		return 0
 	}
 	return touched(binary.LittleEndian.Uint32(data[64:]), binary.LittleEndian.Uint32(data[68:]))

@@ -169,7 +169,7 @@ type Sample struct {
 	blockstore.Usage
 	// Queued is the size of the entries that are on their way to the log and take no space yet, in bytes.
 	Queued int64
-	// Unapplied is the size of the missed entries that are in the log, and may take no space in the data file yet.
+	// Unapplied is the space that the missed entries in the log may take when they are applied, in bytes.
 	Unapplied int64
 	// Overdrawn is set if an entry that Overdraw has accepted may not be applied yet.
 	Overdrawn bool

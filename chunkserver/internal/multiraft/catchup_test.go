@@ -8,8 +8,10 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -187,6 +189,18 @@ func TestDiskLimitsUnappliedEntries(t *testing.T) {
 	})
 }
 
+// overwriteBesideCatchUp overwrites a block until the small disk has caught up.
+func (c *cluster) overwriteBesideCatchUp() {
+	c.t.Helper()
+	for i := range 100 {
+		if r := c.decide(c.command(0, byte(i))); r.Status != Done || c.group(small).Report().OutOfSpace {
+			c.t.Fatalf("overwrite %d: %+v, %v", i, r, c.group(small).Report().Err)
+		}
+		time.Sleep(2 * testTick)
+	}
+	c.equal(1, 2, 3)
+}
+
 // TestDeletedHistory: a small disk has missed twice its size of writes, which were discarded since. Overwrites continue
 // while it catches up, and it is never reported as out of space.
 func TestDeletedHistory(t *testing.T) {
@@ -196,13 +210,7 @@ func TestDeletedHistory(t *testing.T) {
 		c.retry(c.large(0, 1))
 		c.discard(1, c.overtake())
 		c.start(small)
-		for i := range 100 {
-			if r := c.decide(c.command(0, byte(i))); r.Status != Done || c.group(small).Report().OutOfSpace {
-				t.Fatalf("overwrite %d: %+v, %v", i, r, c.group(small).Report().Err)
-			}
-			time.Sleep(2 * testTick)
-		}
-		c.equal(1, 2, 3)
+		c.overwriteBesideCatchUp()
 		if n := c.servers[leader].host.SnapshotBytes(); n == 0 || n > 4*largeBytes {
 			t.Errorf("%d bytes of raft snapshots", n)
 		}
@@ -228,5 +236,38 @@ func TestOverwrittenHistory(t *testing.T) {
 		if n := c.servers[leader].host.SnapshotBytes(); n > 0 {
 			t.Errorf("%d bytes of raft snapshots", n)
 		}
+	})
+}
+
+// TestFlattenedHistory is TestDeletedHistory for clones that were flattened. Their entries are tiny, and take their space
+// only when they are applied.
+func TestFlattenedHistory(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const writes, clones = 8, 10
+		c, _ := unevenCluster(t, func(*Config) {})
+		source := c.command(0, 0).Chunk
+		for i := range writes {
+			c.retry(c.large(i*largeBlocks, 1))
+		}
+		for _, op := range []copyset.Op{copyset.OpHold, copyset.OpKeep} {
+			c.retry(copyset.Command{Op: op, Seq: 1, Payload: cut.Volumes([]layout.VolumeID{source.Volume})})
+		}
+		c.retry(c.command(0, 2))
+		c.equal(1, 2, 3)
+
+		c.halt(small)
+		for i := range layout.VolumeID(clones) {
+			clone := layout.ChunkID{Volume: 10 + i, Index: source.Index}
+			c.retry(copyset.Command{Op: copyset.OpRebase, Chunk: clone, Seq: 2, Payload: cut.Base(layout.Base{Volume: source.Volume, Version: 1})})
+			for at := range uint32(writes) {
+				c.retry(copyset.Command{Op: copyset.OpFill, Chunk: clone, Offset: at * largeBytes, Length: largeBytes})
+			}
+		}
+		for i := range layout.VolumeID(clones) {
+			c.retry(copyset.Command{Op: copyset.OpDeleteVolume, Chunk: layout.ChunkID{Volume: 10 + i}})
+		}
+		c.start(small)
+		c.overwriteBesideCatchUp()
 	})
 }

@@ -36,6 +36,7 @@ type Group struct {
 	// shortfall is the last entry or raft snapshot rejected for lack of space, and overdrawn the last entry accepted
 	// despite it. dropped is the first missed entry that was dropped.
 	shortfall, overdrawn, dropped atomic.Pointer[shortfall]
+	fills                         missedFills
 	tail                          checkpoint.LogTail
 	// intact is when the replica was last known to have no damaged block, on the host's clock, or 0. damaged is set if
 	// one has been found since.

@@ -57,6 +57,9 @@ func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
 
 func (h *Host) sampleSpace() diskspace.Sample {
 	s := diskspace.Sample{Queued: h.nodes.Received() + h.writer.Queued(), Unapplied: h.nodes.Unapplied()}
+	for _, g := range h.groups.Load().all {
+		s.Unapplied += g.pendingFills(h.now())
+	}
 	s.Usage = h.cfg.Store.Usage()
 	if space, err := h.cfg.FS.Space(h.cfg.Dir); err == nil && space.Free < s.Reserve/reserveFloor {
 		s.Free = min(s.Free, space.Free)
@@ -253,17 +256,23 @@ func (g *Group) fit(m *raftpb.Message) bool {
 	applied := g.Applied()
 	for i, e := range m.GetEntries() {
 		need := copyset.PayloadNeed(e.GetData())
-		if need == 0 || e.GetType() != raftpb.EntryNormal || e.GetIndex() <= applied {
-			continue
-		}
 		fits := g.fitsUncommitted
+		fill := int64(0)
 		if e.GetIndex() <= m.GetCommit() {
 			fits = g.fitsMissed
+			fill = copyset.FillNeed(e.GetData())
+			need += fill
+		}
+		if need == 0 || e.GetType() != raftpb.EntryNormal || e.GetIndex() <= applied {
+			continue
 		}
 		if !fits(need, e.GetIndex(), m.GetTerm()) {
 			m.Entries = m.Entries[:i]
 			// Acknowledging an empty message would make the leader resend immediately, but it must get a rejection.
 			return i > 0 || !g.hasEntry(m.GetIndex(), m.GetLogTerm())
+		}
+		if fill > 0 {
+			g.fills.add(fill, e.GetIndex(), g.host.now())
 		}
 		g.host.spend(need)
 	}
@@ -302,7 +311,11 @@ func (g *Group) fitsMissed(need int64, index, term uint64) bool {
 	case h.now()-first.since >= droppedMax:
 		g.noSpace(index, term, errEntriesTooLarge)
 	}
-	h.reclaim()
+	if h.space.Verdict() == diskspace.Open { // the estimate for unapplied entries may be outdated
+		h.checkpoints.Hurry()
+	} else {
+		h.reclaim()
+	}
 	return false
 }
 
