@@ -194,7 +194,7 @@ func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sa
 		d.overdraft.Store(0)
 	}
 
-	if d.missed.Swap(false) {
+	if d.missed.Swap(false) && d.Verdict() != Full { // otherwise the disk was full before
 		d.catchUpUntil = now + WaitMax
 	}
 	verdict, reclaim := d.growth.poll(now, free-margin, u.PendingFree, d.wait(now < d.catchUpUntil))

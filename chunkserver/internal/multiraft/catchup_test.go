@@ -271,3 +271,45 @@ func TestFlattenedHistory(t *testing.T) {
 		c.overwriteBesideCatchUp()
 	})
 }
+
+// TestDroppedEntryIsReported: a leader of release 0.5.0 keeps resending missed entries, and sends no raft snapshot. The
+// follower reports that it is out of space after a while, so that it is replaced.
+func TestDroppedEntryIsReported(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := unevenCluster(t, func(*Config) {})
+		c.net.isolate(small, true)
+		g := c.group(small)
+		began := time.Now()
+		for !g.Report().OutOfSpace && time.Since(began) < 2*droppedMax {
+			if g.fitsMissed(smallSize, 100, 100) {
+				t.Fatal("an entry of the disk's size fits")
+			}
+			time.Sleep(time.Second)
+		}
+		if took := time.Since(began); took < droppedMax || took >= 2*droppedMax {
+			t.Errorf("the report came after %v", took)
+		}
+	})
+}
+
+// TestFullDiskTakesMissedOverwrites: a follower that is full for growth lags for a moment. It takes the overwrites that were
+// committed meanwhile.
+func TestFullDiskTakesMissedOverwrites(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := unevenCluster(t, func(*Config) {})
+		c.fill()
+		c.equal(1, 2, 3)
+		c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool {
+			return to == small && m.GetType() == raftpb.MsgApp
+		})
+		c.retry(c.large(0, 2))
+		c.retry(c.large(largeBlocks, 2))
+		c.net.lose(nil)
+		c.equal(1, 2, 3)
+		if n := c.servers[leader].host.SnapshotBytes(); n > 0 || c.group(small).dropped.Load() != nil || !c.servers[small].host.Full() {
+			t.Errorf("%d bytes of raft snapshots, after it has dropped %+v", n, c.group(small).dropped.Load())
+		}
+	})
+}
