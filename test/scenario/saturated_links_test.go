@@ -99,6 +99,17 @@ func (r *limitedRack) switchOffThird() {
 	time.Sleep(time.Minute)
 }
 
+func (r *limitedRack) growToTwelveDisks() {
+	for _, m := range r.Machines {
+		for range 3 {
+			r.AddChunkserver(m).AwaitReady()
+		}
+	}
+	time.Sleep(3 * time.Minute) // replicas and leaders move to them
+	r.healthy()
+	r.fill()
+}
+
 func (r *limitedRack) limit(rate simnet.Rate) {
 	r.rate = rate
 	r.SetRate(rate)
@@ -198,10 +209,24 @@ func TestHostsSaturatePorts(t *testing.T) {
 	}
 }
 
+// TestManyStreamsSharePorts: each stream gets only a small part of a full port.
+func TestManyStreamsSharePorts(t *testing.T) {
+	sizedScenario(t, 256*mib, func(t *testing.T) {
+		r := newLimitedRack(t, 3)
+		r.growToTwelveDisks()
+		r.limit(100 * simnet.Mbit)
+		took := r.withoutElections(func() {
+			defer r.load((*initiator.Session).Write, 32, mib, 0)()
+			time.Sleep(15 * time.Second)
+		})
+		r.reaches(0.85, r.moved.Load(), 11./9, took)
+	})
+}
+
 // TestCopiesSaturatePorts: the cluster's own copies fill a port, while hosts write a little.
 func TestCopiesSaturatePorts(t *testing.T) {
 	const hosts = 3
-	const copyBegins = 2 * time.Second // the time for orders and heartbeats, which does not depend on the rate
+	const copyBegins = 3 * time.Second // the time for orders and heartbeats, which does not depend on the rate
 	returns := func(r *limitedRack) func() {
 		return func() {
 			restart(r.Chunkservers[2])
@@ -240,7 +265,11 @@ func TestCopiesSaturatePorts(t *testing.T) {
 						defer r.load((*initiator.Session).Write, 1, 4096, 100*time.Millisecond)()
 						work()
 					})
-					r.reaches(0.9, hosts*bulkVolume, 1, max(took-copyBegins, rate.Time(hosts*bulkVolume)))
+					ideal := rate.Time(hosts * bulkVolume)
+					t.Logf("it took %v, and the port needs %v", took.Round(time.Millisecond), ideal.Round(time.Millisecond))
+					if took > ideal+copyBegins {
+						t.Errorf("that is more than %v longer", copyBegins)
+					}
 				})
 			})
 		}
@@ -259,14 +288,7 @@ func (r *limitedRack) awaitReceived(m *testcluster.Machine, bytes int64) {
 func TestPausedGatewayLoadsNoLink(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newLimitedRack(t, 3)
-		for _, m := range r.Machines {
-			for range 3 {
-				r.AddChunkserver(m).AwaitReady()
-			}
-		}
-		time.Sleep(3 * time.Minute) // replicas and leaders move to them
-		r.healthy()
-		r.fill()
+		r.growToTwelveDisks()
 		r.limit(100 * simnet.Mbit)
 		sentDuring := func(pause time.Duration) int64 {
 			before := r.BytesSent()
