@@ -16,6 +16,8 @@ const (
 	// LargePackets loses the packets above an MTU of 1500. One direction of a connection stalls at its first write of more
 	// than 1,448 bytes. New connections, smaller writes before that one, and resets pass.
 	LargePackets Fault = "large-packets"
+	// LargePacketsIn is LargePackets only towards the link's first end.
+	LargePacketsIn Fault = "large-packets-in"
 	// RaisedMTU is LargePackets for the connections that open later. The others keep their packet size.
 	RaisedMTU Fault = "raised-mtu"
 	// NoSend loses all packets from the link's first end. The other end gets no acknowledgments, so each of its
@@ -23,7 +25,7 @@ const (
 	NoSend Fault = "no-send"
 	// NoReceive is NoSend in the other direction.
 	NoReceive Fault = "no-receive"
-	// Down loses all packets. The link is not half broken then, so Faults omits it.
+	// Down loses all packets.
 	Down Fault = "down"
 	// Loss loses 30% of all flights. A connection carries about 40 kB/s, and sometimes stalls for many seconds.
 	Loss Fault = "loss"
@@ -35,7 +37,7 @@ const (
 	FlapSlow Fault = "flap-slow"
 )
 
-// Faults lists all faults.
+// Faults lists the faults that every kind of link is tested with.
 var Faults = []Fault{LargePackets, NoSend, NoReceive, Loss, Slow, FlapFast, Flap, FlapSlow}
 
 // flapping has the times for which a link is down, and then up.
@@ -90,5 +92,6 @@ func (i *impairment) isDown(from, to *Node) bool {
 func (i *impairment) loses(from, to *Node, large bool) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.isDown(from, to) || (i.fault == LargePackets || i.fault == RaisedMTU) && large || i.fault == Loss && i.rng.Float64() < lossRate
+	limited := i.fault == LargePackets || i.fault == RaisedMTU || i.fault == LargePacketsIn && i.link(to, from)
+	return i.isDown(from, to) || limited && large || i.fault == Loss && i.rng.Float64() < lossRate
 }
