@@ -55,7 +55,7 @@ var mainNetworkFaults = []networkFault{
 // TestNetworkFaults: whatever happens to the network of one machine, or to the link between two, the multipath hosts at all
 // gateways pause for at most 15 s, also when the fault ends, and lose no write. Random loss may cost more.
 func TestNetworkFaults(t *testing.T) {
-	for _, fault := range simnet.Faults {
+	for _, fault := range append([]simnet.Fault{simnet.LargePacketsIn}, simnet.Faults...) {
 		for _, links := range []string{ofMachine, ofPort, ofPair} {
 			for _, metaserver := range []string{atFault, elsewhere, nowhere} {
 				t.Run(fmt.Sprintf("%s/%s/metaserver=%s", fault, links, metaserver), networkFault{fault, links, metaserver}.test)

@@ -93,7 +93,7 @@ func (p *Portal) EvictWaiting() (waiting bool) {
 		sessions[r.hostLogin()] = append(sessions[r.hostLogin()], r)
 	}
 	for l, runners := range sessions {
-		if !slices.ContainsFunc(runners, func(r *runner) bool { return r.longestRun() >= patienceTicks }) {
+		if !slices.ContainsFunc(runners, (*runner).hasWaitedTooLong) {
 			continue
 		}
 		waiting = true
@@ -161,4 +161,16 @@ func (r *runner) hostLogin() target.Login {
 func (r *runner) longestRun() (ticks int) {
 	r.locked("evict", func() { ticks = r.engine.LongestRun() })
 	return ticks
+}
+
+// hasWaitedTooLong has less patience with a connection on trial, whose commands have already waited on an earlier one.
+func (r *runner) hasWaitedTooLong() (tooLong bool) {
+	r.locked("evict", func() {
+		patience := patienceTicks
+		if slices.ContainsFunc(r.conns, func(c *conn) bool { return c.watch.trial > 0 }) {
+			patience = suspectTicks
+		}
+		tooLong = r.engine.LongestRun() >= patience
+	})
+	return tooLong
 }

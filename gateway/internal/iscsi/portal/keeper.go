@@ -128,7 +128,7 @@ func (c *conn) checkTime() {
 	interval := cfg.PingInterval
 	if c.watch.path != (pathKey{}) {
 		c.checkStall()
-		if c.p.isMultipath(c.watch.path.Login) {
+		if l := c.watch.path.Login; c.p.isMultipath(l) || c.p.mayBeMultipath(l) {
 			interval = min(interval, multipathPingInterval)
 		}
 	}

@@ -20,6 +20,9 @@ const (
 	// stallTicks, so its next one is on trial for trialTicks. The login has just shown that the network is up, so
 	// suspectTicks are enough then.
 	suspectTicks, trialTicks = 8, 16
+	// trialReplyTicks is how long a ping may lack its reply on trial. A multipath host has then been silent for suspectTicks.
+	// A command that is lost together with its data leaves no other trace.
+	trialReplyTicks = 5
 	// largeMin is the least output that may have been lost for its size. A host that acknowledges not even less is paused or
 	// off, which is left to PingTimeout.
 	largeMin = 1024
@@ -150,7 +153,7 @@ func (c *conn) examine(d delivery) finding {
 	w.trial = max(w.trial-1, 0)
 
 	switch idle := max(in, out); {
-	case idle >= stallTicks || onTrial && idle >= suspectTicks:
+	case idle >= stallTicks || onTrial && (idle >= suspectTicks || reply >= trialReplyTicks):
 		w.stalled = true
 		w.awaitRepair(d)
 		heard := c.in.last.Load()
