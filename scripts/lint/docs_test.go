@@ -32,9 +32,9 @@ func testIndex(files []source) map[string][]string {
 	return out
 }
 
-// checkBugs looks up what the column "held by" of docs/bugs.md names: a test, or a folder whose tests hold the bug. exists tells of a
-// file or folder of the repository.
-func checkBugs(doc string, tests map[string][]string, exists func(string) bool) []string {
+// checkTestColumn looks up what a column of a page's tables names: a test, or a folder with tests. exists reports whether the
+// repository has a file or folder. Rows with only a first cell are headings.
+func checkTestColumn(doc, heading string, tests map[string][]string, exists func(string) bool) []string {
 	known := func(name string) (isTest, ok bool) {
 		m := testName.FindStringSubmatch(name)
 		if m == nil {
@@ -49,32 +49,31 @@ func checkBugs(doc string, tests map[string][]string, exists func(string) bool) 
 		return true, false
 	}
 	var out []string
-	held := false
+	column := -1
 	for l := range strings.Lines(doc) {
-		l = strings.TrimSpace(l)
 		if !strings.HasPrefix(l, "|") {
-			held = false
+			column = -1
 			continue
 		}
-		cells := strings.Split(strings.Trim(l, "|"), "|")
-		last := strings.TrimSpace(cells[len(cells)-1])
-		if last == "held by" {
-			held = true
+		cells := strings.Split(strings.Trim(strings.TrimSpace(l), "|"), "|")
+		if column < 0 {
+			column = slices.IndexFunc(cells, func(c string) bool { return strings.TrimSpace(c) == heading })
 			continue
 		}
-		if !held || strings.Trim(last, "-") == "" {
+		if strings.Trim(strings.Join(cells[1:], ""), "- :") == "" {
 			continue
 		}
-		found := false
-		for _, q := range quoted.FindAllStringSubmatch(last, -1) {
+		cell := cells[min(column, len(cells)-1)]
+		found := cell == " the same test " || cell == " the same tests "
+		for _, q := range quoted.FindAllStringSubmatch(cell, -1) {
 			isTest, ok := known(q[1])
 			found = found || ok
 			if isTest && !ok {
-				out = append(out, "docs/bugs.md: no test "+q[1])
+				out = append(out, "no test "+q[1])
 			}
 		}
 		if !found {
-			out = append(out, "docs/bugs.md: no test holds:"+cells[0])
+			out = append(out, "no test holds:"+cells[0])
 		}
 	}
 	return out
@@ -129,15 +128,26 @@ func inTree(t *testing.T) func(string) bool {
 	}
 }
 
-func TestBugs(t *testing.T) {
-	doc, err := os.ReadFile(filepath.Join(root(t), "docs/bugs.md"))
+func TestBugs(t *testing.T) { checkTestsOfPage(t, "docs/bugs.md", "held by") }
+
+// TestReactions: each automatic reaction has a test that triggers it, and one that must not.
+func TestReactions(t *testing.T) {
+	checkTestsOfPage(t, "docs/reactions.md", "test: it fires", "test: it stays quiet")
+}
+
+func checkTestsOfPage(t *testing.T, page string, headings ...string) {
+	t.Helper()
+	doc, err := os.ReadFile(filepath.Join(root(t), page))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(string(doc), "| held by |") {
-		t.Fatal("docs/bugs.md has no column \"held by\"")
+	tests := testIndex(tree(t))
+	for _, heading := range headings {
+		if !strings.Contains(string(doc), "| "+heading+" |") {
+			t.Fatalf("%s has no column %q", page, heading)
+		}
+		report(t, checkTestColumn(string(doc), heading, tests, inTree(t)))
 	}
-	report(t, checkBugs(string(doc), testIndex(tree(t)), inTree(t)))
 }
 
 func TestBugsCatches(t *testing.T) {
@@ -145,7 +155,7 @@ func TestBugsCatches(t *testing.T) {
 	exists := func(name string) bool { return name == "x/a/testdata/file" || name == "x/a" }
 	const doc = "| bug | held by |\n|---|---|\n| 1 | `a.TestOne`, `x/a.TestOne/file`, `TestOne` |\n| 2 | `x/a` with `-race` |\n" +
 		"| 3 | `TestOne`, `a.TestGone` |\n| 4 | `b.TestOne` |\n| 5 | `a.TestOne/gone` |\n| 6 | review |\n\n| other | seed |\n|---|---|\n| x | 1 |\n"
-	expect(t, checkBugs(doc, tests, exists), "a.TestGone", "b.TestOne", "holds: 4", "a.TestOne/gone", "holds: 5", "holds: 6")
+	expect(t, checkTestColumn(doc, "held by", tests, exists), "a.TestGone", "b.TestOne", "holds: 4", "a.TestOne/gone", "holds: 5", "holds: 6")
 }
 
 // readPages maps the path of each Markdown page to its text.
