@@ -1,12 +1,15 @@
 package multiraft
 
 import (
+	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -82,4 +85,69 @@ func TestRejectionsDoNotReplaceHeartbeats(t *testing.T) {
 			t.Errorf("%d heartbeats in %d periods", n, periods)
 		}
 	})
+}
+
+// latePort delivers messages in order, after a delay.
+type latePort struct {
+	Transport
+	delay time.Duration
+	mu    sync.Mutex
+	queue []func()
+}
+
+func newLatePort(t Transport, delay time.Duration) *latePort {
+	return &latePort{Transport: t, delay: delay}
+}
+
+func (p *latePort) Send(to layout.ChunkserverID, msgs []Message) {
+	msgs = slices.Clone(msgs)
+	for i := range msgs {
+		msgs[i].Raft = proto.CloneOf(msgs[i].Raft)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.queue = append(p.queue, func() { p.Transport.Send(to, msgs) })
+	time.AfterFunc(p.delay, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.queue[0]()
+		p.queue = p.queue[1:]
+	})
+}
+
+// TestHeartbeatsDoNotReplaceProbes: the only follower has lost an entry, and responds to each heartbeat less than a tick
+// before the next one. The write is still committed, whether or not the leader is told of the loss.
+func TestHeartbeatsDoNotReplaceProbes(t *testing.T) {
+	t.Parallel()
+	for name, reported := range map[string]bool{"broken stream": true, "dropped message": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const delay = testTick * 3 / 4
+				c := newCluster(t, 2, func(cfg *Config) { cfg.Transport = newLatePort(cfg.Transport, delay) })
+				c.found(1, 2)
+				c.retry(c.command(0, 1))
+				c.equal(1, 2)
+				leader := c.leader()
+
+				c.net.lose(func(_ layout.ChunkserverID, m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp })
+				w := make(waiter, 1)
+				cmd := c.command(0, 2)
+				c.group(leader).Propose(&cmd, w)
+				time.Sleep(delay)
+				if reported {
+					c.servers[leader].host.Unreachable(3 - leader)
+				}
+				time.Sleep(10 * testTick)
+				c.net.lose(nil)
+				select {
+				case r := <-w:
+					if r.Status != Done {
+						t.Errorf("%+v", r)
+					}
+				case <-time.After(20 * testTick):
+					t.Error("the entry was not resent")
+				}
+			})
+		})
+	}
 }

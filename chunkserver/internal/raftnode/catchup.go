@@ -60,8 +60,18 @@ type logRead struct {
 type catchUps struct {
 	missed   []*logRead
 	refusals map[layout.PeerID]refusal
-	// probeDue is set if a follower has rejected a MsgApp in this round.
+	// probeDue is set if a follower has prompted a probe in this round.
 	probeDue bool
+}
+
+// promptsProbe reports whether raft follows a response with a probe. A probe looks like a message that carries only the
+// commit index, but must not be deferred: the next heartbeat could replace it, again and again.
+func (n *Node) promptsProbe(m *raftpb.Message) bool {
+	if m.GetType() != raftpb.MsgHeartbeatResp {
+		return m.GetReject()
+	}
+	pr := n.progressOf(layout.PeerID(m.GetFrom()), m.GetTerm())
+	return pr.Next > 0 && pr.State == tracker.StateProbe
 }
 
 // followerEntries returns the entries from lo on for a follower, possibly none. It returns false if the caller should read them.
@@ -232,7 +242,7 @@ func (n *Node) commitsWithout(index uint64) bool {
 // reviewCatchUps follows raft's progress after a Ready.
 func (w *worker) reviewCatchUps(n *Node) {
 	if n.probeDue && !n.dead {
-		w.flushCommits(n) // the next probe need not wait for a tick
+		w.flushCommits(n)
 	}
 	n.probeDue = false
 	if len(n.missed) == 0 && len(n.refusals) == 0 {

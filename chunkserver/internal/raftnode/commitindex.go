@@ -13,11 +13,13 @@ import (
 //
 // Raft sends such a message to every follower after every commit, which would double the messages per write. Instead,
 // the follower learns the commit index with the next entries or heartbeat, or within two ticks (Node.inTouch). No client
-// waits for it, since the follower needs it only to apply. A probe without entries is deferred too.
+// waits for it, since the follower needs it only to apply. A probe is deferred only until its follower responds
+// (Node.promptsProbe).
 type lateCommits struct{ messages []*raftpb.Message }
 
 // Keep reports whether an outgoing message is deferred. A message that is sent drops any deferred message that it
-// supersedes.
+// supersedes. A heartbeat does so only if the follower is known to have all that it was sent, because the response to a
+// heartbeat does not say which entries are missing.
 func (k *lateCommits) Keep(m *raftpb.Message) bool {
 	t := m.GetType()
 	if t != raftpb.MsgApp && t != raftpb.MsgHeartbeat {
@@ -32,7 +34,7 @@ func (k *lateCommits) Keep(m *raftpb.Message) bool {
 		case empty:
 			k.messages[i] = m
 			return true
-		case t == raftpb.MsgApp || c.GetCommit() <= m.GetCommit():
+		case t == raftpb.MsgApp || max(c.GetCommit(), c.GetIndex()) <= m.GetCommit():
 			k.messages = slices.Delete(k.messages, i, i+1)
 		}
 		return false

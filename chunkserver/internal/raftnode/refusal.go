@@ -37,7 +37,6 @@ func (n *Node) noteRejection(m *raftpb.Message, from layout.ChunkserverID) {
 	if m.GetType() != raftpb.MsgAppResp || !m.GetReject() || n.state != raft.StateLeader || m.GetTerm() != n.term {
 		return
 	}
-	n.probeDue = true
 	p := layout.PeerID(m.GetFrom())
 	if !slices.ContainsFunc(n.missed, func(r *logRead) bool { return r.to == p && r.lo <= m.GetIndex() }) {
 		return

@@ -45,6 +45,7 @@ func (w *worker) step(n *Node, ev *event) {
 		}
 		n.acknowledge(m, ev.stamp)
 		n.answered(ev)
+		n.probeDue = n.probeDue || n.promptsProbe(m)
 	case raftpb.MsgVoteResp:
 		n.ballot.receive(m, w.now)
 	case raftpb.MsgPreVoteResp:
