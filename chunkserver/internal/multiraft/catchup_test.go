@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // In these tests, chunkserver 1 leads all copysets, and chunkserver 3 has missed writes to each. The peers of the i-th
@@ -239,36 +240,73 @@ func TestOverwrittenHistory(t *testing.T) {
 	})
 }
 
+// sourceWrites is the size of each clone of missFlattenedClones, in large writes.
+const sourceWrites = 8
+
+// missFlattenedClones halts the small disk, and flattens so many clones without it. Their volumes are 10 and up.
+func (c *cluster) missFlattenedClones(clones layout.VolumeID) {
+	source := c.command(0, 0).Chunk
+	for i := range sourceWrites {
+		c.retry(c.large(i*largeBlocks, 1))
+	}
+	for _, op := range []copyset.Op{copyset.OpHold, copyset.OpKeep} {
+		c.retry(copyset.Command{Op: op, Seq: 1, Payload: cut.Volumes([]layout.VolumeID{source.Volume})})
+	}
+	c.retry(c.command(0, 2))
+	c.equal(1, 2, 3)
+
+	c.halt(small)
+	for i := range clones {
+		clone := layout.ChunkID{Volume: 10 + i, Index: source.Index}
+		c.retry(copyset.Command{Op: copyset.OpRebase, Chunk: clone, Seq: 2, Payload: cut.Base(layout.Base{Volume: source.Volume, Version: 1})})
+		for at := range uint32(sourceWrites) {
+			c.retry(copyset.Command{Op: copyset.OpFill, Chunk: clone, Offset: at * largeBytes, Length: largeBytes})
+		}
+	}
+}
+
 // TestFlattenedHistory is TestDeletedHistory for clones that were flattened. Their entries are tiny, and take their space
 // only when they are applied.
 func TestFlattenedHistory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const writes, clones = 8, 10
-		c, _ := unevenCluster(t, func(*Config) {})
-		source := c.command(0, 0).Chunk
-		for i := range writes {
-			c.retry(c.large(i*largeBlocks, 1))
-		}
-		for _, op := range []copyset.Op{copyset.OpHold, copyset.OpKeep} {
-			c.retry(copyset.Command{Op: op, Seq: 1, Payload: cut.Volumes([]layout.VolumeID{source.Volume})})
-		}
-		c.retry(c.command(0, 2))
-		c.equal(1, 2, 3)
-
-		c.halt(small)
-		for i := range layout.VolumeID(clones) {
-			clone := layout.ChunkID{Volume: 10 + i, Index: source.Index}
-			c.retry(copyset.Command{Op: copyset.OpRebase, Chunk: clone, Seq: 2, Payload: cut.Base(layout.Base{Volume: source.Volume, Version: 1})})
-			for at := range uint32(writes) {
-				c.retry(copyset.Command{Op: copyset.OpFill, Chunk: clone, Offset: at * largeBytes, Length: largeBytes})
-			}
-		}
+		const clones = 10
+		c, _ := unevenCluster(t, func(cfg *Config) { require(t, cfg.Store.DateBlocks()) })
+		c.missFlattenedClones(clones)
 		for i := range layout.VolumeID(clones) {
 			c.retry(copyset.Command{Op: copyset.OpDeleteVolume, Chunk: layout.ChunkID{Volume: 10 + i}})
 		}
 		c.start(small)
 		c.overwriteBesideCatchUp()
+	})
+}
+
+// TestAppliedFillsCountOnce: missed fills need more than half of the free space, and are slow to apply. The disk has space
+// for other missed entries all the time.
+func TestAppliedFillsCountOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const clones = 15
+		c, _ := unevenCluster(t, func(cfg *Config) { cfg.CheckpointEvery = time.Hour })
+		c.servers[small].capacity = 4 * smallSize
+		c.restart(small)
+		c.missFlattenedClones(clones)
+
+		old := wrapFS
+		t.Cleanup(func() { wrapFS = old })
+		wrapFS = func(fs vfs.FS) vfs.FS {
+			return vfs.NewFault(fs, func(op vfs.Op) vfs.Fault {
+				if op.Kind == vfs.OpReadAt && op.Base() == "blocks" {
+					time.Sleep(5 * testTick)
+				}
+				return vfs.Fault{}
+			})
+		}
+		c.start(small)
+		for began := time.Now(); c.group(small).Applied() < c.group(1).Applied(); time.Sleep(testTick) {
+			if h := c.servers[small].host; !h.space.FitsMissed(largeBytes) || time.Since(began) > hangMax {
+				t.Fatalf("no progress or no space after %v, with %d bytes free", time.Since(began), h.cfg.Store.Usage().Free)
+			}
+		}
 	})
 }
 
