@@ -351,3 +351,30 @@ func TestFullDiskTakesMissedOverwrites(t *testing.T) {
 		}
 	})
 }
+
+// TestReadWaitsForItsCopysetOnly: a new leader serves reads only after it has committed an entry. If it needs a lagging
+// follower for that, the copyset in which a host reads catches up first.
+func TestReadWaitsForItsCopysetOnly(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const writes = 8
+		c := missingCluster(t, missingSets, writes)
+		c.halt(2)
+		tune := c.tune
+		c.tune = func(cfg *Config) {
+			tune(cfg)
+			cfg.InflightBytes = 2 * messageBytes
+			cfg.Transport = newLatePort(cfg.Transport, testTick)
+		}
+		c.restart(1)
+		c.start(3)
+		sent := c.countEntries(func(*raftpb.Message) bool { return false })
+		c.until("a read", func() bool {
+			_, r := c.read(1, 0)
+			return served(r)
+		})
+		if n := sent.Load(); n > missingSets*writes*largeBytes/2 {
+			t.Errorf("the read has waited for %d of %d missed writes", n/largeBytes, missingSets*writes)
+		}
+	})
+}

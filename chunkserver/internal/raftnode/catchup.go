@@ -215,7 +215,7 @@ func (n *Node) urgency(index uint64) urgency {
 	switch waiting, _ := n.proposals.Waiting(); {
 	case n.commitsWithout(index):
 		return spareFollower
-	case waiting > 0:
+	case waiting > 0, n.appliedTerm != n.term && n.readRefused.Load(): // a new leader serves reads after its first commit
 		return awaitedFollower
 	}
 	return neededFollower

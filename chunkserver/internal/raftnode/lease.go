@@ -45,6 +45,7 @@ func (n *Node) NoLease() Reply {
 	case n.failure.Load() != nil:
 		return n.failed()
 	case n.leading.Load():
+		n.readRefused.Store(true)
 		if n.Quiet() {
 			n.w.post(event{n: n, kind: evWake})
 		}

@@ -49,6 +49,7 @@ type published struct {
 	leading     atomic.Bool   // this peer is the raft leader
 	period      atomic.Uint64 // counts quiesces and wake-ups; odd while quiesced
 	used        atomic.Bool   // there was a read since the last tick
+	readRefused atomic.Bool   // a read has found this leader without a lease in its term
 	leader      atomic.Uint64 // chunkserver of the leader, 0: not known
 	raftApplied atomic.Uint64 // see RaftApplied
 	heard       atomic.Int64  // when it last heard from a leader or was one, on the workers' clock, 0: never

@@ -143,6 +143,7 @@ func (w *worker) observe(n *Node, rd *raft.Ready) {
 			n.lease.Store(0)
 			n.leading.Store(false)
 		}
+		n.readRefused.Store(false)
 		n.answers.Reset()
 		n.accepted.Reset()
 		n.asking.Touch()

@@ -24,7 +24,7 @@ const (
 	spareFollower urgency = iota
 	// neededFollower: it does not.
 	neededFollower
-	// awaitedFollower: it does not, and a host waits for a write.
+	// awaitedFollower: it does not, and a host waits for a write or a read.
 	awaitedFollower
 )
 
