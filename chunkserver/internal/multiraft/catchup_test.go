@@ -378,3 +378,50 @@ func TestReadWaitsForItsCopysetOnly(t *testing.T) {
 		}
 	})
 }
+
+// TestBusyApplierDelaysNoHost: followers that wait for their applier hold the whole window. A copyset of the other applier
+// needs its follower on that disk for a write.
+func TestBusyApplierDelaysNoHost(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := missingCluster(t, 8, 16)
+		c.net.isolate(3, true)
+		c.start(3)
+		resume := make(chan struct{})
+		defer close(resume)
+		go func() { _ = c.group(3).Own(c.ctx(), func(*blockstore.Copyset) error { <-resume; return nil }) }()
+		synctest.Wait()
+		c.net.isolate(3, false)
+		var g *Group
+		c.until("a copyset of the other applier", func() bool {
+			for id, follower := range c.servers[3].host.Groups() {
+				if g = c.servers[1].host.Group(id); follower.Applied() == g.Applied() {
+					return true
+				}
+			}
+			return false
+		})
+		time.Sleep(5 * testTick)
+		write := func() {
+			w := make(waiter, 1)
+			cmd := c.large(0, 2)
+			g.Propose(&cmd, w)
+			if r := <-w; r.Status != Done {
+				t.Fatalf("%+v", r)
+			}
+		}
+
+		c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool {
+			return to == 3 && m.GetTo() == uint64(g.peer+200)
+		})
+		write()
+		c.net.lose(nil)
+		time.Sleep(5 * testTick) // it waits for the window before any host does
+		c.halt(2)
+		began := time.Now()
+		write()
+		if took := time.Since(began); took > 10*testTick {
+			t.Errorf("the write took %v", took)
+		}
+	})
+}

@@ -269,7 +269,7 @@ func (n *Node) stillNeeds(r *logRead, pr *progress) bool {
 	case hasShare && n.w.now-r.admitted > silenceMax && !n.responds(r.to, pr):
 		return false
 	case pr.Next == r.lo:
-		r.urgency.Store(int32(n.urgency(r.lo)))
+		postAdmitted(r.window.setUrgency(r, n.urgency(r.lo), n.w.now))
 		first, err := n.log.FirstIndex()
 		return err == nil && first <= r.lo
 	case !hasShare || r.stage == readStarted: // raft has got the entries in another way

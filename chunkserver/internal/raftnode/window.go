@@ -30,13 +30,15 @@ const (
 
 // window limits the missed entries that all leaders here have on their way to one chunkserver, from before they are read
 // until they are acknowledged. It grows by what that chunkserver acknowledges in a windowPeriod, so the slower of the link
-// and its disk sets the pace. It is safe for concurrent use.
+// and its disk sets the pace. One read for which a host waits may exceed it, because followers that wait for their applier
+// keep their shares for seconds. It is safe for concurrent use.
 type window struct {
 	// least and most bound the size, in bytes. The last read may exceed it.
 	least, most int64
 	mu          struct {
 		sync.Mutex
 		used    int64
+		awaited int        // the shares that were given to an awaitedFollower
 		waiting []*logRead // at most one for each copyset, oldest first
 		// acked counts the bytes acknowledged in the period that began at since, and before those of the previous one.
 		acked, before int64
@@ -46,8 +48,8 @@ type window struct {
 
 // share is the part of a window that a read holds. The window's lock guards it.
 type share struct {
-	bytes int64
-	held  bool
+	bytes         int64
+	held, awaited bool
 }
 
 // acquire gives r its share and returns true, or queues it for a later release.
@@ -55,7 +57,7 @@ func (w *window) acquire(r *logRead, bytes int64, now time.Duration) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	r.share.bytes = bytes
-	if len(w.mu.waiting) > 0 || w.mu.used >= w.sizeLocked(now) {
+	if !w.exemptLocked(r) && (len(w.mu.waiting) > 0 || w.mu.used >= w.sizeLocked(now)) {
 		w.mu.waiting = append(w.mu.waiting, r)
 		return false
 	}
@@ -63,9 +65,28 @@ func (w *window) acquire(r *logRead, bytes int64, now time.Duration) bool {
 	return true
 }
 
+// exemptLocked reports whether r gets a share although the window is full.
+func (w *window) exemptLocked(r *logRead) bool {
+	return w.mu.awaited == 0 && urgency(r.urgency.Load()) == awaitedFollower
+}
+
 func (w *window) holdLocked(r *logRead) {
 	r.share.held = true
 	w.mu.used += r.share.bytes
+	r.share.awaited = urgency(r.urgency.Load()) == awaitedFollower
+	if r.share.awaited {
+		w.mu.awaited++
+	}
+}
+
+// setUrgency changes the urgency of a read. It returns the reads that have got a share by that.
+func (w *window) setUrgency(r *logRead, u urgency, now time.Duration) (admitted []*logRead) {
+	if urgency(r.urgency.Swap(int32(u))) == u {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.admitLocked(now)
 }
 
 // resize corrects the share of a read whose entries are known. It returns the reads that have got the rest.
@@ -89,6 +110,9 @@ func (w *window) release(r *logRead, acknowledged bool, now time.Duration) (admi
 	}
 	r.share.held = false
 	w.mu.used -= r.share.bytes
+	if r.share.awaited {
+		w.mu.awaited--
+	}
 	w.advanceLocked(now)
 	if acknowledged {
 		w.mu.acked += r.share.bytes
@@ -98,12 +122,15 @@ func (w *window) release(r *logRead, acknowledged bool, now time.Duration) (admi
 
 // admitLocked gives shares to the most urgent waiting reads, as far as they fit.
 func (w *window) admitLocked(now time.Duration) (admitted []*logRead) {
-	for len(w.mu.waiting) > 0 && w.mu.used < w.sizeLocked(now) {
+	for len(w.mu.waiting) > 0 {
 		first := 0
 		for i, other := range w.mu.waiting {
 			if other.urgency.Load() > w.mu.waiting[first].urgency.Load() {
 				first = i
 			}
+		}
+		if w.mu.used >= w.sizeLocked(now) && !w.exemptLocked(w.mu.waiting[first]) {
+			break
 		}
 		w.holdLocked(w.mu.waiting[first])
 		admitted = append(admitted, w.mu.waiting[first])

@@ -39,7 +39,7 @@ func TestWindowFollowsRate(t *testing.T) {
 func TestWindowOrder(t *testing.T) {
 	w := &window{least: 1, most: 1}
 	var reads []*logRead
-	for _, u := range []urgency{spareFollower, spareFollower, neededFollower, awaitedFollower, neededFollower, awaitedFollower} {
+	for _, u := range []urgency{awaitedFollower, spareFollower, neededFollower, awaitedFollower, neededFollower, awaitedFollower} {
 		r := new(logRead)
 		r.urgency.Store(int32(u))
 		w.acquire(r, 1, 1)
@@ -53,6 +53,21 @@ func TestWindowOrder(t *testing.T) {
 	}
 	if !slices.Equal(order, []int{3, 2, 4, 1}) || w.mu.used != 0 {
 		t.Errorf("the order is %v, and %d bytes are left", order, w.mu.used)
+	}
+}
+
+// TestWindowExemptsOneHost: a full window admits one read for which a host waits, and the next one when that has ended.
+func TestWindowExemptsOneHost(t *testing.T) {
+	w := &window{least: 1, most: 1}
+	stuck, first, second := new(logRead), new(logRead), new(logRead)
+	w.acquire(stuck, 1, 1)
+	w.acquire(first, 1, 1)
+	if len(w.setUrgency(first, neededFollower, 1)) > 0 || !slices.Equal(w.setUrgency(first, awaitedFollower, 1), []*logRead{first}) {
+		t.Error("the first read was not admitted when a host began to wait")
+	}
+	second.urgency.Store(int32(awaitedFollower))
+	if w.acquire(second, 1, 1) || !slices.Equal(w.release(first, true, 1), []*logRead{second}) {
+		t.Error("the second read has not followed the first")
 	}
 }
 
