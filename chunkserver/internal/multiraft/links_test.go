@@ -55,7 +55,7 @@ func (r *rated) termsWithin(ticks time.Duration) uint64 {
 
 func TestLeaderWithBadLinksStepsDown(t *testing.T) {
 	t.Parallel()
-	for _, level := range []linkquality.Level{linkquality.Late, linkquality.Down} {
+	for _, level := range []linkquality.Level{linkquality.Recovering, linkquality.Late, linkquality.Down} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRated(t)
 			r.rate(level, r.first)
@@ -119,6 +119,26 @@ func TestLeaderStaysWithoutBetterOne(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestStepDownsEnd: each end rates a link by its own streams. However they disagree, leaders do not keep handing over.
+func TestStepDownsEnd(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var late atomic.Uint32 // a bit for each direction of each link
+		r := newRated(t, func(cfg *Config) {
+			cfg.Link = func(to layout.ChunkserverID) linkquality.Level {
+				bit := 2*(cfg.Self-1) + (to+3-cfg.Self)%3 - 1
+				return linkquality.Late * linkquality.Level(late.Load()>>bit&1)
+			}
+		})
+		for links := range uint32(1 << 6) {
+			late.Store(links)
+			if n := r.termsWithin(20); n > 1 {
+				t.Errorf("late links %06b: %d elections", links, n)
+			}
+		}
+	})
 }
 
 // TestIdleLeaderFindsBetterOne: a leader with bad links does not quiesce, so it learns when the others' links are repaired.

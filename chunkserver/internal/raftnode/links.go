@@ -66,23 +66,31 @@ func (n *Node) compareLinks(m *raftpb.Message) {
 	cfg := n.w.all.cfg
 	recent := n.answers.Within(layout.PeerID(m.GetFrom()), time.Duration(cfg.ElectionTicks)*cfg.Tick, n.w.now)
 	if recent && outranks(linkquality.Level(report-1), n.quorumLinks(0)) {
-		n.stepDown()
+		n.stepDown(layout.PeerID(m.GetFrom()))
 	}
 }
 
-// outranks reports whether a follower's links are clearly better than the leader's. After an outage of all links, some are
-// still late while others already recover, so one level is not enough.
+// outranks reports whether a follower's links are clearly better than the leader's. Good ones outrank all others: lossy links
+// are seldom late together, and carry no timely report while they are. Recovering ones do not outrank late ones, because
+// after an outage of all links, some recover before the others.
 func outranks(follower, leader linkquality.Level) bool {
-	return follower == linkquality.Good && leader >= linkquality.Late || follower == linkquality.Recovering && leader == linkquality.Down
+	return follower == linkquality.Good && leader != linkquality.Good || follower == linkquality.Recovering && leader == linkquality.Down
 }
 
 // stepDown ends the leadership as raft does when it has lost its quorum. Entries that are still on their way would keep
 // the followers from campaigning, so the best one is told to, ahead of those entries. The lease ends first.
-func (n *Node) stepDown() {
+// That is the peer better, unless another has a longer log: two peers with bad links could otherwise take turns.
+func (n *Node) stepDown(better layout.PeerID) {
 	if n.raw.BasicStatus().RaftState != raft.StateLeader { // an event of this round has deposed it
 		return
 	}
-	best := bestSuccessor(n.successors(true), 0)
+	followers := n.successors(true)
+	for i := range followers {
+		if followers[i].Peer != better {
+			followers[i].Answered = 0 // it loses a tie
+		}
+	}
+	best := bestSuccessor(followers, 0)
 	n.lease.Store(0)
 	for range 2 { // the first check forgets who has responded, and the second finds no quorum
 		_ = n.raw.Step(&raftpb.Message{Type: raftpb.MsgCheckQuorum.Enum(), From: new(raft.LocalApplyThread)}) // cannot fail
