@@ -53,7 +53,8 @@ func (g *Gateway) checkIsolation(state *isolation, p *portal.Portal) {
 		return
 	}
 
-	waiting := p.EvictWaiting()
+	// Once all links work again, commands wait for something else, such as a slow disk or a full link.
+	waiting := (quality >= linkquality.Late || g.router.HasLateLink()) && p.EvictWaiting()
 	if waiting && !state.avoided {
 		g.log.Warn("the gateway cannot reach most chunkservers, or a metaserver that it needs: ALUA directs hosts to other gateways")
 		g.registry.SetIsolated(uint16(g.registration.GetTpgt()))

@@ -40,9 +40,8 @@ func (r *Router) Isolation() linkquality.Level {
 	dir := r.mu.dir
 	for cs, l := range r.mu.links {
 		if l, ok := l.Link.(*routes); ok {
-			if quality := l.direct.network(); quality != linkquality.Good {
-				b := l.direct.broken()
-				impaired[cs] = impairment{quality: quality, lasting: b != nil && b.For >= linkquality.RecoveryTime}
+			if i := l.direct.impairment(); i.quality != linkquality.Good {
+				impaired[cs] = i
 			}
 		}
 	}
@@ -53,12 +52,29 @@ func (r *Router) Isolation() linkquality.Level {
 	return isolationOf(dir.Members, impaired)
 }
 
+// HasLateLink reports whether the network delays any direct link right now. A machine that has long been off does not count.
+func (r *Router) HasLateLink() bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for _, l := range r.mu.links {
+		if l, ok := l.Link.(*routes); ok && l.direct.impairment().reaches(linkquality.Late) {
+			return true
+		}
+	}
+	return false
+}
+
 // impairment is the state of a link that is not good.
 type impairment struct {
 	quality linkquality.Level
 	// lasting means that the link has been broken for long, so its machine may be off. It then counts only together with
 	// links that are down, or one delay at the other machine would isolate both that are left.
 	lasting bool
+}
+
+func (p *pair) impairment() impairment {
+	b := p.broken()
+	return impairment{quality: p.network(), lasting: b != nil && b.For >= linkquality.RecoveryTime}
 }
 
 func (i impairment) reaches(level linkquality.Level) bool {

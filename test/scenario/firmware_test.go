@@ -60,6 +60,34 @@ func TestFirmware(t *testing.T) {
 	})
 }
 
+// TestFirmwareAfterCrash: a multipath host loses its power, and boots twice. Its firmware replies to no ping, which is no stall.
+func TestFirmwareAfterCrash(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newBusyRack(t)
+		h := r.hosts[0]
+		login := h.login
+		login.Portal = h.preferred.Address
+		login.ISID = [6]byte{0x80, 5: 1}
+		login.IgnorePings = true
+		powerOff := h.Close
+		for boot := range 2 {
+			h.node.Port().SetDown(true)
+			powerOff()
+			time.Sleep(30 * time.Second)
+			h.node.Port().SetDown(false)
+			firmware, err := initiator.Dial(h.node.Context(t.Context()), login)
+			must(t, err)
+			defer firmware.Close()
+			powerOff = func() { firmware.Close() }
+			time.Sleep(10 * time.Second) // in the boot menu
+			if err := firmware.Ready(t.Context()); err != nil {
+				t.Fatalf("boot %d: %v", boot, err)
+			}
+			saysNot(t, r.Log(), "a path has stalled")
+		}
+	})
+}
+
 // TestFirmwareAtALimit: while another session uses up the volume's limit, the writes of firmware still complete.
 func TestFirmwareAtALimit(t *testing.T) {
 	scenario(t, func(t *testing.T) {

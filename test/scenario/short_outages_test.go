@@ -232,3 +232,75 @@ func TestLongerOutages(t *testing.T) {
 		r.healthy()
 	})
 }
+
+// TestSlowDisksAfterOutage: links that have recovered are not blamed for slow commands.
+func TestSlowDisksAfterOutage(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newBusyRack(t)
+		testcluster.Outage(2*time.Second, r.Ports()...)
+		time.Sleep(8 * time.Second)
+		for _, s := range r.Chunkservers {
+			s.Disk.SetSyncDelay(10 * time.Second)
+		}
+		var repair sync.WaitGroup
+		defer repair.Wait()
+		repair.Go(func() {
+			time.Sleep(time.Second)
+			for _, s := range r.Chunkservers {
+				s.Disk.SetSyncDelay(0)
+			}
+		})
+		h := r.hosts[1]
+		w := h.writers[0]
+		w.do((*initiator.Session).Write, w.content())
+		if losses := h.TakeLosses(); w.longest < 9*time.Second || losses != (testcluster.Losses{}) {
+			t.Errorf("the write took %v, and the host has had %+v", w.longest, losses)
+		}
+	})
+}
+
+// TestPauseAfterReboot: a host that has lost its power may pause right after its next logins.
+func TestPauseAfterReboot(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newBusyRack(t)
+		h := r.hosts[0]
+		h.node.Port().SetDown(true)
+		h.Close()
+		time.Sleep(time.Minute)
+		h.node.Port().SetDown(false)
+		rebooted := r.NewMultipathOn(h.node, h.login)
+		time.Sleep(time.Second)
+		testcluster.Pause(3*time.Second, h.node)
+		time.Sleep(5 * time.Second)
+		if losses := rebooted.TakeLosses(); losses.Resets+losses.Refusals > 0 {
+			t.Errorf("the host has had %+v", losses)
+		}
+	})
+}
+
+// TestSecondOutage: the connection that a host opens after an outage survives another one.
+func TestSecondOutage(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newBusyRack(t)
+		h := r.hosts[0]
+		for _, busy := range []bool{false, true} {
+			outage := func(lasts time.Duration) {
+				var reading sync.WaitGroup
+				defer reading.Wait()
+				if busy {
+					reading.Go(func() { h.writers[0].do((*initiator.Session).Read, make([]byte, 256<<10)) })
+					time.Sleep(100 * time.Millisecond)
+				}
+				testcluster.Outage(lasts, h.node.Port())
+			}
+			outage(5 * time.Second)
+			must(t, h.DoContext(t.Context(), func(ctx context.Context, s *initiator.Session) error { return s.Ready(ctx) }))
+			time.Sleep(300 * time.Millisecond)
+			outage(2300 * time.Millisecond)
+			time.Sleep(30 * time.Second)
+			if losses := h.TakeLosses(); losses.Timeouts == 0 || losses.Resets+losses.Refusals > 0 {
+				t.Errorf("busy %v: the host has had %+v, want only timeouts", busy, losses)
+			}
+		}
+	})
+}

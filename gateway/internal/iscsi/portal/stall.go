@@ -61,6 +61,8 @@ type stallWatch struct {
 	probed int64
 	// trial is the number of ticks for which the connection is still on trial.
 	trial int
+	// probeEnd is the count of acknowledged bytes at which the probe that starts a trial has passed.
+	probeEnd uint64
 	// repairedAt is the count of acknowledged bytes that shows that a suspect path works. It is 0 if the path is not suspect.
 	repairedAt uint64
 	// stalled means that the path has stalled, and has not been repaired since.
@@ -77,9 +79,10 @@ func (c *conn) watchPath(l target.Login) {
 }
 
 // probeIfSuspect starts a connection with a probe if its path is suspect. If that stalls, the host's path check never gets
-// its response, and so the host does not fail back.
+// its response, and so the host does not fail back. Only the session that has met the fault is on trial: another one may be
+// that of boot firmware.
 func (c *conn) probeIfSuspect() {
-	suspect, stalled := c.p.stalls.state(c.watch.path)
+	s, suspect := c.p.stalls.get(c.watch.path)
 	if !suspect {
 		return
 	}
@@ -88,9 +91,12 @@ func (c *conn) probeIfSuspect() {
 		return
 	}
 	c.r.locked("probe", func() {
-		c.watch.trial = trialTicks
-		c.watch.stalled = stalled
-		c.watch.repairedAt = d.acknowledged + d.waiting + session.ProbeBytes
+		if s.isid == c.login.ISID {
+			c.watch.trial = trialTicks
+		}
+		c.watch.stalled = !s.first.IsZero()
+		c.watch.probeEnd = d.acknowledged + d.waiting + session.ProbeBytes
+		c.watch.repairedAt = c.watch.probeEnd
 		c.engine.Probe()
 	})
 }
@@ -125,12 +131,12 @@ func (c *conn) checkStall() {
 	case repaired:
 		c.p.stalls.remove(path)
 	case suspect:
-		c.p.stalls.suspect(path)
+		c.p.stalls.suspect(path, c.login.ISID)
 	case stalledSilently, stalledForSize:
 		// A metaserver behind the same broken port considers all other gateways down. It may be right, so this happens only once.
 		doubtful := found == stalledForSize && c.p.mayBeMultipath(path.Login) && !c.p.stalls.wasReset(path)
 		reset := doubtful || c.p.isMultipath(path.Login)
-		if first := c.p.stalls.add(path, d.mtu, found == stalledForSize, reset); first {
+		if first := c.p.stalls.add(path, c.login.ISID, d.mtu, found == stalledForSize, reset); first {
 			c.log.Warn("a path has stalled", zap.String("initiator", path.Initiator), zap.String("portal", path.portal), zap.Error(errStalled))
 		}
 		if reset {
@@ -148,16 +154,20 @@ func (c *conn) examine(d delivery) finding {
 	out := w.out.tick(d.acknowledged, large && !d.windowClosed)
 	// No data is expected while output is waiting, because the request for it may be part of that.
 	in := w.in.tick(received, !large && (c.in.within || c.engine.OwesData()))
-	reply := w.reply.tick(received, c.engine.Pinging())
-	onTrial := w.trial > 0
+	// A reply is missing only if the host's TCP has acknowledged the ping. Otherwise the host or its link is down.
+	reply := w.reply.tick(received, c.engine.Pinging() && d.waiting == 0 && (c.engine.RepliesToPings() || w.trial > 0))
+	// In another outage, output stalls although the probe has passed, and the host's TCP acknowledges no ping.
+	probeLost := out >= suspectTicks && d.acknowledged < w.probeEnd
+	inputLost := in >= suspectTicks && d.waiting == 0 || reply >= trialReplyTicks
+	failsTrial := w.trial > 0 && (probeLost || inputLost)
 	w.trial = max(w.trial-1, 0)
 
 	switch idle := max(in, out); {
-	case idle >= stallTicks || onTrial && (idle >= suspectTicks || reply >= trialReplyTicks):
+	case idle >= stallTicks || failsTrial:
 		w.stalled = true
 		w.awaitRepair(d)
 		heard := c.in.last.Load()
-		if onTrial || out > 0 && (heard < w.probed || sinceEpoch()-heard < int64(out)*int64(keepTick)) {
+		if failsTrial || out > 0 && (heard < w.probed || sinceEpoch()-heard < int64(out)*int64(keepTick)) {
 			return stalledForSize
 		}
 		return stalledSilently

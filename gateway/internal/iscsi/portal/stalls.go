@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 )
 
@@ -24,7 +25,9 @@ type stall struct {
 	first, last time.Time
 	// refusedUntil is when the host may log in again after a reset.
 	refusedUntil time.Time
-	mtu          uint32
+	// isid is that of the session that has last renewed the entry.
+	isid pdu.ISID
+	mtu  uint32
 	// responds means that small packets pass, so the host is not just off.
 	responds bool
 }
@@ -36,7 +39,7 @@ type stalls struct {
 }
 
 // renew changes the entry of a path, and creates it if there is room.
-func (t *stalls) renew(key pathKey, change func(*stall)) {
+func (t *stalls) renew(key pathKey, isid pdu.ISID, change func(*stall)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s, known := t.all[key]
@@ -47,16 +50,17 @@ func (t *stalls) renew(key pathKey, change func(*stall)) {
 		t.all = map[pathKey]stall{}
 	}
 	s.last = time.Now()
+	s.isid = isid
 	change(&s)
 	t.all[key] = s
 }
 
 // suspect puts the next connection of a path on trial, and has no other effect.
-func (t *stalls) suspect(key pathKey) { t.renew(key, func(*stall) {}) }
+func (t *stalls) suspect(key pathKey, isid pdu.ISID) { t.renew(key, isid, func(*stall) {}) }
 
 // add records that a path is stalled, and reports whether that is new.
-func (t *stalls) add(key pathKey, mtu uint32, responds, reset bool) (first bool) {
-	t.renew(key, func(s *stall) {
+func (t *stalls) add(key pathKey, isid pdu.ISID, mtu uint32, responds, reset bool) (first bool) {
+	t.renew(key, isid, func(s *stall) {
 		if first = s.first.IsZero(); first {
 			s.first = s.last
 		}
@@ -87,11 +91,11 @@ func (t *stalls) remove(key pathKey) {
 	delete(t.all, key)
 }
 
-func (t *stalls) state(key pathKey) (suspect, stalled bool) {
+func (t *stalls) get(key pathKey) (s stall, known bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s, known := t.all[key]
-	return known, !s.first.IsZero()
+	s, known = t.all[key]
+	return s, known
 }
 
 // Stall is a path on which the host responds, but data does not get through.

@@ -65,6 +65,9 @@ func (p *pinger) tick() {
 // Pinging reports whether a ping is outstanding.
 func (p *pinger) Pinging() bool { return !p.ping.IsReserved() }
 
+// RepliesToPings reports whether the initiator has replied to any ping. Boot firmware never does.
+func (p *pinger) RepliesToPings() bool { return p.replied }
+
 // pong handles the reply to the ping.
 func (p *pinger) pong() {
 	p.ping = pdu.ReservedTag
