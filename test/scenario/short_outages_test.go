@@ -304,3 +304,27 @@ func TestSecondOutage(t *testing.T) {
 		}
 	})
 }
+
+// TestOutageOnLastPath: a command that arrives just after the output has stalled does not show that small packets pass.
+func TestOutageOnLastPath(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newBusyRack(t)
+		h := r.hosts[2]
+		r.Gateways[0].Kill()
+		r.Gateways[1].Kill()
+		time.Sleep(15 * time.Second)
+		var running sync.WaitGroup
+		defer running.Wait()
+		h.Gateway().ImpairHosts(simnet.LargePackets)
+		for _, w := range h.writers[:2] {
+			running.Go(func() { w.verify() })
+			time.Sleep(400 * time.Millisecond)
+		}
+		r.Heal()
+		testcluster.Outage(10*time.Second, h.node.Port())
+		running.Wait()
+		if losses := h.TakeLosses(); losses.Refusals > 0 {
+			t.Errorf("the host has had %+v", losses)
+		}
+	})
+}

@@ -23,6 +23,8 @@ const (
 	// trialReplyTicks is how long a ping may lack its reply on trial. A multipath host has then been silent for suspectTicks.
 	// A command that is lost together with its data leaves no other trace.
 	trialReplyTicks = 5
+	// inFlightTicks is how long input may still arrive after an outage has stopped the output (1 s).
+	inFlightTicks = 4
 	// largeMin is the least output that may have been lost for its size. A host that acknowledges not even less is paused or
 	// off, which is left to PingTimeout.
 	largeMin = 1024
@@ -167,7 +169,7 @@ func (c *conn) examine(d delivery) finding {
 		w.stalled = true
 		w.awaitRepair(d)
 		heard := c.in.last.Load()
-		if failsTrial || out > 0 && (heard < w.probed || sinceEpoch()-heard < int64(out)*int64(keepTick)) {
+		if failsTrial || out > 0 && (heard < w.probed || sinceEpoch()-heard < int64(out-inFlightTicks)*int64(keepTick)) {
 			return stalledForSize
 		}
 		return stalledSilently
