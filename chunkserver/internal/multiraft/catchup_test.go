@@ -240,6 +240,53 @@ func TestOverwrittenHistory(t *testing.T) {
 	})
 }
 
+// TestFullFollowerCommitsDeletion: a small disk has missed about as much as its margin holds, and the third replica is down.
+// The deletion that frees the space can only be committed with that disk.
+func TestFullFollowerCommitsDeletion(t *testing.T) {
+	t.Parallel()
+	for _, writesLeft := range []int{8, 4, 1, -2} {
+		synctest.Test(t, func(t *testing.T) {
+			c, leader := unevenCluster(t, func(cfg *Config) { cfg.MessageBytes = messageBytes })
+			written := c.fill()
+			c.equal(1, 2, 3)
+			u := c.servers[small].store.Usage()
+			c.halt(small)
+			for range int(u.Free-u.Reserve)/largeBytes - writesLeft {
+				c.retry(c.large(written*largeBlocks, 1))
+				written++
+			}
+			c.halt(3 - leader)
+			c.start(small)
+			time.Sleep(2 * time.Second)
+
+			began := time.Now()
+			c.discard(1, written)
+			if took := time.Since(began); took > 15*time.Second {
+				t.Errorf("%d writes left: the deletion took %v", writesLeft, took)
+			}
+		})
+	}
+}
+
+// TestSpareFollowerKeepsMargin: while the other replicas commit, a follower that has missed more than it holds leaves the
+// space for overwrites, although hosts keep writing and its raft snapshots fail.
+func TestSpareFollowerKeepsMargin(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := unevenCluster(t, func(cfg *Config) { cfg.MessageBytes = messageBytes })
+		c.overtake()
+		c.start(small)
+		c.until("a report", func() bool { return c.group(small).Report().OutOfSpace })
+		for range 200 {
+			c.propose(leader, c.large(0, 2))
+			time.Sleep(100 * time.Millisecond)
+		}
+		if u := c.servers[small].store.Usage(); u.Free-u.Reserve < smallMargin/4 {
+			t.Errorf("%d bytes of a margin of %d are left", u.Free-u.Reserve, smallMargin)
+		}
+	})
+}
+
 // sourceWrites is the size of each clone of missFlattenedClones, in large writes.
 const sourceWrites = 8
 

@@ -63,6 +63,16 @@ func (n *Node) noteRejection(m *raftpb.Message, from layout.ChunkserverID) {
 	n.refusals[p] = x
 }
 
+// claimMargin lets missed entries use the follower's whole margin, as uncommitted ones may, by lowering the message's commit
+// index. It does so only if a host waits for that follower, and a raft snapshot has failed. The copyset could otherwise not
+// even commit the deletion that frees the space.
+func (n *Node) claimMargin(m *raftpb.Message) {
+	missed := len(m.GetEntries()) > 0 && m.GetCommit() > m.GetIndex()
+	if missed && n.retries.Failed(layout.PeerID(m.GetTo())) && n.urgency(m.GetIndex()+1) == awaitedFollower {
+		m.Commit = new(m.GetIndex())
+	}
+}
+
 // dropEndedRefusals forgets the refusals of followers that have the entry by now, or are being sent a raft snapshot.
 func (n *Node) dropEndedRefusals() {
 	maps.DeleteFunc(n.refusals, func(p layout.PeerID, x refusal) bool {

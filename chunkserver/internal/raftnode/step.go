@@ -201,6 +201,7 @@ func (n *Node) inTouch(m *raftpb.Message) bool {
 // send queues a message for the end of the round.
 func (w *worker) send(n *Node, m *raftpb.Message) {
 	if to := n.locate(m); to != 0 {
+		n.claimMargin(m)
 		w.queue(to, Message{
 			Copyset: n.id, Raft: m, Stamp: n.stampFor(m), Quiet: n.askWith(m), NeededFrom: n.neededFor(m), Lent: n.lend(m.GetEntries()),
 		})

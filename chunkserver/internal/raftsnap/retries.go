@@ -35,6 +35,9 @@ func (r *Retries) Ended(p layout.PeerID, now time.Duration, err error) {
 	r.peers[p] = retry{pause: pause, at: now + pause}
 }
 
+// Failed reports whether the last raft snapshot for a peer has failed.
+func (r *Retries) Failed(p layout.PeerID) bool { return r.peers[p].pause != 0 }
+
 // Due calls f once for each peer whose backoff has ended.
 func (r *Retries) Due(now time.Duration, f func(layout.PeerID)) {
 	for p, x := range r.peers {
