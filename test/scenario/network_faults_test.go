@@ -53,7 +53,8 @@ var mainNetworkFaults = []networkFault{
 }
 
 // TestNetworkFaults: whatever happens to the network of one machine, or to the link between two, the multipath hosts at all
-// gateways pause for at most 15 s, also when the fault ends, and lose no write. Random loss may cost more.
+// gateways pause for at most 15 s, also when the fault ends, and lose no write. Random loss may cost the
+// host at that machine more.
 func TestNetworkFaults(t *testing.T) {
 	for _, fault := range append([]simnet.Fault{simnet.LargePacketsIn}, simnet.Faults...) {
 		for _, links := range []string{ofMachine, ofPort, ofPair} {
@@ -70,7 +71,13 @@ func (f networkFault) test(t *testing.T) {
 	}
 	mainScenario(t, func(t *testing.T) {
 		r := newRack(t, threeDisks, "metaservers=3 gateways=3")
-		writers := r.writersAtAllGateways(f.pauseMax())
+		writers := r.writersAtAllGateways(multipathPauseMax)
+		faulty := f.machine(r)
+		for _, w := range writers {
+			if w.host.Gateway().Machine == faulty || f.metaserver == atFault { // that metaserver may direct hosts to its machine
+				w.pauseMax = f.pauseMax()
+			}
+		}
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		defer running.Wait()
@@ -80,7 +87,7 @@ func (f networkFault) test(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 
-		f.begin(r)
+		f.begin(r, faulty)
 		time.Sleep(faultLasts)
 		r.Heal()
 		time.Sleep(5 * time.Second)
@@ -96,6 +103,7 @@ func (f networkFault) test(t *testing.T) {
 	})
 }
 
+// pauseMax is the limit for a host that uses the faulty machine.
 func (f networkFault) pauseMax() time.Duration {
 	if f.fault == simnet.Loss && f.links != ofPair {
 		return lossyPauseMax
@@ -103,17 +111,23 @@ func (f networkFault) pauseMax() time.Duration {
 	return multipathPauseMax
 }
 
-func (f networkFault) begin(r *rack) {
-	faulty := slices.Index(r.Machines, r.Active().Machine)
-	switch f.metaserver {
-	case elsewhere:
-		faulty++
-	case nowhere:
+func (f networkFault) machine(r *rack) *testcluster.Machine {
+	if f.metaserver == elsewhere {
+		return r.machineAfter(r.Active().Machine)
+	}
+	return r.Active().Machine
+}
+
+func (r *rack) machineAfter(m *testcluster.Machine) *testcluster.Machine {
+	return r.Machines[(slices.Index(r.Machines, m)+1)%len(r.Machines)]
+}
+
+func (f networkFault) begin(r *rack, machine *testcluster.Machine) {
+	if f.metaserver == nowhere {
 		for _, m := range r.Metaservers {
 			m.Kill()
 		}
 	}
-	machine := r.Machines[faulty%len(r.Machines)]
 	r.t.Logf("%s: %s has the fault", time.Now().Format(time.TimeOnly), machine.Name)
 	switch f.links {
 	case ofMachine:
@@ -121,7 +135,7 @@ func (f networkFault) begin(r *rack) {
 	case ofPort:
 		machine.ImpairPort(f.fault)
 	case ofPair:
-		machine.ImpairLink(r.Machines[(faulty+1)%len(r.Machines)], f.fault)
+		machine.ImpairLink(r.machineAfter(machine), f.fault)
 	}
 }
 
