@@ -235,7 +235,8 @@ func TestGapNeedsEvidence(t *testing.T) {
 
 			want, _ := model{}.with([]Update{
 				{Copyset: 1, Reset: &ResetPoint{Index: 100, Term: 1}, HardState: hard(1, 1, 100)},
-				{Copyset: 2, Entries: run(1, 1, 1, 10), HardState: hard(1, 1, 0)}, c.lost,
+				{Copyset: 2, Entries: run(1, 1, 1, 10), HardState: hard(1, 1, 0)},
+				c.lost,
 			})
 			l = mustOpen(t, fs, l.opts)
 			if err := want.diff(l); err != nil || len(l.Damaged()) == 0 {
