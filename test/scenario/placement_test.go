@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -185,5 +186,24 @@ func TestPoolGrows(t *testing.T) {
 		host.flow(200)
 		host.verify("with one replica")
 		says(t, r.run("pool list"), "USABLE FREE", "default")
+	})
+}
+
+// TestDrainWaitsForNoTick: the replacement of an empty replica takes only the metaserver's rounds. A new member's first
+// message does not wait for raft's next tick.
+func TestDrainWaitsForNoTick(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		const copysets, replacementMax = 100, 180 * time.Millisecond
+		r := newRack(t, "open workers=0 chunkservers=3 gateways=1", fmt.Sprint("metaserver.copysets-per-chunkserver=", copysets))
+		r.run("volume create v --size 100MiB --chunk-size 1MiB")
+		r.healthy()
+		time.Sleep(15 * time.Second) // the copysets quiesce
+		r.addDisk("zone-4")
+		began := time.Now()
+		r.run("chunkserver drain 3 --wait")
+		took := time.Since(began)
+		if took > copysets*replacementMax {
+			t.Errorf("the drain took %v, want at most %v", took, copysets*replacementMax)
+		}
 	})
 }

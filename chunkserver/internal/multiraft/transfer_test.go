@@ -124,3 +124,22 @@ func TestTransferOrderedAgain(t *testing.T) {
 		})
 	})
 }
+
+// TestNewLeaderWaitsForNoTick: its first entry is committed immediately, although its probes carry no entries.
+func TestNewLeaderWaitsForNoTick(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.found(1, 2, 3)
+		for range 3 {
+			c.retry(c.command(0, 1))
+			old := c.leader()
+			to := old%3 + 1
+			c.until("the transfer begins", func() bool { return c.group(old).TransferLeader(c.ctx(), layout.PeerID(to*10)) == nil })
+			synctest.Wait()
+			if _, r := c.read(to, 0); r.Status != Done {
+				t.Errorf("a read at the new leader: %+v", r)
+			}
+		}
+	})
+}

@@ -226,6 +226,7 @@ func (w *worker) handle(n *Node, ev *event) {
 			n.storeCommit()
 		}
 		n.members = ev.members
+		n.beat() // raft sends a new member no probe without entries until it responds
 	case evUnreachable:
 		for p, cs := range n.members.Chunkservers {
 			if cs == ev.from && n.state == raft.StateLeader {
