@@ -18,7 +18,7 @@
 // are unbound or preempted, and through metadata restores. They write blocks in several chunks in a fixed order, and share a
 // counter (workload_test.go). A command that names their volume makes them write faster. A host has one session at a time,
 // and waits 30 s for a gateway that does not respond. In the seeds with half-broken links (links_test.go), the first host of
-// each volume is a Linux multipath host instead.
+// each volume is a Linux multipath host instead. Their ports also have a rate, and short outages.
 //
 // The seeds with metadata restores also have a host group with three LUNs and two readers (group_test.go). Between a metadata
 // backup and its restore, volumes are renamed, deleted, undeleted, remapped and replaced by their clones, and hosts gain and
