@@ -22,7 +22,8 @@ import (
 //
 // The worker itself reads only the last Config.MessageBytes of uncommitted entries, and those that a logReader could not read.
 
-// silenceMax is how long a follower that does not respond keeps its share from the other copysets of its disk.
+// silenceMax is how long a follower that does not respond keeps its share from the other copysets of its disk, and
+// how long a leader counts on it before it claims another's margin.
 const silenceMax = 5 * time.Second
 
 // readStage is how far a logRead has come.
@@ -223,7 +224,10 @@ func (n *Node) urgency(index uint64) urgency {
 
 // commitsWithout reports whether a majority of the voters responds and has the entry at index. Hosts then do not wait for
 // a follower that lacks it.
-func (n *Node) commitsWithout(index uint64) bool {
+func (n *Node) commitsWithout(index uint64) bool { return n.majorityHas(index, n.reachable) }
+
+// majorityHas reports whether a majority of the voters has the entry at index. Only followers that are present count.
+func (n *Node) majorityHas(index uint64, present func(layout.PeerID) bool) bool {
 	voters := 0
 	ahead := 0
 	n.raw.WithProgress(func(id uint64, _ raft.ProgressType, pr progress) {
@@ -232,7 +236,7 @@ func (n *Node) commitsWithout(index uint64) bool {
 			return
 		}
 		voters++
-		if p == n.peer || pr.Match >= index && n.reachable(p) {
+		if p == n.peer || pr.Match >= index && present(p) {
 			ahead++
 		}
 	})

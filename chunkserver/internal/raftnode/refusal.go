@@ -64,13 +64,35 @@ func (n *Node) noteRejection(m *raftpb.Message, from layout.ChunkserverID) {
 }
 
 // claimMargin lets missed entries use the follower's whole margin, as uncommitted ones may, by lowering the message's commit
-// index. It does so only if a host waits for that follower, and a raft snapshot has failed. The copyset could otherwise not
-// even commit the deletion that frees the space.
+// index. It does so only if a host waits for that follower, a raft snapshot has failed, and the other voters are not just
+// late. The copyset could otherwise not even commit the deletion that frees the space.
 func (n *Node) claimMargin(m *raftpb.Message) {
-	missed := len(m.GetEntries()) > 0 && m.GetCommit() > m.GetIndex()
-	if missed && n.retries.Failed(layout.PeerID(m.GetTo())) && n.urgency(m.GetIndex()+1) == awaitedFollower {
-		m.Commit = new(m.GetIndex())
+	to := layout.PeerID(m.GetTo())
+	first := m.GetIndex() + 1
+	if len(m.GetEntries()) == 0 || m.GetCommit() < first || !n.retries.Failed(to) || !n.members.Voter(to) {
+		return
 	}
+	heard := func(p layout.PeerID) bool { return n.answers.Within(p, silenceMax, n.w.now) }
+	if n.urgency(first) == awaitedFollower && !n.majorityHas(first, heard) {
+		m.Commit = new(m.GetIndex())
+		m.Entries = beforeSecondChange(m.GetEntries())
+	}
+}
+
+// beforeSecondChange returns the entries before the second membership change. A peer that has that change must know that
+// the first is committed, or the old members could elect it.
+func beforeSecondChange(entries []*raftpb.Entry) []*raftpb.Entry {
+	changed := false
+	for i, e := range entries {
+		if e.GetType() == raftpb.EntryNormal {
+			continue
+		}
+		if changed {
+			return entries[:i]
+		}
+		changed = true
+	}
+	return entries
 }
 
 // dropEndedRefusals forgets the refusals of followers that have the entry by now, or are being sent a raft snapshot.
