@@ -141,6 +141,32 @@ func TestStepDownsEnd(t *testing.T) {
 	})
 }
 
+// TestLaggingFollowerCausesNoStepDown: a chunkserver starts just after an outage of all links, so only it rates its links
+// as good. While it catches up, it cannot lead, and the other two must not take turns.
+func TestLaggingFollowerCausesNoStepDown(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var started atomic.Uint64
+		r := newRated(t, func(cfg *Config) {
+			cfg.Link = func(layout.ChunkserverID) linkquality.Level {
+				if id := layout.ChunkserverID(started.Load()); id == 0 || id == cfg.Self {
+					return linkquality.Good
+				}
+				return linkquality.Recovering
+			}
+		})
+		lagging := r.first%3 + 1
+		r.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool {
+			return to == lagging && m.GetType() == raftpb.MsgApp
+		})
+		r.retry(r.command(0, 2))
+		started.Store(uint64(lagging))
+		if n := r.termsWithin(300); n != 0 {
+			t.Errorf("%d elections", n)
+		}
+	})
+}
+
 // TestIdleLeaderFindsBetterOne: a leader with bad links does not quiesce, so it learns when the others' links are repaired.
 func TestIdleLeaderFindsBetterOne(t *testing.T) {
 	t.Parallel()

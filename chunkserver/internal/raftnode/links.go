@@ -80,6 +80,7 @@ func outranks(follower, leader linkquality.Level) bool {
 // stepDown ends the leadership as raft does when it has lost its quorum. Entries that are still on their way would keep
 // the followers from campaigning, so the best one is told to, ahead of those entries. The lease ends first.
 // That is the peer better, unless another has a longer log: two peers with bad links could otherwise take turns.
+// They still could while that peer lags, so a leader whose links only recover gives way to no other.
 func (n *Node) stepDown(better layout.PeerID) {
 	if n.raw.BasicStatus().RaftState != raft.StateLeader { // an event of this round has deposed it
 		return
@@ -91,6 +92,9 @@ func (n *Node) stepDown(better layout.PeerID) {
 		}
 	}
 	best := bestSuccessor(followers, 0)
+	if best != better && n.quorumLinks(0) == linkquality.Recovering {
+		return
+	}
 	n.lease.Store(0)
 	for range 2 { // the first check forgets who has responded, and the second finds no quorum
 		_ = n.raw.Step(&raftpb.Message{Type: raftpb.MsgCheckQuorum.Enum(), From: new(raft.LocalApplyThread)}) // cannot fail
