@@ -17,7 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
-// These tests are about a leader that lowers the commit index, so that missed entries may use a follower's whole margin.
+// These tests are about a leader that lets missed entries use a follower's whole margin.
 
 // brokenInstalls fails all raft snapshots for the small disk.
 type brokenInstalls struct {

@@ -258,7 +258,7 @@ func (g *Group) fit(m *raftpb.Message) bool {
 		need := copyset.PayloadNeed(e.GetData())
 		fits := g.fitsUncommitted
 		fill := int64(0)
-		if e.GetIndex() <= m.GetCommit() {
+		if e.GetIndex() <= m.GetCommit() && !raftnode.ClaimsMargin(m) {
 			fits = g.fitsMissed
 			fill = copyset.FillNeed(e.GetData())
 			need += fill

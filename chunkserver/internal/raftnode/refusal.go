@@ -63,9 +63,14 @@ func (n *Node) noteRejection(m *raftpb.Message, from layout.ChunkserverID) {
 	n.refusals[p] = x
 }
 
-// claimMargin lets missed entries use the follower's whole margin, as uncommitted ones may, by lowering the message's commit
-// index. It does so only if a host waits for that follower, a raft snapshot has failed, and the other voters are not just
-// late. The copyset could otherwise not even commit the deletion that frees the space.
+// marginClaim marks a MsgApp in its RejectHint, which raft does not read in that type of message.
+const marginClaim = 1
+
+// ClaimsMargin reports whether the missed entries of a MsgApp may use the follower's whole margin, as uncommitted ones may.
+func ClaimsMargin(m *raftpb.Message) bool { return m.GetRejectHint() == marginClaim }
+
+// claimMargin marks a message of missed entries if a host waits for that follower, a raft snapshot has failed, and the other
+// voters are not just late. The copyset could otherwise not even commit the deletion that frees the space.
 func (n *Node) claimMargin(m *raftpb.Message) {
 	to := layout.PeerID(m.GetTo())
 	first := m.GetIndex() + 1
@@ -74,25 +79,8 @@ func (n *Node) claimMargin(m *raftpb.Message) {
 	}
 	heard := func(p layout.PeerID) bool { return n.answers.Within(p, silenceMax, n.w.now) }
 	if n.urgency(first) == awaitedFollower && !n.majorityHas(first, heard) {
-		m.Commit = new(m.GetIndex())
-		m.Entries = beforeSecondChange(m.GetEntries())
+		m.RejectHint = new(uint64(marginClaim))
 	}
-}
-
-// beforeSecondChange returns the entries before the second membership change. A peer that has that change must know that
-// the first is committed, or the old members could elect it.
-func beforeSecondChange(entries []*raftpb.Entry) []*raftpb.Entry {
-	changed := false
-	for i, e := range entries {
-		if e.GetType() == raftpb.EntryNormal {
-			continue
-		}
-		if changed {
-			return entries[:i]
-		}
-		changed = true
-	}
-	return entries
 }
 
 // dropEndedRefusals forgets the refusals of followers that have the entry by now, or are being sent a raft snapshot.
