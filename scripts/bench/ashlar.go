@@ -33,6 +33,7 @@ func startAshlar(ctx context.Context, opt options, name, dir string, disks int) 
 // the environment of its daemons.
 func startCluster(ctx context.Context, opt options, name, dir string, disks int) (*cluster.Cluster, []string, error) {
 	env := []string{fmt.Sprint("ASHLAR_COPYSETS_PER_CHUNKSERVER=", metaserver.Default().CopysetsPerChunkserver)}
+	env = append(env, opt.env...)
 	if opt.onSmallDisks() {
 		env = append(env, smallDiskEnv(opt.ageing.diskMiB*mib)...)
 	}
@@ -59,6 +60,9 @@ func startCluster(ctx context.Context, opt options, name, dir string, disks int)
 	return c, env, nil
 }
 
+// chunkserverFiles returns a pattern that matches name in the folder of each chunkserver of a cluster.
+func chunkserverFiles(dir, name string) string { return filepath.Join(dir, "chunkserver-*", name) }
+
 // demoUnit returns the volume of a cluster, at its first gateway.
 func demoUnit(c *cluster.Cluster) initiator.Config {
 	return initiator.Config{Portal: c.Portals[0], Target: c.Target, LUN: c.LUN, Name: initiatorName}
@@ -84,7 +88,7 @@ func ashlarTarget(c *cluster.Cluster, env []string) (target, error) {
 	}
 	t := target{
 		unit: demoUnit(c), pids: pids, stop: c.Stop, disks: pids["chunkserver"], replicas: 3, dir: c.Dir(),
-		metrics: metricsAt(gatewayAdminOffset), cluster: c,
+		metrics: metricsAt(gatewayAdminOffset), cluster: c, data: []string{chunkserverFiles(c.Dir(), "store/blocks")},
 	}
 	for n := range t.disks {
 		t.diskMetrics = append(t.diskMetrics, metricsAt(chunkserverAdminOffset+n))

@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -20,6 +18,10 @@ const (
 	smallNeighbourShare = 32
 	// neighbourLead is how long a neighbour writes before and after the workload beside it.
 	neighbourLead = 500 * time.Millisecond
+	// hotBytes is the size of the hot set, at the start of the unit. Its warm-up reads it for hotWarmUp at hotWarmUpDepth.
+	hotBytes       = 4 * mib
+	hotWarmUp      = time.Second
+	hotWarmUpDepth = 32
 	// smallMapCache gives the chunkservers the smallest cache of extent maps that they accept.
 	smallMapCache = "ASHLAR_MAP_CACHE_BYTES=1048576"
 )
@@ -37,8 +39,8 @@ type trial struct {
 	second *target
 	// smallCache is set while the target runs with smallMapCache.
 	smallCache bool
-	// warm is set while nothing has been written since the unit was read into the caches.
-	warm bool
+	// logGrown is set once growLog has run. A restart keeps the log's files.
+	logGrown bool
 }
 
 func (t *trial) stop() error { return errors.Join(t.stopNeighbour(), t.tg.stop()) }
@@ -77,21 +79,27 @@ func (t *trial) measure(ctx context.Context, wl workload) (r result, err error) 
 	if wl.condition == nineDisks {
 		return t.onNineDisks(ctx, wl)
 	}
+	if wl.condition == coldIndex {
+		return t.onColdIndex(ctx, wl)
+	}
 	if err := t.prepare(ctx, wl.condition); err != nil {
 		return r, err
+	}
+	if wl.write && t.opt.onSmallDisks() { // the disks have no space for what snapshots would keep
+		if err := t.tg.deleteSnapshots(ctx); err != nil {
+			return r, err
+		}
 	}
 	if err := t.warmUp(ctx, wl); err != nil {
 		return r, fmt.Errorf("warm up: %w", err)
 	}
-	switch {
-	case !t.opt.onSmallDisks():
-	case wl.write: // the disks have no space for what snapshots would keep
-		if err := t.tg.deleteSnapshots(ctx); err != nil {
-			return r, err
-		}
-	default:
-		stop := keepEvicted(t.tg.dir)
-		defer func() { err = errors.Join(err, stop()) }()
+	if wl.evicted || t.opt.onSmallDisks() && !wl.write && wl.condition != hot {
+		stop := keepEvicted(t.tg.data, evictEvery)
+		defer func() {
+			cpus, evictErr := stop()
+			r.setEviction(cpus)
+			err = errors.Join(err, evictErr)
+		}()
 	}
 	before := t.tg.retries(ctx)
 	switch wl.condition {
@@ -139,17 +147,35 @@ func (t *trial) prepare(ctx context.Context, c condition) error {
 	return nil
 }
 
-// warmUp fills the target's caches before a workload that reads. It passes over the unit twice, because some targets
-// cache data only when it is read again. -aged measures the disks, and so leaves the caches cold.
+// warmUp prepares the target's log for small writes, and its caches for reads.
 func (t *trial) warmUp(ctx context.Context, wl workload) error {
-	wanted := !wl.write && wl.condition != cold && !t.opt.ageing.on
-	for pass := 0; wanted && !t.warm && pass < 2; pass++ {
-		if _, err := measure(ctx, t.opt, t.tg, wl.warmUpPass()); err != nil {
-			return err
-		}
+	switch {
+	case wl.write && wl.block < mib && !t.logGrown:
+		t.logGrown = true
+		return growLog(ctx, t.opt, t.tg)
+	case wl.write || wl.condition == cold:
+		return nil
+	case wl.condition == hot:
+		opt := t.opt
+		opt.ramp, opt.seconds = 0, hotWarmUp
+		wl.depth = max(wl.depth, hotWarmUpDepth)
+		return warmUpWith(ctx, opt, t.tg, wl)
+	case t.opt.ageing.on: // it measures the disks, and so leaves the caches cold
+		return nil
+	case wl.evicted: // for the extent maps
+		return readEvery(ctx, t.tg, t.opt.size, mib)
 	}
-	t.warm = wanted && wl.block < mib
-	return nil
+	// Some targets cache data only when it is read again.
+	return errors.Join(warmUpWith(ctx, t.opt, t.tg, wl.warmUpPass()), warmUpWith(ctx, t.opt, t.tg, wl.warmUpPass()))
+}
+
+// warmUpWith runs a workload whose result does not count. It fails if a command does.
+func warmUpWith(ctx context.Context, opt options, tg target, wl workload) error {
+	r, err := measure(ctx, opt, tg, wl)
+	if err == nil && r.Errors > 0 {
+		return fmt.Errorf("%d errors: %q", r.Errors, r.FirstErrors)
+	}
+	return err
 }
 
 // restart restarts the target, and waits until it serves.
@@ -167,38 +193,26 @@ func (t *trial) restart(ctx context.Context, smallCache bool) error {
 	}
 	t.tg = tg
 	t.smallCache = smallCache
-	t.warm = false
 	return t.awaitReadable(ctx)
 }
 
 // awaitReadable waits until all of the unit can be read, so that elections are not measured.
 func (t *trial) awaitReadable(ctx context.Context) error {
-	s, lb, err := dial(ctx, t.tg.unit, 0, t.opt.size)
+	return readEvery(ctx, t.tg, t.opt.size, chunkMiB*mib)
+}
+
+// readEvery reads one logical block in every step bytes of the first size bytes.
+func readEvery(ctx context.Context, tg target, size, step int64) error {
+	s, lb, err := dial(ctx, tg.unit, 0, size)
 	if err != nil {
 		return err
 	}
 	defer s.Close()
 	block := make([]byte, lb)
-	for at := int64(0); at < t.opt.size && err == nil; at += chunkMiB * mib {
+	for at := int64(0); at < size && err == nil; at += step {
 		err = again(ctx, func() error { return s.Read(ctx, uint64(at)/uint64(lb), lb, block) })
 	}
 	return err
-}
-
-// evict drops the files below dir from the page cache.
-func evict(dir string) error {
-	return filepath.WalkDir(dir, func(name string, d fs.DirEntry, err error) error {
-		if err == nil && d.Type().IsRegular() {
-			var f *os.File
-			if f, err = os.Open(name); err == nil {
-				err = errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close())
-			}
-		}
-		if errors.Is(err, fs.ErrNotExist) { // the running target has deleted it
-			return nil
-		}
-		return err
-	})
 }
 
 // neighbourOptions returns the options for the neighbour's volume, with a window that is longer by lead at each end.
@@ -234,28 +248,35 @@ func (t *trial) besideNeighbour(ctx context.Context, wl workload) (result, error
 	return r, err
 }
 
-// onNineDisks runs a workload on a new cluster with nine chunkservers. The target is stopped meanwhile.
-func (t *trial) onNineDisks(ctx context.Context, wl workload) (r result, err error) {
+// onNineDisks runs a workload on a new cluster with nine chunkservers.
+func (t *trial) onNineDisks(ctx context.Context, wl workload) (result, error) {
+	return t.onNewCluster(ctx, t.opt, manyDisks, func(wide target) (result, error) {
+		if err := fill(ctx, t.opt, wide); err != nil {
+			return result{}, fmt.Errorf("fill: %w", err)
+		}
+		return measure(ctx, t.opt, wide, wl)
+	})
+}
+
+// onNewCluster calls f with a new cluster that has so many chunkservers. The target is stopped meanwhile.
+func (t *trial) onNewCluster(ctx context.Context, opt options, disks int, f func(target) (result, error)) (r result, err error) {
 	if t.tg.restart == nil {
 		return r, fmt.Errorf("%w: the target is not a cluster that this program starts", errSkipped)
 	}
 	if t.opt.onSmallDisks() {
-		return r, fmt.Errorf("%w: -aged has three disks", errSkipped)
+		return r, fmt.Errorf("%w: -aged measures only its own disks", errSkipped)
 	}
 	if err := t.stop(); err != nil {
 		return r, err
 	}
-	dir := t.tg.dir + "-9disks"
+	dir := t.tg.dir + "-new"
 	defer func() { err = errors.Join(err, os.RemoveAll(dir), t.restart(ctx, false)) }()
-	wide, err := startAshlar(ctx, t.opt, t.name, dir, manyDisks)
+	tg, err := startAshlar(ctx, opt, t.name, dir, disks)
 	if err != nil {
 		return r, err
 	}
-	defer func() { err = errors.Join(err, wide.stop()) }()
-	if err := fill(ctx, t.opt, wide); err != nil {
-		return r, fmt.Errorf("fill: %w", err)
-	}
-	return measure(ctx, t.opt, wide, wl)
+	defer func() { err = errors.Join(err, tg.stop()) }()
+	return f(tg)
 }
 
 // onSlowNetwork runs a workload while each hop of a write has 1 Gbit/s. All hops share the loopback device.

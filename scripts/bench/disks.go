@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -30,8 +29,6 @@ const (
 	// smallCopysets is the number of copysets on a small disk. The tail of each one's log holds up to 16 MiB of the data
 	// file in place, so with the default they would take all free space.
 	smallCopysets = 3
-	// evictEvery is how often the data files are dropped from the page cache while a workload reads from small disks.
-	evictEvery = 500 * time.Millisecond
 )
 
 func imageFile(dir string, n int) string  { return filepath.Join(dir, fmt.Sprintf("disk-%d.img", n+1)) }
@@ -142,36 +139,4 @@ func mountImage(ctx context.Context, image, point string) error {
 	mountErr := os.NewSyscallError("mount "+image, unix.Mount(device, point, "ext4", unix.MS_NOATIME, ""))
 	_, err = command(ctx, "losetup", "--detach", device) // takes effect at the last close
 	return errors.Join(mountErr, err)
-}
-
-// evictData drops the data files of a cluster from the page cache.
-func evictData(dir string) (err error) {
-	for n := range fewDisks {
-		err = errors.Join(err, evict(filepath.Join(mountPoint(dir, n), "store", "blocks")))
-	}
-	return err
-}
-
-// keepEvicted keeps the data files of a cluster out of the page cache, until stop is called. A large disk would not fit
-// into the cache either.
-func keepEvicted(dir string) (stop func() error) {
-	stopped := make(chan struct{})
-	result := make(chan error, 1)
-	err := evictData(dir)
-	go func() {
-		for err == nil {
-			select {
-			case <-stopped:
-				result <- nil
-				return
-			case <-time.After(evictEvery):
-				err = evictData(dir)
-			}
-		}
-		result <- err
-	}()
-	return func() error {
-		close(stopped)
-		return <-result
-	}
 }

@@ -170,11 +170,11 @@ func measureWith(ctx context.Context, opt options, tg target, wl workload) (resu
 	}
 	cmd := exec.CommandContext(ctx, opt.load, args...)
 	cmd.Stderr = os.Stderr
-	var written float64
+	var moved traffic
 	var g errgroup.Group
-	if wl.write {
+	if wl.condition != cold { // otherwise the window is unknown
 		g.Go(func() (err error) {
-			written, err = tg.writtenDuring(opt.ramp, opt.seconds)
+			moved, err = tg.trafficDuring(opt.ramp, opt.seconds)
 			return err
 		})
 	}
@@ -191,8 +191,8 @@ func measureWith(ctx context.Context, opt options, tg target, wl workload) (resu
 		Seconds: opt.seconds.Seconds(), IOPS: rep.Total.IOPS, MBps: rep.Total.MBps, Errors: rep.Errors,
 		MeanMicros: rep.Total.Lat.Mean, P50Micros: rep.Total.Lat.P50, P99Micros: rep.Total.Lat.P99,
 		MaxMicros: rep.Total.Lat.Max, OwnMicros: rep.Own * 1e6 / n, RoleMicros: map[string]float64{},
-		Amplification: written / (n * float64(wl.block)),
 	}
+	r.setTraffic(wl, n, moved)
 	for _, s := range rep.Servers {
 		if s.CPU < 0 {
 			return result{}, fmt.Errorf("the target (pid %d) has died", s.PID)

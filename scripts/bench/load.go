@@ -149,7 +149,8 @@ type worker struct {
 func (w *worker) run(ctx context.Context, begin, end time.Time) {
 	buf := noise(w.wl.block, uint64(w.id))
 	rnd := rand.New(rand.NewPCG(uint64(w.id), uint64(begin.UnixNano())))
-	slots := w.length / int64(w.wl.block)
+	stride := int64(max(w.wl.stride, w.wl.block))
+	slots := w.length / stride
 	for ctx.Err() == nil {
 		slot := w.cursor.Add(1) - 1
 		if slot >= slots && w.wl.condition == cold {
@@ -159,7 +160,7 @@ func (w *worker) run(ctx context.Context, begin, end time.Time) {
 		if w.wl.random {
 			slot = rnd.Int64N(slots)
 		}
-		at := w.base + slot*int64(w.wl.block)
+		at := w.base + slot*stride
 		if w.wl.write {
 			stamp(buf, at)
 		}
@@ -195,6 +196,9 @@ func (w *worker) run(ctx context.Context, begin, end time.Time) {
 
 // measure runs one workload with the generator of the options.
 func measure(ctx context.Context, opt options, tg target, wl workload) (result, error) {
+	if wl.condition == hot {
+		opt.size = min(opt.size, hotBytes)
+	}
 	if opt.load != "" {
 		return measureWith(ctx, opt, tg, wl)
 	}
@@ -258,19 +262,20 @@ func measureOnce(ctx context.Context, tg target, wl workload, ws []*worker) (res
 	return sum(ws, wl, took, before, after), nil
 }
 
-// usage is the CPU time of the target's roles and of this process, and what the target has written.
+// usage is the CPU time of the target's roles and of this process, and the target's disk traffic.
 type usage struct {
-	roles map[string]time.Duration
-	own   time.Duration
-	// written is the number of bytes that the target has written to the disk, for each of its replicas.
-	written float64
+	roles    map[string]time.Duration
+	own      time.Duration
+	traffic  traffic
+	logBytes int64
 }
 
 func snapshot(tg target) (usage, error) {
 	roles, err := tg.cpu()
 	own, err2 := cluster.CPU([]int{os.Getpid()})
-	written, err3 := tg.written()
-	return usage{roles, own, written}, errors.Join(err, err2, err3)
+	moved, err3 := tg.traffic()
+	logBytes, err4 := tg.logBytes()
+	return usage{roles, own, moved, logBytes}, errors.Join(err, err2, err3, err4)
 }
 
 // sum makes the result out of the workers' counts.
@@ -295,9 +300,8 @@ func sum(ws []*worker, wl workload, window time.Duration, before, after usage) r
 		r.CPUMicros += us
 	}
 	r.OwnMicros = micros(after.own-before.own) / n
-	if wl.write {
-		r.Amplification = (after.written - before.written) / (n * float64(wl.block))
-	}
+	r.LogGrowthBytes = after.logBytes - before.logBytes
+	r.setTraffic(wl, n, after.traffic.since(before.traffic))
 	return r
 }
 

@@ -23,14 +23,17 @@
 // every read checks it. Latency is from handing the command to the initiator to its response. CPU is user and system
 // time of the target's processes out of /proc/PID/stat, per completed command.
 //
-// Before a workload reads, the unit is read twice, to fill the caches. A suffix names another condition.
-// A target skips the conditions that do not apply to it.
+// During small reads, the target's data files are kept out of the page cache. Before other reads, and all those of
+// -engine, the unit is read twice, to fill the caches. Small writes begin once the raft logs have stopped growing.
+// A suffix names another condition. A target skips the conditions that do not apply to it.
 //
+//	-hot     only the first 4 MiB, which the same reads have brought into the caches
 //	-cold    one pass after a restart, with the target's files evicted from the page cache
 //	-busy    beside a neighbour: a second volume with 4 sessions of 32 writes of 1 MiB. sw1m-s4q32-neighbour is that alone
 //	-1gbit   on a network like 1 Gbit/s Ethernet: the loopback device of a network namespace, limited with tc; needs root
 //	-large   with the smallest cache of extent maps, as on a disk whose maps do not fit in memory; see "make bench NAME=large"
 //	-9disks  on a new cluster with nine chunkservers, in which fewer writes share a sync or a message
+//	-index   on a new cluster whose index is not cached, and takes 0.5 ms longer to read; needs strace, and runs only if named
 //
 // -engine measures the targets from ram to gotgt-volume with workloads of their own, and adds a table in Markdown.
 // "make bench NAME=engine" builds their programs. It needs root, because gotgt runs only in a network namespace. If gotgt
@@ -86,6 +89,7 @@ type options struct {
 	workloads []workload
 	url       string
 	pids      []int
+	replicas  int
 	ramtarget string
 	gotgt     string
 	shm       string
@@ -102,6 +106,8 @@ type options struct {
 
 	engine      bool
 	gotgtVolume string
+	// env is not a flag. It is added to the environment of a cluster.
+	env []string
 	// cluster is not a flag. It has the shared volume while measureAll measures the targets on it.
 	cluster *cluster.Cluster
 }
@@ -142,6 +148,7 @@ func parse(args []string) (options, error) {
 	names := f.String("workloads", "", "only these workloads, comma separated (default: all)")
 	f.StringVar(&opt.url, "url", "", "measure this logical unit instead; its content is ERASED")
 	pids := f.String("pids", "", "with -url: pids of the target's processes, comma separated")
+	f.IntVar(&opt.replicas, "replicas", 3, "with -pids: the number of replicas that these processes write")
 	f.BoolVar(&opt.filled, "filled", false, "with -url: an earlier run has filled the unit; restart the target in between to measure cold reads")
 	f.StringVar(&opt.out, "o", "bin/bench.jsonl", "file to which the results are appended")
 	f.Int64Var(&opt.size, "mib", 0, "MiB of the unit to use (default: 1024, with -engine 256, with -aged 70 % of a disk)")
@@ -168,6 +175,9 @@ func parse(args []string) (options, error) {
 		} else if s != "" {
 			return opt, fmt.Errorf("-pids: %w", err)
 		}
+	}
+	if opt.replicas < 1 {
+		return opt, errors.New("-replicas must be at least 1")
 	}
 	if opt.url != "" {
 		opt.targets = []string{"url"}
@@ -241,11 +251,31 @@ type result struct {
 	FirstErrors []string           `json:"first_errors,omitempty"`
 	// Amplification is the number of bytes that each replica wrote to the disk, per byte that the host wrote.
 	Amplification float64 `json:"write_amplification,omitempty"`
+	// LogGrowthBytes is the size of the files that were added to the raft logs meanwhile. It is not measured with -load.
+	LogGrowthBytes int64 `json:"log_growth_bytes,omitempty"`
+	// FromDevice is the number of bytes that the target read from its disks, per byte that the host read. Metadata and
+	// readahead count too. It is nil for writes, and if it is unknown.
+	FromDevice *float64 `json:"read_from_device,omitempty"`
+	// EvictionMicros is the part of OwnMicros that keeps files out of the page cache.
+	EvictionMicros float64 `json:"eviction_cpu_us_per_io,omitempty"`
 	// NeighbourMBps is the neighbour's throughput meanwhile.
 	NeighbourMBps float64 `json:"neighbour_mb_s,omitempty"`
 	// Retries counts the requests that the gateway sent again after a timeout. It is nil if the target does not tell.
 	Retries *float64 `json:"retries,omitempty"`
 }
+
+// setTraffic relates the target's disk traffic to n commands of a workload.
+func (r *result) setTraffic(wl workload, n float64, moved traffic) {
+	bytes := n * float64(wl.block)
+	if wl.write {
+		r.Amplification = moved.written / bytes
+	} else if moved.known {
+		r.FromDevice = new(moved.read / bytes)
+	}
+}
+
+// setEviction records the share of one CPU that keepEvicted took.
+func (r *result) setEviction(cpus float64) { r.EvictionMicros = cpus * 1e6 / max(r.IOPS, 1) }
 
 // bench runs all rounds.
 func bench(ctx context.Context, opt options, w io.Writer) (err error) {

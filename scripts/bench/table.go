@@ -45,6 +45,7 @@ func p50(r result) float64           { return r.P50Micros }
 func p99(r result) float64           { return r.P99Micros }
 func cpu(r result) float64           { return r.CPUMicros }
 func generator(r result) float64     { return r.OwnMicros }
+func eviction(r result) float64      { return r.EvictionMicros }
 func amplification(r result) float64 { return r.Amplification }
 func neighbourMBps(r result) float64 { return r.NeighbourMBps }
 
@@ -58,6 +59,14 @@ func (s series) retries() string {
 		total += *r.Retries
 	}
 	return fmt.Sprintf("%.0f", total)
+}
+
+// fromDevice returns the median share of the bytes that came from the device, or "-" if it is unknown.
+func (s series) fromDevice() string {
+	if slices.ContainsFunc(s, func(r result) bool { return r.FromDevice == nil }) {
+		return "-"
+	}
+	return fmt.Sprintf("%.0f %%", 100*s.median(func(r result) float64 { return *r.FromDevice }))
 }
 
 // optional formats a number that only some workloads have.
@@ -80,13 +89,13 @@ func ratio(a, b float64) string {
 func table(w io.Writer, opt options, all []result) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintf(tw, "\nmedian of %d rounds, %v each; CPU is that of all the target's processes\n\n", opt.rounds, opt.seconds)
-	fmt.Fprintln(tw, "workload\ttarget\tIOPS\tMB/s\tp50 µs\tp99 µs\tCPU µs/IO\twritten ×\tretries\tgenerator µs/IO\tby role\t")
+	fmt.Fprintln(tw, "workload\ttarget\tIOPS\tMB/s\tp50 µs\tp99 µs\tCPU µs/IO\twritten ×\tfrom device\tretries\tgenerator µs/IO\tof it eviction\tby role\t")
 	for _, wl := range opt.workloads {
 		for _, name := range opt.targets {
 			if s := seriesOf(all, wl.name, name); len(s) > 0 {
-				fmt.Fprintf(tw, "%s\t%s\t%.0f\t%.1f\t%.0f\t%.0f\t%.1f\t%s\t%s\t%.1f\t%s\t\n", wl.name, name,
+				fmt.Fprintf(tw, "%s\t%s\t%.0f\t%.1f\t%.0f\t%.0f\t%.1f\t%s\t%s\t%s\t%.1f\t%s\t%s\t\n", wl.name, name,
 					s.median(iops), s.median(mbps), s.median(p50), s.median(p99), s.median(cpu),
-					optional(s.median(amplification)), s.retries(), s.median(generator), roles(s))
+					optional(s.median(amplification)), s.fromDevice(), s.retries(), s.median(generator), optional(s.median(eviction)), roles(s))
 			}
 		}
 	}

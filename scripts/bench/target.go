@@ -19,11 +19,13 @@ type target struct {
 	unit initiator.Config
 	pids map[string][]int
 	stop func() error
-	// disks are the processes whose writes to the disk are counted. Together they store this many replicas.
+	// disks are the processes whose disk traffic is counted. Together they store this many replicas.
 	disks    []int
 	replicas int
 	// dir holds the target's files, if they are known.
 	dir string
+	// data has patterns for the names of the files that hold the unit's blocks.
+	data []string
 	// metrics is the URL of an ashlar gateway's metrics, and diskMetrics has those of its chunkservers.
 	metrics     string
 	diskMetrics []string
@@ -64,10 +66,22 @@ func startTarget(ctx context.Context, opt options, name string) (target, error) 
 	case "gotgt-volume":
 		return startGotgtVolume(ctx, opt)
 	case "url":
-		unit, err := parseURL(opt.url)
-		return target{unit: unit, pids: map[string][]int{"target": opt.pids}, stop: func() error { return nil }}, err
+		return runningTarget(opt)
 	}
 	return target{}, fmt.Errorf("unknown target %q: use ashlar, other, clear, encrypted, tgt-sync, tgt-wb, ram, tgt-ram, gotgt, gateway or gotgt-volume", name)
+}
+
+// runningTarget returns the target of -url.
+func runningTarget(opt options) (target, error) {
+	unit, err := parseURL(opt.url)
+	if err != nil {
+		return target{}, err
+	}
+	data, err := openDataFiles(opt.pids)
+	return target{
+		unit: unit, pids: map[string][]int{"target": opt.pids}, stop: func() error { return nil },
+		disks: opt.pids, replicas: opt.replicas, data: data,
+	}, err
 }
 
 // startTGT starts tgtd on a file. Its neighbour is another tgtd on the same disk.
@@ -82,6 +96,7 @@ func startTGT(ctx context.Context, o cluster.TGTOptions) (target, error) {
 	return target{
 		unit: initiator.Config{Portal: t.Portal, Target: t.Target, LUN: t.LUN, Name: initiatorName},
 		pids: map[string][]int{"tgtd": {t.PID}}, stop: t.Stop, disks: []int{t.PID}, replicas: 1, dir: o.Dir,
+		data:      []string{filepath.Join(o.Dir, "*.img")},
 		neighbour: func(ctx context.Context) (target, error) { return startTGT(ctx, second) },
 	}, nil
 }
@@ -116,30 +131,43 @@ func (t target) cpu() (map[string]time.Duration, error) {
 	return out, nil
 }
 
-// written returns the bytes that the target has written to the disk so far, as the mean of its replicas.
-func (t target) written() (float64, error) {
-	var total float64
+// traffic has the bytes that a target has read from its disks in all, and those written as the mean of its replicas.
+type traffic struct {
+	read, written float64
+	// known is false if the target has no processes whose traffic is counted.
+	known bool
+}
+
+func (t traffic) since(before traffic) traffic {
+	return traffic{read: t.read - before.read, written: t.written - before.written, known: t.known}
+}
+
+// traffic returns the target's traffic so far.
+func (t target) traffic() (total traffic, err error) {
 	for _, pid := range t.disks {
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", pid))
 		if err != nil {
-			return 0, err
+			return total, err
 		}
-		n, _ := sumLines(string(text), "write_bytes:")
-		total += n / float64(t.replicas)
+		read, _ := sumLines(string(text), "read_bytes:")
+		written, _ := sumLines(string(text), "write_bytes:")
+		total.read += read
+		total.written += written / float64(t.replicas)
+		total.known = true
 	}
 	return total, nil
 }
 
-// writtenDuring waits, and returns the bytes written in the window that follows.
-func (t target) writtenDuring(wait, window time.Duration) (float64, error) {
+// trafficDuring waits, and returns the traffic in the window that follows.
+func (t target) trafficDuring(wait, window time.Duration) (traffic, error) {
 	time.Sleep(wait)
-	before, err := t.written()
+	before, err := t.traffic()
 	if err != nil {
-		return 0, err
+		return traffic{}, err
 	}
 	time.Sleep(window)
-	after, err := t.written()
-	return after - before, err
+	after, err := t.traffic()
+	return after.since(before), err
 }
 
 // sumLines adds up the numbers that end the lines with a prefix, and reports whether there was one.

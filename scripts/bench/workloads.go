@@ -12,11 +12,13 @@ type condition int
 const (
 	normal condition = iota
 	cold
+	hot
 	onNeighbour // the workload runs on the neighbour's volume
 	busy
 	slowNetwork
 	largeDisk
 	nineDisks
+	coldIndex
 )
 
 // workload is one pattern of access.
@@ -28,6 +30,10 @@ type workload struct {
 	depth     int
 	sessions  int
 	condition condition
+	// evicted keeps the target's data out of the page cache.
+	evicted bool
+	// stride is the distance between the blocks that are used, in bytes. 0: all are used.
+	stride int
 	// baseline names the workload that shows the effect of the condition.
 	baseline string
 }
@@ -48,6 +54,12 @@ func sequentialIO(name string, block, sessions, depth int) workload {
 // under returns the workload under a condition.
 func (w workload) under(c condition, baseline string) workload {
 	w.condition, w.baseline = c, baseline
+	return w
+}
+
+// fromDisk returns the workload with the target's data evicted.
+func (w workload) fromDisk() workload {
+	w.evicted = true
 	return w
 }
 
@@ -101,12 +113,15 @@ var workloads = []workload{
 	randomIO("rw4k-q1-busy", 4*kib, 1, 1).under(busy, "rw4k-q1"),
 	randomIO("rw4k-q32", 4*kib, 1, 32),
 	randomIO("rw4k-s4q32", 4*kib, 4, 32),
-	randomIO("rr4k-q1", 4*kib, 1, 1),
-	randomIO("rr4k-q32", 4*kib, 1, 32),
-	randomIO("rr4k-s4q32", 4*kib, 4, 32),
+	randomIO("rr4k-q1", 4*kib, 1, 1).fromDisk(),
+	randomIO("rr4k-q32", 4*kib, 1, 32).fromDisk(),
+	randomIO("rr4k-s4q32", 4*kib, 4, 32).fromDisk(),
+	randomIO("rr4k-q1-hot", 4*kib, 1, 1).under(hot, "rr4k-q1"),
+	randomIO("rr4k-q32-hot", 4*kib, 1, 32).under(hot, "rr4k-q32"),
 	randomIO("rw4k-q32-large", 4*kib, 1, 32).under(largeDisk, "rw4k-q32"),
-	randomIO("rr4k-q32-large", 4*kib, 1, 32).under(largeDisk, "rr4k-q32"),
+	randomIO("rr4k-q32-large", 4*kib, 1, 32).under(largeDisk, "rr4k-q32").fromDisk(),
 	randomIO("rw4k-q32-9disks", 4*kib, 1, 32).under(nineDisks, "rw4k-q32"),
+	{name: "rw4k-q32-index", write: true, random: true, block: 4 * kib, sessions: 1, depth: 32, condition: coldIndex, stride: coldIndexStride},
 }
 
 // engineWorkloads are the workloads of -engine.
@@ -127,10 +142,10 @@ var engineWorkloads = []workload{
 	sequentialIO("sr1m-s4q8", mib, 4, 8),
 }
 
-// choose picks workloads by name; none is all of them.
+// choose picks workloads by name; none is all of them, except the one with a cold index, which is slow to prepare.
 func choose(names string, all []workload) ([]workload, error) {
 	if names == "" {
-		return all, nil
+		return slices.DeleteFunc(slices.Clone(all), func(w workload) bool { return w.condition == coldIndex }), nil
 	}
 	var out []workload
 	for n := range strings.SplitSeq(names, ",") {
