@@ -24,6 +24,9 @@ type ballot struct {
 	term    uint64
 	cast    time.Duration
 	syncing bool
+	// lastTerm and lastCast are those of the vote before it, whose responses may still arrive.
+	lastTerm uint64
+	lastCast time.Duration
 	// until is when the wait for the other disks ends.
 	until time.Duration
 	// delay is the longest time that another peer's vote has taken since there was a leader.
@@ -32,13 +35,18 @@ type ballot struct {
 
 // vote records that the peer has voted in a term.
 func (b *ballot) vote(term uint64, now time.Duration) {
-	*b = ballot{term: term, cast: now, syncing: true, until: now + min(2*b.delay, voteWaitMax), delay: b.delay}
+	b.lastTerm, b.lastCast = b.term, b.cast
+	b.term, b.cast, b.syncing = term, now, true
+	b.until = now + min(2*b.delay, voteWaitMax)
 }
 
 // receive records a response to the peer's request for votes.
 func (b *ballot) receive(m *raftpb.Message, now time.Duration) {
-	if m.GetTerm() == b.term {
+	switch term := m.GetTerm(); {
+	case term == b.term:
 		b.delay = max(b.delay, now-b.cast)
+	case term == b.lastTerm && term != 0:
+		b.delay = max(b.delay, now-b.lastCast)
 	}
 }
 
