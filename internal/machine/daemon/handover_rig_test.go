@@ -341,6 +341,7 @@ func (r *rig) login(to *GatewayConfig, name string) (h host) {
 	})
 	r.t.Cleanup(h.Close)
 	h.Timeout = time.Minute
+	h.Multipath = true // the states of the paths change whenever a gateway starts or stops
 	must(r.t, h.Ready())
 	return h
 }
