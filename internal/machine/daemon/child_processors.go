@@ -20,7 +20,7 @@ func ShareCPUs(cmd *exec.Cmd, role string, roles []string) {
 			daemons++
 		}
 	}
-	cmd.Env = append(cmd.Env, fmt.Sprint("GOMAXPROCS=", processors(runtime.GOMAXPROCS(0), max(daemons, 1))))
+	cmd.Env = append(cmd.Env, fmt.Sprint("GOMAXPROCS=", processors(role, runtime.GOMAXPROCS(0), max(daemons, 1))))
 }
 
 // takesShare reports whether a role is busy while hosts are. A worker paces itself and may use all CPUs.
@@ -28,7 +28,13 @@ func takesShare(role string) bool {
 	return slices.Contains([]string{Etcd.Name, Metaserver.Name, Chunkserver.Name, Gateway.Name}, role)
 }
 
-// processors returns GOMAXPROCS for each of the daemons that share a machine. It is twice the daemon's share, because
+// processors returns GOMAXPROCS for one of the daemons that share a machine. It is twice the daemon's share, because
 // they are not all busy at the same time. A daemon with more would wake CPUs that the next daemon on the I/O path
-// needs.
-func processors(machine, daemons int) int { return min(machine, (2*machine+daemons-1)/daemons) }
+// needs. The gateway gets at least half of the CPUs, because it spends about as much on reads as all chunkservers together.
+func processors(role string, machine, daemons int) int {
+	share := min(machine, (2*machine+daemons-1)/daemons)
+	if role == Gateway.Name {
+		return max(share, machine/2)
+	}
+	return share
+}

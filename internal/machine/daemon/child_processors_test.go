@@ -9,9 +9,12 @@ import (
 )
 
 func TestProcessors(t *testing.T) {
-	for _, c := range []struct{ machine, daemons, want int }{{1, 5, 1}, {2, 5, 1}, {4, 5, 2}, {8, 5, 4}, {64, 7, 19}, {8, 1, 8}} {
-		if got := processors(c.machine, c.daemons); got != c.want {
-			t.Errorf("%d daemons on %d processors: %d each, want %d", c.daemons, c.machine, got, c.want)
+	for _, c := range []struct{ machine, daemons, chunkserver, gateway int }{
+		{1, 5, 1, 1}, {2, 5, 1, 1}, {4, 5, 2, 2}, {8, 5, 4, 4}, {16, 11, 3, 8}, {64, 7, 19, 32}, {8, 1, 8, 8}, {8, 3, 6, 6},
+	} {
+		chunkserver, gateway := processors(Chunkserver.Name, c.machine, c.daemons), processors(Gateway.Name, c.machine, c.daemons)
+		if chunkserver != c.chunkserver || gateway != c.gateway {
+			t.Errorf("%+v: a chunkserver gets %d, and the gateway %d", c, chunkserver, gateway)
 		}
 	}
 }
@@ -25,7 +28,7 @@ func TestShareCPUs(t *testing.T) {
 		want       []string
 	}{
 		{"chunkserver", "", []string{"GOMAXPROCS=4"}},
-		{"gateway", "", []string{"GOMAXPROCS=4"}},
+		{"gateway", "", []string{"GOMAXPROCS=5"}},
 		{"worker", "", nil},
 		{"console", "", nil},
 		{"gateway", "3", nil},
