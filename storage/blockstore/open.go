@@ -7,7 +7,6 @@ import (
 	"io"
 	"path"
 
-	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
@@ -61,7 +60,7 @@ func setDefaults(o *Options) {
 	o.FlushWriters = cmp.Or(o.FlushWriters, disk.FlushWriters)
 	o.searchAbove = cmp.Or(o.searchAbove, searchAbove)
 	if o.IndexFS == nil {
-		o.IndexFS = pebblevfs.Default
+		o.IndexFS = disk.OSIndexFS()
 	}
 	if o.Random == nil {
 		o.Random = rand.Reader
