@@ -54,7 +54,7 @@ type Config struct {
 	MapCache int64 `yaml:"map-cache-bytes"`
 	// IndexCache is the size of the index's block cache, in bytes. 0 chooses it like MapCache.
 	IndexCache int64 `yaml:"index-cache-bytes"`
-	// Readers is the number of concurrent small reads that are not cached. Large reads have as many workers of their own.
+	// Readers is the number of concurrent small reads that are neither cached nor direct. Large reads have as many workers of their own.
 	Readers int `yaml:"readers"`
 	// Scrub configures the periodic verification of all blocks.
 	Scrub Scrub `yaml:"scrub"`

@@ -9,7 +9,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/cachesize"
+	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // capacity returns the most that the store can hold, in bytes, or 0 if that is unknown.
@@ -36,6 +38,17 @@ func (s *Server) storeOptions() blockstore.Options {
 	s.log.Info("cache sizes", zap.Int64("map_cache_bytes", o.CacheSize), zap.Int64("index_cache_bytes", o.IndexCacheSize),
 		zap.Int64("capacity_bytes", capacity), zap.Int64("memory_share_bytes", memory))
 	return o
+}
+
+// readQueue returns the queue for short direct reads. A hard disk gets none: each hit in the page cache saves it a seek.
+func (s *Server) readQueue(store *blockstore.Store) vfs.ReadQueue {
+	var queue vfs.ReadQueue
+	hardDisk := blockdev.System{Root: s.opts.SystemRoot}.OnHardDisk(s.cfg.Dir)
+	if !hardDisk {
+		queue = store.NewReadQueue()
+	}
+	s.log.Info("small reads", zap.Bool("direct", queue != nil), zap.Bool("hard_disk", hardDisk))
+	return queue
 }
 
 // cacheMetrics returns the metrics of the store's caches.

@@ -273,7 +273,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	})
 	p.disk.full = p.host.Full
 	p.net.Bind(p.host)
-	p.rpc = chunkrpc.New(p.host, s.cfg.Readers)
+	p.rpc = chunkrpc.New(p.host, s.cfg.Readers, s.readQueue(p.store))
 	p.rpc.Observe(p.pace)
 	services := p.net.Streams()
 	services[stream.Chunk] = p.rpc.Service()

@@ -44,7 +44,7 @@ map-cache-bytes: 0
 # machine's memory per disk.
 index-cache-bytes: 0
 # Number of concurrent reads below 64 KiB, from 1 to 4096. Larger reads have as many workers of their own, and about
-# 256 KiB in flight per worker. Cached reads of up to 32 KiB need no worker.
+# 256 KiB in flight per worker. Most reads of up to 32 KiB need no worker, unless they wait for a hard disk.
 readers: 16
 # Scrubbing reads and verifies every block in the background.
 scrub:

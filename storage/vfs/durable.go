@@ -4,7 +4,6 @@ package vfs
 
 import (
 	"errors"
-	"os"
 	"runtime"
 	"syscall"
 	"unsafe"
@@ -56,11 +55,7 @@ func (t *transfer) writeDurable(fd int) {
 
 // aioWaiter is the state of a context's durable write.
 type aioWaiter struct {
-	// event is an eventfd, which the kernel signals after each write. It is never read, because the poller reports each
-	// signal, whatever the count.
-	event *os.File
-	fd    uint32
-	raw   syscall.RawConn
+	event *pollEvent
 	// step is aioContext.advance, bound once.
 	step func(uintptr) bool
 	// inFlight is set from the submission until the result is in events.
@@ -69,21 +64,10 @@ type aioWaiter struct {
 
 // openWaiter creates the eventfd, unless it exists. That fails while the process has no descriptor to spare.
 func (c *aioContext) openWaiter() bool {
-	if c.waiter.event != nil {
-		return true
+	if c.waiter.event == nil {
+		c.waiter = aioWaiter{event: newPollEvent(), step: c.advance}
 	}
-	fd, err := unix.Eventfd(0, unix.EFD_NONBLOCK|unix.EFD_CLOEXEC)
-	if err != nil {
-		return false
-	}
-	event := os.NewFile(uintptr(fd), "eventfd")
-	raw, err := event.SyscallConn()
-	if err != nil {
-		_ = event.Close() // nothing was written
-		return false
-	}
-	c.waiter = aioWaiter{event: event, fd: uint32(fd), raw: raw, step: c.advance}
-	return true
+	return c.waiter.event != nil
 }
 
 // writeDurable returns how many bytes it has written. That is 0, without an error, if the kernel did not accept the write.
@@ -93,12 +77,12 @@ func (c *aioContext) writeDurable(fd int, p []byte, off int64) (int, error) {
 	}
 	defer runtime.KeepAlive(p) // it is on the heap, where it does not move
 	c.blocks[0] = iocb{
-		opcode: aioWrite, rwFlags: unix.RWF_DSYNC, flags: aioSignalEvent, eventFD: c.waiter.fd,
+		opcode: aioWrite, rwFlags: unix.RWF_DSYNC, flags: aioSignalEvent, eventFD: c.waiter.event.fd,
 		fd: uint32(fd), buf: uint64(uintptr(unsafe.Pointer(unsafe.SliceData(p)))), bytes: uint64(len(p)), offset: off,
 	}
 	c.list[0] = &c.blocks[0]
 	c.events[0] = ioEvent{}
-	_ = c.waiter.raw.Read(c.waiter.step) // fails if the poller could not register the eventfd
+	_ = c.waiter.event.raw.Read(c.waiter.step) // if it ends early, a thread waits
 	for c.waiter.inFlight {
 		n, errno := waitingCall(unix.SYS_IO_GETEVENTS, c.id, 1, 1, uintptr(unsafe.Pointer(&c.events)))
 		if errno != 0 && !errors.Is(errno, syscall.EINTR) {

@@ -56,6 +56,8 @@ type Op struct {
 	Offset, Length int64
 	// NoWait marks the OpReadAt of a ReadCached. An injected error makes it a cache miss.
 	NoWait bool
+	// Queued marks the OpReadAt of a ReadQueue, which has a goroutine of its own.
+	Queued bool
 }
 
 // Base returns the last element of the path.
@@ -110,7 +112,7 @@ func (f *faultFS) Create(name string) (File, error) {
 		file, err = f.below.Create(name)
 		return err
 	})
-	return f.wrap(name, file, err)
+	return f.wrap(name, ReadWrite, file, err)
 }
 
 func (f *faultFS) Open(name string, flags OpenFlags) (File, error) {
@@ -119,17 +121,17 @@ func (f *faultFS) Open(name string, flags OpenFlags) (File, error) {
 		file, err = f.below.Open(name, flags)
 		return err
 	})
-	return f.wrap(name, file, err)
+	return f.wrap(name, flags, file, err)
 }
 
-func (f *faultFS) wrap(name string, file File, err error) (File, error) {
+func (f *faultFS) wrap(name string, flags OpenFlags, file File, err error) (File, error) {
 	if err != nil {
 		if file != nil {
 			_ = file.Close() // the injected error wins
 		}
 		return nil, err
 	}
-	return &faultFile{fs: f, name: name, below: file}, nil
+	return &faultFile{fs: f, name: name, below: file, direct: flags&Direct != 0}, nil
 }
 
 func (f *faultFS) OpenDir(name string) (Dir, error) {
@@ -204,13 +206,16 @@ func (f *faultFS) Space(dir string) (s Space, err error) {
 }
 
 type faultFile struct {
-	fs    *faultFS
-	name  string
-	below File
+	fs     *faultFS
+	name   string
+	below  File
+	direct bool
 }
 
-func (f *faultFile) ReadAt(p []byte, off int64) (int, error) {
-	op := Op{Kind: OpReadAt, Path: f.name, Offset: off, Length: int64(len(p))}
+func (f *faultFile) ReadAt(p []byte, off int64) (int, error) { return f.read(p, off, false) }
+
+func (f *faultFile) read(p []byte, off int64, queued bool) (int, error) {
+	op := Op{Kind: OpReadAt, Path: f.name, Offset: off, Length: int64(len(p)), Queued: queued}
 	ft := f.fs.inject(op)
 	if ft.Err != nil {
 		return 0, opError(op, ft.Err)
@@ -242,6 +247,14 @@ func (f *faultFile) ReadBatch(ranges []Range) bool {
 		_, ranges[i].Err = f.ReadAt(ranges[i].Data, ranges[i].Offset)
 	}
 	return true
+}
+
+// NewReadQueue implements QueueReader.
+func (f *faultFile) NewReadQueue() ReadQueue {
+	if _, ok := f.below.(QueueReader); !ok || !f.direct {
+		return nil
+	}
+	return newGoroutineQueue(func(p []byte, off int64) (int, error) { return f.read(p, off, true) })
 }
 
 func (f *faultFile) WriteAt(p []byte, off int64) (int, error) {

@@ -248,6 +248,14 @@ func (f *memFile) ReadBatch(ranges []Range) bool {
 	return f.direct
 }
 
+// NewReadQueue implements QueueReader.
+func (f *memFile) NewReadQueue() ReadQueue {
+	if !f.direct {
+		return nil
+	}
+	return newGoroutineQueue(f.ReadAt)
+}
+
 func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 	if f.direct && !IsAligned(p, off) {
 		return 0, pathErr("write", f.name, syscall.EINVAL)

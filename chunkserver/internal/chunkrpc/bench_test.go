@@ -19,6 +19,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // fake is a copyset that answers at once: what is measured is the way to it. Like the real one it encodes a command
@@ -60,6 +61,14 @@ func (f *fake) Read(_ layout.ChunkID, _ uint32, dst []byte, crcs []uint32, _ *mu
 func (f *fake) ReadCached(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *multiraft.Access) ([]uint32, multiraft.Reply, bool) {
 	crcs, r := f.Read(ch, off, dst, crcs, a)
 	return crcs, r, true
+}
+
+func (f *fake) Locate(layout.ChunkID, uint32, uint32, bool, *blockstore.Located, *multiraft.Access) bool {
+	return false
+}
+
+func (f *fake) FinishRead(layout.VolumeID, *blockstore.Located, *vfs.Range, []uint32, *multiraft.Access) ([]uint32, bool) {
+	panic("nothing was located")
 }
 
 func (f *fake) Prefetch(layout.ChunkID, uint32, uint32) {}
@@ -119,7 +128,7 @@ func BenchmarkRPC(b *testing.B) {
 }
 
 func benchmark(b *testing.B, op chunkwire.Op, size, depth int) {
-	s := New(nil, 2)
+	s := New(nil, 2, nil)
 	s.groups = newFake()
 	address := serve(b, s)
 	r := chunkclient.NewRouter(chunkclient.Options{Cluster: testCluster[:]})

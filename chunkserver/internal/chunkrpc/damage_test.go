@@ -21,7 +21,7 @@ func TestDamagedOnTheWay(t *testing.T) {
 	close(n.hold)
 	n.data = data[:layout.BlockSize]
 	n.crc = layout.CRC(n.data)
-	s := New(nil, 2)
+	s := New(nil, 2, nil)
 	s.groups = n
 	wire := &streamtest.Noise{Mark: n.data}
 	r := chunkclient.NewRouter(chunkclient.Options{Cluster: testCluster[:]})

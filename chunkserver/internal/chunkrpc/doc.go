@@ -2,12 +2,14 @@
 //
 //	stream ─► receive ─┬─ mutation ─► Propose … applier ─► Done ─┐
 //	                   ├─ short read, cached ─► inline ──────────┤
+//	                   ├─ short read, not cached ─► direct I/O ──┤
 //	                   ├─ other small reads ─► readers ──────────┤
 //	                   └─ large reads ─► other readers ──────────┴─► responses ─► stream
 //
 // Each stream has a receiving and a sending goroutine. The receiver never waits for the disk: it serves the short reads
-// that are in memory, and sends their responses together. Other reads, and the read before a partial write, wait for a
-// reader in a queue in which the volumes take turns.
+// that are in memory, and sends their responses together. Most other short reads bypass the page cache, and no thread waits for them
+// (read_direct.go). The remaining reads, and the read before a partial write, wait for a reader in a queue in which the volumes
+// take turns.
 //
 // Responses are queued and sent in batches, and small ones pass large ones. The goroutine that completes a request
 // sends the batch itself if no other request is in flight; otherwise the sender does. A stream has at most inflightMax

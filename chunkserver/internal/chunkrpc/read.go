@@ -70,8 +70,8 @@ func (r *read) checkRange() error {
 	return nil
 }
 
-// serveCached serves the short reads whose data is in memory, and sends their responses together. It hands the others
-// to the readers, so it never waits for the disk.
+// serveCached serves the short reads whose data is in memory, and sends their responses together. The others become
+// direct reads, or go to the readers, so it never waits for the disk.
 func (se *session) serveCached() {
 	weight := 0
 	size := 0
@@ -83,7 +83,9 @@ func (se *session) serveCached() {
 			continue
 		}
 		if p == nil {
-			missed = append(missed, r)
+			if !se.s.direct.start(r, false) {
+				missed = append(missed, r)
+			}
 			continue
 		}
 		if size+length(p) > batchBytes {

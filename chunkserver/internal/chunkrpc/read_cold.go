@@ -12,8 +12,8 @@ import (
 // coldReadsMax limits the reads that one reader has in flight. Each waits for those before it.
 const coldReadsMax = 8
 
-// coldReads are short reads of one volume that arrived together and are not cached. One reader starts them all, and
-// then completes them in order. Waking a thread for each would cost more than the read does.
+// coldReads are short reads of one volume that arrived together, and wait for their extent maps or go through the page cache.
+// One reader starts them all, and then completes the latter in order. Waking a thread for each would cost more than the read.
 type coldReads struct{ list []*read }
 
 var coldJobs = sync.Pool{New: func() any { return new(coldReads) }}
@@ -27,11 +27,6 @@ func queueCold(list []*read) {
 		for n < min(len(list), coldReadsMax) && list[n].chunk.Volume == first.chunk.Volume {
 			n++
 		}
-		if n == 1 {
-			first.queue()
-			list = list[1:]
-			continue
-		}
 		c := coldJobs.Get().(*coldReads)
 		c.list = append(c.list, list[:n]...)
 		list = list[n:]
@@ -42,8 +37,11 @@ func queueCold(list []*read) {
 }
 
 func (c *coldReads) run(context.Context) {
-	for _, r := range c.list {
-		r.g.Prefetch(r.chunk, r.off, r.n)
+	c.list = slices.DeleteFunc(c.list, func(r *read) bool { return r.se.s.direct.start(r, true) })
+	if len(c.list) > 1 {
+		for _, r := range c.list {
+			r.g.Prefetch(r.chunk, r.off, r.n)
+		}
 	}
 	c.each(func(r *read) {
 		p, res := r.once()

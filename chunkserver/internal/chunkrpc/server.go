@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
 	"github.com/ashlar-storage/ashlar/storage/trust"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // Limits.
@@ -59,6 +60,8 @@ type group interface {
 	ProposeCached(c *copyset.Command, w multiraft.Waiter) bool
 	Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *multiraft.Access) ([]uint32, multiraft.Reply)
 	ReadCached(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *multiraft.Access) ([]uint32, multiraft.Reply, bool)
+	Locate(ch layout.ChunkID, off, length uint32, wait bool, at *blockstore.Located, a *multiraft.Access) bool
+	FinishRead(v layout.VolumeID, at *blockstore.Located, r *vfs.Range, crcs []uint32, a *multiraft.Access) ([]uint32, bool)
 	Prefetch(ch layout.ChunkID, off, length uint32)
 	Allocated(ch layout.ChunkID, off, length uint32, runs []layout.Run, a *multiraft.Access) ([]layout.Run, multiraft.Reply)
 	FindChunks(first layout.ChunkID, n uint32, ordered bool, a *multiraft.Access) ([]layout.Run, multiraft.Reply)
@@ -93,23 +96,30 @@ func (h hosted) repair(ctx context.Context, g group, e *blockstore.ChecksumError
 type Server struct {
 	groups  groups
 	readers *readers
+	direct  *directReads
 	stats   Stats
 	sharing sharing
 	// observer may be nil.
 	observer Observer
 }
 
-// New returns a Server with the given number of reader goroutines for small reads, and as many for large ones. It
-// serves streams only while Run is running.
-func New(host Host, readers int) *Server {
-	return &Server{groups: hosted{host}, readers: newReaders(readers)}
+// New returns a Server with the given number of reader goroutines for small reads, and as many for large ones. Without
+// a queue of the data file, all short reads go through the page cache. It serves streams only while Run is running.
+func New(host Host, readers int, queue vfs.ReadQueue) *Server {
+	return &Server{groups: hosted{host}, readers: newReaders(readers), direct: newDirectReads(queue)}
 }
 
 // Observe sets the receiver of the latencies that clients report. It must be called before the first stream is served.
 func (s *Server) Observe(o Observer) { s.observer = o }
 
 // Run serves reads until ctx is done. The caller must close all streams first, so that none is left waiting for a read.
-func (s *Server) Run(ctx context.Context) { s.readers.run(ctx) }
+func (s *Server) Run(ctx context.Context) {
+	var direct sync.WaitGroup
+	direct.Go(s.direct.run)
+	s.readers.run(ctx)
+	s.direct.stop()
+	direct.Wait()
+}
 
 // Stats returns the counters.
 func (s *Server) Stats() *Stats { return &s.stats }

@@ -20,6 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/stream"
 	"github.com/ashlar-storage/ashlar/storage/stream/streamtest"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -32,7 +33,7 @@ type peer struct{ *streamtest.Peer }
 // dial opens a stream to a server that serves g.
 func dial(t *testing.T, g groups) peer {
 	t.Helper()
-	s := New(nil, 2)
+	s := New(nil, 2, nil)
 	s.groups = g
 	return peer{streamtest.Dial(t, serve(t, s), stream.Hello{Purpose: stream.Chunk, Cluster: testCluster})}
 }
@@ -127,7 +128,7 @@ func TestBorrowedBytes(t *testing.T) {
 
 func testBorrowedBytes(t *testing.T, cold bool) {
 	n := &noting{got: map[layout.Seq][]byte{}, hold: make(chan struct{}), cold: cold}
-	s := New(nil, 2)
+	s := New(nil, 2, nil)
 	s.groups = n
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -230,8 +231,13 @@ func (s *stuck) ReadCached(layout.ChunkID, uint32, []byte, []uint32, *multiraft.
 // within runs f in virtual time on a session of a server that serves g. take passes a batch to the session, and returns a channel
 // that gets the result once the batch has been handled.
 func within(t *testing.T, g groups, f func(t *testing.T, se *session, take func(batch *chunkv1.Requests) chan error)) {
+	withQueue(t, g, func() vfs.ReadQueue { return nil }, f)
+}
+
+// withQueue is like within, for a disk with direct reads.
+func withQueue(t *testing.T, g groups, queue func() vfs.ReadQueue, f func(t *testing.T, se *session, take func(batch *chunkv1.Requests) chan error)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := New(nil, 2)
+		s := New(nil, 2, queue())
 		s.groups = g
 		ctx, cancel := context.WithCancel(context.Background())
 		var wg sync.WaitGroup

@@ -10,7 +10,7 @@ import (
 
 // TestShared: a client learns that another one uses a different volume, and only for as long as it does.
 func TestShared(t *testing.T) {
-	s := New(nil, 2)
+	s := New(nil, 2, nil)
 	s.groups = newFake()
 	address := serve(t, s)
 	var clients [2]peer

@@ -25,7 +25,7 @@ func TestObserve(t *testing.T) {
 		"a worker":         {chunkwire.Request{Op: chunkwire.Write, Initiator: layout.FirstBulkInitiator}, 0, counting{}},
 	} {
 		var got counting
-		s := New(nil, 1)
+		s := New(nil, 1, nil)
 		s.Observe(&got)
 		se := newSession(s, deaf{})
 		for i := range unmeasuredMin + 1 {

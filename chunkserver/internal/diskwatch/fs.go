@@ -37,7 +37,7 @@ func (f *watchedFS) Create(name string) (file vfs.File, err error) {
 }
 
 // Open opens a file. Direct I/O, which fills spares and scrubs, is Background except on log segments, and on a file that
-// is opened only for reading: that one serves the large reads of hosts.
+// is opened only for reading: that one serves the reads of hosts.
 func (f *watchedFS) Open(name string, flags vfs.OpenFlags) (file vfs.File, err error) {
 	read, write := Read, Background
 	switch direct := flags&vfs.Direct != 0; {

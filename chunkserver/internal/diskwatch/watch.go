@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/latency"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // Class describes what waits for an operation.
@@ -45,7 +46,7 @@ func (c Class) String() string {
 const (
 	// slotsMax limits the tracked operations in flight. There are rarely more, and those are counted only when they
 	// complete.
-	slotsMax = 64
+	slotsMax = vfs.QueueDepth + 64
 	// pace is the interval between Run's ticks. Health covers the last spans ticks.
 	pace  = 500 * time.Millisecond
 	spans = 4

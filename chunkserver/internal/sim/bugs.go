@@ -132,6 +132,8 @@ const (
 	OverwrittenExchanged
 	// ChecksumProves: a repair takes any copy with the block's checksum for the same version.
 	ChecksumProves
+	// ReadUnpinned: the blocks of a direct read may be reused while it is in flight.
+	ReadUnpinned
 	bugs
 )
 
@@ -146,13 +148,13 @@ var bugNames = [bugs]string{
 	"WriteUnrecorded", "EqualChecksumKept", "KeptFreed", "KeptNotDurable", "MergeNotRepeated", "HaveTooNew",
 	"StagingTakenAsCurrent", "StagingNotSynced",
 	"VersionsNotRelocated", "FreedBeforeDurable", "OverwrittenExchanged",
-	"ChecksumProves",
+	"ChecksumProves", "ReadUnpinned",
 }
 
 func (b Bug) String() string { return bugNames[b] }
 
-// aging reports whether the bug is one of defragmentation.
-func (b Bug) aging() bool { return b >= VersionsNotRelocated && b <= OverwrittenExchanged }
+// aging reports whether the bug needs blocks that move, or are reused soon.
+func (b Bug) aging() bool { return b >= VersionsNotRelocated && b <= OverwrittenExchanged || b == ReadUnpinned }
 
 // bugHooks are the hooks through which a bug acts.
 type bugHooks struct {
@@ -288,7 +290,7 @@ func (b *bugHooks) read(p *cluster.Process, s *cluster.Copyset, o *cluster.Opera
 		}
 		return multiraft.Reply{Status: multiraft.NotReady}
 	}
-	_, r := g.Read(s.Chunk, off, dst, nil, a)
+	r := p.ServeRead(s, o, a, dst, g)
 	switch {
 	case b.Bug == LeaseUnchecked && g.Leading() && r.Status == multiraft.NotReady:
 		if cs, err := p.Store.Copyset(s.ID); err == nil {

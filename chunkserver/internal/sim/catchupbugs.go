@@ -15,7 +15,7 @@ var storeMistakes = map[Bug]mistake.Mistake{
 	WriteUnrecorded: mistake.WriteUnrecorded, EqualChecksumKept: mistake.EqualChecksumKept, KeptFreed: mistake.KeptFreed,
 	KeptNotDurable: mistake.KeptNotDurable, MergeNotRepeated: mistake.MergeNotRepeated,
 	VersionsNotRelocated: mistake.VersionsNotRelocated, FreedBeforeDurable: mistake.FreedBeforeDurable,
-	OverwrittenExchanged: mistake.OverwrittenExchanged, ChecksumProves: mistake.ChecksumProves,
+	OverwrittenExchanged: mistake.OverwrittenExchanged, ChecksumProves: mistake.ChecksumProves, ReadUnpinned: mistake.ReadUnpinned,
 }
 
 // rangeIndexAt is the offset of the log index in an encoded range of a receiver.

@@ -154,6 +154,9 @@ func simulate(t *testing.T, o Options, seeds uint64) {
 	if n >= seedsShort && (sum.Gathered == 0 || o.Cuts && (sum.Cuts == 0 || sum.CutsFailed == 0)) {
 		t.Error("nothing was gathered, or cuts have not both held and failed")
 	}
+	if n >= seedsShort && sum.DirectReads == 0 {
+		t.Error("no read has bypassed the page cache")
+	}
 	if n >= seedsShort && o.Clones && min(sum.Clones, sum.Rollbacks, sum.Flattens) == 0 {
 		t.Error("nothing was cloned, rolled back, or flattened")
 	}
@@ -250,7 +253,7 @@ var seeds = [bugs]uint64{
 	TailDropped: 758, TermTooLow: 111, OldMembersAnswered: 201, OpenedEarly: 13, LostUnchecked: 5, RemovedPeerVotes: 91,
 	WriteUnrecorded: 1, EqualChecksumKept: 4, KeptFreed: 1, KeptNotDurable: 11, MergeNotRepeated: 6, HaveTooNew: 4,
 	StagingTakenAsCurrent: 4, StagingNotSynced: 1, VersionsNotRelocated: 1, FreedBeforeDurable: 14, OverwrittenExchanged: 1,
-	ChecksumProves: 4,
+	ChecksumProves: 4, ReadUnpinned: 1,
 }
 
 // TestSimBugs: the simulation finds each deliberate bug.

@@ -118,3 +118,24 @@ func TestOddMountHidesNoOther(t *testing.T) {
 		t.Errorf("the mount points are %q", points)
 	}
 }
+
+func TestOnHardDisk(t *testing.T) {
+	s := fakeSystem(t, `25 1 254:0 / / rw - ext4 /dev/vda rw
+30 25 8:1 / /x/hdd rw - xfs /dev/sda1 rw
+31 25 8:16 / /x/ssd rw - xfs /dev/sdb rw
+32 25 253:0 / /x/both rw - xfs /dev/mapper/both rw
+33 25 7:0 / /x/loop rw - xfs /dev/loop0 rw
+34 25 0:41 / /x/tmp rw - tmpfs  rw
+`, map[string]map[string]string{
+		"vda": {"dev": "254:0", "queue/rotational": "1"},
+		"sda": {"dev": "8:0", "queue/rotational": "1"}, "sda/sda1": {"dev": "8:1", "partition": "1"},
+		"sdb":   {"dev": "8:16", "queue/rotational": "0"},
+		"dm-0":  {"dev": "253:0", "dm/name": "both", "slaves/sda1": "", "slaves/sdb": ""},
+		"loop0": {"dev": "7:0", "queue/rotational": "1", "loop/backing_file": "/image"},
+	})
+	for dir, want := range map[string]bool{"/x/hdd/d": true, "/x/both": true, "/x/ssd": false, "/x/loop": false, "/x/tmp": false, "/x": false} {
+		if got := s.OnHardDisk(dir); got != want {
+			t.Errorf("%s: %v", dir, got)
+		}
+	}
+}

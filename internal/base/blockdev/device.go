@@ -34,6 +34,8 @@ type Device struct {
 	ReadOnly bool
 	// Hidden marks a device without a node in /dev, such as one path of an NVMe namespace.
 	Hidden bool
+	// Rotational is what the driver reports. Virtual disks claim it whatever stores them.
+	Rotational bool
 	// Multipath marks a device whose Members are paths to one drive.
 	Multipath bool
 	// Parent is the name of a partition's disk, and empty for other devices.
@@ -115,6 +117,7 @@ func (s System) Device(name string) (Device, error) {
 
 // identify reads what a whole disk reports about itself. NVMe, virtio and SCSI each keep it in different files.
 func (s System) identify(d *Device, dir string) {
+	d.Rotational = attribute(dir, "queue/rotational") == "1"
 	d.Vendor, d.Model = clean(attribute(dir, "device/vendor"), textMax), attribute(dir, "device/model")
 	// libata reports the vendor ATA for all disks, and virtio a PCI id.
 	if d.Vendor != "ATA" && !strings.HasPrefix(d.Vendor, "0x") && !strings.HasPrefix(d.Model, d.Vendor) {
@@ -225,10 +228,26 @@ func (s System) Locate(dir string) Location {
 		dir = abs
 	}
 	var l Location
-	mounts, _ := s.Mounts() // without procfs, the directory is all that is known
-	if d, ok := s.DeviceOf(mounts.Of(Resolve(dir))); ok {
+	if d, ok := s.deviceOfDir(dir); ok {
 		l = s.Describe(d)
 	}
 	l.Dir = dir
 	return l.Clean()
+}
+
+func (s System) deviceOfDir(dir string) (Device, bool) {
+	mounts, _ := s.Mounts() // without procfs, no device is known
+	return s.DeviceOf(mounts.Of(Resolve(dir)))
+}
+
+// OnHardDisk reports whether a drive below a directory is known to be a hard disk.
+func (s System) OnHardDisk(dir string) bool {
+	if abs, err := filepath.Abs(dir); err == nil {
+		dir = abs
+	}
+	d, ok := s.deviceOfDir(dir)
+	return ok && slices.ContainsFunc(s.Below(d), func(drive Device) bool {
+		virtual := strings.HasPrefix(drive.Name, "vd") || strings.HasPrefix(drive.Name, "xvd") || drive.BackingFile != ""
+		return drive.Rotational && !virtual
+	})
 }

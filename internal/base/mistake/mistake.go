@@ -16,4 +16,5 @@ const (
 	FreedBeforeDurable
 	OverwrittenExchanged
 	ChecksumProves
+	ReadUnpinned
 )

@@ -46,6 +46,9 @@ func (d *Disk) inject(op vfs.Op) vfs.Fault {
 	if d.failed.Load() && op.Kind != vfs.OpClose {
 		return vfs.Fault{Err: syscall.EIO}
 	}
+	if op.NoWait && op.Offset/vfs.DirectAlign%4 != 0 { // the page cache has every fourth block
+		return vfs.Fault{Err: syscall.EAGAIN}
+	}
 	if d.readsFailed.Load() && op.Kind == vfs.OpReadAt && op.Base() == "blocks" && op.Offset > 0 { // not the file's header
 		return vfs.Fault{Err: syscall.EIO}
 	}

@@ -165,6 +165,10 @@ func (a *Ager) gather(p *Process, g *multiraft.Group, s *Copyset) error {
 	if s != a.cl.Sets[a.set] {
 		return nil
 	}
+	if rng := p.Node.Rand; rng.IntN(4) == 0 {
+		block := uint32(agedFirst + rng.IntN(agedBlocks))
+		a.cl.Spawn(p, taskRead, func() { p.readSlowly(s, a.chunk, block) })
+	}
 	moved, err := p.gatherChunk(g, a.chunk)
 	if moved == 0 || err != nil {
 		return err

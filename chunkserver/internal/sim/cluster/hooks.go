@@ -67,15 +67,8 @@ func NewHooks() *Hooks {
 		Left:      func(*Copyset, *Replacement, *Node) {},
 		Sent:      func(*Process, layout.ChunkserverID, []multiraft.Message) {},
 		Received:  func(*Process, layout.ChunkserverID, []multiraft.Message) {},
-		Read: func(_ *Process, s *Copyset, o *Operation, a *multiraft.Access, dst []byte, g *multiraft.Group) multiraft.Reply {
-			_, r, cached := g.ReadCached(s.Chunk, o.Offset(), dst, nil, a) // as the data path does
-			if !cached {
-				g.Prefetch(s.Chunk, o.Offset(), uint32(len(dst)))
-				_, r = g.Read(s.Chunk, o.Offset(), dst, nil, a)
-			}
-			return r
-		},
-		Propose: (*Process).ProposeOnce,
+		Read:      (*Process).ServeRead,
+		Propose:   (*Process).ProposeOnce,
 		Copy: func(ctx context.Context, g *multiraft.Group, ch layout.ChunkID, off, length uint32, from uint64) (apply.Copy, error) {
 			return g.ReadBlocks(ctx, ch, off, length, from)
 		},

@@ -28,6 +28,8 @@ type Stats struct {
 	Added, Removed, ReplacedInPlace, OnlyReplicaMoves, TakenBack int
 	// FailedReads of intact data during read outages.
 	FailedReads int
+	// DirectReads that were served, those whose leader was Deposed meanwhile, and others that Failed.
+	DirectReads, DirectReadsDeposed, DirectReadsFailed int
 	// Gathered: blocks moved by defragmentation. Versions of volumes taken.
 	Gathered, Versions int
 	// Blocks that defragmentation has copied, by its rule. Of these, ReturnedFull and RewrittenFull on disks at least 95 % full.
@@ -64,6 +66,7 @@ func (s *Stats) counts() []*int {
 		&s.Added, &s.Removed, &s.ReplacedInPlace, &s.OnlyReplicaMoves, &s.TakenBack, &s.FailedReads,
 		&s.Interrupted, &s.Kept, &s.Resumed, &s.ResumedAfterRestart, &s.Trims,
 		&s.Returned, &s.Rewritten, &s.Evacuated, &s.ReturnedFull, &s.RewrittenFull,
+		&s.DirectReads, &s.DirectReadsDeposed, &s.DirectReadsFailed,
 	}
 }
 
@@ -82,6 +85,7 @@ func (s *Stats) String() string {
 		"%d transfers; %d packets (%d lost, %d doubled), %d changes of disks, "+
 		"%d images (%d interrupted, %d installed: %d kept blocks, %d resumed, %d after a restart), %d trims, %d peers replaced, %d digests, "+
 		"%d voters added, %d removed, %d replaced in place, %d moves of the only replica, %d learners taken back, %d failed reads, "+
+		"%d direct reads (%d more of a deposed leader, %d failed), "+
 		"%d blocks gathered (of %d returned, %d rewritten and %d evacuated; %d returned and %d rewritten on full disks), "+
 		"%d versions, %d cuts (%d more failed), %d clones (%d rollbacks, %d flattens), "+
 		"%d damages of disks (%d runs beyond repair), %d repairs, %d full disks (%d refusals), "+
@@ -90,6 +94,7 @@ func (s *Stats) String() string {
 		s.Transfers, s.Packets, s.Lost, s.Doubled, s.DiskChanges,
 		s.Images, s.Interrupted, s.Installed, s.Kept, s.Resumed, s.ResumedAfterRestart, s.Trims, s.Replaced, s.Digests,
 		s.Added, s.Removed, s.ReplacedInPlace, s.OnlyReplicaMoves, s.TakenBack, s.FailedReads,
+		s.DirectReads, s.DirectReadsDeposed, s.DirectReadsFailed,
 		s.Gathered, s.Returned, s.Rewritten, s.Evacuated, s.ReturnedFull, s.RewrittenFull,
 		s.Versions, s.Cuts, s.CutsFailed, s.Clones, s.Rollbacks, s.Flattens, s.Damages, s.Hopeless, s.Repaired, s.Full, s.Refusals,
 		s.AllSlow, s.PutBack, s.Salvages, s.SalvagesCurrent, s.Unchecked, s.Time.Round(time.Second))

@@ -17,6 +17,7 @@ import (
 type File struct {
 	space
 	deferred deferredBlocks
+	recent   recentReads
 }
 
 // NewFile returns the data file in dir, which must then be formatted or opened. The sizes are in bytes. writers is the

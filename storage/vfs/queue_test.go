@@ -1,0 +1,96 @@
+//go:build linux
+
+package vfs
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"sync"
+	"syscall"
+	"testing"
+)
+
+// collected returns a queue of f, and the reads that it reports. The channel is closed when Collect returns.
+func collected(t *testing.T, f File) (ReadQueue, <-chan QueuedRead) {
+	t.Helper()
+	q := NewReadQueue(f)
+	if q == nil {
+		t.Skip("this system has no asynchronous I/O")
+	}
+	ended := make(chan QueuedRead, QueueDepth)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer close(ended)
+		q.Collect(func(reads []QueuedRead) {
+			for _, r := range reads {
+				ended <- r
+			}
+		})
+	})
+	t.Cleanup(wg.Wait)
+	return q, ended
+}
+
+// TestReadQueue: each read gets its own bytes or its own error, also one that is in flight when the queue is closed.
+func TestReadQueue(t *testing.T) {
+	each(t, func(t *testing.T, fs FS, dir string) {
+		const size = 64
+		f, want := randomFile(t, fs, dir, size, Direct)
+		q, ended := collected(t, f)
+		rng := rand.New(rand.NewPCG(1, 2))
+		for _, n := range []int{1, 2, deviceQueueMin + 1, 1, QueueDepth} {
+			reads := make([]QueuedRead, n)
+			for tag := range reads {
+				reads[tag] = QueuedRead{Range{Data: Aligned((1 + rng.IntN(8)) * DirectAlign), Offset: rng.Int64N(size+2) * DirectAlign}, tag}
+			}
+			taken := q.Submit(reads)
+			if n == QueueDepth {
+				q.Close()
+			}
+			if taken != n {
+				t.Errorf("%d of %d reads were taken", taken, n)
+			}
+			for range taken {
+				r := <-ended
+				end := int(r.Offset) + len(r.Data)
+				switch {
+				case r.Offset != reads[r.Tag].Offset:
+					t.Errorf("read %d is reported twice, or with another's offset", r.Tag)
+				case errors.Is(r.Err, syscall.EOPNOTSUPP): // the file system lacks RWF_NOWAIT
+				case end > len(want) && !errors.Is(r.Err, io.EOF), end <= len(want) && (r.Err != nil || !bytes.Equal(r.Data, want[r.Offset:end])):
+					t.Errorf("%d bytes at %d in a batch of %d: %v", len(r.Data), r.Offset, n, r.Err)
+				}
+				reads[r.Tag].Offset = -1
+			}
+		}
+		if r, more := <-ended; more {
+			t.Errorf("read %d is reported after all others", r.Tag)
+		}
+	})
+}
+
+// TestReadQueueRefuses: reads that the kernel has not taken are not reported, and do not keep the queue from ending.
+func TestReadQueueRefuses(t *testing.T) {
+	f, _ := randomFile(t, OS(), t.TempDir(), 1, Direct)
+	q, ended := collected(t, f)
+	reads := []QueuedRead{{Range{Data: Aligned(DirectAlign)}, 0}, {Range{Data: Aligned(DirectAlign), Offset: -DirectAlign}, 1}}
+	taken := q.Submit(reads) + q.Submit(reads[1:])
+	q.Close()
+	reported := 0
+	for range ended {
+		reported++
+	}
+	if taken > 1 || reported != taken {
+		t.Errorf("%d reads were taken, and %d reported", taken, reported)
+	}
+}
+
+func TestReadQueueNeedsDirect(t *testing.T) {
+	each(t, func(t *testing.T, fs FS, dir string) {
+		if f, _ := randomFile(t, fs, dir, 1, ReadOnly); NewReadQueue(f) != nil {
+			t.Error("a file with a page cache has a queue")
+		}
+	})
+}
