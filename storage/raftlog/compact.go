@@ -8,8 +8,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
 )
 
-// Compact moves the live entries of a segment only if they take up at most 1/moveShare of the segment size.
-const moveShare = 4
+// Compact moves the live entries of a segment only if they take up at most 1/moveShare of the segment size, and
+// CompactSparse only up to 1/sparseShare.
+const moveShare, sparseShare = 4, 64
 
 // moveAll is the limit with which any live entry may be moved, even one that was moved before.
 const moveAll = math.MaxInt64
@@ -52,6 +53,9 @@ type movedEntry struct {
 // An entry that cannot be read back does not fail the log, but pins its segment (Compaction.Damaged). The errors are
 // those of Append.
 func (l *Log) Compact() (Compaction, error) { return l.compact(l.opts.SegmentSize / moveShare) }
+
+// CompactSparse is like Compact, but moves far fewer entries. It suits a log whose owner can truncate the others.
+func (l *Log) CompactSparse() (Compaction, error) { return l.compact(l.opts.SegmentSize / sparseShare) }
 
 // CompactUnused is like Compact, but moves no entries: it frees only the oldest segments that have none. Reusing them
 // saves filling new spares with zeros.
@@ -186,7 +190,7 @@ func liveIn(s *segment, groups []*Group, limit int64, again bool) (states []*Gro
 		if g.mu.home == s {
 			states = append(states, g)
 		}
-		before := len(entries)
+		owner := false
 		for i := range g.mu.slots {
 			// Moved entries come first; the rest are in ascending segment order.
 			sl := g.mu.slots[i]
@@ -196,16 +200,20 @@ func liveIn(s *segment, groups []*Group, limit int64, again bool) (states []*Gro
 				}
 				break
 			}
-			movable = movable && (again || !sl.moved())
+			owner = true
 			total += int64(sl.bytes())
+			movable = movable && (again || !sl.moved()) && total <= limit
+			if !movable {
+				break
+			}
 			entries = append(entries, movedEntry{g: g, index: g.mu.trunc + 1 + uint64(i), slot: sl})
 		}
 		g.mu.RUnlock()
-		if len(entries) > before {
+		if owner {
 			owners = append(owners, g.id)
 		}
 	}
-	if !movable || total > limit {
+	if !movable {
 		return nil, nil, owners
 	}
 	return states, entries, nil

@@ -85,8 +85,9 @@
 // The entries of a group with Retain are never moved: the log grows from their oldest segment on, until the owner
 // truncates them.
 //
-// CompactUnused moves only state records. It is cheap enough to follow every checkpoint, and keeps the log from growing
-// into new files while old ones have no entries left.
+// Compact can thus add a quarter to the bytes that the log writes. CompactSparse moves at most 1/64 of a segment, and
+// CompactUnused only state records. The latter is cheap enough to follow every checkpoint, and keeps the log from
+// growing into new files while old ones have no entries left.
 //
 // The new floor is durable before a file is freed. Freed files become spares: overwriting blocks that were written
 // before needs no file system metadata update, which halves the latency of a sync. New spares are filled with zeros.

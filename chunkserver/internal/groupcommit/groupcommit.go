@@ -48,6 +48,7 @@ type Log interface {
 	Append(updates []raftlog.Update) error
 	Compact() (raftlog.Compaction, error)
 	CompactPinned() (raftlog.Compaction, error)
+	CompactSparse() (raftlog.Compaction, error)
 	CompactUnused() (raftlog.Compaction, error)
 	Summarize() error
 	Length() int
@@ -345,7 +346,7 @@ func (w *Writer) compact() {
 		return
 	}
 	steps := compactStepsMax
-	compact := w.log.Compact
+	compact := w.log.CompactSparse // most live entries are tails, which cost less to truncate than to write again
 	switch {
 	case !needed:
 		compact = w.log.CompactUnused

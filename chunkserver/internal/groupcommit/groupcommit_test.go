@@ -31,7 +31,7 @@ type fakeLog struct {
 	answer   func(updates []raftlog.Update) error
 	segments int
 	compact  raftlog.Compaction
-	// compacted counts the calls of Compact and CompactPinned, pinned those of the latter.
+	// compacted counts the calls of Compact, CompactSparse and CompactPinned, pinned those of the last.
 	compacted, pinned int
 	// unused counts the calls of CompactUnused.
 	unused int
@@ -72,6 +72,8 @@ func (l *fakeLog) CompactPinned() (raftlog.Compaction, error) {
 	l.pinned++
 	return l.Compact()
 }
+
+func (l *fakeLog) CompactSparse() (raftlog.Compaction, error) { return l.Compact() }
 
 func (l *fakeLog) CompactUnused() (raftlog.Compaction, error) {
 	l.unused++
