@@ -21,8 +21,9 @@ const (
 )
 
 // Up to sparesKept times Options.Spares freed segments are kept as spares. A log that has grown long is likely to do so
-// again, and overwriting a file costs half as much as creating one.
-const sparesKept = 4
+// again, and overwriting a file costs half as much as creating one. With the defaults, that covers the files of a
+// chunkserver's longest ordinary log: the 16 segments of log-bytes, one above that, and two spares.
+const sparesKept = 5
 
 // deletionsMax limits the files that one call deletes. Deleting a segment takes milliseconds, and a retained log frees
 // hundreds at once.

@@ -35,7 +35,7 @@ type Options struct {
 	// CacheBytes bounds the entries kept in memory, over all copysets, in bytes. Zero: 64 MiB. Negative: none.
 	CacheBytes int64
 	// Spares is the number of unused segment files to keep ready, because overwriting a used file is the fastest way to
-	// append. Freed segments are kept up to four times this number. Open creates at least one spare, which is also the
+	// append. Freed segments are kept up to five times this number. Open creates at least one spare, which is also the
 	// reserve described at NoSpaceError. Zero: 4.
 	Spares int
 	// MustExist makes Open fail with ErrNoLog instead of creating a new log. A chunkserver that has had a log before

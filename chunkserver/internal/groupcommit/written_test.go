@@ -65,6 +65,16 @@ func (s *steadyLog) truncate(id layout.CopysetID, tail uint64) {
 	s.w.write(s.t.Context(), []request{{update: raftlog.Update{Copyset: id, TruncateTo: max(s.last[id], tail) - tail}}})
 }
 
+// review notes the log's length, and prepares a spare when a chunkserver would.
+func (s *steadyLog) review() {
+	s.longest = max(s.longest, s.log.Length())
+	if s.log.NeedsSpare() {
+		if _, err := s.log.PrepareSpare(); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+}
+
 // run appends the entries of so many checkpoints, each to the copyset that pick returns.
 func (s *steadyLog) run(checkpoints int, pick func() layout.CopysetID) {
 	for range checkpoints {
@@ -77,12 +87,7 @@ func (s *steadyLog) run(checkpoints int, pick func() layout.CopysetID) {
 			}
 			s.w.write(s.t.Context(), batch)
 			s.w.compact()
-			s.longest = max(s.longest, s.log.Length())
-			if s.log.NeedsSpare() {
-				if _, err := s.log.PrepareSpare(); err != nil {
-					s.t.Fatal(err)
-				}
-			}
+			s.review()
 		}
 		var batch []request
 		for _, id := range s.log.Copysets() {
@@ -118,5 +123,23 @@ func TestWrittenBytes(t *testing.T) {
 				t.Error("the log writes too much, or is too long")
 			}
 		})
+	}
+}
+
+// TestLongLogKeepsItsFiles: a log that repeatedly exceeds its length and is then truncated completely fills no new files.
+func TestLongLogKeepsItsFiles(t *testing.T) {
+	s := newSteadyLog(t)
+	for cycle := range 3 {
+		s.filled = 0
+		for s.longest = 0; s.longest <= steadySegments; {
+			s.last[1]++
+			s.w.write(t.Context(), []request{{update: raftlog.Update{Copyset: 1, Entries: entry(s.last[1], steadySegment/8)}}})
+			s.review()
+		}
+		s.truncate(1, 0)
+		s.w.compact()
+		if s.log.Length() != 1 || cycle > 0 && s.filled >= steadySegment {
+			t.Errorf("cycle %d: %d segments are left, and %d bytes were written to spares", cycle, s.log.Length(), s.filled)
+		}
 	}
 }
