@@ -68,10 +68,15 @@ func (t *trial) prepareUnit(ctx context.Context) error {
 			return fmt.Errorf("fill: %w", err)
 		}
 	}
-	if t.opt.ageing.on && t.name == "url" {
+	if t.name != "url" {
+		return nil
+	}
+	var err error
+	t.tg.data, err = openDataFiles(t.opt.pids) // they have their size only after the fill
+	if err == nil && t.opt.ageing.on {
 		return age(ctx, t)
 	}
-	return nil
+	return err
 }
 
 // measure runs a workload under its condition.

@@ -66,22 +66,13 @@ func startTarget(ctx context.Context, opt options, name string) (target, error) 
 	case "gotgt-volume":
 		return startGotgtVolume(ctx, opt)
 	case "url":
-		return runningTarget(opt)
+		unit, err := parseURL(opt.url)
+		return target{
+			unit: unit, pids: map[string][]int{"target": opt.pids}, stop: func() error { return nil },
+			disks: opt.pids, replicas: opt.replicas,
+		}, err
 	}
 	return target{}, fmt.Errorf("unknown target %q: use ashlar, other, clear, encrypted, tgt-sync, tgt-wb, ram, tgt-ram, gotgt, gateway or gotgt-volume", name)
-}
-
-// runningTarget returns the target of -url.
-func runningTarget(opt options) (target, error) {
-	unit, err := parseURL(opt.url)
-	if err != nil {
-		return target{}, err
-	}
-	data, err := openDataFiles(opt.pids)
-	return target{
-		unit: unit, pids: map[string][]int{"target": opt.pids}, stop: func() error { return nil },
-		disks: opt.pids, replicas: opt.replicas, data: data,
-	}, err
 }
 
 // startTGT starts tgtd on a file. Its neighbour is another tgtd on the same disk.
