@@ -19,9 +19,9 @@ import (
 // afterwards. For a lone write, this is half of all context switches. On a disk that supports FUA, the kernel also
 // saves the flush.
 
-// honoursDsync reports whether the file is on a file system that is known to complete a direct AIO write with RWF_DSYNC
-// only when it is durable.
-func (o *osFile) honoursDsync() bool {
+// onExt4OrXFS reports whether the file is on a file system whose AIO is known: it completes a direct write with RWF_DSYNC
+// only when that is durable.
+func (o *osFile) onExt4OrXFS() bool {
 	var st unix.Statfs_t
 	err := o.control("statfs", func(fd int) error { return unix.Fstatfs(fd, &st) })
 	return err == nil && (st.Type == unix.EXT4_SUPER_MAGIC || st.Type == unix.XFS_SUPER_MAGIC)

@@ -90,7 +90,7 @@ func openOS(name string, mode int) (*osFile, error) {
 		return nil, err
 	}
 	o := &osFile{f: f, raw: raw, direct: mode&unix.O_DIRECT != 0}
-	o.dsync = o.direct && o.honoursDsync()
+	o.dsync = o.direct && o.onExt4OrXFS()
 	return o, nil
 }
 

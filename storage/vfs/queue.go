@@ -27,7 +27,7 @@ type ReadQueue interface {
 
 // QueueReader is implemented by files that support a ReadQueue.
 type QueueReader interface {
-	// NewReadQueue returns a queue for a file opened with Direct, or nil if the system cannot provide one.
+	// NewReadQueue returns a queue for a file opened with Direct, or nil if the system has none that is faster than the page cache.
 	NewReadQueue() ReadQueue
 }
 

@@ -37,9 +37,16 @@ type aioQueue struct {
 	ended  [QueueDepth]QueuedRead
 }
 
+// suitsQueue reports whether direct reads in a queue are faster than reads through the page cache. Other file systems than ext4
+// and XFS may refuse RWF_NOWAIT, or read within io_submit. Without cachestat, a miss of ReadCached has already started the read.
+func (o *osFile) suitsQueue() (ok bool) {
+	_ = o.raw.Control(func(fd uintptr) { _, ok = cachedPages(fd, 0, pageSize) }) // a closed file has no queue
+	return ok && o.direct && o.onExt4OrXFS()
+}
+
 // NewReadQueue implements QueueReader.
 func (o *osFile) NewReadQueue() ReadQueue {
-	if !o.direct {
+	if !o.suitsQueue() {
 		return nil
 	}
 	q := &aioQueue{file: o, event: newPollEvent(), submitted: make(chan struct{}, 1)}

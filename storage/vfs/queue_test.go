@@ -7,8 +7,8 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"os"
 	"sync"
-	"syscall"
 	"testing"
 )
 
@@ -17,7 +17,7 @@ func collected(t *testing.T, f File) (ReadQueue, <-chan QueuedRead) {
 	t.Helper()
 	q := NewReadQueue(f)
 	if q == nil {
-		t.Skip("this system has no asynchronous I/O")
+		t.Skip("this system has no read queue")
 	}
 	ended := make(chan QueuedRead, QueueDepth)
 	var wg sync.WaitGroup
@@ -58,7 +58,6 @@ func TestReadQueue(t *testing.T) {
 				switch {
 				case r.Offset != reads[r.Tag].Offset:
 					t.Errorf("read %d is reported twice, or with another's offset", r.Tag)
-				case errors.Is(r.Err, syscall.EOPNOTSUPP): // the file system lacks RWF_NOWAIT
 				case end > len(want) && !errors.Is(r.Err, io.EOF), end <= len(want) && (r.Err != nil || !bytes.Equal(r.Data, want[r.Offset:end])):
 					t.Errorf("%d bytes at %d in a batch of %d: %v", len(r.Data), r.Offset, n, r.Err)
 				}
@@ -93,4 +92,25 @@ func TestReadQueueNeedsDirect(t *testing.T) {
 			t.Error("a file with a page cache has a queue")
 		}
 	})
+}
+
+// TestReadQueueNeedsCachestat: without it, a miss in the page cache starts a read, so the disk would read each block twice.
+func TestReadQueueNeedsCachestat(t *testing.T) {
+	f, _ := randomFile(t, OS(), t.TempDir(), 1, Direct)
+	defer noCachestat.Store(noCachestat.Swap(true))
+	if NewReadQueue(f) != nil {
+		t.Error("a kernel without cachestat has a queue")
+	}
+}
+
+// TestNoReadQueueOnTmpfs: it accepts O_DIRECT, but would refuse each read of a queue.
+func TestNoReadQueueOnTmpfs(t *testing.T) {
+	dir, err := os.MkdirTemp("/dev/shm", "vfs") //nolint:usetesting // t.TempDir is on another file system
+	if err != nil {
+		t.Skip("this system has no tmpfs:", err)
+	}
+	t.Cleanup(func() { must(t, os.RemoveAll(dir)) })
+	if f, _ := randomFile(t, OS(), dir, 1, Direct); NewReadQueue(f) != nil {
+		t.Error("a file on tmpfs has a queue")
+	}
 }
