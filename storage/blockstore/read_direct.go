@@ -41,7 +41,8 @@ func (c *Copyset) Locate(ch layout.ChunkID, off, length uint32, wait bool, at *L
 	if !ok {
 		return false
 	}
-	if checkLost(ents) != nil || !c.s.file.ChooseDirect(ents) {
+	// With wait, ReadCached may have ended at the extent map, before it asked the page cache.
+	if checkLost(ents) != nil || wait && c.s.file.Cached(ents) || !c.s.file.ChooseDirect(ents) {
 		c.content.Unpin(at.slot)
 		return false
 	}

@@ -90,6 +90,16 @@ func TestLocateWaitsOnlyIfAllowed(t *testing.T) {
 	}
 }
 
+// TestLocateKeepsCachedBlocks: a read that has only waited for its extent map, or for the map's lock, does not go to the disk.
+func TestLocateKeepsCachedBlocks(t *testing.T) {
+	d := newDisk(t)
+	c, _ := mixedChunk(t, d, &readFS{FS: d.fs, cached: true})
+	if at := locate(c, chunk0, 0, 1, true); at != nil {
+		d.finish(t, at)
+		t.Error("a block in the page cache is read directly")
+	}
+}
+
 func TestFinishRejects(t *testing.T) {
 	d := newDisk(t)
 	c, want := mixedChunk(t, d, d.fs)

@@ -18,7 +18,7 @@ const (
 // ReadSpan reads and verifies the blocks of a span for a host. A large span of whole blocks bypasses the page cache,
 // unless it is cached or inherited: many clones may read the same base.
 func (b *File) ReadSpan(id layout.CopysetID, ch layout.ChunkID, sp extent.Span, ents []extent.Entry, dst []byte) error {
-	if len(ents) >= directSpanMin && b.bypasses(ents, dst) && !mostlyInherited(ents) && !b.cached(ents) {
+	if len(ents) >= directSpanMin && b.bypasses(ents, dst) && !mostlyInherited(ents) && !b.Cached(ents) {
 		return b.readSpanDirect(forHost, id, ch, sp, ents, dst)
 	}
 	return b.readSpanBuffered(id, ch, sp, ents, dst)
@@ -52,8 +52,8 @@ func mostlyInherited(ents []extent.Entry) bool {
 	return balance > 0
 }
 
-// cached reports whether blocks are in the page cache. The longest run stands for all.
-func (b *File) cached(ents []extent.Entry) bool {
+// Cached reports whether blocks are in the page cache. The longest run stands for all.
+func (b *File) Cached(ents []extent.Entry) bool {
 	var at extent.Addr
 	longest := 0
 	for len(ents) > 0 {
