@@ -30,7 +30,8 @@ if [ -z "$url" ]; then
   exit 1
 fi
 
-"$work/bench" -url "$url" -dir "$work/data" -o "$work/results" -mib 256 -rounds 1 -ramp 0 -seconds 8 -workloads rw4k-q32,rw4k-q1,rr4k-q32 &
+pids=$(cat "$work"/cluster/run/chunkserver-*.pid | xargs | tr ' ' ,)
+"$work/bench" -url "$url" -pids "$pids" -dir "$work/data" -o "$work/results" -mib 256 -rounds 1 -ramp 0 -seconds 8 -workloads rw4k-q32,rw4k-q1,rr4k-q32 &
 load=$!
 # These are the admin ports of the first chunkserver and of the gateway.
 PPROF_TMPDIR=$work $GO tool pprof -proto -symbolize=none -output "$work/cpu.pgo" \
