@@ -3,6 +3,7 @@
 package vfs
 
 import (
+	"fmt"
 	"os"
 	"sync/atomic"
 	"syscall"
@@ -37,7 +38,7 @@ func (o *osFile) ReadCached(p []byte, off int64) bool {
 	return n == len(p)
 }
 
-// readCached asks the page cache first, because RWF_NOWAIT starts reading a missing page. That costs several times as
+// readCached asks the page cache first, because RWF_NOWAIT may start reading a missing page. That costs several times as
 // much as a hit, and blocks while the disk's queue is full. Neither call sleeps, so the scheduler is not notified.
 func (t *transfer) readCached(fd int) {
 	length := int64(len(t.p))
@@ -50,6 +51,19 @@ func (t *transfer) readCached(fd int) {
 	if errno == 0 {
 		t.n = int(n)
 	}
+}
+
+// noWaitReads reports whether RWF_NOWAIT starts reading a missing page in a release of Linux. It does from 6.12 on.
+func noWaitReads(release string) bool {
+	var major, minor int
+	_, err := fmt.Sscanf(release, "%d.%d", &major, &minor)
+	return err != nil || major > 6 || major == 6 && minor >= 12
+}
+
+func kernelRelease() string {
+	var name unix.Utsname
+	_ = unix.Uname(&name) // an empty release counts as a new one
+	return unix.ByteSliceToString(name.Release[:])
 }
 
 // pages returns the number of pages that a range touches.

@@ -38,10 +38,11 @@ type aioQueue struct {
 }
 
 // suitsQueue reports whether direct reads in a queue are faster than reads through the page cache. Other file systems than ext4
-// and XFS may refuse RWF_NOWAIT, or read within io_submit. Without cachestat, a miss of ReadCached has already started the read.
+// and XFS may refuse RWF_NOWAIT, or read within io_submit. If a miss of ReadCached starts a read, the disk would read each
+// block twice.
 func (o *osFile) suitsQueue() (ok bool) {
 	_ = o.raw.Control(func(fd uintptr) { _, ok = cachedPages(fd, 0, pageSize) }) // a closed file has no queue
-	return ok && o.direct && o.onExt4OrXFS()
+	return (ok || !noWaitReads(kernelRelease())) && o.direct && o.onExt4OrXFS()
 }
 
 // NewReadQueue implements QueueReader.

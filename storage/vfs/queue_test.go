@@ -94,8 +94,16 @@ func TestReadQueueNeedsDirect(t *testing.T) {
 	})
 }
 
-// TestReadQueueNeedsCachestat: without it, a miss in the page cache starts a read, so the disk would read each block twice.
+// TestReadQueueNeedsCachestat: without it, a miss in the page cache starts a read on a new kernel, so the disk would read each block twice.
 func TestReadQueueNeedsCachestat(t *testing.T) {
+	for release, want := range map[string]bool{"5.14.0-503.el9.x86_64": false, "6.1.0-26-amd64": false, "6.11.2": false, "6.12.0": true, "7.0": true, "": true} {
+		if noWaitReads(release) != want {
+			t.Errorf("a miss starts a read on %q: %v", release, !want)
+		}
+	}
+	if !noWaitReads(kernelRelease()) {
+		return
+	}
 	f, _ := randomFile(t, OS(), t.TempDir(), 1, Direct)
 	defer noCachestat.Store(noCachestat.Swap(true))
 	if NewReadQueue(f) != nil {
