@@ -159,3 +159,43 @@ func TestLocatedBlockStays(t *testing.T) {
 		})
 	}
 }
+
+// TestLocatedBlockOutlivesItsCopyset: it is not reused either if the copyset is removed, or replaced by a raft snapshot.
+func TestLocatedBlockOutlivesItsCopyset(t *testing.T) {
+	empty := imageOf(t, create(t, newDisk(t).open(t), 1), nil)
+	for name, end := range map[string]func(t *testing.T, s *Store){
+		"removed": func(t *testing.T, s *Store) { check(t, s.Remove(1)) },
+		"replaced": func(t *testing.T, s *Store) {
+			in, err := s.NewInstaller(1)
+			check(t, err)
+			defer in.Abort()
+			_, err = in.Write(empty)
+			check(t, err)
+			_, err = in.Finish()
+			check(t, err)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newDisk(t)
+			s := d.open(t)
+			c, other := create(t, s, 1), create(t, s, 2)
+			want := selfChecked(1, 1)
+			mustWrite(t, c, chunk0, 0, want)
+			settled(t, s, c)
+
+			at := locate(c, chunk0, 0, 1, true)
+			end(t, s)
+			for round := range uint64(8) {
+				for i := range uint32(128) {
+					mustWrite(t, other, chunk0, i*layout.BlockSize, selfChecked(10+round, 1))
+				}
+				mustCommit(t, s, other.Freeze(nil))
+				s.Usage()
+			}
+			if !bytes.Equal(d.finish(t, at), want) {
+				t.Error("the block has changed during its read")
+			}
+			settled(t, s, other)
+		})
+	}
+}
