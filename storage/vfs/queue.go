@@ -3,7 +3,7 @@ package vfs
 import "sync"
 
 // QueueDepth is the most reads that a ReadQueue has in flight.
-const QueueDepth = 256
+const QueueDepth = 128
 
 // QueuedRead is a read in a ReadQueue.
 type QueuedRead struct {
