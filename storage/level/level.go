@@ -75,6 +75,8 @@ const (
 	// DiskUUIDs is the level from which every metaserver keeps the UUIDs of disks. They are written at lower levels too, so that a
 	// disk can move during an upgrade.
 	DiskUUIDs Level = 8
+	// TwoReplicas is the level of pools with two replicas: takeovers and confirmations in logs, states and the metadata.
+	TwoReplicas Level = 8
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Stamps
 )

@@ -257,7 +257,7 @@ func (x MemberChange_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MemberChange_Kind.Descriptor instead.
 func (MemberChange_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{85, 0}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{88, 0}
 }
 
 // NotActive is the detail of the FAILED_PRECONDITION error that a standby returns.
@@ -3688,8 +3688,10 @@ type Copyset struct {
 	Comparison *Comparison `protobuf:"bytes,11,opt,name=comparison,proto3" json:"comparison,omitempty"`
 	// allocated_unknown means that no leader of the copyset has reported to this metaserver.
 	AllocatedUnknown bool `protobuf:"varint,250,opt,name=allocated_unknown,json=allocatedUnknown,proto3" json:"allocated_unknown,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// two_copies is set if the copyset follows the rules for two replicas.
+	TwoCopies     *TwoCopies `protobuf:"bytes,130,opt,name=two_copies,json=twoCopies,proto3" json:"two_copies,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Copyset) Reset() {
@@ -3806,6 +3808,86 @@ func (x *Copyset) GetAllocatedUnknown() bool {
 	return false
 }
 
+func (x *Copyset) GetTwoCopies() *TwoCopies {
+	if x != nil {
+		return x.TwoCopies
+	}
+	return nil
+}
+
+// TwoCopies says which replicas of a copyset can continue without the other.
+type TwoCopies struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// current are the chunkservers whose replica has every acknowledged write. It is empty while that is unknown.
+	Current []uint64 `protobuf:"varint,1,rep,packed,name=current,proto3" json:"current,omitempty"`
+	// one_copy_since_unix_ms is the time of the takeover from which only one replica is current, or 0.
+	OneCopySinceUnixMs int64 `protobuf:"varint,2,opt,name=one_copy_since_unix_ms,json=oneCopySinceUnixMs,proto3" json:"one_copy_since_unix_ms,omitempty"`
+	// takeovers is the number of the last takeover.
+	Takeovers uint64 `protobuf:"varint,3,opt,name=takeovers,proto3" json:"takeovers,omitempty"`
+	// diverged means that two replicas have each continued alone. Only a salvage can choose between them.
+	Diverged      bool `protobuf:"varint,4,opt,name=diverged,proto3" json:"diverged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TwoCopies) Reset() {
+	*x = TwoCopies{}
+	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TwoCopies) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TwoCopies) ProtoMessage() {}
+
+func (x *TwoCopies) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TwoCopies.ProtoReflect.Descriptor instead.
+func (*TwoCopies) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *TwoCopies) GetCurrent() []uint64 {
+	if x != nil {
+		return x.Current
+	}
+	return nil
+}
+
+func (x *TwoCopies) GetOneCopySinceUnixMs() int64 {
+	if x != nil {
+		return x.OneCopySinceUnixMs
+	}
+	return 0
+}
+
+func (x *TwoCopies) GetTakeovers() uint64 {
+	if x != nil {
+		return x.Takeovers
+	}
+	return 0
+}
+
+func (x *TwoCopies) GetDiverged() bool {
+	if x != nil {
+		return x.Diverged
+	}
+	return false
+}
+
 // Comparison is the result of comparing the digests of a copyset's replicas.
 type Comparison struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3823,7 +3905,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3835,7 +3917,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[40]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3848,7 +3930,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{40}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Comparison) GetIndex() uint64 {
@@ -3909,7 +3991,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3921,7 +4003,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[41]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3934,7 +4016,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{41}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Operation) GetKind() string {
@@ -4015,7 +4097,7 @@ type ListChunkserversRequest struct {
 
 func (x *ListChunkserversRequest) Reset() {
 	*x = ListChunkserversRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4027,7 +4109,7 @@ func (x *ListChunkserversRequest) String() string {
 func (*ListChunkserversRequest) ProtoMessage() {}
 
 func (x *ListChunkserversRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[42]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4040,7 +4122,7 @@ func (x *ListChunkserversRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChunkserversRequest.ProtoReflect.Descriptor instead.
 func (*ListChunkserversRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{42}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{43}
 }
 
 type ListChunkserversReply struct {
@@ -4053,7 +4135,7 @@ type ListChunkserversReply struct {
 
 func (x *ListChunkserversReply) Reset() {
 	*x = ListChunkserversReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4065,7 +4147,7 @@ func (x *ListChunkserversReply) String() string {
 func (*ListChunkserversReply) ProtoMessage() {}
 
 func (x *ListChunkserversReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[43]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4078,7 +4160,7 @@ func (x *ListChunkserversReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChunkserversReply.ProtoReflect.Descriptor instead.
 func (*ListChunkserversReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{43}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListChunkserversReply) GetChunkservers() []*Chunkserver {
@@ -4098,7 +4180,7 @@ type ShowChunkserverRequest struct {
 
 func (x *ShowChunkserverRequest) Reset() {
 	*x = ShowChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4110,7 +4192,7 @@ func (x *ShowChunkserverRequest) String() string {
 func (*ShowChunkserverRequest) ProtoMessage() {}
 
 func (x *ShowChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[44]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4123,7 +4205,7 @@ func (x *ShowChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*ShowChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{44}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ShowChunkserverRequest) GetId() uint64 {
@@ -4148,7 +4230,7 @@ type ShowChunkserverReply struct {
 
 func (x *ShowChunkserverReply) Reset() {
 	*x = ShowChunkserverReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4160,7 +4242,7 @@ func (x *ShowChunkserverReply) String() string {
 func (*ShowChunkserverReply) ProtoMessage() {}
 
 func (x *ShowChunkserverReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[45]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4173,7 +4255,7 @@ func (x *ShowChunkserverReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowChunkserverReply.ProtoReflect.Descriptor instead.
 func (*ShowChunkserverReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{45}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ShowChunkserverReply) GetChunkserver() *Chunkserver {
@@ -4212,7 +4294,7 @@ type DamagedRange struct {
 
 func (x *DamagedRange) Reset() {
 	*x = DamagedRange{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4224,7 +4306,7 @@ func (x *DamagedRange) String() string {
 func (*DamagedRange) ProtoMessage() {}
 
 func (x *DamagedRange) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[46]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4237,7 +4319,7 @@ func (x *DamagedRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DamagedRange.ProtoReflect.Descriptor instead.
 func (*DamagedRange) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{46}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DamagedRange) GetOwner() string {
@@ -4279,7 +4361,7 @@ type DrainChunkserverRequest struct {
 
 func (x *DrainChunkserverRequest) Reset() {
 	*x = DrainChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4291,7 +4373,7 @@ func (x *DrainChunkserverRequest) String() string {
 func (*DrainChunkserverRequest) ProtoMessage() {}
 
 func (x *DrainChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[47]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4304,7 +4386,7 @@ func (x *DrainChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*DrainChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{47}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DrainChunkserverRequest) GetId() uint64 {
@@ -4345,7 +4427,7 @@ type RemoveChunkserverRequest struct {
 
 func (x *RemoveChunkserverRequest) Reset() {
 	*x = RemoveChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4357,7 +4439,7 @@ func (x *RemoveChunkserverRequest) String() string {
 func (*RemoveChunkserverRequest) ProtoMessage() {}
 
 func (x *RemoveChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[48]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4370,7 +4452,7 @@ func (x *RemoveChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*RemoveChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{48}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RemoveChunkserverRequest) GetId() uint64 {
@@ -4388,7 +4470,7 @@ type RemoveChunkserverReply struct {
 
 func (x *RemoveChunkserverReply) Reset() {
 	*x = RemoveChunkserverReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4400,7 +4482,7 @@ func (x *RemoveChunkserverReply) String() string {
 func (*RemoveChunkserverReply) ProtoMessage() {}
 
 func (x *RemoveChunkserverReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[49]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4413,7 +4495,7 @@ func (x *RemoveChunkserverReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveChunkserverReply.ProtoReflect.Descriptor instead.
 func (*RemoveChunkserverReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{49}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{50}
 }
 
 type ListGatewaysRequest struct {
@@ -4427,7 +4509,7 @@ type ListGatewaysRequest struct {
 
 func (x *ListGatewaysRequest) Reset() {
 	*x = ListGatewaysRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4439,7 +4521,7 @@ func (x *ListGatewaysRequest) String() string {
 func (*ListGatewaysRequest) ProtoMessage() {}
 
 func (x *ListGatewaysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[50]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4452,7 +4534,7 @@ func (x *ListGatewaysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGatewaysRequest.ProtoReflect.Descriptor instead.
 func (*ListGatewaysRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{50}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListGatewaysRequest) GetSettled() bool {
@@ -4472,7 +4554,7 @@ type ListGatewaysReply struct {
 
 func (x *ListGatewaysReply) Reset() {
 	*x = ListGatewaysReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4484,7 +4566,7 @@ func (x *ListGatewaysReply) String() string {
 func (*ListGatewaysReply) ProtoMessage() {}
 
 func (x *ListGatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[51]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4497,7 +4579,7 @@ func (x *ListGatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGatewaysReply.ProtoReflect.Descriptor instead.
 func (*ListGatewaysReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{51}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListGatewaysReply) GetGateways() []*Gateway {
@@ -4517,7 +4599,7 @@ type RemoveGatewayRequest struct {
 
 func (x *RemoveGatewayRequest) Reset() {
 	*x = RemoveGatewayRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4529,7 +4611,7 @@ func (x *RemoveGatewayRequest) String() string {
 func (*RemoveGatewayRequest) ProtoMessage() {}
 
 func (x *RemoveGatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[52]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4542,7 +4624,7 @@ func (x *RemoveGatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGatewayRequest.ProtoReflect.Descriptor instead.
 func (*RemoveGatewayRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{52}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RemoveGatewayRequest) GetName() string {
@@ -4560,7 +4642,7 @@ type RemoveGatewayReply struct {
 
 func (x *RemoveGatewayReply) Reset() {
 	*x = RemoveGatewayReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4572,7 +4654,7 @@ func (x *RemoveGatewayReply) String() string {
 func (*RemoveGatewayReply) ProtoMessage() {}
 
 func (x *RemoveGatewayReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[53]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4585,7 +4667,7 @@ func (x *RemoveGatewayReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveGatewayReply.ProtoReflect.Descriptor instead.
 func (*RemoveGatewayReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{53}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{54}
 }
 
 // ShowAwaitedRequest identifies a call in progress by the value of its gRPC metadata key "ashlar-request".
@@ -4599,7 +4681,7 @@ type ShowAwaitedRequest struct {
 
 func (x *ShowAwaitedRequest) Reset() {
 	*x = ShowAwaitedRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4611,7 +4693,7 @@ func (x *ShowAwaitedRequest) String() string {
 func (*ShowAwaitedRequest) ProtoMessage() {}
 
 func (x *ShowAwaitedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[54]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4624,7 +4706,7 @@ func (x *ShowAwaitedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowAwaitedRequest.ProtoReflect.Descriptor instead.
 func (*ShowAwaitedRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{54}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ShowAwaitedRequest) GetRequest() string {
@@ -4646,7 +4728,7 @@ type ShowAwaitedReply struct {
 
 func (x *ShowAwaitedReply) Reset() {
 	*x = ShowAwaitedReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4658,7 +4740,7 @@ func (x *ShowAwaitedReply) String() string {
 func (*ShowAwaitedReply) ProtoMessage() {}
 
 func (x *ShowAwaitedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[55]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4671,7 +4753,7 @@ func (x *ShowAwaitedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowAwaitedReply.ProtoReflect.Descriptor instead.
 func (*ShowAwaitedReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{55}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ShowAwaitedReply) GetAwaited() string {
@@ -4689,7 +4771,7 @@ type ListCopysetsRequest struct {
 
 func (x *ListCopysetsRequest) Reset() {
 	*x = ListCopysetsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4701,7 +4783,7 @@ func (x *ListCopysetsRequest) String() string {
 func (*ListCopysetsRequest) ProtoMessage() {}
 
 func (x *ListCopysetsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[56]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4714,7 +4796,7 @@ func (x *ListCopysetsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopysetsRequest.ProtoReflect.Descriptor instead.
 func (*ListCopysetsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{56}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{57}
 }
 
 type ListCopysetsReply struct {
@@ -4727,7 +4809,7 @@ type ListCopysetsReply struct {
 
 func (x *ListCopysetsReply) Reset() {
 	*x = ListCopysetsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4739,7 +4821,7 @@ func (x *ListCopysetsReply) String() string {
 func (*ListCopysetsReply) ProtoMessage() {}
 
 func (x *ListCopysetsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[57]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4752,7 +4834,7 @@ func (x *ListCopysetsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopysetsReply.ProtoReflect.Descriptor instead.
 func (*ListCopysetsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{57}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListCopysetsReply) GetCopysets() []*Copyset {
@@ -4772,7 +4854,7 @@ type ShowCopysetRequest struct {
 
 func (x *ShowCopysetRequest) Reset() {
 	*x = ShowCopysetRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4784,7 +4866,7 @@ func (x *ShowCopysetRequest) String() string {
 func (*ShowCopysetRequest) ProtoMessage() {}
 
 func (x *ShowCopysetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[58]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4797,7 +4879,7 @@ func (x *ShowCopysetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowCopysetRequest.ProtoReflect.Descriptor instead.
 func (*ShowCopysetRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{58}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ShowCopysetRequest) GetId() uint64 {
@@ -4822,7 +4904,7 @@ type ReplacePeerRequest struct {
 
 func (x *ReplacePeerRequest) Reset() {
 	*x = ReplacePeerRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4834,7 +4916,7 @@ func (x *ReplacePeerRequest) String() string {
 func (*ReplacePeerRequest) ProtoMessage() {}
 
 func (x *ReplacePeerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[59]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4847,7 +4929,7 @@ func (x *ReplacePeerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplacePeerRequest.ProtoReflect.Descriptor instead.
 func (*ReplacePeerRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{59}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ReplacePeerRequest) GetCopyset() uint64 {
@@ -4887,7 +4969,7 @@ type ListSessionsRequest struct {
 
 func (x *ListSessionsRequest) Reset() {
 	*x = ListSessionsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4899,7 +4981,7 @@ func (x *ListSessionsRequest) String() string {
 func (*ListSessionsRequest) ProtoMessage() {}
 
 func (x *ListSessionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[60]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4912,7 +4994,7 @@ func (x *ListSessionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessionsRequest.ProtoReflect.Descriptor instead.
 func (*ListSessionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{60}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListSessionsRequest) GetTarget() string {
@@ -4970,7 +5052,7 @@ type ListSessionsReply struct {
 
 func (x *ListSessionsReply) Reset() {
 	*x = ListSessionsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4982,7 +5064,7 @@ func (x *ListSessionsReply) String() string {
 func (*ListSessionsReply) ProtoMessage() {}
 
 func (x *ListSessionsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[61]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4995,7 +5077,7 @@ func (x *ListSessionsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSessionsReply.ProtoReflect.Descriptor instead.
 func (*ListSessionsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{61}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListSessionsReply) GetSessions() []*Session {
@@ -5093,7 +5175,7 @@ type Session struct {
 
 func (x *Session) Reset() {
 	*x = Session{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5105,7 +5187,7 @@ func (x *Session) String() string {
 func (*Session) ProtoMessage() {}
 
 func (x *Session) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[62]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5118,7 +5200,7 @@ func (x *Session) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Session.ProtoReflect.Descriptor instead.
 func (*Session) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{62}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Session) GetGateway() string {
@@ -5314,7 +5396,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5326,7 +5408,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[63]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5339,7 +5421,7 @@ func (x *Connection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connection.ProtoReflect.Descriptor instead.
 func (*Connection) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{63}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Connection) GetCid() uint32 {
@@ -5385,7 +5467,7 @@ type ClusterStatusRequest struct {
 
 func (x *ClusterStatusRequest) Reset() {
 	*x = ClusterStatusRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5397,7 +5479,7 @@ func (x *ClusterStatusRequest) String() string {
 func (*ClusterStatusRequest) ProtoMessage() {}
 
 func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[64]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5410,7 +5492,7 @@ func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{64}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{65}
 }
 
 type ClusterStatusReply struct {
@@ -5489,7 +5571,7 @@ type ClusterStatusReply struct {
 
 func (x *ClusterStatusReply) Reset() {
 	*x = ClusterStatusReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5501,7 +5583,7 @@ func (x *ClusterStatusReply) String() string {
 func (*ClusterStatusReply) ProtoMessage() {}
 
 func (x *ClusterStatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[65]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5514,7 +5596,7 @@ func (x *ClusterStatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusReply.ProtoReflect.Descriptor instead.
 func (*ClusterStatusReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{65}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ClusterStatusReply) GetClusterId() string {
@@ -5770,7 +5852,7 @@ type EtcdMember struct {
 
 func (x *EtcdMember) Reset() {
 	*x = EtcdMember{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5782,7 +5864,7 @@ func (x *EtcdMember) String() string {
 func (*EtcdMember) ProtoMessage() {}
 
 func (x *EtcdMember) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[66]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5795,7 +5877,7 @@ func (x *EtcdMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdMember.ProtoReflect.Descriptor instead.
 func (*EtcdMember) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{66}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *EtcdMember) GetEndpoint() string {
@@ -5866,7 +5948,7 @@ type Metaserver struct {
 
 func (x *Metaserver) Reset() {
 	*x = Metaserver{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5878,7 +5960,7 @@ func (x *Metaserver) String() string {
 func (*Metaserver) ProtoMessage() {}
 
 func (x *Metaserver) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[67]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5891,7 +5973,7 @@ func (x *Metaserver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metaserver.ProtoReflect.Descriptor instead.
 func (*Metaserver) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{67}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Metaserver) GetName() string {
@@ -5977,7 +6059,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5989,7 +6071,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[68]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6002,7 +6084,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{68}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Gateway) GetId() uint64 {
@@ -6132,7 +6214,7 @@ type UpgradeStatusRequest struct {
 
 func (x *UpgradeStatusRequest) Reset() {
 	*x = UpgradeStatusRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6144,7 +6226,7 @@ func (x *UpgradeStatusRequest) String() string {
 func (*UpgradeStatusRequest) ProtoMessage() {}
 
 func (x *UpgradeStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[69]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6157,7 +6239,7 @@ func (x *UpgradeStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeStatusRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{69}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{70}
 }
 
 type FinishUpgradeRequest struct {
@@ -6168,7 +6250,7 @@ type FinishUpgradeRequest struct {
 
 func (x *FinishUpgradeRequest) Reset() {
 	*x = FinishUpgradeRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6180,7 +6262,7 @@ func (x *FinishUpgradeRequest) String() string {
 func (*FinishUpgradeRequest) ProtoMessage() {}
 
 func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[70]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6193,7 +6275,7 @@ func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{70}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{71}
 }
 
 type UpgradeStatusReply struct {
@@ -6215,7 +6297,7 @@ type UpgradeStatusReply struct {
 
 func (x *UpgradeStatusReply) Reset() {
 	*x = UpgradeStatusReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6227,7 +6309,7 @@ func (x *UpgradeStatusReply) String() string {
 func (*UpgradeStatusReply) ProtoMessage() {}
 
 func (x *UpgradeStatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[71]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6240,7 +6322,7 @@ func (x *UpgradeStatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeStatusReply.ProtoReflect.Descriptor instead.
 func (*UpgradeStatusReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{71}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *UpgradeStatusReply) GetLevel() uint32 {
@@ -6305,7 +6387,7 @@ type UpgradeDaemon struct {
 
 func (x *UpgradeDaemon) Reset() {
 	*x = UpgradeDaemon{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6317,7 +6399,7 @@ func (x *UpgradeDaemon) String() string {
 func (*UpgradeDaemon) ProtoMessage() {}
 
 func (x *UpgradeDaemon) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[72]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6330,7 +6412,7 @@ func (x *UpgradeDaemon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeDaemon.ProtoReflect.Descriptor instead.
 func (*UpgradeDaemon) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{72}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *UpgradeDaemon) GetKind() string {
@@ -6412,7 +6494,7 @@ type RegisterChunkserverRequest struct {
 
 func (x *RegisterChunkserverRequest) Reset() {
 	*x = RegisterChunkserverRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6424,7 +6506,7 @@ func (x *RegisterChunkserverRequest) String() string {
 func (*RegisterChunkserverRequest) ProtoMessage() {}
 
 func (x *RegisterChunkserverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[73]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6437,7 +6519,7 @@ func (x *RegisterChunkserverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterChunkserverRequest.ProtoReflect.Descriptor instead.
 func (*RegisterChunkserverRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{73}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RegisterChunkserverRequest) GetId() uint64 {
@@ -6576,7 +6658,7 @@ type RegisterChunkserverReply struct {
 
 func (x *RegisterChunkserverReply) Reset() {
 	*x = RegisterChunkserverReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6588,7 +6670,7 @@ func (x *RegisterChunkserverReply) String() string {
 func (*RegisterChunkserverReply) ProtoMessage() {}
 
 func (x *RegisterChunkserverReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[74]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6601,7 +6683,7 @@ func (x *RegisterChunkserverReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterChunkserverReply.ProtoReflect.Descriptor instead.
 func (*RegisterChunkserverReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{74}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RegisterChunkserverReply) GetId() uint64 {
@@ -6662,14 +6744,16 @@ type ChunkserverHeartbeatRequest struct {
 	// lost are the stored lost chunkservers that the last reply did not list. Restored metadata learns of them this way.
 	Lost []uint64 `protobuf:"varint,80,rep,packed,name=lost,proto3" json:"lost,omitempty"`
 	// addresses_sum is that of the last reply whose addresses the chunkserver has applied, or 0 to ask for all addresses.
-	AddressesSum  uint64 `protobuf:"fixed64,22,opt,name=addresses_sum,json=addressesSum,proto3" json:"addresses_sum,omitempty"`
+	AddressesSum uint64 `protobuf:"fixed64,22,opt,name=addresses_sum,json=addressesSum,proto3" json:"addresses_sum,omitempty"`
+	// leaving means that the process is about to stop, and still serves. The other replica of each copyset with two should take over.
+	Leaving       bool `protobuf:"varint,130,opt,name=leaving,proto3" json:"leaving,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChunkserverHeartbeatRequest) Reset() {
 	*x = ChunkserverHeartbeatRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6681,7 +6765,7 @@ func (x *ChunkserverHeartbeatRequest) String() string {
 func (*ChunkserverHeartbeatRequest) ProtoMessage() {}
 
 func (x *ChunkserverHeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[75]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6694,7 +6778,7 @@ func (x *ChunkserverHeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkserverHeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*ChunkserverHeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{75}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ChunkserverHeartbeatRequest) GetId() uint64 {
@@ -6900,6 +6984,13 @@ func (x *ChunkserverHeartbeatRequest) GetAddressesSum() uint64 {
 	return 0
 }
 
+func (x *ChunkserverHeartbeatRequest) GetLeaving() bool {
+	if x != nil {
+		return x.Leaving
+	}
+	return false
+}
+
 type CopysetReport struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Copyset     uint64                 `protobuf:"varint,1,opt,name=copyset,proto3" json:"copyset,omitempty"`
@@ -6954,13 +7045,22 @@ type CopysetReport struct {
 	Unreadable bool `protobuf:"varint,101,opt,name=unreadable,proto3" json:"unreadable,omitempty"`
 	// unapplied_bytes is the size of the entries after applied, if that is before commit. Releases up to 0.4.0 omit it.
 	UnappliedBytes uint64 `protobuf:"varint,102,opt,name=unapplied_bytes,json=unappliedBytes,proto3" json:"unapplied_bytes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// takeover is the number of the last TakeOver that the replica has applied, or 0.
+	Takeover uint64 `protobuf:"varint,130,opt,name=takeover,proto3" json:"takeover,omitempty"`
+	// confirmed is the token of the last ConfirmMembers that it has applied since the membership of conf_version began, or 0.
+	Confirmed uint64 `protobuf:"fixed64,131,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
+	// settled means that this membership is durable on the reporter, and that no later change or takeover is in its log or on its
+	// way there, also from an order that it has accepted earlier. Releases up to 0.5.0 omit it.
+	Settled bool `protobuf:"varint,132,opt,name=settled,proto3" json:"settled,omitempty"`
+	// other_history means that the reporter is the only voter, and has heard from another leader.
+	OtherHistory  bool `protobuf:"varint,133,opt,name=other_history,json=otherHistory,proto3" json:"other_history,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CopysetReport) Reset() {
 	*x = CopysetReport{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6972,7 +7072,7 @@ func (x *CopysetReport) String() string {
 func (*CopysetReport) ProtoMessage() {}
 
 func (x *CopysetReport) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[76]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6985,7 +7085,7 @@ func (x *CopysetReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopysetReport.ProtoReflect.Descriptor instead.
 func (*CopysetReport) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{76}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CopysetReport) GetCopyset() uint64 {
@@ -7205,6 +7305,34 @@ func (x *CopysetReport) GetUnappliedBytes() uint64 {
 	return 0
 }
 
+func (x *CopysetReport) GetTakeover() uint64 {
+	if x != nil {
+		return x.Takeover
+	}
+	return 0
+}
+
+func (x *CopysetReport) GetConfirmed() uint64 {
+	if x != nil {
+		return x.Confirmed
+	}
+	return 0
+}
+
+func (x *CopysetReport) GetSettled() bool {
+	if x != nil {
+		return x.Settled
+	}
+	return false
+}
+
+func (x *CopysetReport) GetOtherHistory() bool {
+	if x != nil {
+		return x.OtherHistory
+	}
+	return false
+}
+
 // ReplicaDigest is a checksum of a replica's content at an applied index. All replicas compute one at the same index,
 // and digests of the same format must be equal.
 type ReplicaDigest struct {
@@ -7219,7 +7347,7 @@ type ReplicaDigest struct {
 
 func (x *ReplicaDigest) Reset() {
 	*x = ReplicaDigest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7231,7 +7359,7 @@ func (x *ReplicaDigest) String() string {
 func (*ReplicaDigest) ProtoMessage() {}
 
 func (x *ReplicaDigest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[77]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7244,7 +7372,7 @@ func (x *ReplicaDigest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaDigest.ProtoReflect.Descriptor instead.
 func (*ReplicaDigest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{77}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ReplicaDigest) GetIndex() uint64 {
@@ -7283,7 +7411,7 @@ type VolumeUsage struct {
 
 func (x *VolumeUsage) Reset() {
 	*x = VolumeUsage{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7295,7 +7423,7 @@ func (x *VolumeUsage) String() string {
 func (*VolumeUsage) ProtoMessage() {}
 
 func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[78]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7308,7 +7436,7 @@ func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsage.ProtoReflect.Descriptor instead.
 func (*VolumeUsage) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{78}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *VolumeUsage) GetVolume() uint64 {
@@ -7375,14 +7503,17 @@ type ChunkserverHeartbeatReply struct {
 	PurgePossible bool `protobuf:"varint,75,opt,name=purge_possible,json=purgePossible,proto3" json:"purge_possible,omitempty"`
 	// level is the cluster's feature level. The chunkserver starts to use the disk formats of that level. Releases below
 	// level 5 omit it.
-	Level         uint32 `protobuf:"varint,120,opt,name=level,proto3" json:"level,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Level uint32 `protobuf:"varint,120,opt,name=level,proto3" json:"level,omitempty"`
+	// takeovers_pending, in response to leaving, means that the chunkserver still votes in a copyset whose other replica is about
+	// to take over. A stop would pause its I/O.
+	TakeoversPending bool `protobuf:"varint,130,opt,name=takeovers_pending,json=takeoversPending,proto3" json:"takeovers_pending,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ChunkserverHeartbeatReply) Reset() {
 	*x = ChunkserverHeartbeatReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7394,7 +7525,7 @@ func (x *ChunkserverHeartbeatReply) String() string {
 func (*ChunkserverHeartbeatReply) ProtoMessage() {}
 
 func (x *ChunkserverHeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[79]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7407,7 +7538,7 @@ func (x *ChunkserverHeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkserverHeartbeatReply.ProtoReflect.Descriptor instead.
 func (*ChunkserverHeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{79}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ChunkserverHeartbeatReply) GetElectionRevision() int64 {
@@ -7501,6 +7632,13 @@ func (x *ChunkserverHeartbeatReply) GetLevel() uint32 {
 	return 0
 }
 
+func (x *ChunkserverHeartbeatReply) GetTakeoversPending() bool {
+	if x != nil {
+		return x.TakeoversPending
+	}
+	return false
+}
+
 type ChunkserverAddress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -7511,7 +7649,7 @@ type ChunkserverAddress struct {
 
 func (x *ChunkserverAddress) Reset() {
 	*x = ChunkserverAddress{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7523,7 +7661,7 @@ func (x *ChunkserverAddress) String() string {
 func (*ChunkserverAddress) ProtoMessage() {}
 
 func (x *ChunkserverAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[80]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7536,7 +7674,7 @@ func (x *ChunkserverAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkserverAddress.ProtoReflect.Descriptor instead.
 func (*ChunkserverAddress) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{80}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ChunkserverAddress) GetId() uint64 {
@@ -7566,6 +7704,8 @@ type Order struct {
 	//	*Order_Transfer
 	//	*Order_Distrust
 	//	*Order_Salvage
+	//	*Order_TakeOver
+	//	*Order_Confirm
 	Do            isOrder_Do `protobuf_oneof:"do"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7573,7 +7713,7 @@ type Order struct {
 
 func (x *Order) Reset() {
 	*x = Order{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7585,7 +7725,7 @@ func (x *Order) String() string {
 func (*Order) ProtoMessage() {}
 
 func (x *Order) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[81]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7598,7 +7738,7 @@ func (x *Order) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Order.ProtoReflect.Descriptor instead.
 func (*Order) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{81}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Order) GetCopyset() uint64 {
@@ -7669,6 +7809,24 @@ func (x *Order) GetSalvage() *SalvageCopyset {
 	return nil
 }
 
+func (x *Order) GetTakeOver() *TakeOver {
+	if x != nil {
+		if x, ok := x.Do.(*Order_TakeOver); ok {
+			return x.TakeOver
+		}
+	}
+	return nil
+}
+
+func (x *Order) GetConfirm() *ConfirmMembers {
+	if x != nil {
+		if x, ok := x.Do.(*Order_Confirm); ok {
+			return x.Confirm
+		}
+	}
+	return nil
+}
+
 type isOrder_Do interface {
 	isOrder_Do()
 }
@@ -7697,6 +7855,14 @@ type Order_Salvage struct {
 	Salvage *SalvageCopyset `protobuf:"bytes,7,opt,name=salvage,proto3,oneof"`
 }
 
+type Order_TakeOver struct {
+	TakeOver *TakeOver `protobuf:"bytes,130,opt,name=take_over,json=takeOver,proto3,oneof"`
+}
+
+type Order_Confirm struct {
+	Confirm *ConfirmMembers `protobuf:"bytes,131,opt,name=confirm,proto3,oneof"`
+}
+
 func (*Order_Create) isOrder_Do() {}
 
 func (*Order_Change) isOrder_Do() {}
@@ -7708,6 +7874,119 @@ func (*Order_Transfer) isOrder_Do() {}
 func (*Order_Distrust) isOrder_Do() {}
 
 func (*Order_Salvage) isOrder_Do() {}
+
+func (*Order_TakeOver) isOrder_Do() {}
+
+func (*Order_Confirm) isOrder_Do() {}
+
+// TakeOver makes one of two voters the only one, and the other a learner. The peer has every acknowledged write, and treats its
+// whole log as committed. The order needs feature level 8.
+type TakeOver struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// number identifies the takeover. The order does nothing unless it is higher than any in the replica's data and log.
+	Number        uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Peer          uint64 `protobuf:"varint,2,opt,name=peer,proto3" json:"peer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TakeOver) Reset() {
+	*x = TakeOver{}
+	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TakeOver) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TakeOver) ProtoMessage() {}
+
+func (x *TakeOver) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TakeOver.ProtoReflect.Descriptor instead.
+func (*TakeOver) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{83}
+}
+
+func (x *TakeOver) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *TakeOver) GetPeer() uint64 {
+	if x != nil {
+		return x.Peer
+	}
+	return 0
+}
+
+// ConfirmMembers asks the leader to commit a token under the membership of conf_version. A replica that has applied it has all
+// entries that were committed under earlier memberships. The order needs feature level 8.
+type ConfirmMembers struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ConfVersion   uint64                 `protobuf:"varint,1,opt,name=conf_version,json=confVersion,proto3" json:"conf_version,omitempty"`
+	Token         uint64                 `protobuf:"fixed64,2,opt,name=token,proto3" json:"token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmMembers) Reset() {
+	*x = ConfirmMembers{}
+	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmMembers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmMembers) ProtoMessage() {}
+
+func (x *ConfirmMembers) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmMembers.ProtoReflect.Descriptor instead.
+func (*ConfirmMembers) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{84}
+}
+
+func (x *ConfirmMembers) GetConfVersion() uint64 {
+	if x != nil {
+		return x.ConfVersion
+	}
+	return 0
+}
+
+func (x *ConfirmMembers) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
 
 // SalvageCopyset makes one peer the only voter of a copyset that has permanently lost its quorum. The peer treats its
 // whole log as committed. The copyset is then closed: it answers the requests of hosts with STATUS_BUSY until OP_OPEN.
@@ -7729,7 +8008,7 @@ type SalvageCopyset struct {
 
 func (x *SalvageCopyset) Reset() {
 	*x = SalvageCopyset{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7741,7 +8020,7 @@ func (x *SalvageCopyset) String() string {
 func (*SalvageCopyset) ProtoMessage() {}
 
 func (x *SalvageCopyset) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[82]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7754,7 +8033,7 @@ func (x *SalvageCopyset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SalvageCopyset.ProtoReflect.Descriptor instead.
 func (*SalvageCopyset) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{82}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SalvageCopyset) GetNumber() uint64 {
@@ -7804,7 +8083,7 @@ type CreatePeer struct {
 
 func (x *CreatePeer) Reset() {
 	*x = CreatePeer{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7816,7 +8095,7 @@ func (x *CreatePeer) String() string {
 func (*CreatePeer) ProtoMessage() {}
 
 func (x *CreatePeer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[83]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7829,7 +8108,7 @@ func (x *CreatePeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreatePeer.ProtoReflect.Descriptor instead.
 func (*CreatePeer) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{83}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CreatePeer) GetPeer() uint64 {
@@ -7865,7 +8144,7 @@ type ChangeMembers struct {
 
 func (x *ChangeMembers) Reset() {
 	*x = ChangeMembers{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7877,7 +8156,7 @@ func (x *ChangeMembers) String() string {
 func (*ChangeMembers) ProtoMessage() {}
 
 func (x *ChangeMembers) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[84]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7890,7 +8169,7 @@ func (x *ChangeMembers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMembers.ProtoReflect.Descriptor instead.
 func (*ChangeMembers) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{84}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ChangeMembers) GetReplaces() uint64 {
@@ -7918,7 +8197,7 @@ type MemberChange struct {
 
 func (x *MemberChange) Reset() {
 	*x = MemberChange{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7930,7 +8209,7 @@ func (x *MemberChange) String() string {
 func (*MemberChange) ProtoMessage() {}
 
 func (x *MemberChange) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[85]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7943,7 +8222,7 @@ func (x *MemberChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberChange.ProtoReflect.Descriptor instead.
 func (*MemberChange) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{85}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *MemberChange) GetPeer() uint64 {
@@ -7982,7 +8261,7 @@ type RemoveReplica struct {
 
 func (x *RemoveReplica) Reset() {
 	*x = RemoveReplica{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7994,7 +8273,7 @@ func (x *RemoveReplica) String() string {
 func (*RemoveReplica) ProtoMessage() {}
 
 func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[86]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8007,7 +8286,7 @@ func (x *RemoveReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveReplica.ProtoReflect.Descriptor instead.
 func (*RemoveReplica) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{86}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RemoveReplica) GetPeer() uint64 {
@@ -8040,7 +8319,7 @@ type TransferLeader struct {
 
 func (x *TransferLeader) Reset() {
 	*x = TransferLeader{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8052,7 +8331,7 @@ func (x *TransferLeader) String() string {
 func (*TransferLeader) ProtoMessage() {}
 
 func (x *TransferLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[87]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8065,7 +8344,7 @@ func (x *TransferLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeader.ProtoReflect.Descriptor instead.
 func (*TransferLeader) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{87}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *TransferLeader) GetPeer() uint64 {
@@ -8088,7 +8367,7 @@ type DistrustReplica struct {
 
 func (x *DistrustReplica) Reset() {
 	*x = DistrustReplica{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8100,7 +8379,7 @@ func (x *DistrustReplica) String() string {
 func (*DistrustReplica) ProtoMessage() {}
 
 func (x *DistrustReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[88]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8113,7 +8392,7 @@ func (x *DistrustReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DistrustReplica.ProtoReflect.Descriptor instead.
 func (*DistrustReplica) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{88}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *DistrustReplica) GetPeer() uint64 {
@@ -8147,7 +8426,7 @@ type RegisterGatewayRequest struct {
 
 func (x *RegisterGatewayRequest) Reset() {
 	*x = RegisterGatewayRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8159,7 +8438,7 @@ func (x *RegisterGatewayRequest) String() string {
 func (*RegisterGatewayRequest) ProtoMessage() {}
 
 func (x *RegisterGatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[89]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8172,7 +8451,7 @@ func (x *RegisterGatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterGatewayRequest.ProtoReflect.Descriptor instead.
 func (*RegisterGatewayRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{89}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RegisterGatewayRequest) GetName() string {
@@ -8229,7 +8508,7 @@ type RegisterGatewayReply struct {
 
 func (x *RegisterGatewayReply) Reset() {
 	*x = RegisterGatewayReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8241,7 +8520,7 @@ func (x *RegisterGatewayReply) String() string {
 func (*RegisterGatewayReply) ProtoMessage() {}
 
 func (x *RegisterGatewayReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[90]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8254,7 +8533,7 @@ func (x *RegisterGatewayReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterGatewayReply.ProtoReflect.Descriptor instead.
 func (*RegisterGatewayReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{90}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RegisterGatewayReply) GetId() uint64 {
@@ -8324,7 +8603,7 @@ type GatewayHeartbeatRequest struct {
 
 func (x *GatewayHeartbeatRequest) Reset() {
 	*x = GatewayHeartbeatRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8336,7 +8615,7 @@ func (x *GatewayHeartbeatRequest) String() string {
 func (*GatewayHeartbeatRequest) ProtoMessage() {}
 
 func (x *GatewayHeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[91]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8349,7 +8628,7 @@ func (x *GatewayHeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*GatewayHeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{91}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *GatewayHeartbeatRequest) GetId() uint64 {
@@ -8497,7 +8776,7 @@ type Waits struct {
 
 func (x *Waits) Reset() {
 	*x = Waits{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8509,7 +8788,7 @@ func (x *Waits) String() string {
 func (*Waits) ProtoMessage() {}
 
 func (x *Waits) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[92]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8522,7 +8801,7 @@ func (x *Waits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Waits.ProtoReflect.Descriptor instead.
 func (*Waits) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{92}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Waits) GetCommands() []*WaitingCommand {
@@ -8552,7 +8831,7 @@ type WaitingCommand struct {
 
 func (x *WaitingCommand) Reset() {
 	*x = WaitingCommand{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8564,7 +8843,7 @@ func (x *WaitingCommand) String() string {
 func (*WaitingCommand) ProtoMessage() {}
 
 func (x *WaitingCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[93]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8577,7 +8856,7 @@ func (x *WaitingCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingCommand.ProtoReflect.Descriptor instead.
 func (*WaitingCommand) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{93}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *WaitingCommand) GetVolume() uint64 {
@@ -8634,7 +8913,7 @@ type NameConflict struct {
 
 func (x *NameConflict) Reset() {
 	*x = NameConflict{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8646,7 +8925,7 @@ func (x *NameConflict) String() string {
 func (*NameConflict) ProtoMessage() {}
 
 func (x *NameConflict) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[94]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8659,7 +8938,7 @@ func (x *NameConflict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameConflict.ProtoReflect.Descriptor instead.
 func (*NameConflict) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{94}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *NameConflict) GetInitiator() string {
@@ -8686,7 +8965,7 @@ type Refused struct {
 
 func (x *Refused) Reset() {
 	*x = Refused{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8698,7 +8977,7 @@ func (x *Refused) String() string {
 func (*Refused) ProtoMessage() {}
 
 func (x *Refused) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[95]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8711,7 +8990,7 @@ func (x *Refused) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refused.ProtoReflect.Descriptor instead.
 func (*Refused) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{95}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Refused) GetVolume() uint64 {
@@ -8743,7 +9022,7 @@ type GatewayHeartbeatReply struct {
 
 func (x *GatewayHeartbeatReply) Reset() {
 	*x = GatewayHeartbeatReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8755,7 +9034,7 @@ func (x *GatewayHeartbeatReply) String() string {
 func (*GatewayHeartbeatReply) ProtoMessage() {}
 
 func (x *GatewayHeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[96]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8768,7 +9047,7 @@ func (x *GatewayHeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHeartbeatReply.ProtoReflect.Descriptor instead.
 func (*GatewayHeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{96}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *GatewayHeartbeatReply) GetIntervalMs() uint32 {
@@ -8814,7 +9093,7 @@ type VolumeSpace struct {
 
 func (x *VolumeSpace) Reset() {
 	*x = VolumeSpace{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8826,7 +9105,7 @@ func (x *VolumeSpace) String() string {
 func (*VolumeSpace) ProtoMessage() {}
 
 func (x *VolumeSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[97]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8839,7 +9118,7 @@ func (x *VolumeSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeSpace.ProtoReflect.Descriptor instead.
 func (*VolumeSpace) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{97}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *VolumeSpace) GetVolume() uint64 {
@@ -8886,7 +9165,7 @@ type ReportSessionsRequest struct {
 
 func (x *ReportSessionsRequest) Reset() {
 	*x = ReportSessionsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8898,7 +9177,7 @@ func (x *ReportSessionsRequest) String() string {
 func (*ReportSessionsRequest) ProtoMessage() {}
 
 func (x *ReportSessionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[98]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8911,7 +9190,7 @@ func (x *ReportSessionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSessionsRequest.ProtoReflect.Descriptor instead.
 func (*ReportSessionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{98}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ReportSessionsRequest) GetGateway() uint64 {
@@ -8950,7 +9229,7 @@ type ReportSessionsReply struct {
 
 func (x *ReportSessionsReply) Reset() {
 	*x = ReportSessionsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8962,7 +9241,7 @@ func (x *ReportSessionsReply) String() string {
 func (*ReportSessionsReply) ProtoMessage() {}
 
 func (x *ReportSessionsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[99]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8975,7 +9254,7 @@ func (x *ReportSessionsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportSessionsReply.ProtoReflect.Descriptor instead.
 func (*ReportSessionsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{99}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{102}
 }
 
 type WatchExportsRequest struct {
@@ -8991,7 +9270,7 @@ type WatchExportsRequest struct {
 
 func (x *WatchExportsRequest) Reset() {
 	*x = WatchExportsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9003,7 +9282,7 @@ func (x *WatchExportsRequest) String() string {
 func (*WatchExportsRequest) ProtoMessage() {}
 
 func (x *WatchExportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[100]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9016,7 +9295,7 @@ func (x *WatchExportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchExportsRequest.ProtoReflect.Descriptor instead.
 func (*WatchExportsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{100}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *WatchExportsRequest) GetGateway() uint64 {
@@ -9069,7 +9348,7 @@ type Exports struct {
 
 func (x *Exports) Reset() {
 	*x = Exports{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9081,7 +9360,7 @@ func (x *Exports) String() string {
 func (*Exports) ProtoMessage() {}
 
 func (x *Exports) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[101]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9094,7 +9373,7 @@ func (x *Exports) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exports.ProtoReflect.Descriptor instead.
 func (*Exports) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{101}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Exports) GetRevision() int64 {
@@ -9205,7 +9484,7 @@ type HostPaths struct {
 
 func (x *HostPaths) Reset() {
 	*x = HostPaths{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9217,7 +9496,7 @@ func (x *HostPaths) String() string {
 func (*HostPaths) ProtoMessage() {}
 
 func (x *HostPaths) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[102]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9230,7 +9509,7 @@ func (x *HostPaths) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostPaths.ProtoReflect.Descriptor instead.
 func (*HostPaths) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{102}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *HostPaths) GetTarget() string {
@@ -9277,7 +9556,7 @@ type ExportsGone struct {
 
 func (x *ExportsGone) Reset() {
 	*x = ExportsGone{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9289,7 +9568,7 @@ func (x *ExportsGone) String() string {
 func (*ExportsGone) ProtoMessage() {}
 
 func (x *ExportsGone) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[103]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9302,7 +9581,7 @@ func (x *ExportsGone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportsGone.ProtoReflect.Descriptor instead.
 func (*ExportsGone) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{103}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ExportsGone) GetTargets() []string {
@@ -9372,7 +9651,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9384,7 +9663,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[104]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9397,7 +9676,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{104}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *AttachRequest) GetGateway() uint64 {
@@ -9453,7 +9732,7 @@ type AttachReply struct {
 
 func (x *AttachReply) Reset() {
 	*x = AttachReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9465,7 +9744,7 @@ func (x *AttachReply) String() string {
 func (*AttachReply) ProtoMessage() {}
 
 func (x *AttachReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[105]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9478,7 +9757,7 @@ func (x *AttachReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
 func (*AttachReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{105}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *AttachReply) GetInitiatorId() uint64 {
@@ -9515,7 +9794,7 @@ type NumberRequest struct {
 
 func (x *NumberRequest) Reset() {
 	*x = NumberRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9527,7 +9806,7 @@ func (x *NumberRequest) String() string {
 func (*NumberRequest) ProtoMessage() {}
 
 func (x *NumberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[106]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9540,7 +9819,7 @@ func (x *NumberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberRequest.ProtoReflect.Descriptor instead.
 func (*NumberRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{106}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *NumberRequest) GetGateway() uint64 {
@@ -9582,7 +9861,7 @@ type NumberReply struct {
 
 func (x *NumberReply) Reset() {
 	*x = NumberReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[107]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9594,7 +9873,7 @@ func (x *NumberReply) String() string {
 func (*NumberReply) ProtoMessage() {}
 
 func (x *NumberReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[107]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9607,7 +9886,7 @@ func (x *NumberReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NumberReply.ProtoReflect.Descriptor instead.
 func (*NumberReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{107}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *NumberReply) GetInitiatorId() uint64 {
@@ -9646,7 +9925,7 @@ type BackupFile struct {
 
 func (x *BackupFile) Reset() {
 	*x = BackupFile{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[108]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9658,7 +9937,7 @@ func (x *BackupFile) String() string {
 func (*BackupFile) ProtoMessage() {}
 
 func (x *BackupFile) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[108]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9671,7 +9950,7 @@ func (x *BackupFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupFile.ProtoReflect.Descriptor instead.
 func (*BackupFile) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{108}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *BackupFile) GetClusterId() string {
@@ -9738,7 +10017,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[109]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9750,7 +10029,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[109]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9763,7 +10042,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{109}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{112}
 }
 
 type BackupReply struct {
@@ -9777,7 +10056,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[110]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9789,7 +10068,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[110]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9802,7 +10081,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{110}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -9831,7 +10110,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[111]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9843,7 +10122,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[111]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9856,7 +10135,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{111}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *RestoreRequest) GetData() []byte {
@@ -9884,7 +10163,7 @@ type RestoreReply struct {
 
 func (x *RestoreReply) Reset() {
 	*x = RestoreReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[112]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9896,7 +10175,7 @@ func (x *RestoreReply) String() string {
 func (*RestoreReply) ProtoMessage() {}
 
 func (x *RestoreReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[112]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9909,7 +10188,7 @@ func (x *RestoreReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreReply.ProtoReflect.Descriptor instead.
 func (*RestoreReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{112}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *RestoreReply) GetFile() *BackupFile {
@@ -9936,7 +10215,7 @@ type FetchRecordsRequest struct {
 
 func (x *FetchRecordsRequest) Reset() {
 	*x = FetchRecordsRequest{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[113]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9948,7 +10227,7 @@ func (x *FetchRecordsRequest) String() string {
 func (*FetchRecordsRequest) ProtoMessage() {}
 
 func (x *FetchRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[113]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9961,7 +10240,7 @@ func (x *FetchRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRecordsRequest.ProtoReflect.Descriptor instead.
 func (*FetchRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{113}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *FetchRecordsRequest) GetContent() []byte {
@@ -9982,7 +10261,7 @@ type FetchRecordsReply struct {
 
 func (x *FetchRecordsReply) Reset() {
 	*x = FetchRecordsReply{}
-	mi := &file_api_meta_v1_meta_proto_msgTypes[114]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9994,7 +10273,7 @@ func (x *FetchRecordsReply) String() string {
 func (*FetchRecordsReply) ProtoMessage() {}
 
 func (x *FetchRecordsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_meta_proto_msgTypes[114]
+	mi := &file_api_meta_v1_meta_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10007,7 +10286,7 @@ func (x *FetchRecordsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRecordsReply.ProtoReflect.Descriptor instead.
 func (*FetchRecordsReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{114}
+	return file_api_meta_v1_meta_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *FetchRecordsReply) GetFile() *BackupFile {
@@ -10317,7 +10596,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x05match\x18\x04 \x01(\x04R\x05match\x12\x0e\n" +
 	"\x02up\x18\x05 \x01(\bR\x02up\x12%\n" +
 	"\x0eneeds_snapshot\x18\x06 \x01(\bR\rneedsSnapshot\x12\x1b\n" +
-	"\tlog_bytes\x18\a \x01(\x04R\blogBytes\"\x99\x03\n" +
+	"\tlog_bytes\x18\a \x01(\x04R\blogBytes\"\xd4\x03\n" +
 	"\aCopyset\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12!\n" +
@@ -10333,7 +10612,14 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
 	"comparison\x18\v \x01(\v2\x1a.ashlar.meta.v1.ComparisonR\n" +
 	"comparison\x12,\n" +
-	"\x11allocated_unknown\x18\xfa\x01 \x01(\bR\x10allocatedUnknown\"b\n" +
+	"\x11allocated_unknown\x18\xfa\x01 \x01(\bR\x10allocatedUnknown\x129\n" +
+	"\n" +
+	"two_copies\x18\x82\x01 \x01(\v2\x19.ashlar.meta.v1.TwoCopiesR\ttwoCopies\"\x93\x01\n" +
+	"\tTwoCopies\x12\x18\n" +
+	"\acurrent\x18\x01 \x03(\x04R\acurrent\x122\n" +
+	"\x16one_copy_since_unix_ms\x18\x02 \x01(\x03R\x12oneCopySinceUnixMs\x12\x1c\n" +
+	"\ttakeovers\x18\x03 \x01(\x04R\ttakeovers\x12\x1a\n" +
+	"\bdiverged\x18\x04 \x01(\bR\bdiverged\"b\n" +
 	"\n" +
 	"Comparison\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
@@ -10568,7 +10854,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x18RegisterChunkserverReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\x83\b\n" +
+	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\x9e\b\n" +
 	"\x1bChunkserverHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
@@ -10606,7 +10892,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"lost_known\x18) \x01(\rR\tlostKnown\x12\x19\n" +
 	"\blost_sum\x18* \x01(\x04R\alostSum\x12\x12\n" +
 	"\x04lost\x18P \x03(\x04R\x04lost\x12#\n" +
-	"\raddresses_sum\x18\x16 \x01(\x06R\faddressesSum\"\xa8\b\n" +
+	"\raddresses_sum\x18\x16 \x01(\x06R\faddressesSum\x12\x19\n" +
+	"\aleaving\x18\x82\x01 \x01(\bR\aleaving\"\xa5\t\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +
@@ -10645,7 +10932,11 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
 	"unreadable\x18e \x01(\bR\n" +
 	"unreadable\x12'\n" +
-	"\x0funapplied_bytes\x18f \x01(\x04R\x0eunappliedBytes\"O\n" +
+	"\x0funapplied_bytes\x18f \x01(\x04R\x0eunappliedBytes\x12\x1b\n" +
+	"\btakeover\x18\x82\x01 \x01(\x04R\btakeover\x12\x1d\n" +
+	"\tconfirmed\x18\x83\x01 \x01(\x06R\tconfirmed\x12\x19\n" +
+	"\asettled\x18\x84\x01 \x01(\bR\asettled\x12$\n" +
+	"\rother_history\x18\x85\x01 \x01(\bR\fotherHistory\"O\n" +
 	"\rReplicaDigest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06format\x18\x02 \x01(\rR\x06format\x12\x10\n" +
@@ -10655,7 +10946,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\tallocated\x18\x02 \x01(\x04R\tallocated\x12\x12\n" +
 	"\x04kept\x18\x03 \x01(\x04R\x04kept\x12\x1a\n" +
 	"\bversions\x18\x04 \x01(\rR\bversions\x12\x14\n" +
-	"\x05based\x18\x05 \x01(\bR\x05based\"\xda\x03\n" +
+	"\x05based\x18\x05 \x01(\bR\x05based\"\x88\x04\n" +
 	"\x19ChunkserverHeartbeatReply\x12+\n" +
 	"\x11election_revision\x18\x01 \x01(\x03R\x10electionRevision\x12-\n" +
 	"\x06orders\x18\x02 \x03(\v2\x15.ashlar.meta.v1.OrderR\x06orders\x12@\n" +
@@ -10671,10 +10962,11 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\arecords\x18( \x01(\fR\arecords\x12\x12\n" +
 	"\x04lost\x18) \x03(\x04R\x04lost\x12%\n" +
 	"\x0epurge_possible\x18K \x01(\bR\rpurgePossible\x12\x14\n" +
-	"\x05level\x18x \x01(\rR\x05level\">\n" +
+	"\x05level\x18x \x01(\rR\x05level\x12,\n" +
+	"\x11takeovers_pending\x18\x82\x01 \x01(\bR\x10takeoversPending\">\n" +
 	"\x12ChunkserverAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\tR\aaddress\"\x88\x03\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xff\x03\n" +
 	"\x05Order\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x124\n" +
 	"\x06create\x18\x02 \x01(\v2\x1a.ashlar.meta.v1.CreatePeerH\x00R\x06create\x127\n" +
@@ -10682,8 +10974,16 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x06remove\x18\x04 \x01(\v2\x1d.ashlar.meta.v1.RemoveReplicaH\x00R\x06remove\x12<\n" +
 	"\btransfer\x18\x05 \x01(\v2\x1e.ashlar.meta.v1.TransferLeaderH\x00R\btransfer\x12=\n" +
 	"\bdistrust\x18\x06 \x01(\v2\x1f.ashlar.meta.v1.DistrustReplicaH\x00R\bdistrust\x12:\n" +
-	"\asalvage\x18\a \x01(\v2\x1e.ashlar.meta.v1.SalvageCopysetH\x00R\asalvageB\x04\n" +
-	"\x02do\"\x89\x01\n" +
+	"\asalvage\x18\a \x01(\v2\x1e.ashlar.meta.v1.SalvageCopysetH\x00R\asalvage\x128\n" +
+	"\ttake_over\x18\x82\x01 \x01(\v2\x18.ashlar.meta.v1.TakeOverH\x00R\btakeOver\x12;\n" +
+	"\aconfirm\x18\x83\x01 \x01(\v2\x1e.ashlar.meta.v1.ConfirmMembersH\x00R\aconfirmB\x04\n" +
+	"\x02do\"6\n" +
+	"\bTakeOver\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
+	"\x04peer\x18\x02 \x01(\x04R\x04peer\"I\n" +
+	"\x0eConfirmMembers\x12!\n" +
+	"\fconf_version\x18\x01 \x01(\x04R\vconfVersion\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x06R\x05token\"\x89\x01\n" +
 	"\x0eSalvageCopyset\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12!\n" +
@@ -11044,7 +11344,7 @@ func file_api_meta_v1_meta_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_meta_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_api_meta_v1_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 118)
+var file_api_meta_v1_meta_proto_msgTypes = make([]protoimpl.MessageInfo, 121)
 var file_api_meta_v1_meta_proto_goTypes = []any{
 	(VolumeState)(0),                      // 0: ashlar.meta.v1.VolumeState
 	(ChunkserverState)(0),                 // 1: ashlar.meta.v1.ChunkserverState
@@ -11090,272 +11390,275 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*DiskSpace)(nil),                     // 41: ashlar.meta.v1.DiskSpace
 	(*Peer)(nil),                          // 42: ashlar.meta.v1.Peer
 	(*Copyset)(nil),                       // 43: ashlar.meta.v1.Copyset
-	(*Comparison)(nil),                    // 44: ashlar.meta.v1.Comparison
-	(*Operation)(nil),                     // 45: ashlar.meta.v1.Operation
-	(*ListChunkserversRequest)(nil),       // 46: ashlar.meta.v1.ListChunkserversRequest
-	(*ListChunkserversReply)(nil),         // 47: ashlar.meta.v1.ListChunkserversReply
-	(*ShowChunkserverRequest)(nil),        // 48: ashlar.meta.v1.ShowChunkserverRequest
-	(*ShowChunkserverReply)(nil),          // 49: ashlar.meta.v1.ShowChunkserverReply
-	(*DamagedRange)(nil),                  // 50: ashlar.meta.v1.DamagedRange
-	(*DrainChunkserverRequest)(nil),       // 51: ashlar.meta.v1.DrainChunkserverRequest
-	(*RemoveChunkserverRequest)(nil),      // 52: ashlar.meta.v1.RemoveChunkserverRequest
-	(*RemoveChunkserverReply)(nil),        // 53: ashlar.meta.v1.RemoveChunkserverReply
-	(*ListGatewaysRequest)(nil),           // 54: ashlar.meta.v1.ListGatewaysRequest
-	(*ListGatewaysReply)(nil),             // 55: ashlar.meta.v1.ListGatewaysReply
-	(*RemoveGatewayRequest)(nil),          // 56: ashlar.meta.v1.RemoveGatewayRequest
-	(*RemoveGatewayReply)(nil),            // 57: ashlar.meta.v1.RemoveGatewayReply
-	(*ShowAwaitedRequest)(nil),            // 58: ashlar.meta.v1.ShowAwaitedRequest
-	(*ShowAwaitedReply)(nil),              // 59: ashlar.meta.v1.ShowAwaitedReply
-	(*ListCopysetsRequest)(nil),           // 60: ashlar.meta.v1.ListCopysetsRequest
-	(*ListCopysetsReply)(nil),             // 61: ashlar.meta.v1.ListCopysetsReply
-	(*ShowCopysetRequest)(nil),            // 62: ashlar.meta.v1.ShowCopysetRequest
-	(*ReplacePeerRequest)(nil),            // 63: ashlar.meta.v1.ReplacePeerRequest
-	(*ListSessionsRequest)(nil),           // 64: ashlar.meta.v1.ListSessionsRequest
-	(*ListSessionsReply)(nil),             // 65: ashlar.meta.v1.ListSessionsReply
-	(*Session)(nil),                       // 66: ashlar.meta.v1.Session
-	(*Connection)(nil),                    // 67: ashlar.meta.v1.Connection
-	(*ClusterStatusRequest)(nil),          // 68: ashlar.meta.v1.ClusterStatusRequest
-	(*ClusterStatusReply)(nil),            // 69: ashlar.meta.v1.ClusterStatusReply
-	(*EtcdMember)(nil),                    // 70: ashlar.meta.v1.EtcdMember
-	(*Metaserver)(nil),                    // 71: ashlar.meta.v1.Metaserver
-	(*Gateway)(nil),                       // 72: ashlar.meta.v1.Gateway
-	(*UpgradeStatusRequest)(nil),          // 73: ashlar.meta.v1.UpgradeStatusRequest
-	(*FinishUpgradeRequest)(nil),          // 74: ashlar.meta.v1.FinishUpgradeRequest
-	(*UpgradeStatusReply)(nil),            // 75: ashlar.meta.v1.UpgradeStatusReply
-	(*UpgradeDaemon)(nil),                 // 76: ashlar.meta.v1.UpgradeDaemon
-	(*RegisterChunkserverRequest)(nil),    // 77: ashlar.meta.v1.RegisterChunkserverRequest
-	(*RegisterChunkserverReply)(nil),      // 78: ashlar.meta.v1.RegisterChunkserverReply
-	(*ChunkserverHeartbeatRequest)(nil),   // 79: ashlar.meta.v1.ChunkserverHeartbeatRequest
-	(*CopysetReport)(nil),                 // 80: ashlar.meta.v1.CopysetReport
-	(*ReplicaDigest)(nil),                 // 81: ashlar.meta.v1.ReplicaDigest
-	(*VolumeUsage)(nil),                   // 82: ashlar.meta.v1.VolumeUsage
-	(*ChunkserverHeartbeatReply)(nil),     // 83: ashlar.meta.v1.ChunkserverHeartbeatReply
-	(*ChunkserverAddress)(nil),            // 84: ashlar.meta.v1.ChunkserverAddress
-	(*Order)(nil),                         // 85: ashlar.meta.v1.Order
-	(*SalvageCopyset)(nil),                // 86: ashlar.meta.v1.SalvageCopyset
-	(*CreatePeer)(nil),                    // 87: ashlar.meta.v1.CreatePeer
-	(*ChangeMembers)(nil),                 // 88: ashlar.meta.v1.ChangeMembers
-	(*MemberChange)(nil),                  // 89: ashlar.meta.v1.MemberChange
-	(*RemoveReplica)(nil),                 // 90: ashlar.meta.v1.RemoveReplica
-	(*TransferLeader)(nil),                // 91: ashlar.meta.v1.TransferLeader
-	(*DistrustReplica)(nil),               // 92: ashlar.meta.v1.DistrustReplica
-	(*RegisterGatewayRequest)(nil),        // 93: ashlar.meta.v1.RegisterGatewayRequest
-	(*RegisterGatewayReply)(nil),          // 94: ashlar.meta.v1.RegisterGatewayReply
-	(*GatewayHeartbeatRequest)(nil),       // 95: ashlar.meta.v1.GatewayHeartbeatRequest
-	(*Waits)(nil),                         // 96: ashlar.meta.v1.Waits
-	(*WaitingCommand)(nil),                // 97: ashlar.meta.v1.WaitingCommand
-	(*NameConflict)(nil),                  // 98: ashlar.meta.v1.NameConflict
-	(*Refused)(nil),                       // 99: ashlar.meta.v1.Refused
-	(*GatewayHeartbeatReply)(nil),         // 100: ashlar.meta.v1.GatewayHeartbeatReply
-	(*VolumeSpace)(nil),                   // 101: ashlar.meta.v1.VolumeSpace
-	(*ReportSessionsRequest)(nil),         // 102: ashlar.meta.v1.ReportSessionsRequest
-	(*ReportSessionsReply)(nil),           // 103: ashlar.meta.v1.ReportSessionsReply
-	(*WatchExportsRequest)(nil),           // 104: ashlar.meta.v1.WatchExportsRequest
-	(*Exports)(nil),                       // 105: ashlar.meta.v1.Exports
-	(*HostPaths)(nil),                     // 106: ashlar.meta.v1.HostPaths
-	(*ExportsGone)(nil),                   // 107: ashlar.meta.v1.ExportsGone
-	(*AttachRequest)(nil),                 // 108: ashlar.meta.v1.AttachRequest
-	(*AttachReply)(nil),                   // 109: ashlar.meta.v1.AttachReply
-	(*NumberRequest)(nil),                 // 110: ashlar.meta.v1.NumberRequest
-	(*NumberReply)(nil),                   // 111: ashlar.meta.v1.NumberReply
-	(*BackupFile)(nil),                    // 112: ashlar.meta.v1.BackupFile
-	(*BackupRequest)(nil),                 // 113: ashlar.meta.v1.BackupRequest
-	(*BackupReply)(nil),                   // 114: ashlar.meta.v1.BackupReply
-	(*RestoreRequest)(nil),                // 115: ashlar.meta.v1.RestoreRequest
-	(*RestoreReply)(nil),                  // 116: ashlar.meta.v1.RestoreReply
-	(*FetchRecordsRequest)(nil),           // 117: ashlar.meta.v1.FetchRecordsRequest
-	(*FetchRecordsReply)(nil),             // 118: ashlar.meta.v1.FetchRecordsReply
-	nil,                                   // 119: ashlar.meta.v1.Volume.LabelsEntry
-	nil,                                   // 120: ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
-	nil,                                   // 121: ashlar.meta.v1.Session.KeysEntry
-	(*Incident)(nil),                      // 122: ashlar.meta.v1.Incident
-	(*Sanitize)(nil),                      // 123: ashlar.meta.v1.Sanitize
-	(*Base)(nil),                          // 124: ashlar.meta.v1.Base
-	(*Work)(nil),                          // 125: ashlar.meta.v1.Work
-	(*LostBlocks)(nil),                    // 126: ashlar.meta.v1.LostBlocks
-	(*VolumeLimit)(nil),                   // 127: ashlar.meta.v1.VolumeLimit
-	(*BackupStatus)(nil),                  // 128: ashlar.meta.v1.BackupStatus
-	(*Binding)(nil),                       // 129: ashlar.meta.v1.Binding
-	(*BackupGap)(nil),                     // 130: ashlar.meta.v1.BackupGap
-	(*ReservationStatus)(nil),             // 131: ashlar.meta.v1.ReservationStatus
-	(*VolumeMove)(nil),                    // 132: ashlar.meta.v1.VolumeMove
-	(*BindingCredentials)(nil),            // 133: ashlar.meta.v1.BindingCredentials
-	(*DiskLocation)(nil),                  // 134: ashlar.meta.v1.DiskLocation
-	(*LostPath)(nil),                      // 135: ashlar.meta.v1.LostPath
-	(*RefusedLogin)(nil),                  // 136: ashlar.meta.v1.RefusedLogin
-	(*Alarm)(nil),                         // 137: ashlar.meta.v1.Alarm
-	(*Note)(nil),                          // 138: ashlar.meta.v1.Note
-	(*Task)(nil),                          // 139: ashlar.meta.v1.Task
-	(*UsableSpace)(nil),                   // 140: ashlar.meta.v1.UsableSpace
-	(*Machine)(nil),                       // 141: ashlar.meta.v1.Machine
-	(*Shutdown)(nil),                      // 142: ashlar.meta.v1.Shutdown
-	(*UpgradeProgress)(nil),               // 143: ashlar.meta.v1.UpgradeProgress
-	(*OkToStop)(nil),                      // 144: ashlar.meta.v1.OkToStop
-	(*DownPortal)(nil),                    // 145: ashlar.meta.v1.DownPortal
-	(*Links)(nil),                         // 146: ashlar.meta.v1.Links
-	(*Figures)(nil),                       // 147: ashlar.meta.v1.Figures
-	(*Scrubbing)(nil),                     // 148: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                       // 149: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),            // 150: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),            // 151: ashlar.meta.v1.LimitVolumeRequest
-	(*LabelVolumeRequest)(nil),            // 152: ashlar.meta.v1.LabelVolumeRequest
-	(*ShowVolumeReservationRequest)(nil),  // 153: ashlar.meta.v1.ShowVolumeReservationRequest
-	(*ClearVolumeReservationRequest)(nil), // 154: ashlar.meta.v1.ClearVolumeReservationRequest
-	(*CreateSnapshotRequest)(nil),         // 155: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 156: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),           // 157: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 158: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),            // 159: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),          // 160: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),          // 161: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),           // 162: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),            // 163: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),          // 164: ashlar.meta.v1.FlattenVolumeRequest
-	(*MoveVolumeRequest)(nil),             // 165: ashlar.meta.v1.MoveVolumeRequest
-	(*RollbackVolumeRequest)(nil),         // 166: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),            // 167: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),           // 168: ashlar.meta.v1.FinishImportRequest
-	(*OpenTransferRequest)(nil),           // 169: ashlar.meta.v1.OpenTransferRequest
-	(*AddRepositoryRequest)(nil),          // 170: ashlar.meta.v1.AddRepositoryRequest
-	(*UpdateRepositoryRequest)(nil),       // 171: ashlar.meta.v1.UpdateRepositoryRequest
-	(*ListRepositoriesRequest)(nil),       // 172: ashlar.meta.v1.ListRepositoriesRequest
-	(*RemoveRepositoryRequest)(nil),       // 173: ashlar.meta.v1.RemoveRepositoryRequest
-	(*ListWorkersRequest)(nil),            // 174: ashlar.meta.v1.ListWorkersRequest
-	(*ListJobsRequest)(nil),               // 175: ashlar.meta.v1.ListJobsRequest
-	(*ShowJobRequest)(nil),                // 176: ashlar.meta.v1.ShowJobRequest
-	(*CancelJobRequest)(nil),              // 177: ashlar.meta.v1.CancelJobRequest
-	(*CreateBackupRequest)(nil),           // 178: ashlar.meta.v1.CreateBackupRequest
-	(*ListBackupsRequest)(nil),            // 179: ashlar.meta.v1.ListBackupsRequest
-	(*ShowBackupRequest)(nil),             // 180: ashlar.meta.v1.ShowBackupRequest
-	(*VerifyBackupRequest)(nil),           // 181: ashlar.meta.v1.VerifyBackupRequest
-	(*DeleteBackupRequest)(nil),           // 182: ashlar.meta.v1.DeleteBackupRequest
-	(*PruneRepositoryRequest)(nil),        // 183: ashlar.meta.v1.PruneRepositoryRequest
-	(*RestoreBackupRequest)(nil),          // 184: ashlar.meta.v1.RestoreBackupRequest
-	(*CreateStandbyRequest)(nil),          // 185: ashlar.meta.v1.CreateStandbyRequest
-	(*ListStandbysRequest)(nil),           // 186: ashlar.meta.v1.ListStandbysRequest
-	(*TestStandbyRequest)(nil),            // 187: ashlar.meta.v1.TestStandbyRequest
-	(*PromoteStandbyRequest)(nil),         // 188: ashlar.meta.v1.PromoteStandbyRequest
-	(*DeleteStandbyRequest)(nil),          // 189: ashlar.meta.v1.DeleteStandbyRequest
-	(*RecoverClusterRequest)(nil),         // 190: ashlar.meta.v1.RecoverClusterRequest
-	(*BindVolumeRequest)(nil),             // 191: ashlar.meta.v1.BindVolumeRequest
-	(*UnbindVolumeRequest)(nil),           // 192: ashlar.meta.v1.UnbindVolumeRequest
-	(*ClusterSpaceRequest)(nil),           // 193: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),            // 194: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),              // 195: ashlar.meta.v1.ListTasksRequest
-	(*ListEventsRequest)(nil),             // 196: ashlar.meta.v1.ListEventsRequest
-	(*ListIncidentsRequest)(nil),          // 197: ashlar.meta.v1.ListIncidentsRequest
-	(*AddChannelRequest)(nil),             // 198: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),           // 199: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),          // 200: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),            // 201: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),              // 202: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),               // 203: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),             // 204: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),                // 205: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),             // 206: ashlar.meta.v1.DeletePoolRequest
-	(*ListDisksRequest)(nil),              // 207: ashlar.meta.v1.ListDisksRequest
-	(*AddDiskRequest)(nil),                // 208: ashlar.meta.v1.AddDiskRequest
-	(*RemoveDiskRequest)(nil),             // 209: ashlar.meta.v1.RemoveDiskRequest
-	(*PlanSalvageRequest)(nil),            // 210: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),                // 211: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),       // 212: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),              // 213: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),         // 214: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),           // 215: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),        // 216: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),            // 217: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),           // 218: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),           // 219: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),          // 220: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),          // 221: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),           // 222: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),            // 223: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),                // 224: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),       // 225: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),             // 226: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),           // 227: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),           // 228: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),              // 229: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),            // 230: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),             // 231: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),        // 232: ashlar.meta.v1.ResolveTransferRequest
-	(*ClearVolumeReservationReply)(nil),   // 233: ashlar.meta.v1.ClearVolumeReservationReply
-	(*CreateSnapshotReply)(nil),           // 234: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),            // 235: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                      // 236: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),           // 237: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),            // 238: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),            // 239: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),             // 240: ashlar.meta.v1.ReadSnapshotReply
-	(*MoveVolumeReply)(nil),               // 241: ashlar.meta.v1.MoveVolumeReply
-	(*WriteImportReply)(nil),              // 242: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),             // 243: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                    // 244: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),         // 245: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),         // 246: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),              // 247: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),                 // 248: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                           // 249: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),              // 250: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),               // 251: ashlar.meta.v1.ShowBackupReply
-	(*Standby)(nil),                       // 252: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),             // 253: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),              // 254: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),           // 255: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),            // 256: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),           // 257: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),               // 258: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),             // 259: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),             // 260: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),              // 261: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),                // 262: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),               // 263: ashlar.meta.v1.ListEventsReply
-	(*ListIncidentsReply)(nil),            // 264: ashlar.meta.v1.ListIncidentsReply
-	(*Channel)(nil),                       // 265: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),             // 266: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),            // 267: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),              // 268: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),                // 269: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                          // 270: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),               // 271: ashlar.meta.v1.DeletePoolReply
-	(*ListDisksReply)(nil),                // 272: ashlar.meta.v1.ListDisksReply
-	(*AddDiskReply)(nil),                  // 273: ashlar.meta.v1.AddDiskReply
-	(*Disk)(nil),                          // 274: ashlar.meta.v1.Disk
-	(*SalvagePlan)(nil),                   // 275: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),         // 276: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),                // 277: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),           // 278: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),             // 279: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),          // 280: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                   // 281: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),             // 282: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),              // 283: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                  // 284: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),               // 285: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),             // 286: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),             // 287: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),                // 288: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),              // 289: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),               // 290: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),          // 291: ashlar.meta.v1.ResolveTransferReply
+	(*TwoCopies)(nil),                     // 44: ashlar.meta.v1.TwoCopies
+	(*Comparison)(nil),                    // 45: ashlar.meta.v1.Comparison
+	(*Operation)(nil),                     // 46: ashlar.meta.v1.Operation
+	(*ListChunkserversRequest)(nil),       // 47: ashlar.meta.v1.ListChunkserversRequest
+	(*ListChunkserversReply)(nil),         // 48: ashlar.meta.v1.ListChunkserversReply
+	(*ShowChunkserverRequest)(nil),        // 49: ashlar.meta.v1.ShowChunkserverRequest
+	(*ShowChunkserverReply)(nil),          // 50: ashlar.meta.v1.ShowChunkserverReply
+	(*DamagedRange)(nil),                  // 51: ashlar.meta.v1.DamagedRange
+	(*DrainChunkserverRequest)(nil),       // 52: ashlar.meta.v1.DrainChunkserverRequest
+	(*RemoveChunkserverRequest)(nil),      // 53: ashlar.meta.v1.RemoveChunkserverRequest
+	(*RemoveChunkserverReply)(nil),        // 54: ashlar.meta.v1.RemoveChunkserverReply
+	(*ListGatewaysRequest)(nil),           // 55: ashlar.meta.v1.ListGatewaysRequest
+	(*ListGatewaysReply)(nil),             // 56: ashlar.meta.v1.ListGatewaysReply
+	(*RemoveGatewayRequest)(nil),          // 57: ashlar.meta.v1.RemoveGatewayRequest
+	(*RemoveGatewayReply)(nil),            // 58: ashlar.meta.v1.RemoveGatewayReply
+	(*ShowAwaitedRequest)(nil),            // 59: ashlar.meta.v1.ShowAwaitedRequest
+	(*ShowAwaitedReply)(nil),              // 60: ashlar.meta.v1.ShowAwaitedReply
+	(*ListCopysetsRequest)(nil),           // 61: ashlar.meta.v1.ListCopysetsRequest
+	(*ListCopysetsReply)(nil),             // 62: ashlar.meta.v1.ListCopysetsReply
+	(*ShowCopysetRequest)(nil),            // 63: ashlar.meta.v1.ShowCopysetRequest
+	(*ReplacePeerRequest)(nil),            // 64: ashlar.meta.v1.ReplacePeerRequest
+	(*ListSessionsRequest)(nil),           // 65: ashlar.meta.v1.ListSessionsRequest
+	(*ListSessionsReply)(nil),             // 66: ashlar.meta.v1.ListSessionsReply
+	(*Session)(nil),                       // 67: ashlar.meta.v1.Session
+	(*Connection)(nil),                    // 68: ashlar.meta.v1.Connection
+	(*ClusterStatusRequest)(nil),          // 69: ashlar.meta.v1.ClusterStatusRequest
+	(*ClusterStatusReply)(nil),            // 70: ashlar.meta.v1.ClusterStatusReply
+	(*EtcdMember)(nil),                    // 71: ashlar.meta.v1.EtcdMember
+	(*Metaserver)(nil),                    // 72: ashlar.meta.v1.Metaserver
+	(*Gateway)(nil),                       // 73: ashlar.meta.v1.Gateway
+	(*UpgradeStatusRequest)(nil),          // 74: ashlar.meta.v1.UpgradeStatusRequest
+	(*FinishUpgradeRequest)(nil),          // 75: ashlar.meta.v1.FinishUpgradeRequest
+	(*UpgradeStatusReply)(nil),            // 76: ashlar.meta.v1.UpgradeStatusReply
+	(*UpgradeDaemon)(nil),                 // 77: ashlar.meta.v1.UpgradeDaemon
+	(*RegisterChunkserverRequest)(nil),    // 78: ashlar.meta.v1.RegisterChunkserverRequest
+	(*RegisterChunkserverReply)(nil),      // 79: ashlar.meta.v1.RegisterChunkserverReply
+	(*ChunkserverHeartbeatRequest)(nil),   // 80: ashlar.meta.v1.ChunkserverHeartbeatRequest
+	(*CopysetReport)(nil),                 // 81: ashlar.meta.v1.CopysetReport
+	(*ReplicaDigest)(nil),                 // 82: ashlar.meta.v1.ReplicaDigest
+	(*VolumeUsage)(nil),                   // 83: ashlar.meta.v1.VolumeUsage
+	(*ChunkserverHeartbeatReply)(nil),     // 84: ashlar.meta.v1.ChunkserverHeartbeatReply
+	(*ChunkserverAddress)(nil),            // 85: ashlar.meta.v1.ChunkserverAddress
+	(*Order)(nil),                         // 86: ashlar.meta.v1.Order
+	(*TakeOver)(nil),                      // 87: ashlar.meta.v1.TakeOver
+	(*ConfirmMembers)(nil),                // 88: ashlar.meta.v1.ConfirmMembers
+	(*SalvageCopyset)(nil),                // 89: ashlar.meta.v1.SalvageCopyset
+	(*CreatePeer)(nil),                    // 90: ashlar.meta.v1.CreatePeer
+	(*ChangeMembers)(nil),                 // 91: ashlar.meta.v1.ChangeMembers
+	(*MemberChange)(nil),                  // 92: ashlar.meta.v1.MemberChange
+	(*RemoveReplica)(nil),                 // 93: ashlar.meta.v1.RemoveReplica
+	(*TransferLeader)(nil),                // 94: ashlar.meta.v1.TransferLeader
+	(*DistrustReplica)(nil),               // 95: ashlar.meta.v1.DistrustReplica
+	(*RegisterGatewayRequest)(nil),        // 96: ashlar.meta.v1.RegisterGatewayRequest
+	(*RegisterGatewayReply)(nil),          // 97: ashlar.meta.v1.RegisterGatewayReply
+	(*GatewayHeartbeatRequest)(nil),       // 98: ashlar.meta.v1.GatewayHeartbeatRequest
+	(*Waits)(nil),                         // 99: ashlar.meta.v1.Waits
+	(*WaitingCommand)(nil),                // 100: ashlar.meta.v1.WaitingCommand
+	(*NameConflict)(nil),                  // 101: ashlar.meta.v1.NameConflict
+	(*Refused)(nil),                       // 102: ashlar.meta.v1.Refused
+	(*GatewayHeartbeatReply)(nil),         // 103: ashlar.meta.v1.GatewayHeartbeatReply
+	(*VolumeSpace)(nil),                   // 104: ashlar.meta.v1.VolumeSpace
+	(*ReportSessionsRequest)(nil),         // 105: ashlar.meta.v1.ReportSessionsRequest
+	(*ReportSessionsReply)(nil),           // 106: ashlar.meta.v1.ReportSessionsReply
+	(*WatchExportsRequest)(nil),           // 107: ashlar.meta.v1.WatchExportsRequest
+	(*Exports)(nil),                       // 108: ashlar.meta.v1.Exports
+	(*HostPaths)(nil),                     // 109: ashlar.meta.v1.HostPaths
+	(*ExportsGone)(nil),                   // 110: ashlar.meta.v1.ExportsGone
+	(*AttachRequest)(nil),                 // 111: ashlar.meta.v1.AttachRequest
+	(*AttachReply)(nil),                   // 112: ashlar.meta.v1.AttachReply
+	(*NumberRequest)(nil),                 // 113: ashlar.meta.v1.NumberRequest
+	(*NumberReply)(nil),                   // 114: ashlar.meta.v1.NumberReply
+	(*BackupFile)(nil),                    // 115: ashlar.meta.v1.BackupFile
+	(*BackupRequest)(nil),                 // 116: ashlar.meta.v1.BackupRequest
+	(*BackupReply)(nil),                   // 117: ashlar.meta.v1.BackupReply
+	(*RestoreRequest)(nil),                // 118: ashlar.meta.v1.RestoreRequest
+	(*RestoreReply)(nil),                  // 119: ashlar.meta.v1.RestoreReply
+	(*FetchRecordsRequest)(nil),           // 120: ashlar.meta.v1.FetchRecordsRequest
+	(*FetchRecordsReply)(nil),             // 121: ashlar.meta.v1.FetchRecordsReply
+	nil,                                   // 122: ashlar.meta.v1.Volume.LabelsEntry
+	nil,                                   // 123: ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
+	nil,                                   // 124: ashlar.meta.v1.Session.KeysEntry
+	(*Incident)(nil),                      // 125: ashlar.meta.v1.Incident
+	(*Sanitize)(nil),                      // 126: ashlar.meta.v1.Sanitize
+	(*Base)(nil),                          // 127: ashlar.meta.v1.Base
+	(*Work)(nil),                          // 128: ashlar.meta.v1.Work
+	(*LostBlocks)(nil),                    // 129: ashlar.meta.v1.LostBlocks
+	(*VolumeLimit)(nil),                   // 130: ashlar.meta.v1.VolumeLimit
+	(*BackupStatus)(nil),                  // 131: ashlar.meta.v1.BackupStatus
+	(*Binding)(nil),                       // 132: ashlar.meta.v1.Binding
+	(*BackupGap)(nil),                     // 133: ashlar.meta.v1.BackupGap
+	(*ReservationStatus)(nil),             // 134: ashlar.meta.v1.ReservationStatus
+	(*VolumeMove)(nil),                    // 135: ashlar.meta.v1.VolumeMove
+	(*BindingCredentials)(nil),            // 136: ashlar.meta.v1.BindingCredentials
+	(*DiskLocation)(nil),                  // 137: ashlar.meta.v1.DiskLocation
+	(*LostPath)(nil),                      // 138: ashlar.meta.v1.LostPath
+	(*RefusedLogin)(nil),                  // 139: ashlar.meta.v1.RefusedLogin
+	(*Alarm)(nil),                         // 140: ashlar.meta.v1.Alarm
+	(*Note)(nil),                          // 141: ashlar.meta.v1.Note
+	(*Task)(nil),                          // 142: ashlar.meta.v1.Task
+	(*UsableSpace)(nil),                   // 143: ashlar.meta.v1.UsableSpace
+	(*Machine)(nil),                       // 144: ashlar.meta.v1.Machine
+	(*Shutdown)(nil),                      // 145: ashlar.meta.v1.Shutdown
+	(*UpgradeProgress)(nil),               // 146: ashlar.meta.v1.UpgradeProgress
+	(*OkToStop)(nil),                      // 147: ashlar.meta.v1.OkToStop
+	(*DownPortal)(nil),                    // 148: ashlar.meta.v1.DownPortal
+	(*Links)(nil),                         // 149: ashlar.meta.v1.Links
+	(*Figures)(nil),                       // 150: ashlar.meta.v1.Figures
+	(*Scrubbing)(nil),                     // 151: ashlar.meta.v1.Scrubbing
+	(*Traffic)(nil),                       // 152: ashlar.meta.v1.Traffic
+	(*VolumeReservations)(nil),            // 153: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),            // 154: ashlar.meta.v1.LimitVolumeRequest
+	(*LabelVolumeRequest)(nil),            // 155: ashlar.meta.v1.LabelVolumeRequest
+	(*ShowVolumeReservationRequest)(nil),  // 156: ashlar.meta.v1.ShowVolumeReservationRequest
+	(*ClearVolumeReservationRequest)(nil), // 157: ashlar.meta.v1.ClearVolumeReservationRequest
+	(*CreateSnapshotRequest)(nil),         // 158: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 159: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),           // 160: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 161: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),            // 162: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),          // 163: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),          // 164: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),           // 165: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),            // 166: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),          // 167: ashlar.meta.v1.FlattenVolumeRequest
+	(*MoveVolumeRequest)(nil),             // 168: ashlar.meta.v1.MoveVolumeRequest
+	(*RollbackVolumeRequest)(nil),         // 169: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),            // 170: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),           // 171: ashlar.meta.v1.FinishImportRequest
+	(*OpenTransferRequest)(nil),           // 172: ashlar.meta.v1.OpenTransferRequest
+	(*AddRepositoryRequest)(nil),          // 173: ashlar.meta.v1.AddRepositoryRequest
+	(*UpdateRepositoryRequest)(nil),       // 174: ashlar.meta.v1.UpdateRepositoryRequest
+	(*ListRepositoriesRequest)(nil),       // 175: ashlar.meta.v1.ListRepositoriesRequest
+	(*RemoveRepositoryRequest)(nil),       // 176: ashlar.meta.v1.RemoveRepositoryRequest
+	(*ListWorkersRequest)(nil),            // 177: ashlar.meta.v1.ListWorkersRequest
+	(*ListJobsRequest)(nil),               // 178: ashlar.meta.v1.ListJobsRequest
+	(*ShowJobRequest)(nil),                // 179: ashlar.meta.v1.ShowJobRequest
+	(*CancelJobRequest)(nil),              // 180: ashlar.meta.v1.CancelJobRequest
+	(*CreateBackupRequest)(nil),           // 181: ashlar.meta.v1.CreateBackupRequest
+	(*ListBackupsRequest)(nil),            // 182: ashlar.meta.v1.ListBackupsRequest
+	(*ShowBackupRequest)(nil),             // 183: ashlar.meta.v1.ShowBackupRequest
+	(*VerifyBackupRequest)(nil),           // 184: ashlar.meta.v1.VerifyBackupRequest
+	(*DeleteBackupRequest)(nil),           // 185: ashlar.meta.v1.DeleteBackupRequest
+	(*PruneRepositoryRequest)(nil),        // 186: ashlar.meta.v1.PruneRepositoryRequest
+	(*RestoreBackupRequest)(nil),          // 187: ashlar.meta.v1.RestoreBackupRequest
+	(*CreateStandbyRequest)(nil),          // 188: ashlar.meta.v1.CreateStandbyRequest
+	(*ListStandbysRequest)(nil),           // 189: ashlar.meta.v1.ListStandbysRequest
+	(*TestStandbyRequest)(nil),            // 190: ashlar.meta.v1.TestStandbyRequest
+	(*PromoteStandbyRequest)(nil),         // 191: ashlar.meta.v1.PromoteStandbyRequest
+	(*DeleteStandbyRequest)(nil),          // 192: ashlar.meta.v1.DeleteStandbyRequest
+	(*RecoverClusterRequest)(nil),         // 193: ashlar.meta.v1.RecoverClusterRequest
+	(*BindVolumeRequest)(nil),             // 194: ashlar.meta.v1.BindVolumeRequest
+	(*UnbindVolumeRequest)(nil),           // 195: ashlar.meta.v1.UnbindVolumeRequest
+	(*ClusterSpaceRequest)(nil),           // 196: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),            // 197: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),              // 198: ashlar.meta.v1.ListTasksRequest
+	(*ListEventsRequest)(nil),             // 199: ashlar.meta.v1.ListEventsRequest
+	(*ListIncidentsRequest)(nil),          // 200: ashlar.meta.v1.ListIncidentsRequest
+	(*AddChannelRequest)(nil),             // 201: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),           // 202: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),          // 203: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),            // 204: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),              // 205: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),               // 206: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),             // 207: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),                // 208: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),             // 209: ashlar.meta.v1.DeletePoolRequest
+	(*ListDisksRequest)(nil),              // 210: ashlar.meta.v1.ListDisksRequest
+	(*AddDiskRequest)(nil),                // 211: ashlar.meta.v1.AddDiskRequest
+	(*RemoveDiskRequest)(nil),             // 212: ashlar.meta.v1.RemoveDiskRequest
+	(*PlanSalvageRequest)(nil),            // 213: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),                // 214: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),       // 215: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),              // 216: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),         // 217: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),           // 218: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),        // 219: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),            // 220: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),           // 221: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),           // 222: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),          // 223: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),          // 224: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),           // 225: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),            // 226: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),                // 227: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),       // 228: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),             // 229: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),           // 230: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),           // 231: ashlar.meta.v1.ReportWorkerRequest
+	(*ClaimWorkRequest)(nil),              // 232: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),            // 233: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),             // 234: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),        // 235: ashlar.meta.v1.ResolveTransferRequest
+	(*ClearVolumeReservationReply)(nil),   // 236: ashlar.meta.v1.ClearVolumeReservationReply
+	(*CreateSnapshotReply)(nil),           // 237: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),            // 238: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                      // 239: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),           // 240: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),            // 241: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),            // 242: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),             // 243: ashlar.meta.v1.ReadSnapshotReply
+	(*MoveVolumeReply)(nil),               // 244: ashlar.meta.v1.MoveVolumeReply
+	(*WriteImportReply)(nil),              // 245: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),             // 246: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                    // 247: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),         // 248: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),         // 249: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),              // 250: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),                 // 251: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                           // 252: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),              // 253: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),               // 254: ashlar.meta.v1.ShowBackupReply
+	(*Standby)(nil),                       // 255: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),             // 256: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),              // 257: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),           // 258: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),            // 259: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),           // 260: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),               // 261: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),             // 262: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),             // 263: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),              // 264: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),                // 265: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),               // 266: ashlar.meta.v1.ListEventsReply
+	(*ListIncidentsReply)(nil),            // 267: ashlar.meta.v1.ListIncidentsReply
+	(*Channel)(nil),                       // 268: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),             // 269: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),            // 270: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),              // 271: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),                // 272: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                          // 273: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),               // 274: ashlar.meta.v1.DeletePoolReply
+	(*ListDisksReply)(nil),                // 275: ashlar.meta.v1.ListDisksReply
+	(*AddDiskReply)(nil),                  // 276: ashlar.meta.v1.AddDiskReply
+	(*Disk)(nil),                          // 277: ashlar.meta.v1.Disk
+	(*SalvagePlan)(nil),                   // 278: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),         // 279: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),                // 280: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),           // 281: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),             // 282: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),          // 283: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                   // 284: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),             // 285: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),              // 286: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                  // 287: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),               // 288: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),             // 289: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),             // 290: ashlar.meta.v1.ReportWorkerReply
+	(*ClaimWorkReply)(nil),                // 291: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),              // 292: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),               // 293: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),          // 294: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
-	122, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
+	125, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
 	7,   // 1: ashlar.meta.v1.Volume.ranges:type_name -> ashlar.meta.v1.Range
 	0,   // 2: ashlar.meta.v1.Volume.state:type_name -> ashlar.meta.v1.VolumeState
 	8,   // 3: ashlar.meta.v1.Volume.attachments:type_name -> ashlar.meta.v1.Attachment
-	123, // 4: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
-	124, // 5: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
-	125, // 6: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
-	126, // 7: ashlar.meta.v1.Volume.lost:type_name -> ashlar.meta.v1.LostBlocks
-	127, // 8: ashlar.meta.v1.Volume.limit:type_name -> ashlar.meta.v1.VolumeLimit
-	128, // 9: ashlar.meta.v1.Volume.backups:type_name -> ashlar.meta.v1.BackupStatus
-	129, // 10: ashlar.meta.v1.Volume.bindings:type_name -> ashlar.meta.v1.Binding
-	119, // 11: ashlar.meta.v1.Volume.labels:type_name -> ashlar.meta.v1.Volume.LabelsEntry
-	130, // 12: ashlar.meta.v1.Volume.backup_gap:type_name -> ashlar.meta.v1.BackupGap
-	131, // 13: ashlar.meta.v1.Volume.reservation:type_name -> ashlar.meta.v1.ReservationStatus
-	132, // 14: ashlar.meta.v1.Volume.move:type_name -> ashlar.meta.v1.VolumeMove
-	120, // 15: ashlar.meta.v1.CreateVolumeRequest.labels:type_name -> ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
+	126, // 4: ashlar.meta.v1.Volume.sanitize:type_name -> ashlar.meta.v1.Sanitize
+	127, // 5: ashlar.meta.v1.Volume.base:type_name -> ashlar.meta.v1.Base
+	128, // 6: ashlar.meta.v1.Volume.work:type_name -> ashlar.meta.v1.Work
+	129, // 7: ashlar.meta.v1.Volume.lost:type_name -> ashlar.meta.v1.LostBlocks
+	130, // 8: ashlar.meta.v1.Volume.limit:type_name -> ashlar.meta.v1.VolumeLimit
+	131, // 9: ashlar.meta.v1.Volume.backups:type_name -> ashlar.meta.v1.BackupStatus
+	132, // 10: ashlar.meta.v1.Volume.bindings:type_name -> ashlar.meta.v1.Binding
+	122, // 11: ashlar.meta.v1.Volume.labels:type_name -> ashlar.meta.v1.Volume.LabelsEntry
+	133, // 12: ashlar.meta.v1.Volume.backup_gap:type_name -> ashlar.meta.v1.BackupGap
+	134, // 13: ashlar.meta.v1.Volume.reservation:type_name -> ashlar.meta.v1.ReservationStatus
+	135, // 14: ashlar.meta.v1.Volume.move:type_name -> ashlar.meta.v1.VolumeMove
+	123, // 15: ashlar.meta.v1.CreateVolumeRequest.labels:type_name -> ashlar.meta.v1.CreateVolumeRequest.LabelsEntry
 	6,   // 16: ashlar.meta.v1.ListVolumesReply.volumes:type_name -> ashlar.meta.v1.Volume
 	21,  // 17: ashlar.meta.v1.Target.luns:type_name -> ashlar.meta.v1.LUN
 	22,  // 18: ashlar.meta.v1.Target.initiators:type_name -> ashlar.meta.v1.Initiator
@@ -11363,355 +11666,358 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	19,  // 20: ashlar.meta.v1.ListTargetsReply.targets:type_name -> ashlar.meta.v1.Target
 	22,  // 21: ashlar.meta.v1.AllowInitiatorRequest.initiator:type_name -> ashlar.meta.v1.Initiator
 	34,  // 22: ashlar.meta.v1.AllowHostsRequest.hosts:type_name -> ashlar.meta.v1.Host
-	133, // 23: ashlar.meta.v1.AllowHostsRequest.credentials:type_name -> ashlar.meta.v1.BindingCredentials
+	136, // 23: ashlar.meta.v1.AllowHostsRequest.credentials:type_name -> ashlar.meta.v1.BindingCredentials
 	22,  // 24: ashlar.meta.v1.ShowHostSecretsReply.initiators:type_name -> ashlar.meta.v1.Initiator
 	20,  // 25: ashlar.meta.v1.RedirectTargetRequest.redirect:type_name -> ashlar.meta.v1.Redirect
 	1,   // 26: ashlar.meta.v1.Chunkserver.state:type_name -> ashlar.meta.v1.ChunkserverState
 	40,  // 27: ashlar.meta.v1.Chunkserver.disk:type_name -> ashlar.meta.v1.DiskHealth
 	41,  // 28: ashlar.meta.v1.Chunkserver.space:type_name -> ashlar.meta.v1.DiskSpace
-	134, // 29: ashlar.meta.v1.Chunkserver.location:type_name -> ashlar.meta.v1.DiskLocation
+	137, // 29: ashlar.meta.v1.Chunkserver.location:type_name -> ashlar.meta.v1.DiskLocation
 	2,   // 30: ashlar.meta.v1.Peer.role:type_name -> ashlar.meta.v1.PeerRole
 	42,  // 31: ashlar.meta.v1.Copyset.peers:type_name -> ashlar.meta.v1.Peer
-	45,  // 32: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
-	44,  // 33: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
-	39,  // 34: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	39,  // 35: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
-	43,  // 36: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	50,  // 37: ashlar.meta.v1.ShowChunkserverReply.damaged:type_name -> ashlar.meta.v1.DamagedRange
-	72,  // 38: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	43,  // 39: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
-	66,  // 40: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
-	135, // 41: ashlar.meta.v1.ListSessionsReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	136, // 42: ashlar.meta.v1.ListSessionsReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	67,  // 43: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
-	121, // 44: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
-	71,  // 45: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
-	39,  // 46: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
-	72,  // 47: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
-	70,  // 48: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
-	137, // 49: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
-	122, // 50: ashlar.meta.v1.ClusterStatusReply.incidents:type_name -> ashlar.meta.v1.Incident
-	138, // 51: ashlar.meta.v1.ClusterStatusReply.notes_with_actions:type_name -> ashlar.meta.v1.Note
-	139, // 52: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
-	140, // 53: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
-	141, // 54: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
-	71,  // 55: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
-	135, // 56: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
-	142, // 57: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
-	143, // 58: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
-	136, // 59: ashlar.meta.v1.ClusterStatusReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	144, // 60: ashlar.meta.v1.ClusterStatusReply.ok_to_stop:type_name -> ashlar.meta.v1.OkToStop
-	145, // 61: ashlar.meta.v1.Gateway.down_portals:type_name -> ashlar.meta.v1.DownPortal
-	76,  // 62: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
-	143, // 63: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
-	134, // 64: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	80,  // 65: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
-	40,  // 66: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
-	41,  // 67: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
-	146, // 68: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	147, // 69: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
-	148, // 70: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
-	134, // 71: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	42,  // 72: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	82,  // 73: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	81,  // 74: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	85,  // 75: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	84,  // 76: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	87,  // 77: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	88,  // 78: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	90,  // 79: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	91,  // 80: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	92,  // 81: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	86,  // 82: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	42,  // 83: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	89,  // 84: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 85: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	81,  // 86: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	146, // 87: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	149, // 88: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	99,  // 89: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	98,  // 90: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	145, // 91: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
-	96,  // 92: ashlar.meta.v1.GatewayHeartbeatRequest.waits:type_name -> ashlar.meta.v1.Waits
-	97,  // 93: ashlar.meta.v1.Waits.commands:type_name -> ashlar.meta.v1.WaitingCommand
-	101, // 94: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	66,  // 95: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	135, // 96: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
-	136, // 97: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	19,  // 98: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	6,   // 99: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	43,  // 100: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	84,  // 101: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	72,  // 102: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	150, // 103: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	107, // 104: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	106, // 105: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
-	112, // 106: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	112, // 107: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	112, // 108: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	9,   // 109: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	10,  // 110: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	12,  // 111: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	13,  // 112: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	16,  // 113: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	18,  // 114: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	15,  // 115: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	151, // 116: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	152, // 117: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
-	14,  // 118: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	153, // 119: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
-	154, // 120: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
-	155, // 121: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	156, // 122: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	157, // 123: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	158, // 124: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	159, // 125: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	160, // 126: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	161, // 127: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	162, // 128: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	163, // 129: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	164, // 130: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	165, // 131: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
-	166, // 132: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	9,   // 133: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	167, // 134: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	168, // 135: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	169, // 136: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
-	170, // 137: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
-	171, // 138: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
-	172, // 139: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
-	173, // 140: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
-	174, // 141: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
-	175, // 142: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
-	176, // 143: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
-	177, // 144: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
-	178, // 145: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
-	179, // 146: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
-	180, // 147: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
-	181, // 148: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
-	182, // 149: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
-	183, // 150: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
-	184, // 151: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
-	185, // 152: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
-	186, // 153: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
-	187, // 154: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
-	188, // 155: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
-	189, // 156: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
-	190, // 157: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
-	191, // 158: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
-	192, // 159: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
-	23,  // 160: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	24,  // 161: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	26,  // 162: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	27,  // 163: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	29,  // 164: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	30,  // 165: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
-	31,  // 166: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	32,  // 167: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	33,  // 168: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
-	35,  // 169: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
-	37,  // 170: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	38,  // 171: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	64,  // 172: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	68,  // 173: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	193, // 174: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	194, // 175: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	195, // 176: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	196, // 177: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	197, // 178: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
-	198, // 179: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	199, // 180: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	200, // 181: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	201, // 182: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	202, // 183: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	203, // 184: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	204, // 185: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	205, // 186: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	206, // 187: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	46,  // 188: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	48,  // 189: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	51,  // 190: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	207, // 191: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
-	208, // 192: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
-	209, // 193: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
-	52,  // 194: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	210, // 195: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	211, // 196: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	54,  // 197: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	56,  // 198: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	212, // 199: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	213, // 200: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	214, // 201: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	215, // 202: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	216, // 203: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	60,  // 204: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	62,  // 205: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	63,  // 206: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	58,  // 207: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	73,  // 208: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	74,  // 209: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	217, // 210: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	218, // 211: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	219, // 212: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	220, // 213: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	221, // 214: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	222, // 215: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	113, // 216: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	115, // 217: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	77,  // 218: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	79,  // 219: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	93,  // 220: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	93,  // 221: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	95,  // 222: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	102, // 223: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	223, // 224: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	104, // 225: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	108, // 226: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	110, // 227: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	224, // 228: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	225, // 229: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	226, // 230: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	227, // 231: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	117, // 232: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	228, // 233: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	229, // 234: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	230, // 235: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	231, // 236: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	232, // 237: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	6,   // 238: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	11,  // 239: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	6,   // 240: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 241: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	17,  // 242: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	6,   // 243: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 244: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 245: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 246: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 247: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	131, // 248: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
-	233, // 249: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
-	234, // 250: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	235, // 251: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	236, // 252: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	237, // 253: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	238, // 254: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	238, // 255: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	239, // 256: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	240, // 257: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	6,   // 258: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 259: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	241, // 260: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
-	6,   // 261: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 262: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	242, // 263: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	6,   // 264: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	243, // 265: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	244, // 266: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	244, // 267: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	245, // 268: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	246, // 269: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	247, // 270: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	248, // 271: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	249, // 272: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	249, // 273: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	249, // 274: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	250, // 275: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	251, // 276: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	249, // 277: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	249, // 278: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	249, // 279: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	249, // 280: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	252, // 281: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	253, // 282: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	254, // 283: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	255, // 284: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	256, // 285: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	257, // 286: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	258, // 287: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	259, // 288: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	19,  // 289: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	25,  // 290: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	19,  // 291: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	28,  // 292: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	19,  // 293: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 294: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
-	19,  // 295: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 296: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 297: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
-	36,  // 298: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
-	19,  // 299: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 300: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	65,  // 301: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	69,  // 302: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	260, // 303: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	261, // 304: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	262, // 305: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	263, // 306: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	264, // 307: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
-	265, // 308: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	266, // 309: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	267, // 310: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	268, // 311: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	269, // 312: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	270, // 313: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	270, // 314: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	270, // 315: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	271, // 316: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	47,  // 317: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	49,  // 318: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	39,  // 319: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	272, // 320: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
-	273, // 321: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
-	274, // 322: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
-	53,  // 323: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	275, // 324: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	275, // 325: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	55,  // 326: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	57,  // 327: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	276, // 328: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	277, // 329: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	278, // 330: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	279, // 331: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	280, // 332: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	61,  // 333: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	43,  // 334: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	43,  // 335: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	59,  // 336: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	75,  // 337: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	75,  // 338: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	281, // 339: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	143, // 340: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	143, // 341: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	143, // 342: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	143, // 343: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	282, // 344: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	114, // 345: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	116, // 346: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	78,  // 347: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	83,  // 348: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	94,  // 349: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	94,  // 350: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	100, // 351: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	103, // 352: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	283, // 353: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	105, // 354: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	109, // 355: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	111, // 356: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	284, // 357: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	150, // 358: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	285, // 359: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	286, // 360: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	118, // 361: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	287, // 362: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	288, // 363: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	289, // 364: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	290, // 365: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	291, // 366: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	238, // [238:367] is the sub-list for method output_type
-	109, // [109:238] is the sub-list for method input_type
-	109, // [109:109] is the sub-list for extension type_name
-	109, // [109:109] is the sub-list for extension extendee
-	0,   // [0:109] is the sub-list for field type_name
+	46,  // 32: ashlar.meta.v1.Copyset.operation:type_name -> ashlar.meta.v1.Operation
+	45,  // 33: ashlar.meta.v1.Copyset.comparison:type_name -> ashlar.meta.v1.Comparison
+	44,  // 34: ashlar.meta.v1.Copyset.two_copies:type_name -> ashlar.meta.v1.TwoCopies
+	39,  // 35: ashlar.meta.v1.ListChunkserversReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	39,  // 36: ashlar.meta.v1.ShowChunkserverReply.chunkserver:type_name -> ashlar.meta.v1.Chunkserver
+	43,  // 37: ashlar.meta.v1.ShowChunkserverReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	51,  // 38: ashlar.meta.v1.ShowChunkserverReply.damaged:type_name -> ashlar.meta.v1.DamagedRange
+	73,  // 39: ashlar.meta.v1.ListGatewaysReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	43,  // 40: ashlar.meta.v1.ListCopysetsReply.copysets:type_name -> ashlar.meta.v1.Copyset
+	67,  // 41: ashlar.meta.v1.ListSessionsReply.sessions:type_name -> ashlar.meta.v1.Session
+	138, // 42: ashlar.meta.v1.ListSessionsReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
+	139, // 43: ashlar.meta.v1.ListSessionsReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	68,  // 44: ashlar.meta.v1.Session.connections:type_name -> ashlar.meta.v1.Connection
+	124, // 45: ashlar.meta.v1.Session.keys:type_name -> ashlar.meta.v1.Session.KeysEntry
+	72,  // 46: ashlar.meta.v1.ClusterStatusReply.metaservers:type_name -> ashlar.meta.v1.Metaserver
+	39,  // 47: ashlar.meta.v1.ClusterStatusReply.chunkservers:type_name -> ashlar.meta.v1.Chunkserver
+	73,  // 48: ashlar.meta.v1.ClusterStatusReply.gateways:type_name -> ashlar.meta.v1.Gateway
+	71,  // 49: ashlar.meta.v1.ClusterStatusReply.etcd:type_name -> ashlar.meta.v1.EtcdMember
+	140, // 50: ashlar.meta.v1.ClusterStatusReply.alarms:type_name -> ashlar.meta.v1.Alarm
+	125, // 51: ashlar.meta.v1.ClusterStatusReply.incidents:type_name -> ashlar.meta.v1.Incident
+	141, // 52: ashlar.meta.v1.ClusterStatusReply.notes_with_actions:type_name -> ashlar.meta.v1.Note
+	142, // 53: ashlar.meta.v1.ClusterStatusReply.tasks:type_name -> ashlar.meta.v1.Task
+	143, // 54: ashlar.meta.v1.ClusterStatusReply.usable:type_name -> ashlar.meta.v1.UsableSpace
+	144, // 55: ashlar.meta.v1.ClusterStatusReply.machines:type_name -> ashlar.meta.v1.Machine
+	72,  // 56: ashlar.meta.v1.ClusterStatusReply.down_metaservers:type_name -> ashlar.meta.v1.Metaserver
+	138, // 57: ashlar.meta.v1.ClusterStatusReply.lost_paths:type_name -> ashlar.meta.v1.LostPath
+	145, // 58: ashlar.meta.v1.ClusterStatusReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
+	146, // 59: ashlar.meta.v1.ClusterStatusReply.upgrade:type_name -> ashlar.meta.v1.UpgradeProgress
+	139, // 60: ashlar.meta.v1.ClusterStatusReply.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	147, // 61: ashlar.meta.v1.ClusterStatusReply.ok_to_stop:type_name -> ashlar.meta.v1.OkToStop
+	148, // 62: ashlar.meta.v1.Gateway.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	77,  // 63: ashlar.meta.v1.UpgradeStatusReply.daemons:type_name -> ashlar.meta.v1.UpgradeDaemon
+	146, // 64: ashlar.meta.v1.UpgradeStatusReply.progress:type_name -> ashlar.meta.v1.UpgradeProgress
+	137, // 65: ashlar.meta.v1.RegisterChunkserverRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	81,  // 66: ashlar.meta.v1.ChunkserverHeartbeatRequest.copysets:type_name -> ashlar.meta.v1.CopysetReport
+	40,  // 67: ashlar.meta.v1.ChunkserverHeartbeatRequest.disk:type_name -> ashlar.meta.v1.DiskHealth
+	41,  // 68: ashlar.meta.v1.ChunkserverHeartbeatRequest.space:type_name -> ashlar.meta.v1.DiskSpace
+	149, // 69: ashlar.meta.v1.ChunkserverHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	150, // 70: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
+	151, // 71: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
+	137, // 72: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
+	42,  // 73: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	83,  // 74: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	82,  // 75: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	86,  // 76: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	85,  // 77: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	90,  // 78: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	91,  // 79: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	93,  // 80: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	94,  // 81: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	95,  // 82: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	89,  // 83: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	87,  // 84: ashlar.meta.v1.Order.take_over:type_name -> ashlar.meta.v1.TakeOver
+	88,  // 85: ashlar.meta.v1.Order.confirm:type_name -> ashlar.meta.v1.ConfirmMembers
+	42,  // 86: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	92,  // 87: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 88: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	82,  // 89: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	149, // 90: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	152, // 91: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	102, // 92: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	101, // 93: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	148, // 94: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	99,  // 95: ashlar.meta.v1.GatewayHeartbeatRequest.waits:type_name -> ashlar.meta.v1.Waits
+	100, // 96: ashlar.meta.v1.Waits.commands:type_name -> ashlar.meta.v1.WaitingCommand
+	104, // 97: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	67,  // 98: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	138, // 99: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
+	139, // 100: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	19,  // 101: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	6,   // 102: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	43,  // 103: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	85,  // 104: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	73,  // 105: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	153, // 106: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	110, // 107: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	109, // 108: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
+	115, // 109: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	115, // 110: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	115, // 111: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	9,   // 112: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	10,  // 113: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	12,  // 114: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	13,  // 115: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	16,  // 116: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	18,  // 117: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	15,  // 118: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	154, // 119: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	155, // 120: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
+	14,  // 121: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	156, // 122: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
+	157, // 123: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
+	158, // 124: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	159, // 125: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	160, // 126: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	161, // 127: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	162, // 128: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	163, // 129: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	164, // 130: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	165, // 131: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	166, // 132: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	167, // 133: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	168, // 134: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
+	169, // 135: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	9,   // 136: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	170, // 137: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	171, // 138: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	172, // 139: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
+	173, // 140: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
+	174, // 141: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
+	175, // 142: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
+	176, // 143: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
+	177, // 144: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
+	178, // 145: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
+	179, // 146: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
+	180, // 147: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
+	181, // 148: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
+	182, // 149: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
+	183, // 150: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
+	184, // 151: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
+	185, // 152: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
+	186, // 153: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
+	187, // 154: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
+	188, // 155: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
+	189, // 156: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
+	190, // 157: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
+	191, // 158: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
+	192, // 159: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
+	193, // 160: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
+	194, // 161: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
+	195, // 162: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
+	23,  // 163: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	24,  // 164: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	26,  // 165: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	27,  // 166: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	29,  // 167: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	30,  // 168: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
+	31,  // 169: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	32,  // 170: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	33,  // 171: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
+	35,  // 172: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
+	37,  // 173: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	38,  // 174: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	65,  // 175: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	69,  // 176: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	196, // 177: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	197, // 178: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	198, // 179: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	199, // 180: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
+	200, // 181: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
+	201, // 182: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	202, // 183: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	203, // 184: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	204, // 185: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	205, // 186: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	206, // 187: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	207, // 188: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	208, // 189: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	209, // 190: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	47,  // 191: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	49,  // 192: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	52,  // 193: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	210, // 194: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
+	211, // 195: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
+	212, // 196: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
+	53,  // 197: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	213, // 198: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	214, // 199: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	55,  // 200: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	57,  // 201: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	215, // 202: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	216, // 203: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	217, // 204: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	218, // 205: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	219, // 206: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	61,  // 207: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	63,  // 208: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	64,  // 209: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	59,  // 210: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	74,  // 211: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	75,  // 212: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	220, // 213: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	221, // 214: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	222, // 215: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	223, // 216: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	224, // 217: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	225, // 218: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	116, // 219: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	118, // 220: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	78,  // 221: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	80,  // 222: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	96,  // 223: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	96,  // 224: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	98,  // 225: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	105, // 226: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	226, // 227: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	107, // 228: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	111, // 229: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	113, // 230: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	227, // 231: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	228, // 232: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	229, // 233: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	230, // 234: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	120, // 235: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	231, // 236: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	232, // 237: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	233, // 238: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	234, // 239: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	235, // 240: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	6,   // 241: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	11,  // 242: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	6,   // 243: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 244: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	17,  // 245: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	6,   // 246: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 247: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 248: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 249: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 250: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	134, // 251: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
+	236, // 252: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
+	237, // 253: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	238, // 254: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	239, // 255: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	240, // 256: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	241, // 257: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	241, // 258: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	242, // 259: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	243, // 260: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	6,   // 261: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 262: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	244, // 263: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
+	6,   // 264: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 265: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	245, // 266: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	6,   // 267: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	246, // 268: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	247, // 269: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	247, // 270: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	248, // 271: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	249, // 272: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	250, // 273: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	251, // 274: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	252, // 275: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	252, // 276: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	252, // 277: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	253, // 278: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	254, // 279: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	252, // 280: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	252, // 281: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	252, // 282: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	252, // 283: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	255, // 284: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	256, // 285: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	257, // 286: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	258, // 287: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	259, // 288: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	260, // 289: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	261, // 290: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	262, // 291: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	19,  // 292: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	25,  // 293: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	19,  // 294: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	28,  // 295: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	19,  // 296: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 297: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
+	19,  // 298: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 299: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 300: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
+	36,  // 301: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
+	19,  // 302: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 303: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	66,  // 304: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	70,  // 305: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	263, // 306: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	264, // 307: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	265, // 308: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	266, // 309: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	267, // 310: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
+	268, // 311: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	269, // 312: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	270, // 313: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	271, // 314: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	272, // 315: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	273, // 316: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	273, // 317: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	273, // 318: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	274, // 319: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	48,  // 320: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	50,  // 321: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	39,  // 322: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	275, // 323: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
+	276, // 324: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
+	277, // 325: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
+	54,  // 326: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	278, // 327: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	278, // 328: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	56,  // 329: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	58,  // 330: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	279, // 331: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	280, // 332: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	281, // 333: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	282, // 334: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	283, // 335: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	62,  // 336: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	43,  // 337: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	43,  // 338: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	60,  // 339: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	76,  // 340: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	76,  // 341: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	284, // 342: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	146, // 343: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 344: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 345: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 346: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	285, // 347: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	117, // 348: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	119, // 349: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	79,  // 350: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	84,  // 351: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	97,  // 352: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	97,  // 353: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	103, // 354: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	106, // 355: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	286, // 356: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	108, // 357: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	112, // 358: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	114, // 359: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	287, // 360: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	153, // 361: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	288, // 362: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	289, // 363: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	121, // 364: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	290, // 365: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	291, // 366: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	292, // 367: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	293, // 368: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	294, // 369: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	241, // [241:370] is the sub-list for method output_type
+	112, // [112:241] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -11750,13 +12056,15 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_volume_reservation_proto_init()
 	file_api_meta_v1_watch_proto_init()
 	file_api_meta_v1_work_proto_init()
-	file_api_meta_v1_meta_proto_msgTypes[81].OneofWrappers = []any{
+	file_api_meta_v1_meta_proto_msgTypes[82].OneofWrappers = []any{
 		(*Order_Create)(nil),
 		(*Order_Change)(nil),
 		(*Order_Remove)(nil),
 		(*Order_Transfer)(nil),
 		(*Order_Distrust)(nil),
 		(*Order_Salvage)(nil),
+		(*Order_TakeOver)(nil),
+		(*Order_Confirm)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -11764,7 +12072,7 @@ func file_api_meta_v1_meta_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_meta_proto_rawDesc), len(file_api_meta_v1_meta_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   118,
+			NumMessages:   121,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

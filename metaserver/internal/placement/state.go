@@ -105,6 +105,8 @@ type Copyset struct {
 	// Role.
 	Removed []Peer     `json:"removed,omitempty"`
 	Op      *Operation `json:"op,omitempty"`
+	// TwoCopies is set while the copyset follows the rules of package takeover. It needs level.TwoReplicas.
+	TwoCopies *TwoCopies `json:"two_copies,omitempty"`
 }
 
 // removedMax bounds Copyset.Removed. A chunkserver that never comes back keeps its entry until others push it out.
@@ -189,6 +191,9 @@ type ReplicaReport struct {
 	// Unreadable is true if RemovalError or SnapshotError is a read error at a block that no other replica has.
 	Unreadable bool
 	SalvageReport
+	// Takeover, Confirmed and Settled are those of takeover.Report. OtherHistory is true if a sole voter has heard another leader.
+	Takeover, Confirmed   uint64
+	Settled, OtherHistory bool
 	// Error is the reason why the replica is unhealthy, or empty.
 	Error string
 	// OutOfSpace is true if that reason is a full disk. Bytes is then the space that removing the replica would free.

@@ -1,0 +1,132 @@
+package takeover
+
+import (
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Advance returns the record after the latest reports. It must be stored before Next is called with it.
+func Advance(r Record, s *State) Record {
+	if s.Diverged() {
+		return r
+	}
+	if r.Ordered {
+		r.Ordered = !r.applied(s)
+		return r
+	}
+
+	r = r.list(s)
+	if survivor := r.survivor(s); survivor != nil && !s.needsTransfer(survivor) {
+		r.Current = []layout.PeerID{survivor.Peer}
+		r.Number = max(r.Number, survivor.Report.Takeover) + 1
+		r.Ordered = true
+	} else if s.third() != nil {
+		r.Current = nil
+		r.Growing = s.Version
+	}
+	return r
+}
+
+// applied reports whether the ordered takeover is part of the stored membership.
+func (r Record) applied(s *State) bool {
+	return slices.ContainsFunc(s.Replicas, func(p Replica) bool {
+		return r.Has(p.Peer) && p.Report != nil && p.Report.Takeover >= r.Number && p.Report.Version <= s.Version
+	})
+}
+
+// list makes the voters current if invariant 2 allows it.
+func (r Record) list(s *State) Record {
+	voters := s.voters()
+	if len(voters) > 2 || s.Version == r.Growing || !s.agreed() {
+		return r
+	}
+	next := r
+	next.Current = nil
+	for _, p := range voters {
+		if len(voters) == 2 && p.Report.Confirmed != r.Token {
+			return r
+		}
+		next.Current = append(next.Current, p.Peer)
+		next.Number = max(next.Number, p.Report.Takeover)
+	}
+	return next
+}
+
+// survivor returns the current replica that should continue without the other voter, or nil.
+func (r Record) survivor(s *State) *Replica {
+	voters := s.voters()
+	if len(voters) != 2 {
+		return nil
+	}
+	for i, p := range voters {
+		other := voters[1-i]
+		if r.Has(p.Peer) && p.works() && (other.Failed || other.Leaving && !p.Leaving) {
+			return p
+		}
+	}
+	return nil
+}
+
+// needsTransfer reports whether a planned takeover should wait until its survivor leads, which spares hosts the wait for a lease.
+func (s *State) needsTransfer(survivor *Replica) bool {
+	failed := slices.ContainsFunc(s.voters(), func(p *Replica) bool { return p.Failed })
+	return !failed && !survivor.Report.Leader && s.led()
+}
+
+// third returns the learner that should become a third voter now, or nil.
+func (s *State) third() *Replica {
+	voters := s.voters()
+	if s.Want < 3 || len(voters) != 2 || !voters[0].works() || !voters[1].works() || !s.agreed() {
+		return nil
+	}
+	return s.readyLearner()
+}
+
+// Action is the kind of a Step.
+type Action uint8
+
+// The actions. TakeOver goes to the chunkserver of Step.Peer, and the others go to the leader.
+const (
+	Wait Action = iota
+	// TakeOver makes the peer the only voter, with Record.Number.
+	TakeOver
+	// Transfer makes the peer the leader.
+	Transfer
+	// Promote makes the peer a voter, if the membership still has State.Version.
+	Promote
+	// Confirm commits Record.Token, if the membership still has State.Version.
+	Confirm
+)
+
+// Step is the next order for a copyset. It is repeated until the reports show its effect.
+type Step struct {
+	Action Action
+	Peer   layout.PeerID
+}
+
+// Next returns the next step for a stored record. While a copyset has up to two voters, nothing else may promote or remove one.
+func Next(r Record, s *State) Step {
+	if s.Diverged() {
+		return Step{}
+	}
+	if r.Ordered {
+		return Step{TakeOver, r.Current[0]}
+	}
+
+	voters := s.voters()
+	if survivor := r.survivor(s); survivor != nil && s.needsTransfer(survivor) {
+		return Step{Transfer, survivor.Peer}
+	}
+	if p := s.third(); p != nil && r.Growing == s.Version {
+		return Step{Promote, p.Peer}
+	}
+	if len(voters) == 2 && len(r.Current) < 2 && r.Growing != s.Version {
+		return Step{Action: Confirm}
+	}
+	// A sole voter must be current first, or it could not take over again if the new one fails.
+	if p := s.readyLearner(); p != nil && len(voters) == 1 && r.Has(voters[0].Peer) {
+		return Step{Promote, p.Peer}
+	}
+	return Step{}
+}
