@@ -19,8 +19,8 @@
 //     list of current replicas was emptied.
 //  4. A takeover is stored before it is ordered, and is never withdrawn. A replica ignores a number that it has reached.
 //  5. The survivor campaigns only an election timeout after it last heard another leader, or started.
-//  6. A restore of the metadata and a salvage empty the list. A directory that may be stale leaves it. A sole voter that restarts
-//     after a takeover waits for a metaserver.
+//  6. A restore of the metadata and a salvage empty the list. A directory that may be stale leaves it. A replica that restarts
+//     after a confirmation or a takeover waits until a metaserver has accepted its directory.
 //  7. A sole voter follows no other leader. If two histories meet, both are kept.
 //  8. A takeover is not a salvage: it has its own number, and does not close the copyset.
 //

@@ -6,6 +6,20 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
+// Applies reports whether a copyset needs a Record. have says whether it has one now. Without one, the ordinary rules of placement
+// change its voters.
+func Applies(have bool, s *State) bool {
+	switch voters := len(s.voters()); {
+	case voters > 2:
+		return false
+	case s.Want == 2:
+		return true
+	case voters == 2 && s.Active: // restored metadata may predate the list on which an earlier metaserver still acts
+		return true
+	}
+	return have && (s.Want > 1 || len(s.Replicas) > 1)
+}
+
 // Advance returns the record after the latest reports. It must be stored before Next is called with it.
 func Advance(r Record, s *State) Record {
 	if s.Diverged() {
@@ -21,7 +35,7 @@ func Advance(r Record, s *State) Record {
 		r.Current = []layout.PeerID{survivor.Peer}
 		r.Number = max(r.Number, survivor.Report.Takeover) + 1
 		r.Ordered = true
-	} else if s.third() != nil {
+	} else if s.mayGrow() {
 		r.Current = nil
 		r.Growing = s.Version
 	}
@@ -35,10 +49,13 @@ func (r Record) applied(s *State) bool {
 	})
 }
 
+// growing reports whether a third voter may be added to the stored membership.
+func (r Record) growing(s *State) bool { return r.Growing != 0 && r.Growing == s.Version }
+
 // list makes the voters current if invariant 2 allows it.
 func (r Record) list(s *State) Record {
 	voters := s.voters()
-	if len(voters) > 2 || s.Version == r.Growing || !s.agreed() {
+	if len(voters) > 2 || r.growing(s) || !s.agreed() {
 		return r
 	}
 	next := r
@@ -74,13 +91,10 @@ func (s *State) needsTransfer(survivor *Replica) bool {
 	return !failed && !survivor.Report.Leader && s.led()
 }
 
-// third returns the learner that should become a third voter now, or nil.
-func (s *State) third() *Replica {
+// mayGrow reports whether a learner should become a third voter now.
+func (s *State) mayGrow() bool {
 	voters := s.voters()
-	if s.Want < 3 || len(voters) != 2 || !voters[0].works() || !voters[1].works() || !s.agreed() {
-		return nil
-	}
-	return s.readyLearner()
+	return s.Want > 2 && len(voters) == 2 && voters[0].works() && voters[1].works() && s.agreed() && s.readyLearner() != nil
 }
 
 // Action is the kind of a Step.
@@ -114,19 +128,18 @@ func Next(r Record, s *State) Step {
 		return Step{TakeOver, r.Current[0]}
 	}
 
-	voters := s.voters()
-	if survivor := r.survivor(s); survivor != nil && s.needsTransfer(survivor) {
+	voters, learner := s.voters(), s.readyLearner()
+	survivor := r.survivor(s)
+	growing := len(voters) == 2 && r.growing(s)
+	switch {
+	case survivor != nil && s.needsTransfer(survivor):
 		return Step{Transfer, survivor.Peer}
-	}
-	if p := s.third(); p != nil && r.Growing == s.Version {
-		return Step{Promote, p.Peer}
-	}
-	if len(voters) == 2 && len(r.Current) < 2 && r.Growing != s.Version {
+	case growing && learner != nil: // even if the pool no longer asks for it: only a new membership ends the time without a list
+		return Step{Promote, learner.Peer}
+	case len(voters) == 2 && len(r.Current) < 2 && !growing:
 		return Step{Action: Confirm}
-	}
-	// A sole voter must be current first, or it could not take over again if the new one fails.
-	if p := s.readyLearner(); p != nil && len(voters) == 1 && r.Has(voters[0].Peer) {
-		return Step{Promote, p.Peer}
+	case len(voters) == 1 && learner != nil && r.Has(voters[0].Peer): // current first, to take over again if the new voter fails
+		return Step{Promote, learner.Peer}
 	}
 	return Step{}
 }

@@ -14,6 +14,8 @@ type State struct {
 	Replicas []Replica
 	// Want is the number of voters that the pool asks for.
 	Want int
+	// Active means that this membership follows a confirmation or a takeover, with no third voter since.
+	Active bool
 }
 
 // Replica is a member of a copyset.
@@ -44,6 +46,8 @@ type Report struct {
 	Settled bool
 	// Fenced means that it had stored the election revision of the active metaserver before it made this report.
 	Fenced bool
+	// OtherHistory means that it is the only voter, and has heard from another leader.
+	OtherHistory bool
 }
 
 // works reports whether the replica may be relied on.
@@ -85,7 +89,11 @@ func (s *State) agreed() bool {
 func (s *State) Diverged() bool {
 	alone := 0
 	for _, p := range s.Replicas {
-		if p.Report != nil && p.Report.SoleVoter && p.Report.Settled {
+		switch r := p.Report; {
+		case r == nil:
+		case r.OtherHistory:
+			return true
+		case r.SoleVoter && r.Settled:
 			alone++
 		}
 	}
