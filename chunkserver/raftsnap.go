@@ -97,8 +97,8 @@ func (i *imagePace) appended(bytes int64, took time.Duration) {
 	i.control.Observe(now, class, now.Add(-took), took)
 }
 
-// transferred hurries the heartbeats after a raft snapshot, so that the metaserver orders the next step soon.
-func (p *parts) transferred() {
+// stepped hurries the heartbeats after a raft snapshot or a step of a takeover, so that the metaserver orders the next step soon.
+func (p *parts) stepped() {
 	if b := p.beats.Load(); b != nil {
 		b.Stepped()
 	}

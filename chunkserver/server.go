@@ -236,7 +236,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 		return err
 	}
 	p.pace = &imagePace{p: p, cfg: &s.cfg}
-	p.net = peernet.New(peernet.Config{Cluster: cluster, Self: id, Identity: s.opts.Identity, Pace: p.pace, Transferred: p.transferred, Logger: s.log})
+	p.net = peernet.New(peernet.Config{Cluster: cluster, Self: id, Identity: s.opts.Identity, Pace: p.pace, Transferred: p.stepped, Logger: s.log})
 	p.net.Refuse(p.id.Lost())
 	mcfg := multiraft.Default()
 	mcfg.Self = id
@@ -249,6 +249,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	mcfg.Clock = clock.New().Now
 	mcfg.Appended = p.pace.appended
 	mcfg.Pace = p.pace.beginCheck
+	mcfg.Takeovers = p.stepped
 	mcfg.FS = data
 	mcfg.Dir = s.cfg.Dir
 	mcfg.DirUnconfirmed = p.meta != nil && !p.id.Confirmed()

@@ -148,7 +148,7 @@ var table = []rule{
 		inside: []string{
 			"chunkserver/internal/copyset", "chunkserver/internal/groupcommit", "chunkserver/internal/raftsnap", "chunkserver/internal/lease",
 			"chunkserver/internal/quiesce", "chunkserver/internal/sched", "chunkserver/internal/sideload", "storage/layout", "storage/raftlog",
-			"chunkserver/internal/diskspace", "internal/base/payload", "internal/base/linkquality",
+			"chunkserver/internal/diskspace", "internal/base/payload", "internal/base/linkquality", "internal/base/mistake",
 		},
 		ban: noIO, why: "a raft node reaches the data through its Replica",
 	},

@@ -24,8 +24,13 @@ const (
 	blobDescriptions = 6
 )
 
-// blobSalvaged is added to the version if the copyset was ever salvaged.
-const blobSalvaged = 0x80
+// Flags that are added to the version: blobSalvaged if the copyset was ever salvaged, and blobTwoCopies unless its TwoCopies
+// is zero.
+const (
+	blobSalvaged  = 0x80
+	blobTwoCopies = 0x40
+	blobFlags     = blobSalvaged | blobTwoCopies
+)
 
 // errBlob means that a state cannot be parsed. The checkpoint's own checksum was valid, so the state was written
 // incorrectly.
@@ -49,6 +54,7 @@ var errBlob = errors.New("copyset: malformed state")
 //	         version 6: bytes of the description:v (unless 0: epoch:v generation:v description) ]
 //	base: volume:v version:v, which may be a lost base
 //	if the version has blobSalvaged: number of the salvage:v term:v closed:1
+//	if it has blobTwoCopies: active:1 number of the takeover:v alone since:v token:v
 //	CRC32C:4, little endian, of all bytes before it
 func (s *State) Marshal() []byte {
 	b := encoder{}
@@ -82,6 +88,10 @@ func (s *State) Marshal() []byte {
 	if s.salvaged.Number != 0 {
 		b.b[0] |= blobSalvaged
 		b.salvaged(s.salvaged)
+	}
+	if t := s.members.TwoCopies; t != (TwoCopies{}) {
+		b.b[0] |= blobTwoCopies
+		b.twoCopies(t)
 	}
 	return binary.LittleEndian.AppendUint32(b.b, layout.CRC(b.b))
 }
@@ -163,14 +173,14 @@ func (ini *initiator) marshal(b *encoder) {
 // Unmarshal parses the output of Marshal. It does not retain b. It returns ErrVersion if a newer release wrote the
 // state.
 func Unmarshal(b []byte) (*State, error) {
-	if len(b) > 0 && (b[0]&^blobSalvaged < blobVersion || b[0]&^blobSalvaged > blobDescriptions) {
+	if len(b) > 0 && (b[0]&^blobFlags < blobVersion || b[0]&^blobFlags > blobDescriptions) {
 		return nil, fmt.Errorf("%w: state %d", ErrVersion, b[0])
 	}
 	if len(b) < 5 || layout.CRC(b[:len(b)-4]) != binary.LittleEndian.Uint32(b[len(b)-4:]) {
 		return nil, fmt.Errorf("%w: checksum", errBlob)
 	}
 	d := decoder{b: b[1 : len(b)-4]}
-	version := b[0] &^ blobSalvaged
+	version := b[0] &^ blobFlags
 	s := New(nil, d.u(), d.u())
 	s.members = d.members()
 	for range d.count(4) {
@@ -204,6 +214,9 @@ func Unmarshal(b []byte) (*State, error) {
 	}
 	if b[0]&blobSalvaged != 0 {
 		s.salvaged = d.salvaged()
+	}
+	if b[0]&blobTwoCopies != 0 {
+		s.members.TwoCopies = d.twoCopies()
 	}
 	if d.bad || len(d.b) != 0 || !s.users.addAll(s.volumes) {
 		return nil, errBlob

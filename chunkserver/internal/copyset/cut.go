@@ -223,7 +223,7 @@ func (s *State) VersionIndex(id layout.VolumeID, n uint64) uint64 {
 
 // VersionsOf returns the Versions of an encoded state; nil for a state that has had no cut.
 func VersionsOf(blob []byte) (map[layout.VolumeID][]uint64, error) {
-	if len(blob) == 0 || blob[0]&^blobSalvaged < blobCuts {
+	if len(blob) == 0 || blob[0]&^blobFlags < blobCuts {
 		return nil, nil
 	}
 	s, err := Unmarshal(blob)

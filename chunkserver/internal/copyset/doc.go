@@ -59,6 +59,7 @@
 // description.go.
 //
 // After a salvage, and until op 19 opens the copyset, the commands of hosts get CLOSED before step 1; see salvage.go.
+// Takeovers and confirmations change only the membership; see takeover.go.
 //
 // # Disk failures
 //

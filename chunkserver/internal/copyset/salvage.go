@@ -1,7 +1,6 @@
 package copyset
 
 import (
-	"encoding/binary"
 	"errors"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -38,11 +37,8 @@ type Salvaged struct {
 	Closed bool
 }
 
-const (
-	// salvageVersion starts the context of a salvage, in place of changeVersion.
-	salvageVersion = 2
-	salvageBytes   = 33
-)
+// salvageVersion starts the context of a salvage, in place of changeVersion.
+const salvageVersion = 2
 
 // Raft returns the salvage as a raft entry carries it. The context is
 //
@@ -51,25 +47,16 @@ const (
 // The change itself only distinguishes the entry from the end of a joint configuration. A release without salvages
 // therefore reads the context, and stops.
 func (c *Salvage) Raft() *raftpb.ConfChangeV2 {
-	b := []byte{salvageVersion}
-	for _, v := range []uint64{c.Number, uint64(c.Peer), uint64(c.Chunkserver), c.Version} {
-		b = binary.LittleEndian.AppendUint64(b, v)
-	}
-	add := &raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: new(uint64(c.Peer))}
-	return &raftpb.ConfChangeV2{Changes: []*raftpb.ConfChangeSingle{add}, Context: b}
+	return changeWith(raftpb.ConfChangeAddNode, c.Peer, salvageVersion, c.Number, uint64(c.Peer), uint64(c.Chunkserver), c.Version)
 }
 
 // SalvageOf returns the salvage in a configuration change, or nil if it is an ordinary change.
 func SalvageOf(cc *raftpb.ConfChangeV2) *Salvage {
-	b := cc.GetContext()
-	le := binary.LittleEndian
-	if len(b) != salvageBytes || b[0] != salvageVersion {
+	v := numbersOf(cc, salvageVersion, 4)
+	if v == nil {
 		return nil
 	}
-	return &Salvage{
-		Number: le.Uint64(b[1:]), Peer: layout.PeerID(le.Uint64(b[9:])),
-		Chunkserver: layout.ChunkserverID(le.Uint64(b[17:])), Version: le.Uint64(b[25:]),
-	}
+	return &Salvage{Number: v[0], Peer: layout.PeerID(v[1]), Chunkserver: layout.ChunkserverID(v[2]), Version: v[3]}
 }
 
 // Empty returns the state of a copyset of which no replica has survived. index and term are as in New.
@@ -85,6 +72,7 @@ func (s *State) salvage(c *Salvage, term uint64) {
 		Version:      max(c.Version, s.members.Version+1),
 		Conf:         &raftpb.ConfState{Voters: []uint64{uint64(c.Peer)}, AutoLeave: new(false)},
 		Chunkservers: map[layout.PeerID]layout.ChunkserverID{c.Peer: c.Chunkserver},
+		TwoCopies:    TwoCopies{Active: s.members.TwoCopies.Active, Takeover: s.members.TwoCopies.Takeover},
 	}
 	s.salvaged = Salvaged{Number: c.Number, Term: term, Closed: true}
 	s.view = nil

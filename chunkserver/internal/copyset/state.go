@@ -157,6 +157,13 @@ func (s *State) change(cc *raftpb.ConfChangeV2, term uint64) (bool, error) {
 		s.salvage(c, term)
 		return true, nil
 	}
+	if c := TakeoverOf(cc); c != nil {
+		s.members = s.members.takenOver(c, term)
+		return true, nil
+	}
+	if c := ConfirmationOf(cc); c != nil {
+		return s.confirm(c), nil
+	}
 	var changes []MemberChange
 	if cc.LeaveJoint() {
 		if !s.members.Joint() {

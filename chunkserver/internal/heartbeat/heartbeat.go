@@ -226,10 +226,10 @@ type Beat struct {
 	host Host
 	id   *Identity
 	cfg  Config
-	// stores feeds the goroutine that may block on the disk, and moves the one that never does.
-	stores chan *response
-	moves  chan []*metav1.Order
-	nudge  chan struct{}
+	// stores feeds the goroutine that may block on the disk, moves the one that never does, and takeovers a third one.
+	stores, moves, takeovers chan *response
+	accepted                 acceptedChanges
+	nudge                    chan struct{}
 	// stepped is the time of the last Stepped, or nil.
 	stepped atomic.Pointer[time.Time]
 	// upgraded is the last level for which Config.Upgrade has succeeded.
@@ -255,8 +255,8 @@ type response struct {
 func New(meta Meta, host Host, id *Identity, cfg Config) *Beat {
 	b := &Beat{
 		meta: meta, host: host, id: id, cfg: cfg,
-		stores: make(chan *response), moves: make(chan []*metav1.Order), nudge: make(chan struct{}, 1),
-		cached: map[layout.CopysetID]cachedReport{},
+		stores: make(chan *response), moves: make(chan *response), takeovers: make(chan *response),
+		nudge: make(chan struct{}, 1), cached: map[layout.CopysetID]cachedReport{},
 	}
 	b.addresses.start(id.Addresses())
 	return b
@@ -271,6 +271,7 @@ func (b *Beat) Run(ctx context.Context) error {
 	defer cancel()
 	wg.Go(func() { b.store(ctx) })
 	wg.Go(func() { b.move(ctx) })
+	wg.Go(func() { b.takeOver(ctx) })
 	failing := false
 	for ctx.Err() == nil {
 		began := time.Now()
@@ -343,8 +344,7 @@ func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 	return pause, b.dispatch(r)
 }
 
-// dispatch passes a response to the store and move goroutines. If they are busy, the orders are dropped, and the
-// metaserver repeats them.
+// dispatch passes a response to the goroutines that execute its orders.
 func (b *Beat) dispatch(r *metav1.ChunkserverHeartbeatReply) error {
 	a := &response{revision: r.GetElectionRevision(), copied: r.GetCopied()}
 	have := b.id.Revision()
@@ -356,13 +356,19 @@ func (b *Beat) dispatch(r *metav1.ChunkserverHeartbeatReply) error {
 		b.cfg.Addresses(b.addresses.current.all)
 	}
 	a.addresses = b.addresses.current
-	var moves []*metav1.Order
+	var moves, takeovers []*metav1.Order
 	for _, o := range r.GetOrders() {
-		if o.GetTransfer() != nil || o.GetChange() != nil {
+		switch {
+		case o.GetTakeOver() != nil || o.GetConfirm() != nil:
+			takeovers = append(takeovers, o)
+		case o.GetTransfer() != nil || o.GetChange() != nil:
 			moves = append(moves, o)
-		} else {
+		default:
 			a.orders = append(a.orders, o)
 		}
+	}
+	if len(takeovers) > 0 {
+		b.offer(b.takeovers, &response{revision: a.revision, orders: takeovers})
 	}
 	if b.cfg.Upgrade != nil && r.GetLevel() > b.upgraded.Load() {
 		a.upgrade = level.Level(r.GetLevel())
@@ -370,18 +376,22 @@ func (b *Beat) dispatch(r *metav1.ChunkserverHeartbeatReply) error {
 	marked := b.id.history.update(r.GetHistory())
 	if a.revision > have || len(a.orders) > 0 || b.id.generation.due() || marked || lost || a.copied || a.upgrade != 0 ||
 		!b.id.Confirmed() || b.addresses.unstored() {
-		select {
-		case b.stores <- a:
-		default:
-		}
+		b.offer(b.stores, a)
 	}
 	if a.revision == have && len(moves) > 0 {
-		select {
-		case b.moves <- moves:
-		default:
-		}
+		b.offer(b.moves, &response{orders: moves})
 	}
 	return nil
+}
+
+// offer passes a response to a goroutine. If that is busy, the orders are dropped, and the metaserver repeats them.
+func (b *Beat) offer(to chan<- *response, a *response) {
+	b.accepted.count(a.orders, 1)
+	select {
+	case to <- a:
+	default:
+		b.accepted.count(a.orders, -1)
+	}
 }
 
 // store persists responses and executes the orders that need the disk, one response at a time.
@@ -394,9 +404,10 @@ func (b *Beat) store(ctx context.Context) {
 		case a := <-b.stores:
 			err := b.persist(a)
 			if err == nil {
-				if len(a.orders) > 0 {
-					b.execute(ctx, a.orders)
-				}
+				b.execute(ctx, a.orders)
+			}
+			b.accepted.count(a.orders, -1)
+			if err == nil {
 				err = b.upgrade(a.upgrade) // last, because on a full disk it fails until an order has freed space
 			}
 			if err != nil && !failing {
@@ -419,14 +430,19 @@ func (b *Beat) upgrade(l level.Level) error {
 	return nil
 }
 
+// fence stores an election revision, and returns nil if its orders may be executed.
+func (b *Beat) fence(revision int64) error {
+	ok, err := b.id.raise(revision)
+	if err == nil && !ok {
+		return fmt.Errorf("chunkserver: rejected orders of election %d: already seen %d", revision, b.id.Revision())
+	}
+	return err
+}
+
 // persist makes a response durable. Only then may its orders be executed.
 func (b *Beat) persist(a *response) error {
-	ok, err := b.id.raise(a.revision)
-	if err != nil {
+	if err := b.fence(a.revision); err != nil {
 		return err
-	}
-	if !ok {
-		return fmt.Errorf("chunkserver: rejected orders of election %d: already seen %d", a.revision, b.id.Revision())
 	}
 	if err := b.storeLost(); err != nil {
 		return err
@@ -451,8 +467,9 @@ func (b *Beat) move(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case orders := <-b.moves:
-			b.execute(ctx, orders)
+		case a := <-b.moves:
+			b.execute(ctx, a.orders)
+			b.accepted.count(a.orders, -1)
 		}
 	}
 }
@@ -519,6 +536,13 @@ func (b *Beat) order(ctx context.Context, o *metav1.Order) error {
 		return g.TransferLeader(ctx, layout.PeerID(o.GetTransfer().GetPeer()))
 	case o.GetChange() != nil:
 		return g.ChangeMembers(ctx, change(o.GetChange()))
+	case o.GetConfirm() != nil:
+		return g.Confirm(ctx, o.GetConfirm().GetConfVersion(), o.GetConfirm().GetToken())
+	case o.GetTakeOver() != nil:
+		if layout.PeerID(o.GetTakeOver().GetPeer()) != g.Peer() { // it replaces the peer that had the data
+			return multiraft.ErrNoGroup
+		}
+		return g.TakeOver(ctx, o.GetTakeOver().GetNumber())
 	}
 	return errors.New("chunkserver: this release does not support the order")
 }

@@ -224,7 +224,7 @@ func TestReport(t *testing.T) {
 
 // beat sends one heartbeat and executes its response.
 func (b *Beat) beat() (time.Duration, error) {
-	b.stores, b.moves = make(chan *response, 1), make(chan []*metav1.Order, 1)
+	b.stores, b.moves = make(chan *response, 1), make(chan *response, 1)
 	pause, err := b.once(context.Background())
 	select {
 	case a := <-b.stores:

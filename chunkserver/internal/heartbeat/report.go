@@ -37,12 +37,16 @@ func (b *Beat) report() *metav1.ChunkserverHeartbeatRequest {
 		r.DiskError = d.Err.Error()
 	}
 	b.usages.begin()
+	changing := b.accepted.copysets() // after the election revision, and before the reports
 	all := b.host.Reports()
 	if len(b.cached) > len(all) {
 		clear(b.cached) // some copysets have been removed
 	}
 	b.quiet = b.quiet[:0]
 	for i := range all {
+		if changing[all[i].Copyset] > 0 {
+			all[i].Settled, all[i].QuietPeriod = false, 0
+		}
 		if c, encoded := b.copyset(&all[i]); c != nil {
 			r.Copysets = append(r.Copysets, c)
 		} else {
@@ -162,7 +166,7 @@ func copysetReport(g *multiraft.Report) *metav1.CopysetReport {
 		Term: g.Term, Applied: g.Applied, Commit: g.Commit, ConfVersion: g.Members.Version, ConfKept: g.MembersDurable,
 		LastIndex: g.LastIndex, LastTerm: g.LastTerm, Salvage: g.Salvaged.Number, Closed: g.Salvaged.Closed,
 		LeaderlessMs: uint64(g.Leaderless.Milliseconds()), LeaderlessLonger: g.LeaderlessLonger, SnapshotQueued: g.SendQueued,
-		UnappliedBytes: uint64(g.UnappliedBytes),
+		UnappliedBytes: uint64(g.UnappliedBytes), Takeover: g.Takeover, Confirmed: g.Confirmed, Settled: g.Settled, OtherHistory: g.OtherHistory,
 	}
 	for _, p := range slices.SortedFunc(maps.Keys(g.Members.Chunkservers), cmp.Compare) {
 		role := metav1.PeerRole_PEER_ROLE_LEARNER

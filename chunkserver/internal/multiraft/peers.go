@@ -130,7 +130,7 @@ func (g *Group) start(hard *raftpb.HardState) error {
 	if err := g.node.Start(g.log, hard, g.Members(), index, term); err != nil {
 		return err
 	}
-	g.node.ResumeSalvage(g.content.View().Salvaged())
+	g.node.ResumeChanges(g.content.View().Salvaged())
 	return nil
 }
 

@@ -40,6 +40,8 @@ var (
 	ErrNoRemovalCheck = errors.New("multiraft: the chunkserver's release has no check before removals")
 	// errStillMember means that the voter has yet to apply the peer's removal, or that the order is stale.
 	errStillMember = errors.New("the peer is still a member")
+	// errOnlyVoter means that a replica has continued alone, so the membership that lacks it is another history.
+	errOnlyVoter = errors.New("the replica has taken over, and may have writes that no other has")
 	// errCannotConfirm means that a replica's own future is uncertain, so no other one may rely on it.
 	errCannotConfirm = errors.New("its replica has stopped, is no voter, or lacks entries")
 )
@@ -74,6 +76,10 @@ func (g *Group) PrepareRemoval(ctx context.Context, voters []layout.ChunkserverI
 	}
 	if err != nil {
 		return g.noteRemoval(err)
+	}
+
+	if m := g.Members(); m.TwoCopies.AloneSince != 0 && m.Voter(g.peer) {
+		return g.noteRemoval(errOnlyVoter)
 	}
 
 	if len(voters) == 0 {

@@ -23,6 +23,12 @@ type Report struct {
 	Members    *copyset.Members
 	// MembersDurable is set if the peer would still know Members after a restart, before it votes or leads.
 	MembersDurable bool
+	// Takeover and Confirmed are those of Members.TwoCopies.
+	Takeover, Confirmed uint64
+	// Settled is set if Members is durable, and no later change is in the log or was ordered before the call of Report.
+	Settled bool
+	// OtherHistory is set if the peer is the only voter since a takeover, and has heard from a later leader.
+	OtherHistory bool
 	// Match is each peer's last log index as known to the leader. It is nil on other peers.
 	Match map[layout.PeerID]uint64
 	// NeedSnapshot has the peers whose entry after Match is no longer in the leader's log. Only a leader sets it.
@@ -61,12 +67,18 @@ type Report struct {
 
 // Degraded reports whether the group is missing a replica, which only the leader knows, or has too few voters to lose one.
 func (g *Group) Degraded() bool {
-	return g.node.Report().Degraded || len(g.Members().Conf.GetVoters()) < 3
+	m := g.Members()
+	enough := 3
+	if m.TwoCopies.Active {
+		enough = 2
+	}
+	return g.node.Report().Degraded || len(m.Conf.GetVoters()) < enough
 }
 
 // Report returns the group's current state. Some fields are up to five ticks old.
 func (g *Group) Report() Report {
-	period := g.node.Period() // read first: if the state changes before the rest is read, so does the period
+	period := g.node.Period()         // read first: if the state changes before the rest is read, so does the period
+	lastChange := g.node.LastChange() // before Applied, which is before Members
 	r := Report{
 		Copyset: g.id, Peer: g.peer, Applied: g.Applied(), Salvaged: g.content.View().Salvaged(), Members: g.Members(),
 		Sending: g.images.Sending(), RemovalErr: g.removalErr(),
@@ -79,7 +91,9 @@ func (g *Group) Report() Report {
 		r.MembersDurable = max(durable, g.node.SyncedCommit()) >= changed
 		r.LastIndex, r.LastTerm = g.logEnd()
 	}
-	if period%2 == 1 && r.MembersDurable && r.RemovalErr == nil && len(g.content.Store().History().Unswept()) == 0 {
+	r.Takeover, r.Confirmed, r.OtherHistory = r.Members.TwoCopies.Takeover, r.Members.TwoCopies.Confirmed, g.node.OtherHistory()
+	r.Settled = r.MembersDurable && r.Applied >= max(lastChange, g.node.LastChange()) && !r.Members.Joint() && g.node.Err() == nil
+	if period%2 == 1 && r.Settled && r.RemovalErr == nil && len(g.content.Store().History().Unswept()) == 0 {
 		r.QuietPeriod = period
 	}
 	r.Err = cmp.Or(g.content.Blocked(), g.refused(), g.spaceErr())

@@ -97,9 +97,10 @@ func (w *worker) append(n *Node, m *raftpb.Message) {
 		r.update.Reset = &raftlog.ResetPoint{Index: at.GetIndex(), Term: at.GetTerm()}
 		n.replica.Install(n.image)
 		n.end = position{LogTerm: at.GetTerm(), Last: at.GetIndex()}
+		n.lastChange.Store(at.GetIndex())
 	}
 	if all := m.GetEntries(); len(all) > 0 {
-		n.end = position{LogTerm: all[len(all)-1].GetTerm(), Last: all[len(all)-1].GetIndex()}
+		n.noteEntries(all)
 	}
 	n.appending.Add(1)
 	if n.installing {

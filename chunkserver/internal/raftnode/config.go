@@ -42,6 +42,9 @@ type Config struct {
 	Pace PaceFunc
 	// Link returns the quality of the link to another chunkserver (links.go). It must not block. Nil means that all are good.
 	Link func(layout.ChunkserverID) linkquality.Level
+	// Takeovers is called when a copyset with two replicas has something to report that takeovers depend on: its leader or its
+	// membership has changed, or it has stopped. It must not block, and may be nil.
+	Takeovers func()
 }
 
 // PaceFunc is the type of Config.Pace.
@@ -79,6 +82,9 @@ func (c *Config) Validate() error {
 	}
 	return nil
 }
+
+// electionTimeout returns the shortest time for which a follower waits for its leader.
+func (c *Config) electionTimeout() time.Duration { return time.Duration(c.ElectionTicks) * c.Tick }
 
 // leaseLength returns how long a lease lasts from the stamp that a quorum has acknowledged.
 func (c *Config) leaseLength() time.Duration {

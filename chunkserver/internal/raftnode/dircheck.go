@@ -30,7 +30,8 @@ func (p position) behind(q position) bool {
 //   - it votes as if it had the furthest log: for no peer, itself included, whose log is behind that one.
 //
 // Until then it accepts no raft messages and requests no votes. While a voter is down, this lasts until a metaserver
-// confirms the directory. These rules do not suffice if the directories of two voters were restored at the same time.
+// confirms the directory. These rules do not suffice if the directories of two voters were restored at the same time, or
+// if one voter may have committed alone (awaitsMetaserver).
 //
 // The two message types are otherwise unused here, and peers of an older release drop them.
 type dirCheck struct {
@@ -142,5 +143,5 @@ func (w *worker) handleDirCheck(n *Node, m *raftpb.Message) bool {
 		n.dirCheck.Answered(m)
 		return true
 	}
-	return !n.dirCheck.Accepts(m)
+	return !n.dirCheck.Accepts(m) || n.awaitsMetaserver()
 }

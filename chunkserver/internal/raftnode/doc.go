@@ -33,7 +33,9 @@
 //	refusal.go      a follower has no space for them
 //	delayed.go      a follower takes missed entries only as fast as it applies them
 //	raftsnap.go     installing a raft snapshot
+//	changes.go      configuration changes, proposed or forced
 //	salvage.go      becoming the only voter after the quorum was lost
+//	takeover.go     one of two voters continues alone
 //	leaderless.go   how long a peer has had no leader
 //
 // # Lock order

@@ -36,6 +36,8 @@ const (
 	evConfirmDir                   // a metaserver confirmed the directory
 	evRead                         // entries for a follower may be read, or were: read
 	evSalvage                      // salvage, term, reply
+	evTakeOver                     // conf, reply
+	evConfirm                      // conf, reply
 )
 
 // event is a command or a message for a worker.

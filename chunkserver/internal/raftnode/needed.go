@@ -39,7 +39,7 @@ func (n *Node) updateNeeded() {
 			after = min(after, pr.PendingSnapshot)
 		case pr.Match > 0:
 			after = min(after, max(pr.Match, first-1))
-		case n.members.Voter(layout.PeerID(id)):
+		case n.members.Voter(layout.PeerID(id)), n.aloneSince != 0: // a takeover has made the absent voter a learner
 			known = false
 		}
 	})

@@ -60,6 +60,10 @@ type published struct {
 
 	syncedCommit atomic.Uint64 // see SyncedCommit
 	neededAfter  atomic.Uint64 // see NeededAfter
+
+	lastChange     atomic.Uint64 // see LastChange
+	changesOrdered atomic.Int32  // the events of orderChange that the worker has yet to handle
+	otherHistory   atomic.Bool   // see OtherHistory
 }
 
 // owned is the node state that only its worker uses.
@@ -72,6 +76,8 @@ type owned struct {
 	term, commit uint64
 	// hard is the state that the log has, or gets with the next entries. It is replaced, never modified.
 	hard *raftpb.HardState
+	// end is the last entry that raft has handed to the log writer. Its Term is not used.
+	end position
 
 	dirty, dead, applying bool // applying: raft collects the entries to apply
 	props                 []*Proposal
@@ -99,13 +105,15 @@ type owned struct {
 	quiescence
 	installation
 	salvaging
+	takingOver
 }
 
 // Restarted records, before Start, that the peer may have made promises that it no longer knows. If doubtful is set,
 // its directory may be a stale copy until ConfirmDir is called.
 func (n *Node) Restarted(doubtful bool) {
 	a := n.w.all
-	n.quarantine = a.now() + time.Duration(a.cfg.ElectionTicks)*a.cfg.Tick
+	n.quarantine = a.now() + a.cfg.electionTimeout()
+	n.leaseUntil = n.quarantine
 	if doubtful {
 		n.dirCheck = newDirCheck(uint64(a.liveness.Own()))
 	}
@@ -232,7 +240,7 @@ func (n *Node) Detach(ctx context.Context, err error) error {
 // ChangeMembers proposes a membership change without waiting for it to take effect. It returns ErrNotLeader, or the
 // reason why the change is invalid.
 func (n *Node) ChangeMembers(ctx context.Context, c *copyset.Change) error {
-	return n.order(ctx, event{kind: evChange, change: c})
+	return n.orderChange(ctx, event{kind: evChange, change: c})
 }
 
 // TransferLeader starts a leadership transfer to the given peer. The leader serves no reads from then on.

@@ -213,7 +213,8 @@ func (q *quiescence) call() {
 // rouse handles the replacement or loss of a chunkserver's process. A follower whose leader was there wakes up. After
 // an election timeout of silence its promise has expired (I4), even if it is awake and still calling the leader, so it
 // forgets the leader and soon campaigns. A leader wakes for a restarted follower, which does not know the commit index
-// or has stopped. That follower is not eligible for a leadership transfer until it responds again.
+// or has stopped. That follower is not eligible for a leadership transfer until it responds again. The leader of two
+// voters also wakes if the other is lost, so that a takeover need not wait for a host's request.
 func (q *quiescence) rouse(cs layout.ChunkserverID) {
 	n := q.n
 	w := q.n.w
@@ -222,7 +223,8 @@ func (q *quiescence) rouse(cs layout.ChunkserverID) {
 	}
 	if n.state == raft.StateLeader {
 		for _, p := range n.members.Others(n.peer) {
-			if n.members.Chunkservers[p] == cs && w.all.liveness.Alive(cs) {
+			needed := n.members.TwoCopies.Active && n.members.Voter(p)
+			if n.members.Chunkservers[p] == cs && (needed || w.all.liveness.Alive(cs)) {
 				n.answers.Forget(p)
 				q.wake()
 			}

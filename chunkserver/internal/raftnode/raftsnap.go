@@ -45,7 +45,7 @@ type installation struct {
 func (i *installation) receive(ev *event) {
 	n := i.n
 	w := i.n.w
-	if i.image != nil || !n.dirCheck.Accepts(ev.image.Message) || n.outdated(ev.image.Message) {
+	if m := ev.image.Message; i.image != nil || !n.dirCheck.Accepts(m) || n.awaitsMetaserver() || n.outdated(m) || n.fromOtherHistory(m) {
 		ev.image.End(errors.New("raftnode: another raft snapshot is being installed, or the peer does not know its leader yet"))
 		return
 	}

@@ -17,7 +17,7 @@ func (w *worker) step(n *Node, ev *event) {
 		return
 	}
 	n.ask = quiesce.Request{}
-	if w.handleDirCheck(n, m) || n.outdated(m) {
+	if w.handleDirCheck(n, m) || n.outdated(m) || n.fromOtherHistory(m) {
 		return
 	}
 	if n.state == raft.StateFollower && n.lead != 0 && raft.IsResponseMsg(m.GetType()) && !lease.PromiseForgotten.Made() {
@@ -37,6 +37,7 @@ func (w *worker) step(n *Node, ev *event) {
 		n.asked(ev)
 		if m.GetTerm() >= n.term {
 			n.heard.Store(int64(w.now))
+			n.leaseUntil = w.now + w.all.cfg.electionTimeout()
 			n.learnNeeded(ev)
 		}
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
@@ -83,6 +84,7 @@ func (w *worker) drain(n *Node) {
 	}
 	w.stepDelayed(n)
 	w.propose(n)
+	w.campaignAlone(n)
 	if n.raw.HasReady() {
 		n.applying = true
 		rd := n.raw.Ready()
@@ -127,7 +129,7 @@ func (w *worker) drain(n *Node) {
 
 // observe records the node's new state before its messages are sent.
 func (w *worker) observe(n *Node, rd *raft.Ready) {
-	state, term := n.state, n.term
+	state, term, lead := n.state, n.term, n.lead
 	if rd.SoftState != nil {
 		n.state = rd.SoftState.RaftState
 		n.lead = layout.PeerID(rd.SoftState.Lead)
@@ -171,6 +173,9 @@ func (w *worker) observe(n *Node, rd *raft.Ready) {
 			n.proposals.Abandon(n.notLeader(), false)
 		}
 		w.publishReport(n)
+	}
+	if lead != n.lead {
+		n.notify()
 	}
 	n.arrive()
 }

@@ -11,7 +11,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -227,6 +226,7 @@ func (w *worker) handle(n *Node, ev *event) {
 		}
 		n.members = ev.members
 		n.beat() // raft sends a new member no probe without entries until it responds
+		n.notify()
 	case evUnreachable:
 		for p, cs := range n.members.Chunkservers {
 			if cs == ev.from && n.state == raft.StateLeader {
@@ -243,6 +243,7 @@ func (w *worker) handle(n *Node, ev *event) {
 	case evInstalled:
 		n.members = ev.members
 		n.salvagePending = false
+		n.resumeTakeovers()
 		n.installed()
 	default:
 		w.control(n, ev)
@@ -260,15 +261,13 @@ func (w *worker) control(n *Node, ev *event) {
 		n.continueRead(ev.read)
 	case evRouse:
 		n.rouse(ev.from)
-	case evChange:
-		ev.reply <- n.change(ev.change)
+	case evChange, evSalvage, evTakeOver, evConfirm:
+		ev.reply <- w.beginChange(n, ev)
 	case evTransfer:
 		ev.reply <- n.transfer(ev.peer)
 	case evYield:
 		n.yield()
 		ev.reply <- nil
-	case evSalvage:
-		ev.reply <- w.beginSalvage(n, ev.salvage, ev.term)
 	case evBlocked:
 		n.yield()
 	case evConfirmDir:
@@ -325,11 +324,12 @@ func (w *worker) stop(n *Node, err error) {
 		n.image = nil
 	}
 	n.Event("copyset stopped", err)
+	n.notify()
 }
 
 // tick advances the node's timers by one.
 func (w *worker) tick(n *Node) {
-	if n.dead || n.salvagePending && n.lead == 0 { // raft would campaign among the old members
+	if n.dead || n.lead == 0 && (n.salvagePending || n.awaitsMetaserver()) { // raft would campaign among the old members, or alone
 		return
 	}
 	if n.state == raft.StateLeader {
@@ -370,17 +370,6 @@ func (n *Node) tickRaft() {
 			_ = n.raw.Campaign() // raft's own timeout is the retry
 		}
 	}
-}
-
-// change proposes a configuration change.
-func (o *owned) change(c *copyset.Change) error {
-	if o.state != raft.StateLeader {
-		return ErrNotLeader
-	}
-	if err := c.Check(o.members); err != nil {
-		return err
-	}
-	return o.raw.ProposeConfChange(c.Raft())
 }
 
 // insert inserts a node into a list sorted by copyset.

@@ -154,7 +154,9 @@ var bugNames = [bugs]string{
 func (b Bug) String() string { return bugNames[b] }
 
 // aging reports whether the bug needs blocks that move, or are reused soon.
-func (b Bug) aging() bool { return b >= VersionsNotRelocated && b <= OverwrittenExchanged || b == ReadUnpinned }
+func (b Bug) aging() bool {
+	return b >= VersionsNotRelocated && b <= OverwrittenExchanged || b == ReadUnpinned
+}
 
 // bugHooks are the hooks through which a bug acts.
 type bugHooks struct {

@@ -17,4 +17,6 @@ const (
 	OverwrittenExchanged
 	ChecksumProves
 	ReadUnpinned
+	LateOrderObeyed
+	CampaignAtOnce
 )

@@ -1,0 +1,29 @@
+package multiraft
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+)
+
+// TakeOver makes this peer the only voter of a copyset with two, and the others learners. It does nothing if the peer has
+// reached the number. It does not wait for the disk: Report.Takeover shows the number once the entry is durable and applied.
+//
+// A replica that is blocked at an entry refuses. It could not apply the takeover, and the other could no longer be elected.
+func (g *Group) TakeOver(ctx context.Context, number uint64) error {
+	err := g.content.Blocked()
+	if err == nil {
+		err = g.node.TakeOver(ctx, &copyset.Takeover{Number: number, Peer: g.peer, Chunkserver: g.host.cfg.Self})
+	}
+	if err != nil {
+		return fmt.Errorf("multiraft: this replica cannot take over copyset %d: %w", g.id, err)
+	}
+	return nil
+}
+
+// Confirm proposes a token for the membership with the given version, without waiting for it to take effect. It returns
+// ErrNotLeader, or the reason why the confirmation is invalid.
+func (g *Group) Confirm(ctx context.Context, version, token uint64) error {
+	return g.node.ConfirmMembers(ctx, &copyset.Confirmation{Version: version, Token: token})
+}
