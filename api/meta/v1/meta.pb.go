@@ -7053,7 +7053,9 @@ type CopysetReport struct {
 	// way there, also from an order that it has accepted earlier. Releases up to 0.5.0 omit it.
 	Settled bool `protobuf:"varint,132,opt,name=settled,proto3" json:"settled,omitempty"`
 	// other_history means that the reporter is the only voter, and has heard from another leader.
-	OtherHistory  bool `protobuf:"varint,133,opt,name=other_history,json=otherHistory,proto3" json:"other_history,omitempty"`
+	OtherHistory bool `protobuf:"varint,133,opt,name=other_history,json=otherHistory,proto3" json:"other_history,omitempty"`
+	// two_copies means that the replica has applied a TakeOver or ConfirmMembers, and no third voter since.
+	TwoCopies     bool `protobuf:"varint,134,opt,name=two_copies,json=twoCopies,proto3" json:"two_copies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7329,6 +7331,13 @@ func (x *CopysetReport) GetSettled() bool {
 func (x *CopysetReport) GetOtherHistory() bool {
 	if x != nil {
 		return x.OtherHistory
+	}
+	return false
+}
+
+func (x *CopysetReport) GetTwoCopies() bool {
+	if x != nil {
+		return x.TwoCopies
 	}
 	return false
 }
@@ -10893,7 +10902,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\blost_sum\x18* \x01(\x04R\alostSum\x12\x12\n" +
 	"\x04lost\x18P \x03(\x04R\x04lost\x12#\n" +
 	"\raddresses_sum\x18\x16 \x01(\x06R\faddressesSum\x12\x19\n" +
-	"\aleaving\x18\x82\x01 \x01(\bR\aleaving\"\xa5\t\n" +
+	"\aleaving\x18\x82\x01 \x01(\bR\aleaving\"\xc5\t\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +
@@ -10936,7 +10945,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\btakeover\x18\x82\x01 \x01(\x04R\btakeover\x12\x1d\n" +
 	"\tconfirmed\x18\x83\x01 \x01(\x06R\tconfirmed\x12\x19\n" +
 	"\asettled\x18\x84\x01 \x01(\bR\asettled\x12$\n" +
-	"\rother_history\x18\x85\x01 \x01(\bR\fotherHistory\"O\n" +
+	"\rother_history\x18\x85\x01 \x01(\bR\fotherHistory\x12\x1e\n" +
+	"\n" +
+	"two_copies\x18\x86\x01 \x01(\bR\ttwoCopies\"O\n" +
 	"\rReplicaDigest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06format\x18\x02 \x01(\rR\x06format\x12\x10\n" +

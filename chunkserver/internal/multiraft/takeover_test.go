@@ -323,6 +323,9 @@ func TestReturnCopiesChanges(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				c, absent, at := newPair(t, func(cfg *Config) { cfg.RetainBytes, cfg.TailEntries = retain, 4 })
+				if err := errors.Join(c.servers[1].store.TrackChanges(), c.servers[2].store.TrackChanges()); err != nil {
+					t.Fatal(err)
+				}
 				checkpoint := func(id layout.ChunkserverID) {
 					time.Sleep(electionTimeout)
 					g := c.group(id)
