@@ -33,6 +33,10 @@ func Order(o placement.Order) *metav1.Order {
 		out.Do = &metav1.Order_Remove{Remove: r}
 	case placement.ActionTransfer:
 		out.Do = &metav1.Order_Transfer{Transfer: &metav1.TransferLeader{Peer: uint64(o.Peer)}}
+	case placement.ActionTakeOver:
+		out.Do = &metav1.Order_TakeOver{TakeOver: &metav1.TakeOver{Number: o.Number, Peer: uint64(o.Peer)}}
+	case placement.ActionConfirm:
+		out.Do = &metav1.Order_Confirm{Confirm: &metav1.ConfirmMembers{ConfVersion: o.Replaces, Token: o.Number}}
 	case placement.ActionDistrust:
 		out.Do = &metav1.Order_Distrust{Distrust: &metav1.DistrustReplica{
 			Peer: uint64(o.Peer), Digest: &metav1.ReplicaDigest{Index: o.Index, Format: o.Format, Sum: o.Sum[:]},

@@ -35,6 +35,8 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 			RemovalChecking: c.GetRemovalChecking(), RemovalError: short(c.GetRemovalError()), Unreadable: c.GetUnreadable(),
 			SalvageReport: salvageReport(c), UnappliedBytes: c.GetUnappliedBytes(),
 			OutOfSpace: c.GetOutOfSpace(), Bytes: c.GetReplicaBytes(),
+			Takeover: c.GetTakeover(), Confirmed: c.GetConfirmed(), Settled: c.GetSettled(), OtherHistory: c.GetOtherHistory(),
+			TwoCopies: c.GetTwoCopies(),
 		},
 	}
 	if d := c.GetDigest(); len(d.GetSum()) == len(out.Digest.Sum) {

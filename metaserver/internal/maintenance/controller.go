@@ -252,6 +252,7 @@ func (c *Controller) publish() {
 			p.Expected[id] = true
 		}
 	}
+	p.Shutdown = s.Shutdown.Stopping()
 	for machine := range s.Maintenance {
 		p.Avoided[machine] = true
 	}

@@ -31,10 +31,14 @@ func (s *CopysetState) failed(cs layout.ChunkserverID) bool {
 // Advance applies the reports to the record, and reports whether it changed. The caller must store a changed record
 // before it calls Orders again.
 func Advance(s *CopysetState) (*Copyset, bool) {
+	if s.Diverged() {
+		return s.withTwoHistories()
+	}
 	r := s.Record.clone()
 	changed := s.see(r)
-	changed = s.adopt(r) || changed
+	changed = adopt(r, s.membership()) || changed
 	changed = s.progress(r) || changed
+	changed = s.advanceTwoCopies(r) || changed
 	changed = s.forget(r) || changed
 	changed = s.release(r) || changed
 	if !changed {
@@ -60,9 +64,8 @@ func (s *CopysetState) see(r *Copyset) bool {
 	return changed
 }
 
-// adopt takes the membership from the leader if it is newer. Former members are added to Removed.
-func (s *CopysetState) adopt(r *Copyset) bool {
-	l := s.Leader
+// adopt takes the membership from a report, which may be nil, if it is newer. Former members are added to Removed.
+func adopt(r *Copyset, l *ReplicaReport) bool {
 	if l == nil || len(l.Members) == 0 || r.Founded && l.ConfVersion <= r.ConfVersion {
 		return false
 	}
@@ -90,14 +93,17 @@ func (s *CopysetState) adopt(r *Copyset) bool {
 }
 
 // FromLeader returns the record of a copyset whose membership only its leader knows, as after a restore of etcd. rec is
-// the existing record, or nil.
-func FromLeader(rec *Copyset, id layout.CopysetID, pool string, leader *ReplicaReport) *Copyset {
+// the existing record, or nil. token is as in TwoCopyState.
+func FromLeader(rec *Copyset, id layout.CopysetID, pool string, leader *ReplicaReport, token uint64) *Copyset {
 	next := &Copyset{ID: id, Pool: pool, Founded: true}
 	if rec != nil {
 		next = rec.clone()
 	}
-	s := CopysetState{Leader: leader}
-	s.adopt(next)
+	adopt(next, leader)
+	if next.TwoCopies == nil && leader.showsTwoCopies() {
+		next.TwoCopies = &TwoCopies{}
+	}
+	next.TwoCopies = next.TwoCopies.Forget(token)
 	return next
 }
 
@@ -112,7 +118,7 @@ func (r *Copyset) Supersedes(leader, replica *ReplicaReport) bool {
 		return false
 	}
 	empty := replica.Commit == 0 && replica.LastIndex == 0
-	if replica.Salvage != leader.Salvage && !empty {
+	if replica.Salvage != leader.Salvage && !empty || replica.Takeover > leader.Takeover {
 		return false
 	}
 	return replica.ConfVersion <= leader.ConfVersion && replica.Term <= leader.Term && replica.Commit <= leader.Commit

@@ -135,7 +135,7 @@ func (t *Links) remember(c *Cluster, current map[layout.CopysetID][]CatchUp) {
 
 // catchUp applies rules 1 and 2 to a peer, and returns its catch-up if it has one.
 func (t *Links) catchUp(s *CopysetState, p Peer, now time.Time) (CatchUp, bool) {
-	if p.Role != Voter || !s.works(p.Chunkserver, p.ID) || p.Chunkserver == s.LeaderOn {
+	if p.Role != Voter && !s.awaits(p) || !s.works(p.Chunkserver, p.ID) || p.Chunkserver == s.LeaderOn {
 		return CatchUp{}, false
 	}
 	u, begun := s.CatchUp(p.ID)

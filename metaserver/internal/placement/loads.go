@@ -78,7 +78,7 @@ type setLoad struct {
 	busy bool
 }
 
-// voter is a voting member of a copyset.
+// voter is a voting member of a copyset, or a learner that holds the place of one. Such a learner is never live.
 type voter struct {
 	Peer
 	// disk is nil if the chunkserver is unknown.
@@ -129,11 +129,11 @@ func (l *loads) pool(name string) *poolLoad {
 func (l *loads) describe(s *CopysetState) *setLoad {
 	set := &setLoad{CopysetState: s, pool: l.pool(s.Record.Pool), voters: make([]voter, 0, len(s.Record.Peers)), busy: s.Record.Op != nil}
 	for _, p := range s.Record.Peers {
-		if p.Role != Voter {
+		if p.Role != Voter && !s.awaits(p) {
 			continue
 		}
 		v := voter{Peer: p, disk: l.disks[p.Chunkserver]}
-		v.live = v.disk != nil && v.disk.Up && s.works(p.Chunkserver, p.ID)
+		v.live = p.Role == Voter && v.disk != nil && v.disk.Up && s.works(p.Chunkserver, p.ID)
 		if v.live {
 			set.live++
 		}
@@ -143,6 +143,11 @@ func (l *loads) describe(s *CopysetState) *setLoad {
 		set.leader = l.disks[s.LeaderOn]
 	}
 	return set
+}
+
+// includes reports whether a peer is among the voters.
+func (s *setLoad) includes(id layout.PeerID) bool {
+	return slices.ContainsFunc(s.voters, func(v voter) bool { return v.ID == id })
 }
 
 // count adds a copyset and its operation to the loads.
@@ -181,7 +186,7 @@ func (l *loads) count(s *setLoad) {
 	if op.Abort {
 		return
 	}
-	if from := l.disks[op.OldChunkserver]; from != nil && s.Record.votes(op.OldPeer) {
+	if from := l.disks[op.OldChunkserver]; from != nil && s.includes(op.OldPeer) {
 		from.gain(s, -1)
 	}
 	if op.Kind == KindBalance && works {

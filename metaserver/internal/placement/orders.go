@@ -54,6 +54,10 @@ const (
 	ActionTransfer
 	// ActionDistrust stops Peer's replica, which differs from a majority.
 	ActionDistrust
+	// ActionTakeOver makes Peer the only voter. Number is that of the takeover.
+	ActionTakeOver
+	// ActionConfirm asks the leader to commit the token in Number, if the membership still has the version in Replaces.
+	ActionConfirm
 )
 
 // MemberAction is one part of a membership change.
@@ -84,6 +88,8 @@ type Order struct {
 	// Replaces is the ConfVersion from which Changes start.
 	Replaces uint64
 	Changes  []MemberChange
+	// Number is for ActionTakeOver and ActionConfirm.
+	Number uint64
 	// Index, Format and Sum are the digest of the replica, for ActionDistrust.
 	Index  uint64
 	Format uint32
@@ -110,6 +116,9 @@ const (
 // Step returns the name of the operation's current step, or "" if there is no operation. It also returns the step's
 // order and the chunkserver to send it to, which is 0 if the step only waits.
 func Step(s *CopysetState) (string, layout.ChunkserverID, Order) {
+	if s.Two != nil {
+		return s.stepTwoCopies()
+	}
 	l := s.Leader
 	change := func(changes ...MemberChange) Order {
 		return Order{Copyset: s.Record.ID, Action: ActionChange, Replaces: l.ConfVersion, Changes: changes}
@@ -247,6 +256,9 @@ func caughtUp(l *ReplicaReport, m Member) bool {
 // Orders appends to dst the orders for chunkserver cs about copyset s. transfer is the peer that BalanceLeaders chose
 // as leader, or 0. Its order is withheld until that peer can take over immediately.
 func Orders(dst []Order, s *CopysetState, cs layout.ChunkserverID, transfer layout.PeerID) []Order {
+	if s.Diverged() {
+		return dst
+	}
 	r := s.Record
 	if p, ok := r.On(cs); ok && !p.Seen && s.Reports[cs] == nil && r.founding() {
 		dst = append(dst, Order{Copyset: r.ID, Action: ActionCreate, Peer: p.ID, Peers: r.Peers})
@@ -265,7 +277,8 @@ func Orders(dst []Order, s *CopysetState, cs layout.ChunkserverID, transfer layo
 			dst = append(dst, Order{Copyset: r.ID, Action: ActionRemove, Peer: p.ID, Peers: r.Peers})
 		}
 	}
-	if transfer != 0 && r.Op == nil && s.Leader != nil && s.LeaderOn == cs && s.Leader.Peer != transfer && s.Near(transfer) {
+	leads := s.Leader != nil && s.LeaderOn == cs
+	if transfer != 0 && r.Op == nil && leads && s.Leader.Peer != transfer && s.Near(transfer) && s.mayLead(transfer) {
 		dst = append(dst, Order{Copyset: r.ID, Action: ActionTransfer, Peer: transfer})
 	}
 	return dst

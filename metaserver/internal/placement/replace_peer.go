@@ -14,7 +14,7 @@ import (
 func Replaceable(cl *Cluster, st *CopysetState, peer layout.PeerID, to layout.ChunkserverID) (layout.ChunkserverID, error) {
 	id := st.Record.ID
 	old, ok := st.Record.Peer(peer)
-	if !ok || old.Role == Learner {
+	if !ok || old.Role == Learner && !st.awaits(old) {
 		return 0, apierr.New(apierr.NotFound, "copyset %d has no peer %d: see ashlar copyset show %d", id, peer, id)
 	}
 	if !st.Quorum(cl) {

@@ -293,14 +293,15 @@ func (l *loads) stuck(s *setLoad) string {
 		return ""
 	}
 	want := l.c.Pools[s.pool.name].Replicas
+	otherUnavailable := slices.ContainsFunc(s.voters, func(v voter) bool { return !v.live && v.ID != op.OldPeer })
 	switch {
 	case op.OldPeer == 0 && want != 0 && want <= len(s.voters), op.NewPeer == 0 && want >= len(s.voters):
 		return "the pool's number of replicas has changed"
-	case op.NewPeer == 0 && s.live < len(s.voters) && s.works(op.OldChunkserver, op.OldPeer):
+	case op.NewPeer == 0 && otherUnavailable && s.works(op.OldChunkserver, op.OldPeer):
 		return "another replica is unavailable"
 	case op.NewPeer == 0:
 		return ""
-	case s.Stalled() && s.live < len(s.voters) && s.works(op.OldChunkserver, op.OldPeer):
+	case s.Stalled() && otherUnavailable && s.works(op.OldChunkserver, op.OldPeer):
 		return "it makes no progress, and another replica is unavailable"
 	}
 	if why := l.unfit(s, op); why != "" {
@@ -329,6 +330,8 @@ func (l *loads) unfit(s *setLoad, op *Operation) string {
 		return "is in the zone of another peer"
 	case !op.Same() && s.occupied(op.NewChunkserver, op.OldPeer):
 		return "has a former replica that may still be needed"
+	case s.growing() && s.fails(Peer{ID: op.NewPeer, Chunkserver: op.NewChunkserver}):
+		return "failed just before its promotion"
 	case op.NewSeen && s.newLost(op):
 		return "lost the replica before it caught up"
 	}

@@ -79,12 +79,16 @@ type Remains struct {
 	// Unsettled is true while a replica has been missing or failing too briefly to be given up, or while an election may
 	// succeed.
 	Unsettled bool
+	// Undecided is true while the copyset has two histories, and no administrator has given up the chunkserver of one.
+	Undecided bool
+	// OutdatedUnixMs is the time of the takeover since which the first survivor may lack writes, or 0.
+	OutdatedUnixMs int64
 }
 
 // Ready reports whether a salvage can choose: every replica that is not lost is accounted for.
 func (r *Remains) Ready() bool {
 	onlyFailed := len(r.Survivors) == 0 && len(r.Failed) > 0
-	return r.Hopeless && !r.Unsettled && len(r.Absent) == 0 && !onlyFailed
+	return r.Hopeless && !r.Unsettled && !r.Undecided && len(r.Absent) == 0 && !onlyFailed
 }
 
 // Nothing reports whether it is certain that no replica is left.
@@ -134,7 +138,8 @@ func (l *Loss) Remains(c *Cluster, s *CopysetState) Remains {
 		}
 	}
 	r.Absent = l.absent(c, s, stale || len(r.Survivors) == 0)
-	if s.Quorum(c) {
+	l.judgeTwoCopies(c, s, &r)
+	if r.Hopeless || s.Quorum(c) {
 		return r
 	}
 	r.Hopeless = s.outvoted(s.Record.Peers, l.has)
@@ -186,9 +191,13 @@ func (s *CopysetState) outvoted(peers []Peer, gone func(layout.ChunkserverID) bo
 		leaderless := s.Leader == nil || s.Leader.Error != ""
 		failed := leaderless && (s.failed(p.Chunkserver) || (p.Seen && s.lost(p.Chunkserver)))
 		voters++
-		if !gone(p.Chunkserver) && !failed {
-			left++
+		if gone(p.Chunkserver) || failed {
+			continue
 		}
+		if s.canTakeOver(p) {
+			return false
+		}
+		left++
 	}
 	return left <= voters/2
 }
@@ -223,7 +232,7 @@ func (l *Loss) Abandoned(c *Cluster, s *CopysetState) bool {
 // Salvaged reports whether a copyset works again: it has a quorum in the recorded membership, and its leader has
 // executed the order, which may be nil.
 func (s *CopysetState) Salvaged(c *Cluster, o *SalvageOrder) bool {
-	return s.Quorum(c) && s.Leader.ConfVersion == s.Record.ConfVersion && (o == nil || s.Leader.Salvage >= o.Number)
+	return s.Quorum(c) && !s.Diverged() && s.Leader.ConfVersion == s.Record.ConfVersion && (o == nil || s.Leader.Salvage >= o.Number)
 }
 
 // Superseded reports whether another peer has to be chosen: the chunkserver of the order is lost, its replica is gone,
@@ -262,6 +271,7 @@ func (l *Loss) Salvage(s *CopysetState, peer layout.PeerID, on Survivor, last *S
 	}
 	next := s.Record.clone()
 	next.Op = nil
+	next.TwoCopies = next.TwoCopies.salvaged(s.Two)
 	next.Peers = slices.DeleteFunc(next.Peers, func(p Peer) bool { return p.Chunkserver == on.Chunkserver && p.ID != peer })
 	next.Removed = slices.DeleteFunc(next.Removed, func(p Peer) bool { return p.ID == peer })
 	if _, member := next.Peer(peer); !member {

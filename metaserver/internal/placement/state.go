@@ -194,6 +194,8 @@ type ReplicaReport struct {
 	// Takeover, Confirmed and Settled are those of takeover.Report. OtherHistory is true if a sole voter has heard another leader.
 	Takeover, Confirmed   uint64
 	Settled, OtherHistory bool
+	// TwoCopies is true if the membership follows a confirmation or a takeover, with no third voter since.
+	TwoCopies bool
 	// Error is the reason why the replica is unhealthy, or empty.
 	Error string
 	// OutOfSpace is true if that reason is a full disk. Bytes is then the space that removing the replica would free.
@@ -311,6 +313,8 @@ type CopysetState struct {
 	Bytes, Provisioned uint64
 	// Estimated is true while no leader has reported Bytes to this metaserver.
 	Estimated bool
+	// Two is nil unless FollowsTwoCopies.
+	Two *TwoCopyState
 }
 
 // Cluster is the input to decisions that involve more than one copyset.
@@ -445,12 +449,12 @@ func (s *CopysetState) unsure(replaced layout.PeerID) bool {
 	})
 }
 
-// Without returns the copyset without its operation and learners, for choosing another new peer.
+// Without returns the copyset without its operation and new learners, for choosing another new peer.
 func (s *CopysetState) Without() *CopysetState {
 	free := *s
 	r := *s.Record
 	r.Op = nil
-	r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), func(p Peer) bool { return p.Role == Learner })
+	r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), func(p Peer) bool { return p.Role == Learner && !s.awaits(p) })
 	free.Record = &r
 	return &free
 }

@@ -2,15 +2,69 @@ package placement
 
 import (
 	"slices"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/takeover"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
+
+// A copyset with two replicas follows the rules of package takeover. These files connect them with the rest of placement:
+//
+//	twocopies.go           the record, and when a copyset follows the rules
+//	twocopies_state.go     which replicas have failed, should leave, or may vote again
+//	twocopies_orders.go    the orders, and the steps of an operation
+//	twocopies_recovery.go  restores, stale directories, two histories, and salvages
 
 // TwoCopies is the stored state of a copyset that follows the rules for two replicas. It is immutable.
 type TwoCopies struct {
 	takeover.Record
-	// OneCopyUnixMs is the time of the takeover since which only one replica has been current, or 0. It is for display only.
+	// OneCopyUnixMs is the time of the takeover since which only one replica has been current. It is 0 if there was none, or
+	// if a restore has lost it. It is for display only.
 	OneCopyUnixMs int64 `json:"one_copy_unix_ms,omitempty"`
+	// TwoHistories is set once two replicas have each continued alone, until a salvage has chosen between them.
+	TwoHistories bool `json:"two_histories,omitempty"`
+}
+
+// TwoCopyState is what the rules need besides a copyset's record and reports.
+type TwoCopyState struct {
+	// Want is the pool's number of replicas.
+	Want int
+	// Hosts has the chunkservers of the members.
+	Hosts map[layout.ChunkserverID]Host
+	// Shutdown is true while the whole cluster is being stopped, and Salvaging while the copyset is being salvaged.
+	Shutdown, Salvaging bool
+	// Token is a random number other than 0, for a new record.
+	Token uint64
+	Now   time.Time
+}
+
+// FollowsTwoCopies reports whether a copyset needs a TwoCopyState, because it has TwoCopies or may be about to. want is its pool's
+// number of replicas. After a restore of the metadata, only the reports may show it.
+func (s *CopysetState) FollowsTwoCopies(want int) bool {
+	return s.Record.TwoCopies != nil || want == 2 && s.Record.voters() <= 2 || s.reportsTwoCopies()
+}
+
+// reportsTwoCopies reports whether the stored membership, or a later one, follows a confirmation or a takeover.
+func (s *CopysetState) reportsTwoCopies() bool {
+	for _, rep := range s.Reports {
+		if rep.ConfVersion >= s.Record.ConfVersion && rep.showsTwoCopies() {
+			return true
+		}
+	}
+	return false
+}
+
+// showsTwoCopies reports whether a takeover may have been ordered for the reported membership, or may have left a learner in it.
+func (r *ReplicaReport) showsTwoCopies() bool { return r.TwoCopies && len(r.Members) >= 2 }
+
+// voters returns the number of voters.
+func (r *Copyset) voters() (n int) {
+	for _, p := range r.Peers {
+		if p.Role == Voter {
+			n++
+		}
+	}
+	return n
 }
 
 // Current returns the members that have every acknowledged write. It is empty if that is unknown, and for a copyset without
@@ -19,35 +73,120 @@ func (r *Copyset) Current() []Peer {
 	return slices.DeleteFunc(slices.Clone(r.Peers), func(p Peer) bool { return r.TwoCopies == nil || !r.TwoCopies.Has(p.ID) })
 }
 
-// Returning returns the learner that a takeover has left behind, and that is to vote again.
+// Returning returns the learner that a takeover has left behind, while the copyset has one voter. An operation may be
+// replacing it.
 func (r *Copyset) Returning() (Peer, bool) {
-	voters := 0
-	var learner Peer
-	for _, p := range r.Peers {
-		removed := slices.ContainsFunc(r.Removed, func(q Peer) bool { return q.ID == p.ID })
-		switch {
-		case p.Role == Voter:
-			voters++
-		case learner.ID == 0 && !removed && (r.Op == nil || r.Op.NewPeer != p.ID):
-			learner = p
-		}
+	i := slices.IndexFunc(r.Peers, r.formerVoter)
+	if r.TwoCopies == nil || i < 0 || r.voters() != 1 {
+		return Peer{}, false
 	}
-	return learner, r.TwoCopies != nil && voters == 1 && learner.ID != 0
+	return r.Peers[i], true
 }
 
-// Diverged reports whether two replicas have each continued alone.
-func (s *CopysetState) Diverged() bool {
-	if s.Record.TwoCopies == nil {
+// formerVoter reports whether a member is a learner that no operation has added.
+func (r *Copyset) formerVoter(p Peer) bool {
+	if p.Role != Learner || r.Op != nil && r.Op.NewPeer == p.ID {
 		return false
 	}
-	alone := 0
-	for _, rep := range s.Reports {
-		if rep.OtherHistory {
-			return true
-		}
-		if m, _ := rep.Member(rep.Peer); rep.Settled && m.ID != 0 && m.Role == Voter && rep.voters() == 1 {
-			alone++
+	return !slices.ContainsFunc(r.Removed, func(q Peer) bool { return q.ID == p.ID })
+}
+
+// awaits reports whether a member is a learner that holds the place of a voter. It counts as an unavailable replica until it
+// votes again, or an operation has replaced it.
+func (s *CopysetState) awaits(p Peer) bool {
+	r := s.Record
+	if s.Two == nil || !r.formerVoter(p) {
+		return false
+	}
+	var replaced layout.PeerID
+	if r.Op != nil && !r.Op.Last().Abort {
+		replaced = r.Op.Last().OldPeer
+	}
+	if p.ID == replaced {
+		return true
+	}
+	if s.growing() && s.fails(p) {
+		return false
+	}
+
+	places := max(s.Two.Want, 2) - r.voters()
+	if r.votes(replaced) && r.votes(r.Op.NewPeer) {
+		places++
+	}
+	for _, q := range r.Peers {
+		if q.ID < p.ID && q.ID != replaced && r.formerVoter(q) {
+			places--
 		}
 	}
-	return alone > 1
+	return places > 0
 }
+
+// growing reports whether a third voter may be promoted at any moment. No takeover is possible until the membership changes, so
+// a learner that fails meanwhile is removed immediately.
+func (s *CopysetState) growing() bool {
+	t := s.Record.TwoCopies
+	return s.Two != nil && t != nil && t.Growing != 0 && t.Growing == s.Record.ConfVersion
+}
+
+// Deposed reports whether a replica that claims to lead has yet to learn of a takeover.
+func (r *Copyset) Deposed(rep *ReplicaReport) bool {
+	return r.TwoCopies != nil && rep.ConfVersion < r.ConfVersion && !r.votes(rep.Peer)
+}
+
+// membership returns the report from which the record takes its members, or nil. With two copies it need not be a leader's: a
+// voter that fails just after its promotion leaves none.
+func (s *CopysetState) membership() *ReplicaReport {
+	t := s.Record.TwoCopies
+	if t == nil || !s.Record.Founded {
+		return s.Leader
+	}
+	var best *ReplicaReport
+	for _, rep := range s.Reports {
+		newer := rep.ConfVersion > s.Record.ConfVersion && (best == nil || rep.ConfVersion > best.ConfVersion)
+		if newer && t.Believes(&takeover.Report{Takeover: rep.Takeover}) {
+			best = rep
+		}
+	}
+	return best
+}
+
+// advanceTwoCopies updates the TwoCopies of r, which has the latest membership, and reports whether they have changed.
+func (s *CopysetState) advanceTwoCopies(r *Copyset) bool {
+	if s.Two == nil || s.Two.Salvaging {
+		return false
+	}
+	before := r.TwoCopies
+	latest := *s
+	latest.Record = r
+	state := latest.takeoverState()
+	if !takeover.Applies(before != nil || state.Active, state) {
+		r.TwoCopies = nil
+		return before != nil
+	}
+
+	next := TwoCopies{Record: takeover.Record{Token: s.Two.Token}}
+	if before != nil {
+		next = *before
+	}
+	if r.Founded {
+		next.Record = takeover.Advance(next.Record, state)
+	}
+	switch {
+	case len(next.Current) == 2:
+		next.OneCopyUnixMs = 0
+	case next.Ordered && next.OneCopyUnixMs == 0:
+		next.OneCopyUnixMs = s.Two.Now.UnixMilli()
+	}
+	if before != nil && before.Equal(next.Record) && before.OneCopyUnixMs == next.OneCopyUnixMs {
+		return false
+	}
+	r.TwoCopies = &next
+	return true
+}
+
+// TakeoverOrdered reports whether a takeover is stored, and its survivor has yet to apply it.
+func (r *Copyset) TakeoverOrdered() bool { return r.TwoCopies != nil && r.TwoCopies.Ordered }
+
+// LacksMajority reports whether the only voter of a copyset with two copies would outvote the other replica in a comparison of
+// their digests, although either may be wrong.
+func (r *Copyset) LacksMajority() bool { return r.TwoCopies != nil && r.voters() == 1 }

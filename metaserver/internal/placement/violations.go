@@ -234,7 +234,7 @@ func (a *audit) examine(s *setLoad) []*repair {
 	}
 	urgency := func() int { return ranksPerRule*int(RuleReplicas) + s.live + len(out) }
 	have := len(voters)
-	if last := s.Record.Op; s.Record.Lacks() && last.OldPeer != 0 {
+	if last := s.Record.Op; s.Record.Lacks() && last.OldPeer != 0 && !s.includes(last.OldPeer) {
 		have++
 		add(RuleReplicas, KindRecover, Peer{ID: last.OldPeer, Chunkserver: last.OldChunkserver}, urgency())
 	}
@@ -369,11 +369,11 @@ func (s *setLoad) changeable(lost bool) bool {
 	leaderWorks := s.Leader != nil && s.Leader.Error == ""
 	running := 0
 	for _, v := range s.voters {
-		if v.live || (lost && leaderWorks && s.has(v.Chunkserver, v.ID)) {
+		if v.live || (lost && leaderWorks && v.Role == Voter && s.has(v.Chunkserver, v.ID)) {
 			running++
 		}
 	}
-	return s.Leader != nil && running > len(s.voters)/2
+	return s.Leader != nil && running > s.Record.voters()/2 && !s.Diverged()
 }
 
 // reserve takes the space for a repair from the eligible disk that has the most, or returns why there is none.

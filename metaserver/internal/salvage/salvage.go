@@ -142,10 +142,11 @@ func (s *Salvager) advance(ctx context.Context) error {
 }
 
 // resume starts a salvage for the closed copysets that the metadata does not know to be closed, as after a restore.
+// It also starts one for the copysets with two histories, which withholds their volumes and waits for an administrator's choice.
 func (s *Salvager) resume(ctx context.Context, closed []topology.ClosedCopyset) error {
 	now := s.o.Now()
 	since := map[layout.CopysetID]time.Time{}
-	var due []layout.CopysetID
+	due := s.o.Salvages.Diverged()
 	for _, c := range closed {
 		if s.o.Salvages.Has(c.ID) {
 			continue

@@ -94,6 +94,7 @@ type server struct {
 	strays   int
 	// stopped is the last process that has reported its stop (DirReport.Run).
 	stopped uint64
+	conduct conduct
 	// removable is when the chunkserver was first found ready to be deleted, or zero.
 	removable time.Time
 	// missing records since when the chunkserver has not reported each copyset that it should have.
@@ -276,6 +277,11 @@ func (ss *Chunkservers) Register(ctx context.Context, r Registration) (layout.Ch
 	if err := ss.awaitClaim(ctx, &r); err != nil {
 		return 0, err
 	}
+	if r.Newest {
+		if err := ss.t.Copysets.doubt(ctx, r.UUID); err != nil {
+			return 0, err
+		}
+	}
 	var id layout.ChunkserverID
 	err := ss.t.w.Update(ctx, func(x *metastore.Tx) error {
 		var err error
@@ -413,6 +419,8 @@ type Heartbeat struct {
 	Lost     LostReport
 	// Stopping marks the last heartbeat of a process that is shutting down cleanly.
 	Stopping bool
+	// Leaving marks those before it, while the process still serves.
+	Leaving bool
 }
 
 // CopysetReport is the part of a heartbeat about one copyset.
@@ -442,6 +450,8 @@ type HeartbeatReply struct {
 	// UsageDropped is true if the chunkserver leads a copyset that the metadata has yet to adopt. It must then send the
 	// usage again, although that has not changed.
 	UsageDropped bool
+	// TakeoversPending is true if the chunkserver is leaving, and should serve until other replicas have taken over.
+	TakeoversPending bool
 }
 
 // Heartbeat stores the reports of a chunkserver in memory and returns its orders.
@@ -480,6 +490,7 @@ func (ss *Chunkservers) Heartbeat(ctx context.Context, b *Heartbeat) (HeartbeatR
 		_, involved := s.copysets[r.Copyset]
 		return r.Leader && !involved
 	})
+	ss.t.Copysets.addTakeovers(s, &a)
 	ss.t.Salvages.reply(s, &a)
 	ss.mu.Unlock()
 	if changed {
@@ -563,6 +574,7 @@ func (ss *Chunkservers) take(s *server, b *Heartbeat) bool {
 	if !s.up {
 		ss.t.planner.hurryLocked()
 	}
+	s.observe(b, now, ss.t.o.DownAfter)
 	s.beat = now
 	s.wall = now
 	s.up = true

@@ -13,7 +13,7 @@ func (cs *Copysets) compare(c *copyset) {
 	var members, voters []layout.PeerID
 	for _, p := range c.rec.Peers {
 		members = append(members, p.ID)
-		if p.Role == placement.Voter {
+		if p.Role == placement.Voter && !c.rec.LacksMajority() {
 			voters = append(voters, p.ID)
 		}
 	}

@@ -179,7 +179,7 @@ func (cs *Copysets) lead(c *copyset) bool {
 	var term uint64
 	for id, r := range c.reports {
 		s := cs.t.Chunkservers.get(id)
-		leads := r.Leader && s != nil && s.up
+		leads := r.Leader && s != nil && s.up && !c.rec.Deposed(r)
 		if leads && (r.Term > term || leader == 0) {
 			leader = id
 			term = r.Term
@@ -229,6 +229,7 @@ func (cs *Copysets) state(c *copyset) *placement.CopysetState {
 		st.Leader = st.Reports[c.leader]
 		st.LeaderOn = c.leader
 	}
+	st.Two = cs.twoCopyState(st)
 	return st
 }
 
@@ -242,11 +243,7 @@ func note(m *map[layout.ChunkserverID]time.Duration, id layout.ChunkserverID, d 
 
 // advance stores the changes to copysets that the reports show.
 func (cs *Copysets) advance(ctx context.Context) error {
-	cs.mu.Lock()
-	dirty := slices.Sorted(maps.Keys(cs.mu.dirty))
-	clear(cs.mu.dirty)
-	cs.mu.Unlock()
-	for part := range slices.Chunk(dirty, recordsMax) {
+	for part := range slices.Chunk(cs.outdated(), recordsMax) {
 		changed := false
 		err := cs.t.w.Update(ctx, func(x *metastore.Tx) error {
 			cs.mu.RLock()
@@ -259,6 +256,7 @@ func (cs *Copysets) advance(ctx context.Context) error {
 				}
 				changed = true
 				cs.ended(st, next)
+				cs.logTakeover(st.Record, next)
 				cs.t.Copysets.put(x, next)
 			}
 			return nil
@@ -272,6 +270,29 @@ func (cs *Copysets) advance(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// outdated returns the dirty copysets whose records have to change, so that few transactions store them. Takeovers come first.
+func (cs *Copysets) outdated() []layout.CopysetID {
+	cs.mu.Lock()
+	dirty := slices.Sorted(maps.Keys(cs.mu.dirty))
+	clear(cs.mu.dirty)
+	cs.mu.Unlock()
+
+	var takeovers, others []layout.CopysetID
+	for part := range slices.Chunk(dirty, recordsMax) {
+		cs.mu.RLock()
+		for _, id := range part {
+			switch next, changed := placement.Advance(cs.state(cs.mu.copysets[id])); {
+			case changed && next.TakeoverOrdered():
+				takeovers = append(takeovers, id)
+			case changed:
+				others = append(others, id)
+			}
+		}
+		cs.mu.RUnlock()
+	}
+	return append(takeovers, others...)
 }
 
 // ended logs the end of an operation.

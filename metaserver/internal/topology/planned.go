@@ -12,6 +12,8 @@ type Planned struct {
 	Maintenance, Expected map[layout.ChunkserverID]bool
 	// Avoided has the ids of the machines whose gateways hosts should not prefer.
 	Avoided map[string]bool
+	// Shutdown is true while the whole cluster is being stopped.
+	Shutdown bool
 }
 
 // SetPlanned replaces the planned work. It takes ownership of the maps.

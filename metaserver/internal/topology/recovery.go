@@ -19,7 +19,7 @@ const idStep = 256
 // RecoverAfterRestore raises the next free ids above every id that nodes may have seen, after older metadata was
 // restored. above is such a bound for copysets and peers. It drops operations in progress, because their new peers may
 // have come and gone; the leaders report the actual membership. It marks peers as seen, so that none is created again
-// as a founding member. It runs before t is shared, and is safe to retry.
+// as a founding member. No replica of a copyset with two counts as current any more. It runs before t is shared, and is safe to retry.
 func (t *Topology) RecoverAfterRestore(ctx context.Context, above uint64) error {
 	err := t.w.Update(ctx, func(x *metastore.Tx) error {
 		ids := t.ids.In(x)
@@ -63,11 +63,12 @@ func (cs *Copysets) recoverAfterRestore(x *metastore.Tx, rec *placement.Copyset)
 		})
 		return
 	}
-	if rec.Op == nil && !slices.ContainsFunc(rec.Peers, func(p placement.Peer) bool { return !p.Seen }) {
+	if rec.Op == nil && rec.TwoCopies == nil && !slices.ContainsFunc(rec.Peers, func(p placement.Peer) bool { return !p.Seen }) {
 		return
 	}
 	next := *rec
 	next.Op = nil
+	next.TwoCopies = rec.TwoCopies.Forget(newToken())
 	next.Peers = slices.Clone(rec.Peers)
 	for i := range next.Peers {
 		next.Peers[i].Seen = true
@@ -163,7 +164,7 @@ func (cs *Copysets) takeBack(ctx context.Context) error {
 				if c := cs.mu.copysets[id]; c != nil {
 					rec = c.rec
 				}
-				next := placement.FromLeader(rec, id, f.pool, &f.leader)
+				next := placement.FromLeader(rec, id, f.pool, &f.leader, newToken())
 				ids.Copyset = max(ids.Copyset, id+1)
 				for _, p := range next.Peers {
 					ids.Peer = max(ids.Peer, p.ID+1)

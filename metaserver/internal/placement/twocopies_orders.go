@@ -1,0 +1,151 @@
+package placement
+
+import (
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/internal/base/takeover"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// With two copies, an operation only adds and removes learners. The rules of package takeover change the voters:
+//
+//	move       create → learn → catch up → take over → promote → confirm → remove
+//	in place   take over → remove → clear → create → learn → catch up → promote
+//	remove     take over → remove
+
+// The further steps of an operation.
+const (
+	StepTakeOver = "let the other replica take over"
+	StepConfirm  = "confirm that the voters have all writes"
+)
+
+// TakeoverOrder returns the next order of the rules for two copies, and the chunkserver to send it to, which is 0 if there is
+// none. Orders does not include it.
+func TakeoverOrder(s *CopysetState) (layout.ChunkserverID, Order) {
+	r := s.Record
+	if s.Two == nil || r.TwoCopies == nil || s.Diverged() {
+		return 0, Order{}
+	}
+	step := takeover.Next(r.TwoCopies.Record, s.takeoverState())
+	p, _ := r.Peer(step.Peer)
+	switch {
+	case step.Action == takeover.TakeOver:
+		return p.Chunkserver, Order{Copyset: r.ID, Action: ActionTakeOver, Peer: p.ID, Number: r.TwoCopies.Number}
+	case !s.ledInRecord():
+	case step.Action == takeover.Transfer:
+		return s.LeaderOn, Order{Copyset: r.ID, Action: ActionTransfer, Peer: p.ID}
+	case step.Action == takeover.Promote:
+		return s.LeaderOn, s.change(p.ID, p.Chunkserver, Promote)
+	case step.Action == takeover.Confirm && s.Leader.Confirmed != r.TwoCopies.Token:
+		return s.LeaderOn, Order{Copyset: r.ID, Action: ActionConfirm, Replaces: r.ConfVersion, Number: r.TwoCopies.Token}
+	}
+	return 0, Order{}
+}
+
+// change returns the order for one change of the stored membership.
+func (s *CopysetState) change(p layout.PeerID, on layout.ChunkserverID, a MemberAction) Order {
+	return Order{Copyset: s.Record.ID, Action: ActionChange, Replaces: s.Record.ConfVersion, Changes: []MemberChange{{p, on, a}}}
+}
+
+// stepTwoCopies is Step for a copyset with two copies.
+func (s *CopysetState) stepTwoCopies() (string, layout.ChunkserverID, Order) {
+	r := s.Record
+	if r.TwoCopies == nil || r.TakeoverOrdered() || !s.ledInRecord() || s.Diverged() {
+		switch {
+		case r.Op == nil:
+			return "", 0, Order{}
+		case r.TakeoverOrdered():
+			return StepTakeOver, 0, Order{}
+		}
+		return StepWait, 0, Order{}
+	}
+
+	op := r.Op
+	for _, p := range r.Peers {
+		added := op != nil && !op.Abort && op.NewPeer == p.ID
+		replaced := op != nil && op.OldPeer == p.ID && r.votes(op.NewPeer)
+		if p.Role == Learner && !added && !replaced && !s.awaits(p) {
+			return StepTakeBack, s.LeaderOn, s.change(p.ID, p.Chunkserver, RemoveMember)
+		}
+	}
+	if op == nil {
+		return "", 0, Order{}
+	}
+
+	old, stays := r.Peer(op.OldPeer)
+	successor, member := r.Peer(op.NewPeer)
+	switch {
+	case op.Abort && !r.votes(op.NewPeer): // Advance ends the operation
+		return StepTakeBack, 0, Order{}
+	case stays && (op.NewPeer == 0 || op.Same() || r.votes(op.NewPeer)):
+		return s.removeOld(old)
+	case op.NewPeer == 0: // Advance ends the operation
+		return StepRemove, 0, Order{}
+	case !member && s.hasOther(op.NewChunkserver, op.NewPeer): // the order comes from Removed
+		return StepClear, 0, Order{}
+	case !member && !s.has(op.NewChunkserver, op.NewPeer):
+		return StepCreate, op.NewChunkserver, Order{Copyset: r.ID, Action: ActionJoin, Peer: op.NewPeer, Peers: r.Peers}
+	case !member:
+		return StepLearn, s.LeaderOn, s.change(op.NewPeer, op.NewChunkserver, AddLearner)
+	case successor.Role == Learner && !s.mayVote(successor):
+		return StepCatchUp, 0, Order{}
+	case r.votes(op.OldPeer) && r.voters() == 2:
+		return StepTakeOver, 0, Order{}
+	}
+	return StepAdd, 0, Order{}
+}
+
+// removeOld returns the step that removes the old peer of an operation. It has to be a learner, and all voters must be current
+// and working.
+func (s *CopysetState) removeOld(old Peer) (string, layout.ChunkserverID, Order) {
+	unsure := func(p Peer) bool { return !s.Record.TwoCopies.Has(p.ID) || s.takeoverReport(p) == nil }
+	switch {
+	case old.Role == Voter:
+		return StepTakeOver, 0, Order{}
+	case s.otherVoter(old, unsure) && !s.growing():
+		return StepConfirm, 0, Order{}
+	}
+	return StepRemove, s.LeaderOn, s.change(old.ID, old.Chunkserver, RemoveMember)
+}
+
+// mayLead reports whether the rules for two copies let a peer become the leader.
+func (s *CopysetState) mayLead(id layout.PeerID) bool {
+	p, _ := s.Record.Peer(id)
+	return s.Two == nil || !s.Record.TakeoverOrdered() && s.urgency(p) == stays
+}
+
+// HandsOver reports whether the replica on a chunkserver that is about to stop still votes, and the other voter is going to take
+// over.
+func (s *CopysetState) HandsOver(cs layout.ChunkserverID) bool {
+	r := s.Record
+	p, _ := r.On(cs)
+	if s.Two == nil || s.Two.Shutdown || s.Two.Salvaging || !r.votes(p.ID) || s.Diverged() {
+		return false
+	}
+	if r.TakeoverOrdered() && r.TwoCopies.Has(p.ID) {
+		return false
+	}
+	return s.otherVoter(p, func(q Peer) bool { return s.takeoverReport(q) != nil && s.urgency(q) != isStopping })
+}
+
+// ChangesVoters reports whether a takeover, a return or a confirmation is under way or likely, so that heartbeats should be
+// frequent.
+func (s *CopysetState) ChangesVoters() bool {
+	r := s.Record
+	switch {
+	case s.Two == nil || s.Diverged():
+		return false
+	case r.TwoCopies == nil || r.TwoCopies.Ordered:
+		return true
+	case r.voters() == 2 && len(r.TwoCopies.Current) > 0:
+		troubled := func(p Peer) bool {
+			host := s.Two.Hosts[p.Chunkserver]
+			return p.Role == Voter && !host.Silent && (host.Stopping || s.takeoverReport(p) == nil)
+		}
+		if slices.ContainsFunc(r.Peers, troubled) {
+			return true
+		}
+	}
+	returns := func(p Peer) bool { return s.awaits(p) && s.takeoverReport(p) != nil && !s.leaves(p) }
+	return s.Leader != nil && (len(r.TwoCopies.Current) < r.voters() || slices.ContainsFunc(r.Peers, returns))
+}

@@ -1,0 +1,141 @@
+package placement
+
+import (
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/internal/base/takeover"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Forget returns the state after a restore of the metadata, in which no replica is known to be current. t may be nil. token is
+// a random number other than 0.
+func (t *TwoCopies) Forget(token uint64) *TwoCopies {
+	if t == nil {
+		return nil
+	}
+	next := *t
+	next.Record = t.Record.Forget(token)
+	return &next
+}
+
+// salvaged returns the state after a salvage has chosen its survivor. t may be nil.
+func (t *TwoCopies) salvaged(input *TwoCopyState) *TwoCopies {
+	if t == nil {
+		return nil
+	}
+	next := t.Forget(input.Token)
+	next.TwoHistories = false
+	return next
+}
+
+// Doubt returns the record after the directory of a chunkserver was accepted although it may be stale. It returns r if that
+// changes nothing. token is a random number other than 0.
+//
+// If the chunkserver has the only voter, the learners are removed. They may have applied entries that it has lost, and would
+// then differ from it unnoticed.
+func (r *Copyset) Doubt(cs layout.ChunkserverID, token uint64) *Copyset {
+	doubted, member := r.On(cs)
+	if r.TwoCopies == nil || !member {
+		return r
+	}
+	next := r.clone()
+	t := *r.TwoCopies
+	t.Record = t.Doubt(doubted.ID, token)
+	next.TwoCopies = &t
+	if doubted.Role != Voter || r.voters() > 1 {
+		return next
+	}
+
+	for _, p := range r.Peers {
+		if p.Role == Learner {
+			next.remove(p)
+		}
+	}
+	if op := r.Op; op != nil && op.NewPeer != 0 && op.NewPeer != doubted.ID {
+		next.remove(Peer{ID: op.NewPeer, Chunkserver: op.NewChunkserver, Role: Learner})
+	}
+	next.Op = nil
+	return next
+}
+
+// Diverged reports whether two replicas have each continued alone. The record then stays as it is, and the copyset gets no
+// orders, until a salvage has chosen between them.
+func (s *CopysetState) Diverged() bool {
+	t := s.Record.TwoCopies
+	switch {
+	case t != nil && t.TwoHistories:
+		return true
+	case s.Two == nil && t == nil, s.Two != nil && s.Two.Salvaging:
+		return false
+	}
+
+	// A salvage has given up the histories that lack it.
+	var salvage uint64
+	for _, rep := range s.Reports {
+		salvage = max(salvage, rep.Salvage)
+	}
+	alone := 0
+	for _, rep := range s.Reports {
+		if rep.Salvage < salvage {
+			continue
+		}
+		if rep.OtherHistory {
+			return true
+		}
+		if rep.Settled && rep.soleVoter() {
+			alone++
+		}
+	}
+	return alone > 1
+}
+
+// withTwoHistories is Advance for a copyset that has diverged. That is stored, because it must not end when one of the
+// chunkservers stops.
+func (s *CopysetState) withTwoHistories() (*Copyset, bool) {
+	var t TwoCopies
+	switch before := s.Record.TwoCopies; {
+	case before == nil:
+		t.Record = takeover.Record{Token: s.Two.Token}
+	case before.TwoHistories:
+		return s.Record, false
+	default:
+		t = *before
+	}
+	t.TwoHistories = true
+	t.Current = nil
+	t.Ordered = false
+
+	next := s.Record.clone()
+	next.TwoCopies = &t
+	return next, true
+}
+
+// judgeTwoCopies completes what Remains has found.
+func (l *Loss) judgeTwoCopies(c *Cluster, s *CopysetState, r *Remains) {
+	t := s.Record.TwoCopies
+	if t == nil {
+		return
+	}
+	if len(r.Survivors) > 0 && !t.Has(r.Survivors[0].Peer) {
+		r.OutdatedUnixMs = t.OneCopyUnixMs
+	}
+	if !t.TwoHistories {
+		return
+	}
+
+	// The terms of two histories cannot be compared, and a learner may belong to the one that was given up.
+	if slices.ContainsFunc(r.Survivors, Survivor.isVoter) {
+		r.Survivors = slices.DeleteFunc(r.Survivors, func(v Survivor) bool { return !v.isVoter() })
+	}
+	competing := len(r.Survivors) > 1 && slices.ContainsFunc(r.Survivors, Survivor.soleVoter)
+	r.Undecided = competing || !slices.ContainsFunc(s.Record.Involved(), l.has)
+	r.Hopeless = true
+	r.OutdatedUnixMs = 0
+	r.Absent = l.absent(c, s, true)
+}
+
+// canTakeOver reports whether a voter is current, and so needs no other. There is no takeover once a salvage has begun.
+func (s *CopysetState) canTakeOver(p Peer) bool {
+	t := s.Record.TwoCopies
+	return t != nil && t.Has(p.ID) && (s.Two == nil || !s.Two.Salvaging)
+}

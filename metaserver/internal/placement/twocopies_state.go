@@ -1,0 +1,163 @@
+package placement
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/base/takeover"
+)
+
+// blockingMax is how long a replica may be missing or report an error before the other one takes over.
+const blockingMax = 2 * time.Second
+
+// Host is the condition of a member's chunkserver. The zero value is that of one about which nothing is known.
+type Host struct {
+	// Dead is true if it has stopped or was removed, or if nothing has heard from it although the other replica's heartbeats arrive.
+	Dead bool
+	// Silent is true if it runs, but its heartbeats do not arrive.
+	Silent bool
+	// DiskFailed is true if its disk has failed, or stalls while the other voter's does not.
+	DiskFailed bool
+	// Stalled is true while its disk stalls, and Recovering for a few seconds longer.
+	Stalled, Recovering bool
+	// Unreached is true if its link with the leader is broken.
+	Unreached bool
+	// Stopping is true if its process is about to stop.
+	Stopping    bool
+	Maintenance bool
+	// Fenced is as in takeover.Report.
+	Fenced bool
+}
+
+// takeoverState returns the copyset as package takeover sees it.
+func (s *CopysetState) takeoverState() *takeover.State {
+	r := s.Record
+	out := &takeover.State{Version: r.ConfVersion, Want: s.Two.Want, Active: s.reportsTwoCopies()}
+	out.Replicas = make([]takeover.Replica, 0, len(r.Peers))
+	for _, p := range r.Peers {
+		replica := takeover.Replica{Peer: p.ID, Voter: p.Role == Voter, Report: s.takeoverReport(p), Ready: s.mayVote(p)}
+		if !s.Two.Shutdown {
+			// A survivor that is about to stop might not apply the order, and the other could then not continue either.
+			replica.Failed = s.fails(p) && !s.otherVoter(p, func(q Peer) bool { return s.Two.Hosts[q.Chunkserver].Stopping })
+			replica.Leaving = s.leaves(p)
+		}
+		out.Replicas = append(out.Replicas, replica)
+	}
+	return out
+}
+
+// takeoverReport returns the report of a member, or nil if it must not be relied on.
+func (s *CopysetState) takeoverReport(p Peer) *takeover.Report {
+	host := s.Two.Hosts[p.Chunkserver]
+	if !s.works(p.Chunkserver, p.ID) || host.Stalled || host.DiskFailed {
+		return nil
+	}
+	rep := s.Reports[p.Chunkserver]
+	return &takeover.Report{
+		Leader: p.Chunkserver == s.LeaderOn, Version: rep.ConfVersion, SoleVoter: rep.soleVoter(), Takeover: rep.Takeover,
+		Confirmed: rep.Confirmed, Settled: rep.Settled, Fenced: host.Fenced,
+	}
+}
+
+// isVoter reports whether the reporter votes in the membership that it has applied.
+func (r *ReplicaReport) isVoter() bool {
+	m, ok := r.Member(r.Peer)
+	return ok && m.Role == Voter
+}
+
+// soleVoter reports whether it is the only voter there.
+func (r *ReplicaReport) soleVoter() bool { return r.voters() == 1 && r.isVoter() }
+
+// otherVoter reports whether a voter other than p meets a condition.
+func (s *CopysetState) otherVoter(p Peer, meets func(Peer) bool) bool {
+	return slices.ContainsFunc(s.Record.Peers, func(q Peer) bool { return q.ID != p.ID && q.Role == Voter && meets(q) })
+}
+
+// fails reports whether there is evidence that a member cannot acknowledge writes.
+func (s *CopysetState) fails(p Peer) bool {
+	on := p.Chunkserver
+	host := s.Two.Hosts[on]
+	switch {
+	case host.Dead || host.DiskFailed || s.hasOther(on, p.ID):
+		return true
+	case host.Silent:
+		return s.otherVoter(p, func(q Peer) bool {
+			return s.has(q.Chunkserver, q.ID) && s.Reports[q.Chunkserver].Leaderless >= electionMax
+		})
+	}
+	return max(s.Missing[on], s.Failing[on]) >= blockingMax
+}
+
+// urgency is the reason why a member should not vote. Of two voters, the one with the more urgent reason leaves.
+type urgency uint8
+
+const (
+	stays urgency = iota
+	isReplaced
+	inMaintenance
+	isStopping
+)
+
+func (s *CopysetState) urgency(p Peer) urgency {
+	switch host := s.Two.Hosts[p.Chunkserver]; {
+	case host.Stopping:
+		return isStopping
+	case host.Maintenance:
+		return inMaintenance
+	case s.replacedNow(p):
+		return isReplaced
+	}
+	return stays
+}
+
+// leaves returns takeover.Replica.Leaving.
+func (s *CopysetState) leaves(p Peer) bool {
+	own := s.urgency(p)
+	if p.Role == Learner && own == inMaintenance { // two copies are better than one if both are in maintenance
+		return s.replacedNow(p) || !s.otherVoter(p, func(q Peer) bool { return s.urgency(q) == own })
+	}
+	return own != stays && (p.Role == Learner || !s.otherVoter(p, func(q Peer) bool { return s.urgency(q) > own }))
+}
+
+// replacedNow reports whether a member is the old peer of an operation that needs its vote no longer. Until the new peer has
+// the data, the old one still votes, and returns after a takeover.
+func (s *CopysetState) replacedNow(p Peer) bool {
+	op := s.Record.Op
+	switch {
+	case op == nil || op.OldPeer != p.ID:
+		return false
+	case s.Record.votes(op.NewPeer):
+		return true
+	case op.Abort:
+		return false
+	case op.NewPeer == 0 || op.Same():
+		return true
+	}
+	successor, member := s.Record.Peer(op.NewPeer)
+	if !member || s.urgency(successor) != stays {
+		return false
+	}
+	if p.Role == Voter {
+		return s.mayVote(successor)
+	}
+	// After the takeover, the leader does not know yet how much the new peer has.
+	hasData := s.takeoverReport(successor) != nil && s.Reports[op.NewChunkserver].Applied > 0
+	return hasData && !s.Stalled() && (s.Leader == nil || !s.Leader.FarBehind(op.NewPeer))
+}
+
+// mayVote returns takeover.Replica.Ready.
+func (s *CopysetState) mayVote(p Peer) bool {
+	op := s.Record.Op
+	added := op != nil && !op.Abort && op.NewPeer == p.ID
+	if p.Role != Learner || !added && !s.awaits(p) || !s.ledInRecord() {
+		return false
+	}
+	host := s.Two.Hosts[p.Chunkserver]
+	m, _ := s.Leader.Member(p.ID)
+	return s.takeoverReport(p) != nil && !host.Recovering && !host.Unreached && caughtUp(s.Leader, m)
+}
+
+// ledInRecord reports whether the copyset has a leader, with the stored membership.
+func (s *CopysetState) ledInRecord() bool {
+	return s.Leader != nil && s.Record.Founded && s.Leader.ConfVersion == s.Record.ConfVersion
+}

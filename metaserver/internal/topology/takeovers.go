@@ -1,0 +1,228 @@
+package topology
+
+import (
+	"context"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
+)
+
+// This file gives package placement the evidence for takeovers in copysets with two replicas, and sends their orders. Each
+// duration is measured up to a heartbeat of the replica that would take over, so a metaserver that hears nobody concludes nothing.
+
+const (
+	// stallConfirmed is how long one disk must report a stall and the other none. Their reports are not simultaneous.
+	stallConfirmed = 500 * time.Millisecond
+	// stallEcho is how long after its own stall a disk counts as no better than the other.
+	stallEcho = 1500 * time.Millisecond
+	// stallRest is how long a disk must have responded before its replicas vote again.
+	stallRest = 5 * time.Second
+)
+
+// conduct is what a chunkserver's heartbeats have shown over time.
+type conduct struct {
+	// heardSince is the start of its heartbeats without a gap of DownAfter.
+	heardSince time.Time
+	// stallBegan and stallSeen are the first and the last heartbeat that reported the disk's last stall.
+	stallBegan, stallSeen time.Time
+	leaving               bool
+}
+
+// observe updates the conduct of s, before a heartbeat changes its other fields.
+func (s *server) observe(b *Heartbeat, now time.Time, downAfter time.Duration) {
+	if !s.up || now.Sub(s.beat) > downAfter {
+		s.conduct.heardSince = now
+	}
+	if b.Disk.Stalled > 0 {
+		if !s.up || s.disk.Stalled == 0 {
+			s.conduct.stallBegan = now
+		}
+		s.conduct.stallSeen = now
+	}
+	s.conduct.leaving = b.Leaving
+}
+
+// newToken returns a random takeover.Record.Token. Options.Rand would repeat its tokens after a restore if it has a fixed seed.
+func newToken() uint64 { return rand.Uint64() | 1 }
+
+// twoCopyState returns placement.CopysetState.Two. The caller holds the lock.
+func (cs *Copysets) twoCopyState(st *placement.CopysetState) *placement.TwoCopyState {
+	t := cs.t
+	rec := st.Record
+	want := t.Pools.mu.records[rec.Pool].Replicas
+	if rec.TwoCopies == nil && t.o.Level < level.TwoReplicas || !st.FollowsTwoCopies(want) {
+		return nil
+	}
+
+	out := &placement.TwoCopyState{
+		Want: want, Hosts: make(map[layout.ChunkserverID]placement.Host, len(rec.Peers)), Shutdown: t.planned.Shutdown,
+		Salvaging: t.Salvages.mu.rec.Run.Has(rec.ID), Token: newToken(), Now: t.o.Now(),
+	}
+	for _, p := range rec.Peers {
+		out.Hosts[p.Chunkserver] = cs.host(st, p, out.Now)
+	}
+	return out
+}
+
+// host returns the condition of a member's chunkserver. The caller holds the lock.
+func (cs *Copysets) host(st *placement.CopysetState, p placement.Peer, now time.Time) placement.Host {
+	t := cs.t
+	s := t.Chunkservers.get(p.Chunkserver)
+	if s == nil { // restored metadata may lack one that runs
+		_, removed := t.Chunkservers.mu.removed[p.Chunkserver]
+		return placement.Host{Dead: removed || !t.young(now)}
+	}
+	var other *server
+	for _, q := range st.Record.Peers {
+		if o := t.Chunkservers.get(q.Chunkserver); q.Role == placement.Voter && o != nil && o != s && o.up {
+			other = o
+		}
+	}
+
+	h := placement.Host{Maintenance: t.planned.Maintenance[p.Chunkserver]}
+	if !s.up {
+		stopped := s.stopped != 0 && s.stopped == s.dir.Run
+		// The probe of a chunkserver that was only cut off for a moment needs one more round.
+		overdue := other != nil && other.beat.Sub(latest(s.beat, other.conduct.heardSince)) > t.o.DownAfter+presenceEvery
+		h.Silent = overdue && !stopped && t.links.ShowsLife(p.Chunkserver, now)
+		h.Dead = overdue && !h.Silent || stopped && other != nil && !other.conduct.heardSince.After(s.beat)
+		return h
+	}
+
+	h.Fenced = s.revision >= t.o.Revision
+	h.Stopping = s.conduct.leaving
+	h.Stalled = s.disk.Stalled > 0
+	h.Recovering = s.beat.Sub(s.conduct.stallSeen) < stallRest
+	h.DiskFailed = s.diskError != "" && !h.Stalled || other != nil && s.stallsAlone(other)
+	h.Unreached = p.Role == placement.Learner && t.links.Broken(st.LeaderOn, p.Chunkserver)
+	return h
+}
+
+// stallsAlone reports whether the disk of s stalls, and that of other is clearly better.
+func (s *server) stallsAlone(other *server) bool {
+	if s.disk.Stalled <= 2*other.disk.SyncP99 {
+		return false
+	}
+	from := latest(s.conduct.stallBegan, other.conduct.stallSeen.Add(stallEcho))
+	return min(s.beat.Sub(from), other.beat.Sub(from)) >= stallConfirmed
+}
+
+func latest(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+// addTakeovers completes the reply to a heartbeat. Hosts wait for these orders, so they come first and have no limit. The caller
+// holds the lock.
+func (cs *Copysets) addTakeovers(s *server, a *HeartbeatReply) {
+	var first, rest []placement.Order
+	busy := false
+	for id := range s.copysets {
+		c := cs.get(id)
+		if c.rec.TwoCopies == nil || cs.undisturbed(c) {
+			continue
+		}
+		st := cs.state(c)
+		busy = busy || st.ChangesVoters()
+		a.TakeoversPending = a.TakeoversPending || s.conduct.leaving && st.HandsOver(s.rec.ID)
+
+		switch to, o := placement.TakeoverOrder(st); {
+		case to == 0:
+		case to != s.rec.ID || s.diskError != "":
+			busy = true
+		case o.Action == placement.ActionTakeOver:
+			first = append(first, o)
+		default:
+			rest = append(rest, o)
+		}
+	}
+	if len(first)+len(rest) > 0 {
+		a.Orders = slices.Concat(first, rest, a.Orders)
+		busy = true
+	}
+	if busy {
+		a.Interval = min(a.Interval, beatBusy)
+	}
+}
+
+// undisturbed reports whether both replicas of a copyset with two are current, and nothing suggests a change. It is the fast
+// path. The caller holds the lock.
+func (cs *Copysets) undisturbed(c *copyset) bool {
+	troubled := func(p placement.Peer) bool {
+		s := cs.t.Chunkservers.get(p.Chunkserver)
+		if s == nil || !s.up || s.diskError != "" || s.disk.Stalled > 0 || c.reports[p.Chunkserver] == nil {
+			return true
+		}
+		return s.conduct.leaving || cs.t.planned.Maintenance[p.Chunkserver]
+	}
+	whole := len(c.rec.TwoCopies.Current) == 2 && c.rec.Op == nil && len(c.failing) == 0
+	return whole && !slices.ContainsFunc(c.rec.Peers, troubled)
+}
+
+// logTakeover logs a change of a copyset's TwoCopies.
+func (cs *Copysets) logTakeover(before, after *placement.Copyset) {
+	old, t := before.TwoCopies, after.TwoCopies
+	if old == t || old == nil || t == nil {
+		return
+	}
+	id := zap.Uint64("copyset", uint64(after.ID))
+	switch {
+	case t.TwoHistories && !old.TwoHistories:
+		cs.t.o.Log.Error("two replicas of a copyset have each continued alone", id)
+	case t.Ordered && !old.Ordered:
+		cs.t.o.Log.Info("one replica takes over", id, zap.Uint64("peer", uint64(t.Current[0])), zap.Uint64("takeover", t.Number))
+	case len(t.Current) == 2 && old.OneCopyUnixMs != 0:
+		cs.t.o.Log.Info("two replicas are current again", id)
+	}
+}
+
+// doubt stores that the replicas in a directory may be stale, before it is accepted on an administrator's word.
+func (cs *Copysets) doubt(ctx context.Context, directory [16]byte) error {
+	return cs.t.w.Update(ctx, func(x *metastore.Tx) error {
+		cs.mu.RLock()
+		defer cs.mu.RUnlock()
+		s := cs.t.Chunkservers.get(cs.t.Chunkservers.mu.uuids[directory])
+		if s == nil {
+			return nil
+		}
+		for _, id := range slices.Sorted(maps.Keys(s.copysets)) {
+			c := cs.get(id)
+			next := c.rec.Doubt(s.rec.ID, newToken())
+			if next == c.rec {
+				continue
+			}
+			if x.Len() >= recordsMax {
+				x = x.Then()
+			}
+			cs.put(x, next)
+			x.Apply(func() { // the report is from the directory's previous process
+				delete(c.reports, s.rec.ID)
+				cs.lead(c)
+			})
+		}
+		return nil
+	})
+}
+
+// Diverged returns the copysets with two histories that the salvage in progress lacks, ascending.
+func (ss *Salvages) Diverged() (out []layout.CopysetID) {
+	ss.mu.RLock()
+	defer ss.mu.RUnlock()
+	for id, c := range ss.t.Copysets.all() {
+		if t := c.rec.TwoCopies; t != nil && t.TwoHistories && !ss.mu.rec.Run.Has(id) {
+			out = append(out, id)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
