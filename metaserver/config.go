@@ -147,6 +147,8 @@ func (c *Config) Validate() error {
 		return configs.Errorf("cluster", "%q is not a name of at most 63 letters, digits, '.', '_' and '-'", c.Cluster)
 	case c.Lease < 2*time.Second || c.Lease > time.Minute || c.Lease%time.Second != 0:
 		return configs.Errorf("lease", "%v is not a whole number of seconds from 2s to 60s", c.Lease)
+	case c.Replicas == 2:
+		return configs.Errorf("replicas", "2 is not an odd number from 1 to 7: choose two replicas for each pool, with ashlar pool set POOL --replicas 2")
 	case c.Replicas < 1 || c.Replicas > 7 || c.Replicas%2 == 0:
 		return configs.Errorf("replicas", "%d is not an odd number from 1 to 7", c.Replicas)
 	case c.CopysetsPerChunkserver < 1 || c.CopysetsPerChunkserver > 1000:

@@ -294,7 +294,7 @@ func TestDeletePool(t *testing.T) {
 		_, err := admin.ShowPool(ctx, &metav1.ShowPoolRequest{Name: "default"})
 		wantCode(t, err, codes.NotFound, "there is no pool")
 
-		for q, want := range map[*metav1.CreatePoolRequest]string{{Name: "a b"}: "not a valid pool name", {Name: "a", Replicas: 2}: "1, 3, 5 or 7"} {
+		for q, want := range map[*metav1.CreatePoolRequest]string{{Name: "a b"}: "not a valid pool name", {Name: "a", Replicas: 4}: "1, 2, 3, 5 or 7"} {
 			_, err = admin.CreatePool(ctx, q)
 			wantCode(t, err, codes.InvalidArgument, want)
 		}

@@ -61,6 +61,9 @@ type Options struct {
 	Raiser Raiser
 	// CopyAfter is the delay between a change and the automatic metadata backup; 0 means 10 s.
 	CopyAfter time.Duration
+	// IndependentEtcd promises that an etcd other than the built-in one survives the loss of any zone, which pools with two replicas
+	// need. A metaserver that listens on loopback needs no promise: its cluster is a trial on one machine.
+	IndependentEtcd bool
 }
 
 // Server is a metaserver.
@@ -118,7 +121,7 @@ func New(cfg Config, o Options) (*Server, error) {
 		MetadataLost: s.metadataLost,
 		Blocker:      s.why, Blocked: s.blockedOthers, Etcd: s.maintainer.Members, ExternalEtcd: s.externalEtcd, LoopbackCalls: cfg.LoopbackCalls(),
 		Restore: s.metadataRestorer.restore, LatestBackup: s.copies.last, Identity: o.Identity, ClearEtcd: func() []string { return etcd.On("") },
-		EtcdWriteTime: etcd.WriteTime, Outage: s.outage,
+		EtcdWriteTime: etcd.WriteTime, Outage: s.outage, IndependentEtcd: o.IndependentEtcd || cfg.ListensOnLoopback(),
 	})
 	if o.Registry != nil {
 		if err := o.Registry.Register(&collector{s: s}); err != nil {

@@ -346,7 +346,7 @@ type CreatePoolRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name starts with a letter or digit, and has only letters, digits, '.', '_' and '-'.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// replicas is 1, 3, 5 or 7. 0 selects the metaserver's setting replicas.
+	// replicas is 1, 2, 3, 5 or 7. 0 selects the metaserver's setting replicas.
 	Replicas uint32 `protobuf:"varint,2,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	// overcommit_max is as in Pool.
 	OvercommitMax float64 `protobuf:"fixed64,3,opt,name=overcommit_max,json=overcommitMax,proto3" json:"overcommit_max,omitempty"`
@@ -409,7 +409,7 @@ type SetPoolRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name is the pool's name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// replicas is 1, 3, 5 or 7. If it is absent, the count stays. Setting it ends the growth towards replicas_goal.
+	// replicas is 1, 2, 3, 5 or 7. If it is absent, the count stays. Setting it ends the growth towards replicas_goal.
 	Replicas *uint32 `protobuf:"varint,2,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"`
 	// overcommit_max is as in Pool. If it is absent, the limit stays.
 	OvercommitMax *float64 `protobuf:"fixed64,3,opt,name=overcommit_max,json=overcommitMax,proto3,oneof" json:"overcommit_max,omitempty"`

@@ -39,8 +39,9 @@ A removed machine keeps its keys and its copy of the metadata until you run
 "ashlar setup --reset" on it. If it had a metaserver and may be in other hands,
 run "ashlar cluster rotate-seal-key".
 
-If the machine is running and not drained, the command says what is lost. On a
-terminal it then asks for confirmation; a script continues.`
+If the machine is running and not drained, or a pool with two replicas needs its
+etcd member, the command says what is lost. On a terminal it then asks for
+confirmation; a script continues.`
 	c.Example = "  ashlar machine remove m2"
 	c.Flags().BoolVar(&force, "force", false, "remove the machine even if copysets lose their quorum, or hosts their last path")
 	setDefaultTimeout(c, time.Minute)

@@ -134,7 +134,7 @@ func poolCreate() *cobra.Command {
 	var c *cobra.Command
 	c = newCommand("create POOL", "Create a pool", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) (err error) {
 		if c.Flags().Changed("replicas") && q.GetReplicas() == 0 {
-			return errors.New("--replicas 0: expected 1, 3, 5 or 7")
+			return errors.New("--replicas 0: expected 1, 2, 3, 5 or 7")
 		}
 		if q.OvercommitMax, err = adminapi.ParseRatio(ratio); err != nil {
 			return err
@@ -151,7 +151,7 @@ func poolCreate() *cobra.Command {
 Then start chunkservers whose setting "pool" names it. A chunkserver that names
 an unknown pool also creates it, with the metaserver's setting "replicas".`
 	c.Example = "  ashlar pool create fast --replicas 3\n  ashlar pool create scratch --replicas 1 --overcommit-max 2"
-	c.Flags().Uint32Var(&q.Replicas, "replicas", 0, "keep `N` replicas: 1, 3, 5 or 7 (default: the metaserver's setting)")
+	c.Flags().Uint32Var(&q.Replicas, "replicas", 0, "keep `N` replicas: 1, 2, 3, 5 or 7 (default: the metaserver's setting)")
 	c.Flags().StringVar(&ratio, "overcommit-max", "none", overcommitUsage)
 	return c
 }
@@ -199,6 +199,9 @@ a zone of its own. Lowering the count reduces the number of failures that the
 data survives, and requires --force. A pool that was growing by itself stays at
 the count that you set.
 
+Two replicas need the built-in etcd with voters in three zones; the third
+machine needs no disks. While one of the two is away, new writes have one copy.
+
 The overcommit limit applies when a volume is created, resized, cloned, imported
 or undeleted. Existing volumes and their writes are not affected.
 
@@ -207,7 +210,7 @@ imports and volume moves use the disks while hosts are busy. The default is 60.
 With 100 they never pause. Running jobs follow a change within 30 seconds.`
 	c.Example = "  ashlar pool set default --replicas 3\n  ashlar pool set scratch --replicas 1 --force\n  ashlar pool set default --overcommit-max 1.5\n" +
 		"  ashlar pool set default --backup-share 100"
-	c.Flags().Uint32Var(&replicas, "replicas", 0, "keep `N` replicas: 1, 3, 5 or 7")
+	c.Flags().Uint32Var(&replicas, "replicas", 0, "keep `N` replicas: 1, 2, 3, 5 or 7")
 	c.Flags().StringVar(&ratio, "overcommit-max", "", overcommitUsage)
 	c.Flags().Uint32Var(&share, "backup-share", 0, "give backups, restores and moves `PERCENT` of the time beside busy hosts: 10 to 100")
 	c.Flags().BoolVar(&q.Force, "force", false, "confirm that replicas are deleted")

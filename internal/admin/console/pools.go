@@ -33,14 +33,14 @@ func poolsPage(ctx context.Context, v *visit) (data, error) {
 	for _, p := range r.GetPools() {
 		pools = append(pools, pool{p, adminapi.Overcommit(p)})
 	}
-	return data{"Pools": paged(v, pools), "Counts": []uint32{1, 3, 5, 7}}, err
+	return data{"Pools": paged(v, pools), "Counts": []uint32{1, 2, 3, 5, 7}}, err
 }
 
 // poolFields returns the replica count and the overcommit limit of a form.
 func (v *visit) poolFields() (replicas uint32, ratio float64, err error) {
 	n, err := strconv.ParseUint(v.Field("replicas"), 10, 32)
 	if err != nil {
-		return 0, 0, fmt.Errorf("%q is not a replica count: choose 1, 3, 5 or 7", v.Field("replicas"))
+		return 0, 0, fmt.Errorf("%q is not a replica count: choose 1, 2, 3, 5 or 7", v.Field("replicas"))
 	}
 	ratio, err = adminapi.ParseRatio(cmp.Or(v.Field("overcommit"), "none"))
 	return uint32(n), ratio, err

@@ -53,7 +53,8 @@ func (c *Cluster) AddMetaserver(on *Machine) *Metaserver {
 		c.cfg.Metaserver(&m.Config)
 	}
 	m.build = func(e env) (service, error) {
-		s, err := metaserver.New(m.Config, metaserver.Options{Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version})
+		// No machine's failure affects etcd, which has a node of its own.
+		s, err := metaserver.New(m.Config, metaserver.Options{Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version, IndependentEtcd: true})
 		return service{s, "metaserver " + m.Address, []string{m.Address}}, err
 	}
 	c.Metaservers = append(c.Metaservers, m)

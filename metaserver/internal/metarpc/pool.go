@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/health"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -60,7 +61,14 @@ func (a *adminServer) SetPool(ctx context.Context, r *metav1.SetPoolRequest) (*m
 
 func (a *adminServer) changePool(ctx context.Context, q topology.PoolChange) (*metav1.Pool, error) {
 	pools := termOf(ctx).Topology.Pools
-	if err := a.s.requireLevel(ctx, level.Pools, poolFeature, func() error { return pools.Check(q) }); err != nil {
+	needed, feature := level.Pools, poolFeature
+	if p, _ := pools.Get(q.Name); q.Replicas != nil && *q.Replicas == 2 && p.Replicas != 2 {
+		needed, feature = level.TwoReplicas, "pools with two replicas"
+		if err := a.s.checkEtcdForTwo(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := a.s.requireLevel(ctx, needed, feature, func() error { return pools.Check(q) }); err != nil {
 		return nil, err
 	}
 	if err := pools.Change(ctx, q); err != nil && !alreadyApplied(ctx, err) {
@@ -71,6 +79,22 @@ func (a *adminServer) changePool(ctx context.Context, q topology.PoolChange) (*m
 		return nil, status.Errorf(codes.Aborted, "the call succeeded, but pool %q has been deleted since: see ashlar pool list", q.Name)
 	}
 	return p, nil
+}
+
+// checkEtcdForTwo returns an error unless etcd survives the loss of any zone. Without etcd, no replica can take over.
+func (s *Server) checkEtcdForTwo(ctx context.Context) error {
+	const why = "a replica continues alone only after the metadata has recorded that"
+	members := termOf(ctx).EtcdMembers
+	switch {
+	case members.Builtin():
+		if e := members.AwaitExposure(ctx); e.Cause != "" {
+			return apierr.New(apierr.Precondition, "two replicas need etcd with voters in three zones, because %s. But %s. %s", why, e.Cause, e.Remedy.Plain())
+		}
+	case !s.o.IndependentEtcd:
+		return apierr.New(apierr.Precondition, "two replicas need the built-in etcd, because %s, and the zones of another etcd are not known. "+
+			"Keep three replicas, or use a cluster that ashlar setup has created", why)
+	}
+	return nil
 }
 
 func (a *adminServer) DeletePool(ctx context.Context, r *metav1.DeletePoolRequest) (*metav1.DeletePoolReply, error) {

@@ -152,6 +152,8 @@ type Options struct {
 	ClearEtcd func() []string
 	// ExternalEtcd returns the endpoints of etcd, unless it is the built-in one.
 	ExternalEtcd func() []string
+	// IndependentEtcd allows pools with two replicas with an etcd other than the built-in one.
+	IndependentEtcd bool
 	// Restore serves Admin.Restore.
 	Restore RestoreFunc
 	// LatestBackup returns the newest backup file and its path, or false if there is none. It may be nil.

@@ -37,9 +37,9 @@ type PoolChange struct {
 
 func (q *PoolChange) check() error {
 	switch n, ratio := q.Replicas, q.OvercommitMax; {
-	case n != nil && (*n < 1 || *n > replicasMax || *n%2 == 0):
-		return apierr.New(apierr.Invalid, "a pool has 1, 3, 5 or 7 replicas, not %d: a write needs a majority, so an even count survives "+
-			"no more failures than the odd one below it", *n)
+	case n != nil && (*n < 1 || *n > replicasMax || *n%2 == 0 && *n != 2):
+		return apierr.New(apierr.Invalid, "a pool has 1, 2, 3, 5 or 7 replicas, not %d: a write needs a majority, so 4 and 6 survive "+
+			"no more failures than 3 and 5", *n)
 	case ratio != nil && !(*ratio >= 0 && *ratio <= overcommitMax): // also rejects NaN
 		return apierr.New(apierr.Invalid, "%v is not an overcommit limit: expected a ratio up to %.0f, such as 1.5, or 0 for no limit", *ratio, overcommitMax)
 	case q.BackupShare != nil && (*q.BackupShare < volumeio.ShareMin || *q.BackupShare > 100):
@@ -134,8 +134,11 @@ func (ps *Pools) confirmed(p Pool, n int) error {
 		return nil
 	}
 	effect := fmt.Sprintf("With %d replicas, I/O stops if %d zones fail", n, n/2+1)
-	if n == 1 {
+	switch n {
+	case 1:
 		effect = "With one replica, I/O stops whenever a chunkserver is down, and a failed disk or a damaged block loses data permanently"
+	case 2:
+		effect = "With two replicas, new writes have only one copy while a machine is away, and are lost if that disk fails then"
 	}
 	return apierr.New(apierr.Precondition, "this deletes replicas of %d copysets in pool %q. %s. To confirm, %s",
 		copysets, p.Name, effect, action.ForceSetPool.Say("pass --force"))

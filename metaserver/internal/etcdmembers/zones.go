@@ -1,0 +1,75 @@
+package etcdmembers
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
+)
+
+// zonesWait bounds the wait for the first View of a term and for the zones of its machines. Callers abandon an attempt after 4 s.
+const zonesWait = 3 * time.Second
+
+// Exposure says why etcd would not survive the loss of every zone. The zero value means that it would.
+type Exposure struct {
+	// Cause is a clause without a capital or a full stop.
+	Cause  string
+	Remedy action.Remedy
+	// Unknown is true if a report is missing, so that etcd may survive after all.
+	Unknown bool
+}
+
+// Exposure returns why the voters are not in three zones. A voter that is down counts, and one that is to be removed does not.
+// v may be nil.
+func (v *View) Exposure() Exposure {
+	if v == nil {
+		return Exposure{"the state of its members is not known", action.Remedy{action.Format("See %s, and retry.", action.Status)}, true}
+	}
+	var zones, places []string
+	for _, m := range v.where(func(m *Member) bool { return !m.Learner && !m.Gone }) {
+		if m.Zone == "" {
+			cause := fmt.Sprintf("the zone of %s is not known", cmp.Or(m.MachineName, "a member"))
+			return Exposure{cause, action.Remedy{action.Format("Start that machine (%s), and retry.", action.MachineList)}, true}
+		}
+		zones = append(zones, m.Zone)
+		places = append(places, fmt.Sprintf("%s in zone %s", m.MachineName, m.Zone))
+	}
+	slices.Sort(places)
+	if distinct(zones) >= Wanted {
+		return Exposure{}
+	}
+
+	for _, m := range v.where(func(m *Member) bool { return m.Learner && m.stays() && m.Zone != "" }) {
+		zones = append(zones, m.Zone)
+	}
+	for _, s := range v.Spares {
+		if s.Zone != "" {
+			zones = append(zones, s.Zone)
+		}
+	}
+	remedy := action.Format("Add a machine with the role metaserver in another zone (%s). It needs no disks.", action.MachineToken)
+	if missing := Wanted - distinct(zones); missing > 1 {
+		remedy = action.Format("Add %d machines with the role metaserver, each in a zone of its own (%s).", missing, action.MachineToken)
+	} else if missing <= 0 {
+		remedy = action.Format("The cluster is adding the missing voters: wait until %s shows them.", action.Status)
+	}
+	return Exposure{Cause: "it has only " + strings.Join(places, " and "), Remedy: action.Remedy{remedy}}
+}
+
+func distinct(zones []string) int { return len(slices.Compact(slices.Sorted(slices.Values(zones)))) }
+
+// AwaitExposure is View.Exposure for the built-in etcd. Early in a term, it waits briefly for the missing reports.
+func (c *Controller) AwaitExposure(ctx context.Context) (e Exposure) {
+	ctx, cancel := context.WithTimeout(ctx, zonesWait)
+	defer cancel()
+	for {
+		if e = c.View().Exposure(); !e.Unknown || wait.Sleep(ctx, busyEvery) != nil {
+			return e
+		}
+	}
+}
