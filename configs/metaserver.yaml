@@ -46,7 +46,7 @@ accept-lost-secrets: false
 # token, while the cluster is mixed. "ashlar dev" sets it; leave it off in any other cluster. listen must be on loopback.
 loopback-backup-admin: false
 # Replica count of a new pool: an odd number from 1 to 7. Each replica is in a different zone. To change the count of an
-# existing pool, use ashlar pool set.
+# existing pool, or to choose two, use ashlar pool set.
 replicas: 3
 # Whether a new pool that lacks the zones for this count starts with one replica, and gains the others by itself as zones
 # are added. ashlar setup turns this on. ashlar pool set --replicas ends it for a pool.

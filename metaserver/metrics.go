@@ -22,6 +22,7 @@ var (
 	chunkserversDesc = desc("chunkservers", "Registered chunkservers, by state.", "state")
 	gatewaysDesc     = desc("gateways", "Registered gateways, by state.", "state")
 	copysetsDesc     = desc("copysets", "Copysets: serving, degraded (a replica is missing or behind) or without a quorum.", "state")
+	oneCopyDesc      = desc("one_copy_since_timestamp_seconds", "Since when a copyset with two replicas has had only one that is current; 0 if none has.")
 	operationsDesc   = desc("copyset_operations", "Membership changes in progress.")
 	volumesDesc      = desc("volumes", "Volumes.")
 	deletedDesc      = desc("deleted_volumes", "Deleted volumes in the trash, which can be undeleted.")
@@ -57,7 +58,7 @@ func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		activeDesc, alarmsDesc, revisionDesc, chunkserversDesc, gatewaysDesc, copysetsDesc, operationsDesc, volumesDesc, deletedDesc, pendingDesc,
 		attachmentsDesc, initiatorsDesc, capacityDesc, usedDesc, differDesc, differencesDesc,
-		poolReplicasDesc, taskDoneDesc, taskTotalDesc, taskRateDesc, taskLeftDesc,
+		oneCopyDesc, poolReplicasDesc, taskDoneDesc, taskTotalDesc, taskRateDesc, taskLeftDesc,
 		usableFreeDesc, usableSizeDesc, provisionedDesc, growthDesc,
 		etcdSizeDesc, etcdInUseDesc, etcdQuotaDesc, etcdAnswersDesc, etcdFullDesc,
 	} {
@@ -144,6 +145,7 @@ func collectStatus(s *metav1.ClusterStatusReply, gauge func(*prometheus.Desc, fl
 	gauge(copysetsDesc, float64(s.GetCopysets()-s.GetCopysetsDegraded()-s.GetCopysetsWithoutQuorum()), "serving")
 	gauge(copysetsDesc, float64(s.GetCopysetsDegraded()), "degraded")
 	gauge(copysetsDesc, float64(s.GetCopysetsWithoutQuorum()), "no_quorum")
+	gauge(oneCopyDesc, float64(s.GetOneCopySinceUnixMs())/1000)
 	gauge(capacityDesc, float64(s.GetCapacity()))
 	gauge(usedDesc, float64(s.GetUsed()))
 	for _, kind := range topology.TaskKinds {

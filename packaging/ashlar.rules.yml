@@ -297,7 +297,7 @@ groups:
         labels: {id: no-quorum, severity: critical}
         annotations:
           summary: "Copysets have no quorum"
-          description: "Bring back the disks that are offline, with their data. Mount failed ones again, and free space on full ones. If a majority of the disks is permanently lost, run the salvage command that ashlar cluster status names (docs/disaster-recovery.md). Run ashlar cluster status for the details."
+          description: "Bring back the disks that are offline, with their data. Mount failed ones again, and free space on full ones. If too many of the disks are permanently lost, run the salvage command that ashlar cluster status names (docs/disaster-recovery.md). Run ashlar cluster status for the details."
       - alert: AshlarSalvageRunning
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"salvage-running\"}) > 0"
         for: 30s
@@ -434,6 +434,22 @@ groups:
         annotations:
           summary: "Replicas differ and there is no majority"
           description: "Bring back any disks that are offline, and run ashlar copyset verify COPYSET, which also lists the chunks that differ. Run ashlar cluster status for the details."
+      - alert: AshlarCopysetsDiverged
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"copysets-diverged\"}) > 0"
+        for: 30s
+        keep_firing_for: 2m
+        labels: {id: copysets-diverged, severity: critical}
+        annotations:
+          summary: "Two replicas have each continued alone"
+          description: "Decide which disks have the writes that you need: usually those that served the hosts for longer. Stop the daemons of the other disks, and run the salvage command that ashlar cluster status then names. Run ashlar cluster status for the details."
+      - alert: AshlarPoolWithoutTakeover
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"pool-without-takeover\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: pool-without-takeover, severity: warning}
+        annotations:
+          summary: "A pool with two replicas may not survive the loss of a machine"
+          description: "Add a machine for the metadata in another zone (ashlar machine token). It needs no disks. Run ashlar cluster status for the details."
       - alert: AshlarGatewayDown
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"gateway-down\"}) > 0"
         for: 2m

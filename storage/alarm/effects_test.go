@@ -57,6 +57,8 @@ var effects = map[string]string{
 	"move-waits":              "The move makes no progress.",
 	"replica-differs":         "The replica stops permanently if enough others remain, and is rebuilt within minutes.",
 	"replicas-differ":         "Nothing is changed, because the correct replica is unknown.",
+	"copysets-diverged":       "The volumes in these copysets are not served until a salvage has chosen one history.",
+	"pool-without-takeover":   "None yet. If a machine fails together with etcd's quorum, the pool's I/O waits for it.",
 	"gateway-down":            "Hosts with multipath use another path. The others wait until it is back. A gateway whose portals have no link counts as down.",
 	"portal-down":             "Hosts with multipath use another path. The others wait until the link is back.",
 	"path-lost":               "The host survives fewer failures.",

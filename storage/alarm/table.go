@@ -240,7 +240,7 @@ var (
 		Text: "{copysets} without quorum, so reads and writes there wait. For example {example}.",
 	},
 		action.Words("Bring back the disks that are offline, with their data. Mount failed ones again, and free space on full ones."),
-		action.Format("If a majority of the disks is permanently lost, run the salvage command that %s names (docs/disaster-recovery.md).",
+		action.Format("If too many of the disks are permanently lost, run the salvage command that %s names (docs/disaster-recovery.md).",
 			action.Status.If(action.Lost)),
 	)
 	SalvageRunning = row(Kind{
@@ -332,6 +332,17 @@ var (
 			"Nothing was changed.",
 	}, action.Format("Bring back any disks that are offline, and run %s, which also lists the chunks that differ.",
 		action.CopysetVerify.If(action.Checked)))
+	Diverged = row(Kind{
+		ID: "copysets-diverged", Severity: Critical, Title: "Two replicas have each continued alone",
+		Text: "{copysets} two histories, on {disks}. Each may have writes that the other lacks, so both are kept.",
+	},
+		action.Words("Decide which disks have the writes that you need: usually those that served the hosts for longer."),
+		action.Format("Stop the daemons of the other disks, and run the salvage command that %s then names.", action.Status.If(action.Checked)),
+	)
+	NoTakeover = row(Kind{
+		ID: "pool-without-takeover", Severity: Warning, Title: "A pool with two replicas may not survive the loss of a machine",
+		Text: "Pool {pool} has two replicas, and needs the metadata in three zones for one of them to continue alone. But {cause}.",
+	}, action.Format("Add a machine for the metadata in another zone (%s). It needs no disks.", action.MachineToken))
 )
 
 // Gateways and hosts.

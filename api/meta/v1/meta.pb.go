@@ -474,6 +474,8 @@ type Volume struct {
 	DataEnd uint64 `protobuf:"varint,43,opt,name=data_end,json=dataEnd,proto3" json:"data_end,omitempty"`
 	// lost is set while the volume has blocks that were lost in a salvage.
 	Lost *LostBlocks `protobuf:"bytes,85,opt,name=lost,proto3" json:"lost,omitempty"`
+	// one_copy_since_unix_ms is as in Pool, for the copysets of the volume.
+	OneCopySinceUnixMs int64 `protobuf:"varint,900,opt,name=one_copy_since_unix_ms,json=oneCopySinceUnixMs,proto3" json:"one_copy_since_unix_ms,omitempty"`
 	// limit is absent if the volume has no I/O limit and the default weight. Otherwise its burst_ms and weight are set.
 	Limit *VolumeLimit `protobuf:"bytes,100,opt,name=limit,proto3" json:"limit,omitempty"`
 	// limited is the fraction of the last second, from 0 to 1, during which commands waited for the limit. For several
@@ -761,6 +763,13 @@ func (x *Volume) GetLost() *LostBlocks {
 		return x.Lost
 	}
 	return nil
+}
+
+func (x *Volume) GetOneCopySinceUnixMs() int64 {
+	if x != nil {
+		return x.OneCopySinceUnixMs
+	}
+	return 0
 }
 
 func (x *Volume) GetLimit() *VolumeLimit {
@@ -5564,9 +5573,11 @@ type ClusterStatusReply struct {
 	UsageUnknown bool `protobuf:"varint,251,opt,name=usage_unknown,json=usageUnknown,proto3" json:"usage_unknown,omitempty"`
 	// ok_to_stop says which machine may be rebooted next. It is absent in a cluster without machines, and in releases up to
 	// 0.4.0.
-	OkToStop      *OkToStop `protobuf:"bytes,252,opt,name=ok_to_stop,json=okToStop,proto3" json:"ok_to_stop,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OkToStop *OkToStop `protobuf:"bytes,252,opt,name=ok_to_stop,json=okToStop,proto3" json:"ok_to_stop,omitempty"`
+	// one_copy_since_unix_ms is as in Pool, for all pools.
+	OneCopySinceUnixMs int64 `protobuf:"varint,900,opt,name=one_copy_since_unix_ms,json=oneCopySinceUnixMs,proto3" json:"one_copy_since_unix_ms,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ClusterStatusReply) Reset() {
@@ -5828,6 +5839,13 @@ func (x *ClusterStatusReply) GetOkToStop() *OkToStop {
 		return x.OkToStop
 	}
 	return nil
+}
+
+func (x *ClusterStatusReply) GetOneCopySinceUnixMs() int64 {
+	if x != nil {
+		return x.OneCopySinceUnixMs
+	}
+	return 0
 }
 
 // EtcdMember is a member of the etcd cluster that stores the metadata.
@@ -10326,7 +10344,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rmetadata_copy\x18\x8d\x06 \x01(\tR\fmetadataCopy\"2\n" +
 	"\x06Advice\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\xf5\r\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xaa\x0e\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -10362,7 +10380,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\asalvage\x18P \x01(\x04R\asalvage\x12\x1a\n" +
 	"\bwithheld\x18Q \x01(\bR\bwithheld\x12\x19\n" +
 	"\bdata_end\x18+ \x01(\x04R\adataEnd\x12.\n" +
-	"\x04lost\x18U \x01(\v2\x1a.ashlar.meta.v1.LostBlocksR\x04lost\x121\n" +
+	"\x04lost\x18U \x01(\v2\x1a.ashlar.meta.v1.LostBlocksR\x04lost\x123\n" +
+	"\x16one_copy_since_unix_ms\x18\x84\a \x01(\x03R\x12oneCopySinceUnixMs\x121\n" +
 	"\x05limit\x18d \x01(\v2\x1b.ashlar.meta.v1.VolumeLimitR\x05limit\x12\x18\n" +
 	"\alimited\x18e \x01(\x01R\alimited\x127\n" +
 	"\abackups\x18\xfa\x01 \x03(\v2\x1c.ashlar.meta.v1.BackupStatusR\abackups\x124\n" +
@@ -10745,7 +10764,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rheader_digest\x18\x04 \x01(\tR\fheaderDigest\x12\x1f\n" +
 	"\vdata_digest\x18\x05 \x01(\tR\n" +
 	"dataDigest\"\x16\n" +
-	"\x14ClusterStatusRequest\"\xc4\v\n" +
+	"\x14ClusterStatusRequest\"\xf9\v\n" +
 	"\x12ClusterStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -10783,7 +10802,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x0erefused_logins\x18\xfa\x01 \x03(\v2\x1c.ashlar.meta.v1.RefusedLoginR\rrefusedLogins\x12$\n" +
 	"\rusage_unknown\x18\xfb\x01 \x01(\bR\fusageUnknown\x127\n" +
 	"\n" +
-	"ok_to_stop\x18\xfc\x01 \x01(\v2\x18.ashlar.meta.v1.OkToStopR\bokToStop\"\xc2\x01\n" +
+	"ok_to_stop\x18\xfc\x01 \x01(\v2\x18.ashlar.meta.v1.OkToStopR\bokToStop\x123\n" +
+	"\x16one_copy_since_unix_ms\x18\x84\a \x01(\x03R\x12oneCopySinceUnixMs\"\xc2\x01\n" +
 	"\n" +
 	"EtcdMember\x12\x1a\n" +
 	"\bendpoint\x18\x01 \x01(\tR\bendpoint\x12\x18\n" +

@@ -63,6 +63,8 @@ type Pool struct {
 	// backup_share_percent is the part of the time in which backups, restores, exports and imports use the pool's disks
 	// while hosts are busy, from 10 to 100. Releases up to 0.3.0 leave it 0.
 	BackupSharePercent uint32 `protobuf:"varint,360,opt,name=backup_share_percent,json=backupSharePercent,proto3" json:"backup_share_percent,omitempty"`
+	// one_copy_since_unix_ms is the earliest time since which a copyset with two replicas has had only one that is current, or 0.
+	OneCopySinceUnixMs int64 `protobuf:"varint,900,opt,name=one_copy_since_unix_ms,json=oneCopySinceUnixMs,proto3" json:"one_copy_since_unix_ms,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -212,6 +214,13 @@ func (x *Pool) GetUsableUnknown() bool {
 func (x *Pool) GetBackupSharePercent() uint32 {
 	if x != nil {
 		return x.BackupSharePercent
+	}
+	return 0
+}
+
+func (x *Pool) GetOneCopySinceUnixMs() int64 {
+	if x != nil {
+		return x.OneCopySinceUnixMs
 	}
 	return 0
 }
@@ -580,7 +589,7 @@ var File_api_meta_v1_pool_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_pool_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/pool.proto\x12\x0eashlar.meta.v1\"\xc0\x04\n" +
+	"\x16api/meta/v1/pool.proto\x12\x0eashlar.meta.v1\"\xf5\x04\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x1a\n" +
@@ -600,7 +609,8 @@ const file_api_meta_v1_pool_proto_rawDesc = "" +
 	"\bwarnings\x18\x0e \x03(\tR\bwarnings\x12$\n" +
 	"\rreplicas_goal\x18\xa0\x01 \x01(\rR\freplicasGoal\x12&\n" +
 	"\x0eusable_unknown\x18\xfa\x01 \x01(\bR\rusableUnknown\x121\n" +
-	"\x14backup_share_percent\x18\xe8\x02 \x01(\rR\x12backupSharePercent\"\x12\n" +
+	"\x14backup_share_percent\x18\xe8\x02 \x01(\rR\x12backupSharePercent\x123\n" +
+	"\x16one_copy_since_unix_ms\x18\x84\a \x01(\x03R\x12oneCopySinceUnixMs\"\x12\n" +
 	"\x10ListPoolsRequest\"<\n" +
 	"\x0eListPoolsReply\x12*\n" +
 	"\x05pools\x18\x01 \x03(\v2\x14.ashlar.meta.v1.PoolR\x05pools\"%\n" +

@@ -3,8 +3,10 @@ package adminapi
 import (
 	"fmt"
 	"strconv"
+	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
 // ParseRatio parses an overcommit limit. It returns 0 for "none".
@@ -44,4 +46,9 @@ func PoolCopysets(p *metav1.Pool) string {
 		text += fmt.Sprintf(", %d with more replicas", n)
 	}
 	return text
+}
+
+// OneCopyText says since when data of a pool with two replicas has had one copy. It completes "One copy since:".
+func OneCopyText(unixMs int64) string {
+	return fmt.Sprintf("%s (%s)", time.UnixMilli(unixMs).UTC().Format(time.RFC3339), format.Age(unixMs))
 }

@@ -43,6 +43,7 @@ type statusOut struct {
 	Gateways              []gatewayOut      `json:"gateways"`
 	Etcd                  []etcdOut         `json:"etcd"`
 	Tasks                 []taskOut         `json:"tasks"`
+	OneCopySinceUnixMs    int64             `json:"one_copy_since_unix_ms,omitempty"`
 	OkToStop              *okToStopOut      `json:"ok_to_stop,omitempty"`
 	Shutdown              *shutdownOut      `json:"shutdown,omitempty"`
 }
@@ -78,6 +79,7 @@ func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
 		out.Pools = append(out.Pools, newUsableOut(u))
 	}
 	out.Tasks, out.Shutdown = collectTasks(r.GetTasks()), newShutdownOut(r.GetShutdown())
+	out.OneCopySinceUnixMs = r.GetOneCopySinceUnixMs()
 	out.OkToStop = newOkToStopOut(r.GetOkToStop())
 	for _, m := range r.GetEtcd() {
 		out.Etcd = append(out.Etcd, etcdOut{m.GetEndpoint(), m.GetAnswers(), m.GetSize(), m.GetInUse(), m.GetQuota(), m.GetMachineName(), m.GetLearner()})
@@ -158,6 +160,7 @@ func (o *statusOut) table(w io.Writer, verbose bool) {
 		writeField(w, "Usable space", p.text)
 	}
 	writeField(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, format.Size(o.ProvisionedBytes)))
+	writeOneCopy(w, o.OneCopySinceUnixMs)
 	if verbose {
 		o.writeInternals(w)
 	} else {

@@ -163,7 +163,7 @@ func clusterSalvage() *cobra.Command {
 		})
 	c.Long = c.Short + `.
 
-Use it when a majority of a copyset's disks will never come back. If they can be
+Use it when too many of a copyset's disks will never come back. If they can be
 mounted or repaired, do that instead: it loses nothing. Without --apply, the
 command prints its plan and changes nothing.
 

@@ -32,6 +32,33 @@ type copysetOut struct {
 	Comparison *comparisonOut `json:"comparison"`
 	// AllocatedUnknown means that no leader has reported AllocatedBytes.
 	AllocatedUnknown bool `json:"allocated_unknown,omitempty"`
+	// TwoCopies is set in a pool with two replicas.
+	TwoCopies *twoCopiesOut `json:"two_copies,omitempty"`
+}
+
+// twoCopiesOut is metav1.TwoCopies in JSON.
+type twoCopiesOut struct {
+	Current            []uint64 `json:"current"`
+	OneCopySinceUnixMs int64    `json:"one_copy_since_unix_ms"`
+	Takeovers          uint64   `json:"takeovers"`
+	Diverged           bool     `json:"diverged"`
+}
+
+// text says on one line which replicas are current. t may be nil.
+func (t *twoCopiesOut) text() string {
+	switch {
+	case t == nil:
+		return "-"
+	case t.Diverged:
+		return "TWO HISTORIES"
+	case len(t.Current) == 0:
+		return "not confirmed yet"
+	case len(t.Current) > 1:
+		return "both"
+	case t.OneCopySinceUnixMs == 0:
+		return fmt.Sprintf("chunkserver %d", t.Current[0])
+	}
+	return fmt.Sprintf("chunkserver %d, one copy since %s", t.Current[0], adminapi.OneCopyText(t.OneCopySinceUnixMs))
 }
 
 type comparisonOut struct {
@@ -83,6 +110,9 @@ func newCopysetOut(c *metav1.Copyset) copysetOut {
 		}
 		out.Peers = append(out.Peers, peerOut{p.GetId(), p.GetChunkserver(), role, p.GetMatch(), p.GetUp()})
 	}
+	if t := c.GetTwoCopies(); t != nil {
+		out.TwoCopies = &twoCopiesOut{orEmpty(t.GetCurrent()), t.GetOneCopySinceUnixMs(), t.GetTakeovers(), t.GetDiverged()}
+	}
 	if v := c.GetComparison(); v != nil {
 		out.Comparison = &comparisonOut{v.GetIndex(), orEmpty(v.GetPeers()), v.GetDiffer(), orEmpty(v.GetOdd())}
 	}
@@ -114,7 +144,11 @@ func copysetList() *cobra.Command {
 }
 
 func copysetTable(w io.Writer, list []copysetOut) {
-	writeRow(w, "COPYSET", "POOL", "QUORUM", "LEADER", "PEERS (PEER@CHUNKSERVER)", "ALLOCATED", "OPERATION")
+	header := []any{"COPYSET", "POOL", "QUORUM", "LEADER", "PEERS (PEER@CHUNKSERVER)", "ALLOCATED", "OPERATION"}
+	if slices.ContainsFunc(list, func(c copysetOut) bool { return c.TwoCopies != nil }) {
+		header = append(header, "CURRENT")
+	}
+	writeRow(w, header...)
 	for _, c := range list {
 		var peers []string
 		for _, p := range c.Peers {
@@ -128,7 +162,9 @@ func copysetTable(w io.Writer, list []copysetOut) {
 		if c.Leader != 0 {
 			leader = fmt.Sprint(c.Leader)
 		}
-		writeRow(w, c.ID, c.Pool, format.YesNo(c.Quorum), leader, strings.Join(peers, " "), adminapi.SizeText(c.AllocatedBytes, c.AllocatedUnknown), op)
+		allocated := adminapi.SizeText(c.AllocatedBytes, c.AllocatedUnknown)
+		row := []any{c.ID, c.Pool, format.YesNo(c.Quorum), leader, strings.Join(peers, " "), allocated, op, c.TwoCopies.text()}
+		writeRow(w, row[:len(header)]...)
 	}
 }
 
@@ -177,6 +213,10 @@ func (inv *invocation) printCopyset(c *metav1.Copyset) error {
 		writeField(w, "Allocated", adminapi.SizeText(o.AllocatedBytes, o.AllocatedUnknown))
 		for _, p := range o.Peers {
 			writeField(w, fmt.Sprintf("Peer %d", p.ID), fmt.Sprintf("chunkserver %d, %s, up: %s, has %d", p.Chunkserver, p.Role, format.YesNo(p.Up), p.Match))
+		}
+		if t := o.TwoCopies; t != nil {
+			writeField(w, "Current", t.text())
+			writeField(w, "Takeovers", t.Takeovers)
 		}
 		if o.Comparison != nil {
 			writeField(w, "Compared", o.Comparison.text())

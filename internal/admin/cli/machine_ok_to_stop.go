@@ -72,7 +72,8 @@ The exit status is 0 if all copysets and etcd would keep their quorum, a
 metaserver would remain, and each host would keep a path. Otherwise it is 1, and
 each reason is listed with its remedy. Several machines are checked as stopping
 together. A machine in maintenance counts as stopped, and so does a daemon that
-has not reported during the check.
+has not reported during the check. In a pool with two replicas, the other one
+must be current.
 
 The command changes and reserves nothing: to stop the machine, use "ashlar
 machine maintenance". For daemons without a certificate, name their server by

@@ -32,6 +32,7 @@ type poolOut struct {
 	Warnings            []string `json:"warnings"`
 	UsableUnknown       bool     `json:"usable_unknown,omitempty"`
 	BackupSharePercent  uint32   `json:"backup_share_percent"`
+	OneCopySinceUnixMs  int64    `json:"one_copy_since_unix_ms,omitempty"`
 }
 
 func newPoolOut(p *metav1.Pool) poolOut {
@@ -40,7 +41,7 @@ func newPoolOut(p *metav1.Pool) poolOut {
 		OvercommitMax: p.GetOvercommitMax(), Replicas: p.GetReplicas(), Explicit: p.GetExplicit(), Zones: orEmpty(p.GetZones()),
 		Chunkservers: p.GetChunkservers(), Volumes: p.GetVolumes(), Copysets: p.GetCopysets(), CopysetsBelow: p.GetCopysetsBelow(),
 		CopysetsAbove: p.GetCopysetsAbove(), Warnings: orEmpty(p.GetWarnings()), ReplicasGoal: p.GetReplicasGoal(), UsableUnknown: p.GetUsableUnknown(),
-		BackupSharePercent: p.GetBackupSharePercent(),
+		BackupSharePercent: p.GetBackupSharePercent(), OneCopySinceUnixMs: p.GetOneCopySinceUnixMs(),
 	}
 }
 
@@ -50,6 +51,13 @@ func poolReplicas(p *metav1.Pool) string {
 		return fmt.Sprintf("%d (goal: %d)", p.GetReplicas(), p.GetReplicasGoal())
 	}
 	return fmt.Sprint(p.GetReplicas())
+}
+
+// writeOneCopy writes since when only one of two replicas has been current, unless that is 0.
+func writeOneCopy(w io.Writer, unixMs int64) {
+	if unixMs != 0 {
+		writeField(w, "One copy since", adminapi.OneCopyText(unixMs))
+	}
 }
 
 func (inv *invocation) printPool(p *metav1.Pool) error {
@@ -63,6 +71,7 @@ func (inv *invocation) printPool(p *metav1.Pool) error {
 		writeField(w, "Provisioned", format.Size(p.GetProvisioned()))
 		writeField(w, "Overcommit", adminapi.Overcommit(p))
 		writeField(w, "Replicas", poolReplicas(p))
+		writeOneCopy(w, p.GetOneCopySinceUnixMs())
 		writeField(w, "Zones", format.List(p.GetZones()))
 		writeField(w, "Chunkservers", p.GetChunkservers())
 		writeField(w, "Volumes", p.GetVolumes())

@@ -57,6 +57,8 @@ type volumeOut struct {
 	Lost *lostOut `json:"lost,omitempty"`
 	// AllocatedUnknown means that copysets have not reported, so AllocatedBytes and SnapshotBytes may be too low.
 	AllocatedUnknown bool `json:"allocated_unknown,omitempty"`
+	// OneCopySinceUnixMs is set while only one of two replicas is current.
+	OneCopySinceUnixMs int64 `json:"one_copy_since_unix_ms,omitempty"`
 	// Withheld is set after a salvage, until the volume is accepted.
 	Withheld bool `json:"withheld,omitempty"`
 	// PendingGateways is set only after a change that some gateways have not confirmed.
@@ -110,6 +112,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		Backups: newBackupStatusesOut(v.GetBackups()), Labels: v.GetLabels(), AllocatedUnknown: v.GetAllocatedUnknown(),
 		BackupGap: newBackupGapOut(v.GetBackupGap()), Reservation: newReservationOut(v.GetReservation()),
 		Pool: v.GetPool(), Move: newVolumeMoveOut(v.GetMove()), CopyID: v.GetCopyId(), move: v.GetMove(),
+		OneCopySinceUnixMs: v.GetOneCopySinceUnixMs(),
 	}
 	switch v.GetState() {
 	case metav1.VolumeState_VOLUME_STATE_DELETING:
@@ -284,6 +287,7 @@ func (inv *invocation) printVolumeOut(o volumeOut) error {
 		}
 		writeField(w, "Mapped to", format.List(o.MappedTo))
 		writeBindings(w, o.Bindings)
+		writeOneCopy(w, o.OneCopySinceUnixMs)
 		if o.Stalled != "" {
 			writeField(w, "Stalled", o.Stalled)
 		}

@@ -64,6 +64,7 @@ var templateFuncs = template.FuncMap{
 	"lastBackup":    lastBackup,
 	"backupTrouble": backupTrouble,
 	"okToStop":      adminapi.OkToStopText,
+	"oneCopy":       adminapi.OneCopyText,
 	"gapText":       gapText,
 	"filling":       filling,
 	"startAgain":    func() []piece { return (&visit{}).Prose(adminapi.StartAgain) },

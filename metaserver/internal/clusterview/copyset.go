@@ -24,7 +24,7 @@ const (
 	Lagging
 	// BelowCount means that all replicas are working, but the pool's count is higher.
 	BelowCount
-	// Lacking means that the copyset serves I/O, but one of its replicas does not work.
+	// Lacking means that the copyset serves I/O, but one of its replicas does not work, or one of two is not current.
 	Lacking
 	// Stopped means that the copyset completes no writes, and not just for the duration of an election.
 	Stopped
@@ -45,9 +45,15 @@ func (p *View) Condition(c topology.Copyset) Condition {
 	switch {
 	case c.Age <= Electing && len(p.volumes) > 0: // a new copyset is still starting; only a cluster's first copysets are waited for
 		return Whole
+	case c.Diverged():
+		return Stopped
+	case p.switches(c) && !leaderless:
+		return Whole
+	case p.takesOver(c):
+		return Lacking
 	case !c.Quorum && live <= c.Voters/2, leaderless && (live == c.Live || !p.mayFollowSilent(c)), p.cannotCommit(c):
 		return Stopped
-	case live < c.Voters || c.Record.Lacks():
+	case live < c.Voters || c.Record.Lacks() || len(p.Awaited(c)) > 0:
 		return Lacking
 	case c.Voters < p.Cluster.Placement.Pools[c.Record.Pool].Replicas:
 		return BelowCount
@@ -173,6 +179,12 @@ func (p *View) WhyStalled(id layout.CopysetID, c topology.Copyset, known bool) s
 	if !known {
 		return fmt.Sprintf("copyset %d is not in the metadata", id)
 	}
+	if c.Diverged() {
+		return fmt.Sprintf("copyset %d has two histories", id)
+	}
+	if m, ok := p.OnlyCurrent(c); ok {
+		return fmt.Sprintf("copyset %d waits for its only current replica, on chunkserver %d (%s)", id, m.Chunkserver, p.MissingReplicas(c))
+	}
 	if c.Leader == nil && c.Live > c.Voters/2 {
 		return fmt.Sprintf("copyset %d has had no leader for %v", id, c.Leaderless.Round(time.Second))
 	}
@@ -182,6 +194,7 @@ func (p *View) WhyStalled(id layout.CopysetID, c topology.Copyset, known bool) s
 // MissingReplicas describes why a copyset is missing replicas.
 func (p *View) MissingReplicas(c topology.Copyset) string {
 	var out []string
+	awaited := p.Awaited(c)
 	for _, m := range c.Record.Peers {
 		rep := c.Reports[m.Chunkserver]
 		switch s, ok := p.Servers[m.Chunkserver]; {
@@ -200,6 +213,8 @@ func (p *View) MissingReplicas(c topology.Copyset) string {
 			out = append(out, fmt.Sprintf("chunkserver %d does not have peer %d", m.Chunkserver, m.ID))
 		case rep.Error != "":
 			out = append(out, fmt.Sprintf("chunkserver %d: peer %d: %s", m.Chunkserver, m.ID, rep.Error))
+		case slices.Contains(awaited, m):
+			out = append(out, fmt.Sprintf("chunkserver %d is not current", m.Chunkserver))
 		}
 	}
 	if c.Record.Lacks() {

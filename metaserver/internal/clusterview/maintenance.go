@@ -33,7 +33,7 @@ func (p *View) Planned() maintenance.State { return p.planned.State }
 // addPlanned adds a machine's maintenance and drain to its message.
 func (p *View) addPlanned(m *metav1.Machine) {
 	if w := p.planned.Maintenance[m.GetId()]; w != nil {
-		pending := slices.Concat(p.pendingLeaders(m), p.pendingRoles(m))
+		pending := slices.Concat(p.pendingLeaders(m), p.pendingTakeovers(m), p.pendingRoles(m))
 		m.Maintenance = &metav1.Maintenance{SinceUnixMs: w.SinceUnixMs, UntilUnixMs: w.End().UnixMilli(), Pending: pending, Ready: len(pending) == 0}
 	}
 	if d := p.planned.Drains[m.GetId()]; d != nil {

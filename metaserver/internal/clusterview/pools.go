@@ -37,6 +37,7 @@ func (p *View) Pools() []*metav1.Pool {
 	for _, c := range p.Cluster.Copysets {
 		m := byName[c.Record.Pool]
 		m.Copysets++
+		m.OneCopySinceUnixMs = earliest(m.GetOneCopySinceUnixMs(), p.OneCopySince(c))
 		// A move has one voter more or fewer for a moment.
 		switch n, settled := uint32(c.Voters), uint32(topology.SettledVoters(c.Record)); {
 		case max(n, settled) < m.Replicas || n < settled && c.Record.Op.OldPeer == 0:

@@ -71,6 +71,7 @@ func (p *View) Status(cluster topology.ClusterID, m Metaserver) *metav1.ClusterS
 			out.CopysetsDegraded++
 		}
 	}
+	out.OneCopySinceUnixMs = p.OneCopySince(p.Cluster.Copysets...)
 	out.Usable, out.Shutdown = p.Usable(m.Forecasts), p.Shutdown()
 	for _, e := range m.Etcd {
 		out.Etcd = append(out.Etcd, &metav1.EtcdMember{

@@ -116,14 +116,14 @@ func (p *View) catchUpText(a arrears) string {
 	return fmt.Sprintf("%s (%s and about %s left)", text, format.Size(a.bytes), format.TimeLeft(seconds))
 }
 
-// replicasBehind returns the voters that have not caught up with their leaders, by machine id. It omits disks that have
-// failed or were replaced, because their replicas never will.
+// replicasBehind returns the replicas that are not back in service, by machine id. It omits disks that have failed or were
+// replaced, because their replicas never will be.
 func (p *View) replicasBehind() map[string]arrears {
 	out := map[string]arrears{}
 	for _, c := range p.Cluster.Copysets {
 		for _, peer := range c.Record.Peers {
 			s := p.Servers[peer.Chunkserver]
-			if peer.Role != placement.Voter || s.DiskError != "" || s.Successor != 0 || p.caughtUp(c, peer) {
+			if s.DiskError != "" || s.Successor != 0 || !p.inArrears(c, peer) {
 				continue
 			}
 			machine := p.MachineOf(peer.Chunkserver).GetId()
@@ -146,6 +146,16 @@ func (p *View) replicasBehind() map[string]arrears {
 		}
 	}
 	return out
+}
+
+// inArrears reports whether a voter has not caught up, or one of two replicas is not current yet. In maintenance it cannot be, and
+// only has to catch up.
+func (p *View) inArrears(c topology.Copyset, peer placement.Peer) bool {
+	if !slices.Contains(p.Awaited(c), peer) {
+		return peer.Role == placement.Voter && !p.caughtUp(c, peer)
+	}
+	_, catchingUp := c.CatchUp(peer.ID)
+	return catchingUp || !p.works(c, peer) || !p.Cluster.Placement.Servers[peer.Chunkserver].Maintenance
 }
 
 // caughtUp reports whether a voter works and is near its leader. Leaders move back to a machine after its restart, so a

@@ -41,6 +41,8 @@ type View struct {
 	lostPaths func(stopping ...uint64) []inventory.LostPath
 	// lost is LostPaths, computed once.
 	lost func() []*metav1.LostPath
+	// oneCopy is findOneCopy, computed once.
+	oneCopy func() map[layout.CopysetID]int64
 	// hostNames is findHostNames, computed once.
 	hostNames func() map[string]string
 	// refusals is empty without WithInventory.
@@ -63,6 +65,7 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 		gateways: map[uint64]string{},
 	}
 	p.violations = sync.OnceValue(p.findViolations)
+	p.oneCopy = sync.OnceValue(p.findOneCopy)
 	p.hostNames = sync.OnceValue(p.findHostNames)
 	p.work = sync.OnceValue(p.backlogs)
 	p.waits = sync.OnceValue(p.findWaits)
@@ -146,6 +149,7 @@ func (p *View) Volume(v *catalog.VolumeRecord, paths []*catalog.Attachment) *met
 	out.MappedTo = p.Catalog.Mapped[v.ID]
 	out.Bindings = p.Bindings(v)
 	out.Stalled = p.Stalled(v)
+	out.OneCopySinceUnixMs = p.volumeOneCopySince(v)
 	out.Sanitize = Sanitize(p.Catalog.Sanitizing[v.ID])
 	for _, a := range paths {
 		gw := p.gateways[a.Gateway]
@@ -219,7 +223,7 @@ func Chunkserver(c topology.Chunkserver) *metav1.Chunkserver {
 func (p *View) Copyset(c topology.Copyset) *metav1.Copyset {
 	out := &metav1.Copyset{
 		Id: uint64(c.Record.ID), Pool: c.Record.Pool, ConfVersion: c.Record.ConfVersion, Leader: uint64(c.LeaderOn),
-		Quorum: c.Quorum && !p.cannotCommit(c), Allocated: c.Allocated, AllocatedUnknown: c.Usage == nil,
+		Quorum: c.Quorum && !p.cannotCommit(c), Allocated: c.Allocated, AllocatedUnknown: c.Usage == nil, TwoCopies: twoCopiesMessage(c),
 	}
 	if c.Leader != nil {
 		out.Term, out.Commit = c.Leader.Term, c.Leader.Commit

@@ -28,7 +28,7 @@ type Exposure struct {
 // v may be nil.
 func (v *View) Exposure() Exposure {
 	if v == nil {
-		return Exposure{"the state of its members is not known", action.Remedy{action.Format("See %s, and retry.", action.Status)}, true}
+		return Exposure{"the members of etcd are not known", action.Remedy{action.Format("See %s, and retry.", action.Status)}, true}
 	}
 	var zones, places []string
 	for _, m := range v.where(func(m *Member) bool { return !m.Learner && !m.Gone }) {
@@ -52,13 +52,13 @@ func (v *View) Exposure() Exposure {
 			zones = append(zones, s.Zone)
 		}
 	}
-	remedy := action.Format("Add a machine with the role metaserver in another zone (%s). It needs no disks.", action.MachineToken)
+	remedy := action.Format("Add a machine for the metadata in another zone (%s). It needs no disks.", action.MachineToken)
 	if missing := Wanted - distinct(zones); missing > 1 {
-		remedy = action.Format("Add %d machines with the role metaserver, each in a zone of its own (%s).", missing, action.MachineToken)
+		remedy = action.Format("Add %d machines for the metadata, each in a zone of its own (%s).", missing, action.MachineToken)
 	} else if missing <= 0 {
-		remedy = action.Format("The cluster is adding the missing voters: wait until %s shows them.", action.Status)
+		remedy = action.Format("The cluster is adding the missing copies: wait until %s shows them.", action.Status)
 	}
-	return Exposure{Cause: "it has only " + strings.Join(places, " and "), Remedy: action.Remedy{remedy}}
+	return Exposure{Cause: "the metadata is only on " + strings.Join(places, " and "), Remedy: action.Remedy{remedy}}
 }
 
 func distinct(zones []string) int { return len(slices.Compact(slices.Sorted(slices.Values(zones)))) }

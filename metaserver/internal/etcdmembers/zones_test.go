@@ -7,15 +7,15 @@ import (
 
 func TestExposure(t *testing.T) {
 	a, b, c := Member{MachineName: "m1", Zone: "a"}, Member{MachineName: "m2", Zone: "b"}, Member{MachineName: "m3", Zone: "c"}
-	const two = "it has only m1 in zone a and m2 in zone b"
+	const two = "the metadata is only on m1 in zone a and m2 in zone b"
 	for name, tc := range map[string]struct {
 		view          *View
 		cause, remedy string
 		unknown       bool
 	}{
 		"three zones":   {view: &View{Members: []Member{a, b, c}}},
-		"no view":       {nil, "the state of its members is not known", "retry", true},
-		"one machine":   {&View{Members: []Member{a}}, "it has only m1 in zone a", "Add 2 machines", false},
+		"no view":       {nil, "the members of etcd are not known", "retry", true},
+		"one machine":   {&View{Members: []Member{a}}, "the metadata is only on m1 in zone a", "Add 2 machines", false},
 		"two machines":  {&View{Members: []Member{b, a}}, two, "ashlar machine token", false},
 		"a shared zone": {&View{Members: []Member{a, b, {MachineName: "m3", Zone: "b"}}}, two + " and m3 in zone b", "in another zone", false},
 		"a learner":     {&View{Members: []Member{a, b, {MachineName: "m3", Zone: "c", Learner: true}}}, two, "wait until", false},

@@ -47,6 +47,11 @@ type facts interface {
 	AwaitsCatchUp(topology.Copyset) bool
 	StoppedCopysets(*catalog.VolumeRecord) string
 
+	// Copysets with two replicas.
+	Awaited(topology.Copyset) []placement.Peer
+	OnlyCurrent(topology.Copyset) (placement.Peer, bool)
+	OneCopySince(...topology.Copyset) int64
+
 	// Commands that wait at the gateways.
 	Wait(layout.VolumeID) clusterview.Wait
 	DescribeWait(clusterview.Wait) string

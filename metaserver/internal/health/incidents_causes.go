@@ -48,6 +48,7 @@ var consequences = []consequence{
 	},
 	{effects: kinds{alarm.NoWorker}, causes: (*grouping).workerMachines},
 	{effects: kinds{alarm.EtcdNotRedundant}, causes: (*grouping).etcdMachines},
+	{effects: kinds{alarm.NoTakeover}, causes: raised(alarm.EtcdNotRedundant)},
 	{effects: kinds{alarm.EtcdSilent, alarm.DaemonFailing}, causes: (*grouping).etcdSystemDisk},
 	{effects: kinds{alarm.EtcdFilling}, causes: raised(alarm.EtcdFull)},
 	{effects: kinds{alarm.EtcdRefuses}, causes: raised(alarm.EtcdFull, alarm.SystemDiskFull), advises: always},
@@ -57,7 +58,7 @@ var consequences = []consequence{
 	{effects: kinds{alarm.Lagging}, causes: (*grouping).laggingReplicas},
 	{
 		effects: kinds{alarm.NoQuorum}, causes: (*grouping).missingVoters, joint: true,
-		advises: func(g *grouping, _ *alarmNode) bool { return !g.lostQuorum().remedy.Or(g.outdatedRemedy()).Empty() },
+		advises: func(g *grouping, _ *alarmNode) bool { return !g.lostQuorum().remedy.Or(g.stoppedRemedy()).Empty() },
 	},
 	{effects: kinds{alarm.VolumeWaits, alarm.VolumesWait, alarm.AccessWaits, alarm.DeletionWaits}, causes: raised(alarm.NoQuorum)},
 	{effects: kinds{alarm.DrainStuck, alarm.VolumeUnreconciled}, causes: (*grouping).quorumWithItsRemedy},
@@ -206,7 +207,11 @@ func (g *grouping) missingReplicas(*alarmNode) alarmList {
 	if _, stalled := g.FirstStalled(vs); stalled {
 		return nil
 	}
-	return explainAll(vs, func(v placement.Violation) alarmList { return g.diskOutage(v.Chunkserver) })
+	var disks []layout.ChunkserverID
+	for _, v := range vs {
+		disks = append(disks, v.Chunkserver)
+	}
+	return explainAll(append(disks, g.awaitedDisks()...), g.diskOutage)
 }
 
 // laggingReplicas finds why replicas are behind.
@@ -225,6 +230,9 @@ func (g *grouping) missingVoters(*alarmNode) alarmList {
 	return explainAll(g.copysetsIn(clusterview.Stopped), func(c topology.Copyset) (causes alarmList) {
 		if g.Cluster.Salvage.Run.Has(c.Record.ID) {
 			return g.raised(alarm.SalvageRunning, alarm.SalvageStuck)
+		}
+		if c.Diverged() {
+			return g.raised(alarm.Diverged)
 		}
 		find := g.diskOutage
 		if c.Live > c.Voters/2 { // they run, but elect no leader or cannot append

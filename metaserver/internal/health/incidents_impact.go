@@ -21,7 +21,7 @@ import (
 var outageAlarms = kinds{
 	alarm.MachineDown, alarm.Maintenance, alarm.DaemonFailing, alarm.ChunkserverDown, alarm.ChunkserverReplaced, alarm.DiskFailed,
 	alarm.DiskSlow, alarm.Unreached, alarm.Degraded, alarm.Lagging, alarm.GatewayDown, alarm.PortalDown, alarm.MetaserverDown,
-	alarm.EtcdSilent, alarm.Silent, alarm.DiskMissing, alarm.DiskUnused, alarm.DriveFailing, alarm.DriveWorn,
+	alarm.EtcdSilent, alarm.Silent, alarm.DiskMissing, alarm.DiskUnused, alarm.DriveFailing, alarm.DriveWorn, alarm.NoTakeover,
 }
 
 // fixedImpacts are the impacts that need no names.
@@ -186,13 +186,16 @@ func (x *impact) addWeakened() {
 	}
 	weak := x.copysetsIn(clusterview.Lacking, clusterview.BelowCount, clusterview.Lagging)
 	disks := x.chunkserversOf(x.alarms.of(alarm.ChunkserverDown, alarm.ChunkserverReplaced, alarm.DiskFailed, alarm.Unreached))
+	var inMaintenance []layout.ChunkserverID
 	for _, name := range x.alarms.of(alarm.Maintenance).names("machine") {
 		for _, d := range x.machineNamed(name).GetDisks() {
+			inMaintenance = append(inMaintenance, layout.ChunkserverID(d.GetChunkserver()))
 			if d.GetState() == apistate.DiskDown {
 				disks = append(disks, layout.ChunkserverID(d.GetChunkserver()))
 			}
 		}
 	}
+	x.addOneCopy(weak, slices.Concat(disks, inMaintenance), x.alarms[0].is(alarm.Degraded))
 	if x.alarms[0].is(alarm.Degraded, alarm.Lagging) { // no other alarm names the disks
 		x.describe(x.volumesIn(weak), lacks, lack)
 	}

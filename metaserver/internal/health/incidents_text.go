@@ -53,6 +53,7 @@ var plainTexts = map[*alarm.Kind]string{
 	alarm.Lagging:           "Data is safe, but one more failure may stop I/O.",
 	alarm.MoveWaits:         "Disk {chunkserver} ({disk}) is due to get replicas.",
 	alarm.ReplicaOdd:        "A replica that differs from the majority stops serving, and is replaced if enough others remain.",
+	alarm.Diverged:          "Some data has two histories, on {disks}. Each may have writes that the other lacks, so both are kept.",
 	alarm.ReplicasDiffer:    "No majority shows which replica is correct. Nothing was changed.",
 
 	alarm.VolumeWaits:        "I/O to part of volume {volume} is stalled.",

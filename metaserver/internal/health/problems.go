@@ -51,6 +51,7 @@ func (p *cluster) problems(cat *catalog.Catalog, m *Input) []alarm.Alarm {
 		out.chunkserverProblems()
 		out.gatewayProblems(out.silenceProblems())
 		out.copysetProblems()
+		out.twoCopyProblems()
 		out.poolProblems()
 		out.oversizeProblems()
 		out.volumeProblems()

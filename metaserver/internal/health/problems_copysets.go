@@ -33,7 +33,7 @@ func (p *problems) copysetProblems() {
 	}
 	if c, ok := examples[clusterview.Stopped]; ok {
 		p.raise(alarm.NoQuorum, alarm.With{"copysets": copysetList(ids[clusterview.Stopped]), "example": p.WhyStalled(c.Record.ID, c, true)})
-		p.advise(p.outdatedRemedy())
+		p.advise(p.stoppedRemedy())
 	}
 	if degraded := p.growthProblems(slices.Concat(ids[clusterview.Lacking], ids[clusterview.BelowCount])); len(degraded) > 0 {
 		p.degradedProblem(degraded)
@@ -53,6 +53,9 @@ func (p *problems) copysetProblems() {
 	p.moveProblems()
 	p.digestProblems()
 }
+
+// stoppedRemedy returns the remedy for stopped copysets that have enough working voters, if one is known.
+func (p *cluster) stoppedRemedy() action.Remedy { return p.outdatedRemedy().Or(p.cutRemedy()) }
 
 // outdatedRemedy returns the remedy for stopped copysets that resume when a voter has caught up, if there are any.
 func (p *cluster) outdatedRemedy() action.Remedy {
@@ -84,8 +87,12 @@ func (p *problems) degradedProblem(ids []layout.CopysetID) {
 	if slices.ContainsFunc(ids, func(id layout.CopysetID) bool { return p.copysets[id].Voters == 1 }) {
 		risk = "a disk failure may lose data"
 	}
+	if since := p.OneCopySince(p.copysetsOf(ids)...); since != 0 {
+		risk = fmt.Sprintf("there has been one copy since %s, and a disk failure may lose data", clockTime(since))
+	}
 	p.raise(alarm.Degraded, alarm.With{"copysets": copysetsHave(ids), "risk": risk, "copyset": c.Record.ID, "example": example})
-	p.advise(p.remedy(vs))
+	unexplained := slices.DeleteFunc(slices.Clone(vs), func(v placement.Violation) bool { return p.returnsAsPlanned(p.copysets[v.Copyset], v.Chunkserver) })
+	p.advise(p.remedy(unexplained).Or(p.returnRemedy(p.copysetsOf(ids))))
 }
 
 // lag returns a replica of a lagging copyset that is behind.
@@ -117,6 +124,7 @@ func (p *problems) digestProblems() {
 			p.raise(alarm.ReplicaOdd, alarm.With{"copyset": c.Record.ID, "index": v.Index, "peers": members(c, v.Odd)})
 		default:
 			p.raise(alarm.ReplicasDiffer, alarm.With{"copyset": c.Record.ID, "index": v.Index, "peers": members(c, v.Compared)})
+			p.advise(p.differRemedy(c))
 		}
 	}
 }

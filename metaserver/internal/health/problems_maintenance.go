@@ -79,7 +79,7 @@ func (p *problems) explained(a alarm.Alarm) bool {
 			}
 		}
 	case alarm.Degraded:
-		return !slices.ContainsFunc(p.Violations(), func(v placement.Violation) bool {
+		return len(p.awaitedDisks()) == 0 && !slices.ContainsFunc(p.Violations(), func(v placement.Violation) bool {
 			h := p.Condition(p.copysets[v.Copyset])
 			return v.Rule == placement.RuleReplicas && (h == clusterview.Lacking || h == clusterview.BelowCount) && !p.pausedReplica(v.Copyset, v.Chunkserver)
 		})
@@ -102,13 +102,13 @@ func (p *cluster) expected(id layout.ChunkserverID) bool {
 	return s != nil && s.Expected && s.Successor == 0
 }
 
-// pausedReplica reports whether a replica is unavailable only because its chunkserver is down as planned.
+// pausedReplica reports whether a replica is unavailable only because its chunkserver is down or out of service as planned.
 func (p *cluster) pausedReplica(copyset layout.CopysetID, id layout.ChunkserverID) bool {
 	if !p.expected(id) {
 		return false
 	}
 	s, c := p.Servers[id], p.copysets[copyset]
-	if !s.Up {
+	if !s.Up || p.returnsAsPlanned(c, id) {
 		return true
 	}
 	// The chunkserver may still be opening its replicas.

@@ -55,7 +55,7 @@ func (p *cluster) lostQuorum() (q lostQuorum) {
 	}
 	without = slices.DeleteFunc(without, func(c topology.Copyset) bool { return v.Run.Has(c.Record.ID) })
 	if len(without) > 0 {
-		q.remedy = p.regainQuorum(without, q.missing)
+		q.remedy = p.withOnlyCurrent(p.regainQuorum(without, q.missing), without)
 	}
 	return q
 }

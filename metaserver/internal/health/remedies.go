@@ -124,7 +124,9 @@ func (p *cluster) zoneRemedy(v placement.Violation) action.Remedy {
 	switch {
 	case !known && v.Peer == 0:
 		pool, n := p.Cluster.Placement.Pools[v.Pool], max(p.copysets[v.Copyset].Voters, len(p.Zones(v.Pool)))
-		n -= 1 - n%2
+		if n != 2 || p.copysets[v.Copyset].Record.TwoCopies == nil || p.mostVoters(v.Pool) != 2 { // two are advised only to a pool that had them
+			n -= 1 - n%2
+		}
 		if n < pool.Replicas && pool.Explicit && n >= p.mostVoters(v.Pool) {
 			return action.Remedy{action.Format("%s, or lower the replica count (%s).", add.Capital(), action.PoolReplicas.With(v.Pool, n).If(action.Otherwise))}
 		}

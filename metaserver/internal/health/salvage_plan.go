@@ -210,16 +210,28 @@ func (b *salvagePlan) effects() {
 			one(n, "is", "are"), one(n, "its disk", "their disks"))
 	}
 	var survived, empty int
+	var outdated []int64
 	var oldest *metav1.Survivor
 	for _, c := range b.out.GetCopysets() {
+		all := c.GetSurvivors()
 		if c.GetWithoutSurvivor() {
 			empty++
-		} else if all := c.GetSurvivors(); len(all) > 0 {
-			survived++
-			if oldest == nil || all[0].GetLeaderlessMs() > oldest.GetLeaderlessMs() {
-				oldest = all[0]
-			}
 		}
+		if len(all) == 0 {
+			continue
+		}
+		if since := outdatedSince(b.copysets[layout.CopysetID(c.GetId())], layout.ChunkserverID(all[0].GetChunkserver())); since != 0 {
+			outdated = append(outdated, since)
+			continue
+		}
+		survived++
+		if oldest == nil || all[0].GetLeaderlessMs() > oldest.GetLeaderlessMs() {
+			oldest = all[0]
+		}
+	}
+	if len(outdated) > 0 {
+		b.effect("%s from an outdated replica. WRITES SINCE %s ARE LOST, except for what it has caught up on, and those blocks have older content.",
+			counted(len(outdated), "continues", "continue"), clockTime(slices.Min(outdated)))
 	}
 	if survived > 0 {
 		b.effect("%s from the surviving replica with the most recent log. Acknowledged writes that had not reached it are lost, "+

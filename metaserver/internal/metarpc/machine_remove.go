@@ -76,7 +76,8 @@ func (s *Server) checkRemoval(ctx context.Context, m *auth.Machine, force bool) 
 	return nil
 }
 
-// checkCopysets rejects the removal of a machine that has a voter of a copyset with no quorum elsewhere.
+// checkCopysets rejects the removal of a machine that has a voter of a copyset with no quorum elsewhere, and no replica that can
+// take over.
 func (t *activeTerm) checkCopysets(p *clusterview.View, m *auth.Machine) error {
 	s := t.Credentials.State()
 	stays := map[layout.ChunkserverID]bool{}
@@ -92,7 +93,7 @@ func (t *activeTerm) checkCopysets(p *clusterview.View, m *auth.Machine) error {
 	stopped := false
 	for _, c := range p.Cluster.Copysets {
 		var here []layout.ChunkserverID
-		elsewhere := 0
+		elsewhere, takesOver := 0, false
 		for _, v := range c.Record.Peers {
 			switch r := c.Reports[v.Chunkserver]; {
 			case v.Role != placement.Voter:
@@ -100,9 +101,10 @@ func (t *activeTerm) checkCopysets(p *clusterview.View, m *auth.Machine) error {
 				here = append(here, v.Chunkserver)
 			case stays[v.Chunkserver] && r != nil && r.Peer == v.ID && r.Error == "":
 				elsewhere++
+				takesOver = takesOver || slices.Contains(c.Record.Current(), v)
 			}
 		}
-		if len(here) > 0 && elsewhere <= c.Voters/2 {
+		if len(here) > 0 && elsewhere <= c.Voters/2 && !takesOver {
 			copysets++
 			stopped = stopped || c.Live <= c.Voters/2
 			needed = append(needed, here...)

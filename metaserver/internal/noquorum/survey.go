@@ -2,10 +2,11 @@ package noquorum
 
 import (
 	"context"
+	"maps"
 	"math"
 	"net"
 	"slices"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -48,15 +49,15 @@ func survey(ctx context.Context, id *trust.Identity, m *metadata) ([]*outage.Mac
 		}
 	}
 	reach := outage.Probe(ctx, id, machines)
-	data := judge(m, func(c layout.ChunkserverID) probe.Result { return reach[addresses[c]] })
+	running := maps.Clone(addresses)
+	maps.DeleteFunc(running, func(_ layout.ChunkserverID, address string) bool { return !usable(reach[address]) })
+	// One of two replicas may have taken over since the backup.
+	twoCopies := slices.DeleteFunc(usedCopysets(m), func(c placement.Copyset) bool { return c.TwoCopies == nil })
+	data := judge(m, func(c layout.ChunkserverID) probe.Result { return reach[addresses[c]] }, led(ctx, id, twoCopies, running))
 	data.Gateway = slices.ContainsFunc(portals, func(portal string) bool { return reach[portal].Listens() })
 	if !data.All && len(data.Stopped) == 0 {
-		for c, address := range addresses {
-			if !usable(reach[address]) {
-				delete(addresses, c)
-			}
-		}
-		data.Unconfirmed = !confirm(ctx, id, usedCopysets(m), addresses)
+		used := usedCopysets(m)
+		data.Unconfirmed = len(used) == 0 || len(led(ctx, id, used, running)) < len(used)
 	}
 	return machines, data
 }
@@ -81,8 +82,8 @@ func findOrAdd(machines *[]*outage.Machine, id, name, address string) *outage.Ma
 	return added
 }
 
-// judge returns the volumes that have a copyset without a running majority.
-func judge(m *metadata, reach func(layout.ChunkserverID) probe.Result) *outage.Data {
+// judge returns the volumes that have a copyset without a running majority, other than those that are known to serve.
+func judge(m *metadata, reach func(layout.ChunkserverID) probe.Result, serving map[layout.CopysetID]bool) *outage.Data {
 	data := &outage.Data{}
 	stopped := map[layout.CopysetID]bool{}
 	used := usedCopysets(m)
@@ -98,7 +99,7 @@ func judge(m *metadata, reach func(layout.ChunkserverID) probe.Result) *outage.D
 			}
 		}
 		majority := len(voters)/2 + 1
-		if running < majority {
+		if running < majority && !serving[c.ID] {
 			stopped[c.ID] = true
 			data.Elsewhere = data.Elsewhere || len(voters)-refusing >= majority
 		}
@@ -146,40 +147,46 @@ func votersOf(c *placement.Copyset) (out []layout.ChunkserverID) {
 	return out
 }
 
-// confirm reports whether each copyset has a leader with a lease on one of the given chunkservers. Running chunkservers do
-// not prove that: they may be cut off from each other, or have failed disks.
-func confirm(ctx context.Context, id *trust.Identity, copysets []placement.Copyset, running map[layout.ChunkserverID]string) bool {
+// led returns the copysets that have a leader with a lease on one of the given chunkservers. Running chunkservers do not
+// prove that: they may be cut off from each other, or have failed disks.
+func led(ctx context.Context, id *trust.Identity, copysets []placement.Copyset, running map[layout.ChunkserverID]string) map[layout.CopysetID]bool {
+	if len(copysets) == 0 {
+		return nil
+	}
 	clients := map[layout.ChunkserverID]chunkv1.VersionsClient{}
 	for chunkserver, address := range running {
 		conn, err := grpc.NewClient("passthrough:///"+address, id.DialOptions(trust.Chunkserver)...)
 		if err != nil {
-			return false
+			return nil
 		}
 		defer conn.Close() //nolint:errcheck // nothing is lost
 		clients[chunkserver] = chunkv1.NewVersionsClient(conn)
 	}
 	ctx, cancel := context.WithTimeout(ctx, confirmMax)
 	defer cancel()
-	var confirmed atomic.Int64
+	var mu sync.Mutex
+	confirmed := map[layout.CopysetID]bool{}
 	var g errgroup.Group
 	g.SetLimit(confirmingMax)
 	for _, c := range copysets {
 		g.Go(func() error {
 			if hasLeader(ctx, &c, clients) {
-				confirmed.Add(1)
+				mu.Lock()
+				defer mu.Unlock()
+				confirmed[c.ID] = true
 			}
 			return nil
 		})
 	}
 	_ = g.Wait() // no call returns an error
-	return len(copysets) > 0 && int(confirmed.Load()) == len(copysets)
+	return confirmed
 }
 
 // hasLeader asks the voters of a copyset for no volume's state. Only a leader with a lease responds without an error.
 func hasLeader(ctx context.Context, c *placement.Copyset, clients map[layout.ChunkserverID]chunkv1.VersionsClient) bool {
-	for _, voter := range votersOf(c) {
-		client := clients[voter]
-		if client == nil {
+	for _, p := range c.Peers {
+		client := clients[p.Chunkserver]
+		if client == nil || p.Role != placement.Voter && c.TwoCopies == nil { // one of two may have been promoted since
 			continue
 		}
 		_, err := client.InspectCopyset(ctx, &chunkv1.InspectCopysetRequest{Copyset: uint64(c.ID), FirstVolume: math.MaxUint64})

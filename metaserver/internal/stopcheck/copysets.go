@@ -91,6 +91,9 @@ func (c *Cluster) machinesOf(s *placement.CopysetState) []string {
 // copyset reports whether too few of a copyset's voters are on other machines. If it would have no quorum, it also
 // returns the faults of those voters.
 func (k *check) copyset(s *placement.CopysetState) (few bool, faults []fault) {
+	if k.needsTakeover(s) {
+		return k.twoCopies(s)
+	}
 	voters := 0
 	var staying []placement.Peer
 	for _, p := range s.Record.Peers {
@@ -156,12 +159,9 @@ func (k *check) progressFault(s *placement.CopysetState, p placement.Peer, other
 			}
 		}
 	}
-	if u, ok := s.CatchUp(p.ID); ok && u.Stalled() {
-		return fault{cause: fmt.Sprintf("the replica on chunkserver %d has stopped catching up", p.Chunkserver), remedy: stallRemedy}
-	}
 	behind := slices.ContainsFunc(k.Links.Behind[s.Record.ID], func(l placement.Lag) bool { return l.Chunkserver == p.Chunkserver })
 	if behind || !s.Near(p.ID) {
-		return fault{cause: fmt.Sprintf("the replica on chunkserver %d is catching up", p.Chunkserver), remedy: catchUpRemedy, temporary: true}
+		return catchUpFault(s, p)
 	}
 	// It takes seconds to recognize a catch-up, as after a failover.
 	if s.Reports[p.Chunkserver].Applied < k.Links.Committed[s.Record.ID] {
@@ -169,4 +169,12 @@ func (k *check) progressFault(s *placement.CopysetState, p placement.Peer, other
 		return fault{cause: cause, remedy: waitRemedy, unknown: true, temporary: true}
 	}
 	return fault{}
+}
+
+// catchUpFault returns the fault of a working replica that lacks writes.
+func catchUpFault(s *placement.CopysetState, p placement.Peer) fault {
+	if u, ok := s.CatchUp(p.ID); ok && u.Stalled() {
+		return fault{cause: fmt.Sprintf("the replica on chunkserver %d has stopped catching up", p.Chunkserver), remedy: stallRemedy}
+	}
+	return fault{cause: fmt.Sprintf("the replica on chunkserver %d is catching up", p.Chunkserver), remedy: catchUpRemedy, temporary: true}
 }

@@ -2,6 +2,7 @@
 //
 // Invariant: if Check has no reasons, then without those machines and the ones that are away, each copyset and etcd that
 // had a voter on them keeps a majority that is up to date, a metaserver remains, and each of their hosts keeps a path.
+// For a copyset with two replicas, a current one takes the place of the majority.
 // Only recent reports count as evidence for that, so missing knowledge is always a reason.
 package stopcheck
 
@@ -9,6 +10,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -103,11 +105,14 @@ type check struct {
 	o        Options
 	machines []string
 	out      []Reason
+	// oneCopySince is findOneCopySince, computed once.
+	oneCopySince func() int64
 }
 
 // Check returns the reasons against stopping the machines with these names together.
 func Check(c *Cluster, machines []string, o Options) []Reason {
 	k := &check{Cluster: c, o: o, machines: machines}
+	k.oneCopySince = sync.OnceValue(k.findOneCopySince)
 	k.copysets()
 	k.etcd()
 	k.metaservers()

@@ -126,7 +126,8 @@ func (ps *Pools) confirmed(p Pool, n int) error {
 	}
 	copysets := 0
 	for _, c := range ps.t.Copysets.all() {
-		if c.rec.Pool == p.Name && SettledVoters(c.rec) > n {
+		_, returning := c.rec.Returning()
+		if c.rec.Pool == p.Name && (SettledVoters(c.rec) > n || returning && n == 1) {
 			copysets++
 		}
 	}

@@ -1,0 +1,198 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// Pools with two replicas raise the same alarms as others when a disk is away. This file has the words and remedies that differ.
+
+// twoCopyProblems raises the alarms that only such pools have.
+func (p *problems) twoCopyProblems() {
+	p.divergedProblem()
+	if e := p.m.EtcdMembers.Exposure(); e.Cause != "" && !e.Unknown {
+		for _, pool := range p.twoCopyPools() {
+			p.raise(alarm.NoTakeover, alarm.With{"pool": pool, "cause": e.Cause})
+			p.advise(e.Remedy)
+		}
+	}
+}
+
+// twoCopyPools returns the names of the pools with two replicas.
+func (p *cluster) twoCopyPools() (names []string) {
+	for _, pool := range p.Cluster.Pools {
+		if pool.Replicas == 2 {
+			names = append(names, pool.Name)
+		}
+	}
+	return names
+}
+
+// divergedProblem raises the alarm about copysets with two histories. Its remedy is for the disks of the first, and it is raised
+// again if others remain.
+func (p *problems) divergedProblem() {
+	var ids []layout.CopysetID
+	var disks []layout.ChunkserverID
+	for _, c := range p.Cluster.Copysets {
+		if !c.Diverged() || p.Cluster.Salvage.Run.Has(c.Record.ID) {
+			continue
+		}
+		ids = append(ids, c.Record.ID)
+		if len(ids) == 1 {
+			disks = chunkserversOf(c.Record.Peers)
+		}
+	}
+	if len(ids) == 0 {
+		return
+	}
+	p.raise(alarm.Diverged, alarm.With{"copysets": copysetsHave(ids), "disks": p.disksOn(disks...)})
+	steps := action.Remedy{action.Words("Decide which disk has the writes that you need: usually the one that served the hosts for longer.")}
+	for _, id := range disks {
+		steps = append(steps, action.Format("To give up %s, stop its daemon or its machine, and see what a salvage would do: %s.",
+			p.disksOn(id), salvageCommand([]layout.ChunkserverID{id}).If(action.Checked)))
+	}
+	p.advise(steps)
+}
+
+func chunkserversOf(peers []placement.Peer) (ids []layout.ChunkserverID) {
+	for _, m := range peers {
+		ids = append(ids, m.Chunkserver)
+	}
+	return ascending(ids)
+}
+
+// copysetsOf returns the copysets with some ids.
+func (p *cluster) copysetsOf(ids []layout.CopysetID) (out []topology.Copyset) {
+	for _, id := range ids {
+		out = append(out, p.copysets[id])
+	}
+	return out
+}
+
+// awaitedDisks returns the disks whose replicas keep copysets that serve I/O from having two current ones. It omits those that
+// planned work explains.
+func (p *cluster) awaitedDisks() (ids []layout.ChunkserverID) {
+	for _, c := range p.copysetsIn(clusterview.Lacking) {
+		awaited := p.Awaited(c)
+		if !slices.ContainsFunc(awaited, func(m placement.Peer) bool { return p.pausedReplica(c.Record.ID, m.Chunkserver) }) {
+			ids = append(ids, chunkserversOf(awaited)...)
+		}
+	}
+	return ascending(ids)
+}
+
+// returnsAsPlanned reports whether a chunkserver has a working replica that is to become current. It is kept from that in
+// maintenance, and needs a moment for it after a restart.
+func (p *cluster) returnsAsPlanned(c topology.Copyset, id layout.ChunkserverID) bool {
+	rep := c.Reports[id]
+	return rep != nil && rep.Error == "" && slices.Contains(chunkserversOf(p.Awaited(c)), id)
+}
+
+// returnRemedy returns what to do while replicas that work are not current yet. It is empty if one of them does not work.
+func (p *cluster) returnRemedy(copysets []topology.Copyset) action.Remedy {
+	var returning, current []layout.ChunkserverID
+	for _, c := range copysets {
+		for _, id := range chunkserversOf(p.Awaited(c)) {
+			if !p.returnsAsPlanned(c, id) {
+				return nil
+			}
+			returning = append(returning, id)
+			current = append(current, chunkserversOf(c.Record.Current())...)
+		}
+	}
+	if len(returning) == 0 {
+		return nil
+	}
+	returning = ascending(returning)
+	steps := action.Remedy{action.Format("Wait until %s %s caught up (%s).", p.disksOn(returning...), one(len(returning), "has", "have"), action.Tasks)}
+	if len(current) > 0 {
+		steps[0] = action.Format("%s Keep %s running until then.", steps[0], p.disksOn(ascending(current)...))
+	}
+	return append(steps, action.Format("If that makes no progress, check the network, the disk and its free space (%s).", action.Space))
+}
+
+// withOnlyCurrent adds to the remedy for stopped copysets which disks they wait for, and what a salvage would lose.
+func (p *cluster) withOnlyCurrent(steps action.Remedy, copysets []topology.Copyset) action.Remedy {
+	var needed []layout.ChunkserverID
+	var waiting []topology.Copyset
+	for _, c := range copysets {
+		if m, ok := p.OnlyCurrent(c); ok {
+			needed = append(needed, m.Chunkserver)
+			waiting = append(waiting, c)
+		}
+	}
+	if len(needed) == 0 || steps.Empty() {
+		return steps
+	}
+	needed = ascending(needed)
+	why := fmt.Sprintf("I/O waits for %s, which %s the only current copy.", p.disksOn(needed...), one(len(needed), "has", "have"))
+	if since := p.OneCopySince(waiting...); since != 0 {
+		why += fmt.Sprintf(" A salvage from the other replica would lose the writes since %s.", clockTime(since))
+	}
+	return slices.Concat(action.Remedy{action.Format("%s %s", steps[0], why)}, steps[1:])
+}
+
+// cutRemedy returns the remedy for stopped copysets whose two replicas both work, and so do not reach each other. One of them
+// continues alone if the machine of the other is in maintenance.
+func (p *cluster) cutRemedy() action.Remedy {
+	for _, c := range p.copysetsIn(clusterview.Stopped) {
+		current := c.Record.Current()
+		if len(current) == 0 || c.Voters != 2 || c.Live != 2 || c.Diverged() {
+			continue
+		}
+		i := slices.IndexFunc(c.Record.Peers, func(m placement.Peer) bool { return m.Role == placement.Voter && m.ID != current[0].ID })
+		disks := ascending([]layout.ChunkserverID{current[0].Chunkserver, c.Record.Peers[i].Chunkserver})
+		steps := action.Remedy{action.Format("Check the network between %s.", p.disksOn(disks...))}
+		if m := p.MachineOf(c.Record.Peers[i].Chunkserver); m != nil {
+			steps[0] = action.Format("%s To continue with one copy until it is repaired, run %s.", steps[0],
+				action.MaintenanceForce.With(m.GetName()).If(action.Otherwise))
+		}
+		return steps
+	}
+	return nil
+}
+
+// differRemedy returns the remedy for the two replicas of a copyset, of which neither can outvote the other.
+func (p *cluster) differRemedy(c topology.Copyset) action.Remedy {
+	if c.Record.TwoCopies == nil || len(c.Record.Current()) != 2 {
+		return nil
+	}
+	steps := action.Remedy{action.Format("List the chunks that differ (%s), and check both machines for faulty memory or disks (dmesg).",
+		action.CopysetVerifyLast.With(c.Record.ID))}
+	for _, m := range c.Record.Current() {
+		steps = append(steps, action.Format("If you distrust %s, rebuild its replica from the other (%s).",
+			p.disksOn(m.Chunkserver), action.CopysetReplacePeer.With(c.Record.ID, m.ID).If(action.Checked)))
+	}
+	return append(steps, action.Words("Then check the data of those chunks from a host, or restore it from a backup."))
+}
+
+// outdatedSince returns since when a survivor may lack writes because the other replica had taken over, in Unix milliseconds, or 0.
+func outdatedSince(c topology.Copyset, survivor layout.ChunkserverID) int64 {
+	if c.Record.TwoCopies == nil || slices.Contains(chunkserversOf(c.Record.Current()), survivor) {
+		return 0
+	}
+	return c.Record.TwoCopies.OneCopyUnixMs
+}
+
+// addOneCopy adds the volumes of the copysets that have one current replica.
+func (x *impact) addOneCopy(weak []topology.Copyset, disks []layout.ChunkserverID, all bool) {
+	alone := slices.DeleteFunc(slices.Clone(weak), func(c topology.Copyset) bool {
+		concerned := all || slices.ContainsFunc(c.Record.Peers, func(m placement.Peer) bool { return slices.Contains(disks, m.Chunkserver) })
+		return !concerned || x.OneCopySince(c) == 0
+	})
+	if len(alone) > 0 {
+		rest := " had one copy since " + clockTime(x.OneCopySince(alone...)) + ", so another failure may stop I/O or lose those writes."
+		x.describe(x.volumesIn(alone), "%s has"+rest, "%s have"+rest)
+		return
+	}
+	if pools := x.twoCopyPools(); len(pools) > 0 && x.alarms.has(alarm.EtcdSilent, alarm.NoTakeover) {
+		x.say(fmt.Sprintf("If another machine fails, I/O in %s may stop.", phrase("pool", pools)))
+	}
+}
