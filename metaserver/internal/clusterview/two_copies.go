@@ -113,7 +113,10 @@ func earliest(a, b int64) int64 {
 
 // pendingTakeovers describes the votes on a machine in maintenance that the other replica is about to take over.
 func (p *View) pendingTakeovers(m *metav1.Machine) []string {
-	here := func(peer placement.Peer) bool { return p.MachineOf(peer.Chunkserver).GetId() == m.GetId() }
+	// MachineOf would wait for the index that is being built.
+	here := func(peer placement.Peer) bool {
+		return slices.ContainsFunc(m.GetDisks(), func(d *metav1.MachineDisk) bool { return d.GetChunkserver() == uint64(peer.Chunkserver) })
+	}
 	n := 0
 	for _, c := range p.Cluster.Copysets {
 		if c.Record.TwoCopies == nil {
