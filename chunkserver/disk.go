@@ -43,6 +43,8 @@ type disk struct {
 	margin int64
 	// full reports whether writes are being rejected. Nil means never.
 	full func() bool
+	// stalled is called when a stall begins. It may be nil.
+	stalled func()
 	// yield transfers the leadership of all copysets led here, or only of those that wait for this disk alone, whose
 	// oldest write has been in flight for stall.
 	yield func(ctx context.Context, all bool, stall time.Duration)
@@ -168,6 +170,9 @@ func (d *disk) guard(ctx context.Context) {
 		switch {
 		case stalled && !told:
 			d.log.Warn("disk is not responding", zap.Duration("writes", writes), zap.Duration("reads", reads))
+			if d.stalled != nil {
+				d.stalled()
+			}
 		case !stalled && told:
 			d.log.Info("disk is responding again")
 		}

@@ -272,7 +272,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	p.disk = newDisk(s.log, p.watch, s.withFileSystem(p.usage), mcfg.SpaceMargin, func(ctx context.Context, all bool, stall time.Duration) {
 		yield(ctx, p.host, all, stall)
 	})
-	p.disk.full = p.host.Full
+	p.disk.full, p.disk.stalled = p.host.Full, p.reportStall
 	p.net.Bind(p.host)
 	p.rpc = chunkrpc.New(p.host, s.cfg.Readers, s.readQueue(p.store))
 	p.rpc.Observe(p.pace)
@@ -306,7 +306,7 @@ func refusedLog(dir string, err error) error {
 
 // serve runs the components until ctx is done or the listener fails. It stops each before the components that it uses:
 //
-//  1. heartbeat and metadata copies: no more orders arrive
+//  1. heartbeat, once other replicas have taken over the copysets with two, and metadata copies: no more orders arrive
 //  2. disk monitor: it also transfers leadership
 //  3. leadership is transferred, so that others take over immediately; then the stop is reported to the metaserver
 //  4. scrub, defragmentation and sweep: they repair, move and free blocks through multiraft
@@ -365,6 +365,9 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 		}
 	}
 	s.setHost(&parts{})
+	if beats != nil && err == nil && p.host.MayBeTakenOver() {
+		beats.Leave()
+	}
 	_ = beat.stop()
 	_ = copies.stop()
 	_ = disk.stop()
@@ -428,6 +431,14 @@ func yield(ctx context.Context, h *multiraft.Host, all bool, stall time.Duration
 		if r := g.Report(); all || r.Commit > r.Applied && 2*g.CommitTime() <= stall {
 			_ = g.Yield(ctx) // without a successor, the copyset is retried later
 		}
+	}
+}
+
+// reportStall hurries the heartbeats if the metaserver may have to react. Two voters commit nothing while either disk stalls, so
+// yield does not help them.
+func (p *parts) reportStall() {
+	if p.host.MayBeTakenOver() {
+		p.stepped()
 	}
 }
 

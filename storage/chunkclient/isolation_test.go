@@ -32,6 +32,31 @@ func TestIsolationNeedsAMajority(t *testing.T) {
 	}
 }
 
+// TestTwoVoters: losing one of two voters does not isolate a client, because the other may take over. Afterwards only the survivor
+// counts, and gets the next request.
+func TestTwoVoters(t *testing.T) {
+	type members = map[layout.CopysetID][]layout.ChunkserverID
+	before, after := members{1: {1, 2}}, members{1: {2}}
+	down := func(cs layout.ChunkserverID) map[layout.ChunkserverID]impairment {
+		return map[layout.ChunkserverID]impairment{cs: {quality: linkquality.Down}}
+	}
+	if isolationOf(before, down(1)) != linkquality.Good || isolationOf(after, down(1)) != linkquality.Good {
+		t.Error("isolated by the replica that has failed")
+	}
+	if isolationOf(after, down(2)) != linkquality.Down {
+		t.Error("not isolated without the survivor")
+	}
+
+	r := NewRouter(Options{})
+	defer r.Close()
+	r.SetDirectory(Directory{Members: before})
+	r.setLeader(1, 0, 1)
+	r.SetDirectory(Directory{Members: after})
+	if _, cs, _ := r.route(1, 0); cs != 2 {
+		t.Errorf("the request goes to chunkserver %d", cs)
+	}
+}
+
 // TestLinkTests: the tests send little however often they are requested, and reveal idle links that lose large packets.
 func TestLinkTests(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {

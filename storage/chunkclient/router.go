@@ -106,6 +106,11 @@ func (r *Router) SetDirectory(d Directory) {
 	maps.Copy(members, d.Members)
 	d.Members = members
 	r.removeLostLocked(d)
+	for id, all := range members {
+		if len(all) == 1 && len(r.mu.dir.Members[id]) == 2 { // a takeover: the last leader may be silent
+			delete(r.mu.leaders, id)
+		}
+	}
 	r.mu.dir = d
 	for id, l := range r.mu.links {
 		if d.Addresses[id] != l.address || !r.allowedLocked(id, l) {

@@ -69,7 +69,7 @@ func TestPrevented(t *testing.T) {
 				t.Fatal(err)
 			}
 			state := copyset.New(nil, 0, 0).Marshal()
-			state[min(c.flip, len(state)-1)] ^= 0x40
+			state[min(c.flip, len(state)-1)] ^= 0x20
 			if err := errors.Join(s.Commit([]*blockstore.Frozen{p.Freeze(state)}), s.Close()); err != nil {
 				t.Fatal(err)
 			}

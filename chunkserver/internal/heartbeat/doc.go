@@ -5,12 +5,13 @@
 //	generation (file)                                   │ reports of all copysets      │
 //	                                                    ◄── orders, new addresses ─────┘
 //	                                                    ├─► store: revision, generation, new and removed peers ─► disk
-//	                                                    └─► move: leaders and members ─► multiraft
+//	                                                    ├─► move: leaders and members ─► multiraft
+//	                                                    └─► takeOver: revision, takeovers and confirmations ─► multiraft
 //
 // Orders carry their metaserver's election revision. The highest revision is made durable before any of its orders is
 // executed, and orders with a lower one are rejected. A deposed metaserver therefore cannot change anything.
 //
-// Orders are idempotent, and are repeated until the reports show their effect. The store and move goroutines thus each
+// Orders are idempotent, and are repeated until the reports show their effect. The three goroutines thus each
 // process one batch at a time and drop those that arrive meanwhile. Heartbeats wait neither for them nor for the disk,
 // because the metaserver must learn of a stalled disk in order to move leaders away from it.
 //

@@ -232,6 +232,9 @@ type Beat struct {
 	nudge                    chan struct{}
 	// stepped is the time of the last Stepped, or nil.
 	stepped atomic.Pointer[time.Time]
+	// leaving is set by Leave, and left gets a value when no takeover is pending after that.
+	leaving atomic.Bool
+	left    chan struct{}
 	// upgraded is the last level for which Config.Upgrade has succeeded.
 	upgraded  atomic.Uint32
 	addresses addresses
@@ -256,7 +259,7 @@ func New(meta Meta, host Host, id *Identity, cfg Config) *Beat {
 	b := &Beat{
 		meta: meta, host: host, id: id, cfg: cfg,
 		stores: make(chan *response), moves: make(chan *response), takeovers: make(chan *response),
-		nudge: make(chan struct{}, 1), cached: map[layout.CopysetID]cachedReport{},
+		nudge: make(chan struct{}, 1), left: make(chan struct{}, 1), cached: map[layout.CopysetID]cachedReport{},
 	}
 	b.addresses.start(id.Addresses())
 	return b
@@ -283,7 +286,7 @@ func (b *Beat) Run(ctx context.Context) error {
 			b.cfg.Logger.Warn("heartbeat failed", zap.Error(err))
 		}
 		failing = err != nil
-		if !failing && b.moving() {
+		if !failing && b.moving() || b.leaving.Load() {
 			pause = intervalMin
 		}
 		select {
@@ -307,7 +310,8 @@ const restartFirst = ". Before you change the directory, restart the chunkserver
 func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	r, err := b.meta.ChunkserverHeartbeat(ctx, b.report())
+	report := b.report()
+	r, err := b.meta.ChunkserverHeartbeat(ctx, report)
 	switch status.Code(err) {
 	case codes.NotFound:
 		// The metaserver does not know this chunkserver: its store may have been rolled back, or the machine has
@@ -328,6 +332,9 @@ func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 		return interval, err
 	}
 	b.usages.answered(r)
+	if report.GetLeaving() && !r.GetTakeoversPending() {
+		signal(b.left)
+	}
 	pause := interval
 	if ms := r.GetIntervalMs(); ms > 0 {
 		pause = min(max(time.Duration(ms)*time.Millisecond, intervalMin), intervalMax)
@@ -497,9 +504,12 @@ func (b *Beat) execute(ctx context.Context, orders []*metav1.Order) {
 }
 
 // hurry sends the next heartbeat early.
-func (b *Beat) hurry() {
+func (b *Beat) hurry() { signal(b.nudge) }
+
+// signal fills a channel with a capacity of one, unless it is full.
+func signal(c chan<- struct{}) {
 	select {
-	case b.nudge <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }

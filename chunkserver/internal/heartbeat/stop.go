@@ -7,8 +7,24 @@ import (
 	"go.uber.org/zap"
 )
 
-// stopTimeout bounds the report of a stop.
-const stopTimeout = time.Second
+const (
+	// leaveMax bounds the wait for takeovers before a stop.
+	leaveMax = 3 * time.Second
+	// stopTimeout bounds the report of a stop.
+	stopTimeout = time.Second
+)
+
+// Leave announces a stop while Run continues, and waits until the other replicas have taken over the copysets with two. It also
+// waits without a response, because the active metaserver may be stopping with this machine.
+func (b *Beat) Leave() {
+	b.leaving.Store(true)
+	b.hurry()
+	select {
+	case <-b.left:
+	case <-time.After(leaveMax):
+		b.cfg.Logger.Info("stopping before the other replicas have taken over: hosts may have to wait for that")
+	}
+}
 
 // ReportStop sends a final heartbeat after Run has returned, so that the metaserver marks the chunkserver down
 // immediately. It carries a full report, because older releases treat it as an ordinary heartbeat. Orders in the

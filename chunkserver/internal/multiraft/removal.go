@@ -186,20 +186,24 @@ func (g *Group) checkBlocks(q Removal) error {
 
 // checkChange delays the removal of a voter in the two cases in which PrepareRemoval would come too late:
 //
-//   - This replica would be the only one. Until it has been checked, reads may need the other's blocks.
+//   - This replica would be the only one. Until it has been checked, reads may need the other's blocks. That includes the
+//     last learner after a takeover, if it is there to supply them.
 //   - This replica has damaged blocks, and the voter's chunkserver would delete its own without asking.
 //
 // A voter that cannot read a block may leave if it asks, so that the quorum does not depend on its disk.
 func (g *Group) checkChange(ctx context.Context, c *copyset.Change) error {
 	m := g.Members()
-	i := slices.IndexFunc(c.Changes, func(ch copyset.MemberChange) bool { return ch.Kind == copyset.Remove && m.Voter(ch.Peer) })
+	lastLearner := m.TwoCopies.AloneSince != 0 && len(m.Chunkservers) == 2
+	i := slices.IndexFunc(c.Changes, func(ch copyset.MemberChange) bool {
+		return ch.Kind == copyset.Remove && (m.Voter(ch.Peer) || lastLearner && g.host.nodes.Liveness().Alive(m.Chunkservers[ch.Peer]))
+	})
 	if i < 0 || c.Changes[i].Peer == g.peer || !g.Leading() {
 		return nil
 	}
 
 	peer := c.Changes[i].Peer
 	q := Removal{Copyset: g.id, Peer: peer, Chunkserver: m.Chunkservers[peer], Start: true}
-	alone := len(c.Changes) == 1 && len(m.Conf.GetVoters()) == 2
+	alone := len(c.Changes) == 1 && (len(m.Conf.GetVoters()) == 2 || lastLearner)
 	unprotected := (alone || g.damaged.Load()) && g.deletesUnasked(ctx, q.Chunkserver)
 	if !alone && !unprotected {
 		return g.noteRemoval(nil)

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 )
@@ -20,6 +21,14 @@ func (g *Group) TakeOver(ctx context.Context, number uint64) error {
 		return fmt.Errorf("multiraft: this replica cannot take over copyset %d: %w", g.id, err)
 	}
 	return nil
+}
+
+// MayBeTakenOver reports whether the host has a replica of a copyset with two, of which another is a voter.
+func (h *Host) MayBeTakenOver() bool {
+	return slices.ContainsFunc(h.groups.Load().all, func(g *Group) bool {
+		m := g.Members()
+		return m.TwoCopies.Active && slices.ContainsFunc(m.Others(g.peer), m.Voter)
+	})
 }
 
 // Confirm proposes a token for the membership with the given version, without waiting for it to take effect. It returns

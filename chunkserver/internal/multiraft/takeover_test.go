@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // electionTimeout is that of a cluster with the default number of ticks.
@@ -92,9 +94,11 @@ func TestTakeOver(t *testing.T) {
 					t.Fatal(err)
 				}
 				c.retry(c.command(1, 3))
-				if r := c.group(at).Report(); r.Confirmed != 2 || r.OtherHistory || c.group(at).Degraded() {
+				if r := c.group(at).Report(); r.Confirmed != 2 || r.OtherHistory {
 					t.Fatalf("after a late order: %+v", r)
 				}
+
+				c.until("two replicas are enough", func() bool { return !c.group(at).Degraded() })
 
 				c.halt(at)
 				c.takeOver(absent, 2)
@@ -380,6 +384,11 @@ func TestIdlePairNoticesLoss(t *testing.T) {
 		quiet := func() bool { return c.group(1).Quiet() && c.group(2).Quiet() }
 		c.until("both are quiesced", quiet)
 		<-notified
+		time.Sleep(20 * electionTimeout)
+		if !quiet() || len(notified) > 0 {
+			t.Fatal("an idle copyset has woken")
+		}
+
 		c.halt(follower)
 		time.Sleep(5 * electionTimeout)
 		if len(notified) == 0 || c.group(leader).Report().Leading {
@@ -391,6 +400,55 @@ func TestIdlePairNoticesLoss(t *testing.T) {
 		c.until("both are quiesced", quiet)
 		if r := c.group(leader).Report(); r.QuietPeriod == 0 || !r.Settled || !c.group(leader).Degraded() {
 			t.Errorf("with a learner: %+v", r)
+		}
+	})
+}
+
+// TestRepairFromFormerVoter: the only voter repairs a block from the learner if that has missed no write to it. It does so before
+// it gives up that learner.
+func TestRepairFromFormerVoter(t *testing.T) {
+	testRemoval(t, []layout.ChunkserverID{1, 2}, nil, func(t *testing.T, c *removalTest) {
+		c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool { return to == 2 && m != nil })
+		c.takeOver(1, 1)
+		c.retry(c.command(1, 9))
+		c.damageBlocks(1)
+		c.change(removePeer(2))
+		if !c.hasBlocks(1) || c.group(2).Report().Takeover != 0 {
+			t.Error("the blocks are lost, or the learner has not lagged")
+		}
+	})
+}
+
+// TestTakeOversShareSyncs: the takeovers of many copysets take a few syncs together.
+func TestTakeOversShareSyncs(t *testing.T) {
+	t.Parallel()
+	const copysets, syncTime = 100, 5 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, nil)
+		for id := range layout.CopysetID(copysets) {
+			if err := c.servers[1].host.Found(c.ctx(), id+1, 10, map[layout.PeerID]layout.ChunkserverID{10: 1, 20: 2}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.servers[1].logFault = func(op vfs.Op) vfs.Fault {
+			if op.Kind == vfs.OpWriteAt {
+				time.Sleep(syncTime)
+			}
+			return vfs.Fault{}
+		}
+		c.restart(1)
+		time.Sleep(electionTimeout)
+
+		began := time.Now()
+		all := c.servers[1].host.groups.Load().all
+		for _, g := range all {
+			if err := g.TakeOver(c.ctx(), 1); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.until("all serve", func() bool { return !slices.ContainsFunc(all, func(g *Group) bool { return !leased(g) }) })
+		if d := time.Since(began); d < syncTime || d > 20*syncTime {
+			t.Errorf("the takeovers took %v", d)
 		}
 	})
 }
