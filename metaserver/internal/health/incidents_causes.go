@@ -228,11 +228,11 @@ func (g *grouping) laggingReplicas(*alarmNode) alarmList {
 // missingVoters finds why copysets have no quorum.
 func (g *grouping) missingVoters(*alarmNode) alarmList {
 	return explainAll(g.copysetsIn(clusterview.Stopped), func(c topology.Copyset) (causes alarmList) {
+		if g.undecided(c.Record.ID) {
+			return g.raised(alarm.Diverged)
+		}
 		if g.Cluster.Salvage.Run.Has(c.Record.ID) {
 			return g.raised(alarm.SalvageRunning, alarm.SalvageStuck)
-		}
-		if c.Diverged() {
-			return g.raised(alarm.Diverged)
 		}
 		find := g.diskOutage
 		if c.Live > c.Voters/2 { // they run, but elect no leader or cannot append

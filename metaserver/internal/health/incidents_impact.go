@@ -97,7 +97,7 @@ func phrase(noun string, names []string) string {
 // addUnavailable adds the volumes that hosts cannot use, or not completely.
 func (x *impact) addUnavailable() {
 	run := x.Cluster.Salvage.Run
-	if x.alarms.has(alarm.SalvageRunning, alarm.SalvageStuck) {
+	if x.alarms.has(alarm.SalvageRunning, alarm.SalvageStuck, alarm.Diverged) {
 		x.describe(x.volumesWhere(func(v *catalog.VolumeRecord) bool { return v.Uses(run.Has) }),
 			"hosts cannot use %s until you accept it after the salvage.", "hosts cannot use %s until you accept them after the salvage.")
 	}

@@ -91,7 +91,7 @@ func (p *problems) degradedProblem(ids []layout.CopysetID) {
 		risk = fmt.Sprintf("there has been one copy since %s, and a disk failure may lose data", clockTime(since))
 	}
 	p.raise(alarm.Degraded, alarm.With{"copysets": copysetsHave(ids), "risk": risk, "copyset": c.Record.ID, "example": example})
-	unexplained := slices.DeleteFunc(slices.Clone(vs), func(v placement.Violation) bool { return p.returnsAsPlanned(p.copysets[v.Copyset], v.Chunkserver) })
+	unexplained := slices.DeleteFunc(slices.Clone(vs), func(v placement.Violation) bool { return p.awaitsReturn(p.copysets[v.Copyset], v.Chunkserver) })
 	p.advise(p.remedy(unexplained).Or(p.returnRemedy(p.copysetsOf(ids))))
 }
 

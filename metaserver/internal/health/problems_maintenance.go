@@ -108,7 +108,7 @@ func (p *cluster) pausedReplica(copyset layout.CopysetID, id layout.ChunkserverI
 		return false
 	}
 	s, c := p.Servers[id], p.copysets[copyset]
-	if !s.Up || p.returnsAsPlanned(c, id) {
+	if !s.Up || p.awaitsReturn(c, id) {
 		return true
 	}
 	// The chunkserver may still be opening its replicas.

@@ -128,7 +128,7 @@ func (p *problems) salvageProblems() {
 		}
 	}
 	run := p.Cluster.Salvage.Run
-	if run != nil {
+	if run != nil && !p.awaitsChoice(run.Copysets) {
 		if why := p.salvageStuck(); why.Empty() {
 			p.raise(alarm.SalvageRunning, alarm.With{"done": run.Total - len(run.Copysets), "count": run.Total})
 		} else {

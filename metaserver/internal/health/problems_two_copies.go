@@ -35,30 +35,40 @@ func (p *cluster) twoCopyPools() (names []string) {
 	return names
 }
 
-// divergedProblem raises the alarm about copysets with two histories. Its remedy is for the disks of the first, and it is raised
-// again if others remain.
+// undecided reports whether a copyset has two histories, and no administrator has chosen one yet.
+func (p *cluster) undecided(id layout.CopysetID) bool {
+	c, ok := p.copysets[id]
+	return ok && c.Diverged() && p.Cluster.Salvage.Remains(p.Cluster.Placement, c.CopysetState).Undecided
+}
+
+// awaitsChoice reports whether a salvage only withholds the volumes of undecided copysets, which have an alarm of their own.
+func (p *cluster) awaitsChoice(salvaged []layout.CopysetID) bool {
+	return len(salvaged) > 0 && !slices.ContainsFunc(salvaged, func(id layout.CopysetID) bool { return !p.undecided(id) })
+}
+
+// divergedProblem raises the alarm about those copysets. Its remedy is for the disks of the first.
 func (p *problems) divergedProblem() {
 	var ids []layout.CopysetID
-	var disks []layout.ChunkserverID
 	for _, c := range p.Cluster.Copysets {
-		if !c.Diverged() || p.Cluster.Salvage.Run.Has(c.Record.ID) {
-			continue
-		}
-		ids = append(ids, c.Record.ID)
-		if len(ids) == 1 {
-			disks = chunkserversOf(c.Record.Peers)
+		if p.undecided(c.Record.ID) {
+			ids = append(ids, c.Record.ID)
 		}
 	}
-	if len(ids) == 0 {
-		return
+	if len(ids) > 0 {
+		c := p.copysets[ids[0]]
+		p.raise(alarm.Diverged, alarm.With{"copysets": copysetsHave(ids), "disks": p.disksOn(chunkserversOf(c.Record.Peers)...)})
+		p.advise(p.divergedRemedy(c, nil))
 	}
-	p.raise(alarm.Diverged, alarm.With{"copysets": copysetsHave(ids), "disks": p.disksOn(disks...)})
-	steps := action.Remedy{action.Words("Decide which disk has the writes that you need: usually the one that served the hosts for longer.")}
-	for _, id := range disks {
-		steps = append(steps, action.Format("To give up %s, stop its daemon or its machine, and see what a salvage would do: %s.",
-			p.disksOn(id), salvageCommand([]layout.ChunkserverID{id}).If(action.Checked)))
+}
+
+// divergedRemedy says how to choose one of two histories. named are given up in any case.
+func (p *cluster) divergedRemedy(c topology.Copyset, named []layout.ChunkserverID) action.Remedy {
+	steps := action.Remedy{action.Words("Decide which disk has the writes that you need. The other is given up with all its data.")}
+	for _, id := range chunkserversOf(c.Record.Peers) {
+		steps = append(steps, action.Format("To give up %s, stop its daemon or its machine, and see what a salvage would do: %s",
+			p.disksOn(id), salvageCommand(named, []layout.ChunkserverID{id}).If(action.Checked)))
 	}
-	p.advise(steps)
+	return steps
 }
 
 func chunkserversOf(peers []placement.Peer) (ids []layout.ChunkserverID) {
@@ -88,9 +98,9 @@ func (p *cluster) awaitedDisks() (ids []layout.ChunkserverID) {
 	return ascending(ids)
 }
 
-// returnsAsPlanned reports whether a chunkserver has a working replica that is to become current. It is kept from that in
+// awaitsReturn reports whether a chunkserver has a working replica that is to become current. It is kept from that in
 // maintenance, and needs a moment for it after a restart.
-func (p *cluster) returnsAsPlanned(c topology.Copyset, id layout.ChunkserverID) bool {
+func (p *cluster) awaitsReturn(c topology.Copyset, id layout.ChunkserverID) bool {
 	rep := c.Reports[id]
 	return rep != nil && rep.Error == "" && slices.Contains(chunkserversOf(p.Awaited(c)), id)
 }
@@ -100,7 +110,7 @@ func (p *cluster) returnRemedy(copysets []topology.Copyset) action.Remedy {
 	var returning, current []layout.ChunkserverID
 	for _, c := range copysets {
 		for _, id := range chunkserversOf(p.Awaited(c)) {
-			if !p.returnsAsPlanned(c, id) {
+			if !p.awaitsReturn(c, id) {
 				return nil
 			}
 			returning = append(returning, id)
@@ -171,14 +181,6 @@ func (p *cluster) differRemedy(c topology.Copyset) action.Remedy {
 			p.disksOn(m.Chunkserver), action.CopysetReplacePeer.With(c.Record.ID, m.ID).If(action.Checked)))
 	}
 	return append(steps, action.Words("Then check the data of those chunks from a host, or restore it from a backup."))
-}
-
-// outdatedSince returns since when a survivor may lack writes because the other replica had taken over, in Unix milliseconds, or 0.
-func outdatedSince(c topology.Copyset, survivor layout.ChunkserverID) int64 {
-	if c.Record.TwoCopies == nil || slices.Contains(chunkserversOf(c.Record.Current()), survivor) {
-		return 0
-	}
-	return c.Record.TwoCopies.OneCopyUnixMs
 }
 
 // addOneCopy adds the volumes of the copysets that have one current replica.

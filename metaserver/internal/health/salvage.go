@@ -113,6 +113,8 @@ func (p *cluster) salvageWaits(l *placement.Loss, c topology.Copyset, r *placeme
 		}
 	}
 	switch {
+	case r.Undecided:
+		return p.divergedRemedy(c, named)
 	case c.Salvaged(p.Cluster.Placement, o):
 	case o != nil && !l.Superseded(c.CopysetState, r, o):
 		if s := p.Servers[o.Chunkserver]; !s.Up || s.DiskError != "" {

@@ -34,12 +34,14 @@ type salvagePlan struct {
 	ahead []string
 	// starved are the copysets of the plan that need only free space.
 	starved []topology.Copyset
+	// outdated has Remains.OutdatedUnixMs, by copyset.
+	outdated map[uint64]int64
 }
 
 // SalvagePlan returns what a salvage would do if the named chunkservers are lost.
 func SalvagePlan(v *clusterview.View, named []layout.ChunkserverID, m clusterview.Metaserver) (*metav1.SalvagePlan, error) {
 	p := newCluster(v)
-	b := &salvagePlan{cluster: p, named: ascending(named), loss: p.Cluster.Salvage.Loss}
+	b := &salvagePlan{cluster: p, named: ascending(named), loss: p.Cluster.Salvage.Loss, outdated: map[uint64]int64{}}
 	b.out = &metav1.SalvagePlan{Lost: layout.Numbers(b.named)}
 	b.fresh = slices.DeleteFunc(slices.Clone(b.named), func(id layout.ChunkserverID) bool { return slices.Contains(b.loss.Lost, id) })
 	if err := b.checkNames(); err != nil {
@@ -161,6 +163,7 @@ func (b *salvagePlan) copyset(c topology.Copyset, used bool) {
 			LeaderlessMs: uint64(s.Leaderless.Milliseconds()), LeaderlessLonger: s.LeaderlessLonger,
 		})
 	}
+	b.outdated[m.GetId()] = r.OutdatedUnixMs
 	b.out.Copysets = append(b.out.Copysets, m)
 }
 
@@ -213,20 +216,15 @@ func (b *salvagePlan) effects() {
 	var outdated []int64
 	var oldest *metav1.Survivor
 	for _, c := range b.out.GetCopysets() {
-		all := c.GetSurvivors()
 		if c.GetWithoutSurvivor() {
 			empty++
-		}
-		if len(all) == 0 {
-			continue
-		}
-		if since := outdatedSince(b.copysets[layout.CopysetID(c.GetId())], layout.ChunkserverID(all[0].GetChunkserver())); since != 0 {
+		} else if since := b.outdated[c.GetId()]; since != 0 {
 			outdated = append(outdated, since)
-			continue
-		}
-		survived++
-		if oldest == nil || all[0].GetLeaderlessMs() > oldest.GetLeaderlessMs() {
-			oldest = all[0]
+		} else if all := c.GetSurvivors(); len(all) > 0 {
+			survived++
+			if oldest == nil || all[0].GetLeaderlessMs() > oldest.GetLeaderlessMs() {
+				oldest = all[0]
+			}
 		}
 	}
 	if len(outdated) > 0 {

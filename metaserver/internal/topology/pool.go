@@ -85,14 +85,18 @@ func (ps *Pools) derive() {
 		if votes[c.rec.Pool] == nil {
 			votes[c.rec.Pool] = map[int]int{}
 		}
-		votes[c.rec.Pool][SettledVoters(c.rec)]++
+		// Another even count is left by a replacement whose record a restore has dropped.
+		if n := SettledVoters(c.rec); c.rec.TwoCopies != nil {
+			votes[c.rec.Pool][2]++
+		} else if n%2 == 1 {
+			votes[c.rec.Pool][n]++
+		}
 	}
 	for name, copysets := range votes {
 		p := Pool{Name: name, Replicas: ps.t.o.Arrange.Replicas, Goal: ps.goal()}
 		most := 1
-		// An even count is left by a replacement whose record a restore has dropped.
 		for _, n := range slices.Sorted(maps.Keys(copysets)) {
-			if n%2 == 1 && copysets[n] >= most {
+			if copysets[n] >= most {
 				p.Replicas = n
 				most = copysets[n]
 			}
