@@ -92,17 +92,26 @@ type loaded struct {
 	*load.Load
 	t    *testing.T
 	stop func()
+	// multipath allows aborted commands, because the path moves between gateways.
+	multipath bool
 }
 
 // startLoad starts reads, writes and unmaps on a whole volume, and waits until they flow.
 func startLoad(t *testing.T, c *load.Client) *loaded {
+	t.Helper()
+	return startPausingLoad(t, c, 100*time.Millisecond)
+}
+
+// startPausingLoad is startLoad with a pause between the operations of each worker. An operation takes no virtual time, so
+// that decides the cost of the test.
+func startPausingLoad(t *testing.T, c *load.Client, pause time.Duration) *loaded {
 	t.Helper()
 	blocks, err := c.Capacity(t.Context())
 	must(t, err)
 	l := &loaded{t: t, Load: load.New(c, load.Config{
 		Blocks: blocks, Depth: 4, MaxBlocks: 16, ReadPct: 35, UnmapPct: 5, Seed: rand.Uint64(),
 		ChunkBlocks: loadChunk / load.BlockLen,
-		Pause:       100 * time.Millisecond, // an operation takes no virtual time, so this decides the cost of the test
+		Pause:       pause,
 	})}
 	t.Cleanup(func() { l.stop() })
 	l.start()
@@ -138,7 +147,7 @@ func (l *loaded) flow(n int64) {
 func (l *loaded) check(phase string) load.Report {
 	l.t.Helper()
 	report := l.Report()
-	if len(report.Errors) > 0 || report.Aborted > 0 || len(report.Violations) > 0 {
+	if len(report.Errors) > 0 || report.Aborted > 0 && !l.multipath || len(report.Violations) > 0 {
 		l.t.Errorf("%s: %s\n%q\n%q", phase, &report, report.Errors, report.Violations)
 	}
 	return report

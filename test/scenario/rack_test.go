@@ -292,6 +292,8 @@ func (r *rack) compareAllReplicas() {
 		r.t.Fatal("no copysets are listed")
 	}
 	for _, c := range all {
-		r.run("copyset verify %d", c.GetId())
+		if len(c.GetPeers()) > 1 || c.GetPool() == "default" { // the pool of addPool has one replica
+			r.run("copyset verify %d", c.GetId())
+		}
 	}
 }

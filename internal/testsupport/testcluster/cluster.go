@@ -37,6 +37,8 @@ type Config struct {
 	Metaservers, Chunkservers, Gateways, Workers int
 	// Open leaves the cluster without certificates.
 	Open bool
+	// TwoReplicas creates the default pool with two replicas.
+	TwoReplicas bool
 	// DiskSize is the size of each disk in bytes.
 	DiskSize int64
 	// Seed selects what a kill does to the unsynced data of a disk, and which packets a link loses.
@@ -111,6 +113,9 @@ func New(t testing.TB, cfg Config) *Cluster {
 			c.AddMachine()
 		}
 	}
+	if cfg.TwoReplicas {
+		c.createPoolWithTwoReplicas()
+	}
 	for _, m := range c.Machines[:cfg.Chunkservers] {
 		c.AddChunkserver(m)
 	}
@@ -122,6 +127,22 @@ func New(t testing.TB, cfg Config) *Cluster {
 	}
 	c.AwaitStatus("the start of the cluster", startMax, c.started)
 	return c
+}
+
+func (c *Cluster) createPoolWithTwoReplicas() {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), callMax)
+	defer cancel()
+	_, err := c.Admin.CreatePool(ctx, &metav1.CreatePoolRequest{Name: "default", Replicas: 2})
+	c.check(err)
+}
+
+// Replicas returns the replica count with which the default pool has started.
+func (c *Cluster) Replicas() int {
+	if c.cfg.TwoReplicas {
+		return 2
+	}
+	return c.Metaservers[0].Config.Replicas
 }
 
 // connect sets Client and Admin.
@@ -158,7 +179,7 @@ func (c *Cluster) started(s *metav1.ClusterStatusReply) bool {
 	if len(s.GetMetaservers()) < c.cfg.Metaservers {
 		return false
 	}
-	if c.cfg.Chunkservers < c.Metaservers[0].Config.Replicas && !c.Metaservers[0].Config.GrowReplicas || c.cfg.Chunkservers == 0 {
+	if c.cfg.Chunkservers < c.Replicas() && !c.Metaservers[0].Config.GrowReplicas || c.cfg.Chunkservers == 0 {
 		return true
 	}
 	leaders := uint32(0)

@@ -2,6 +2,7 @@ package testcluster
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"math/rand/v2"
 	"sync/atomic"
@@ -10,6 +11,8 @@ import (
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -156,4 +159,37 @@ func (d *Disk) Damage(prefix []byte) (blocks int, err error) {
 		blocks++
 	}
 	return blocks, f.Sync()
+}
+
+// Forge stores a block of a volume in a replica, with a checksum that fits, as a fault of the software might. The chunkserver
+// must have stopped.
+func (d *Disk) Forge(copyset layout.CopysetID, chunk layout.ChunkID, block []byte) (err error) {
+	f, err := d.files.Open(d.dir+"/store/IDENTITY", vfs.ReadOnly)
+	if err != nil {
+		return err
+	}
+	var stored [40]byte
+	_, err = f.ReadAt(stored[:], 0)
+	if err = errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	owner := blockstore.Identity{Chunkserver: layout.ChunkserverID(binary.LittleEndian.Uint64(stored[32:]))}
+	copy(owner.Cluster[:], stored[16:])
+	options := blockstore.DefaultOptions()
+	options.IndexFS = d.index
+	options.Reserve = reserveBytes
+	options.GrowStep = growStep
+	store, err := blockstore.Open(d.files, d.dir+"/store", owner, options)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	replica, err := store.Copyset(copyset)
+	if err != nil {
+		return err
+	}
+	if err := replica.Write(chunk, 0, block, nil); err != nil {
+		return err
+	}
+	return store.Commit([]*blockstore.Frozen{replica.Freeze(replica.State())})
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"os"
 	"path"
 	"sync"
 	"sync/atomic"
@@ -100,6 +101,22 @@ func (e *Etcd) Wipe() {
 	e.Stop()
 	e.dir = e.t.TempDir()
 	e.t.Cleanup(e.Stop) // before the directory is removed
+}
+
+// Save restarts etcd, and returns a function that stops it and puts its present data back, as the snapshot of a virtual machine does.
+func (e *Etcd) Save() (revert func()) {
+	e.t.Helper()
+	e.Stop()
+	saved := e.t.TempDir()
+	if err := os.CopyFS(saved, os.DirFS(e.dir)); err != nil {
+		e.t.Fatal(err)
+	}
+	e.t.Cleanup(e.Stop) // before the directory is removed
+	e.Start()
+	return func() {
+		e.Stop()
+		e.dir = saved
+	}
 }
 
 // SetWriteDelay delays the response to each write, like a slow disk. The write takes effect even if its caller gives up.

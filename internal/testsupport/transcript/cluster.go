@@ -35,6 +35,8 @@ func startCluster(c *Call) error {
 		case arg == "small":
 		case arg == "open":
 			cfg.Open = true
+		case arg == "two-replicas":
+			cfg.TwoReplicas = true
 		case key == "name":
 			name = value
 		case key == "disk":

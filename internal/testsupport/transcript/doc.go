@@ -16,7 +16,7 @@
 //
 //	cluster [small] [open] [KEY=VALUE...]  starts a cluster: testcluster.Default, or Small. The keys are name (a, b, ...), metaservers,
 //	                                       chunkservers, gateways, workers, disk (a size), seed, and configuration keys
-//	                                       such as metaserver.recover-after
+//	                                       such as metaserver.recover-after. The word two-replicas creates the default pool with two
 //	on NAME STEP                           runs a step on another cluster than the first
 //	ashlar ARGUMENT...                     runs a command as root on machine-1
 //	terminal ashlar ARGUMENT...            runs it on a terminal, where a user takes 20 s to type each line of the input
