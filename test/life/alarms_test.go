@@ -97,7 +97,7 @@ func (l *life) explains(a *metav1.Alarm) bool {
 	case "zone-shared":
 		return l.rezoned
 	case "no-redundancy", "pool-growing", "pool-below-setting", "surplus-replicas":
-		return l.replicasEverMin < 3
+		return l.replicasEverMin == 1 || l.replicasEverMin == 2 && !l.reconfigured.IsZero()
 
 	// Disasters.
 	case "salvage-running", "salvage-stuck", "volume-salvaged":
@@ -127,7 +127,8 @@ func (l *life) explains(a *metav1.Alarm) bool {
 func (l *life) mayLackQuorum(within time.Duration) bool {
 	// An election takes several syncs, and a new metaserver has yet to hear of the leaders. A replica stops if another
 	// program takes the space for the entries that it has accepted.
-	return time.Since(latest(l.quorumLost, l.restartedAlone, l.filled, l.slowed, l.obscured, l.unmanaged.end)) < within
+	takingOver := when(l.replicasMin == 2, l.takingOver)
+	return time.Since(latest(l.quorumLost, takingOver, l.restartedAlone, l.filled, l.slowed, l.obscured, l.unmanaged.end)) < within
 }
 
 // mayLackReplicas reports whether a replica may be down, behind, or not yet rebuilt.

@@ -236,13 +236,13 @@ func (l *life) deleteBackup(c *command) {
 	}
 }
 
-// salvage lets each block go back to the time when the cluster was last settled. Blocks may be lost only if all their
+// salvage lets each block go back to the last time at which each replica had all writes. Blocks may be lost only if all their
 // replicas may be gone, or if the survivor may not know their volume or snapshot.
 func (l *life) salvage(c *command) {
 	if !slices.Contains(c.args, "--apply") {
 		return
 	}
-	if l.losses <= l.tolerated() && !l.restored {
+	if !l.needsSalvage() && !l.restored {
 		violated("remedies", "the status leads to a salvage, although only %d of at least %d replicas are lost\n%s", l.losses, l.replicasMin, l.describe())
 	}
 	c.ended = func(transcript.Result) {
@@ -257,9 +257,9 @@ func (l *life) salvage(c *command) {
 	if l.recovering {
 		l.forgetChanges(time.Time{})
 	}
-	allLost := l.losses >= l.replicasMin || l.restored
+	allLost := l.losses >= l.replicasMin || l.restored || l.mayLackSecondCopy()
 	for _, v := range l.volumes {
-		earlier := v.during(l.settled, time.Now(), never)
+		earlier := v.during(l.survivorsHave(), time.Now(), never)
 		if allLost || v.reshaped.After(l.settled) {
 			earlier = earlier.or(unreadable)
 		}
@@ -322,6 +322,7 @@ func (l *life) restoreMetadata(c *command) {
 			s.mayVanish = s.mayVanish || l.salvaged
 		}
 	}
+	l.unlisted = true
 	l.restored = true
 	l.restoredAt = time.Now()
 	c.ended = func(transcript.Result) {

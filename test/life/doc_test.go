@@ -26,6 +26,9 @@
 // reconciliation, the readers try each LUN. They may get only the current data of the volume that was mapped there last, and
 // only if they are allowed.
 //
+// In the seeds with the feature "two replicas", the pools have two, mostly on two machines beside a witness. A missing disk then
+// excuses a wait only if it may have the only current copy, or if no metaserver can order a takeover (takeovers_test.go).
+//
 // Hosts choose their data so that a checksum does not identify it. In two thirds of the blocks, all versions have the same
 // CRC32C, and in half of those it is that of zeros (history_test.go). The test compares the bytes.
 //
@@ -35,7 +38,8 @@
 // # Running it
 //
 // Seeds 1 to 8 share all kinds of faults among them, and each checks that its share has really happened. "make test" runs one
-// of them, and CI all of them and the transcripts in testdata. "make soak PART=life" runs new seeds for a given time.
+// of them, and CI all of them and the transcripts in testdata. Seeds 9 to 16 do the same with two replicas; CI runs two of
+// them. "make soak PART=life" runs new seeds for a given time, and with WITH='two replicas' only those with that feature.
 //
 // A failing seed leaves its output, the daemons' log, and a transcript (see package transcript) with what happened in
 // comments. To make that a test, copy it to testdata and delete the steps that it does not need. The order of goroutines

@@ -212,7 +212,7 @@ func (g *generator) wipeEtcd() {
 // wipeEtcdFor lets the administrator restore a file. Often a disk of the newest pool does not report afterwards.
 func (g *generator) wipeEtcdFor(file string) {
 	if !g.chance(3) {
-		newest := g.cluster.Chunkservers[len(g.cluster.Chunkservers)-3:]
+		newest := g.cluster.Chunkservers[max(0, len(g.cluster.Chunkservers)-3):]
 		g.cutFromMetaservers(pick(g, newest...).Name)
 	}
 	g.step("lose-metadata %s", file)

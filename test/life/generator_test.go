@@ -15,8 +15,10 @@ const (
 	incidents, incidentsMax = 2, 8
 	// outdatedRestoresMax limits the further incidents of a seed with metadata restores, until one has met a change.
 	outdatedRestoresMax = 3
-	// fixedSeeds is the number of seeds that CI runs, from 1 on. They share all kinds of faults among them.
-	fixedSeeds = 8
+	// faultShares is the number of seeds, from 1 on, that share all kinds of faults among them. The next as many do so with
+	// two replicas.
+	faultShares = 8
+	fixedSeeds  = 2 * faultShares
 )
 
 // generator chooses the steps of a life. It looks at the cluster only to find names.
@@ -64,7 +66,7 @@ func allFeatures() (all []string) {
 // dueFaults returns the share of a fixed seed, and nothing for other seeds.
 func dueFaults(seed uint64) (due []fault) {
 	for n, f := range faults {
-		if uint64(n%fixedSeeds)+1 == seed {
+		if seed <= fixedSeeds && uint64(n%faultShares) == (seed-1)%faultShares {
 			due = append(due, f)
 		}
 	}
@@ -74,10 +76,14 @@ func dueFaults(seed uint64) (due []fault) {
 // featuresOf returns the features that a seed uses. With a few at a time, their rare combinations come up in short runs.
 func featuresOf(seed uint64) []string {
 	rnd := rand.New(rand.NewPCG(seed, 1))
-	return those(allFeatures(), func(feature string) bool {
+	features := those(allFeatures(), func(feature string) bool {
 		drawn := rnd.IntN(5) < 2
 		return drawn || slices.ContainsFunc(dueFaults(seed), func(f fault) bool { return slices.Contains(f.needs(), feature) })
 	})
+	if hasTwoReplicas(seed) {
+		features = append(features, twoReplicas)
+	}
+	return features
 }
 
 // live runs a life, and returns the first violation.
@@ -155,15 +161,20 @@ func (g *generator) newName(prefix string) string {
 
 func (g *generator) setUp(seed uint64) {
 	replicas := 3
-	if g.features["pool"] && len(g.due) == 0 && g.chance(3) {
+	if g.features["pool"] && len(g.due) == 0 && !g.features[twoReplicas] && g.chance(3) {
 		replicas = 1
 	}
 	checkpoints := pick(g, "2s", "30s")
 	if g.features["damage"] {
 		checkpoints = "2s" // small writes reach the data file only then
 	}
-	g.step("life metaservers=%d chunkservers=%d gateways=2 seed=%d metaserver.replicas=%d metaserver.recover-after=%s chunkserver.checkpoint-every=%s%s",
-		pick(g, 1, 1, 2), pick(g, 3, 3, 4), seed, replicas, pick(g, "20s", "10m"), checkpoints, when(g.features["small disks"], smallDisks))
+	layout := fmt.Sprintf("metaservers=%d chunkservers=%d", pick(g, 1, 1, 2), pick(g, 3, 3, 4))
+	if g.features[twoReplicas] {
+		const withWitness = "metaservers=3 chunkservers=2"
+		layout = "two-replicas " + pick(g, withWitness, withWitness, layout)
+	}
+	g.step("life %s gateways=2 seed=%d metaserver.replicas=%d metaserver.recover-after=%s chunkserver.checkpoint-every=%s%s",
+		layout, seed, replicas, pick(g, "20s", "10m"), checkpoints, when(g.features["small disks"], smallDisks))
 	if g.failure != nil {
 		g.script.TB().Fatal(g.failure)
 	}

@@ -66,6 +66,7 @@ func (t *truth) followImpair(args []string) {
 		}
 		return
 	}
+	t.halfBroken = true
 	t.losesPackets = t.losesPackets || simnet.Fault(args[1]) == simnet.Loss
 	for _, d := range near {
 		t.isolate(d.Name)

@@ -27,6 +27,8 @@ type listing struct {
 	snapshots      []*metav1.Snapshot
 	schedules      []*metav1.Schedule
 	jobs           []*metav1.Job
+	// copysets is empty unless the cluster has started with two replicas.
+	copysets []*metav1.Copyset
 	// group is the target of the host group, or nil.
 	group *metav1.Target
 	// backups are sorted by id.
@@ -50,6 +52,8 @@ func (l *life) look() error {
 		l.learnDescribed()
 		l.tendHosts()
 		l.identify(registered, all.status)
+		l.learnVoters(&all)
+		l.checkTakeovers(&all)
 		l.checkAlarms(all.status)
 		checkIncidents(all.status)
 	}
@@ -91,9 +95,18 @@ func (l *life) list() (all listing, err error) {
 	all.schedules = schedules.GetSchedules()
 	all.backups = backups.GetBackups()
 	all.jobs = jobs.GetJobs()
-	var groupErr error
+	var groupErr, copysetsErr error
+	all.copysets, copysetsErr = l.listCopysets(ctx)
 	all.group, groupErr = l.listGroup(ctx)
-	return all, errors.Join(volumesErr, trashErr, snapshotsErr, schedulesErr, backupsErr, jobsErr, groupErr)
+	return all, errors.Join(volumesErr, trashErr, snapshotsErr, schedulesErr, backupsErr, jobsErr, groupErr, copysetsErr)
+}
+
+func (l *life) listCopysets(ctx context.Context) ([]*metav1.Copyset, error) {
+	if l.cluster.Replicas() != 2 {
+		return nil, nil
+	}
+	all, err := l.cluster.Admin.ListCopysets(ctx, &metav1.ListCopysetsRequest{})
+	return all.GetCopysets(), err
 }
 
 func (l *life) listGroup(ctx context.Context) (*metav1.Target, error) {

@@ -25,6 +25,9 @@ var volumeMoves = []move{
 
 // addSecondPool waits until the pool has its copysets, as the start of the cluster does for the default one.
 func (l *life) addSecondPool() {
+	if l.cluster.Replicas() == 2 {
+		l.run("ashlar pool create %s --replicas 2", secondPool)
+	}
 	for _, m := range l.cluster.Machines[:3] {
 		l.script.Try(fmt.Sprintf("add disk %s pool=%s capacity-bytes=%d", m.Name, secondPool, 1<<30))
 	}

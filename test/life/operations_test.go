@@ -35,7 +35,7 @@ var operations = []move{
 	{"backups", 1, func(g *generator) { g.withBackup("backup delete %s --yes") }},
 	{"backups", 1, (*generator).cancelBackup},
 	{"schedules", 1, (*generator).schedule},
-	{"pool", 1, func(g *generator) { g.ashlar("pool set default --replicas %d --force", pick(g, 1, 3, 3)) }},
+	{"pool", 1, (*generator).changeReplicas},
 	{"pool", 1, (*generator).addDisk},
 	{"pool", 1, (*generator).drain},
 	{"metadata", 2, func(g *generator) { g.ashlar("metadata backup $DIR/%s", g.newName("metadata")) }},
@@ -241,6 +241,14 @@ func (g *generator) createStandby() {
 	g.step("cluster name=b metaservers=1 chunkservers=1 gateways=1 metaserver.replicas=1")
 	g.step("do on b ashlar repository add offsite $DIR/repository --key-file $DIR/key --read-only")
 	g.step("do on b ashlar standby create --volumes %s", group)
+}
+
+func (g *generator) changeReplicas() {
+	counts := []int{1, 3, 3}
+	if g.features[twoReplicas] {
+		counts = []int{1, 2, 2, 2, 3}
+	}
+	g.ashlar("pool set default --replicas %d --force", pick(g, counts...))
 }
 
 // addDisk adds a disk to a zone, or a zone.

@@ -29,6 +29,9 @@ const quickSeed = 6
 
 func TestQuickSeed(t *testing.T) { runSeed(t, quickSeed) }
 
+// shortSeedsWithTwoReplicas is the number of those fixed seeds that run under -short.
+const shortSeedsWithTwoReplicas = 2
+
 func TestOtherFixedSeeds(t *testing.T) {
 	testenv.Slow(t)
 	for seed := uint64(1); seed <= fixedSeeds; seed++ {
@@ -36,6 +39,9 @@ func TestOtherFixedSeeds(t *testing.T) {
 			continue
 		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			if testing.Short() && seed > faultShares+shortSeedsWithTwoReplicas {
+				t.Skip("long test: run make test-long")
+			}
 			t.Parallel()
 			runSeed(t, seed)
 		})
@@ -45,7 +51,7 @@ func TestOtherFixedSeeds(t *testing.T) {
 // TestFixedSeedsShareAllFaults checks the shares. runSeed checks that each share has really happened.
 func TestFixedSeedsShareAllFaults(t *testing.T) {
 	due := map[string]bool{}
-	for seed := uint64(1); seed <= fixedSeeds; seed++ {
+	for seed := uint64(1); seed <= faultShares; seed++ {
 		for _, f := range dueFaults(seed) {
 			due[f.kind] = true
 		}

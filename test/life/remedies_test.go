@@ -143,6 +143,10 @@ func (l *life) bringBack(a *metav1.Alarm) bool {
 		return slices.ContainsFunc(daemons, func(d *testcluster.Daemon) bool { return l.revive(id, d) })
 	case "machine-down":
 		return slices.ContainsFunc(daemons, func(d *testcluster.Daemon) bool { return !l.hasEmptyDisk(d) && l.revive(id, d) })
+	case "stray-replicas": // "Bring all disks online": one of two replicas has no leader that could report its copyset
+		return l.cluster.Replicas() == 2 && slices.ContainsFunc(l.cluster.Chunkservers, func(s *testcluster.Chunkserver) bool {
+			return !l.hasEmptyDisk(s.Daemon) && l.revive(id, s.Daemon)
+		})
 	case "no-worker":
 		return slices.ContainsFunc(l.cluster.Workers, func(w *testcluster.Worker) bool { return l.revive(id, w.Daemon) })
 	case "network-fault", "chunkserver-silent", "chunkserver-unreached", "gateway-cut-off", "replicas-lagging", "copysets-degraded",

@@ -30,8 +30,8 @@ func TestSoak(t *testing.T) {
 		t.Skip("make soak runs it")
 	}
 	features := splitFeatures(*required)
-	if !containsAll(allFeatures(), features) {
-		t.Fatalf("the features are: %s", strings.Join(allFeatures(), ", "))
+	if known := append(allFeatures(), twoReplicas); !containsAll(known, features) {
+		t.Fatalf("the features are: %s", strings.Join(known, ", "))
 	}
 	began := time.Now()
 	var next, ran, failed atomic.Uint64

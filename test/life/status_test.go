@@ -81,6 +81,9 @@ func (l *life) checkRedundancy() error {
 				zones[d.server.Config.Zone] = true
 			}
 		}
+		if two := c.GetTwoCopies(); two != nil && len(two.GetCurrent()) != 2 && replicas[c.GetPool()] == 2 {
+			return fmt.Errorf("copyset %d has the current replicas %v", c.GetId(), two.GetCurrent())
+		}
 		if want := replicas[c.GetPool()]; len(zones) < want {
 			return fmt.Errorf("copyset %d has working replicas in %d zones, not %d", c.GetId(), len(zones), want)
 		}

@@ -70,6 +70,7 @@ type truth struct {
 	// unmanaged is the last outage of the active metaserver, or of a gateway's connection to it.
 	unmanaged outage
 
+	takeovers
 	period
 }
 
@@ -110,6 +111,8 @@ type period struct {
 	losses      int
 	hit         map[string]bool
 	replicasMin int
+	// lostSoleCopy is set if a destroyed disk may have had the only current one of two replicas.
+	lostSoleCopy bool
 }
 
 // disk is a disk that a chunkserver has, or once had.
@@ -121,6 +124,9 @@ type disk struct {
 	readErrors, destroyed bool
 	// These are the last times at which it was slow or failed, and at which it was full.
 	faulty, filled time.Time
+	// present is the last time at which it was not missing. passedOver is set if it has since been listed without any vote.
+	present    time.Time
+	passedOver bool
 }
 
 // blockCopy identifies the bytes of a block, whichever volumes and snapshots have them.
@@ -132,9 +138,10 @@ type blockCopy struct {
 func newTruth(c *testcluster.Cluster) truth {
 	t := truth{
 		world: c, disks: map[*testcluster.Disk]*disk{}, cutOff: map[string]bool{}, saved: map[string]time.Time{}, systemDisks: map[string]bool{},
-		replicas: c.Metaservers[0].Config.Replicas, damaged: map[blockCopy]int{}, doomed: map[blockCopy]bool{}, troubled: map[string]time.Time{},
+		replicas: c.Replicas(), damaged: map[blockCopy]int{}, doomed: map[blockCopy]bool{}, troubled: map[string]time.Time{},
 		isolated: map[string]bool{}, unreachable: map[string]bool{}, stopped: map[string]time.Time{}, links: map[link]bool{},
 	}
+	t.doubted = map[string]bool{}
 	t.replicasEverMin = t.replicas
 	t.beginPeriod()
 	return t
@@ -161,7 +168,7 @@ func (t *truth) setReconfigured() {
 	t.changed = time.Now()
 }
 
-// tolerated returns the number of chunkservers that may fail without stopping I/O.
+// tolerated returns the number of chunkservers that may fail without stopping I/O, and without a takeover.
 func (t *truth) tolerated() int { return (t.replicasMin - 1) / 2 }
 
 func (t *truth) chunkserver(name string) *testcluster.Chunkserver {
@@ -239,6 +246,7 @@ func (t *truth) follow(words []string) {
 		clear(t.links)
 		t.hostsCut = false
 		t.losesPackets = false
+		t.halfBroken = false
 		t.delayed = false
 	case "system-disk":
 		t.systemDisks[words[1]] = words[2] != "0"
@@ -271,6 +279,7 @@ func (t *truth) followDisk(d *disk, fault []string) {
 	case "lose":
 		d.destroyed = true
 		t.losses++
+		t.lostSoleCopy = t.lostSoleCopy || !d.passedOver && t.mayBeSoleCopy(d)
 	}
 }
 
@@ -289,6 +298,12 @@ func (t *truth) working(prefix string) []*testcluster.Daemon {
 
 func (t *truth) administrable() bool {
 	return t.world.Etcd.Running() && !t.cutOff["etcd"] && !t.metadataLost && len(t.working("meta-")) > 0
+}
+
+// hasMetaserver reports whether a metaserver is active, and has its network and a healthy etcd.
+func (t *truth) hasMetaserver() bool {
+	active := slices.ContainsFunc(t.world.Metaservers, func(m *testcluster.Metaserver) bool { return m.Active() && !t.cutOff[m.Name] })
+	return active && !t.slowEtcd && t.administrable()
 }
 
 // isWhole reports whether all daemons work.
@@ -328,11 +343,9 @@ func (t *truth) updateNetwork() {
 	}
 	gatewayCut := slices.ContainsFunc(t.world.Gateways, func(g *testcluster.Gateway) bool { return t.isolated[g.Name] || t.unreachable[g.Name] })
 	gatewayAlone := slices.ContainsFunc(t.world.Gateways, func(g *testcluster.Gateway) bool { return g.Running() && t.isolated[g.Name] })
-	active := slices.ContainsFunc(t.world.Metaservers, func(m *testcluster.Metaserver) bool { return m.Active() && !t.cutOff[m.Name] })
-	etcdTroubled := t.slowEtcd || !t.administrable()
 
-	t.unmanaged.update(!active || etcdTroubled || gatewayAlone)
-	mark(&t.etcdTroubled, etcdTroubled)
+	t.unmanaged.update(!t.hasMetaserver() || gatewayAlone)
+	mark(&t.etcdTroubled, t.slowEtcd || !t.administrable())
 	mark(&t.gatewaysLost, !slices.ContainsFunc(t.world.Gateways, serves))
 	mark(&t.lossy, t.losesPackets)
 	mark(&t.gatewayCut, gatewayCut)
@@ -353,7 +366,7 @@ func (t *truth) updateDisks() {
 		if d.readErrors {
 			unreadableDisks++
 		}
-		if !t.works(s.Daemon) || d.full {
+		if !t.works(s.Daemon) || d.full || d.slow && t.replicasMin == 2 { // one of two that stalls is taken over
 			t.hit[s.Name] = true
 		}
 	}
@@ -380,11 +393,17 @@ func (t *truth) updateQuorum() {
 			missing[pool] = append(missing[pool], t.zoneOf(s))
 		}
 	}
-	most := t.losses
+	most, links := t.losses, 0
 	for _, s := range t.world.Chunkservers {
+		links = max(links, t.linkFaults(present[s.Config.Pool]))
 		most = max(most, t.losses+len(missing[s.Config.Pool])+t.linkFaults(present[s.Config.Pool]))
 	}
-	mark(&t.quorumLost, most > t.tolerated())
+	waits := t.updateTakeovers()
+	if t.replicasMin == 2 {
+		mark(&t.quorumLost, waits || links > 0)
+	} else {
+		mark(&t.quorumLost, most > t.tolerated())
+	}
 	mark(&t.restartedAlone, t.unmanaged.lasts && restarted && (most > 0 || t.hasDataLinkFault()))
 }
 
