@@ -134,6 +134,36 @@ const (
 	ChecksumProves
 	// ReadUnpinned: the blocks of a direct read may be reused while it is in flight.
 	ReadUnpinned
+	// ListedUnconfirmed: two voters are listed as current without a confirmation.
+	ListedUnconfirmed
+	// OneVoterAsked: two voters are listed on the report of one.
+	OneVoterAsked
+	// RevisionUnreported: a voter is listed although it may still obey an earlier metaserver.
+	RevisionUnreported
+	// UnsettledListed: a voter is listed although a change or takeover is under way there.
+	UnsettledListed
+	// OldReportBelieved: a report from before an ordered takeover ends that order.
+	OldReportBelieved
+	// ThirdVoterWhileListed: two voters stay listed while a third one is promoted.
+	ThirdVoterWhileListed
+	// ThirdVoterUnreported: a third voter is promoted without reports from the other two.
+	ThirdVoterUnreported
+	// ListedVoterRemoved: a listed voter is removed by a membership change instead of a takeover.
+	ListedVoterRemoved
+	// LateOrderObeyed: a replica repeats a takeover that it has applied.
+	LateOrderObeyed
+	// CampaignAtOnce: a survivor does not wait for the end of the old leader's lease.
+	CampaignAtOnce
+	// RestoredListKept: a restore of the metadata keeps its list of current replicas.
+	RestoredListKept
+	// TakeoverUnfenced: a chunkserver obeys the takeover of an earlier metaserver.
+	TakeoverUnfenced
+	// WitnessReverted: the metadata goes back in time, and no metaserver notices.
+	WitnessReverted
+	// RecordNotResumed: metadata from a time with one or three replicas changes two voters by the ordinary rules.
+	RecordNotResumed
+	// StaleCopyServes: OlderServes in a copyset with two replicas.
+	StaleCopyServes
 	bugs
 )
 
@@ -149,6 +179,9 @@ var bugNames = [bugs]string{
 	"StagingTakenAsCurrent", "StagingNotSynced",
 	"VersionsNotRelocated", "FreedBeforeDurable", "OverwrittenExchanged",
 	"ChecksumProves", "ReadUnpinned",
+	"ListedUnconfirmed", "OneVoterAsked", "RevisionUnreported", "UnsettledListed", "OldReportBelieved", "ThirdVoterWhileListed",
+	"ThirdVoterUnreported", "ListedVoterRemoved", "LateOrderObeyed", "CampaignAtOnce", "RestoredListKept", "TakeoverUnfenced",
+	"WitnessReverted", "RecordNotResumed", "StaleCopyServes",
 }
 
 func (b Bug) String() string { return bugNames[b] }
@@ -240,7 +273,7 @@ func (b *bugHooks) configure(p *cluster.Process, cfg *multiraft.Config) {
 			}
 			return p.Clock()
 		}
-	case b.Bug == OlderServes, b.Bug == LostUnchecked:
+	case b.Bug == OlderServes, b.Bug == LostUnchecked, b.Bug == StaleCopyServes:
 		cfg.DirUnconfirmed = false
 	}
 }

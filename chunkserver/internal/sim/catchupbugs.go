@@ -10,12 +10,13 @@ import (
 // catchUps reports whether the bug is one of raft snapshots that are differences.
 func (b Bug) catchUps() bool { return b >= WriteUnrecorded && b <= StagingNotSynced }
 
-// storeMistakes are the bugs that are inside the block store and its repair.
+// storeMistakes are the bugs that package mistake switches on.
 var storeMistakes = map[Bug]mistake.Mistake{
 	WriteUnrecorded: mistake.WriteUnrecorded, EqualChecksumKept: mistake.EqualChecksumKept, KeptFreed: mistake.KeptFreed,
 	KeptNotDurable: mistake.KeptNotDurable, MergeNotRepeated: mistake.MergeNotRepeated,
 	VersionsNotRelocated: mistake.VersionsNotRelocated, FreedBeforeDurable: mistake.FreedBeforeDurable,
 	OverwrittenExchanged: mistake.OverwrittenExchanged, ChecksumProves: mistake.ChecksumProves, ReadUnpinned: mistake.ReadUnpinned,
+	LateOrderObeyed: mistake.LateOrderObeyed, CampaignAtOnce: mistake.CampaignAtOnce,
 }
 
 // rangeIndexAt is the offset of the log index in an encoded range of a receiver.

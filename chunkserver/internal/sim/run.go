@@ -47,6 +47,9 @@ type Options struct {
 	Aging, Full bool
 	// Twins has a disk damage blocks that all have the same checksum. Half of the other runs without a bug have such blocks too.
 	Twins bool
+	// TwoCopies runs a copyset with two replicas. A bug in takeovers implies it, and so does a Script, which replaces the faults.
+	TwoCopies bool
+	Script    Script
 	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. The run
 	// has no other faults. With CrashLate, the crash follows the modification. With CatchUps, see crashInCatchUp.
 	CrashAt   int
@@ -127,7 +130,10 @@ func (o *Options) choose() *cluster.Plan {
 	if aging {
 		p.WithAging(o.Full)
 	}
-	if o.Bug == NoBug && !p.CatchUps && o.CrashAt == 0 && !o.Uneven && !o.Damage && !o.Links && !p.Salvage && !p.Changes {
+	if o.TwoCopies || o.Script != 0 || o.Bug.twoCopies() {
+		o.chooseTwoCopies(p)
+	}
+	if o.Bug == NoBug && !p.TwoCopies && !p.CatchUps && o.CrashAt == 0 && !o.Uneven && !o.Damage && !o.Links && !p.Salvage && !p.Changes {
 		p.WithSlowDisks(o.Seed, o.AllSlow)
 	}
 	if o.Bug == NoBug {
@@ -190,7 +196,7 @@ func newSimulation(o Options) *simulation {
 	}
 	h.Snapshot = s.checker.Snapshot
 	h.Offered = b.offered
-	if o.CrashAt == 0 && !o.Steady {
+	if o.CrashAt == 0 && !o.Steady && o.Script == 0 {
 		h.Streaming = s.nemesis.Interrupt
 		h.Finishing = s.nemesis.Race
 	}
@@ -209,6 +215,9 @@ func newSimulation(o Options) *simulation {
 	h.Propose = b.propose
 	if o.Damage || cl.Plan.Changes {
 		s.attachDamage(h)
+	}
+	if cl.Plan.TwoCopies {
+		s.attachTwoCopies(b)
 	}
 	return s
 }
@@ -237,6 +246,13 @@ const stuckMax = 2 * time.Minute
 func (s *simulation) live() {
 	if !s.Start(foundMax) {
 		return
+	}
+	if s.opts.Script != 0 {
+		s.runScript()
+		return
+	}
+	if s.Plan.TwoCopies {
+		s.Spawn(nil, "metaservers", s.nemesis.Metaservers)
 	}
 	if s.Plan.Aging {
 		s.StartAger(faultsMax)

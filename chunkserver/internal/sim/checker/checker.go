@@ -5,6 +5,7 @@
 //   - A removed peer sends no messages, and a read never returns bytes that no client wrote. The cluster itself checks
 //     both.
 //   - No leader replaces a committed entry (commits.go).
+//   - With two replicas, each one that a metaserver lists as current has every committed entry (current.go).
 //   - Operations fail for lack of space or because of damage only in runs with such disks. Discards never fail for lack
 //     of space.
 //   - The digests that replicas compute at the same index are equal (digests.go). Without faulty disks, so is their data.
@@ -26,6 +27,7 @@
 //     changes nothing once the new one is known.
 //   - If a copyset loses its majority, or a block loses all its good copies (loss.go), the history of the completed
 //     operations is still linearizable. Only disks that destroy data excuse a lost block; read errors never do.
+//   - With two replicas, both are listed again, and either one alone then serves everything.
 //   - After a salvage, each sector has a value that was once written to it, and no acknowledged write is missing if the
 //     survivor was current (salvage.go). All other guarantees then hold for the history that starts with this content.
 package checker
@@ -57,6 +59,8 @@ type Checker struct {
 	durable map[layout.ChunkserverID]kept
 	// committed is the last entry that a leader of each copyset has applied.
 	committed map[layout.CopysetID]committed
+	// newest is the last entry that any replica of a copyset with two has applied.
+	newest committed
 }
 
 // New returns the checker of a cluster.
@@ -107,6 +111,9 @@ func (k *Checker) Check() {
 	case k.Finding != nil:
 	case missing == "":
 		k.rest()
+		if k.Two != nil {
+			k.alone()
+		}
 	case !k.Plan.Destroys() && k.Plan.Damages() && k.spoiled():
 		k.Find("a block is unreadable on all replicas, although no disk has damaged it")
 	case k.mustRecover():
@@ -255,7 +262,7 @@ func (k *Checker) compare(s *cluster.Copyset) {
 // mustRecover reports whether the faults have left enough for the cluster to recover.
 func (k *Checker) mustRecover() bool {
 	replicasLeft := !k.Plan.Hopeless && (k.Plan.Salvage || !k.Meta.Doomed())
-	return replicasLeft && !(k.Plan.Sick > 1 && k.spoiled())
+	return replicasLeft && !((k.Plan.Sick > 1 || k.Two != nil) && k.spoiled())
 }
 
 // account checks that a disk has no other space in use than the content of its copysets needs.

@@ -8,7 +8,8 @@
 //	                             └─ tasks: coroutines, of which one runs until it waits (package sched)
 //
 // A Node is a chunkserver with its disk, and a Process is that chunkserver from a start to a crash. Metaserver issues
-// the orders that create and replace peers. Client, Ring, Cutter, Cloner, Scatterer and Ager generate the load.
+// the orders that create and replace peers, and TwoCopies those for a copyset with two replicas. Client, Ring, Cutter,
+// Cloner, Scatterer and Ager generate the load.
 // Faults, checks and deliberate bugs attach through Hooks.
 //
 // # Reproducible runs
@@ -23,9 +24,9 @@
 //
 // # Not simulated
 //
-// The gRPC services, the metaserver's decisions and the defragmenter's schedule have other tests. A disk leaves the
-// simulation if the log's last acknowledged write is damaged at a crash, because package raftlog cannot distinguish
-// that from a torn tail.
+// The gRPC services, the metaserver's decisions other than takeovers, and the defragmenter's schedule have other tests.
+// A disk leaves the simulation if the log's last acknowledged write is damaged at a crash, because package raftlog
+// cannot distinguish that from a torn tail.
 package cluster
 
 import (
@@ -66,6 +67,7 @@ type Cluster struct {
 	Scatterer *Scatterer              // nil without Plan.CatchUps
 	Ager      *Ager                   // nil without Plan.Aging
 	Salvage   *Salvage                // nil without one
+	Two       *TwoCopies              // nil without Plan.TwoCopies
 	access    layout.AccessGeneration // of new clients; a salvage raises it
 	Ctx       context.Context         //nolint:containedctx // never ends
 	values    uint32
@@ -121,6 +123,17 @@ func (cl *Cluster) show() {
 func (cl *Cluster) Say(format string, args ...any) {
 	if cl.logf != nil {
 		cl.logf("%9.4f "+format, append([]any{cl.Now.Seconds()}, args...)...)
+	}
+}
+
+// between runs between two steps.
+func (cl *Cluster) between() {
+	cl.bury()
+	if cl.Two != nil {
+		cl.Two.followMembers()
+	}
+	if cl.Finding == nil {
+		cl.hooks.Stepped()
 	}
 }
 
@@ -218,7 +231,7 @@ func New(opts Options) *Cluster {
 		cl.values = twinValues
 	}
 	cl.Meta = &Metaserver{Cluster: cl}
-	cl.Loop = loop.New(time.Second, cl.rand(tasksStream, 0), cl.bury, cl.wrong)
+	cl.Loop = loop.New(time.Second, cl.rand(tasksStream, 0), cl.between, cl.wrong)
 	cl.Dice = cl.rand(diceStream, 0)
 	cl.Net = &Network{cl: cl, rng: cl.rand(networkStream, 0)}
 	for range cl.Plan.Nodes {
@@ -226,6 +239,9 @@ func New(opts Options) *Cluster {
 	}
 	for i := range cl.Plan.Copysets {
 		cl.Sets = append(cl.Sets, cl.makeSet(i))
+	}
+	if cl.Plan.TwoCopies {
+		cl.Two = newTwoCopies(cl)
 	}
 	return cl
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/internal/base/takeover"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -50,6 +51,14 @@ type Hooks struct {
 	Snapshot func(*Snapshot)
 	// Salvage changes the order of a salvage before a chunkserver gets it.
 	Salvage func(*multiraft.Salvage)
+	// Stepped: a task has reached its next wait, or an event has happened.
+	Stepped func()
+	// Decide has a metaserver of TwoCopies decide, and Forget returns its record after a restore.
+	Decide func(a *Active, s *takeover.State) Order
+	Forget func(r takeover.Record, token uint64) takeover.Record
+	// Ordering may alter its order before a chunkserver checks it. Accepted: the chunkserver is about to execute it. That hook may sleep.
+	Ordering func(p *Process, o *Order)
+	Accepted func(p *Process, o Order)
 }
 
 // NewHooks returns hooks that change nothing.
@@ -77,5 +86,10 @@ func NewHooks() *Hooks {
 		Finishing: func(*Stream) {},
 		Snapshot:  func(*Snapshot) {},
 		Salvage:   func(*multiraft.Salvage) {},
+		Stepped:   func() {},
+		Decide:    (*Active).Decide,
+		Forget:    takeover.Record.Forget,
+		Ordering:  func(*Process, *Order) {},
+		Accepted:  func(*Process, Order) {},
 	}
 }

@@ -126,23 +126,23 @@ func (m *Metaserver) order(s *Copyset) {
 // settled reports whether the checkpoints of all remaining peers include an index. Until then the old peer must not be
 // removed. A remaining peer that starts again would be back in the old membership, and may need the old peer's vote.
 func (m *Metaserver) settled(s *Copyset, gone layout.PeerID, index uint64) bool {
-	for _, p := range s.Peers() {
-		n := m.Nodes[s.At(p)-1]
-		if p == gone || n.out(s) {
-			continue
-		}
-		if n.Process == nil || n.Process.Host == nil {
-			return false
-		}
-		cs, err := n.Process.Store.Copyset(s.ID)
-		if err != nil {
-			return false
-		}
-		if durable, _ := cs.Durable(); durable < index {
-			return false
-		}
+	return !slices.ContainsFunc(s.Peers(), func(p layout.PeerID) bool { return p != gone && !m.Nodes[s.At(p)-1].checkpointed(s, index) })
+}
+
+// checkpointed reports whether the last checkpoint of a replica includes an index, or the replica is out.
+func (n *Node) checkpointed(s *Copyset, index uint64) bool {
+	if n.out(s) {
+		return true
 	}
-	return true
+	if !n.serves() {
+		return false
+	}
+	cs, err := n.Process.Store.Copyset(s.ID)
+	if err != nil {
+		return false
+	}
+	durable, _ := cs.Durable()
+	return durable >= index
 }
 
 // replace gives the next order if the chunkserver leads. It returns the replaced peer once that is no member any
@@ -190,6 +190,9 @@ func (m *Metaserver) Moved() bool {
 	if m.Older != nil && m.Older.Lost == nil {
 		return false // a metaserver will refuse it
 	}
+	if m.Two != nil {
+		return m.Two.Stable()
+	}
 	for _, s := range m.Sets {
 		if s.moves || s.change != nil {
 			return false
@@ -205,6 +208,9 @@ func (m *Metaserver) Moved() bool {
 
 // Doomed reports whether a copyset has permanently lost its majority.
 func (m *Metaserver) Doomed() bool {
+	if m.Two != nil {
+		return m.Two.doomed()
+	}
 	for _, s := range m.Sets {
 		out, voters := 0, 0
 		for _, p := range s.Peers() {
@@ -225,6 +231,10 @@ func (m *Metaserver) Doomed() bool {
 
 // Serve starts the metaserver's work for each copyset.
 func (m *Metaserver) Serve() {
+	if m.Two != nil {
+		m.Spawn(nil, "deletions", m.Two.deleteFormerPeers)
+		return
+	}
 	for _, s := range m.Sets {
 		s.moves = m.Plan.Changes || m.Plan.Moves && len(m.Nodes) > len(s.Members)
 		switch {

@@ -34,6 +34,8 @@ type Node struct {
 	Lost    error         // why the disk is not used any more
 	// Erased are the peers that were removed here.
 	Erased map[layout.PeerID]bool
+	// Revision is the highest election revision of a metaserver that it has stored.
+	Revision int64
 }
 
 // Sick reports whether the disk has this run's DiskFault.
@@ -75,6 +77,10 @@ type Process struct {
 	// staged has the copysets for which this process has begun a raft snapshot from the start.
 	staged map[layout.CopysetID]bool
 	obeyed int // the last of metaserver.wanted that was obeyed
+	// Leaving: it announces its stop. unconfirmed: no metaserver has confirmed its directory yet.
+	Leaving, unconfirmed bool
+	// changing counts the accepted orders that may still change the membership.
+	changing int
 }
 
 // A chunkserver that crashed starts again after restartMin to restartMax.
@@ -200,6 +206,9 @@ func (p *Process) run() (err error) {
 	p.Host = host
 	n.Cluster.Say("chunkserver %d serves", n.ID)
 	n.Cluster.Spawn(p, taskOrders, p.obey)
+	if n.Cluster.Two != nil {
+		n.Cluster.Spawn(p, "heartbeats", p.sendHeartbeats)
+	}
 	return host.Run(ctx)
 }
 
@@ -213,6 +222,8 @@ func (p *Process) upgrade() {
 	first := n.starts == 1 && !cl.Plan.Ballast // such a disk has no space for a whole raft snapshot
 	switch {
 	case cl.Plan.Damaged: // without dates, a former peer's copy may be of no use, and the run requires its repair
+		_ = p.Store.DateBlocks()
+	case cl.Plan.TwoCopies: // they need the newest feature level
 		_ = p.Store.DateBlocks()
 	case first && n.ID%3 == 0:
 	case n.oldRelease():
@@ -282,6 +293,9 @@ func (p *Process) cut() vfs.Fault {
 
 // obey makes and removes the wanted peers. No other task gives orders to the host.
 func (p *Process) obey() {
+	if cl := p.Node.Cluster; cl.Two != nil {
+		cl.Park(func() bool { return !p.unconfirmed }, 0)
+	}
 	for {
 		wanted := p.Node.Cluster.Meta.wanted
 		p.Placed = p.Placed && p.obeyed == wanted
@@ -371,6 +385,7 @@ func (p *Process) delay(op vfs.Op) {
 		p.syncing++
 		cl.Sleep(1 + time.Duration(p.Node.Rand.Int64N(int64(slowSync))))
 		p.syncing--
+	case cl.Plan.Scripted:
 	case cl.Plan.Lags: // the cloner reads after each step, and has to outrun a replica that lags
 	case op.Kind == vfs.OpReadAt && p.drawSlowRead(t.Name()):
 		cl.Sleep(1 + time.Duration(p.Node.Rand.Int64N(int64(slowRead))))
@@ -410,13 +425,15 @@ func (p *Process) judge(cfg *multiraft.Config) {
 		return
 	}
 	cfg.DirUnconfirmed = true
+	p.unconfirmed = true
 	cl.After(cl.Within(judgeMax), func() {
 		switch {
 		case p.dead || cl.over || cl.Salvage.isLost(n.ID):
-		case cl.Older == n:
+		case cl.Older == n && !cl.Two.acceptStale(n):
 			n.Lost = errors.New("sim: a metaserver refuses an older copy")
 			p.Crash()
 		default:
+			p.unconfirmed = false
 			p.Host.ConfirmDir()
 		}
 	})

@@ -95,6 +95,13 @@ type Plan struct {
 	Aging, Ballast bool
 	// Twins: the blocks that hosts write have equal checksums.
 	Twins bool
+	// TwoCopies: the only copyset is in a pool with two replicas. Scripted: a script causes all its faults.
+	TwoCopies, Scripted bool
+	// Restores: its metadata is restored. Reverts: also without the metaserver noticing. Resizes: its number of replicas changes.
+	// Hasty: its learners are promoted however far behind they are.
+	Restores, Reverts, Resizes, Hasty bool
+	// Its replicas count as failed after DownAfter, and are replaced after ReplaceAfter.
+	DownAfter, ReplaceAfter time.Duration
 }
 
 // NewPlan returns the plan of a seed.

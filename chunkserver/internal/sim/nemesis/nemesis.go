@@ -20,6 +20,8 @@
 //   - In a duel, a leader is cut off, suspended, or transfers its leadership while the others hold an election
 //     (duel.go). Clients read from the old leader as fast as it responds.
 //   - In some runs chunkservers start without a metaserver, one of them with a stale copy of its disk (older.go).
+//   - With two replicas, metaservers fail over, lose heartbeats and responses, and order takeovers without a reason. Their
+//     metadata is restored while the old etcd keeps running. Replicas move, and their number changes (twocopies.go).
 //
 // Nemesis injects faults at random times, and Heal ends them all. Disks injects the faults that disks produce on their
 // own.
@@ -61,11 +63,14 @@ type Nemesis struct {
 	appendsLeft map[link]int
 	// ratings has the quality of the links of each chunkserver.
 	ratings [cluster.NodesMax + 1]linkquality.Level
+	// backups has the metadata of a copyset with two replicas at earlier times, and disturbed the orders that DisturbOrder has seen.
+	backups   []cluster.Metadata
+	disturbed map[cluster.Order]bool
 }
 
 // New returns the nemesis of a cluster. Disks fail by themselves.
 func New(cl *cluster.Cluster, d *Disks) *Nemesis {
-	return &Nemesis{Cluster: cl, disks: d, appendsLeft: map[link]int{}}
+	return &Nemesis{Cluster: cl, disks: d, appendsLeft: map[link]int{}, disturbed: map[cluster.Order]bool{}}
 }
 
 // Run injects one fault after another until Heal is called.
@@ -140,7 +145,9 @@ func (x *Nemesis) fault() {
 	case 20:
 		x.CompareReplicas(x.Sets[x.Dice.IntN(len(x.Sets))])
 	case 21, 22:
-		if !x.Plan.Salvage { // its clients would outlive their access
+		if x.Two != nil {
+			x.depose(x.Two.Set)
+		} else if !x.Plan.Salvage { // its clients would outlive their access
 			x.duel(x.Sets[x.Dice.IntN(len(x.Sets))])
 		}
 	default:
@@ -305,6 +312,9 @@ func (x *Nemesis) Heal() {
 	x.Say("no faults any more")
 	x.Quiet = true
 	x.Net.Heal()
+	if x.Two != nil {
+		x.healMetaservers()
+	}
 	for _, n := range x.Nodes {
 		n.Slow = 0
 		x.disks.room(n)

@@ -1,0 +1,231 @@
+package cluster
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/internal/base/takeover"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// readyLag is the number of entries that a learner may lack when it is promoted.
+const readyLag = 8
+
+// Metadata is what an etcd has about the copyset. Its pointers refer to immutable values.
+type Metadata struct {
+	// Record is nil while the ordinary rules change the voters.
+	Record  *takeover.Record
+	Members *copyset.Members
+	// Want is the pool's number of replicas.
+	Want int
+	// Retiring is the member that is to be replaced or removed, and joining the peer that is to become a learner. Both may be 0.
+	Retiring, joining layout.PeerID
+}
+
+// Active is an active metaserver with its etcd. Package takeover makes all its decisions about up to two voters.
+type Active struct {
+	Metadata
+	// Revision is that of its election.
+	Revision int64
+	// Until these times, by chunkserver: Suspected ones count as failed without a reason, the heartbeats of Unheard ones are lost,
+	// and so are the responses to Unanswered ones.
+	Suspected, Unheard, Unanswered [NodesMax + 1]time.Duration
+
+	two   *TwoCopies
+	since time.Duration
+	// heard has the heartbeat that has arrived last, which need not be the newest. fine is when a peer last reported no error.
+	heard [NodesMax + 1]*heartbeat
+	fine  map[layout.PeerID]time.Duration
+}
+
+// Order is an order of a metaserver. Change is set instead of Step for a change by the ordinary rules.
+type Order struct {
+	takeover.Step
+	Change *copyset.MemberChange
+	// Version is that of the stored membership, and Revision that of the metaserver's election.
+	Version  uint64
+	Revision int64
+	// Number and Token are those of the stored record.
+	Number, Token uint64
+}
+
+// receive handles a heartbeat, and returns the response.
+func (a *Active) receive(from layout.ChunkserverID, h heartbeat) Order {
+	h.at = a.two.Now
+	a.heard[from] = &h
+	if h.report.Peer != 0 && h.report.Err == nil {
+		a.fine[h.report.Peer] = h.at
+	}
+	if m := h.report.Members; m != nil && m.Version > a.Members.Version && (a.Record == nil || a.Record.Believes(a.convert(&h))) {
+		a.Members = m
+	}
+
+	var o Order
+	if a.Members.Version > 0 {
+		o = a.two.hooks.Decide(a, a.State())
+	}
+	if o.Action == takeover.TakeOver && o.Peer != h.report.Peer || o.Action != takeover.TakeOver && !h.report.Leading {
+		o = Order{}
+	}
+	o.Version, o.Revision = a.Members.Version, a.Revision
+	if a.Record != nil {
+		o.Number, o.Token = a.Record.Number, a.Record.Token
+	}
+	return o
+}
+
+// up returns the last heartbeat of a chunkserver, or nil if it is too old.
+func (a *Active) up(cs layout.ChunkserverID) *heartbeat {
+	if h := a.heard[cs]; h != nil && a.two.Now-h.at < a.two.Plan.DownAfter {
+		return h
+	}
+	return nil
+}
+
+// failedFor returns for how long a replica has been silent, missing or in error.
+func (a *Active) failedFor(p layout.PeerID) time.Duration { return a.two.Now - max(a.since, a.fine[p]) }
+
+func (a *Active) convert(h *heartbeat) *takeover.Report {
+	r := &h.report
+	return &takeover.Report{
+		Leader: r.Leading, Version: r.Members.Version, SoleVoter: slices.Equal(r.Members.Conf.GetVoters(), []uint64{uint64(r.Peer)}),
+		Takeover: r.Takeover, Confirmed: r.Confirmed, Settled: r.Settled, Fenced: h.revision == a.Revision, OtherHistory: r.OtherHistory,
+	}
+}
+
+// leader returns the report of the leader with the highest term, or an empty one.
+func (a *Active) leader() (lead multiraft.Report) {
+	for _, n := range a.two.Nodes {
+		if h := a.up(n.ID); h != nil && h.report.Leading && h.report.Term > lead.Term {
+			lead = h.report
+		}
+	}
+	return lead
+}
+
+// State returns the copyset as the metaserver sees it.
+func (a *Active) State() *takeover.State {
+	plan, lead := a.two.Plan, a.leader()
+	s := &takeover.State{Version: a.Members.Version, Want: a.Want, Active: a.Members.TwoCopies.Active}
+	successors := 0
+	for _, peer := range a.Members.Others(0) {
+		cs := a.Members.Chunkservers[peer]
+		p := takeover.Replica{Peer: peer, Voter: a.Members.Voter(peer), Failed: a.failedFor(peer) >= plan.DownAfter || a.two.Now < a.Suspected[cs]}
+		if h := a.up(cs); h != nil && h.report.Peer == peer {
+			caughtUp := lead.Match[peer] > 0 && lead.Match[peer]+readyLag >= lead.Commit || plan.Hasty && h.report.Applied > 0
+			p.Report = a.convert(h)
+			p.Failed = p.Failed || h.report.Err != nil
+			p.Leaving = h.leaving
+			p.Ready = !p.Voter && peer != a.Retiring && caughtUp
+		}
+		if peer != a.Retiring && (p.Voter || p.Ready) {
+			successors++
+		}
+		s.Replicas = append(s.Replicas, p)
+	}
+
+	for i := range s.Replicas {
+		p := &s.Replicas[i]
+		p.Leaving = p.Leaving || p.Peer == a.Retiring && successors >= a.Want
+	}
+	return s
+}
+
+// Decide stores the next record, and returns the next order.
+func (a *Active) Decide(s *takeover.State) Order {
+	switch {
+	case s.Diverged():
+		return Order{}
+	case !takeover.Applies(a.Record != nil, s):
+		a.Record = nil
+		return Order{Change: a.change(s)}
+	case a.Record == nil:
+		a.Record = &takeover.Record{Token: a.two.token()}
+	}
+
+	if next := takeover.Advance(*a.Record, s); !next.Equal(*a.Record) {
+		a.two.Say("metaserver %d stores %+v for version %d", a.Revision, next, s.Version)
+		a.count(next, s)
+		a.Record = &next
+	}
+	if change := a.change(s); change != nil && !a.Record.Ordered {
+		return Order{Change: change}
+	}
+	return Order{Step: takeover.Next(*a.Record, s)}
+}
+
+// count adds the change to the next record to the statistics.
+func (a *Active) count(next takeover.Record, s *takeover.State) {
+	st := &a.two.Stats
+	switch {
+	case next.Ordered && !slices.ContainsFunc(s.Replicas, func(p takeover.Replica) bool { return p.Voter && p.Failed }):
+		st.PlannedTakeovers++
+		st.Takeovers++
+	case next.Ordered:
+		st.Takeovers++
+	case next.Growing != a.Record.Growing:
+		st.ThirdVoters++
+	case len(next.Current) == 2:
+		st.Listings++
+	}
+}
+
+// change returns the next change by the ordinary rules, or nil. With a record, these only add and remove learners.
+func (a *Active) change(s *takeover.State) *copyset.MemberChange {
+	a.chooseRetiring(s)
+	staying, voters := 0, 0
+	for _, p := range s.Replicas {
+		broken := a.failedFor(p.Peer) > a.two.Plan.ReplaceAfter
+		switch growing := a.Record != nil && a.Record.Growing == s.Version; {
+		case !p.Voter && (broken || growing && p.Failed):
+			return &copyset.MemberChange{Peer: p.Peer, Kind: copyset.Remove}
+		case p.Ready && !p.Failed && a.Record == nil:
+			return &copyset.MemberChange{Peer: p.Peer, Kind: copyset.Promote}
+		case p.Peer != a.Retiring && p.Voter:
+			voters++
+			staying++
+		case p.Peer != a.Retiring:
+			staying++
+		}
+	}
+
+	listed := a.Record == nil || !a.Members.Voter(a.Retiring) && (len(a.Record.Current) == voters || a.Record.Growing == s.Version)
+	if a.Retiring != 0 && voters >= a.Want && listed {
+		return &copyset.MemberChange{Peer: a.Retiring, Kind: copyset.Remove}
+	}
+	return a.addLearner(staying < a.Want)
+}
+
+// chooseRetiring retires a voter that has failed for long, or a member that the pool does not need.
+func (a *Active) chooseRetiring(s *takeover.State) {
+	if !a.Members.Has(a.Retiring) {
+		a.Retiring = 0
+	}
+	for _, p := range s.Replicas {
+		if a.Record == nil && p.Voter && a.failedFor(p.Peer) > a.two.Plan.ReplaceAfter {
+			a.Retiring = p.Peer
+		}
+	}
+	if a.Retiring == 0 && len(s.Replicas) > a.Want {
+		a.Retiring = s.Replicas[a.two.Dice.IntN(len(s.Replicas))].Peer
+	}
+}
+
+// addLearner returns the change that adds a new peer once that exists, if one is needed.
+func (a *Active) addLearner(needed bool) *copyset.MemberChange {
+	usable := func(cs layout.ChunkserverID) bool { return a.up(cs) != nil && !a.up(cs).diskFailed }
+	at := a.two.Set.At(a.joining)
+	if !needed || a.Members.Has(a.joining) || !usable(at) {
+		a.joining = 0
+	}
+
+	switch {
+	case needed && a.joining == 0:
+		a.joining = a.two.join(usable)
+	case needed && a.up(at).report.Peer == a.joining:
+		return &copyset.MemberChange{Peer: a.joining, Chunkserver: at, Kind: copyset.AddLearner}
+	}
+	return nil
+}

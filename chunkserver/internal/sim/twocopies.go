@@ -1,0 +1,64 @@
+package sim
+
+import "github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
+
+// Script is a fixed sequence of faults in a copyset with two replicas. The seed still draws its details.
+type Script uint8
+
+// The scripts.
+const (
+	// Returns is cluster.TwoCopies.CheckReturns.
+	Returns Script = iota + 1
+	// TwoHistories is cluster.TwoCopies.CheckTwoHistories.
+	TwoHistories
+)
+
+// chooseTwoCopies makes the plan that of a copyset with two replicas.
+func (o *Options) chooseTwoCopies(p *cluster.Plan) {
+	p.WithTwoCopies(o.Seed)
+	if o.Script != 0 {
+		p.Script()
+	}
+	if o.Bug != NoBug {
+		p.Copies = o.Bug == StaleCopyServes
+		p.Reverts = o.Bug == WitnessReverted
+		p.Restores = p.Restores || o.Bug.restores()
+		p.Resizes = p.Resizes || o.Bug == ThirdVoterUnreported || o.Bug == RecordNotResumed
+	}
+}
+
+// attachTwoCopies connects the metaservers of a copyset with two replicas to the faults, the checks and the bug.
+func (s *simulation) attachTwoCopies(b *bugHooks) {
+	h := s.hooks
+	h.Decide, h.Forget, h.Ordering = b.decide, b.forget, b.ordering
+	if s.opts.Script == 0 {
+		h.Accepted = s.nemesis.DisturbOrder
+	}
+	if s.opts.Script == TwoHistories { // which break what these check
+		h.Sent = cluster.NewHooks().Sent
+	} else {
+		h.Stepped = s.checker.Current
+	}
+}
+
+// runScript runs Options.Script, and then the checks that apply to it.
+func (s *simulation) runScript() {
+	script := s.Two.CheckReturns
+	if s.opts.Script == TwoHistories {
+		script = s.Two.CheckTwoHistories
+	}
+
+	done := false
+	s.Meta.Serve()
+	s.Spawn(nil, "script", func() {
+		script()
+		done = true
+	})
+	if !s.Until(s.Now+faultsMax, func() bool { return done }) {
+		s.Find("the script does not end within %v", faultsMax)
+	}
+	if s.opts.Script == Returns {
+		s.nemesis.Heal()
+		s.checker.Check()
+	}
+}
