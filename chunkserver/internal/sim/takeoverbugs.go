@@ -5,7 +5,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
-	"github.com/ashlar-storage/ashlar/internal/base/takeover"
+	"github.com/ashlar-storage/ashlar/storage/takeover"
 )
 
 // twoCopies reports whether the bug is one of copysets with two replicas.

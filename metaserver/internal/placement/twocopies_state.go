@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/base/takeover"
+	"github.com/ashlar-storage/ashlar/storage/takeover"
 )
 
 // blockingMax is how long a replica may be missing or report an error before the other one takes over.
