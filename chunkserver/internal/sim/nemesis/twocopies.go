@@ -61,6 +61,8 @@ func (x *Nemesis) metaserverEvent(a *cluster.Active, n *cluster.Node) {
 		x.Lull = x.Now + x.Within(2*quiesceMax)
 	case kind == 9 && x.Dice.IntN(2) == 0:
 		x.Two.StopOldEtcd()
+	case kind == 15 && x.Plan.Restores && x.Plan.Resizes:
+		x.rival()
 	case (kind == 10 || kind == 11) && x.Plan.Restores:
 		x.restore()
 	case (kind == 12 || kind == 13) && x.Plan.Resizes:
@@ -88,22 +90,36 @@ func (x *Nemesis) leave(n *cluster.Node) {
 }
 
 // restore restores older metadata. The responses of the new metaserver may not reach one chunkserver, which then still obeys
-// the old one. That one may hear nothing, and so keep its list.
+// the old one.
 func (x *Nemesis) restore() {
-	if old := x.Two.Newest(); x.Dice.IntN(2) == 0 {
-		until := x.Now + x.Within(oldEtcdMax)
-		for id := range old.Unheard {
-			old.Unheard[id] = until
+	x.Two.Restore(x.someBackup())
+	if x.Dice.IntN(2) == 0 {
+		x.Two.Newest().Unanswered[x.someMember().ID] = x.Now + x.Within(oldEtcdMax)
+	}
+}
+
+// rival restores metadata with one or three replicas while two are listed. Only the leader obeys the new metaserver. The old one
+// hears nothing for a while, and so keeps its list.
+func (x *Nemesis) rival() {
+	lead, _, _, _ := x.Trio(x.Two.Set)
+	old, current, end := x.Two.Newest(), x.Two.Current(), x.Now+x.Within(oldEtcdMax)
+	if lead == nil || len(current) != 2 {
+		return
+	}
+
+	backup := x.someBackup()
+	backup.Want = []int{1, 3, 3}[x.Dice.IntN(3)]
+	if x.Dice.IntN(2) == 0 {
+		backup.Record = nil
+	}
+	x.Two.Restore(backup)
+	for _, n := range x.Nodes {
+		old.Unheard[n.ID] = end
+		if n != lead && slices.Contains(current, n) {
+			x.Two.Newest().Unanswered[n.ID] = end
 		}
 	}
-	x.Two.Restore(x.someBackup())
-	a := x.Two.Newest()
-	if x.Dice.IntN(2) == 0 {
-		a.Unanswered[x.someMember().ID] = x.Now + x.Within(oldEtcdMax)
-	}
-	if x.Plan.Resizes && x.Dice.IntN(3) == 0 {
-		a.Want = 3
-	}
+	x.Park(func() bool { return x.Quiet }, end)
 }
 
 // healMetaservers leaves one metaserver, which reaches all chunkservers and wants two replicas.
