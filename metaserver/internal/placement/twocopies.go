@@ -29,8 +29,10 @@ type TwoCopies struct {
 type TwoCopyState struct {
 	// Want is the pool's number of replicas.
 	Want int
-	// Hosts has the chunkservers of the members.
-	Hosts map[layout.ChunkserverID]Host
+	// Undisturbed is true if both members are current and working, and nothing suggests a change. Hosts has the chunkservers of
+	// the members otherwise.
+	Undisturbed bool
+	Hosts       map[layout.ChunkserverID]Host
 	// Shutdown is true while the whole cluster is being stopped, and Salvaging while the copyset is being salvaged.
 	Shutdown, Salvaging bool
 	// Token is a random number other than 0, for a new record.
@@ -152,7 +154,7 @@ func (s *CopysetState) membership() *ReplicaReport {
 
 // advanceTwoCopies updates the TwoCopies of r, which has the latest membership, and reports whether they have changed.
 func (s *CopysetState) advanceTwoCopies(r *Copyset) bool {
-	if s.Two == nil || s.Two.Salvaging {
+	if s.Two == nil || s.Two.Undisturbed || s.Two.Salvaging {
 		return false
 	}
 	before := r.TwoCopies

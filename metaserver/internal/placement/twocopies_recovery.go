@@ -65,7 +65,7 @@ func (s *CopysetState) Diverged() bool {
 	switch {
 	case t != nil && t.TwoHistories:
 		return true
-	case s.Two == nil && t == nil, s.Two != nil && s.Two.Salvaging:
+	case s.Two == nil && t == nil, s.Two != nil && (s.Two.Undisturbed || s.Two.Salvaging):
 		return false
 	}
 

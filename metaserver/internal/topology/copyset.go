@@ -229,7 +229,7 @@ func (cs *Copysets) state(c *copyset) *placement.CopysetState {
 		st.Leader = st.Reports[c.leader]
 		st.LeaderOn = c.leader
 	}
-	st.Two = cs.twoCopyState(st)
+	st.Two = cs.twoCopyState(c, st)
 	return st
 }
 

@@ -54,7 +54,7 @@ func (s *server) observe(b *Heartbeat, now time.Time, downAfter time.Duration) {
 func newToken() uint64 { return rand.Uint64() | 1 }
 
 // twoCopyState returns placement.CopysetState.Two. The caller holds the lock.
-func (cs *Copysets) twoCopyState(st *placement.CopysetState) *placement.TwoCopyState {
+func (cs *Copysets) twoCopyState(c *copyset, st *placement.CopysetState) *placement.TwoCopyState {
 	t := cs.t
 	rec := st.Record
 	want := t.Pools.mu.records[rec.Pool].Replicas
@@ -63,9 +63,13 @@ func (cs *Copysets) twoCopyState(st *placement.CopysetState) *placement.TwoCopyS
 	}
 
 	out := &placement.TwoCopyState{
-		Want: want, Hosts: make(map[layout.ChunkserverID]placement.Host, len(rec.Peers)), Shutdown: t.planned.Shutdown,
-		Salvaging: t.Salvages.mu.rec.Run.Has(rec.ID), Token: newToken(), Now: t.o.Now(),
+		Want: want, Undisturbed: cs.undisturbed(c), Shutdown: t.planned.Shutdown, Salvaging: t.Salvages.mu.rec.Run.Has(rec.ID), Token: newToken(),
 	}
+	if out.Undisturbed {
+		return out
+	}
+	out.Now = t.o.Now()
+	out.Hosts = make(map[layout.ChunkserverID]placement.Host, len(rec.Peers))
 	for _, p := range rec.Peers {
 		out.Hosts[p.Chunkserver] = cs.host(st, p, out.Now)
 	}
@@ -155,18 +159,21 @@ func (cs *Copysets) addTakeovers(s *server, a *HeartbeatReply) {
 	}
 }
 
-// undisturbed reports whether both replicas of a copyset with two are current, and nothing suggests a change. It is the fast
-// path. The caller holds the lock.
+// undisturbed returns placement.TwoCopyState.Undisturbed, which is the fast path. The caller holds the lock.
 func (cs *Copysets) undisturbed(c *copyset) bool {
-	troubled := func(p placement.Peer) bool {
-		s := cs.t.Chunkservers.get(p.Chunkserver)
-		if s == nil || !s.up || s.diskError != "" || s.disk.Stalled > 0 || c.reports[p.Chunkserver] == nil {
-			return true
-		}
-		return s.conduct.leaving || cs.t.planned.Maintenance[p.Chunkserver]
+	r := c.rec
+	if r.TwoCopies == nil || len(r.TwoCopies.Current) != 2 || len(r.Peers) != 2 || len(r.Removed) > 0 || r.Op != nil {
+		return false
 	}
-	whole := len(c.rec.TwoCopies.Current) == 2 && c.rec.Op == nil && len(c.failing) == 0
-	return whole && !slices.ContainsFunc(c.rec.Peers, troubled)
+	for _, p := range r.Peers {
+		s, rep := cs.t.Chunkservers.get(p.Chunkserver), c.reports[p.Chunkserver]
+		runs := s != nil && s.up && !s.conduct.leaving && !cs.t.planned.Maintenance[p.Chunkserver]
+		works := rep != nil && rep.Peer == p.ID && rep.ConfVersion == r.ConfVersion && rep.Error == ""
+		if !runs || !works || s.diskError != "" || s.disk.Stalled > 0 {
+			return false
+		}
+	}
+	return true
 }
 
 // logTakeover logs a change of a copyset's TwoCopies.

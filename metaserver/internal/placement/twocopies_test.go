@@ -1,0 +1,173 @@
+package placement
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/base/takeover"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+)
+
+// twoCopies returns a copyset whose peer n is on chunkserver n, with these roles. Peer 1 leads, all are up to date, and the
+// voters are current.
+func twoCopies(roles ...Role) *CopysetState {
+	const version, commit, token = 5, 1000, 77
+	s := &CopysetState{
+		Record:  &Copyset{ID: 1, Founded: true, ConfVersion: version, TwoCopies: &TwoCopies{Record: takeover.Record{Token: token}}},
+		Reports: map[layout.ChunkserverID]*ReplicaReport{},
+		Two:     &TwoCopyState{Want: 2, Hosts: map[layout.ChunkserverID]Host{}, Token: token + 1},
+	}
+	var members []Member
+	for i, role := range roles {
+		p := Peer{ID: layout.PeerID(i + 1), Chunkserver: layout.ChunkserverID(i + 1), Role: role, Seen: true}
+		s.Record.Peers = append(s.Record.Peers, p)
+		members = append(members, Member{ID: p.ID, Chunkserver: p.Chunkserver, Role: role, Match: commit})
+		if role == Voter {
+			s.Record.TwoCopies.Current = append(s.Record.TwoCopies.Current, p.ID)
+		}
+	}
+	for _, p := range s.Record.Peers {
+		s.Two.Hosts[p.Chunkserver] = Host{Fenced: true}
+		s.Reports[p.Chunkserver] = &ReplicaReport{
+			Peer: p.ID, Leader: p.ID == 1, ConfVersion: version, Members: slices.Clone(members), Commit: commit, Applied: commit,
+			Confirmed: token, Settled: true, TwoCopies: true,
+		}
+	}
+	s.Leader = s.Reports[1]
+	s.LeaderOn = 1
+	return s
+}
+
+func TestPromotionOfReturningLearner(t *testing.T) {
+	for name, hinder := range map[string]func(*CopysetState){
+		"":               func(*CopysetState) {},
+		"behind":         func(s *CopysetState) { s.Leader.Members[1].Match -= catchUpMax + 1 },
+		"out of space":   func(s *CopysetState) { s.Reports[2].Error = "no space" },
+		"broken link":    func(s *CopysetState) { s.Two.Hosts[2] = Host{Unreached: true} },
+		"recent stall":   func(s *CopysetState) { s.Two.Hosts[2] = Host{Recovering: true} },
+		"maintenance":    func(s *CopysetState) { s.Two.Hosts[2] = Host{Maintenance: true} },
+		"stopping":       func(s *CopysetState) { s.Two.Hosts[2] = Host{Stopping: true} },
+		"voter unlisted": func(s *CopysetState) { s.Record.TwoCopies.Current = nil },
+		"being removed":  func(s *CopysetState) { s.Record.Op = &Operation{Kind: KindRemove, OldPeer: 2, OldChunkserver: 2} },
+	} {
+		s := twoCopies(Voter, Learner)
+		hinder(s)
+		if to, o := TakeoverOrder(s); (to == 1 && o.Action == ActionChange && o.Changes[0].Action == Promote) != (name == "") {
+			t.Errorf("%q: %+v to chunkserver %d", name, o, to)
+		}
+	}
+}
+
+func TestSurvivorOfTakeover(t *testing.T) {
+	for name, c := range map[string]struct {
+		first, second Host
+		survivor      layout.PeerID
+	}{
+		"nothing":                         {},
+		"dead":                            {second: Host{Dead: true}, survivor: 1},
+		"dead, and the other stalls":      {first: Host{Stalled: true}, second: Host{Dead: true}},
+		"dead, and the other stops":       {first: Host{Stopping: true}, second: Host{Dead: true}},
+		"dead, and the other maintained":  {first: Host{Maintenance: true}, second: Host{Dead: true}, survivor: 1},
+		"silent, and the other one leads": {second: Host{Silent: true}},
+		"both maintained":                 {first: Host{Maintenance: true}, second: Host{Maintenance: true}},
+		"stops, and the other maintained": {first: Host{Maintenance: true}, second: Host{Stopping: true}, survivor: 1},
+	} {
+		s := twoCopies(Voter, Voter)
+		s.Two.Hosts[1], s.Two.Hosts[2] = c.first, c.second
+		next, _ := Advance(s)
+		if next.TakeoverOrdered() != (c.survivor != 0) || c.survivor != 0 && !next.TwoCopies.Has(c.survivor) {
+			t.Errorf("%s: %+v", name, next.TwoCopies)
+		}
+	}
+}
+
+// TestMembershipWithoutLeader: the voter takes over again if the other fails just after its promotion.
+func TestMembershipWithoutLeader(t *testing.T) {
+	s := twoCopies(Voter, Learner)
+	s.Reports[1].ConfVersion++
+	s.Reports[1].Members[1].Role = Voter
+	s.Reports[1].Leader = false
+	s.Leader, s.LeaderOn = nil, 0
+	s.Two.Hosts[2] = Host{Dead: true}
+	delete(s.Reports, 2)
+	if next, _ := Advance(s); next.voters() != 2 || !next.TakeoverOrdered() || !next.TwoCopies.Has(1) {
+		t.Errorf("%+v, %+v", next, next.TwoCopies)
+	}
+}
+
+// TestMembershipBeforeTakeover: a change that the takeover is about to undo is not adopted.
+func TestMembershipBeforeTakeover(t *testing.T) {
+	s := twoCopies(Voter, Voter)
+	s.Record.TwoCopies.Record = takeover.Record{Current: []layout.PeerID{2}, Number: 1, Ordered: true, Token: 1}
+	s.Leader.ConfVersion++
+	if next, _ := Advance(s); next.ConfVersion != s.Record.ConfVersion {
+		t.Errorf("%+v", next)
+	}
+}
+
+// TestThirdVoterFails: no replica is current until the membership changes, so the learner is not waited for.
+func TestThirdVoterFails(t *testing.T) {
+	s := twoCopies(Voter, Voter, Learner)
+	s.Two.Want = 3
+	growing, _ := Advance(s)
+	s.Two.Hosts[3] = Host{Dead: true}
+	if _, to, o := Step(s); to != 0 {
+		t.Errorf("while both voters are current: %+v", o)
+	}
+	s.Record = growing
+	if _, to, o := Step(s); to != 1 || o.Changes[0] != (MemberChange{3, 3, RemoveMember}) {
+		t.Errorf("%+v to chunkserver %d", o, to)
+	}
+}
+
+// TestOldPeerStaysUntilConfirmed: a move removes the old peer only when both voters are current.
+func TestOldPeerStaysUntilConfirmed(t *testing.T) {
+	s := twoCopies(Voter, Learner, Voter)
+	s.Record.Op = &Operation{Kind: KindDrain, OldPeer: 2, OldChunkserver: 2, NewPeer: 3, NewChunkserver: 3}
+	if step, to, _ := Step(s); step != StepRemove || to != 1 {
+		t.Errorf("both are current: %q to chunkserver %d", step, to)
+	}
+	s.Record.TwoCopies.Current = []layout.PeerID{1}
+	if step, to, _ := Step(s); step != StepConfirm || to != 0 {
+		t.Errorf("one is current: %q to chunkserver %d", step, to)
+	}
+}
+
+func TestDiverged(t *testing.T) {
+	alone := func(s *CopysetState) {
+		s.Reports[2].Members = []Member{{ID: 1, Chunkserver: 1, Role: Learner}, {ID: 2, Chunkserver: 2}}
+	}
+	for name, c := range map[string]struct {
+		change   func(*CopysetState)
+		diverged bool
+	}{
+		"an ordinary learner":         {func(*CopysetState) {}, false},
+		"two sole voters":             {alone, true},
+		"another leader was heard":    {func(s *CopysetState) { s.Leader.OtherHistory = true }, true},
+		"a promotion is in one's log": {func(s *CopysetState) { alone(s); s.Leader.Settled = false }, false},
+		"a salvage has chosen":        {func(s *CopysetState) { alone(s); s.Leader.Salvage = 2 }, false},
+	} {
+		s := twoCopies(Voter, Learner)
+		s.Record.Removed = []Peer{{ID: 3, Chunkserver: 3, Role: Learner}}
+		s.Reports[3] = &ReplicaReport{Peer: 3}
+		c.change(s)
+		next, _ := Advance(s)
+		removes := len(Orders(nil, s, 3, 0)) > 0
+		if next.TwoCopies.TwoHistories != c.diverged || removes == c.diverged {
+			t.Errorf("%s: %+v, and a replica is deleted: %v", name, next.TwoCopies, removes)
+		}
+	}
+}
+
+// TestLaterTakeoverIsNotSuperseded: restored metadata does not delete an unknown replica that may have the newest data.
+func TestLaterTakeoverIsNotSuperseded(t *testing.T) {
+	s := twoCopies(Voter, Learner)
+	unknown := &ReplicaReport{Peer: 9, ConfVersion: 4}
+	if !s.Record.Supersedes(s.Leader, unknown) {
+		t.Error("an earlier state is kept")
+	}
+	unknown.Takeover = 1
+	if s.Record.Supersedes(s.Leader, unknown) {
+		t.Error("a later takeover is deleted")
+	}
+}
