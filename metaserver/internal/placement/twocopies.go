@@ -35,6 +35,8 @@ type TwoCopyState struct {
 	Hosts       map[layout.ChunkserverID]Host
 	// Shutdown is true while the whole cluster is being stopped, and Salvaging while the copyset is being salvaged.
 	Shutdown, Salvaging bool
+	// TransferOverdue is true if a planned takeover has waited long enough for its survivor to become the leader.
+	TransferOverdue bool
 	// Token is a random number other than 0, for a new record.
 	Token uint64
 	Now   time.Time

@@ -140,7 +140,7 @@ func (s *CopysetState) ChangesVoters() bool {
 	case r.voters() == 2 && len(r.TwoCopies.Current) > 0:
 		troubled := func(p Peer) bool {
 			host := s.Two.Hosts[p.Chunkserver]
-			return p.Role == Voter && !host.Silent && (host.Stopping || s.takeoverReport(p) == nil)
+			return p.Role == Voter && !host.Silent && (s.leaves(p) && !s.otherVoter(p, s.leaves) || s.takeoverReport(p) == nil)
 		}
 		if slices.ContainsFunc(r.Peers, troubled) {
 			return true

@@ -54,8 +54,8 @@ func (s *CopysetState) takeoverReport(p Peer) *takeover.Report {
 	}
 	rep := s.Reports[p.Chunkserver]
 	return &takeover.Report{
-		Leader: p.Chunkserver == s.LeaderOn, Version: rep.ConfVersion, SoleVoter: rep.soleVoter(), Takeover: rep.Takeover,
-		Confirmed: rep.Confirmed, Settled: rep.Settled, Fenced: host.Fenced,
+		Leader: p.Chunkserver == s.LeaderOn && !s.Two.TransferOverdue, Version: rep.ConfVersion, SoleVoter: rep.soleVoter(),
+		Takeover: rep.Takeover, Confirmed: rep.Confirmed, Settled: rep.Settled, Fenced: host.Fenced,
 	}
 }
 

@@ -32,6 +32,8 @@ type copyset struct {
 	digests    placement.DigestComparison
 	progress   placement.Advancement
 	catchUps   []placement.CatchUp
+	// transferBegan is when a planned takeover first asked for another leader, or zero.
+	transferBegan time.Time
 }
 
 // Copysets holds the copysets' records and the reports of their replicas.
@@ -52,6 +54,8 @@ type Copysets struct {
 		dirty map[layout.CopysetID]struct{}
 		// differences counts the differences between replicas that were found.
 		differences uint64
+		// twoCopies is true once a record or a report has shown a copyset with two copies. Other clusters skip their rules.
+		twoCopies bool
 	}
 }
 
@@ -113,6 +117,8 @@ func (cs *Copysets) set(rec *placement.Copyset) {
 		}
 	}
 	c.rec = rec
+	c.transferBegan = time.Time{}
+	cs.mu.twoCopies = cs.mu.twoCopies || rec.TwoCopies != nil
 	for _, id := range rec.Involved() {
 		if s := cs.t.Chunkservers.get(id); s != nil {
 			s.copysets[rec.ID] = struct{}{}
@@ -144,6 +150,7 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 		}
 		return false
 	}
+	cs.mu.twoCopies = cs.mu.twoCopies || r.TwoCopies
 	rep := r.ReplicaReport
 	rep.Error = rep.Error[:min(len(rep.Error), errorMax)]
 	if old := c.reports[s.rec.ID]; rep.Error == "" || old != nil && old.Peer != rep.Peer {

@@ -25,6 +25,8 @@ const (
 	stallEcho = 1500 * time.Millisecond
 	// stallRest is how long a disk must have responded before its replicas vote again.
 	stallRest = 5 * time.Second
+	// transferMax is how long a planned takeover waits for its survivor to become the leader. A bad link can prevent that.
+	transferMax = 2 * time.Second
 )
 
 // conduct is what a chunkserver's heartbeats have shown over time.
@@ -58,7 +60,8 @@ func (cs *Copysets) twoCopyState(c *copyset, st *placement.CopysetState) *placem
 	t := cs.t
 	rec := st.Record
 	want := t.Pools.mu.records[rec.Pool].Replicas
-	if rec.TwoCopies == nil && t.o.Level < level.TwoReplicas || !st.FollowsTwoCopies(want) {
+	possible := cs.mu.twoCopies || want == 2 && t.o.Level >= level.TwoReplicas
+	if !possible || !st.FollowsTwoCopies(want) {
 		return nil
 	}
 
@@ -69,6 +72,7 @@ func (cs *Copysets) twoCopyState(c *copyset, st *placement.CopysetState) *placem
 		return out
 	}
 	out.Now = t.o.Now()
+	out.TransferOverdue = !c.transferBegan.IsZero() && out.Now.Sub(c.transferBegan) > transferMax
 	out.Hosts = make(map[layout.ChunkserverID]placement.Host, len(rec.Peers))
 	for _, p := range rec.Peers {
 		out.Hosts[p.Chunkserver] = cs.host(st, p, out.Now)
@@ -129,18 +133,26 @@ func latest(a, b time.Time) time.Time {
 // addTakeovers completes the reply to a heartbeat. Hosts wait for these orders, so they come first and have no limit. The caller
 // holds the lock.
 func (cs *Copysets) addTakeovers(s *server, a *HeartbeatReply) {
+	if !cs.mu.twoCopies {
+		return
+	}
 	var first, rest []placement.Order
 	busy := false
 	for id := range s.copysets {
 		c := cs.get(id)
 		if c.rec.TwoCopies == nil || cs.undisturbed(c) {
+			c.transferBegan = time.Time{}
 			continue
 		}
 		st := cs.state(c)
 		busy = busy || st.ChangesVoters()
 		a.TakeoversPending = a.TakeoversPending || s.conduct.leaving && st.HandsOver(s.rec.ID)
 
-		switch to, o := placement.TakeoverOrder(st); {
+		to, o := placement.TakeoverOrder(st)
+		if o.Action == placement.ActionTransfer && c.transferBegan.IsZero() {
+			c.transferBegan = st.Two.Now
+		}
+		switch {
 		case to == 0:
 		case to != s.rec.ID || s.diskError != "":
 			busy = true

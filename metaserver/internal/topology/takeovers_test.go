@@ -39,6 +39,10 @@ func TestTakeover(t *testing.T) {
 		{"stalled disk", 3500 * time.Millisecond, func(_ *site, d *modelDisk) { d.disk.Stalled = 2 * time.Second }},
 		{"failing replica", 4 * time.Second, func(_ *site, d *modelDisk) { d.replicaError = "no space" }},
 		{"maintenance", 3 * time.Second, func(s *site, d *modelDisk) { s.maintain(d) }},
+		{"maintenance, and the leader stays", 4 * time.Second, func(s *site, d *modelDisk) {
+			d.deaf = true
+			s.maintain(d)
+		}},
 		{"maintenance in a partition", 3 * time.Second, func(s *site, d *modelDisk) {
 			d.cut = true
 			s.run(20 * time.Second)
