@@ -103,3 +103,16 @@ func TestOverviewSaysWhatIsNotBackedUp(t *testing.T) {
 	f.reply("ListRepositories", `repositories { name: "far" }`)
 	f.see("/", "", "!"+none, "!Set up backups")
 }
+
+func TestOneCopy(t *testing.T) {
+	const since, text = "one_copy_since_unix_ms: 1000", "copy since 1970-01-01T00:00:01Z"
+	f := newFake(t)
+	f.reply("ClusterStatus", since+` ok_to_stop { machines: "m2" after_catch_up: "m1" seconds_left: 120 }`)
+	f.see("/", "", text, "Ok to stop: only m2; m1 after the catch-up, in about 2 min")
+	f.reply("ListPools", `pools { name: "a" replicas: 2 `+since+` }`)
+	f.see("/pools", "", "Pool a has had one "+text)
+	f.reply("ShowVolume", `name: "db" `+since)
+	f.see("/volume?name=db", "", text)
+	f.reply("ClusterStatus", `copysets: 1`)
+	f.see("/", "", "!copy since")
+}

@@ -17,9 +17,13 @@ import (
 // switchMax is how long the move of a replica may leave one copy without that being reported.
 const switchMax = 20 * time.Second
 
-// LacksCopy reports whether a copyset should have two current replicas, and has fewer.
-func (p *View) LacksCopy(c topology.Copyset) bool {
-	return c.Record.TwoCopies != nil && p.Cluster.Placement.Pools[c.Record.Pool].Replicas > 1 && len(c.Record.Current()) < 2 && !p.switches(c)
+// lacksCopy reports whether a copyset should have two current replicas, and has fewer.
+func (p *View) lacksCopy(c topology.Copyset) bool {
+	want := p.Cluster.Placement.Pools[c.Record.Pool].Replicas
+	if c.Record.TwoCopies == nil {
+		return want == 2 && c.Voters == 2 // its list is about to be stored
+	}
+	return want > 1 && len(c.Record.Current()) < 2 && !p.switches(c)
 }
 
 // switches reports whether a working replica is in the last steps of a move, which every move of such a copyset has.
@@ -37,15 +41,15 @@ func (p *View) works(c topology.Copyset, m placement.Peer) bool {
 	return p.Servers[m.Chunkserver].Up && rep != nil && rep.Peer == m.ID && rep.Error == ""
 }
 
-// Awaited returns the members that are to become current, for a copyset that LacksCopy. It omits those of a replacement.
+// Awaited returns the members that are to become current, if fewer than two are. It omits those of a replacement.
 func (p *View) Awaited(c topology.Copyset) (out []placement.Peer) {
-	if !p.LacksCopy(c) {
+	if !p.lacksCopy(c) {
 		return nil
 	}
 	returning, returns := c.Record.Returning()
 	for _, m := range c.Record.Peers {
 		replaced := c.Record.Op != nil && c.Record.Op.OldPeer == m.ID
-		if !replaced && !c.Record.TwoCopies.Has(m.ID) && (m.Role == placement.Voter || returns && m.ID == returning.ID) {
+		if !replaced && !slices.Contains(c.Record.Current(), m) && (m.Role == placement.Voter || returns && m.ID == returning.ID) {
 			out = append(out, m)
 		}
 	}
@@ -72,7 +76,7 @@ func (p *View) OnlyCurrent(c topology.Copyset) (placement.Peer, bool) {
 // OneCopySince returns the earliest time since which one of the copysets has had one current replica, in Unix milliseconds, or 0.
 func (p *View) OneCopySince(copysets ...topology.Copyset) (since int64) {
 	for _, c := range copysets {
-		if p.LacksCopy(c) {
+		if c.Record.TwoCopies != nil && p.lacksCopy(c) {
 			since = earliest(since, c.Record.TwoCopies.OneCopyUnixMs)
 		}
 	}

@@ -34,14 +34,12 @@ type salvagePlan struct {
 	ahead []string
 	// starved are the copysets of the plan that need only free space.
 	starved []topology.Copyset
-	// outdated has Remains.OutdatedUnixMs, by copyset.
-	outdated map[uint64]int64
 }
 
 // SalvagePlan returns what a salvage would do if the named chunkservers are lost.
 func SalvagePlan(v *clusterview.View, named []layout.ChunkserverID, m clusterview.Metaserver) (*metav1.SalvagePlan, error) {
 	p := newCluster(v)
-	b := &salvagePlan{cluster: p, named: ascending(named), loss: p.Cluster.Salvage.Loss, outdated: map[uint64]int64{}}
+	b := &salvagePlan{cluster: p, named: ascending(named), loss: p.Cluster.Salvage.Loss}
 	b.out = &metav1.SalvagePlan{Lost: layout.Numbers(b.named)}
 	b.fresh = slices.DeleteFunc(slices.Clone(b.named), func(id layout.ChunkserverID) bool { return slices.Contains(b.loss.Lost, id) })
 	if err := b.checkNames(); err != nil {
@@ -163,7 +161,6 @@ func (b *salvagePlan) copyset(c topology.Copyset, used bool) {
 			LeaderlessMs: uint64(s.Leaderless.Milliseconds()), LeaderlessLonger: s.LeaderlessLonger,
 		})
 	}
-	b.outdated[m.GetId()] = r.OutdatedUnixMs
 	b.out.Copysets = append(b.out.Copysets, m)
 }
 
@@ -218,7 +215,7 @@ func (b *salvagePlan) effects() {
 	for _, c := range b.out.GetCopysets() {
 		if c.GetWithoutSurvivor() {
 			empty++
-		} else if since := b.outdated[c.GetId()]; since != 0 {
+		} else if since := b.outdatedSince(c); since != 0 {
 			outdated = append(outdated, since)
 		} else if all := c.GetSurvivors(); len(all) > 0 {
 			survived++
@@ -249,6 +246,11 @@ func (b *salvagePlan) effects() {
 	if b.retired > 0 {
 		b.effect("%s retired, because no volume has data there.", counted(b.retired, "is", "are"))
 	}
+}
+
+// outdatedSince returns the time of the takeover from which a copyset's survivor may lack writes, in Unix milliseconds, or 0.
+func (b *salvagePlan) outdatedSince(c *metav1.SalvageOfCopyset) int64 {
+	return b.loss.Remains(b.Cluster.Placement, b.copysets[layout.CopysetID(c.GetId())].CopysetState).OutdatedUnixMs
 }
 
 // lastContact says since when the survivor that has been out of contact longest may have missed writes.
