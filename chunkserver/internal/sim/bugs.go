@@ -25,7 +25,8 @@ import (
 
 // Bug is a deliberate bug, which the simulation must find. Most are injected at the chunkserver's boundary with its
 // disk, the network and its clients. A few are inside the lease, the applier, the raft node or the block store, and need
-// the invariants build tag (lease.Mistake, apply.InheritAhead, raftnode.AnswerOldMembers, package mistake).
+// the invariants build tag (lease.Mistake, apply.InheritAhead, raftnode.AnswerOldMembers, package mistake). Those of takeovers
+// are mostly in the metaserver.
 type Bug uint8
 
 // The bugs.

@@ -8,6 +8,8 @@
 //	loop      runs goroutines one at a time on simulated time
 //	hosts     a separate simulation: hosts that share a volume through two gateways
 //
+// With Options.TwoCopies, the metaservers take their decisions from package takeover, as the real ones do.
+//
 // # Reproducing a failure
 //
 // A failing test prints the command. Any code change alters the run of a seed, so use the commit that failed.

@@ -79,7 +79,7 @@ const (
 	faultsMax = 90 * time.Second
 )
 
-// choose draws the plan of the run from the seed.
+// choose draws the plan of the run from the seed. It may add options.
 func (o *Options) choose() *cluster.Plan {
 	p := cluster.NewPlan(o.Seed)
 	lags := o.Lags || o.Bug == AheadInherited
@@ -165,7 +165,8 @@ func newSimulation(o Options) *simulation {
 	b := &bugHooks{Bug: o.Bug, fresh: freshSeq, given: map[given]uint64{}}
 	b.holders = map[layout.CopysetID]*cluster.Process{}
 	h.Added = b.added
-	cl := cluster.New(cluster.Options{Seed: o.Seed, Plan: o.choose(), CrashAt: o.CrashAt, CrashLate: o.CrashLate, Log: o.Log, Hooks: h})
+	plan := o.choose()
+	cl := cluster.New(cluster.Options{Seed: o.Seed, Plan: plan, CrashAt: o.CrashAt, CrashLate: o.CrashLate, Log: o.Log, Hooks: h})
 	s := &simulation{Cluster: cl, opts: o, hooks: h, disks: nemesis.NewDisks(cl), checker: checker.New(cl)}
 	s.nemesis = nemesis.New(cl, s.disks)
 	h.Disk = func(p *cluster.Process, fs vfs.FS) vfs.FS { return s.disks.Mount(p, b.disk(p, fs)) }

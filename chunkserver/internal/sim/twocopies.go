@@ -15,7 +15,11 @@ const (
 
 // chooseTwoCopies makes the plan that of a copyset with two replicas.
 func (o *Options) chooseTwoCopies(p *cluster.Plan) {
+	if o.TwoCopies && o.Seed%3 == 0 { // so that the differences of returns keep blocks
+		p.WithCatchUps()
+	}
 	p.WithTwoCopies(o.Seed)
+	o.Links = o.Links || o.TwoCopies && o.Seed%4 == 0
 	if o.Script != 0 {
 		p.Script()
 	}

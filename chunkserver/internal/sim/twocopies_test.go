@@ -5,6 +5,9 @@ import (
 	"testing"
 )
 
+// seedsScript is the number of seeds of a script without SIM_SEED.
+const seedsScript = 3
+
 // runSeeds runs few seeds, or many if SIM_SEED is set, and returns their number and statistics.
 func runSeeds(t *testing.T, o Options, few, many uint64) (n uint64, sum Stats) {
 	manyRuns(t)
@@ -29,8 +32,8 @@ func runSeeds(t *testing.T, o Options, few, many uint64) (n uint64, sum Stats) {
 // TestSimTwoCopies runs a copyset with two replicas under faults of all kinds, also at its metaservers.
 func TestSimTwoCopies(t *testing.T) {
 	n, sum := runSeeds(t, Options{TwoCopies: true}, seedsLags, seedsBrief)
-	rarest := min(sum.PlannedTakeovers, sum.QuiescedTakeovers, sum.ThirdVoters, sum.Failovers, sum.Restores, sum.PutBack, sum.StaleAccepted, sum.Kept)
-	if sum.Listings == 0 || n >= seedsBrief && rarest == 0 {
+	rarest := min(sum.PlannedTakeovers, sum.QuiescedTakeovers, sum.ThirdVoters, sum.Failovers, sum.Restores, sum.PutBack, sum.Kept)
+	if sum.Listings == 0 || n >= seedsBrief && rarest == 0 || n >= seedsLong && sum.StaleAccepted == 0 {
 		t.Error("a kind of takeover, change or fault has not happened")
 	}
 	if n >= seedsBrief && uint64(sum.Hopeless) > n/3 {
@@ -40,10 +43,12 @@ func TestSimTwoCopies(t *testing.T) {
 
 // TestSimReturns: a replica that returns receives only what it has missed.
 func TestSimReturns(t *testing.T) {
-	if n, sum := runSeeds(t, Options{Script: Returns}, 3, seedsLags); n >= 3 && sum.Kept == 0 {
+	if _, sum := runSeeds(t, Options{Script: Returns}, seedsScript, seedsLags); sum.Kept == 0 {
 		t.Error("no return has needed a raft snapshot")
 	}
 }
 
 // TestSimTwoHistories: two replicas that have each continued alone are both kept.
-func TestSimTwoHistories(t *testing.T) { runSeeds(t, Options{Script: TwoHistories}, 3, seedsLags) }
+func TestSimTwoHistories(t *testing.T) {
+	runSeeds(t, Options{Script: TwoHistories}, seedsScript, seedsLags)
+}

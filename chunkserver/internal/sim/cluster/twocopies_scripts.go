@@ -28,7 +28,7 @@ func (p *Plan) Script() {
 	p.Hasty = false
 	p.ReplaceAfter = time.Hour
 	p.ThinkMax = 60 * time.Millisecond
-	p.TailEntries = 1
+	p.TailEntries, p.RetainBytes = 1, 0
 }
 
 // PowerOff crashes a chunkserver, and keeps it down.
@@ -61,8 +61,8 @@ func (t *TwoCopies) pair() (a, b *Node) {
 	return t.Current()[i], t.Current()[1-i]
 }
 
-// CheckReturns keeps a replica away during a few writes, several times. It catches up from the log, or from a
-// raft snapshot of at most twice the size of what it has missed.
+// CheckReturns keeps a replica away during a few writes, several times. Its raft snapshot may have at most twice
+// the size of what it has missed.
 func (t *TwoCopies) CheckReturns() {
 	const leafBytes = scatterBlocks * layout.BlockSize
 	host := newVolumeHost(t.Cluster, 0, scatterVolume)
