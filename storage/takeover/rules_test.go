@@ -139,6 +139,7 @@ func TestAdvanceAndNext(t *testing.T) {
 
 		{"two sole voters", none, state(alone, soleVoter(b), ready(b)), none, wait},
 		{"a sole voter hears another leader", onlyA, state(alone, otherHistory, ready(b)), onlyA, wait},
+		{"a late report of a former sole voter", onlyA, state(alone, took(a, 1), soleVoter(b), ready(b)), onlyA, Step{Promote, b}},
 		{"a former sole voter has yet to apply", onlyA, state(alone, soleVoter(b), changing(b), ready(b)), onlyA, Step{Promote, b}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -86,16 +86,22 @@ func (s *State) agreed() bool {
 }
 
 // Diverged reports whether two replicas have each continued alone. Only a salvage can choose between them.
+//
+// Two sole voters prove that only if they have the same takeover number. Otherwise one report may be late, and from before the
+// other's takeover.
 func (s *State) Diverged() bool {
-	alone := 0
+	var alone []uint64
 	for _, p := range s.Replicas {
 		switch r := p.Report; {
 		case r == nil:
 		case r.OtherHistory:
 			return true
-		case r.SoleVoter && r.Settled:
-			alone++
+		case !r.SoleVoter || !r.Settled:
+		case slices.Contains(alone, r.Takeover):
+			return true
+		default:
+			alone = append(alone, r.Takeover)
 		}
 	}
-	return alone > 1
+	return false
 }

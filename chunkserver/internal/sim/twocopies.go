@@ -42,6 +42,7 @@ func (s *simulation) attachTwoCopies(b *bugHooks) {
 		h.Sent = cluster.NewHooks().Sent
 	} else {
 		h.Stepped = s.checker.Current
+		h.Diverged = func(a *cluster.Active) { s.Find("metaserver %d finds two histories", a.Revision) }
 	}
 }
 

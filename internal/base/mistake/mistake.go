@@ -1,5 +1,5 @@
-// Package mistake switches on deliberate bugs of the block store and its repair, so that the simulator can prove that it finds them. Only a
-// build with the tag invariants can have one. In other builds the compiler removes their code.
+// Package mistake switches on deliberate bugs of the block store, its repair and takeovers, so that the simulator can prove that it finds
+// them. Only a build with the tag invariants can have one. In other builds the compiler removes their code.
 package mistake
 
 // Mistake is a deliberate bug. 0 is none.

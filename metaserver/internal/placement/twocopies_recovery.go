@@ -74,19 +74,14 @@ func (s *CopysetState) Diverged() bool {
 	for _, rep := range s.Reports {
 		salvage = max(salvage, rep.Salvage)
 	}
-	alone := 0
+	var all takeover.State // also former members
 	for _, rep := range s.Reports {
-		if rep.Salvage < salvage {
-			continue
-		}
-		if rep.OtherHistory {
-			return true
-		}
-		if rep.Settled && rep.soleVoter() {
-			alone++
+		if rep.Salvage == salvage {
+			report := &takeover.Report{SoleVoter: rep.soleVoter(), Takeover: rep.Takeover, Settled: rep.Settled, OtherHistory: rep.OtherHistory}
+			all.Replicas = append(all.Replicas, takeover.Replica{Report: report})
 		}
 	}
-	return alone > 1
+	return all.Diverged()
 }
 
 // withTwoHistories is Advance for a copyset that has diverged. That is stored, because it must not end when one of the

@@ -56,6 +56,8 @@ type Hooks struct {
 	// Decide has a metaserver of TwoCopies decide, and Forget returns its record after a restore.
 	Decide func(a *Active, s *takeover.State) Order
 	Forget func(r takeover.Record, token uint64) takeover.Record
+	// Diverged: that metaserver has found two histories.
+	Diverged func(a *Active)
 	// Ordering may alter its order before a chunkserver checks it. Accepted: the chunkserver is about to execute it. That hook may sleep.
 	Ordering func(p *Process, o *Order)
 	Accepted func(p *Process, o Order)
@@ -89,6 +91,7 @@ func NewHooks() *Hooks {
 		Stepped:   func() {},
 		Decide:    (*Active).Decide,
 		Forget:    takeover.Record.Forget,
+		Diverged:  func(*Active) {},
 		Ordering:  func(*Process, *Order) {},
 		Accepted:  func(*Process, Order) {},
 	}

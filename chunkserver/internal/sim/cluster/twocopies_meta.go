@@ -137,6 +137,7 @@ func (a *Active) State() *takeover.State {
 func (a *Active) Decide(s *takeover.State) Order {
 	switch {
 	case s.Diverged():
+		a.two.hooks.Diverged(a)
 		return Order{}
 	case !takeover.Applies(a.Record != nil, s):
 		a.Record = nil
