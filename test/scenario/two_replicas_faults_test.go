@@ -512,11 +512,20 @@ func TestTwoReplicasDiffer(t *testing.T) {
 		r.awaitBothCurrent()
 
 		r.refused(fmt.Sprint("copyset verify ", id), "differ")
-		r.AwaitAlarm("replicas-differ", time.Minute)
+		alarm := r.AwaitAlarm("replicas-differ", time.Minute)
 		time.Sleep(time.Minute)
 		if now := r.peerIDs(); !slices.Equal(now, peers) {
 			t.Errorf("a replica was replaced: the peers are %v, and were %v", now, peers)
 		}
+
+		members := r.copysets()[0].GetPeers()
+		forged := members[slices.IndexFunc(members, func(p *metav1.Peer) bool { return p.GetChunkserver() == 2 })]
+		list, rebuild := fmt.Sprint("copyset verify ", id, " --last"), fmt.Sprint("copyset replace-peer ", id, " --peer ", forged.GetId())
+		says(t, alarm.GetRemedy(), list, rebuild)
+		r.refused(list, "differ")
+		r.run(rebuild + " --wait")
+		r.AwaitHealthy(time.Minute)
+		r.run(fmt.Sprint("copyset verify ", id))
 	})
 }
 
