@@ -134,6 +134,9 @@ func (l *life) checkWait(o *operation, until time.Time) {
 		return
 	}
 	since := latest(o.start, l.changed)
+	if split := o.split.Load(); split != nil { // each command with a damaged block waits for a repair of its own
+		since = latest(since, *split)
+	}
 	for _, s := range stalls {
 		since = latest(since, s.last(l, o))
 	}

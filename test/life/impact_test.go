@@ -53,6 +53,9 @@ func (l *life) measurableSince(o *operation) time.Time {
 	if sent == nil || o.count == 0 || !o.host.aborted.Before(o.start) {
 		return time.Now()
 	}
+	if l.portBroken.After(*sent) { // TCP may hold the command or its response for as long again as the fault has lasted
+		return time.Now()
+	}
 	gateway := first(l.cluster.Gateways, func(g *testcluster.Gateway) bool { return g.Address == o.lastPortal() })
 	return latest(*sent, l.troubled[gateway.Name], l.unmanaged.end, l.lastBarred(o), l.lastUnusable(o))
 }

@@ -72,6 +72,7 @@ func (t *truth) followImpair(args []string) {
 		t.isolate(d.Name)
 		if len(args) > 2 && isGateway(d) {
 			t.hostsCut = true
+			t.breaksPort = true
 			t.unreachable[d.Name] = true
 		}
 	}

@@ -47,6 +47,8 @@ type operation struct {
 	portals atomic.Pointer[[]string]
 	// sent is the start of the attempt that is in flight, or nil.
 	sent atomic.Pointer[time.Time]
+	// split is the last time at which a read was divided into further commands, or nil.
+	split atomic.Pointer[time.Time]
 	// The host sets these before it closes done.
 	end  time.Time
 	read []stamp
@@ -216,6 +218,7 @@ func (o *operation) readBlocks(ctx context.Context, h driver, first, count int) 
 		case count == 1:
 			return []stamp{unreadable}, nil
 		}
+		o.split.Store(new(time.Now()))
 	}
 	left, err := o.readBlocks(ctx, h, first, count/2)
 	if err != nil {

@@ -34,6 +34,9 @@ type truth struct {
 	// losesPackets is set while a link has simnet.Loss, and lossy is the last time of that.
 	losesPackets bool
 	lossy        time.Time
+	// breaksPort is set while a machine's port is half broken, and portBroken is the last time of that.
+	breaksPort bool
+	portBroken time.Time
 	// systemDisks has the machines whose system disks were ever filled. The value is true while they are.
 	systemDisks map[string]bool
 	// metadataLost is set from the loss of etcd's data until the restore. restoreFrom is the file for that, or empty.
@@ -246,6 +249,7 @@ func (t *truth) follow(words []string) {
 		clear(t.links)
 		t.hostsCut = false
 		t.losesPackets = false
+		t.breaksPort = false
 		t.halfBroken = false
 		t.delayed = false
 	case "system-disk":
@@ -347,6 +351,7 @@ func (t *truth) updateNetwork() {
 	t.unmanaged.update(!t.hasMetaserver() || gatewayAlone)
 	mark(&t.etcdTroubled, t.slowEtcd || !t.administrable())
 	mark(&t.gatewaysLost, !slices.ContainsFunc(t.world.Gateways, serves))
+	mark(&t.portBroken, t.breaksPort)
 	mark(&t.lossy, t.losesPackets)
 	mark(&t.gatewayCut, gatewayCut)
 	mark(&t.networkCut, len(t.cutOff) > 0)

@@ -67,7 +67,7 @@ func plannedPause(t *testing.T, settings string, redundant func(*rack)) (longest
 // TestTwoReplicasPlannedStop: a stop without maintenance takes over first, so it pauses I/O no longer than with three replicas.
 func TestTwoReplicasPlannedStop(t *testing.T) {
 	// retryStep is the uncertainty of a measurement: whether a request meets the moment in which its leader changes.
-	const retryStep = 100 * time.Millisecond
+	const retryStep = 20 * time.Millisecond
 	testenv.Slow(t)
 	t.Parallel()
 	var two, three time.Duration
