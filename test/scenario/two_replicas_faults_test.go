@@ -3,6 +3,7 @@ package scenario
 import (
 	"bytes"
 	"context"
+	"crypto/subtle"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -425,12 +426,12 @@ func withOwnChecksum(text string) []byte {
 // damage flips a bit in the blocks that start with the texts.
 func (r *rack) damage(s *testcluster.Chunkserver, texts ...string) {
 	r.t.Helper()
-	time.Sleep(3 * time.Second) // for a checkpoint
 	for _, text := range texts {
-		blocks, err := s.Disk.Damage([]byte(text))
-		if err != nil || blocks == 0 {
-			r.t.Fatalf("%s has no block with %q (error: %v)", s.Name, text, err)
-		}
+		r.await("a checkpoint with "+text, func() bool {
+			blocks, err := s.Disk.Damage([]byte(text))
+			must(r.t, err)
+			return blocks > 0
+		})
 	}
 }
 
@@ -572,5 +573,33 @@ func TestTwoReplicasRevertedWitness(t *testing.T) {
 		replaceDisk(b)
 		r.awaitBothCurrent()
 		r.compareAllReplicas()
+	})
+}
+
+// TestTwoReplicasRebuildWithDamage: a new replica reads as zeros. That is no copy of a damaged block with the checksum of zeros,
+// and must not leave the copyset with one replica.
+func TestTwoReplicasRebuildWithDamage(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, threeDisks, twoDisks, oneCopyset, "chunkserver.checkpoint-every=1s")
+		r.CreateVolume("db", mib)
+		block := withOwnChecksum("damaged block")
+		ofZeros := withOwnChecksum("")
+		subtle.XORBytes(block, block, ofZeros)
+		if layout.CRC(block) != layout.CRC(make([]byte, layout.BlockSize)) {
+			t.Fatal("the block lacks the checksum of zeros")
+		}
+		host := r.Attach("db")
+		_, err := host.WriteAt(block, 0)
+		must(t, err)
+		r.awaitBothCurrent()
+		r.Chunkservers[1].LoseDisk()
+		r.damage(r.Chunkservers[0], "damaged block")
+		restart(r.Chunkservers[1])
+		r.awaitEach("the rebuild", time.Minute, func(c *metav1.Copyset) bool {
+			return hasVoters(c, 2) && slices.Contains(c.GetTwoCopies().GetCurrent(), 3)
+		})
+		if _, err := host.ReadAt(block, 0); err == nil {
+			t.Errorf("the damaged block reads as %q", block[:16])
+		}
 	})
 }

@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -259,7 +260,7 @@ func (x *Rescuer) ask(ctx context.Context, h holding) (good []byte, open []copyR
 		case r.to.of != x.target:
 		case Unreadable(r.err):
 			unreadable = fmt.Errorf("chunkserver %d %w (chunk %v block %d)", x.target, ErrUnreadable, h.Chunk, h.Block)
-		case r.verdict == unproven && !h.onlyInVersionsAt(max(r.At.Index, r.Through)):
+		case r.verdict == unproven && !isZero(r.Data) && !h.onlyInVersionsAt(max(r.At.Index, r.Through)):
 			if x.SetAside == nil || x.SetAside(h.ChecksumError, r.Data) != nil {
 				unreadable = unprovenError{x.target, h.ChecksumError}
 			}
@@ -270,6 +271,9 @@ func (x *Rescuer) ask(ctx context.Context, h holding) (good []byte, open []copyR
 	_ = firstCopy(ctx, x.r.clock, x.r.stopped, slices.Clone(open), read, put) // put has stored the result
 	return good, open, unreadable
 }
+
+// isZero reports whether a copy has only zeros. A new replica answers so for each block, and nothing is lost without that copy.
+func isZero(data []byte) bool { return bytes.Count(data, []byte{0}) == len(data) }
 
 // onlyInVersionsAt reports whether the block had left the current content before an index.
 func (h holding) onlyInVersionsAt(index uint64) bool {
