@@ -76,6 +76,8 @@ func ordered(number uint64, survivor layout.PeerID) Record {
 func TestAdvanceAndNext(t *testing.T) {
 	none, both, onlyA := listed(0), listed(0, a, b), listed(1, a)
 	growing := Record{Token: token, Growing: version}
+	abandoned := Record{Token: token, Growing: version - 1}
+	relisted := Record{Current: both.Current, Token: token, Growing: version - 1}
 	wait, confirm := Step{}, Step{Action: Confirm}
 	otherHistory := report(a, func(r *Report) { r.OtherHistory = true })
 
@@ -134,8 +136,7 @@ func TestAdvanceAndNext(t *testing.T) {
 		{"a third voter is no longer wanted", growing, state(learner), growing, Step{Promote, c}},
 		{"the third voter has failed", growing, state(want(3), learner, failed(c)), growing, wait},
 		{"a voter fails before the third", growing, state(want(3), learner, failed(b)), growing, Step{Promote, c}},
-		{"the third voter is removed", Record{Token: token, Growing: version - 1}, state(want(3)),
-			Record{Current: []layout.PeerID{a, b}, Token: token, Growing: version - 1}, wait},
+		{"the third voter is removed", abandoned, state(want(3)), relisted, wait},
 
 		{"two sole voters", none, state(alone, soleVoter(b), ready(b)), none, wait},
 		{"a sole voter hears another leader", onlyA, state(alone, otherHistory, ready(b)), onlyA, wait},

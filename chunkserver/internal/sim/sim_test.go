@@ -254,6 +254,9 @@ var seeds = [bugs]uint64{
 	WriteUnrecorded: 1, EqualChecksumKept: 4, KeptFreed: 1, KeptNotDurable: 11, MergeNotRepeated: 6, HaveTooNew: 4,
 	StagingTakenAsCurrent: 4, StagingNotSynced: 1, VersionsNotRelocated: 1, FreedBeforeDurable: 14, OverwrittenExchanged: 1,
 	ChecksumProves: 4, ReadUnpinned: 1,
+	ListedUnconfirmed: 3, OneVoterAsked: 21, RevisionUnreported: 3, UnsettledListed: 99, OldReportBelieved: 3, ThirdVoterWhileListed: 21,
+	ThirdVoterUnreported: 9, ListedVoterRemoved: 1, LateOrderObeyed: 6, CampaignAtOnce: 4, RestoredListKept: 1, TakeoverUnfenced: 3,
+	WitnessReverted: 6, RecordNotResumed: 19, StaleCopyServes: 5,
 }
 
 // TestSimBugs: the simulation finds each deliberate bug.
