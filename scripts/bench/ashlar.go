@@ -2,13 +2,16 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
@@ -20,13 +23,69 @@ const chunkserverAdminOffset, gatewayAdminOffset = 50, 80
 // The numbers of chunkservers: normally, and under the condition nineDisks.
 const fewDisks, manyDisks = 3, 9
 
+// twoReplicas is the target whose pool has two replicas.
+const twoReplicas = "two-replicas"
+
+// drainMax limits the wait for a chunkserver to give up its empty replicas.
+const drainMax = 5 * time.Minute
+
 // startAshlar starts a cluster as a target.
 func startAshlar(ctx context.Context, opt options, name, dir string, disks int) (target, error) {
 	c, env, err := startCluster(ctx, opt, name, dir, disks)
 	if err != nil {
 		return target{}, err
 	}
-	return ashlarTarget(c, env)
+	if name != twoReplicas {
+		return ashlarTarget(c, env, 3, disks)
+	}
+	if disks == fewDisks {
+		disks = 2
+	}
+	if err := dropThirdReplica(ctx, c, disks); err != nil {
+		return target{}, errors.Join(err, c.Stop())
+	}
+	return ashlarTarget(c, env, 2, disks)
+}
+
+// dropThirdReplica leaves two replicas on so many disks. "ashlar dev" starts at least three, so the third may have to be drained.
+func dropThirdReplica(ctx context.Context, c *cluster.Cluster, disks int) error {
+	ctx, cancel := context.WithTimeout(ctx, drainMax)
+	defer cancel()
+	if disks < fewDisks { // first, or the pool would get more copysets
+		if _, err := c.Admin(ctx, "chunkserver", "drain", fmt.Sprint(fewDisks)); err != nil {
+			return err
+		}
+	}
+	if _, err := c.Admin(ctx, "pool", "set", "default", "--replicas", "2", "--force"); err != nil {
+		return err
+	}
+	for {
+		out, err := c.Admin(ctx, "copyset", "list", "-o", "json")
+		if err != nil {
+			return err
+		}
+		var copysets []listedCopyset
+		if err := json.Unmarshal(out, &copysets); err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(copysets, func(c listedCopyset) bool { return !c.hasTwoOn(disks) }) {
+			return nil
+		}
+		if err := wait.Sleep(ctx, time.Second); err != nil {
+			return fmt.Errorf("waiting for two replicas: %w", err)
+		}
+	}
+}
+
+// listedCopyset is an element of "ashlar copyset list".
+type listedCopyset struct {
+	Peers     []struct{ Chunkserver int }
+	Operation *struct{}
+}
+
+// hasTwoOn reports whether the copyset stays with two replicas on the first disks.
+func (c listedCopyset) hasTwoOn(disks int) bool {
+	return c.Operation == nil && len(c.Peers) == 2 && max(c.Peers[0].Chunkserver, c.Peers[1].Chunkserver) <= disks
 }
 
 // startCluster starts a cluster of separate processes, with as many copysets as an installed one has. It also returns
@@ -68,8 +127,9 @@ func demoUnit(c *cluster.Cluster) initiator.Config {
 	return initiator.Config{Portal: c.Portals[0], Target: c.Target, LUN: c.LUN, Name: initiatorName}
 }
 
-// ashlarTarget describes a running cluster whose daemons normally have env. It stops the cluster if it fails.
-func ashlarTarget(c *cluster.Cluster, env []string) (target, error) {
+// ashlarTarget describes a running cluster whose daemons normally have env, and whose first disks have the replicas. It stops
+// the cluster if it fails.
+func ashlarTarget(c *cluster.Cluster, env []string, replicas, disks int) (target, error) {
 	pids := map[string][]int{}
 	for _, role := range c.Roles("") {
 		kind, _, _ := strings.Cut(role, "-")
@@ -79,6 +139,7 @@ func ashlarTarget(c *cluster.Cluster, env []string) (target, error) {
 		}
 		pids[kind] = append(pids[kind], pid)
 	}
+	pids["chunkserver"] = pids["chunkserver"][:disks]
 	meta, err := netip.ParseAddrPort(c.Meta[0])
 	if err != nil {
 		return target{}, errors.Join(err, c.Stop())
@@ -87,7 +148,7 @@ func ashlarTarget(c *cluster.Cluster, env []string) (target, error) {
 		return fmt.Sprintf("http://%s:%d/metrics", meta.Addr(), int(meta.Port())+offset)
 	}
 	t := target{
-		unit: demoUnit(c), pids: pids, stop: c.Stop, disks: pids["chunkserver"], replicas: 3, dir: c.Dir(),
+		unit: demoUnit(c), pids: pids, stop: c.Stop, disks: pids["chunkserver"], replicas: replicas, dir: c.Dir(),
 		metrics: metricsAt(gatewayAdminOffset), cluster: c, data: []string{chunkserverFiles(c.Dir(), "store/blocks")},
 	}
 	for n := range t.disks {
@@ -102,7 +163,7 @@ func ashlarTarget(c *cluster.Cluster, env []string) (target, error) {
 		if err := c.Restart(ctx); err != nil {
 			return target{}, err
 		}
-		return ashlarTarget(c, env)
+		return ashlarTarget(c, env, replicas, disks)
 	}
 	return t, nil
 }

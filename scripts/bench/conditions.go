@@ -288,7 +288,7 @@ func (t *trial) onNewCluster(ctx context.Context, opt options, disks int, f func
 func (t *trial) onSlowNetwork(ctx context.Context, wl workload) (result, error) {
 	hops := 1
 	if t.tg.metrics != "" {
-		hops = 4 // to the gateway, the leader and two followers
+		hops = 1 + t.tg.replicas // to the gateway, the leader and each follower
 	}
 	restore, err := limitLoopback(ctx, hops)
 	if err != nil {

@@ -8,6 +8,7 @@
 //	other         the same with the binary of -other, such as an earlier build, and the environment of -other-env
 //	clear         the same without certificates
 //	encrypted     the same with encrypt-data on
+//	two-replicas  the same with two replicas, on two of the chunkservers
 //	tgt-sync      tgtd on a local file, write cache off: fdatasync after each write, one copy
 //	tgt-wb        tgtd on a local file, tgt's default: a write is done when it is in the page cache
 //	ram           the gateway's engine alone, over memory (-ramtarget, see gateway/ramtarget)
