@@ -120,7 +120,11 @@ func (m *machine) killDaemon(role string) {
 func checkRuns(b build, machines ...*machine) {
 	for _, m := range machines {
 		m.t.Helper()
-		for _, daemon := range []string{"machine.run.($|--config)", "etcd", "metaserver", "chunkserver", "gateway", "worker", "console"} {
+		daemons := []string{"machine.run.($|--config)", "etcd", "metaserver"}
+		if !m.witness {
+			daemons = append(daemons, "chunkserver", "gateway", "worker", "console")
+		}
+		for _, daemon := range daemons {
 			m.run(`test "$(` + processes(daemon) + ` | head -1)/exe" -ef ` + b.path)
 		}
 	}

@@ -35,6 +35,8 @@ type machine struct {
 	init *exec.Cmd
 	// devices are the block devices that are plugged in.
 	devices []string
+	// witness is set if its only role is metaserver.
+	witness bool
 }
 
 // bootScript is PID 1. It mounts the system disk over the directories that ashlar writes to, and reaps orphans. The machine gets

@@ -64,7 +64,7 @@ func TestFaultReboots(t *testing.T) {
 		}
 	}
 	c.verifyHost(host)
-	c.verifyReplicas()
+	c.machines[0].verifyReplicas(3)
 }
 
 // TestFaultRebootBeyondLog reboots a machine for which no log is retained. The host changes every leaf of a small
@@ -89,7 +89,7 @@ func TestFaultRebootBeyondLog(t *testing.T) {
 	}
 	c.verifyHost(busy)
 	c.verifyHost(idle)
-	c.verifyReplicas()
+	c.machines[0].verifyReplicas(3)
 }
 
 // newRebootCluster sets up three machines with E2E_COPYSETS copysets. With the default, each misses as many writes in
@@ -257,20 +257,19 @@ func (c *rebootCluster) verifyHost(host *e2e.Workload) {
 	host.Check("all data", 0)
 }
 
-// verifyReplicas checks that each copyset has three equal replicas.
-func (c *rebootCluster) verifyReplicas() {
-	admin := c.machines[0]
+// verifyReplicas checks that each copyset has so many equal replicas.
+func (m *machine) verifyReplicas(replicas int) {
 	var copysets []struct{ ID uint64 }
-	admin.runJSON("ashlar copyset list", &copysets)
+	m.runJSON("ashlar copyset list", &copysets)
 	for _, copyset := range copysets {
 		var result struct {
 			Equal    bool
 			Replicas []struct{ Digest string }
 		}
-		admin.runJSON(fmt.Sprint("ashlar copyset verify ", copyset.ID), &result)
-		if !result.Equal || len(result.Replicas) != 3 {
-			c.t.Errorf("copyset %d: %+v", copyset.ID, result)
+		m.runJSON(fmt.Sprint("ashlar copyset verify ", copyset.ID), &result)
+		if !result.Equal || len(result.Replicas) != replicas {
+			m.t.Errorf("copyset %d: %+v", copyset.ID, result)
 		}
 	}
-	c.t.Logf("compared the replicas of %d copysets", len(copysets))
+	m.t.Logf("compared the replicas of %d copysets", len(copysets))
 }
