@@ -63,7 +63,9 @@ func (l *life) explains(a *metav1.Alarm) bool {
 		return recent(l.networkCut) || l.anyHadTrouble("") || recent(l.etcdTroubled)
 	case "network-fault":
 		return lately(l.networkCut) || l.anyHadTrouble("")
-	case "etcd-slow", "etcd-member-down", "etcd-refuses":
+	case "etcd-member-down": // also for a metaserver that stays active over a half-broken link
+		return lately(l.etcdTroubled) || recent(l.obscured)
+	case "etcd-slow", "etcd-refuses":
 		return lately(l.etcdTroubled)
 
 	// Disks.
