@@ -26,6 +26,7 @@ func TestTwoReplicasReboots(t *testing.T) {
 			r.run("machine ok-to-stop %s --wait", m.Name)
 			r.run("machine maintenance %s on", m.Name)
 			r.awaitAlone(r.diskOf(other))
+			time.Sleep(3 * time.Second) // the hosts follow their preferred paths at the next check
 			r.shutDown(m)
 			r.pausedAtMost(unnoticed, "the stop of "+m.Name)
 			r.refused("machine ok-to-stop " + other.Name)
