@@ -94,6 +94,12 @@ type Machine struct {
 	Chunkservers []layout.ChunkserverID
 }
 
+// OnlyMetaserver reports whether a machine with these roles can be a witness. The role metaserver includes the role worker.
+func OnlyMetaserver[R ~string](roles []R) bool {
+	has := func(r trust.Role) bool { return slices.Contains(roles, R(r)) }
+	return has(trust.Metaserver) && !has(trust.Chunkserver) && !has(trust.Gateway)
+}
+
 // Machines returns all machines, sorted by name.
 func (v *Inventory) Machines() []*Machine {
 	c, now := v.o.Credentials, v.o.Now()

@@ -35,6 +35,9 @@ type Pool struct {
 // BackupSharePercent returns the backup share that applies.
 func (p Pool) BackupSharePercent() uint32 { return cmp.Or(p.BackupShare, volumeio.ShareDefault) }
 
+// HasTwoReplicas reports whether the pool's copysets need takeovers to survive a failure.
+func (p Pool) HasTwoReplicas() bool { return p.Replicas == 2 }
+
 // Pools holds the desired states of the pools. A pool exists if it has a record, a chunkserver or a copyset.
 //
 //  1. Until a pool has copysets or an explicit count, its count is the metaserver's setting or, with
@@ -226,4 +229,11 @@ func (ps *Pools) BackupShare(pool string) uint32 {
 	ps.mu.RLock()
 	defer ps.mu.RUnlock()
 	return ps.mu.records[pool].BackupSharePercent()
+}
+
+// AnyHasTwoReplicas reports whether there is a pool with two replicas. Such a pool always has a record.
+func (ps *Pools) AnyHasTwoReplicas() bool {
+	ps.mu.RLock()
+	defer ps.mu.RUnlock()
+	return slices.ContainsFunc(slices.Collect(maps.Values(ps.mu.records)), Pool.HasTwoReplicas)
 }
