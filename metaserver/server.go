@@ -83,7 +83,8 @@ type Server struct {
 	// auditBacklog holds the audit entries that are waiting for space in etcd.
 	auditBacklog metastore.Backlog
 	// blocked is the reason why the last term could not start, or nil if it started.
-	blocked atomic.Pointer[blocker]
+	blocked         atomic.Pointer[blocker]
+	witnessAttempts witnessAttempts
 
 	mu struct {
 		sync.Mutex
@@ -183,7 +184,7 @@ func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { s.learnCluster(ctx); return nil })
 	g.Go(func() error { s.followCopies(ctx); return nil })
-	g.Go(func() error { s.logStandby(ctx); return nil })
+	g.Go(func() error { s.followElection(ctx); return nil })
 	g.Go(func() error { s.etcd.Follow(ctx); return nil })
 	g.Go(func() error { s.outage.Run(ctx); return nil })
 	g.Go(func() error { s.maintainer.Run(ctx); return nil })
@@ -295,6 +296,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	g.Go(func() error { return store.Audit.Run(gctx) })
 	g.Go(func() error { return t.watch(gctx, store, e.Valid) })
 	g.Go(func() error { return s.stepDownIfIsolated(gctx, e) })
+	g.Go(func() error { return t.preferWitness(gctx) })
 	g.Go(func() error { return t.topology.Run(gctx) })
 	g.Go(func() error { return t.catalog.Run(gctx) })
 	g.Go(func() error { return t.volumeWork(gctx) })

@@ -7,8 +7,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// logStandby logs each change of the active metaserver while this one is a standby. It returns when ctx is done.
-func (s *Server) logStandby(ctx context.Context) {
+// followElection logs each change of the active metaserver while this one is a standby, and notes how long a witness stays active.
+// It returns when ctx is done.
+func (s *Server) followElection(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for last := ""; ; {
@@ -18,6 +19,7 @@ func (s *Server) logStandby(ctx context.Context) {
 		case <-tick.C:
 		}
 		c, ok := s.election.Active()
+		s.witnessAttempts.observe(c.Address)
 		if !ok || c.Address == last {
 			continue
 		}

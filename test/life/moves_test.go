@@ -29,7 +29,9 @@ func (l *life) addSecondPool() {
 		l.run("ashlar pool create %s --replicas 2", secondPool)
 	}
 	for _, m := range l.cluster.Machines[:3] {
-		l.script.Try(fmt.Sprintf("add disk %s pool=%s capacity-bytes=%d", m.Name, secondPool, 1<<30))
+		if !m.Witness {
+			l.script.Try(fmt.Sprintf("add disk %s pool=%s capacity-bytes=%d", m.Name, secondPool, 1<<30))
+		}
 	}
 	l.setReconfigured()
 	l.await("work", workMax, func() error { return l.script.Try("ashlar copyset list | grep " + secondPool).Err })

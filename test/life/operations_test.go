@@ -257,8 +257,10 @@ func (g *generator) addDisk() {
 		return // the step would wait for the chunkserver to register
 	}
 	if g.chance(2) {
-		g.step("do add disk %s", pick(g, g.cluster.Machines...).Name)
-		return
+		if m := pick(g, g.cluster.Machines...); !m.Witness {
+			g.step("do add disk %s", m.Name)
+			return
+		}
 	}
 	g.step("do add machine")
 	g.step("do add disk machine-%d", len(g.cluster.Machines))

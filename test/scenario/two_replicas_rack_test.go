@@ -30,7 +30,8 @@ const (
 	calmLoad = 400 * time.Millisecond
 )
 
-// witnessRack has the storage machines a and b, and the witness w. The active metaserver starts on a.
+// witnessRack has the storage machines a and b, and the witness w. The active metaserver starts on w, unless the test uses
+// newIdleWitnessRack: it then moves there from a after a minute.
 type witnessRack struct {
 	*rack
 	a, b, w *testcluster.Machine
@@ -43,7 +44,7 @@ type witnessRack struct {
 // newWitnessRack starts the cluster with its hosts.
 func newWitnessRack(t *testing.T, settings ...string) *witnessRack {
 	r := newIdleWitnessRack(t, settings...)
-	r.awaitBothCurrent()
+	r.activate(r.w)
 	r.startHosts(calmLoad)
 	return r
 }
@@ -114,7 +115,7 @@ func (r *witnessRack) shutDown(m *testcluster.Machine) {
 	r.powerOff(m)
 }
 
-// activate moves the active metaserver to a machine.
+// activate moves the active metaserver to a machine. It leaves a storage machine again after a minute.
 func (r *witnessRack) activate(m *testcluster.Machine) {
 	r.t.Helper()
 	for range r.Metaservers {

@@ -37,7 +37,8 @@ type Config struct {
 	Metaservers, Chunkservers, Gateways, Workers int
 	// Open leaves the cluster without certificates.
 	Open bool
-	// TwoReplicas creates the default pool with two replicas.
+	// TwoReplicas creates the default pool with two replicas. From the third machine on, one with a metaserver but without a
+	// disk or a gateway is then a witness.
 	TwoReplicas bool
 	// DiskSize is the size of each disk in bytes.
 	DiskSize int64
@@ -107,10 +108,13 @@ func New(t testing.TB, cfg Config) *Cluster {
 	}
 	c.connect()
 	for n := 2; n <= max(cfg.Metaservers, cfg.Chunkservers, cfg.Gateways, cfg.Workers); n++ {
-		if n <= cfg.Metaservers {
-			c.AddMetaserver(c.AddMachine(trust.Metaserver))
-		} else {
+		switch {
+		case n > cfg.Metaservers:
 			c.AddMachine()
+		case cfg.TwoReplicas && n > max(cfg.Chunkservers, cfg.Gateways, 2):
+			c.AddWitness()
+		default:
+			c.AddMetaserver(c.AddMachine(trust.Metaserver))
 		}
 	}
 	if cfg.TwoReplicas {

@@ -20,6 +20,8 @@ type Machine struct {
 	IP         string
 	// IdentityDir is a real directory. It has no certificate in an open cluster.
 	IdentityDir string
+	// Witness is set if it has only the role metaserver, so that it can get neither a disk nor a gateway.
+	Witness bool
 	// Daemons are those that were added to the machine.
 	Daemons []*Daemon
 
@@ -71,11 +73,25 @@ func (c *Cluster) initTrust(m *Machine) {
 // worker, and with the given ones.
 func (c *Cluster) AddMachine(roles ...trust.Role) *Machine {
 	c.t.Helper()
+	return c.join(slices.Concat(roles, []trust.Role{trust.Chunkserver, trust.Gateway, trust.Worker})...)
+}
+
+// AddWitness adds a machine that has only the role metaserver, and starts that daemon.
+func (c *Cluster) AddWitness() *Machine {
+	c.t.Helper()
+	m := c.join(trust.Metaserver)
+	m.Witness = true
+	c.AddMetaserver(m)
+	return m
+}
+
+func (c *Cluster) join(roles ...trust.Role) *Machine {
+	c.t.Helper()
 	m := c.newMachine()
 	if c.cfg.Open {
 		return m
 	}
-	invitation := c.Invite(slices.Concat(roles, []trust.Role{trust.Chunkserver, trust.Gateway, trust.Worker})...)
+	invitation := c.Invite(roles...)
 	request, err := trust.NewRequest(m.Name)
 	c.check(err)
 	client := c.DialInvited(invitation, m.IP)

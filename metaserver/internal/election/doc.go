@@ -23,6 +23,7 @@
 //   - While etcd is slow, the key is attached to a longer lease (choose_lease.go). The term pauses if the short lease
 //     runs out before etcd has acknowledged that move, and ends when the long one does.
 //   - Each renewal also reads the candidate's key, so deleting the key ends the term even if the lease still exists.
+//   - The active candidate can choose its successor, by deleting the keys of the standbys before it (successor.go).
 //   - The lead function returns only after its workers have stopped, and the lease is revoked after that. If etcd is
 //     unreachable then, the lease is revoked before the next round. Otherwise the old key would precede the new one.
 //

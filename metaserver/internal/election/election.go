@@ -51,6 +51,12 @@ type Candidate struct {
 	AcceptsLostSecrets bool `json:"accepts_lost_secrets,omitempty"`
 	// Instance identifies the process, in hexadecimal digits; New sets it.
 	Instance string `json:"instance,omitempty"`
+
+	// Revision is the last change of the candidate's key. It rises when the candidate joins again, and when its lease changes.
+	Revision int64 `json:"-"`
+	// Slow is true while the key has the long lease. It then stays for up to a minute after the candidate has failed.
+	Slow bool `json:"-"`
+	key  string
 }
 
 // Pausing is an error from lead that says how long the candidate should stay out of the election.
@@ -377,6 +383,8 @@ func (e *Election) read(ctx context.Context) (int64, error) {
 		}
 		var c Candidate
 		if json.Unmarshal(kv.Value, &c) == nil {
+			c.key, c.Revision = string(kv.Key), kv.ModRevision
+			c.Slow = c.key == e.keyOf(clientv3.LeaseID(kv.Lease))
 			list = append(list, c)
 		}
 	}

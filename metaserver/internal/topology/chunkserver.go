@@ -649,8 +649,10 @@ func (ss *Chunkservers) Up() map[layout.ChunkserverID]string {
 // Overdue returns the addresses of the chunkservers whose heartbeat is late, even if they do not count as down yet.
 func (ss *Chunkservers) Overdue() map[layout.ChunkserverID]string {
 	now := ss.t.o.Now()
-	return addresses(ss, func(s *server) bool { return now.Sub(s.beat) > beatCalm*3/2 })
+	return addresses(ss, func(s *server) bool { return s.overdue(now) })
 }
+
+func (s *server) overdue(now time.Time) bool { return now.Sub(s.beat) > beatCalm*3/2 }
 
 // SharesAddress reports whether another chunkserver has the same address.
 func (ss *Chunkservers) SharesAddress(id layout.ChunkserverID) bool {

@@ -113,3 +113,16 @@ func (ss *Chunkservers) Presences() map[layout.ChunkserverID]Presence {
 	}
 	return out
 }
+
+// AnySilent reports whether a chunkserver serves I/O although its heartbeats do not arrive.
+func (ss *Chunkservers) AnySilent() bool {
+	ss.mu.RLock()
+	defer ss.mu.RUnlock()
+	now := ss.t.o.Now()
+	for id, s := range ss.mu.servers {
+		if !s.up && ss.t.links.Silent(id, now) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,51 @@
+package topology
+
+import (
+	"slices"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
+)
+
+// This file tells when a change of the active metaserver would delay a takeover.
+
+// TakeoverOrdered reports whether a chunkserver that is up has yet to carry out a takeover.
+func (cs *Copysets) TakeoverOrdered() bool { return cs.anyWithTwoCopies(cs.takeoverOrdered) }
+
+// TakeoverPending reports whether a takeover has been ordered, or a fault of one of two voters may lead to one.
+func (cs *Copysets) TakeoverPending() bool {
+	return cs.anyWithTwoCopies(func(c *copyset) bool { return cs.takeoverOrdered(c) || cs.voterFails(c) })
+}
+
+// anyWithTwoCopies calls f with the lock held.
+func (cs *Copysets) anyWithTwoCopies(f func(*copyset) bool) bool {
+	cs.mu.RLock()
+	defer cs.mu.RUnlock()
+	for _, c := range cs.all() {
+		if c.rec.TwoCopies != nil && f(c) {
+			return true
+		}
+	}
+	return false
+}
+
+func (cs *Copysets) takeoverOrdered(c *copyset) bool {
+	return c.rec.TwoCopies.Ordered && slices.ContainsFunc(c.rec.Current(), func(p placement.Peer) bool {
+		s := cs.t.Chunkservers.get(p.Chunkserver)
+		return s != nil && s.up
+	})
+}
+
+func (cs *Copysets) voterFails(c *copyset) bool {
+	voters := slices.DeleteFunc(slices.Clone(c.rec.Peers), func(p placement.Peer) bool { return p.Role != placement.Voter })
+	if len(voters) != 2 {
+		return false
+	}
+	now := cs.t.o.Now()
+	return cs.t.links.Broken(voters[0].Chunkserver, voters[1].Chunkserver) || slices.ContainsFunc(voters, func(p placement.Peer) bool {
+		s, rep := cs.t.Chunkservers.get(p.Chunkserver), c.reports[p.Chunkserver]
+		if s == nil || !s.up || rep == nil || rep.Error != "" {
+			return true
+		}
+		return s.overdue(now) || s.conduct.leaving || cs.t.planned.Maintenance[p.Chunkserver] || s.diskError != "" || s.disk.Stalled > 0
+	})
+}

@@ -1,0 +1,166 @@
+package metaserver
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/election"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+)
+
+// A takeover needs an active metaserver, so that role belongs on the witness, whose failure needs none. A storage machine steps down
+// for a witness that works, and a witness steps down if it has lost contact with a part of the cluster.
+
+const (
+	// witnessCheckEvery is the interval at which the active metaserver looks for a better place.
+	witnessCheckEvery = time.Second
+	// witnessWait is how long a witness must have worked. It doubles with each step-down, at most witnessDoublingsMax times, until
+	// the witness has stayed active for witnessProven.
+	witnessWait, witnessProven = time.Minute, 10 * time.Minute
+	witnessDoublingsMax        = 10
+	// witnessCutOffMax is how long an active witness may lack contact. The takeover after a failure ends well before that.
+	witnessCutOffMax = 20 * time.Second
+	// machineSilenceMax is the time after its last call during which a machine is in contact. Its daemons call once a second.
+	machineSilenceMax = 3 * time.Second
+	// putNextMax bounds the transaction that prepares a step-down.
+	putNextMax = 2 * time.Second
+)
+
+// witnessAttempts counts this process's step-downs for a witness that has not stayed active. It is safe for concurrent use.
+type witnessAttempts struct {
+	mu    sync.Mutex
+	count int
+	// address is that of the last such witness, and activeSince the last time at which it was not active.
+	address     string
+	activeSince time.Time
+}
+
+func (a *witnessAttempts) wait() time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return witnessWait << min(a.count, witnessDoublingsMax)
+}
+
+func (a *witnessAttempts) add(address string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.count++
+	a.address, a.activeSince = address, time.Now()
+}
+
+// observe notes the address of the active metaserver, which is empty if there is none.
+func (a *witnessAttempts) observe(active string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if active != a.address {
+		a.activeSince = time.Now()
+	} else if time.Since(a.activeSince) >= witnessProven {
+		a.count = 0
+	}
+}
+
+// standby is a candidate on another machine that renews its lease in time.
+type standby struct {
+	election.Candidate
+	machine *inventory.Machine
+}
+
+func (s standby) inContact() bool { return s.machine.Heard && s.machine.Silent <= machineSilenceMax }
+
+// preferWitness ends the term when another metaserver is in a better place. It returns when ctx is done.
+func (t *term) preferWitness(ctx context.Context) error {
+	// chosen has been the better standby since that time, with an unchanged election key.
+	var chosen election.Candidate
+	var since time.Time
+	step := func(ctx context.Context) error {
+		next, toWitness := t.betterStandby()
+		if next != chosen {
+			chosen, since = next, time.Now()
+		}
+		switch lasted := time.Since(since); {
+		case chosen == election.Candidate{}:
+			return nil
+		case toWitness && (lasted < t.s.witnessAttempts.wait() || t.topology.Copysets.TakeoverPending()):
+			return nil
+		case !toWitness && (lasted < witnessCutOffMax || t.topology.Copysets.TakeoverOrdered()):
+			return nil
+		}
+		since = time.Now()
+		return t.stepDownFor(ctx, chosen, toWitness)
+	}
+	return metastore.Loop{Every: witnessCheckEvery, Step: step, Log: t.s.log, Failure: "cannot step down for another metaserver"}.Run(ctx)
+}
+
+// betterStandby returns the standby that should be active instead of this metaserver, or the zero value.
+func (t *term) betterStandby() (next election.Candidate, isWitness bool) {
+	if !t.topology.Pools.AnyHasTwoReplicas() {
+		return next, false
+	}
+	planned := t.maintenance.State()
+	if planned.Shutdown != nil || t.upgrades.Record().Open() {
+		return next, false
+	}
+
+	standbys := t.standbys()
+	cutOff := t.missesChunkserver() || slices.ContainsFunc(standbys, func(s standby) bool { return !s.inContact() })
+	standbys = slices.DeleteFunc(standbys, func(s standby) bool { return s.machine.Leaving || planned.Avoided(s.machine.ID) })
+	onWitness := inventory.OnlyMetaserver(t.s.o.Identity.Machine().Roles)
+	for _, s := range standbys {
+		switch witness := inventory.OnlyMetaserver(s.machine.Roles); {
+		case witness && !onWitness && !cutOff && !t.hasLinkFault(s.machine.ID):
+			return s.Candidate, true
+		case !witness && onWitness && cutOff && s.inContact():
+			return s.Candidate, false
+		case !witness && onWitness && cutOff: // it reaches etcd, so the fault may be here
+			next = s.Candidate
+		}
+	}
+	return next, false
+}
+
+// standbys returns the standbys in the order of the election.
+func (t *term) standbys() (out []standby) {
+	machines := t.inventory.Machines()
+	for _, c := range t.s.election.Candidates() {
+		at := slices.IndexFunc(machines, func(m *inventory.Machine) bool {
+			return slices.ContainsFunc(m.Metaservers, func(own inventory.Metaserver) bool { return own.Is(c) })
+		})
+		if at >= 0 && !c.Slow && machines[at].ID != t.s.o.Identity.Machine().ID {
+			out = append(out, standby{c, machines[at]})
+		}
+	}
+	return out
+}
+
+// missesChunkserver reports whether a chunkserver runs, but its heartbeats or this metaserver's calls do not arrive.
+func (t *term) missesChunkserver() bool {
+	return len(t.reach.Unreachable()) > 0 || t.topology.Chunkservers.AnySilent()
+}
+
+// hasLinkFault reports whether the network between a machine and any other one has a fault.
+func (t *term) hasLinkFault(machine string) bool {
+	return slices.ContainsFunc(t.inventory.LinkFaults(), func(f inventory.LinkFault) bool { return f.From == machine || f.To == machine })
+}
+
+// stepDownFor ends the term so that next wins the election.
+func (t *term) stepDownFor(ctx context.Context, next election.Candidate, isWitness bool) error {
+	ctx, cancel := context.WithTimeout(ctx, putNextMax)
+	defer cancel()
+	if err := t.s.election.PutNext(ctx, t.election, next); err != nil {
+		return err
+	}
+	if isWitness {
+		t.s.witnessAttempts.add(next.Address)
+		t.s.log.Info("stepping down for the witness", zap.String("next", next.Name))
+	} else {
+		t.s.log.Warn("stepping down: this witness has no contact with a machine or chunkserver that is running", zap.String("next", next.Name))
+	}
+	_ = t.events.Flush(ctx) // at worst, an event is missing
+	t.election.End()
+	return nil
+}
