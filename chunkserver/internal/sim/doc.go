@@ -7,6 +7,7 @@
 //	sim       combines them into a run, with a deliberate bug if a test asks for one
 //	loop      runs goroutines one at a time on simulated time
 //	hosts     a separate simulation: hosts that share a volume through two gateways
+//	setback   another one: the fencing numbers of the metaserver, while etcd is restored to earlier states
 //
 // With Options.TwoCopies, the metaservers take their decisions from package takeover, as the real ones do.
 //
