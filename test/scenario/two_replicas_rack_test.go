@@ -94,6 +94,11 @@ func (r *witnessRack) powerOff(machines ...*testcluster.Machine) {
 		r.script.Comment("%s: %s loses power", time.Now().Format(time.TimeOnly), m.Name)
 		r.off[m] = true
 		r.Etcd.Node.SetIsolated(len(r.off) > 1)
+		for _, d := range m.Daemons { // a kill can take seconds, in which the next machine could take over
+			d.Isolate()
+		}
+	}
+	for _, m := range machines {
 		m.PowerOff()
 	}
 }
