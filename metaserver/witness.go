@@ -72,6 +72,12 @@ type standby struct {
 
 func (s standby) inContact() bool { return s.machine.Heard && s.machine.Silent <= machineSilenceMax }
 
+// isWitness reports whether the machine with a name or id is a witness.
+func (t *term) isWitness(machine string) bool {
+	m := t.credentials.Find(machine)
+	return m != nil && inventory.OnlyMetaserver(m.Roles) && t.topology.Pools.AnyHasTwoReplicas()
+}
+
 // preferWitness ends the term when another metaserver is in a better place. It returns when ctx is done.
 func (t *term) preferWitness(ctx context.Context) error {
 	// chosen has been the better standby since that time, with an unchanged election key.

@@ -111,9 +111,10 @@ func (e *Engine) ClaimWork(ctx context.Context, r *metav1.ClaimWorkRequest, mach
 
 // beginClaim notes that a worker is up, and releases the claims that it has never received.
 func (e *Engine) beginClaim(r *metav1.ClaimWorkRequest, machine string) error {
+	onWitness := e.Workers.isWitness(machine)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if _, err := e.Workers.heardLocked(r.GetWorker(), machine); err != nil {
+	if _, err := e.Workers.heardLocked(r.GetWorker(), machine, onWitness); err != nil {
 		return err
 	}
 	for _, c := range e.mu.claims {
@@ -241,10 +242,16 @@ func (e *Engine) runnableLocked(s *state, w *worker) bool {
 		return false
 	case now.Before(s.retry.until) || now.Before(s.avoid[w.Name].until):
 		return false
-	case e.Workers.replaceableLocked(w, in, s.declined):
+	case e.Workers.replaceableLocked(w, in, s.declined) || e.Workers.sparedLocked(w, in, s.failedAt):
 		return false
 	}
 	return k.Steps == Single || e.blockerLocked(s) == 0
+}
+
+// failedAt reports whether the last step of the job that a worker has ended was a failure.
+func (s *state) failedAt(worker string) bool {
+	_, ok := s.avoid[worker]
+	return ok
 }
 
 // stepOfLocked returns a step of a job for which the worker has room, or nil. Single steps are long, and count as slices.

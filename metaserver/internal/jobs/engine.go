@@ -41,6 +41,8 @@ type Options struct {
 	Ready func() bool
 	// Removed reports whether a machine has left the cluster, so that its worker is forgotten. It may be nil.
 	Removed func(machine string) bool
+	// Witness reports whether a machine is a witness, whose worker gets only the work that no other one can do. It may be nil.
+	Witness func(machine string) bool
 	// Now returns the current time. The default is time.Now.
 	Now func() time.Time
 }

@@ -191,7 +191,8 @@ func (e *Engine) nextQuestionLocked(w *worker, r *metav1.ClaimWorkRequest) *ques
 	for _, q := range e.mu.questions {
 		open := !q.answered && q.claim == nil
 		heldBack := q.call == "" && busy[q.in.Name]
-		if r.GetOthers() && open && !q.tried[w.Name] && !heldBack && !e.Workers.replaceableLocked(w, q.in, q.tried) {
+		spared := e.Workers.sparedLocked(w, q.in, func(other string) bool { return q.tried[other] })
+		if r.GetOthers() && open && !spared && !q.tried[w.Name] && !heldBack && !e.Workers.replaceableLocked(w, q.in, q.tried) {
 			return q
 		}
 	}

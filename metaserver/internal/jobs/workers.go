@@ -3,6 +3,7 @@ package jobs
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -53,6 +54,8 @@ type worker struct {
 	runs      []uint64
 	stopped   *uint64
 	transfers uint32
+	// onWitness is as of its last call in this term.
+	onWitness bool
 	// overdue has the age of the oldest call of each directory in which one is overdue, by URL.
 	overdue map[string]time.Duration
 }
@@ -87,8 +90,27 @@ func (ws *Workers) allUpLocked(set map[string]bool) bool {
 	return true
 }
 
+// isWitness must be called without the lock.
+func (ws *Workers) isWitness(machine string) bool {
+	return machine != "" && ws.e.o.Witness != nil && ws.e.o.Witness(machine)
+}
+
+// sparedLocked reports whether a worker is on a witness, while one on another machine is up, is not stalled for a repository, and
+// has not failed at the work.
+func (ws *Workers) sparedLocked(w *worker, in *repository, failed func(worker string) bool) bool {
+	if !w.onWitness {
+		return false
+	}
+	for _, other := range ws.all {
+		if !other.onWitness && ws.upLocked(other) && !other.stalled(in) && !failed(other.Name) {
+			return true
+		}
+	}
+	return false
+}
+
 // heardLocked notes a call of a worker. A new process ends the claims of the earlier ones.
-func (ws *Workers) heardLocked(id *metav1.WorkerIdentity, machine string) (*worker, error) {
+func (ws *Workers) heardLocked(id *metav1.WorkerIdentity, machine string, onWitness bool) (*worker, error) {
 	e := ws.e
 	name := id.GetName()
 	w := ws.all[id.GetName()]
@@ -119,6 +141,7 @@ func (ws *Workers) heardLocked(id *metav1.WorkerIdentity, machine string) (*work
 		}
 	}
 	w.heard = e.o.Now()
+	w.onWitness = onWitness
 	w.workerRecord = workerRecord{
 		Name: name, Machine: machine, Address: names.Clean(id.GetAddress(), textMax), Version: names.Clean(id.GetVersion(), textMax), Level: level.Level(id.GetLevel()),
 		Format: id.GetRepositoryFormat(),
@@ -130,9 +153,10 @@ func (ws *Workers) heardLocked(id *metav1.WorkerIdentity, machine string) (*work
 // returns the listed claims that the worker no longer has.
 func (ws *Workers) Report(r *metav1.ReportWorkerRequest, machine string) (lost []uint64, err error) {
 	e := ws.e
+	onWitness := ws.isWitness(machine)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	w, err := ws.heardLocked(r.GetWorker(), machine)
+	w, err := ws.heardLocked(r.GetWorker(), machine, onWitness)
 	if err != nil {
 		return nil, err
 	}
@@ -226,7 +250,7 @@ func (ws *Workers) List() []*metav1.Worker {
 	return out
 }
 
-// Addresses returns the addresses of the workers that are up, the least busy first.
+// Addresses returns the addresses of the workers that are up, the least busy first, and those on witnesses last.
 func (ws *Workers) Addresses() []string {
 	ws.e.mu.Lock()
 	defer ws.e.mu.Unlock()
@@ -235,7 +259,13 @@ func (ws *Workers) Addresses() []string {
 		claims[c.Worker]++
 	}
 	up := slices.DeleteFunc(sorted(ws.all), func(w *worker) bool { return !ws.upLocked(w) || w.Address == "" })
-	slices.SortStableFunc(up, func(a, b *worker) int { return cmp.Compare(a.transfers+claims[a.Name], b.transfers+claims[b.Name]) })
+	load := func(w *worker) uint32 {
+		if w.onWitness {
+			return math.MaxUint32
+		}
+		return w.transfers + claims[w.Name]
+	}
+	slices.SortStableFunc(up, func(a, b *worker) int { return cmp.Compare(load(a), load(b)) })
 	out := make([]string, len(up))
 	for i, w := range up {
 		out[i] = w.Address

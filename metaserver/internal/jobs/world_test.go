@@ -108,7 +108,10 @@ func (w *world) open() {
 	w.must(err)
 	sealer, err := seal.New(bytes.Repeat([]byte{0x80 + w.sealKey}, 32))
 	w.must(err)
-	w.e, err = Open(ctx, Options{Store: store, Writer: metastore.NewWriter(store, func() {}), Sealer: sealer, Cluster: "c1", Term: w.term, Now: w.now})
+	w.e, err = Open(ctx, Options{
+		Store: store, Writer: metastore.NewWriter(store, func() {}), Sealer: sealer, Cluster: "c1", Term: w.term, Now: w.now,
+		Witness: func(machine string) bool { return machine == machineOf("small") },
+	})
 	w.must(err)
 	for name, steps := range map[string]Steps{"backup": SlicedAndFinished, "restore": Sliced, "prune": Single} {
 		w.e.Register(Kind{
