@@ -41,7 +41,8 @@ var allowedChanges = []*regexp.Regexp{
 }
 
 // knownBreaks are the incompatible changes that were released before this gate existed and cannot be undone, by the release that
-// they break. Each is the beginning of a report of apidiff. docs/upgrade.md gives the replacements. Do not add to this list.
+// they break. Each is the beginning of a report of apidiff. docs/reference/older-releases.md gives the replacements.
+// Do not add to this list.
 var knownBreaks = map[string][]string{
 	"8d75519": {
 		"metaserver.Raiser.RaiseAccess: changed from ",

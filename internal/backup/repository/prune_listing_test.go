@@ -99,7 +99,7 @@ func TestPruneKeepsForeignBackupWithoutManifest(t *testing.T) {
 	s.checkAll(child)
 }
 
-// These are the steps that docs/repositories.md gives for a cluster that no longer exists.
+// These are the steps that docs/reference/operations.md gives for a cluster that no longer exists.
 func TestRemovalOfDestroyedCluster(t *testing.T) {
 	s := newSite(t)
 	remove := func(part string) {
