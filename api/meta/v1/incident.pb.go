@@ -48,7 +48,10 @@ type Incident struct {
 	// alarms are indexes into ClusterStatusReply.alarms. The first is that of the cause.
 	Alarms []uint32 `protobuf:"varint,12,rep,packed,name=alarms,proto3" json:"alarms,omitempty"`
 	// steps are remedy and actions, divided into steps, as in Alarm.
-	Steps         []*RemedyStep `protobuf:"bytes,13,rep,name=steps,proto3" json:"steps,omitempty"`
+	Steps []*RemedyStep `protobuf:"bytes,13,rep,name=steps,proto3" json:"steps,omitempty"`
+	// text_parts are text, and impact_parts are impact, divided into parts.
+	TextParts     []*TextPart `protobuf:"bytes,14,rep,name=text_parts,json=textParts,proto3" json:"text_parts,omitempty"`
+	ImpactParts   []*TextPart `protobuf:"bytes,15,rep,name=impact_parts,json=impactParts,proto3" json:"impact_parts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -174,11 +177,25 @@ func (x *Incident) GetSteps() []*RemedyStep {
 	return nil
 }
 
+func (x *Incident) GetTextParts() []*TextPart {
+	if x != nil {
+		return x.TextParts
+	}
+	return nil
+}
+
+func (x *Incident) GetImpactParts() []*TextPart {
+	if x != nil {
+		return x.ImpactParts
+	}
+	return nil
+}
+
 var File_api_meta_v1_incident_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_incident_proto_rawDesc = "" +
 	"\n" +
-	"\x1aapi/meta/v1/incident.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/watch.proto\"\xfe\x02\n" +
+	"\x1aapi/meta/v1/incident.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/watch.proto\"\xf4\x03\n" +
 	"\bIncident\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x14\n" +
@@ -194,7 +211,10 @@ const file_api_meta_v1_incident_proto_rawDesc = "" +
 	"\n" +
 	"host_count\x18\v \x01(\rR\thostCount\x12\x16\n" +
 	"\x06alarms\x18\f \x03(\rR\x06alarms\x120\n" +
-	"\x05steps\x18\r \x03(\v2\x1a.ashlar.meta.v1.RemedyStepR\x05stepsB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\x05steps\x18\r \x03(\v2\x1a.ashlar.meta.v1.RemedyStepR\x05steps\x127\n" +
+	"\n" +
+	"text_parts\x18\x0e \x03(\v2\x18.ashlar.meta.v1.TextPartR\ttextParts\x12;\n" +
+	"\fimpact_parts\x18\x0f \x03(\v2\x18.ashlar.meta.v1.TextPartR\vimpactPartsB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_incident_proto_rawDescOnce sync.Once
@@ -213,15 +233,18 @@ var file_api_meta_v1_incident_proto_goTypes = []any{
 	(*Incident)(nil),   // 0: ashlar.meta.v1.Incident
 	(*Action)(nil),     // 1: ashlar.meta.v1.Action
 	(*RemedyStep)(nil), // 2: ashlar.meta.v1.RemedyStep
+	(*TextPart)(nil),   // 3: ashlar.meta.v1.TextPart
 }
 var file_api_meta_v1_incident_proto_depIdxs = []int32{
 	1, // 0: ashlar.meta.v1.Incident.actions:type_name -> ashlar.meta.v1.Action
 	2, // 1: ashlar.meta.v1.Incident.steps:type_name -> ashlar.meta.v1.RemedyStep
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	3, // 2: ashlar.meta.v1.Incident.text_parts:type_name -> ashlar.meta.v1.TextPart
+	3, // 3: ashlar.meta.v1.Incident.impact_parts:type_name -> ashlar.meta.v1.TextPart
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_incident_proto_init() }

@@ -141,7 +141,9 @@ type StopReason struct {
 	Text   string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
 	Remedy string `protobuf:"bytes,3,opt,name=remedy,proto3" json:"remedy,omitempty"`
 	// temporary means that the reason is expected to end by itself.
-	Temporary     bool `protobuf:"varint,4,opt,name=temporary,proto3" json:"temporary,omitempty"`
+	Temporary bool `protobuf:"varint,4,opt,name=temporary,proto3" json:"temporary,omitempty"`
+	// remedy_parts are remedy, divided into parts.
+	RemedyParts   []*TextPart `protobuf:"bytes,5,rep,name=remedy_parts,json=remedyParts,proto3" json:"remedy_parts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -202,6 +204,13 @@ func (x *StopReason) GetTemporary() bool {
 		return x.Temporary
 	}
 	return false
+}
+
+func (x *StopReason) GetRemedyParts() []*TextPart {
+	if x != nil {
+		return x.RemedyParts
+	}
+	return nil
 }
 
 // OkToStop is the result of CheckStop for each machine alone, by the reports of the last 3 seconds.
@@ -939,19 +948,20 @@ var File_api_meta_v1_maintenance_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_maintenance_proto_rawDesc = "" +
 	"\n" +
-	"\x1dapi/meta/v1/maintenance.proto\x12\x0eashlar.meta.v1\"(\n" +
+	"\x1dapi/meta/v1/maintenance.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/watch.proto\"(\n" +
 	"\x10CheckStopRequest\x12\x14\n" +
 	"\x05names\x18\x01 \x03(\tR\x05names\"p\n" +
 	"\x0eCheckStopReply\x12\x0e\n" +
 	"\x02ok\x18\x01 \x01(\bR\x02ok\x124\n" +
 	"\areasons\x18\x02 \x03(\v2\x1a.ashlar.meta.v1.StopReasonR\areasons\x12\x18\n" +
-	"\adaemons\x18\x03 \x03(\tR\adaemons\"f\n" +
+	"\adaemons\x18\x03 \x03(\tR\adaemons\"\xa3\x01\n" +
 	"\n" +
 	"StopReason\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x16\n" +
 	"\x06remedy\x18\x03 \x01(\tR\x06remedy\x12\x1c\n" +
-	"\ttemporary\x18\x04 \x01(\bR\ttemporary\"\x89\x01\n" +
+	"\ttemporary\x18\x04 \x01(\bR\ttemporary\x12;\n" +
+	"\fremedy_parts\x18\x05 \x03(\v2\x18.ashlar.meta.v1.TextPartR\vremedyParts\"\x89\x01\n" +
 	"\bOkToStop\x12\x1a\n" +
 	"\bmachines\x18\x01 \x03(\tR\bmachines\x12$\n" +
 	"\x0eafter_catch_up\x18\x02 \x03(\tR\fafterCatchUp\x12!\n" +
@@ -1033,17 +1043,19 @@ var file_api_meta_v1_maintenance_proto_goTypes = []any{
 	(*ShutdownClusterRequest)(nil), // 10: ashlar.meta.v1.ShutdownClusterRequest
 	(*ShutdownClusterReply)(nil),   // 11: ashlar.meta.v1.ShutdownClusterReply
 	(*Shutdown)(nil),               // 12: ashlar.meta.v1.Shutdown
+	(*TextPart)(nil),               // 13: ashlar.meta.v1.TextPart
 }
 var file_api_meta_v1_maintenance_proto_depIdxs = []int32{
 	2,  // 0: ashlar.meta.v1.CheckStopReply.reasons:type_name -> ashlar.meta.v1.StopReason
-	6,  // 1: ashlar.meta.v1.SetMaintenanceReply.maintenance:type_name -> ashlar.meta.v1.Maintenance
-	9,  // 2: ashlar.meta.v1.DrainMachineReply.drain:type_name -> ashlar.meta.v1.MachineDrain
-	12, // 3: ashlar.meta.v1.ShutdownClusterReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
-	4,  // [4:4] is the sub-list for method output_type
-	4,  // [4:4] is the sub-list for method input_type
-	4,  // [4:4] is the sub-list for extension type_name
-	4,  // [4:4] is the sub-list for extension extendee
-	0,  // [0:4] is the sub-list for field type_name
+	13, // 1: ashlar.meta.v1.StopReason.remedy_parts:type_name -> ashlar.meta.v1.TextPart
+	6,  // 2: ashlar.meta.v1.SetMaintenanceReply.maintenance:type_name -> ashlar.meta.v1.Maintenance
+	9,  // 3: ashlar.meta.v1.DrainMachineReply.drain:type_name -> ashlar.meta.v1.MachineDrain
+	12, // 4: ashlar.meta.v1.ShutdownClusterReply.shutdown:type_name -> ashlar.meta.v1.Shutdown
+	5,  // [5:5] is the sub-list for method output_type
+	5,  // [5:5] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_maintenance_proto_init() }
@@ -1051,6 +1063,7 @@ func file_api_meta_v1_maintenance_proto_init() {
 	if File_api_meta_v1_maintenance_proto != nil {
 		return
 	}
+	file_api_meta_v1_watch_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

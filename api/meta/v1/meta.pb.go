@@ -5543,7 +5543,7 @@ type ClusterStatusReply struct {
 	Alarms []*Alarm `protobuf:"bytes,17,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	// incidents group the alarms by cause, the most urgent first. Releases up to 0.3.0 leave it empty.
 	Incidents []*Incident `protobuf:"bytes,240,rep,name=incidents,proto3" json:"incidents,omitempty"`
-	// notes_with_actions repeats the notes that propose commands.
+	// notes_with_actions repeats the notes that have commands or other parts.
 	NotesWithActions []*Note `protobuf:"bytes,231,rep,name=notes_with_actions,json=notesWithActions,proto3" json:"notes_with_actions,omitempty"`
 	// deleted_volumes is the number of volumes in the trash, and deleted_bytes is their space in one replica.
 	DeletedVolumes uint32 `protobuf:"varint,40,opt,name=deleted_volumes,json=deletedVolumes,proto3" json:"deleted_volumes,omitempty"`

@@ -1561,7 +1561,9 @@ type BackupGap struct {
 	// reason is one of: no schedule, snapshots only, paused, exempt, standby, incomplete, pending, blocked.
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	// detail explains the reason, and says what to do.
-	Detail        string `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`
+	Detail string `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`
+	// cause is detail without its advice for the command line. Releases up to 0.5.0 leave it empty.
+	Cause         string `protobuf:"bytes,3,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1606,6 +1608,13 @@ func (x *BackupGap) GetReason() string {
 func (x *BackupGap) GetDetail() string {
 	if x != nil {
 		return x.Detail
+	}
+	return ""
+}
+
+func (x *BackupGap) GetCause() string {
+	if x != nil {
+		return x.Cause
 	}
 	return ""
 }
@@ -1727,10 +1736,11 @@ const file_api_meta_v1_snapshot_proto_rawDesc = "" +
 	"\arelease\x18\x05 \x01(\bR\arelease\";\n" +
 	"\x11ReadSnapshotReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
-	"\x04crcs\x18\x02 \x03(\aR\x04crcs\";\n" +
+	"\x04crcs\x18\x02 \x03(\aR\x04crcs\"Q\n" +
 	"\tBackupGap\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06detail\x18\x02 \x01(\tR\x06detail*\xa1\x01\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\x12\x14\n" +
+	"\x05cause\x18\x03 \x01(\tR\x05cause*\xa1\x01\n" +
 	"\rSnapshotState\x12\x1e\n" +
 	"\x1aSNAPSHOT_STATE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16SNAPSHOT_STATE_CUTTING\x10\x01\x12\x18\n" +

@@ -53,7 +53,9 @@ type Alarm struct {
 	// steps are remedy and actions, divided into steps. Releases up to 0.4.0 send none: show remedy as one step then.
 	Steps []*RemedyStep `protobuf:"bytes,233,rep,name=steps,proto3" json:"steps,omitempty"`
 	// role is the role of the daemon that keeps failing, such as etcd, in an alarm daemon-failing. Otherwise it is empty.
-	Role          string `protobuf:"bytes,234,opt,name=role,proto3" json:"role,omitempty"`
+	Role string `protobuf:"bytes,234,opt,name=role,proto3" json:"role,omitempty"`
+	// text_parts are text, divided into parts.
+	TextParts     []*TextPart `protobuf:"bytes,235,rep,name=text_parts,json=textParts,proto3" json:"text_parts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -179,6 +181,13 @@ func (x *Alarm) GetRole() string {
 	return ""
 }
 
+func (x *Alarm) GetTextParts() []*TextPart {
+	if x != nil {
+		return x.TextParts
+	}
+	return nil
+}
+
 // RemedyStep is an instruction or an alternative to the ones before it, with the sentences that explain it.
 type RemedyStep struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -186,7 +195,9 @@ type RemedyStep struct {
 	// actions are the ashlar commands in text, in the same order.
 	Actions []*Action `protobuf:"bytes,2,rep,name=actions,proto3" json:"actions,omitempty"`
 	// caption is text without its command, for a client that shows commands separately. It is empty if text needs its commands.
-	Caption       string `protobuf:"bytes,3,opt,name=caption,proto3" json:"caption,omitempty"`
+	Caption string `protobuf:"bytes,3,opt,name=caption,proto3" json:"caption,omitempty"`
+	// parts are text, divided into parts.
+	Parts         []*TextPart `protobuf:"bytes,4,rep,name=parts,proto3" json:"parts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -242,6 +253,92 @@ func (x *RemedyStep) GetCaption() string {
 	return ""
 }
 
+func (x *RemedyStep) GetParts() []*TextPart {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+// TextPart is a piece of a text that a client can show in its own way. The parts of a text, joined without a separator,
+// are that text. A text that has only words has no parts, and releases up to 0.5.0 send none.
+type TextPart struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// kind is empty for words. Otherwise it is one of these, or a value of a later release, which is shown as words:
+	// "action": an ashlar command, the next one in the message's actions.
+	// "command": a command of the operating system.
+	// "manual": the path of a page of the manual, such as docs/hosts.md.
+	// "time": a point in time.
+	// "disk": the mention of a disk, such as "disk 4".
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// text is what a client shows if it does not know the kind.
+	Text string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	// unix_ms is the value of a time.
+	UnixMs int64 `protobuf:"varint,3,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
+	// chunkserver is the id of a disk.
+	Chunkserver   uint64 `protobuf:"varint,4,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TextPart) Reset() {
+	*x = TextPart{}
+	mi := &file_api_meta_v1_watch_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TextPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TextPart) ProtoMessage() {}
+
+func (x *TextPart) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_watch_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TextPart.ProtoReflect.Descriptor instead.
+func (*TextPart) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *TextPart) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *TextPart) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *TextPart) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
+	}
+	return 0
+}
+
+func (x *TextPart) GetChunkserver() uint64 {
+	if x != nil {
+		return x.Chunkserver
+	}
+	return 0
+}
+
 // Action is an ashlar command that a remedy or a note proposes.
 type Action struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -266,7 +363,7 @@ type Action struct {
 
 func (x *Action) Reset() {
 	*x = Action{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[2]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -278,7 +375,7 @@ func (x *Action) String() string {
 func (*Action) ProtoMessage() {}
 
 func (x *Action) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[2]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -291,7 +388,7 @@ func (x *Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Action.ProtoReflect.Descriptor instead.
 func (*Action) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{2}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Action) GetCommand() string {
@@ -349,7 +446,7 @@ type AlarmObject struct {
 
 func (x *AlarmObject) Reset() {
 	*x = AlarmObject{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[3]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -361,7 +458,7 @@ func (x *AlarmObject) String() string {
 func (*AlarmObject) ProtoMessage() {}
 
 func (x *AlarmObject) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[3]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -374,7 +471,7 @@ func (x *AlarmObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlarmObject.ProtoReflect.Descriptor instead.
 func (*AlarmObject) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{3}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *AlarmObject) GetKind() string {
@@ -391,18 +488,20 @@ func (x *AlarmObject) GetName() string {
 	return ""
 }
 
-// Note is an entry of ClusterStatusReply.notes with the ashlar commands in it.
+// Note is an entry of ClusterStatusReply.notes with its ashlar commands and its parts.
 type Note struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Text          string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
-	Actions       []*Action              `protobuf:"bytes,2,rep,name=actions,proto3" json:"actions,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Text    string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	Actions []*Action              `protobuf:"bytes,2,rep,name=actions,proto3" json:"actions,omitempty"`
+	// parts are text, divided into parts.
+	Parts         []*TextPart `protobuf:"bytes,3,rep,name=parts,proto3" json:"parts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -414,7 +513,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[4]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -427,7 +526,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{4}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Note) GetText() string {
@@ -440,6 +539,13 @@ func (x *Note) GetText() string {
 func (x *Note) GetActions() []*Action {
 	if x != nil {
 		return x.Actions
+	}
+	return nil
+}
+
+func (x *Note) GetParts() []*TextPart {
+	if x != nil {
+		return x.Parts
 	}
 	return nil
 }
@@ -458,7 +564,7 @@ type Links struct {
 
 func (x *Links) Reset() {
 	*x = Links{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -470,7 +576,7 @@ func (x *Links) String() string {
 func (*Links) ProtoMessage() {}
 
 func (x *Links) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[5]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -483,7 +589,7 @@ func (x *Links) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Links.ProtoReflect.Descriptor instead.
 func (*Links) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{5}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Links) GetReached() []uint64 {
@@ -521,7 +627,7 @@ type BrokenLink struct {
 
 func (x *BrokenLink) Reset() {
 	*x = BrokenLink{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -533,7 +639,7 @@ func (x *BrokenLink) String() string {
 func (*BrokenLink) ProtoMessage() {}
 
 func (x *BrokenLink) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[6]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -546,7 +652,7 @@ func (x *BrokenLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokenLink.ProtoReflect.Descriptor instead.
 func (*BrokenLink) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{6}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *BrokenLink) GetChunkserver() uint64 {
@@ -594,7 +700,7 @@ type Scrubbing struct {
 
 func (x *Scrubbing) Reset() {
 	*x = Scrubbing{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -606,7 +712,7 @@ func (x *Scrubbing) String() string {
 func (*Scrubbing) ProtoMessage() {}
 
 func (x *Scrubbing) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[7]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -619,7 +725,7 @@ func (x *Scrubbing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrubbing.ProtoReflect.Descriptor instead.
 func (*Scrubbing) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{7}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Scrubbing) GetUnrepairable() uint64 {
@@ -671,7 +777,7 @@ type DamagedBlock struct {
 
 func (x *DamagedBlock) Reset() {
 	*x = DamagedBlock{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -683,7 +789,7 @@ func (x *DamagedBlock) String() string {
 func (*DamagedBlock) ProtoMessage() {}
 
 func (x *DamagedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[8]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -696,7 +802,7 @@ func (x *DamagedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DamagedBlock.ProtoReflect.Descriptor instead.
 func (*DamagedBlock) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{8}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DamagedBlock) GetVolume() uint64 {
@@ -754,7 +860,7 @@ type Figures struct {
 
 func (x *Figures) Reset() {
 	*x = Figures{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -766,7 +872,7 @@ func (x *Figures) String() string {
 func (*Figures) ProtoMessage() {}
 
 func (x *Figures) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[9]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -779,7 +885,7 @@ func (x *Figures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Figures.ProtoReflect.Descriptor instead.
 func (*Figures) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{9}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Figures) GetReadsPerSecond() float64 {
@@ -857,7 +963,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +975,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[10]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +988,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{10}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Traffic) GetSpanMs() uint64 {
@@ -917,7 +1023,7 @@ type VolumeTraffic struct {
 
 func (x *VolumeTraffic) Reset() {
 	*x = VolumeTraffic{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +1035,7 @@ func (x *VolumeTraffic) String() string {
 func (*VolumeTraffic) ProtoMessage() {}
 
 func (x *VolumeTraffic) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[11]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +1048,7 @@ func (x *VolumeTraffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeTraffic.ProtoReflect.Descriptor instead.
 func (*VolumeTraffic) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{11}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *VolumeTraffic) GetVolume() uint64 {
@@ -1019,7 +1125,7 @@ type ShowFiguresRequest struct {
 
 func (x *ShowFiguresRequest) Reset() {
 	*x = ShowFiguresRequest{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1031,7 +1137,7 @@ func (x *ShowFiguresRequest) String() string {
 func (*ShowFiguresRequest) ProtoMessage() {}
 
 func (x *ShowFiguresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[12]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1044,7 +1150,7 @@ func (x *ShowFiguresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowFiguresRequest.ProtoReflect.Descriptor instead.
 func (*ShowFiguresRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{12}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ShowFiguresRequest) GetVolume() string {
@@ -1070,7 +1176,7 @@ type ShowFiguresReply struct {
 
 func (x *ShowFiguresReply) Reset() {
 	*x = ShowFiguresReply{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1082,7 +1188,7 @@ func (x *ShowFiguresReply) String() string {
 func (*ShowFiguresReply) ProtoMessage() {}
 
 func (x *ShowFiguresReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[13]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1095,7 +1201,7 @@ func (x *ShowFiguresReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowFiguresReply.ProtoReflect.Descriptor instead.
 func (*ShowFiguresReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{13}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ShowFiguresReply) GetVolumes() []*NamedFigures {
@@ -1144,7 +1250,7 @@ type NamedFigures struct {
 
 func (x *NamedFigures) Reset() {
 	*x = NamedFigures{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1156,7 +1262,7 @@ func (x *NamedFigures) String() string {
 func (*NamedFigures) ProtoMessage() {}
 
 func (x *NamedFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[14]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1169,7 +1275,7 @@ func (x *NamedFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedFigures.ProtoReflect.Descriptor instead.
 func (*NamedFigures) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{14}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NamedFigures) GetId() uint64 {
@@ -1222,7 +1328,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1234,7 +1340,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1247,7 +1353,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{15}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{16}
 }
 
 type ListTasksReply struct {
@@ -1261,7 +1367,7 @@ type ListTasksReply struct {
 
 func (x *ListTasksReply) Reset() {
 	*x = ListTasksReply{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1273,7 +1379,7 @@ func (x *ListTasksReply) String() string {
 func (*ListTasksReply) ProtoMessage() {}
 
 func (x *ListTasksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1286,7 +1392,7 @@ func (x *ListTasksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksReply.ProtoReflect.Descriptor instead.
 func (*ListTasksReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{16}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListTasksReply) GetTasks() []*Task {
@@ -1323,7 +1429,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1441,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1454,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{17}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Task) GetKind() string {
@@ -1445,7 +1551,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1457,7 +1563,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1470,7 +1576,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{18}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Transfer) GetDoneBytes() uint64 {
@@ -1519,7 +1625,7 @@ var File_api_meta_v1_watch_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/watch.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/limit.proto\"\x9a\x03\n" +
+	"\x17api/meta/v1/watch.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/limit.proto\"\xd4\x03\n" +
 	"\x05Alarm\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x14\n" +
@@ -1533,12 +1639,20 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\aactions\x18\xe7\x01 \x03(\v2\x16.ashlar.meta.v1.ActionR\aactions\x126\n" +
 	"\aobjects\x18\xe8\x01 \x03(\v2\x1b.ashlar.meta.v1.AlarmObjectR\aobjects\x121\n" +
 	"\x05steps\x18\xe9\x01 \x03(\v2\x1a.ashlar.meta.v1.RemedyStepR\x05steps\x12\x13\n" +
-	"\x04role\x18\xea\x01 \x01(\tR\x04role\"l\n" +
+	"\x04role\x18\xea\x01 \x01(\tR\x04role\x128\n" +
+	"\n" +
+	"text_parts\x18\xeb\x01 \x03(\v2\x18.ashlar.meta.v1.TextPartR\ttextParts\"\x9c\x01\n" +
 	"\n" +
 	"RemedyStep\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x120\n" +
 	"\aactions\x18\x02 \x03(\v2\x16.ashlar.meta.v1.ActionR\aactions\x12\x18\n" +
-	"\acaption\x18\x03 \x01(\tR\acaption\"\xb2\x01\n" +
+	"\acaption\x18\x03 \x01(\tR\acaption\x12.\n" +
+	"\x05parts\x18\x04 \x03(\v2\x18.ashlar.meta.v1.TextPartR\x05parts\"m\n" +
+	"\bTextPart\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12\x17\n" +
+	"\aunix_ms\x18\x03 \x01(\x03R\x06unixMs\x12 \n" +
+	"\vchunkserver\x18\x04 \x01(\x04R\vchunkserver\"\xb2\x01\n" +
 	"\x06Action\x12\x18\n" +
 	"\acommand\x18\x01 \x01(\tR\acommand\x12\x1c\n" +
 	"\targuments\x18\x02 \x03(\tR\targuments\x12\x1e\n" +
@@ -1550,10 +1664,11 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\amachine\x18\x06 \x01(\tR\amachine\"5\n" +
 	"\vAlarmObject\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"L\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"|\n" +
 	"\x04Note\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\x120\n" +
-	"\aactions\x18\x02 \x03(\v2\x16.ashlar.meta.v1.ActionR\aactions\"w\n" +
+	"\aactions\x18\x02 \x03(\v2\x16.ashlar.meta.v1.ActionR\aactions\x12.\n" +
+	"\x05parts\x18\x03 \x03(\v2\x18.ashlar.meta.v1.TextPartR\x05parts\"w\n" +
 	"\x05Links\x12\x18\n" +
 	"\areached\x18\x01 \x03(\x04R\areached\x122\n" +
 	"\x06broken\x18\x02 \x03(\v2\x1a.ashlar.meta.v1.BrokenLinkR\x06broken\x12 \n" +
@@ -1652,51 +1767,55 @@ func file_api_meta_v1_watch_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_watch_proto_rawDescData
 }
 
-var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_api_meta_v1_watch_proto_goTypes = []any{
 	(*Alarm)(nil),              // 0: ashlar.meta.v1.Alarm
 	(*RemedyStep)(nil),         // 1: ashlar.meta.v1.RemedyStep
-	(*Action)(nil),             // 2: ashlar.meta.v1.Action
-	(*AlarmObject)(nil),        // 3: ashlar.meta.v1.AlarmObject
-	(*Note)(nil),               // 4: ashlar.meta.v1.Note
-	(*Links)(nil),              // 5: ashlar.meta.v1.Links
-	(*BrokenLink)(nil),         // 6: ashlar.meta.v1.BrokenLink
-	(*Scrubbing)(nil),          // 7: ashlar.meta.v1.Scrubbing
-	(*DamagedBlock)(nil),       // 8: ashlar.meta.v1.DamagedBlock
-	(*Figures)(nil),            // 9: ashlar.meta.v1.Figures
-	(*Traffic)(nil),            // 10: ashlar.meta.v1.Traffic
-	(*VolumeTraffic)(nil),      // 11: ashlar.meta.v1.VolumeTraffic
-	(*ShowFiguresRequest)(nil), // 12: ashlar.meta.v1.ShowFiguresRequest
-	(*ShowFiguresReply)(nil),   // 13: ashlar.meta.v1.ShowFiguresReply
-	(*NamedFigures)(nil),       // 14: ashlar.meta.v1.NamedFigures
-	(*ListTasksRequest)(nil),   // 15: ashlar.meta.v1.ListTasksRequest
-	(*ListTasksReply)(nil),     // 16: ashlar.meta.v1.ListTasksReply
-	(*Task)(nil),               // 17: ashlar.meta.v1.Task
-	(*Transfer)(nil),           // 18: ashlar.meta.v1.Transfer
-	(*VolumeLimit)(nil),        // 19: ashlar.meta.v1.VolumeLimit
+	(*TextPart)(nil),           // 2: ashlar.meta.v1.TextPart
+	(*Action)(nil),             // 3: ashlar.meta.v1.Action
+	(*AlarmObject)(nil),        // 4: ashlar.meta.v1.AlarmObject
+	(*Note)(nil),               // 5: ashlar.meta.v1.Note
+	(*Links)(nil),              // 6: ashlar.meta.v1.Links
+	(*BrokenLink)(nil),         // 7: ashlar.meta.v1.BrokenLink
+	(*Scrubbing)(nil),          // 8: ashlar.meta.v1.Scrubbing
+	(*DamagedBlock)(nil),       // 9: ashlar.meta.v1.DamagedBlock
+	(*Figures)(nil),            // 10: ashlar.meta.v1.Figures
+	(*Traffic)(nil),            // 11: ashlar.meta.v1.Traffic
+	(*VolumeTraffic)(nil),      // 12: ashlar.meta.v1.VolumeTraffic
+	(*ShowFiguresRequest)(nil), // 13: ashlar.meta.v1.ShowFiguresRequest
+	(*ShowFiguresReply)(nil),   // 14: ashlar.meta.v1.ShowFiguresReply
+	(*NamedFigures)(nil),       // 15: ashlar.meta.v1.NamedFigures
+	(*ListTasksRequest)(nil),   // 16: ashlar.meta.v1.ListTasksRequest
+	(*ListTasksReply)(nil),     // 17: ashlar.meta.v1.ListTasksReply
+	(*Task)(nil),               // 18: ashlar.meta.v1.Task
+	(*Transfer)(nil),           // 19: ashlar.meta.v1.Transfer
+	(*VolumeLimit)(nil),        // 20: ashlar.meta.v1.VolumeLimit
 }
 var file_api_meta_v1_watch_proto_depIdxs = []int32{
-	2,  // 0: ashlar.meta.v1.Alarm.actions:type_name -> ashlar.meta.v1.Action
-	3,  // 1: ashlar.meta.v1.Alarm.objects:type_name -> ashlar.meta.v1.AlarmObject
+	3,  // 0: ashlar.meta.v1.Alarm.actions:type_name -> ashlar.meta.v1.Action
+	4,  // 1: ashlar.meta.v1.Alarm.objects:type_name -> ashlar.meta.v1.AlarmObject
 	1,  // 2: ashlar.meta.v1.Alarm.steps:type_name -> ashlar.meta.v1.RemedyStep
-	2,  // 3: ashlar.meta.v1.RemedyStep.actions:type_name -> ashlar.meta.v1.Action
-	2,  // 4: ashlar.meta.v1.Note.actions:type_name -> ashlar.meta.v1.Action
-	6,  // 5: ashlar.meta.v1.Links.broken:type_name -> ashlar.meta.v1.BrokenLink
-	8,  // 6: ashlar.meta.v1.Scrubbing.damaged:type_name -> ashlar.meta.v1.DamagedBlock
-	11, // 7: ashlar.meta.v1.Traffic.volumes:type_name -> ashlar.meta.v1.VolumeTraffic
-	14, // 8: ashlar.meta.v1.ShowFiguresReply.volumes:type_name -> ashlar.meta.v1.NamedFigures
-	14, // 9: ashlar.meta.v1.ShowFiguresReply.gateways:type_name -> ashlar.meta.v1.NamedFigures
-	14, // 10: ashlar.meta.v1.ShowFiguresReply.disks:type_name -> ashlar.meta.v1.NamedFigures
-	9,  // 11: ashlar.meta.v1.ShowFiguresReply.total:type_name -> ashlar.meta.v1.Figures
-	9,  // 12: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
-	19, // 13: ashlar.meta.v1.NamedFigures.limit:type_name -> ashlar.meta.v1.VolumeLimit
-	17, // 14: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
-	18, // 15: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	2,  // 3: ashlar.meta.v1.Alarm.text_parts:type_name -> ashlar.meta.v1.TextPart
+	3,  // 4: ashlar.meta.v1.RemedyStep.actions:type_name -> ashlar.meta.v1.Action
+	2,  // 5: ashlar.meta.v1.RemedyStep.parts:type_name -> ashlar.meta.v1.TextPart
+	3,  // 6: ashlar.meta.v1.Note.actions:type_name -> ashlar.meta.v1.Action
+	2,  // 7: ashlar.meta.v1.Note.parts:type_name -> ashlar.meta.v1.TextPart
+	7,  // 8: ashlar.meta.v1.Links.broken:type_name -> ashlar.meta.v1.BrokenLink
+	9,  // 9: ashlar.meta.v1.Scrubbing.damaged:type_name -> ashlar.meta.v1.DamagedBlock
+	12, // 10: ashlar.meta.v1.Traffic.volumes:type_name -> ashlar.meta.v1.VolumeTraffic
+	15, // 11: ashlar.meta.v1.ShowFiguresReply.volumes:type_name -> ashlar.meta.v1.NamedFigures
+	15, // 12: ashlar.meta.v1.ShowFiguresReply.gateways:type_name -> ashlar.meta.v1.NamedFigures
+	15, // 13: ashlar.meta.v1.ShowFiguresReply.disks:type_name -> ashlar.meta.v1.NamedFigures
+	10, // 14: ashlar.meta.v1.ShowFiguresReply.total:type_name -> ashlar.meta.v1.Figures
+	10, // 15: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
+	20, // 16: ashlar.meta.v1.NamedFigures.limit:type_name -> ashlar.meta.v1.VolumeLimit
+	18, // 17: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
+	19, // 18: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_watch_proto_init() }
@@ -1711,7 +1830,7 @@ func file_api_meta_v1_watch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_watch_proto_rawDesc), len(file_api_meta_v1_watch_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
