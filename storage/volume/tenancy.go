@@ -170,47 +170,29 @@ func (h *Handle) attach(ctx context.Context) error {
 		defer h.mu.Unlock()
 		return h.mu.dead
 	}
-	id := h.mu.id
-	doubts := h.mu.doubts
-	own := h.mu.fence.Epoch
-	seen := h.mu.seen
-	var had layout.Epoch // own, if that is in doubt and not overtaken
-	var pause time.Duration
-	if h.mu.overtaken {
-		pause = time.Until(h.mu.pace.until)
-	} else if h.mu.tenancy != 0 {
-		had = own
-	}
-	// The initiator may retry compare and writes, which their copysets recognize only under a later epoch.
-	next := had == 0 || len(h.mu.exchanges) > 0
+	plan := h.planAttachLocked()
 	h.mu.Unlock()
-	if err := h.sleep(ctx, pause); err != nil {
+	if err := h.sleep(ctx, time.Until(plan.notBefore)); err != nil {
 		return err
 	}
-	q := attachCall{path{h.volume, h.initiator}, had, seen}
-	if next {
-		q.had = 0
+
+	a, err := h.client.ask(ctx, plan.call(), plan.own != 0)
+	if err == nil && plan.mayBeReused(a) {
+		plan = plan.withoutEpoch()
+		a, err = h.client.ask(ctx, plan.call(), false)
 	}
-	a, err := h.client.ask(ctx, q, own != 0)
-	if err == nil && had != 0 && a.Epoch == had && a.Initiator != id { // the metaserver has forgotten the id, so this may be a reused epoch
-		had, own = 0, 0
-		a, err = h.client.ask(ctx, attachCall{path: q.path}, false)
-	}
-	switch {
-	case err == nil:
-	case own == 0 || ctx.Err() != nil || had == 0 && errors.Is(err, ErrAccessRevoked):
-		return fmt.Errorf("volume: attach %d for %s: %w", h.volume, h.initiator, err)
-	default:
-		a = (Attachment{Initiator: id, Epoch: own})
-		if next {
-			a.Epoch = own.Above(seen)
+	if err != nil {
+		if ctx.Err() != nil || !plan.canDerive(err) {
+			return fmt.Errorf("volume: attach %d for %s: %w", h.volume, h.initiator, err)
 		}
-		q.seen = a.Epoch
+		a = plan.deriveEpoch()
 		if errors.Is(err, errSilent) {
-			h.client.owe(q)
+			owed := plan.call()
+			owed.seen = a.Epoch
+			h.client.owe(owed)
 		}
 	}
-	if move := h.attached(a, had, doubts); move != nil {
+	if move := h.attached(a, plan.doubted, plan.doubts); move != nil {
 		h.client.moved(*move)
 	}
 	return h.Err()
