@@ -45,11 +45,7 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 	defer awaited.On(ctx, a.text)()
 	ctx = outgoing(ctx, request)
 	begin := time.Now()
-	pause := pauseMin
-	hops := 0
-	doubt := false
-	var last error // the most informative error of an attempt that ctx did not cut short
-	var from string
+	var failed attempts
 	for {
 		if err := passGates(ctx, opts); err != nil {
 			return err
@@ -63,7 +59,7 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 		switch {
 		case err == nil:
 			return nil
-		case f.settle && doubt && code == codes.NotFound:
+		case f.settle && failed.mayHaveApplied && code == codes.NotFound:
 			return f.settled(bare, args, reply, err)
 		case code == codes.Unauthenticated: // a standby may have stale trust state, so the next call tries another one
 			f.c.next(addr)
@@ -71,24 +67,16 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 		case !retryable(ctx, err):
 			return err
 		case ctx.Err() != nil:
-			return cmp.Or(f.c.unfinished(addr, begin, err), expired(ctx, cmp.Or(from, addr), time.Since(begin), cmp.Or(last, err)))
+			return cmp.Or(f.c.unfinished(addr, begin, err), expired(ctx, cmp.Or(failed.addr, addr), time.Since(begin), cmp.Or(failed.err, err)))
 		}
-		ended := code == codes.DeadlineExceeded || code == codes.Canceled // without a response
-		// A metaserver's later response replaces its earlier one, whose advice may no longer apply.
-		hidesReason := last != nil && addr != from && why(last) != "" && why(err) == ""
-		if last == nil || (!ended && !hidesReason) {
-			from, last = addr, err
+		failed.record(addr, err)
+
+		// A call that waits on purpose can time out at a healthy metaserver, so it stays with that one.
+		waitedOut := code == codes.DeadlineExceeded && waits(args)
+		redirected := !waitedOut && f.c.redirect(addr, err)
+		if pause := failed.nextPause(redirected); pause > 0 && sleep(ctx, pause) != nil {
+			return cmp.Or(f.c.unfinished(addr, begin, err), expired(ctx, failed.addr, time.Since(begin), failed.err))
 		}
-		doubt = doubt || code == codes.Unavailable || ended
-		if !(code == codes.DeadlineExceeded && waits(args)) && f.c.redirect(addr, err) && hops < hopsMax {
-			hops++
-			continue
-		}
-		hops = 0
-		if sleep(ctx, pause) != nil {
-			return cmp.Or(f.c.unfinished(addr, begin, err), expired(ctx, from, time.Since(begin), last))
-		}
-		pause = min(2*pause, pauseMax)
 	}
 }
 
