@@ -255,7 +255,7 @@ func (a *audit) examine(s *setLoad) []*repair {
 	removals := len(out)
 	for i, v := range a.order(s, voters) {
 		switch rule, kind := misplaced(s, v, voters[i+1:]); {
-		case a.gone(s, v):
+		case a.whyGone(s, v) != notGone:
 			add(RuleReplicas, KindRecover, v.Peer, urgency())
 		case !v.live && rule != 0:
 			add(RuleReplicas, kind, v.Peer, urgency())
@@ -312,7 +312,7 @@ func (a *audit) order(s *setLoad, voters []voter) []voter {
 		switch op := s.Record.Op; {
 		case op != nil && !op.Last().Abort && op.Last().OldPeer == v.ID:
 			r.class = 5
-		case a.gone(s, v):
+		case a.whyGone(s, v) != notGone:
 			r.class = 4
 		case !v.live:
 			r.class = 3
@@ -458,32 +458,4 @@ func (d *diskLoad) inPlace(s *CopysetState, reserved int64) (growth int64, ok bo
 		growth = max(int64(s.Bytes)-int64(rep.Bytes), 0)
 	}
 	return growth, growth <= max(int64(d.Capacity)-int64(d.peak)-reserved, 0)
-}
-
-// gone reports whether a voter must be replaced because its replica is lost.
-func (l *loads) gone(s *setLoad, m voter) bool {
-	srv := m.disk
-	if m.live && srv.DiskError == "" {
-		return false
-	}
-	rep := s.Reports[m.Chunkserver]
-	switch {
-	case srv == nil || srv.Successor != 0:
-		return true
-	case !srv.Up:
-		// A disk agent stops the chunkserver of a failed disk to mount it again, which takes only seconds if the drive works.
-		staysFailed := srv.DiskError != "" && srv.Down > failingMax
-		overdue := l.c.Limits.RecoverAfter > 0 && (srv.Down > l.c.Limits.RecoverAfter || staysFailed)
-		// A copyset that has lost another replica cannot afford to wait for planned work.
-		lost := func(o voter) bool { return (o.disk == nil || !o.disk.Expected) && l.gone(s, o) }
-		return overdue && (!srv.Expected || slices.ContainsFunc(s.voters, lost))
-	case srv.DiskError != "":
-		// The chunkserver itself reports that the entire disk is unusable. Only a stalled disk may recover.
-		return srv.Disk.Stalled == 0 || srv.Disk.Stalled >= failingMax
-	case rep == nil:
-		return m.Seen && s.lost(m.Chunkserver) || !m.Seen && !s.Record.founding()
-	case rep.Peer != m.ID:
-		return m.Seen && s.lost(m.Chunkserver) || s.Leader != nil
-	}
-	return s.failed(m.Chunkserver) || m.Seen && s.lost(m.Chunkserver)
 }
