@@ -22,6 +22,9 @@ const (
 	Critical Severity = "critical"
 )
 
+// NoText is the PlainText of an alarm whose incident needs only a title and an impact.
+const NoText = "-"
+
 // Kind describes one kind of alarm.
 type Kind struct {
 	// ID never changes: programs match it.
@@ -31,6 +34,15 @@ type Kind struct {
 	Title string
 	// Text and Remedy are complete sentences, with {name} placeholders for values.
 	Text, Remedy string
+	// PlainTitle replaces Title in an incident that the alarm causes, and PlainPlural does so if there are several names.
+	// Both may be empty. They begin with a small letter, because they may be the second half of a title. They can have one
+	// placeholder for the names in all such alarms: {machines}, {disks}, {diskIDs}, {gateways}, {hosts}, {pools},
+	// {volumes} or {repositories}.
+	PlainTitle, PlainPlural string
+	// PlainText, unless empty, replaces Text in an incident. It is for a Text that names internals or says too much.
+	PlainText string
+	// Impact is a sentence about what the condition means for hosts, if that does not depend on the cluster's state.
+	Impact string
 	// Metric is the PromQL expression of an alarm that no metaserver can raise. It is empty for all others.
 	Metric string
 	// steps are Remedy with its commands. The pointer keeps a Kind comparable, and is nil in one that is not in the table.

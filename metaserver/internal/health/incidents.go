@@ -16,7 +16,7 @@ import (
 )
 
 // An incident is one cause with its consequences. incidents_causes.go says which alarms follow from which,
-// incidents_titles.go which causes count as one and what they are called, and incidents_impact.go what they mean for hosts.
+// incidents_titles.go which causes count as one, and incidents_impact.go what they mean for hosts.
 // incidents_text.go has their details, and incidents_io.go decides whether I/O continues.
 //
 // Invariants:

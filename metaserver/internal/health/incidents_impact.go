@@ -24,20 +24,6 @@ var outageAlarms = kinds{
 	alarm.EtcdSilent, alarm.Silent, alarm.DiskMissing, alarm.DiskUnused, alarm.DriveFailing, alarm.DriveWorn, alarm.NoTakeover,
 }
 
-// fixedImpacts are the impacts that need no names.
-var fixedImpacts = []struct {
-	kind *alarm.Kind
-	text string
-}{
-	{alarm.GatewayCutOff, "Hosts without a path through another gateway have to wait."},
-	{alarm.BlocksDamaged, "Reads of the damaged blocks fail."},
-	{alarm.CopysetsOversized, "As the volumes grow, some disks fill before the others, and a rebuild may find no disk with enough space."},
-	{alarm.RepositoryUnreachable, "Its backups, restores and standbys make no progress."},
-	{alarm.NoWorker, "Backups, restores and standbys wait."},
-	{alarm.BackupFailing, "Changes since the last backup are not backed up."},
-	{alarm.BackupOverdue, "Changes since the last backup are not backed up."},
-}
-
 // impact collects what an incident means for hosts.
 type impact struct {
 	*grouping
@@ -59,9 +45,9 @@ func (g *grouping) addImpact(out *metav1.Incident, alarms alarmList) {
 	x.addFull()
 	x.addWeakened()
 	x.addOtherPaths()
-	for _, fixed := range fixedImpacts {
-		if alarms.has(fixed.kind) {
-			x.say(fixed.text)
+	for _, kind := range alarm.All {
+		if kind.Impact != "" && alarms.has(kind) {
+			x.say(kind.Impact)
 		}
 	}
 	out.Impact = strings.Join(slices.Compact(x.sentences), " ")

@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/token"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -65,6 +66,27 @@ func TestIncidentsArePlain(t *testing.T) {
 			t.Errorf("%s: %q names internals", at, text)
 		}
 	})
+}
+
+// TestPlainTitles checks the titles in the table that TestIncidentsArePlain does not see: the plural forms, and those of
+// the kinds that share a clause.
+func TestPlainTitles(t *testing.T) {
+	for _, kind := range alarm.All {
+		singular := placeholder.FindAllString(kind.PlainTitle, -1)
+		if len(singular) > 1 || len(singular) == 1 && titleNames[singular[0]] == nil {
+			t.Errorf("%s: the title %q has the placeholders %q", kind.ID, kind.PlainTitle, singular)
+		}
+		if p := kind.PlainPlural; p != "" && (!slices.Equal(placeholder.FindAllString(p, -1), singular) || apistate.Internal(p) != "") {
+			t.Errorf("%s: the plural %q does not fit %q", kind.ID, p, kind.PlainTitle)
+		}
+	}
+	for _, f := range families {
+		for _, kind := range f.kinds[1:] {
+			if first := f.kinds[0]; f.title == nil && (kind.PlainTitle != first.PlainTitle || kind.PlainPlural != first.PlainPlural) {
+				t.Errorf("%s and %s share a clause, but not their titles", first.ID, kind.ID)
+			}
+		}
+	}
 }
 
 // TestIncidentQuotesOneShortCause: the alarms keep the whole errors.

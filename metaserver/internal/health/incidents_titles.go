@@ -18,104 +18,55 @@ import (
 // titleNamesMax bounds the names in a title.
 const titleNamesMax = 3
 
-// family is some kinds of causes with a common title.
+// family is some kinds of causes that can count as one, or whose title depends on the state of the cluster.
 type family struct {
 	kinds kinds
 	// only restricts the family to some alarms of those kinds. It may be nil.
 	only func(*grouping, *alarmNode) bool
 	// key is the same for the causes that are one incident. If it is nil, each is an incident of its own.
 	key func(*grouping, *alarmNode) string
-	// title begins with a small letter, because it may be the second half of one.
+	// title replaces the title in the table of alarms, and also begins with a small letter. It may be nil.
 	title func(*grouping, alarmList) string
 }
 
 var spaceAlarms = kinds{alarm.DiskFull, alarm.DiskNearlyFull, alarm.DiskFilling}
 
-// families are tried in this order. A cause without a family has the title of its alarm.
+// families are tried in this order. A cause without a family is an incident of its own.
 var families = []family{
-	{kinds: kinds{alarm.MachineDown}, key: together, title: naming("machine", "machine %s is down", "machines %s are down")},
-	{kinds: kinds{alarm.Maintenance}, title: naming("machine", "machine %s is in maintenance", "machines %s are in maintenance")},
-	{kinds: kinds{alarm.DaemonFailing}, only: isDiskDaemon, title: byDiskID("disk %s does not start", "disks %s do not start")},
-	{kinds: kinds{alarm.DaemonFailing}, title: naming("machine", "a daemon on %s keeps failing", "daemons on %s keep failing")},
-	{kinds: kinds{alarm.SystemDiskFull, alarm.SystemDiskFilling}, key: together, title: naming("machine",
-		"the system disk of %s is running out of space", "the system disks of %s are running out of space")},
+	{kinds: kinds{alarm.MachineDown}, key: together},
+	{kinds: kinds{alarm.DaemonFailing}, only: isDiskDaemon, title: naming("disk {diskIDs} does not start", "disks {diskIDs} do not start")},
+	{kinds: kinds{alarm.SystemDiskFull, alarm.SystemDiskFilling}, key: together},
 
-	{kinds: kinds{alarm.ChunkserverDown}, key: machineOf, title: naming("chunkserver", "disk %s is offline", "disks %s are offline")},
-	{kinds: kinds{alarm.DiskFailed}, key: machineOf, title: byDiskID("disk %s has failed", "disks %s have failed")},
-	{kinds: kinds{alarm.DiskMissing}, key: machineOf, title: byDiskID("disk %s is missing", "disks %s are missing")},
-	{kinds: kinds{alarm.DiskUnused}, title: byDiskID("disk %s is plugged in, but not in use", "disks %s are plugged in, but not in use")},
-	{kinds: kinds{alarm.DriveFailing}, title: byDiskID("disk %s is failing", "disks %s are failing")},
-	{kinds: kinds{alarm.DriveWorn}, title: byDiskID("disk %s is worn", "disks %s are worn")},
-	{kinds: kinds{alarm.DiskSlow}, key: machineOf, title: naming("chunkserver", "disk %s is slow", "disks %s are slow")},
-	{kinds: kinds{alarm.ChunkserverReplaced}, title: naming("chunkserver", "disk %s has lost its data", "disks %s have lost their data")},
+	{kinds: kinds{alarm.ChunkserverDown}, key: machineOf},
+	{kinds: kinds{alarm.DiskFailed}, key: machineOf},
+	{kinds: kinds{alarm.DiskMissing}, key: machineOf},
+	{kinds: kinds{alarm.DiskSlow}, key: machineOf},
 	{kinds: spaceAlarms, key: poolOf, title: (*grouping).spaceTitle},
-	{kinds: kinds{alarm.CopysetsOversized}, title: naming("pool", "some volumes of pool %s have outgrown their placement", "")},
-	{kinds: kinds{alarm.BlocksDamaged}, key: together, title: naming("chunkserver", "disk %s has damaged blocks", "disks %s have damaged blocks")},
-	{kinds: kinds{alarm.ReplicaKept}, key: together, title: naming("chunkserver", "disk %s keeps old replicas", "disks %s keep old replicas")},
-	{kinds: kinds{alarm.IndexDamaged}, title: naming("chunkserver", "the index of disk %s is damaged", "")},
-	{kinds: kinds{alarm.Draining}, key: machineOf, title: naming("chunkserver", "disk %s is being drained", "disks %s are being drained")},
-	{kinds: kinds{alarm.DrainStuck}, key: machineOf, title: naming("chunkserver", "the drain of disk %s is stuck", "the drains of disks %s are stuck")},
+	{kinds: kinds{alarm.BlocksDamaged}, key: together},
+	{kinds: kinds{alarm.ReplicaKept}, key: together},
+	{kinds: kinds{alarm.Draining}, key: machineOf},
+	{kinds: kinds{alarm.DrainStuck}, key: machineOf},
 	{kinds: clockAlarms, key: together, title: (*grouping).clocksTitle},
 
 	{kinds: kinds{alarm.NetworkFault}, key: together, title: (*grouping).networkFaultTitle},
 	{kinds: kinds{alarm.Unreached, alarm.Silent, alarm.GatewayCutOff}, key: together, title: (*grouping).networkTitle},
-	{kinds: kinds{alarm.GatewayDown, alarm.PortalDown}, only: lacksLink, key: together, title: naming("gateway",
-		"gateway %s has lost a link to the hosts' network", "gateways %s have lost links to the hosts' network")},
-	{kinds: kinds{alarm.GatewayDown}, title: naming("gateway", "gateway %s is down", "gateways %s are down")},
-	{kinds: kinds{alarm.HostWithoutPath}, key: together, title: naming("initiator", "host %s has lost its last path", "hosts %s have lost their last paths")},
-	{kinds: kinds{alarm.PathLost}, key: together, title: naming("initiator", "host %s has lost a path", "hosts %s have lost paths")},
-	{kinds: kinds{alarm.LoginRefused}, key: together, title: naming("initiator", "host %s cannot log in", "hosts %s cannot log in")},
-
-	{kinds: kinds{alarm.VolumeSalvaged}, title: saying("salvaged volumes need to be accepted")},
-	{kinds: kinds{alarm.VolumeLostBlocks}, key: together, title: saying("a salvage has lost blocks")},
 	{
-		kinds: kinds{
-			alarm.VolumeDoubted, alarm.VolumeGone, alarm.VolumeTruncated, alarm.VolumeUnreconciled, alarm.VolumeUnrecorded, alarm.ImportUnknown, alarm.Strays,
-			alarm.DeletionUnknown,
-		},
-		key: together, title: saying("the restored metadata is older than the data on the disks"),
+		kinds: kinds{alarm.GatewayDown, alarm.PortalDown}, only: lacksLink, key: together,
+		title: naming(alarm.PortalDown.PlainTitle, alarm.PortalDown.PlainPlural),
 	},
-	{kinds: kinds{alarm.VolumeWaits}, key: together, title: saying("the data of some volumes is unavailable")},
-	{kinds: kinds{alarm.RepositoryUnreachable}, title: naming("repository", "repository %s cannot be accessed", "")},
-	{kinds: kinds{alarm.BackupFailing}, title: naming("volume", "the backups of volume %s are failing", "the backups of volumes %s are failing")},
-	{kinds: kinds{alarm.BackupOverdue}, title: naming("volume", "the backup of volume %s is overdue", "the backup of volumes %s is overdue")},
-	{kinds: kinds{alarm.MetaserverDown}, title: naming("machine", "the metadata service on %s is down", "")},
-	{kinds: kinds{alarm.CertificateEnds}, title: naming("machine", "the certificate of %s expires soon", "")},
-	{kinds: kinds{alarm.CertificateEnded}, title: naming("machine", "the certificate of %s is no longer valid", "")},
-	{kinds: kinds{alarm.MachineConfig}, title: naming("machine", "the configuration file of %s is invalid", "")},
-	{kinds: kinds{alarm.EtcdSilent}, key: together, title: saying("a copy of the cluster's metadata is not responding")},
-	{kinds: kinds{alarm.EtcdSlow}, key: together, title: saying("the disk with the cluster's metadata is slow")},
-	{kinds: kinds{alarm.EtcdFilling}, key: together, title: saying("the metadata store is nearly full")},
-}
+	{kinds: kinds{alarm.HostWithoutPath}, key: together},
+	{kinds: kinds{alarm.PathLost}, key: together},
+	{kinds: kinds{alarm.LoginRefused}, key: together},
 
-// plainTitles replace the titles of alarms that name internals, where those are the cause of an incident.
-var plainTitles = map[string]string{
-	alarm.NoChunkservers.ID:   "the cluster has no disks",
-	alarm.NoCopysets.ID:       "the cluster has too few disks to store volumes",
-	alarm.NoQuorum.ID:         "too few replicas of some data are available",
-	alarm.CommandsWait.ID:     "commands are not completing, and the cause is not known",
-	alarm.SalvageRunning.ID:   "a salvage is running",
-	alarm.Degraded.ID:         "some data has too few replicas",
-	alarm.ZoneShared.ID:       "some data has several replicas in one zone",
-	alarm.WrongPool.ID:        "some data has replicas outside its pool",
-	alarm.Surplus.ID:          "some data has more replicas than its pool should have",
-	alarm.MoveWaits.ID:        "a replica move is waiting for a disk that is offline",
-	alarm.TargetUntold.ID:     "an access revocation has not reached all disks",
-	alarm.AccessLate.ID:       "an access revocation has not reached all disks",
-	alarm.AccessWaits.ID:      "an access revocation is waiting for disks",
-	alarm.DeletionWaits.ID:    "a volume deletion is waiting for disks",
-	alarm.EtcdRefuses.ID:      "the metadata store is not accepting changes",
-	alarm.EtcdNotRedundant.ID: "the metadata has fewer than three copies",
-	alarm.EtcdDenied.ID:       "the metadata store cannot be compacted",
-	alarm.EtcdFull.ID:         "the metadata store is full",
-
-	alarm.PoolBelowSetting.ID:    "a pool has fewer replicas than the setting for new pools",
-	alarm.ListLacks.ID:           "daemons are not configured with every metadata service",
-	alarm.ListLacksActive.ID:     "daemons are not configured with the active metadata service",
-	alarm.Young.ID:               "the metadata service has just started or moved",
-	alarm.Hindered.ID:            "a standby metadata service cannot take over",
-	alarm.StandbyUncertified.ID:  "a standby metadata service has no certificate",
-	alarm.LostSecretsAccepted.ID: "a metadata service accepts the loss of all secrets",
+	{kinds: kinds{alarm.VolumeLostBlocks}, key: together},
+	{key: together, kinds: kinds{
+		alarm.VolumeDoubted, alarm.VolumeGone, alarm.VolumeTruncated, alarm.VolumeUnreconciled, alarm.VolumeUnrecorded, alarm.ImportUnknown, alarm.Strays,
+		alarm.DeletionUnknown,
+	}},
+	{kinds: kinds{alarm.VolumeWaits}, key: together},
+	{kinds: kinds{alarm.EtcdSilent}, key: together},
+	{kinds: kinds{alarm.EtcdSlow}, key: together},
+	{kinds: kinds{alarm.EtcdFilling}, key: together},
 }
 
 func together(*grouping, *alarmNode) string { return "" }
@@ -142,41 +93,64 @@ func (g *grouping) familyOf(a *alarmNode) *family {
 	return nil
 }
 
-// title names the causes of an incident.
+// title names the causes of an incident. Those of one family, or else of one kind, share a clause.
 func (g *grouping) title(causes alarmList) string {
-	var clauses []string
-	members := map[*family]alarmList{}
-	for _, a := range causes {
-		f := g.familyOf(a)
-		members[f] = append(members[f], a)
+	type clause struct {
+		family *family
+		kind   *alarm.Kind
 	}
+	var order []clause
+	members := map[clause]alarmList{}
 	for _, a := range causes {
-		switch f := g.familyOf(a); {
-		case f == nil:
-			clauses = append(clauses, cmp.Or(plainTitles[a.GetId()], uncapital(a.GetTitle())))
-		case members[f][0] == a:
-			clauses = append(clauses, f.title(g, members[f]))
+		c := clause{family: g.familyOf(a)}
+		if c.family == nil {
+			c.kind = a.raised.Kind
 		}
+		if members[c] == nil {
+			order = append(order, c)
+		}
+		members[c] = append(members[c], a)
+	}
+
+	var clauses []string
+	for _, c := range order {
+		kind := members[c][0].raised.Kind
+		title := naming(cmp.Or(kind.PlainTitle, uncapital(kind.Title)), kind.PlainPlural)
+		if c.family != nil && c.family.title != nil {
+			title = c.family.title
+		}
+		clauses = append(clauses, title(g, members[c]))
 	}
 	return capital(strings.Join(slices.Compact(clauses), ", and "))
 }
 
-func saying(title string) func(*grouping, alarmList) string {
-	return func(*grouping, alarmList) string { return title }
+// naming returns a title that fills in a placeholder, as described at alarm.Kind.PlainTitle.
+func naming(singular, plural string) func(*grouping, alarmList) string {
+	return func(g *grouping, causes alarmList) string {
+		for placeholder, list := range titleNames {
+			if strings.Contains(singular, placeholder) {
+				names := list(g, causes)
+				return strings.Replace(one(len(names), singular, cmp.Or(plural, singular)), placeholder, enumerate(names, titleNamesMax), 1)
+			}
+		}
+		return singular
+	}
 }
 
-// naming returns a title with the names of the causes' objects of one kind. plural may be empty if there is only ever one.
-func naming(object, singular, plural string) func(*grouping, alarmList) string {
-	return func(g *grouping, causes alarmList) string {
-		names := causes.names(object)
-		switch object {
-		case "chunkserver":
-			names = g.diskTitles(g.chunkserversOf(causes))
-		case "initiator":
-			names = g.readable(names)
-		}
-		return fmt.Sprintf(one(len(names), singular, cmp.Or(plural, singular)), enumerate(names, titleNamesMax))
-	}
+// titleNames has the names for each placeholder of a title.
+var titleNames = map[string]func(*grouping, alarmList) []string{
+	"{machines}":     objectNames("machine"),
+	"{gateways}":     objectNames("gateway"),
+	"{pools}":        objectNames("pool"),
+	"{volumes}":      objectNames("volume"),
+	"{repositories}": objectNames("repository"),
+	"{hosts}":        func(g *grouping, causes alarmList) []string { return g.readable(causes.names("initiator")) },
+	"{disks}":        func(g *grouping, causes alarmList) []string { return g.diskTitles(g.chunkserversOf(causes)) },
+	"{diskIDs}":      (*grouping).diskIDs,
+}
+
+func objectNames(kind string) func(*grouping, alarmList) []string {
+	return func(_ *grouping, causes alarmList) []string { return causes.names(kind) }
 }
 
 // enumerate formats names as "a, b and c", or as "a, b and 3 more" if there are more than limit.

@@ -138,15 +138,12 @@ func (p *cluster) agentNotes(out *metav1.ClusterStatusReply, version string) {
 	}
 }
 
-// byDiskID returns a title that names the causes' disks as "3 of m2", by the id that the commands take.
-func byDiskID(singular, plural string) func(*grouping, alarmList) string {
-	return func(g *grouping, causes alarmList) string {
-		var names []string
-		for _, id := range g.chunkserversOf(causes) {
-			names = append(names, g.diskOfMachine(id))
-		}
-		return fmt.Sprintf(one(len(names), singular, cmp.Or(plural, singular)), enumerate(names, titleNamesMax))
+// diskIDs names the causes' disks as "3 of m2", by the id that the commands take.
+func (g *grouping) diskIDs(causes alarmList) (names []string) {
+	for _, id := range g.chunkserversOf(causes) {
+		names = append(names, g.diskOfMachine(id))
 	}
+	return names
 }
 
 func (p *cluster) diskOfMachine(id layout.ChunkserverID) string {
