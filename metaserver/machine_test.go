@@ -5,9 +5,11 @@ import (
 	"testing"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testetcd"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // TestReportMachine: only a machine reports, only about itself, and nothing that it says reaches a screen or the audit log as it is.
@@ -42,5 +44,33 @@ func TestReportMachine(t *testing.T) {
 		}
 		_, err = second.ReportMachine(t.Context(), q)
 		wantCode(t, err, codes.ResourceExhausted, "the limit is 256")
+	})
+}
+
+// TestMachineLoad: the statistics have the load of the machines that report one, except for a user with a prefix.
+func TestMachineLoad(t *testing.T) {
+	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
+		d, dir := trusting(t)
+		root := found(t, d, dir)
+		id, _ := machineOf(t, root, "second", "gateway")
+		client := dialAs(t, id, d.address)
+		figures := func(role, prefix string) []*metav1.MachineFigures {
+			user := must(root.CreateUser(t.Context(), &metav1.CreateUserRequest{Name: role, Role: role, Prefix: prefix, Replace: true}))(t)
+			admin := dialAs(t, trust.User(must(trust.ParseInvitation(user.GetInvitation()))(t)), d.address).Admin()
+			return must(admin.ShowFigures(t.Context(), &metav1.ShowFiguresRequest{}))(t).GetMachines()
+		}
+		load := &metav1.MachineLoad{Cpus: 4, CpuBusyPercent: 300, MemoryBytes: 8, MemoryUsedBytes: 9, SentBytesPerSecond: 7}
+		must(client.Trust().ReportMachine(t.Context(), &metav1.ReportMachineRequest{Load: load}))(t)
+		load.CpuBusyPercent, load.MemoryUsedBytes = 100, 8
+		if got := figures("viewer", ""); len(got) != 1 || !proto.Equal(got[0], &metav1.MachineFigures{Id: id.Machine().ID, Name: "second", Load: load}) {
+			t.Errorf("a viewer gets %v", got)
+		}
+		if got := figures("operator", "team-"); len(got) > 0 {
+			t.Errorf("a user with a prefix gets %v", got)
+		}
+		must(client.Trust().ReportMachine(t.Context(), &metav1.ReportMachineRequest{}))(t)
+		if got := figures("viewer", ""); len(got) > 0 {
+			t.Errorf("after a report without a load: %v", got)
+		}
 	})
 }

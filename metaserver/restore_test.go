@@ -73,6 +73,7 @@ func listed(t *testing.T, admin metav1.AdminClient) string {
 		v.Allocated = 0
 		v.AllocatedUnknown = false
 		v.Stalled = ""
+		v.Degraded = false
 		v.Reconciling = false
 	}
 	targets := must(admin.ListTargets(t.Context(), &metav1.ListTargetsRequest{}))(t)

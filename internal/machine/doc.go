@@ -41,6 +41,7 @@
 //	order.go upgrade.go                     orders, and the one to stop; the one to upgrade
 //	installed.go exec.go                    the installed binary; re-executing into it
 //	report.go etcd.go                       the connection to the cluster; the member of the built-in etcd
+//	space.go meter.go                       the system disks' space; the use of CPU, memory and network
 //	copy.go                                 recognizing a cloned system disk
 //	files.go                                a daemon's files for "ashlar cluster report"
 //	adopt.go user.go                        the configuration for daemons that were started by hand; dropping root

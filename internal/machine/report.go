@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -146,6 +147,7 @@ func (s *supervisor) sendReports(ctx context.Context, cluster metav1.TrustClient
 	defer files.wg.Wait()
 	probes := &prober.Prober{Dial: network.Dial}
 	defer probes.Wait()
+	meter := &loadMeter{root: os.DirFS("/")}
 	for pause := tickEvery; ctx.Err() == nil; pause = reportEvery {
 		select {
 		case <-ctx.Done():
@@ -158,6 +160,7 @@ func (s *supervisor) sendReports(ctx context.Context, cluster metav1.TrustClient
 		}
 		report := proto.CloneOf(state.report)
 		report.SystemDisks = systemDisks(dirs...)
+		report.Load = meter.measure(time.Now())
 		report.Probes = probes.Take()
 		call, cancel := context.WithTimeout(ctx, reportMax)
 		var from peer.Peer

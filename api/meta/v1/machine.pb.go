@@ -52,7 +52,9 @@ type ReportMachineRequest struct {
 	// system_disks are the file systems with the machine's keys and its etcd member.
 	SystemDisks []*SystemDisk `protobuf:"bytes,250,rep,name=system_disks,json=systemDisks,proto3" json:"system_disks,omitempty"`
 	// probes are the results of the probes that have ended since the previous report.
-	Probes        []*ProbeResult `protobuf:"bytes,300,rep,name=probes,proto3" json:"probes,omitempty"`
+	Probes []*ProbeResult `protobuf:"bytes,300,rep,name=probes,proto3" json:"probes,omitempty"`
+	// load is unset in the first 2 s of a supervisor, and in releases up to 0.5.0.
+	Load          *MachineLoad `protobuf:"bytes,301,opt,name=load,proto3" json:"load,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -167,6 +169,13 @@ func (x *ReportMachineRequest) GetSystemDisks() []*SystemDisk {
 func (x *ReportMachineRequest) GetProbes() []*ProbeResult {
 	if x != nil {
 		return x.Probes
+	}
+	return nil
+}
+
+func (x *ReportMachineRequest) GetLoad() *MachineLoad {
+	if x != nil {
+		return x.Load
 	}
 	return nil
 }
@@ -998,7 +1007,7 @@ var File_api_meta_v1_machine_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\n" +
-	"\x19api/meta/v1/machine.proto\x12\x0eashlar.meta.v1\x1a\x16api/meta/v1/disk.proto\x1a\x16api/meta/v1/etcd.proto\x1a\x17api/meta/v1/order.proto\x1a\x18api/meta/v1/report.proto\"\x86\x04\n" +
+	"\x19api/meta/v1/machine.proto\x12\x0eashlar.meta.v1\x1a\x16api/meta/v1/disk.proto\x1a\x16api/meta/v1/etcd.proto\x1a\x17api/meta/v1/order.proto\x1a\x18api/meta/v1/report.proto\x1a\x17api/meta/v1/watch.proto\"\xb8\x04\n" +
 	"\x14ReportMachineRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\x18\n" +
@@ -1012,7 +1021,8 @@ const file_api_meta_v1_machine_proto_rawDesc = "" +
 	"\x05order\x18\xc9\x01 \x01(\v2\x1b.ashlar.meta.v1.OrderStatusR\x05order\x12\x11\n" +
 	"\x03run\x18\xca\x01 \x01(\tR\x03run\x12>\n" +
 	"\fsystem_disks\x18\xfa\x01 \x03(\v2\x1a.ashlar.meta.v1.SystemDiskR\vsystemDisks\x124\n" +
-	"\x06probes\x18\xac\x02 \x03(\v2\x1b.ashlar.meta.v1.ProbeResultR\x06probes\"A\n" +
+	"\x06probes\x18\xac\x02 \x03(\v2\x1b.ashlar.meta.v1.ProbeResultR\x06probes\x120\n" +
+	"\x04load\x18\xad\x02 \x01(\v2\x1b.ashlar.meta.v1.MachineLoadR\x04load\"A\n" +
 	"\vProbeTarget\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"l\n" +
@@ -1105,10 +1115,11 @@ var file_api_meta_v1_machine_proto_goTypes = []any{
 	(*EtcdOffer)(nil),               // 11: ashlar.meta.v1.EtcdOffer
 	(*InstalledBinary)(nil),         // 12: ashlar.meta.v1.InstalledBinary
 	(*OrderStatus)(nil),             // 13: ashlar.meta.v1.OrderStatus
-	(*MachineOrder)(nil),            // 14: ashlar.meta.v1.MachineOrder
-	(*WantedFiles)(nil),             // 15: ashlar.meta.v1.WantedFiles
-	(*GatewayHandover)(nil),         // 16: ashlar.meta.v1.GatewayHandover
-	(*DiskLocation)(nil),            // 17: ashlar.meta.v1.DiskLocation
+	(*MachineLoad)(nil),             // 14: ashlar.meta.v1.MachineLoad
+	(*MachineOrder)(nil),            // 15: ashlar.meta.v1.MachineOrder
+	(*WantedFiles)(nil),             // 16: ashlar.meta.v1.WantedFiles
+	(*GatewayHandover)(nil),         // 17: ashlar.meta.v1.GatewayHandover
+	(*DiskLocation)(nil),            // 18: ashlar.meta.v1.DiskLocation
 }
 var file_api_meta_v1_machine_proto_depIdxs = []int32{
 	5,  // 0: ashlar.meta.v1.ReportMachineRequest.daemons:type_name -> ashlar.meta.v1.DaemonStatus
@@ -1117,16 +1128,17 @@ var file_api_meta_v1_machine_proto_depIdxs = []int32{
 	13, // 3: ashlar.meta.v1.ReportMachineRequest.order:type_name -> ashlar.meta.v1.OrderStatus
 	3,  // 4: ashlar.meta.v1.ReportMachineRequest.system_disks:type_name -> ashlar.meta.v1.SystemDisk
 	2,  // 5: ashlar.meta.v1.ReportMachineRequest.probes:type_name -> ashlar.meta.v1.ProbeResult
-	14, // 6: ashlar.meta.v1.ReportMachineReply.order:type_name -> ashlar.meta.v1.MachineOrder
-	15, // 7: ashlar.meta.v1.ReportMachineReply.wanted:type_name -> ashlar.meta.v1.WantedFiles
-	1,  // 8: ashlar.meta.v1.ReportMachineReply.probes:type_name -> ashlar.meta.v1.ProbeTarget
-	16, // 9: ashlar.meta.v1.DaemonStatus.handover:type_name -> ashlar.meta.v1.GatewayHandover
-	17, // 10: ashlar.meta.v1.MachineDisk.location:type_name -> ashlar.meta.v1.DiskLocation
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	14, // 6: ashlar.meta.v1.ReportMachineRequest.load:type_name -> ashlar.meta.v1.MachineLoad
+	15, // 7: ashlar.meta.v1.ReportMachineReply.order:type_name -> ashlar.meta.v1.MachineOrder
+	16, // 8: ashlar.meta.v1.ReportMachineReply.wanted:type_name -> ashlar.meta.v1.WantedFiles
+	1,  // 9: ashlar.meta.v1.ReportMachineReply.probes:type_name -> ashlar.meta.v1.ProbeTarget
+	17, // 10: ashlar.meta.v1.DaemonStatus.handover:type_name -> ashlar.meta.v1.GatewayHandover
+	18, // 11: ashlar.meta.v1.MachineDisk.location:type_name -> ashlar.meta.v1.DiskLocation
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_machine_proto_init() }
@@ -1138,6 +1150,7 @@ func file_api_meta_v1_machine_proto_init() {
 	file_api_meta_v1_etcd_proto_init()
 	file_api_meta_v1_order_proto_init()
 	file_api_meta_v1_report_proto_init()
+	file_api_meta_v1_watch_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -476,6 +476,9 @@ type Volume struct {
 	Lost *LostBlocks `protobuf:"bytes,85,opt,name=lost,proto3" json:"lost,omitempty"`
 	// one_copy_since_unix_ms is as in Pool, for the copysets of the volume.
 	OneCopySinceUnixMs int64 `protobuf:"varint,900,opt,name=one_copy_since_unix_ms,json=oneCopySinceUnixMs,proto3" json:"one_copy_since_unix_ms,omitempty"`
+	// degraded means that a copyset of the volume is among ClusterStatusReply.copysets_degraded: it serves I/O with fewer
+	// working and current replicas than its pool asks for. Releases up to 0.5.0 leave it false.
+	Degraded bool `protobuf:"varint,901,opt,name=degraded,proto3" json:"degraded,omitempty"`
 	// limit is absent if the volume has no I/O limit and the default weight. Otherwise its burst_ms and weight are set.
 	Limit *VolumeLimit `protobuf:"bytes,100,opt,name=limit,proto3" json:"limit,omitempty"`
 	// limited is the fraction of the last second, from 0 to 1, during which commands waited for the limit. For several
@@ -770,6 +773,13 @@ func (x *Volume) GetOneCopySinceUnixMs() int64 {
 		return x.OneCopySinceUnixMs
 	}
 	return 0
+}
+
+func (x *Volume) GetDegraded() bool {
+	if x != nil {
+		return x.Degraded
+	}
+	return false
 }
 
 func (x *Volume) GetLimit() *VolumeLimit {
@@ -10344,7 +10354,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rmetadata_copy\x18\x8d\x06 \x01(\tR\fmetadataCopy\"2\n" +
 	"\x06Advice\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\xaa\x0e\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xc7\x0e\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -10381,7 +10391,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bwithheld\x18Q \x01(\bR\bwithheld\x12\x19\n" +
 	"\bdata_end\x18+ \x01(\x04R\adataEnd\x12.\n" +
 	"\x04lost\x18U \x01(\v2\x1a.ashlar.meta.v1.LostBlocksR\x04lost\x123\n" +
-	"\x16one_copy_since_unix_ms\x18\x84\a \x01(\x03R\x12oneCopySinceUnixMs\x121\n" +
+	"\x16one_copy_since_unix_ms\x18\x84\a \x01(\x03R\x12oneCopySinceUnixMs\x12\x1b\n" +
+	"\bdegraded\x18\x85\a \x01(\bR\bdegraded\x121\n" +
 	"\x05limit\x18d \x01(\v2\x1b.ashlar.meta.v1.VolumeLimitR\x05limit\x12\x18\n" +
 	"\alimited\x18e \x01(\x01R\alimited\x127\n" +
 	"\abackups\x18\xfa\x01 \x03(\v2\x1c.ashlar.meta.v1.BackupStatusR\abackups\x124\n" +

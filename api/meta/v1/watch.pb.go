@@ -1169,7 +1169,10 @@ type ShowFiguresReply struct {
 	// disks has one entry for each chunkserver, sorted by id. It is empty if a volume was requested.
 	Disks []*NamedFigures `protobuf:"bytes,3,rep,name=disks,proto3" json:"disks,omitempty"`
 	// total is the sum of the volumes.
-	Total         *Figures `protobuf:"bytes,4,opt,name=total,proto3" json:"total,omitempty"`
+	Total *Figures `protobuf:"bytes,4,opt,name=total,proto3" json:"total,omitempty"`
+	// machines has the machines that have reported their load recently, sorted by name. It is empty if a volume was
+	// requested, and in releases up to 0.5.0.
+	Machines      []*MachineFigures `protobuf:"bytes,5,rep,name=machines,proto3" json:"machines,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1232,6 +1235,184 @@ func (x *ShowFiguresReply) GetTotal() *Figures {
 	return nil
 }
 
+func (x *ShowFiguresReply) GetMachines() []*MachineFigures {
+	if x != nil {
+		return x.Machines
+	}
+	return nil
+}
+
+// MachineFigures is the load of one machine.
+type MachineFigures struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// id and name are as in Machine.
+	Id   string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// load is what the machine has reported last.
+	Load          *MachineLoad `protobuf:"bytes,3,opt,name=load,proto3" json:"load,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MachineFigures) Reset() {
+	*x = MachineFigures{}
+	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MachineFigures) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MachineFigures) ProtoMessage() {}
+
+func (x *MachineFigures) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MachineFigures.ProtoReflect.Descriptor instead.
+func (*MachineFigures) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *MachineFigures) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *MachineFigures) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *MachineFigures) GetLoad() *MachineLoad {
+	if x != nil {
+		return x.Load
+	}
+	return nil
+}
+
+// MachineLoad is what all programs of a machine have used in about the last 2 s.
+type MachineLoad struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// cpus is the number of logical CPUs.
+	Cpus uint32 `protobuf:"varint,1,opt,name=cpus,proto3" json:"cpus,omitempty"`
+	// cpu_busy_percent is the share of their time that was not idle. It includes what a hypervisor has withheld.
+	CpuBusyPercent uint32 `protobuf:"varint,2,opt,name=cpu_busy_percent,json=cpuBusyPercent,proto3" json:"cpu_busy_percent,omitempty"`
+	// cpu_io_wait_percent is the share in which they were idle while a program waited for a disk.
+	CpuIoWaitPercent uint32 `protobuf:"varint,3,opt,name=cpu_io_wait_percent,json=cpuIoWaitPercent,proto3" json:"cpu_io_wait_percent,omitempty"`
+	// memory_bytes is the size of the memory, and memory_used_bytes the part that the kernel cannot free without swapping.
+	MemoryBytes     uint64 `protobuf:"varint,4,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	MemoryUsedBytes uint64 `protobuf:"varint,5,opt,name=memory_used_bytes,json=memoryUsedBytes,proto3" json:"memory_used_bytes,omitempty"`
+	// swap_used_bytes is the swap space in use.
+	SwapUsedBytes uint64 `protobuf:"varint,6,opt,name=swap_used_bytes,json=swapUsedBytes,proto3" json:"swap_used_bytes,omitempty"`
+	// received_bytes_per_second and sent_bytes_per_second are sums over the network cards or, on a machine that has none,
+	// over all interfaces except loopback.
+	ReceivedBytesPerSecond uint64 `protobuf:"varint,7,opt,name=received_bytes_per_second,json=receivedBytesPerSecond,proto3" json:"received_bytes_per_second,omitempty"`
+	SentBytesPerSecond     uint64 `protobuf:"varint,8,opt,name=sent_bytes_per_second,json=sentBytesPerSecond,proto3" json:"sent_bytes_per_second,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
+}
+
+func (x *MachineLoad) Reset() {
+	*x = MachineLoad{}
+	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MachineLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MachineLoad) ProtoMessage() {}
+
+func (x *MachineLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MachineLoad.ProtoReflect.Descriptor instead.
+func (*MachineLoad) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *MachineLoad) GetCpus() uint32 {
+	if x != nil {
+		return x.Cpus
+	}
+	return 0
+}
+
+func (x *MachineLoad) GetCpuBusyPercent() uint32 {
+	if x != nil {
+		return x.CpuBusyPercent
+	}
+	return 0
+}
+
+func (x *MachineLoad) GetCpuIoWaitPercent() uint32 {
+	if x != nil {
+		return x.CpuIoWaitPercent
+	}
+	return 0
+}
+
+func (x *MachineLoad) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *MachineLoad) GetMemoryUsedBytes() uint64 {
+	if x != nil {
+		return x.MemoryUsedBytes
+	}
+	return 0
+}
+
+func (x *MachineLoad) GetSwapUsedBytes() uint64 {
+	if x != nil {
+		return x.SwapUsedBytes
+	}
+	return 0
+}
+
+func (x *MachineLoad) GetReceivedBytesPerSecond() uint64 {
+	if x != nil {
+		return x.ReceivedBytesPerSecond
+	}
+	return 0
+}
+
+func (x *MachineLoad) GetSentBytesPerSecond() uint64 {
+	if x != nil {
+		return x.SentBytesPerSecond
+	}
+	return 0
+}
+
 type NamedFigures struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// id identifies a volume, a gateway or a chunkserver. For a chunkserver, name is its address.
@@ -1250,7 +1431,7 @@ type NamedFigures struct {
 
 func (x *NamedFigures) Reset() {
 	*x = NamedFigures{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1262,7 +1443,7 @@ func (x *NamedFigures) String() string {
 func (*NamedFigures) ProtoMessage() {}
 
 func (x *NamedFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1275,7 +1456,7 @@ func (x *NamedFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedFigures.ProtoReflect.Descriptor instead.
 func (*NamedFigures) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{15}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *NamedFigures) GetId() uint64 {
@@ -1328,7 +1509,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1521,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1534,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{16}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{18}
 }
 
 type ListTasksReply struct {
@@ -1367,7 +1548,7 @@ type ListTasksReply struct {
 
 func (x *ListTasksReply) Reset() {
 	*x = ListTasksReply{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1379,7 +1560,7 @@ func (x *ListTasksReply) String() string {
 func (*ListTasksReply) ProtoMessage() {}
 
 func (x *ListTasksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1392,7 +1573,7 @@ func (x *ListTasksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksReply.ProtoReflect.Descriptor instead.
 func (*ListTasksReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{17}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListTasksReply) GetTasks() []*Task {
@@ -1429,7 +1610,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1441,7 +1622,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1454,7 +1635,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{18}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Task) GetKind() string {
@@ -1551,7 +1732,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[19]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1563,7 +1744,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[19]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1576,7 +1757,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{19}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Transfer) GetDoneBytes() uint64 {
@@ -1718,12 +1899,26 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\ffirst_bucket\x18\b \x01(\rR\vfirstBucket\x12\x1c\n" +
 	"\tlatencies\x18\t \x03(\x04R\tlatencies\",\n" +
 	"\x12ShowFiguresRequest\x12\x16\n" +
-	"\x06volume\x18\x01 \x01(\tR\x06volume\"\xe7\x01\n" +
+	"\x06volume\x18\x01 \x01(\tR\x06volume\"\xa3\x02\n" +
 	"\x10ShowFiguresReply\x126\n" +
 	"\avolumes\x18\x01 \x03(\v2\x1c.ashlar.meta.v1.NamedFiguresR\avolumes\x128\n" +
 	"\bgateways\x18\x02 \x03(\v2\x1c.ashlar.meta.v1.NamedFiguresR\bgateways\x122\n" +
 	"\x05disks\x18\x03 \x03(\v2\x1c.ashlar.meta.v1.NamedFiguresR\x05disks\x12-\n" +
-	"\x05total\x18\x04 \x01(\v2\x17.ashlar.meta.v1.FiguresR\x05total\"\xc8\x01\n" +
+	"\x05total\x18\x04 \x01(\v2\x17.ashlar.meta.v1.FiguresR\x05total\x12:\n" +
+	"\bmachines\x18\x05 \x03(\v2\x1e.ashlar.meta.v1.MachineFiguresR\bmachines\"e\n" +
+	"\x0eMachineFigures\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12/\n" +
+	"\x04load\x18\x03 \x01(\v2\x1b.ashlar.meta.v1.MachineLoadR\x04load\"\xdf\x02\n" +
+	"\vMachineLoad\x12\x12\n" +
+	"\x04cpus\x18\x01 \x01(\rR\x04cpus\x12(\n" +
+	"\x10cpu_busy_percent\x18\x02 \x01(\rR\x0ecpuBusyPercent\x12-\n" +
+	"\x13cpu_io_wait_percent\x18\x03 \x01(\rR\x10cpuIoWaitPercent\x12!\n" +
+	"\fmemory_bytes\x18\x04 \x01(\x04R\vmemoryBytes\x12*\n" +
+	"\x11memory_used_bytes\x18\x05 \x01(\x04R\x0fmemoryUsedBytes\x12&\n" +
+	"\x0fswap_used_bytes\x18\x06 \x01(\x04R\rswapUsedBytes\x129\n" +
+	"\x19received_bytes_per_second\x18\a \x01(\x04R\x16receivedBytesPerSecond\x121\n" +
+	"\x15sent_bytes_per_second\x18\b \x01(\x04R\x12sentBytesPerSecond\"\xc8\x01\n" +
 	"\fNamedFigures\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x121\n" +
@@ -1767,7 +1962,7 @@ func file_api_meta_v1_watch_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_watch_proto_rawDescData
 }
 
-var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_api_meta_v1_watch_proto_goTypes = []any{
 	(*Alarm)(nil),              // 0: ashlar.meta.v1.Alarm
 	(*RemedyStep)(nil),         // 1: ashlar.meta.v1.RemedyStep
@@ -1784,12 +1979,14 @@ var file_api_meta_v1_watch_proto_goTypes = []any{
 	(*VolumeTraffic)(nil),      // 12: ashlar.meta.v1.VolumeTraffic
 	(*ShowFiguresRequest)(nil), // 13: ashlar.meta.v1.ShowFiguresRequest
 	(*ShowFiguresReply)(nil),   // 14: ashlar.meta.v1.ShowFiguresReply
-	(*NamedFigures)(nil),       // 15: ashlar.meta.v1.NamedFigures
-	(*ListTasksRequest)(nil),   // 16: ashlar.meta.v1.ListTasksRequest
-	(*ListTasksReply)(nil),     // 17: ashlar.meta.v1.ListTasksReply
-	(*Task)(nil),               // 18: ashlar.meta.v1.Task
-	(*Transfer)(nil),           // 19: ashlar.meta.v1.Transfer
-	(*VolumeLimit)(nil),        // 20: ashlar.meta.v1.VolumeLimit
+	(*MachineFigures)(nil),     // 15: ashlar.meta.v1.MachineFigures
+	(*MachineLoad)(nil),        // 16: ashlar.meta.v1.MachineLoad
+	(*NamedFigures)(nil),       // 17: ashlar.meta.v1.NamedFigures
+	(*ListTasksRequest)(nil),   // 18: ashlar.meta.v1.ListTasksRequest
+	(*ListTasksReply)(nil),     // 19: ashlar.meta.v1.ListTasksReply
+	(*Task)(nil),               // 20: ashlar.meta.v1.Task
+	(*Transfer)(nil),           // 21: ashlar.meta.v1.Transfer
+	(*VolumeLimit)(nil),        // 22: ashlar.meta.v1.VolumeLimit
 }
 var file_api_meta_v1_watch_proto_depIdxs = []int32{
 	3,  // 0: ashlar.meta.v1.Alarm.actions:type_name -> ashlar.meta.v1.Action
@@ -1803,19 +2000,21 @@ var file_api_meta_v1_watch_proto_depIdxs = []int32{
 	7,  // 8: ashlar.meta.v1.Links.broken:type_name -> ashlar.meta.v1.BrokenLink
 	9,  // 9: ashlar.meta.v1.Scrubbing.damaged:type_name -> ashlar.meta.v1.DamagedBlock
 	12, // 10: ashlar.meta.v1.Traffic.volumes:type_name -> ashlar.meta.v1.VolumeTraffic
-	15, // 11: ashlar.meta.v1.ShowFiguresReply.volumes:type_name -> ashlar.meta.v1.NamedFigures
-	15, // 12: ashlar.meta.v1.ShowFiguresReply.gateways:type_name -> ashlar.meta.v1.NamedFigures
-	15, // 13: ashlar.meta.v1.ShowFiguresReply.disks:type_name -> ashlar.meta.v1.NamedFigures
+	17, // 11: ashlar.meta.v1.ShowFiguresReply.volumes:type_name -> ashlar.meta.v1.NamedFigures
+	17, // 12: ashlar.meta.v1.ShowFiguresReply.gateways:type_name -> ashlar.meta.v1.NamedFigures
+	17, // 13: ashlar.meta.v1.ShowFiguresReply.disks:type_name -> ashlar.meta.v1.NamedFigures
 	10, // 14: ashlar.meta.v1.ShowFiguresReply.total:type_name -> ashlar.meta.v1.Figures
-	10, // 15: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
-	20, // 16: ashlar.meta.v1.NamedFigures.limit:type_name -> ashlar.meta.v1.VolumeLimit
-	18, // 17: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
-	19, // 18: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	15, // 15: ashlar.meta.v1.ShowFiguresReply.machines:type_name -> ashlar.meta.v1.MachineFigures
+	16, // 16: ashlar.meta.v1.MachineFigures.load:type_name -> ashlar.meta.v1.MachineLoad
+	10, // 17: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
+	22, // 18: ashlar.meta.v1.NamedFigures.limit:type_name -> ashlar.meta.v1.VolumeLimit
+	20, // 19: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
+	21, // 20: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
+	21, // [21:21] is the sub-list for method output_type
+	21, // [21:21] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_watch_proto_init() }
@@ -1830,7 +2029,7 @@ func file_api_meta_v1_watch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_watch_proto_rawDesc), len(file_api_meta_v1_watch_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -30,6 +30,9 @@ const (
 	Stopped
 )
 
+// degraded reports whether a copyset serves I/O with fewer working and current replicas than it should have.
+func (c Condition) degraded() bool { return c == Lagging || c == BelowCount || c == Lacking }
+
 // Electing is how long a copyset may be without a leader before it is reported.
 const Electing = 5 * time.Second
 
@@ -63,6 +66,30 @@ func (p *View) Condition(c topology.Copyset) Condition {
 		return Unknown
 	}
 	return Whole
+}
+
+// findDegraded returns the degraded copysets.
+func (p *View) findDegraded() map[layout.CopysetID]bool {
+	out := map[layout.CopysetID]bool{}
+	for _, c := range p.Cluster.Copysets {
+		if p.Condition(c).degraded() {
+			out[c.Record.ID] = true
+		}
+	}
+	return out
+}
+
+// volumeDegraded reports whether a copyset of a volume is known to be degraded.
+func (p *View) volumeDegraded(v *catalog.VolumeRecord) bool {
+	if p.young || len(p.degraded()) == 0 {
+		return false
+	}
+	for _, r := range v.Ranges {
+		if slices.ContainsFunc(r.Copysets, func(id layout.CopysetID) bool { return p.degraded()[id] }) {
+			return true
+		}
+	}
+	return false
 }
 
 // countVoters returns the number of voters that meet a condition. Its report is nil for a voter on a silent chunkserver,

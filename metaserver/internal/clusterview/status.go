@@ -64,10 +64,10 @@ func (p *View) Status(cluster topology.ClusterID, m Metaserver) *metav1.ClusterS
 		}
 	}
 	for _, c := range p.Cluster.Copysets {
-		switch p.Condition(c) {
-		case Stopped:
+		switch condition := p.Condition(c); {
+		case condition == Stopped:
 			out.CopysetsWithoutQuorum++
-		case Lacking, BelowCount, Lagging:
+		case condition.degraded():
 			out.CopysetsDegraded++
 		}
 	}

@@ -43,6 +43,8 @@ type View struct {
 	lost func() []*metav1.LostPath
 	// oneCopy is findOneCopy, computed once.
 	oneCopy func() map[layout.CopysetID]int64
+	// degraded is findDegraded, computed once.
+	degraded func() map[layout.CopysetID]bool
 	// hostNames is findHostNames, computed once.
 	hostNames func() map[string]string
 	// refusals is empty without WithInventory.
@@ -66,6 +68,7 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 	}
 	p.violations = sync.OnceValue(p.findViolations)
 	p.oneCopy = sync.OnceValue(p.findOneCopy)
+	p.degraded = sync.OnceValue(p.findDegraded)
 	p.hostNames = sync.OnceValue(p.findHostNames)
 	p.work = sync.OnceValue(p.backlogs)
 	p.waits = sync.OnceValue(p.findWaits)
@@ -150,6 +153,7 @@ func (p *View) Volume(v *catalog.VolumeRecord, paths []*catalog.Attachment) *met
 	out.Bindings = p.Bindings(v)
 	out.Stalled = p.Stalled(v)
 	out.OneCopySinceUnixMs = p.volumeOneCopySince(v)
+	out.Degraded = p.volumeDegraded(v)
 	out.Sanitize = Sanitize(p.Catalog.Sanitizing[v.ID])
 	for _, a := range paths {
 		gw := p.gateways[a.Gateway]

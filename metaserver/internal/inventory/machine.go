@@ -83,11 +83,12 @@ type Machine struct {
 	// Processes has the state of each of Daemons. It is nil without a recent report.
 	Processes   []Process
 	ConfigError string
-	// Installed, Order, Run and SystemDisks are as in metav1.ReportMachineRequest. They are unset without a recent report.
+	// Installed, Order, Run, SystemDisks and Load are as in metav1.ReportMachineRequest. They are unset without a recent report.
 	Installed   *metav1.InstalledBinary
 	Order       *metav1.OrderStatus
 	Run         string
 	SystemDisks []*metav1.SystemDisk
+	Load        *metav1.MachineLoad
 	// Following names the daemons that poll the trust state, as in metav1.FollowRequest.
 	Following []string
 	// Chunkservers are those that have presented the machine's certificate. They may have been removed since.
@@ -155,6 +156,7 @@ func (v *Inventory) describe(m *Machine, seen, now time.Time) {
 		m.Order = s.GetOrder()
 		m.Run = s.GetRun()
 		m.SystemDisks = s.GetSystemDisks()
+		m.Load = s.GetLoad()
 	}
 	m.Heard, m.Silent = !seen.IsZero(), now.Sub(cmp.Or(seen, v.began))
 	if !m.Heard {

@@ -120,7 +120,7 @@ func clean(r *metav1.ReportMachineRequest) *metav1.ReportMachineRequest {
 	out := &metav1.ReportMachineRequest{
 		Address: names.Clean(r.GetAddress(), textMax), Zone: names.Clean(r.GetZone(), textMax), Version: names.Clean(r.GetVersion(), textMax),
 		ConfigError: names.Clean(r.GetConfigError(), errorMax), Run: names.Clean(r.GetRun(), idMax),
-		Installed: cleanInstalled(r.GetInstalled()), Order: cleanStatus(r.GetOrder()),
+		Installed: cleanInstalled(r.GetInstalled()), Order: cleanStatus(r.GetOrder()), Load: cleanLoad(r.GetLoad()),
 	}
 	link := names.Clean(r.GetConsoleUrl(), textMax)
 	if u, err := url.Parse(link); err == nil && (u.Scheme == "https" || u.Scheme == "http") { // consoles link to it
@@ -140,6 +140,18 @@ func clean(r *metav1.ReportMachineRequest) *metav1.ReportMachineRequest {
 		})
 	}
 	return out
+}
+
+// cleanLoad returns a copy of a load, which may be nil, in which no part exceeds its whole.
+func cleanLoad(l *metav1.MachineLoad) *metav1.MachineLoad {
+	if l == nil {
+		return nil
+	}
+	return &metav1.MachineLoad{
+		Cpus: l.GetCpus(), CpuBusyPercent: min(l.GetCpuBusyPercent(), 100), CpuIoWaitPercent: min(l.GetCpuIoWaitPercent(), 100),
+		MemoryBytes: l.GetMemoryBytes(), MemoryUsedBytes: min(l.GetMemoryUsedBytes(), l.GetMemoryBytes()), SwapUsedBytes: l.GetSwapUsedBytes(),
+		ReceivedBytesPerSecond: l.GetReceivedBytesPerSecond(), SentBytesPerSecond: l.GetSentBytesPerSecond(),
+	}
 }
 
 // Reports returns the latest report of each machine that has sent one in this term, by machine id.

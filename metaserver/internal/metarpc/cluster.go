@@ -78,7 +78,16 @@ func (a *adminServer) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequ
 	if s := scopeOf(ctx); s != nil {
 		volumes = slices.DeleteFunc(volumes, func(v *catalog.VolumeRecord) bool { return !s.Covers(v.Name) })
 	}
-	return t.stats.show(t.Topology.View(), volumes, t.shares.Limited(time.Now()), name)
+	out, err := t.stats.show(t.Topology.View(), volumes, t.shares.Limited(time.Now()), name)
+	if err != nil || name != "" {
+		return out, err
+	}
+	for _, m := range t.Inventory.Machines() {
+		if m.Load != nil {
+			out.Machines = append(out.Machines, &metav1.MachineFigures{Id: m.ID, Name: m.Name, Load: m.Load})
+		}
+	}
+	return out, nil
 }
 
 func (a *adminServer) ListTasks(ctx context.Context, _ *metav1.ListTasksRequest) (*metav1.ListTasksReply, error) {

@@ -132,6 +132,7 @@ func (replyFilter) gateways(r *metav1.ListGatewaysReply) error {
 
 func (replyFilter) statistics(r *metav1.ShowFiguresReply) error {
 	r.Disks = nil
+	r.Machines = nil
 	return nil
 }
 
