@@ -59,6 +59,7 @@ func TestConsole(t *testing.T) {
 		{"bind", bind},
 		{"snapshots", snapshots},
 		{"trash", trash},
+		{"several volumes", severalVolumes},
 		{"schedule", schedule},
 		{"targets", targets},
 		{"pools", pools},
@@ -68,6 +69,7 @@ func TestConsole(t *testing.T) {
 		{"users", users},
 		{"dead machine", deadMachine},
 		{"failing disk", failingDisk},
+		{"degraded volumes", degradedVolumes},
 		{"incident", incident},
 		{"planned work", plannedWork},
 		{"catch-up", catchUp},
@@ -151,6 +153,7 @@ func bind(b *tab) {
 	b.await(`document.getElementById("slow-volumes").innerText.includes("db")`)
 	b.check("overview")
 	b.press(b.eval(`document.querySelector("#space tbody a").textContent`), "Directory", "Last heartbeat", "Latency")
+	b.press("Scrub now", "Scrub started", "The last scrub ended", "no damaged blocks")
 	b.check("charts")
 }
 

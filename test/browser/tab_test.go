@@ -55,6 +55,7 @@ func newTab(t *testing.T, opt cluster.Options) *tab {
 	t.Cleanup(func() { closeTab(); end(); timeout(); wg.Wait() })
 	b := &tab{t, ctx, cl, string(axe), cl.Console()}
 	b.look(1280, "light")
+	b.inZone("UTC")
 	messages := chromedp.Console(ctx)
 	wg.Go(func() {
 		for m, err := range messages {
@@ -72,6 +73,12 @@ func (b *tab) look(width int64, colours string) {
 	_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 		Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: colours}},
 	})
+	e2e.Must(b.t, err)
+}
+
+// inZone sets the browser's time zone.
+func (b *tab) inZone(zone string) {
+	_, err := chromedp.Call(b.ctx, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: zone})
 	e2e.Must(b.t, err)
 }
 

@@ -28,7 +28,11 @@ type auditEntry struct {
 }
 
 // auditField is a field of a request. The names of nested fields follow those of their parents.
-type auditField struct{ Name, Value string }
+type auditField struct {
+	Name, Value string
+	// UnixMs is set if the value is a time.
+	UnixMs int64
+}
 
 // auditActions names the calls whose own names do not explain them.
 var auditActions = map[string]string{
@@ -42,7 +46,7 @@ var auditActions = map[string]string{
 	"ShutdownCluster": "Shut down cluster", "CollectFiles": "Collect files for a report", "AddChannel": "Add notification channel",
 	"RemoveChannel": "Remove notification channel", "TestChannel": "Test notification channel",
 	"CreateBackup": "Back up volumes", "OpenTransfer": "Start export or import", "ShowHostSecrets": "Read CHAP secrets",
-	"ClearVolumeReservation": "Clear reservation",
+	"ClearVolumeReservation": "Clear reservation", "Scrub": "Start scrub",
 }
 
 var wordStart = regexp.MustCompile(`([a-z])([A-Z])`)
@@ -73,7 +77,7 @@ func (known auditVolumes) describe(e *metav1.AuditEntry) auditEntry {
 	d := json.NewDecoder(strings.NewReader(e.GetRequest()))
 	d.UseNumber()
 	if !eachValue(d, "", func(name, value string) { out.Fields = append(out.Fields, known.field(e.GetCall(), name, value)) }) {
-		out.Fields = []auditField{{"request", e.GetRequest()}} // an earlier release has truncated it
+		out.Fields = []auditField{{Name: "request", Value: e.GetRequest()}} // an earlier release has truncated it
 	}
 	return out
 }
@@ -114,6 +118,7 @@ func (known auditVolumes) field(call, name, value string) auditField {
 	ofVolume := strings.HasSuffix(call, "Volume") && call != "CloneVolume" || call == "BeginImport" || call == "ClearVolumeReservation"
 	n, err := strconv.ParseUint(value, 10, 63)
 	number := err == nil
+	var unixMs int64
 	switch {
 	case name == "iqn" && known[value] != "":
 		name = "volume"
@@ -138,7 +143,8 @@ func (known auditVolumes) field(call, name, value string) auditField {
 		value = sizeText(n)
 	case strings.HasSuffix(name, "_unix_ms"):
 		name = strings.TrimSuffix(name, "_unix_ms")
-		value = timeText(int64(n))
+		unixMs = int64(n)
+		value = timeText(unixMs)
 	case strings.HasSuffix(name, "_ms"):
 		name = strings.TrimSuffix(name, "_ms")
 		value += " ms"
@@ -146,7 +152,7 @@ func (known auditVolumes) field(call, name, value string) auditField {
 		name = strings.TrimSuffix(name, "_seconds")
 		value = format.Seconds(n)
 	}
-	return auditField{strings.ReplaceAll(strings.TrimPrefix(name, "initiator_"), "_", " "), value}
+	return auditField{strings.ReplaceAll(strings.TrimPrefix(name, "initiator_"), "_", " "), value, unixMs}
 }
 
 // concerns reports whether an entry names a volume or one of its snapshots.
@@ -162,7 +168,7 @@ func (e auditEntry) compact() auditEntry {
 	for _, f := range e.Fields[:min(len(e.Fields), auditFieldsMax)] {
 		switch last := len(out) - 1; {
 		case slices.Contains(out, f):
-		case last >= 0 && out[last].Name == f.Name:
+		case last >= 0 && out[last].Name == f.Name && f.UnixMs == 0 && out[last].UnixMs == 0:
 			out[last].Value += ", " + f.Value
 		default:
 			out = append(out, f)

@@ -33,7 +33,11 @@ func TestAuditInWords(t *testing.T) {
 		{"MapLUN", `{"iqn":"trunc…`, `Map volume [{request {"iqn":"trunc…}]`, false},
 	} {
 		e := known.describe(&metav1.AuditEntry{Call: c.call, Request: c.request})
-		if got := fmt.Sprint(e.Action, " ", e.compact().Fields); got != c.want || e.concerns("db") != c.db {
+		var fields []string
+		for _, f := range e.compact().Fields {
+			fields = append(fields, "{"+f.Name+" "+f.Value+"}")
+		}
+		if got := fmt.Sprint(e.Action, " ", fields); got != c.want || e.concerns("db") != c.db {
 			t.Errorf("%s: %s, about db: %v; want %s", c.request, got, e.concerns("db"), c.want)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
@@ -32,23 +33,46 @@ type chartLine struct {
 
 // newCharts returns the charts for operations, bytes and latencies.
 func newCharts(points []*point, step time.Duration) []chart {
-	bytes := func(n float64) string { return format.Megabytes(n) + " MB/s" }
 	return []chart{
-		newChart("IOPS", points, step, format.Count, 10, statReads, "read", "write"),
-		newChart("Throughput", points, step, bytes, 1e6, statReadBytes, "read", "write"),
-		newChart("Latency", points, step, format.Latency, 1e3, statP50, "p50", "p99"),
+		newChart("IOPS", points, step, axis{label: format.Count, floor: 10}, statReads, "read", "write"),
+		newChart("Throughput", points, step, rateAxis, statReadBytes, "read", "write"),
+		newChart("Latency", points, step, axis{label: format.Latency, floor: 1e3}, statP50, "p50", "p99"),
 	}
 }
 
-// newChart plots the values at indexes first and first+1 of each point. The vertical axis extends at least to floor.
-func newChart(title string, points []*point, step time.Duration, label func(float64) string, floor float64, first int, names ...string) chart {
+// newLoadCharts returns the charts for the CPUs, the memory and the network of a machine.
+func newLoadCharts(points []*point, step time.Duration, latest *metav1.MachineLoad) []chart {
+	share := axis{label: func(n float64) string { return fmt.Sprintf("%.0f\u00a0%%", n) }, floor: 100}
+	memory := axis{label: func(n float64) string { return sizeText(uint64(n)) }, floor: float64(max(latest.GetMemoryBytes(), 1))}
+	return []chart{
+		newChart(fmt.Sprintf("CPU (%s)", countText(int(latest.GetCpus()), "thread")), points, step, share, loadBusy, "busy", "I/O wait"),
+		newChart("Memory", points, step, memory, loadMemory, "used", "swap"),
+		newChart("Network", points, step, rateAxis, loadReceived, "received", "sent"),
+	}
+}
+
+// axis is the vertical axis of a chart.
+type axis struct {
+	label func(float64) string
+	// floor is its upper end, unless a value is higher.
+	floor float64
+}
+
+var rateAxis = axis{label: func(n float64) string { return format.Megabytes(n) + " MB/s" }, floor: 1e6}
+
+// newChart plots the values at indexes first and first+1 of each point.
+func newChart(title string, points []*point, step time.Duration, vertical axis, first int, names ...string) chart {
+	label := vertical.label
 	var peaks [2]float64
 	for _, p := range points {
 		if p != nil {
 			peaks = [2]float64{max(peaks[0], float64(p[first])), max(peaks[1], float64(p[first+1]))}
 		}
 	}
-	highest := roundUp(max(floor, peaks[0], peaks[1]))
+	highest := vertical.floor
+	if peak := max(peaks[0], peaks[1]); peak > highest {
+		highest = roundUp(peak)
+	}
 	steps := max(len(points)-1, stepsMin)
 	c := chart{Title: title, Top: label(highest), Span: format.Duration(time.Duration(steps) * step), Half: format.Duration(time.Duration(steps) * step / 2)}
 	for i := range c.Lines {

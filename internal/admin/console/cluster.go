@@ -49,17 +49,32 @@ type chartSet struct {
 // charts returns the charts of a series. The caller must already have made a call that requires the viewer role,
 // and for a volume one that shows it. The other series include the I/O of all volumes, so a limited visitor gets none.
 func (v *visit) charts(kind string, id uint64) chartSet {
+	if v.Limited() && kind != "volume" {
+		return chartSet{}
+	}
+	set, r := v.emptyCharts()
+	set.Charts = newCharts(v.c.history.Series(seriesKey{Kind: kind, ID: id}, r, time.Now()), r.Step())
+	return set
+}
+
+// loadCharts is like charts for the load of a machine. There are none if the machine has not reported it.
+func (v *visit) loadCharts(machine string) chartSet {
+	set, r := v.emptyCharts()
+	if points, latest := v.c.history.Load(machine, r, time.Now()); latest != nil && !v.Limited() {
+		set.Charts = newLoadCharts(points, r.Step(), latest)
+	}
+	return set
+}
+
+// emptyCharts returns a set without charts for the time range in the field "range", and that range.
+func (v *visit) emptyCharts() (chartSet, timeRange) {
 	r := lastMinutes
 	other := "day"
 	if v.Field("range") == "day" {
 		r = lastDay
 		other = "minutes"
 	}
-	if v.Limited() && kind != "volume" {
-		return chartSet{}
-	}
-	points := v.c.history.Series(seriesKey{Kind: kind, ID: id}, r, time.Now())
-	return chartSet{newCharts(points, r.Step()), r == lastDay, v.With("range", other), v.c.statsError.Load()}
+	return chartSet{Day: r == lastDay, Other: v.With("range", other), StatsError: v.c.statsError.Load()}, r
 }
 
 func diskAddress(id uint64) string    { return address("/charts", "kind", "disk", "id", id) }
@@ -77,11 +92,17 @@ func chartsPage(ctx context.Context, v *visit) (data, error) {
 	}
 	if v.Field("kind") == "disk" {
 		d, err := v.disk(ctx, v.Field("id"), f)
+		if err != nil {
+			return nil, err
+		}
 		m := findMachine(s, func(m machine) bool { return m.hasDisk(d.GetId()) })
 		own := incidentsWith(s, func(a *metav1.Alarm) bool {
 			return a.GetChunkserver() == d.GetId() || m != nil && m.GetState() == apistate.MachineDown && a.GetMachine() == m.GetName()
 		})
-		return data{"Title": capital(d.Label()), "Disk": d, "Machine": m, "Incidents": own, "Figures": d.Figures, "Charts": v.charts("disk", d.GetId())}, err
+		return data{
+			"Title": capital(d.Label()), "Disk": d, "Machine": m, "Incidents": own, "Figures": d.Figures, "Charts": v.charts("disk", d.GetId()),
+			"Scrub": v.scrubState(ctx, d),
+		}, nil
 	}
 	for _, g := range gateways(s, f) {
 		if v.Field("kind") == "gateway" && text(g.GetId()) == v.Field("id") {

@@ -269,6 +269,9 @@ var allPages = map[string]page{
 	}},
 	"/notifications": {name: "notifications", show: notificationsPage, actions: actions{"webhook": addWebhook, "email": addEmail, "test": testChannel}},
 
+	"/snapshot-volumes": {name: "snapshot-volumes", show: snapshotSelectionPage, actions: actions{"review": showAgain, "snapshot": snapshotSelection}},
+	"/delete-volumes":   {name: "delete-volumes", show: deleteSelectionPage, actions: actions{"review": showAgain, "delete": deleteSelection}},
+
 	"/add-hosts":   {name: "add-hosts", show: addHostsPage, actions: actions{"allow": allowHosts, "refresh": showAgain}},
 	"/add-volumes": {name: "add-volumes", show: addVolumesPage, actions: actions{"map": mapVolumes}},
 	"/script":      {name: "script", show: scriptPage, download: sendScript},
@@ -307,7 +310,7 @@ var allPages = map[string]page{
 	"/pools":     {name: "pools", show: poolsPage, actions: actions{"create": createPool, "set": setPool, "delete": deletePool}},
 	"/space":     {name: "space", show: spacePage},
 	"/salvage":   {name: "salvage", show: salvagePage, actions: actions{"apply": applySalvage, "accept": acceptSalvaged}},
-	"/charts":    {name: "charts", show: chartsPage},
+	"/charts":    {name: "charts", show: chartsPage, actions: actions{"scrub": startScrub}},
 	"/work":      {name: "work", show: tasksPage},
 	"/users":     {name: "users", show: users, actions: actions{"create": createUser, "renew": renewUser, "remove": removeUser}},
 	"/audit":     {name: "audit", show: audit},

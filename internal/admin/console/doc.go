@@ -14,7 +14,8 @@
 //  3. Tokens and passwords are sent only over TLS, and only to metaservers with a certificate of the cluster's authority.
 //     An authority that a rotation has replaced is no longer trusted.
 //  4. On an address other than loopback, the console serves HTTPS and requires a token, unless Options.Anonymous is set.
-//  5. Every page works without JavaScript. The script refetches the page and replaces the parts marked data-live.
+//  5. Every page works without JavaScript. The script refetches the page and replaces the parts marked data-live. It
+//     converts each time element from UTC to local time.
 //  6. A request body is read only after its caller is authenticated. The exception is the sign-in form, which is small.
 //  7. Templates and actions write addresses from the root (href="/volumes"). They are made relative in the response.
 //  8. A page works with a metaserver of the previous release, and says what that one does not have.
@@ -38,6 +39,7 @@
 //	disks.go cluster.go               disks and their names; the diagram's page, and the charts of a disk or gateway
 //	drives.go                         the health of drives; the devices that are not disks
 //	disk_add.go disk_remove.go        adding and replacing a disk; removing one
+//	disk_scrub.go                     the state of a disk's scrub, and starting one
 //	machines.go                       all machines, one machine, and adding one
 //	maintenance.go                    whether a machine can be stopped; its maintenance and its drain
 //	upgrade.go shutdown.go            the rolling upgrade; the shutdown of the cluster
@@ -45,6 +47,7 @@
 //	report.go                         the download of the archive for support
 //	remedy.go                         buttons for the actions of incidents and notes
 //	volumes.go volume*.go             all volumes and the trash; one volume, its actions and their forms
+//	selection.go                      a snapshot or the deletion of several volumes
 //	schedule_*.go                     a schedule in words and in a form
 //	bind.go targets.go                binding a volume to a host; the other targets, which are host groups
 //	group_*.go script.go              adding hosts and volumes to a group; the script for its hosts

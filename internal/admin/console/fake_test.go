@@ -31,7 +31,8 @@ type fake struct {
 	c *Console
 
 	mu sync.Mutex
-	// replies has a message in text format or an error for each method. Other methods reply with an empty message.
+	// replies has for each method a message in text format, an error, or a function that returns an error for some requests.
+	// The default is an empty message.
 	replies map[string]any
 	// requests has the last request of each method.
 	requests map[string]proto.Message
@@ -69,6 +70,10 @@ func (f *fake) handle(_ any, s grpc.ServerStream) error {
 	switch r := f.replies[path.Base(method)].(type) {
 	case error:
 		return r
+	case func(proto.Message) error:
+		if err := r(request); err != nil {
+			return err
+		}
 	case string:
 		if err := prototext.Unmarshal([]byte(r), reply); err != nil {
 			f.t.Errorf("the reply of %s: %v", method, err)

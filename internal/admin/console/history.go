@@ -39,7 +39,7 @@ const (
 	activityWeight = 1.0 / 300
 )
 
-// seriesKey names a series. Kind is "cluster", "volume", "gateway" or "disk".
+// seriesKey names a series of I/O statistics. Kind is "cluster", "volume", "gateway" or "disk".
 type seriesKey struct {
 	Kind string
 	ID   uint64
@@ -55,6 +55,16 @@ const (
 	statP50
 	statP99
 	statCount
+)
+
+// Indexes into a point of a machine's load. All values are averaged over a step.
+const (
+	loadBusy = iota
+	loadIOWait
+	loadMemory
+	loadSwap
+	loadReceived
+	loadSent
 )
 
 // point is one step of a series.
@@ -92,14 +102,31 @@ type series struct {
 	seen time.Time
 }
 
+// loadSeries is the load of a machine.
+type loadSeries struct {
+	steps [len(timeRanges)]ring[loadSum]
+	// last is the latest sample, and seen its time.
+	last *metav1.MachineLoad
+	seen time.Time
+}
+
+// loadSum is the sum of the samples in a step. A machine that does not report has none, which is a gap and not an idle time.
+type loadSum struct {
+	sum     point
+	samples float32
+}
+
 // statsHistory keeps the statistics of a cluster in memory: 10 minutes in steps of 2 s, and a day in steps of 2 minutes. It
-// covers all gateways and disks, and the 2,000 busiest volumes. A series takes 24 KiB. It does not read the clock.
+// covers all machines, gateways and disks, and the 2,000 busiest volumes. A series takes 24 KiB, or 28 KiB for a machine. It
+// does not read the clock.
 //
 // It is safe for concurrent use. The zero value is empty.
 type statsHistory struct {
 	mu     sync.Mutex
 	began  time.Time
 	series map[seriesKey]*series
+	// loads has the machines by id.
+	loads map[string]*loadSeries
 	// samples counts the samples in each step. A step without samples is a gap.
 	samples [len(timeRanges)]ring[int]
 }
@@ -117,6 +144,7 @@ func (h *statsHistory) Add(f *metav1.ShowFiguresReply, now time.Time) {
 	if h.series == nil {
 		h.began = now
 		h.series = map[seriesKey]*series{}
+		h.loads = map[string]*loadSeries{}
 	}
 	for r := range timeRanges {
 		*h.samples[r].at(h.step(timeRange(r), now), timeRanges[r].steps)++
@@ -130,6 +158,28 @@ func (h *statsHistory) Add(f *metav1.ShowFiguresReply, now time.Time) {
 	}
 	h.addVolumes(f.GetVolumes(), now)
 	maps.DeleteFunc(h.series, func(_ seriesKey, s *series) bool { return now.Sub(s.seen) > 24*time.Hour })
+	for _, m := range f.GetMachines() {
+		h.addLoad(m.GetId(), m.GetLoad(), now)
+	}
+	maps.DeleteFunc(h.loads, func(_ string, s *loadSeries) bool { return now.Sub(s.seen) > 24*time.Hour })
+}
+
+func (h *statsHistory) addLoad(machine string, l *metav1.MachineLoad, now time.Time) {
+	s := cmp.Or(h.loads[machine], &loadSeries{})
+	h.loads[machine] = s
+	s.last, s.seen = l, now
+	sample := point{
+		loadBusy: float32(l.GetCpuBusyPercent()), loadIOWait: float32(l.GetCpuIoWaitPercent()),
+		loadMemory: float32(l.GetMemoryUsedBytes()), loadSwap: float32(l.GetSwapUsedBytes()),
+		loadReceived: float32(l.GetReceivedBytesPerSecond()), loadSent: float32(l.GetSentBytesPerSecond()),
+	}
+	for r := range timeRanges {
+		step := s.steps[r].at(h.step(timeRange(r), now), timeRanges[r].steps)
+		step.samples++
+		for i, value := range sample {
+			step.sum[i] += value
+		}
+	}
 }
 
 // addVolumes records the volumes, which are ordered busiest first. When the history is full, a volume evicts a less
@@ -179,6 +229,37 @@ func (h *statsHistory) add(k seriesKey, f *metav1.Figures, now time.Time) *serie
 	return s
 }
 
+// span returns the first and the last step of a time range.
+func (h *statsHistory) span(r timeRange, now time.Time) (first, last int) {
+	last = h.step(r, now)
+	if h.samples[r].get(last) == 0 { // its sample is still to come
+		last--
+	}
+	return max(last-timeRanges[r].steps+1, 0), last
+}
+
+// Load is Series for a machine. It also returns the latest sample, which is nil if the machine has had none for a day.
+func (h *statsHistory) Load(machine string, r timeRange, now time.Time) (out []*point, latest *metav1.MachineLoad) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s := h.loads[machine]
+	if s == nil {
+		return nil, nil
+	}
+	for step, last := h.span(r, now); step <= last; step++ {
+		p := s.steps[r].get(step)
+		if p.samples == 0 {
+			out = append(out, nil)
+			continue
+		}
+		for i := range p.sum {
+			p.sum[i] /= p.samples
+		}
+		out = append(out, &p.sum)
+	}
+	return out, s.last
+}
+
 // Series returns the points of a time range, oldest first, starting no earlier than the first sample. A gap is nil.
 func (h *statsHistory) Series(k seriesKey, r timeRange, now time.Time) (out []*point) {
 	h.mu.Lock()
@@ -187,11 +268,7 @@ func (h *statsHistory) Series(k seriesKey, r timeRange, now time.Time) (out []*p
 		return nil
 	}
 	s := cmp.Or(h.series[k], &series{})
-	last := h.step(r, now)
-	if h.samples[r].get(last) == 0 { // its sample is still to come
-		last--
-	}
-	for step := max(last-timeRanges[r].steps+1, 0); step <= last; step++ {
+	for step, last := h.span(r, now); step <= last; step++ {
 		n := h.samples[r].get(step)
 		p := s.points[r].get(step)
 		if n == 0 {

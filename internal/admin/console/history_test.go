@@ -48,3 +48,39 @@ func TestBusiest(t *testing.T) {
 		t.Fatal(len(h.series))
 	}
 }
+
+func machineLoad(busy uint32) *metav1.ShowFiguresReply {
+	return &metav1.ShowFiguresReply{Machines: []*metav1.MachineFigures{{Id: "id1", Load: &metav1.MachineLoad{
+		Cpus: 8, CpuBusyPercent: busy, CpuIoWaitPercent: 3, MemoryBytes: 64 << 30, MemoryUsedBytes: 5 << 30, SwapUsedBytes: 1 << 20,
+		ReceivedBytesPerSecond: 120e6, SentBytesPerSecond: 240e6,
+	}}}}
+}
+
+// TestLoad: a machine that does not report has a gap, which does not lower the mean, and it is forgotten after a day.
+func TestLoad(t *testing.T) {
+	var h statsHistory
+	for i, f := range []*metav1.ShowFiguresReply{machineLoad(10), {}, machineLoad(50)} {
+		h.Add(f, historyStart.Add(time.Duration(i)*sampleEvery))
+	}
+	now := historyStart.Add(2 * sampleEvery)
+	if s, _ := h.Load("id1", lastMinutes, now); len(s) != 3 || s[0][loadBusy] != 10 || s[1] != nil || s[2][loadBusy] != 50 {
+		t.Error(s)
+	}
+	if s, _ := h.Load("id1", lastDay, now); len(s) != 1 || s[0][loadBusy] != 30 || s[0][loadSent] != 240e6 {
+		t.Error(s)
+	}
+	h.Add(&metav1.ShowFiguresReply{}, now.Add(25*time.Hour))
+	if len(h.loads) > 0 {
+		t.Error("the machine is kept")
+	}
+}
+
+func TestMachineCharts(t *testing.T) {
+	f := newFake(t)
+	f.reply("ClusterStatus", `machines {id: "id1" name: "m1" state: "up" supervised: true} machines {id: "id2" name: "m2" state: "up" supervised: true}
+		machines {id: "id3" name: "m3" state: "up"}`)
+	f.c.history.Add(machineLoad(40), time.Now())
+	f.see("/machine?name=m1&range=day", "", "CPU (8 threads) busy 40 %", "I/O wait 3 %", "used 5 GiB", "swap 1 MiB peak 1 MiB 64 GiB", "received 120", "sent 240", "!no charts")
+	f.see("/machine?name=m2", "", "no charts", "release 0.6.0")
+	f.see("/machine?name=m3", "", "no charts", "They need ashlar machine run")
+}

@@ -271,7 +271,7 @@ func machinePage(ctx context.Context, v *visit) (data, error) {
 	trouble := incidentsWith(v.health, func(a *metav1.Alarm) bool { return a.GetMachine() == m.GetName() || m.hasDisk(a.GetChunkserver()) })
 	return data{
 		"Machine": m, "Daemons": m.daemons(v.health), "Disks": own, "Devices": v.devices(m.GetName()),
-		"Incidents": trouble, "Events": recent, "Versions": versions, "Stop": v.checkStop(ctx, m),
+		"Incidents": trouble, "Events": recent, "Versions": versions, "Stop": v.checkStop(ctx, m), "Charts": v.loadCharts(m.GetId()),
 	}, unlessOlder(err)
 }
 

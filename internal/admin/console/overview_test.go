@@ -105,7 +105,7 @@ func TestOverviewSaysWhatIsNotBackedUp(t *testing.T) {
 }
 
 func TestOneCopy(t *testing.T) {
-	const since, text = "one_copy_since_unix_ms: 1000", "copy since 1970-01-01T00:00:01Z"
+	const since, text = "one_copy_since_unix_ms: 1000", "copy since 1970-01-01 00:00:01 UTC"
 	f := newFake(t)
 	f.reply("ClusterStatus", since+` ok_to_stop { machines: "m2" after_catch_up: "m1" seconds_left: 120 }`)
 	f.see("/", "", text, "Ok to stop: only m2; m1 after the catch-up, in about 2 min")

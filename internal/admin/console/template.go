@@ -27,7 +27,7 @@ var templateFuncs = template.FuncMap{
 	"size":          sizeText,
 	"allocated":     allocated,
 	"ago":           ago,
-	"time":          timeText,
+	"time":          timeElement,
 	"words":         splitWords,
 	"manual":        func(page string) string { return manualDir() + "docs/" + page },
 	"joinCommand":   setup.JoinCommand,
@@ -47,6 +47,7 @@ var templateFuncs = template.FuncMap{
 	"bytes":         func(f *metav1.Figures) string { return format.Megabytes(adminapi.Throughput(f)) },
 	"latency":       func(us uint64) string { return format.Latency(float64(us)) },
 	"state":         volumeState,
+	"redundancy":    redundancy,
 	"moving":        adminapi.Moving,
 	"movePercent":   adminapi.MovePercent,
 	"moveFailed":    moveFailed,
@@ -64,7 +65,6 @@ var templateFuncs = template.FuncMap{
 	"lastBackup":    lastBackup,
 	"backupTrouble": backupTrouble,
 	"okToStop":      adminapi.OkToStopText,
-	"oneCopy":       adminapi.OneCopyText,
 	"gapText":       gapText,
 	"filling":       filling,
 	"startAgain":    func() []piece { return (&visit{}).Prose(adminapi.StartAgain) },
@@ -109,6 +109,12 @@ func titled(kind, name string) string {
 		return name
 	}
 	return strings.TrimSpace(kind + " " + name)
+}
+
+// timeElement returns a point in time in UTC, as an element that the script converts to the browser's time zone.
+func timeElement(unixMs int64) template.HTML {
+	instant := time.UnixMilli(unixMs).UTC().Format(time.RFC3339)
+	return template.HTML(`<time datetime="` + instant + `">` + timeText(unixMs) + `</time>`) // neither part can contain markup
 }
 
 // ago returns the age of something that recurs, in the units of the other durations.
@@ -178,4 +184,16 @@ func volumeState(v *metav1.Volume) badge {
 		return badge{"not mapped", "idle"}
 	}
 	return badge{"mapped", ""}
+}
+
+// redundancy returns the badge of a volume with too few replicas. Its Word is empty for other volumes, and while I/O is stalled.
+func redundancy(v *metav1.Volume) badge {
+	switch {
+	case v.GetStalled() != "":
+	case v.GetOneCopySinceUnixMs() != 0:
+		return badge{"one copy", "warning"}
+	case v.GetDegraded():
+		return badge{"too few replicas", "warning"}
+	}
+	return badge{}
 }

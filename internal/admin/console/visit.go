@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -56,6 +57,7 @@ type visit struct {
 	r     *http.Request
 	admin metav1.AdminClient
 	trust metav1.TrustClient
+	scrub chunkv1.ScrubClient
 	// health is nil until status is called.
 	health *metav1.ClusterStatusReply
 	// disksByID is the cache of knownDisk.
@@ -64,6 +66,8 @@ type visit struct {
 	diskList *metav1.ListDisksReply
 	// addition is the last reply to the action that adds a disk, or nil.
 	addition *metav1.AddDiskReply
+	// leftOver says for each volume why the action that deletes several has not deleted it. It is nil for other actions.
+	leftOver map[string]string
 
 	Page string
 	// User has no name if the visitor is not signed in.
@@ -150,6 +154,7 @@ var successMessages = map[string]string{
 	"revoke-pending":      "Target changed. Some data has too few replicas, so revoked writes that were in flight may still take effect there.",
 	"disk-added":          "Disk added.", "gateway-removed": "Gateway removed.",
 	"disk-replaced": "The new disk is in service.", "disk-kept": "Removal canceled. The disk stays in the cluster.",
+	"scrub": "Scrub started.", "snapshots": "Snapshots created.", "delete-several": "Volumes moved to the trash.", "purge-several": "Volumes deleted permanently.",
 	"machine-removed": "The machine is being removed. Its disks stay listed until their replicas are rebuilt.",
 	"maintenance":     "Maintenance set. Stop the machine only when it is ready, and ok to stop.", "maintenance-ended": "Maintenance ended.",
 	"machine-drain": "Drain started.", "finished": "Upgrade finished.", "shutdown-canceled": "The shutdown has ended.",
@@ -173,6 +178,7 @@ func (v *visit) identify(ctx context.Context) (context.Context, error) {
 	}
 	v.admin = metav1.NewAdminClient(conn)
 	v.trust = metav1.NewTrustClient(conn)
+	v.scrub = chunkv1.NewScrubClient(conn)
 	if v.User, err = v.trust.ShowCaller(ask, &metav1.ShowCallerRequest{}); err != nil {
 		return ctx, err
 	}

@@ -1,4 +1,5 @@
-// The pages work without this script. It refreshes the elements marked data-live and enables the buttons that copy or select.
+// The pages work without this script. It refreshes the elements marked data-live, shows local times, and enables the buttons
+// that copy or select.
 // A page on which the console is expected to stop explains that in the attribute data-expected.
 
 const every = 2000; // minimum time between fetches, in ms
@@ -25,6 +26,24 @@ function label(page) {
   for (const cell of page.querySelectorAll("table:not(.brief) td")) {
     const heading = cell.closest("table").tHead.rows[0].cells[cell.cellIndex];
     cell.dataset.label = heading.querySelector(".unseen") ? "" : heading.textContent;
+  }
+}
+
+const zoneNames = new Intl.DateTimeFormat("en", { timeZoneName: "short" });
+
+// localTime returns a time in the console's format, in the browser's time zone.
+function localTime(date) {
+  const clock = new Date(date - date.getTimezoneOffset() * 60000).toISOString().slice(0, 19).replace("T", " ");
+  return `${clock} ${zoneNames.formatToParts(date).find((part) => part.type === "timeZoneName").value}`;
+}
+
+// localize converts the times of a page. The tooltip keeps UTC, which logs and the command line use.
+function localize(page) {
+  for (const time of page.querySelectorAll("time")) {
+    const date = new Date(time.dateTime);
+    if (isNaN(date)) continue; // beyond the year 9999
+    time.title = time.textContent;
+    time.textContent = localTime(date);
   }
 }
 
@@ -63,15 +82,19 @@ async function refresh() {
   if (ok) {
     fresh = new Date();
     label(page);
+    localize(page);
+    const picked = new Set([...document.querySelectorAll("[data-pick]:checked")].map((box) => box.value));
     for (const part of live) {
       const next = page.getElementById(part.id);
       if (next) update(part, next);
     }
+    // Rows may have moved, and a selection belongs to the value, not to the position.
+    document.querySelectorAll("[data-pick]").forEach((box) => (box.checked = picked.has(box.value)));
   } else if (stale.hidden) {
     const expected = document.querySelector("[data-expected]")?.dataset.expected;
     const why = expected ?? page?.querySelector("#trouble .note")?.textContent ?? "The console is not responding.";
     stale.className = expected ? "notice warning" : "notice critical";
-    stale.textContent = `This page was last updated at ${fresh.toISOString().slice(0, 19).replace("T", " ")} UTC. ${why}`;
+    stale.textContent = `This page was last updated at ${localTime(fresh)}. ${why}`;
   }
   stale.hidden = ok;
   document.body.classList.toggle("stale", !ok);
@@ -85,6 +108,7 @@ async function poll() {
 }
 
 label(document);
+localize(document);
 if (document.querySelector("main [data-live]") || retry) {
   pause.hidden = false;
   pause.addEventListener("click", () => pause.setAttribute("aria-pressed", pause.getAttribute("aria-pressed") !== "true"));

@@ -1,0 +1,79 @@
+package console
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+)
+
+const selectable = `trash_keep_ms: 3600000 volumes {name: "a" snapshots: 2} volumes {name: "b"} volumes {name: "c"}
+	volumes {name: "bound" mapped_to: "iqn.x/0"} volumes {name: "copy" work {kind: "standby"}}`
+
+func TestSnapshotSelection(t *testing.T) {
+	f := newFake(t)
+	f.reply("ListVolumes", selectable)
+	f.see("/volumes", "", "Snapshot selected", "Delete selected")
+	f.see("/snapshot-volumes", "do=review", "No volumes are selected", "!Snapshot name")
+	f.see("/snapshot-volumes", "do=review&volume=a&volume=bound&volume=copy", "Take a snapshot of 2 volumes", "copy : It is a standby volume")
+	f.called("CreateSnapshot", "none")
+	f.see("/snapshot-volumes", "do=snapshot&volume=bound&volume=a&snapshot=s", "Snapshots created")
+	f.called("CreateSnapshot", `volumes: ["a", "bound"] name: "s"`)
+
+	f.reply("CreateSnapshot", status.Error(codes.AlreadyExists, "volume a has a snapshot s"))
+	f.see("/snapshot-volumes", "do=snapshot&volume=bound&volume=a&snapshot=s", "Volume a has a snapshot s.", "of 2 volumes", "!Snapshots created")
+
+	f.as("viewer")
+	f.see("/volumes", "", "bound", "!selected")
+	f.see("/snapshot-volumes", "do=review&volume=a", "Only an operator or an admin", "!Snapshot name")
+}
+
+func TestDeleteSelectionNeedsConfirmation(t *testing.T) {
+	f := newFake(t)
+	f.reply("ListVolumes", selectable)
+	w := f.see("/delete-volumes", "do=review&volume=a&volume=a&volume=b&volume=bound&volume=gone",
+		"Type “delete 2 volumes”", "bound : It is bound or mapped", "gone : It does not exist", "from the trash for up to 60 min")
+	if n := strings.Count(w.Body.String(), `name="volume"`); n != 2 {
+		t.Errorf("the form would delete %d volumes", n)
+	}
+	f.see("/delete-volumes", "do=review&volume=bound", "No other volumes", "!to confirm")
+	f.see("/delete-volumes", "do=delete&volume=a&volume=b&volume=c&typed=delete 2 volumes", "Nothing was changed", "“delete 3 volumes”")
+	f.see("/delete-volumes", "do=delete&typed=delete 0 volumes", "Select at least one")
+	tooMany := "do=delete&typed=delete 101 volumes"
+	for i := range rowsMax + 1 {
+		tooMany += "&volume=" + text(i)
+	}
+	f.see("/delete-volumes", tooMany, "Select at most 100")
+	f.called("DeleteVolume", "none")
+
+	f.see("/delete-volumes", "do=delete&volume=a&volume=b&typed=delete 2 volumes", "Volumes deleted permanently")
+	f.reply("DeleteVolume", "until_unix_ms: 5")
+	f.see("/delete-volumes", "do=delete&volume=a&volume=b&typed=delete 2 volumes", "Volumes moved to the trash")
+	f.called("DeleteVolume", `name: "b" with_snapshots: true`)
+}
+
+func TestDeleteSelectionFailsInPart(t *testing.T) {
+	f := newFake(t)
+	f.reply("ListVolumes", selectable)
+	failB := func(err error) {
+		f.reply("DeleteVolume", func(request proto.Message) error {
+			if m := request.ProtoReflect(); m.Get(m.Descriptor().Fields().ByName("name")).String() == "b" {
+				return err
+			}
+			return nil
+		})
+	}
+	const form = "do=delete&volume=a&volume=b&volume=c&typed=delete 3 volumes"
+
+	failB(status.Error(codes.FailedPrecondition, "it is being exported"))
+	if w := f.see("/delete-volumes", form, "Deleted 2 of 3 volumes: a, c.", "b It is being exported.", "Type “delete 1 volume”"); w.Code == http.StatusOK {
+		t.Error("a partial failure has the status OK")
+	}
+
+	failB(status.Error(codes.Canceled, "the call was canceled"))
+	f.see("/delete-volumes", form, "Deleted 1 of 3 volumes: a.", "c Not attempted", "Type “delete 2 volumes”")
+	f.called("DeleteVolume", `name: "b" with_snapshots: true`)
+}
