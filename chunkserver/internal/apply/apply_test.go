@@ -28,6 +28,7 @@ type listener struct{ installed, stuck chan error }
 func (l listener) Applied(*raftpb.Message)                        {}
 func (l listener) Changed(*raftpb.ConfChangeV2, *copyset.Members) {}
 func (l listener) Decided(uint64, copyset.Outcome)                {}
+func (l listener) OtherHistory() bool                             { return false }
 func (l listener) Stuck(err error, _ bool)                        { l.stuck <- err }
 func (l listener) Installed(*copyset.Members)                     { l.installed <- nil }
 

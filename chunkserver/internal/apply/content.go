@@ -28,6 +28,8 @@ type Node interface {
 	Stuck(err error, forGood bool)
 	// Installed reports that a raft snapshot with the given members has been installed.
 	Installed(m *copyset.Members)
+	// OtherHistory reports whether another replica has continued alone too.
+	OtherHistory() bool
 }
 
 // Content is the replicated state and the data of one copyset's peer. Its methods may be called from any goroutine,

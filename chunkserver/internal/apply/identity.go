@@ -25,6 +25,9 @@ import (
 var (
 	// ErrOtherVersion means that a copy has the checksum of a damaged block, but is not known to be the same version.
 	ErrOtherVersion = errors.New("apply: the copy may be another version of the block")
+	// ErrTwoHistories means that two replicas have each continued alone. They may have other entries with the same indexes and
+	// terms, so nothing shows whether their blocks are the same version. Only one may know that, so it neither asks nor responds.
+	ErrTwoHistories = errors.New("apply: the replicas have two histories, so neither can repair the other")
 	// errBlockAhead means that a damaged block was repaired with later entries, so that no index describes it.
 	errBlockAhead = errors.New("apply: the damaged block is ahead of the applied index")
 )

@@ -251,6 +251,9 @@ type response struct {
 
 // read sends a request.
 func (r *Repairer) read(ctx context.Context, c *Content, q copyRequest, block uint32) (got Copy, err error) {
+	if c.node.OtherHistory() {
+		return got, ErrTwoHistories
+	}
 	off := block * layout.BlockSize
 	if q.version == 0 {
 		return r.peers.ReadBlocks(ctx, q.of, c.id, q.chunk, off, layout.BlockSize, q.from)

@@ -23,6 +23,9 @@ func (g *Group) TakeOver(ctx context.Context, number uint64) error {
 	return nil
 }
 
+// OtherHistory reports whether this peer is the only voter since a takeover, and has heard from a later leader.
+func (g *Group) OtherHistory() bool { return g.node.OtherHistory() }
+
 // MayBeTakenOver reports whether the host has a replica of a copyset with two, of which another is a voter.
 func (h *Host) MayBeTakenOver() bool {
 	return slices.ContainsFunc(h.groups.Load().all, func(g *Group) bool {

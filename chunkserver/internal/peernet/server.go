@@ -188,6 +188,8 @@ func (n *Net) readBlocks(ctx context.Context, r *raftv1.ReadBlocksRequest) (*raf
 		c, err = g.ReadBlocks(ctx, ch, r.GetOffset(), r.GetLength(), r.GetMinApplied())
 	}
 	switch {
+	case g.OtherHistory():
+		return nil, status.Errorf(codes.FailedPrecondition, "peernet: %v", apply.ErrTwoHistories)
 	case r.GetMinApplied() != 0 && r.GetSalvage() != g.Salvage():
 		return nil, status.Errorf(codes.FailedPrecondition, "peernet: the replica has salvage %d, not %d", g.Salvage(), r.GetSalvage())
 	case apply.Unreadable(err):
