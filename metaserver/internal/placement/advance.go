@@ -36,7 +36,7 @@ func Advance(s *CopysetState) (*Copyset, bool) {
 	}
 	r := s.Record.clone()
 	changed := s.see(r)
-	changed = adopt(r, s.membership()) || changed
+	changed = adopt(r, s.membership()) || s.revertMembership(r) || changed
 	changed = s.progress(r) || changed
 	changed = s.advanceTwoCopies(r) || changed
 	changed = s.forget(r) || changed

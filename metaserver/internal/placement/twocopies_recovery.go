@@ -58,6 +58,36 @@ func (r *Copyset) Doubt(cs layout.ChunkserverID, token uint64) *Copyset {
 	return next
 }
 
+// revertMembership gives r the earlier membership of its voters, if their accepted directories lack the stored one, and reports
+// whether it has. They could never reach that version, because a copyset gets no orders until its leader has it.
+func (s *CopysetState) revertMembership(r *Copyset) bool {
+	if s.Two == nil || s.Two.Salvaging || r.TwoCopies == nil || len(r.TwoCopies.Current) > 0 {
+		return false
+	}
+	var newest *ReplicaReport
+	for _, rep := range s.Reports {
+		if newest == nil || rep.ConfVersion > newest.ConfVersion {
+			newest = rep
+		}
+	}
+	if newest == nil || len(newest.Members) == 0 || newest.ConfVersion >= r.ConfVersion {
+		return false
+	}
+	mayReachIt := func(p Peer) bool {
+		rep := s.takeoverReport(p)
+		return rep == nil || rep.Version != newest.ConfVersion || !rep.Settled || !rep.Fenced
+	}
+	if s.otherVoter(Peer{}, mayReachIt) {
+		return false
+	}
+
+	r.ConfVersion = 0
+	adopt(r, newest)
+	r.Removed = slices.DeleteFunc(r.Removed, func(p Peer) bool { return r.votes(p.ID) })
+	r.TwoCopies = r.TwoCopies.Forget(s.Two.Token)
+	return true
+}
+
 // Diverged reports whether two replicas have each continued alone. The record then stays as it is, and the copyset gets no
 // orders, until a salvage has chosen between them.
 func (s *CopysetState) Diverged() bool {

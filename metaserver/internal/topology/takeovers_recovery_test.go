@@ -151,6 +151,44 @@ func TestNewestOnlyVoter(t *testing.T) {
 	})
 }
 
+// TestNewestLacksMembership: both disks have lost a takeover or a return that the record has. The record follows them, or the
+// copysets would get no orders any more.
+func TestNewestLacksMembership(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []string{"takeover", "return"} {
+		t.Run(lost, func(t *testing.T) {
+			inSite(t, "ab", func(_ *testing.T, s *site) {
+				a, b := s.disks[0], s.disks[1]
+				synced := map[*modelReplica]modelReplica{}
+				sync := func() {
+					for id := range a.replicas {
+						synced[a.replicas[id]], synced[b.replicas[id]] = *a.replicas[id], *b.replicas[id]
+					}
+				}
+				sync()
+				s.maintain(b)
+				s.awaitAlone(a, 3*time.Second)
+				if lost == "return" {
+					sync()
+					s.maintain()
+					s.awaitWhole(2)
+				}
+
+				for r, old := range synced {
+					*r = old
+				}
+				clear(s.acknowledged)
+				s.maintain()
+				s.acceptAsNewest(a, "a")
+				s.acceptAsNewest(b, "b")
+				s.awaitWhole(2)
+				a.off = true
+				s.awaitAlone(b, 7*time.Second)
+			})
+		})
+	}
+}
+
 // TestTwoHistories: nothing is ordered until a salvage gives up either of them, also while one is stopped.
 func TestTwoHistories(t *testing.T) {
 	t.Parallel()
