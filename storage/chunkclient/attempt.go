@@ -40,6 +40,7 @@ type Attempt struct {
 	call    *Call
 	cs      layout.ChunkserverID
 	past    layout.ChunkserverID // the last chunkserver that failed; try another next
+	avoided bool                 // it was of no use, and not just no leader
 	hints   int
 	backoff time.Duration
 	waited  time.Duration
@@ -69,7 +70,7 @@ func (a *Attempt) Waited() time.Duration { return a.waited }
 func (r *Router) Begin(a *Attempt, req *chunkwire.Request, dst []byte) {
 	*a = Attempt{router: r, backoff: backoffMin}
 	a.prepare(req, dst)
-	l, cs, err := r.route(req.Copyset, 0)
+	l, cs, err := r.route(req.Copyset, 0, false)
 	a.cs = cs
 	if err != nil {
 		a.unroutable(err)
@@ -121,7 +122,7 @@ func (a *Attempt) Send(ctx context.Context, stop <-chan struct{}, turn Turn, sta
 	}
 	r, c := a.router, a.call
 	for since := r.now() - turn.Waited; !a.sent; {
-		l, cs, unroutable := r.route(c.Request.Copyset, a.past)
+		l, cs, unroutable := r.route(c.Request.Copyset, a.past, a.avoided)
 		a.cs = cs
 		if unroutable != nil || chargeOf(&c.Request).cost == 0 {
 			if err := stamp(&c.Request); err != nil {
@@ -281,7 +282,7 @@ func (a *Attempt) canceled(ctx context.Context) error {
 // avoid records why the current chunkserver is of no use, so that the next try goes to another one.
 func (a *Attempt) avoid(err error) {
 	a.err = err
-	a.past = a.cs
+	a.past, a.avoided = a.cs, true
 	a.router.setLeader(a.call.Request.Copyset, a.cs, 0)
 }
 
@@ -298,7 +299,7 @@ func (a *Attempt) judge(c *Call) (chunkwire.Result, bool) {
 			a.hints++
 			a.backoff = 0
 		}
-		a.past = a.cs
+		a.past, a.avoided = a.cs, false
 		return chunkwire.Result{}, false
 	case chunkwire.NoSuchCopyset:
 		n.leader.Add(1)

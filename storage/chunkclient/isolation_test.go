@@ -52,7 +52,7 @@ func TestTwoVoters(t *testing.T) {
 	r.SetDirectory(Directory{Members: before})
 	r.setLeader(1, 0, 1)
 	r.SetDirectory(Directory{Members: after})
-	if _, cs, _ := r.route(1, 0); cs != 2 {
+	if _, cs, _ := r.route(1, 0, false); cs != 2 {
 		t.Errorf("the request goes to chunkserver %d", cs)
 	}
 }

@@ -40,6 +40,9 @@ type Options struct {
 type Directory struct {
 	// Members are the chunkservers that hold a voting peer of each copyset.
 	Members map[layout.CopysetID][]layout.ChunkserverID
+	// Learners are those with the other peers. A copyset's only voter may have lost its place to one of them since, so they are
+	// tried when it fails.
+	Learners map[layout.CopysetID][]layout.ChunkserverID
 	// Addresses are the chunkservers' HOST:PORT.
 	Addresses map[layout.ChunkserverID]string
 	// Lost are the chunkservers that a salvage has removed. The router never uses them again, even if they are still
@@ -159,11 +162,14 @@ func (r *Router) Close() {
 }
 
 // route returns the link to use for a copyset: to the leader if known, otherwise to the member after past, or the first
-// member.
-func (r *Router) route(id layout.CopysetID, past layout.ChunkserverID) (*link, layout.ChunkserverID, error) {
+// member. failed means that past did not even say whether it leads.
+func (r *Router) route(id layout.CopysetID, past layout.ChunkserverID, failed bool) (*link, layout.ChunkserverID, error) {
 	r.mu.RLock()
 	cs, known := r.mu.leaders[id]
 	members := r.mu.dir.Members[id]
+	if failed && len(members) == 1 {
+		members = slices.DeleteFunc(slices.Concat(members, r.mu.dir.Learners[id]), func(cs layout.ChunkserverID) bool { return r.mu.lost[cs] })
+	}
 	if !known && len(members) > 0 {
 		cs = members[(slices.Index(members, past)+1)%len(members)]
 	}

@@ -6,10 +6,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// DirectoryOf returns the voting members of the exported copysets, and their addresses.
+// DirectoryOf returns the members of the exported copysets, and their addresses.
 func DirectoryOf(m *metav1.Exports) chunkclient.Directory {
 	d := chunkclient.Directory{
 		Members:   map[layout.CopysetID][]layout.ChunkserverID{},
+		Learners:  map[layout.CopysetID][]layout.ChunkserverID{},
 		Addresses: map[layout.ChunkserverID]string{},
 	}
 	for _, id := range m.GetLostChunkservers() {
@@ -20,9 +21,11 @@ func DirectoryOf(m *metav1.Exports) chunkclient.Directory {
 	}
 	for _, c := range m.GetCopysets() {
 		for _, p := range c.GetPeers() {
+			id, cs := layout.CopysetID(c.GetId()), layout.ChunkserverID(p.GetChunkserver())
 			if p.GetRole() == metav1.PeerRole_PEER_ROLE_VOTER {
-				id := layout.CopysetID(c.GetId())
-				d.Members[id] = append(d.Members[id], layout.ChunkserverID(p.GetChunkserver()))
+				d.Members[id] = append(d.Members[id], cs)
+			} else {
+				d.Learners[id] = append(d.Learners[id], cs)
 			}
 		}
 	}
