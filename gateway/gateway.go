@@ -79,6 +79,8 @@ type Gateway struct {
 	links atomic.Pointer[portalLinks]
 	// id is assigned by the metaserver.
 	id atomic.Uint64
+	// lastReply is when a metaserver last replied to a heartbeat, or nil.
+	lastReply atomic.Pointer[time.Time]
 	// applied is the revision of the exports in use. exportsApplied is signaled when it changes.
 	applied        atomic.Int64
 	exportsApplied chan struct{}
@@ -361,6 +363,9 @@ func (g *Gateway) heartbeat(ctx context.Context) error {
 			g.history.Store(&mark)
 		}
 		g.level.Store(max(g.level.Load(), reply.GetLevel()))
+		if err == nil {
+			g.lastReply.Store(new(time.Now()))
+		}
 		switch {
 		case err != nil:
 			g.log.Debug("heartbeat", zap.Error(err))

@@ -14,6 +14,8 @@ const (
 	isolationEvery = 250 * time.Millisecond
 	// readmitAfter is how long the links must work before hosts may return early. Linux has failed over by then.
 	readmitAfter = 6 * time.Second
+	// uninformedAfter is the time without a reply to a heartbeat after which the gateway may have missed a takeover.
+	uninformedAfter = 3 * heartbeatInterval
 )
 
 // isolation is the state of a gateway that cannot serve: see DESIGN.md, A gateway that cannot serve.
@@ -70,6 +72,9 @@ func (g *Gateway) checkIsolation(state *isolation, p *portal.Portal) {
 // serviceQuality is the quality of the links to the chunkservers, or a worse one while the gateway is outdated.
 func (g *Gateway) serviceQuality() linkquality.Level {
 	quality := g.router.Isolation()
+	if last := g.lastReply.Load(); last == nil || time.Since(*last) > uninformedAfter {
+		quality = g.router.UninformedIsolation()
+	}
 	switch outdated, waiting := g.volumes.Outdated(); {
 	case waiting && !g.isApplying(): // new exports end the wait, and may lack the paths of this gateway's hosts
 		return linkquality.Down

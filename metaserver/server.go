@@ -317,6 +317,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	if t.router != nil {
 		g.Go(func() error { return t.reach.Run(gctx, t.topology.Cluster(), t.topology.Chunkservers.Up) })
 		g.Go(func() error { return t.presence().Run(gctx) })
+		g.Go(func() error { return t.topology.RunSideProbes(gctx, s.o.Identity.DialTCP) })
 	}
 	var job restoration
 	select {

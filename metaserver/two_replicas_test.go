@@ -113,6 +113,7 @@ func TestTwoReplicasRemoveMachine(t *testing.T) {
 func TestTwoReplicasMoveIsQuiet(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := twoReplicas(t)
+		c.CreateVolume("db", 1<<30) // the status waits for new copysets only in a cluster without volumes
 		to := c.addDisk(4)
 		c.AwaitStatus("the rebalancing", 5*time.Minute, func(s *metav1.ClusterStatusReply) bool {
 			if !s.GetHealthy() || s.GetOneCopySinceUnixMs() != 0 {

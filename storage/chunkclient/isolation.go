@@ -34,7 +34,15 @@ func (r *Router) TestLinks() {
 
 // Isolation returns the worst quality that the network gives the direct links to a majority of the members of at least three
 // quarters of the copysets. Chunkservers that are stopped or have slow disks count as good.
-func (r *Router) Isolation() linkquality.Level {
+//
+// One of two voters is no majority, because the other may take over. It counts once a sole voter is behind such a link too,
+// which shows that the other side has won.
+func (r *Router) Isolation() linkquality.Level { return r.isolation(false) }
+
+// UninformedIsolation is Isolation for a client that would not learn of a takeover. One of two voters then always counts.
+func (r *Router) UninformedIsolation() linkquality.Level { return r.isolation(true) }
+
+func (r *Router) isolation(uninformed bool) linkquality.Level {
 	impaired := map[layout.ChunkserverID]impairment{}
 	r.mu.RLock()
 	dir := r.mu.dir
@@ -49,7 +57,7 @@ func (r *Router) Isolation() linkquality.Level {
 	if len(impaired) == 0 {
 		return linkquality.Good
 	}
-	return isolationOf(dir.Members, impaired)
+	return isolationOf(dir.Members, impaired, uninformed)
 }
 
 // HasLateLink reports whether the network delays any direct link right now. A machine that has long been off does not count.
@@ -81,9 +89,12 @@ func (i impairment) reaches(level linkquality.Level) bool {
 	return i.quality >= level && (!i.lasting || level == linkquality.Down)
 }
 
-func isolationOf(copysets map[layout.CopysetID][]layout.ChunkserverID, links map[layout.ChunkserverID]impairment) linkquality.Level {
+func isolationOf(
+	copysets map[layout.CopysetID][]layout.ChunkserverID, links map[layout.ChunkserverID]impairment, uninformed bool,
+) linkquality.Level {
 	for level := linkquality.Down; level > linkquality.Good; level-- {
-		behind := 0
+		behind, divided := 0, 0
+		lost := uninformed
 		for _, members := range copysets {
 			n := 0
 			for _, cs := range members {
@@ -91,9 +102,16 @@ func isolationOf(copysets map[layout.CopysetID][]layout.ChunkserverID, links map
 					n++
 				}
 			}
-			if 2*n > len(members) {
+			switch {
+			case 2*n > len(members):
 				behind++
+				lost = lost || len(members) == 1
+			case len(members) == 2 && n == 1:
+				divided++
 			}
+		}
+		if lost {
+			behind += divided
 		}
 		if behind > 0 && 4*behind >= 3*len(copysets) {
 			return level

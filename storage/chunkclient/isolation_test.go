@@ -26,7 +26,7 @@ func TestIsolationNeedsAMajority(t *testing.T) {
 		{"one is off, and one is late", links{1: late, 2: off}, linkquality.Good},
 		{"all others are silent", links{2: off, 3: off, 4: down}, linkquality.Down},
 	} {
-		if got := isolationOf(copysets, c.links); got != c.want {
+		if got := isolationOf(copysets, c.links, false); got != c.want {
 			t.Errorf("%s: the quality is %v, want %v", c.name, got, c.want)
 		}
 	}
@@ -40,11 +40,18 @@ func TestTwoVoters(t *testing.T) {
 	down := func(cs layout.ChunkserverID) map[layout.ChunkserverID]impairment {
 		return map[layout.ChunkserverID]impairment{cs: {quality: linkquality.Down}}
 	}
-	if isolationOf(before, down(1)) != linkquality.Good || isolationOf(after, down(1)) != linkquality.Good {
+	if isolationOf(before, down(1), false) != linkquality.Good || isolationOf(after, down(1), true) != linkquality.Good {
 		t.Error("isolated by the replica that has failed")
 	}
-	if isolationOf(after, down(2)) != linkquality.Down {
+	if isolationOf(after, down(2), false) != linkquality.Down {
 		t.Error("not isolated without the survivor")
+	}
+	if isolationOf(before, down(2), true) != linkquality.Down {
+		t.Error("not isolated, although a takeover would go unnoticed")
+	}
+	partly := members{1: {2}, 2: {1, 2}, 3: {1, 2}}
+	if isolationOf(partly, down(2), false) != linkquality.Down || isolationOf(partly, down(1), false) != linkquality.Good {
+		t.Error("the first takeover does not decide which side is isolated")
 	}
 
 	r := NewRouter(Options{})

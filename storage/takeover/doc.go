@@ -22,7 +22,8 @@
 //  6. A restore of the metadata and a salvage empty the list. A directory that may be stale leaves it. A replica that restarts
 //     after a confirmation or a takeover waits until a metaserver has accepted its directory.
 //  7. A sole voter follows no other leader. If two histories meet, both are kept.
-//  8. A takeover is not a salvage: it has its own number, and does not close the copyset.
+//  8. If two voters cannot reach each other, the same zone takes over all copysets.
+//  9. A takeover is not a salvage: it has its own number, and does not close the copyset.
 //
-// The chunkserver enforces 5, 7 and 8, and its parts of 4 and 6.
+// The chunkserver enforces 5, 7 and 9, and its parts of 4 and 6. The caller enforces 8, by the replica that it calls failed.
 package takeover

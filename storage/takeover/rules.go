@@ -31,7 +31,7 @@ func Advance(r Record, s *State) Record {
 	}
 
 	r = r.list(s)
-	if survivor := r.survivor(s); survivor != nil && !s.needsTransfer(survivor) {
+	if survivor := r.survivor(s); survivor != nil && !survivor.Stale && !s.needsTransfer(survivor) {
 		r.Current = []layout.PeerID{survivor.Peer}
 		r.Number = max(r.Number, survivor.Report.Takeover) + 1
 		r.Ordered = true

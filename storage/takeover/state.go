@@ -28,6 +28,8 @@ type Replica struct {
 	Failed bool
 	// Leaving means that it should stop voting: its chunkserver is about to stop, or it is to be replaced or removed now.
 	Leaving bool
+	// Stale means that Report has not just arrived. Its chunkserver may have died since, and a takeover is never withdrawn.
+	Stale bool
 	// Ready means that it is a learner that has caught up, and is meant to become a voter.
 	Ready bool
 }

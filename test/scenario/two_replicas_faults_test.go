@@ -14,7 +14,6 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -126,89 +125,6 @@ func TestTwoReplicasWitnessFails(t *testing.T) {
 		})
 		r.nothingIsLost()
 	})
-}
-
-// TestTwoReplicasPartition: both storage machines reach the witness, but not each other. Maintenance decides which one continues.
-func TestTwoReplicasPartition(t *testing.T) {
-	for _, fault := range []simnet.Fault{simnet.Down, simnet.NoSend, simnet.LargePackets} {
-		for loser := range 2 {
-			t.Run(fmt.Sprint(fault, "/machine-", loser+1), func(t *testing.T) {
-				if fault != simnet.Down {
-					long(t)
-				}
-				scenario(t, func(t *testing.T) {
-					r := newWitnessRack(t)
-					m := r.Machines[loser]
-					r.activate(r.w)
-					r.a.ImpairLink(r.b, fault)
-					time.Sleep(20 * time.Second)
-					r.run("machine maintenance %s on --force", m.Name)
-					r.awaitAlone(r.diskOf(r.other(m)))
-					r.longestPause("the partition")
-					r.pausedAtMost(unnoticed, "in maintenance")
-					r.Heal()
-					r.run("machine maintenance %s off", m.Name)
-					r.nothingIsLost()
-				})
-			})
-		}
-	}
-}
-
-// TestTwoReplicasMachineIsCutOff: a machine that runs, but reaches only hosts, serves nothing stale while the other continues.
-func TestTwoReplicasMachineIsCutOff(t *testing.T) {
-	scenario(t, func(t *testing.T) {
-		r := newWitnessRack(t)
-		for _, m := range []*testcluster.Machine{r.a, r.b} {
-			m.Partition()
-			r.awaitAlone(r.diskOf(r.other(m)))
-			r.pausedAtMost(time.Minute, m.Name+" is cut off")
-			r.Heal()
-			r.awaitBothCurrent()
-		}
-		r.nothingIsLost()
-	})
-}
-
-// TestTwoReplicasFlapping: a link or a disk that comes and goes loses nothing, and the pool recovers by itself afterwards.
-func TestTwoReplicasFlapping(t *testing.T) {
-	impaired := func(fault simnet.Fault) func(*witnessRack) {
-		return func(r *witnessRack) {
-			r.b.Impair(fault)
-			time.Sleep(time.Minute)
-			r.Heal()
-		}
-	}
-	for name, flap := range map[string]func(*witnessRack){
-		"link":       impaired(simnet.Flap),
-		"slow link":  impaired(simnet.FlapSlow),
-		"lossy link": impaired(simnet.Loss),
-		"late link": func(r *witnessRack) {
-			r.diskOf(r.a).Delay(r.diskOf(r.b).Daemon, 2*time.Second)
-			time.Sleep(time.Minute)
-			r.Heal()
-		},
-		"disks": func(r *witnessRack) {
-			for turn := range 8 {
-				release := stall(r.t, r.Chunkservers[turn/2%2])
-				time.Sleep(7 * time.Second)
-				release()
-				time.Sleep(time.Duration(turn+1) * 700 * time.Millisecond) // the next stall meets each step of the return
-			}
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			if name != "disks" && name != "slow link" {
-				long(t)
-			}
-			scenario(t, func(t *testing.T) {
-				r := newWitnessRack(t)
-				flap(r)
-				r.longestPause("flapping")
-				r.nothingIsLost()
-			})
-		})
-	}
 }
 
 // TestTwoReplicasFullDisk: growth stops while both vote, and overwrites continue. A replica that has missed more than fits stays

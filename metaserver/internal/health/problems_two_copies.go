@@ -3,6 +3,7 @@ package health
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
@@ -107,13 +108,18 @@ func (p *cluster) awaitsReturn(c topology.Copyset, id layout.ChunkserverID) bool
 
 // returnRemedy returns what to do while replicas that work are not current yet. It is empty if one of them does not work.
 func (p *cluster) returnRemedy(copysets []topology.Copyset) action.Remedy {
-	var returning, current []layout.ChunkserverID
+	var returning, current, resting []layout.ChunkserverID
+	var restsUntil time.Time
 	for _, c := range copysets {
-		for _, id := range chunkserversOf(p.Awaited(c)) {
-			if !p.awaitsReturn(c, id) {
+		for _, m := range p.Awaited(c) {
+			if !p.awaitsReturn(c, m.Chunkserver) {
 				return nil
 			}
-			returning = append(returning, id)
+			if until := c.RestsUntil(m); !until.IsZero() {
+				resting = append(resting, m.Chunkserver)
+				restsUntil = slices.MaxFunc([]time.Time{restsUntil, until}, time.Time.Compare)
+			}
+			returning = append(returning, m.Chunkserver)
 			current = append(current, chunkserversOf(c.Record.Current())...)
 		}
 	}
@@ -122,6 +128,10 @@ func (p *cluster) returnRemedy(copysets []topology.Copyset) action.Remedy {
 	}
 	returning = ascending(returning)
 	steps := action.Remedy{action.Format("Wait until %s %s caught up (%s).", p.disksOn(returning...), one(len(returning), "has", "have"), action.Tasks)}
+	if resting = ascending(resting); len(resting) > 0 {
+		steps[0] = action.Format("Wait until %s, when %s %s again if no further fault occurs.", clockTime(restsUntil.UnixMilli()),
+			p.disksOn(resting...), one(len(resting), "counts", "count"))
+	}
 	if len(current) > 0 {
 		steps[0] = action.Format("%s Keep %s running until then.", steps[0], p.disksOn(ascending(current)...))
 	}

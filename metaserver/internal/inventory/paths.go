@@ -250,6 +250,18 @@ func (p *Paths) GatewaysOf(targets []string) map[uint64]bool {
 	return out
 }
 
+// Working returns the number of logins that have a working path through a gateway.
+func (p *Paths) Working(gateway uint64) (n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, s := range p.mu.logins[gateway] {
+		if s.works() {
+			n++
+		}
+	}
+	return n
+}
+
 // LostPath is a path that has ended without a logout.
 type LostPath struct {
 	Login

@@ -204,6 +204,7 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 		t.Exports.links.record(r)
 		links := clusterview.Links(t.Exports.links.inUse(r.GetLinks()), 0)
 		links.Reached = t.overdueReachedBy(r.GetId())
+		links.Hosts = t.Inventory.Paths.Working(r.GetId())
 		t.Topology.ReportLinks(placement.Daemon{Gateway: r.GetId()}, links)
 	}
 	t.stats.gateway(r.GetId(), r.GetTraffic())

@@ -59,6 +59,8 @@ type LinkReport struct {
 	Broken  []BrokenLink
 	// Metaservers is the list in the daemon's configuration.
 	Metaservers []string
+	// Hosts is the number of a gateway's working sessions.
+	Hosts int
 }
 
 // span is a period of reports without a gap.
@@ -86,9 +88,15 @@ func overlap(first span, others ...span) time.Duration {
 
 // daemonLinks is what is known about one daemon.
 type daemonLinks struct {
-	run    uint64
-	broken []BrokenLink
-	list   []string
+	// started is the time of the first report of the process run.
+	run     uint64
+	started time.Time
+	broken  []BrokenLink
+	list    []string
+	hosts   int
+	// trouble has the last trouble of each of its links, and probed and probeFailed are the times of the metaserver's last probes.
+	trouble             map[layout.ChunkserverID]span
+	probed, probeFailed time.Time
 	// beats is the span of its heartbeats, and signs the span in which others saw signs of life from it.
 	beats, signs span
 }
@@ -105,6 +113,7 @@ type Links struct {
 	commits map[layout.CopysetID]*commits
 	// furthest has the last state of each catch-up, also while its replica does not work.
 	furthest map[replica]CatchUp
+	sides    sides
 	plan     linkPlan
 }
 
@@ -133,10 +142,13 @@ func (t *Links) Report(from Daemon, r LinkReport, now time.Time) {
 	d := t.of(from)
 	if d.run != r.Run {
 		d.run = r.Run
+		d.started = now
 		d.beats = span{}
 	}
 	d.beats.extend(now)
 	d.broken, d.list = r.Broken, r.Metaservers
+	d.hosts = r.Hosts
+	d.noteTrouble(now)
 	for _, id := range r.Reached {
 		t.of(Daemon{Chunkserver: id}).signs.extend(now)
 	}
@@ -155,4 +167,7 @@ func (t *Links) forget(now time.Time) {
 	maps.DeleteFunc(t.daemons, func(_ Daemon, d *daemonLinks) bool {
 		return now.Sub(d.beats.to) > forgetAfter && now.Sub(d.signs.to) > forgetAfter
 	})
+	for _, d := range t.daemons {
+		maps.DeleteFunc(d.trouble, func(_ layout.ChunkserverID, s span) bool { return now.Sub(s.to) > restMax })
+	}
 }

@@ -36,7 +36,8 @@ func (t *Links) Check(c *Cluster, now time.Time) (changed bool) {
 		}
 	}
 	before := t.plan.cutOff
-	t.plan = planLinks(c, misses)
+	t.sides = t.chooseSides(c, now)
+	t.plan = planLinks(c, misses, t.sides.winners)
 	return !maps.Equal(before, t.plan.cutOff)
 }
 
@@ -47,11 +48,21 @@ func (t *Links) Avoided(id layout.ChunkserverID) bool {
 	return t.plan.avoided[id]
 }
 
-// planLinks applies rule 4. Gateways with fewer unreachable chunkservers take priority. If all gateways are cut off,
-// hosts keep their paths, because each path still serves part of the data.
-func planLinks(c *Cluster, misses map[uint64]serverSet) linkPlan {
+// planLinks applies rule 4. Gateways that reach the winners of a partition take priority, and then those with fewer unreachable
+// chunkservers. If all gateways are cut off, hosts keep their paths, because each path still serves part of the data.
+func planLinks(c *Cluster, misses map[uint64]serverSet, winners serverSet) linkPlan {
 	p := linkPlan{avoided: serverSet{}, cutOff: map[uint64]bool{}}
-	order := func(a, b uint64) int { return cmp.Or(cmp.Compare(len(misses[a]), len(misses[b])), cmp.Compare(a, b)) }
+	missedWinners := map[uint64]int{}
+	for g, missed := range misses {
+		for id := range missed {
+			if winners[id] {
+				missedWinners[g]++
+			}
+		}
+	}
+	order := func(a, b uint64) int {
+		return cmp.Or(cmp.Compare(missedWinners[a], missedWinners[b]), cmp.Compare(len(misses[a]), len(misses[b])), cmp.Compare(a, b))
+	}
 	served := false
 	for _, g := range slices.SortedFunc(maps.Keys(misses), order) {
 		both := maps.Clone(p.avoided)

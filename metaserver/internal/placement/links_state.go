@@ -191,14 +191,3 @@ func (t *Links) ShowsLife(id layout.ChunkserverID, now time.Time) bool {
 	d := t.daemons[Daemon{Chunkserver: id}]
 	return d != nil && now.Sub(d.signs.to) <= gapMax
 }
-
-// Broken reports whether one of two chunkservers has last reported that it cannot reach the other.
-func (t *Links) Broken(a, b layout.ChunkserverID) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	misses := func(from, to layout.ChunkserverID) bool {
-		d := t.daemons[Daemon{Chunkserver: from}]
-		return d != nil && slices.ContainsFunc(d.broken, func(l BrokenLink) bool { return l.To == to })
-	}
-	return misses(a, b) || misses(b, a)
-}

@@ -12,6 +12,7 @@ import (
 //
 //	twocopies.go           the record, and when a copyset follows the rules
 //	twocopies_state.go     which replicas have failed, should leave, or may vote again
+//	twocopies_sides.go     which zone continues if the voters cannot reach each other
 //	twocopies_orders.go    the orders, and the steps of an operation
 //	twocopies_recovery.go  restores, stale directories, two histories, and salvages
 
@@ -69,6 +70,21 @@ func (r *Copyset) voters() (n int) {
 		}
 	}
 	return n
+}
+
+// TwoVoters returns the voters of a copyset with two copies, if both replicas vote.
+func (r *Copyset) TwoVoters() (voters [2]Peer, ok bool) {
+	if r.TwoCopies == nil || r.voters() != len(voters) {
+		return voters, false
+	}
+	n := 0
+	for _, p := range r.Peers {
+		if p.Role == Voter {
+			voters[n] = p
+			n++
+		}
+	}
+	return voters, true
 }
 
 // Current returns the members that have every acknowledged write. It is empty if that is unknown, and for a copyset without

@@ -140,12 +140,15 @@ func (s *CopysetState) ChangesVoters() bool {
 	case r.voters() == 2 && len(r.TwoCopies.Current) > 0:
 		troubled := func(p Peer) bool {
 			host := s.Two.Hosts[p.Chunkserver]
-			return p.Role == Voter && !host.Silent && (s.leaves(p) && !s.otherVoter(p, s.leaves) || s.takeoverReport(p) == nil)
+			planned := s.leaves(p) && !s.otherVoter(p, s.leaves)
+			return p.Role == Voter && (host.Unreached || !host.Silent && (planned || s.takeoverReport(p) == nil))
 		}
 		if slices.ContainsFunc(r.Peers, troubled) {
 			return true
 		}
 	}
-	returns := func(p Peer) bool { return s.awaits(p) && s.takeoverReport(p) != nil && !s.leaves(p) }
+	returns := func(p Peer) bool {
+		return s.awaits(p) && s.takeoverReport(p) != nil && !s.leaves(p) && s.RestsUntil(p).IsZero()
+	}
 	return s.Leader != nil && (len(r.TwoCopies.Current) < r.voters() || slices.ContainsFunc(r.Peers, returns))
 }

@@ -7,8 +7,21 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/takeover"
 )
 
-// blockingMax is how long a replica may be missing or report an error before the other one takes over.
-const blockingMax = 2 * time.Second
+const (
+	// blockingMax is how long a replica may be missing or report an error before the other one takes over.
+	blockingMax = 2 * time.Second
+	// restMin and restMax bound RestAfter.
+	restMin, restMax = 30 * time.Second, 8 * time.Minute
+)
+
+// RestAfter returns how long a replica must work before it votes again, after its faults have caused a number of takeovers.
+func RestAfter(takeovers int) time.Duration {
+	rest := restMin
+	for n := 1; n < takeovers && rest < restMax; n++ {
+		rest *= 2
+	}
+	return rest
+}
 
 // Host is the condition of a member's chunkserver. The zero value is that of one about which nothing is known.
 type Host struct {
@@ -18,10 +31,16 @@ type Host struct {
 	Silent bool
 	// DiskFailed is true if its disk has failed, or stalls while the other voter's does not.
 	DiskFailed bool
-	// Stalled is true while its disk stalls, and Recovering for a few seconds longer.
-	Stalled, Recovering bool
-	// Unreached is true if its link with the leader is broken.
+	// Stalled is true while its disk stalls.
+	Stalled bool
+	// Unreached is true if a learner's link with the leader is broken, or a voter's link with the other voter has trouble.
 	Unreached bool
+	// Outvoted is true if that link has failed, and the other voter's zone has won.
+	Outvoted bool
+	// RestsUntil is the time before which a learner does not vote, because of its earlier faults. It may be zero.
+	RestsUntil time.Time
+	// Stale is true unless its last heartbeat has just arrived.
+	Stale bool
 	// Stopping is true if its process is about to stop.
 	Stopping    bool
 	Maintenance bool
@@ -36,6 +55,7 @@ func (s *CopysetState) takeoverState() *takeover.State {
 	out.Replicas = make([]takeover.Replica, 0, len(r.Peers))
 	for _, p := range r.Peers {
 		replica := takeover.Replica{Peer: p.ID, Voter: p.Role == Voter, Report: s.takeoverReport(p), Ready: s.mayVote(p)}
+		replica.Stale = s.Two.Hosts[p.Chunkserver].Stale
 		if !s.Two.Shutdown {
 			// A survivor that is about to stop might not apply the order, and the other could then not continue either.
 			replica.Failed = s.fails(p) && !s.otherVoter(p, func(q Peer) bool { return s.Two.Hosts[q.Chunkserver].Stopping })
@@ -74,7 +94,38 @@ func (s *CopysetState) otherVoter(p Peer, meets func(Peer) bool) bool {
 }
 
 // fails reports whether there is evidence that a member cannot acknowledge writes.
-func (s *CopysetState) fails(p Peer) bool {
+func (s *CopysetState) fails(p Peer) bool { return s.failsItself(p) || s.losesPartition(p) }
+
+// losesPartition reports whether a voter has to give way because its link with the other one has failed. That is the one in the
+// losing zone, unless the other could not take over.
+func (s *CopysetState) losesPartition(p Peer) bool {
+	t := s.Record.TwoCopies
+	if t == nil || p.Role != Voter {
+		return false
+	}
+	if s.Two.Hosts[p.Chunkserver].Outvoted {
+		return s.otherVoter(p, func(q Peer) bool { return t.Has(q.ID) && !s.failsItself(q) })
+	}
+	return !t.Has(p.ID) && s.otherVoter(p, func(q Peer) bool { return s.Two.Hosts[q.Chunkserver].Outvoted })
+}
+
+// FaultyVoter returns the voter that the takeover in next removes for a fault. ok is false if next has no new takeover, or a planned one.
+func (s *CopysetState) FaultyVoter(next *Copyset) (p Peer, ok bool) {
+	voters, two := next.TwoVoters()
+	if !two || !next.TakeoverOrdered() || s.Record.TakeoverOrdered() {
+		return p, false
+	}
+	p = voters[0]
+	if next.TwoCopies.Has(p.ID) {
+		p = voters[1]
+	}
+	latest := *s
+	latest.Record = next
+	return p, s.urgency(p) == stays && latest.fails(p)
+}
+
+// failsItself is fails without regard to the link between the voters.
+func (s *CopysetState) failsItself(p Peer) bool {
 	on := p.Chunkserver
 	host := s.Two.Hosts[on]
 	switch {
@@ -152,9 +203,21 @@ func (s *CopysetState) mayVote(p Peer) bool {
 	if p.Role != Learner || !added && !s.awaits(p) || !s.ledInRecord() {
 		return false
 	}
-	host := s.Two.Hosts[p.Chunkserver]
 	m, _ := s.Leader.Member(p.ID)
-	return s.takeoverReport(p) != nil && !host.Recovering && !host.Unreached && caughtUp(s.Leader, m)
+	return s.takeoverReport(p) != nil && s.RestsUntil(p).IsZero() && !s.Two.Hosts[p.Chunkserver].Unreached && caughtUp(s.Leader, m)
+}
+
+// RestsUntil returns the time before which a learner does not vote because of its earlier faults, or zero. It does not wait if
+// the voter has to leave.
+func (s *CopysetState) RestsUntil(p Peer) time.Time {
+	if s.Two == nil {
+		return time.Time{}
+	}
+	until := s.Two.Hosts[p.Chunkserver].RestsUntil
+	if !until.After(s.Two.Now) || s.otherVoter(p, func(q Peer) bool { return s.urgency(q) != stays }) {
+		return time.Time{}
+	}
+	return until
 }
 
 // ledInRecord reports whether the copyset has a leader, with the stored membership.

@@ -44,7 +44,7 @@ func TestPromotionOfReturningLearner(t *testing.T) {
 		"behind":         func(s *CopysetState) { s.Leader.Members[1].Match -= catchUpMax + 1 },
 		"out of space":   func(s *CopysetState) { s.Reports[2].Error = "no space" },
 		"broken link":    func(s *CopysetState) { s.Two.Hosts[2] = Host{Unreached: true} },
-		"recent stall":   func(s *CopysetState) { s.Two.Hosts[2] = Host{Recovering: true} },
+		"recent fault":   func(s *CopysetState) { s.Two.Hosts[2] = Host{RestsUntil: s.Two.Now.Add(1)} },
 		"maintenance":    func(s *CopysetState) { s.Two.Hosts[2] = Host{Maintenance: true} },
 		"stopping":       func(s *CopysetState) { s.Two.Hosts[2] = Host{Stopping: true} },
 		"voter unlisted": func(s *CopysetState) { s.Record.TwoCopies.Current = nil },

@@ -34,6 +34,8 @@ type copyset struct {
 	catchUps   []placement.CatchUp
 	// transferBegan is when a planned takeover first asked for another leader, or zero.
 	transferBegan time.Time
+	// faults has the replicas whose faults have caused takeovers.
+	faults map[layout.PeerID]faultHistory
 }
 
 // Copysets holds the copysets' records and the reports of their replicas.
@@ -118,6 +120,7 @@ func (cs *Copysets) set(rec *placement.Copyset) {
 	}
 	c.rec = rec
 	c.transferBegan = time.Time{}
+	c.noteReturns()
 	cs.mu.twoCopies = cs.mu.twoCopies || rec.TwoCopies != nil
 	for _, id := range rec.Involved() {
 		if s := cs.t.Chunkservers.get(id); s != nil {
@@ -265,6 +268,9 @@ func (cs *Copysets) advance(ctx context.Context) error {
 				cs.ended(st, next)
 				cs.logTakeover(st.Record, next)
 				cs.t.Copysets.put(x, next)
+				if p, ok := st.FaultyVoter(next); ok {
+					x.Apply(func() { cs.noteFault(cs.get(id), p) })
+				}
 			}
 			return nil
 		})

@@ -23,8 +23,8 @@ const (
 	stallConfirmed = 500 * time.Millisecond
 	// stallEcho is how long after its own stall a disk counts as no better than the other.
 	stallEcho = 1500 * time.Millisecond
-	// stallRest is how long a disk must have responded before its replicas vote again.
-	stallRest = 5 * time.Second
+	// freshFor is how long after its heartbeat a replica may be chosen to take over.
+	freshFor = 750 * time.Millisecond
 	// transferMax is how long a planned takeover waits for its survivor to become the leader. A bad link can prevent that.
 	transferMax = 2 * time.Second
 )
@@ -75,7 +75,9 @@ func (cs *Copysets) twoCopyState(c *copyset, st *placement.CopysetState) *placem
 	out.TransferOverdue = !c.transferBegan.IsZero() && out.Now.Sub(c.transferBegan) > transferMax
 	out.Hosts = make(map[layout.ChunkserverID]placement.Host, len(rec.Peers))
 	for _, p := range rec.Peers {
-		out.Hosts[p.Chunkserver] = cs.host(st, p, out.Now)
+		h := cs.host(st, p, out.Now)
+		cs.addLink(&h, c, p, out.Now)
+		out.Hosts[p.Chunkserver] = h
 	}
 	return out
 }
@@ -97,9 +99,8 @@ func (cs *Copysets) host(st *placement.CopysetState, p placement.Peer, now time.
 
 	h := placement.Host{Maintenance: t.planned.Maintenance[p.Chunkserver]}
 	if !s.up {
-		stopped := s.stopped != 0 && s.stopped == s.dir.Run
-		// The probe of a chunkserver that was only cut off for a moment needs one more round.
-		overdue := other != nil && other.beat.Sub(latest(s.beat, other.conduct.heardSince)) > t.o.DownAfter+presenceEvery
+		stopped := s.hasStopped()
+		overdue := other != nil && other.beat.Sub(latest(s.beat, other.conduct.heardSince)) > t.takeOverAfter()
 		h.Silent = overdue && !stopped && t.links.ShowsLife(p.Chunkserver, now)
 		h.Dead = overdue && !h.Silent || stopped && other != nil && !other.conduct.heardSince.After(s.beat)
 		return h
@@ -108,10 +109,40 @@ func (cs *Copysets) host(st *placement.CopysetState, p placement.Peer, now time.
 	h.Fenced = s.revision >= t.o.Revision
 	h.Stopping = s.conduct.leaving
 	h.Stalled = s.disk.Stalled > 0
-	h.Recovering = s.beat.Sub(s.conduct.stallSeen) < stallRest
+	h.Stale = now.Sub(s.beat) > freshFor
 	h.DiskFailed = s.diskError != "" && !h.Stalled || other != nil && s.stallsAlone(other)
-	h.Unreached = p.Role == placement.Learner && t.links.Broken(st.LeaderOn, p.Chunkserver)
 	return h
+}
+
+// takeOverAfter is how long a voter must be unreachable before the other takes over. After an outage of 3 s, streams reconnect
+// within 5 s, and the probe of a chunkserver needs one more round.
+func (t *Topology) takeOverAfter() time.Duration { return t.o.DownAfter + presenceEvery }
+
+// hasStopped reports whether the chunkserver's last process has reported its stop.
+func (s *server) hasStopped() bool { return s.stopped != 0 && s.stopped == s.dir.Run }
+
+// addLink adds what depends on a member's link with the leader, or with the other voter. The caller holds the lock.
+func (cs *Copysets) addLink(h *placement.Host, c *copyset, p placement.Peer, now time.Time) {
+	t := cs.t
+	s := t.Chunkservers.get(p.Chunkserver)
+	voters, two := c.rec.TwoVoters()
+	switch {
+	case s == nil:
+	case p.Role == placement.Learner:
+		trouble := t.links.Trouble(c.leader, p.Chunkserver, now)
+		h.Unreached = trouble.For > 0
+		h.RestsUntil = c.faults[p.ID].restsUntil(s, trouble.Last)
+	case two && p.Role == placement.Voter:
+		other := t.Chunkservers.get(voters[1-slices.Index(voters[:], p)].Chunkserver)
+		if other == nil {
+			return
+		}
+		trouble := t.links.Trouble(other.rec.ID, p.Chunkserver, now)
+		verdict := t.links.Verdict(s.rec.Zone, other.rec.Zone)
+		loses := verdict.Winner != s.rec.Zone || s.rec.Zone == other.rec.Zone && s.rec.ID > other.rec.ID
+		h.Unreached = trouble.Present
+		h.Outvoted = trouble.For > t.takeOverAfter() && verdict.Final && loses
+	}
 }
 
 // stallsAlone reports whether the disk of s stalls, and that of other is clearly better.
@@ -185,7 +216,7 @@ func (cs *Copysets) undisturbed(c *copyset) bool {
 			return false
 		}
 	}
-	return true
+	return !cs.t.links.Trouble(r.Peers[0].Chunkserver, r.Peers[1].Chunkserver, cs.t.o.Now()).Present
 }
 
 // logTakeover logs a change of a copyset's TwoCopies.

@@ -33,6 +33,10 @@ type site struct {
 	options topology.Options
 	now     time.Time
 	disks   []*modelDisk
+	zones   map[string]*modelZone
+	// parted cuts the links between the zones. heard has the time at which each link last worked.
+	parted bool
+	heard  map[modelLink]time.Time
 	// acknowledged is the last write of each copyset, and written its time.
 	acknowledged map[layout.CopysetID]uint64
 	written      map[layout.CopysetID]time.Time
@@ -45,6 +49,7 @@ type site struct {
 // modelDisk is a chunkserver of a site.
 type modelDisk struct {
 	id       layout.ChunkserverID
+	zone     *modelZone
 	replicas map[layout.CopysetID]*modelReplica
 	// off means that it does not run. unheard cuts it off from the metaserver, and cut from the other chunkservers.
 	off, unheard, cut bool
@@ -61,8 +66,8 @@ type modelDisk struct {
 	reply                   topology.HeartbeatReply
 }
 
-func newModelDisk(id layout.ChunkserverID) *modelDisk {
-	return &modelDisk{id: id, run: 1, replicas: map[layout.CopysetID]*modelReplica{}}
+func newModelDisk(id layout.ChunkserverID, zone *modelZone) *modelDisk {
+	return &modelDisk{id: id, zone: zone, run: 1, replicas: map[layout.CopysetID]*modelReplica{}}
 }
 
 // modelReplica is a replica. Its report holds its state.
@@ -94,6 +99,7 @@ func inSite(t *testing.T, zones string, f func(*testing.T, *site)) {
 func newSite(t *testing.T, zones string, copysetsPerDisk int) *site {
 	t.Helper()
 	s := &site{t: t, now: time.Now(), acknowledged: map[layout.CopysetID]uint64{}, written: map[layout.CopysetID]time.Time{}}
+	s.zones, s.heard = map[string]*modelZone{}, map[modelLink]time.Time{}
 	s.etcd = testetcd.New(t, "10.0.0.250:2379").Client()
 	s.options = topology.Options{
 		Store: storetest.NewTerm(t, s.etcd), Log: zap.NewNop(), Level: level.TwoReplicas, DownAfter: 5 * time.Second,
@@ -156,7 +162,10 @@ func (s *site) registration(n int, zone string) topology.Registration {
 // add adds a chunkserver.
 func (s *site) add(zone string) *modelDisk {
 	id := must(s.Chunkservers.Register(s.t.Context(), s.registration(len(s.disks)+1, zone)))(s.t)
-	d := newModelDisk(id)
+	if s.zones[zone] == nil {
+		s.zones[zone] = &modelZone{gateway: uint64(len(s.zones) + 1)}
+	}
+	d := newModelDisk(id, s.zones[zone])
 	s.disks = append(s.disks, d)
 	return d
 }
@@ -252,6 +261,7 @@ func (s *site) wantQuiet() {
 func (s *site) step() {
 	s.t.Helper()
 	s.now = s.now.Add(siteStep)
+	s.stepLinks()
 	for _, r := range s.Copysets.Members() {
 		s.replicate(r.ID)
 	}
@@ -289,7 +299,7 @@ func (s *site) replicate(id layout.CopysetID) {
 		members := slices.DeleteFunc(slices.Clone(holders), func(o *modelDisk) bool {
 			other := o.replicas[id]
 			m, member := r.Member(other.Peer)
-			follows := !o.cut && !d.cut && other.ConfVersion <= r.ConfVersion && other.Commit <= r.Commit
+			follows := s.connected(o, d) && other.ConfVersion <= r.ConfVersion && other.Commit <= r.Commit
 			alone := other.votes() && len(other.voters()) == 1
 			return !member || claimed[o] || !o.works() || o != d && (!follows || alone) || o.behind && m.Role == placement.Learner
 		})
@@ -362,7 +372,8 @@ func (s *site) beat(d *modelDisk, stopping bool) {
 	}
 
 	d.reply = must(s.Chunkservers.Heartbeat(s.t.Context(), b))(s.t)
-	s.ReportLinks(placement.Daemon{Chunkserver: d.id}, placement.LinkReport{Run: d.run})
+	daemon := placement.Daemon{Chunkserver: d.id}
+	s.ReportLinks(daemon, placement.LinkReport{Run: d.run, Broken: s.brokenLinks(daemon)})
 	d.next = s.now.Add(d.reply.Interval)
 	d.revision = s.options.Revision
 	d.lost = d.reply.Lost
@@ -400,7 +411,7 @@ func (s *site) obey(d *modelDisk, o placement.Order) {
 		d.replicaError = "distrusted"
 	case placement.ActionTransfer:
 		for _, to := range s.disks {
-			if successor := to.replicas[o.Copyset]; r.Leader && successor != nil && successor.Peer == o.Peer && to.works() && !to.cut {
+			if successor := to.replicas[o.Copyset]; r.Leader && successor != nil && successor.Peer == o.Peer && to.works() && s.connected(d, to) {
 				successor.Leader = true
 				r.Leader = false
 			}

@@ -185,7 +185,7 @@ func TestNewDiskInOldPlace(t *testing.T) {
 		r := s.registration(2, "b")
 		r.UUID = [16]byte{99}
 		id := must(s.Chunkservers.Register(t.Context(), r))(t)
-		s.disks = append(s.disks, newModelDisk(id))
+		s.disks = append(s.disks, newModelDisk(id, s.zones["b"]))
 		s.run(12 * time.Second)
 		if !s.all(func(r *placement.Copyset) bool { return r.Holds(id) && len(r.Current()) == 2 }) {
 			t.Error(s.describe())
@@ -266,5 +266,36 @@ func TestRandomFaultsWithTwoCopies(t *testing.T) {
 				s.awaitWhole(2)
 			})
 		})
+	}
+}
+
+// TestNoHandOverToDead: a chunkserver counts as up for some seconds after it has died. A takeover is never withdrawn, so a planned
+// one must not choose it then.
+func TestNoHandOverToDead(t *testing.T) {
+	t.Parallel()
+	for name, plan := range map[string]func(s *site, leaves, spare *modelDisk){
+		"move":        func(_ *site, _, spare *modelDisk) { spare.behind = false },
+		"maintenance": func(s *site, leaves, _ *modelDisk) { s.maintain(leaves) },
+		"restart": func(s *site, leaves, _ *modelDisk) {
+			s.stop(leaves)
+			leaves.off = false
+		},
+	} {
+		for dead := range 2 { // the leader, and the follower
+			t.Run(fmt.Sprint(name, "/", dead), func(t *testing.T) {
+				inSite(t, "ab", func(_ *testing.T, s *site) {
+					leaves := s.disks[1-dead]
+					spare := s.add([]string{"b", "a"}[dead])
+					spare.behind = true
+					s.drain(leaves, false)
+					s.run(3 * time.Second)
+
+					s.disks[dead].off = true
+					s.run(time.Second)
+					plan(s, leaves, spare)
+					s.await("writes", 15*time.Second, s.commits)
+				})
+			})
+		}
 	}
 }

@@ -36,12 +36,13 @@ func (cs *Copysets) takeoverOrdered(c *copyset) bool {
 }
 
 func (cs *Copysets) voterFails(c *copyset) bool {
-	voters := slices.DeleteFunc(slices.Clone(c.rec.Peers), func(p placement.Peer) bool { return p.Role != placement.Voter })
-	if len(voters) != 2 {
+	voters, two := c.rec.TwoVoters()
+	if !two {
 		return false
 	}
 	now := cs.t.o.Now()
-	return cs.t.links.Broken(voters[0].Chunkserver, voters[1].Chunkserver) || slices.ContainsFunc(voters, func(p placement.Peer) bool {
+	troubled := cs.t.links.Trouble(voters[0].Chunkserver, voters[1].Chunkserver, now).Present
+	return troubled || slices.ContainsFunc(voters[:], func(p placement.Peer) bool {
 		s, rep := cs.t.Chunkservers.get(p.Chunkserver), c.reports[p.Chunkserver]
 		if s == nil || !s.up || rep == nil || rep.Error != "" {
 			return true

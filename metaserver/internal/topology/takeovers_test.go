@@ -22,7 +22,7 @@ func (s *site) maintain(disks ...*modelDisk) {
 
 // repair ends the faults of a chunkserver.
 func (d *modelDisk) repair() {
-	*d = modelDisk{id: d.id, replicas: d.replicas, run: d.run, revision: d.revision, lost: d.lost}
+	*d = modelDisk{id: d.id, zone: d.zone, replicas: d.replicas, run: d.run, revision: d.revision, lost: d.lost}
 }
 
 // TestTakeover: each fault of either replica leads to a takeover in time, and the replica returns without being copied again.
@@ -45,7 +45,7 @@ func TestTakeover(t *testing.T) {
 		}},
 		{"maintenance in a partition", 3 * time.Second, func(s *site, d *modelDisk) {
 			d.cut = true
-			s.run(20 * time.Second)
+			s.run(2 * time.Second)
 			s.maintain(d)
 		}},
 	} {
@@ -64,6 +64,7 @@ func TestTakeover(t *testing.T) {
 					d.repair()
 					s.maintain()
 					s.awaitWhole(2)
+					s.run(5 * time.Second)
 				}
 				if s.takeovers != 4 || s.created != 0 {
 					t.Errorf("%d takeovers and %d new replicas, want 4 and 0", s.takeovers, s.created)
@@ -139,9 +140,20 @@ func TestNoTakeover(t *testing.T) {
 			b.replicaError = "no space"
 			s.run(1900 * time.Millisecond)
 		},
-		"a partition": func(s *site, _, b *modelDisk) {
-			b.cut = true
-			s.run(30 * time.Second)
+		"the link between them is down for 3 s, twice": func(s *site, _, b *modelDisk) {
+			for range 2 {
+				b.cut = true
+				s.run(5 * time.Second) // until the streams are replaced
+				b.cut = false
+				s.run(5 * time.Second)
+			}
+		},
+		"a restart, and the link returns a moment later": func(s *site, _, b *modelDisk) {
+			b.off, b.cut = true, true
+			b.run++
+			s.run(5 * time.Second)
+			b.off = false
+			s.run(2 * time.Second)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
