@@ -103,7 +103,7 @@ func TestFaultInstalledCluster(t *testing.T) {
 	m1 := s.add("m1")
 	m2 := s.add("m2")
 	m3 := s.add("m3")
-	tokens := joinTokens(t, m1.run(readme(t, "ashlar setup --disk")), 2)
+	tokens := joinTokens(t, m1.run(readme(t, "ashlar setup --disk")), 3)[:2] // the last is for a witness
 	m2.join(tokens[0])
 	m3.join(tokens[1])
 	m3.run(readme(t, "ashlar status"))

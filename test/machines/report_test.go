@@ -80,7 +80,7 @@ func (m *machine) plantSecrets(t *testing.T) map[string]string {
 func TestReport(t *testing.T) {
 	s := newSite(t)
 	m1, m2 := s.add("m1"), s.add("m2")
-	tokens := joinTokens(t, m1.run(readme(t, "ashlar setup --disk")), 2)
+	tokens := joinTokens(t, m1.run(readme(t, "ashlar setup --disk")), 3)[:2] // the last is for a witness
 	m2.join(tokens[0])
 	secrets := m1.plantSecrets(t)
 	secrets["join token"] = tokens[1]

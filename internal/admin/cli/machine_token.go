@@ -44,7 +44,8 @@ it gets only the token. For daemons that are started by hand, give the token to
 "ashlar machine join" instead.
 
 The roles are metaserver, chunkserver, gateway and worker. A machine with the
-role metaserver also runs a worker.`
+role metaserver also runs a worker. With no other role, it is the witness that a
+pool with two replicas needs beside two machines with disks.`
 	c.Example = "  ashlar machine token\n  ashlar machine token --roles gateway | ssh root@m4 ashlar setup --join -"
 	c.Flags().StringSliceVar(&roles, "roles", machine.Default().Roles, "comma-separated `ROLES` of all daemons on the machine")
 	c.Flags().StringVar(&expires, "expires", "1h", "the token expires after `DURATION`")

@@ -25,8 +25,9 @@ const setupHelp = `.
 
 Run it as root. Without --join it creates a closed cluster, and prints the
 console's address, the password of the user admin, and the join commands for the
-next two machines. It writes a recovery key file: keep that outside the cluster.
-Without --disk it asks questions, if it has a terminal.
+next two machines, or for one and a witness without disks. It writes a recovery
+key file: keep that outside the cluster. Without --disk it asks questions, if it
+has a terminal.
 
 It checks the ports, the disks, the clock, the token and the network before it
 changes anything. If it is interrupted, run the same command again. On a machine

@@ -36,6 +36,8 @@ type setupOut struct {
 	JoinTokens        []string `json:"join_tokens"`
 	JoinCommands      []string `json:"join_commands"`
 	JoinExpiresUnixMs int64    `json:"join_expires_unix_ms"`
+	// WitnessJoinCommand is set for a new cluster with the built-in etcd.
+	WitnessJoinCommand string `json:"witness_join_command,omitempty"`
 	// RecoveryKeyFile is set if that file was written. MetadataUnixMs is the time of the metadata that a recovery has restored.
 	RecoveryKeyFile string   `json:"recovery_key_file,omitempty"`
 	MetadataUnixMs  int64    `json:"metadata_unix_ms,omitempty"`
@@ -47,7 +49,7 @@ func newSetupOut(r *setup.Result) setupOut {
 		Outcome: string(r.Outcome), Changed: r.Outcome != setup.Unchanged, ClusterID: hex.EncodeToString(r.ClusterID), Roles: []string{},
 		Portals: orEmpty(r.Portals), Disks: []string{}, Redundancy: r.Redundancy, ConsoleURL: r.ConsoleURL,
 		AdminPassword: r.Password, JoinTokens: []string{}, JoinCommands: []string{}, Next: orEmpty(r.Next), Unannounced: r.Unannounced,
-		RecoveryKeyFile: r.RecoveryKeyFile,
+		RecoveryKeyFile: r.RecoveryKeyFile, WitnessJoinCommand: r.WitnessCommand,
 	}
 	if !r.MetadataTime.IsZero() {
 		o.MetadataUnixMs = r.MetadataTime.UnixMilli()
@@ -122,6 +124,11 @@ func setupTable(r *setup.Result, o setupOut) func(io.Writer) {
 		for _, command := range o.JoinCommands {
 			writeRow(w)
 			writeRow(w, "  "+command)
+		}
+		if o.WitnessJoinCommand != "" {
+			fmt.Fprint(w, "\nIf only two machines have disks, run this command on a small third one instead.\n"+
+				"It becomes a witness, which lets you choose two replicas. Three are safer.\n\n")
+			writeRow(w, "  "+o.WitnessJoinCommand)
 		}
 		for _, line := range o.Next {
 			if !strings.HasPrefix(line, " ") {

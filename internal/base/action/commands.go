@@ -55,6 +55,7 @@ var (
 	MachineList      = shows("machine list")
 	MachineToken     = changes("machine token")
 	MachineTokenAll  = changes("machine token", "--roles", "metaserver,chunkserver,gateway")
+	WitnessToken     = changes("machine token", "--roles", "metaserver")
 	MachineJoinAny   = changesIfCompleted("machine join")
 	MachineRemove    = changes("machine remove", "{machine}")
 	MachineRemoveAny = changesIfCompleted("machine remove", "NAME")

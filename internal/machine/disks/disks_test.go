@@ -266,6 +266,25 @@ func TestDeviceKinds(t *testing.T) {
 	}
 }
 
+// TestVolumeBelow uses a fake sysfs, in which dm-0 is a logical volume on a partition of an ashlar volume.
+func TestVolumeBelow(t *testing.T) {
+	l := &diskLab{Lab: &disklab.Lab{T: t, Dir: t.TempDir()}}
+	l.sys = blockdev.System{Root: l.Dir}
+	l.Sh(`cd %s; mkdir -p proc/self sys/class/block sys/dev/block sys/devices
+		printf '%%s - ext4 none rw\n' '1 1 8:1 / / rw' '2 1 8:2 / /whole rw' '3 1 8:3 / /partition rw' '4 1 8:4 / /lvm rw' \
+			'5 4 8:1 / /lvm/local rw' >proc/self/mountinfo
+		cd sys/devices; n=0
+		for d in local lun lun/lun1 dm-0; do
+			n=$((n+1)); mkdir -p $d/device $d/slaves; echo 99999999 >$d/size; ln -s $PWD/$d ../class/block/; ln -s $PWD/$d ../dev/block/8:$n
+		done
+		echo 'ASHLAR  ' >lun/device/vendor; echo 1 >lun/lun1/partition; touch dm-0/slaves/lun1`, l.Dir)
+	for point, want := range map[string]string{"/": "", "/whole": "/dev/lun", "/partition": "/dev/lun1", "/lvm": "/dev/dm-0", "/lvm/local": ""} {
+		if got := l.VolumeBelow(filepath.Join(point, "not/yet")); got != want {
+			t.Errorf("%s: got %q, want %q", point, got, want)
+		}
+	}
+}
+
 func TestMovedDisk(t *testing.T) {
 	l := newDiskLab(t)
 	if l == nil {

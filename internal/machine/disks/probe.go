@@ -143,6 +143,16 @@ func (h Host) isVolume(d blockdev.Device) bool {
 	return slices.ContainsFunc(h.sys.Below(d), func(b blockdev.Device) bool { return b.Vendor == volumeVendor })
 }
 
+// VolumeBelow returns the path of the device that holds a directory, if that device is stored in an ashlar cluster, and
+// otherwise "". The directory need not exist yet.
+func (h Host) VolumeBelow(dir string) string {
+	mounts, _ := h.sys.Mounts() // without procfs, no device is known
+	if d, ok := h.sys.DeviceOf(mounts.Of(blockdev.Resolve(dir))); ok && h.isVolume(d) {
+		return d.Path
+	}
+	return ""
+}
+
 // checkKind refuses devices that cannot be disks, whatever they hold.
 func (h Host) checkKind(d blockdev.Device) error {
 	switch {

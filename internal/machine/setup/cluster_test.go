@@ -157,7 +157,7 @@ func TestRedundancy(t *testing.T) {
 		etcd []*metav1.EtcdMember
 		want string
 	}{
-		{&metav1.Pool{Replicas: 1, ReplicasGoal: 3, Zones: three[:2]}, nil, "none: data has one replica until there are disks in three zones (now 2)"},
+		{&metav1.Pool{Replicas: 1, ReplicasGoal: 3, Zones: three[:2]}, nil, "none: data has one replica until there are disks in three zones (now 2), or you choose two replicas"},
 		{&metav1.Pool{Replicas: 1, Zones: three}, []*metav1.EtcdMember{voter, voter, voter}, "none: data has one replica; metadata on 3 machines"},
 		{
 			&metav1.Pool{Replicas: 3, Zones: three, CopysetsBelow: 1},

@@ -73,7 +73,8 @@ func (a *diskAddition) check(ctx context.Context, request disks.Request) (err er
 		return err
 	}
 	if !a.cfg.Has(trust.Chunkserver) {
-		return errors.New("this machine lacks the role chunkserver: add the disk to another machine")
+		return errors.New("this machine lacks the role chunkserver: add the disk to another machine. Or remove this one (ashlar machine remove), " +
+			"and join it again with the disk and a new token (ashlar machine token)")
 	}
 	a.service, err = FindService(ctx)
 	if err != nil {

@@ -58,9 +58,16 @@ func (r *run) finishAsAdmin(ctx context.Context, cfg *machine.Config, result *Re
 		return err
 	}
 	defer client.Close() //nolint:errcheck // nothing to flush
-	err = r.step(ctx, "Waiting for the cluster to take the machine into use", func(ctx context.Context) (err error) {
-		result.Redundancy, err = r.awaitUse(ctx, client.Admin(), cfg)
-		return err
+	err = r.step(ctx, "Waiting for the cluster to take the machine into use", func(ctx context.Context) error {
+		c, err := r.awaitUse(ctx, client.Admin(), cfg)
+		if err != nil {
+			return err
+		}
+		result.Redundancy = c.redundancy(cfg)
+		if r.journal.Join { // the first machine prints join commands instead
+			result.Next = append(result.Next, c.nextStep()...)
+		}
+		return nil
 	})
 	if err != nil || r.journal.Join {
 		return err
@@ -76,8 +83,7 @@ func (r *run) finishAsAdmin(ctx context.Context, cfg *machine.Config, result *Re
 		if err := writeRecoveryKey(ctx, client.Trust(), result); err != nil {
 			return err
 		}
-		result.Invitations, err = invite(ctx, client.Trust(), cfg)
-		return callError(err)
+		return callError(inviteNext(ctx, client.Trust(), cfg, result))
 	})
 }
 
@@ -142,15 +148,24 @@ func createAdmin(ctx context.Context, cluster metav1.TrustClient) (password stri
 	return password, err
 }
 
-// invite creates the join commands for the next machines.
-func invite(ctx context.Context, cluster metav1.TrustClient, cfg *machine.Config) (all []Invitation, err error) {
-	for range tokensPrinted {
-		reply, err := cluster.InviteMachine(ctx, &metav1.InviteMachineRequest{Roles: machine.Default().Roles})
-		if err != nil {
-			return nil, err
-		}
+// inviteNext adds the join commands for the next machines to a result.
+func inviteNext(ctx context.Context, cluster metav1.TrustClient, cfg *machine.Config, result *Result) error {
+	invite := func(roles []string) (Invitation, error) {
+		reply, err := cluster.InviteMachine(ctx, &metav1.InviteMachineRequest{Roles: roles})
 		command := strings.Join(append(commandLine{JoinCommand(reply.GetInvitation())}, etcdOf(cfg).flags()...), " ")
-		all = append(all, Invitation{Token: reply.GetInvitation(), Command: command, ExpiresUnixMs: reply.GetExpiresUnixMs()})
+		return Invitation{Token: reply.GetInvitation(), Command: command, ExpiresUnixMs: reply.GetExpiresUnixMs()}, err
 	}
-	return all, nil
+	for range tokensPrinted {
+		v, err := invite(machine.Default().Roles)
+		if err != nil {
+			return err
+		}
+		result.Invitations = append(result.Invitations, v)
+	}
+	if !cfg.RunsEtcd() { // two replicas need the built-in one
+		return nil
+	}
+	v, err := invite([]string{string(trust.Metaserver)})
+	result.WitnessCommand = v.Command
+	return err
 }

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +10,9 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/machine"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
 const (
@@ -39,8 +42,8 @@ func readCluster(ctx context.Context, admin metav1.AdminClient) (*clusterState, 
 	return &clusterState{s, slices.DeleteFunc(pools.GetPools(), func(p *metav1.Pool) bool { return p.GetChunkservers() == 0 })}, nil
 }
 
-// awaitUse waits until the cluster uses the machine, and returns the cluster's redundancy.
-func (r *run) awaitUse(ctx context.Context, admin metav1.AdminClient, cfg *machine.Config) (string, error) {
+// awaitUse waits until the cluster uses the machine, and returns the cluster's state then.
+func (r *run) awaitUse(ctx context.Context, admin metav1.AdminClient, cfg *machine.Config) (*clusterState, error) {
 	var c *clusterState
 	wait := func(ctx context.Context, check func() error) error {
 		return await(ctx, func() error {
@@ -53,12 +56,17 @@ func (r *run) awaitUse(ctx context.Context, admin metav1.AdminClient, cfg *machi
 		})
 	}
 	if err := wait(ctx, func() error { return c.uses(cfg, !r.journal.Join) }); err != nil {
-		return "", r.withLog(err)
+		return nil, r.withLog(err)
 	}
 	growing, cancel := context.WithTimeout(ctx, growthWait)
 	defer cancel()
-	_ = wait(growing, func() error { return c.grown(cfg) }) // the result describes whatever has been reached
-	return c.redundancy(cfg), nil
+	_ = wait(growing, func() error { // the result describes whatever has been reached
+		if r.journal.Join && slices.ContainsFunc(c.pools, awaitsReplicas) && c.alarm(alarm.Young) != nil {
+			return errors.New("the status has no advice yet")
+		}
+		return c.grown(cfg)
+	})
+	return c, nil
 }
 
 // uses returns nil if the machine's chunkservers are up. A new cluster must also be ready for volumes.
@@ -94,6 +102,38 @@ func (c *clusterState) grown(cfg *machine.Config) error {
 	return nil
 }
 
+// awaitsReplicas reports whether a pool has one replica, and no administrator has chosen that.
+func awaitsReplicas(p *metav1.Pool) bool { return p.GetReplicas() == 1 && p.GetReplicasGoal() > 0 }
+
+// alarm returns the first alarm of a kind, or nil.
+func (c *clusterState) alarm(k *alarm.Kind) *metav1.Alarm {
+	for _, a := range c.status.GetAlarms() {
+		if a.GetId() == k.ID {
+			return a
+		}
+	}
+	return nil
+}
+
+// nextStep returns the status's first step towards redundancy, as lines of Result.Next.
+func (c *clusterState) nextStep() []string {
+	steps := c.alarm(alarm.NoRedundancy).GetSteps()
+	if len(steps) == 0 {
+		return nil
+	}
+	step := steps[0]
+	lines := []string{cmp.Or(step.GetCaption(), step.GetText())}
+	for _, a := range step.GetActions() {
+		if line := action.Line(a.GetCommand(), a.GetArguments()); !strings.Contains(lines[0], line) {
+			lines = append(lines, "  "+line)
+		}
+	}
+	if strings.Contains(step.GetText(), action.MachineToken.Plain()) {
+		lines = append(lines, "You need no new token if you still have an unused join command from the first machine's setup.")
+	}
+	return lines
+}
+
 // etcdVoters returns the number of responding etcd members that have a vote.
 func (c *clusterState) etcdVoters() (n int) {
 	for _, m := range c.status.GetEtcd() {
@@ -119,6 +159,9 @@ func (c *clusterState) redundancy(cfg *machine.Config) string {
 			single = true
 		case replicas == 1:
 			text = fmt.Sprintf("none: data has one replica until there are disks in three zones (now %d)", zones)
+			if zones == 2 && cfg.RunsEtcd() {
+				text += ", or you choose two replicas"
+			}
 			single = true
 		case zones < replicas:
 			text = fmt.Sprintf("reduced: %d replicas need as many zones, and %d are up", replicas, zones)
@@ -142,18 +185,17 @@ func (c *clusterState) redundancy(cfg *machine.Config) string {
 	return strings.Join(parts, "; ")
 }
 
-// currentRedundancy returns the cluster's redundancy, or "" if this machine cannot find it out quickly.
-func currentRedundancy(ctx context.Context, cfg *machine.Config) string {
+// addRedundancy adds the cluster's redundancy and the next step towards it to a result, if this machine can find them out quickly.
+func addRedundancy(ctx context.Context, cfg *machine.Config, result *Result) {
 	client, err := dialCluster(cfg)
 	if err != nil {
-		return ""
+		return
 	}
 	defer client.Close() //nolint:errcheck // nothing to flush
 	ctx, cancel := context.WithTimeout(ctx, dialMax)
 	defer cancel()
-	c, err := readCluster(ctx, client.Admin())
-	if err != nil {
-		return ""
+	if c, err := readCluster(ctx, client.Admin()); err == nil {
+		result.Redundancy = c.redundancy(cfg)
+		result.Next = append(result.Next, c.nextStep()...)
 	}
-	return c.redundancy(cfg)
 }

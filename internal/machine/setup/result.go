@@ -34,6 +34,8 @@ type Result struct {
 	// Password is that of AdminUser. It and Invitations are set only for a new or recovered cluster.
 	Password    string
 	Invitations []Invitation
+	// WitnessCommand lets a machine join with only the role metaserver. It is set for a new cluster with the built-in etcd.
+	WitnessCommand string
 	// RecoveryKeyFile is the path of that file, if it was written. KeyReplaced means that it has a new key for an old cluster.
 	RecoveryKeyFile string
 	KeyReplaced     bool

@@ -47,7 +47,7 @@ func (r *run) revisit(ctx context.Context) error {
 	if warning := AddressWarning(ctx, cfg); warning != "" {
 		result.Next = append(result.Next, warning)
 	} else if running(cfg) {
-		result.Redundancy = currentRedundancy(ctx, cfg)
+		addRedundancy(ctx, cfg, result)
 	}
 	return r.Print(result)
 }

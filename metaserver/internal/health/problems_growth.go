@@ -5,9 +5,12 @@ import (
 	"slices"
 	"strings"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -34,9 +37,7 @@ func (p *cluster) growthRemedy(pool topology.Pool) action.Remedy {
 	next := pool.Replicas + 2
 	switch lack := next - len(g.Zones); {
 	case lack > 0:
-		steps := action.Remedy{action.Format("Add %s (%s prints the command): the pool then goes to %d replicas by itself.",
-			one(lack, "one more machine with a disk, in a zone of its own", fmt.Sprintf("%d more machines with disks, each in a zone of its own", lack)),
-			action.MachineToken, next)}
+		steps := p.witnessRemedy(pool, g.Zones).Or(action.Remedy{addMachines(lack, next)})
 		if pool.Name != defaultPool {
 			steps = append(steps, action.Format("Give the disks --pool %s.", names.Shell(pool.Name)))
 		}
@@ -50,6 +51,51 @@ func (p *cluster) growthRemedy(pool topology.Pool) action.Remedy {
 			"It goes to %d replicas by itself when they fit.", format.RoundedSize(g.Stored), next, format.RoundedSize(g.Fits), placement.GrowShare, next)}
 	}
 	return action.Remedy{action.Format("Wait a few seconds: the pool has disks in %d zones, and is about to go to %d replicas.", len(g.Zones), next)}
+}
+
+// addMachines says how a pool gets the zones that it lacks for a number of replicas.
+func addMachines(lack, replicas int) action.Text {
+	return action.Format("Add %s (%s prints the command): the pool then goes to %d replicas by itself.",
+		one(lack, "one more machine with a disk, in a zone of its own", fmt.Sprintf("%d more machines with disks, each in a zone of its own", lack)),
+		action.MachineToken, replicas)
+}
+
+// witnessRemedy returns the next steps for a pool with one replica that is at most one machine away from the layout for two:
+// disks in two zones, and a witness. Otherwise it is empty. zones are those of the pool's working disks.
+func (p *cluster) witnessRemedy(pool topology.Pool, zones []string) action.Remedy {
+	elsewhere := func(c topology.Chunkserver) bool {
+		return c.Pool == pool.Name && !c.Draining && !slices.Contains(zones, c.Zone)
+	}
+	if pool.Replicas != 1 || slices.ContainsFunc(p.Cluster.Chunkservers, elsewhere) { // that disk may only be restarting
+		return nil
+	}
+	var etcdZones []string
+	var witness *metav1.Machine
+	for _, m := range p.Machines() {
+		runsEtcd := slices.ContainsFunc(m.GetKnownDaemons(), func(d *metav1.MachineDaemon) bool { return d.GetRole() == clusterview.RoleEtcd })
+		if !runsEtcd || !m.GetSupervised() || m.GetLeaving() || m.GetZone() == "" {
+			continue
+		}
+		etcdZones = append(etcdZones, m.GetZone())
+		if inventory.OnlyMetaserver(m.GetRoles()) && !slices.Contains(zones, m.GetZone()) {
+			witness = m
+		}
+	}
+	slices.Sort(etcdZones)
+	switch lack := etcdmembers.Wanted - len(slices.Compact(etcdZones)); {
+	case len(zones) == 2 && witness != nil && lack <= 0:
+		return action.Remedy{
+			action.Format("Choose 2 replicas, which the disks in two zones and the witness %s allow: %s.", witness.GetName(), action.PoolReplicas.With(pool.Name, 2)),
+			action.Format("For 3 replicas instead, add a third machine with disks, in a zone of its own (%s).", action.MachineToken.If(action.Otherwise)),
+		}
+	case len(zones) == 2 && lack == 1:
+		return action.Remedy{action.Format("Add a third machine, in a zone of its own. One with disks is safer, and the pool then goes to 3 replicas by itself (%s). "+
+			"A witness needs no disks, and lets you choose 2 replicas: for that, run %s instead.", action.MachineToken, action.WitnessToken.If(action.Otherwise))}
+	case len(zones) == 1 && witness != nil:
+		return action.Remedy{action.Format("Add a second machine with disks, in a zone of its own (%s). With the witness %s, you can then choose 2 replicas.",
+			action.MachineToken, witness.GetName())}
+	}
+	return nil
 }
 
 // defaultPool is the pool of a chunkserver that names none.
