@@ -22,10 +22,16 @@ func removeMachineHarm(ctx context.Context, inv *invocation, args []string) (har
 	}
 	name := m.GetName()
 	h := harm{Answer: name}
-	if pools := inv.poolsNeedingVote(ctx, m); len(pools) > 0 {
+	pools := inv.poolsNeedingVote(ctx, m)
+	witness := len(pools) > 0 && slices.Equal(m.GetRoles(), []string{string(trust.Metaserver)})
+	if len(pools) > 0 {
 		h.Effects = append(h.Effects, fmt.Sprintf("without %s, etcd has voters in fewer than three zones. Until another machine has joined, "+
 			"the failure of one machine can stop I/O in these pools with two replicas: %s.", name, format.List(pools)))
-		h.Safer = append(h.Safer, "If you can, first add a machine with the role metaserver: "+inv.commandLine("ashlar machine token"))
+		token := "ashlar machine token"
+		if witness {
+			token += " --roles metaserver"
+		}
+		h.Safer = append(h.Safer, "If you can, first add a machine with the role metaserver: "+inv.commandLine(token))
 	}
 	if slices.Contains([]string{apistate.MachineDown, apistate.MachineIdle, apistate.MachineLeaving}, m.GetState()) {
 		return h, nil
@@ -37,10 +43,10 @@ func removeMachineHarm(ctx context.Context, inv *invocation, args []string) (har
 		}
 		h.Effects = append(h.Effects, fmt.Sprintf("%s %s. The removal stops its daemons and revokes its certificate.", name, state))
 		h.Effects = append(h.Effects, inv.lostReplicas(ctx, m)...)
-		h.Safer = append(h.Safer,
-			"To keep all replicas, first move them away: "+inv.commandLine("ashlar machine drain "+action.Quote(name)+" --wait"),
-			"For a reboot or a repair, use instead: "+inv.commandLine("ashlar machine maintenance "+action.Quote(name)+" on"),
-		)
+		if !witness {
+			h.Safer = append(h.Safer, "To keep all replicas, first move them away: "+inv.commandLine("ashlar machine drain "+action.Quote(name)+" --wait"))
+		}
+		h.Safer = append(h.Safer, "For a reboot or a repair, use instead: "+inv.commandLine("ashlar machine maintenance "+action.Quote(name)+" on"))
 	}
 	if hosts := inv.hostsOnlyAt(ctx, m); len(hosts) > 0 {
 		h.Effects = append(h.Effects, fmt.Sprintf("these hosts are logged in only at %s, and lose their volumes: %s", name, format.Few(hosts, hostsShown)))
