@@ -132,8 +132,8 @@ func (s *site) useJumboFrames(machines []*machine) {
 	system(s.t, "ip", "link", "set", s.bridge(), "mtu", "9000", "gso_max_segs", "1")
 }
 
-// multipathHosts returns a host under load for each machine, whose gateway it prefers.
-func multipathHosts(machines []*machine) []*e2e.Workload {
+// multipathHosts returns a host under load for each machine, whose gateway it prefers. Each uses so many chunks of a size in MiB.
+func multipathHosts(machines []*machine, chunks, chunkMiB uint64) []*e2e.Workload {
 	first := machines[0]
 	var portals []string
 	for _, m := range machines {
@@ -146,7 +146,7 @@ func multipathHosts(machines []*machine) []*e2e.Workload {
 		}
 		name := fmt.Sprint("iqn.2026-12.com.example:host-", n)
 		var binding struct{ Target string }
-		first.run(fmt.Sprintf("ashlar volume create vm-%d --size 512M --timeout 3m", n))
+		first.run(fmt.Sprintf("ashlar volume create vm-%d --size 512M --chunk-size %dM --timeout 3m", n, chunkMiB))
 		first.runJSON(fmt.Sprintf("ashlar volume bind vm-%d --to %s", n, name), &binding)
 		client := load.NewMultipathClient(name, binding.Target, portals...)
 		time.Sleep(time.Second) // for all logins
@@ -159,7 +159,8 @@ func multipathHosts(machines []*machine) []*e2e.Workload {
 			client.Close()
 			continue
 		}
-		cfg := load.Config{Blocks: 128 << 20 / load.BlockLen, Depth: 4, MaxBlocks: 32, ReadPct: 30, Pause: 100 * time.Millisecond}
+		chunk := chunkMiB << 20 / load.BlockLen
+		cfg := load.Config{Blocks: chunks * chunk, ChunkBlocks: chunk, Depth: 4, MaxBlocks: 32, ReadPct: 30, Pause: 100 * time.Millisecond}
 		hosts[at] = e2e.StartLoadOn(first.t, client, cfg)
 		hosts[at].Aborts = true
 	}
@@ -176,7 +177,7 @@ func TestFaultLinks(t *testing.T) {
 			s := newSite(t)
 			all := s.setUpMachines()
 			s.useJumboFrames(all) // during the first fault, the older connections still have small packets
-			hosts := multipathHosts(all)
+			hosts := multipathHosts(all, 8, 16)
 			for _, f := range linkFaults {
 				at := awaitRecovery(all, hosts)
 				machines := slices.Concat(all[at:], all[:at])

@@ -37,6 +37,8 @@ type machine struct {
 	devices []string
 	// witness is set if its only role is metaserver.
 	witness bool
+	// distance is the delay of its link in each direction.
+	distance time.Duration
 }
 
 // bootScript is PID 1. It mounts the system disk over the directories that ashlar writes to, and reaps orphans. The machine gets
@@ -70,9 +72,15 @@ while :; do sleep 1000 & wait; done`
 // add turns on a new machine, on which ashlar is installed but not set up.
 func (s *site) add(name string) *machine {
 	s.t.Helper()
+	return s.addAt(name, 0)
+}
+
+// addAt is add for a machine at a distance.
+func (s *site) addAt(name string, distance time.Duration) *machine {
+	s.t.Helper()
 	s.machines++
 	m := &machine{
-		t: s.t, site: s, number: s.machines, name: name, address: s.address(s.machines),
+		t: s.t, site: s, number: s.machines, name: name, address: s.address(s.machines), distance: distance,
 		dir: filepath.Join(s.dir, strconv.Itoa(s.machines)), link: fmt.Sprintf("v%d.%d", s.number, s.machines),
 	}
 	e2e.Must(s.t, os.MkdirAll(filepath.Join(m.dir, "system"), 0o755))
@@ -112,7 +120,11 @@ func (m *machine) boot() {
 	_, err = bufio.NewReader(out).ReadString('\n')
 	e2e.Must(m.t, err)
 	mac := fmt.Sprintf("02:00:00:00:%02x:%02x", m.site.number, m.number)
-	system(m.t, "ip", "link", "add", m.link, "type", "veth", "peer", "name", "eth0", "address", mac, "netns", m.pid())
+	if m.distance > 0 {
+		m.addDistantLink(mac)
+	} else {
+		system(m.t, "ip", "link", "add", m.link, "type", "veth", "peer", "name", "eth0", "address", mac, "netns", m.pid())
+	}
 	system(m.t, "ip", "link", "set", m.link, "master", m.site.bridge(), "up")
 	m.run("ip link set eth0 up")
 	m.setAddress(m.address)

@@ -21,7 +21,7 @@ import (
 func TestMain(m *testing.M) {
 	e2e.SelectSmoke("TestFaultInstalledCluster", "TestKeptInstallations")
 	if os.Getenv("E2E_ISOLATED") != "" || !testenv.Has(testenv.Root) {
-		os.Exit(m.Run())
+		os.Exit(e2e.RunSuite(m))
 	}
 	if !testing.Short() {
 		downloadReleaseModules()

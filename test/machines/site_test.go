@@ -37,7 +37,8 @@ func newNumberedSite(t *testing.T, number int) *site {
 	s := &site{t: t, number: number, dir: t.TempDir()}
 	system(t, "sh", "-c", `ln -L "$0" "$1" 2>/dev/null || cp "$0" "$1"`, e2e.Binary(t), s.program())
 	system(t, "ip", "link", "set", "lo", "up")
-	system(t, "ip", "link", "add", s.bridge(), "type", "bridge")
+	// Without an address of its own, the bridge takes that of a port, and the hosts would lose it with that machine.
+	system(t, "ip", "link", "add", s.bridge(), "address", fmt.Sprintf("02:00:00:01:%02x:00", number), "type", "bridge")
 	t.Cleanup(func() { system(t, "ip", "link", "delete", s.bridge()) })
 	system(t, "ip", "address", "add", s.address(100)+"/24", "dev", s.bridge())
 	system(t, "ip", "link", "set", s.bridge(), "up")

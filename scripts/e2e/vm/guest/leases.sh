@@ -1,5 +1,5 @@
 #!/bin/bash
-# leases.sh PORT NAME - be the host NAME of vm_leases_test.go, and run the shell commands that the test sends from PORT.
+# leases.sh PORT NAME - be the e2e.LeaseHost NAME, and run the shell commands that the test sends from PORT.
 # A command ends with a NUL. So does its response, which is the exit status, a space and the output.
 # The commands can use the functions below. The VM needs "run.sh --watchdog".
 set -euo pipefail
