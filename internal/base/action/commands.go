@@ -60,7 +60,6 @@ var (
 	MachineRemove    = changes("machine remove", "{machine}")
 	MachineRemoveAny = changesIfCompleted("machine remove", "NAME")
 	MachineOKToStop  = shows("machine ok-to-stop", "{machine}")
-	MaintenanceForce = changes("machine maintenance", "{machine}", "on", "--force")
 	MaintenanceOff   = changes("machine maintenance", "{machine}", "off")
 	CheckConfig      = shows("machine run", "--check-config")
 	MetaserverRemove = changes("cluster remove-metaserver", "{name}")

@@ -159,8 +159,8 @@ func (p *cluster) withOnlyCurrent(steps action.Remedy, copysets []topology.Copys
 	return slices.Concat(action.Remedy{action.Format("%s %s", steps[0], why)}, steps[1:])
 }
 
-// cutRemedy returns the remedy for stopped copysets whose two replicas both work, and so do not reach each other. One of them
-// continues alone if the machine of the other is in maintenance.
+// cutRemedy returns the remedy for stopped copysets whose two replicas both work, and so do not reach each other. It applies
+// until one of them has taken over.
 func (p *cluster) cutRemedy() action.Remedy {
 	for _, c := range p.copysetsIn(clusterview.Stopped) {
 		current := c.Record.Current()
@@ -169,12 +169,7 @@ func (p *cluster) cutRemedy() action.Remedy {
 		}
 		i := slices.IndexFunc(c.Record.Peers, func(m placement.Peer) bool { return m.Role == placement.Voter && m.ID != current[0].ID })
 		disks := ascending([]layout.ChunkserverID{current[0].Chunkserver, c.Record.Peers[i].Chunkserver})
-		steps := action.Remedy{action.Format("Check the network between %s.", p.disksOn(disks...))}
-		if m := p.MachineOf(c.Record.Peers[i].Chunkserver); m != nil {
-			steps[0] = action.Format("%s To continue with one copy until it is repaired, run %s.", steps[0],
-				action.MaintenanceForce.With(m.GetName()).If(action.Otherwise))
-		}
-		return steps
+		return action.Remedy{action.Format("Check the network between %s.", p.disksOn(disks...))}
 	}
 	return nil
 }

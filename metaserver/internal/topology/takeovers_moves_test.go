@@ -127,6 +127,7 @@ func TestFaultDuringMove(t *testing.T) {
 
 				s.disks[i].off = true
 				s.run(10 * time.Second)
+				s.disks[i].run++
 				if s.disks[i].off = false; i == 0 { // it votes again while the copy takes long
 					s.await("return", 5*time.Second, func() bool { return s.all(func(r *placement.Copyset) bool { return len(r.Current()) == 2 }) })
 				}
