@@ -14,10 +14,10 @@ const troubleGap = 4 * time.Second
 
 // Trouble is the recent history of the link between two chunkservers.
 type Trouble struct {
-	// Present is true until the link has worked for troubleGap.
-	Present bool
+	// Present is true until the link has worked for troubleGap, and Broken only while the last report of one end says so.
+	Present, Broken bool
 	// For is how long the trouble has lasted, as far as the heartbeats of one end cover it and the other end has not restarted.
-	// It is 0 unless the last report has the link as broken.
+	// It is 0 unless Broken is true.
 	For time.Duration
 	// Last is when the link was last reported as broken, or zero.
 	Last time.Time
@@ -68,6 +68,7 @@ func (t *Links) trouble(a, b layout.ChunkserverID, now time.Time) (out Trouble) 
 		}
 		out.Present = true
 		if s.to.Equal(d.beats.to) && now.Sub(s.to) <= gapMax {
+			out.Broken = true
 			sameRun := span{to: now}
 			if other := t.daemons[Daemon{Chunkserver: ends[1]}]; other != nil {
 				sameRun.from = other.started

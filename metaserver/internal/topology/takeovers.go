@@ -130,7 +130,7 @@ func (cs *Copysets) addLink(h *placement.Host, c *copyset, p placement.Peer, now
 	case s == nil:
 	case p.Role == placement.Learner:
 		trouble := t.links.Trouble(c.leader, p.Chunkserver, now)
-		h.Unreached = trouble.For > 0
+		h.Unreached = trouble.Broken
 		h.RestsUntil = c.faults[p.ID].restsUntil(s, trouble.Last)
 	case two && p.Role == placement.Voter:
 		other := t.Chunkservers.get(voters[1-slices.Index(voters[:], p)].Chunkserver)
