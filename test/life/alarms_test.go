@@ -46,7 +46,7 @@ func (l *life) explains(a *metav1.Alarm) bool {
 	case "metaserver-down": // or cannot reach etcd
 		return slices.ContainsFunc(daemons, l.hadTrouble) || recent(l.etcdTroubled)
 	case "metaserver-young":
-		return l.anyHadTrouble("meta-") || recent(l.etcdTroubled) || recent(l.unmanaged.end)
+		return l.anyHadTrouble("meta-") || recent(l.etcdTroubled) || recent(l.unmanaged.end) || l.movedToWitness()
 	case "metaserver-hindered", "standby-uncertified":
 		return recent(l.networkCut) || recent(l.etcdTroubled)
 	case "no-worker":
@@ -92,7 +92,9 @@ func (l *life) explains(a *metav1.Alarm) bool {
 		return l.haveWaited(a)
 	case "target-untold", "access-late", "access-waits", "deletion-waits":
 		return l.mayLackQuorum(calmMax)
-	case "copysets-degraded", "replicas-lagging", "move-waits":
+	case "copysets-degraded":
+		return l.mayLackReplicas() || l.mayDelayReturn()
+	case "replicas-lagging", "move-waits":
 		return l.mayLackReplicas()
 	case "drain-running", "drain-stuck":
 		return l.drained

@@ -57,7 +57,7 @@ func (l *life) measurableSince(o *operation) time.Time {
 		return time.Now()
 	}
 	gateway := first(l.cluster.Gateways, func(g *testcluster.Gateway) bool { return g.Address == o.lastPortal() })
-	return latest(*sent, l.troubled[gateway.Name], l.unmanaged.end, l.lastBarred(o), l.lastUnusable(o))
+	return latest(*sent, l.troubled[gateway.Name], l.unmanaged.end, l.activeSince, l.lastBarred(o), l.lastUnusable(o))
 }
 
 // haveWaited reports whether a host of each volume of an alarm has really had a stalled command.

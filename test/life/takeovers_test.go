@@ -1,6 +1,7 @@
 package life
 
 import (
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -145,4 +146,15 @@ func (l *life) survivorsHave() time.Time {
 // mayLackSecondCopy reports whether a copyset with two replicas may have been rebuilding one of them in place.
 func (l *life) mayLackSecondCopy() bool {
 	return l.replicasMin == 2 && l.unsettled(l.diskFailed, l.filled, l.crowded)
+}
+
+// movedToWitness reports whether the active metaserver has just moved to the witness, which it does without a fault.
+func (l *life) movedToWitness() bool {
+	return l.active != nil && l.active.Machine.Witness && recent(l.activeSince)
+}
+
+// mayDelayReturn reports whether a replica may have to work for some time before it votes again, because of its faults.
+func (l *life) mayDelayReturn() bool {
+	faulty := func(d *disk) bool { return l.unsettled(l.troubled[d.server.Name], d.faulty) }
+	return l.replicasEverMin <= 2 && (slices.ContainsFunc(slices.Collect(maps.Values(l.disks)), faulty) || l.unsettled(l.networkCut, l.slowed))
 }

@@ -72,6 +72,9 @@ type truth struct {
 	etcdTroubled, repositoryTroubled, reconfigured time.Time
 	// unmanaged is the last outage of the active metaserver, or of a gateway's connection to it.
 	unmanaged outage
+	// active is the last active metaserver, and activeSince when it was first seen. A handover may be too short for unmanaged.
+	active      *testcluster.Metaserver
+	activeSince time.Time
 
 	takeovers
 	period
@@ -349,6 +352,9 @@ func (t *truth) updateNetwork() {
 	gatewayAlone := slices.ContainsFunc(t.world.Gateways, func(g *testcluster.Gateway) bool { return g.Running() && t.isolated[g.Name] })
 
 	t.unmanaged.update(!t.hasMetaserver() || gatewayAlone)
+	if n := slices.IndexFunc(t.world.Metaservers, (*testcluster.Metaserver).Active); n >= 0 && t.world.Metaservers[n] != t.active {
+		t.active, t.activeSince = t.world.Metaservers[n], time.Now()
+	}
 	mark(&t.etcdTroubled, t.slowEtcd || !t.administrable())
 	mark(&t.gatewaysLost, !slices.ContainsFunc(t.world.Gateways, serves))
 	mark(&t.portBroken, t.breaksPort)
