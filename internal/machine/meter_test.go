@@ -73,3 +73,11 @@ func TestLoadMeterReadsThisKernel(t *testing.T) {
 		t.Errorf("the load is %v", got)
 	}
 }
+
+func TestSupervisorReportsLoad(t *testing.T) {
+	r := newRig(t, "gateway")
+	cluster := r.serveCluster()
+	r.save()
+	r.start(hangGuard)
+	r.await("a report with the load", func(*State) bool { return cluster.report.Load().GetLoad().GetMemoryBytes() > 0 })
+}

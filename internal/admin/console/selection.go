@@ -111,7 +111,7 @@ func deleteSelectionPage(ctx context.Context, v *visit) (data, error) {
 	return data{"Selection": s, "Count": countText(len(s.Included), "volume"), "Phrase": deletePhrase(len(s.Included)), "Keep": trashRetention(r)}, err
 }
 
-// deleteSelection deletes the selected volumes one by one. It continues after a refusal, but not after a call without a response.
+// deleteSelection deletes the selected volumes one by one. It continues after a failure, until ctx is done.
 func deleteSelection(ctx context.Context, v *visit) (string, error) {
 	names, err := v.selectedNames()
 	switch {
@@ -127,8 +127,8 @@ func deleteSelection(ctx context.Context, v *visit) (string, error) {
 	var deleted []string
 	var failure error
 	for _, name := range names {
-		if code := status.Code(failure); code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled {
-			v.leftOver[name] = "Not attempted, because the metaserver has not responded."
+		if ctx.Err() != nil {
+			v.leftOver[name], failure = "Not attempted, because the others took too long.", status.FromContextError(ctx.Err()).Err()
 			continue
 		}
 		r, err := v.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: name, WithSnapshots: true})

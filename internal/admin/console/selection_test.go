@@ -1,7 +1,9 @@
 package console
 
 import (
+	"context"
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -55,25 +57,40 @@ func TestDeleteSelectionNeedsConfirmation(t *testing.T) {
 	f.called("DeleteVolume", `name: "b" with_snapshots: true`)
 }
 
+// onDeleteB makes the deletion of the volume b return the result of fail.
+func (f *fake) onDeleteB(fail func() error) {
+	f.reply("DeleteVolume", func(request proto.Message) error {
+		if m := request.ProtoReflect(); m.Get(m.Descriptor().Fields().ByName("name")).String() == "b" {
+			return fail()
+		}
+		return nil
+	})
+}
+
 func TestDeleteSelectionFailsInPart(t *testing.T) {
 	f := newFake(t)
 	f.reply("ListVolumes", selectable)
-	failB := func(err error) {
-		f.reply("DeleteVolume", func(request proto.Message) error {
-			if m := request.ProtoReflect(); m.Get(m.Descriptor().Fields().ByName("name")).String() == "b" {
-				return err
-			}
-			return nil
-		})
-	}
-	const form = "do=delete&volume=a&volume=b&volume=c&typed=delete 3 volumes"
-
-	failB(status.Error(codes.FailedPrecondition, "it is being exported"))
-	if w := f.see("/delete-volumes", form, "Deleted 2 of 3 volumes: a, c.", "b It is being exported.", "Type “delete 1 volume”"); w.Code == http.StatusOK {
+	f.onDeleteB(func() error { return status.Error(codes.FailedPrecondition, "it is being exported") })
+	w := f.see("/delete-volumes", "do=delete&volume=a&volume=b&volume=c&typed=delete 3 volumes",
+		"Deleted 2 of 3 volumes: a, c.", "b It is being exported.", "Type “delete 1 volume”")
+	if w.Code == http.StatusOK {
 		t.Error("a partial failure has the status OK")
 	}
+}
 
-	failB(status.Error(codes.Canceled, "the call was canceled"))
-	f.see("/delete-volumes", form, "Deleted 1 of 3 volumes: a.", "c Not attempted", "Type “delete 2 volumes”")
+func TestDeleteSelectionRunsOutOfTime(t *testing.T) {
+	f := newFake(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	f.onDeleteB(func() error {
+		cancel()
+		return status.Error(codes.Unavailable, "no response")
+	})
+	form := url.Values{"volume": {"a", "b", "c"}, "typed": {"delete 3 volumes"}}
+	v := &visit{admin: f.c.open.Admin(), r: &http.Request{Form: form, PostForm: form}}
+	_, err := deleteSelection(ctx, v)
+	if sentence(err) != "Deleted 1 of 3 volumes: a." || v.leftOver["b"] == "" || !strings.HasPrefix(v.leftOver["c"], "Not attempted") {
+		t.Errorf("%v, and left over are %v", err, v.leftOver)
+	}
 	f.called("DeleteVolume", `name: "b" with_snapshots: true`)
 }
