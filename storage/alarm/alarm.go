@@ -6,7 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"strings"
+	"strconv"
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 )
@@ -69,7 +69,24 @@ type Alarm struct {
 func (k *Kind) Raise(values With) Alarm { return Alarm{k, values} }
 
 // Text returns the condition and its cause.
-func (a Alarm) Text() string { return a.fill(a.Kind.Text) }
+func (a Alarm) Text() string { return a.Message(a.Kind.Text).Plain() }
+
+// Message fills the alarm's values into a text with placeholders, such as Kind.Text, and keeps their parts.
+func (a Alarm) Message(text string) action.Text { return action.Words(text).Fill(a.values()) }
+
+// diskKeys are the keys in With of chunkserver ids.
+var diskKeys = []string{"chunkserver", "successor"}
+
+// values returns With, with the chunkserver ids marked as such.
+func (a Alarm) values() With {
+	values := maps.Clone(a.With)
+	for _, key := range diskKeys {
+		if id, err := strconv.ParseUint(fmt.Sprint(values[key]), 10, 64); err == nil {
+			values[key] = action.DiskID(id)
+		}
+	}
+	return values
+}
 
 // Remedy returns what to do about the alarm.
 func (a Alarm) Remedy() string { return a.Steps().Plain() }
@@ -88,9 +105,9 @@ func (a Alarm) Steps() action.Remedy {
 		return action.Remedy{action.Words(remedy)}
 	}
 	if k := a.Kind; k.steps != nil && k.steps.Plain() == k.Remedy { // a program may have changed its copy of a Kind
-		return k.steps.Fill(a.With)
+		return k.steps.Fill(a.values())
 	}
-	return action.Remedy{action.Words(a.fill(a.Kind.Remedy))}
+	return action.Remedy{a.Message(a.Kind.Remedy)}
 }
 
 // remedyKey is the key in With of a remedy that replaces the Kind's.
@@ -127,10 +144,4 @@ func (a Alarm) with(key string, value any) Alarm {
 // String returns the text and the remedy.
 func (a Alarm) String() string { return a.Text() + " " + a.Remedy() }
 
-func (a Alarm) fill(text string) string {
-	var pairs []string
-	for name, v := range a.With {
-		pairs = append(pairs, "{"+name+"}", fmt.Sprint(v))
-	}
-	return strings.NewReplacer(pairs...).Replace(text)
-}
+func (a Alarm) fill(text string) string { return action.Words(text).Fill(a.With).Plain() }

@@ -33,7 +33,7 @@ var (
 		PlainTitle: "machine {machines} is down", PlainPlural: "machines {machines} are down",
 		PlainText: "Machine {machine} was {since}.",
 	},
-		action.Words("Start the machine and its service (systemctl start ashlar), and check its network."),
+		action.Format("Start the machine and its service (%s), and check its network.", action.StartService),
 		action.Format("If only its system disk is lost, reinstall it and join it again with its data disks (%s).",
 			action.MachineToken.If(action.Otherwise)),
 		action.Format("If it is permanently lost, remove it (%s) and set up another one (%s).",
@@ -57,7 +57,7 @@ var (
 		ID: "cluster-starting", Severity: Warning, Title: "Machines have not started since the shutdown",
 		Text: "After its shutdown, the cluster is waiting for {missing}, and does not rebuild their replicas before {until}.",
 	},
-		action.Words("Start them (systemctl start ashlar)."),
+		action.Format("Start them (%s).", action.StartService),
 		action.Format("If one is lost, stop waiting (%s), and replace it.", action.ShutdownCancel.If(action.Lost)),
 	)
 	UpgradeStopped = row(Kind{
@@ -73,7 +73,7 @@ var (
 		Text:       "On machine {machine}, {daemon} keeps failing: {cause}.",
 		PlainTitle: "a daemon on {machines} keeps failing", PlainPlural: "daemons on {machines} keep failing",
 		PlainText: "On machine {machine}, {service} keeps failing: {cause}.",
-	}, action.Words("Fix the cause; the service keeps restarting the daemon. Its log is on {machine} (journalctl -u ashlar)."))
+	}, action.Format("Fix the cause; the service keeps restarting the daemon. Its log is on {machine} (%s).", action.ServiceLog))
 	MachineConfig = row(Kind{
 		ID: "machine-config-invalid", Severity: Warning, Title: "A machine's configuration file is invalid",
 		Text:       "Machine {machine} runs with its previous configuration, and would not start with the current file: {cause}.",
@@ -297,8 +297,8 @@ var (
 		PlainText:  "Reads and writes of that data wait.",
 	},
 		action.Words("Bring back the disks that are offline, with their data. Mount failed ones again, and free space on full ones."),
-		action.Format("If too many of the disks are permanently lost, run the salvage command that %s names (docs/disaster-recovery.md).",
-			action.Status.If(action.Lost)),
+		action.Format("If too many of the disks are permanently lost, run the salvage command that %s names (%s).",
+			action.Status.If(action.Lost), action.Manual("docs/disaster-recovery.md")),
 	)
 	SalvageRunning = row(Kind{
 		ID: "salvage-running", Severity: Critical, Title: "Copysets are being salvaged",
@@ -368,8 +368,8 @@ var (
 	PoolPartlyEncrypted = row(Kind{
 		ID: "pool-partly-encrypted", Severity: Warning, Title: "Some disks of a pool are not encrypted",
 		Text: "Pool {pool} has encrypted disks, but {disks} not encrypted.",
-	}, action.Format("Convert one disk at a time: remove it (%s), wipe it, and add it again (%s). See docs/encryption.md.",
-		action.DiskRemoveAny, action.DiskAddEncrypted))
+	}, action.Format("Convert one disk at a time: remove it (%s), wipe it, and add it again (%s). See %s.",
+		action.DiskRemoveAny, action.DiskAddEncrypted, action.Manual("docs/encryption.md")))
 	DiskKeyUnsaved = row(Kind{
 		ID: "disk-key-unsaved", Severity: Warning, Title: "The key of the encrypted disks is not saved",
 		Text: "No recovery key file is known to have the cluster's disk key.",
@@ -380,7 +380,7 @@ var (
 		Text: "The cluster has encrypted disks, but their key is not in the metadata, or the seal key does not decrypt it.",
 	},
 		action.Format("Restore the key from the recovery key file (%s).", action.RestoreDiskKey),
-		action.Words("Without that file, see docs/encryption.md."),
+		action.Format("Without that file, see %s.", action.Manual("docs/encryption.md")),
 	)
 	Lagging = row(Kind{
 		ID: "replicas-lagging", Severity: Warning, Title: "Replicas are lagging",
@@ -458,7 +458,7 @@ var (
 		PlainTitle: "host {hosts} has lost its last path", PlainPlural: "hosts {hosts} have lost their last paths",
 	},
 		action.Format("Bring the gateway back, or log the host in at another one (%s has the portals).", action.GatewayList.If(action.Otherwise)),
-		action.Words("Use multipath to survive the loss of a gateway (docs/hosts.md)."),
+		action.Format("Use multipath to survive the loss of a gateway (%s).", action.Manual("docs/hosts.md")),
 		action.Words("If the host no longer needs a volume, unbind it."),
 	)
 	NoGateway = row(Kind{
@@ -476,12 +476,13 @@ var (
 	GatewayRefuses = row(Kind{
 		ID: "gateway-refuses", Severity: Critical, Title: "A gateway is at a limit and refuses hosts",
 		Text: "Gateway {gateway} refuses hosts because it has reached a limit: {limit}.",
-	}, action.Words("Add a gateway, or log out hosts that do not need the affected one (docs/reference/limits.md)."))
+	}, action.Format("Add a gateway, or log out hosts that do not need the affected one (%s).", action.Manual("docs/reference/limits.md")))
 	NameConflict = row(Kind{
 		ID: "initiator-name-conflict", Severity: Critical, Title: "Two hosts use the same initiator name",
 		Text: "The hosts at {addresses} both log in as {initiator}. They keep replacing each other's session, and both can write to the same " +
 			"volumes.",
-	}, action.Words("Shut down the host that is a copy of the other, and give it its own initiator name (docs/hosts.md, Two hosts with one name)."))
+	}, action.Format("Shut down the host that is a copy of the other, and give it its own initiator name (%s, Two hosts with one name).",
+		action.Manual("docs/hosts.md")))
 	PathMoves = row(Kind{
 		ID: "path-moves", Severity: Warning, Title: "A host's path keeps moving between gateways",
 		Text: "The path of initiator {initiator} to volume {volume} moved between gateways {count} times in ten minutes.",
@@ -508,7 +509,7 @@ var (
 		PlainText:  "Commands for {volumes} make no progress: {wait}.",
 	},
 		action.Words("Read the log of the gateway, and check its network to the other machines, also with large packets."),
-		action.Words("If you find nothing, see docs/troubleshooting.md, Commands are not completing."),
+		action.Format("If you find nothing, see %s, Commands are not completing.", action.Manual("docs/troubleshooting.md")),
 	)
 	VolumeDoubted = row(Kind{
 		ID: "volume-doubted", Severity: Critical, Title: "A restored volume needs confirmation",
@@ -573,8 +574,8 @@ var (
 		PlainTitle: "a salvage has lost blocks",
 	},
 		action.Format("List the lost ranges with %s.", action.VolumeShow),
-		action.Words("Overwrite or discard them on a host, for example by restoring a backup, roll back to a snapshot without lost blocks, "+
-			"or delete the volume (docs/snapshots.md, Lost blocks)."),
+		action.Format("Overwrite or discard them on a host, for example by restoring a backup, roll back to a snapshot without lost blocks, "+
+			"or delete the volume (%s, Lost blocks).", action.Manual("docs/snapshots.md")),
 	)
 	VolumesLostBlocks = row(Kind{
 		ID: "volumes-lost-blocks", Severity: Critical, Title: "More volumes have lost blocks",
@@ -656,7 +657,7 @@ var (
 		Text: "The directory of repository {repository} hangs or is very slow on {machines}. Its jobs go to other workers, if it responds to any.",
 	},
 		action.Words("Check the mount on {machines}, the network and the file server. The workers resume by themselves when it responds."),
-		action.Words("If you have mounted it again and the alarm stays, restart those workers (systemctl restart ashlar), one machine at a time."),
+		action.Format("If you have mounted it again and the alarm stays, restart those workers (%s), one machine at a time.", action.RestartService),
 	)
 	BackupFailing = row(Kind{
 		ID: "backup-failing", Severity: Warning, Title: "Backups are failing",
@@ -803,14 +804,14 @@ var (
 	)
 	ChannelFailing = row(Kind{
 		ID: "channel-failing", Severity: Warning, Title: "Notifications cannot be delivered",
-		Text: "Notifications to channel {channel} ({destination}) have been failing since {time} (UTC): {cause}.",
+		Text: "Notifications to channel {channel} ({destination}) have been failing since {time}: {cause}.",
 	},
 		action.Format("Check the receiver, and that the machines can reach it (%s).", action.NotifyTest),
 		action.Format("If the channel's settings are wrong, remove it (%s) and add it again.", action.NotifyRemove.If(action.Checked)),
 	)
 	MetaserverClock = row(Kind{
 		ID: "metaserver-clock", Severity: Warning, Title: "The active metaserver's clock is off",
-		Text: "The clock of the active metaserver shows {time} (UTC), and most machines disagree. No certificates are renewed.",
+		Text: "The clock of the active metaserver shows {time}, and most machines disagree. No certificates are renewed.",
 	}, action.Words("Correct the clock of the machine whose metadata service is active."))
 	MachineClock = row(Kind{
 		ID: "machine-clock", Severity: Warning, Title: "A machine's clock is far off",
@@ -818,7 +819,7 @@ var (
 	}, action.Words("Correct the clock of {machine}."))
 	CertificateEnds = row(Kind{
 		ID: "certificate-ends", Severity: Warning, Title: "A machine's certificate expires soon",
-		Text:       "The certificate of machine {machine} expires on {time} (UTC).",
+		Text:       "The certificate of machine {machine} expires on {time}.",
 		PlainTitle: "the certificate of {machines} expires soon",
 	}, action.Words("Start a daemon on {machine}, which renews the certificate."))
 	CertificateEnded = row(Kind{
@@ -828,7 +829,7 @@ var (
 	}, action.Format("Join {machine} again (%s), or remove it (%s).", action.MachineToken, action.MachineRemove.If(action.Otherwise)))
 	AuthorityExpires = row(Kind{
 		ID: "authority-expires", Severity: Warning, Title: "The certificate authority expires soon",
-		Text: "The certificate authority is valid only until {time} (UTC).",
+		Text: "The certificate authority is valid only until {time}.",
 	}, action.Format("Replace the certificate authority (%s).", action.RotateCA))
 	RecoveryKeyOutdated = row(Kind{
 		ID: "recovery-key-outdated", Severity: Warning, Title: "The recovery key file must be saved again",

@@ -7,7 +7,7 @@ import (
 )
 
 // StartAgain says how to start a cluster after its shutdown.
-const StartAgain = "To start the cluster again, switch the machines on in any order, or run systemctl start ashlar on each."
+var StartAgain = action.Format("To start the cluster again, switch the machines on in any order, or run %s on each.", action.StartService)
 
 // DrainProgress formats the drain of a machine.
 func DrainProgress(m *metav1.Machine) Progress {
@@ -24,12 +24,12 @@ func DrainProgress(m *metav1.Machine) Progress {
 const stopNamesMax = 5
 
 // OkToStopText says which machine may be rebooted next, and when the others may. It completes "Ok to stop:".
-func OkToStopText(s *metav1.OkToStop) string {
+func OkToStopText(s *metav1.OkToStop) action.Text {
 	now, later, refused := s.GetMachines(), s.GetAfterCatchUp(), s.GetRefused()
 	var text string
 	switch {
 	case len(later)+len(refused) == 0:
-		return "any one machine"
+		return action.Words("any one machine")
 	case len(now) == 0:
 		text = "no machine now"
 	case len(now) == 1:
@@ -45,10 +45,10 @@ func OkToStopText(s *metav1.OkToStop) string {
 		text += ", in about " + format.TimeLeft(s.GetSecondsLeft())
 	}
 	if len(refused) == 0 {
-		return text
+		return action.Words(text)
 	}
 	if len(now)+len(later) > 0 {
 		text += "; not " + format.Few(refused, stopNamesMax)
 	}
-	return text + " (ashlar machine ok-to-stop " + action.Quote(refused[0]) + " says why)"
+	return action.Format("%s (%s says why)", text, action.MachineOKToStop.With(refused[0]))
 }

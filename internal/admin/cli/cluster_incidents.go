@@ -181,9 +181,17 @@ func captionFor(step *metav1.RemedyStep, next *metav1.Action) string {
 	if next != nil && step.GetCaption() != "" {
 		return step.GetCaption()
 	}
-	text := step.GetText()
-	for _, a := range step.GetActions() {
-		text = strings.Replace(text, " ("+commandOf(a)+")", "", 1)
+	text := ""
+	parts := apistate.StepParts(step)
+	for i := 0; i < len(parts); i++ {
+		before, opened := strings.CutSuffix(text, " (")
+		isAction := action.PartKind(parts[i].GetKind()) == action.ActionPart
+		if isAction && opened && i+1 < len(parts) && strings.HasPrefix(parts[i+1].GetText(), ")") {
+			i++
+			text = before + strings.TrimPrefix(parts[i].GetText(), ")")
+		} else {
+			text += parts[i].GetText()
+		}
 	}
 	return text
 }

@@ -133,7 +133,7 @@ func (inv *invocation) shutDown(ctx context.Context, q *metav1.ShutdownClusterRe
 			writeRow(w, fmt.Sprintf("All gateways and chunkservers have stopped. Now stop %s by hand, and then any etcd that you have started.", format.List(o.Running)))
 		}
 		if len(plan.GetMachines()) > 0 {
-			writeRow(w, adminapi.StartAgain)
+			writeRow(w, adminapi.StartAgain.Plain())
 		}
 		if len(plan.GetByHand()) > 0 {
 			writeRow(w, "Daemons without a supervisor have to be started by hand again, in any order.")

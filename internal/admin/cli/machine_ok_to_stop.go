@@ -46,7 +46,7 @@ func newOkToStopOut(s *metav1.OkToStop) *okToStopOut {
 	if s == nil {
 		return nil
 	}
-	return &okToStopOut{orEmpty(s.GetMachines()), orEmpty(s.GetAfterCatchUp()), s.GetSecondsLeft(), orEmpty(s.GetRefused()), adminapi.OkToStopText(s)}
+	return &okToStopOut{orEmpty(s.GetMachines()), orEmpty(s.GetAfterCatchUp()), s.GetSecondsLeft(), orEmpty(s.GetRefused()), adminapi.OkToStopText(s).Plain()}
 }
 
 func machineOKToStop() *cobra.Command {

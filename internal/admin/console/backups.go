@@ -1,10 +1,10 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -208,10 +208,7 @@ func backupTrouble(m *metav1.Volume) (out badge) {
 	return out
 }
 
-// gapAdvice matches the advice for the command line that ends the explanation of a backup gap.
-var gapAdvice = regexp.MustCompile(`: [^:]* \(ashlar [^()]+\)$`)
-
 // gapText explains why no schedule backs up a volume.
 func gapText(g *metav1.BackupGap) string {
-	return capital(gapAdvice.ReplaceAllString(g.GetDetail(), "")) + "."
+	return capital(cmp.Or(g.GetCause(), g.GetDetail())) + "."
 }

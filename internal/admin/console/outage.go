@@ -16,7 +16,7 @@ import (
 type outageView struct {
 	*metav1.Incident
 	// Steps are those of the remedy, the harmless one first.
-	Steps []string
+	Steps apistate.Steps
 }
 
 // updateOutage looks for an outage if a call of the console's own has failed with err, and otherwise forgets the last one.
@@ -26,7 +26,7 @@ func (c *Console) updateOutage(ctx context.Context, err error) {
 	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
 		incident, _ := outage.Find(ctx, c.own, c.o.Identity)
 		if incident != nil {
-			view = &outageView{Incident: outage.Public(incident), Steps: apistate.StepsOf(incident).Texts()}
+			view = &outageView{Incident: outage.Public(incident), Steps: apistate.StepsOf(incident)}
 		}
 	}
 	c.outage.Store(view)

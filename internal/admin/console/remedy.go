@@ -6,6 +6,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
 // button does in the console what a command in a remedy does.
@@ -172,21 +173,24 @@ func addButton(list []button, b button) []button {
 	return append(list, b)
 }
 
-// noteActions returns the commands in a note of the status.
-func (v *visit) noteActions(note string) []*metav1.Action {
+// noteDetails returns the commands and the parts of a note of the status, or nil if it has only words.
+func (v *visit) noteDetails(note string) *metav1.Note {
 	for _, n := range v.health.GetNotesWithActions() {
 		if n.GetText() == note {
-			return n.GetActions()
+			return n
 		}
 	}
 	return nil
 }
 
-// NoteProse returns a note of the status with its commands.
-func (v *visit) NoteProse(note string) []piece { return v.Prose(note, v.noteActions(note)) }
+// NoteProse returns the pieces of a note of the status.
+func (v *visit) NoteProse(note string) []piece {
+	n := v.noteDetails(note)
+	return v.pieces(note, apistate.PartsOf(note, n.GetParts(), n.GetActions()))
+}
 
 // NoteButtons returns the buttons for the commands in a note of the status.
-func (v *visit) NoteButtons(note string) []button { return v.buttons(v.noteActions(note)) }
+func (v *visit) NoteButtons(note string) []button { return v.buttons(v.noteDetails(note).GetActions()) }
 
 // subjectButton returns the button for the page of an alarm's subject, or the zero value.
 func (v *visit) subjectButton(a *metav1.Alarm) button {

@@ -67,7 +67,7 @@ var templateFuncs = template.FuncMap{
 	"okToStop":      adminapi.OkToStopText,
 	"gapText":       gapText,
 	"filling":       filling,
-	"startAgain":    func() []piece { return (&visit{}).Prose(adminapi.StartAgain) },
+	"startAgain":    func() []piece { return (&visit{}).OwnProse(adminapi.StartAgain) },
 }
 
 // parsePages returns a template for each file in pages, with the layout and the shared parts.

@@ -3,7 +3,7 @@
 //
 // A Text has exactly the actions that it prints, in the same order. The only source of an action is the table in
 // commands.go, and a test fails if a remedy spells out a command instead. A Remedy is a list of such texts, one
-// for each step.
+// for each step. A Text also knows its other parts, such as times and disks, so that no client has to parse sentences.
 package action
 
 import (

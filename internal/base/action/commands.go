@@ -7,7 +7,7 @@ var All []Text
 
 func define(a Action) Text {
 	words := append([]string{"ashlar", a.Command}, a.Arguments...) // a {name} is quoted when it is filled in
-	t := Text{[]part{{strings.Join(words, " "), &a}}}
+	t := Text{[]part{{Part{Kind: ActionPart, Text: strings.Join(words, " ")}, &a}}}
 	All = append(All, t)
 	return t
 }

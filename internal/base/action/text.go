@@ -1,7 +1,6 @@
 package action
 
 import (
-	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
@@ -12,10 +11,10 @@ import (
 // String method, so that package fmt cannot drop the actions unnoticed.
 type Text struct{ parts []part }
 
-// part is a command, or all the words between two commands. It is never empty.
+// part is never empty, and two parts with words never follow each other.
 type part struct {
-	plain string
-	// action is nil unless the part is a command.
+	Part
+	// action is nil unless the part is an ashlar command.
 	action *Action
 }
 
@@ -24,14 +23,14 @@ func Words(plain string) Text {
 	if plain == "" {
 		return Text{}
 	}
-	return Text{[]part{{plain: plain}}}
+	return single(Part{Text: plain})
 }
 
 // add appends another text. t must not share its parts.
 func (t *Text) add(other Text) {
 	for _, p := range other.parts {
-		if n := len(t.parts); n > 0 && p.action == nil && t.parts[n-1].action == nil {
-			t.parts[n-1].plain += p.plain
+		if n := len(t.parts); n > 0 && p.Kind == "" && t.parts[n-1].Kind == "" {
+			t.parts[n-1].Text += p.Text
 		} else {
 			t.parts = append(t.parts, p)
 		}
@@ -41,7 +40,7 @@ func (t *Text) add(other Text) {
 // verbForm matches a verb of package fmt. Its groups are the flags, the index of the operand, and the letter.
 var verbForm = regexp.MustCompile(`%([-+# .\d]*)(?:\[(\d+)\])?([a-zA-Z%])`)
 
-// Format is fmt.Sprintf for texts. The result has the actions of each operand of type Text that it prints.
+// Format is fmt.Sprintf for texts. The result has the parts of each operand of type Text that it prints.
 func Format(format string, operands ...any) Text {
 	var out Text
 	done, next := 0, 0
@@ -58,21 +57,15 @@ func Format(format string, operands ...any) Text {
 			position, _ := strconv.Atoi(format[m[4]:m[5]])
 			next = position - 1
 		}
-		out.add(formatOperand(verb, operands, next))
+		if next >= 0 && next < len(operands) {
+			out.addValue(verb, operands[next])
+		} else {
+			out.add(Words(verb + "(MISSING)"))
+		}
 		next++
 	}
 	out.add(Words(format[done:]))
 	return out
-}
-
-func formatOperand(verb string, operands []any, index int) Text {
-	if index < 0 || index >= len(operands) {
-		return Words(verb + "(MISSING)")
-	}
-	if t, ok := operands[index].(Text); ok {
-		return t
-	}
-	return Words(fmt.Sprintf(verb, operands[index]))
 }
 
 // Join concatenates texts, with a separator between them.
@@ -91,7 +84,7 @@ func Join(texts []Text, separator string) Text {
 func (t Text) Plain() string {
 	var b strings.Builder
 	for _, p := range t.parts {
-		b.WriteString(p.plain)
+		b.WriteString(p.Text)
 	}
 	return b.String()
 }
@@ -138,7 +131,7 @@ func (t Text) Or(other Text) Text {
 // Capital capitalizes the first letter. The text must begin with a word that is not part of a command.
 func (t Text) Capital() Text {
 	parts := slices.Clone(t.parts)
-	parts[0].plain = strings.ToUpper(parts[0].plain[:1]) + parts[0].plain[1:]
+	parts[0].Text = strings.ToUpper(parts[0].Text[:1]) + parts[0].Text[1:]
 	return Text{parts}
 }
 
@@ -171,29 +164,47 @@ func (t Text) With(values ...any) Text {
 	return t.Fill(named)
 }
 
-// Fill replaces each {name} by its value. In a command, the text shows the value quoted for a shell.
+// Fill replaces each {name} by its value. In a command, the text shows the value quoted for a shell. In a sentence, a
+// value of type Text keeps its parts.
 func (t Text) Fill(values map[string]any) Text {
-	var inCommands, inSentences []string
-	for name, v := range values {
-		inCommands = append(inCommands, "{"+name+"}", Argument(v))
-		inSentences = append(inSentences, "{"+name+"}", fmt.Sprint(v))
+	fillCommand := func(word string) string {
+		return valueForm.ReplaceAllStringFunc(word, func(placeholder string) string {
+			if v, ok := values[strings.Trim(placeholder, "{}")]; ok {
+				return Argument(v)
+			}
+			return placeholder
+		})
 	}
-	fillCommand := strings.NewReplacer(inCommands...).Replace
-	fillWords := strings.NewReplacer(inSentences...).Replace
 
 	var out Text
 	for _, p := range t.parts {
-		if p.action == nil {
-			out.add(Words(fillWords(p.plain)))
-			continue
+		switch p.Kind {
+		case "":
+			out.addFilled(p.Text, values)
+		case ActionPart:
+			a := *p.action
+			a.Machine = fillCommand(a.Machine)
+			a.Arguments = slices.Clone(a.Arguments)
+			for i, argument := range a.Arguments {
+				a.Arguments[i] = fillCommand(argument)
+			}
+			out.parts = append(out.parts, part{Part{Kind: ActionPart, Text: Line(a.Command, a.Arguments)}, &a})
+		default:
+			out.parts = append(out.parts, p)
 		}
-		a := *p.action
-		a.Machine = fillCommand(a.Machine)
-		a.Arguments = slices.Clone(a.Arguments)
-		for i, argument := range a.Arguments {
-			a.Arguments[i] = fillCommand(argument)
-		}
-		out.parts = append(out.parts, part{Line(a.Command, a.Arguments), &a})
 	}
 	return out
+}
+
+// addFilled appends words with their values. A placeholder without a value stays.
+func (t *Text) addFilled(words string, values map[string]any) {
+	done := 0
+	for _, m := range valueForm.FindAllStringSubmatchIndex(words, -1) {
+		if v, ok := values[words[m[2]:m[3]]]; ok {
+			t.add(Words(words[done:m[0]]))
+			t.addValue("%v", v)
+			done = m[1]
+		}
+	}
+	t.add(Words(words[done:]))
 }

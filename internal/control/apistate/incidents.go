@@ -80,7 +80,7 @@ func incidentsOfProblems(status *metav1.ClusterStatusReply) (out []*metav1.Incid
 func IncidentOf(a *metav1.Alarm, index int) *metav1.Incident {
 	out := &metav1.Incident{
 		Id: a.GetId(), Severity: a.GetSeverity(), Title: a.GetTitle(), Text: a.GetText(), Remedy: a.GetRemedy(), Actions: a.GetActions(),
-		Steps: a.GetSteps(), Alarms: []uint32{uint32(index)},
+		Steps: a.GetSteps(), TextParts: a.GetTextParts(), Alarms: []uint32{uint32(index)},
 	}
 	var volumes, hosts []string
 	for _, o := range a.GetObjects() {

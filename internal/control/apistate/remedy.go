@@ -25,7 +25,7 @@ type Steps []*metav1.RemedyStep
 // NewSteps converts a remedy to its API messages.
 func NewSteps(r action.Remedy) (out Steps) {
 	for _, t := range r {
-		step := &metav1.RemedyStep{Text: t.Plain(), Actions: Actions(t)}
+		step := &metav1.RemedyStep{Text: t.Plain(), Actions: Actions(t), Parts: NewParts(t)}
 		if caption := t.Caption(); caption != step.GetText() {
 			step.Caption = caption
 		}

@@ -192,38 +192,41 @@ func (f *Facts) stoppedImpact() string {
 
 // steps returns what to do, from the harmless to the destructive.
 func (f *Facts) steps() action.Remedy {
-	steps := action.Remedy{action.Words(strings.Join(f.restart(), " ") + " The cluster then resumes by itself, and no data is lost.")}
+	steps := action.Remedy{action.Format("%s The cluster then resumes by itself, and no data is lost.", action.Join(f.restart(), " "))}
 	switch {
 	case f.Etcd == nil:
-		steps = append(steps, action.Words("If a machine no longer boots, keep its data disks, and see docs/tasks/reinstall-a-machine.md."))
+		steps = append(steps, action.Format("If a machine no longer boots, keep its data disks, and see %s.",
+			action.Manual("docs/tasks/reinstall-a-machine.md")))
 	case f.Etcd.External:
-		return append(steps, action.Format("If the metadata store is lost for good, start an empty one, and run %s (docs/disaster-recovery.md).", action.Recover).If(action.Lost))
+		return append(steps, action.Format("If the metadata store is lost for good, start an empty one, and run %s (%s).",
+			action.Recover, action.Manual("docs/disaster-recovery.md")).If(action.Lost))
 	case f.Etcd.Survivor == "":
 		return append(steps, action.Format("Only if all copies of the metadata are lost for good, run %s as root on %s, which restores a backup "+
-			"(docs/disaster-recovery.md).", action.Recover.On(f.Self), f.self()).If(action.Lost))
+			"(%s).", action.Recover.On(f.Self), f.self(), action.Manual("docs/disaster-recovery.md")).If(action.Lost))
 	case f.Etcd.Needed <= 0:
 		return steps
 	default:
 		steps = append(steps,
 			action.Format("If a machine no longer boots, keep its data disks, and run %s as root on %s.",
 				action.Recover.On(f.Etcd.Survivor), f.Etcd.Survivor).If(action.Lost),
-			action.Format("Then reinstall the machine, and run the command there that %s prints (docs/tasks/reinstall-a-machine.md).",
-				action.MachineToken).If(action.Lost))
+			action.Format("Then reinstall the machine, and run the command there that %s prints (%s).",
+				action.MachineToken, action.Manual("docs/tasks/reinstall-a-machine.md")).If(action.Lost))
 	}
-	return append(steps, action.Words("Only if the data disks are lost too, see docs/disaster-recovery.md: a salvage can lose the last writes."))
+	return append(steps, action.Format("Only if the data disks are lost too, see %s: a salvage can lose the last writes.",
+		action.Manual("docs/disaster-recovery.md")))
 }
 
 // restart returns the sentences of the harmless step.
-func (f *Facts) restart() (sentences []string) {
+func (f *Facts) restart() (sentences []action.Text) {
 	if silent := f.names(probe.Silent); len(silent) > 0 {
-		sentences = append(sentences, "Start "+list(silent)+", or repair the network.")
+		sentences = append(sentences, action.Format("Start %s, or repair the network.", list(silent)))
 	}
 	if stopped := f.names(probe.Refused); len(stopped) > 0 {
-		sentences = append(sentences, "Run systemctl start ashlar on "+list(stopped)+".")
+		sentences = append(sentences, action.Format("Run %s on %s.", action.StartService, list(stopped)))
 	}
 	if f.Etcd == nil {
 		if len(sentences) == 0 {
-			return []string{"Start a metadata service, and read its log if it exits."}
+			return []action.Text{action.Words("Start a metadata service, and read its log if it exits.")}
 		}
 		return sentences
 	}
@@ -231,12 +234,13 @@ func (f *Facts) restart() (sentences []string) {
 	idle := slices.DeleteFunc(slices.Clone(f.Etcd.Missing), func(name string) bool { return !slices.Contains(running, name) })
 	switch {
 	case f.Etcd.External:
-		sentences = append(sentences, "Check that your metadata store is running, and that the machines can reach it.")
+		sentences = append(sentences, action.Words("Check that your metadata store is running, and that the machines can reach it."))
 	case len(idle) > 0:
-		sentences = append(sentences, "Find out why the metadata store does not respond on "+list(idle)+": see journalctl -u ashlar there, "+
-			"and check that the system disk is not full (df /var/lib/ashlar).")
+		sentences = append(sentences, action.Format("Find out why the metadata store does not respond on %s: see %s there, "+
+			"and check that the system disk is not full (df /var/lib/ashlar).", list(idle), action.ServiceLog))
 	case len(sentences) == 0:
-		sentences = append(sentences, "Check the network and the firewalls between the machines, and read the log on each (journalctl -u ashlar).")
+		sentences = append(sentences, action.Format("Check the network and the firewalls between the machines, and read the log on each (%s).",
+			action.ServiceLog))
 	}
 	return sentences
 }

@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -200,7 +201,7 @@ func (r *Followers) Problems() (out []alarm.Alarm) {
 	now, s := r.c.o.Now(), r.c.State()
 	off, agree := r.clocks()
 	if len(off) > agree {
-		return []alarm.Alarm{alarm.MetaserverClock.Raise(alarm.With{"time": date(now.UnixMilli())})}
+		return []alarm.Alarm{alarm.MetaserverClock.Raise(alarm.With{"time": action.Time(now, action.Date)})}
 	}
 	for _, m := range r.c.Machines() {
 		ends := s.Grace.extend(m.ExpiresUnixMs, now)
@@ -210,11 +211,11 @@ func (r *Followers) Problems() (out []alarm.Alarm) {
 		case left < 0 || !slices.ContainsFunc(s.Authorities, func(a Authority) bool { return a.is(m.Authority) }):
 			out = append(out, alarm.CertificateEnded.Raise(alarm.With{"machine": m.Name}))
 		case left < endsSoon:
-			out = append(out, alarm.CertificateEnds.Raise(alarm.With{"machine": m.Name, "time": date(ends)}))
+			out = append(out, alarm.CertificateEnds.Raise(alarm.With{"machine": m.Name, "time": action.Time(time.UnixMilli(ends), action.Date)}))
 		}
 	}
 	if ends := s.authorityEnd(); !ends.IsZero() && ends.Sub(now) < trust.Life {
-		out = append(out, alarm.AuthorityExpires.Raise(alarm.With{"time": date(ends.UnixMilli())}))
+		out = append(out, alarm.AuthorityExpires.Raise(alarm.With{"time": action.Time(ends, action.Date)}))
 	}
 	return out
 }

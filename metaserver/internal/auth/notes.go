@@ -2,6 +2,7 @@ package auth
 
 import (
 	"slices"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
@@ -36,7 +37,8 @@ func (us *Users) restoreNote(r *Restored) action.Text {
 	list := func(names []string) string {
 		return awaited.List("user", names, func(name string) string { return name })
 	}
-	text := action.Format("A restore of the metadata on %s (UTC) revoked all sign-ins and machine tokens.", date(r.TimeUnixMs))
+	text := action.Format("A restore of the metadata on %s revoked all sign-ins and machine tokens.",
+		action.Time(time.UnixMilli(r.TimeUnixMs), action.Date))
 	back := slices.DeleteFunc(slices.Clone(r.Kept), func(name string) bool { return us.Named(name) == nil })
 	if len(back) > 0 {
 		text = action.Format("%s It brought back %s: check %s.", text, list(back), action.UserList)

@@ -14,6 +14,16 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
+// gap explains why no schedule backs up a volume. advice is for the command line, and may be empty.
+type gap struct{ cause, advice string }
+
+func (g gap) String() string {
+	if g.advice == "" {
+		return g.cause
+	}
+	return g.cause + ": " + g.advice
+}
+
 // gapOf returns the reason why no schedule backs up a volume, or "". The caller holds the lock.
 func (b *Backups) gapOf(v *catalog.VolumeRecord) string {
 	schedules := b.o.Catalog.Snapshots.Schedules
@@ -30,7 +40,7 @@ func (b *Backups) gapOf(v *catalog.VolumeRecord) string {
 		return ""
 	case exempt(v):
 		return apistate.GapExempt
-	case b.whyBlocked(v, d) != "":
+	case b.whyBlocked(v, d).cause != "":
 		return apistate.GapBlocked
 	case d != nil && b.differs(v, d):
 		return apistate.GapPending
@@ -41,30 +51,35 @@ func (b *Backups) gapOf(v *catalog.VolumeRecord) string {
 }
 
 // explainGap returns the detail for the result of gapOf. repository is a writable one, or empty.
-func (b *Backups) explainGap(v *catalog.VolumeRecord, reason, repository string) string {
+func (b *Backups) explainGap(v *catalog.VolumeRecord, reason, repository string) gap {
 	schedules := b.o.Catalog.Snapshots.Schedules
 	c := schedules.Of(v.ID)
 	d := defaultOf(b.defaults.all, v)
 	switch {
 	case reason == apistate.GapStandby:
-		return "a standby volume is not backed up before its promotion"
+		return gap{cause: "a standby volume is not backed up before its promotion"}
 	case reason == apistate.GapIncomplete:
-		return "the volume is still being restored, imported or cloned"
+		return gap{cause: "the volume is still being restored, imported or cloned"}
 	case reason == apistate.GapPaused:
-		return "its schedule is paused, because " + schedules.Paused(c)
+		return gap{cause: "its schedule is paused, because " + schedules.Paused(c)}
 	case reason == apistate.GapExempt:
-		return fmt.Sprintf("the label %s=%s exempts it from default schedules", labels.DefaultSchedule, labels.Off)
+		return gap{cause: fmt.Sprintf("the label %s=%s exempts it from default schedules", labels.DefaultSchedule, labels.Off)}
 	case reason == apistate.GapBlocked:
 		return b.whyBlocked(v, d)
 	case reason == apistate.GapPending:
-		return fmt.Sprintf("it is about to follow the default schedule for %s", d.Selector)
+		return gap{cause: fmt.Sprintf("it is about to follow the default schedule for %s", d.Selector)}
 	case repository == "":
-		return "all repositories are read-only: see ashlar repository list"
+		return gap{cause: "all repositories are read-only: see ashlar repository list"}
 	case c == nil:
-		return fmt.Sprintf("it has no schedule, and no default schedule selects it: add one (ashlar volume snapshot schedule %s --every 1d --keep 7d --backup %s)",
-			v.Name, names.Shell(repository))
+		return gap{
+			"it has no schedule, and no default schedule selects it",
+			fmt.Sprintf("add one (ashlar volume snapshot schedule %s --every 1d --keep 7d --backup %s)", v.Name, names.Shell(repository)),
+		}
 	case c.Follows() && d != nil:
-		return fmt.Sprintf("the default schedule for %s takes only snapshots: add backups (%s --backup %s)", d.Selector, d.command(), names.Shell(repository))
+		return gap{
+			fmt.Sprintf("the default schedule for %s takes only snapshots", d.Selector),
+			fmt.Sprintf("add backups (%s --backup %s)", d.command(), names.Shell(repository)),
+		}
 	}
 	var group []string
 	for _, id := range c.Volumes {
@@ -72,7 +87,10 @@ func (b *Backups) explainGap(v *catalog.VolumeRecord, reason, repository string)
 			group = append(group, member.Name)
 		}
 	}
-	return fmt.Sprintf("its schedule takes only snapshots: add backups (ashlar volume snapshot schedule %s --backup %s)", strings.Join(group, ","), names.Shell(repository))
+	return gap{
+		"its schedule takes only snapshots",
+		fmt.Sprintf("add backups (ashlar volume snapshot schedule %s --backup %s)", strings.Join(group, ","), names.Shell(repository)),
+	}
 }
 
 // firstWritable returns the name of a repository that accepts backups, or "".
@@ -99,7 +117,8 @@ func (b *Backups) DescribeGaps(volumes ...*metav1.Volume) {
 			continue
 		}
 		if reason := b.gapOf(v); reason != "" {
-			m.BackupGap = &metav1.BackupGap{Reason: reason, Detail: b.explainGap(v, reason, repository)}
+			why := b.explainGap(v, reason, repository)
+			m.BackupGap = &metav1.BackupGap{Reason: reason, Detail: why.String(), Cause: why.cause}
 		}
 	}
 }
@@ -127,7 +146,7 @@ func (b *Backups) Coverage() (out Coverage) {
 		if v.Trash != nil {
 			continue
 		}
-		if b.whyBlocked(v, defaultOf(b.defaults.all, v)) != "" {
+		if b.whyBlocked(v, defaultOf(b.defaults.all, v)).cause != "" {
 			out.Blocked = append(out.Blocked, v.Name)
 		}
 		if writable && slices.Contains([]string{apistate.GapNoSchedule, apistate.GapSnapshotsOnly, apistate.GapBlocked}, b.gapOf(v)) {
@@ -165,7 +184,7 @@ func (b *Backups) ListDefaults() []DefaultInfo {
 		slices.SortFunc(selected[d], func(v, w *catalog.VolumeRecord) int { return strings.Compare(v.Name, w.Name) })
 		for _, v := range selected[d] {
 			info.Names = append(info.Names, v.Name)
-			if why := b.whyBlocked(v, d); why != "" && info.Failure == "" {
+			if why := b.whyBlocked(v, d).String(); why != "" && info.Failure == "" {
 				info.Failure = fmt.Sprintf("volume %s: %s", v.Name, why)
 			}
 		}

@@ -26,7 +26,7 @@ const (
 type blockage struct {
 	of  *Default
 	at  time.Time
-	why string
+	why gap
 }
 
 // Reserve sets the function that returns the volumes whose labels or schedule a recovery has yet to set. Default schedules
@@ -54,12 +54,12 @@ func (b *Backups) differs(v *catalog.VolumeRecord, d *Default) bool {
 	return !c.Like(d.template)
 }
 
-// whyBlocked returns why a volume does not follow its default schedule d, or "". The caller holds the turn or the lock.
-func (b *Backups) whyBlocked(v *catalog.VolumeRecord, d *Default) string {
+// whyBlocked returns why a volume does not follow its default schedule d, or the zero value. The caller holds the turn or the lock.
+func (b *Backups) whyBlocked(v *catalog.VolumeRecord, d *Default) gap {
 	if k := b.defaults.blocked[v.ID]; k.of == d && b.differs(v, d) {
 		return k.why
 	}
-	return ""
+	return gap{}
 }
 
 // dueFollowers returns the next volumes whose schedule has to change. Blocked ones come last. The caller holds the turn or
@@ -124,7 +124,7 @@ func (b *Backups) follow(x *metastore.Tx, v *catalog.VolumeRecord, ended endedBa
 		ended.add(v, old, nil, events.Info, fmt.Sprintf("the label %s=%s was set", labels.DefaultSchedule, labels.Off))
 		return
 	}
-	if why := b.obstacle(v, d); why != "" {
+	if why := b.obstacle(v, d); why.cause != "" {
 		x.Apply(func() {
 			b.defaults.blocked[v.ID] = blockage{d, b.o.Now(), why}
 			delete(b.defaults.permits, v.ID)
@@ -139,24 +139,24 @@ func (b *Backups) follow(x *metastore.Tx, v *catalog.VolumeRecord, ended endedBa
 	}
 }
 
-// obstacle returns why a volume cannot start to follow d, or "". The caller holds the turn.
-func (b *Backups) obstacle(v *catalog.VolumeRecord, d *Default) string {
+// obstacle returns why a volume cannot start to follow d, or the zero value. The caller holds the turn.
+func (b *Backups) obstacle(v *catalog.VolumeRecord, d *Default) gap {
 	allowed := b.defaults.permits[v.ID]
 	if allowed.of != d {
 		allowed = permit{}
 	}
 	if d.Repository != "" {
 		if _, err := b.o.Jobs.Repositories.FindWritable(d.Repository); err != nil {
-			return fmt.Sprintf("the default schedule for %s cannot make backups: %v", d.Selector, err)
+			return gap{cause: fmt.Sprintf("the default schedule for %s cannot make backups: %v", d.Selector, err)}
 		}
 		if !b.scanned(b.list(d.Repository)) && !allowed.backups {
-			return fmt.Sprintf("repository %s has not been read yet: see ashlar repository list", d.Repository)
+			return gap{cause: fmt.Sprintf("repository %s has not been read yet: see ashlar repository list", d.Repository)}
 		}
 	}
 	var e Expiry
 	b.addExpiry(&e, v, b.o.Catalog.Snapshots.Schedules.Follower(d.template, v.ID))
 	if (len(e.lostSnapshots) == 0 || allowed.snapshots) && (len(e.lostBackups) == 0 || allowed.backups) {
-		return ""
+		return gap{}
 	}
 	flags := ""
 	if len(e.lostSnapshots) > 0 {
@@ -165,6 +165,9 @@ func (b *Backups) obstacle(v *catalog.VolumeRecord, d *Default) string {
 	if len(e.lostBackups) > 0 {
 		flags += " --delete-backups"
 	}
-	return fmt.Sprintf("the default schedule for %s would delete snapshots (%d) or backups (%d) that are kept now: "+
-		"give the volume a schedule of its own, or allow that (%s%s)", d.Selector, len(e.lostSnapshots), len(e.lostBackups), d.command(), flags)
+	return gap{
+		fmt.Sprintf("the default schedule for %s would delete snapshots (%d) or backups (%d) that are kept now",
+			d.Selector, len(e.lostSnapshots), len(e.lostBackups)),
+		fmt.Sprintf("give the volume a schedule of its own, or allow that (%s%s)", d.command(), flags),
+	}
 }

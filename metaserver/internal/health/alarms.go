@@ -22,9 +22,10 @@ func (p *cluster) addAlarms(out *metav1.ClusterStatusReply, alarms []alarm.Alarm
 func (p *cluster) addAlarm(out *metav1.ClusterStatusReply, a alarm.Alarm, remedy apistate.Steps) {
 	id, _ := a.With["chunkserver"].(layout.ChunkserverID)
 	role, _ := a.With[roleKey].(string)
+	text := a.Message(a.Kind.Text)
 	m := &metav1.Alarm{
-		Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Chunkserver: uint64(id),
-		Machine: a.Machine(), Role: role, Subject: a.Subject(), Objects: objects(a),
+		Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: text.Plain(), TextParts: apistate.NewParts(text),
+		Chunkserver: uint64(id), Machine: a.Machine(), Role: role, Subject: a.Subject(), Objects: objects(a),
 	}
 	apistate.SetRemedy(m, remedy)
 
@@ -38,8 +39,8 @@ func (p *cluster) addAlarm(out *metav1.ClusterStatusReply, a alarm.Alarm, remedy
 func addNotes(out *metav1.ClusterStatusReply, notes ...action.Text) {
 	for _, n := range notes {
 		out.Notes = append(out.Notes, n.Plain())
-		if len(n.Actions()) > 0 {
-			out.NotesWithActions = append(out.NotesWithActions, &metav1.Note{Text: n.Plain(), Actions: apistate.Actions(n)})
+		if parts := apistate.NewParts(n); len(parts) > 0 {
+			out.NotesWithActions = append(out.NotesWithActions, &metav1.Note{Text: n.Plain(), Actions: apistate.Actions(n), Parts: parts})
 		}
 	}
 }

@@ -100,6 +100,18 @@ func TestRemediesSpellOutNoCommand(t *testing.T) {
 	})
 }
 
+// unmarked matches what clients can show only as plain words, unless it comes from package action.
+var unmarked = regexp.MustCompile(`(systemctl \w+|journalctl -u) ashlar|.docs/\S+\.md`)
+
+func TestRemediesMarkTheirParts(t *testing.T) {
+	sources := append([]string{"../../../internal/control/outage/*.go"}, remedySources...)
+	inspectSources(t, sources, notInStatus, func(at token.Position, n ast.Node) {
+		if text, _ := constantText(n); unmarked.MatchString(text) {
+			t.Errorf("%s: %q has a command or a page of the manual as words: use internal/base/action/part.go", at, text)
+		}
+	})
+}
+
 // anyOperand suits every verb of a format.
 type anyOperand struct{}
 

@@ -65,11 +65,11 @@ const backupAlarmsMax = 20
 // volumeList formats volumes as the operand of a command.
 func volumeList(volumes []string) string { return strings.Join(volumes, ",") }
 
-func lastBackup(b backups.Problem) string {
+func lastBackup(b backups.Problem) action.Text {
 	if b.LastUnixMs == 0 {
-		return "There is no backup yet"
+		return action.Words("There is no backup yet")
 	}
-	return "The last backup is from " + clockTime(b.LastUnixMs)
+	return action.Format("The last backup is from %s", clockTime(b.LastUnixMs))
 }
 
 func damageRemedy(b backups.Problem) (steps action.Remedy) {
@@ -99,7 +99,7 @@ func hasWorker(m *metav1.Machine, workers []*metav1.Worker) bool {
 func (p *problems) workerRemedy(workers []*metav1.Worker) action.Remedy {
 	for _, m := range p.Machines() {
 		if hasWorker(m, workers) && p.supervised() {
-			return action.Remedy{action.Words(capital(checkService(m)) + ".")}
+			return action.Remedy{checkService(m)}
 		}
 	}
 	return nil

@@ -1,9 +1,8 @@
 package health
 
 import (
-	"time"
-
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/notify"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
@@ -13,7 +12,7 @@ func (p *cluster) addChannels(out *metav1.ClusterStatusReply, channels []notify.
 	for _, c := range channels {
 		if c.Broken {
 			p.addAlarms(out, []alarm.Alarm{alarm.ChannelFailing.Raise(alarm.With{
-				"channel": c.Name, "destination": c.Destination, "time": c.FailingSince.UTC().Format(time.DateTime), "cause": sentence(c.Error),
+				"channel": c.Name, "destination": c.Destination, "time": action.Time(c.FailingSince, action.Date), "cause": sentence(c.Error),
 			})})
 		}
 	}

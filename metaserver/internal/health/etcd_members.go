@@ -34,15 +34,15 @@ func (p *problems) etcdMemberProblems(v *etcdmembers.View) {
 		case m.Gone:
 			a = a.WithRemedy("The cluster replaces this copy by itself, as soon as that leaves a quorum.")
 		case m.Responds:
-			a = a.WithRemedy(fmt.Sprintf("Its daemon runs, but does not keep up with the others: check the network and the firewall between %s "+
-				"and the other machines, and read the log there (journalctl -u ashlar).", name))
+			a = a.WithAdvice(action.Format("Its daemon runs, but does not keep up with the others: check the network and the firewall between %s "+
+				"and the other machines, and read the log there (%s).", name, action.ServiceLog))
 		default:
 			remove := action.MachineRemoveAny
 			if m.MachineName != "" {
 				remove = action.MachineRemove.With(m.MachineName)
 			}
 			a = a.WithSteps(action.Remedy{
-				action.Format("Start the service ashlar on %s, and read its log there (journalctl -u ashlar).", name),
+				action.Format("Start the service ashlar on %s, and read its log there (%s).", name, action.ServiceLog),
 				rejoinRemedy(1),
 				action.Format("If it is lost with its disks, remove it: %s.", remove.If(action.Lost)),
 				action.Words("Administration continues while more than half of the copies respond."),
@@ -64,8 +64,8 @@ func failingEtcdRemedy(m *metav1.Machine) action.Remedy {
 	return action.Remedy{
 		action.Words("If the metadata store crashes, wait. After three crashes in a row, it sets its copy aside and gets a new one, " +
 			"as soon as the others have a quorum."),
-		action.Format("Otherwise fix the cause, and check the system disk of %s (dmesg). The log is on that machine (journalctl -u ashlar).",
-			m.GetName()),
+		action.Format("Otherwise fix the cause, and check the system disk of %s (dmesg). The log is on that machine (%s).",
+			m.GetName(), action.ServiceLog),
 	}
 }
 
@@ -113,8 +113,8 @@ func etcdNotes(out *metav1.ClusterStatusReply, v *etcdmembers.View) {
 		return
 	}
 	if !v.Recovered.IsZero() {
-		addNotes(out, action.Format("The metadata was recovered on %s UTC. Changes made just before, or by machines that were cut off, may be missing: "+
-			"see %s for the last ones that it has.", v.Recovered.UTC().Format(time.DateTime), action.Audit))
+		addNotes(out, action.Format("The metadata was recovered on %s. Changes made just before, or by machines that were cut off, may be missing: "+
+			"see %s for the last ones that it has.", action.Time(v.Recovered, time.DateTime+" UTC"), action.Audit))
 	}
 	if v.Machines <= 1 {
 		addNotes(out, action.Format("The metadata is on one machine only. It survives the loss of a machine once the cluster has three: %s.", action.MachineToken))

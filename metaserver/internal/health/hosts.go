@@ -152,7 +152,8 @@ func (p *cluster) lastPathRemedy(l loss) action.Remedy {
 	case !slices.ContainsFunc(p.Cluster.Gateways, func(g topology.Gateway) bool { return g.Announced() && slices.Contains(l.gateways, g.Name) }):
 		return action.Remedy{
 			action.Words("Bring the gateway back."),
-			action.Words("If its machine is lost, fence each guest before you start it elsewhere (docs/libvirt.md, A lost hypervisor)."),
+			action.Format("If its machine is lost, fence each guest before you start it elsewhere (%s, A lost hypervisor).",
+				action.Manual("docs/libvirt.md")),
 		}
 	}
 	return nil

@@ -30,6 +30,6 @@ func (l loss) stallRemedy() action.Remedy {
 	}
 	return action.Remedy{
 		action.Words("Check that each switch port between the host and the portal allows that MTU, or lower the MTU of the host's interface."),
-		action.Words("If the MTU is right, look for packet loss there (docs/hosts.md, A path fails)."),
+		action.Format("If the MTU is right, look for packet loss there (%s, A path fails).", action.Manual("docs/hosts.md")),
 	}
 }

@@ -251,7 +251,8 @@ func (g *grouping) incident(members alarmList) *metav1.Incident {
 		}
 	}
 	out.Title = g.title(causes)
-	out.Text = g.text(causes)
+	text := g.text(causes)
+	out.Text, out.TextParts = text.Plain(), apistate.NewParts(text)
 	steps := g.steps(advising)
 	out.Steps = steps
 	out.Remedy = steps.Plain()
@@ -296,7 +297,11 @@ func withFullStop(step *metav1.RemedyStep) *metav1.RemedyStep {
 	if strings.HasSuffix(step.GetText(), ".") {
 		return step
 	}
-	return &metav1.RemedyStep{Text: step.GetText() + ".", Actions: step.GetActions(), Caption: step.GetCaption()}
+	out := &metav1.RemedyStep{Text: step.GetText() + ".", Actions: step.GetActions(), Caption: step.GetCaption()}
+	if parts := step.GetParts(); len(parts) > 0 {
+		out.Parts = append(slices.Clone(parts), &metav1.TextPart{Text: "."})
+	}
+	return out
 }
 
 // withoutOpeningOf returns a remedy without the first steps that it shares with the previous one. A step with a command

@@ -3,9 +3,9 @@ package health
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
@@ -28,7 +28,7 @@ var outageAlarms = kinds{
 type impact struct {
 	*grouping
 	alarms    alarmList
-	sentences []string
+	sentences []action.Text
 	// described has the volumes that a sentence is about. Each is in the first that applies, which is the worst.
 	described         map[layout.VolumeID]bool
 	volumes, affected []string
@@ -50,14 +50,16 @@ func (g *grouping) addImpact(out *metav1.Incident, alarms alarmList) {
 			x.say(kind.Impact)
 		}
 	}
-	out.Impact = strings.Join(slices.Compact(x.sentences), " ")
+	text := action.Join(slices.CompactFunc(x.sentences, func(a, b action.Text) bool { return a.Plain() == b.Plain() }), " ")
+	out.Impact, out.ImpactParts = text.Plain(), apistate.NewParts(text)
 	apistate.SetAffected(out, x.volumes, x.readable(x.affected))
 }
 
-func (x *impact) say(sentence string) { x.sentences = append(x.sentences, sentence) }
+func (x *impact) say(sentence string) { x.sentences = append(x.sentences, action.Words(sentence)) }
 
-// describe adds a sentence about the volumes that no earlier one is about. The formats have one verb, for the volumes.
-func (x *impact) describe(volumes []*catalog.VolumeRecord, singular, plural string) {
+// describe adds a sentence about the volumes that no earlier one is about. The first verb of the formats is for the
+// volumes, and any others are for the operands.
+func (x *impact) describe(volumes []*catalog.VolumeRecord, singular, plural string, operands ...any) {
 	var names []string
 	for _, v := range volumes {
 		if !x.described[v.ID] {
@@ -68,7 +70,8 @@ func (x *impact) describe(volumes []*catalog.VolumeRecord, singular, plural stri
 	}
 	if len(names) > 0 {
 		x.volumes = append(x.volumes, names...)
-		x.say(capital(fmt.Sprintf(one(len(names), singular, plural), phrase("volume", names))))
+		operands = append([]any{phrase("volume", names)}, operands...)
+		x.sentences = append(x.sentences, action.Format(one(len(names), singular, plural), operands...).Capital())
 	}
 }
 

@@ -2,7 +2,6 @@ package health
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"strings"
 
@@ -19,11 +18,11 @@ var replicaCauses = kinds{alarm.DrainStuck, alarm.ReplicaKept, alarm.VolumeUnrec
 var withoutCause = strings.NewReplacer(": {cause}", "", " {cause}.", "")
 
 // text returns what the causes of an incident say. Only the first error is quoted, and only in short.
-func (g *grouping) text(causes alarmList) string {
+func (g *grouping) text(causes alarmList) action.Text {
 	if causes.has(clockAlarms...) {
-		return g.clocksText(causes)
+		return action.Words(g.clocksText(causes))
 	}
-	var sentences []string
+	var sentences []action.Text
 	quoted := false
 	shown, omitted := fewOfEach(causes)
 	for _, a := range shown {
@@ -33,14 +32,17 @@ func (g *grouping) text(causes alarmList) string {
 			text = withoutCause.Replace(text)
 		}
 		quoted = quoted || strings.Contains(text, "{cause}")
+		if cause, _ := values["cause"].(string); strings.HasSuffix(cause, "?") {
+			text = strings.ReplaceAll(text, "{cause}.", "{cause}")
+		}
 		if text != alarm.NoText {
-			sentences = append(sentences, action.Words(text).Fill(values).Plain())
+			sentences = append(sentences, a.raised.Kind.Raise(values).Message(text))
 		}
 	}
 	if omitted > 0 {
-		sentences = append(sentences, fmt.Sprintf("There %s %d more like that.", one(omitted, "is", "are"), omitted))
+		sentences = append(sentences, action.Format("There %s %d more like that.", one(omitted, "is", "are"), omitted))
 	}
-	return strings.ReplaceAll(strings.Join(sentences, " "), "?.", "?") // a cause may be a question
+	return action.Join(sentences, " ")
 }
 
 // plainValues returns the values of an alarm with a short cause, and with the place of its disk.

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"fmt"
 	"go/ast"
 	"go/token"
 	"regexp"
@@ -54,6 +55,10 @@ func TestIncidentsArePlain(t *testing.T) {
 		if apistate.Internal(text) != "" || malformed.MatchString(text) || strings.Contains(i.GetTitle(), "quorum") {
 			t.Errorf("%s: %s", kind.ID, text)
 		}
+		marked(t, i.GetText(), i.GetTextParts())
+		for _, step := range i.GetSteps() {
+			marked(t, step.GetText(), step.GetParts())
+		}
 	}
 
 	sources := []string{"*.go", "../auth/notes.go", "../upgrade/problem.go"}
@@ -85,6 +90,45 @@ func TestPlainTitles(t *testing.T) {
 			if first := f.kinds[0]; f.title == nil && (kind.PlainTitle != first.PlainTitle || kind.PlainPlural != first.PlainPlural) {
 				t.Errorf("%s and %s share a clause, but not their titles", first.ID, kind.ID)
 			}
+		}
+	}
+}
+
+// marked returns a text with brackets around its parts, and checks that they add up to the text.
+func marked(t *testing.T, text string, parts []*metav1.TextPart) (out string) {
+	t.Helper()
+	joined := ""
+	for _, p := range parts {
+		joined += p.GetText()
+		if p.GetKind() == "" {
+			out += p.GetText()
+		} else {
+			out += fmt.Sprintf("[%s %d %s]", p.GetKind(), uint64(p.GetUnixMs())+p.GetChunkserver(), p.GetText())
+		}
+	}
+	if len(parts) > 0 && joined != text {
+		t.Errorf("the parts of %q add up to %q", text, joined)
+	}
+	return out
+}
+
+// TestPartsOfIncidents: values keep their kind on the way into an alarm and its incident.
+func TestPartsOfIncidents(t *testing.T) {
+	p := twoDown(3, 0)
+	p.Cluster.Copysets = nil
+	p.out = nil
+	p.raise(alarm.ChunkserverDown, alarm.With{"chunkserver": layout.ChunkserverID(3), "disk": "d", "since": lastHeard(time.UnixMilli(1000))})
+	p.advise(action.Remedy{action.Format("See %s", action.ServiceLog)})
+	status := p.group()
+	a, i := status.GetAlarms()[0], status.GetIncidents()[0]
+	step := withFullStop(i.GetSteps()[0])
+	for _, c := range []struct{ got, begins, ends string }{
+		{marked(t, a.GetText(), a.GetTextParts()), "[disk 3 Chunkserver 3] (d) is down", "last seen [time 1000 1970-01-01T00:00:01Z]."},
+		{marked(t, i.GetText(), i.GetTextParts()), "[disk 3 Disk 3] (", "was last seen [time 1000 1970-01-01T00:00:01Z]."},
+		{marked(t, step.GetText(), step.GetParts()), "See ", "[command 0 journalctl -u ashlar]."},
+	} {
+		if !strings.HasPrefix(c.got, c.begins) || !strings.HasSuffix(c.got, c.ends) {
+			t.Errorf("got %q, want %q … %q", c.got, c.begins, c.ends)
 		}
 	}
 }

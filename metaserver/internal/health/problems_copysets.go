@@ -83,12 +83,12 @@ func (p *problems) degradedProblem(ids []layout.CopysetID) {
 		c = p.copysets[clusterview.MostUrgent(vs).Copyset]
 	}
 	example := cmp.Or(p.MissingReplicas(c), fmt.Sprintf("it has %d of %d replicas", c.Voters, p.Cluster.Placement.Pools[c.Record.Pool].Replicas))
-	risk := "data is safe, but one more failure may stop I/O"
+	risk := action.Words("data is safe, but one more failure may stop I/O")
 	if slices.ContainsFunc(ids, func(id layout.CopysetID) bool { return p.copysets[id].Voters == 1 }) {
-		risk = "a disk failure may lose data"
+		risk = action.Words("a disk failure may lose data")
 	}
 	if since := p.OneCopySince(p.copysetsOf(ids)...); since != 0 {
-		risk = fmt.Sprintf("there has been one copy since %s, and a disk failure may lose data", clockTime(since))
+		risk = action.Format("there has been one copy since %s, and a disk failure may lose data", clockTime(since))
 	}
 	p.raise(alarm.Degraded, alarm.With{"copysets": copysetsHave(ids), "risk": risk, "copyset": c.Record.ID, "example": example})
 	unexplained := slices.DeleteFunc(slices.Clone(vs), func(v placement.Violation) bool { return p.awaitsReturn(p.copysets[v.Copyset], v.Chunkserver) })

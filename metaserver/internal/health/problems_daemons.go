@@ -73,7 +73,7 @@ func (p *cluster) retiredNotes() (out []action.Text) {
 	for _, c := range p.Cluster.Chunkservers {
 		if c.Orphaned && !clusterview.Retired(c) {
 			out = append(out, action.Format("Disk %d (%s) belonged to a machine that was removed. It disappears once its %d replicas are rebuilt.",
-				c.ID, diskName(c), c.Copysets))
+				action.DiskID(c.ID), diskName(c), c.Copysets))
 		}
 		if !clusterview.Retired(c) || p.young {
 			continue
@@ -84,7 +84,7 @@ func (p *cluster) retiredNotes() (out []action.Text) {
 		} else if p.Removable(c) {
 			next = action.Format("If it is permanently gone, remove it (%s).", p.ifLost(c))
 		}
-		out = append(out, action.Format("Disk %d (%s) is down and has no replicas left. %s", c.ID, diskName(c), next))
+		out = append(out, action.Format("Disk %d (%s) is down and has no replicas left. %s", action.DiskID(c.ID), diskName(c), next))
 	}
 	return out
 }
@@ -105,11 +105,11 @@ func (p *problems) upProblems(c topology.Chunkserver, kept []keptReplica) {
 	}
 }
 
-func lastHeard(last time.Time) string {
+func lastHeard(last time.Time) action.Text {
 	if last.IsZero() {
-		return "not seen since the metadata service last started or moved"
+		return action.Words("not seen since the metadata service last started or moved")
 	}
-	return "last seen " + last.UTC().Format(time.RFC3339)
+	return action.Format("last seen %s", action.Time(last, action.Timestamp))
 }
 
 // gatewayProblems raises the alarms about gateways. If unknown is set, a gateway that was never seen may not be
@@ -172,7 +172,7 @@ func (p *problems) gatewayDown(g topology.Gateway) {
 	p.locate(m)
 	if m.GetSupervised() {
 		p.advise(action.Remedy{
-			action.Format("%s.", capital(checkService(m))),
+			checkService(m),
 			action.Format("If the machine no longer runs this gateway, remove it (%s).", action.GatewayRemove.With(g.Name).If(action.Lost)),
 		})
 	}

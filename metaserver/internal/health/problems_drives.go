@@ -134,7 +134,7 @@ func (p *cluster) agentNotes(out *metav1.ClusterStatusReply, version string) {
 	}
 	if len(silent) > 0 {
 		addNotes(out, action.Format("No disk agent reports from %s, so the health of the drives is unknown there, and new ones are not noticed "+
-			"(systemctl status ashlar-disks).", format.Few(silent, listMax)))
+			"(%s).", format.Few(silent, listMax), action.DiskAgentStatus))
 	}
 }
 

@@ -36,7 +36,7 @@ func (p *problems) machineProblems() {
 			if d.GetRole() == clusterview.RoleMetaserver && p.Cluster.Age >= p.grace && p.MetaserverMissing(d) && !blocked {
 				p.raise(alarm.MetaserverDown, alarm.With{"name": action.Name(d.GetName()), "address": d.GetAddress(), "machine": m.GetName()})
 				if m.GetSupervised() {
-					p.advise(action.Remedy{action.Words(capital(checkService(m)) + ".")})
+					p.advise(action.Remedy{checkService(m)})
 				}
 			}
 		}
@@ -44,8 +44,8 @@ func (p *problems) machineProblems() {
 }
 
 // checkService says where to find the reason why a supervised daemon is not working.
-func checkService(m *metav1.Machine) string {
-	return fmt.Sprintf("check the service on %s (systemctl status ashlar; journalctl -u ashlar)", m.GetName())
+func checkService(m *metav1.Machine) action.Text {
+	return action.Format("Check the service on %s (%s; %s).", m.GetName(), action.ServiceStatus, action.ServiceLog)
 }
 
 func (p *problems) daemonFailing(m *metav1.Machine, d *metav1.MachineDaemon) {
@@ -126,7 +126,7 @@ func (p *cluster) machineRemedy(m *metav1.Machine, vs []placement.Violation) act
 	if m.GetSupervised() {
 		steps = action.Remedy{
 			action.Format("Start %s and check its network.", m.GetName()),
-			action.Words("If it is running, start the service there (systemctl start ashlar; journalctl -u ashlar has its log)."),
+			action.Format("If it is running, start the service there (%s; %s has its log).", action.StartService, action.ServiceLog),
 		}
 	}
 	if len(m.GetDisks()) > 0 {
@@ -164,7 +164,7 @@ func (p *cluster) givenUpInSalvage(m *metav1.Machine) bool {
 func (p *cluster) startAll(ids []layout.ChunkserverID) (out action.Remedy) {
 	var machines []string
 	var others, orphans []layout.ChunkserverID
-	service := ""
+	var service action.Text
 	for _, id := range ids {
 		switch m := p.MachineOf(id); {
 		case p.Servers[id].Orphaned:
@@ -172,7 +172,7 @@ func (p *cluster) startAll(ids []layout.ChunkserverID) (out action.Remedy) {
 		case m.GetState() == apistate.MachineDown:
 			machines = append(machines, m.GetName())
 			if m.GetSupervised() {
-				service = " (systemctl start ashlar)"
+				service = action.Format(" (%s)", action.StartService)
 			}
 		case m.GetSupervised():
 			out = append(out, action.Format("%s.", p.restart(id)))

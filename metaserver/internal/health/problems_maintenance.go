@@ -48,7 +48,9 @@ var serviceWords = strings.NewReplacer("chunkserver ", "the daemon of disk ", "m
 // listServices formats the first few names of machines and daemons.
 func listServices(names []string) string { return serviceWords.Replace(format.Few(names, listMax)) }
 
-func clockTime(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format(time.RFC3339) }
+func clockTime(unixMs int64) action.Text {
+	return action.Time(time.UnixMilli(unixMs), action.Timestamp)
+}
 
 // maintenanceState describes a machine in maintenance.
 func maintenanceState(m *metav1.Machine) string {

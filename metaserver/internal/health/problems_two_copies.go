@@ -152,9 +152,9 @@ func (p *cluster) withOnlyCurrent(steps action.Remedy, copysets []topology.Copys
 		return steps
 	}
 	needed = ascending(needed)
-	why := fmt.Sprintf("I/O waits for %s, which %s the only current copy.", p.disksOn(needed...), one(len(needed), "has", "have"))
+	why := action.Format("I/O waits for %s, which %s the only current copy.", p.disksOn(needed...), one(len(needed), "has", "have"))
 	if since := p.OneCopySince(waiting...); since != 0 {
-		why += fmt.Sprintf(" A salvage from the other replica would lose the writes since %s.", clockTime(since))
+		why = action.Format("%s A salvage from the other replica would lose the writes since %s.", why, clockTime(since))
 	}
 	return slices.Concat(action.Remedy{action.Format("%s %s", steps[0], why)}, steps[1:])
 }
@@ -195,8 +195,8 @@ func (x *impact) addOneCopy(weak []topology.Copyset, disks []layout.ChunkserverI
 		return !concerned || x.OneCopySince(c) == 0
 	})
 	if len(alone) > 0 {
-		rest := " had one copy since " + clockTime(x.OneCopySince(alone...)) + ", so another failure may stop I/O or lose those writes."
-		x.describe(x.volumesIn(alone), "%s has"+rest, "%s have"+rest)
+		const rest = " had one copy since %s, so another failure may stop I/O or lose those writes."
+		x.describe(x.volumesIn(alone), "%s has"+rest, "%s have"+rest, clockTime(x.OneCopySince(alone...)))
 		return
 	}
 	if pools := x.twoCopyPools(); len(pools) > 0 && x.alarms.has(alarm.EtcdSilent, alarm.NoTakeover) {

@@ -51,8 +51,8 @@ func (p *cluster) waitRemedy(w clusterview.Wait) action.Remedy {
 		action.Format("Check %s, which has the command (%s).", p.disksOn(c.LeaderOn), action.ChunkserverShow.With(c.LeaderOn)),
 		action.Format("Look for a replica that is behind (%s).", action.CopysetShow.With(w.Copyset)),
 		action.Format("Read the logs of gateway %s and disk %d, and check the network between their machines, also with large packets.",
-			w.Gateway, c.LeaderOn),
-		action.Words("If you find nothing, see docs/troubleshooting.md, Commands are not completing."),
+			w.Gateway, action.DiskID(c.LeaderOn)),
+		action.Format("If you find nothing, see %s, Commands are not completing.", action.Manual("docs/troubleshooting.md")),
 	}
 }
 

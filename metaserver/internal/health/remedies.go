@@ -104,13 +104,13 @@ func (p *cluster) restartClause(id layout.ChunkserverID) action.Text {
 		return text
 	}
 	if d, managed := p.managed(p.Servers[id]); managed && d.dir == "" { // it was left out of a join, or removed
-		return action.Format("add disk %d to %s again, which keeps its data (%s)", id, d.machine, action.DiskAddAny.On(d.machine))
+		return action.Format("add disk %d to %s again, which keeps its data (%s)", action.DiskID(id), d.machine, action.DiskAddAny.On(d.machine))
 	}
 	if c := p.Servers[id]; c.DiskError != "" && p.MachineOf(id).GetState() != apistate.MachineDown {
 		return p.remountClause(c)
 	}
 	if m := p.MachineOf(id); m.GetSupervised() {
-		return action.Format("bring disk %d back (journalctl -u ashlar on %s says why it is down)", id, m.GetName())
+		return action.Format("bring disk %d back (%s on %s says why it is down)", action.DiskID(id), action.ServiceLog, m.GetName())
 	}
 	return action.Format("restart the daemon of %s", p.disksOn(id))
 }

@@ -68,12 +68,12 @@ func (p *cluster) returnClause(c topology.Chunkserver) action.Text {
 	machine := p.MachineOf(c.ID).GetName()
 	switch device := p.unusedDevice(c); {
 	case device != nil:
-		return action.Format("make sure that no other machine uses disk %d, and add it on %s (%s)", c.ID, device.GetMachine(),
+		return action.Format("make sure that no other machine uses disk %d, and add it on %s (%s)", action.DiskID(c.ID), device.GetMachine(),
 			action.DiskAddPath.With(device.GetDevice()).On(device.GetMachine()).If(action.Checked))
 	case p.DiskMissing(c):
-		return action.Format("plug disk %d back into %s", c.ID, machine)
+		return action.Format("plug disk %d back into %s", action.DiskID(c.ID), machine)
 	case p.unreadable(c):
-		return action.Format("%s (journalctl -u ashlar-disks on %s has the disk's error)", p.remountClause(c), machine)
+		return action.Format("%s (%s on %s has the disk's error)", p.remountClause(c), action.DiskAgentLog, machine)
 	}
 	return action.Text{}
 }
@@ -90,8 +90,9 @@ func (p *cluster) absenceRemedy(c topology.Chunkserver) action.Remedy {
 		return action.Remedy{action.Format("%s, or %s.", p.restart(c.ID), p.replaceDisk(c))}
 	}
 	// The disk agent has tried to mount it already.
-	return action.Remedy{action.Format("Correct the error that keeps disk %d from being mounted (journalctl -u ashlar-disks on %s has it). "+
-		"If not even a reboot ends it, %s.", c.ID, p.MachineOf(c.ID).GetName(), p.replaceDisk(c).If(action.Checked))}
+	return action.Remedy{action.Format("Correct the error that keeps disk %d from being mounted (%s on %s has it). "+
+		"If not even a reboot ends it, %s.",
+		action.DiskID(c.ID), action.DiskAgentLog, p.MachineOf(c.ID).GetName(), p.replaceDisk(c).If(action.Checked))}
 }
 
 // beforeSalvage is the remedy for needed chunkservers, if a disk agent shows that one of their disks may well be intact. A

@@ -25,10 +25,10 @@ func (p *cluster) remountClause(c topology.Chunkserver) action.Text {
 		if len(p.copysetsIn(clusterview.Stopped)) == 0 {
 			reboot = action.Format("%s if it is ok to stop (%s)", reboot, action.MachineOKToStop.With(d.machine))
 		}
-		text = action.Format("%s, or mount disk %d again and restart the service there", reboot, c.ID)
+		text = action.Format("%s, or mount disk %d again and restart the service there", reboot, action.DiskID(c.ID))
 	}
 	if strings.HasSuffix(c.DiskError, syscall.ENOSPC.Error()) {
-		return action.Format("free space in the storage below disk %d, and then %s", c.ID, text)
+		return action.Format("free space in the storage below disk %d, and then %s", action.DiskID(c.ID), text)
 	}
 	return text
 }

@@ -226,7 +226,7 @@ func (b *salvagePlan) effects() {
 	}
 	if len(outdated) > 0 {
 		b.effect("%s from an outdated replica. WRITES SINCE %s ARE LOST, except for what it has caught up on, and those blocks have older content.",
-			counted(len(outdated), "continues", "continue"), clockTime(slices.Min(outdated)))
+			counted(len(outdated), "continues", "continue"), clockTime(slices.Min(outdated)).Plain())
 	}
 	if survived > 0 {
 		b.effect("%s from the surviving replica with the most recent log. Acknowledged writes that had not reached it are lost, "+

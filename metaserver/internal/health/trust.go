@@ -28,6 +28,6 @@ func (p *cluster) addTrust(out *metav1.ClusterStatusReply, c *auth.Credentials, 
 	}
 	if access == auth.AccessClosed && len(clearEtcd) > 0 {
 		addNotes(out, action.Format("The cluster is closed, but its metadata store (%s) does not use TLS. Any client of it can change the metadata: "+
-			"see docs/security.md.", strings.Join(clearEtcd, ", ")))
+			"see %s.", strings.Join(clearEtcd, ", "), action.Manual("docs/security.md")))
 	}
 }

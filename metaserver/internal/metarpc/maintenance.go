@@ -106,7 +106,9 @@ func (a *adminServer) CheckStop(ctx context.Context, r *metav1.CheckStopRequest)
 	reasons, err := q.await(ctx)
 	out := &metav1.CheckStopReply{Ok: len(reasons) == 0, Daemons: q.state().Daemons(q.machines...)}
 	for _, r := range reasons {
-		out.Reasons = append(out.Reasons, &metav1.StopReason{Id: r.ID, Text: r.Text, Remedy: r.Remedy.Plain(), Temporary: r.Temporary})
+		out.Reasons = append(out.Reasons, &metav1.StopReason{
+			Id: r.ID, Text: r.Text, Remedy: r.Remedy.Plain(), RemedyParts: apistate.NewParts(r.Remedy.Text()), Temporary: r.Temporary,
+		})
 	}
 	return out, err
 }

@@ -60,6 +60,7 @@ func (f replyFilter) volume(v *metav1.Volume) error {
 	}
 	if gap := v.GetBackupGap(); gap != nil {
 		hideError(&gap.Detail)
+		hideError(&gap.Cause)
 	}
 	return nil
 }

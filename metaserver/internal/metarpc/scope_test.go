@@ -82,6 +82,7 @@ func TestLimitedCallsAreClassified(t *testing.T) {
 func TestFilterHidesErrors(t *testing.T) {
 	f := replyFilter{Scope: &catalog.Scope{Prefix: "t-"}}
 	v := &metav1.Volume{Name: "t-a", Work: &metav1.Work{Kind: "restore", Error: "payroll"}, Backups: []*metav1.BackupStatus{{Error: "payroll"}}}
+	v.BackupGap = &metav1.BackupGap{Detail: "payroll", Cause: "payroll"}
 	s := &metav1.ListSchedulesReply{Schedules: []*metav1.Schedule{{Volumes: []string{"payroll", "t-a"}, Error: "payroll"}, {Volumes: []string{"payroll"}}}}
 	if f.volume(v) != nil || f.schedules(s) != nil || strings.Contains(v.String()+s.String(), "payroll") || len(s.GetSchedules()) != 1 {
 		t.Errorf("%v, %v", v, s)

@@ -27,14 +27,14 @@ var proceed = action.Remedy{
 func phrase(text string) string { return strings.TrimRight(text, ". ") }
 
 func readLog(m *Machine) action.Remedy {
-	return action.Remedy{action.Format("Read the log on %s (journalctl -u ashlar), and fix the cause.", m.Name)}
+	return action.Remedy{action.Format("Read the log on %s (%s), and fix the cause.", m.Name, action.ServiceLog)}
 }
 
 func silent(m *Machine) problem {
 	return problem{
 		fmt.Sprintf("Machine %s is not reporting.", m.Name),
 		action.Remedy{
-			action.Format("Start %s, or the service there (systemctl restart ashlar; journalctl -u ashlar has its log).", m.Name),
+			action.Format("Start %s, or the service there (%s; %s has its log).", m.Name, action.RestartService, action.ServiceLog),
 			action.Format("If it has lost only its system disk, reinstall it and join it again with its data disks (%s prints the command).",
 				action.MachineToken),
 			action.Format("If it is permanently lost, remove it (%s).", action.MachineRemove.With(m.Name).If(action.Lost)),
@@ -85,8 +85,8 @@ func unfit(m *Machine, version string, cluster level.Level) (_ problem, found bo
 	case m.Reporting && !m.TakesOrders:
 		return problem{
 			fmt.Sprintf("The service on %s is too old for a rolling upgrade.", m.Name),
-			action.Remedy{action.Format("Install the new package there, check that it may stop (%s), and restart it (systemctl restart ashlar).",
-				action.MachineOKToStop.With(m.Name))},
+			action.Remedy{action.Format("Install the new package there, check that it may stop (%s), and restart it (%s).",
+				action.MachineOKToStop.With(m.Name), action.RestartService)},
 		}, true
 	case !m.known():
 	case b.GetError() != "":
