@@ -14,10 +14,11 @@ import (
 //
 //  1. is the only current one for more copysets
 //  2. sends heartbeats
-//  3. has a gateway with working host sessions
-//  4. has a good link to the active metaserver
-//  5. has more such sessions
-//  6. comes first by name
+//  3. has trouble with fewer zones, because gateways also need the copysets in the others
+//  4. has a gateway with working host sessions
+//  5. has a good link to the active metaserver
+//  6. has more such sessions
+//  7. comes first by name
 //
 // The choice is made anew each second, and is not stored. After the first takeover, rule 1 keeps it, also for another metaserver.
 
@@ -37,6 +38,8 @@ type side struct {
 	heard layout.ChunkserverID
 	// alone counts the copysets for which it is current, and the other zone is not.
 	alone int
+	// apart counts the zones with which it has a troubled link.
+	apart int
 	hosts int
 	// probed is true if its link to the metaserver has been tested, and good if nothing speaks against that link.
 	probed, good bool
@@ -86,9 +89,11 @@ func (t *Links) Probed(id layout.ChunkserverID, works bool, now time.Time) {
 // chooseSides returns the verdicts for the present trouble.
 func (t *Links) chooseSides(c *Cluster, now time.Time) sides {
 	out := sides{verdicts: map[zonePair]Verdict{}, winners: serverSet{}, toProbe: serverSet{}}
+	apart := t.zonesApart(c, now)
 	for zones, both := range t.troubledZones(c, now) {
 		for i, s := range both {
 			s.alone = c.onlyCurrentIn(s.zone, zones[1-i])
+			s.apart = apart[s.zone]
 			t.rate(s, c, now)
 		}
 		winner := slices.MaxFunc(both[:], compareSides)
@@ -124,6 +129,25 @@ func (t *Links) troubledZones(c *Cluster, now time.Time) map[zonePair][2]*side {
 		}
 	}
 	return out
+}
+
+// zonesApart counts for each zone the others with which it has a troubled link between chunkservers that are up.
+func (t *Links) zonesApart(c *Cluster, now time.Time) map[string]int {
+	pairs := map[zonePair]bool{}
+	for name, d := range t.daemons {
+		for to := range d.trouble {
+			a, b := c.Servers[name.Chunkserver], c.Servers[to]
+			if a != nil && b != nil && a.Up && b.Up && a.Zone != b.Zone && d.troubled(to, now) {
+				pairs[pairOf(a.Zone, b.Zone)] = true
+			}
+		}
+	}
+	counts := map[string]int{}
+	for zones := range pairs {
+		counts[zones[0]]++
+		counts[zones[1]]++
+	}
+	return counts
 }
 
 // onlyCurrentIn counts the copysets whose only current replica is in one zone, and that have another member in the other.
@@ -171,7 +195,7 @@ func compareSides(a, b *side) int {
 		return -1
 	}
 	return cmp.Or(
-		cmp.Compare(a.alone, b.alone), prefer(a.heard != 0, b.heard != 0), prefer(a.hosts > 0, b.hosts > 0), prefer(a.good, b.good),
-		cmp.Compare(a.hosts, b.hosts), cmp.Compare(b.zone, a.zone),
+		cmp.Compare(a.alone, b.alone), prefer(a.heard != 0, b.heard != 0), cmp.Compare(b.apart, a.apart),
+		prefer(a.hosts > 0, b.hosts > 0), prefer(a.good, b.good), cmp.Compare(a.hosts, b.hosts), cmp.Compare(b.zone, a.zone),
 	)
 }

@@ -2,6 +2,7 @@ package topology_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -70,6 +71,19 @@ func TestPartitionKeepsWinner(t *testing.T) {
 		a.hosts, b.hosts = 5, 0
 		s.failover()
 		s.await("the other takeovers", 2*partitionMax, func() bool { return s.wonBy(b) })
+	})
+}
+
+// TestPartitionOfThreeZones: a zone that reaches neither of the others loses, because no gateway could reach all copysets otherwise.
+func TestPartitionOfThreeZones(t *testing.T) {
+	inSite(t, "abc", func(_ *testing.T, s *site) {
+		lonely := s.disks[0]
+		lonely.cut = true
+		s.await("takeovers by the other zones", partitionMax, func() bool {
+			return s.commits() && s.all(func(r *placement.Copyset) bool {
+				return !slices.ContainsFunc(r.Current(), func(p placement.Peer) bool { return p.Chunkserver == lonely.id })
+			})
+		})
 	})
 }
 
