@@ -1,6 +1,7 @@
 package chunkclient
 
 import (
+	"maps"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
@@ -57,7 +58,20 @@ func (r *Router) isolation(uninformed bool) linkquality.Level {
 	if len(impaired) == 0 {
 		return linkquality.Good
 	}
-	return isolationOf(dir.Members, impaired, uninformed)
+	return isolationOf(dir.replicated(), impaired, uninformed)
+}
+
+// replicated returns Members without the copysets that have only one replica, unless all have. Those are on both sides of a
+// partition, and so do not show which side can serve the others.
+func (d Directory) replicated() map[layout.CopysetID][]layout.ChunkserverID {
+	out := maps.Clone(d.Members)
+	maps.DeleteFunc(out, func(id layout.CopysetID, voters []layout.ChunkserverID) bool {
+		return len(voters)+len(d.Learners[id]) < 2
+	})
+	if len(out) == 0 {
+		return d.Members
+	}
+	return out
 }
 
 // HasLateLink reports whether the network delays any direct link right now. A machine that has long been off does not count.

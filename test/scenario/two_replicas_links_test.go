@@ -63,6 +63,24 @@ func TestTwoReplicasPartitionFollowsHosts(t *testing.T) {
 	})
 }
 
+// TestTwoReplicasPartitionBesideOneReplica: the loser's hosts leave, although it still reaches a disk of a pool with one replica.
+func TestTwoReplicasPartitionBesideOneReplica(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newWitnessRack(t)
+		r.run("pool create scratch --replicas 1")
+		for _, m := range []*testcluster.Machine{r.a, r.b} {
+			r.AddChunkserver(m, func(s *testcluster.Chunkserver) { s.Config.Pool = "scratch" })
+		}
+		r.healthy()
+		r.volume("tmp", loadVolume+" --pool scratch")
+		r.a.ImpairLink(r.b, simnet.Down)
+		time.Sleep(time.Minute)
+		r.Heal()
+		r.pausedAtMost(partitionPause, "the partition")
+		r.nothingIsLost()
+	})
+}
+
 // TestTwoReplicasBadPort: the machine loses whose own links are at fault, whichever it is. It serves nothing stale, and its hosts
 // leave even if it hears of no takeover.
 func TestTwoReplicasBadPort(t *testing.T) {
