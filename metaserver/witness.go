@@ -113,16 +113,21 @@ func (t *term) betterStandby() (next election.Candidate, isWitness bool) {
 	}
 
 	standbys := t.standbys()
-	cutOff := t.missesChunkserver() || slices.ContainsFunc(standbys, func(s standby) bool { return !s.inContact() })
+	self := t.s.o.Identity.Machine()
+	missesMachine := slices.ContainsFunc(standbys, func(s standby) bool { return !s.inContact() })
+	cutOff := missesMachine || t.missesChunkserver()
+	// The witness would miss a chunkserver too, unless a link of this machine is at fault.
+	witnessHelps := !cutOff || missesMachine || t.hasLinkFault(self.ID, "")
 	standbys = slices.DeleteFunc(standbys, func(s standby) bool { return s.machine.Leaving || planned.Avoided(s.machine.ID) })
-	onWitness := inventory.OnlyMetaserver(t.s.o.Identity.Machine().Roles)
+	onWitness := inventory.OnlyMetaserver(self.Roles)
 	for _, s := range standbys {
 		switch witness := inventory.OnlyMetaserver(s.machine.Roles); {
-		case witness && !onWitness && !cutOff && !t.hasLinkFault(s.machine.ID):
+		case witness && !onWitness && witnessHelps && s.inContact() && !t.hasLinkFault(s.machine.ID, ""):
 			return s.Candidate, true
-		case !witness && onWitness && cutOff && s.inContact():
+		case witness || !onWitness || !cutOff || t.hasLinkFault(s.machine.ID, self.ID): // it would do no better
+		case s.inContact():
 			return s.Candidate, false
-		case !witness && onWitness && cutOff: // it reaches etcd, so the fault may be here
+		default: // it reaches etcd, so the fault may be here
 			next = s.Candidate
 		}
 	}
@@ -148,9 +153,11 @@ func (t *term) missesChunkserver() bool {
 	return len(t.reach.Unreachable()) > 0 || t.topology.Chunkservers.AnySilent()
 }
 
-// hasLinkFault reports whether the network between a machine and any other one has a fault.
-func (t *term) hasLinkFault(machine string) bool {
-	return slices.ContainsFunc(t.inventory.LinkFaults(), func(f inventory.LinkFault) bool { return f.From == machine || f.To == machine })
+// hasLinkFault reports whether the network between a machine and another one has a fault. Its link with except does not count.
+func (t *term) hasLinkFault(machine, except string) bool {
+	return slices.ContainsFunc(t.inventory.LinkFaults(), func(f inventory.LinkFault) bool {
+		return f.From == machine && f.To != except || f.To == machine && f.From != except
+	})
 }
 
 // stepDownFor ends the term so that next wins the election.

@@ -224,3 +224,40 @@ func TestWitnessStaysActive(t *testing.T) {
 		}
 	})
 }
+
+// TestWitnessRestartsInPartition: the loser's metaserver has become active, and does not reach the only current replicas.
+// It steps down for the witness, or the winner's chunkserver could not start again.
+func TestWitnessRestartsInPartition(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newSupervisedWitnessRack(t)
+		r.activate(r.w)
+		r.a.ImpairLink(r.b, simnet.Down)
+		r.awaitAlone(r.diskOf(r.a))
+		for _, m := range []*testcluster.Metaserver{r.Metaservers[0], r.Metaservers[2]} {
+			m.Stop()
+			m.Start()
+		}
+		if r.Active().Machine != r.b {
+			t.Fatal("the loser's metaserver is not active")
+		}
+		r.becomesActive(r.w, 3*witnessWait)
+		r.staysActive("the link is still down", sleeps(time.Minute))
+	})
+}
+
+// TestWitnessStaysActiveBesideBadPort: no other metaserver would reach that machine any better.
+func TestWitnessStaysActiveBesideBadPort(t *testing.T) {
+	for _, fault := range []simnet.Fault{simnet.LargePackets, simnet.LargePacketsIn} {
+		t.Run(string(fault), func(t *testing.T) {
+			scenario(t, func(t *testing.T) {
+				r := newSupervisedWitnessRack(t)
+				r.activate(r.w)
+				time.Sleep(5 * time.Second) // the machines report their addresses
+				r.staysActive("a bad port", func() {
+					r.a.Impair(fault)
+					time.Sleep(time.Minute)
+				})
+			})
+		})
+	}
+}
