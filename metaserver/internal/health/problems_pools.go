@@ -100,7 +100,7 @@ func (p *cluster) poolNotes() (out []action.Text) {
 		case unreplicated(pool): // an alarm
 		case pool.Replicas < pool.Goal:
 			out = append(out, action.Format("Pool %q has %d of %d replicas. %s", pool.Name, pool.Replicas, pool.Goal, p.growthRemedy(pool).Text()))
-		case pool.Replicas != p.Cluster.Replicas && !p.belowSetting(pool):
+		case pool.Replicas != p.Cluster.Replicas && pool.Replicas != 2 && !p.belowSetting(pool): // the setting cannot be 2
 			out = append(out, action.Format("Pool %q has a replica count of %d. The setting replicas: %d applies only to new pools; "+
 				"change a pool with %s.", pool.Name, pool.Replicas, p.Cluster.Replicas, action.PoolSetAny))
 		}
