@@ -137,6 +137,9 @@ func (c *witnessCluster) breakLinks(where string) {
 		time.Sleep(linkFaultTime)
 		checkStatus(other, f.name)
 		end()
+		if where == "witness" {
+			c.activateWitness()
+		}
 		c.awaitUsualPlaces()
 		n := takeovers()
 		c.verify(fmt.Sprintf("%s at %s, with %d takeovers", f.name, m.name, n), atMost(limit))

@@ -102,6 +102,23 @@ func (c *witnessCluster) awaitUsualPlaces() {
 	})
 }
 
+// activateWitness kills the other metaservers until that of the witness is active. By themselves, they wait twice as long after
+// each of its faults.
+func (c *witnessCluster) activateWitness() {
+	c.t.Helper()
+	c.awaitRedundancy()
+	slowPoll(c.t, "the active metaserver on the witness", func() error {
+		status := c.witness.plannedStatus()
+		for _, m := range c.storage {
+			if _, active := status.work(m.name); active {
+				m.killDaemon("metaserver")
+				return fmt.Errorf("it was on %s", m.name)
+			}
+		}
+		return nil
+	})
+}
+
 // gatewayOf returns the machine to which a host sends its commands.
 func (c *witnessCluster) gatewayOf(h *e2e.Workload) *machine {
 	c.t.Helper()
