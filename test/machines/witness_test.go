@@ -20,10 +20,8 @@ func (c *witnessCluster) removeWitness() {
 	c.t.Helper()
 	_, notes, err := c.storage[0].try("ashlar machine remove w --timeout 3m")
 	e2e.Must(c.t, err)
-	for _, text := range []string{"Warning: without w, etcd has voters in fewer than three zones", "ashlar machine token --roles metaserver"} {
-		if !strings.Contains(notes, text) {
-			c.t.Errorf("the removal does not say %q:\n%s", text, notes)
-		}
+	if !strings.Contains(notes, "Warning: without w, etcd has voters in fewer than three zones") {
+		c.t.Errorf("the removal does not warn:\n%s", notes)
 	}
 }
 
