@@ -99,6 +99,27 @@ func TestTwoReplicasReturn(t *testing.T) {
 	})
 }
 
+// TestTwoReplicasReturnOverSlowLink: a few large missed writes take half a minute to copy. New writes wait only for
+// the last 4 MiB.
+func TestTwoReplicasReturnOverSlowLink(t *testing.T) {
+	const lastPartTakes = 4 * time.Second
+	scenario(t, func(t *testing.T) {
+		s := newScattered(t, 64*mib, twoDisks)
+		s.awaitBothCurrent()
+		absent := s.Chunkservers[1]
+		absent.Stop()
+		s.write(32, mib, time.Second)
+		s.SetRate(10 * simnet.Mbit)
+		s.slowest = 0
+		restart(absent)
+		s.write(100, 4096, 40*time.Second)
+		if s.slowest > lastPartTakes {
+			t.Errorf("a write took %v", s.slowest)
+		}
+		s.awaitBothCurrent()
+	})
+}
+
 // TestTwoReplicasReturnBeyondLog: without a log, a replica receives only the changed leaves, also after earlier takeovers.
 func TestTwoReplicasReturnBeyondLog(t *testing.T) {
 	scenario(t, func(t *testing.T) {
