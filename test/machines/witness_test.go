@@ -108,7 +108,8 @@ func TestFaultWitnessMemory(t *testing.T) {
 
 	shared := t.TempDir()
 	m1.run("ashlar repository add shared " + shared + " --key-file ~/shared.key && ashlar backup create a --wait --repository shared")
-	if metrics := m1.report(t, "")["machines/w/worker/metrics.txt"]; metrics == "" || regexp.MustCompile(`(?m)^ashlar_worker_steps_total.* [1-9]`).MatchString(metrics) {
+	metrics := m1.report(t, "")["machines/w/worker/metrics.txt"]
+	if !strings.Contains(metrics, `ashlar_worker_repository_bytes_total{direction="sent"} 0`+"\n") {
 		t.Errorf("the witness has taken part in a backup that others could do:\n%s", metrics)
 	}
 
