@@ -47,7 +47,9 @@ func (m *loadMeter) measure(now time.Time) *metav1.MachineLoad {
 		return nil
 	}
 	percent := func(part uint64) uint32 { return uint32(math.Round(100 * float64(part) / float64(ticks))) }
-	perSecond := func(from, to uint64) uint64 { return uint64(float64(increase(from, to)) / now.Sub(before.at).Seconds()) }
+	perSecond := func(from, to uint64) uint64 {
+		return uint64(float64(increase(from, to)) / now.Sub(before.at).Seconds())
+	}
 	memory := m.readTable("proc/meminfo")
 	bytes := func(name string) uint64 { return column(memory[name], 0) << 10 }
 	m.load = &metav1.MachineLoad{

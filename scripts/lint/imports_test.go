@@ -36,7 +36,7 @@ var belowDaemons = []string{"internal/base/...", "api/...", "storage/...", "conf
 var table = []rule{
 	{from: "storage/layout", inside: none, only: "std", ban: noIO, why: "layout is arithmetic"},
 	{from: "storage/reservation", inside: none, only: "std", ban: noIO, why: "reservation is a pure function"},
-	{from: "storage/takeover", inside: []string{"storage/layout"}, only: "std", ban: noIO, why: "rules that the metaserver and the simulator share"},
+	{from: "internal/control/takeover", inside: []string{"storage/layout"}, only: "std", ban: noIO, why: "rules that the metaserver and the simulator share"},
 	{from: "storage/cut", inside: []string{"storage/layout"}, only: "std", ban: noIO, why: "the order of steps, which others send"},
 	{from: "storage/clock", inside: none, ban: []string{"net", "os"}, why: "a clock asks the kernel for the time, and nothing else"},
 	{from: "storage/iscsiname", inside: none, only: "std", ban: noIO, why: "a name is a string"},
@@ -180,8 +180,9 @@ var table = []rule{
 	{from: "chunkserver/...", inside: append([]string{"chunkserver/..."}, belowDaemons...), why: "daemons meet through api/"},
 
 	{
-		from: "metaserver/internal/placement", inside: []string{"metaserver/internal/apierr", "storage/layout", "storage/level", "storage/takeover"},
-		only: "std", ban: noIO, why: "placement is pure",
+		from:   "metaserver/internal/placement",
+		inside: []string{"metaserver/internal/apierr", "storage/layout", "storage/level", "internal/control/takeover"},
+		only:   "std", ban: noIO, why: "placement is pure",
 	},
 	{
 		from: "metaserver/internal/clusterview", ban: []string{module + "/metaserver/internal/health", module + "/storage/alarm"},

@@ -18,7 +18,7 @@ var pure = []string{
 	"storage/internal/congestion",
 	"storage/internal/fair",
 	"storage/layout",
-	"storage/takeover",
+	"internal/control/takeover",
 }
 
 // impure are the calls that a pure package never makes. time.Duration and time.Time as values are fine.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
-	"github.com/ashlar-storage/ashlar/storage/takeover"
+	"github.com/ashlar-storage/ashlar/internal/control/takeover"
 )
 
 // twoCopies reports whether the bug is one of copysets with two replicas.

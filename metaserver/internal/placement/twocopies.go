@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/control/takeover"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/takeover"
 )
 
 // A copyset with two replicas follows the rules of package takeover. These files connect them with the rest of placement:

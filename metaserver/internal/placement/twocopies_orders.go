@@ -3,8 +3,8 @@ package placement
 import (
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/internal/control/takeover"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/takeover"
 )
 
 // With two copies, an operation only adds and removes learners. The rules of package takeover change the voters:

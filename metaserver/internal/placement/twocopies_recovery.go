@@ -3,8 +3,8 @@ package placement
 import (
 	"slices"
 
+	"github.com/ashlar-storage/ashlar/internal/control/takeover"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/takeover"
 )
 
 // Forget returns the state after a restore of the metadata, in which no replica is known to be current. t may be nil. token is

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/storage/takeover"
+	"github.com/ashlar-storage/ashlar/internal/control/takeover"
 )
 
 const (

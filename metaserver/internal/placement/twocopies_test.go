@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/internal/control/takeover"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/takeover"
 )
 
 // twoCopies returns a copyset whose peer n is on chunkserver n, with these roles. Peer 1 leads, all are up to date, and the

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/internal/control/takeover"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/takeover"
 )
 
 // pair returns a cluster whose two copysets have current replicas on m1 and m2.

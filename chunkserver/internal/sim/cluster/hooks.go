@@ -6,8 +6,8 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/internal/control/takeover"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/takeover"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 

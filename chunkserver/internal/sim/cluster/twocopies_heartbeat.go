@@ -6,7 +6,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
-	"github.com/ashlar-storage/ashlar/storage/takeover"
+	"github.com/ashlar-storage/ashlar/internal/control/takeover"
 )
 
 const (
