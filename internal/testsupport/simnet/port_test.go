@@ -49,10 +49,12 @@ func TestConnectionsSharePort(t *testing.T) {
 				}
 				all.Wait()
 				ideal := rate.Time(int64(each * count))
-				first, last := slices.Min(took), slices.Max(took)
-				t.Logf("%d bit/s, %d connections: %v to %v, ideally %v", rate, count, first, last, ideal)
-				if last < ideal*99/100 || rate > Mbit && (last > ideal*11/10 || first < ideal/3) {
-					t.Errorf("%d bit/s, %d connections: they took %v to %v, ideally %v", rate, count, first, last, ideal)
+				// One connection may end early while others wait to retransmit. Without sharing, the median is at most 2/3.
+				slices.Sort(took)
+				median, last := took[count/2], took[count-1]
+				t.Logf("%d bit/s, %d connections: median %v, last %v, ideally %v", rate, count, median, last, ideal)
+				if last < ideal*99/100 || rate > Mbit && (last > ideal*11/10 || median < ideal*7/10) {
+					t.Errorf("%d bit/s, %d connections: median %v, last %v, ideally %v", rate, count, median, last, ideal)
 				}
 				if sent, received := server.Port().Bytes(); sent != 0 || received != int64(each*count) {
 					t.Errorf("the port counts %d bytes sent and %d received", sent, received)
