@@ -65,7 +65,8 @@ func TestSimCatchUp(t *testing.T) {
 // it, and installs it with blocks of its old content.
 func TestSimEveryCrashInCatchUp(t *testing.T) {
 	manyRuns(t)
-	const atMost = 200
+	// The writes of this seed leave some blocks unchanged, and need more than one stream.
+	const seed, atMost = 5, 200
 	var sum Stats
 	for at := 1; at <= atMost; at++ {
 		crashes := sum.Crashes
@@ -73,7 +74,7 @@ func TestSimEveryCrashInCatchUp(t *testing.T) {
 			if testing.Short() && !late {
 				continue
 			}
-			r := run(t, Options{Seed: number(t, "SIM_SEED", 1), CatchUps: true, CrashAt: at, CrashLate: late})
+			r := run(t, Options{Seed: number(t, "SIM_SEED", seed), CatchUps: true, CrashAt: at, CrashLate: late})
 			sum.Add(&r.Stats)
 			if r.Err != nil {
 				t.Errorf("crash at change %d, late %v: %v", at, late, r.Err)

@@ -251,7 +251,7 @@ func (cl *Cluster) addNode() *Node {
 	i := len(cl.Nodes)
 	n := &Node{
 		Cluster: cl, ID: layout.ChunkserverID(i + 1), Rand: cl.rand(diskStream, uint64(i)), Slow: cl.Plan.Slow,
-		Erased: map[layout.PeerID]bool{},
+		Erased: map[PeerName]bool{},
 	}
 	n.Format()
 	n.Clock = loop.Clock{Since: cl.Now, Base: time.Duration(1 + n.Rand.Int64N(int64(time.Hour))), Rate: 0.96 + 0.08*n.Rand.Float64()}

@@ -264,7 +264,7 @@ func (m *Metaserver) place(p *Process) bool {
 				err := m.remove(p, s, peer)
 				obeyed("remove", s, err)
 				if err == nil {
-					p.Node.Erased[peer] = true
+					p.Node.Erased[PeerName{s.ID, peer}] = true
 				}
 			}
 		}

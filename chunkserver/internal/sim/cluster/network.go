@@ -136,7 +136,7 @@ func (t *port) Send(to layout.ChunkserverID, msgs []multiraft.Message) {
 	msgs = append([]multiraft.Message(nil), msgs...)
 	for i, m := range msgs {
 		t.giveBack(&msgs[i])
-		if id := layout.PeerID(m.Raft.GetFrom()); t.process.Node.Erased[id] {
+		if id := layout.PeerID(m.Raft.GetFrom()); t.process.Node.Erased[PeerName{m.Copyset, id}] {
 			t.cl.Find("chunkserver %d: peer %d was removed and says %v", t.process.Node.ID, id, m.Raft.GetType())
 		}
 	}

@@ -33,7 +33,7 @@ type Node struct {
 	Slow    time.Duration // the most that a sync of the log takes
 	Lost    error         // why the disk is not used any more
 	// Erased are the peers that were removed here.
-	Erased map[layout.PeerID]bool
+	Erased map[PeerName]bool
 	// Revision is the highest election revision of a metaserver that it has stored.
 	Revision int64
 }
@@ -437,4 +437,10 @@ func (p *Process) judge(cfg *multiraft.Config) {
 			p.Host.ConfirmDir()
 		}
 	})
+}
+
+// PeerName identifies a peer. Different copysets may use the same ids.
+type PeerName struct {
+	Copyset layout.CopysetID
+	Peer    layout.PeerID
 }
