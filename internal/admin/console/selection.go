@@ -62,6 +62,8 @@ func changeObstacle(m *metav1.Volume) string {
 		return "It does not exist any more."
 	case filling(m):
 		return "It is a standby volume, or is being restored."
+	case m.GetState() == metav1.VolumeState_VOLUME_STATE_PREPARING: // it can have no snapshot, and would bypass the trash
+		return "It is still being imported or cloned."
 	}
 	return ""
 }
