@@ -99,10 +99,9 @@ func TestTwoReplicasReturn(t *testing.T) {
 	})
 }
 
-// TestTwoReplicasReturnOverSlowLink: a few large missed writes take half a minute to copy. New writes wait only for
-// the last 4 MiB.
+// TestTwoReplicasReturnOverSlowLink: a few large missed writes take half a minute to copy. New writes do not wait for them.
 func TestTwoReplicasReturnOverSlowLink(t *testing.T) {
-	const lastPartTakes = 4 * time.Second
+	const writeMax = 3 * time.Second
 	scenario(t, func(t *testing.T) {
 		s := newScattered(t, 64*mib, twoDisks)
 		s.awaitBothCurrent()
@@ -113,7 +112,7 @@ func TestTwoReplicasReturnOverSlowLink(t *testing.T) {
 		s.slowest = 0
 		restart(absent)
 		s.write(100, 4096, 40*time.Second)
-		if s.slowest > lastPartTakes {
+		if s.slowest > writeMax {
 			t.Errorf("a write took %v", s.slowest)
 		}
 		s.awaitBothCurrent()

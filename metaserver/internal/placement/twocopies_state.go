@@ -10,8 +10,6 @@ import (
 const (
 	// blockingMax is how long a replica may be missing or report an error before the other one takes over.
 	blockingMax = 2 * time.Second
-	// inFlightMax is the size of the committed entries that a learner may lack when it becomes the second voter.
-	inFlightMax = 4 << 20
 	// restMin and restMax bound RestAfter.
 	restMin, restMax = 30 * time.Second, 8 * time.Minute
 )
@@ -41,8 +39,6 @@ type Host struct {
 	Outvoted bool
 	// RestsUntil is the time before which a learner does not vote, because of its earlier faults. It may be zero.
 	RestsUntil time.Time
-	// JustReturned is true in the first seconds after its start, or after a gap in its heartbeats.
-	JustReturned bool
 	// Stale is true unless its last heartbeat has just arrived.
 	Stale bool
 	// Stopping is true if its process is about to stop.
@@ -210,12 +206,11 @@ func (s *CopysetState) mayVote(p Peer) bool {
 	return s.takeoverReport(p) != nil && s.RestsUntil(p).IsZero() && !s.Two.Hosts[p.Chunkserver].Unreached && s.keepsUp(p)
 }
 
-// keepsUp reports whether writes would not wait for a learner if it voted. All copysets of a disk return together, so even small
-// lags add up. A busy copyset always has some entries in flight, but just after a return, those may be missed ones.
+// keepsUp reports whether writes would not wait for a learner if it voted. A busy copyset always has entries in flight, so it may
+// lack the latest ones. Their age is limited, not their size: the lags of all copysets of a disk then add up to a moment's writes.
 func (s *CopysetState) keepsUp(p Peer) bool {
 	m, _ := s.Leader.Member(p.ID)
-	onlyInFlight := m.LogBytes <= inFlightMax && !s.Two.Hosts[p.Chunkserver].JustReturned
-	return caughtUp(s.Leader, m) && (m.Match >= s.Leader.Commit || onlyInFlight)
+	return caughtUp(s.Leader, m) && m.Match+s.Two.JustCommitted >= s.Leader.Commit
 }
 
 // RestsUntil returns the time before which a learner does not vote because of its earlier faults, or zero. It does not wait if

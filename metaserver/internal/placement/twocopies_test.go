@@ -42,6 +42,7 @@ func TestPromotionOfReturningLearner(t *testing.T) {
 	for name, hinder := range map[string]func(*CopysetState){
 		"":               func(*CopysetState) {},
 		"behind":         func(s *CopysetState) { s.Leader.Members[1].Match -= catchUpMax + 1 },
+		"missed write":   func(s *CopysetState) { s.Leader.Members[1].Match, s.Two.JustCommitted = s.Leader.Commit-3, 2 },
 		"out of space":   func(s *CopysetState) { s.Reports[2].Error = "no space" },
 		"broken link":    func(s *CopysetState) { s.Two.Hosts[2] = Host{Unreached: true} },
 		"recent fault":   func(s *CopysetState) { s.Two.Hosts[2] = Host{RestsUntil: s.Two.Now.Add(1)} },

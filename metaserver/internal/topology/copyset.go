@@ -34,6 +34,8 @@ type copyset struct {
 	catchUps   []placement.CatchUp
 	// transferBegan is when a planned takeover first asked for another leader, or zero.
 	transferBegan time.Time
+	// commits is only kept for a copyset with two replicas.
+	commits recentCommits
 	// faults has the replicas whose faults have caused takeovers.
 	faults map[layout.PeerID]faultHistory
 }
@@ -177,6 +179,9 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 		cs.compare(c)
 	}
 	changed := cs.lead(c)
+	if c.rec.TwoCopies != nil && c.leader == s.rec.ID {
+		c.commits.add(rep.Commit, cs.t.o.Now())
+	}
 	if c.rec.Op != nil {
 		c.progress.Observe(cs.state(c), cs.t.o.Now())
 	}

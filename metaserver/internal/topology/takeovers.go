@@ -25,8 +25,6 @@ const (
 	stallEcho = 1500 * time.Millisecond
 	// freshFor is how long after its heartbeat a replica may be chosen to take over.
 	freshFor = 750 * time.Millisecond
-	// returnTakes is how long a chunkserver that returns may need to connect, and to get a few missed entries of each copyset.
-	returnTakes = 10 * time.Second
 	// transferMax is how long a planned takeover waits for its survivor to become the leader. A bad link can prevent that.
 	transferMax = 2 * time.Second
 )
@@ -75,6 +73,7 @@ func (cs *Copysets) twoCopyState(c *copyset, st *placement.CopysetState) *placem
 	}
 	out.Now = t.o.Now()
 	out.TransferOverdue = !c.transferBegan.IsZero() && out.Now.Sub(c.transferBegan) > transferMax
+	out.JustCommitted = c.commits.rise(out.Now)
 	out.Hosts = make(map[layout.ChunkserverID]placement.Host, len(rec.Peers))
 	for _, p := range rec.Peers {
 		h := cs.host(st, p, out.Now)
@@ -111,7 +110,6 @@ func (cs *Copysets) host(st *placement.CopysetState, p placement.Peer, now time.
 	h.Fenced = s.revision >= t.o.Revision
 	h.Stopping = s.conduct.leaving
 	h.Stalled = s.disk.Stalled > 0
-	h.JustReturned = s.beat.Sub(s.conduct.heardSince) < returnTakes
 	h.Stale = now.Sub(s.beat) > freshFor
 	h.DiskFailed = s.diskError != "" && !h.Stalled || other != nil && s.stallsAlone(other)
 	return h
