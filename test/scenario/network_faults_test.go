@@ -21,7 +21,7 @@ import (
 const (
 	// multipathPauseMax is the longest pause of a multipath host in docs/reliability.md.
 	multipathPauseMax = 15 * time.Second
-	// lossyPauseMax applies if packets are lost at random: see docs/linux.md, "Multipath settings". A command then crosses
+	// lossyPauseMax applies if packets are lost at random: see docs/reference/linux.md, "Multipath". A command then crosses
 	// several links that each make progress, but sometimes wait for seconds, and no timer limits the sum.
 	lossyPauseMax = 40 * time.Second
 	// faultLasts is long enough for a host to be sent away twice, and for the slowest flapping link to fail three times.

@@ -29,6 +29,40 @@
 //	11.3884 chunkserver 1 serves [6816 0] read 96+1 at 28  at the applied index 28
 //	32.5221 FOUND at 32.5221s: the history of copyset 7 is not linearizable (112 operations)
 //
+// # Deliberate bugs
+//
+// Most bugs change how a chunkserver uses its disk, clock, network or clients. TicksMadeUp, LeaseInTransfer,
+// PromiseForgotten, AheadInherited and OldMembersAnswered are in the chunkserver's own code, and those of package
+// internal/base/mistake are in the block store, its repair and takeovers. These exist only in builds with the tag
+// invariants. Each bug from ListedUnconfirmed on omits one rule of pools with two replicas (internal/control/takeover),
+// mostly in the metaserver.
+//
+// Some bugs need rare situations, which the simulation creates on purpose:
+//
+//   - duel (nemesis/duel.go): a leader is replaced without noticing, and clients keep reading from it. LeaseUnchecked,
+//     LeaseTooLong, ClockDrifts, NoQuarantine, TicksMadeUp, LeaseInTransfer and PromiseForgotten need this.
+//   - Relapse (nemesis/nemesis.go): a member restarts right after a membership change, and reaches only the replaced member.
+//     CommitForgotten needs this.
+//   - Disturb (nemesis/changes.go): writes, slow syncs and failing links begin around the order for a membership change.
+//     RemovedPeerVotes needs this.
+//   - Absences and Interrupt (nemesis/catchup.go): followers miss scattered writes, and their raft snapshots are
+//     interrupted. Some of the writes keep the checksum of their block (cluster/scatter.go). WriteUnrecorded,
+//     EqualChecksumKept, KeptFreed, HaveTooNew, StagingTakenAsCurrent and StagingNotSynced need this.
+//   - Race (nemesis/catchup.go): blocks move while a raft snapshot that keeps them is installed. KeptNotDurable and
+//     MergeNotRepeated need this.
+//   - Twins (cluster/plan.go): each sector that hosts write ends in its own CRC32C, so that their blocks have equal
+//     checksums. ChecksumProves needs this.
+//   - Ager (cluster/ager.go): bursts of short overwrites make defragmentation move blocks that snapshots and clones share.
+//     Direct reads are in flight meanwhile. VersionsNotRelocated, FreedBeforeDurable, OverwrittenExchanged and ReadUnpinned
+//     need this.
+//   - starve (nemesis/twocopies.go): a sole voter commits writes right after a promotion, and the new voter gets none of
+//     them. ListedUnconfirmed and OneVoterAsked need this.
+//   - rival (nemesis/twocopies.go): after a restore of the metadata, the leader obeys the new metaserver, and the follower
+//     the old one. ThirdVoterUnreported and RecordNotResumed need this.
+//   - DisturbOrder (nemesis/twocopies.go): the metadata is restored while a chunkserver has accepted a takeover, but not
+//     begun it. UnsettledListed needs this.
+//   - depose (nemesis/twocopies.go): a duel in which the follower takes over. CampaignAtOnce needs this.
+//
 // # Adding a fault, a check or a deliberate bug
 //
 //   - A fault is a case in Nemesis.fault, which Nemesis.Heal must end. A disk fault is a cluster.DiskFault and a case

@@ -15,7 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
-// SBDTimeouts are the watchdog timeout and msgwait of docs/linux.md. sanlock keeps its defaults.
+// SBDTimeouts are the watchdog timeout and msgwait of docs/reference/linux.md. sanlock keeps its defaults.
 const SBDTimeouts = "-1 60 -4 120"
 
 // LeasePoll pauses for long, because each check starts processes in a VM.

@@ -22,7 +22,7 @@ type HostTimers struct {
 	FailAfter time.Duration
 }
 
-// AttachedLinux has the times after "ashlar host attach", and DefaultLinux those of open-iscsi: see docs/linux.md, "Timeouts".
+// AttachedLinux has the times after "ashlar host attach", and DefaultLinux those of open-iscsi: see docs/reference/linux.md, "Multipath".
 var (
 	AttachedLinux = HostTimers{Ping: 2 * time.Second, FailAfter: 5 * time.Second}
 	DefaultLinux  = HostTimers{Ping: 5 * time.Second, FailAfter: 5 * time.Second}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# build-boot.sh - make disk.img, a Debian 12 that boots from iSCSI as docs/hosts.md describes: GRUB for BIOS and UEFI, and Debian's
+# build-boot.sh - make disk.img, a Debian 12 that boots from iSCSI as docs/tasks/boot-from-a-volume.md describes: GRUB for BIOS and UEFI, and Debian's
 # initramfs with open-iscsi and multipath-tools. The last line of stdout is its folder. Needs root. With --check, it only reports by
 # its status whether the image is built.
 set -euo pipefail
