@@ -33,6 +33,9 @@ func TestConsoleSelection(t *testing.T) {
 		d.ask("/snapshot-volumes", "do=snapshot&volume=t-a&volume=payroll&snapshot=s", 403, "is limited to", tenant...)
 		d.ask("/snapshot-volumes", "do=snapshot&snapshot=s", 400, "", tenant...)
 
+		d.ask("/confirm?loss=delete&name=t-import", "", 200, "the trash does not keep an unfinished import", tenant...)
+		d.ask("/confirm?loss=delete&name=t-a", "", 200, "It can be restored from the trash", tenant...)
+
 		const all = "do=review&volume=t-a&volume=t-b&volume=t-c&volume=t-import"
 		d.ask("/snapshot-volumes", all, 200, "Take a snapshot of 3 volumes", tenant...)
 		d.ask("/snapshot-volumes", "do=snapshot&volume=t-a&volume=t-b&volume=t-c&snapshot=s", 303, "", tenant...)

@@ -59,7 +59,8 @@ func confirmation(ctx context.Context, v *visit) (data, error) {
 	registered := registrants(m.GetReservation(), entries)
 	return data{
 		"Volume": m, "Keep": trashRetention(r), "Hosts": v.cutOff(entries), "Target": target, "Registrants": registered,
-		"InUse": slices.ContainsFunc(registered, func(h *registrant) bool { return h.LoggedIn }),
+		"InUse":      slices.ContainsFunc(registered, func(h *registrant) bool { return h.LoggedIn }),
+		"Unfinished": m.GetState() == metav1.VolumeState_VOLUME_STATE_PREPARING,
 	}, err
 }
 
