@@ -162,6 +162,7 @@ func TestDiskAddErase(t *testing.T) {
 	m1.run("ashlar setup --disk /srv/d1")
 	m1.run("ashlar machine disk add " + device + " --format")
 	m1.run("ashlar machine disk remove " + device)
+	m1.diskCommandFails("ashlar chunkserver show 2", "there is no chunkserver 2")
 	m1.diskCommandFails("ashlar machine disk add "+device, "add --erase")
 	m1.run("ashlar machine disk add " + device + " --erase")
 	m1.run("ashlar chunkserver show 3")

@@ -159,16 +159,7 @@ func (r *DiskRemoval) Finish(ctx context.Context) (next string, err error) {
 	if r.Draining() {
 		return "", fmt.Errorf("the drain of %s is not complete: run the command again", r.Disk.Dir)
 	}
-	unlock, err := Lock()
-	if err != nil {
-		return "", err
-	}
-	defer unlock()
-	cfg, err := loadSetUpMachine(ctx) // a disk may have been added meanwhile
-	if err != nil {
-		return "", err
-	}
-	if err := dropDisk(ctx, cfg, r.service, r.Disk, r.cluster.Timeout, disks.ThisHost().Release); err != nil {
+	if err := r.release(ctx); err != nil {
 		return "", err
 	}
 	switch {
@@ -178,6 +169,20 @@ func (r *DiskRemoval) Finish(ctx context.Context) (next string, err error) {
 		return r.afterRemoval(ctx), nil
 	}
 	return "", nil
+}
+
+// release takes steps 3 and 4 under the machine's lock.
+func (r *DiskRemoval) release(ctx context.Context) error {
+	unlock, err := Lock()
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	cfg, err := loadSetUpMachine(ctx) // a disk may have been added meanwhile
+	if err != nil {
+		return err
+	}
+	return dropDisk(ctx, cfg, r.service, r.Disk, r.cluster.Timeout, disks.ThisHost().Release)
 }
 
 // diskIsDead reports whether a disk cannot serve its data. A chunkserver that is merely stopped or restarting can.
@@ -210,7 +215,8 @@ func alarmOf(r *metav1.ClusterStatusReply, k *alarm.Kind, chunkserver uint64) *m
 // removalWait limits the wait for the metaserver to remove a drained chunkserver, which it also does later.
 const removalWait = 10 * time.Second
 
-// afterRemoval returns what remains to be done for a chunkserver that has stopped, or "".
+// afterRemoval returns what remains to be done for a chunkserver that has stopped, or "". The caller must not hold the
+// machine's lock: the metaserver waits for the disk agent's report that the disk is gone, and the agent needs the lock for that.
 func (r *DiskRemoval) afterRemoval(ctx context.Context) string {
 	c := r.Chunkserver
 	ctx, cancel := context.WithTimeout(ctx, removalWait)
