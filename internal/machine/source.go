@@ -30,7 +30,7 @@ var dirLine = regexp.MustCompile(`(?m)^dir: +["']?(/[^\s"']*)`)
 func (s *source) first() (*Config, error) {
 	text, err := readFile(s.file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%s does not exist: set up this machine with ashlar setup", s.file)
+		return nil, s.notSetUp()
 	} else if err != nil {
 		return nil, err
 	}
@@ -48,6 +48,11 @@ func (s *source) first() (*Config, error) {
 		return last, nil
 	}
 	return nil, err
+}
+
+// notSetUp is the error for a file that does not exist.
+func (s *source) notSetUp() error {
+	return fmt.Errorf("%s does not exist: set up this machine with ashlar setup", s.file)
 }
 
 // LoadInUse is like Load, but returns the last valid configuration if the file is invalid.

@@ -97,6 +97,11 @@ func (s *supervisor) run(ctx context.Context, c *Config, saved *savedState, hang
 		if s.locked, err = lock(c); err != nil {
 			return err
 		}
+		// A reset renames the file, and then stops the holder of the lock. It misses a supervisor that has only read the file.
+		if _, err := os.Stat(s.source.file); os.IsNotExist(err) {
+			_ = s.locked.Close() // only locked
+			return s.source.notSetUp()
+		}
 	}
 	s.events = make(chan func())
 	s.done = make(chan struct{})

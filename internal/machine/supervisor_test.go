@@ -224,6 +224,19 @@ func TestHalfWrittenFileIsIgnored(t *testing.T) {
 	}
 }
 
+// TestNoDaemonStartsAfterReset: a reset can take the file away after the supervisor has read it, while that waits for the disk agent.
+func TestNoDaemonStartsAfterReset(t *testing.T) {
+	c := Default()
+	c.Dir = t.TempDir()
+	s := &supervisor{service: service{source: &source{file: filepath.Join(t.TempDir(), "machine.yaml")}}}
+	if err := s.run(t.Context(), c, nil, nil); err == nil || !strings.Contains(err.Error(), "does not exist") {
+		t.Fatalf("the supervisor returned %v", err)
+	}
+	if left, err := os.ReadDir(c.Dir); err != nil || len(left) > 0 {
+		t.Errorf("the directory of the machine has %v, %v", left, err)
+	}
+}
+
 // TestBlockedLogBlocksNoDaemon: nobody reads the supervisor's stderr.
 func TestBlockedLogBlocksNoDaemon(t *testing.T) {
 	blocked, w := io.Pipe()
