@@ -248,7 +248,7 @@ var seeds = [bugs]uint64{
 	LogNotSynced: 3, BlocksNotSynced: 6, NamesNotSynced: 5, AckBeforeQuorum: 1, AckBeforeSync: 1, AckBeforeCommit: 1,
 	VoteForgotten: 9, EpochUnchecked: 4, RetryTwice: 11, WriteSplit: 7, CompareApart: 27, FollowerReads: 2, LeaseUnchecked: 2,
 	WritesLost: 1, ListNotSynced: 5, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 2, LeaseTooLong: 964, ClockDrifts: 143,
-	NoQuarantine: 5861, TicksMadeUp: 246, LeaseInTransfer: 29, CommitForgotten: 225, PromiseForgotten: 68, OlderServes: 522,
+	NoQuarantine: 5, TicksMadeUp: 246, LeaseInTransfer: 29, CommitForgotten: 225, PromiseForgotten: 68, OlderServes: 522,
 	KeepEarly: 33, HoldLost: 114, AbandonUnnoticed: 20, HoldFirst: 73, NewerInVersion: 486, AheadInherited: 61,
 	TailDropped: 758, TermTooLow: 216, OldMembersAnswered: 201, OpenedEarly: 13, LostUnchecked: 5, RemovedPeerVotes: 140,
 	WriteUnrecorded: 1, EqualChecksumKept: 4, KeptFreed: 1, KeptNotDurable: 12, MergeNotRepeated: 6, HaveTooNew: 7,
