@@ -211,26 +211,28 @@ func TestTwoReplicasOnlyOutdatedIsLeft(t *testing.T) {
 }
 
 // TestTwoReplicasSurvivorFailsDuringCatchUp: the survivor dies at each step of the other's return. That one continues only if it
-// has everything.
+// has everything. Each step has its own cluster, because a replica that has crashed before would wait instead of returning.
 func TestTwoReplicasSurvivorFailsDuringCatchUp(t *testing.T) {
 	long(t)
-	scenario(t, func(t *testing.T) {
-		r := newWitnessRack(t)
-		survivor, absent := r.diskOf(r.a), r.diskOf(r.b)
-		r.setSyncDelay(30 * time.Millisecond)
-		for after := 200 * time.Millisecond; after < 8*time.Second; after += 700 * time.Millisecond {
-			absent.Kill()
-			r.awaitAlone(survivor)
-			r.longestPause("alone")
-			absent.Start()
-			time.Sleep(after)
-			survivor.Kill()
-			time.Sleep(12 * time.Second)
-			survivor.Start()
-			r.awaitBothCurrent()
-		}
-		r.nothingIsLost()
-	})
+	for after := 200 * time.Millisecond; after < 8*time.Second; after += 700 * time.Millisecond {
+		t.Run(after.String(), func(t *testing.T) {
+			scenario(t, func(t *testing.T) {
+				r := newWitnessRack(t)
+				survivor, absent := r.diskOf(r.a), r.diskOf(r.b)
+				r.setSyncDelay(30 * time.Millisecond)
+				absent.Kill()
+				r.awaitAlone(survivor)
+				r.longestPause("alone")
+				absent.Start()
+				time.Sleep(after)
+				survivor.Kill()
+				time.Sleep(12 * time.Second)
+				survivor.Start()
+				r.awaitBothCurrent()
+				r.nothingIsLost()
+			})
+		})
+	}
 }
 
 // TestTwoReplicasSalvageFromOutdated: the plan says since when writes are lost, and exactly those are.
