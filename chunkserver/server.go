@@ -217,6 +217,12 @@ func upgrade(store *blockstore.Store, l level.Level) error {
 	return nil
 }
 
+// supportsExact implements multiraft.Config.Exact. The store's format shows that the cluster has reached level.Deltas, which
+// no release without exact compare and writes supports. That also covers a chunkserver that this process has never reached.
+func (p *parts) supportsExact(cs layout.ChunkserverID) bool {
+	return p.store.Upgraded() || p.net.Exact(cs)
+}
+
 // lacksCertificate reports whether the chunkserver has no certificate. Unreadable files count as none.
 func (s *Server) lacksCertificate() bool {
 	_ = s.opts.Identity.Reload() // the machine may have joined a moment ago; Identity.Follow logs errors
@@ -244,7 +250,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	mcfg.Store = p.store
 	mcfg.Transport = p.net
 	mcfg.Logger = s.log
-	mcfg.Exact = p.net.Exact
+	mcfg.Exact = p.supportsExact
 	mcfg.Link = p.net.Quality
 	mcfg.Clock = clock.New().Now
 	mcfg.Appended = p.pace.appended

@@ -101,6 +101,7 @@ func (s *Store) open(fs vfs.FS, dir string, id Identity) error {
 		return err
 	}
 	s.header = i
+	s.upgraded.Store(i.Deltas)
 	s.tracked.Store(i.Changes)
 	if i.Deltas { // the last process may have ended in the middle of Upgrade
 		if err := vfs.SyncDir(fs, dir); err != nil {

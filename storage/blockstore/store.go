@@ -50,8 +50,8 @@ type Store struct {
 	commitMu iolock.Mutex
 	// header is the content of IDENTITY. It is guarded by commitMu.
 	header disk.Header
-	// tracked is header.Changes, for those who do not hold commitMu.
-	tracked atomic.Bool
+	// upgraded is header.Deltas, and tracked is header.Changes, for those who do not hold commitMu.
+	upgraded, tracked atomic.Bool
 	// target receives images.
 	target *image.Target
 

@@ -8,6 +8,9 @@ import "github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 // format, and the call can be repeated.
 func (s *Store) Upgrade() error { return s.upgrade(disk.Header{}) }
 
+// Upgraded reports whether the directory has format 3 or a later one. It does not block.
+func (s *Store) Upgraded() bool { return s.upgraded.Load() }
+
 // AllowSeals is like Upgrade, for format 4. Its files are those of format 3, but releases that do not support
 // level.Moves refuse it. They would serve a volume that a group's state marks as sealed.
 func (s *Store) AllowSeals() error { return s.upgrade(disk.Header{Seals: true}) }
@@ -41,6 +44,7 @@ func (s *Store) upgrade(with disk.Header) error {
 		return err
 	}
 	s.header = h
+	s.upgraded.Store(true)
 	s.tracked.Store(h.Changes)
 	return nil
 }

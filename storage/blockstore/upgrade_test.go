@@ -107,6 +107,9 @@ func TestUpgrade(t *testing.T) {
 		if got != format || n < bytesMin || n > bytesMax {
 			t.Errorf("%s: format %d, %d bytes of index per write; want %d, and %d to %d", when, got, n, format, bytesMin, bytesMax)
 		}
+		if s.Upgraded() != (format >= 3) {
+			t.Errorf("%s: Upgraded is %v in format %d", when, s.Upgraded(), format)
+		}
 	}
 	expect("new", 2, 256, 512)
 	full.Store(true)
