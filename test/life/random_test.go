@@ -73,18 +73,20 @@ func runSeed(t *testing.T, seed uint64) {
 		s := transcript.New(t)
 		// The file is current before each step, since a panic or a hang ends the process.
 		saveSteps := func() { save(t, seed, ".txt", s.String()) }
+		var verdict string
 		t.Cleanup(func() {
 			saveSteps()
 			if s.Has("a") {
 				save(t, seed, ".log", s.Cluster().Log())
 			}
 			if t.Failed() && *reportDir == "" {
-				t.Logf("the steps:\n%s", s)
+				t.Logf("the steps:\n%s\n%s", s, verdict) // the end of a long output is what CI shows
 			}
 		})
 		if err := live(s, seed, saveSteps); err != nil {
 			headline, _, _ := strings.Cut(err.Error(), "\n")
-			t.Fatalf("violated the property %s", headline)
+			verdict = "violated the property " + headline
+			t.Fatal(verdict)
 		}
 
 		l := lifeOf(s)
