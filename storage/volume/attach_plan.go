@@ -21,14 +21,20 @@ type attachPlan struct {
 	needsNewEpoch bool
 	// doubts is the number of calls to Doubt before the plan. A confirmation does not cover later ones.
 	doubts uint64
+	// era is that of the handle's access generation. The epoch that results from the plan is valid in it.
+	era uint64
 	// notBefore is when the path may be taken back from another gateway, or the zero time.
 	notBefore time.Time
 }
 
 // planAttachLocked returns the plan of a handle that cannot send requests under its epoch. It changes nothing.
 func (h *Handle) planAttachLocked() attachPlan {
-	p := attachPlan{path: path{h.volume, h.initiator}, initiator: h.mu.id, own: h.mu.fence.Epoch, seen: h.mu.seen, doubts: h.mu.doubts}
+	p := attachPlan{
+		path: path{h.volume, h.initiator}, initiator: h.mu.id, own: h.mu.fence.Epoch, seen: h.mu.seen, doubts: h.mu.doubts, era: h.mu.access.Era(),
+	}
 	switch {
+	case h.forgottenLocked():
+		p.initiator, p.own = h.mu.spare.Initiator, h.mu.spare.Epoch
 	case h.mu.overtaken:
 		p.notBefore = h.mu.pace.until
 	case h.mu.tenancy != 0:
@@ -55,7 +61,7 @@ func (p attachPlan) mayBeReused(a Attachment) bool {
 
 // withoutEpoch returns the plan for starting over, like a handle that has neither an epoch nor a number.
 func (p attachPlan) withoutEpoch() attachPlan {
-	return attachPlan{path: p.path, needsNewEpoch: true, doubts: p.doubts}
+	return attachPlan{path: p.path, needsNewEpoch: true, doubts: p.doubts, era: p.era}
 }
 
 // canDerive reports whether the handle may continue with deriveEpoch after the call has failed with err. That needs a

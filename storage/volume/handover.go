@@ -59,6 +59,9 @@ func (h *Handle) Freeze() HandleState {
 		Initiator: h.mu.id, Fence: h.mu.fence, Seen: h.mu.seen, Access: h.mu.access,
 		Current: h.mu.tenancy != 0 && !h.mu.overtaken, Doubted: h.mu.sure != h.mu.doubts,
 	}
+	if h.forgottenLocked() {
+		s.Initiator, s.Fence, s.Current = h.mu.spare.Initiator, layout.Fence{Epoch: h.mu.spare.Epoch}, false
+	}
 	for _, c := range h.mu.claims {
 		s.Copysets = append(s.Copysets, CopysetState{c.copyset, c.epoch, c.window.next, c.open > 0 || c.left != (layout.Fence{})})
 		if c.window.low != c.window.next {

@@ -170,14 +170,15 @@ func (s *script) Start(c *chunkclient.Call) {
 }
 
 // epochs is an Attacher that always issues the next epoch. It is not safe for concurrent use.
-type epochs struct {
-	volume.Attacher
-	last layout.Epoch
-}
+type epochs struct{ last layout.Epoch }
 
 func (e *epochs) Attach(_ context.Context, _ layout.VolumeID, _ string, _, seen layout.Epoch) (volume.Attachment, error) {
 	e.last = e.last.Next(seen)
 	return volume.Attachment{Initiator: 7, Epoch: e.last}, nil
+}
+
+func (e *epochs) Number(context.Context, layout.VolumeID, string) (volume.Attachment, error) {
+	return volume.Attachment{Initiator: 7, Epoch: layout.Early(1)}, nil
 }
 
 func stale(epoch layout.Epoch, generation layout.Generation) *chunkwire.Result {

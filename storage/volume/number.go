@@ -63,7 +63,7 @@ func (c *Client) nextWaiting(again *Handle) *Handle {
 }
 
 // number requests the handle's number, unless it has an epoch or an operation is requesting one. It returns false if
-// there was no response.
+// there was no response, or one that may predate a metadata restore.
 func (h *Handle) number() bool {
 	select {
 	case h.asking <- struct{}{}:
@@ -72,7 +72,8 @@ func (h *Handle) number() bool {
 		return true
 	}
 	h.mu.Lock()
-	needs := h.mu.dead == nil && h.mu.fence.Epoch == 0
+	needs := h.mu.dead == nil && h.planAttachLocked().own == 0
+	era := h.mu.access.Era()
 	h.mu.Unlock()
 	if !needs {
 		return true
@@ -85,6 +86,13 @@ func (h *Handle) number() bool {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.mu.id, h.mu.fence.Epoch = a.Initiator, a.Epoch
+	switch {
+	case era != h.mu.access.Era():
+		return false
+	case h.mu.fence.Epoch == 0:
+		h.mu.id, h.mu.fence.Epoch, h.mu.idEra = a.Initiator, a.Epoch, era
+	default: // requests under the old id may still have to be fenced
+		h.mu.spare = a
+	}
 	return true
 }

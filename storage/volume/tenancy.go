@@ -192,15 +192,15 @@ func (h *Handle) attach(ctx context.Context) error {
 			h.client.owe(owed)
 		}
 	}
-	if move := h.attached(a, plan.doubted, plan.doubts); move != nil {
+	if move := h.attached(a, plan); move != nil {
 		h.client.moved(*move)
 	}
 	return h.Err()
 }
 
-// attached adopts an epoch. had and doubts are the values at the time of the call. It returns the move that this
-// completes, if any.
-func (h *Handle) attached(a Attachment, had layout.Epoch, doubts uint64) (move *Move) {
+// attached adopts the epoch that a plan has resulted in. It returns the move that this completes, if any.
+func (h *Handle) attached(a Attachment, plan attachPlan) (move *Move) {
+	had, doubts := plan.doubted, plan.doubts
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
@@ -223,6 +223,7 @@ func (h *Handle) attached(a Attachment, had layout.Epoch, doubts uint64) (move *
 	h.beginLocked()
 	h.mu.first = h.mu.tenancy
 	h.mu.id = a.Initiator
+	h.mu.idEra = max(plan.era, a.Access.Era())
 	h.mu.fence = layout.Fence{Epoch: a.Epoch}
 	h.mu.seen = a.Epoch
 	h.mu.overtaken = false

@@ -18,6 +18,7 @@
 // Only the first epoch needs a response from the metaserver, and not even that one if the handle already has a number
 // (Prepare). Without a response, the handle keeps using an epoch that is in doubt, and issues the first epoch or the
 // successor of an overtaken one itself. It derives them from its own number, which no other handle has (layout.Epoch).
+// A metadata restore voids both epoch and number, so the handle then needs one more response.
 //
 // # Why old writes never land on newer ones
 //
@@ -141,6 +142,9 @@ type Handle struct {
 		// Before the first tenancy, fence holds the number from Prepare, if any.
 		id    layout.InitiatorID
 		fence layout.Fence
+		// idEra is the era in which id was issued. In a later one, spare holds the id and the number from Prepare, if any.
+		idEra uint64
+		spare Attachment
 		// tenancy is the current tenancy, and proof its liveness check. Tenancies before first are invalid: they belong
 		// to another epoch, or predate a hang.
 		tenancy, first tenancy
@@ -181,6 +185,7 @@ func (c *Client) Open(placement *layout.Map, initiator string, access layout.Acc
 	}
 	h.mu.placement = placement
 	h.mu.access = access
+	h.mu.idEra = access.Era()
 	h.mu.accessChanged = make(chan struct{})
 	h.mu.claims = map[layout.CopysetID]*claim{}
 	h.mu.room = sync.NewCond(&h.mu)
@@ -214,14 +219,23 @@ func (h *Handle) dieLocked(err error) {
 // copyset rejected for an older generation are retried under a, unless they are bound to one (reservation.WithAccess).
 func (h *Handle) SetAccess(a layout.AccessGeneration) {
 	h.mu.Lock()
-	defer h.mu.Unlock()
+	losesNumber := a.Era() > h.mu.access.Era() && h.mu.fence.Epoch != 0
 	h.raiseAccessLocked(a)
+	h.mu.Unlock()
+	if losesNumber {
+		h.Prepare()
+	}
 }
+
+// forgottenLocked reports whether the metadata has been restored since the handle got its initiator id. Other gateways get a
+// new id, whose epochs neither fence those of the old one nor recognize its compare and writes. So the handle must not use it.
+func (h *Handle) forgottenLocked() bool { return h.mu.idEra < h.mu.access.Era() }
 
 func (h *Handle) raiseAccessLocked(a layout.AccessGeneration) {
 	if a > h.mu.access {
 		if a.Era() != h.mu.access.Era() {
-			h.mu.doubts++ // the metaserver may assign a new initiator id, which does not fence the epochs of the old one
+			h.mu.doubts++ // see forgottenLocked
+			h.mu.spare = Attachment{}
 		}
 		h.mu.access = a
 		close(h.mu.accessChanged)

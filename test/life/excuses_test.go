@@ -39,6 +39,9 @@ var stalls = []stall{
 	{`troubleshooting.md, "No metaserver is active": the first command at another gateway waits`, func(l *life, o *operation) time.Time {
 		return when(l.isNewAtGateway(o), l.unmanaged.end)
 	}},
+	{`troubleshooting.md, "No metaserver is active": the metaservers fail within seconds of a metadata restore`, func(l *life, _ *operation) time.Time {
+		return l.unmanaged.learned(l.restoredAt)
+	}},
 	{`reliability.md: "A gateway that cannot reach a metaserver"`, func(l *life, o *operation) time.Time {
 		return l.unmanaged.learned(o.volume.accessChanged)
 	}},
