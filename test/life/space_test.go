@@ -12,8 +12,9 @@ const (
 	smallDisks = " chunkserver.capacity-bytes=16777216 chunkserver.reserve-bytes=4194304"
 	// largeSize is the size of a volume that can fill a pool of small disks.
 	largeSize = "24MiB"
-	// fillBlocks is the length of the writes that fill a volume.
-	fillBlocks = 64
+	// fillBlocks is the length of the writes that fill a volume. Each leader may overshoot by one write, so that has to be a
+	// small part of the margin, as on a real disk. The margin of these disks is 1 MiB instead of 256 MiB.
+	fillBlocks = 16
 )
 
 func isLarge(v *metav1.Volume) bool { return blocksIn(v.GetSize()) > smallBlocksMax }
