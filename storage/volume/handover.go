@@ -61,6 +61,7 @@ func (h *Handle) Freeze() HandleState {
 	}
 	if h.forgottenLocked() {
 		s.Initiator, s.Fence, s.Current = h.mu.spare.Initiator, layout.Fence{Epoch: h.mu.spare.Epoch}, false
+		s.Seen = max(s.Seen, s.Fence.Epoch) // the successor may fence under this number, so it has to derive a later epoch
 	}
 	for _, c := range h.mu.claims {
 		s.Copysets = append(s.Copysets, CopysetState{c.copyset, c.epoch, c.window.next, c.open > 0 || c.left != (layout.Fence{})})
@@ -119,11 +120,11 @@ func (h *Handle) Resume() {
 	receipts := slices.Clone(h.mu.receipts)
 	numbered := h.mu.fence.Epoch != 0
 	h.mu.Unlock()
-	if !numbered {
+	if numbered {
+		h.Fence(nil)
+	} else {
 		h.Prepare()
-		return
 	}
-	h.Fence(nil)
 	for _, e := range receipts {
 		h.sendReceipt(e)
 	}

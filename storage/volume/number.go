@@ -31,6 +31,16 @@ func (h *Handle) Prepare() {
 	}
 }
 
+// replaceForgottenNumber calls Prepare if a metadata restore has left the handle without a number.
+func (h *Handle) replaceForgottenNumber() {
+	h.mu.Lock()
+	lacks := h.forgottenLocked() && h.mu.fence.Epoch != 0 && h.mu.spare.Epoch == 0
+	h.mu.Unlock()
+	if lacks {
+		h.Prepare()
+	}
+}
+
 // askNumbers requests numbers until no handle is waiting or the client is closed.
 func (c *Client) askNumbers() {
 	for h := c.nextWaiting(nil); h != nil; {

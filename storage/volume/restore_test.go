@@ -2,6 +2,7 @@ package volume_test
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -21,7 +22,7 @@ const (
 // restorable is an Attacher whose initiator has a new id once restored is set.
 type restorable struct {
 	volume.Attacher
-	restored atomic.Bool
+	restored, refusesNumbers atomic.Bool
 	// beforeNumber, if not nil, is called before the response of Number arrives.
 	beforeNumber func()
 }
@@ -40,6 +41,9 @@ func (r *restorable) Attach(ctx context.Context, v layout.VolumeID, name string,
 }
 
 func (r *restorable) Number(ctx context.Context, v layout.VolumeID, name string) (volume.Attachment, error) {
+	if r.refusesNumbers.Load() {
+		return volume.Attachment{}, errors.New("refused")
+	}
 	a, err := r.Attacher.Number(ctx, v, name)
 	a.Initiator = r.id()
 	if r.beforeNumber != nil {
@@ -98,7 +102,7 @@ func (r *restoreRig) writesWithNewID() {
 	r.t.Helper()
 	must(r.t, r.write())
 	for _, q := range r.copysets.seen {
-		if (q.AccessGeneration == accessAfterRestore) != (q.Initiator == idAfterRestore) {
+		if (q.AccessGeneration >= accessAfterRestore) != (q.Initiator == idAfterRestore) {
 			r.t.Errorf("a write has the initiator id %d and the access generation %#x", q.Initiator, q.AccessGeneration)
 		}
 	}
@@ -144,6 +148,78 @@ func TestForgottenID(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestNumberAfterRestoreIsRequestedAgain: an idle path gets its number although the first request was refused, or left to an
+// operation that was then canceled.
+func TestNumberAfterRestoreIsRequestedAgain(t *testing.T) {
+	for name, restore := range map[string]func(*restoreRig){
+		"refused": func(r *restoreRig) {
+			r.records.refusesNumbers.Store(true)
+			r.restore()
+			synctest.Wait()
+			r.records.refusesNumbers.Store(false)
+			r.handle.SetAccess(accessAfterRestore + 1)
+		},
+		"canceled": func(r *restoreRig) {
+			r.meta.away.Store(true)
+			r.handle.Doubt()
+			go func() { _ = r.handle.WriteAt(within(r.t, patience/2), make([]byte, 512), 0) }()
+			synctest.Wait()
+			r.restore()
+			time.Sleep(patience)
+			r.meta.away.Store(false)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRestoreRig(t)
+				must(t, r.write())
+				restore(r)
+				time.Sleep(time.Minute)
+				r.meta.away.Store(true)
+				r.writesWithNewID()
+			})
+		})
+	}
+}
+
+// TestHandoverFencesUnderSpareNumber: the successor fences a canceled write under the number from after the restore, and then
+// derives an epoch from that number.
+func TestHandoverFencesUnderSpareNumber(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeCluster(1, 3, 1)
+		meta := &absent{Attacher: f}
+		router := f.router()
+		c := volume.New(router, meta, 1<<20, nil)
+		defer f.end(router, c)
+		h := c.Open(placement(false), "iqn.a", 1, alwaysWanted)
+		block := make([]byte, 512)
+		must(t, h.WriteAt(t.Context(), block, 0))
+		hold := make(chan struct{})
+		setHold := func(hold chan struct{}) {
+			f.Lock()
+			defer f.Unlock()
+			f.hold = hold
+		}
+		setHold(hold)
+		if h.WriteAt(within(t, 5*time.Millisecond), block, 0) == nil {
+			t.Fatal("the write was not held")
+		}
+		setHold(nil)
+		h.SetAccess(accessAfterRestore)
+		synctest.Wait()
+
+		meta.away.Store(true)
+		state := h.Freeze()
+		h.Thaw()
+		h.Revoke(volume.ErrAccessRevoked)
+		h = c.Restore(placement(false), "iqn.a", &state, alwaysWanted)
+		h.Resume()
+		synctest.Wait()
+		close(hold)
+		must(t, h.WriteAt(within(t, time.Minute), block, 0))
+	})
 }
 
 // TestNumberFromBeforeRestore: a number that arrives after the new era is requested again.

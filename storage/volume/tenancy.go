@@ -8,6 +8,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
 // Attacher requests epochs from the metaserver.
@@ -159,6 +160,7 @@ func (h *Handle) attach(ctx context.Context) error {
 	}
 	select {
 	case h.asking <- struct{}{}:
+		defer h.replaceForgottenNumber() // Prepare does nothing while an operation is asking
 		defer func() { <-h.asking }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -172,6 +174,9 @@ func (h *Handle) attach(ctx context.Context) error {
 	}
 	plan := h.planAttachLocked()
 	h.mu.Unlock()
+	if bound := layout.AccessGeneration(reservation.AccessOf(ctx)); bound != 0 && bound.Era() < plan.era {
+		return ErrAccessChanged // the command has to wait for new exports, which a gateway that the metadata lacks never gets
+	}
 	if err := h.sleep(ctx, time.Until(plan.notBefore)); err != nil {
 		return err
 	}

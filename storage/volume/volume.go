@@ -219,11 +219,11 @@ func (h *Handle) dieLocked(err error) {
 // copyset rejected for an older generation are retried under a, unless they are bound to one (reservation.WithAccess).
 func (h *Handle) SetAccess(a layout.AccessGeneration) {
 	h.mu.Lock()
-	losesNumber := a.Era() > h.mu.access.Era() && h.mu.fence.Epoch != 0
+	raised := a > h.mu.access
 	h.raiseAccessLocked(a)
 	h.mu.Unlock()
-	if losesNumber {
-		h.Prepare()
+	if raised {
+		h.replaceForgottenNumber()
 	}
 }
 
