@@ -32,19 +32,23 @@ type limitedRack struct {
 // newLimitedRack gives each of the first gateways a host with a full volume.
 func newLimitedRack(t *testing.T, hosts int, settings ...string) *limitedRack {
 	r := &limitedRack{rack: newRack(t, append([]string{threeDisks, "metaservers=3 gateways=3"}, settings...)...)}
+	r.addHosts(hosts)
+	return r
+}
+
+func (r *limitedRack) addHosts(hosts int) {
 	for n := range hosts {
 		name := fmt.Sprint("bulk-", n+1)
 		r.script.Must("wait ashlar volume create %s --size %d --chunk-size 1MiB", name, bulkVolume)
-		bound, err := r.Admin.BindVolume(t.Context(), &metav1.BindVolumeRequest{
+		bound, err := r.Admin.BindVolume(r.t.Context(), &metav1.BindVolumeRequest{
 			Volume: name, Host: name, Initiator: r.initiatorPreferring(n), Credentials: &metav1.BindingCredentials{},
 		})
-		must(t, err)
+		must(r.t, err)
 		login := initiator.Config{Target: bound.GetBinding().GetTarget(), Name: bound.GetBinding().GetInitiator()}
 		r.hosts = append(r.hosts, r.NewMultipathOn(r.NewHostNode(), login))
 	}
 	time.Sleep(testcluster.PathReturnMax) // a gateway may learn of the binding after the first login
 	r.fill()
-	return r
 }
 
 // fill overwrites all volumes with data that does not compress.
@@ -107,7 +111,6 @@ func (r *limitedRack) growToTwelveDisks() {
 	}
 	time.Sleep(3 * time.Minute) // replicas and leaders move to them
 	r.healthy()
-	r.fill()
 }
 
 func (r *limitedRack) limit(rate simnet.Rate) {
@@ -212,8 +215,9 @@ func TestHostsSaturatePorts(t *testing.T) {
 // TestManyStreamsSharePorts: each stream gets only a small part of a full port.
 func TestManyStreamsSharePorts(t *testing.T) {
 	sizedScenario(t, 256*mib, func(t *testing.T) {
-		r := newLimitedRack(t, 3)
+		r := newLimitedRack(t, 0)
 		r.growToTwelveDisks()
+		r.addHosts(3) // earlier volumes would have only four copysets, whose leaders may all be on one machine
 		r.limit(100 * simnet.Mbit)
 		took := r.withoutElections(func() {
 			defer r.load((*initiator.Session).Write, 32, mib, 0)()
@@ -289,6 +293,7 @@ func TestPausedGatewayLoadsNoLink(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newLimitedRack(t, 3)
 		r.growToTwelveDisks()
+		r.fill()
 		r.limit(100 * simnet.Mbit)
 		sentDuring := func(pause time.Duration) int64 {
 			before := r.BytesSent()
