@@ -150,14 +150,33 @@ forget() {
   if stored "$1"; then node "$1" -o delete; fi
 }
 
+only_udev_has_open() ( # MULTIPATH-DEVICE
+  set +f
+  device=$(readlink -f "$1") probes=0
+  for process in /proc/[0-9]*; do
+    value "$process/comm"
+    case $text in *udev*) probes=$((probes + $(find "$process/fd" -lname "$device" 2>/dev/null | wc -l))) ;; esac
+  done
+  [ $probes -gt 0 ] && [ $probes -eq "$(dmsetup info -c --noheadings -o open "${1##*/}")" ]
+)
+
+remove_map() { # MULTIPATH-DEVICE, whose volume is unmapped
+  for _ in $(seq 15); do # the rescan makes udev open the disk for a moment
+    multipath -f "${1##*/}" >/dev/null 2>&1 && return
+    # Its read may wait for a path, which never comes. The I/O of any other user must keep waiting.
+    if only_udev_has_open "$1"; then multipathd disablequeueing map "${1##*/}" >/dev/null || true; fi
+    sleep 1
+  done
+  return 1
+}
+
 rescan() { # also removes the unused disks of unmapped volumes, whose size a rescan sets to 0
   iscsiadm -m node -T "$target" --rescan >/dev/null 2>&1 || true # it fails without a session
   table=$(paths)
   for naa in $(echo "$table" | awk '$3 == "empty" {empty[$2] = 1} $3 == "ok" {ok[$2] = 1} END {for (naa in empty) if (!ok[naa]) print naa}'); do
     ! is_in "$naa" "$volumes" || continue
     disk=$(echo "$table" | awk -v naa="$naa" '$2 == naa {print $4; exit}')
-    # The rescan makes udev open the disk for a moment, so the removal may need retries.
-    if [ "$disk" = "${disk#/dev/mapper/}" ] || ! multipath -R 15 -f "${disk##*/}" >/dev/null 2>&1; then
+    if [ "$disk" = "${disk#/dev/mapper/}" ] || ! remove_map "$disk"; then
       leave "the volume of $disk is no longer mapped: stop using the disk, remove it, and run the script again"
       continue
     fi

@@ -46,6 +46,7 @@ if [ "$mode" = attach ]; then
   done
   has_volumes 3
   [ "$(sessions)" = "$before" ]
+  third=$(devices | tail -n 1)
 
   # From here on, a write that fails or stalls ends the test.
   while [ ! -e /run/stop ]; do
@@ -58,6 +59,10 @@ if [ "$mode" = attach ]; then
 
   echo "step: new secret"
   await has_luns 2
+  # The probe of udev waits for a path of the unmapped volume. The script ends that wait only if the disk has no other user.
+  udevadm trigger --action=change "$third"
+  CHAP_SECRET=$new_secret fails 'is no longer mapped: stop using the disk' 9<"$third"
+  dmsetup table "${third##*/}" | grep queue_if_no_path
   record -o new
   CHAP_SECRET=$new_secret attach
   [ "$(grep -c '^logging in again' /run/output)" = 2 ]
