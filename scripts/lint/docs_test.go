@@ -15,7 +15,7 @@ import (
 var quoted = regexp.MustCompile("`([^`]+)`")
 
 // testName is the last part of a name that stands for a test: TestX, pkg.TestX or pkg.TestX/FILE, with FILE in the package's testdata.
-var testName = regexp.MustCompile(`^(?:(.+)\.)?((?:Test|Fuzz|Benchmark)\w*)(?:/(\w+))?$`)
+var testName = regexp.MustCompile(`^(?:(.+)\.)?((?:Test|Fuzz|Benchmark)\w*)(?:/([\w-]+))?$`)
 
 // testIndex maps the name of a test to the directories of the packages that have it.
 func testIndex(files []source) map[string][]string {
