@@ -19,11 +19,20 @@ type LeaderMove struct {
 // BalanceLeaders returns at most one leader to move. Repeated moves bring the leader counts of a pool's chunkservers
 // within one of each other. A draining chunkserver should lead nothing. EvacuateLeaders handles slow and avoided
 // chunkservers, and a failed disk has no leaders. avoid reports whether a copyset's leader moved recently.
+//
+// A chunkserver that is returning after a takeover gets leaders only from a draining one. Its catch-up may fill the link,
+// and a move stops writes for several round trips.
 func BalanceLeaders(c *Cluster, avoid func(layout.CopysetID) bool) (LeaderMove, bool) {
 	leads := map[layout.ChunkserverID]int{}
+	returning := map[layout.ChunkserverID]bool{}
 	for _, s := range c.Copysets {
 		if s.Leader != nil {
 			leads[s.LeaderOn]++
+		}
+		for _, p := range s.Record.Peers {
+			if p.Role == Learner && s.Record.Op == nil {
+				returning[p.Chunkserver] = true
+			}
 		}
 	}
 	best := LeaderMove{}
@@ -42,7 +51,7 @@ func BalanceLeaders(c *Cluster, avoid func(layout.CopysetID) bool) (LeaderMove, 
 		}
 		for _, m := range s.Leader.Members {
 			g := load - leads[m.Chunkserver]
-			if g <= gain {
+			if g <= gain || returning[m.Chunkserver] && !from.Draining {
 				continue
 			}
 			if to := c.Servers[m.Chunkserver]; to != nil && to != from && to.leads() && ready(c, s, m) {

@@ -245,6 +245,14 @@ func (p *planner) decide(x *metastore.Tx, d placement.Decision, rec *placement.C
 	p.t.Copysets.begin(x, rec, d)
 }
 
+// canMoveLeaderTo reports whether a peer votes and does not lead yet. A transfer must not wait for one that has become a
+// learner: it would begin at the promotion, while other copysets still catch up.
+func (c *copyset) canMoveLeaderTo(to layout.PeerID) bool {
+	p, member := c.rec.Peer(to)
+	leads := c.leader != 0 && c.reports[c.leader] != nil && c.reports[c.leader].Peer == to
+	return member && p.Role == placement.Voter && !leads
+}
+
 // leaders rebalances the leaders, one transfer at a time.
 func (p *planner) leaders(cl *placement.Cluster) {
 	p.mu.Lock()
@@ -256,8 +264,7 @@ func (p *planner) leaders(cl *placement.Cluster) {
 	}
 	if m.copyset != 0 {
 		c := p.t.Copysets.get(m.copyset)
-		done := c == nil || c.leader != 0 && c.reports[c.leader] != nil && c.reports[c.leader].Peer == m.to
-		if !done && now.Sub(m.began) < leaderMoveMax {
+		if c != nil && c.canMoveLeaderTo(m.to) && now.Sub(m.began) < leaderMoveMax {
 			return
 		}
 		m.copyset, m.to = 0, 0
