@@ -29,10 +29,8 @@ func BalanceLeaders(c *Cluster, avoid func(layout.CopysetID) bool) (LeaderMove, 
 		if s.Leader != nil {
 			leads[s.LeaderOn]++
 		}
-		for _, p := range s.Record.Peers {
-			if p.Role == Learner && s.Record.Op == nil {
-				returning[p.Chunkserver] = true
-			}
+		if p, ok := s.Record.Returning(); ok {
+			returning[p.Chunkserver] = true
 		}
 	}
 	best := LeaderMove{}
