@@ -150,23 +150,29 @@ forget() {
   if stored "$1"; then node "$1" -o delete; fi
 }
 
-only_udev_has_open() ( # MULTIPATH-DEVICE
+udev_descriptors() ( # DEVICE: prints those that udev has open for it
   set +f
-  device=$(readlink -f "$1") probes=0
+  device=$(readlink -f "$1")
   for process in /proc/[0-9]*; do
     value "$process/comm"
-    case $text in *udev*) probes=$((probes + $(find "$process/fd" -lname "$device" 2>/dev/null | wc -l))) ;; esac
+    case $text in *udev*) find "$process/fd" -lname "$device" 2>/dev/null || true ;; esac
   done
-  [ $probes -gt 0 ] && [ $probes -eq "$(dmsetup info -c --noheadings -o open "${1##*/}")" ]
 )
 
+# The rescan makes udev open the disk for a moment. Its read may then wait for a path, which never comes. That wait is ended
+# only if udev is the disk's only user, because the I/O of any other must wait until the volume is mapped again.
 remove_map() { # MULTIPATH-DEVICE, whose volume is unmapped
-  for _ in $(seq 15); do # the rescan makes udev open the disk for a moment
+  unqueued=no
+  for _ in $(seq 15); do
     multipath -f "${1##*/}" >/dev/null 2>&1 && return
-    # Its read may wait for a path, which never comes. The I/O of any other user must keep waiting.
-    if only_udev_has_open "$1"; then multipathd disablequeueing map "${1##*/}" >/dev/null || true; fi
+    probes=$(udev_descriptors "$1")
     sleep 1
+    opens=$(dmsetup info -c --noheadings -o open "${1##*/}") || continue
+    if [ -n "$probes" ] && [ "$opens" -eq "$(echo "$probes" | wc -l)" ] && [ "$(udev_descriptors "$1")" = "$probes" ]; then
+      multipathd disablequeueing map "${1##*/}" >/dev/null && unqueued=yes
+    fi
   done
+  [ $unqueued = no ] || multipathd restorequeueing map "${1##*/}" >/dev/null || true
   return 1
 }
 
