@@ -74,6 +74,8 @@ func newModelDisk(id layout.ChunkserverID, zone *modelZone) *modelDisk {
 type modelReplica struct {
 	placement.ReplicaReport
 	led time.Time
+	// behind keeps it from catching up as a learner.
+	behind bool
 }
 
 func (d *modelDisk) works() bool {
@@ -301,7 +303,8 @@ func (s *site) replicate(id layout.CopysetID) {
 			m, member := r.Member(other.Peer)
 			follows := s.connected(o, d) && other.ConfVersion <= r.ConfVersion && other.Commit <= r.Commit
 			alone := other.votes() && len(other.voters()) == 1
-			return !member || claimed[o] || !o.works() || o != d && (!follows || alone) || o.behind && m.Role == placement.Learner
+			behind := (o.behind || other.behind) && m.Role == placement.Learner
+			return !member || claimed[o] || !o.works() || o != d && (!follows || alone) || behind
 		})
 		voters := 0
 		for _, o := range members {
