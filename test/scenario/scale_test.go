@@ -90,15 +90,23 @@ func TestCostOfManyBindings(t *testing.T) {
 // idleCost is what an idle cluster costs for each disk.
 type idleCost struct{ sockets, heapKiB int }
 
+// collectGarbage also empties the pools, which takes two collections, and frees what has waited for a finalizer.
+func collectGarbage() {
+	for range 3 {
+		runtime.GC()
+	}
+}
+
 // measureIdleCluster starts a cluster in which each disk has 3 copysets, and so at most 6 partners.
 func measureIdleCluster(t *testing.T, disks int) idleCost {
+	collectGarbage() // a reused object could keep the previous cluster in memory
 	r := newRack(t, fmt.Sprintf("small open workers=0 gateways=1 chunkservers=%d metaserver.copysets-per-chunkserver=3", disks))
 	r.run("volume create v --size %dMiB --chunk-size 1MiB", 2*disks)
 	for i := range 2 * disks {
 		r.script.Must("write v one %dMiB 4KiB", i)
 	}
 	time.Sleep(5 * time.Second)
-	runtime.GC()
+	collectGarbage()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	files, err := os.ReadDir("/proc/self/fd")
