@@ -16,7 +16,7 @@ PROTOC_GEN_GO_VERSION      := v1.36.11
 PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
 BENCHSTAT_VERSION          := v0.0.0-20260929162123-406019bb8b68
 NFPM_VERSION               := v2.48.0
-GOLANGCI_LINT_VERSION      := 2.12.2
+GOLANGCI_LINT_VERSION      := 2.16.0
 # helm packages the chart of a release.
 HELM_VERSION := 4.2.0
 # versitygw is the S3 server of the tests.
@@ -275,9 +275,8 @@ $(TOOLS)/csi-sanity: test/platforms/sanity/go.mod
 	$(GO) build -C test/platforms/sanity -o $@ github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity
 $(TOOLS)/benchstat:
 	GOBIN=$(TOOLS) $(GO) install golang.org/x/perf/cmd/benchstat@$(BENCHSTAT_VERSION)
-# Compiling the linter takes minutes, so it is done only without micromamba.
+# The linter refuses a module that needs a newer Go than the one that built it, so it is compiled here.
 $(TOOLS)/golangci-lint:
-	$(call conda,linter,golangci-lint=$(GOLANGCI_LINT_VERSION),golangci-lint)
-	test -e $@ || GOBIN=$(TOOLS) $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v$(GOLANGCI_LINT_VERSION)
+	GOBIN=$(TOOLS) $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v$(GOLANGCI_LINT_VERSION)
 
 include scripts/aliases.mk

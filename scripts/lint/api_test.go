@@ -136,7 +136,7 @@ func TestAPI(t *testing.T) {
 func sampleModule(t *testing.T, packages map[string]string) build {
 	t.Helper()
 	top := t.TempDir()
-	write(t, filepath.Join(top, "go.mod"), "module "+module+"\n\ngo 1.26\n")
+	write(t, filepath.Join(top, "go.mod"), "module "+module+"\n\ngo 1.27\n")
 	for dir, text := range packages {
 		if err := os.MkdirAll(filepath.Join(top, dir), 0o700); err != nil {
 			t.Fatal(err)

@@ -81,7 +81,7 @@ func TestLint(t *testing.T) {
 
 func TestLintCatches(t *testing.T) {
 	dir := t.TempDir()
-	write(t, filepath.Join(dir, "go.mod"), "module bad\n\ngo 1.26\n")
+	write(t, filepath.Join(dir, "go.mod"), "module bad\n\ngo 1.27\n")
 	write(t, filepath.Join(dir, "a.go"), "package a\n\nimport \"os\"\n\nfunc f() {\n\n\tos.Remove(\"x\")\n}\n")
 	write(t, filepath.Join(dir, "a_test.go"), "//go:build e2e\n\npackage a\n\nimport \"fmt\"\n\nvar _ = fmt.Sprintf(\"%d\", \"x\")\n")
 	out, err := runLinter(t, dir)

@@ -1,7 +1,7 @@
 // csi-sanity, which TestCSISanity runs. With the versions of the main module, the two share compiled packages.
 module github.com/ashlar-storage/ashlar/test/platforms/sanity
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/kubernetes-csi/csi-test/v5/cmd/csi-sanity
 

@@ -1,6 +1,6 @@
 module github.com/ashlar-storage/ashlar/test/platforms/kubernetes/tools
 
-go 1.26.8
+go 1.27.0
 
 tool (
 	github.com/kubernetes-csi/external-provisioner/v6/cmd/csi-provisioner
