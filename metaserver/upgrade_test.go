@@ -93,14 +93,14 @@ func TestUpgrade(t *testing.T) {
 				t.Errorf("%v", s)
 			}
 		}
-		if f := formatOf(t); f != "8" {
+		if f := formatOf(t); f != "9" {
 			t.Errorf("format %s", f)
 		}
 		if l := told(); l != known {
 			t.Errorf("after the upgrade a chunkserver is told level %d", l)
 		}
 
-		const sentence = "The cluster is at level 8, which cannot be lowered. Install the release that the metaservers run, and restart it"
+		const sentence = "The cluster is at level 9, which cannot be lowered. Install the release that the metaservers run, and restart it"
 		_, err = node.RegisterChunkserver(ctx, &metav1.RegisterChunkserverRequest{Uuid: append(make([]byte, 15), 9), Address: "127.0.0.1:9", Version: "0.0.9"})
 		wantCode(t, err, codes.InvalidArgument, "the chunkserver at 127.0.0.1:9 runs a release that is too old (version 0.0.9, feature level 1). "+sentence)
 		_, err = node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Id: 2})
@@ -110,7 +110,7 @@ func TestUpgrade(t *testing.T) {
 		_, err = node.GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Id: gateway})
 		wantCode(t, err, codes.NotFound, "gateway g runs a release that is too old")
 		_, err = must(node.WatchExports(ctx, &metav1.WatchExportsRequest{Gateway: gateway}))(t).Recv()
-		wantCode(t, err, codes.FailedPrecondition, "too old for feature level 8")
+		wantCode(t, err, codes.FailedPrecondition, "too old for feature level 9")
 	})
 }
 

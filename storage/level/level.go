@@ -12,6 +12,7 @@
 //	7  descriptions of volumes, with their layouts, in logs and states; records of changes in the index of a disk;
 //	   removals of disks that follow their drains; disk keys that replace others; product IDs in the records of volumes
 //	8  in the metadata: the order of changes, the first snapshot of each range, the outcome of interrupted moves, the UUIDs of disks
+//	9  in the metadata: which hosts may still have a volume, and which volumes were shared on request
 //
 // Rules for a new level:
 //
@@ -77,8 +78,10 @@ const (
 	DiskUUIDs Level = 8
 	// TwoReplicas is the level of pools with two replicas: takeovers and confirmations in logs, states and the metadata.
 	TwoReplicas Level = 8
+	// Safeguards is the level from which every metaserver keeps the fields behind its refusals of harmful changes.
+	Safeguards Level = 9
 	// Newest is the newest level that this release supports. New clusters start at it.
-	Newest = Stamps
+	Newest = Safeguards
 )
 
 // Raised returns the level to which the first use of a feature of level l raises a cluster. The features up to level 5

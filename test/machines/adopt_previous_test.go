@@ -235,7 +235,7 @@ func (c *previousCluster) finish(t *testing.T) {
 	s.verify("before the finish")
 	before := c.scheduled("orphan")
 	m1.retry("ashlar cluster upgrade finish" + m1.meta())
-	c.wantLevel(8, 6)
+	c.wantLevel(9, 6)
 	c.work("finished")
 	s.rollback("child", "undone", "redone")
 	s.run("volume flatten grandchild --wait")

@@ -12,7 +12,7 @@ import (
 )
 
 // nextRelease is the release that the main branch leads to. It names the builds between two tags.
-const nextRelease = "0.6.0"
+const nextRelease = "0.7.0"
 
 // stamp is "DESCRIPTION,COMMIT,SECONDS[,dirty]": the output of "git describe", and the hash and time of the commit.
 // "make build" sets it with the linker, and "git archive" replaces the placeholder (see .gitattributes).
@@ -52,13 +52,13 @@ var (
 
 // Version returns a semantic version. With "~" in place of "-", dpkg and rpm sort these in the same order:
 //
-//	0.6.0-dev                                       source without any information from git
-//	0.6.0-dev.20261227042101+g5259cebf1234          a commit before the tag, with its time in UTC
-//	0.6.0-dev.20261227042101+g5259cebf1234.dirty    the same with uncommitted changes
-//	0.6.0-rc.1+g927619d30000                        the tag v0.6.0-rc.1
-//	0.6.0-rc.1.20261228090000+g8a4c33480000         a later commit
-//	0.6.0+g0b0c7ba70000                             the tag v0.6.0
-//	0.6.1-dev.20270102100000+geac598560000          a later commit, until nextRelease is raised
+//	0.7.0-dev                                       source without any information from git
+//	0.7.0-dev.20261227042101+g5259cebf1234          a commit before the tag, with its time in UTC
+//	0.7.0-dev.20261227042101+g5259cebf1234.dirty    the same with uncommitted changes
+//	0.7.0-rc.1+g927619d30000                        the tag v0.7.0-rc.1
+//	0.7.0-rc.1.20261228090000+g8a4c33480000         a later commit
+//	0.7.0+g0b0c7ba70000                             the tag v0.7.0
+//	0.7.1-dev.20270102100000+geac598560000          a later commit, until nextRelease is raised
 func (b Build) Version() string {
 	v := b.Tag
 	if !b.Tagged {

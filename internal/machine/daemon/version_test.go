@@ -17,12 +17,12 @@ const (
 // TestVersion: a commit has the same version whether it is built by make, by go build, or by go install from a proxy.
 func TestVersion(t *testing.T) {
 	for _, c := range []struct{ describe, module, want string }{
-		{"", "v0.0.0-20261227042101-5259cebf1234", "0.6.0-dev.20261227042101+g5259cebf1234"},
-		{"v0.5.0-7-g5259cebf", "v0.5.1-0.20261227042101-5259cebf1234", "0.6.0-dev.20261227042101+g5259cebf1234"},
-		{"v0.6.0-rc.1", "v0.6.0-rc.1", "0.6.0-rc.1+g5259cebf1234"},
-		{"v0.6.0-rc.1-2-g5259cebf", "v0.6.0-rc.1.0.20261227042101-5259cebf1234", "0.6.0-rc.1.20261227042101+g5259cebf1234"},
-		{"v0.6.0", "v0.6.0", "0.6.0+g5259cebf1234"},
-		{"v0.6.0-1-g5259cebf", "v0.6.1-0.20261227042101-5259cebf1234", "0.6.1-dev.20261227042101+g5259cebf1234"},
+		{"", "v0.0.0-20261227042101-5259cebf1234", "0.7.0-dev.20261227042101+g5259cebf1234"},
+		{"v0.6.0-7-g5259cebf", "v0.6.1-0.20261227042101-5259cebf1234", "0.7.0-dev.20261227042101+g5259cebf1234"},
+		{"v0.7.0-rc.1", "v0.7.0-rc.1", "0.7.0-rc.1+g5259cebf1234"},
+		{"v0.7.0-rc.1-2-g5259cebf", "v0.7.0-rc.1.0.20261227042101-5259cebf1234", "0.7.0-rc.1.20261227042101+g5259cebf1234"},
+		{"v0.7.0", "v0.7.0", "0.7.0+g5259cebf1234"},
+		{"v0.7.0-1-g5259cebf", "v0.7.1-0.20261227042101-5259cebf1234", "0.7.1-dev.20261227042101+g5259cebf1234"},
 		{"v0.10.9-1-g5259cebf", "v0.10.10-0.20261227042101-5259cebf1234", "0.10.10-dev.20261227042101+g5259cebf1234"},
 	} {
 		check := func(how, stamp, module, modified, want string) {
@@ -47,9 +47,9 @@ func TestVersion(t *testing.T) {
 		check("go install", placeholder, c.module, "", c.want)
 	}
 	for stamp, want := range map[string]string{
-		placeholder: "0.6.0-dev", "": "0.6.0-dev",
-		"%(describe:tags,match=v[0-9]*)," + testCommit + ",1798345261": "0.6.0-dev.20261227042101+g5259cebf1234",
-		"v1_bad," + testCommit + ",1798345261":                         "0.6.0-dev.20261227042101+g5259cebf1234",
+		placeholder: "0.7.0-dev", "": "0.7.0-dev",
+		"%(describe:tags,match=v[0-9]*)," + testCommit + ",1798345261": "0.7.0-dev.20261227042101+g5259cebf1234",
+		"v1_bad," + testCommit + ",1798345261":                         "0.7.0-dev.20261227042101+g5259cebf1234",
 	} {
 		if got := findBuild(stamp, &debug.BuildInfo{Main: debug.Module{Version: "(devel)"}}).Version(); got != want {
 			t.Errorf("stamp %q: %s, want %s", stamp, got, want)
@@ -61,8 +61,8 @@ func TestVersion(t *testing.T) {
 func TestVersionOrder(t *testing.T) {
 	var versions []string
 	for _, stamp := range []string{
-		"", ",ffff,1798345261", ",ffff,1798345261,dirty", ",0000,1798345262", "v0.6.0-rc.1,ffff,1798345263", "v0.6.0-rc.1-1-g0000,0000,1798345264",
-		"v0.6.0-rc.2,ffff,1798345265", "v0.6.0-rc.10,0000,1798345266", "v0.6.0,ffff,1798345267", "v0.6.0-1-g0000,0000,1798345268", "v0.6.1,0000,1798345269",
+		"", ",ffff,1798345261", ",ffff,1798345261,dirty", ",0000,1798345262", "v0.7.0-rc.1,ffff,1798345263", "v0.7.0-rc.1-1-g0000,0000,1798345264",
+		"v0.7.0-rc.2,ffff,1798345265", "v0.7.0-rc.10,0000,1798345266", "v0.7.0,ffff,1798345267", "v0.7.0-1-g0000,0000,1798345268", "v0.7.1,0000,1798345269",
 	} {
 		versions = append(versions, strings.ReplaceAll(findBuild(stamp, &debug.BuildInfo{}).Version(), "-", "~"))
 	}
