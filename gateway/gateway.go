@@ -229,7 +229,6 @@ func (g *Gateway) assemble(meta *metaclient.Client, reg *metav1.RegisterGatewayR
 
 // close ends the components that assemble has created.
 func (g *Gateway) close() {
-	g.volumes.Stop()
 	g.router.Close()
 	g.volumes.Wait()
 	_ = g.meta.Close() // nothing is lost

@@ -81,7 +81,6 @@ func (g *Gateway) restoreExportsLocked(s *handoverstate.Gateway) (*exports, erro
 	g.mu.salvaged.missed(s.GetExports())
 	g.volumes.Update(e.volumes, e.allows)
 	g.volumes.SetLimits(e.limits, e.gatewaysUp)
-	g.volumes.SetSanitizing(e.targets.Reservations)
 	if err := g.registry.Apply(e.targets); err != nil {
 		return nil, err
 	}

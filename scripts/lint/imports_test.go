@@ -91,7 +91,7 @@ var table = []rule{
 	},
 	{
 		from:   "gateway/internal/backend",
-		inside: []string{"gateway/internal/scsi/sam", "gateway/internal/scsi/sanitize", "gateway/internal/scsi/sense", "gateway/internal/throttle", "storage/reservation"},
+		inside: []string{"gateway/internal/scsi/sam", "gateway/internal/scsi/sense", "gateway/internal/throttle", "storage/reservation"},
 		only:   "std", ban: noIO, why: "a Backend knows no command",
 	},
 	{from: "gateway/internal/backend", ban: []string{module + "/gateway/internal/iscsi"}, why: "backend serves every front end"},

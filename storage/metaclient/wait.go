@@ -15,7 +15,7 @@ func waits(request any) bool {
 	switch m := request.(type) {
 	case *metav1.ReserveRequest:
 		switch reservation.Action(m.GetAction()) { // reports of gateways
-		case reservation.UnitReset, reservation.NexusLost, reservation.SanitizeReport:
+		case reservation.UnitReset, reservation.NexusLost:
 			return false
 		}
 		return true

@@ -27,12 +27,8 @@ const (
 	UnitReset Action = 0x43
 	// ModeSelect changes the settings of the Control mode page, and saves them with Save.
 	ModeSelect Action = 0x44
-	// SanitizeBegin starts a SANITIZE, and SanitizeExit clears a failed one. With SanitizeReport the gateway that holds
-	// the claim reports its progress and keeps the claim. With SanitizeClaim another gateway takes it over.
-	SanitizeBegin  Action = 0x45
-	SanitizeExit   Action = 0x46
-	SanitizeReport Action = 0x47
-	SanitizeClaim  Action = 0x48
+	// 0x45 to 0x48 are taken: gateways up to release 0.6.0 send them for SANITIZE, and get a conflict.
+
 	// Withdraw cancels the request of an aborted command, if it has not been applied yet. It does not change a State.
 	Withdraw Action = 0x49
 )
@@ -57,9 +53,6 @@ type Request struct {
 	// Settings and Save are for ModeSelect.
 	Settings Settings
 	Save     bool
-	// Sanitize is for the Sanitize actions except SanitizeExit. SanitizeBegin sets the work to do; the others set ID,
-	// Claim, Done and Failed.
-	Sanitize *Sanitize
 	// Ports are the relative target port identifiers of all target ports; the caller fills them in.
 	Ports []uint16
 	// Binding is the number of the binding under which the nexus logged in, or 0. Apply ignores it.
@@ -77,8 +70,6 @@ const (
 	InvalidFieldInParameters        // 05/26/00
 	InvalidRelease                  // 05/26/04
 	NoResources                     // 05/55/04
-	Sanitizing                      // 02/04/1B
-	HasSnapshots                    // 05/2C/00: a SANITIZE would leave old data in them
 )
 
 // Result is the outcome of a request.
@@ -110,13 +101,13 @@ func (s *State) Apply(r *Request) Result {
 
 // outdates reports whether the request invalidates the commands in flight of all nexuses.
 func (r *Request) outdates() bool {
-	return r.Action == PreemptAndAbort || r.Action == UnitReset || r.Action == SanitizeBegin || r.Action == SanitizeClaim
+	return r.Action == PreemptAndAbort || r.Action == UnitReset
 }
 
 // equal compares all fields that a request can change, except the events, which only accompany other changes.
 func (s *State) equal(o *State) bool {
 	return s.Generation == o.Generation && s.Type == o.Type && s.Holder == o.Holder && s.APTPL == o.APTPL &&
-		s.Legacy == o.Legacy && s.Modes == o.Modes && s.Sanitize == o.Sanitize && slices.Equal(s.Registrations, o.Registrations)
+		s.Legacy == o.Legacy && s.Modes == o.Modes && slices.Equal(s.Registrations, o.Registrations)
 }
 
 // do applies r to s in place. s is private to the caller, but its slices are shared.
@@ -126,8 +117,6 @@ func (s *State) do(r *Request) Status {
 		return s.legacy(r)
 	case ModeSelect:
 		return s.selectModes(r)
-	case SanitizeBegin, SanitizeExit, SanitizeReport, SanitizeClaim:
-		return s.sanitize(r)
 	}
 	if s.Legacy != nil {
 		return Conflict

@@ -27,14 +27,13 @@
 // are mutually exclusive, as SPC-2 5.5.1 and SPC-3 5.6.3 require, without the CRH exceptions.
 //
 // It also holds what else all gateways of the logical unit must know: the settings of the Control mode page (Modes),
-// and a SANITIZE that is in progress or has failed.
+// and a SANITIZE that an earlier release has left unfinished.
 //
 // # Fencing
 //
-// A Result is Narrowed if some nexus may do less than before, if PREEMPT AND ABORT or a reset aborted commands, if the
-// medium became write protected, or if a SANITIZE started or moved to another gateway. The volume's access generation
-// must then increase together with the state. The store thus rejects commands that were checked against the previous
-// state, and they are checked again.
+// A Result is Narrowed if some nexus may do less than before, if PREEMPT AND ABORT or a reset aborted commands, or if the
+// medium became write protected. The volume's access generation must then increase together with the state. The store
+// thus rejects commands that were checked against the previous state, and they are checked again.
 //
 // It is also Narrowed if a nexus loses its key or the reservation through another nexus, even if it may do as much as
 // before. The store can thus tell a gateway whether a host still has what the gateway's state says.

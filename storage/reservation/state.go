@@ -105,7 +105,6 @@ type Legacy struct {
 //   - No nexus is registered twice, also not with a target and without one.
 //   - A reservation has a valid type. Its holder is registered; if all registrants hold it, there is a registrant.
 //   - A Legacy excludes registrations.
-//   - A Sanitize has a size, and a pattern if it overwrites.
 type State struct {
 	// Version increases with every change.
 	Version uint64 `json:"version"`
@@ -121,7 +120,7 @@ type State struct {
 	IgnoreISID bool    `json:"ignore_isid,omitempty"`
 	Legacy     *Legacy `json:"legacy,omitempty"`
 	Modes      Modes   `json:"modes,omitzero"`
-	// Sanitize is the SANITIZE that is in progress or has failed, or nil. It is immutable.
+	// Sanitize is nil unless an earlier release has left a SANITIZE unfinished. It is immutable.
 	Sanitize *Sanitize `json:"sanitize,omitempty"`
 	// Events are the most recent events, oldest first.
 	Events []Event `json:"events,omitempty"`
@@ -252,9 +251,6 @@ func (s *State) Valid() bool {
 		if incomplete || outOfOrder || duplicate {
 			return false
 		}
-	}
-	if z := s.Sanitize; z != nil && (z.Size <= 0 || z.Passes > 0 && len(z.Pattern) == 0) {
-		return false
 	}
 	switch {
 	case s.Type == 0:

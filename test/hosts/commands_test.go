@@ -20,7 +20,7 @@ func refusedWith(err error, key, asc, ascq byte) bool {
 }
 
 // TestCommands sends what no disk tool sends to a whole cluster: mode pages that change, log pages that follow the
-// allocation, ORWRITE and WRITE ATOMIC, and SANITIZE with its progress.
+// allocation, ORWRITE and WRITE ATOMIC.
 func TestCommands(t *testing.T) {
 	e2e.SkipForeign(t)
 	u := newUnit(t, "64MiB")
@@ -33,7 +33,6 @@ func TestCommands(t *testing.T) {
 	t.Run("mode", func(t *testing.T) { modeChanges(t, s, other) })
 	t.Run("write", func(t *testing.T) { mergesAndAtoms(t, s) })
 	t.Run("space", func(t *testing.T) { spaceFollows(t, s) })
-	t.Run("sanitize", func(t *testing.T) { sanitizes(t, s, other) })
 }
 
 // modeChanges sets and clears SWP from one host; the other one is told, and neither can write meanwhile.
@@ -99,43 +98,4 @@ func spaceFollows(t *testing.T, s *initiator.Session) {
 		time.Sleep(500 * time.Millisecond)
 	}
 	t.Error("LOG SENSE 0Ch never tells what is used")
-}
-
-// sanitizes overwrites the volume in the background: other hosts are refused and can follow it, and all of it is the pattern.
-func sanitizes(t *testing.T, s, other *initiator.Session) {
-	_, err := e2e.Command(t, s, 0, []byte{0x01, 0, 0, 2, 0xAB, 0xCD}, 0x48, 0x81, 0, 0, 0, 0, 0, 0, 6)
-	e2e.Must(t, err)
-	if err := other.Write(t.Context(), 0, 512, make([]byte, 512)); !refusedWith(err, 0x02, 0x04, 0x1B) {
-		t.Errorf("a write meanwhile: %v, want 02/04/1B", err)
-	}
-	before := -1
-	for range 200 {
-		p, err := e2e.Command(t, other, 252, nil, 0x03, 0, 0, 0, 252)
-		e2e.Must(t, err)
-		if p[2]&0x0F == 0 {
-			break
-		}
-		now := int(binary.BigEndian.Uint16(p[16:]))
-		if p[2]&0x0F != 2 || p[12] != 0x04 || p[13] != 0x1B || p[15] != 0x80 || now < before {
-			t.Fatalf("REQUEST SENSE: % X after %d", p, before)
-		}
-		before = now
-		time.Sleep(100 * time.Millisecond)
-	}
-	if before <= 0 {
-		t.Error("no progress was seen")
-	}
-	got := make([]byte, 1<<20)
-	for _, lba := range []uint64{0, 65535, 131072 - 2048} {
-		e2e.Must(t, other.Read(t.Context(), lba, 512, got))
-		if !bytes.Equal(got, bytes.Repeat([]byte{0xAB, 0xCD}, len(got)/2)) {
-			t.Errorf("LBA %d is something else", lba)
-		}
-	}
-	_, err = e2e.Command(t, s, 0, nil, 0x48, 0x02)
-	e2e.Must(t, err)
-	e2e.Must(t, other.Read(t.Context(), 0, 512, got))
-	if !bytes.Equal(got, make([]byte, len(got))) {
-		t.Error("a block erase left something")
-	}
 }

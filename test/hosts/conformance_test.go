@@ -17,12 +17,8 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
 )
 
-// conformanceMax bounds one test of iscsi-test-cu. Those of SANITIZE overwrite the whole medium up to three times, and one
-// of them sleeps for a minute.
-const (
-	conformanceMax = 2 * time.Minute
-	sanitizeMax    = 5 * time.Minute
-)
+// conformanceMax bounds one test of iscsi-test-cu.
+const conformanceMax = 2 * time.Minute
 
 // verdict is how one test of the suite ended.
 type verdict string
@@ -44,29 +40,13 @@ func TestConformance(t *testing.T) {
 	if !e2e.Foreign() {
 		s.known = readKnown(t, "testdata/conformance.txt")
 	}
-	var sanitize, rest []string
+	var names []string
 	for _, name := range conformanceTests(t) {
-		switch {
-		case !filter.MatchString(name):
-		case u.Cluster != nil && strings.HasPrefix(name, "Sanitize."):
-			sanitize = append(sanitize, name)
-		default:
-			rest = append(rest, name)
+		if filter.MatchString(name) {
+			names = append(names, name)
 		}
 	}
-	// Most of what SANITIZE takes is waiting, so its suite has a target of its own and runs beside the others.
-	t.Run("beside", func(t *testing.T) {
-		t.Run("sanitize", func(t *testing.T) {
-			t.Parallel()
-			if len(sanitize) > 0 {
-				s.run(t, sanitize, e2e.CreateUnit(t, u.Cluster, "256MiB"), nil)
-			}
-		})
-		t.Run("rest", func(t *testing.T) {
-			t.Parallel()
-			s.run(t, rest, u, otherUnits(t, u))
-		})
-	})
+	s.run(t, names, u, otherUnits(t, u))
 	t.Log(s.text())
 }
 
@@ -168,12 +148,9 @@ var (
 // the verdict to its end.
 func conform(t *testing.T, u e2e.Unit, name string) (verdict, string) {
 	t.Helper()
-	limit, run := conformanceMax, name
-	switch {
-	case name == "iSCSITMF.LUNResetSimpleAsync":
+	run := name
+	if name == "iSCSITMF.LUNResetSimpleAsync" {
 		run = "iSCSITMF.*" // it looks at a variable that only the other test of its suite sets
-	case strings.HasPrefix(name, "Sanitize."):
-		limit = sanitizeMax
 	}
 	args := []string{"-d", "-S", "-v", "-t", "ALL." + run, u.URL()}
 	if strings.HasPrefix(name, "MultipathIO.") {
@@ -184,9 +161,9 @@ func conform(t *testing.T, u e2e.Unit, name string) (verdict, string) {
 		}
 	}
 	start := time.Now()
-	out, err := e2e.Try(t, limit, "iscsi-test-cu", args...)
-	if time.Since(start) >= limit {
-		return vTimeout, "no end after " + limit.String()
+	out, err := e2e.Try(t, conformanceMax, "iscsi-test-cu", args...)
+	if time.Since(start) >= conformanceMax {
+		return vTimeout, "no end after " + conformanceMax.String()
 	}
 	if i := strings.Index(out, "Test: "); i >= 0 {
 		out = cuAfter.ReplaceAllString(out[i:], "$1")

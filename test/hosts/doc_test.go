@@ -12,7 +12,6 @@
 //	handover_*_test.go    gateway handovers under libiscsi, QEMU and Linux, and the session state that they carry
 //	volume_move_test.go   moves of volumes under QEMU, Linux, COMPARE AND WRITE and a host that outruns them
 //	reset_test.go         LOGICAL UNIT RESET across two gateways
-//	sanitize_test.go      SANITIZE across two gateways
 //	paths_test.go         ALUA states of two gateways
 //	checks_test.go        valid and malformed protocol exchanges (scripts/e2e/initiator/checks and hostile)
 //	selftest_test.go      "ashlar selftest" for each kind of host

@@ -15,7 +15,6 @@ import (
 
 // Exit statuses of sg3_utils (sg3_utils(8)).
 const (
-	exitNotReady   = 2
 	exitIllegal    = 5
 	exitAttention  = 6
 	exitMiscompare = 14
@@ -33,7 +32,7 @@ type toolStep struct {
 
 // toolSteps are run in this order over two logical units of 64 MiB, the second of which is LUN 1.
 func toolSteps() []toolStep {
-	return slices.Concat(toolsIdentity(), toolsPages(), toolsReservations(), toolsBlocks(), toolsDdpt(), toolsSanitize())
+	return slices.Concat(toolsIdentity(), toolsPages(), toolsReservations(), toolsBlocks(), toolsDdpt())
 }
 
 // toolsIdentity ask what the logical unit is.
@@ -64,7 +63,7 @@ func toolsIdentity() []toolStep {
 		{name: "sg_rtpg, extended", command: `sg_rtpg -d -e $a`, want: []string{`Implicit transition time: 10$`, `target port group id : 0x1 `}},
 		{name: "sg_stpg", command: `sg_stpg --active $a`, want: []string{`Set Target Port Groups: Illegal request, Invalid opcode`}},
 		{name: "sg_opcodes", command: `sg_opcodes -c $a`, want: []string{
-			`^ 00 +Test Unit Ready$`, `^ 42 +Unmap$`, `^ 48,2 +Sanitize, block erase$`, `^ 5f,4 +Persistent reserve out, preempt$`,
+			`^ 00 +Test Unit Ready$`, `^ 42 +Unmap$`, `^ 5f,4 +Persistent reserve out, preempt$`,
 			`^ 83,0 +Extended copy\(LID1\)$`, `^ 89 +Compare and write$`, `^ 93 +Write same\(16\)$`, `^ 9c +Write atomic\(16\)$`,
 			`^ 9e,12 +Get LBA status\(16\)$`, `^ a3,c +Report supported operation codes$`,
 		}},
@@ -242,29 +241,6 @@ func toolsDdpt() []toolStep {
 		{name: "ddptctl, the zero token", command: `ddptctl --wut=8,8 --rtype=zero --rtf=token $b
 			dd if=/dev/zero of=want bs=1M count=2 conv=notrunc status=none
 			blockdev --flushbufs $b; cmp -n 18M want $b; echo same`, want: []string{`^same$`}},
-	}
-}
-
-// toolsSanitize erase a logical unit each, the first by a command that waits.
-func toolsSanitize() []toolStep {
-	return []toolStep{
-		{name: "sg_sanitize, block erase", command: `dd if=/dev/urandom of=$a bs=1M count=2 seek=62 oflag=direct conv=notrunc status=none
-			sg_sanitize --block --wait --quick $a; blockdev --flushbufs $a; cmp -n 67108864 $a /dev/zero; sg_get_lba_status -m 1024 $a`, want: []string{
-			`LBA: 0x0000000000000000  blocks: +131072  deallocated$`,
-		}},
-		{
-			name: "sg_sanitize, overwrite", command: `head -c 512 /dev/urandom >pattern; sg_sanitize --overwrite --count=5 --pattern=pattern --early --quick $b; sg_turs -vv $b`,
-			status: exitNotReady, want: []string{`sanitize in progress$`, `Progress indication: \d`, ` 04 1b `},
-		},
-		{name: "sg_requests, progress", command: `for _ in $(seq 600); do
-				said=$(sg_requests -p $b)
-				[[ $said = *Progress* ]] || break
-				echo "$said"
-				sleep .1
-			done`, want: []string{`Progress indication: \d.*% done`}},
-		{name: "sg_turs after a sanitize", command: `sg_turs $b`},
-		{name: "what an overwrite left", command: `for _ in $(seq 11); do cat pattern pattern >two; mv two pattern; done
-			for at in 0 31 63; do dd if=$b bs=1M skip=$at count=1 iflag=direct status=none | cmp - pattern; done; echo pattern`, want: []string{`^pattern$`}},
 	}
 }
 

@@ -56,11 +56,6 @@ func TestClones(t *testing.T) {
 		grandchild := r.attach("grandchild", child.want)
 		says(t, child.run("volume snapshot show VOL@s"), "grandchild")
 		golden.run("volume snapshot delete VOL@v1")
-		for _, v := range []*snapped{golden, grandchild} {
-			if _, err := command(t, v.session(), 0, 0x48, 0x02); !refusedWith(err, 0x05, 0x2C, 0x00) {
-				t.Errorf("SANITIZE of %s: %v, want 05/2C/00", v.volume, err)
-			}
-		}
 
 		for _, v := range []*snapped{golden, child} {
 			v.whole("before its deletion")

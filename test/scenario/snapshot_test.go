@@ -196,9 +196,6 @@ func TestSnapshots(t *testing.T) {
 		}
 		v.keeps(mib + 8<<10)
 
-		if _, err := command(t, v.session(), 0, 0x48, 0x02); !refusedWith(err, 0x05, 0x2C, 0x00) {
-			t.Errorf("SANITIZE: %v, want 05/2C/00", err)
-		}
 		v.refused("volume snapshot create VOL --name one", "snapshot snapped@one already exists")
 		v.refused("volume snapshot create VOL,nothing --name x", `there is no volume "nothing"`)
 		v.refused("volume snapshot delete VOL@nothing", "there is no snapshot snapped@nothing")

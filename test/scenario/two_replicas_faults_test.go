@@ -521,3 +521,10 @@ func TestTwoReplicasRebuildWithDamage(t *testing.T) {
 		}
 	})
 }
+
+// setSyncDelay slows all disks.
+func (r *rack) setSyncDelay(d time.Duration) {
+	for _, s := range r.Chunkservers {
+		s.Disk.SetSyncDelay(d)
+	}
+}

@@ -632,12 +632,12 @@ type DiskUse struct {
 	Chunkserver uint64 `protobuf:"varint,1,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	// state is the first of these that applies:
 	//
-	//	removed       the cluster has removed the chunkserver
-	//	unregistered  the cluster does not know it
-	//	removing      it may stop for good
-	//	elsewhere     another machine runs it with a working disk, or has recently reported that it sees the disk
-	//	undecided     the metaserver, or the caller's reports of the disk, are too new to rule that out
-	//	available     the caller may use the disk
+	//   removed       the cluster has removed the chunkserver
+	//   unregistered  the cluster does not know it
+	//   removing      it may stop for good
+	//   elsewhere     another machine runs it with a working disk, or has recently reported that it sees the disk
+	//   undecided     the metaserver, or the caller's reports of the disk, are too new to rule that out
+	//   available     the caller may use the disk
 	State string `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
 	// machine is the name of the machine of the chunkserver's location or, in the state elsewhere, of that other machine.
 	Machine string `protobuf:"bytes,3,opt,name=machine,proto3" json:"machine,omitempty"`

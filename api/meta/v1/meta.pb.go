@@ -448,7 +448,7 @@ type Volume struct {
 	Attachments []*Attachment `protobuf:"bytes,17,rep,name=attachments,proto3" json:"attachments,omitempty"`
 	// pending_gateways is set in the response to a change, as in Target.
 	PendingGateways []string `protobuf:"bytes,18,rep,name=pending_gateways,json=pendingGateways,proto3" json:"pending_gateways,omitempty"`
-	// sanitize is the SANITIZE that is in progress or has failed.
+	// sanitize is set if the volume has to be accepted because of an unfinished SANITIZE.
 	Sanitize *Sanitize `protobuf:"bytes,19,opt,name=sanitize,proto3" json:"sanitize,omitempty"`
 	// snapshots is the number of snapshots. snapshot_bytes is the space that only they use, in one replica, in addition
 	// to allocated.

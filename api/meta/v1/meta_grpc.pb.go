@@ -212,7 +212,7 @@ type AdminClient interface {
 	LabelVolume(ctx context.Context, in *LabelVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// AcceptVolume confirms a volume after a salvage or a metadata restore, so that hosts can use it. Each call clears one
 	// blocker, in this order: a salvage, reservations that the restore may have set back, a reconciliation that cannot
-	// finish, an import with an unknown outcome. Other volumes are left unchanged.
+	// finish, an import with an unknown outcome, an unfinished SANITIZE. Other volumes are left unchanged.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if one of its copysets is still being salvaged,
 	// if it was deleted after the backup, or if its reconciliation has not failed.
@@ -233,7 +233,7 @@ type AdminClient interface {
 	// Errors: INVALID_ARGUMENT if the name is invalid, or if the list of volumes is empty or has duplicates. NOT_FOUND if
 	// a volume does not exist. ALREADY_EXISTS if a volume has a snapshot with that name. RESOURCE_EXHAUSTED for more than
 	// 64 volumes, at the limit of snapshots, or if a disk is nearly full. FAILED_PRECONDITION if a copyset is unavailable
-	// or too slow, if a volume is being sanitized, cloned, rolled back, imported or reconciled, or if the feature level
+	// or too slow, if a volume is being cloned, rolled back, imported or reconciled, or if the feature level
 	// cannot be raised yet.
 	CreateSnapshot(ctx context.Context, in *CreateSnapshotRequest, opts ...grpc.CallOption) (*CreateSnapshotReply, error)
 	// ListSnapshots lists the snapshots of one volume, with their space usage, or those of all volumes.
@@ -1879,7 +1879,7 @@ type AdminServer interface {
 	LabelVolume(context.Context, *LabelVolumeRequest) (*Volume, error)
 	// AcceptVolume confirms a volume after a salvage or a metadata restore, so that hosts can use it. Each call clears one
 	// blocker, in this order: a salvage, reservations that the restore may have set back, a reconciliation that cannot
-	// finish, an import with an unknown outcome. Other volumes are left unchanged.
+	// finish, an import with an unknown outcome, an unfinished SANITIZE. Other volumes are left unchanged.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if one of its copysets is still being salvaged,
 	// if it was deleted after the backup, or if its reconciliation has not failed.
@@ -1900,7 +1900,7 @@ type AdminServer interface {
 	// Errors: INVALID_ARGUMENT if the name is invalid, or if the list of volumes is empty or has duplicates. NOT_FOUND if
 	// a volume does not exist. ALREADY_EXISTS if a volume has a snapshot with that name. RESOURCE_EXHAUSTED for more than
 	// 64 volumes, at the limit of snapshots, or if a disk is nearly full. FAILED_PRECONDITION if a copyset is unavailable
-	// or too slow, if a volume is being sanitized, cloned, rolled back, imported or reconciled, or if the feature level
+	// or too slow, if a volume is being cloned, rolled back, imported or reconciled, or if the feature level
 	// cannot be raised yet.
 	CreateSnapshot(context.Context, *CreateSnapshotRequest) (*CreateSnapshotReply, error)
 	// ListSnapshots lists the snapshots of one volume, with their space usage, or those of all volumes.

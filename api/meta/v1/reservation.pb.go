@@ -168,10 +168,9 @@ type VolumeReservations struct {
 	LegacySince uint64              `protobuf:"varint,11,opt,name=legacy_since,json=legacySince,proto3" json:"legacy_since,omitempty"`
 	Events      []*ReservationEvent `protobuf:"bytes,12,rep,name=events,proto3" json:"events,omitempty"`
 	// settings and saved_settings are the current and saved bits of the Control mode page: 1 D_SENSE, 2 SWP.
-	Settings      uint32 `protobuf:"varint,13,opt,name=settings,proto3" json:"settings,omitempty"`
-	SavedSettings uint32 `protobuf:"varint,14,opt,name=saved_settings,json=savedSettings,proto3" json:"saved_settings,omitempty"`
-	// sanitize is the SANITIZE that is in progress or has failed.
-	Sanitize *Sanitize `protobuf:"bytes,15,opt,name=sanitize,proto3" json:"sanitize,omitempty"`
+	Settings      uint32    `protobuf:"varint,13,opt,name=settings,proto3" json:"settings,omitempty"`
+	SavedSettings uint32    `protobuf:"varint,14,opt,name=saved_settings,json=savedSettings,proto3" json:"saved_settings,omitempty"`
+	Sanitize      *Sanitize `protobuf:"bytes,15,opt,name=sanitize,proto3" json:"sanitize,omitempty"`
 	// rights_generation is the last access generation that resulted from a change of mappings or access lists. A gateway
 	// may use access_generation only if its exports are at least that recent.
 	RightsGeneration uint64 `protobuf:"varint,16,opt,name=rights_generation,json=rightsGeneration,proto3" json:"rights_generation,omitempty"`
@@ -331,31 +330,16 @@ func (x *VolumeReservations) GetOtherRegistrations() []*Registration {
 	return nil
 }
 
-// Sanitize is a SANITIZE of a volume. Package storage/reservation describes the fields.
+// Sanitize is a SANITIZE that release 0.6.0 or an earlier one has begun and not finished. Hosts cannot use the volume
+// until AcceptVolume.
 type Sanitize struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// id is the version of the volume's reservations with which the SANITIZE began.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// passes is how many times the volume is overwritten. With 0 it is unmapped instead.
-	Passes uint32 `protobuf:"varint,2,opt,name=passes,proto3" json:"passes,omitempty"`
-	// pattern is the data with which each logical block is filled.
-	Pattern []byte `protobuf:"bytes,3,opt,name=pattern,proto3" json:"pattern,omitempty"`
-	// invert means that the pattern is inverted on every second pass.
-	Invert bool `protobuf:"varint,4,opt,name=invert,proto3" json:"invert,omitempty"`
 	// size is the size of the volume, in bytes.
 	Size uint64 `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`
-	// exit allows EXIT FAILURE MODE after a failure (the AUSE bit).
-	Exit bool `protobuf:"varint,6,opt,name=exit,proto3" json:"exit,omitempty"`
-	// done is the progress in bytes, summed over all passes.
-	Done uint64 `protobuf:"varint,7,opt,name=done,proto3" json:"done,omitempty"`
-	// failed means that the SANITIZE has failed and is no longer running.
-	Failed bool `protobuf:"varint,8,opt,name=failed,proto3" json:"failed,omitempty"`
-	// claim starts at 1, and increases each time a gateway takes over the SANITIZE.
-	Claim uint64 `protobuf:"varint,9,opt,name=claim,proto3" json:"claim,omitempty"`
-	// port is the relative target port identifier of the gateway that runs it.
-	Port uint32 `protobuf:"varint,10,opt,name=port,proto3" json:"port,omitempty"`
-	// beat counts the progress reports.
-	Beat          uint64 `protobuf:"varint,11,opt,name=beat,proto3" json:"beat,omitempty"`
+	// failed means that the SANITIZE is no longer running.
+	Failed        bool `protobuf:"varint,8,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -397,44 +381,9 @@ func (x *Sanitize) GetId() uint64 {
 	return 0
 }
 
-func (x *Sanitize) GetPasses() uint32 {
-	if x != nil {
-		return x.Passes
-	}
-	return 0
-}
-
-func (x *Sanitize) GetPattern() []byte {
-	if x != nil {
-		return x.Pattern
-	}
-	return nil
-}
-
-func (x *Sanitize) GetInvert() bool {
-	if x != nil {
-		return x.Invert
-	}
-	return false
-}
-
 func (x *Sanitize) GetSize() uint64 {
 	if x != nil {
 		return x.Size
-	}
-	return 0
-}
-
-func (x *Sanitize) GetExit() bool {
-	if x != nil {
-		return x.Exit
-	}
-	return false
-}
-
-func (x *Sanitize) GetDone() uint64 {
-	if x != nil {
-		return x.Done
 	}
 	return 0
 }
@@ -444,27 +393,6 @@ func (x *Sanitize) GetFailed() bool {
 		return x.Failed
 	}
 	return false
-}
-
-func (x *Sanitize) GetClaim() uint64 {
-	if x != nil {
-		return x.Claim
-	}
-	return 0
-}
-
-func (x *Sanitize) GetPort() uint32 {
-	if x != nil {
-		return x.Port
-	}
-	return 0
-}
-
-func (x *Sanitize) GetBeat() uint64 {
-	if x != nil {
-		return x.Beat
-	}
-	return 0
 }
 
 // ReservationEvent lists the nexuses that have to be notified of a change.
@@ -568,8 +496,8 @@ type ReserveRequest struct {
 	Volume  uint64                 `protobuf:"varint,2,opt,name=volume,proto3" json:"volume,omitempty"`
 	Nexus   *Nexus                 `protobuf:"bytes,3,opt,name=nexus,proto3" json:"nexus,omitempty"`
 	// action is a service action of PERSISTENT RESERVE OUT, or 64 RESERVE, 65 RELEASE, 66 nexus lost, 67 reset, 68 MODE
-	// SELECT, 69 to 72 begin, exit, report and claim of SANITIZE, or 73 to withdraw the request with this id. Once a
-	// withdrawal is acknowledged, the request has either taken effect or never will.
+	// SELECT, or 73 to withdraw the request with this id. Once a withdrawal is acknowledged, the request has either
+	// taken effect or never will.
 	Action      uint32   `protobuf:"varint,4,opt,name=action,proto3" json:"action,omitempty"`
 	Scope       uint32   `protobuf:"varint,5,opt,name=scope,proto3" json:"scope,omitempty"`
 	Type        uint32   `protobuf:"varint,6,opt,name=type,proto3" json:"type,omitempty"`
@@ -585,9 +513,8 @@ type ReserveRequest struct {
 	// request is a 16-byte id that makes retries of the call idempotent.
 	Request []byte `protobuf:"bytes,16,opt,name=request,proto3" json:"request,omitempty"`
 	// settings and save are for MODE SELECT.
-	Settings uint32    `protobuf:"varint,17,opt,name=settings,proto3" json:"settings,omitempty"`
-	Save     bool      `protobuf:"varint,18,opt,name=save,proto3" json:"save,omitempty"`
-	Sanitize *Sanitize `protobuf:"bytes,19,opt,name=sanitize,proto3" json:"sanitize,omitempty"`
+	Settings uint32 `protobuf:"varint,17,opt,name=settings,proto3" json:"settings,omitempty"`
+	Save     bool   `protobuf:"varint,18,opt,name=save,proto3" json:"save,omitempty"`
 	// binding is as in AttachRequest.
 	Binding       uint64 `protobuf:"varint,330,opt,name=binding,proto3" json:"binding,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -750,13 +677,6 @@ func (x *ReserveRequest) GetSave() bool {
 	return false
 }
 
-func (x *ReserveRequest) GetSanitize() *Sanitize {
-	if x != nil {
-		return x.Sanitize
-	}
-	return nil
-}
-
 func (x *ReserveRequest) GetBinding() uint64 {
 	if x != nil {
 		return x.Binding
@@ -767,7 +687,7 @@ func (x *ReserveRequest) GetBinding() uint64 {
 type ReserveReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// status is 0 GOOD, 1 RESERVATION CONFLICT, 2 invalid field in the CDB, 3 invalid field in the parameter list, 4
-	// invalid release, 5 no resources, 6 a SANITIZE is in progress, 7 the volume has snapshots and cannot be sanitized.
+	// invalid release, 5 no resources.
 	Status        uint32              `protobuf:"varint,1,opt,name=status,proto3" json:"status,omitempty"`
 	Reservations  *VolumeReservations `protobuf:"bytes,2,opt,name=reservations,proto3" json:"reservations,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1154,20 +1074,11 @@ const file_api_meta_v1_reservation_proto_rawDesc = "" +
 	"\x0esaved_settings\x18\x0e \x01(\rR\rsavedSettings\x124\n" +
 	"\bsanitize\x18\x0f \x01(\v2\x18.ashlar.meta.v1.SanitizeR\bsanitize\x12+\n" +
 	"\x11rights_generation\x18\x10 \x01(\x04R\x10rightsGeneration\x12M\n" +
-	"\x13other_registrations\x18\x11 \x03(\v2\x1c.ashlar.meta.v1.RegistrationR\x12otherRegistrations\"\xf6\x01\n" +
+	"\x13other_registrations\x18\x11 \x03(\v2\x1c.ashlar.meta.v1.RegistrationR\x12otherRegistrations\"^\n" +
 	"\bSanitize\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
-	"\x06passes\x18\x02 \x01(\rR\x06passes\x12\x18\n" +
-	"\apattern\x18\x03 \x01(\fR\apattern\x12\x16\n" +
-	"\x06invert\x18\x04 \x01(\bR\x06invert\x12\x12\n" +
-	"\x04size\x18\x05 \x01(\x04R\x04size\x12\x12\n" +
-	"\x04exit\x18\x06 \x01(\bR\x04exit\x12\x12\n" +
-	"\x04done\x18\a \x01(\x04R\x04done\x12\x16\n" +
-	"\x06failed\x18\b \x01(\bR\x06failed\x12\x14\n" +
-	"\x05claim\x18\t \x01(\x04R\x05claim\x12\x12\n" +
-	"\x04port\x18\n" +
-	" \x01(\rR\x04port\x12\x12\n" +
-	"\x04beat\x18\v \x01(\x04R\x04beat\"\xf7\x01\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
+	"\x04size\x18\x05 \x01(\x04R\x04size\x12\x16\n" +
+	"\x06failed\x18\b \x01(\bR\x06failedJ\x04\b\x02\x10\x05J\x04\b\x06\x10\aJ\x04\b\a\x10\bJ\x04\b\t\x10\f\"\xf7\x01\n" +
 	"\x10ReservationEvent\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1c\n" +
 	"\tattention\x18\x02 \x01(\rR\tattention\x12\x14\n" +
@@ -1176,7 +1087,7 @@ const file_api_meta_v1_reservation_proto_rawDesc = "" +
 	"\teverybody\x18\x05 \x01(\bR\teverybody\x12\x1f\n" +
 	"\vexcept_port\x18\x06 \x01(\rR\n" +
 	"exceptPort\x12%\n" +
-	"\x02by\x18\a \x01(\v2\x15.ashlar.meta.v1.NexusR\x02by\"\xf4\x04\n" +
+	"\x02by\x18\a \x01(\v2\x15.ashlar.meta.v1.NexusR\x02by\"\xc4\x04\n" +
 	"\x0eReserveRequest\x12\x18\n" +
 	"\agateway\x18\x01 \x01(\x04R\agateway\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12+\n" +
@@ -1201,9 +1112,8 @@ const file_api_meta_v1_reservation_proto_rawDesc = "" +
 	"\x05since\x18\x0f \x01(\x04R\x05since\x12\x18\n" +
 	"\arequest\x18\x10 \x01(\fR\arequest\x12\x1a\n" +
 	"\bsettings\x18\x11 \x01(\rR\bsettings\x12\x12\n" +
-	"\x04save\x18\x12 \x01(\bR\x04save\x124\n" +
-	"\bsanitize\x18\x13 \x01(\v2\x18.ashlar.meta.v1.SanitizeR\bsanitize\x12\x19\n" +
-	"\abinding\x18\xca\x02 \x01(\x04R\abinding\"n\n" +
+	"\x04save\x18\x12 \x01(\bR\x04save\x12\x19\n" +
+	"\abinding\x18\xca\x02 \x01(\x04R\abindingJ\x04\b\x13\x10\x14\"n\n" +
 	"\fReserveReply\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x12F\n" +
 	"\freservations\x18\x02 \x01(\v2\".ashlar.meta.v1.VolumeReservationsR\freservations\"\xaa\x01\n" +
@@ -1267,13 +1177,12 @@ var file_api_meta_v1_reservation_proto_depIdxs = []int32{
 	0,  // 9: ashlar.meta.v1.ReserveRequest.nexus:type_name -> ashlar.meta.v1.Nexus
 	0,  // 10: ashlar.meta.v1.ReserveRequest.initiators:type_name -> ashlar.meta.v1.Nexus
 	0,  // 11: ashlar.meta.v1.ReserveRequest.destination:type_name -> ashlar.meta.v1.Nexus
-	3,  // 12: ashlar.meta.v1.ReserveRequest.sanitize:type_name -> ashlar.meta.v1.Sanitize
-	2,  // 13: ashlar.meta.v1.ReserveReply.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	2,  // 12: ashlar.meta.v1.ReserveReply.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_reservation_proto_init() }

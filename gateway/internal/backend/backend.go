@@ -73,14 +73,8 @@ var (
 	// ErrGone: the volume was deleted. ILLEGAL REQUEST, LOGICAL UNIT NOT SUPPORTED (05/25/00).
 	ErrGone = errors.New("scsi: volume is gone")
 
-	// ErrSanitizing: the volume is being sanitized. NOT READY, SANITIZE IN PROGRESS (02/04/1B).
-	ErrSanitizing = errors.New("scsi: volume is being sanitized")
-
-	// ErrSanitizeInterrupted: the SANITIZE may be incomplete. MEDIUM ERROR, SANITIZE COMMAND FAILED (03/31/03).
-	ErrSanitizeInterrupted = errors.New("scsi: a metadata restore has interrupted the SANITIZE")
-
-	// ErrSnapshots: a SANITIZE would leave old data in snapshots. ILLEGAL REQUEST, COMMAND SEQUENCE ERROR (05/2C/00).
-	ErrSnapshots = errors.New("scsi: volume has snapshots")
+	// ErrSanitize: an earlier release has left a SANITIZE unfinished. MEDIUM ERROR, SANITIZE COMMAND FAILED (03/31/03).
+	ErrSanitize = errors.New("scsi: a SANITIZE of the volume is unfinished")
 
 	// ErrRollback: the volume is being rolled back, or was since a copy began. NOT READY, BECOMING READY (02/04/01).
 	ErrRollback = errors.New("scsi: volume is being rolled back")

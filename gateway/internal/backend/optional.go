@@ -3,7 +3,6 @@ package backend
 import (
 	"context"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
 	"github.com/ashlar-storage/ashlar/gateway/internal/throttle"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
@@ -36,21 +35,6 @@ type Limited interface {
 // Fence can take effect. done is called once, on any goroutine, possibly before Fence returns. Fence does not block. A
 // Backend that is not a Fencer has no writes that outlive their context.
 type Fencer interface{ Fence(done func()) }
-
-// Sanitizer is a Backend that can erase its whole volume. The operation belongs to the volume: it continues regardless
-// of the command that started it, the session, and other backends of the volume.
-type Sanitizer interface {
-	// Sanitizing returns the state of the volume. Every command calls it, so it must not block.
-	Sanitizing() sanitize.Status
-
-	// Sanitize starts the operation o on the size bytes of the volume. done is closed when it has ended, and first
-	// yields ErrSanitizeInterrupted if Sanitizing cannot tell how. ErrSanitizing means that an earlier operation is still
-	// running. ctx is the command's, and limits only the preparation.
-	Sanitize(ctx context.Context, by reservation.Nexus, o sanitize.Order, size int64) (done <-chan error, err error)
-
-	// ExitSanitize makes the volume usable again after Sanitizing reported a failure.
-	ExitSanitize(ctx context.Context, by reservation.Nexus) error
-}
 
 // Reserver is a Backend whose logical unit can be reserved. The reservations belong to the logical unit, across all
 // processes that serve it. Reserve and Reservations pass new reservations to lu.Unit.SetReservations before they

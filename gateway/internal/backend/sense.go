@@ -12,10 +12,8 @@ var codes = []struct {
 	err  error
 	code sense.Code
 }{
-	{ErrSanitizing, sense.SanitizeInProgress},
-	{ErrSanitizeInterrupted, sense.SanitizeFailed},
+	{ErrSanitize, sense.SanitizeFailed},
 	{ErrRollback, sense.BecomingReady},
-	{ErrSnapshots, sense.CommandSequenceError},
 	{ErrStaleEpoch, sense.CommandsClearedByServer},
 	{ErrNoSpace, sense.SpaceAllocationFailed},
 	{ErrAccessRevoked, sense.AccessDenied},

@@ -72,7 +72,7 @@ const opWriteSame10, opUnmap, opWriteSame16 = 0x41, 0x42, 0x93
 // Amplifies reports whether a command may access much more data than it transfers, and so may take long.
 func Amplifies(cdb []byte) bool {
 	switch cdb[0] {
-	case opWriteSame10, opWriteSame16, opUnmap, opCopyOut, opSanitize, 0x2F, 0xAF, 0x8F: // ... and VERIFY
+	case opWriteSame10, opWriteSame16, opUnmap, opCopyOut, 0x2F, 0xAF, 0x8F: // ... and VERIFY
 		return true
 	}
 	return false

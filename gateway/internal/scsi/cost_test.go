@@ -105,7 +105,7 @@ func TestEveryAccessWaits(t *testing.T) {
 	r := disk512(t)
 	r.limit()
 	for _, op := range allOperations.all {
-		exempt := op.traits&reserves != 0 || slices.Contains([]byte{0x89, opSanitize, 0x4D, 0x5E}, op.opcode())
+		exempt := op.traits&reserves != 0 || slices.Contains([]byte{0x89, 0x4D, 0x5E}, op.opcode())
 		if waits := r.charge(op.usage, nil) != Counts; waits != (op.traits&blocking != 0 && !exempt) {
 			t.Errorf("%s: waits is %v", op.name, waits)
 		}

@@ -39,7 +39,7 @@
 // A command passes these checks, in order:
 //
 //   - The logical unit is present and the operation code is known.
-//   - No unit attention is pending and no SANITIZE is running.
+//   - No unit attention is pending and no SANITIZE is unfinished.
 //   - The CDB is long enough, and its NACA and reserved bits are zero.
 //   - The logical unit is not write-protected.
 //
@@ -56,5 +56,5 @@
 //	lu                   the logical unit, with the state that all its nexuses share
 //	thirdparty           copies between logical units
 //	sam, sense           LUNs, status codes, task management functions; sense data
-//	vpd, mode, sanitize  parameter data that other packages need too
+//	vpd, mode            parameter data that other packages need too
 package scsi

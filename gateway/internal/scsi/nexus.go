@@ -80,8 +80,6 @@ type attachment struct {
 	blockDevice
 	readOnly bool
 	groups   []PortGroup
-	// sanitizer is the Backend, nil if the Backend is no Sanitizer.
-	sanitizer backend.Sanitizer
 	// flow is the nexus' queue at the limit of the volume, nil if the Backend cannot have one.
 	flow *throttle.Flow
 }
@@ -221,7 +219,6 @@ func (n *Nexus) build(mappings []Mapping, old *view) *view {
 
 		a := &attachment{blockDevice: blockDevice{unit: m.Unit, backend: m.Backend}, readOnly: m.ReadOnly, groups: m.Groups}
 		a.nonBlocking, _ = m.Backend.(backend.NonBlocking)
-		a.sanitizer, _ = m.Backend.(backend.Sanitizer)
 		if len(a.groups) == 0 {
 			port := n.config.TargetPort
 			a.groups = []PortGroup{{Tag: port.Group, Port: port.RelativeID, State: ActiveOptimized}}

@@ -38,7 +38,7 @@ const (
 	dataIn                         // may send data to the initiator
 	dataOut                        // may take data from the initiator
 	copies                         // may change other logical units, and checks their protection by itself
-	whileErased                    // runs while the volume is sanitized (SBC-4 4.11) or rolled back
+	whileErased                    // runs during a rollback, and after an unfinished SANITIZE (SBC-4 4.11)
 	reserves                       // may change the reservations or data stored with them
 	ignoreUA                       // runs with a unit attention pending, which it neither reports nor clears (SAM-5 5.14)
 	repeatable                     // see Class.Repeatable
@@ -159,7 +159,7 @@ func (a *attachment) admit(c *Command) *operation {
 	return op
 }
 
-// ready checks a command against rollbacks and the state of a SANITIZE, and ends c if it cannot run.
+// ready checks a command against rollbacks and an unfinished SANITIZE, and ends c if it cannot run.
 func (a *attachment) ready(c *Command, op *operation) bool {
 	if op.traits&(whileErased|ignoreUA) != 0 {
 		return true
@@ -169,7 +169,11 @@ func (a *attachment) ready(c *Command, op *operation) bool {
 		c.fail(sense.Data{Code: code})
 		return false
 	}
-	return a.sanitized(c, op)
+	if code := a.unfinishedSanitize(); code != sense.NoSense {
+		c.fail(sense.Data{Code: code})
+		return false
+	}
+	return true
 }
 
 // writable reports whether the volume may be written, and ends c if not.

@@ -4,7 +4,6 @@ package scsi
 const (
 	opRequestSense = 0x03
 	opInquiry      = 0x12
-	opSanitize     = 0x48
 	opReportLUNs   = 0xA0
 )
 
@@ -12,8 +11,6 @@ const (
 const (
 	timeoutShort = 10 // served from memory
 	timeoutStore = 60 // waits for the replicas
-
-	timeoutSanitize = 24 * 60 * 60 // covers the whole volume
 )
 
 // Bits of CDB byte 1 that are ignored; see operation.ignored.
@@ -57,9 +54,6 @@ var allOperations = newOperationList([]operation{
 	{"READ DEFECT DATA(10)", []byte{0x37, 0, 0x1F, 0, 0, 0, 0, 0xFF, 0xFF, 0}, false, oldLUN, dataIn, timeoutShort, readDefectData10},
 	{"WRITE SAME(10)", usage10(0x41, 0x08, lba, 0x3F, len2), false, 0, blocking | writes | dataOut, timeoutStore, writeSame10},
 	{"UNMAP", usage10(0x42, 0, 0, 0x3F, len2), false, 0, blocking | writes | dataOut, timeoutStore, unmap},
-	{"SANITIZE, OVERWRITE", []byte{0x48, 0xA1, 0, 0, 0, 0, 0, 0xFF, 0xFF, 0}, true, 0, blocking | writes | dataOut, timeoutSanitize, sanitizeOverwrite},
-	{"SANITIZE, BLOCK ERASE", []byte{0x48, 0xA2, 0, 0, 0, 0, 0, 0, 0, 0}, true, 0, blocking | writes, timeoutSanitize, sanitizeBlockErase},
-	{"SANITIZE, EXIT FAILURE MODE", []byte{0x48, 0x1F, 0, 0, 0, 0, 0, 0, 0, 0}, true, 0xA0, blocking | writes, timeoutShort, sanitizeExitFailure},
 	{"LOG SENSE", []byte{0x4D, 0, 0xFF, 0xFF, 0, 0xFF, 0xFF, 0xFF, 0xFF, 0}, false, oldLUN, blocking | dataIn | whileErased, timeoutShort, logSense},
 	{"MODE SELECT(10)", usage10(0x55, 0x11, 0, 0, len2), false, oldLUN, blocking | reserves | dataOut, timeoutStore, modeSelect10},
 	{"MODE SENSE(10)", []byte{0x5A, 0x18, 0xFF, 0xFF, 0, 0, 0, 0xFF, 0xFF, 0}, false, oldLUN, dataIn, timeoutShort, modeSense10},

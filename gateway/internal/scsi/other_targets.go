@@ -48,7 +48,6 @@ func (o *OtherUnit) copyUnit() *thirdparty.Unit {
 		readOnly:    o.ReadOnly,
 		flow:        o.Flow,
 	}
-	a.sanitizer, _ = o.Backend.(backend.Sanitizer)
 	current := func() *attachment {
 		if o.Present() {
 			return a

@@ -3,23 +3,20 @@ package scsi
 import (
 	"context"
 
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 )
 
 // requestSense is REQUEST SENSE (SPC-4 6.39). Each CHECK CONDITION carries its own sense data, so this command reports
-// the first of: the oldest unit attention, which it clears; the progress of a SANITIZE; NOT READY during a rollback; NO
+// the first of: the oldest unit attention, which it clears; an unfinished SANITIZE; NOT READY during a rollback; NO
 // SENSE. DESC selects the descriptor format.
 func requestSense(_ context.Context, a *attachment, c *Command) {
 	if code, ok := a.Attentions.Take(); ok {
 		c.replySense(sense.Data{Code: code})
 		return
 	}
-	if a.sanitizer != nil {
-		if s := a.sanitizer.Sanitizing(); s.State != sanitize.Idle {
-			c.replySense(sanitizeSense(s))
-			return
-		}
+	if code := a.unfinishedSanitize(); code != sense.NoSense {
+		c.replySense(sense.Data{Code: code})
+		return
 	}
 	c.replySense(sense.Data{Code: a.unit.CheckContent(a.unit.Content())})
 }

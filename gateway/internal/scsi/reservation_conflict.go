@@ -28,8 +28,6 @@ func reservationClass(cdb []byte, writes bool) reservation.Class {
 		return reservation.Write
 	case 0x07, 0x15, 0x1D, 0x35, 0x55, 0x91: // REASSIGN BLOCKS, MODE SELECT, SEND DIAGNOSTIC, SYNCHRONIZE CACHE
 		return reservation.Write
-	case 0x48: // SANITIZE
-		return reservation.Write
 	case 0x83: // EXTENDED COPY and WRITE USING TOKEN write; POPULATE TOKEN reads
 		if action == 0x10 {
 			return reservation.Read

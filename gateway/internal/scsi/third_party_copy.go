@@ -7,7 +7,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/thirdparty"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -64,8 +63,8 @@ func (m copyBackend) checked(ctx context.Context, class reservation.Class, acces
 	reserver, _ := m.a.backend.(backend.Reserver)
 	for asked := false; ; {
 		seen, ok := m.a.allows(class)
-		if s := m.a.sanitizer; s != nil && s.Sanitizing().State != sanitize.Idle {
-			return backend.ErrSanitizing
+		if m.a.unfinishedSanitize() != sense.NoSense {
+			return backend.ErrSanitize
 		}
 		if m.a.unit.CheckContent(m.content) != sense.NoSense {
 			return backend.ErrRollback

@@ -14,7 +14,6 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/thirdparty"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
@@ -720,30 +719,6 @@ func TestExtendedCopyReserved(t *testing.T) {
 	wantSense(t, r.copied(there), 0x0A0D01) // not reserved, but bound to generation 8, which this backend rejects
 }
 
-// erased is a Backend on which a SANITIZE starts right after Sanitizing has been called asks times.
-type erased struct {
-	*barred
-	asks  int
-	begin func()
-}
-
-func (e *erased) Sanitizing() sanitize.Status {
-	if e.asks == 0 {
-		return sanitize.Status{State: sanitize.Running}
-	}
-	e.asks--
-	if e.asks == 0 {
-		e.begin()
-	}
-	return sanitize.Status{}
-}
-
-func (*erased) ExitSanitize(context.Context, reservation.Nexus) error { return nil }
-
-func (*erased) Sanitize(context.Context, reservation.Nexus, sanitize.Order, int64) (<-chan error, error) {
-	return nil, backend.ErrSanitizing
-}
-
 // A copy ends if SWP is set or a SANITIZE starts on its destination between two writes.
 func TestThirdPartyCopyStops(t *testing.T) {
 	for _, c := range []struct {
@@ -755,7 +730,7 @@ func TestThirdPartyCopyStops(t *testing.T) {
 		{"EXTENDED COPY, SWP", false, false, 0x0A2702},
 		{"WRITE USING TOKEN, SWP", true, false, sense.SoftwareWriteProtected},
 		{"EXTENDED COPY, SANITIZE", false, true, 0x0A0D01},
-		{"WRITE USING TOKEN, SANITIZE", true, true, sense.SanitizeInProgress},
+		{"WRITE USING TOKEN, SANITIZE", true, true, sense.SanitizeFailed},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			r := newCopyRig(t, 512, 512)
@@ -763,30 +738,23 @@ func TestThirdPartyCopyStops(t *testing.T) {
 			var next reservation.State
 			next.Version = 200
 			turn := func() { r.other.SetReservations(&backend.Reservations{Access: 8, State: &next}) }
-			e := &erased{barred: b, asks: 1, begin: turn}
-			r.remap(true, func(m *Mapping) {
-				m.Backend = b
-				if c.sanitize {
-					m.Backend = e
-				}
-			})
+			r.remap(true, func(m *Mapping) { m.Backend = b })
 			r.other.SetReservations(&backend.Reservations{Access: 7, State: &reservation.State{Version: 100}})
 			copy(r.mem.data, pattern(4096, 1))
 			r.mem.allocated[0] = true
 			r.run("00 00 00 00 00 00")
 			token := r.populate(1, thirdparty.Range{LBA: 0, Blocks: 8})
-			if !c.sanitize {
+			if c.sanitize {
+				next.Sanitize = &reservation.Sanitize{Size: 512}
+			} else {
 				next.Modes.Now = reservation.WriteProtect
 			}
 			r.otherMem.gate = func(context.Context) error { // as the copysets respond after a change through another gateway
-				if !c.sanitize {
-					turn()
-				}
+				turn()
 				return backend.ErrAccessChanged
 			}
 			var got *Command
 			if c.token {
-				e.asks += 2 // the command checks on admission and again when it starts
 				got = use(t, r.nexus, 1, 0, 0, token, thirdparty.Range{LBA: 0, Blocks: 8})
 			} else {
 				got = r.copied(r.list(1, blocksSegment(0, 1, 8, 0, 0)))

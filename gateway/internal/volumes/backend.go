@@ -24,10 +24,9 @@ import (
 type volumeBackend struct {
 	owner *backends
 	backendKey
-	// sanitize, meter and limiter are shared by all backends of the volume.
-	sanitize *sanitizeState
-	meter    *qos.Meter
-	limiter  *throttle.Limiter
+	// meter and limiter are shared by all backends of the volume.
+	meter   *qos.Meter
+	limiter *throttle.Limiter
 
 	// uses is the reference count. While it is 0 and the backend is cached, place is its element in backends.unused.
 	// Both are guarded by owner.mu.

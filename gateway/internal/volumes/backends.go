@@ -49,8 +49,6 @@ type backends struct {
 	newProof func() volume.Proof
 	// hangProof is the liveness check for commands that need no epoch.
 	hangProof hangProof
-	// sanitizer runs the SANITIZE commands.
-	sanitizer *sanitizer
 	fences    fences
 	// Meters count host I/O.
 	Meters qos.Meters
@@ -82,13 +80,12 @@ type State struct {
 
 // newBackends returns an empty table. inFlight limits the bytes in flight and must be at least 1.
 func newBackends(doer volume.Doer, attacher volume.Attacher, inFlight int64) *backends {
-	bs := &backends{unusedMax: unusedMax, sanitizer: newSanitizer(), newProof: func() volume.Proof { return new(backend.Proof) }}
+	bs := &backends{unusedMax: unusedMax, newProof: func() volume.Proof { return new(backend.Proof) }}
 	bs.moves.log = zap.NewNop()
 	bs.hangProof.proof = &backend.Proof{Arrival: true}
 	bs.client = volume.New(doer, attacher, inFlight, bs.moves.note)
 	bs.client.Held = func(id layout.VolumeID, d time.Duration) { bs.Meters.Of(id).Held(d) }
 	bs.limits = newLimits(bs.client)
-	bs.sanitizer.open = bs.openForSanitize
 	bs.mu.volumes = map[layout.VolumeID]State{}
 	bs.mu.space = map[layout.VolumeID]volumeSpace{}
 	bs.mu.open = map[backendKey]*volumeBackend{}
@@ -146,7 +143,7 @@ func (bs *backends) addLocked(key backendKey, access layout.AccessGeneration, h 
 
 func (bs *backends) newBackend(key backendKey, access layout.AccessGeneration, h *volume.Handle) *volumeBackend {
 	id := key.volume
-	m := &volumeBackend{owner: bs, backendKey: key, sanitize: bs.sanitizer.of(id), meter: bs.Meters.Of(id), refreshing: make(chan struct{}, 1)}
+	m := &volumeBackend{owner: bs, backendKey: key, meter: bs.Meters.Of(id), refreshing: make(chan struct{}, 1)}
 	m.limiter = bs.limits.of(id)
 	m.mu.access, m.mu.handle = access, h
 	return m
@@ -163,17 +160,6 @@ func (bs *backends) inUse() map[layout.VolumeID]bool {
 		}
 	}
 	return out
-}
-
-// openForSanitize returns a handle for the gateways' own access to a volume, or nil if the volume is not exported.
-func (bs *backends) openForSanitize(id layout.VolumeID, access layout.AccessGeneration) *volume.Handle {
-	bs.mu.Lock()
-	defer bs.mu.Unlock()
-	v, ok := bs.mu.volumes[id]
-	if !ok {
-		return nil
-	}
-	return bs.client.Open(v.Placement, reservation.SanitizeInitiator, access, nil)
 }
 
 // Release implements target.Backends. It drops one reference. By the time the last one is dropped, the commands of all
@@ -269,9 +255,7 @@ func (bs *backends) Update(volumes map[layout.VolumeID]State, allowed func(layou
 		bs.mu.volumes[id] = v
 	}
 	if len(removed) > 0 {
-		exported := func(id layout.VolumeID) bool { _, ok := bs.mu.volumes[id]; return ok }
-		bs.sanitizer.keep(exported)
-		bs.Meters.Keep(exported)
+		bs.Meters.Keep(func(id layout.VolumeID) bool { _, ok := bs.mu.volumes[id]; return ok })
 	}
 	for key, m := range bs.mu.open {
 		switch v, updated := volumes[key.volume]; {

@@ -8,7 +8,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 	"google.golang.org/grpc"
@@ -76,15 +75,13 @@ func TestCallsNameTheBinding(t *testing.T) {
 
 		bs := testBackends(t, newFakeStore())
 		bs.reserver = r
-		bs.sanitizer.change = r.change
 		runs(t, r)
 		b := bs.open(testVolume, name)
 		_, err = b.Reserve(ctx, &reservation.Request{Nexus: nexus, Action: reservation.Register})
 		must(t, err)
 		b.Reset(&reservation.Request{Nexus: nexus, Action: reservation.UnitReset}, func() {})
-		must(t, b.ExitSanitize(ctx, nexus))
-		_, _ = b.Sanitize(ctx, nexus, sanitize.Order{}, 1<<20) // the response has no SANITIZE
-		if len(f.sent()) != 4 {
+		synctest.Wait()
+		if len(f.sent()) != 2 {
 			t.Errorf("sent: %v", f.sent())
 		}
 		for _, m := range f.sent() {

@@ -22,8 +22,6 @@ func (v *Volumes) HoldReservations() (release func()) {
 
 // Freeze returns the state for a successor. No command may be running, except canceled ones. Until thaw is called, the
 // backends send no request that the state does not cover, and their methods block.
-//
-// A running SANITIZE is not part of the state. The successor claims it again, as after a restart.
 func (v *Volumes) Freeze() (s *handoverstate.Volumes, thaw func()) {
 	s = &handoverstate.Volumes{Limits: v.limits.state(), Space: v.spaceState(), Refused: map[uint64]uint64{}}
 	s.Withdrawals, s.Queued = v.reserver.state()
@@ -119,13 +117,6 @@ func (r *Restored) Resume() {
 			h.Resume()
 		}
 		r.owner.Release(b)
-	}
-}
-
-// SetSanitizing applies the SANITIZE records of the reservations that a predecessor had.
-func (v *Volumes) SetSanitizing(all map[uint64]*backend.Reservations) {
-	for id, r := range all {
-		v.sanitizer.apply(layout.VolumeID(id), r.State)
 	}
 }
 

@@ -39,7 +39,7 @@ func TestHandoverKeepsRequests(t *testing.T) {
 		ctx, abort := context.WithCancel(t.Context())
 		defer abort()
 		go func() {
-			_, _, _ = v.reserver.change(ctx, testVolume, &reservation.Request{Nexus: sanitizeNexus, Action: reservation.Preempt})
+			_, _, _ = v.reserver.change(ctx, testVolume, &reservation.Request{Nexus: testNexus, Action: reservation.Preempt})
 		}()
 		synctest.Wait()
 		v.reserver.releaseLegacy(testVolume, &reservation.Request{Action: reservation.NexusLost, Since: 5})
@@ -48,7 +48,7 @@ func TestHandoverKeepsRequests(t *testing.T) {
 		v, meta := successor(t, v)
 		runs(t, v.reserver)
 		done := make(chan struct{})
-		v.Abort(uint64(testVolume), sanitizeNexus.Initiator, func() { close(done) })
+		v.Abort(uint64(testVolume), testNexus.Initiator, func() { close(done) })
 		select {
 		case <-done:
 			t.Fatal("the change may still be made")

@@ -6,12 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
-	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sanitize"
-	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/reservation"
 	"github.com/ashlar-storage/ashlar/storage/volume"
 )
 
@@ -173,44 +169,6 @@ func TestWakesUp(t *testing.T) {
 	must(t, moved.Write(t.Context(), make([]byte, 512), 0))
 	if last := f.last(); f.served() != 3 || last.Fence.Epoch != 1 || two.moves.total.Load() != 0 {
 		t.Errorf("%d requests, the last under %v, %d moves", f.served(), last.Fence, two.moves.total.Load())
-	}
-}
-
-// TestSanitizeIsProven: a SANITIZE starts only after a liveness check. From then on it belongs to the volume, and continues when its
-// initiator's path moves.
-func TestSanitizeIsProven(t *testing.T) {
-	f, _, one, two := twoGateways(t)
-	defer one.sanitizer.stop()
-	r := &record{store: f, state: &reservation.State{}, gateways: []*backends{one}}
-	one.sanitizer.change = r.change
-	one.sanitizer.rate = 100 << 20
-	one.sanitizer.every = time.Millisecond
-	made, _ := proofs(one)
-	m := one.open(testVolume, testHost)
-	order := sanitize.Order{Passes: 31, Block: make([]byte, 512)}
-	given, giveUp := context.WithCancel(t.Context())
-	results := make(chan error, 1)
-	go func() {
-		_, err := m.Sanitize(given, sanitizeNexus, order, 1<<20)
-		results <- err
-	}()
-	p := <-made
-	<-p.come
-	giveUp()
-	if err := <-results; !errors.Is(err, context.Canceled) || m.Sanitizing().State != sanitize.Idle || f.served() != 0 || r.sanitize() != nil {
-		t.Fatalf("given up: %v, %+v, %d requests", err, m.Sanitizing(), f.served())
-	}
-	close(p.answer)
-	done, err := m.Sanitize(t.Context(), sanitizeNexus, order, 1<<20)
-	must(t, err)
-	two.Update(testVolumes(f.access), func(layout.VolumeID, string) bool { return true })
-	must(t, stay(two))
-	awaitDone(t, done)
-	if s, bytes := m.Sanitizing(), f.writtenBy(reservation.SanitizeInitiator); s.State != sanitize.Idle || bytes != 31<<20 {
-		t.Errorf("%+v, %d bytes", s, bytes)
-	}
-	if h := f.hosts[testHost]; h.gateway != 2 || h.epoch != 2 || len(made) != 0 {
-		t.Errorf("gateway %d has the path, under epoch %d, after %d more tenancies", h.gateway, h.epoch, len(made))
 	}
 }
 

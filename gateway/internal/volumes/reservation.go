@@ -48,12 +48,10 @@ type reserver struct {
 	port func() uint16
 	// access returns the access generation under which a volume is served. fences holds the fences that a reset
 	// completes.
-	access func(layout.VolumeID) layout.AccessGeneration
-	fences *fences
-	// sanitizer is notified of a change before the logical unit is.
-	sanitizer *sanitizer
-	kick      chan struct{}
-	inflight  inflightChanges
+	access   func(layout.VolumeID) layout.AccessGeneration
+	fences   *fences
+	kick     chan struct{}
+	inflight inflightChanges
 	// applying is held for reading while a response changes a logical unit, and for writing during a handover.
 	applying sync.RWMutex
 
@@ -88,7 +86,7 @@ type queuedRequest struct {
 func newReserver(node metav1.NodeClient, gateway func() uint64, log *zap.Logger) *reserver {
 	r := &reserver{node: node, gateway: gateway, log: log, kick: make(chan struct{}, 1)}
 	r.unit = func(layout.VolumeID) *lu.Unit { return nil }
-	r.port, r.sanitizer = func() uint16 { return 0 }, newSanitizer()
+	r.port = func() uint16 { return 0 }
 	r.mu.exported = make(chan struct{})
 	r.access = func(layout.VolumeID) layout.AccessGeneration { return layout.DeletedAccess }
 	r.fences = &fences{}
@@ -324,7 +322,6 @@ func (r *reserver) read(ctx context.Context, q *metav1.ShowReservationsRequest) 
 
 // apply passes new reservations to the logical unit.
 func (r *reserver) apply(ctx context.Context, id layout.VolumeID, now *backend.Reservations) {
-	r.sanitizer.apply(id, now.State)
 	if u := r.unit(id); u != nil {
 		r.checkReset(ctx, id, u, now)
 		r.applying.RLock()

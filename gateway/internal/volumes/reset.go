@@ -143,14 +143,13 @@ func (r *reserver) checkReset(ctx context.Context, id layout.VolumeID, u *lu.Uni
 	}
 }
 
-// checkResets passes the reservations of new exports to the sanitizer and checks their new resets. The result of a
+// checkResets checks the new resets in the reservations of new exports. The result of a
 // check is valid only briefly, so each logical unit is updated immediately, without waiting for the other checks.
 func (r *reserver) checkResets(ctx context.Context, all map[uint64]*backend.Reservations) {
 	var asking errgroup.Group
 	asking.SetLimit(resetChecksMax)
 	for n, now := range all {
 		id := layout.VolumeID(n)
-		r.sanitizer.apply(id, now.State)
 		u := r.unit(id)
 		if u == nil {
 			continue

@@ -11,7 +11,6 @@ import (
 // stays while the volume is exported.
 func TestSpace(t *testing.T) {
 	bs := testBackends(t, newFakeStore())
-	defer bs.sanitizer.stop()
 	m := bs.open(testVolume, "iqn.a")
 	if used, available := m.Space(t.Context()); used >= 0 || available >= 0 {
 		t.Fatal(used, available)

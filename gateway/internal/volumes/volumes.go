@@ -2,7 +2,7 @@
 //
 //	target.Registry ──► Volumes ──► volumeBackend ──► volume.Handle ──► chunkservers
 //	                       │              │
-//	                       │              └─► reserver, sanitizer ──► metaserver
+//	                       │              └─► reserver ──► metaserver
 //	                       └◄── Update: exports
 //
 //	volumes.go backends.go              all volumes; their backends, one per initiator
@@ -11,7 +11,6 @@
 //	reservation_check.go                commands that read or repeat the reservations, also without a metaserver
 //	outdated.go                         access generations that the gateway has missed
 //	inflight.go proof.go                aborts and liveness checks of reservation changes
-//	sanitize.go sanitize_worker.go      SANITIZE
 //	space.go waits.go                   space usage; commands that make no progress
 //	limits.go                           limits and weights; shares from the metaserver
 //	handover.go handover_message.go     the state for a successor
@@ -60,10 +59,6 @@ func New(cfg Config) *Volumes {
 	v.reserver.port = port
 	v.reserver.access = v.access
 	v.reserver.fences = &v.fences
-	v.reserver.sanitizer = v.sanitizer
-	v.sanitizer.log = cfg.Log
-	v.sanitizer.change = v.reserver.change
-	v.sanitizer.port = port
 	v.moves.log = cfg.Log
 	return v
 }
@@ -72,14 +67,10 @@ func New(cfg Config) *Volumes {
 func (v *Volumes) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return v.reserver.run(ctx) })
-	group.Go(func() error { return v.sanitizer.run(ctx) })
 	group.Go(func() error { return v.client.Watch(ctx) })
 	group.Go(func() error { return v.shareLimits(ctx) })
 	return group.Wait()
 }
-
-// Stop interrupts this gateway's SANITIZE operations. Call it before closing Config.Store, and Wait after that.
-func (v *Volumes) Stop() { v.sanitizer.stop() }
 
 // Wait waits for outstanding requests to the store.
 func (v *Volumes) Wait() { v.client.Wait() }

@@ -2,12 +2,9 @@ package cli
 
 import (
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
-
-	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
 // leaves returns the verbs below a command.
@@ -39,22 +36,6 @@ func TestLeaves(t *testing.T) {
 			if got := leaf.Flags().Lookup("meta").DefValue; got != "m:1,m:2" {
 				t.Errorf("%s: --meta is %q", leaf.CommandPath(), got)
 			}
-		}
-	}
-}
-
-func TestSanitizeText(t *testing.T) {
-	for _, c := range []struct {
-		z    *metav1.Sanitize
-		want string
-	}{
-		{nil, ""},
-		{&metav1.Sanitize{Size: 1 << 30, Done: 1 << 29}, "unmaps, 50 % done"},
-		{&metav1.Sanitize{Size: 1 << 30, Passes: 2, Done: 1 << 29}, "overwrites 2 times, 25 % done"},
-		{&metav1.Sanitize{Size: 1 << 30, Passes: 1, Failed: true}, "overwrites 1 times, 0 % done, failed: "},
-	} {
-		if got := sanitizeText(c.z); !strings.HasPrefix(got, c.want) || c.want == "" && got != "" {
-			t.Errorf("%v: %q", c.z, got)
 		}
 	}
 }

@@ -77,7 +77,7 @@ func clusterTasks() *cobra.Command {
 A rebuild, a change of the replica count ("replicas"), a drain and a rebalance
 are one task each. The replicas that they are copying now follow as tasks of the
 kind "move". In a catch-up, replicas get the writes that they have missed, as
-after a reboot. Other tasks are scrubs, SANITIZE commands, clones, rollbacks,
+after a reboot. Other tasks are scrubs, clones, rollbacks,
 flattens, imports and moves of volumes ("volume-move").`
 	c.Example = "  ashlar cluster tasks"
 	return c

@@ -104,7 +104,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 		LogicalBlock: v.GetLogicalBlock(), ChunkSizeBytes: v.GetChunkSize(), StripeUnitBytes: v.GetStripeUnit(),
 		StripeCount: v.GetStripeCount(), NAA: hex.EncodeToString(v.GetNaa()), Serial: v.GetSerial(),
 		AccessGeneration: v.GetAccessGeneration(), CreatedUnixMs: v.GetCreatedUnixMs(), MappedTo: orEmpty(v.GetMappedTo()),
-		Stalled: v.GetStalled(), Sanitize: sanitizeText(v.GetSanitize()), Ranges: []rangeOut{}, Attachments: []attachmentOut{},
+		Stalled: v.GetStalled(), Sanitize: sanitizeText(v), Ranges: []rangeOut{}, Attachments: []attachmentOut{},
 		Snapshots: v.GetSnapshots(), SnapshotBytes: v.GetSnapshotBytes(), Bindings: newBindingsOut(v),
 		Base: newBaseOut(v.GetBase()), Work: newWorkOut(v.GetWork()), BeforeRollback: v.GetBeforeRollback(), Limit: newLimitOut(v.GetLimit()),
 		Reconciling: v.GetReconciling(), DataEndBytes: v.GetDataEnd(), Lost: newLostOut(v.GetLost()), Withheld: v.GetWithheld(),
@@ -139,21 +139,12 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 	return out
 }
 
-// sanitizeText describes the progress of a SANITIZE command. It returns "" if z is nil.
-func sanitizeText(z *metav1.Sanitize) string {
-	if z == nil {
+// sanitizeText describes a SANITIZE that an earlier release has left unfinished, or returns "".
+func sanitizeText(v *metav1.Volume) string {
+	if v.GetSanitize() == nil {
 		return ""
 	}
-	what := "unmaps"
-	if z.GetPasses() > 0 {
-		what = fmt.Sprintf("overwrites %d times", z.GetPasses())
-	}
-	total := max(uint64(z.GetPasses()), 1) * z.GetSize()
-	text := fmt.Sprintf("%s, %d %% done", what, uint64(float64(z.GetDone())/float64(max(total, 1))*100))
-	if z.GetFailed() {
-		return text + ", failed: no host may use the volume before another SANITIZE (sg_sanitize), or EXIT FAILURE MODE if the first one allowed it"
-	}
-	return text
+	return "unfinished, and the data is not erased. To let hosts use the volume as it is: ashlar volume accept " + v.GetName()
 }
 
 func volumeCommand() *cobra.Command {

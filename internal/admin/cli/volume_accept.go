@@ -40,7 +40,7 @@ volume by name.
 The command also finishes an import that was in progress at the time of the
 backup, and skips a comparison of the volume with its copysets that cannot
 finish. "ashlar cluster status" lists the volumes that need to be accepted, and
-why.`
+why. It also releases a volume on which release 0.6.0 has left a SANITIZE unfinished.`
 	c.Example = "  ashlar volume accept shared-1\n  ashlar volume accept db-1 db-2\n  ashlar volume accept --all"
 	c.Flags().BoolVar(&all, "all", false, "accept all volumes that a salvage has withheld")
 	return c

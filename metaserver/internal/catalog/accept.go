@@ -126,8 +126,8 @@ func (v *VolumeRecord) AwaitsAcceptance() bool {
 }
 
 // Accept makes a salvaged or restored volume available to its hosts. Each call clears one blocker, because each needs
-// its own decision: first a salvage, then ConfirmAccess, then a reconciliation that cannot finish, then an import. A
-// volume without blockers is left unchanged.
+// its own decision: first a salvage, then ConfirmAccess, then a reconciliation that cannot finish, then an import, then a
+// SANITIZE. A volume without blockers is left unchanged.
 func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, error) {
 	var rec *VolumeRecord
 	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
@@ -140,6 +140,7 @@ func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, erro
 		}
 		next := *old
 		rec = old
+		reserved := vs.cat.Reservations.of(old).State
 		switch {
 		case old.Salvage.Withheld:
 			next.Salvage.Withheld = false
@@ -153,6 +154,10 @@ func (vs *Volumes) Accept(ctx context.Context, name string) (*VolumeRecord, erro
 			next = *vs.cat.Access.nextRights(old.ID)
 			next.Clone.Work = snapshots.Work{}
 			x.Apply(vs.cat.revoker.wake)
+		case reserved.Sanitize != nil && !reserved.Sanitize.Runs():
+			vs.cat.Reservations.putFenced(x, old, reserved.WithSanitize(nil))
+			rec = old.raised()
+			return nil
 		default:
 			return nil
 		}

@@ -13,7 +13,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
 // raiseBatch is the number of changes at which a transaction takes no further volumes.
@@ -49,9 +48,6 @@ func (a *Access) right(volume layout.VolumeID, initiator string, binding uint64)
 		return accessRight{}, err
 	}
 	by := a.cat.Targets.allowed(volume, initiator, binding)
-	if initiator == reservation.SanitizeInitiator && a.cat.Reservations.sanitizes(volume) {
-		by = byName
-	}
 	if by == byNone {
 		return accessRight{}, a.denied(v, initiator, binding)
 	}

@@ -69,35 +69,34 @@ var admissionTable = map[Operation][]bool{
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   truncated
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   withheld
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   unconfirmed
-	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   sanitizing
-	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   diskFull
-	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   moving
-	OpAttach:                     {no, __, __, __, no, __, __, __, __, __, __, __, __, no, no, __, __, __},
-	OpMap:                        {__, __, __, __, no, no, __, no, __, __, __, __, __, __, __, __, __, __},
-	OpRename:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, __, __, __, __, __},
-	OpResize:                     {__, __, no, no, no, no, __, no, no, __, __, __, __, __, __, __, __, __},
-	OpAccept:                     {no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpLimitedUser:                {__, __, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpDelete:                     {__, __, __, no, __, __, __, __, no, __, no, no, __, __, __, __, __, __},
-	OpDeleteNow:                  {__, __, __, no, __, __, __, __, __, __, no, no, __, __, __, __, __, __},
-	OpUndelete:                   {no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpReconcile:                  {__, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpSnapshot:         {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, no, no, __},
-	snapshots.OpRollbackSnapshot: {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, no, __, __},
-	snapshots.OpDeleteSnapshot:   {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpSchedule:         {__, __, __, __, no, __, __, __, __, __, __, __, __, no, __, __, __, __},
-	snapshots.OpClone:            {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpRollback:         {no, __, no, __, no, no, __, no, no, __, __, __, no, __, __, __, __, __},
-	snapshots.OpFlatten:          {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, __, __, no},
-	snapshots.OpImport:           {__, __, __, __, no, __, no, __, __, __, __, __, __, __, __, __, __, __},
-	OpBackup:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, no, __, __, __, __},
-	OpReadBackup:                 {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpReceive:                    {__, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpBecomeStandby:              {no, no, no, no, no, no, __, no, no, no, __, __, no, __, __, no, __, no},
-	OpChangeStandby:              {__, no, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpMove:                       {no, no, no, __, no, no, __, no, no, no, __, __, no, no, no, no, __, __},
-	OpMoveRound:                  {__, no, no, no, __, __, __, __, no, __, __, __, __, __, __, __, __, __},
-	OpMoveSwitch:                 {__, no, no, no, __, __, __, __, no, no, no, no, __, __, __, __, __, __},
+	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   diskFull
+	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   moving
+	OpAttach:                     {no, __, __, __, no, __, __, __, __, __, __, __, __, no, no, __, __},
+	OpMap:                        {__, __, __, __, no, no, __, no, __, __, __, __, __, __, __, __, __},
+	OpRename:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, __, __, __, __},
+	OpResize:                     {__, __, no, no, no, no, __, no, no, __, __, __, __, __, __, __, __},
+	OpAccept:                     {no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpLimitedUser:                {__, __, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpDelete:                     {__, __, __, no, __, __, __, __, no, __, no, no, __, __, __, __, __},
+	OpDeleteNow:                  {__, __, __, no, __, __, __, __, __, __, no, no, __, __, __, __, __},
+	OpUndelete:                   {no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpReconcile:                  {__, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpSnapshot:         {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, no, __},
+	snapshots.OpRollbackSnapshot: {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpDeleteSnapshot:   {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpSchedule:         {__, __, __, __, no, __, __, __, __, __, __, __, __, no, __, __, __},
+	snapshots.OpClone:            {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpRollback:         {no, __, no, __, no, no, __, no, no, __, __, __, no, __, __, __, __},
+	snapshots.OpFlatten:          {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, __, no},
+	snapshots.OpImport:           {__, __, __, __, no, __, no, __, __, __, __, __, __, __, __, __, __},
+	OpBackup:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, no, __, __, __},
+	OpReadBackup:                 {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpReceive:                    {__, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpBecomeStandby:              {no, no, no, no, no, no, __, no, no, no, __, __, no, __, __, __, no},
+	OpChangeStandby:              {__, no, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpMove:                       {no, no, no, __, no, no, __, no, no, no, __, __, no, no, no, __, __},
+	OpMoveRound:                  {__, no, no, no, __, __, __, __, no, __, __, __, __, __, __, __, __},
+	OpMoveSwitch:                 {__, no, no, no, __, __, __, __, no, no, no, no, __, __, __, __, __},
 }
 
 // volumeStates are the columns of admissionTable. Each returns the refusal if the volume is in that state, and nil otherwise.
@@ -117,7 +116,6 @@ var volumeStates = []func(admissionCheck) error{
 	admissionCheck.truncated,
 	admissionCheck.withheld,
 	admissionCheck.unconfirmed,
-	admissionCheck.sanitizing,
 	admissionCheck.diskFull,
 	admissionCheck.moving,
 }
@@ -300,15 +298,6 @@ func (a admissionCheck) unconfirmed() error {
 
 func errNotAccepted(v *VolumeRecord) error {
 	return apierr.New(apierr.Precondition, "volume %q must be accepted first (ashlar volume accept %[1]s)", v.Name)
-}
-
-func (a admissionCheck) sanitizing() error {
-	r := a.cat.Reservations.mu.records[a.v.ID]
-	if r == nil || r.State.Sanitize == nil {
-		return nil
-	}
-	return apierr.New(apierr.Precondition, "a host has started a SANITIZE of volume %q, and a snapshot would preserve the old data: "+
-		"see ashlar volume show %[1]s", a.v.Name)
 }
 
 func (a admissionCheck) diskFull() error {

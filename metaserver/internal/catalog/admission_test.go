@@ -19,7 +19,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
 const testInitiator = "iqn.2026-12.dev.ashlar:host"
@@ -166,8 +165,6 @@ func (r *rig) enter(id layout.VolumeID, state string) {
 				v.Clone.Inbound = snapshots.Inbound{Kind: snapshots.InboundStandby, Owner: 1}
 			case "ownerless-standby":
 				v.Clone.Inbound = snapshots.Inbound{Kind: snapshots.InboundStandby}
-			case "sanitizing":
-				r.Reservations.put(x, &reservationRecord{Volume: id, State: reservation.State{Sanitize: &reservation.Sanitize{}}})
 			case "clone-source":
 				_, err := r.Clones.AddClone(x, own, "clone-of-"+name, "")
 				return err

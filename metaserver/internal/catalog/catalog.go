@@ -45,8 +45,6 @@ type Space interface {
 	Excess(more map[layout.CopysetID]uint64) placement.Shortage
 	// Holding returns the copysets that report data, versions or a base of a volume.
 	Holding(volume layout.VolumeID) []layout.CopysetID
-	// Versioned reports whether a copyset reports versions or a base of a volume.
-	Versioned(volume layout.VolumeID) bool
 	// Complete reports whether the running chunkservers have had time to report their copysets.
 	Complete() bool
 	// Stored returns the bytes of a volume's content in the given copysets, and those that only its versions use.
@@ -225,6 +223,11 @@ func (cat *Catalog) newInitiator(x *metastore.Tx) layout.InitiatorID {
 }
 
 // Run notifies copysets of revoked access until ctx is done.
-func (cat *Catalog) Run(ctx context.Context) error { return cat.revoker.run(ctx) }
+func (cat *Catalog) Run(ctx context.Context) error {
+	if err := cat.Reservations.failSanitizes(ctx); err != nil {
+		return err
+	}
+	return cat.revoker.run(ctx)
+}
 
 func key(id uint64) string { return fmt.Sprintf("%016x", id) }

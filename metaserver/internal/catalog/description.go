@@ -38,7 +38,7 @@ type Description struct {
 	LUNs     []DescribedLUN `json:"luns,omitempty"`
 	// LUNsOmitted means that some LUNs did not fit.
 	LUNsOmitted bool `json:"luns_omitted,omitempty"`
-	// Sanitize is the SANITIZE that was running or had failed, without its progress.
+	// Sanitize is the SANITIZE that an earlier release has left unfinished.
 	Sanitize *reservation.Sanitize `json:"sanitize,omitempty"`
 	// LastSalvage is the number of the cluster's last salvage when the description was stored.
 	LastSalvage uint64 `json:"last_salvage,omitempty"`
@@ -63,7 +63,7 @@ func (cat *Catalog) describe(v *VolumeRecord) []*Description {
 	plain.Clone.Work.Done = 0
 	own := &Description{
 		Format: descriptionFormat, Volume: &plain, InTrash: v.Trash != nil, Reserved: cat.Reservations.registered(v.ID),
-		Unconfirmed: v.Trash != nil && v.Trash.Unconfirmed, Sanitize: cat.Reservations.sanitizeOf(v.ID).Order(),
+		Unconfirmed: v.Trash != nil && v.Trash.Unconfirmed, Sanitize: cat.Reservations.of(v).State.Sanitize,
 	}
 	own.LUNs, own.LUNsOmitted = describeLUNs(v.ID, cat.Targets.mapping(v.ID))
 	if !v.Move.Running() {

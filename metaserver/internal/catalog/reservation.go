@@ -149,19 +149,6 @@ func (rs *Reservations) end(x *metastore.Tx, volume layout.VolumeID, initiators 
 	}
 }
 
-// sanitizes reports whether a SANITIZE of a volume is in progress. The caller holds the turn or the lock.
-func (rs *Reservations) sanitizes(volume layout.VolumeID) bool {
-	return rs.sanitizeOf(volume).Runs()
-}
-
-// sanitizeOf returns the running or failed SANITIZE of a volume, or nil. The caller holds the turn or the lock.
-func (rs *Reservations) sanitizeOf(volume layout.VolumeID) *reservation.Sanitize {
-	if rec := rs.mu.records[volume]; rec != nil {
-		return rec.State.Sanitize
-	}
-	return nil
-}
-
 // registered reports whether a host is registered with a volume or has reserved it. The caller holds the turn or the
 // lock.
 func (rs *Reservations) registered(volume layout.VolumeID) bool {
@@ -173,9 +160,8 @@ func (rs *Reservations) registered(volume layout.VolumeID) bool {
 // transaction raises the volume's access generation. request identifies the call. A retry of a call that changed
 // something changes nothing, and returns GOOD with the current reservations.
 //
-// Reserve waits like Await, even if nothing changed, so that hosts only see reservations that are in force. NexusLost
-// and SanitizeReport, which originate in gateways, do not wait. After a reset, the caller waits with
-// Access.AwaitRaised.
+// Reserve waits like Await, even if nothing changed, so that hosts only see reservations that are in force. NexusLost,
+// which originates in gateways, does not wait. After a reset, the caller waits with Access.AwaitRaised.
 func (rs *Reservations) Reserve(
 	ctx context.Context, volume layout.VolumeID, r *reservation.Request, request string,
 ) (ReservationState, reservation.Status, error) {
@@ -202,14 +188,8 @@ func (rs *Reservations) Reserve(
 		if !res.Changed {
 			return nil
 		}
-		if r.Action == reservation.SanitizeBegin && rs.cat.outlivesSanitize(v) {
-			status = reservation.HasSnapshots
-			return nil
-		}
 		next := old.with(volume, res.State)
-		if r.Action != reservation.SanitizeReport {
-			next.Add(r.Nexus, request)
-		}
+		next.Add(r.Nexus, request)
 		rs.put(x, next)
 		out.State = &next.State
 		if reset {
@@ -231,7 +211,7 @@ func (rs *Reservations) Reserve(
 	case reset:
 		rs.cat.revoker.wake()
 		return out, status, nil
-	case r.Action == reservation.NexusLost || r.Action == reservation.SanitizeReport:
+	case r.Action == reservation.NexusLost:
 		return out, status, nil
 	case narrowed:
 		rs.cat.o.Log.Info("reservations changed", zap.Uint64("volume", uint64(volume)), zap.String("initiator", r.Nexus.Initiator),
@@ -279,7 +259,7 @@ func (rs *Reservations) reservable(volume layout.VolumeID, r *reservation.Reques
 	}
 	own := false // originates in a gateway
 	switch r.Action {
-	case reservation.NexusLost, reservation.SanitizeReport, reservation.SanitizeClaim:
+	case reservation.NexusLost:
 		own = true
 	case reservation.UnitReset:
 		own = r.Binding == 0

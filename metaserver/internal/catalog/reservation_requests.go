@@ -21,7 +21,6 @@ const (
 // appliedRequests is the part of a reservation record that detects retries.
 type appliedRequests struct {
 	// Recent holds the requests that changed something (all returned GOOD) or were withdrawn, oldest first.
-	// SanitizeReport requests are omitted: there may be thousands, and they are idempotent.
 	Recent []string `json:"answered,omitempty"`
 	// Last holds the last request of each nexus, oldest first, because many other nexuses may send requests before a
 	// retry arrives.

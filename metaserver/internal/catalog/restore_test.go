@@ -24,8 +24,7 @@ type heldData struct {
 	silent, refusal error
 }
 
-func (r *rig) Complete() bool                 { return true }
-func (r *rig) Versioned(layout.VolumeID) bool { return false }
+func (r *rig) Complete() bool { return true }
 
 func (r *rig) NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk {
 	return map[layout.ChunkserverID]placement.NearlyFullDisk{1: {Over: 1 << 30}}
@@ -216,7 +215,7 @@ func TestRestoreWaitsForCopysets(t *testing.T) {
 		compared(r.rollback(ctx, "one"))
 		compared(r.clone(ctx, "a", "b"))
 		r.term()
-		if v := r.volume("a"); !v.Restore.Hold || !r.outlivesSanitize(v) {
+		if v := r.volume("a"); !v.Restore.Hold {
 			t.Errorf("%+v", v)
 		}
 		r.changes()
@@ -303,7 +302,7 @@ func TestRestoredImport(t *testing.T) {
 	})
 }
 
-// TestRestoreFindsFlatten: the base ends with the record if the copysets have ended it, so a SANITIZE is allowed again.
+// TestRestoreFindsFlatten: the base ends with the record if the copysets have ended it.
 func TestRestoreFindsFlatten(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
@@ -311,13 +310,13 @@ func TestRestoreFindsFlatten(t *testing.T) {
 		r.must(r.clone(t.Context(), "a", "b"))
 		r.restored(heldData{inv: snapshots.Inventory{1: {1: {Last: 1}}, 2: {1: {Last: 2, Rebased: 2}}}})
 		r.reconciled()
-		if v := r.volume("b"); v.Clone.Origin.Base().Is() || r.outlivesSanitize(v) {
+		if v := r.volume("b"); v.Clone.Origin.Base().Is() || len(v.Clone.Bases()) > 0 {
 			t.Errorf("%+v", v)
 		}
 	})
 }
 
-// TestRestoreFindsSnapshot: a SANITIZE is refused while a snapshot from after the backup would keep old data.
+// TestRestoreFindsSnapshot: a snapshot from after the backup is listed.
 func TestRestoreFindsSnapshot(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
@@ -325,9 +324,6 @@ func TestRestoreFindsSnapshot(t *testing.T) {
 		r.restored(heldData{inv: snapshots.Inventory{1: {1: kept(5)}}})
 		r.reconciled()
 		r.until(func() bool { return r.listed("a") == "recovered-5 ready, " })
-		if !r.outlivesSanitize(r.volume("a")) {
-			t.Error("a SANITIZE is allowed")
-		}
 	})
 }
 

@@ -43,13 +43,3 @@ func (s snapshotVolumes) Awaited(b layout.Base) bool { return s.cat.awaited.Has(
 func (s snapshotVolumes) Admit(id layout.VolumeID, op Operation) error {
 	return s.cat.Admit(s.cat.Volumes.any(id), op)
 }
-
-// outlivesSanitize reports whether data of a volume would survive a SANITIZE. The caller holds the turn.
-func (cat *Catalog) outlivesSanitize(v *VolumeRecord) bool {
-	s := cat.Snapshots.Summary(v.ID)
-	if s.Ready+s.Cutting+s.Incomplete+s.Bases+len(v.Clone.Bases()) > 0 || v.reconciling() || v.Move.Running() || snapshots.Truncated(v.Size, v.DataEnd) {
-		return true
-	}
-	// After a restore, a clone that is missing from the metadata may keep a deleted snapshot alive.
-	return v.Access.Era() > 0 && cat.o.Space.Versioned(v.CopyID())
-}

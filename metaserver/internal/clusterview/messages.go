@@ -68,8 +68,5 @@ func Sanitize(z *reservation.Sanitize) *metav1.Sanitize {
 	if z == nil {
 		return nil
 	}
-	return &metav1.Sanitize{
-		Id: z.ID, Passes: uint32(z.Passes), Pattern: z.Pattern, Invert: z.Invert, Exit: z.Exit, Size: uint64(z.Size),
-		Done: uint64(z.Done), Failed: z.Failed, Claim: z.Claim, Port: uint32(z.Port), Beat: z.Beat,
-	}
+	return &metav1.Sanitize{Id: z.ID, Size: uint64(z.Size), Failed: z.Failed}
 }

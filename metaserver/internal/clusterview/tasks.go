@@ -42,12 +42,10 @@ func (p *View) Tasks(scrubs map[layout.ChunkserverID]*metav1.Scrubbing) []*metav
 				Kind: "volume-move", Subject: "volume " + v.Name, Done: m.GetDone(), Total: m.GetTotal(), StartedUnixMs: m.GetStartedUnixMs(), Error: m.GetError(),
 			})
 		}
-		if z := p.Catalog.Sanitizing[v.ID]; z != nil {
-			t := &metav1.Task{Kind: "sanitize", Subject: "volume " + v.Name, Done: uint64(z.Done), Total: uint64(z.Total())}
-			if z.Failed {
-				t.Error = "failed; waiting for a host"
-			}
-			out = append(out, t)
+		if p.Catalog.Sanitizing[v.ID] != nil {
+			out = append(out, &metav1.Task{
+				Kind: "sanitize", Subject: "volume " + v.Name, Error: "unfinished, so hosts cannot use the volume: ashlar volume accept " + v.Name,
+			})
 		}
 	}
 	return out

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
-	"math"
 	"strings"
 	"time"
 
@@ -23,11 +22,8 @@ import (
 // requestLen is the length of a reservation request's name, in bytes.
 const requestLen = 16
 
-// knownWait bounds the wait for the other gateways from the start of a mode page change or a SANITIZE.
+// knownWait bounds the wait for the other gateways from the start of a mode page change.
 const knownWait = time.Second
-
-// patternMax bounds the pattern of a SANITIZE, in bytes.
-const patternMax = 4096
 
 // Reserve implements metav1.NodeServer.
 func (n *nodeServer) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*metav1.ReserveReply, error) {
@@ -61,9 +57,8 @@ func (n *nodeServer) Reserve(ctx context.Context, m *metav1.ReserveRequest) (*me
 	}
 	switch {
 	case status != reservation.Good: // nothing has changed
-	case r.Action == reservation.ModeSelect, r.Action == reservation.SanitizeBegin, r.Action == reservation.SanitizeExit:
-		// Each gateway uses its own exports to respond to MODE SENSE and to reject commands during a SANITIZE, so the
-		// others have to learn of the change first.
+	case r.Action == reservation.ModeSelect:
+		// Each gateway uses its own exports to respond to MODE SENSE, so the others have to learn of the change first.
 		known := func() []topology.Serving { return others(t.Topology, m.GetGateway()) }
 		if _, err := t.Exports.awaitGateways(ctx, known, until); err != nil {
 			return nil, err
@@ -138,9 +133,6 @@ func reserveRequest(m *metav1.ReserveRequest) (*reservation.Request, error) {
 		Settings: reservation.Settings(m.GetSettings()), Save: m.GetSave(), Binding: m.GetBinding(),
 	}
 	var err error
-	if r.Sanitize, err = sanitize(m.GetSanitize(), r.Action); err != nil {
-		return nil, err
-	}
 	if r.Nexus, err = nexus(m.GetNexus()); err != nil {
 		return nil, err
 	}
@@ -158,28 +150,6 @@ func reserveRequest(m *metav1.ReserveRequest) (*reservation.Request, error) {
 	}
 	return r, nil
 }
-
-// sanitize decodes a SANITIZE operation.
-func sanitize(m *metav1.Sanitize, a reservation.Action) (*reservation.Sanitize, error) {
-	badSize := m.GetSize() == 0 || m.GetSize() > math.MaxInt64/maxPasses
-	badPattern := len(m.GetPattern()) > patternMax || (m.GetPasses() > 0 && len(m.GetPattern()) == 0)
-	switch {
-	case a != reservation.SanitizeBegin && a != reservation.SanitizeReport && a != reservation.SanitizeClaim:
-		return nil, nil
-	case m == nil:
-		return nil, apierr.New(apierr.Invalid, "the request does not specify a SANITIZE operation")
-	case a == reservation.SanitizeBegin && (badSize || badPattern || m.GetPasses() > maxPasses):
-		return nil, apierr.New(apierr.Invalid, "invalid SANITIZE: %d bytes, %d passes, a pattern of %d bytes", m.GetSize(), m.GetPasses(),
-			len(m.GetPattern()))
-	}
-	return &reservation.Sanitize{
-		ID: m.GetId(), Passes: uint8(m.GetPasses()), Pattern: m.GetPattern(), Invert: m.GetInvert(), Exit: m.GetExit(),
-		Size: int64(m.GetSize()), Done: int64(m.GetDone()), Failed: m.GetFailed(), Claim: m.GetClaim(),
-	}, nil
-}
-
-// maxPasses is the maximum number of passes of OVERWRITE (SBC-4 5.34.3).
-const maxPasses = 31
 
 // nexus decodes an I_T nexus.
 func nexus(m *metav1.Nexus) (reservation.Nexus, error) {

@@ -11,6 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/control/labels"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // attachmentsListed bounds the attachments of each volume in a list of volumes.
@@ -129,6 +130,13 @@ func (a *adminServer) RenameVolume(ctx context.Context, r *metav1.RenameVolumeRe
 }
 
 func (a *adminServer) AcceptVolume(ctx context.Context, r *metav1.AcceptVolumeRequest) (*metav1.Volume, error) {
+	// An older gateway that has missed the failure of its SANITIZE would take the end of the record for a success.
+	held, err := termOf(ctx).Catalog.Reservations.Report(r.GetName())
+	if err == nil && held.State.Sanitize != nil {
+		if err := a.s.requireLevel(ctx, level.Safeguards, "volumes with an unfinished SANITIZE", func() error { return nil }); err != nil {
+			return nil, err
+		}
+	}
 	return a.changeVolume(ctx, r.GetName(), func(cat *catalog.Catalog) (*catalog.VolumeRecord, error) {
 		return cat.Volumes.Accept(ctx, r.GetName())
 	})

@@ -264,7 +264,6 @@ func (space) Excess(map[layout.CopysetID]uint64) placement.Shortage         { re
 
 func (space) Shortage(map[layout.CopysetID]uint64) placement.Shortage      { return placement.Shortage{} }
 func (space) Holding(layout.VolumeID) []layout.CopysetID                   { return nil }
-func (space) Versioned(layout.VolumeID) bool                               { return false }
 func (space) Complete() bool                                               { return true }
 func (space) Stored(layout.VolumeID, []layout.CopysetID) (uint64, uint64)  { return 0, 0 }
 func (space) Held(layout.VolumeID, []layout.CopysetID) placement.DiskBytes { return nil }

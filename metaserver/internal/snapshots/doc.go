@@ -17,7 +17,7 @@
 //	Holds       table "hold"       key VOLUME/CUT/NAME   hold
 //
 // The table "ids" holds the next free numbers under the key "snapshots". All changes go through the catalog's
-// metastore.Writer, so a volume cannot be resized, deleted or sanitized between validating a snapshot and storing its
+// metastore.Writer, so a volume cannot be resized or deleted between validating a snapshot and storing its
 // record. "The turn" and "the lock" in comments are the Writer's.
 //
 // # States

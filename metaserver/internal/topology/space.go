@@ -142,18 +142,6 @@ func (t *Topology) Readers(id layout.CopysetID) []string {
 	return append(followers, leader...)
 }
 
-// Versioned reports whether a copyset reports versions or a base of a volume.
-func (t *Topology) Versioned(volume layout.VolumeID) bool {
-	t.w.RLock()
-	defer t.w.RUnlock()
-	for _, c := range t.Copysets.mu.copysets {
-		if c.versioned(volume) {
-			return true
-		}
-	}
-	return false
-}
-
 func (c *copyset) versioned(volume layout.VolumeID) bool {
 	return c.kept[volume].Versions > 0 || c.kept[volume].Based
 }

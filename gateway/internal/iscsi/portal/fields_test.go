@@ -16,7 +16,7 @@ import (
 // statefulPackages are the directories whose structs testdata/handover-fields.txt covers.
 var statefulPackages = []string{
 	".", "../login", "../session", "../target",
-	"../../scsi", "../../scsi/lu", "../../scsi/mode", "../../scsi/sanitize", "../../scsi/thirdparty",
+	"../../scsi", "../../scsi/lu", "../../scsi/mode", "../../scsi/thirdparty",
 }
 
 // fieldsOf returns the names of the fields of s, with those of nested structs and without embedded locks.

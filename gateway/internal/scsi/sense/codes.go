@@ -11,7 +11,6 @@ const (
 	AccessDenied                    Code = 0x052002
 	LBAOutOfRange                   Code = 0x052100
 	InvalidFieldInCDB               Code = 0x052400
-	CommandSequenceError            Code = 0x052C00
 	LogicalUnitNotSupported         Code = 0x052500
 	InvalidFieldInParameters        Code = 0x052600
 	SavingNotSupported              Code = 0x053900

@@ -4,11 +4,10 @@
 //	descriptor  72 | KEY | ASC ASCQ | 0(3) | LENGTH | { 00 0A 80 00 INFORMATION(8) } { 02 06 0 0 SKS(3) 0 }
 //	            { 01 0A 00 00 COMMAND-SPECIFIC INFORMATION(8) }
 //
-// The sense key specific bytes (SKS) say where a bad field begins, or how far an operation is:
+// The sense key specific bytes (SKS) say where a bad field begins:
 //
 //	field     SKSV(7) C/D(6) BPV(3) BIT POINTER(2..0) | FIELD POINTER(2)
 //	segment   SKSV(7) SD(5) BPV(3) BIT POINTER(2..0) | FIELD POINTER(2)
-//	progress  SKSV(7) | PROGRESS INDICATION(2), in 65536th
 package sense
 
 import (
@@ -57,15 +56,14 @@ const (
 	none specific = iota
 	pointer
 	segment
-	progress
 )
 
-// Field is the sense key specific information. For ILLEGAL REQUEST it points to the bad field (SPC-4 4.5.2.4.2). For NO
-// SENSE and NOT READY it has the progress of an operation (4.5.2.4.4). The zero value is "none".
+// Field is the sense key specific information. For ILLEGAL REQUEST it points to the bad field (SPC-4 4.5.2.4.2). The
+// zero value is "none".
 type Field struct {
 	kind specific
 	data bool   // false: in the CDB; true: in the parameter list
-	at   uint16 // byte, or progress
+	at   uint16 // byte
 	bit  int8   // most significant bit of the field, or -1
 }
 
@@ -79,9 +77,6 @@ func InData(at, bit int) Field {
 
 // InSegment points into the segment descriptor at which EXTENDED COPY failed (SPC-4 4.5.2.4.5).
 func InSegment(at int) Field { return Field{kind: segment, at: uint16(at), bit: -1} }
-
-// Progress encodes the completed fraction of an operation, in units of 1/65536.
-func Progress(done uint16) Field { return Field{kind: progress, at: done} }
 
 // put writes the three SKS bytes.
 func (f Field) put(p []byte) {

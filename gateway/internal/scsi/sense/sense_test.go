@@ -32,12 +32,6 @@ func TestFormats(t *testing.T) {
 			"72 05 2600 000000 08 02 06 0000 800123 00",
 		},
 		{
-			"progress",
-			Data{Code: New(2, 0x04, 0x1B), Field: Progress(0x8001)},
-			"70 00 02 00000000 0A 00000000 041B 00 808001",
-			"72 02 041B 000000 08 02 06 0000 808001 00",
-		},
-		{
 			"segment",
 			Data{Code: New(10, 0x0D, 2), Field: InSegment(6), Specific: 3, HasSpecific: true},
 			"70 00 0A 00000000 0A 00000003 0D02 00 A00006",

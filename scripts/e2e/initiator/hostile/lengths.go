@@ -243,7 +243,6 @@ func hostileParameters(t peer.T, g *peer.Target) {
 		{"EXTENDED COPY", append([]byte{0x83, 0}, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 16, 0, 0), append([]byte{0, 0, 0xff, 0xff, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff}, make([]byte, 4)...)},
 		{"POPULATE TOKEN", append([]byte{0x83, 0x10}, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 16, 0, 0), append([]byte{0xff, 0xff, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff}, 0)},
 		{"WRITE BUFFER", []byte{0x3b, 2, 0, 0, 0, 0, 0, 2, 0, 0}, make([]byte, 512)},
-		{"SANITIZE overwrite", []byte{0x48, 1, 0, 0, 0, 0, 0, 0xff, 0xff, 0}, []byte{0x1f, 0, 0xff, 0xff}},
 	} {
 		r, err := p.Do(c.cdb, 0, c.out)
 		p.Must(c.name, err)

@@ -20,7 +20,7 @@ disk() { # SESSION LUN: the disk appears some time after the login returned
   echo "no disk for LUN $2 of $1" >&2
   return 1
 }
-# udevd rescans a disk that was open for writing. That consumes unit attentions, and sets the size to 0 during a SANITIZE.
+# udevd rescans a disk that was open for writing. That consumes unit attentions.
 # The exit status of udevadm does not prove that udevd has ended, so look for the process.
 stop_udev() {
   for _ in $(seq 100); do
