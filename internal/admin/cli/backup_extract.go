@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/backup/imagefile"
 	"github.com/ashlar-storage/ashlar/internal/backup/repository"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
@@ -154,6 +155,9 @@ func (x *extractor) toStream(ctx context.Context) error {
 }
 
 func (x *extractor) toFile(ctx context.Context) error {
+	if err := imagefile.CheckRawName(x.out.File); err != nil {
+		return err
+	}
 	b := &x.backup
 	source := &metav1.Snapshot{Volume: b.Volume, Size: uint64(b.Size), Serial: x.repo.ID() + "/" + b.Cluster + "/" + b.Family + "/" + b.ID}
 	f, err := openPartFile(ctx, x.out.File, source, x.force)

@@ -100,6 +100,7 @@ func TestExtract(t *testing.T) {
 	s.checkImage([]byte(out))
 
 	s.run("already exists", "extract", sampleSmall, s.path("image"))
+	s.run("named like a .gz file", "extract", sampleSmall, s.path("image.gz"))
 	s.run("is a directory", "extract", sampleSmall, s.dir)
 	s.run("no backup", "extract", "other@latest", "-")
 	s.run("--deleted", "extract", sampleDeleted, "-")

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/backup/imagefile"
 	"github.com/ashlar-storage/ashlar/internal/backup/worker/transfer"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
@@ -67,6 +68,9 @@ func volumeExport() *cobra.Command {
 		func(ctx context.Context, inv *invocation, args []string) error {
 			volume, name, err := parseSnapshotName(args[0])
 			if err != nil {
+				return err
+			}
+			if err := imagefile.CheckRawName(args[1]); err != nil {
 				return err
 			}
 			m, err := findSnapshot(ctx, inv, volume, name)

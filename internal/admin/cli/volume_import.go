@@ -61,20 +61,25 @@ func (f *sha256Flag) Type() string { return "sha256" }
 // importFlags adds the flags that describe an image.
 func importFlags(c *cobra.Command, o *imagefile.Options) {
 	c.Flags().StringVar(&o.From, "from", "", "import the disk image at `FILE|URL`, or - for stdin; it may be compressed, or in a tar or OVA file")
-	c.Flags().StringVar(&o.Format, "format", "", "image `FORMAT`: raw, or (using qemu-img) qcow2, vmdk, vhd, vhdx or vdi (default: detected)")
+	c.Flags().StringVar(&o.Format, "format", "", "image `FORMAT`, if its name lacks it: raw, qcow2, vmdk, vhd, vhdx, vdi or ova, or with compression as in raw.gz")
+	c.Flags().BoolVar(&o.Force, "force", false, "import a raw disk that is shorter than its partitions or file system")
 	c.Flags().Var((*sha256Flag)(&o.SHA256), "sha256", "expected SHA-256 `CHECKSUM` of the image as downloaded, before it is unpacked")
 }
 
 // chooseBlockSize sets the logical block size to that of the image, unless the user specified one.
-func (inv *invocation) chooseBlockSize(q *metav1.CreateVolumeRequest, im *imagefile.Image, given bool) {
+func (inv *invocation) chooseBlockSize(q *metav1.CreateVolumeRequest, im *imagefile.Image, given bool) error {
 	switch block := uint32(im.BlockSize()); {
 	case block == 0 || block == q.GetLogicalBlock():
 	case given:
-		inv.Err.Note("The partition table of %s is for --block-size %d: hosts will not find it with a block size of %d bytes", im.Name, block, q.GetLogicalBlock())
+		inv.Err.Note("%s has blocks of %d bytes: with --block-size %d, hosts will not find its partitions", im.Name, block, q.GetLogicalBlock())
+	case block != 512 && block != layout.BlockSize:
+		return fmt.Errorf("%s has blocks of %d bytes, which a volume cannot have. If it has no partition table, specify --block-size 512", im.Name, block)
 	default:
 		q.LogicalBlock = block
-		inv.Err.Note("The partition table of %s is for blocks of %d bytes: using --block-size %d", im.Name, block, block)
+		inv.Err.Note("%s has blocks of %d bytes: using --block-size %[2]d. QEMU's own iSCSI driver can abort with that size, so attach the volume to its host instead",
+			im.Name, block)
 	}
+	return nil
 }
 
 // importVolume creates a volume from an image, and deletes it if writing the image fails. Unless --timeout is set, each
@@ -89,7 +94,9 @@ func (inv *invocation) importVolume(ctx context.Context, q *metav1.CreateVolumeR
 		return nil, err
 	}
 	defer im.Close()
-	inv.chooseBlockSize(q, im, flags.Changed("block-size"))
+	if err := inv.chooseBlockSize(q, im, flags.Changed("block-size")); err != nil {
+		return nil, err
+	}
 	block := int64(max(q.GetLogicalBlock(), 1))
 	switch {
 	case q.GetSize() == 0 && im.Size < 0:

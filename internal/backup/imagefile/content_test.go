@@ -1,10 +1,19 @@
 package imagefile
 
 import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"crypto/sha256"
 	"encoding/binary"
+	"errors"
+	"io"
+	"math/rand/v2"
 	"os"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
@@ -50,4 +59,67 @@ func TestUnknownContent(t *testing.T) {
 			t.Errorf("the signature %q is beyond the bytes that are read", s.magic)
 		}
 	}
+}
+
+// TestTruncatedContent reads the first 68 KiB of disks that mkfs and the like have filled. Each is named KIND-SIZE.
+func TestTruncatedContent(t *testing.T) {
+	w := &workshop{t: t, dir: t.TempDir()}
+	archive, err := os.ReadFile("testdata/superblocks.tar.gz")
+	must(t, err)
+	unzipped, err := gzip.NewReader(bytes.NewReader(archive))
+	must(t, err)
+	kinds := 0
+	for r := tar.NewReader(unzipped); ; kinds++ {
+		h, err := r.Next()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		must(t, err)
+		head, err := io.ReadAll(r)
+		must(t, err)
+		size, err := strconv.ParseInt(h.Name[strings.Index(h.Name, "-")+1:], 10, 64)
+		must(t, err)
+		if what, end := contentEnd(head); end > size || end < size-sector { // NTFS does not count its last sector
+			t.Errorf("%s: %q ends at %d", h.Name, what, end)
+		}
+		w.disk = head
+		for _, format := range []string{"", formatRaw} {
+			refuses(t, Options{From: w.write(h.Name, head), Format: format}, "is truncated")
+			refuses(t, Options{From: "-", Stdin: bytes.NewReader(head), Format: format, VolumeSize: 1 << 30}, "is truncated")
+		}
+		w.gives(Options{From: w.path(h.Name), Force: true})
+		must(t, os.Truncate(w.path(h.Name), size))
+		im, err := Open(t.Context(), Options{From: w.path(h.Name), Note: t.Errorf, ProgressEvery: time.Hour})
+		must(t, err)
+		im.Close()
+	}
+	if kinds != 18 {
+		t.Errorf("%d kinds", kinds)
+	}
+}
+
+// TestRandomContent: encrypted data may have the short signature of ext4 by chance.
+func TestRandomContent(t *testing.T) {
+	head := make([]byte, headBytes)
+	rng := rand.NewChaCha8([32]byte{})
+	for range 1000 {
+		_, _ = rng.Read(head[:2048])
+		copy(head[1080:], "\x53\xef")
+		if what, end := contentEnd(head); end != 0 {
+			t.Fatalf("%s ends at %d", what, end)
+		}
+	}
+}
+
+func TestPipeEndsWithinSector(t *testing.T) {
+	w := &workshop{t, t.TempDir(), bytes.Repeat([]byte{1}, 5000)}
+	piped := func() Options { return Options{From: "-", Stdin: bytes.NewReader(w.disk), VolumeSize: 1 << 20} }
+	refuses(t, piped(), "within a sector")
+	forced, summed, sum := piped(), piped(), sha256.Sum256(w.disk)
+	forced.Force = true
+	summed.SHA256 = sum[:]
+	w.gives(forced)
+	w.gives(summed)
+	w.disk = w.disk[:9*sector]
+	w.gives(piped())
 }

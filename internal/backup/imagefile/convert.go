@@ -27,9 +27,6 @@ const (
 // convert inspects an image, has qemu-img write it to a sparse temporary file, and makes that the innermost layer.
 func (im *Image) convert(ctx context.Context, f *imageFormat) error {
 	fixedVHD := f.name == "vhd" && !f.is(im.head) // it needs no conversion
-	if !fixedVHD && !f.is(im.head) {
-		return fmt.Errorf("%s is not a %s image: omit --format", im.subject(), f.title)
-	}
 	if _, err := exec.LookPath("qemu-img"); err != nil && !fixedVHD {
 		return fmt.Errorf("%s is a %s image, and qemu-img is not installed: install it (qemu-utils), or use a raw image", im.subject(), f.title)
 	}
@@ -90,6 +87,9 @@ func (im *Image) writeRaw(ctx context.Context, f *imageFormat, input string) err
 
 // readConverted replaces the image by its raw disk.
 func (im *Image) readConverted(out *os.File) error {
+	if err := im.verify(); err != nil {
+		return err
+	}
 	_ = im.file.Close() // frees the space of a spooled image early
 	if err := im.readFile(out); err != nil {
 		return err

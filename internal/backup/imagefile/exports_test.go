@@ -71,7 +71,7 @@ func TestVHDXLargeSectors(t *testing.T) {
 	w := newWorkshop(t)
 	image := w.largeSectorVHDX()
 	w.gives(Options{From: w.write("d.vhdx", image)})
-	w.gives(Options{From: "-", Stdin: bytes.NewReader(image)})
+	w.gives(Options{From: "-", Format: "vhdx", Stdin: bytes.NewReader(image)})
 	w.truncations("d.vhdx", len(image))
 
 	setLog := func(b []byte, at int) {

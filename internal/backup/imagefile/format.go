@@ -2,9 +2,9 @@ package imagefile
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"net/http"
-	"path"
 	"strings"
 )
 
@@ -142,19 +142,8 @@ func isMarkup(head []byte) bool {
 	return isText(head) && (strings.HasPrefix(kind, "text/html") || strings.HasPrefix(kind, "text/xml"))
 }
 
-// verbatim reports whether the option or the file name says that the innermost layer is a raw disk. A guest can write anything to
-// its disk, so the content must not overrule that.
-func (im *Image) verbatim() bool {
-	return im.o.Format == formatRaw || im.o.Format == "" && path.Ext(im.inner) == ".raw"
-}
-
 // asRaw says how to import the innermost layer as it is.
-func (im *Image) asRaw() string {
-	if im.unnamed {
-		return "unpack it, and pass --format raw"
-	}
-	return "pass --format raw"
-}
+func (im *Image) asRaw() string { return "pass " + im.formatFlag(formatRaw) }
 
 // subject names the innermost layer.
 func (im *Image) subject() string {
@@ -186,35 +175,45 @@ func describe(head []byte) (kind, remedy string) {
 // identify returns the format of the innermost layer, nil for raw.
 func (im *Image) identify() (*imageFormat, error) {
 	kind, remedy := describe(im.head)
-	given := formatNamed(im.o.Format)
+	announced := cmp.Or(im.sought, im.announced())
 	found := formatOf(im.head)
-	if found == nil && remedy == "" && path.Ext(im.inner) == ".vhd" || im.isFixedVHD() { // a fixed VHD has only a footer
-		found = formatNamed("vhd")
-	}
 	switch {
 	case im.textType && isText(im.head):
 		return nil, fmt.Errorf("%s is a web page or another document: %s", im.Name, wrongLink)
-	case im.o.Format == formatRaw:
+	case im.format == formatRaw:
 		if kind != "" {
 			im.o.Note("%s seems to be %s, but --format raw copies it as it is", im.subject(), kind)
 		}
 		return nil, nil
-	case given != nil && kind == "", given != nil && given == found:
-		return given, nil
-	case given != nil && remedy == "":
-		return nil, fmt.Errorf("%s is %s, not a %s image: omit --format", im.subject(), kind, given.title)
-	case remedy != "" && !im.isFixedVHD():
+	case announced != nil && announced == found:
+		return found, nil
+	case announced != nil && announced.name == "vhd" && (kind == "" || im.file == nil || im.isFixedVHD()): // a fixed VHD has only a footer
+		return announced, nil
+	case remedy != "":
 		if im.layers > 0 {
 			remedy = "extract it from there, then " + remedy
 		}
 		return nil, fmt.Errorf("%s is %s: %s. If it really is a raw image, %s", im.subject(), kind, remedy, im.asRaw())
-	case im.verbatim() && kind != "":
-		other := "rename the file so that its name does not end in .raw"
-		if found != nil {
-			other = "pass --format " + found.name
-		}
-		return nil, fmt.Errorf("%s is named like a raw disk, but seems to be %s. To copy it as it is, as for an export, %s. To import the disk inside it, %s",
-			im.subject(), kind, im.asRaw(), other)
+	case kind != "":
+		return nil, im.ambiguous(kind, found)
+	case im.format != "" || im.sought != nil:
+		return nil, fmt.Errorf("%s is not a %s image. If it is a raw one, %s", im.subject(), announced.title, im.asRaw())
+	case im.isFixedVHD():
+		return nil, im.ambiguous("a fixed VHD image", formatNamed("vhd"))
 	}
-	return found, nil
+	return nil, nil
+}
+
+// ambiguous refuses a layer that looks like a format which nothing has announced. found is nil for compression and tar.
+func (im *Image) ambiguous(kind string, found *imageFormat) error {
+	name := layerName(compressionOf(im.head))
+	if found != nil {
+		name = found.name
+	}
+	inside := "pass " + im.formatFlag(name)
+	if im.device {
+		inside = "redirect the device to --from - " + im.formatFlag(name)
+	}
+	return fmt.Errorf("%s seems to be %s, but a raw disk can have the same content. To import the disk inside it, %s. To copy it as it is, as for an export, %s",
+		im.subject(), kind, inside, im.asRaw())
 }

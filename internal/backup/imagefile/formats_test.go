@@ -118,7 +118,7 @@ var images = map[string]string{
 	"oldgnu.tar.gz":     "tar --format=oldgnu -Sczf $F disk.raw",
 	"pax.tar.zst":       "tar --format=pax -Sc disk.raw | zstd >$F",
 	"v7.tar":            "mkdir out; cp disk.raw out/sda; echo hello >out/README; echo x >out/._sda.img; tar --format=v7 -cf $F out",
-	"vagrant.box":       "to qcow2 box.img; echo {} >metadata.json; tar -czf $F metadata.json box.img",
+	"vagrant.box":       "to vmdk box.vmdk; echo {} >metadata.json; tar -czf $F metadata.json box.vmdk",
 }
 
 // TestFormats: each image gives the disk from a file, a URL and standard input. A truncated one gives an error, unless only bytes
@@ -132,8 +132,9 @@ func TestFormats(t *testing.T) {
 			w.sh("F=" + name + "; " + script)
 			whole := w.bytes(name)
 			sum := sha256.Sum256(whole)
+			_, ending, _ := strings.Cut(name, ".")
 			w.gives(Options{From: w.path(name), SHA256: sum[:]})
-			w.gives(Options{From: "-", Stdin: bytes.NewReader(whole), SHA256: sum[:], VolumeSize: 1 << 30})
+			w.gives(Options{From: "-", Format: ending, Stdin: bytes.NewReader(whole), SHA256: sum[:], VolumeSize: 1 << 30})
 			if !testing.Short() { // TestSources and TestHTTPHeaders download images too
 				server := httptest.NewServer(http.FileServer(http.Dir(w.dir)))
 				defer server.Close()
@@ -249,7 +250,7 @@ func TestDamagedAndAmbiguous(t *testing.T) {
 	w := newWorkshop(t)
 	w.sh(`cp disk.raw second.img; tar -czf two.tgz disk.raw second.img; echo x >README; tar -cf none.tar README
 		mkdir tree; cp disk.raw tree; cd tree; touch $(seq 70); cd ..; tar -cf tree.tar tree
-		to qcow2 d.qcow2; gzip -1 <disk.raw >d.gz; cp d.gz deep; for i in 1 2 3 4 5 6; do gzip deep; mv deep.gz deep; done`)
+		to qcow2 d.qcow2; gzip -1 <disk.raw >d.gz; cp d.gz deep; for i in 1 2 3 4 5 6; do gzip deep; mv deep.gz deep; done; mv deep deep.gz.gz.gz.gz.gz.gz.gz`)
 	gz := w.bytes("d.gz")
 	refcounts := w.bytes("d.qcow2")
 	version := w.bytes("d.qcow2")
@@ -259,14 +260,14 @@ func TestDamagedAndAmbiguous(t *testing.T) {
 	for _, size := range []uint64{0, 1 << 30} {
 		for from, want := range map[string]string{
 			w.path("two.tgz"): "more than one disk", w.path("none.tar"): "has no disk image", w.path("tree.tar"): "a file tree",
-			w.path("deep"): "layers", w.write("crc.gz", gz): "gzip data is damaged",
-			w.write("refcounts", refcounts): "qemu-img check", w.write("version", version): "cannot convert",
+			w.path("deep.gz.gz.gz.gz.gz.gz.gz"): "layers", w.write("crc.gz", gz): "gzip data is damaged",
+			w.write("refcounts.qcow2", refcounts): "qemu-img check", w.write("version.qcow2", version): "cannot convert",
 			w.write("page", []byte("\ufeff\n <HTML>")): "a web page", w.write("error", []byte(`<?xml version="1.0"?><Error/>`)): "XML",
 		} {
 			refuses(t, Options{From: from, VolumeSize: size}, want)
 		}
 	}
-	refuses(t, Options{From: w.path("d.qcow2"), Format: "vmdk"}, "is a qcow2 image, not a VMDK image")
+	refuses(t, Options{From: w.path("d.qcow2"), Format: "vmdk"}, "pass --format qcow2")
 	refuses(t, Options{From: w.path("disk.raw"), Format: "vdi"}, "is not a VDI image")
 }
 
@@ -281,19 +282,17 @@ func TestRawStaysRaw(t *testing.T) {
 			w.gives(Options{From: w.path(from), Format: formatRaw})
 		}
 		w.gives(Options{From: "-", Stdin: bytes.NewReader(w.disk), Format: formatRaw})
-		if name != "vhd" {
-			refuses(t, Options{From: w.path("v.raw")}, "pass --format raw")
-		}
+		refuses(t, Options{From: w.path("v.raw")}, "pass --format raw")
 	}
 }
 
 func TestSHA256Mismatch(t *testing.T) {
 	w := newWorkshop(t)
 	w.sh("to qcow2 d.qcow2; tar -czf d.tgz disk.raw")
-	for _, name := range []string{"disk.raw", "d.qcow2", "d.tgz"} {
+	for name, format := range map[string]string{"disk.raw": "", "d.qcow2": "qcow2", "d.tgz": "tgz"} {
 		actual := fmt.Sprintf("%x", sha256.Sum256(w.bytes(name)))
 		refuses(t, Options{From: w.path(name), SHA256: make([]byte, sha256.Size)}, actual)
-		refuses(t, Options{From: "-", Stdin: bytes.NewReader(w.bytes(name)), SHA256: make([]byte, sha256.Size), VolumeSize: 1 << 30}, actual)
+		refuses(t, Options{From: "-", Format: format, Stdin: bytes.NewReader(w.bytes(name)), SHA256: make([]byte, sha256.Size), VolumeSize: 1 << 30}, actual)
 	}
 }
 
@@ -323,7 +322,8 @@ func TestTruncatedRaw(t *testing.T) {
 		w.disk = b[:len(b)-sector]
 		refuses(t, Options{From: w.write("cut", w.disk)}, "is truncated")
 		refuses(t, Options{From: "-", Stdin: bytes.NewReader(w.disk)}, "is truncated")
-		w.gives(Options{From: w.path("cut"), Format: formatRaw})
+		refuses(t, Options{From: w.path("cut"), Format: formatRaw}, "add --force")
+		w.gives(Options{From: w.path("cut"), Force: true})
 	}
 }
 

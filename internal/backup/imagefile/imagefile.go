@@ -10,6 +10,8 @@
 //  2. qemu-img reads zeroes past the end of a file. It only gets an image whose tables point to nothing beyond that end.
 //  3. qemu-img never probes a format, and never gets an image that refers to another file.
 //  4. Memory is bounded whatever an image declares. Time is in proportion to the size of the file and of its disk.
+//  5. A guest can write anything to its disk, so content alone never causes a conversion. A layer is unpacked or converted
+//     only if its name or Options.Format says so. One that merely looks like another format is refused.
 package imagefile
 
 import (
@@ -34,9 +36,10 @@ type Options struct {
 	// From is a path, - for Stdin, or a URL with http or https.
 	From  string
 	Stdin io.Reader
-	// Format is the format of the disk, or empty to detect it. With "raw", nothing is detected from the content: a
-	// layer is unpacked only if the file name indicates it.
+	// Format says what the name of the file does not, in the form of its ending: raw, qcow2, raw.gz, ova.
 	Format string
+	// Force accepts a raw disk that seems to be truncated.
+	Force bool
 	// SHA256 is the expected checksum of the source before any unpacking, or nil.
 	SHA256 []byte
 	// VolumeSize is the size of the volume in bytes, or 0 if the image decides it. A compressed raw disk is then unpacked
@@ -63,17 +66,23 @@ type Image struct {
 	at     int64
 	// inner is the file name of that layer in lower case: disk.raw for disk.raw.xz. It may be empty.
 	inner string
-	// layers counts the layers that were unpacked. unnamed is set if the file name did not indicate one of them.
-	layers  int
-	unnamed bool
+	// format is the disk format in Options.Format, and told has the extensions of its layers that are still packed.
+	format, told string
+	// layers counts the layers that were unpacked, and unpacked has their extensions, such as .tar.gz.
+	layers   int
+	unpacked string
+	// explicit is set if the file name did not indicate one of these layers.
+	explicit bool
+	// sought is the format that the layers were unpacked for, if no extension indicated one of them.
+	sought *imageFormat
+	// device is set if the source is a block device, and piped if it is a stream whose end proves nothing.
+	device, piped bool
 	// decoders counts the layers of compression, and windows is the memory that they may take, in bytes.
 	decoders int
 	windows  uint64
 	// textType is set if the server declared the content to be a document.
 	textType bool
-	// partitionsEnd is the minimum size that the partition table of a raw disk requires, or 0.
-	partitionsEnd int64
-	// sectorSize is the logical sector size that the image declares, if it is not 512 bytes.
+	// sectorSize is the logical sector size that the image or the device declares, if it is not 512 bytes.
 	sectorSize int
 	// qemuSeconds is the CPU time that a run of qemu-img may take.
 	qemuSeconds uint64
@@ -87,9 +96,6 @@ type Image struct {
 
 // Open opens an image. A format other than raw is converted into a temporary file first.
 func Open(ctx context.Context, o Options) (*Image, error) {
-	if o.Format != "" && o.Format != formatRaw && formatNamed(o.Format) == nil {
-		return nil, fmt.Errorf("--format %q: choose raw, qcow2, vmdk, vhd, vhdx or vdi, or omit it. Compression and tar are always detected", o.Format)
-	}
 	im := &Image{o: o, Size: -1, reported: time.Now()}
 	if err := im.prepare(ctx); err != nil {
 		im.Close()
@@ -100,6 +106,9 @@ func Open(ctx context.Context, o Options) (*Image, error) {
 
 // prepare opens the source, and makes the raw disk the innermost layer.
 func (im *Image) prepare(ctx context.Context) error {
+	if err := im.parseFormat(); err != nil {
+		return err
+	}
 	if err := im.open(ctx); err != nil {
 		return err
 	}
@@ -113,19 +122,15 @@ func (im *Image) prepare(ctx context.Context) error {
 	case f != nil:
 		return im.convert(ctx, f)
 	}
-	if im.o.Format == "" {
-		im.partitionsEnd = partitionsEnd(im.head)
+	if im.format == "" {
 		im.warnIfUnknown()
-	}
-	if im.file == nil && !im.verbatim() {
-		im.stream = bufio.NewReader(&withoutFooter{r: im.stream})
 	}
 	if im.Size < 0 && im.layers > 0 && im.o.VolumeSize == 0 {
 		if err := im.spool(); err != nil {
 			return err
 		}
 	}
-	return im.checkPartitions(im.Size)
+	return im.checkLength(im.Size)
 }
 
 // verify reads each layer to its end, from the inside out.
@@ -172,7 +177,7 @@ func (im *Image) Next(most int) ([]Piece, error) {
 		return nil, fmt.Errorf("%s, at byte %d: %w", im.Name, im.at+int64(n), err)
 	}
 	if n == 0 {
-		return nil, cmp.Or(im.verify(), im.checkPartitions(im.at), io.EOF)
+		return nil, cmp.Or(im.verify(), im.checkLength(im.at), im.checkPipe(), io.EOF)
 	}
 	im.at += int64(n)
 	return nonZero(buf, n, im.at-int64(n)), nil

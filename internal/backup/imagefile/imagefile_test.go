@@ -103,14 +103,14 @@ func TestRefusals(t *testing.T) {
 	}))
 	defer server.Close()
 	cases := map[string]string{
-		dir: "is a directory", filepath.Join(dir, "none"): "no such file", file("empty", ""): "is empty", file("gz", "\x1f\x8b\x08..."): "gzip data is truncated",
+		dir: "is a directory", filepath.Join(dir, "none"): "no such file", file("empty", ""): "is empty", file("d.gz", "\x1f\x8b\x08..."): "gzip data is truncated",
 		file("page", "<!DOCTYPE html>"): "a web page", "ftp://127.0.0.1/disk": "http or https", server.URL + "/cut": "too early",
 		strings.Replace(server.URL, "//", "//me:secret@", 1) + "/gone?key=secret": "404",
 	}
 	t.Run("qcow2", func(t *testing.T) {
 		testenv.Need(t, "qemu-img")
-		refuses(t, Options{From: file("backed", "QFI\xfb\x00\x00\x00\x02\x00\x00\x00\x00\x00\x00\x01"+strings.Repeat("\x00", 100))}, "backing file")
-		refuses(t, Options{From: file("broken", "QFI\xfb"+strings.Repeat("\x00", 100))}, "is damaged")
+		refuses(t, Options{From: file("backed.qcow2", "QFI\xfb\x00\x00\x00\x02\x00\x00\x00\x00\x00\x00\x01"+strings.Repeat("\x00", 100))}, "backing file")
+		refuses(t, Options{From: file("broken.qcow2", "QFI\xfb"+strings.Repeat("\x00", 100))}, "is damaged")
 	})
 	refuses(t, Options{From: server.URL + "/silent", Idle: 200 * time.Millisecond}, "sent nothing")
 	for from, want := range cases {
@@ -122,7 +122,7 @@ func TestRefusals(t *testing.T) {
 		t.Errorf("--format raw: %q, %v", got, err)
 	}
 	t.Setenv("PATH", dir)
-	if _, _, err := read(t, Options{From: filepath.Join(dir, "raw")}); err == nil || !strings.Contains(err.Error(), "qemu-img is not installed") {
+	if _, _, err := read(t, Options{From: filepath.Join(dir, "raw"), Format: "qcow2"}); err == nil || !strings.Contains(err.Error(), "qemu-img is not installed") {
 		t.Errorf("without qemu-img: %v", err)
 	}
 }

@@ -23,10 +23,10 @@ func zstdFrame(windowLog byte, content []byte) []byte {
 func TestWindows(t *testing.T) {
 	w := &workshop{t, t.TempDir(), bytes.Repeat([]byte{1}, 4096)}
 	skippable := []byte("\x50\x2a\x4d\x18\x01\x00\x00\x00x")
-	w.gives(Options{From: w.write("long", zstdFrame(20, slices.Concat(skippable, zstdFrame(28, w.disk))))})
-	refuses(t, Options{From: w.write("huge", zstdFrame(32, w.disk))}, "of memory")
-	refuses(t, Options{From: w.write("nested", zstdFrame(29, zstdFrame(31, w.disk)))}, "of memory")
-	refuses(t, Options{From: w.write("growing", slices.Concat(zstdFrame(20, w.disk), zstdFrame(31, w.disk)))}, "more memory than its start")
+	w.gives(Options{From: w.write("long.zst.zst", zstdFrame(20, slices.Concat(skippable, zstdFrame(28, w.disk))))})
+	refuses(t, Options{From: w.write("huge.zst", zstdFrame(32, w.disk))}, "of memory")
+	refuses(t, Options{From: w.write("nested.zst.zst", zstdFrame(29, zstdFrame(31, w.disk)))}, "of memory")
+	refuses(t, Options{From: w.write("growing.zst", slices.Concat(zstdFrame(20, w.disk), zstdFrame(31, w.disk)))}, "more memory than its start")
 }
 
 func TestXzWindow(t *testing.T) {
@@ -52,9 +52,9 @@ func TestLayers(t *testing.T) {
 	for range layersMax {
 		content = zstdFrame(17, content)
 	}
-	w.gives(Options{From: w.write("most", content)})
+	w.gives(Options{From: w.write("most"+strings.Repeat(".zst", layersMax), content)})
 	content = zstdFrame(17, content)
-	refuses(t, Options{From: w.write("more", content)}, "layers")
+	refuses(t, Options{From: w.write("more"+strings.Repeat(".zst", layersMax+1), content)}, "layers")
 	server := httptest.NewServer(http.HandlerFunc(func(to http.ResponseWriter, _ *http.Request) {
 		to.Header().Set("Content-Encoding", strings.Repeat("bzip2,", 100_000))
 		_, _ = to.Write(content)
@@ -69,8 +69,8 @@ func TestExpansion(t *testing.T) {
 	w := newWorkshop(t)
 	const zeroes = "\x02\x00\x10\x00" // a block that repeats a byte 128 Ki times
 	w.write("inner", []byte("\x28\xb5\x2f\xfd\x00\x58"+strings.Repeat(zeroes, 1<<20)+"\x01\x00\x00"))
-	w.sh("zstd <inner >outer")
-	im, err := Open(t.Context(), Options{From: w.path("outer"), VolumeSize: 1 << 40, Note: t.Logf})
+	w.sh("zstd <inner >outer.zst.zst")
+	im, err := Open(t.Context(), Options{From: w.path("outer.zst.zst"), VolumeSize: 1 << 40, Note: t.Logf})
 	must(t, err)
 	defer im.Close()
 	_, err = io.CopyN(io.Discard, im.stream, 2*expansionFree)
@@ -91,19 +91,19 @@ func TestSharedTables(t *testing.T) {
 	at, length := compressedRange(be.Uint64(last), 21)
 	copy(image[l2At:], bytes.Repeat(last, cluster/8))
 	image = bytes.TrimRight(image[:min(at+length, uint64(len(image)))], "\x00")
-	refuses(t, Options{From: w.write("tails", append(image, 0))}, "clusters overlap")
+	refuses(t, Options{From: w.write("tails.qcow2", append(image, 0))}, "clusters overlap")
 
 	image = append(image[:80:80], make([]byte, 3*cluster-80)...)
 	be.PutUint32(image[36:], cluster/8)
 	be.PutUint64(image[40:], cluster)
 	copy(image[cluster:], bytes.Repeat(be.AppendUint64(nil, 2*cluster), cluster/8))
-	refuses(t, Options{From: w.write("tables", image)}, "tables overlap")
+	refuses(t, Options{From: w.write("tables.qcow2", image)}, "tables overlap")
 
 	header := w.bytes("d.vmdk")[:64<<10]
 	clear(header[100*sector:])
 	le.PutUint32(header[44:], 1)
 	le.PutUint64(header[56:], uint64(len(header))/sector)
-	refuses(t, Options{From: w.write("grains", append(header, bytes.Repeat([]byte{100, 0, 0, 0}, 1<<16)...))}, "tables overlap")
+	refuses(t, Options{From: w.write("grains.vmdk", append(header, bytes.Repeat([]byte{100, 0, 0, 0}, 1<<16)...))}, "tables overlap")
 }
 
 // TestLargeDisks: images that consist of little but tables are accepted, unless the volume is too small.

@@ -42,7 +42,7 @@ func TestManifest(t *testing.T) {
 			b[len(b)/2] ^= 1
 			want := fmt.Sprintf("is damaged or was changed: its SHA-%d is", bits)
 			refuses(t, Options{From: w.write("d.ova", b)}, want)
-			refuses(t, Options{From: "-", Stdin: bytes.NewReader(b), VolumeSize: 1 << 30}, want)
+			refuses(t, Options{From: "-", Format: "ova", Stdin: bytes.NewReader(b), VolumeSize: 1 << 30}, want)
 		}
 	}
 }

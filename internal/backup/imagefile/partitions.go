@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// BlockSize returns the logical block size for which the GPT of the disk was made, or else a large one that the image
-// declares, or 0.
-func (im *Image) BlockSize() int { return cmp.Or(gptBlock(im.head), im.sectorSize) }
+// BlockSize returns the sector size that the device or the image declares, unless that is 512 bytes, or else the one for which
+// the GPT of the disk was made, or 0.
+func (im *Image) BlockSize() int { return cmp.Or(im.sectorSize, gptBlock(im.head)) }
 
 // gptBlock finds the GPT header, which is in block 1.
 func gptBlock(head []byte) int {
@@ -20,18 +20,29 @@ func gptBlock(head []byte) int {
 	return 0
 }
 
-// checkPartitions rejects a raw disk that ends before its last partition does, the only sign that a raw file is
-// truncated. A negative length means unknown.
-func (im *Image) checkPartitions(length int64) error {
-	if length < 0 || length >= im.partitionsEnd {
+// checkLength rejects a raw disk that is shorter than its partition table or file system says. A negative length means unknown.
+func (im *Image) checkLength(length int64) error {
+	what, end := "its last partition", partitionsEnd(im.head, int64(cmp.Or(im.sectorSize, sector)))
+	if end == 0 {
+		what, end = contentEnd(im.head)
+	}
+	if length < 0 || length >= end || im.o.Force {
 		return nil
 	}
-	return fmt.Errorf("%s is truncated: it has %d bytes, but its last partition ends at byte %d: %s. To import it anyway, %s",
-		im.subject(), length, im.partitionsEnd, again, im.asRaw())
+	return fmt.Errorf("%s is truncated: it has %d bytes, but %s ends at byte %d: %s. To import it anyway, add --force", im.subject(), length, what, end, again)
+}
+
+// checkPipe rejects a pipe that has ended early and within a sector, as no disk does.
+func (im *Image) checkPipe() error {
+	unproven := im.piped && im.layers == 0 && im.file == nil && im.o.SHA256 == nil
+	if !unproven || im.at%sector == 0 || uint64(im.at) >= im.o.VolumeSize || im.o.Force {
+		return nil
+	}
+	return fmt.Errorf("%s is truncated: it has ended within a sector, after %d bytes: check the program that writes it. To import it anyway, add --force", im.Name, im.at)
 }
 
 // partitionsEnd returns the offset at which the last partition of a disk ends, or 0 without a valid partition table.
-func partitionsEnd(head []byte) int64 {
+func partitionsEnd(head []byte, sectorSize int64) int64 {
 	const mbrTableAt, mbrEntryBytes, mbrProtective = 446, 16, 0xee
 	if !has(head, sector-2, "\x55\xaa") {
 		return 0
@@ -44,7 +55,7 @@ func partitionsEnd(head []byte) int64 {
 		case kind == mbrProtective:
 			return gptEnd(head)
 		case kind != 0:
-			end = max(end, (int64(le.Uint32(e[8:]))+int64(le.Uint32(e[12:])))*sector)
+			end = max(end, (int64(le.Uint32(e[8:]))+int64(le.Uint32(e[12:])))*sectorSize)
 		}
 	}
 	return end

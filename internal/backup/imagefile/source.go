@@ -15,6 +15,8 @@ import (
 	"regexp"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
@@ -28,12 +30,19 @@ func (im *Image) open(ctx context.Context) error {
 		return im.download(ctx)
 	case from == "-":
 		im.Name = "standard input"
+		im.piped = true
+		if f, ok := im.o.Stdin.(*os.File); ok {
+			im.askSectorSize(f)
+		}
 		im.readSource(ctx, im.o.Stdin, -1)
 		return nil
 	}
 	im.Name = im.o.From
 	im.inner = strings.ToLower(filepath.Base(im.o.From))
-	f, err := os.Open(im.Name)
+	f, err := openSource(im.Name)
+	if errors.Is(err, unix.EBUSY) {
+		return im.errInUse()
+	}
 	if bad := new(fs.PathError); errors.As(err, &bad) {
 		return fmt.Errorf("--from %s: %w", password.ReplaceAllString(im.Name, ":***@"), bad.Err)
 	}
@@ -43,14 +52,33 @@ func (im *Image) open(ctx context.Context) error {
 		return err
 	case info.IsDir():
 		return fmt.Errorf("--from %s is a directory: specify a disk image", im.Name)
-	case !info.Mode().IsRegular() && info.Mode().Type() != fs.ModeDevice: // a character device can seek, but has no size
+	case isDevice(info):
+		if im.o.Format != "" && im.o.Format != formatRaw {
+			return fmt.Errorf("%s is a device, which is copied as it is. If it holds an image, redirect it to --from - --format %s", im.Name, im.o.Format)
+		}
+		im.device = true
+		im.inner = ""
+		im.askSectorSize(f)
+	case !info.Mode().IsRegular(): // a character device can seek, but has no size
+		im.piped = true
 		im.readSource(ctx, f, -1)
 		return nil
+	}
+	if err := im.watch(f); err != nil {
+		return err
 	}
 	if err := im.readFile(f); err != nil || im.o.SHA256 == nil {
 		return err
 	}
 	return im.checkFile(ctx)
+}
+
+// askSectorSize notes the sector size of a block device, unless the device only holds an image.
+func (im *Image) askSectorSize(f *os.File) {
+	size, err := unix.IoctlGetUint32(int(f.Fd()), unix.BLKSSZGET)
+	if err == nil && size != sector && (im.o.Format == "" || im.o.Format == formatRaw) {
+		im.sectorSize = int(size)
+	}
 }
 
 // readFile makes a regular file or a block device the innermost layer.

@@ -3,6 +3,7 @@ package imagefile
 import (
 	"archive/tar"
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -21,7 +22,7 @@ const (
 )
 
 var (
-	tarNames = map[string]bool{".tar": true, ".ova": true, ".box": true}
+	tarNames = map[string]bool{".tar": true, ".ova": true, ".box": true, ".xva": true}
 	// diskNames are the extensions of members that are or contain a disk. companionNames are those of large members
 	// that are not disks.
 	diskNames      = []string{".raw", ".img", ".qcow2", ".vmdk", ".vhd", ".vhdx", ".vdi", ".ova", ".tar"}
@@ -79,7 +80,8 @@ func (im *Image) untar() error {
 	if err := im.countLayer(); err != nil {
 		return err
 	}
-	a := &archive{r: tar.NewReader(im.stream), ova: newOVA(im.inner)}
+	a := &archive{r: tar.NewReader(im.stream), ova: newOVA(cmp.Or(im.told, im.inner))}
+	im.told = strings.TrimSuffix(im.told, path.Ext(im.told))
 	disk, err := a.nextDisk()
 	switch {
 	case errors.Is(err, io.EOF):

@@ -21,8 +21,8 @@ const headBytes = 68 << 10
 
 // compression is a compressed format.
 type compression struct {
-	name string
-	is   func(head []byte) bool
+	name, extension string
+	is              func(head []byte) bool
 	// suffixes maps each file name extension to that of the content.
 	suffixes map[string]string
 	// window returns the memory that the first bytes ask for. It is nil if the format needs little.
@@ -32,10 +32,10 @@ type compression struct {
 }
 
 var compressions = []compression{
-	{"gzip", magic(0, "\x1f\x8b\x08"), map[string]string{".gz": "", ".gzip": "", ".tgz": ".tar"}, nil, openGzip},
-	{"xz", magic(0, "\xfd7zXZ\x00"), map[string]string{".xz": "", ".txz": ".tar"}, xzWindow, openXz},
-	{"zstd", isZstd, map[string]string{".zst": "", ".zstd": "", ".tzst": ".tar"}, zstdWindow, openZstd},
-	{"bzip2", isBzip2, map[string]string{".bz2": "", ".tbz2": ".tar", ".tbz": ".tar"}, nil, openBzip2},
+	{"gzip", "gz", magic(0, "\x1f\x8b\x08"), map[string]string{".gz": "", ".gzip": "", ".tgz": ".tar"}, nil, openGzip},
+	{"xz", "xz", magic(0, "\xfd7zXZ\x00"), map[string]string{".xz": "", ".txz": ".tar"}, xzWindow, openXz},
+	{"zstd", "zst", isZstd, map[string]string{".zst": "", ".zstd": "", ".tzst": ".tar"}, zstdWindow, openZstd},
+	{"bzip2", "bz2", isBzip2, map[string]string{".bz2": "", ".tbz2": ".tar", ".tbz": ".tar"}, nil, openBzip2},
 }
 
 func openXz(r *bufio.Reader, window uint64) (io.Reader, error) {
@@ -77,30 +77,37 @@ func (c *compression) strip(name string) (string, bool) {
 	return name, false
 }
 
-// unpack removes compression and tar until the innermost layer is neither, and leaves its first bytes in im.head.
+// layerName returns the usual extension of a compression, or that of tar for nil.
+func layerName(c *compression) string {
+	if c == nil {
+		return "tar"
+	}
+	return c.extension
+}
+
+// unpack removes the layers of compression and tar that are announced, and leaves the first bytes of the rest in im.head.
 func (im *Image) unpack(ctx context.Context) error {
 	for { // until countLayer refuses
 		if err := im.peek(); err != nil {
 			return err
 		}
 		c := compressionOf(im.head)
-		inner := im.inner
-		named := tarNames[path.Ext(im.inner)]
-		if c != nil {
-			inner, named = c.strip(im.inner)
-		}
-		unpacked := c == nil && !isTar(im.head)
-		raw := !named && im.verbatim()
-		if unpacked || raw || im.isFixedVHD() {
+		named := im.mayUnpack(c)
+		switch {
+		case c == nil && !isTar(im.head), !named && !im.holdsImage(c):
 			return nil
+		case !named:
+			im.sought = im.announced()
 		}
 		if im.file != nil {
 			im.readSource(ctx, io.NewSectionReader(im.file, 0, im.Size), im.Size)
 		}
-		im.inner = inner
-		im.unnamed = im.unnamed || !named
+		im.explicit = im.explicit || !named || im.told != ""
+		im.unpacked = "." + layerName(c) + im.unpacked
 		var err error
 		if c != nil {
+			im.inner, _ = c.strip(im.inner)
+			im.told, _ = c.strip(im.told)
 			err = im.decompress(c)
 		} else {
 			err = im.untar()

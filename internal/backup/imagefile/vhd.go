@@ -1,10 +1,6 @@
 package imagefile
 
-import (
-	"bufio"
-	"errors"
-	"io"
-)
+import "errors"
 
 // Each VHD ends with a footer of one sector. A fixed VHD is the raw disk and that footer; the other types also begin with a copy of
 // it. Numbers are big endian.
@@ -21,36 +17,12 @@ func isFixedFooter(b []byte, disk int64) bool {
 
 // isFixedVHD reports whether the innermost layer is a file with a fixed VHD.
 func (im *Image) isFixedVHD() bool {
-	if im.file == nil || im.Size <= sector || im.verbatim() {
+	if im.file == nil || im.Size <= sector {
 		return false
 	}
 	b := make([]byte, sector)
 	_, err := im.file.ReadAt(b, im.Size-sector)
 	return err == nil && isFixedFooter(b, im.Size-sector)
-}
-
-// withoutFooter reads a raw stream. If the stream turns out to be a fixed VHD, it drops the footer.
-type withoutFooter struct {
-	r  *bufio.Reader
-	at int64
-}
-
-func (w *withoutFooter) Read(p []byte) (int, error) {
-	b, err := w.r.Peek(min(len(p)+sector+1, w.r.Size()))
-	switch end := len(b) - sector; {
-	case err == nil:
-		b = b[:end-1]
-	case !errors.Is(err, io.EOF):
-		return 0, err
-	case end >= 0 && isFixedFooter(b[end:], w.at+int64(end)):
-		b = b[:end]
-	}
-	if len(b) == 0 {
-		return 0, err
-	}
-	n, err := w.r.Discard(copy(p, b))
-	w.at += int64(n)
-	return n, err
 }
 
 func inspectVHD(in *inspector) {
