@@ -71,16 +71,22 @@ type keptSnapshot struct {
 
 // newInstallations turns the machines on. dir has the repository.
 func newInstallations(t *testing.T, dir string) *installations {
-	s := newNumberedSite(t, keptSite)
+	in := turnOn(t, keptSite, dir, "m1", "m2", "m3", "standby")
+	in.standby = in.machines[3]
+	return in
+}
+
+// turnOn turns machines on that share the repository in dir.
+func turnOn(t *testing.T, number int, dir string, names ...string) *installations {
+	s := newNumberedSite(t, number)
 	in := &installations{t: t, dir: dir}
 	e2e.Must(t, os.MkdirAll(filepath.Join(dir, "repository"), 0o700))
-	for _, name := range []string{"m1", "m2", "m3", "standby"} {
+	for _, name := range names {
 		m := s.add(name)
 		m.run("mkdir /srv/backup && mount --bind " + filepath.Join(dir, "repository") + " /srv/backup")
 		in.machines = append(in.machines, m)
 	}
 	in.primary = in.machines[0]
-	in.standby = in.machines[3]
 	return in
 }
 
@@ -220,15 +226,26 @@ func (m *machine) checkCopies(suffix string, writes int) {
 	}
 }
 
-// unpackInstallations turns the machines of an archive on, and gives them some of their directories.
-func unpackInstallations(t *testing.T, archive, files string) (*installations, keptManifest) {
+// unpackArchive returns a directory with the content of an archive, and its manifest.
+func unpackArchive(t *testing.T, archive string) (string, keptManifest) {
 	dir := t.TempDir()
 	e2e.Must(t, kept.Unpack(filepath.Join("testdata", archive+".tar.gz"), dir))
 	text, err := os.ReadFile(filepath.Join(dir, "manifest.json"))
 	e2e.Must(t, err)
 	var manifest keptManifest
 	e2e.Must(t, json.Unmarshal(text, &manifest))
+	return dir, manifest
+}
 
+// startService starts the machine's service, as a boot does.
+func (m *machine) startService() {
+	m.t.Helper()
+	m.run("setsid -f ashlar machine run >>/var/log/boot.log 2>&1 </dev/null")
+}
+
+// unpackInstallations turns the machines of an archive on, and gives them some of their directories.
+func unpackInstallations(t *testing.T, archive, files string) (*installations, keptManifest) {
+	dir, manifest := unpackArchive(t, archive)
 	in := newInstallations(t, dir)
 	in.luns = manifest.LUNs
 	for _, m := range in.machines {
@@ -245,10 +262,10 @@ func unpackInstallations(t *testing.T, archive, files string) (*installations, k
 // TestKeptInstallations starts this release on the files that earlier ones have stored. The metadata and the data are the same,
 // hosts log in with their secrets, the old backups can be restored, and the standby follows and takes over.
 //
-// TestKeptWrite made level-5 with release 0.3.0, level-6 with 0.4.0, and level-7 with 0.5.0. Their keys and passwords protect
-// nothing else.
+// TestKeptWrite made level-5 with release 0.3.0, level-6 with 0.4.0, level-7 with 0.5.0, and level-8 with 0.6.0. Their keys and
+// passwords protect nothing else.
 func TestKeptInstallations(t *testing.T) {
-	for _, archive := range []string{"level-5", "level-6", "level-7"} {
+	for _, archive := range []string{"level-5", "level-6", "level-7", "level-8"} {
 		t.Run(archive, func(t *testing.T) { testKeptInstallations(t, archive) })
 	}
 }
@@ -262,7 +279,7 @@ func testKeptInstallations(t *testing.T, archive string) {
 		in.checkRepositoryCopies(want)
 	}
 	for _, m := range in.machines {
-		m.run("setsid -f ashlar machine run >>/var/log/boot.log 2>&1 </dev/null")
+		m.startService()
 	}
 	in.primary.awaitCluster(in.machines[:3]...)
 	in.standby.awaitWorkers("standby")
@@ -317,7 +334,7 @@ func (in *installations) plugLabeledDisk() {
 
 // TestKeptRecovery recovers the clusters of earlier releases from their data disks and their recovery key files alone.
 func TestKeptRecovery(t *testing.T) {
-	for _, archive := range []string{"level-6", "level-7"} {
+	for _, archive := range []string{"level-6", "level-7", "level-8"} {
 		t.Run(archive, func(t *testing.T) { testKeptRecovery(t, archive) })
 	}
 }

@@ -156,18 +156,32 @@ func (in *installations) addKeys(manifest *keptManifest) {
 
 // pack stops the daemons as a power cut would, and archives the machines' files, the labeled disk, the repository and the manifest.
 func (in *installations) pack(manifest keptManifest, archive string) {
+	in.copyMachines()
+	in.standby.run("find " + disk1 + " -name '*.spare' -delete && sync -f " + disk1 + " && fstrim " + disk1 + " && fsfreeze --freeze " + disk1)
+	system(in.t, "cp", "--sparse=always", filepath.Join(in.standby.dir, keptDiskImage), in.dir)
+	in.standby.run("fsfreeze --unfreeze " + disk1)
+	in.archive(manifest, archive)
+}
+
+// freeze stops all daemons of the machine without notice.
+func (m *machine) freeze() {
+	m.run("{ " + processes(".") + " || true; } | cut -d/ -f3 | xargs -r kill -STOP")
+}
+
+// copyMachines freezes the machines, and copies their files to the directory of the archive.
+func (in *installations) copyMachines() {
 	for _, m := range in.machines {
-		m.run("{ " + processes(".") + " || true; } | cut -d/ -f3 | xargs -r kill -STOP")
+		m.freeze()
 	}
 	for _, m := range in.machines {
 		to := filepath.Join(in.dir, m.name)
 		// The generated configuration and the spare segments of the raft log are made again.
 		m.run("mkdir " + to + " && cd / && rm -r var/lib/ashlar/run && find srv/d1 -name '*.spare' -delete && cp -a --sparse=always --parents " + keptFiles + " " + to)
 	}
-	in.standby.run("find " + disk1 + " -name '*.spare' -delete && sync -f " + disk1 + " && fstrim " + disk1 + " && fsfreeze --freeze " + disk1)
-	system(in.t, "cp", "--sparse=always", filepath.Join(in.standby.dir, keptDiskImage), in.dir)
-	in.standby.run("fsfreeze --unfreeze " + disk1)
+}
 
+// archive packs that directory with a manifest.
+func (in *installations) archive(manifest keptManifest, archive string) {
 	text, err := json.MarshalIndent(manifest, "", "  ")
 	e2e.Must(in.t, err)
 	e2e.Must(in.t, os.WriteFile(filepath.Join(in.dir, "manifest.json"), text, 0o600))

@@ -6,7 +6,7 @@ trap 'echo "test-release.sh: FAIL in line $LINENO: $BASH_COMMAND" >&2' ERR
 cd "$(dirname "$0")/../.."
 GO=${GO:-go}
 top=$PWD module=$($GO list -m)
-previous=401a3d5d # release 0.5.0
+previous=a51288fb # release 0.6.0
 work=$(mktemp -d)
 release=$work/release server=
 export GNUPGHOME=$work/gnupg IMAGE_CACHE=$top/bin/image-cache MAINTAINER='Test <test@example.com>'
@@ -135,7 +135,7 @@ rm -rf "$work"/{modules,source,another,cache}
 [ "$(version_of "$work/gobin/ashlar")" = "$version" ]
 serves_lun "$work/gobin/ashlar"
 
-say the package of release 0.5.0
+say the package of release 0.6.0
 mkdir -p "$work"/{previous,share}
 git archive $previous | tar -x -C "$work/previous"
 make_in "$work/previous" package ARCH=amd64 DIST="$work/share/old" >/dev/null
