@@ -24,7 +24,8 @@ import (
 )
 
 // TestKeptClusters: this release opens the clusters that earlier ones wrote, finds everything in them again, finishes the upgrade, and finds it
-// once more. scripts/kept.sh has written them: level-1 with 8d75519, level-4 with 95d1281, level-6 with d12c12e8, level-7 with 401a3d5d.
+// once more. scripts/kept.sh has written them: level-1 with 8d75519, level-4 with 95d1281, level-6 with d12c12e8, level-7 with 401a3d5d,
+// level-8 with a51288fb.
 func TestKeptClusters(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
@@ -38,9 +39,13 @@ func TestKeptClusters(t *testing.T) {
 		{"level-6", "", keptClosed},
 		{"level-6", "-backup", keptBackup},
 		{"level-6", "-before-moves", keptBeforeMoves},
-		{"level-7", "", keptLevel7},
+		{"level-7", "", keptUpgraded(level.Layouts)},
 		{"level-7", "-backup", keptBackup},
 		{"level-7", "-descriptions", keptDescriptions},
+		{"level-8", "", keptUpgraded(level.TwoReplicas)},
+		{"level-8", "-unencrypted", keptUnencrypted},
+		{"level-8", "-backup", keptBackup},
+		{"level-8", "-descriptions", keptDescriptions},
 	} {
 		t.Run(c.archive+c.suffix, func(t *testing.T) {
 			t.Parallel()
@@ -144,25 +149,61 @@ func keptClosed(t *testing.T, dir, want string) {
 	checkClosed(ctx, t, c, want, false)
 }
 
-// keptLevel7 checks the closed cluster of release 0.5.0 before and after the end of the upgrade.
-func keptLevel7(t *testing.T, dir, want string) {
+// keptUpgraded checks a closed cluster at a feature level from 7 on, before and after the end of the upgrade.
+func keptUpgraded(at level.Level) func(t *testing.T, dir, want string) {
+	return func(t *testing.T, dir, want string) { checkUpgrade(t, dir, want, at) }
+}
+
+func checkUpgrade(t *testing.T, dir, want string, at level.Level) {
 	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
 	defer cancel()
 	c := startKept(ctx, t, dir, nil)
 	s, err := c.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
-	if err != nil || s.GetLevel() != uint32(level.Layouts) {
-		t.Fatalf("%v, %v, want level %d", s, err, level.Layouts)
+	if err != nil || s.GetLevel() != uint32(at) {
+		t.Fatalf("%v, %v, want level %d", s, err, at)
 	}
 	if err := errors.Join(c.AwaitSchedule(ctx), c.Check(ctx), c.CheckLateVolume(ctx)); err != nil {
 		t.Error(err)
 	}
+	if encrypts(ctx, c) {
+		t.Error("encrypt-data is on before the end of the upgrade")
+	}
+	finishUpgrade(ctx, t, c)
+	await(t, "encrypt-data is on", func() bool { return encrypts(ctx, c) })
+	checkClosed(ctx, t, c, want, false)
+	if err := c.CheckLateVolume(ctx); err != nil {
+		t.Error(err)
+	}
+}
+
+func finishUpgrade(ctx context.Context, t *testing.T, c kept.Closed) {
+	t.Helper()
 	await(t, "the upgrade is finished", func() bool {
 		_, err := c.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
 		return err == nil
 	})
-	checkClosed(ctx, t, c, want, false)
-	if err := c.CheckLateVolume(ctx); err != nil {
+}
+
+func encrypts(ctx context.Context, c kept.Closed) bool {
+	r, err := c.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{})
+	return err == nil && r.GetTrust().GetEncryptData()
+}
+
+// keptUnencrypted turns encrypt-data off during the upgrade, whose end leaves it so.
+func keptUnencrypted(t *testing.T, dir, want string) {
+	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
+	defer cancel()
+	c := startKept(ctx, t, dir, nil)
+	if _, err := c.Run(ctx, "cluster", "set", "encrypt-data", "off"); err != nil {
+		t.Fatal(err)
+	}
+	finishUpgrade(ctx, t, c)
+	if err := c.AwaitSchedule(ctx); err != nil {
 		t.Error(err)
+	}
+	checkClosed(ctx, t, c, want, false)
+	if out, err := c.Run(ctx, "cluster", "settings", "-o", "json"); err != nil || !strings.Contains(string(out), `"encrypt_data": false`) {
+		t.Errorf("%s, %v", out, err)
 	}
 }
 
@@ -184,7 +225,7 @@ func keptBeforeMoves(t *testing.T, dir, _ string) {
 	}
 }
 
-// keptDescriptions restores the same metadata at level 7, and no later backup. Only the descriptions in the copysets say where
+// keptDescriptions restores the same metadata at level 7 or later, and no later backup. Only the descriptions in the copysets say where
 // the moved volumes are, and that there is a newer volume.
 func keptDescriptions(t *testing.T, dir, _ string) {
 	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)

@@ -111,8 +111,8 @@ func startCluster(ctx context.Context, opt options, name, dir string, disks int)
 	if err != nil {
 		return nil, nil, err
 	}
-	if name == "encrypted" {
-		if _, err := c.Admin(ctx, "cluster", "set", "encrypt-data", "on", "--identity-dir", filepath.Join(dir, "identity")); err != nil {
+	if name == "unencrypted" {
+		if _, err := c.Admin(ctx, "cluster", "set", "encrypt-data", "off", "--identity-dir", filepath.Join(dir, "identity")); err != nil {
 			return nil, nil, errors.Join(err, c.Stop())
 		}
 	}

@@ -7,7 +7,7 @@
 //	ashlar        "ashlar dev --separate" with an installed cluster's defaults: three chunkservers, three synced replicas
 //	other         the same with the binary of -other, such as an earlier build, and the environment of -other-env
 //	clear         the same without certificates
-//	encrypted     the same with encrypt-data on
+//	unencrypted   the same with certificates, but encrypt-data off
 //	two-replicas  the same with two replicas, on two of the chunkservers
 //	tgt-sync      tgtd on a local file, write cache off: fdatasync after each write, one copy
 //	tgt-wb        tgtd on a local file, tgt's default: a write is done when it is in the page cache

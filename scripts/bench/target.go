@@ -51,7 +51,7 @@ func startTarget(ctx context.Context, opt options, name string) (target, error) 
 		return startAshlar(ctx, opt, name, dir, fewDisks)
 	}
 	switch name {
-	case "ashlar", "other", "clear", "encrypted", twoReplicas:
+	case "ashlar", "other", "clear", "unencrypted", twoReplicas:
 		return startAshlar(ctx, opt, name, dir, fewDisks)
 	case "tgt-sync", "tgt-wb":
 		return startTGT(ctx, cluster.TGTOptions{Dir: dir, Size: opt.size, WriteThrough: name == "tgt-sync"})
@@ -72,7 +72,7 @@ func startTarget(ctx context.Context, opt options, name string) (target, error) 
 			disks: opt.pids, replicas: opt.replicas,
 		}, err
 	}
-	return target{}, fmt.Errorf("unknown target %q: use ashlar, other, clear, encrypted, two-replicas, tgt-sync, tgt-wb, ram, tgt-ram, gotgt, "+
+	return target{}, fmt.Errorf("unknown target %q: use ashlar, other, clear, unencrypted, two-replicas, tgt-sync, tgt-wb, ram, tgt-ram, gotgt, "+
 		"gateway or gotgt-volume", name)
 }
 

@@ -36,11 +36,12 @@ func (s *site) setUpWithTwoPortals(b build) (machines []*machine, portals []stri
 
 // TestFaultHypervisors attaches 16 hosts to 20 volumes with two commands. They keep their locks and their data through a rolling
 // downgrade to an earlier release, the upgrade from there, and the loss of the active metaserver's machine.
-// E2E_030_BINARY, E2E_040_BINARY and E2E_050_BINARY save building the releases.
+// E2E_030_BINARY, E2E_040_BINARY, E2E_050_BINARY and E2E_060_BINARY save building the releases.
 func TestFaultHypervisors(t *testing.T) {
 	t.Run("0.3.0", func(t *testing.T) { testHypervisors(t, commit030, "E2E_030_BINARY") })
 	t.Run("0.4.0", func(t *testing.T) { testHypervisors(t, commit040, "E2E_040_BINARY") })
 	t.Run("0.5.0", func(t *testing.T) { testHypervisors(t, commit050, "E2E_050_BINARY") })
+	t.Run("0.6.0", func(t *testing.T) { testHypervisors(t, commit060, "E2E_060_BINARY") })
 }
 
 func testHypervisors(t *testing.T, commit, variable string) {
@@ -93,6 +94,9 @@ func testHypervisors(t *testing.T, commit, variable string) {
 	survived("the downgrade", 6)
 	c.upgrade("the upgrade", s.current(), "", func() {})
 	survived("the upgrade", 6)
+	m1.retry("ashlar cluster upgrade finish")
+	m1.retry("ashlar cluster settings | grep 'Encrypt data: *on'")
+	survived("the end of the upgrade", 6)
 	if n := hosts.Logins(); n != logins {
 		t.Fatalf("%d new logins during the downgrade and the upgrade; lost paths: %q", n-logins, hosts.LostPaths())
 	}

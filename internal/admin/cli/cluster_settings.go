@@ -121,7 +121,7 @@ The settings are:
 
   access closed        require a certificate (mutual TLS) or a token
   access mixed         also accept callers that have neither
-  encrypt-data on|off  encrypt volume data in transit between daemons
+  encrypt-data on|off  encrypt volume data between machines (default: on)
   metric-names hidden  label metrics with the ids of volumes, not their names
   metric-names shown   show the names to anyone who can read the metrics`
 	c.Example = "  ashlar cluster set access closed\n  ashlar cluster set encrypt-data on"

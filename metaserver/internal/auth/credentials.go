@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // Tables of the store.
@@ -149,7 +150,8 @@ const stepEvery = 500 * time.Millisecond
 // the term ends.
 func (c *Credentials) Run(ctx context.Context) error {
 	step := func(ctx context.Context) error {
-		return errors.Join(c.grantGrace(ctx), c.Removals.step(ctx), c.Rotation.step(ctx), c.AnonymousCallers.step(ctx), c.Followers.recordMoves(ctx))
+		return errors.Join(c.encryptByDefault(ctx), c.grantGrace(ctx), c.Removals.step(ctx), c.Rotation.step(ctx),
+			c.AnonymousCallers.step(ctx), c.Followers.recordMoves(ctx))
 	}
 	return metastore.Loop{
 		Every: stepEvery, Step: step,
@@ -220,9 +222,31 @@ func (c *Credentials) SetTrust(ctx context.Context, want Settings) error {
 		}
 		if want.EncryptData != nil {
 			s.EncryptData = *want.EncryptData
+			s.EncryptionDeclined = !s.EncryptData
 		}
-		if s.Access != before.Access || s.EncryptData != before.EncryptData || s.ClosePending != before.ClosePending {
+		if s.Access != before.Access || s.EncryptData != before.EncryptData || s.EncryptionDeclined != before.EncryptionDeclined ||
+			s.ClosePending != before.ClosePending {
 			c.put(x, s)
+		}
+		return nil
+	})
+}
+
+// encryptByDefault turns EncryptData on in a cluster from before level.Safeguards, once its upgrade is finished.
+func (c *Credentials) encryptByDefault(ctx context.Context) error {
+	due := func() bool {
+		s := c.State()
+		return c.o.Store.Level() >= level.Safeguards && s.Access != AccessOpen && !s.EncryptData && !s.EncryptionDeclined
+	}
+	if !due() {
+		return nil
+	}
+	return c.update(ctx, func(x *metastore.Tx) error {
+		if due() {
+			s := c.State().next(c.o.Now())
+			s.EncryptData = true
+			c.put(x, s)
+			c.o.Log.Info("turning on the encryption of volume data between machines")
 		}
 		return nil
 	})
@@ -253,6 +277,7 @@ func (c *Credentials) catchUp(ctx context.Context, kept *State) error {
 			return nil
 		}
 		s := kept.next(c.o.Now())
+		s.EncryptionDeclined = old.EncryptionDeclined && !s.EncryptData // machines do not store it
 		lost := false
 		for n, a := range s.Authorities {
 			at := slices.IndexFunc(old.Authorities, func(o Authority) bool { return bytes.Equal(o.Certificate, a.Certificate) })

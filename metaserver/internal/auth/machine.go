@@ -144,6 +144,7 @@ func (c *Credentials) Init(ctx context.Context, r *CertificateRequest, roles []t
 		if s.Access == AccessOpen {
 			s = s.next(c.o.Now())
 			s.Access = access
+			s.EncryptData = true
 			s.ClosePending = access == AccessClosed && r.Remote
 			if s.ClosePending { // the active metaserver would have no certificate
 				s.Access = AccessMixed

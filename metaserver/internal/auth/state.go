@@ -31,6 +31,9 @@ type State struct {
 	Revision    uint64 `json:"revision"`
 	Access      Access `json:"access"`
 	EncryptData bool   `json:"encrypt_data,omitempty"`
+	// EncryptionDeclined is true if an administrator has turned EncryptData off. Otherwise level.Safeguards turns it on. It is written
+	// at lower levels too, so that it can be chosen during an upgrade.
+	EncryptionDeclined bool `json:"encryption_declined,omitempty"`
 	// Authorities are the trusted certificate authorities. The first one signs.
 	Authorities []Authority `json:"authorities,omitempty"`
 	// Removed lists the removed machines that may have a certificate from one of these authorities.
