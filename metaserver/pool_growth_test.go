@@ -6,18 +6,21 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
+func growing(m *metaserver.Config) {
+	m.Replicas = 3
+	m.GrowReplicas = true
+}
+
 // growingCluster starts a cluster whose pools grow by themselves, with one chunkserver and a volume.
 func growingCluster(t *testing.T) *cluster {
 	t.Helper()
-	c := oneDisk(t, func(m *metaserver.Config) {
-		m.Replicas = 3
-		m.GrowReplicas = true
-	})
+	c := oneDisk(t, growing)
 	c.CreateVolume("db", 1<<30)
 	return c
 }
@@ -80,6 +83,39 @@ func TestPoolGrowsByItself(t *testing.T) {
 		c.Chunkservers[2].Start()
 		awaitReplicas(t, admin, 3)
 		verify()
+	})
+}
+
+// TestOneCopyOnSeveralDisks: the first volume of a pool that could be mistaken for a redundant one needs a choice, or three zones.
+// A pool that has a volume takes more.
+func TestOneCopyOnSeveralDisks(t *testing.T) {
+	t.Parallel()
+	for name, resolve := range map[string]func(*cluster){
+		"one copy": func(c *cluster) { must(setReplicas(c.t, c.Admin, 1, false))(c.t) },
+		"three zones": func(c *cluster) {
+			c.addDisk(3)
+			awaitReplicas(c.t, c.Admin, 3)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				c := oneDisk(t, growing)
+				for machine := range 2 {
+					c.addDisk(1 + machine)
+					_, err := c.Admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "db", Size: 1 << 30})
+					wantCode(t, err, codes.FailedPrecondition, "run ashlar pool set default --replicas 1")
+				}
+				resolve(c)
+				c.CreateVolume("db", 1<<30)
+			})
+		})
+	}
+	t.Run("has a volume", func(t *testing.T) {
+		simulate(t, func(t *testing.T) {
+			c := growingCluster(t)
+			c.addDisk(1)
+			c.CreateVolume("second", 1<<30)
+		})
 	})
 }
 

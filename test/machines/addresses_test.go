@@ -38,8 +38,9 @@ func TestFaultAllMachinesRenumbered(t *testing.T) {
 	m2 := s.add("m2")
 	m3 := s.add("m3")
 	all := []*machine{m1, m2, m3}
-	setUpCluster(m1, m2)
+	setUpCluster(m1)
 	m1.awaitPrinted("ashlar volume create vm-1 --size 1G")
+	m2.setUp(m1)
 	var binding struct {
 		Target  string
 		Portals []string

@@ -48,6 +48,7 @@ func newDoomedCluster(t *testing.T, size int, flags string) *doomedCluster {
 	m1 := c.machines[0]
 	c.first = m1.setup("--disk /srv/d1 "+flags, "created")
 	m1.run("[ $(stat -c %a " + c.first.KeyFile + ") = 600 ] && cp " + c.first.KeyFile + " " + c.keyFile)
+	m1.run("ashlar volume create v --size 128M --timeout 3m")
 	for n, m := range c.machines[1:] {
 		m.run(c.first.Commands[n] + " --disk /srv/d1")
 	}
@@ -56,7 +57,6 @@ func newDoomedCluster(t *testing.T, size int, flags string) *doomedCluster {
 	}
 	e2e.Must(t, os.WriteFile(c.secretFile, []byte("a-chap-secret"), 0o600))
 	var binding struct{ Target string }
-	m1.run("ashlar volume create v --size 128M --timeout 3m")
 	m1.runJSON("ashlar volume bind v --to "+plainHost, &binding)
 	c.target = binding.Target
 	m1.run("ashlar target allow " + c.target + " --initiator " + chapHost + " --chap-user host --chap-secret-file " + c.secretFile)

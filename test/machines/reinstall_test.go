@@ -84,6 +84,7 @@ func TestReinstallFirstOfTwo(t *testing.T) {
 	m1 := s.add("m1")
 	device := m1.blankDevice("data")
 	m1.setup("--zone rack-1 --portal "+m1.address+":3261 --format --disk "+device, "created")
+	m1.run("ashlar volume create first --size 16M") // with two disks, the pool would refuse its first volume
 	m2 := s.add("m2").setUp(m1)
 	m2.awaitEtcd("m1 m2*")
 	h := m2.withVolume()

@@ -330,7 +330,7 @@ func TestSetupExternalEtcd(t *testing.T) {
 	m2.refusesSetup(etcd, "already holds the metadata of a cluster")
 	m2.refusesSetup("--disk /srv/d1 --join "+first.Tokens[0], "add --etcd http://"+other.address+":2379")
 	m2.run(first.Commands[0] + " --disk /srv/d1")
-	m2.run("ashlar volume create v --size 1G --timeout 3m; test ! -e /var/lib/ashlar/etcd")
+	m2.run("ashlar pool set default --replicas 1 && ashlar volume create v --size 1G --timeout 3m && test ! -e /var/lib/ashlar/etcd")
 }
 
 // onTerminal runs a command line with a terminal on which the answers are typed, and returns what that has shown.

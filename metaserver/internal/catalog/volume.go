@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/naa"
 	"github.com/ashlar-storage/ashlar/internal/control/productid"
@@ -432,11 +433,25 @@ func (vs *Volumes) identity() ([16]byte, string) {
 // place chooses copysets for a range of chunks.
 func (vs *Volumes) place(pool string, chunks, chunkSize uint32) ([]layout.CopysetID, error) {
 	candidates, known := vs.cat.o.Space.Candidates(pool)
+	if len(candidates) > 0 && candidates[0].OneCopy && !vs.anyInPool(pool) {
+		return nil, apierr.New(apierr.Precondition, "pool %q has several disks, but would keep only one copy of the volume, so that a failed disk loses it: "+
+			"replicas need three machines (ashlar status has the next step). To accept one copy, first run %s", pool, action.PoolOneReplica.With(pool).Plain())
+	}
 	open := slices.DeleteFunc(slices.Clone(candidates), func(c placement.Candidate) bool { return vs.cat.o.Salvaging(c.ID) })
 	if 2*len(open) < len(candidates) { // the volume would stay on the few others
 		return nil, apierr.New(apierr.Precondition, "most copysets of pool %q are being salvaged: wait for that to finish (ashlar cluster tasks)", pool)
 	}
 	return placement.PlaceChunks(pool, open, known, chunks, chunkSize, mrand.New(mrand.NewPCG(vs.cat.o.Seed, vs.placed.Add(1))))
+}
+
+// anyInPool reports whether a pool has a volume, which may be in the trash.
+func (vs *Volumes) anyInPool(pool string) bool {
+	for v := range vs.all() {
+		if v.Pool == pool {
+			return true
+		}
+	}
+	return false
 }
 
 // Rename renames a volume. Renaming it to its current name is a no-op.

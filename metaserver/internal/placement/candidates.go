@@ -13,11 +13,12 @@ func Candidates(cl *Cluster, pool string) (candidates []Candidate, known bool) {
 	}
 	average := reportedUtilization(cl, pool)
 	limit, limited := sizeLimits(cl)[pool]
+	oneCopy := keepsOneCopy(cl, pool)
 	for _, st := range cl.Copysets {
 		if st.Record.Pool != pool {
 			continue
 		}
-		r := Candidate{ID: st.Record.ID, Free: 1<<64 - 1, Live: !st.outage(cl), Large: limited && st.Bytes > limit.large()}
+		r := Candidate{ID: st.Record.ID, Free: 1<<64 - 1, Live: !st.outage(cl), Large: limited && st.Bytes > limit.large(), OneCopy: oneCopy}
 		for _, p := range st.Record.Peers {
 			s := cl.Servers[p.Chunkserver]
 			if s == nil || s.Capacity == 0 {
@@ -33,6 +34,20 @@ func Candidates(cl *Cluster, pool string) (candidates []Candidate, known bool) {
 		candidates = append(candidates, r)
 	}
 	return candidates, known
+}
+
+// keepsOneCopy returns Candidate.OneCopy. A pool that has the zones for more replicas is about to grow.
+func keepsOneCopy(cl *Cluster, pool string) bool {
+	if p := cl.Pools[pool]; p.Replicas > 1 || p.Goal <= 1 {
+		return false
+	}
+	disks := 0
+	for _, s := range cl.Servers {
+		if s.Pool == pool && !s.Draining {
+			disks++
+		}
+	}
+	return disks > 1 && Grow(cl, pool).Replicas == 1
 }
 
 // usageKnown reports whether Used comes from a heartbeat. It is not stored, so a new active metaserver starts without it.

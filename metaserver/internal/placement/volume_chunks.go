@@ -97,6 +97,8 @@ type Candidate struct {
 	NearlyFull bool
 	// Large is true if it holds so much more than the others that it is on its way to being oversized.
 	Large bool
+	// OneCopy is true if its pool keeps one replica although it has several disks, and no administrator has chosen that.
+	OneCopy bool
 }
 
 // spreadShare: a volume may use at least one in so many copysets, even if they are nearly full. Otherwise it would make
