@@ -20,6 +20,17 @@ const identityName = "CHUNKSERVER"
 // ownNames are the other entries that a chunkserver creates in its directory.
 var ownNames = []string{"store", "log", "records", "GENERATION", "HISTORY", "LOST", "ORIGIN", peerlist.Name, scrub.Name, probeName, multiraft.SetAsideDir}
 
+// OtherEntry returns the name of an entry of a data directory that no chunkserver has created, or "".
+func OtherEntry(dir string) (string, error) {
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		if name := strings.TrimSuffix(e.Name(), ".tmp"); name != identityName && name != "LOCK" && !slices.Contains(ownNames, name) {
+			return e.Name(), nil
+		}
+	}
+	return "", err
+}
+
 // EraseDir deletes the data of a stopped chunkserver, so that the directory is like a new one. Files of other programs
 // stay. After an interruption, ReadDir still returns the owner.
 func EraseDir(dir string) error {

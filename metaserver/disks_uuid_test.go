@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
@@ -30,10 +32,8 @@ func (c *cluster) expectDiskOn(uuid, serial string, want uint64) {
 // TestDiskUUIDs: the cluster learns the UUID of a disk from its own machine, also after it has moved, and keeps it.
 func TestDiskUUIDs(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		c, agents := withAgents(t)
-		for _, a := range agents {
-			a.Stop()
-		}
+		c := newCluster(t, testcluster.Config{Chunkservers: 3})
+		c.Machines[0].RunOldDiskAgent().Stop()
 		report := func(machine int, uuid string, missing bool) {
 			c.reportDisks(machine, &metav1.ReportDisksRequest{Disks: []*metav1.ReportedDisk{{Chunkserver: 1, Uuid: uuid, Missing: missing}}})
 		}
@@ -63,12 +63,11 @@ func TestDiskUUIDs(t *testing.T) {
 	})
 }
 
-// TestUnknownDataIsFormattedOnlyByName: such a drive is no replacement, but an administrator can name it. The cluster still
+// TestUnknownDataNeedsErase: such a drive is no replacement, and is formatted only with erase. The cluster still
 // recognizes the disk that it has replaced.
-func TestUnknownDataIsFormattedOnlyByName(t *testing.T) {
+func TestUnknownDataNeedsErase(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c, agents := withAgents(t)
-		c.reportDisks(1, &metav1.ReportDisksRequest{Disks: []*metav1.ReportedDisk{{Chunkserver: 2, Uuid: "old"}}})
 		agents[1].PlugDevice(&metav1.OtherDevice{Serial: "RAW", UnknownData: true, Reason: "has unknown data"})
 		agents[1].Plug("BLANK")
 		time.Sleep(3 * time.Second)
@@ -77,9 +76,11 @@ func TestUnknownDataIsFormattedOnlyByName(t *testing.T) {
 		if len(proposed) != 1 || proposed[0].GetSerial() != "BLANK" {
 			t.Errorf("the replacements are %v", proposed)
 		}
-		must(c.addDrive(&metav1.AddDiskRequest{Serial: "RAW", Replaces: 2}))(t)
+		_, err := c.addDrive(&metav1.AddDiskRequest{Serial: "RAW", Replaces: 2})
+		wantCode(t, err, codes.FailedPrecondition, "add --erase")
+		must(c.addDrive(&metav1.AddDiskRequest{Serial: "RAW", Replaces: 2, Erase: true}))(t)
 		c.awaitDisk(2, "")
 		c.restart()
-		c.expectDiskOn("old", "", 2)
+		c.expectDiskOn("uuid-of-DISK-2", "", 2)
 	})
 }

@@ -143,6 +143,7 @@ func TestDiskIsReplacedFromAfar(t *testing.T) {
 	m1.run("ashlar disk replace 2 NEW-m2")
 	m1.awaitDisks("m1:" + disk1 + " m3:" + disk1 + " m2:" + disk2)
 	m2.retry("! grep '^" + devices[1] + " ' /proc/mounts")
+	m2.run("! blkid -p " + devices[1])
 	h.verify("a working disk was replaced")
 
 	m3.blankDrive("NEW-m3")
@@ -152,4 +153,5 @@ func TestDiskIsReplacedFromAfar(t *testing.T) {
 	m1.awaitDisks("m1:" + disk1 + " m2:" + disk2 + " m3:" + disk2)
 	m3.retry("! grep '^" + devices[2] + " ' /proc/mounts")
 	h.verify("a failed disk was replaced")
+	m3.run("blkid -p " + devices[2] + " | grep ashlar") // a drive that has failed is not erased
 }

@@ -135,7 +135,7 @@ func TestFaultReplacedDisks(t *testing.T) {
 
 	m2.unplug(a)
 	m1.plug(a)
-	m1.run("ashlar machine disk add " + a + " --format")
+	m1.run("ashlar machine disk add " + a + " --format --erase")
 	m1.run("ashlar machine disk remove /srv/d1")
 	m1.awaitDisks("m2:" + disk1 + " m3:" + disk2 + " m1:" + disk2)
 	h.verify("a working disk was drained")
@@ -161,7 +161,7 @@ func TestDiskAddErase(t *testing.T) {
 	device := m1.blankDevice("a")
 	m1.run("ashlar setup --disk /srv/d1")
 	m1.run("ashlar machine disk add " + device + " --format")
-	m1.run("ashlar machine disk remove " + device)
+	m1.run("ashlar machine disk remove --keep-data " + device)
 	m1.diskCommandFails("ashlar chunkserver show 2", "there is no chunkserver 2")
 	m1.diskCommandFails("ashlar machine disk add "+device, "add --erase")
 	m1.run("ashlar machine disk add " + device + " --erase")

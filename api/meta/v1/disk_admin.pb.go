@@ -68,8 +68,10 @@ type ListDisksReply struct {
 	// silent_machines names the machines with the role chunkserver whose disk agent does not report. Their devices and the
 	// health of their drives are unknown.
 	SilentMachines []string `protobuf:"bytes,3,rep,name=silent_machines,json=silentMachines,proto3" json:"silent_machines,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// erasures has the drives of removed disks that are to be erased, and those that were and are still plugged in.
+	Erasures      []*DriveErasure `protobuf:"bytes,4,rep,name=erasures,proto3" json:"erasures,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListDisksReply) Reset() {
@@ -123,6 +125,13 @@ func (x *ListDisksReply) GetSilentMachines() []string {
 	return nil
 }
 
+func (x *ListDisksReply) GetErasures() []*DriveErasure {
+	if x != nil {
+		return x.Erasures
+	}
+	return nil
+}
+
 // Disk is a disk of the cluster.
 type Disk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -150,7 +159,9 @@ type Disk struct {
 	// administrator has to.
 	Managed bool `protobuf:"varint,13,opt,name=managed,proto3" json:"managed,omitempty"`
 	// error says why the disk has failed or cannot be mounted, or is empty.
-	Error         string `protobuf:"bytes,14,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,14,opt,name=error,proto3" json:"error,omitempty"`
+	// erase means that the disk is being removed, and that its drive is erased at the end if it works until then.
+	Erase         bool `protobuf:"varint,15,opt,name=erase,proto3" json:"erase,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -283,6 +294,13 @@ func (x *Disk) GetError() string {
 	return ""
 }
 
+func (x *Disk) GetErase() bool {
+	if x != nil {
+		return x.Erase
+	}
+	return false
+}
+
 // AddDiskRequest formats a blank drive of a machine, and adds it to the cluster.
 type AddDiskRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -295,7 +313,11 @@ type AddDiskRequest struct {
 	// replaces, unless it is 0, is the id of a disk that is removed, as by RemoveDisk, once the new one serves.
 	Replaces uint64 `protobuf:"varint,4,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	// id is chosen by the caller, has 1 to 64 bytes, and stays the same while the reply is pending.
-	Id            string `protobuf:"bytes,5,opt,name=id,proto3" json:"id,omitempty"`
+	Id string `protobuf:"bytes,5,opt,name=id,proto3" json:"id,omitempty"`
+	// erase allows formatting a drive that has unknown data.
+	Erase bool `protobuf:"varint,6,opt,name=erase,proto3" json:"erase,omitempty"`
+	// keep_data is as in RemoveDiskRequest, for the disk in replaces.
+	KeepData      bool `protobuf:"varint,7,opt,name=keep_data,json=keepData,proto3" json:"keep_data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -363,6 +385,20 @@ func (x *AddDiskRequest) GetId() string {
 		return x.Id
 	}
 	return ""
+}
+
+func (x *AddDiskRequest) GetErase() bool {
+	if x != nil {
+		return x.Erase
+	}
+	return false
+}
+
+func (x *AddDiskRequest) GetKeepData() bool {
+	if x != nil {
+		return x.KeepData
+	}
+	return false
 }
 
 type AddDiskReply struct {
@@ -445,7 +481,10 @@ type RemoveDiskRequest struct {
 	// cancel keeps a disk whose data is still being moved.
 	Cancel bool `protobuf:"varint,2,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	// anyway starts the drain although the removal is refused for now. The disk is not released until that is safe.
-	Anyway        bool `protobuf:"varint,3,opt,name=anyway,proto3" json:"anyway,omitempty"`
+	Anyway bool `protobuf:"varint,3,opt,name=anyway,proto3" json:"anyway,omitempty"`
+	// keep_data leaves the drive as it is. Otherwise a drive that ashlar has formatted is erased at the end, if it has worked until all its
+	// data was confirmed elsewhere; ListDisks has the progress. A later request without keep_data does not undo it.
+	KeepData      bool `protobuf:"varint,4,opt,name=keep_data,json=keepData,proto3" json:"keep_data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -501,16 +540,24 @@ func (x *RemoveDiskRequest) GetAnyway() bool {
 	return false
 }
 
+func (x *RemoveDiskRequest) GetKeepData() bool {
+	if x != nil {
+		return x.KeepData
+	}
+	return false
+}
+
 var File_api_meta_v1_disk_admin_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_disk_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x1capi/meta/v1/disk_admin.proto\x12\x0eashlar.meta.v1\x1a\x16api/meta/v1/disk.proto\x1a\x1capi/meta/v1/disk_agent.proto\"\x12\n" +
-	"\x10ListDisksRequest\"\x9c\x01\n" +
+	"\x10ListDisksRequest\"\xd6\x01\n" +
 	"\x0eListDisksReply\x12*\n" +
 	"\x05disks\x18\x01 \x03(\v2\x14.ashlar.meta.v1.DiskR\x05disks\x125\n" +
 	"\adevices\x18\x02 \x03(\v2\x1b.ashlar.meta.v1.OtherDeviceR\adevices\x12'\n" +
-	"\x0fsilent_machines\x18\x03 \x03(\tR\x0esilentMachines\"\xa2\x03\n" +
+	"\x0fsilent_machines\x18\x03 \x03(\tR\x0esilentMachines\x128\n" +
+	"\berasures\x18\x04 \x03(\v2\x1c.ashlar.meta.v1.DriveErasureR\berasures\"\xb8\x03\n" +
 	"\x04Disk\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12\x14\n" +
@@ -528,22 +575,26 @@ const file_api_meta_v1_disk_admin_proto_rawDesc = "" +
 	"releasable\x18\f \x01(\bR\n" +
 	"releasable\x12\x18\n" +
 	"\amanaged\x18\r \x01(\bR\amanaged\x12\x14\n" +
-	"\x05error\x18\x0e \x01(\tR\x05error\"\x82\x01\n" +
+	"\x05error\x18\x0e \x01(\tR\x05error\x12\x14\n" +
+	"\x05erase\x18\x0f \x01(\bR\x05erase\"\xb5\x01\n" +
 	"\x0eAddDiskRequest\x12\x18\n" +
 	"\amachine\x18\x01 \x01(\tR\amachine\x12\x16\n" +
 	"\x06serial\x18\x02 \x01(\tR\x06serial\x12\x12\n" +
 	"\x04pool\x18\x03 \x01(\tR\x04pool\x12\x1a\n" +
 	"\breplaces\x18\x04 \x01(\x04R\breplaces\x12\x0e\n" +
-	"\x02id\x18\x05 \x01(\tR\x02id\"\x82\x01\n" +
+	"\x02id\x18\x05 \x01(\tR\x02id\x12\x14\n" +
+	"\x05erase\x18\x06 \x01(\bR\x05erase\x12\x1b\n" +
+	"\tkeep_data\x18\a \x01(\bR\bkeepData\"\x82\x01\n" +
 	"\fAddDiskReply\x12\x18\n" +
 	"\apending\x18\x01 \x01(\bR\apending\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\tR\x04step\x12(\n" +
 	"\x04disk\x18\x03 \x01(\v2\x14.ashlar.meta.v1.DiskR\x04disk\x12\x1a\n" +
-	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"S\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"p\n" +
 	"\x11RemoveDiskRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06cancel\x18\x02 \x01(\bR\x06cancel\x12\x16\n" +
-	"\x06anyway\x18\x03 \x01(\bR\x06anywayB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\x06anyway\x18\x03 \x01(\bR\x06anyway\x12\x1b\n" +
+	"\tkeep_data\x18\x04 \x01(\bR\bkeepDataB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_disk_admin_proto_rawDescOnce sync.Once
@@ -566,20 +617,22 @@ var file_api_meta_v1_disk_admin_proto_goTypes = []any{
 	(*AddDiskReply)(nil),      // 4: ashlar.meta.v1.AddDiskReply
 	(*RemoveDiskRequest)(nil), // 5: ashlar.meta.v1.RemoveDiskRequest
 	(*OtherDevice)(nil),       // 6: ashlar.meta.v1.OtherDevice
-	(*DiskLocation)(nil),      // 7: ashlar.meta.v1.DiskLocation
-	(*DriveHealth)(nil),       // 8: ashlar.meta.v1.DriveHealth
+	(*DriveErasure)(nil),      // 7: ashlar.meta.v1.DriveErasure
+	(*DiskLocation)(nil),      // 8: ashlar.meta.v1.DiskLocation
+	(*DriveHealth)(nil),       // 9: ashlar.meta.v1.DriveHealth
 }
 var file_api_meta_v1_disk_admin_proto_depIdxs = []int32{
 	2, // 0: ashlar.meta.v1.ListDisksReply.disks:type_name -> ashlar.meta.v1.Disk
 	6, // 1: ashlar.meta.v1.ListDisksReply.devices:type_name -> ashlar.meta.v1.OtherDevice
-	7, // 2: ashlar.meta.v1.Disk.location:type_name -> ashlar.meta.v1.DiskLocation
-	8, // 3: ashlar.meta.v1.Disk.drives:type_name -> ashlar.meta.v1.DriveHealth
-	2, // 4: ashlar.meta.v1.AddDiskReply.disk:type_name -> ashlar.meta.v1.Disk
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	7, // 2: ashlar.meta.v1.ListDisksReply.erasures:type_name -> ashlar.meta.v1.DriveErasure
+	8, // 3: ashlar.meta.v1.Disk.location:type_name -> ashlar.meta.v1.DiskLocation
+	9, // 4: ashlar.meta.v1.Disk.drives:type_name -> ashlar.meta.v1.DriveHealth
+	2, // 5: ashlar.meta.v1.AddDiskReply.disk:type_name -> ashlar.meta.v1.Disk
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_disk_admin_proto_init() }

@@ -14,6 +14,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 )
 
 // addedDrivesOut is the result of "disk add" with serial numbers in JSON.
@@ -28,10 +29,10 @@ func diskAdd() *cobra.Command {
 	c := newCommand("add SERIAL|PATH...", "Add a blank drive of any machine, or a device or directory of this one", cobra.MinimumNArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
 			if !slices.ContainsFunc(args, isPath) {
-				if err := inv.refuseAfar("encrypt", "erase"); err != nil {
+				if err := inv.refuseAfar("encrypt"); err != nil {
 					return err
 				}
-				return inv.addDrives(ctx, args, machine, local.request.Pool)
+				return inv.addDrives(ctx, args, machine, local.request)
 			}
 			if slices.ContainsFunc(args, func(arg string) bool { return !isPath(arg) }) {
 				return errors.New("specify either serial numbers or paths: a relative path begins with \"./\"")
@@ -50,11 +51,13 @@ it again.
 SERIAL is the serial number of a free drive in "ashlar disk list". Its machine
 checks that the drive is blank and unused, formats it with XFS, and encrypts it
 if the cluster does. This needs the role admin, and asks first on a terminal.
-You can also name a drive that has unknown data, which is then destroyed.
 
 PATH is a block device, or an empty directory on a mounted file system. Run the
 command as root on its machine. --format formats a blank device. A device that
 has a signature or partitions, or that is in use, is never formatted.
+
+A drive that has no signature but is not blank is refused, unless --erase allows
+destroying its unknown data.
 
 With --encrypt, the device is encrypted with LUKS2 first. From then on the
 cluster encrypts all new devices, unless you specify --encrypt=false. After the
@@ -72,19 +75,19 @@ is outdated, and --erase deletes it.`
 }
 
 // addDrives formats blank drives and adds them, one after the other.
-func (inv *invocation) addDrives(ctx context.Context, serials []string, machine, pool string) error {
+func (inv *invocation) addDrives(ctx context.Context, serials []string, machine string, flags disks.Request) error {
 	list, err := inv.listDisks(ctx)
 	if err != nil {
 		return err
 	}
 	h := harm{Answer: "yes"}
 	for _, serial := range serials {
-		h.Effects = append(h.Effects, formatEffects(freeDrive(list, machine, serial))...)
+		h.Effects = append(h.Effects, formatEffects(freeDrive(list, machine, serial, flags.Erase))...)
 	}
 	o := addedDrivesOut{Disks: []clusterDiskOut{}, Warnings: []string{}}
 	err = inv.afterConsent(ctx, h, func(context.Context) error {
 		for _, serial := range serials {
-			r, err := inv.addDrive(ctx, &metav1.AddDiskRequest{Machine: machine, Serial: serial, Pool: pool})
+			r, err := inv.addDrive(ctx, &metav1.AddDiskRequest{Machine: machine, Serial: serial, Pool: flags.Pool, Erase: flags.Erase})
 			if err != nil {
 				return err
 			}
@@ -99,14 +102,14 @@ func (inv *invocation) addDrives(ctx context.Context, serials []string, machine,
 	return inv.Print(o, func(w io.Writer) { clusterDiskTable(w, o.Disks) })
 }
 
-// freeDrive returns the only device with a serial number, if it is free or has unknown data. Otherwise it returns nil, and
-// AddDisk has the reason. machine may be empty, or an id.
-func freeDrive(list *metav1.ListDisksReply, machine, serial string) *metav1.OtherDevice {
+// freeDrive returns the only device with a serial number, if it is free or erase allows its unknown data. Otherwise it returns nil,
+// and AddDisk has the reason. machine may be empty, or an id.
+func freeDrive(list *metav1.ListDisksReply, machine, serial string, erase bool) *metav1.OtherDevice {
 	found := slices.DeleteFunc(slices.Clone(list.GetDevices()), func(d *metav1.OtherDevice) bool { return d.GetSerial() != serial })
 	if len(found) > 1 {
 		found = slices.DeleteFunc(found, func(d *metav1.OtherDevice) bool { return d.GetMachine() != machine })
 	}
-	if len(found) != 1 || !found[0].GetFree() && !found[0].GetUnknownData() {
+	if len(found) != 1 || !found[0].GetFree() && (!found[0].GetUnknownData() || !erase) {
 		return nil
 	}
 	return found[0]
@@ -138,7 +141,7 @@ func (inv *invocation) addDrive(ctx context.Context, q *metav1.AddDiskRequest) (
 	q.Id = rand.Text()
 	w := work{Name: "the addition of the drive " + q.GetSerial(), Resume: inv.sameCommand()}
 	if q.GetReplaces() != 0 { // the command may have chosen the drive, which is not free any more
-		w.Resume = replaceCommand(q.GetReplaces(), q.GetSerial())
+		w.Resume = withKeepData(replaceCommand(q.GetReplaces(), q.GetSerial()), q.GetKeepData())
 	}
 	err = inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
 		r, err = inv.Admin.AddDisk(ctx, q)

@@ -241,7 +241,7 @@ life. The JSON output also has the drive's errors. A disk that is missing or dow
 shows the device, model and serial number that it last had.
 
 A free drive is unused and blank, so "ashlar disk add SERIAL" takes it. A drive
-with unknown data is not free, and is formatted only if you name it.
+with unknown data is not free, and is formatted only with --erase.
 
 On a machine that is not set up, or whose cluster does not respond, the command
 lists the disks and devices of this machine instead. Run it as root then. In

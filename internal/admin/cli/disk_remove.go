@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,6 +25,8 @@ type removalOut struct {
 	// State is removed, or as in "disk list".
 	State    string       `json:"state"`
 	Location *locationOut `json:"location"`
+	// Erased means that the whole drive reads as zeros.
+	Erased bool `json:"erased"`
 	// Text says what has happened, and what is left to do.
 	Text string `json:"text"`
 }
@@ -37,7 +40,7 @@ func diskRemove() *cobra.Command {
 				if err := inv.refuseFlags("needs the disk's ID: see ashlar disk list", "cancel", "anyway", "no-wait"); err != nil {
 					return err
 				}
-				return inv.removeLocalDisk(ctx, args[0], force)
+				return inv.removeLocalDisk(ctx, args[0], force, q.GetKeepData())
 			}
 			if err := inv.refuseAfar("force"); err != nil {
 				return err
@@ -50,10 +53,13 @@ func diskRemove() *cobra.Command {
 	c.Long = c.Short + `.
 
 The cluster moves the data to other disks while I/O continues. The disk's
-machine then stops using it, and you can pull the drive. Nothing is erased. The
-command shows the progress; if it is interrupted, the cluster continues. It
-refuses to start if the other disks cannot take the data. This needs the role
-admin.
+machine then stops using it. The command shows the progress; if it is
+interrupted, the cluster continues. It refuses to start if the other disks
+cannot take the data. This needs the role admin.
+
+At the end, the machine overwrites the drive with zeros, unless you specify
+--keep-data. That applies to a drive that ashlar has formatted, and that works
+until all its data is confirmed elsewhere. The command says whether it was erased.
 
 A disk that has failed, is missing, or whose machine is down is given up
 immediately, provided that its data has enough other replicas. They are rebuilt
@@ -68,6 +74,7 @@ moving its data. The cluster then has fewer replicas, and some volumes may stop.
 	c.Example = "  ashlar disk remove 3\n  ashlar disk remove 3 --cancel\n  ashlar disk remove /dev/sdb --force"
 	c.Flags().BoolVar(&q.Cancel, "cancel", false, "keep a disk that is being removed")
 	c.Flags().BoolVar(&q.Anyway, "anyway", false, "start the removal even if it cannot finish yet")
+	c.Flags().BoolVar(&q.KeepData, "keep-data", false, keepDataUsage)
 	c.Flags().BoolVar(&noWait, "no-wait", false, "return immediately, while the data moves in the background")
 	c.Flags().BoolVar(&force, "force", false, "with PATH: do not move the data, and do not ask the cluster whether it is needed")
 	addYesFlag(c)
@@ -88,6 +95,9 @@ func (inv *invocation) removeClusterDisk(ctx context.Context, arg string, q *met
 		return err
 	}
 	disk, err := findDisk(list, arg)
+	if id, _ := strconv.ParseUint(arg, 10, 64); err != nil && apistate.ErasureOf(list, id) != nil {
+		return inv.resumeErasure(ctx, id, q, wait)
+	}
 	if err != nil {
 		return err
 	}
@@ -98,7 +108,7 @@ func (inv *invocation) removeClusterDisk(ctx context.Context, arg string, q *met
 	case state == apistate.DiskMissing || state == apistate.DiskDown || state == apistate.DiskFailed:
 		h.Effects = []string{fmt.Sprintf("the state of %s is %s, so this gives up its replicas without copying them.", diskText(disk), state)}
 	}
-	r := &removal{inv: inv, first: disk}
+	r := &removal{inv: inv, first: disk, erasure: erasure{disk: disk.GetId(), keepData: q.GetKeepData()}}
 	if err := inv.afterConsent(ctx, h, func(context.Context) error { return r.request(ctx, q) }); err != nil {
 		return err
 	}
@@ -114,6 +124,19 @@ func (inv *invocation) removeClusterDisk(ctx context.Context, arg string, q *met
 	return inv.Print(o, func(w io.Writer) { writeRow(w, o.Text) })
 }
 
+// resumeErasure is "disk remove" for a disk that has left the cluster, and of which only the erasure is left.
+func (inv *invocation) resumeErasure(ctx context.Context, id uint64, q *metav1.RemoveDiskRequest, wait bool) error {
+	if q.GetCancel() || q.GetKeepData() || !wait {
+		return fmt.Errorf("disk %d has left the cluster, and its erasure can only be followed: ashlar disk remove %[1]d", id)
+	}
+	r := &removal{inv: inv, first: &metav1.Disk{Id: id}, erasure: erasure{disk: id, planned: true}}
+	if err := r.erasure.follow(ctx, inv); err != nil {
+		return err
+	}
+	o := r.result()
+	return inv.Print(o, func(w io.Writer) { writeRow(w, o.Text) })
+}
+
 // removal is the removal of a disk, which the cluster carries out.
 type removal struct {
 	inv *invocation
@@ -125,6 +148,7 @@ type removal struct {
 	unneeded time.Time
 	// running means that its chunkserver then still runs, and no disk agent will stop it.
 	running bool
+	erasure erasure
 }
 
 func (r *removal) request(ctx context.Context, q *metav1.RemoveDiskRequest) error {
@@ -133,15 +157,19 @@ func (r *removal) request(ctx context.Context, q *metav1.RemoveDiskRequest) erro
 	disk, err := r.inv.Admin.RemoveDisk(ctx, q)
 	if err == nil {
 		r.disk = disk
+		r.erasure.planned = disk.GetErase()
 	}
 	return err
 }
 
-// follow waits until the disk is gone, or the rest needs an administrator. It prints the progress on stderr.
+// follow waits until the disk is gone and its drive erased, or the rest needs an administrator. It prints the progress on stderr.
 func (r *removal) follow(ctx context.Context) error {
 	resume := fmt.Sprint("ashlar disk remove ", r.first.GetId())
-	w := work{Name: fmt.Sprint("the removal of disk ", r.first.GetId()), Resume: resume, Cancel: resume + " --cancel"}
-	return r.inv.follow(ctx, w, r.step)
+	w := work{Name: fmt.Sprint("the removal of disk ", r.first.GetId()), Resume: withKeepData(resume, r.erasure.keepData), Cancel: resume + " --cancel"}
+	if err := r.inv.follow(ctx, w, r.step); err != nil || r.disk != nil {
+		return err
+	}
+	return r.erasure.follow(ctx, r.inv)
 }
 
 func (r *removal) step(ctx context.Context) (progress, error) {
@@ -152,6 +180,9 @@ func (r *removal) step(ctx context.Context) (progress, error) {
 	id := r.first.GetId()
 	before := r.disk.GetState()
 	r.disk = diskWithID(list, id)
+	if r.disk != nil {
+		r.erasure.planned = r.disk.GetErase()
+	}
 	switch state := r.disk.GetState(); {
 	case r.disk == nil, r.disk.GetReleasable() && r.disk.GetCopysets() > 0 && !r.rebuild:
 		return progress{Done: true}, nil
@@ -163,7 +194,7 @@ func (r *removal) step(ctx context.Context) (progress, error) {
 	case r.disk.GetReleasable():
 		return r.awaitRelease(ctx)
 	case state != apistate.DiskRemoving: // below feature level 7, the cluster only drains the disk
-		err = r.request(ctx, &metav1.RemoveDiskRequest{Id: id})
+		err = r.request(ctx, &metav1.RemoveDiskRequest{Id: id, KeepData: r.erasure.keepData})
 	}
 	return progress{Text: storingChange, Stage: "storing"}, err
 }
@@ -218,7 +249,8 @@ func (r *removal) result() removalOut {
 	name := diskText(r.first)
 	switch {
 	case r.disk == nil:
-		o.Text = "The cluster has removed " + name + ". It was not erased."
+		o.Text = "The cluster has removed " + name + ". " + r.erasure.text()
+		o.Erased = r.erasure.done()
 	case r.running:
 		o.Text = "The data has left " + name + ". No disk agent manages it, so stop its chunkserver, and it leaves the cluster. " +
 			"On a machine with ashlar setup, start the agent instead (systemctl start ashlar-disks), which release 0.4.0 lacks."
@@ -231,6 +263,11 @@ func (r *removal) result() removalOut {
 		o.Text = "The cluster has given up " + name + ". Its replicas are rebuilt as soon as there is a disk for them: see ashlar status."
 	default:
 		o.Text = "The data has left " + name + ". It leaves the cluster once its machine has released it, and the other disks have stored the change."
+	}
+	if r.disk.GetErase() {
+		o.Text += " Its drive is erased at the end."
+	} else if r.disk != nil {
+		o.Text += " Its drive is not erased."
 	}
 	return o
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -24,7 +25,7 @@ type replacementOut struct {
 }
 
 func diskReplace() *cobra.Command {
-	var noWait bool
+	var noWait, erase, keepData bool
 	c := newCommand("replace ID [SERIAL]", "Replace a disk with a blank drive", cobra.RangeArgs(1, 2),
 		func(ctx context.Context, inv *invocation, args []string) error {
 			list, err := inv.listDisks(ctx)
@@ -35,13 +36,16 @@ func diskReplace() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			q := &metav1.AddDiskRequest{Serial: firstArg(args[1:]), Replaces: old.GetId()}
+			q := &metav1.AddDiskRequest{Serial: firstArg(args[1:]), Replaces: old.GetId(), Erase: erase, KeepData: keepData}
+			if q.GetSerial() == "" && erase {
+				return errors.New("--erase is for a new drive with unknown data: add its serial number from ashlar disk list")
+			}
 			if q.GetSerial() == "" {
 				if q.Serial, err = chooseReplacement(list, old); err != nil {
 					return err
 				}
 			}
-			drive := freeDrive(list, old.GetMachine(), q.GetSerial())
+			drive := freeDrive(list, old.GetMachine(), q.GetSerial(), erase)
 			q.Machine = drive.GetMachine()
 			return inv.afterConsent(ctx, replacementHarm(old, drive), func(context.Context) error { return inv.replaceDisk(ctx, q, old, !noWait) })
 		})
@@ -54,10 +58,13 @@ that is healthy and can hold the data.
 The command formats the drive and adds it to the disk's pool. It then removes
 the old disk as "ashlar disk remove" does, and shows the progress until the data
 has moved or is rebuilt. A disk that still works serves until then, so the data
-keeps all its replicas. If the command is interrupted, the cluster continues.
+keeps all its replicas. Its drive is then erased, unless you specify --keep-data.
+If the command is interrupted, the cluster continues.
 
 This needs the role admin, and asks first on a terminal.`
 	c.Example = "  ashlar disk replace 3\n  ashlar disk replace 3 S3Z9NB0K123456"
+	c.Flags().BoolVar(&erase, "erase", false, "destroy unknown data on the new drive")
+	c.Flags().BoolVar(&keepData, "keep-data", false, "do not erase the old drive after its data has moved")
 	c.Flags().BoolVar(&noWait, "no-wait", false, "return once the new disk serves, while the data moves in the background")
 	addYesFlag(c)
 	return c
@@ -117,9 +124,10 @@ func (inv *invocation) replaceDisk(ctx context.Context, q *metav1.AddDiskRequest
 	if err != nil {
 		return err
 	}
-	r := &removal{inv: inv, first: old, disk: diskWithID(list, old.GetId()), rebuild: true}
+	r := &removal{inv: inv, first: old, disk: diskWithID(list, old.GetId()), rebuild: true, erasure: erasure{disk: old.GetId(), keepData: q.GetKeepData()}}
+	r.erasure.planned = r.disk.GetErase() || apistate.ErasureOf(list, old.GetId()) != nil
 	if r.disk != nil && r.disk.GetState() != apistate.DiskRemoving { // it was refused, or the feature level is too low
-		if err := r.request(ctx, &metav1.RemoveDiskRequest{Id: old.GetId()}); err != nil {
+		if err := r.request(ctx, &metav1.RemoveDiskRequest{Id: old.GetId(), KeepData: q.GetKeepData()}); err != nil {
 			return err
 		}
 	}

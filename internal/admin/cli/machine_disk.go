@@ -167,7 +167,7 @@ func (o diskListOut) table(w io.Writer) {
 		case !d.Usable:
 			usable = "no: " + d.Reason
 		case d.UnknownData:
-			usable = "has unknown data, which --format destroys"
+			usable = "has unknown data, so --format needs --erase"
 		case d.Formatted:
 			usable = "formatted by ashlar; adding it keeps its data"
 		}

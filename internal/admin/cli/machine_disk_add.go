@@ -17,6 +17,8 @@ type diskAddOut struct {
 	Warnings []string       `json:"warnings"`
 }
 
+const eraseUsage = "destroy unknown data on the drives, and the outdated data of disks that the cluster has removed"
+
 const encryptUsage = "encrypt the devices that are formatted, and refuse disks that are not encrypted (default: encrypt if the cluster does)"
 
 func machineDiskAdd() *cobra.Command {
@@ -32,14 +34,14 @@ This is the earlier name of "ashlar disk add PATH".`
 
 // localAddition holds the flags with which devices and directories of this machine are added.
 type localAddition struct {
-	request        disks.Request
-	erase, encrypt bool
+	request disks.Request
+	encrypt bool
 }
 
 func (a *localAddition) addFlags(c *cobra.Command) {
 	c.Flags().BoolVar(&a.request.Format, "format", false, "format blank devices with XFS")
 	c.Flags().BoolVar(&a.encrypt, "encrypt", false, encryptUsage)
-	c.Flags().BoolVar(&a.erase, "erase", false, "delete the outdated data of disks that the cluster has removed")
+	c.Flags().BoolVar(&a.request.Erase, "erase", false, eraseUsage)
 	c.Flags().StringVar(&a.request.Pool, "pool", "", "add the disks to the pool `NAME` (default: the pool that a disk was in, or \"default\")")
 }
 
@@ -48,7 +50,7 @@ func (a *localAddition) run(ctx context.Context, inv *invocation, paths []string
 	if inv.command.Flags().Changed("encrypt") {
 		a.request.Encrypt = &a.encrypt
 	}
-	cfg, plan, err := setup.AddDisks(ctx, inv.ownCluster(), a.request, a.erase, inv.Err.Note)
+	cfg, plan, err := setup.AddDisks(ctx, inv.ownCluster(), a.request, inv.Err.Note)
 	if err != nil {
 		return err
 	}

@@ -22,27 +22,31 @@ type diskRemoveOut struct {
 	Location    *locationOut `json:"location"`
 	// Copysets is the number of copysets that still need a replica in place of the one on this disk.
 	Copysets uint32 `json:"copysets"`
+	// Erased means that the whole drive reads as zeros.
+	Erased bool `json:"erased"`
 	// Next says what is left to do, or is empty.
 	Next string `json:"next"`
 }
 
 func machineDiskRemove() *cobra.Command {
-	var force bool
+	var force, keepData bool
 	c := newCommand("remove DISK", "Move the data off a disk of this machine, and remove the disk", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
-			return inv.removeLocalDisk(ctx, args[0], force)
+			return inv.removeLocalDisk(ctx, args[0], force, keepData)
 		})
 	c.Long = c.Short + `.
 
 This is the earlier name of "ashlar disk remove PATH".`
 	c.Example = "  ashlar machine disk remove /srv/ashlar/disk-1"
 	c.Flags().BoolVar(&force, "force", false, "do not drain the disk, and do not ask the cluster whether its data is needed")
+	c.Flags().BoolVar(&keepData, "keep-data", false, keepDataUsage)
 	return c
 }
 
 // removeLocalDisk removes the disk of this machine that has a device or directory, and prints the result.
-func (inv *invocation) removeLocalDisk(ctx context.Context, path string, force bool) error {
-	o, err := inv.removeDisk(ctx, path, force)
+func (inv *invocation) removeLocalDisk(ctx context.Context, path string, force, keepData bool) error {
+	e := &erasure{keepData: keepData}
+	o, err := inv.removeDisk(ctx, path, force, e)
 	if err != nil {
 		return err
 	}
@@ -51,20 +55,20 @@ func (inv *invocation) removeLocalDisk(ctx context.Context, path string, force b
 		if o.Location != nil {
 			name = o.Location.Summary
 		}
-		writeRow(w, "The disk "+name+" is removed. It was not erased.")
+		writeRow(w, "The disk "+name+" is removed. "+e.text())
 		if o.Next != "" {
 			writeRow(w, o.Next)
 		}
 	})
 }
 
-func (inv *invocation) removeDisk(ctx context.Context, path string, force bool) (diskRemoveOut, error) {
-	r, err := setup.BeginDiskRemoval(ctx, inv.ownCluster(), path, force)
+func (inv *invocation) removeDisk(ctx context.Context, path string, force bool, e *erasure) (diskRemoveOut, error) {
+	r, err := setup.BeginDiskRemoval(ctx, inv.ownCluster(), path, force, e.keepData)
 	if err != nil {
 		return diskRemoveOut{}, err
 	}
 	if r.Draining() {
-		if err := inv.followDiskDrain(ctx, r); err != nil {
+		if err := inv.followDiskDrain(ctx, r, e.keepData); err != nil {
 			return diskRemoveOut{}, err
 		}
 	}
@@ -72,15 +76,22 @@ func (inv *invocation) removeDisk(ctx context.Context, path string, force bool) 
 	if err != nil {
 		return diskRemoveOut{}, err
 	}
+	e.disk = r.Listed.GetId()
+	e.planned = r.Listed.GetErase()
+	if err := e.follow(ctx, inv); err != nil {
+		return diskRemoveOut{}, err
+	}
 	c := r.Chunkserver
-	return diskRemoveOut{Removed: r.Disk.Dir, Chunkserver: c.GetId(), Location: newLocationOut(c.GetLocation()), Copysets: c.GetCopysets(), Next: next}, nil
+	return diskRemoveOut{
+		Removed: r.Disk.Dir, Chunkserver: c.GetId(), Location: newLocationOut(c.GetLocation()), Copysets: c.GetCopysets(), Erased: e.done(), Next: next,
+	}, nil
 }
 
 // followDiskDrain waits until the chunkserver of a disk may be stopped for good.
-func (inv *invocation) followDiskDrain(ctx context.Context, r *setup.DiskRemoval) error {
+func (inv *invocation) followDiskDrain(ctx context.Context, r *setup.DiskRemoval, keepData bool) error {
 	w := work{
 		Name:   fmt.Sprintf("the drain of chunkserver %d", r.Chunkserver.GetId()),
-		Resume: "ashlar disk remove " + action.QuoteUnless(r.Disk.Dir, "/._-"),
+		Resume: withKeepData("ashlar disk remove "+action.QuoteUnless(r.Disk.Dir, "/._-"), keepData),
 		Cancel: fmt.Sprintf("ashlar disk remove %d --cancel", r.Chunkserver.GetId()),
 	}
 	return inv.follow(ctx, w, func(ctx context.Context) (progress, error) {

@@ -133,9 +133,9 @@ func SetupCommand() *cobra.Command {
 func (f *setupFlags) add(flags *pflag.FlagSet, o *setup.Options) {
 	flags.StringVar(&f.join, "join", "", "join the cluster that issued `TOKEN`, or - to read it from stdin")
 	flags.StringArrayVar(&o.Disks, "disk", nil, "store data in `PATH`: a directory on a mounted disk, or a device (repeatable)")
-	flags.BoolVar(&o.Format, "format", false, "format the devices among the disks with XFS, unless they have a signature")
+	flags.BoolVar(&o.Format, "format", false, "format the blank devices among the disks with XFS")
 	flags.BoolVar(&f.encrypt, "encrypt", false, encryptUsage)
-	flags.BoolVar(&o.Erase, "erase", false, "delete what chunkservers that the cluster has removed left on the disks")
+	flags.BoolVar(&o.Erase, "erase", false, eraseUsage)
 	flags.StringVar(&o.Pool, "pool", "", "put the disks into the pool `NAME` (default: default)")
 	flags.StringVar(&o.Name, "name", "", "`NAME` of this machine (default: the host name)")
 	flags.StringVar(&o.Zone, "zone", "", "`NAME` of the machine's failure domain, such as its rack (default: the machine's name)")
@@ -184,7 +184,7 @@ func checkSetupFlags(flags *pflag.FlagSet, o *setup.Options) (err error) {
 			err = fmt.Errorf("--adopt cannot be combined with --%s: the daemons keep their settings", f.Name)
 		case set("builtin-etcd") && !slices.Contains([]string{"builtin-etcd", "output", "timeout"}, f.Name):
 			err = fmt.Errorf("--builtin-etcd cannot be combined with --%s: run it on its own", f.Name)
-		case set("recover") && slices.Contains([]string{"join", "older", "erase", "peer"}, f.Name):
+		case set("recover") && slices.Contains([]string{"join", "older", "peer"}, f.Name):
 			err = fmt.Errorf("--recover cannot be combined with --%s: run it on one machine, and the join commands that it prints on the others", f.Name)
 		case !set("recover") && slices.Contains([]string{"recovery-key-file", "seal-key-file", "metadata-file"}, f.Name):
 			err = fmt.Errorf("--%s is for the machine that recovers a cluster: run ashlar recover, or leave it out", f.Name)

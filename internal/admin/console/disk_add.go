@@ -74,7 +74,9 @@ func addDisk(ctx context.Context, v *visit) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%q is not the ID of a disk", v.Field("replaces"))
 	}
-	request := &metav1.AddDiskRequest{Machine: v.Field("machine"), Serial: v.Field("serial"), Pool: v.Field("pool"), Replaces: replaces, Id: v.Field("id")}
+	request := &metav1.AddDiskRequest{
+		Machine: v.Field("machine"), Serial: v.Field("serial"), Pool: v.Field("pool"), Replaces: replaces, Id: v.Field("id"), KeepData: v.Field("keep-data") != "",
+	}
 	reply, err := v.admin.AddDisk(ctx, request)
 	// A new step is shown immediately.
 	for calls := 1; reply.GetPending() && reply.GetStep() == v.Field("shown") && calls < additionCalls; calls++ {

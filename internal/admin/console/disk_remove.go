@@ -10,6 +10,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
 // RemoveURL returns the address of the page that asks whether to remove the disk.
@@ -21,12 +22,13 @@ func (d disk) RemovalURL() string { return address("/disk-removal", "id", d.GetI
 func (v *visit) diskRemoval(ctx context.Context, id string) (*removal, error) {
 	d, err := v.disk(ctx, id, nil)
 	return &removal{d, "Remove " + d.Label(), id, d.URL(), func(ctx context.Context) (string, error) {
-		_, err := v.admin.RemoveDisk(ctx, &metav1.RemoveDiskRequest{Id: d.GetId(), Anyway: v.Field("anyway") == "yes"})
+		_, err := v.admin.RemoveDisk(ctx, &metav1.RemoveDiskRequest{Id: d.GetId(), Anyway: v.Field("anyway") == "yes", KeepData: v.Field("keep-data") != ""})
 		return d.RemovalURL(), err
 	}}, err
 }
 
-// diskRemovalPage shows the progress of a disk's removal. Once the disk is gone, it says which drives to pull.
+// diskRemovalPage shows the progress of a disk's removal. Once the disk is gone, it shows that of the erasure, and says which
+// drives to pull.
 func diskRemovalPage(ctx context.Context, v *visit) (data, error) {
 	id, err := strconv.ParseUint(v.Field("id"), 10, 64)
 	if err != nil || id == 0 {
@@ -35,7 +37,7 @@ func diskRemovalPage(ctx context.Context, v *visit) (data, error) {
 	d, err := v.disk(ctx, text(id), nil)
 	if status.Code(err) == codes.NotFound {
 		left := slices.DeleteFunc(v.diskList.GetDevices(), func(d *metav1.OtherDevice) bool { return d.GetChunkserver() != id })
-		return data{"ID": id, "Left": left}, nil
+		return data{"ID": id, "Left": left, "Erasure": apistate.ErasureOf(v.diskList, id)}, nil
 	}
 	if err != nil {
 		return nil, err

@@ -63,15 +63,18 @@ func TestReplaceDisk(t *testing.T) {
 		f.see("/remove?kind=chunkserver&name="+id, "do=remove&typed="+id, "Remove disk", "!Removal of disk") // its data has nowhere to go
 
 		agent.PlugDevice(&metav1.OtherDevice{Serial: "USED", Reason: "has partitions"})
+		agent.PlugDevice(&metav1.OtherDevice{Serial: "RAW", UnknownData: true, Reason: "has unknown data"})
 		agent.Plug("NEW")
 		f.awaitText("/replace-disk?id="+id, "serial=NEW")
 		f.see("/replace-disk?id="+id, "", "Choose NEW", "!Choose USED", "It has partitions")
 		f.see(address("/add-disk", "machine", machine, "serial", "USED"), "do=add&id=a", "only a blank drive can be added")
+		f.see(address("/add-disk", "machine", machine, "serial", "RAW"), "do=add&id=raw", "has unknown data", "command line with --erase")
 		confirmation := address("/add-disk", "machine", machine, "serial", "NEW", "replaces", id)
 		f.see(confirmation, "", "Serial number NEW", "with the serial number "+old, "ashlar disk replace "+id+" NEW")
 		f.submitAddition(confirmation, "do=add&id=b", "The new disk is in service")
 		f.awaitText("/disk-removal?id="+id, "You can now pull")
-		f.see("/disk-removal?id="+id, "", "pull the drive with the serial number "+old+" from "+machine)
+		f.see("/disk-removal?id="+id, "", "The drive is erased", "pull the drive with the serial number "+old+" in "+machine)
+		agent.Pull(old)
 
 		agent.Plug("MORE")
 		f.awaitText(machineAddress(machine), "serial=MORE")
@@ -114,12 +117,20 @@ func TestRemoveDisk(t *testing.T) {
 	f.reply("ListTasks", `tasks { kind: "drain" chunkserver: 1 done: 1 total: 4 } tasks { kind: "drain" chunkserver: 2 done: 3 total: 4 }`)
 	f.see(page, "do=remove&typed=1", "25 %", "!75 %", "Leave the drive in", "Cancel the removal")
 	f.called("RemoveDisk", "id: 1")
+	f.see(page, "do=remove&typed=1&keep-data=on")
+	f.called("RemoveDisk", "id: 1 keep_data: true")
 	f.see("/disk-removal?id=1", "do=cancel", "Removal canceled")
 	f.called("RemoveDisk", "id: 1 cancel: true")
 
 	f.reply("ClusterStatus", `chunkservers { id: 1 state: CHUNKSERVER_STATE_DRAINING removing: true }`)
 	f.reply("ListDisks", `disks { id: 1 state: "removing" releasable: true }`)
 	f.see("/disk-removal?id=1", "", "Now stop chunkserver 1", "!Cancel the removal")
+
+	f.reply("ClusterStatus", ``)
+	f.reply("ListDisks", `erasures { disk: 1 state: "running" done_bytes: 1024 total_bytes: 4096 }`)
+	f.see("/disk-removal?id=1", "", "while it is being erased", "!pull")
+	f.reply("ListDisks", `erasures { disk: 1 state: "failed" error: "it is in use" }`)
+	f.see("/disk-removal?id=1", "", "was not erased", "it is in use")
 }
 
 // TestGiveUpDisk: a disk that is down cannot be drained. Giving it up needs a confirmation.

@@ -10,6 +10,7 @@ const (
 	BackupCluster    Field = "BackupSelector.cluster"
 	DeleteBackups    Field = "SetScheduleRequest.delete_backups"
 	DeleteSnapshots  Field = "SetScheduleRequest.delete_snapshots"
+	EraseDrive       Field = "AddDiskRequest.erase"
 	ForceDeletePool  Field = "DeletePoolRequest.force"
 	ForceDrain       Field = "DrainMachineRequest.force"
 	ForceMaintenance Field = "SetMaintenanceRequest.force"

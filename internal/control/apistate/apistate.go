@@ -87,6 +87,9 @@ const (
 	OrderFailed  = "failed"
 )
 
+// ErasureWaiting is the first value of DriveErasure.State. The others are those of OrderStatus.State.
+const ErasureWaiting = "waiting"
+
 // The values of Shutdown.Phase, in their order.
 const (
 	ShutdownGateways     = "gateways"

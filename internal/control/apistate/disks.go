@@ -36,3 +36,11 @@ func Replacements(disk *metav1.Disk, devices []*metav1.OtherDevice) []*metav1.Ot
 		return d.GetSerial() == "" || serials[d.GetSerial()] > 1 || NeedsReplacement(d.GetHealth()) || d.GetSize() < disk.GetUsed()
 	})
 }
+
+// ErasureOf returns the erasure of a removed disk's drive, or nil if no disk agent reports one.
+func ErasureOf(list *metav1.ListDisksReply, disk uint64) *metav1.DriveErasure {
+	if i := slices.IndexFunc(list.GetErasures(), func(e *metav1.DriveErasure) bool { return e.GetDisk() == disk }); i >= 0 {
+		return list.GetErasures()[i]
+	}
+	return nil
+}

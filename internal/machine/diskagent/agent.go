@@ -31,6 +31,8 @@ type agent struct {
 	others map[string]*otherDevice
 	// formatted has the directories of the drives that orders have added, by serial number.
 	formatted map[string]string
+	// erasures is by the id of the removed chunkserver.
+	erasures map[uint64]*erasure
 	// problems has the last error that was logged for each subject.
 	problems map[string]string
 }
@@ -40,6 +42,7 @@ func newAgent(log *zap.Logger) *agent {
 	return &agent{
 		log: log, health: h, link: &link{log: log, health: h}, scans: make(chan struct{}, scansMax),
 		own: map[string]*ownDisk{}, others: map[string]*otherDevice{}, formatted: map[string]string{}, problems: map[string]string{},
+		erasures: map[uint64]*erasure{},
 	}
 }
 
@@ -102,6 +105,7 @@ func (p *pass) run(ctx context.Context, first bool) (err error) {
 	if p.relistOwn(ctx) {
 		return nil
 	}
+	p.advanceErasures(ctx)
 	p.publish()
 	// Each of these changes the configuration or a disk, so a pass does at most one, and a command can get the lock in between.
 	for _, change := range []func(context.Context) bool{p.obeyOne, p.takeOne, p.forgetOne, p.rekeyOne} {
@@ -146,7 +150,7 @@ func (p *pass) mountWithoutConfig(ctx context.Context, first bool) error {
 
 // publish hands the next report to the link.
 func (p *pass) publish() {
-	report := &metav1.ReportDisksRequest{}
+	report := &metav1.ReportDisksRequest{Erasures: p.reportErasures()}
 	var drives []blockdev.Drive
 	for _, d := range p.cfg.Disks {
 		place := p.places[d.Dir]

@@ -54,7 +54,7 @@ func (p *pass) format(ctx context.Context, order *metav1.DiskOrder, note func(st
 	dir := p.formatted[drive.Serial]
 	if dir == "" || p.places[dir].Device != drive.Path {
 		request := disks.Request{
-			Paths: []string{drive.Path}, Format: true, Serial: order.GetSerial(), OnlyBlank: !order.GetUnknownData(), Pool: configuredPool(order.GetPool()),
+			Paths: []string{drive.Path}, Format: true, Serial: order.GetSerial(), Erase: order.GetUnknownData(), Pool: configuredPool(order.GetPool()),
 		}
 		plan, err := p.lock.AddDisk(ctx, request, note)
 		if err != nil {

@@ -73,7 +73,7 @@ func (p *pass) scanOthers(ctx context.Context) error {
 		}
 		d := previous[device.Path].after(device)
 		p.others[device.Path] = d
-		if d.scanning == nil && !d.identified() && !time.Now().Before(d.rescan) {
+		if d.scanning == nil && !d.identified() && p.erasing(device.Path) == nil && !time.Now().Before(d.rescan) {
 			done := make(chan disks.Device, 1)
 			d.scanning = done
 			host := p.host
@@ -145,12 +145,17 @@ func (p *pass) inUse(device disks.Device) bool {
 	return false
 }
 
-// forgetUnplugged stops ignoring the disks that have gone, so that they are taken in when they come back.
+// forgetUnplugged stops ignoring the disks that have gone, so that they are taken in when they come back. It also gives up
+// their erasures, because another machine may use them meanwhile.
 func (p *pass) forgetUnplugged(present []disks.Device) {
 	for path, d := range p.others {
 		gone := !slices.ContainsFunc(present, func(o disks.Device) bool { return o.Path == path })
 		if gone && slices.Contains(p.table.Ignored, d.UUID) && len(p.withUUID(d.UUID)) == 1 {
 			p.complain("cannot update the table of disks", path, p.host.SetIgnored(d.UUID, false))
+		}
+		if i := slices.IndexFunc(p.table.Erasures, func(e disks.Erasure) bool { return e.UUID == d.UUID }); gone && i >= 0 {
+			p.forgetErasure(p.table.Erasures[i])
+			p.table.Erasures = slices.Delete(p.table.Erasures, i, i+1)
 		}
 	}
 }
@@ -183,7 +188,9 @@ func (p *pass) describe(d *otherDevice) *metav1.OtherDevice {
 		m.Uuid = d.UUID
 		m.Chunkserver = p.chunkserverOn(d)
 	}
-	switch {
+	switch e := p.erasing(d.Path); {
+	case e != nil:
+		m.Reason = fmt.Sprintf("is being erased (%d %%)", 100*e.GetDoneBytes()/e.GetTotalBytes())
 	case d.Unusable != "":
 		m.Reason = d.Unusable
 	case d.UnknownData:

@@ -282,11 +282,15 @@ func (p *pass) forgetOne(ctx context.Context) bool {
 	for _, d := range p.cfg.Disks {
 		own := p.own[d.Dir]
 		e, labeled := p.entry(d)
-		why := whyForget(p.link.use(own.chunkserver), labeled && e.Dir == d.Dir, p.places[d.Dir].Missing)
+		use := p.link.use(own.chunkserver)
+		why := whyForget(use, labeled && e.Dir == d.Dir, p.places[d.Dir].Missing)
 		if why == "" || own.mounting != nil || !p.stillHolds(d, own.chunkserver) {
 			continue
 		}
 		p.log.Info("taking a disk off the machine", zap.String("disk", d.Dir), zap.Uint64("id", own.chunkserver), zap.String("why", why))
+		if use.GetErase() {
+			p.complain("cannot update the table of disks", d.Dir, p.host.NoteErasure(d.Dir, own.chunkserver))
+		}
 		p.complain("cannot take a disk off the machine", d.Dir, p.lock.ForgetDisk(ctx, d.Dir))
 		return true
 	}

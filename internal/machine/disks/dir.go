@@ -53,7 +53,7 @@ func (p *Plan) checkDirectory(d *Planned, exists bool) error {
 	probed := d.Dir
 	if !exists {
 		probed = filepath.Dir(d.Dir)
-		if _, err := os.Stat(probed); err != nil || p.onSystemDisk(m) || volatile(m) {
+		if _, err := os.Stat(probed); err != nil || p.onSystemDisk(m) {
 			return fmt.Errorf("%s does not exist: mount the disk there, or create the directory to use the file system at %s", d.Path, m.Point)
 		}
 	} else if err := p.checkContent(d, d.Dir); err != nil {
@@ -80,7 +80,11 @@ func (p *Plan) checkPlace(dir string, m blockdev.Mount) error {
 	if m.ReadOnly {
 		return fmt.Errorf("%s is on a read-only file system: check the disk, and mount %s for writing", dir, m.Point)
 	}
-	if device, ok := p.host.sys.DeviceOf(m); ok && p.host.isVolume(device) {
+	device, onDevice := p.host.sys.DeviceOf(m)
+	if volatile(m) || onDevice && p.host.inMemory(device) {
+		return fmt.Errorf("%s is in memory, so a reboot would lose its data: use a disk", dir)
+	}
+	if onDevice && p.host.isVolume(device) {
 		return fmt.Errorf("%s is on %s, which is an ashlar volume: use a local disk", dir, device.Path)
 	}
 	for _, o := range p.Config() {
@@ -138,7 +142,7 @@ func holdsContent(e fs.DirEntry) bool {
 // HowToErase tells an administrator how to make the disk usable as a new one.
 func (d Planned) HowToErase() string {
 	if d.Device != "" {
-		return fmt.Sprintf("erase it (wipefs --all %s) and add it with --format", d.Device)
+		return fmt.Sprintf("erase it (wipefs --all %s) and add it with --format --erase", d.Device)
 	}
 	return "empty the directory"
 }
@@ -209,13 +213,9 @@ func measureSync(dir string) (time.Duration, error) {
 
 // warnPlace warns about a directory whose data will be missing after a reboot, or that competes with the system.
 func (p *Plan) warnPlace(dir string, m blockdev.Mount) {
-	device, _ := p.host.sys.DeviceOf(m)
 	line, listed := p.expected.fstab.at(m.Point)
 	_, own := p.expected.Holding(m.Point)
 	switch {
-	case volatile(m) || inMemory(device):
-		p.warn("%s is in memory, so its data is lost at every reboot. Use it only for tests.", dir)
-		return
 	case own || m.Point == "/" || m.Type == "zfs" || p.host.hasMountUnit(m.Point):
 	case !listed || line.has("noauto") && !line.has("x-systemd.automount"):
 		p.warn("%s does not mount %s at boot, so its chunkserver will not start after a reboot. Add a line with the option nofail.", p.host.fstab, m.Point)
@@ -231,8 +231,9 @@ func volatile(m blockdev.Mount) bool {
 	return slices.Contains([]string{"tmpfs", "ramfs", "devtmpfs"}, m.Type)
 }
 
-func inMemory(d blockdev.Device) bool {
-	return strings.HasPrefix(strings.TrimPrefix(d.Name, "z"), "ram")
+// inMemory reports whether a device, or one below it, is a RAM disk.
+func (h Host) inMemory(d blockdev.Device) bool {
+	return slices.ContainsFunc(append(h.drives(d), d.Name), func(name string) bool { return strings.HasPrefix(strings.TrimPrefix(name, "z"), "ram") })
 }
 
 // storage returns the names of the physical disks of a mount, or its number if it has none.

@@ -184,7 +184,7 @@ func TestUsedDeviceIsNeverFormatted(t *testing.T) {
 		l.Sh("d=%s; %s", device, command)
 		l.refuses(device, "has a signature ("+signature+")")
 		l.Says(p.Apply(t.Context(), -1, -1), "has a signature") // it appeared after the check
-		l.Sh("wipefs --all %s", device)
+		l.Sh("blkdiscard -f %s", device)
 	}
 	for _, script := range []string{"exit 1", "echo cannot probe >&2", "kill -9 $$"} {
 		undo := l.tool("wipefs", script)
@@ -334,7 +334,7 @@ func TestDirectories(t *testing.T) {
 	existing := []machine.Disk{{Number: 1, Dir: dir + "/own"}}
 	for path, want := range map[string]string{
 		"d/full": `other data, such as "file"`, "d/foreign": "another cluster", "d/running": "is running", "d/own/inner": "inside one another",
-		"unmounted": "is not mounted", "unmounted/sub": "is not mounted", "d/a/b": "does not exist", "tmp/typo": "does not exist",
+		"unmounted": "is not mounted", "unmounted/sub": "is not mounted", "d/a/b": "does not exist", "tmp": "is in memory", "tmp/new": "is in memory",
 		"fstab": "neither a directory nor a block device", "d/new\n": "unprintable",
 	} {
 		_, err := l.plan(existing, l.Dir+"/"+path)
@@ -346,8 +346,8 @@ func TestDirectories(t *testing.T) {
 		t.Errorf("three names of one directory: %+v", p.Disks)
 	}
 
-	p := l.add(existing, dir+"/new", l.Dir+"/tmp")
-	for _, want := range []string{"does not mount " + dir + " at boot", "on the same disk as " + dir + "/own", "is in memory"} {
+	p := l.add(existing, dir+"/new", dir+"/newer")
+	for _, want := range []string{"does not mount " + dir + " at boot", "on the same disk as " + dir + "/own"} {
 		l.Says(p.Warnings, want)
 	}
 	if p.Disks[0].Number != 2 || p.Disks[1].Number != 3 || l.Sh("ls -A %s/new; stat -c %%u %[1]s/new", dir) != "1234\n" {

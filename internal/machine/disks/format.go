@@ -150,8 +150,12 @@ func (p *Plan) examine(ctx context.Context, mounts blockdev.Mounts, d *Planned) 
 	case err != nil:
 	case p.request.UUID != "" && c.uuid != p.request.UUID:
 		err = fmt.Errorf("%s no longer has the UUID %s: see ashlar disk list", d.Path, p.request.UUID)
-	case p.request.OnlyBlank && c.unknownData:
-		err = fmt.Errorf("%s was listed as blank, but has unknown data now: see ashlar disk list", d.Path)
+	case c.unknownData && !p.request.Erase:
+		flags := "--format --erase"
+		if p.request.Format {
+			flags = "--erase"
+		}
+		err = fmt.Errorf("%s has unknown data, which formatting would destroy: use a blank drive or, if that data is no longer needed, add %s", d.Path, flags)
 	}
 	return c, mounted, err
 }
@@ -169,13 +173,8 @@ func (p *Plan) checkDevice(ctx context.Context, d *Planned) error {
 	}
 	if d.Format {
 		d.Encrypted = p.request.encrypts()
-		switch {
-		case !p.request.Format && c.unknownData:
-			return fmt.Errorf("%s has unknown data: if that is no longer needed, add --format to format it with XFS", d.Path)
-		case !p.request.Format:
+		if !p.request.Format {
 			return fmt.Errorf("%s has no file system: add --format to format it with XFS", d.Path)
-		case c.unknownData:
-			p.warn("%s has unknown data, which formatting destroys.", d.Path)
 		}
 		if _, err := findTool("mkfs.xfs", "xfsprogs"); err != nil {
 			return err
@@ -315,7 +314,7 @@ func (h Host) format(ctx context.Context, d *Planned, c deviceContent) (uuid str
 		if err := h.detach(ctx, c.unfinished); err != nil {
 			return "", err
 		}
-		if err := wipe(ctx, d.device); err != nil {
+		if err := wipe(d.device); err != nil {
 			return "", err
 		}
 	}

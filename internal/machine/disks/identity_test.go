@@ -56,7 +56,7 @@ func TestRefusedDiskKeepsUUID(t *testing.T) {
 	}
 }
 
-// Only a device without any data is blank. One with unknown data is formatted if it is named.
+// Only a device without any data is blank. One with unknown data is formatted only with Erase.
 func TestUnknownData(t *testing.T) {
 	l := newDiskLab(t)
 	if l == nil {
@@ -69,18 +69,22 @@ func TestUnknownData(t *testing.T) {
 	}
 	for name, mebibyte := range map[string]int{"start": 7, "middle": 2048, "end": 4095} {
 		device = l.Loop(name)
-		onlyBlank := Request{Paths: []string{device}, Format: true, OnlyBlank: true}
+		onlyBlank := Request{Paths: []string{device}, Format: true}
 		p, err := l.Check(t.Context(), onlyBlank)
 		l.Must(err)
 		l.Sh("echo data | dd of=%s bs=1M seek=%d conv=fsync", device, mebibyte)
 		if d := l.scan(device); !d.UnknownData || d.Unusable != "" {
 			t.Errorf("data at the %s: %+v", name, d)
 		}
-		l.Says(p.Apply(t.Context(), -1, -1), "has unknown data now")
-		_, err = l.Check(t.Context(), onlyBlank)
-		l.Says(err, "has unknown data now")
+		l.Says(p.Apply(t.Context(), -1, -1), "has unknown data")
+		l.refuses(device, "add --erase")
 	}
-	l.Says(l.add(nil, device).Warnings, "has unknown data, which formatting destroys")
+	_, err := l.Check(t.Context(), Request{Paths: []string{device}})
+	l.Says(err, "add --format --erase")
+	p, err := l.Check(t.Context(), Request{Paths: []string{device}, Format: true, Erase: true})
+	l.Must(err)
+	l.Must(p.Apply(t.Context(), -1, -1))
+	l.Sh("mountpoint %s", p.Disks[0].Dir)
 }
 
 // A device that has replaced the one with a known UUID is refused.

@@ -158,7 +158,7 @@ func (h Host) ForgetKeys(ctx context.Context) (kept []string, err error) {
 		}
 		if h.Read(ctx, d.Path, true, checkNoFiles) != nil {
 			kept = append(kept, d.Path)
-		} else if err := wipe(ctx, d); err != nil {
+		} else if err := wipe(d); err != nil {
 			return nil, err
 		}
 	}

@@ -387,10 +387,19 @@ func (h Host) detach(ctx context.Context, uuid string) error {
 	return atomicfile.Remove(h.keyFile(uuid))
 }
 
-// wipe durably removes the signatures of a device, even if it is open.
-func wipe(ctx context.Context, d blockdev.Device) error {
-	if _, _, err := runTool(ctx, "wipefs", "util-linux", "--all", "--force", "--quiet", d.Path); err != nil {
+// wipeBytes covers the key slots of LUKS2, and what mkfs.xfs writes at each end.
+const wipeBytes = 32 << 20
+
+// wipe durably makes an encrypted device without data blank, even if it is open. The header goes last.
+func wipe(d blockdev.Device) error {
+	f, err := openDevice(d, os.O_RDWR)
+	if err != nil {
 		return err
 	}
-	return syncDevice(d)
+	for _, span := range [][2]int64{{d.Size - wipeBytes, wipeBytes}, {eraseLast, wipeBytes}, {0, eraseLast}} {
+		if err == nil {
+			err = zeroRange(f, span[0], span[1])
+		}
+	}
+	return errors.Join(err, f.Close())
 }

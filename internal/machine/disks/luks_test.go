@@ -81,6 +81,18 @@ func TestEncryptedDiskIsNeverFormatted(t *testing.T) {
 	l.refuses(d.Path, "has a signature (crypto_LUKS)")
 }
 
+// A device whose unfinished encryption was undone needs no --erase.
+func TestWipeLeavesBlankDevice(t *testing.T) {
+	l, d, _ := newLUKSLab(t)
+	if l == nil {
+		return
+	}
+	l.Must(wipe(d))
+	if got := l.scan(d.Path); got.Formatted || got.UnknownData || got.Unusable != "" {
+		t.Errorf("%+v", got)
+	}
+}
+
 func TestInterruptedEncryption(t *testing.T) {
 	l, d, uuid := newLUKSLab(t)
 	if l == nil {

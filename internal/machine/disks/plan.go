@@ -50,8 +50,8 @@ type Request struct {
 	Format bool
 	// Serial, unless it is empty, refuses everything but a drive with this serial number and without a signature.
 	Serial string
-	// OnlyBlank refuses to format a device with unknown data.
-	OnlyBlank bool
+	// Erase permits formatting a device with unknown data. Package setup also takes it for the data of removed chunkservers.
+	Erase bool
 	// UUID, unless it is empty, refuses any other device before it is mounted.
 	UUID string
 	// Chunkserver, unless it is 0, refuses everything but the data of that chunkserver.

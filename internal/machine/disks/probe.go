@@ -158,7 +158,7 @@ func (h Host) checkKind(d blockdev.Device) error {
 	switch {
 	case h.isVolume(d):
 		return unusable("use a local disk", "is an ashlar volume")
-	case inMemory(d):
+	case h.inMemory(d):
 		return unusable(useAnother, "is in memory")
 	case d.ReadOnly:
 		return unusable(useAnother, "is read-only")
@@ -301,7 +301,7 @@ func (h Host) readContent(ctx context.Context, d blockdev.Device) (deviceContent
 	case len(types) == 1 && sb.label == diskLabel && h.isFormatting(sb.uuid):
 		return deviceContent{unfinished: sb.uuid}, nil
 	}
-	remedy := fmt.Sprintf("if its data is no longer needed, erase it first (wipefs --all %s)", d.Path)
+	remedy := fmt.Sprintf("if its data is no longer needed, erase it first (wipefs --all %s) and add --erase", d.Path)
 	return deviceContent{}, unusable("if it may hold the data of a chunkserver, mount it and specify the directory; "+remedy,
 		"has a signature (%s)", strings.Join(types, ", "))
 }
@@ -321,7 +321,7 @@ func samplesAreUniform(f *os.File, size int64) bool {
 	return true
 }
 
-// openDevice opens a device for reading, bypassing the page cache.
+// openDevice opens a device, bypassing the page cache. It is read-only unless flags has O_RDWR.
 func openDevice(d blockdev.Device, flags int) (*os.File, error) {
 	if !isNode(d.Path, d.Number) {
 		return nil, fmt.Errorf("%s is not the node of device %s", d.Path, d.Number)

@@ -24,7 +24,7 @@ type Device struct {
 	UUID      string
 	// Encrypted means that it has encrypted the device too.
 	Encrypted bool
-	// UnknownData means that the device has no signature, but is not blank. It is formatted only if an administrator names it.
+	// UnknownData means that the device has no signature, but is not blank. It is formatted only with Request.Erase.
 	UnknownData bool
 	// Unusable is the reason why the device cannot be added, or empty.
 	Unusable string
@@ -90,7 +90,7 @@ func (h Host) Devices() ([]Device, error) {
 func (h Host) devices(mounts blockdev.Mounts) (out []Device, err error) {
 	all, err := h.sys.Devices()
 	for _, d := range all {
-		if d.Size == 0 || d.Hidden || inMemory(d) || mappingUUID(d.Path) != "" {
+		if d.Size == 0 || d.Hidden || h.inMemory(d) || mappingUUID(d.Path) != "" {
 			continue
 		}
 		l := h.sys.Describe(d)

@@ -23,6 +23,8 @@ type Table struct {
 	Disks   []Entry `json:"disks"`
 	// Ignored has the UUIDs of the disks that only an administrator may add.
 	Ignored []string `json:"ignored,omitempty"`
+	// Erasures has the devices that have left the machine and are to be erased. An earlier release drops them, which keeps their data.
+	Erasures []Erasure `json:"erasures,omitempty"`
 }
 
 // Entry is a device that ashlar mounts.
@@ -97,6 +99,7 @@ func (h Host) updateTable(change func(*Table)) error {
 func (h Host) Remember(e Entry) error {
 	return h.updateTable(func(t *Table) {
 		t.Ignored = slices.DeleteFunc(t.Ignored, func(uuid string) bool { return uuid == e.UUID })
+		t.dropErasure(e.UUID)
 		if i := slices.IndexFunc(t.Disks, func(o Entry) bool { return o.UUID == e.UUID }); i >= 0 {
 			t.Disks[i] = e
 			return

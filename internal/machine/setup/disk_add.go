@@ -22,26 +22,26 @@ import (
 )
 
 // AddDisks adds the disks at request.Paths to this machine, and waits until their chunkservers serve. It fills in what
-// request says about the machine, and prints its progress with note. It returns the machine's new configuration. erase
-// allows deleting the data of chunkservers that the cluster has removed.
+// request says about the machine, and prints its progress with note. It returns the machine's new configuration.
+// request.Erase also allows deleting the data of chunkservers that the cluster has removed.
 //
 // After an interruption, the same request finishes the work.
-func AddDisks(ctx context.Context, cluster Cluster, request disks.Request, erase bool, note func(format string, args ...any)) (*machine.Config, *disks.Plan, error) {
+func AddDisks(ctx context.Context, cluster Cluster, request disks.Request, note func(format string, args ...any)) (*machine.Config, *disks.Plan, error) {
 	unlock, err := Lock()
 	if err != nil {
 		return nil, nil, err
 	}
 	defer unlock()
-	return addDisks(ctx, cluster, request, erase, note)
+	return addDisks(ctx, cluster, request, note)
 }
 
 // addDisks is AddDisks for a caller that holds the lock.
-func addDisks(ctx context.Context, cluster Cluster, request disks.Request, erase bool, note func(format string, args ...any)) (*machine.Config, *disks.Plan, error) {
+func addDisks(ctx context.Context, cluster Cluster, request disks.Request, note func(format string, args ...any)) (*machine.Config, *disks.Plan, error) {
 	a := &diskAddition{cluster: cluster, note: note}
 	if err := a.check(ctx, request); err != nil {
 		return nil, nil, err
 	}
-	if err := a.findRemoved(erase); err != nil {
+	if err := a.findRemoved(request.Erase); err != nil {
 		return nil, nil, err
 	}
 	if err := a.apply(ctx); err != nil {

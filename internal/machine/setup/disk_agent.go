@@ -29,10 +29,10 @@ func LockForAgent(ctx context.Context) (*AgentLock, error) {
 	return &AgentLock{Unlock: unlock}, nil
 }
 
-// AddDisk is like AddDisks for one disk, with only the machine's certificate. It erases nothing.
+// AddDisk is like AddDisks for one disk, with only the machine's certificate.
 func (*AgentLock) AddDisk(ctx context.Context, request disks.Request, note func(format string, args ...any)) (*disks.Plan, error) {
 	cluster := Cluster{NoCredentials: errors.New("the disk agent is no administrator"), Timeout: agentTimeout}
-	_, plan, err := addDisks(ctx, cluster, request, false, note)
+	_, plan, err := addDisks(ctx, cluster, request, note)
 	return plan, err
 }
 

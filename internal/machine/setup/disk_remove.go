@@ -19,12 +19,12 @@ import (
 
 // A disk is removed in these steps. Each is durable, and is skipped or harmless when the command runs again:
 //
-//  1. A chunkserver that works is drained.
+//  1. A chunkserver that works is drained, and the metaserver decides whether its drive is to be erased.
 //  2. The metaserver confirms that it may stop, and from then on removes it by itself.
 //  3. The disk leaves machine.yaml, and the service stops the chunkserver.
 //  4. The disk is unmounted, and leaves the machine's table.
 //
-// After step 2, the disk agent takes the remaining steps too, so the command may find them done.
+// The metaserver and the disk agent take the later steps too, so the command may find them done. Only the agent erases.
 
 // ErrDrainCanceled means that somebody has canceled the drain of a disk that was being removed.
 var ErrDrainCanceled = errors.New("the drain was canceled, so the disk stays")
@@ -36,11 +36,14 @@ type DiskRemoval struct {
 	// Chunkserver is the disk's chunkserver as of the start of its drain, and later as of step 2. It is nil if the disk
 	// has none, or if the removal is forced.
 	Chunkserver *metav1.Chunkserver
+	// Listed is the disk as the cluster has described it in step 1, or nil if its chunkserver has not worked since.
+	Listed *metav1.Disk
 
-	cluster Cluster
-	cfg     *machine.Config
-	service *Service
-	force   bool
+	cluster  Cluster
+	cfg      *machine.Config
+	service  *Service
+	force    bool
+	keepData bool
 	// mayStop means that steps 1 and 2 are done, or not needed.
 	mayStop bool
 }
@@ -55,8 +58,8 @@ type Drain struct {
 }
 
 // BeginDiskRemoval finds the disk at path, which is its directory or device, and starts its drain if it needs one. With
-// force, it does not ask the cluster.
-func BeginDiskRemoval(ctx context.Context, cluster Cluster, path string, force bool) (*DiskRemoval, error) {
+// force, it does not ask the cluster. keepData is as in metav1.RemoveDiskRequest.
+func BeginDiskRemoval(ctx context.Context, cluster Cluster, path string, force, keepData bool) (*DiskRemoval, error) {
 	unlock, err := Lock()
 	if err != nil {
 		return nil, err
@@ -74,7 +77,7 @@ func BeginDiskRemoval(ctx context.Context, cluster Cluster, path string, force b
 	if err != nil {
 		return nil, err
 	}
-	r := &DiskRemoval{Disk: disk, cluster: cluster, cfg: cfg, service: service, force: force}
+	r := &DiskRemoval{Disk: disk, cluster: cluster, cfg: cfg, service: service, force: force, keepData: keepData}
 	r.mayStop = force || disk.Number == 0
 	if err := r.beginDrain(ctx); err != nil {
 		return nil, err
@@ -108,7 +111,11 @@ func (r *DiskRemoval) Advance(ctx context.Context) (Drain, error) {
 	}
 	c := ChunkserverOfDisk(cluster, r.cfg, r.Disk, uint64(disk.Owner.ID))
 	if c == nil {
-		r.Chunkserver = nil
+		if r.Listed == nil { // otherwise the cluster has completed the removal
+			r.Chunkserver = nil
+		} else {
+			r.Chunkserver.Copysets = 0
+		}
 		if daemonState(r.cfg, r.Disk) == apistate.ProcessRunning {
 			return Drain{}, fmt.Errorf("a chunkserver is running in %s, but the cluster does not list it there: see ashlar status, and retry", r.Disk.Dir)
 		}
@@ -125,9 +132,14 @@ func (r *DiskRemoval) Advance(ctx context.Context) (Drain, error) {
 			return Drain{}, err
 		}
 		r.Chunkserver = c
-		if first {
-			return Drain{Chunkserver: c}, nil
+	}
+	if r.Listed == nil && !IsDown(c) { // the cluster would give up one that is down
+		if err := r.request(ctx, c); err != nil {
+			return Drain{}, err
 		}
+	}
+	if first {
+		return Drain{Chunkserver: c}, nil
 	}
 	stuck := alarmOf(cluster, alarm.DrainStuck, c.GetId())
 	if c.GetCopysets() == 0 {
@@ -141,6 +153,14 @@ func (r *DiskRemoval) Advance(ctx context.Context) (Drain, error) {
 		return Drain{}, ErrDrainCanceled
 	}
 	return Drain{Chunkserver: c, Tasks: cluster.GetTasks(), Stuck: stuck}, nil
+}
+
+// request has the cluster remove a chunkserver that is being drained.
+func (r *DiskRemoval) request(ctx context.Context, c *metav1.Chunkserver) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, r.cluster.Timeout)
+	defer cancel()
+	r.Listed, err = r.cluster.Admin.RemoveDisk(ctx, &metav1.RemoveDiskRequest{Id: c.GetId(), KeepData: r.keepData})
+	return err
 }
 
 // confirmStop takes step 2.
@@ -181,6 +201,11 @@ func (r *DiskRemoval) release(ctx context.Context) error {
 	cfg, err := loadSetUpMachine(ctx) // a disk may have been added meanwhile
 	if err != nil {
 		return err
+	}
+	if r.Listed.GetErase() {
+		if err := disks.ThisHost().NoteErasure(r.Disk.Dir, r.Listed.GetId()); err != nil {
+			return err
+		}
 	}
 	return dropDisk(ctx, cfg, r.service, r.Disk, r.cluster.Timeout, disks.ThisHost().Release)
 }

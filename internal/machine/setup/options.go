@@ -29,7 +29,7 @@ type Options struct {
 	// Force accepts a new Address that the machine does not have yet, or a recovery key file that has only the right disk key.
 	Force bool
 
-	// Disks are directories and devices. Format allows formatting the devices. Erase allows deleting the data of
+	// Disks are directories and devices. Format allows formatting the devices. Erase allows destroying unknown data, and that of
 	// chunkservers that the cluster has removed.
 	Disks         []string
 	Pool          string

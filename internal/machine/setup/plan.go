@@ -197,7 +197,7 @@ func (r *run) planDisks(ctx context.Context, p *plan, questions bool) (err error
 		return err
 	}
 	p.disks, err = r.host.Check(ctx, disks.Request{
-		Paths: r.Disks, Format: r.Format, Encrypt: r.Encrypt, Pool: r.Pool, Existing: cfg.Disks, Systemd: r.service.Systemd,
+		Paths: r.Disks, Format: r.Format, Erase: r.Erase, Encrypt: r.Encrypt, Pool: r.Pool, Existing: cfg.Disks, Systemd: r.service.Systemd,
 		Cluster: p.cluster.GetClusterId(), ClusterEncrypts: p.cluster.GetEncrypted() || p.diskKey != nil, Former: formerDisks(p.cluster.GetDisks(), r.Name),
 	})
 	if err != nil {

@@ -230,7 +230,7 @@ func (r *run) describeRecovered(ctx context.Context, p *recoveryPlan, own *metas
 		}
 	}
 	p.disks, err = r.host.Check(ctx, disks.Request{
-		Paths: r.Disks, Format: r.Format, Encrypt: r.Encrypt, Pool: r.Pool, Systemd: r.service.Systemd,
+		Paths: r.Disks, Format: r.Format, Erase: r.Erase, Encrypt: r.Encrypt, Pool: r.Pool, Systemd: r.service.Systemd,
 		Cluster: p.Cluster[:], ClusterEncrypts: p.diskKey != nil, Former: formerDisks(known, own.Name),
 	})
 	if err != nil {
@@ -277,7 +277,7 @@ func (r *run) recoveryDisks(ctx context.Context) ([]disks.Found, error) {
 	if len(found) > 0 {
 		return found, nil
 	}
-	if _, err := r.host.Check(ctx, disks.Request{Paths: r.Disks, Format: true, Systemd: r.service.Systemd}); err != nil {
+	if _, err := r.host.Check(ctx, disks.Request{Paths: r.Disks, Format: true, Erase: true, Systemd: r.service.Systemd}); err != nil {
 		return nil, err
 	}
 	if found := r.host.Search(ctx); len(found) > 0 {

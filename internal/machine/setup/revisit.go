@@ -73,7 +73,7 @@ func (r *run) checkSame(ctx context.Context) error {
 		return fmt.Errorf("this machine is already set up with other settings for etcd: leave them out, or edit %s", machine.DefaultFile)
 	}
 	planned, err := disks.ThisHost().Check(ctx, disks.Request{
-		Paths: r.Disks, Format: r.Format, Encrypt: r.Encrypt, Pool: r.Pool, Existing: cfg.Disks,
+		Paths: r.Disks, Format: r.Format, Erase: r.Erase, Encrypt: r.Encrypt, Pool: r.Pool, Existing: cfg.Disks,
 		Cluster: identity(cfg).State().GetClusterId(), Systemd: r.service.Systemd,
 	})
 	if err != nil {

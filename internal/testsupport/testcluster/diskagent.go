@@ -22,7 +22,8 @@ import (
 const DriveModel = "Test SSD"
 
 // DiskAgent stands in for the disk agent of a machine. It reports the machine's drives, starts a chunkserver when it is
-// ordered to add one, and stops a chunkserver that is being removed. It does not take the disks of other machines.
+// ordered to add one, stops a chunkserver that is being removed, and erases its drive in two steps if it may.
+// It does not take the disks of other machines.
 type DiskAgent struct {
 	machine *Machine
 	end     func()
@@ -42,11 +43,19 @@ type drive struct {
 	pulled bool
 	// addition is the order that has started server, until that serves.
 	addition *metav1.DiskOrderStatus
+	// uuid is that of the file system, and erasure is set if it is to be erased.
+	uuid    string
+	erasure *metav1.DriveErasure
 }
 
 // RunDiskAgent starts a disk agent on a machine with a certificate. It restarts the machine's chunkservers, so that the
 // one with the id N is on a healthy drive with the serial number DISK-N.
-func (m *Machine) RunDiskAgent() *DiskAgent {
+func (m *Machine) RunDiskAgent() *DiskAgent { return m.runDiskAgent(true) }
+
+// RunOldDiskAgent is RunDiskAgent with an agent that reports no UUIDs for those drives, as in release 0.5.0.
+func (m *Machine) RunOldDiskAgent() *DiskAgent { return m.runDiskAgent(false) }
+
+func (m *Machine) runDiskAgent(uuids bool) *DiskAgent {
 	c := m.cluster
 	c.t.Helper()
 	a := &DiskAgent{machine: m}
@@ -58,6 +67,9 @@ func (m *Machine) RunDiskAgent() *DiskAgent {
 		d := a.plug(&metav1.OtherDevice{Serial: fmt.Sprint("DISK-", id), Chunkserver: id})
 		s.Stop()
 		d.use(s)
+		if !uuids {
+			d.uuid = ""
+		}
 		s.AwaitReady()
 	}
 	a.Start()
@@ -81,6 +93,8 @@ func (s *Chunkserver) id() uint64 {
 // use starts a chunkserver on the drive.
 func (d *drive) use(s *Chunkserver) {
 	d.server = s
+	d.uuid = "uuid-of-" + d.device.GetSerial()
+	d.erasure = nil
 	device := d.device.GetDevice()
 	s.setDevice(path.Base(device), device, map[string]string{"serial": d.device.GetSerial(), "device/model": d.device.GetModel()})
 	s.Start()
@@ -209,9 +223,12 @@ func (a *DiskAgent) report() *metav1.ReportDisksRequest {
 	r := &metav1.ReportDisksRequest{Additions: a.additions}
 	for _, d := range a.drives {
 		if d.server != nil {
-			r.Disks = append(r.Disks, &metav1.ReportedDisk{Dir: d.server.Config.Dir, Chunkserver: d.device.GetChunkserver(), Missing: d.pulled})
+			r.Disks = append(r.Disks, &metav1.ReportedDisk{Dir: d.server.Config.Dir, Chunkserver: d.device.GetChunkserver(), Missing: d.pulled, Uuid: d.uuid})
 		} else if !d.pulled {
 			r.Devices = append(r.Devices, d.device)
+		}
+		if d.erasure != nil && !d.pulled {
+			r.Erasures = append(r.Erasures, d.erasure)
 		}
 		if d.health != nil && !d.pulled {
 			h := &metav1.DriveHealth{Device: d.device.GetDevice(), Model: d.device.GetModel(), Serial: d.device.GetSerial()}
@@ -232,11 +249,37 @@ func (a *DiskAgent) follow(d *drive) {
 			d.addition = nil
 		}
 	}
-	state := a.useOf(d.device.GetChunkserver()).GetState()
+	use := a.useOf(d.device.GetChunkserver())
+	state := use.GetState()
 	if d.server != nil && (state == apistate.UseRemoving || state == apistate.UseRemoved) {
 		d.server.Stop()
 		d.server = nil
 		d.device.Reason = "has the data of a removed disk"
+		if use.GetErase() {
+			d.erasure = &metav1.DriveErasure{
+				Disk: use.GetChunkserver(), Device: d.device.GetDevice(), Serial: d.device.GetSerial(), State: apistate.ErasureWaiting, TotalBytes: d.device.GetSize(),
+			}
+		}
+	}
+	d.erase(use)
+}
+
+// erase takes the next step of the drive's erasure, if it has one.
+func (d *drive) erase(use *metav1.DiskUse) {
+	switch e := d.erasure; {
+	case e.GetState() == apistate.OrderRunning:
+		e.State = apistate.OrderDone
+		e.DoneBytes = e.GetTotalBytes()
+		d.device.Chunkserver = 0
+		d.device.Reason = ""
+		d.device.Free = true
+	case e.GetState() != apistate.ErasureWaiting:
+	case !use.GetErase():
+		d.erasure = nil
+	case use.GetState() == apistate.UseRemoved:
+		e.State = apistate.OrderRunning
+		e.DoneBytes = e.GetTotalBytes() / 2
+		d.device.Reason = "is being erased"
 	}
 }
 

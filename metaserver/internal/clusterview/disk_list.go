@@ -61,7 +61,7 @@ func (p *View) Disk(c topology.Chunkserver) *metav1.Disk {
 	out := &metav1.Disk{
 		Id: uint64(c.ID), Machine: p.MachineOf(c.ID).GetName(), State: p.diskState(c), Pool: c.Pool, Capacity: c.Capacity, Used: c.Used,
 		UsageUnknown: usageUnknown(c), Location: locationMessage(c.Location), Copysets: uint32(c.Copysets), Releasable: c.Removing,
-		Managed: reported != nil, Error: cmp.Or(reported.GetError(), apistate.DiskCause(c.DiskError)),
+		Managed: reported != nil, Erase: c.Erase, Error: cmp.Or(reported.GetError(), apistate.DiskCause(c.DiskError)),
 	}
 	out.Machine = cmp.Or(out.GetMachine(), out.GetLocation().GetMachine())
 	switch {
@@ -146,6 +146,11 @@ func (p *View) DiskList() *metav1.ListDisksReply {
 	slices.SortStableFunc(out.GetDisks(), func(a, b *metav1.Disk) int { return cmp.Compare(a.GetMachine(), b.GetMachine()) })
 	for _, m := range p.Machines() {
 		out.Devices = append(out.Devices, p.Devices(m)...)
+		for _, e := range p.DiskReport(m).GetErasures() {
+			e = proto.CloneOf(e)
+			e.Machine = m.GetName()
+			out.Erasures = append(out.Erasures, e)
+		}
 		if p.DiskReport(m) == nil && slices.Contains(m.GetRoles(), RoleChunkserver) {
 			out.SilentMachines = append(out.SilentMachines, m.GetName())
 		}

@@ -25,8 +25,6 @@ type Addition struct {
 	Request *metav1.AddDiskRequest
 	// Machine is the id of the machine, and Pool the name of the pool.
 	Machine, Pool string
-	// UnknownData means that the drive was listed with unknown data.
-	UnknownData bool
 	// Status is nil until the agent has taken the order. Since is when its state last changed.
 	Status *metav1.DiskOrderStatus
 	Since  time.Time
@@ -101,7 +99,7 @@ func (d *Disks) Additions(machine string) (orders []*metav1.DiskOrder, done []Ad
 		switch {
 		case a.Machine != machine || a.Finished:
 		case !a.ended():
-			orders = append(orders, &metav1.DiskOrder{Id: id, Serial: a.Request.GetSerial(), Pool: a.Pool, UnknownData: a.UnknownData})
+			orders = append(orders, &metav1.DiskOrder{Id: id, Serial: a.Request.GetSerial(), Pool: a.Pool, UnknownData: a.Request.GetErase()})
 		case a.Status.GetState() == apistate.OrderDone:
 			done = append(done, a.Addition)
 		}

@@ -199,6 +199,12 @@ func cleanDisks(r *metav1.ReportDisksRequest) *metav1.ReportDisksRequest {
 	for _, a := range firstOf(r.GetAdditions(), orderStatesMax) {
 		out.Additions = append(out.Additions, cleanAddition(a))
 	}
+	for _, e := range firstOf(r.GetErasures(), devicesMax) {
+		out.Erasures = append(out.Erasures, &metav1.DriveErasure{
+			Disk: e.GetDisk(), Device: names.Clean(e.GetDevice(), textMax), Serial: names.Clean(e.GetSerial(), textMax), State: names.Clean(e.GetState(), wordMax),
+			DoneBytes: e.GetDoneBytes(), TotalBytes: e.GetTotalBytes(), Error: names.Clean(e.GetError(), errorMax),
+		})
+	}
 	return out
 }
 

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -137,15 +138,14 @@ func findDrive(p *clusterview.View, machines []*metav1.Machine, r *metav1.AddDis
 	case 0:
 		return addedBefore(p, machines, r)
 	case 1:
-		add.UnknownData = devices[0].GetUnknownData()
-		return add, checkFree(p.MachineByID(add.Machine), devices[0])
+		return add, checkFree(p.MachineByID(add.Machine), devices[0], r.GetErase())
 	}
 	return add, apierr.New(apierr.Precondition, "several devices have the serial number %s (%s): name the machine, or add the drive on it "+
 		"by its device (ashlar disk add DEVICE --format)", r.GetSerial(), strings.Join(places, ", "))
 }
 
 // checkFree returns why a device cannot be added from another machine.
-func checkFree(m *metav1.Machine, d *metav1.OtherDevice) error {
+func checkFree(m *metav1.Machine, d *metav1.OtherDevice, erase bool) error {
 	switch {
 	case m.GetLeaving():
 		return apierr.New(apierr.Precondition, "machine %s is being removed: plug the drive into another one", m.GetName())
@@ -154,6 +154,9 @@ func checkFree(m *metav1.Machine, d *metav1.OtherDevice) error {
 	case !d.GetFree() && !d.GetUnknownData():
 		return apierr.New(apierr.Precondition, "%s of %s %s, and only a blank drive can be added by its serial number: see ashlar disk add --help",
 			d.GetDevice(), m.GetName(), cmp.Or(d.GetReason(), "is not blank"))
+	case d.GetUnknownData() && !erase:
+		return apierr.New(apierr.Precondition, "%s of %s has unknown data, which formatting would destroy: use a blank drive or, if that data is "+
+			"no longer needed, %s", d.GetDevice(), m.GetName(), action.EraseDrive.Say("add --erase"))
 	}
 	return nil
 }
@@ -240,9 +243,14 @@ func (s *Server) finishAddition(ctx context.Context, add inventory.Addition) err
 	refusal := ""
 	if old, ok := p.Servers[layout.ChunkserverID(add.Request.GetReplaces())]; ok && old.ID != id {
 		audited := metastore.WithEntry(metastore.WithRequest(ctx, ""), nil) // when the addition began
-		switch err := t.Topology.Chunkservers.RemoveDisk(audited, old.ID, topology.RemovalOptions{Intact: p.DiskIntact(old)}); {
+		o := topology.RemovalOptions{Intact: p.DiskIntact(old), KeepData: add.Request.GetKeepData()}
+		switch err := t.Topology.Chunkservers.RemoveDisk(audited, old.ID, o); {
 		case apierr.Is(err, apierr.Precondition):
-			refusal = fmt.Sprintf("Disk %d stays: %v. Then run ashlar disk remove %d.", old.ID, err, old.ID)
+			command := fmt.Sprint("ashlar disk remove ", old.ID)
+			if o.KeepData {
+				command += " --keep-data"
+			}
+			refusal = fmt.Sprintf("Disk %d stays: %v. Then run %s.", old.ID, err, command)
 		case err != nil && !apierr.Is(err, apierr.NotFound):
 			return err
 		}

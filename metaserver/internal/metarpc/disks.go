@@ -108,6 +108,7 @@ func (t *activeTerm) diskUse(from *trust.Machine, id layout.ChunkserverID, serve
 	c, registered := servers[id]
 	owner := t.machineOf(c)
 	out.Pool = c.Pool
+	out.Erase = t.Topology.Chunkservers.Erases(id)
 	out.Here = owner == from.ID
 	if c.Location != nil {
 		out.Machine = c.Location.Machine
@@ -166,7 +167,7 @@ func (a *adminServer) RemoveDisk(ctx context.Context, r *metav1.RemoveDiskReques
 	case r.GetCancel():
 		err = servers.Drain(ctx, id, true)
 	default:
-		err = servers.RemoveDisk(ctx, id, topology.RemovalOptions{Intact: intact(ctx, p, c), Anyway: r.GetAnyway()})
+		err = servers.RemoveDisk(ctx, id, topology.RemovalOptions{Intact: intact(ctx, p, c), Anyway: r.GetAnyway(), KeepData: r.GetKeepData()})
 	}
 	if err != nil && !alreadyApplied(ctx, err) {
 		return nil, err

@@ -52,6 +52,8 @@ type ChunkserverRecord struct {
 	RemoveAfterDrain bool `json:"remove_after_drain,omitempty"`
 	// Removing means that the chunkserver is removed once it is drained and down.
 	Removing bool `json:"removing,omitempty"`
+	// Erase means that the drive is erased at the end of the removal; see disk_erasure.go. It is set from level.Safeguards on.
+	Erase bool `json:"erase,omitempty"`
 	// Orphaned means that the chunkserver is Removing because its machine was removed.
 	Orphaned bool `json:"orphaned,omitempty"`
 	// Location is nil until the chunkserver has reported it. Earlier releases ignore it.
@@ -117,8 +119,8 @@ type Chunkservers struct {
 		servers       map[layout.ChunkserverID]*server
 		uuids         map[[16]byte]layout.ChunkserverID
 		addresses     addressChanges
-		// removed are the ids of chunkservers that were removed.
-		removed map[layout.ChunkserverID]string // the UUIDs of their disks, if known
+		// removed has the tombstones of the chunkservers that were removed.
+		removed map[layout.ChunkserverID]removal
 		// registered is the time of the last registration of a new chunkserver.
 		registered time.Time
 		// kept is when the state of the directories was last stored.
@@ -133,7 +135,7 @@ func newChunkservers(t *Topology) *Chunkservers {
 	ss.mu.RWMutex = &t.w.RWMutex
 	ss.mu.servers = map[layout.ChunkserverID]*server{}
 	ss.mu.uuids = map[[16]byte]layout.ChunkserverID{}
-	ss.mu.removed = map[layout.ChunkserverID]string{}
+	ss.mu.removed = map[layout.ChunkserverID]removal{}
 	ss.mu.registered = t.began
 	return ss
 }
@@ -158,7 +160,7 @@ func (ss *Chunkservers) load(ctx context.Context) error {
 		return err
 	}
 	return metastore.LoadAll(ctx, store, removalTable, func(_ string, v *removal) error {
-		ss.mu.removed[v.ID] = v.DiskUUID
+		ss.mu.removed[v.ID] = *v
 		return nil
 	})
 }

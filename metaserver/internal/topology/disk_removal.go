@@ -19,6 +19,7 @@ import (
 //  2. advanceRemovals sets Removing once the chunkserver is dispensable. RemoveDisk does so for a dead disk.
 //  3. The disk agent stops the chunkserver while MayStop holds, or an administrator does.
 //  4. removeDrained deletes it.
+//  5. The disk agent erases the drive, if disk_erasure.go allows that.
 
 // agentWaitMax bounds how long the deletion of a chunkserver waits for its disk agent to release the disk.
 const agentWaitMax = time.Minute
@@ -49,6 +50,8 @@ type RemovalOptions struct {
 	Intact bool
 	// Anyway takes step 1 if the removal would be refused.
 	Anyway bool
+	// KeepData leaves out step 5.
+	KeepData bool
 }
 
 // RemoveDisk starts the removal of a chunkserver.
@@ -68,6 +71,7 @@ func (ss *Chunkservers) RemoveDisk(ctx context.Context, id layout.ChunkserverID,
 		if err != nil {
 			rec = ss.drainedForRemoval(s)
 		}
+		ss.chooseErasure(s, &rec, o.KeepData)
 		if rec != *s.rec {
 			ss.put(x, s, &rec)
 		}

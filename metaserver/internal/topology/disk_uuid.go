@@ -43,7 +43,7 @@ func (ss *Chunkservers) WithDisk(uuid string, drive blockdev.Drive) layout.Chunk
 		}
 	}
 	for id, removed := range ss.mu.removed {
-		if removed == uuid {
+		if removed.DiskUUID == uuid {
 			newest = max(newest, id)
 		}
 	}

@@ -150,6 +150,7 @@ func (ss *Chunkservers) drained(s *server, o DrainOptions) ChunkserverRecord {
 	}
 	rec.Removing = !o.Cancel && (rec.Removing || o.Remove)
 	rec.RemoveAfterDrain = rec.RemoveAfterDrain && rec.Draining && !rec.Removing
+	rec.Erase = rec.Erase && rec.BeingRemoved() && (rec.Removing == s.rec.Removing || ss.vacated(s))
 	return rec
 }
 

@@ -22,6 +22,7 @@ func (t *Topology) Release(ctx context.Context, machine string, chunkservers []l
 				if s := t.Chunkservers.get(id); s != nil && !s.rec.Orphaned && x.Len() < recordsMax {
 					rec := t.Chunkservers.drained(s, DrainOptions{Remove: true})
 					rec.Orphaned = true
+					rec.Erase = false // no agent would learn of it
 					t.Chunkservers.put(x, s, &rec)
 				}
 			}

@@ -20,6 +20,8 @@ type removal struct {
 	RemovedUnixMs int64                `json:"removed_unix_ms"`
 	// DiskUUID is as in ChunkserverRecord.
 	DiskUUID string `json:"disk_uuid,omitempty"`
+	// Erase allows erasing the drive; see disk_erasure.go.
+	Erase bool `json:"erase,omitempty"`
 }
 
 // Remove removes a chunkserver from the metadata. It has to be down, and no copyset may need it.
@@ -50,8 +52,12 @@ func (ss *Chunkservers) Remove(ctx context.Context, id layout.ChunkserverID) err
 func (ss *Chunkservers) remove(x *metastore.Tx, s *server) {
 	id := s.rec.ID
 	x.Delete(chunkserverTable, key(uint64(id)))
-	x.Put(removalTable, key(uint64(id)), removal{ID: id, RemovedUnixMs: ss.t.o.Now().UnixMilli(), DiskUUID: s.rec.DiskUUID})
-	x.Apply(func() { ss.drop(s) })
+	tombstone := removal{ID: id, RemovedUnixMs: ss.t.o.Now().UnixMilli(), DiskUUID: s.rec.DiskUUID, Erase: s.rec.Removing && s.rec.Erase}
+	x.Put(removalTable, key(uint64(id)), tombstone)
+	x.Apply(func() {
+		ss.drop(s)
+		ss.mu.removed[id] = tombstone
+	})
 }
 
 // removable returns why a chunkserver cannot be removed, or nil if it can.
@@ -117,6 +123,6 @@ func (ss *Chunkservers) drop(s *server) {
 		delete(c.reports, id)
 		delete(c.failing, id)
 	}
-	ss.mu.removed[id] = s.rec.DiskUUID
+	ss.mu.removed[id] = removal{ID: id, DiskUUID: s.rec.DiskUUID}
 	ss.t.planner.hurryLocked()
 }

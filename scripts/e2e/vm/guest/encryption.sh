@@ -73,7 +73,7 @@ read_back() {
 killed_after() {
   say "killed after $1"
   mkdir -p /run/tools
-  for tool in cryptsetup mkfs.xfs wipefs; do
+  for tool in cryptsetup mkfs.xfs; do
     cat >/run/tools/$tool <<TOOL
 #!/bin/bash
 $(command -v $tool) "\$@" || exit
@@ -108,7 +108,6 @@ step_format() {
   [ -z "$(wipefs $one)" ]
 
   killed_after '*luksFormat*' "${setup[@]}"
-  killed_after '*wipefs*--all*' "${setup[@]}"
   killed_after '*open*--allow-discards*' "${setup[@]}"
   killed_after 'mkfs.xfs*' "${setup[@]}"
   killed_after '*config*' "${setup[@]}"
