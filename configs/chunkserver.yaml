@@ -70,3 +70,6 @@ log-level: info
 # The chunkserver also remembers there where its disk is mounted. If empty, the daemon has no certificate, and takes a
 # disk that is not mounted for a new one.
 identity-dir: /var/lib/ashlar/identity
+# Whether to admit other machines while this one has no certificate. Everybody who reaches the address in listen can then
+# read and change all volumes.
+open: false

@@ -23,3 +23,6 @@ log-level: warn
 # Directory with this machine's certificate, written by "ashlar machine join" and shared by all daemons on the machine.
 # If empty, the daemon has no certificate.
 identity-dir: /var/lib/ashlar/identity
+# Whether to admit other machines while this one has no certificate. Everybody who reaches the address in listen can then
+# read and change all volumes.
+open: false

@@ -30,7 +30,7 @@ func sealedTables() []seal.Table {
 func (s *Server) configuredKey() (recoverykey.Key, error) {
 	cfg := s.cfg
 	file := trust.SealKeyFile(s.o.Identity.Dir())
-	if _, err := os.Stat(file); err == nil && cfg.SealKeyFile == "" && s.o.Identity != nil {
+	if _, err := os.Stat(file); err == nil && cfg.SealKeyFile == "" && s.o.Identity.Dir() != "" {
 		cfg.SealKeyFile = file
 	}
 	return cfg.sealKey()

@@ -113,12 +113,10 @@ func override(key string, keys map[string]any, cfg any) error {
 // generate completes the spec and the configuration of a daemon.
 func (c *Config) generate(s *spec, cfg daemon.Config, adminPort int) error {
 	cfg.Base().AdminListen, cfg.Base().IdentityDir = c.HostPort(adminPort), c.IdentityDir
+	daemon.SetOpen(cfg, c.Open)
 	err := override("overrides."+s.role, c.Overrides[s.role], cfg)
 	if s.role == roleChunkserver {
 		err = cmp.Or(err, override(diskKey(s.disk)+".overrides", c.Disks[s.disk].Overrides, cfg))
-	}
-	if !c.Open && (s.role == roleEtcd || s.role == roleMetaserver) {
-		s.args = []string{"--" + daemon.LocalUntilJoinedFlag}
 	}
 	text, bad := daemon.MarshalConfig(cfg)
 	s.text = string(text)

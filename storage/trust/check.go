@@ -75,6 +75,9 @@ func (c *Claim) judge(access metav1.Access) error {
 		return nil
 	case c.Rank != NoRank:
 		return denied("%s is for %v, and this token has the role %v", c.Subject, r, c.Rank)
+	case c.Caller.Stranger:
+		return Unknown("%s is refused, because this cluster of ashlar dev belongs to another user or machine: "+
+			"ask its user for a token (ashlar user create), and save it here (ashlar context add)", c.Subject)
 	case access == metav1.Access_ACCESS_OPEN, access == metav1.Access_ACCESS_MIXED && !r.Always:
 		return nil
 	case c.Caller.ID != "":

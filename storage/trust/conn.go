@@ -35,6 +35,8 @@ type Caller struct {
 	Secure bool
 	// Refused is why the caller's certificate was rejected. It is nil if the certificate is valid or there is none.
 	Refused error
+	// Stranger means that the cluster is private (MakePrivate), and the caller is another user or on another machine.
+	Stranger bool
 }
 
 // Certified reports whether the caller has presented a valid certificate.
@@ -106,6 +108,7 @@ func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 	switch {
 	case first[0] != handshakeByte:
 		c.first = first
+		c.Caller.Stranger = i.isStranger(nc)
 		return c.watched(), nil
 	case c.under.certificate == nil: // the caller falls back to plaintext when the connection closes
 		return nil, errors.New("trust: the caller uses TLS, but this machine has no certificate yet")
@@ -133,6 +136,7 @@ func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 		c.peer = chain[0]
 		c.Caller.Machine, c.Caller.Refused = c.under.judge(c.peer, clock())
 	}
+	c.Caller.Stranger = !c.Caller.Certified() && i.isStranger(nc)
 	return c.watched(), nil
 }
 
@@ -156,6 +160,9 @@ func (i *Identity) DialTLS(ctx context.Context, d *net.Dialer, address string, r
 func (i *Identity) dial(ctx context.Context, open func() (net.Conn, error), address string, role Role, fallBack bool) (*Conn, error) {
 	i.refresh()
 	k := i.now()
+	if i != nil && i.private && role == Chunkserver { // another user may listen on the port of one that is down
+		fallBack = false
+	}
 	for secure := k.trusts(); ; secure = false {
 		nc, err := open()
 		if err != nil {

@@ -11,6 +11,7 @@
 //	seal-keys.json  that key with the earlier and the pending ones, once the cluster has begun to replace it
 //	request.json    the request of the last join, so that an interrupted join can be retried
 //	etcd-ADDRESS    empty; a metaserver has seen an etcd with a certificate at that address
+//	private         empty; only the daemons' own user may call without a certificate or token (MakePrivate)
 //
 // Without these files the Identity has no certificate, and all connections are plaintext, as in an open cluster.
 //

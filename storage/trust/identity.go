@@ -36,6 +36,8 @@ type Identity struct {
 	stored   storedAddresses
 	// local is set by LocalUntilJoined.
 	local atomic.Bool
+	// private is set if the directory has privateFile.
+	private bool
 	// dialer is set by SetDialer.
 	dialer func(ctx context.Context, d *net.Dialer, address string) (net.Conn, error)
 
@@ -57,8 +59,12 @@ func Open(dir string, role Role, log *zap.Logger) (*Identity, error) {
 	}
 	i := newIdentity(nothing, log)
 	i.dir, i.role = dir, role
+	i.private = isPrivate(dir)
 	return i, i.Reload()
 }
+
+// Unjoined returns the Identity of a daemon that never gets a certificate. Unlike a nil one, it supports LocalUntilJoined.
+func Unjoined(log *zap.Logger) *Identity { return newIdentity(nothing, log) }
 
 // OpenAnonymous returns an Identity that verifies the cluster of the machine, but presents no certificate. It needs only
 // the files that every user can read.

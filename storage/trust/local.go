@@ -23,7 +23,9 @@ func (i *Identity) checkLocal(nc net.Conn) error {
 	if i.now().trusts() {
 		return nil
 	}
-	return errors.New("trust: this machine has no certificate yet, so it accepts only its own connections")
+	host, _, _ := net.SplitHostPort(nc.RemoteAddr().String())
+	return i.Refuse(&Caller{Address: host}, "connect", errors.New("trust: this machine has no certificate yet, so it accepts only its own connections: "+
+		"run ashlar machine join, or set open: true to admit everybody"))
 }
 
 // IsLocal reports whether an IP:PORT belongs to this machine.

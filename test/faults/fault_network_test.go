@@ -99,9 +99,9 @@ func (r *routed) start(machine string, metaservers ...string) {
 	kind := map[byte]string{'e': "etcd", 'm': "metaserver", 'c': "chunkserver", 'g': "gateway"}[machine[0]]
 	text := strings.NewReplacer("IP", ip(machine), "NAME", machine, "DIR", filepath.Join(r.dir, machine), "LIST", strings.Join(list, ", ")).Replace(
 		"admin-listen: IP:7440\nidentity-dir: \"\"\n" + map[string]string{
-			"etcd":        "dir: DIR\nlisten: IP:2379\n",
-			"metaserver":  "name: NAME\ndir: DIR\nlisten: IP:7400\netcd: [" + ip("etcd") + ":2379]\ncopysets-per-chunkserver: 6\ncopyset-settle: 0s\n",
-			"chunkserver": "dir: DIR\nlisten: IP:7500\nzone: NAME\nmetaservers: [LIST]\n",
+			"etcd":        "open: true\ndir: DIR\nlisten: IP:2379\n",
+			"metaserver":  "open: true\nname: NAME\ndir: DIR\nlisten: IP:7400\netcd: [" + ip("etcd") + ":2379]\ncopysets-per-chunkserver: 6\ncopyset-settle: 0s\n",
+			"chunkserver": "open: true\ndir: DIR\nlisten: IP:7500\nzone: NAME\nmetaservers: [LIST]\n",
 			"gateway":     "name: NAME\nportals: [IP:3260]\nmetaservers: [LIST]\n",
 		}[kind])
 	base := filepath.Join(r.dir, machine)

@@ -56,7 +56,7 @@ SIGHUP.`
 	f.StringVar(&o.CertFile, "tls-cert", "", "read the TLS certificate from `FILE` (default: generate one)")
 	f.StringVar(&o.KeyFile, "tls-key", "", "read the private key for --tls-cert from `FILE`")
 	f.StringVar(&o.Dir, "dir", filepath.Join(filepath.Dir(contexts.Path()), "console"), "store the generated certificate in `DIR`")
-	f.BoolVar(&o.Anonymous, "anonymous", false, "allow access without sign-in on a non-loopback address, unless the cluster is closed")
+	f.BoolVar(&o.Anonymous, "anonymous", false, "allow access without sign-in to other users and machines, unless the cluster is closed")
 	for _, name := range []string{"output", "timeout", "api", "api-fingerprint", "token-file"} {
 		_ = f.MarkHidden(name) // they have no effect here
 	}

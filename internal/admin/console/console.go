@@ -55,7 +55,8 @@ type Options struct {
 	// CertFile and KeyFile enable HTTPS. Without them, a console that does not listen on loopback keeps a self-signed
 	// certificate in Dir.
 	CertFile, KeyFile, Dir string
-	// Anonymous admits visitors without a token. It is implied for plain HTTP on loopback.
+	// Anonymous admits visitors without a token. For plain HTTP on loopback, it is implied for the console's own
+	// user and root.
 	Anonymous bool
 	// LoopbackCalls names the admin calls that the metaservers of "ashlar dev" also permit without a token. It only decides
 	// which forms are shown.
@@ -66,6 +67,8 @@ type Options struct {
 type Console struct {
 	o        Options
 	listener net.Listener
+	// ownUserOnly restricts Options.Anonymous, where that is only implied.
+	ownUserOnly bool
 	// keys is nil with HTTP.
 	keys    *keyPair
 	pages   map[string]*template.Template
@@ -89,8 +92,9 @@ func Listen(o Options) (*Console, error) {
 		return nil, err
 	}
 	host, _, _ := net.SplitHostPort(o.Listen)
-	o.Anonymous = o.Anonymous || network.IsLoopback(host) && o.CertFile == ""
-	c := &Console{o: o, pages: parsePages(), slots: make(chan struct{}, requestsMax)}
+	implied := !o.Anonymous && network.IsLoopback(host) && o.CertFile == ""
+	o.Anonymous = o.Anonymous || implied
+	c := &Console{o: o, ownUserOnly: implied, pages: parsePages(), slots: make(chan struct{}, requestsMax)}
 	c.statsError.Store("")
 	var err error
 	if !network.IsLoopback(host) || o.CertFile != "" || o.KeyFile != "" {
@@ -135,6 +139,7 @@ func (c *Console) Run(ctx context.Context) error {
 	server := &http.Server{
 		Handler:           adminapi.WithTimeout(c.guard(http.NewCrossOriginProtection().Handler(c.routes()))),
 		BaseContext:       func(net.Listener) context.Context { return ctx },
+		ConnContext:       c.markStranger,
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 30 * time.Second, WriteTimeout: 2 * actionTimeout, IdleTimeout: time.Minute,
 		MaxHeaderBytes: 32 << 10,
 		ErrorLog:       zap.NewStdLog(zap.NewNop()), // every browser that distrusts the certificate would log a line
@@ -196,9 +201,25 @@ func (c *Console) watch(ctx context.Context) {
 	}
 }
 
+// strangerKey marks the context of a connection whose visitor has to sign in despite Options.Anonymous.
+type strangerKey struct{}
+
+// markStranger marks the connection of another user. The metaservers cannot tell, because they see only the console's.
+func (c *Console) markStranger(ctx context.Context, nc net.Conn) context.Context {
+	if c.ownUserOnly && !network.FromOwnUser(nc) {
+		return context.WithValue(ctx, strangerKey{}, true)
+	}
+	return ctx
+}
+
+// admitsAnonymous reports whether the visitor of a request needs no token.
+func (c *Console) admitsAnonymous(ctx context.Context) bool {
+	return c.o.Anonymous && ctx.Value(strangerKey{}) == nil
+}
+
 // connect is an adminapi.ConnectFunc.
 func (c *Console) connect(ctx context.Context, secret string) (context.Context, grpc.ClientConnInterface, error) {
-	if secret == "" && c.o.Anonymous {
+	if secret == "" && c.admitsAnonymous(ctx) {
 		c.open.Learn(c.own.Addresses())
 		return ctx, c.open.Conn(), nil
 	}

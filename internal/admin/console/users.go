@@ -15,11 +15,11 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-func signInPage(_ context.Context, v *visit) (data, error) {
+func signInPage(ctx context.Context, v *visit) (data, error) {
 	if err := v.c.checkQuorum(); err != nil {
 		return nil, err
 	}
-	return data{"Anonymous": v.c.o.Anonymous}, nil
+	return data{"Anonymous": v.c.admitsAnonymous(ctx)}, nil
 }
 
 // signIn exchanges a password or a user's token for a token that the cookie keeps.

@@ -34,6 +34,7 @@ type options struct {
 	separate     bool
 	restart      bool
 	closed       bool
+	anyHost      bool
 	logLevel     string
 
 	// derived by complete
@@ -62,7 +63,8 @@ exports it to all initiators, and prints one line on stdout when it is ready:
 
   ready iscsi://127.0.0.1:3260/iqn.2026-11.dev.ashlar:demo/0
 
-Before that, it prints the URL of the console, for a browser on this machine, on stderr.
+Before that, it prints the URL of the console, for a browser on this machine, on stderr. Only you and root can
+manage the cluster without a token. If --portal is not on loopback, no initiator is allowed without --allow-any-host.
 
 Gateway n listens on the portal's port + n-1 and metaserver n on the meta port + n-1; the other daemons use ports up
 to the meta port + 99. Run it again with the same --dir to restart the cluster with its data.
@@ -85,6 +87,7 @@ running after the terminal is closed.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.portal, "portal", "127.0.0.1:3260", "address of the first gateway's iSCSI portal")
+	f.BoolVar(&o.anyHost, "allow-any-host", false, "with a --portal that other machines can reach: let every initiator use the volume")
 	f.StringVar(&o.meta, "meta", defaultMeta, "address of the first metaserver")
 	f.IntVar(&o.metaservers, "metaservers", 1, "number of metaservers")
 	f.IntVar(&o.chunkservers, "chunkservers", 3, "number of chunkservers, at least 3")

@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 	"github.com/ashlar-storage/ashlar/metaserver"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // The ports of a dev cluster, as offsets from the meta port. docs/dev.md lists them.
@@ -90,6 +91,9 @@ func (o *options) etcdAddresses() []string {
 func plan(o *options) ([]*instance, error) {
 	seal := o.sealKeyFile()
 	if err := makeSealKey(seal); err != nil {
+		return nil, err
+	}
+	if err := trust.MakePrivate(o.identityDir()); err != nil {
 		return nil, err
 	}
 	var all []*instance

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/cli"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -192,14 +194,39 @@ func (e *volumeSetup) lun(ctx context.Context) error {
 	return err
 }
 
-// access allows every initiator, unless the target has access entries already.
+// access allows every initiator, unless the target has access entries already. Other machines need --allow-any-host.
 func (e *volumeSetup) access(ctx context.Context) error {
+	host, _, _ := net.SplitHostPort(e.opts.portal)
+	if !network.IsLoopback(host) && !e.opts.anyHost {
+		return e.namedHostsOnly(ctx)
+	}
 	t, err := e.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: targetName(e.opts.volumeName)})
 	if err != nil || len(t.GetInitiators()) > 0 {
 		return err
 	}
 	_, err = e.admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: t.GetIqn(), Initiator: &metav1.Initiator{Name: "*"}})
 	return err
+}
+
+// namedHostsOnly fails if a target admits every initiator without a secret, as it may since a run on loopback. It says how to
+// allow a host if the volume's target has none.
+func (e *volumeSetup) namedHostsOnly(ctx context.Context) error {
+	list, err := e.admin.ListTargets(ctx, &metav1.ListTargetsRequest{})
+	if err != nil {
+		return err
+	}
+	anybody := func(i *metav1.Initiator) bool { return i.GetName() == "*" && i.GetChapUser() == "" }
+	for _, t := range list.GetTargets() {
+		switch {
+		case slices.ContainsFunc(t.GetInitiators(), anybody):
+			return status.Errorf(codes.PermissionDenied, "target %s allows every initiator, and other machines can reach --portal %s: "+
+				"add --allow-any-host, or start without --portal and run ashlar target deny %[1]s --initiator '*'", t.GetIqn(), e.opts.portal)
+		case t.GetIqn() == targetName(e.opts.volumeName) && len(t.GetInitiators()) == 0:
+			fmt.Fprintf(e.stderr, "ashlar dev: no host may use volume %s yet: run ashlar target allow %s --initiator NAME, "+
+				"or restart with --allow-any-host\n", e.opts.volumeName, t.GetIqn())
+		}
+	}
+	return nil
 }
 
 // statusError wraps a metaserver's error and prints only its message.

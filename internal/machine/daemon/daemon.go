@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,14 +64,7 @@ type Common struct {
 	// IdentityDir holds this machine's certificate, as written by "ashlar machine join". If it is empty, the daemon
 	// never uses a certificate.
 	IdentityDir string `yaml:"identity-dir"`
-
-	// localUntilJoined is the flag LocalUntilJoinedFlag.
-	localUntilJoined bool
 }
-
-// LocalUntilJoinedFlag makes a daemon refuse other machines while its own has no certificate. "ashlar machine run" sets it, so
-// that a new cluster is never open to the network.
-const LocalUntilJoinedFlag = "local-until-joined"
 
 // validate returns an error for the first invalid value.
 func (c *Common) validate() error {
@@ -104,9 +98,9 @@ func (r Role) check(file string, flags *pflag.FlagSet) (cfg Config, warnings []e
 
 // invocation holds the flags of a role's command that are not configuration keys.
 type invocation struct {
-	role                              Role
-	file                              string
-	checkConfig, checkHandover, local bool
+	role                       Role
+	file                       string
+	checkConfig, checkHandover bool
 }
 
 // Command returns the command that runs a role.
@@ -136,8 +130,8 @@ override the file, and flags override both. --check-config prints the effective 
 	}
 	cmd.Flags().StringVar(&in.file, "config", "", "configuration `FILE` (YAML)")
 	cmd.Flags().BoolVar(&in.checkConfig, "check-config", false, "print the effective configuration and exit")
-	cmd.Flags().BoolVar(&in.local, LocalUntilJoinedFlag, false, "refuse connections from other machines until this one has a certificate")
-	_ = cmd.Flags().MarkHidden(LocalUntilJoinedFlag) // the flag exists
+	cmd.Flags().Bool("local-until-joined", false, "has no effect: see the key open")
+	_ = cmd.Flags().MarkHidden("local-until-joined") // the flag exists
 	cmd.Flags().String("log-level", "", "`LEVEL`: debug, info, warn or error")
 	cmd.Flags().String("admin-listen", "", "`HOST:PORT` for metrics, health checks and profiles")
 	if r.handsOver() {
@@ -165,6 +159,9 @@ func (in *invocation) check(cmd *cobra.Command) error {
 	}
 	if in.checkHandover {
 		return printCheck(cmd.OutOrStdout(), cfg.(*GatewayConfig))
+	}
+	if note := localOnlyNote(cfg); note != "" {
+		cmd.PrintErrln("Note: " + note + ".")
 	}
 	text, err := MarshalConfig(cfg)
 	if err != nil {
@@ -198,7 +195,6 @@ func (in *invocation) run(cmd *cobra.Command, h *handover) (err error) {
 			log.Info("freed memory is returned to the kernel immediately, which costs CPU time: set GODEBUG=madvdontneed=0", zap.Error(err))
 		}
 	}
-	cfg.Base().localUntilJoined = in.local
 	return run(cmd.Context(), in.role.Name, cfg, log, h)
 }
 
@@ -218,8 +214,12 @@ func run(ctx context.Context, name string, cfg Config, log *zap.Logger, h *hando
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	if cfg.Base().localUntilJoined {
+	if localUntilJoined(cfg) {
+		identity = cmp.Or(identity, trust.Unjoined(log))
 		identity.LocalUntilJoined()
+	}
+	if note := localOnlyNote(cfg); note != "" {
+		log.Warn(note)
 	}
 	e := env{log: log, registry: newRegistry(), identity: identity, handover: h}
 	registerTrust(e)

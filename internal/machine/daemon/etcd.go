@@ -15,6 +15,7 @@ import (
 // EtcdConfig configures the built-in etcd.
 type EtcdConfig struct {
 	Common `yaml:",squash"`
+	Access `yaml:",squash"`
 	// Dir is the data directory.
 	Dir string `yaml:"dir"`
 	// Listen is the HOST:PORT for the metaservers and the other members.

@@ -13,6 +13,7 @@ var Roles = []Role{Etcd, Metaserver, Chunkserver, Gateway, Worker}
 // MetaserverConfig is the configuration file of a metaserver.
 type MetaserverConfig struct {
 	Common            `yaml:",squash"`
+	Access            `yaml:",squash"`
 	metaserver.Config `yaml:",squash"`
 }
 
@@ -21,7 +22,7 @@ var Metaserver = Role{
 	Name:  "metaserver",
 	Short: "Run a metaserver (cluster metadata; one is active, the others are standbys)",
 	Config: func() Config {
-		return &MetaserverConfig{Common{AdminListen: "127.0.0.1:7440", LogLevel: "info", IdentityDir: trust.DefaultDir}, metaserver.Default()}
+		return &MetaserverConfig{Common{AdminListen: "127.0.0.1:7440", LogLevel: "info", IdentityDir: trust.DefaultDir}, Access{}, metaserver.Default()}
 	},
 }
 
@@ -33,6 +34,7 @@ func (c *MetaserverConfig) build(e env) (daemon, error) {
 // ChunkserverConfig is the configuration file of a chunkserver.
 type ChunkserverConfig struct {
 	Common             `yaml:",squash"`
+	Access             `yaml:",squash"`
 	chunkserver.Config `yaml:",squash"`
 }
 
@@ -41,7 +43,7 @@ var Chunkserver = Role{
 	Name:  "chunkserver",
 	Short: "Run a chunkserver, which stores the data of one disk",
 	Config: func() Config {
-		return &ChunkserverConfig{Common{AdminListen: "127.0.0.1:7450", LogLevel: "info", IdentityDir: trust.DefaultDir}, chunkserver.Default()}
+		return &ChunkserverConfig{Common{AdminListen: "127.0.0.1:7450", LogLevel: "info", IdentityDir: trust.DefaultDir}, Access{}, chunkserver.Default()}
 	},
 }
 

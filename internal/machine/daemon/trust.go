@@ -18,23 +18,25 @@ type member struct {
 	name string
 	// metaservers provide the state, together with the stored ones. If there are none, only the local files are used.
 	metaservers []string
+	// listen is the HOST:PORT for calls. A gateway has none.
+	listen string
 }
 
 func (c *EtcdConfig) member() member {
-	return member{trust.Metaserver, "etcd " + c.Listen, c.Metaservers}
+	return member{trust.Metaserver, "etcd " + c.Listen, c.Metaservers, c.Listen}
 }
 
 // member makes a metaserver query itself. A standby redirects to the active one.
 func (c *MetaserverConfig) member() member {
-	return member{trust.Metaserver, "metaserver " + cmp.Or(c.Advertise, c.Listen), []string{c.Listen}}
+	return member{trust.Metaserver, "metaserver " + cmp.Or(c.Advertise, c.Listen), []string{c.Listen}, c.Listen}
 }
 
 func (c *ChunkserverConfig) member() member {
-	return member{trust.Chunkserver, "chunkserver " + cmp.Or(c.Advertise, c.Listen), c.Metaservers}
+	return member{trust.Chunkserver, "chunkserver " + cmp.Or(c.Advertise, c.Listen), c.Metaservers, c.Listen}
 }
 
 func (c *GatewayConfig) member() member {
-	return member{trust.Gateway, "gateway " + c.Name, c.Metaservers}
+	return member{trust.Gateway, "gateway " + c.Name, c.Metaservers, ""}
 }
 
 // follow keeps the Identity up to date until ctx is done. An error stops the daemon.

@@ -18,6 +18,7 @@ import (
 // WorkerConfig is the configuration file of a worker.
 type WorkerConfig struct {
 	Common        `yaml:",squash"`
+	Access        `yaml:",squash"`
 	worker.Config `yaml:",squash"`
 	// Nice is the nice value of the worker's process, from 0 to 19. 0 leaves its priority as it is.
 	Nice int `yaml:"nice"`
@@ -47,7 +48,7 @@ func (c *WorkerConfig) build(e env) (daemon, error) {
 
 func (c *WorkerConfig) member() member {
 	host, _ := os.Hostname() // without it and a name, build fails
-	return member{trust.Worker, "worker " + cmp.Or(c.Name, host), c.Metaservers}
+	return member{trust.Worker, "worker " + cmp.Or(c.Name, host), c.Metaservers, c.Listen}
 }
 
 // limitProcess limits the memory and lowers the priority of a process that runs only this worker.

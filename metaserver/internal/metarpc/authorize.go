@@ -135,7 +135,7 @@ func signInSubject(ctx context.Context, users *auth.Users, r *metav1.SignInReque
 // cannot check a token or secret, so sure is false for callers that rely on one.
 func admitToStandby(ctx context.Context, id *trust.Identity, method string, request any) (sure bool, err error) {
 	switch claim := claimOf(ctx, method, request); {
-	case id.State().GetAccess() != metav1.Access_ACCESS_CLOSED:
+	case id.State().GetAccess() != metav1.Access_ACCESS_CLOSED && !claim.Caller.Stranger:
 		return true, nil
 	case tokenOf(ctx) != "" || claim.Right != nil && claim.Right.BySecret:
 		return false, nil

@@ -18,7 +18,8 @@ const namesMax = 5
 
 // byHandSteps says how to upgrade daemons without a supervisor.
 const byHandSteps = "Install the new binary, restart the metaservers (standbys first) and then the chunkservers, one at a time while " +
-	"ashlar cluster status is healthy, and send SIGHUP to each gateway (restart one of release 0.2.0 instead)."
+	"ashlar cluster status is healthy, and send SIGHUP to each gateway (restart one of release 0.2.0 instead). " +
+	"On a machine without a certificate, first add open: true to the configuration of each daemon but the gateway."
 
 // Plan returns what Start would do. r is the current or last upgrade.
 func Plan(r *Record, c *Cluster) *metav1.UpgradePlan {
