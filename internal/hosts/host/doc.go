@@ -14,6 +14,7 @@
 //     change how other programs log in. It owns a session or a node record that has both a volume's iface and its target.
 //  7. Secrets are in the state files and in open-iscsi's node records, both with mode 0600, and in no message or argument.
 //  8. A guest's disk is hidden from udev before its first login, and until its device is gone.
+//  9. The directory below a persistent mount is immutable from before the first login until the detach.
 //
 // The files are:
 //
@@ -28,6 +29,7 @@
 //	multipath.go  the multipath device
 //	guest.go      hiding a guest's disk from udev
 //	mount.go      mounting and growing file systems
+//	mountpoint.go protecting the directory below a persistent mount
 //	format.go     deciding whether a volume is blank, and mkfs
 //	sysfs.go      reading the kernel's state
 //	system.go     running tools, in the namespaces of their daemons

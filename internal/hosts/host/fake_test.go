@@ -47,6 +47,8 @@ type fake struct {
 	dead   bool
 	mounts []string
 	calls  []string
+	// immutableDirs has the directories with that attribute. It is nil for a file system without attributes.
+	immutableDirs map[string]bool
 	// udevDelay is how long multipathd takes to notice that a path is gone. It then reloads the table, at reloadAt.
 	udevDelay time.Duration
 	reloadAt  time.Time
@@ -62,7 +64,7 @@ func simulate(t *testing.T, test func(*testing.T, *fake)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fake{
 			t: t, root: t.TempDir(), portals: []string{"192.0.2.1:3260", "192.0.2.2:3260"}, down: map[string]bool{},
-			secret: testSecret, naa: testNAA, size: 2 << 20, sessions: map[string]string{},
+			secret: testSecret, naa: testNAA, size: 2 << 20, sessions: map[string]string{}, immutableDirs: map[string]bool{},
 		}
 		f.write("proc/sys/kernel/random/boot_id", "first")
 		f.write(testDevice, "")

@@ -120,6 +120,9 @@ func (m *Manager) Attach(ctx context.Context, s Spec) (*Attachment, error) {
 		return nil, err
 	}
 	defer v.close()
+	if err := v.checkEmpty(&s); err != nil {
+		return nil, err
+	}
 	if err := v.clearFor(ctx, &s); err != nil {
 		return nil, err
 	}
@@ -130,7 +133,10 @@ func (m *Manager) Attach(ctx context.Context, s Spec) (*Attachment, error) {
 	if err := v.update(s); err != nil {
 		return nil, err
 	}
-	err = v.establish(ctx, v.connectPatiently, s.Mount)
+	err = v.protect()
+	if err == nil {
+		err = v.establish(ctx, v.connectPatiently, s.Mount)
+	}
 	switch {
 	case err == nil:
 		return m.Show(s.NAA)
@@ -141,7 +147,7 @@ func (m *Manager) Attach(ctx context.Context, s Spec) (*Attachment, error) {
 		}
 	default:
 		v.Mount, v.MountDir = before.Mount, before.MountDir
-		err = errors.Join(err, v.save())
+		err = errors.Join(err, v.protect(), v.save())
 	}
 	return nil, err
 }
@@ -302,6 +308,9 @@ func (v *volume) teardown(ctx context.Context, force bool) error {
 		return err
 	}
 	if err := v.unhideContent(); err != nil {
+		return err
+	}
+	if err := v.unprotect(); err != nil {
 		return err
 	}
 	v.did("detached it")

@@ -49,7 +49,7 @@ func (f *fake) attachedByRelease030() Spec {
 	f.must(err)
 	for _, file := range strings.Split(string(text), "\n--- ")[1:] {
 		path, content, _ := strings.Cut(file, "\n")
-		f.write(path, content)
+		f.write(path, strings.ReplaceAll(content, "/mnt/a", f.root+"/mnt/a"))
 	}
 	installed, err := New(Options{StateDir: "/var/lib/ashlar-host"})
 	f.must(err)
@@ -65,7 +65,8 @@ func (f *fake) attachedByRelease030() Spec {
 		f.addSession(iface, testTarget, p)
 	}
 	f.addSession(iface, otherTarget, f.portals[0])
-	f.addMount("253:0", "/mnt/a", "ext4", "rw")
+	f.must(os.MkdirAll(f.root+"/mnt/a", 0o755))
+	f.addMount("253:0", f.root+"/mnt/a", "ext4", "rw")
 
 	s := f.spec()
 	s.Name = "a"
@@ -121,7 +122,7 @@ func TestRelease030(t *testing.T) {
 				}
 				if c.attached {
 					a := f.expect(Healthy, "11")
-					if a.Name != "a" || a.Binding != 1 || !a.Persistent || a.MountPoint != "/mnt/a" || f.count("--log")+f.count("mount") > 0 {
+					if a.Name != "a" || a.Binding != 1 || !a.Persistent || a.MountPoint != f.root+"/mnt/a" || f.count("--log")+f.count("mount") > 0 {
 						t.Errorf("%+v after\n%s", a, strings.Join(f.calls, "\n"))
 					}
 					f.removeSession("1") // a new login needs the stored secret

@@ -43,6 +43,7 @@ func (m *Manager) Repair(ctx context.Context, naa string) Report { return m.repa
 //   - After a reboot it restores the persistent attachments, and removes what is left of the others.
 //   - It completes an interrupted detach, and undoes an interrupted first attach, unless the device is in use.
 //   - It logs out of our sessions that have no state file, unless the device is in use, and deletes their records.
+//   - It makes the mount points of persistent attachments immutable, if an earlier release has not.
 //   - It upgrades the iface records of release 0.3.0.
 //
 // It never formats a volume, and never mounts one that was unmounted since the boot.
@@ -82,7 +83,7 @@ func (m *Manager) Reconcile(ctx context.Context) ([]Report, error) {
 // complete reports whether a repair would have nothing to do. It saves each volume a scan of all sessions.
 func (m *Manager) complete(a *Attachment) bool {
 	r, err := m.load(a.NAA)
-	if err != nil || a.State != Healthy || r.NoQueue || r.Boot != m.bootID() {
+	if err != nil || a.State != Healthy || r.NoQueue || !r.protected() || r.Boot != m.bootID() {
 		return false
 	}
 	gateways := map[string]bool{}
@@ -110,7 +111,9 @@ func (m *Manager) repair(ctx context.Context, naa string, wait bool) Report {
 	case v.Step != stepAttached || m.stale(&v.record):
 		err = v.teardown(ctx, v.Force)
 	case v.Boot != m.bootID():
-		err = v.establish(ctx, v.connect, nil)
+		err = errors.Join(v.protect(), v.establish(ctx, v.connect, nil))
+	case !v.protected():
+		err = errors.Join(v.protect(), v.maintain(ctx))
 	default:
 		err = v.maintain(ctx)
 	}

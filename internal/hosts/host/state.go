@@ -34,6 +34,8 @@ type record struct {
 	Discovered []Portal `json:"discovered,omitempty"`
 	// MountDir is Mount.Dir without symbolic links.
 	MountDir string `json:"mount_dir,omitempty"`
+	// Protection is that of the mount point, if the attachment is persistent.
+	Protection protection `json:"protection,omitzero"`
 	// Force is the option of the detach in progress.
 	Force bool `json:"force,omitempty"`
 	// NoQueue is set before queueing is disabled, and until it is restored.

@@ -36,6 +36,11 @@ type system interface {
 	deviceNumber(path string) string
 	// openDisk opens a device, bypassing the page cache.
 	openDisk(path string, flag int) (*os.File, error)
+	// openCovered opens the directory that a mount hides.
+	openCovered(dir string) (*os.File, error)
+	// immutable and setImmutable read and change the attribute of "chattr +i". They may return errors.ErrUnsupported.
+	immutable(f *os.File) (bool, error)
+	setImmutable(f *os.File, on bool) error
 }
 
 // daemon is a service of the host. Its tools run in its namespaces, so they match its version and see its files.
