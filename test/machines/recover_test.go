@@ -360,7 +360,7 @@ func TestRecoverWithExternalEtcd(t *testing.T) {
 	s := newSite(t)
 	m, other := s.add("m1"), s.add("other")
 	startEtcd := func() {
-		other.run("printf 'listen: " + other.address + ":2379' >/run/etcd.yaml; setsid -f ashlar etcd --config /run/etcd.yaml >/var/log/etcd.log 2>&1 </dev/null")
+		other.run("printf 'open: true\\nlisten: " + other.address + ":2379' >/run/etcd.yaml; setsid -f ashlar etcd --config /run/etcd.yaml >/var/log/etcd.log 2>&1 </dev/null")
 		eventually(t, "etcd", func() error { _, _, err := other.try("ss -Hltn sport = :2379 | grep ."); return err })
 	}
 	startEtcd()

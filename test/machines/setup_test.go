@@ -323,7 +323,7 @@ func TestSetupExternalEtcd(t *testing.T) {
 	other := s.add("other")
 	etcd := "--disk /srv/d1 --etcd http://" + other.address + ":2379"
 	m1.refusesSetup(etcd, "cannot reach etcd", "connection refused")
-	other.run("printf 'listen: " + other.address + ":2379' >/run/etcd.yaml; setsid -f ashlar etcd --config /run/etcd.yaml >/var/log/etcd.log 2>&1 </dev/null")
+	other.run("printf 'open: true\\nlisten: " + other.address + ":2379' >/run/etcd.yaml; setsid -f ashlar etcd --config /run/etcd.yaml >/var/log/etcd.log 2>&1 </dev/null")
 	eventually(t, "etcd", func() error { _, _, err := other.try("ss -Hltn sport = :2379 | grep ."); return err })
 	m1.refusesSetup("--disk /srv/d1 --etcd https://"+other.address+":2379 --etcd-ca /etc/missing.pem", "/etc/missing.pem")
 	first := m1.setup(etcd, "created")
