@@ -83,7 +83,7 @@ func (b *Backups) explainGap(v *catalog.VolumeRecord, reason, repository string)
 	}
 	var group []string
 	for _, id := range c.Volumes {
-		if member := b.o.Catalog.Volumes.Record(id); member != nil && member.Trash == nil {
+		if member := b.o.Catalog.Volumes.Record(id); member != nil && !b.o.Catalog.Rests(member) {
 			group = append(group, member.Name)
 		}
 	}
@@ -113,7 +113,7 @@ func (b *Backups) DescribeGaps(volumes ...*metav1.Volume) {
 	defer b.mu.RUnlock()
 	for _, m := range volumes {
 		v := b.o.Catalog.Volumes.Record(layout.VolumeID(m.GetId()))
-		if v == nil || v.Trash != nil {
+		if v == nil || b.o.Catalog.Rests(v) {
 			continue
 		}
 		if reason := b.gapOf(v); reason != "" {
@@ -143,7 +143,7 @@ func (b *Backups) Coverage() (out Coverage) {
 		return out
 	}
 	for v := range b.o.Catalog.Volumes.Each() {
-		if v.Trash != nil {
+		if b.o.Catalog.Rests(v) {
 			continue
 		}
 		if b.whyBlocked(v, defaultOf(b.defaults.all, v)).cause != "" {

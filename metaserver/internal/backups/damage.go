@@ -212,7 +212,7 @@ func (b *Backups) repairable(l *list, r *backup) (volumes []*catalog.VolumeRecor
 	for i := range r.Members {
 		m := &r.Members[i]
 		v := b.o.Catalog.Volumes.Record(m.Source.Volume)
-		if v == nil || v.Trash != nil || b.matching(v.ID, m.Source, r.Era) == 0 || b.o.Catalog.Admit(v, catalog.OpBackup) != nil {
+		if v == nil || b.o.Catalog.Rests(v) || b.matching(v.ID, m.Source, r.Era) == 0 || b.o.Catalog.Admit(v, catalog.OpBackup) != nil {
 			return nil
 		}
 		volumes = append(volumes, v)
@@ -308,7 +308,7 @@ func (o *observation) damage(l *list) Problem {
 	}
 	names := map[string]string{} // by family, for the volumes that can be backed up
 	for v := range o.o.Catalog.Volumes.Each() {
-		if v.Trash == nil && v.Clone.Inbound.Kind == "" {
+		if !o.o.Catalog.Rests(v) && v.Clone.Inbound.Kind == "" {
 			names[Family(v)] = v.Name
 		}
 	}

@@ -36,7 +36,7 @@ func (b *Backups) Reserve(volumes func() map[layout.VolumeID]bool) { b.defaults.
 // governed reports whether default schedules decide on a volume's schedule at present. The caller holds the turn or the lock.
 func (b *Backups) governed(v *catalog.VolumeRecord) bool {
 	c := b.o.Catalog.Snapshots.Schedules.Of(v.ID)
-	return v.Trash == nil && !v.Clone.Preparing() && (c == nil || c.Follows())
+	return !b.o.Catalog.Rests(v) && !v.Clone.Preparing() && (c == nil || c.Follows())
 }
 
 // differs reports whether the schedule of a volume has to change if d, which may be nil, is its default schedule. A

@@ -554,7 +554,7 @@ func (b *Backups) removeRepository(x *metastore.Tx, r *jobs.Repository) error {
 	for c := range b.o.Catalog.Snapshots.Schedules.All() {
 		var volumes []string
 		for _, id := range c.Volumes {
-			if v := b.o.Catalog.Volumes.Record(id); v != nil && v.Trash == nil {
+			if v := b.o.Catalog.Volumes.Record(id); v != nil && !b.o.Catalog.Rests(v) {
 				volumes = append(volumes, v.Name)
 			}
 		}

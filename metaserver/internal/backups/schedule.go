@@ -31,14 +31,14 @@ func (b *Backups) volumesOf(c *snapshots.Schedule) []*catalog.VolumeRecord {
 	return b.scheduledVolumes(c)
 }
 
-// scheduledVolumes returns the volumes of a schedule outside the trash, sorted by name. It returns none if the schedule makes
+// scheduledVolumes returns the volumes of a schedule that do not rest, sorted by name. It returns none if the schedule makes
 // no backups. The caller holds the turn or the lock.
 func (b *Backups) scheduledVolumes(c *snapshots.Schedule) (out []*catalog.VolumeRecord) {
 	if c.Backup == nil {
 		return nil
 	}
 	for _, id := range c.Volumes {
-		if v := b.o.Catalog.Volumes.Record(id); v != nil && v.Trash == nil {
+		if v := b.o.Catalog.Volumes.Record(id); v != nil && !b.o.Catalog.Rests(v) {
 			out = append(out, v)
 		}
 	}

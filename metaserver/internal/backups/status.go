@@ -35,7 +35,7 @@ func (b *Backups) Describe(volumes ...*metav1.Volume) {
 			if queued := running[jobs.FamilyKey(l.repository, family)]; len(queued) > 0 {
 				s.Job = queued[0].ID
 			}
-			scheduled := c != nil && c.Backup != nil && v.Trash == nil && c.Backup.Repository == l.repository
+			scheduled := c != nil && c.Backup != nil && !b.o.Catalog.Rests(v) && c.Backup.Repository == l.repository
 			if scheduled {
 				s.Paused = b.o.Catalog.Snapshots.Schedules.Paused(c)
 			}
@@ -80,7 +80,7 @@ func (b *Backups) Metrics() (out Metrics) {
 	var volumes []*metav1.Volume
 	b.mu.RLock()
 	for v := range b.o.Catalog.Volumes.Each() {
-		if v.Trash == nil && v.Clone.Inbound.Kind == "" && len(b.mu.lists) > 0 {
+		if !b.o.Catalog.Rests(v) && v.Clone.Inbound.Kind == "" && len(b.mu.lists) > 0 {
 			volumes = append(volumes, &metav1.Volume{Id: uint64(v.ID), Name: v.Name})
 		}
 	}

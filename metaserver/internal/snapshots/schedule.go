@@ -300,7 +300,7 @@ func (cs *Schedules) sweep(x *metastore.Tx) {
 	}
 }
 
-// ScheduleInfo is a schedule with the names of its volumes outside the trash.
+// ScheduleInfo is a schedule with the names of its volumes that do not rest.
 type ScheduleInfo struct {
 	*Schedule
 	Names []string
@@ -310,7 +310,7 @@ type ScheduleInfo struct {
 	Paused string
 }
 
-// List returns the schedules that have a volume outside the trash, sorted by the name of their first volume.
+// List returns the schedules that have a volume that does not rest, sorted by the name of their first volume.
 func (cs *Schedules) List() []ScheduleInfo {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
@@ -328,10 +328,10 @@ func (cs *Schedules) List() []ScheduleInfo {
 	return out
 }
 
-// names returns the volumes of a schedule outside the trash. The caller holds the turn or the lock.
+// names returns the volumes of a schedule that do not rest. The caller holds the turn or the lock.
 func (cs *Schedules) names(c *Schedule) (names []string) {
 	for _, id := range c.Volumes {
-		if v := cs.s.o.Volumes.Get(id); v != nil && !v.InTrash {
+		if v := cs.s.o.Volumes.Get(id); v != nil && !v.Rests {
 			names = append(names, v.Name)
 		}
 	}

@@ -68,7 +68,7 @@ func (cs *Schedules) All() iter.Seq[*Schedule] { return maps.Values(cs.mu.all) }
 func (cs *Schedules) Paused(c *Schedule) string {
 	for _, id := range c.Volumes {
 		v := cs.s.o.Volumes.Get(id)
-		if v == nil || v.InTrash {
+		if v == nil || v.Rests {
 			continue
 		}
 		if err := cs.s.o.Volumes.Admit(id, OpSchedule); err != nil {

@@ -105,6 +105,8 @@ type Volume struct {
 	Map          *layout.Map
 	// InTrash is true if the volume is deleted but can be undeleted.
 	InTrash bool
+	// Rests is true if its schedule takes no snapshots of it: it is in the trash, or its platform has deleted it.
+	Rests bool
 	// Bases are as in Record.
 	Bases []layout.Base
 	// MayHaveLost is CloneState.Lost.

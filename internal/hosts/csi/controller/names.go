@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
 // The labels of volumes.
@@ -75,7 +76,9 @@ func (o owner) label() string { return string(o) + "*" }
 func (o owner) volumeName(name string) string { return fit(string(o), name, volumeNameMax) }
 
 // hiddenName is the name of a deleted volume that is kept for its snapshots.
-func (o owner) hiddenName(v *metav1.Volume) string { return string(o) + "deleted-" + volumeID(v) }
+func (o owner) hiddenName(v *metav1.Volume) string {
+	return string(o) + apistate.DeletedSuffix(v.GetNaa())
+}
 
 func (o owner) owns(v *metav1.Volume) bool { return v.GetLabels()[labelOwner] == o.label() }
 
