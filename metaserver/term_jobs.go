@@ -3,11 +3,13 @@ package metaserver
 import (
 	"context"
 	"io"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metarpc"
@@ -23,6 +25,9 @@ func (t *term) openJobs(ctx context.Context, store *metastore.Store, sealer *sea
 		Store: store, Writer: t.catalog.Writer(), Log: t.s.log, Sealer: sealer, Cluster: t.topology.Cluster().String(), Term: t.history.Number(),
 		Ready: t.topology.MajorityReported, Removed: func(machine string) bool { return t.credentials.Find(machine) == nil },
 		Witness: t.isWitness,
+		Installed: func() bool {
+			return slices.ContainsFunc(t.inventory.Machines(), func(m *inventory.Machine) bool { return m.Supervised })
+		},
 	})
 	if err != nil {
 		return err
@@ -52,9 +57,17 @@ func (t *term) openRecovery(ctx context.Context, store *metastore.Store) (err er
 			return err
 		},
 	}
-	t.metadataPublisher = recovery.NewPublisher(o)
+	t.metadataPublisher = recovery.NewPublisher(o, t.retiredSealKeys)
 	t.clusterRecoverer, err = recovery.Open(ctx, o)
 	return err
+}
+
+// retiredSealKeys returns the seal keys that were replaced, but none while the only recovery key file may have one of them.
+func (t *term) retiredSealKeys() [][]byte {
+	if t.sealKeys.RecoveryKeyOutdated() {
+		return nil
+	}
+	return t.sealKeys.Earlier()
 }
 
 // endJobsAfterRestore ends all jobs after a metadata restore.

@@ -13,7 +13,8 @@
 //	   removals of disks that follow their drains; disk keys that replace others; product IDs in the records of volumes
 //	8  in the metadata: the order of changes, the first snapshot of each range, the outcome of interrupted moves, the UUIDs of disks
 //	9  in the metadata: which hosts may still have a volume, and which volumes were shared on request; which drives
-//	   are erased after their removal; whether the encryption of volume data was declined
+//	   are erased after their removal; whether the encryption of volume data was declined.
+//	   In repositories: their keys, sealed for the recovery key
 //
 // Rules for a new level:
 //

@@ -44,7 +44,7 @@ func TestKeptTwoReplicasWrite(t *testing.T) {
 	p.m1.retry("ashlar pool set default --replicas 2")
 	p.awaitBothCurrent()
 
-	p.m1.run("ashlar repository add offsite /srv/backup --key-file /srv/backup.key")
+	p.m1.run("ashlar repository add offsite /srv/backup --key-file /srv/backup.key --force")
 	manifest := keptManifest{Level: p.level(), Logins: map[string]wire.Login{}, Snapshots: map[string]keptSnapshot{"db@first": {"db", 1}}}
 	for _, volume := range []string{"db", "log"} {
 		p.m1.run("ashlar volume create " + volume + " --size 2M --chunk-size 1M")

@@ -37,7 +37,7 @@ func TestKeptWrite(t *testing.T) {
 		"volume create db --size 2M --chunk-size 1M --label tier=gold --label example.com/owner=shop",
 		"volume create log --size 2M --chunk-size 1M",
 		"volume limit db --iops 5000 --bandwidth 200MiB --burst 10s --weight 300",
-		"repository add offsite /srv/backup --key-file /srv/backup.key --format 2",
+		"repository add offsite /srv/backup --key-file /srv/backup.key --force --format 2",
 	} {
 		a.run("ashlar " + command)
 	}
@@ -57,7 +57,7 @@ func TestKeptWrite(t *testing.T) {
 	a.run("ashlar backup create db,log --wait")
 
 	e2e.Must(t, os.WriteFile(b.path("/srv/backup.key"), []byte(manifest.RepositoryKey), 0o600))
-	b.run("ashlar repository add offsite /srv/backup --key-file /srv/backup.key --existing")
+	b.run("ashlar repository add offsite /srv/backup --key-file /srv/backup.key --force --existing")
 	b.run("ashlar standby create --volumes db,log --wait")
 
 	a.run("ashlar volume create archive --size 2M && ashlar volume snapshot schedule archive --every 1d --keep 3 --backup offsite --keep-backups 5")

@@ -107,7 +107,7 @@ func TestFaultWitnessMemory(t *testing.T) {
 	check("at rest")
 
 	shared := t.TempDir()
-	m1.run("ashlar repository add shared " + shared + " --key-file ~/shared.key && ashlar backup create a --wait --repository shared")
+	m1.run("ashlar repository add shared " + shared + " --key-file ~/shared.key --force && ashlar backup create a --wait --repository shared")
 	metrics := m1.report(t, "")["machines/w/worker/metrics.txt"]
 	if !strings.Contains(metrics, `ashlar_worker_repository_bytes_total{direction="sent"} 0`+"\n") {
 		t.Errorf("the witness has taken part in a backup that others could do:\n%s", metrics)
@@ -117,7 +117,7 @@ func TestFaultWitnessMemory(t *testing.T) {
 		m.run("touch /srv/local") // it cannot use this repository
 	}
 	w.run("mkdir /srv/local")
-	m1.run("ashlar repository add local /srv/local --key-file ~/local.key")
+	m1.run("ashlar repository add local /srv/local --key-file ~/local.key --force")
 	const duringMove = "ashlar volume move %s --wait --timeout 3m & ashlar backup %s --repository local --wait && wait $!"
 	m1.run(fmt.Sprintf(duringMove, "a", "create b"))
 	m1.run(fmt.Sprintf(duringMove, "b", "restore b@latest --to c"))

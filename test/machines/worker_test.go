@@ -33,7 +33,7 @@ func (m *machine) awaitWorkers(want string) {
 // backUpAndRestore copies the volume v through a new directory repository, and compares the result with ~/image.
 func (m *machine) backUpAndRestore(name, dir string) {
 	m.t.Helper()
-	m.run(fmt.Sprintf("ashlar repository add %s %s --key-file ~/%[1]s.key", name, dir))
+	m.run(fmt.Sprintf("ashlar repository add %s %s --key-file ~/%[1]s.key --force", name, dir))
 	var job struct{ Backup string }
 	m.runJSON("ashlar backup create v --wait --repository "+name, &job)
 	m.run(fmt.Sprintf("ashlar backup restore %s --to %s --repository %[2]s --wait", job.Backup, name))
@@ -52,6 +52,7 @@ func TestBackupInClosedCluster(t *testing.T) {
 	m1.run("ashlar setup --disk /srv/d1")
 	m1.awaitWorkers("m1")
 	m1.run("mkdir /srv/local && head -c 20M /dev/urandom >~/image && ashlar volume create v --from ~/image")
+	m1.refuses("ashlar repository add local /srv/local --key-file ~/local.key", "is on the system disk")
 	m1.backUpAndRestore("local", "/srv/local")
 
 	m2.run("mkdir /srv/remote && ashlar setup --join " + strings.TrimSpace(m1.run("ashlar machine token --roles worker")))

@@ -42,9 +42,12 @@ type RepositoryAccess struct {
 	AccessKeyId     string `protobuf:"bytes,7,opt,name=access_key_id,json=accessKeyId,proto3" json:"access_key_id,omitempty"`
 	AccessKeySecret string `protobuf:"bytes,8,opt,name=access_key_secret,json=accessKeySecret,proto3" json:"access_key_secret,omitempty"`
 	// key is the encryption key of the repository, 32 bytes.
-	Key           []byte `protobuf:"bytes,9,opt,name=key,proto3" json:"key,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Key []byte `protobuf:"bytes,9,opt,name=key,proto3" json:"key,omitempty"`
+	// recovery_secrets can take the place of key for an existing repository. They are derived from the seal keys in a recovery key
+	// file, as the backup format describes, and are not stored.
+	RecoverySecrets [][]byte `protobuf:"bytes,10,rep,name=recovery_secrets,json=recoverySecrets,proto3" json:"recovery_secrets,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RepositoryAccess) Reset() {
@@ -140,6 +143,13 @@ func (x *RepositoryAccess) GetKey() []byte {
 	return nil
 }
 
+func (x *RepositoryAccess) GetRecoverySecrets() [][]byte {
+	if x != nil {
+		return x.RecoverySecrets
+	}
+	return nil
+}
+
 // Repository is a bucket or directory that stores backups.
 type Repository struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -168,9 +178,11 @@ type Repository struct {
 	// scrub is absent in releases up to 0.3.0.
 	Scrub *RepositoryScrub `protobuf:"bytes,310,opt,name=scrub,proto3" json:"scrub,omitempty"`
 	// warnings say what is wrong with a repository that was opened nevertheless. Only AddRepository and UpdateRepository set them.
-	Warnings      []string `protobuf:"bytes,320,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Warnings []string `protobuf:"bytes,320,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// recovery_key_opens means that this cluster keeps the repository's key in it, sealed so that its recovery key opens it.
+	RecoveryKeyOpens bool `protobuf:"varint,321,opt,name=recovery_key_opens,json=recoveryKeyOpens,proto3" json:"recovery_key_opens,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Repository) Reset() {
@@ -301,6 +313,13 @@ func (x *Repository) GetWarnings() []string {
 	return nil
 }
 
+func (x *Repository) GetRecoveryKeyOpens() bool {
+	if x != nil {
+		return x.RecoveryKeyOpens
+	}
+	return false
+}
+
 type AddRepositoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name follows the same rules as a name in CreateVolume.
@@ -312,7 +331,9 @@ type AddRepositoryRequest struct {
 	// existing refuses a location that has no repository, instead of creating one.
 	Existing bool `protobuf:"varint,4,opt,name=existing,proto3" json:"existing,omitempty"`
 	// format is the format of a repository that is created. 0 selects the default of the release, which is 2.
-	Format        uint32 `protobuf:"varint,300,opt,name=format,proto3" json:"format,omitempty"`
+	Format uint32 `protobuf:"varint,300,opt,name=format,proto3" json:"format,omitempty"`
+	// force accepts a directory on the system disk of a machine.
+	Force         bool `protobuf:"varint,301,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -382,11 +403,19 @@ func (x *AddRepositoryRequest) GetFormat() uint32 {
 	return 0
 }
 
+func (x *AddRepositoryRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type UpdateRepositoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name is the name of the repository.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// access replaces the settings that are not empty in it. They must lead to the same repository.
+	// access replaces the settings that are not empty in it. They must lead to the same repository, and a new location must
+	// have all backups that the cluster lists.
 	Access *RepositoryAccess `protobuf:"bytes,2,opt,name=access,proto3" json:"access,omitempty"`
 	// read_only, if present, is as in Repository.
 	ReadOnly *bool `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3,oneof" json:"read_only,omitempty"`
@@ -396,7 +425,9 @@ type UpdateRepositoryRequest struct {
 	// scrub_days, if present, is as RepositoryScrub.days.
 	ScrubDays *uint32 `protobuf:"varint,310,opt,name=scrub_days,json=scrubDays,proto3,oneof" json:"scrub_days,omitempty"`
 	// accept_damage ends the alarm for the backups that are now marked as damaged. They stay, and keep their marks.
-	AcceptDamage  bool `protobuf:"varint,311,opt,name=accept_damage,json=acceptDamage,proto3" json:"accept_damage,omitempty"`
+	AcceptDamage bool `protobuf:"varint,311,opt,name=accept_damage,json=acceptDamage,proto3" json:"accept_damage,omitempty"`
+	// force accepts a new location on the system disk of a machine.
+	Force         bool `protobuf:"varint,312,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -469,6 +500,13 @@ func (x *UpdateRepositoryRequest) GetScrubDays() uint32 {
 func (x *UpdateRepositoryRequest) GetAcceptDamage() bool {
 	if x != nil {
 		return x.AcceptDamage
+	}
+	return false
+}
+
+func (x *UpdateRepositoryRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
 	}
 	return false
 }
@@ -639,7 +677,7 @@ var File_api_meta_v1_repository_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_repository_proto_rawDesc = "" +
 	"\n" +
-	"\x1capi/meta/v1/repository.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/damage.proto\"\x94\x02\n" +
+	"\x1capi/meta/v1/repository.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/damage.proto\"\xbf\x02\n" +
 	"\x10RepositoryAccess\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x1a\n" +
 	"\bendpoint\x18\x02 \x01(\tR\bendpoint\x12\x16\n" +
@@ -651,7 +689,9 @@ const file_api_meta_v1_repository_proto_rawDesc = "" +
 	"\fproxy_secret\x18\x06 \x01(\tR\vproxySecret\x12\"\n" +
 	"\raccess_key_id\x18\a \x01(\tR\vaccessKeyId\x12*\n" +
 	"\x11access_key_secret\x18\b \x01(\tR\x0faccessKeySecret\x12\x10\n" +
-	"\x03key\x18\t \x01(\fR\x03key\"\x99\x03\n" +
+	"\x03key\x18\t \x01(\fR\x03key\x12)\n" +
+	"\x10recovery_secrets\x18\n" +
+	" \x03(\fR\x0frecoverySecrets\"\xc8\x03\n" +
 	"\n" +
 	"Repository\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
@@ -668,13 +708,15 @@ const file_api_meta_v1_repository_proto_rawDesc = "" +
 	"\acreated\x18\v \x01(\bR\acreated\x12\x17\n" +
 	"\x06format\x18\xac\x02 \x01(\rR\x06format\x126\n" +
 	"\x05scrub\x18\xb6\x02 \x01(\v2\x1f.ashlar.meta.v1.RepositoryScrubR\x05scrub\x12\x1b\n" +
-	"\bwarnings\x18\xc0\x02 \x03(\tR\bwarnings\"\xb6\x01\n" +
+	"\bwarnings\x18\xc0\x02 \x03(\tR\bwarnings\x12-\n" +
+	"\x12recovery_key_opens\x18\xc1\x02 \x01(\bR\x10recoveryKeyOpens\"\xcd\x01\n" +
 	"\x14AddRepositoryRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\x06access\x18\x02 \x01(\v2 .ashlar.meta.v1.RepositoryAccessR\x06access\x12\x1b\n" +
 	"\tread_only\x18\x03 \x01(\bR\breadOnly\x12\x1a\n" +
 	"\bexisting\x18\x04 \x01(\bR\bexisting\x12\x17\n" +
-	"\x06format\x18\xac\x02 \x01(\rR\x06format\"\x8a\x02\n" +
+	"\x06format\x18\xac\x02 \x01(\rR\x06format\x12\x15\n" +
+	"\x05force\x18\xad\x02 \x01(\bR\x05force\"\xa1\x02\n" +
 	"\x17UpdateRepositoryRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\x06access\x18\x02 \x01(\v2 .ashlar.meta.v1.RepositoryAccessR\x06access\x12 \n" +
@@ -682,7 +724,8 @@ const file_api_meta_v1_repository_proto_rawDesc = "" +
 	"\x06format\x18\xac\x02 \x01(\rR\x06format\x12#\n" +
 	"\n" +
 	"scrub_days\x18\xb6\x02 \x01(\rH\x01R\tscrubDays\x88\x01\x01\x12$\n" +
-	"\raccept_damage\x18\xb7\x02 \x01(\bR\facceptDamageB\f\n" +
+	"\raccept_damage\x18\xb7\x02 \x01(\bR\facceptDamage\x12\x15\n" +
+	"\x05force\x18\xb8\x02 \x01(\bR\x05forceB\f\n" +
 	"\n" +
 	"_read_onlyB\r\n" +
 	"\v_scrub_days\"\x19\n" +

@@ -721,6 +721,7 @@ type WorkSpec struct {
 	//	*WorkSpec_GetDocument
 	//	*WorkSpec_Scrub
 	//	*WorkSpec_AsOf
+	//	*WorkSpec_CheckCopy
 	Work          isWorkSpec_Work `protobuf_oneof:"work"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -853,6 +854,15 @@ func (x *WorkSpec) GetAsOf() *AsOfWork {
 	return nil
 }
 
+func (x *WorkSpec) GetCheckCopy() *CheckCopyWork {
+	if x != nil {
+		if x, ok := x.Work.(*WorkSpec_CheckCopy); ok {
+			return x.CheckCopy
+		}
+	}
+	return nil
+}
+
 type isWorkSpec_Work interface {
 	isWorkSpec_Work()
 }
@@ -897,6 +907,10 @@ type WorkSpec_AsOf struct {
 	AsOf *AsOfWork `protobuf:"bytes,330,opt,name=as_of,json=asOf,proto3,oneof"`
 }
 
+type WorkSpec_CheckCopy struct {
+	CheckCopy *CheckCopyWork `protobuf:"bytes,331,opt,name=check_copy,json=checkCopy,proto3,oneof"`
+}
+
 func (*WorkSpec_Open) isWorkSpec_Work() {}
 
 func (*WorkSpec_Scan) isWorkSpec_Work() {}
@@ -917,6 +931,54 @@ func (*WorkSpec_Scrub) isWorkSpec_Work() {}
 
 func (*WorkSpec_AsOf) isWorkSpec_Work() {}
 
+func (*WorkSpec_CheckCopy) isWorkSpec_Work() {}
+
+// CheckCopyWork reports in WorkResult.lost which backups lack an object. It writes nothing.
+type CheckCopyWork struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// backups are sorted by family.
+	Backups       []*BackupRef `protobuf:"bytes,1,rep,name=backups,proto3" json:"backups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckCopyWork) Reset() {
+	*x = CheckCopyWork{}
+	mi := &file_api_meta_v1_work_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckCopyWork) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckCopyWork) ProtoMessage() {}
+
+func (x *CheckCopyWork) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_work_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckCopyWork.ProtoReflect.Descriptor instead.
+func (*CheckCopyWork) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CheckCopyWork) GetBackups() []*BackupRef {
+	if x != nil {
+		return x.Backups
+	}
+	return nil
+}
+
 // AsOfWork reads the repository as it was just before a time. It is a kind of work of its own, so that a worker that
 // does not know it refuses it.
 type AsOfWork struct {
@@ -936,7 +998,7 @@ type AsOfWork struct {
 
 func (x *AsOfWork) Reset() {
 	*x = AsOfWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[8]
+	mi := &file_api_meta_v1_work_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -948,7 +1010,7 @@ func (x *AsOfWork) String() string {
 func (*AsOfWork) ProtoMessage() {}
 
 func (x *AsOfWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[8]
+	mi := &file_api_meta_v1_work_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -961,7 +1023,7 @@ func (x *AsOfWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AsOfWork.ProtoReflect.Descriptor instead.
 func (*AsOfWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{8}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AsOfWork) GetUnixMs() int64 {
@@ -1068,15 +1130,19 @@ type OpenWork struct {
 	// write also checks that objects can be written.
 	Write bool `protobuf:"varint,2,opt,name=write,proto3" json:"write,omitempty"`
 	// format, if not 0, is the format of a repository that is created. With upgrade, an existing one is raised to it.
-	Format        uint32 `protobuf:"varint,300,opt,name=format,proto3" json:"format,omitempty"`
-	Upgrade       bool   `protobuf:"varint,301,opt,name=upgrade,proto3" json:"upgrade,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Format  uint32 `protobuf:"varint,300,opt,name=format,proto3" json:"format,omitempty"`
+	Upgrade bool   `protobuf:"varint,301,opt,name=upgrade,proto3" json:"upgrade,omitempty"`
+	// sealed_key, if present, is stored unless the repository has it.
+	SealedKey *SealedKey `protobuf:"bytes,302,opt,name=sealed_key,json=sealedKey,proto3" json:"sealed_key,omitempty"`
+	// refuse_system_disk fails for a directory on the worker's system disk.
+	RefuseSystemDisk bool `protobuf:"varint,303,opt,name=refuse_system_disk,json=refuseSystemDisk,proto3" json:"refuse_system_disk,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *OpenWork) Reset() {
 	*x = OpenWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[9]
+	mi := &file_api_meta_v1_work_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1088,7 +1154,7 @@ func (x *OpenWork) String() string {
 func (*OpenWork) ProtoMessage() {}
 
 func (x *OpenWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[9]
+	mi := &file_api_meta_v1_work_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1101,7 +1167,7 @@ func (x *OpenWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenWork.ProtoReflect.Descriptor instead.
 func (*OpenWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{9}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *OpenWork) GetCreate() bool {
@@ -1132,6 +1198,82 @@ func (x *OpenWork) GetUpgrade() bool {
 	return false
 }
 
+func (x *OpenWork) GetSealedKey() *SealedKey {
+	if x != nil {
+		return x.SealedKey
+	}
+	return nil
+}
+
+func (x *OpenWork) GetRefuseSystemDisk() bool {
+	if x != nil {
+		return x.RefuseSystemDisk
+	}
+	return false
+}
+
+// SealedKey is the key of a repository, encrypted so that the cluster's recovery key opens it.
+type SealedKey struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Content []byte                 `protobuf:"bytes,2,opt,name=content,proto3" json:"content,omitempty"`
+	// retired_ids are those of the sealed keys that are then deleted.
+	RetiredIds    []string `protobuf:"bytes,3,rep,name=retired_ids,json=retiredIds,proto3" json:"retired_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SealedKey) Reset() {
+	*x = SealedKey{}
+	mi := &file_api_meta_v1_work_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SealedKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SealedKey) ProtoMessage() {}
+
+func (x *SealedKey) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_work_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SealedKey.ProtoReflect.Descriptor instead.
+func (*SealedKey) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *SealedKey) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *SealedKey) GetContent() []byte {
+	if x != nil {
+		return x.Content
+	}
+	return nil
+}
+
+func (x *SealedKey) GetRetiredIds() []string {
+	if x != nil {
+		return x.RetiredIds
+	}
+	return nil
+}
+
 // ScanWork lists the backups that have a manifest and no tombstone. The caller checks whether their groups are complete.
 type ScanWork struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1151,7 +1293,7 @@ type ScanWork struct {
 
 func (x *ScanWork) Reset() {
 	*x = ScanWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[10]
+	mi := &file_api_meta_v1_work_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1305,7 @@ func (x *ScanWork) String() string {
 func (*ScanWork) ProtoMessage() {}
 
 func (x *ScanWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[10]
+	mi := &file_api_meta_v1_work_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1318,7 @@ func (x *ScanWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanWork.ProtoReflect.Descriptor instead.
 func (*ScanWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{10}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ScanWork) GetCluster() string {
@@ -1237,7 +1379,7 @@ type VolumeVersion struct {
 
 func (x *VolumeVersion) Reset() {
 	*x = VolumeVersion{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[11]
+	mi := &file_api_meta_v1_work_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1249,7 +1391,7 @@ func (x *VolumeVersion) String() string {
 func (*VolumeVersion) ProtoMessage() {}
 
 func (x *VolumeVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[11]
+	mi := &file_api_meta_v1_work_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1262,7 +1404,7 @@ func (x *VolumeVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeVersion.ProtoReflect.Descriptor instead.
 func (*VolumeVersion) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{11}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *VolumeVersion) GetVolume() uint64 {
@@ -1326,7 +1468,7 @@ type ChunkRange struct {
 
 func (x *ChunkRange) Reset() {
 	*x = ChunkRange{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[12]
+	mi := &file_api_meta_v1_work_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1338,7 +1480,7 @@ func (x *ChunkRange) String() string {
 func (*ChunkRange) ProtoMessage() {}
 
 func (x *ChunkRange) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[12]
+	mi := &file_api_meta_v1_work_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1351,7 +1493,7 @@ func (x *ChunkRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkRange.ProtoReflect.Descriptor instead.
 func (*ChunkRange) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{12}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ChunkRange) GetFirst() uint32 {
@@ -1390,7 +1532,7 @@ type BackupWork struct {
 
 func (x *BackupWork) Reset() {
 	*x = BackupWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[13]
+	mi := &file_api_meta_v1_work_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1402,7 +1544,7 @@ func (x *BackupWork) String() string {
 func (*BackupWork) ProtoMessage() {}
 
 func (x *BackupWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[13]
+	mi := &file_api_meta_v1_work_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1415,7 +1557,7 @@ func (x *BackupWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupWork.ProtoReflect.Descriptor instead.
 func (*BackupWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{13}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *BackupWork) GetBackup() *VolumeBackup {
@@ -1451,7 +1593,7 @@ type WriteGrant struct {
 
 func (x *WriteGrant) Reset() {
 	*x = WriteGrant{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[14]
+	mi := &file_api_meta_v1_work_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1605,7 @@ func (x *WriteGrant) String() string {
 func (*WriteGrant) ProtoMessage() {}
 
 func (x *WriteGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[14]
+	mi := &file_api_meta_v1_work_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1618,7 @@ func (x *WriteGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteGrant.ProtoReflect.Descriptor instead.
 func (*WriteGrant) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{14}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *WriteGrant) GetInitiator() uint64 {
@@ -1522,7 +1664,7 @@ type RestoreWork struct {
 
 func (x *RestoreWork) Reset() {
 	*x = RestoreWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[15]
+	mi := &file_api_meta_v1_work_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1534,7 +1676,7 @@ func (x *RestoreWork) String() string {
 func (*RestoreWork) ProtoMessage() {}
 
 func (x *RestoreWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[15]
+	mi := &file_api_meta_v1_work_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1547,7 +1689,7 @@ func (x *RestoreWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreWork.ProtoReflect.Descriptor instead.
 func (*RestoreWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{15}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RestoreWork) GetBackup() *BackupRef {
@@ -1609,7 +1751,7 @@ type VerifyWork struct {
 
 func (x *VerifyWork) Reset() {
 	*x = VerifyWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[16]
+	mi := &file_api_meta_v1_work_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1621,7 +1763,7 @@ func (x *VerifyWork) String() string {
 func (*VerifyWork) ProtoMessage() {}
 
 func (x *VerifyWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[16]
+	mi := &file_api_meta_v1_work_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1634,7 +1776,7 @@ func (x *VerifyWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyWork.ProtoReflect.Descriptor instead.
 func (*VerifyWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{16}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *VerifyWork) GetBackup() *BackupRef {
@@ -1666,7 +1808,7 @@ type ScrubWork struct {
 
 func (x *ScrubWork) Reset() {
 	*x = ScrubWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[17]
+	mi := &file_api_meta_v1_work_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1678,7 +1820,7 @@ func (x *ScrubWork) String() string {
 func (*ScrubWork) ProtoMessage() {}
 
 func (x *ScrubWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[17]
+	mi := &file_api_meta_v1_work_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1691,7 +1833,7 @@ func (x *ScrubWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubWork.ProtoReflect.Descriptor instead.
 func (*ScrubWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{17}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ScrubWork) GetFamily() string {
@@ -1735,7 +1877,7 @@ type ScrubPlan struct {
 
 func (x *ScrubPlan) Reset() {
 	*x = ScrubPlan{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[18]
+	mi := &file_api_meta_v1_work_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +1889,7 @@ func (x *ScrubPlan) String() string {
 func (*ScrubPlan) ProtoMessage() {}
 
 func (x *ScrubPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[18]
+	mi := &file_api_meta_v1_work_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +1902,7 @@ func (x *ScrubPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubPlan.ProtoReflect.Descriptor instead.
 func (*ScrubPlan) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{18}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ScrubPlan) GetNextSlice() uint32 {
@@ -1798,7 +1940,7 @@ type PruneWork struct {
 
 func (x *PruneWork) Reset() {
 	*x = PruneWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[19]
+	mi := &file_api_meta_v1_work_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1810,7 +1952,7 @@ func (x *PruneWork) String() string {
 func (*PruneWork) ProtoMessage() {}
 
 func (x *PruneWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[19]
+	mi := &file_api_meta_v1_work_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1823,7 +1965,7 @@ func (x *PruneWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneWork.ProtoReflect.Descriptor instead.
 func (*PruneWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{19}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PruneWork) GetFamily() string {
@@ -1880,7 +2022,7 @@ type PutDocumentWork struct {
 
 func (x *PutDocumentWork) Reset() {
 	*x = PutDocumentWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[20]
+	mi := &file_api_meta_v1_work_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1892,7 +2034,7 @@ func (x *PutDocumentWork) String() string {
 func (*PutDocumentWork) ProtoMessage() {}
 
 func (x *PutDocumentWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[20]
+	mi := &file_api_meta_v1_work_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1905,7 +2047,7 @@ func (x *PutDocumentWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutDocumentWork.ProtoReflect.Descriptor instead.
 func (*PutDocumentWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{20}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PutDocumentWork) GetKind() string {
@@ -1955,7 +2097,7 @@ type GetDocumentWork struct {
 
 func (x *GetDocumentWork) Reset() {
 	*x = GetDocumentWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[21]
+	mi := &file_api_meta_v1_work_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1967,7 +2109,7 @@ func (x *GetDocumentWork) String() string {
 func (*GetDocumentWork) ProtoMessage() {}
 
 func (x *GetDocumentWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[21]
+	mi := &file_api_meta_v1_work_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1980,7 +2122,7 @@ func (x *GetDocumentWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDocumentWork.ProtoReflect.Descriptor instead.
 func (*GetDocumentWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{21}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetDocumentWork) GetKind() string {
@@ -2008,7 +2150,7 @@ type Document struct {
 
 func (x *Document) Reset() {
 	*x = Document{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[22]
+	mi := &file_api_meta_v1_work_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2020,7 +2162,7 @@ func (x *Document) String() string {
 func (*Document) ProtoMessage() {}
 
 func (x *Document) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[22]
+	mi := &file_api_meta_v1_work_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2033,7 +2175,7 @@ func (x *Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Document.ProtoReflect.Descriptor instead.
 func (*Document) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{22}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Document) GetCluster() string {
@@ -2068,7 +2210,7 @@ type PlannedSlice struct {
 
 func (x *PlannedSlice) Reset() {
 	*x = PlannedSlice{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[23]
+	mi := &file_api_meta_v1_work_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2080,7 +2222,7 @@ func (x *PlannedSlice) String() string {
 func (*PlannedSlice) ProtoMessage() {}
 
 func (x *PlannedSlice) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[23]
+	mi := &file_api_meta_v1_work_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2093,7 +2235,7 @@ func (x *PlannedSlice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedSlice.ProtoReflect.Descriptor instead.
 func (*PlannedSlice) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{23}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PlannedSlice) GetSlice() uint32 {
@@ -2121,7 +2263,7 @@ type SliceResult struct {
 
 func (x *SliceResult) Reset() {
 	*x = SliceResult{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[24]
+	mi := &file_api_meta_v1_work_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2133,7 +2275,7 @@ func (x *SliceResult) String() string {
 func (*SliceResult) ProtoMessage() {}
 
 func (x *SliceResult) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[24]
+	mi := &file_api_meta_v1_work_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2146,7 +2288,7 @@ func (x *SliceResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SliceResult.ProtoReflect.Descriptor instead.
 func (*SliceResult) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{24}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SliceResult) GetSlice() uint32 {
@@ -2176,7 +2318,7 @@ type FinishClaimRequest struct {
 
 func (x *FinishClaimRequest) Reset() {
 	*x = FinishClaimRequest{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[25]
+	mi := &file_api_meta_v1_work_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2188,7 +2330,7 @@ func (x *FinishClaimRequest) String() string {
 func (*FinishClaimRequest) ProtoMessage() {}
 
 func (x *FinishClaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[25]
+	mi := &file_api_meta_v1_work_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2201,7 +2343,7 @@ func (x *FinishClaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishClaimRequest.ProtoReflect.Descriptor instead.
 func (*FinishClaimRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{25}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *FinishClaimRequest) GetWorker() *WorkerIdentity {
@@ -2240,7 +2382,7 @@ type FinishClaimReply struct {
 
 func (x *FinishClaimReply) Reset() {
 	*x = FinishClaimReply{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[26]
+	mi := &file_api_meta_v1_work_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2252,7 +2394,7 @@ func (x *FinishClaimReply) String() string {
 func (*FinishClaimReply) ProtoMessage() {}
 
 func (x *FinishClaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[26]
+	mi := &file_api_meta_v1_work_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2265,7 +2407,7 @@ func (x *FinishClaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishClaimReply.ProtoReflect.Descriptor instead.
 func (*FinishClaimReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{26}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{28}
 }
 
 type WorkResult struct {
@@ -2299,14 +2441,16 @@ type WorkResult struct {
 	// damage is what the plan of a backup, the slice of a restore or a step of a scrub has found, if anything.
 	Damage *BackupDamage `protobuf:"bytes,310,opt,name=damage,proto3" json:"damage,omitempty"`
 	// lost has the finished backups of this cluster that are not deleted, and whose manifest is missing or unreadable.
-	Lost          []*BackupRef `protobuf:"bytes,370,rep,name=lost,proto3" json:"lost,omitempty"`
+	Lost []*BackupRef `protobuf:"bytes,370,rep,name=lost,proto3" json:"lost,omitempty"`
+	// repository_key is a result of OpenWork, if the access has recovery secrets.
+	RepositoryKey []byte `protobuf:"bytes,371,opt,name=repository_key,json=repositoryKey,proto3" json:"repository_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorkResult) Reset() {
 	*x = WorkResult{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[27]
+	mi := &file_api_meta_v1_work_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2318,7 +2462,7 @@ func (x *WorkResult) String() string {
 func (*WorkResult) ProtoMessage() {}
 
 func (x *WorkResult) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[27]
+	mi := &file_api_meta_v1_work_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2331,7 +2475,7 @@ func (x *WorkResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkResult.ProtoReflect.Descriptor instead.
 func (*WorkResult) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{27}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *WorkResult) GetTransferred() uint64 {
@@ -2460,6 +2604,13 @@ func (x *WorkResult) GetLost() []*BackupRef {
 	return nil
 }
 
+func (x *WorkResult) GetRepositoryKey() []byte {
+	if x != nil {
+		return x.RepositoryKey
+	}
+	return nil
+}
+
 type WorkFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  FailureKind            `protobuf:"varint,1,opt,name=kind,proto3,enum=ashlar.meta.v1.FailureKind" json:"kind,omitempty"`
@@ -2473,7 +2624,7 @@ type WorkFailure struct {
 
 func (x *WorkFailure) Reset() {
 	*x = WorkFailure{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[28]
+	mi := &file_api_meta_v1_work_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2485,7 +2636,7 @@ func (x *WorkFailure) String() string {
 func (*WorkFailure) ProtoMessage() {}
 
 func (x *WorkFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[28]
+	mi := &file_api_meta_v1_work_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2498,7 +2649,7 @@ func (x *WorkFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkFailure.ProtoReflect.Descriptor instead.
 func (*WorkFailure) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{28}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WorkFailure) GetKind() FailureKind {
@@ -2532,7 +2683,7 @@ type ShowRoutesRequest struct {
 
 func (x *ShowRoutesRequest) Reset() {
 	*x = ShowRoutesRequest{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[29]
+	mi := &file_api_meta_v1_work_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2544,7 +2695,7 @@ func (x *ShowRoutesRequest) String() string {
 func (*ShowRoutesRequest) ProtoMessage() {}
 
 func (x *ShowRoutesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[29]
+	mi := &file_api_meta_v1_work_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2557,7 +2708,7 @@ func (x *ShowRoutesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowRoutesRequest.ProtoReflect.Descriptor instead.
 func (*ShowRoutesRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{29}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ShowRoutesRequest) GetCopysets() []uint64 {
@@ -2580,7 +2731,7 @@ type ShowRoutesReply struct {
 
 func (x *ShowRoutesReply) Reset() {
 	*x = ShowRoutesReply{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[30]
+	mi := &file_api_meta_v1_work_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2592,7 +2743,7 @@ func (x *ShowRoutesReply) String() string {
 func (*ShowRoutesReply) ProtoMessage() {}
 
 func (x *ShowRoutesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[30]
+	mi := &file_api_meta_v1_work_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2605,7 +2756,7 @@ func (x *ShowRoutesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowRoutesReply.ProtoReflect.Descriptor instead.
 func (*ShowRoutesReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{30}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ShowRoutesReply) GetClusterId() []byte {
@@ -2651,7 +2802,7 @@ type CopysetRoute struct {
 
 func (x *CopysetRoute) Reset() {
 	*x = CopysetRoute{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[31]
+	mi := &file_api_meta_v1_work_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2663,7 +2814,7 @@ func (x *CopysetRoute) String() string {
 func (*CopysetRoute) ProtoMessage() {}
 
 func (x *CopysetRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[31]
+	mi := &file_api_meta_v1_work_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2676,7 +2827,7 @@ func (x *CopysetRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopysetRoute.ProtoReflect.Descriptor instead.
 func (*CopysetRoute) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{31}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CopysetRoute) GetCopyset() uint64 {
@@ -2762,7 +2913,7 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\x05slice\x18\n" +
 	" \x01(\rR\x05slice\x123\n" +
 	"\x06slices\x18\v \x03(\v2\x1b.ashlar.meta.v1.SliceResultR\x06slices\x12\x1b\n" +
-	"\tread_only\x18\f \x01(\bR\breadOnly\"\xbc\x04\n" +
+	"\tread_only\x18\f \x01(\bR\breadOnly\"\xfd\x04\n" +
 	"\bWorkSpec\x12.\n" +
 	"\x04open\x18\x01 \x01(\v2\x18.ashlar.meta.v1.OpenWorkH\x00R\x04open\x12.\n" +
 	"\x04scan\x18\x02 \x01(\v2\x18.ashlar.meta.v1.ScanWorkH\x00R\x04scan\x124\n" +
@@ -2773,8 +2924,12 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\fput_document\x18\a \x01(\v2\x1f.ashlar.meta.v1.PutDocumentWorkH\x00R\vputDocument\x12D\n" +
 	"\fget_document\x18\b \x01(\v2\x1f.ashlar.meta.v1.GetDocumentWorkH\x00R\vgetDocument\x122\n" +
 	"\x05scrub\x18\xb6\x02 \x01(\v2\x19.ashlar.meta.v1.ScrubWorkH\x00R\x05scrub\x120\n" +
-	"\x05as_of\x18\xca\x02 \x01(\v2\x18.ashlar.meta.v1.AsOfWorkH\x00R\x04asOfB\x06\n" +
-	"\x04work\"\xc7\x02\n" +
+	"\x05as_of\x18\xca\x02 \x01(\v2\x18.ashlar.meta.v1.AsOfWorkH\x00R\x04asOf\x12?\n" +
+	"\n" +
+	"check_copy\x18\xcb\x02 \x01(\v2\x1d.ashlar.meta.v1.CheckCopyWorkH\x00R\tcheckCopyB\x06\n" +
+	"\x04work\"D\n" +
+	"\rCheckCopyWork\x123\n" +
+	"\abackups\x18\x01 \x03(\v2\x19.ashlar.meta.v1.BackupRefR\abackups\"\xc7\x02\n" +
 	"\bAsOfWork\x12\x17\n" +
 	"\aunix_ms\x18\x01 \x01(\x03R\x06unixMs\x12.\n" +
 	"\x04scan\x18\x02 \x01(\v2\x18.ashlar.meta.v1.ScanWorkH\x00R\x04scan\x12D\n" +
@@ -2782,12 +2937,20 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\arestore\x18\x04 \x01(\v2\x1b.ashlar.meta.v1.RestoreWorkH\x00R\arestore\x121\n" +
 	"\x05check\x18\x05 \x01(\v2\x19.ashlar.meta.v1.BackupRefH\x00R\x05check\x128\n" +
 	"\tdeletions\x18\x06 \x01(\v2\x18.ashlar.meta.v1.ScanWorkH\x00R\tdeletionsB\x06\n" +
-	"\x04work\"l\n" +
+	"\x04work\"\xd6\x01\n" +
 	"\bOpenWork\x12\x16\n" +
 	"\x06create\x18\x01 \x01(\bR\x06create\x12\x14\n" +
 	"\x05write\x18\x02 \x01(\bR\x05write\x12\x17\n" +
 	"\x06format\x18\xac\x02 \x01(\rR\x06format\x12\x19\n" +
-	"\aupgrade\x18\xad\x02 \x01(\bR\aupgrade\"\xb8\x01\n" +
+	"\aupgrade\x18\xad\x02 \x01(\bR\aupgrade\x129\n" +
+	"\n" +
+	"sealed_key\x18\xae\x02 \x01(\v2\x19.ashlar.meta.v1.SealedKeyR\tsealedKey\x12-\n" +
+	"\x12refuse_system_disk\x18\xaf\x02 \x01(\bR\x10refuseSystemDisk\"V\n" +
+	"\tSealedKey\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\acontent\x18\x02 \x01(\fR\acontent\x12\x1f\n" +
+	"\vretired_ids\x18\x03 \x03(\tR\n" +
+	"retiredIds\"\xb8\x01\n" +
 	"\bScanWork\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1a\n" +
 	"\bfamilies\x18\x02 \x03(\tR\bfamilies\x12\x16\n" +
@@ -2874,7 +3037,7 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\x05claim\x18\x02 \x01(\x04R\x05claim\x122\n" +
 	"\x06result\x18\x03 \x01(\v2\x1a.ashlar.meta.v1.WorkResultR\x06result\x125\n" +
 	"\afailure\x18\x04 \x01(\v2\x1b.ashlar.meta.v1.WorkFailureR\afailure\"\x12\n" +
-	"\x10FinishClaimReply\"\xb3\x05\n" +
+	"\x10FinishClaimReply\"\xdb\x05\n" +
 	"\n" +
 	"WorkResult\x12 \n" +
 	"\vtransferred\x18\x01 \x01(\x04R\vtransferred\x124\n" +
@@ -2895,7 +3058,8 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\x05notes\x18\xca\x02 \x03(\tR\x05notes\x12'\n" +
 	"\x0fdeleted_unix_ms\x18\xcb\x02 \x03(\x03R\rdeletedUnixMs\x125\n" +
 	"\x06damage\x18\xb6\x02 \x01(\v2\x1c.ashlar.meta.v1.BackupDamageR\x06damage\x12.\n" +
-	"\x04lost\x18\xf2\x02 \x03(\v2\x19.ashlar.meta.v1.BackupRefR\x04lost\"g\n" +
+	"\x04lost\x18\xf2\x02 \x03(\v2\x19.ashlar.meta.v1.BackupRefR\x04lost\x12&\n" +
+	"\x0erepository_key\x18\xf3\x02 \x01(\fR\rrepositoryKey\"g\n" +
 	"\vWorkFailure\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.ashlar.meta.v1.FailureKindR\x04kind\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x13\n" +
@@ -2945,7 +3109,7 @@ func file_api_meta_v1_work_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_work_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_api_meta_v1_work_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_api_meta_v1_work_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_api_meta_v1_work_proto_goTypes = []any{
 	(WorkStep)(0),               // 0: ashlar.meta.v1.WorkStep
 	(FailureKind)(0),            // 1: ashlar.meta.v1.FailureKind
@@ -2957,90 +3121,95 @@ var file_api_meta_v1_work_proto_goTypes = []any{
 	(*ClaimWorkReply)(nil),      // 7: ashlar.meta.v1.ClaimWorkReply
 	(*Assignment)(nil),          // 8: ashlar.meta.v1.Assignment
 	(*WorkSpec)(nil),            // 9: ashlar.meta.v1.WorkSpec
-	(*AsOfWork)(nil),            // 10: ashlar.meta.v1.AsOfWork
-	(*OpenWork)(nil),            // 11: ashlar.meta.v1.OpenWork
-	(*ScanWork)(nil),            // 12: ashlar.meta.v1.ScanWork
-	(*VolumeVersion)(nil),       // 13: ashlar.meta.v1.VolumeVersion
-	(*ChunkRange)(nil),          // 14: ashlar.meta.v1.ChunkRange
-	(*BackupWork)(nil),          // 15: ashlar.meta.v1.BackupWork
-	(*WriteGrant)(nil),          // 16: ashlar.meta.v1.WriteGrant
-	(*RestoreWork)(nil),         // 17: ashlar.meta.v1.RestoreWork
-	(*VerifyWork)(nil),          // 18: ashlar.meta.v1.VerifyWork
-	(*ScrubWork)(nil),           // 19: ashlar.meta.v1.ScrubWork
-	(*ScrubPlan)(nil),           // 20: ashlar.meta.v1.ScrubPlan
-	(*PruneWork)(nil),           // 21: ashlar.meta.v1.PruneWork
-	(*PutDocumentWork)(nil),     // 22: ashlar.meta.v1.PutDocumentWork
-	(*GetDocumentWork)(nil),     // 23: ashlar.meta.v1.GetDocumentWork
-	(*Document)(nil),            // 24: ashlar.meta.v1.Document
-	(*PlannedSlice)(nil),        // 25: ashlar.meta.v1.PlannedSlice
-	(*SliceResult)(nil),         // 26: ashlar.meta.v1.SliceResult
-	(*FinishClaimRequest)(nil),  // 27: ashlar.meta.v1.FinishClaimRequest
-	(*FinishClaimReply)(nil),    // 28: ashlar.meta.v1.FinishClaimReply
-	(*WorkResult)(nil),          // 29: ashlar.meta.v1.WorkResult
-	(*WorkFailure)(nil),         // 30: ashlar.meta.v1.WorkFailure
-	(*ShowRoutesRequest)(nil),   // 31: ashlar.meta.v1.ShowRoutesRequest
-	(*ShowRoutesReply)(nil),     // 32: ashlar.meta.v1.ShowRoutesReply
-	(*CopysetRoute)(nil),        // 33: ashlar.meta.v1.CopysetRoute
-	nil,                         // 34: ashlar.meta.v1.ReportWorkerRequest.WaitingMsEntry
-	nil,                         // 35: ashlar.meta.v1.ShowRoutesReply.AddressesEntry
-	(*RepositoryAccess)(nil),    // 36: ashlar.meta.v1.RepositoryAccess
-	(*BackupRef)(nil),           // 37: ashlar.meta.v1.BackupRef
-	(*VolumeBackup)(nil),        // 38: ashlar.meta.v1.VolumeBackup
-	(*BackupDamage)(nil),        // 39: ashlar.meta.v1.BackupDamage
+	(*CheckCopyWork)(nil),       // 10: ashlar.meta.v1.CheckCopyWork
+	(*AsOfWork)(nil),            // 11: ashlar.meta.v1.AsOfWork
+	(*OpenWork)(nil),            // 12: ashlar.meta.v1.OpenWork
+	(*SealedKey)(nil),           // 13: ashlar.meta.v1.SealedKey
+	(*ScanWork)(nil),            // 14: ashlar.meta.v1.ScanWork
+	(*VolumeVersion)(nil),       // 15: ashlar.meta.v1.VolumeVersion
+	(*ChunkRange)(nil),          // 16: ashlar.meta.v1.ChunkRange
+	(*BackupWork)(nil),          // 17: ashlar.meta.v1.BackupWork
+	(*WriteGrant)(nil),          // 18: ashlar.meta.v1.WriteGrant
+	(*RestoreWork)(nil),         // 19: ashlar.meta.v1.RestoreWork
+	(*VerifyWork)(nil),          // 20: ashlar.meta.v1.VerifyWork
+	(*ScrubWork)(nil),           // 21: ashlar.meta.v1.ScrubWork
+	(*ScrubPlan)(nil),           // 22: ashlar.meta.v1.ScrubPlan
+	(*PruneWork)(nil),           // 23: ashlar.meta.v1.PruneWork
+	(*PutDocumentWork)(nil),     // 24: ashlar.meta.v1.PutDocumentWork
+	(*GetDocumentWork)(nil),     // 25: ashlar.meta.v1.GetDocumentWork
+	(*Document)(nil),            // 26: ashlar.meta.v1.Document
+	(*PlannedSlice)(nil),        // 27: ashlar.meta.v1.PlannedSlice
+	(*SliceResult)(nil),         // 28: ashlar.meta.v1.SliceResult
+	(*FinishClaimRequest)(nil),  // 29: ashlar.meta.v1.FinishClaimRequest
+	(*FinishClaimReply)(nil),    // 30: ashlar.meta.v1.FinishClaimReply
+	(*WorkResult)(nil),          // 31: ashlar.meta.v1.WorkResult
+	(*WorkFailure)(nil),         // 32: ashlar.meta.v1.WorkFailure
+	(*ShowRoutesRequest)(nil),   // 33: ashlar.meta.v1.ShowRoutesRequest
+	(*ShowRoutesReply)(nil),     // 34: ashlar.meta.v1.ShowRoutesReply
+	(*CopysetRoute)(nil),        // 35: ashlar.meta.v1.CopysetRoute
+	nil,                         // 36: ashlar.meta.v1.ReportWorkerRequest.WaitingMsEntry
+	nil,                         // 37: ashlar.meta.v1.ShowRoutesReply.AddressesEntry
+	(*RepositoryAccess)(nil),    // 38: ashlar.meta.v1.RepositoryAccess
+	(*BackupRef)(nil),           // 39: ashlar.meta.v1.BackupRef
+	(*VolumeBackup)(nil),        // 40: ashlar.meta.v1.VolumeBackup
+	(*BackupDamage)(nil),        // 41: ashlar.meta.v1.BackupDamage
 }
 var file_api_meta_v1_work_proto_depIdxs = []int32{
 	2,  // 0: ashlar.meta.v1.ReportWorkerRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
 	4,  // 1: ashlar.meta.v1.ReportWorkerRequest.claims:type_name -> ashlar.meta.v1.ClaimProgress
-	34, // 2: ashlar.meta.v1.ReportWorkerRequest.waiting_ms:type_name -> ashlar.meta.v1.ReportWorkerRequest.WaitingMsEntry
+	36, // 2: ashlar.meta.v1.ReportWorkerRequest.waiting_ms:type_name -> ashlar.meta.v1.ReportWorkerRequest.WaitingMsEntry
 	2,  // 3: ashlar.meta.v1.ClaimWorkRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
 	8,  // 4: ashlar.meta.v1.ClaimWorkReply.assignment:type_name -> ashlar.meta.v1.Assignment
-	36, // 5: ashlar.meta.v1.Assignment.access:type_name -> ashlar.meta.v1.RepositoryAccess
+	38, // 5: ashlar.meta.v1.Assignment.access:type_name -> ashlar.meta.v1.RepositoryAccess
 	0,  // 6: ashlar.meta.v1.Assignment.step:type_name -> ashlar.meta.v1.WorkStep
 	9,  // 7: ashlar.meta.v1.Assignment.spec:type_name -> ashlar.meta.v1.WorkSpec
-	26, // 8: ashlar.meta.v1.Assignment.slices:type_name -> ashlar.meta.v1.SliceResult
-	11, // 9: ashlar.meta.v1.WorkSpec.open:type_name -> ashlar.meta.v1.OpenWork
-	12, // 10: ashlar.meta.v1.WorkSpec.scan:type_name -> ashlar.meta.v1.ScanWork
-	15, // 11: ashlar.meta.v1.WorkSpec.backup:type_name -> ashlar.meta.v1.BackupWork
-	17, // 12: ashlar.meta.v1.WorkSpec.restore:type_name -> ashlar.meta.v1.RestoreWork
-	18, // 13: ashlar.meta.v1.WorkSpec.verify:type_name -> ashlar.meta.v1.VerifyWork
-	21, // 14: ashlar.meta.v1.WorkSpec.prune:type_name -> ashlar.meta.v1.PruneWork
-	22, // 15: ashlar.meta.v1.WorkSpec.put_document:type_name -> ashlar.meta.v1.PutDocumentWork
-	23, // 16: ashlar.meta.v1.WorkSpec.get_document:type_name -> ashlar.meta.v1.GetDocumentWork
-	19, // 17: ashlar.meta.v1.WorkSpec.scrub:type_name -> ashlar.meta.v1.ScrubWork
-	10, // 18: ashlar.meta.v1.WorkSpec.as_of:type_name -> ashlar.meta.v1.AsOfWork
-	12, // 19: ashlar.meta.v1.AsOfWork.scan:type_name -> ashlar.meta.v1.ScanWork
-	23, // 20: ashlar.meta.v1.AsOfWork.get_document:type_name -> ashlar.meta.v1.GetDocumentWork
-	17, // 21: ashlar.meta.v1.AsOfWork.restore:type_name -> ashlar.meta.v1.RestoreWork
-	37, // 22: ashlar.meta.v1.AsOfWork.check:type_name -> ashlar.meta.v1.BackupRef
-	12, // 23: ashlar.meta.v1.AsOfWork.deletions:type_name -> ashlar.meta.v1.ScanWork
-	37, // 24: ashlar.meta.v1.ScanWork.known:type_name -> ashlar.meta.v1.BackupRef
-	14, // 25: ashlar.meta.v1.VolumeVersion.ranges:type_name -> ashlar.meta.v1.ChunkRange
-	38, // 26: ashlar.meta.v1.BackupWork.backup:type_name -> ashlar.meta.v1.VolumeBackup
-	13, // 27: ashlar.meta.v1.BackupWork.snapshot:type_name -> ashlar.meta.v1.VolumeVersion
-	13, // 28: ashlar.meta.v1.BackupWork.base:type_name -> ashlar.meta.v1.VolumeVersion
-	37, // 29: ashlar.meta.v1.RestoreWork.backup:type_name -> ashlar.meta.v1.BackupRef
-	13, // 30: ashlar.meta.v1.RestoreWork.volume:type_name -> ashlar.meta.v1.VolumeVersion
-	16, // 31: ashlar.meta.v1.RestoreWork.grant:type_name -> ashlar.meta.v1.WriteGrant
-	13, // 32: ashlar.meta.v1.RestoreWork.current:type_name -> ashlar.meta.v1.VolumeVersion
-	13, // 33: ashlar.meta.v1.RestoreWork.base:type_name -> ashlar.meta.v1.VolumeVersion
-	37, // 34: ashlar.meta.v1.RestoreWork.base_backup:type_name -> ashlar.meta.v1.BackupRef
-	37, // 35: ashlar.meta.v1.VerifyWork.backup:type_name -> ashlar.meta.v1.BackupRef
-	2,  // 36: ashlar.meta.v1.FinishClaimRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
-	29, // 37: ashlar.meta.v1.FinishClaimRequest.result:type_name -> ashlar.meta.v1.WorkResult
-	30, // 38: ashlar.meta.v1.FinishClaimRequest.failure:type_name -> ashlar.meta.v1.WorkFailure
-	25, // 39: ashlar.meta.v1.WorkResult.slices:type_name -> ashlar.meta.v1.PlannedSlice
-	38, // 40: ashlar.meta.v1.WorkResult.backups:type_name -> ashlar.meta.v1.VolumeBackup
-	24, // 41: ashlar.meta.v1.WorkResult.documents:type_name -> ashlar.meta.v1.Document
-	39, // 42: ashlar.meta.v1.WorkResult.damage:type_name -> ashlar.meta.v1.BackupDamage
-	37, // 43: ashlar.meta.v1.WorkResult.lost:type_name -> ashlar.meta.v1.BackupRef
-	1,  // 44: ashlar.meta.v1.WorkFailure.kind:type_name -> ashlar.meta.v1.FailureKind
-	33, // 45: ashlar.meta.v1.ShowRoutesReply.copysets:type_name -> ashlar.meta.v1.CopysetRoute
-	35, // 46: ashlar.meta.v1.ShowRoutesReply.addresses:type_name -> ashlar.meta.v1.ShowRoutesReply.AddressesEntry
-	47, // [47:47] is the sub-list for method output_type
-	47, // [47:47] is the sub-list for method input_type
-	47, // [47:47] is the sub-list for extension type_name
-	47, // [47:47] is the sub-list for extension extendee
-	0,  // [0:47] is the sub-list for field type_name
+	28, // 8: ashlar.meta.v1.Assignment.slices:type_name -> ashlar.meta.v1.SliceResult
+	12, // 9: ashlar.meta.v1.WorkSpec.open:type_name -> ashlar.meta.v1.OpenWork
+	14, // 10: ashlar.meta.v1.WorkSpec.scan:type_name -> ashlar.meta.v1.ScanWork
+	17, // 11: ashlar.meta.v1.WorkSpec.backup:type_name -> ashlar.meta.v1.BackupWork
+	19, // 12: ashlar.meta.v1.WorkSpec.restore:type_name -> ashlar.meta.v1.RestoreWork
+	20, // 13: ashlar.meta.v1.WorkSpec.verify:type_name -> ashlar.meta.v1.VerifyWork
+	23, // 14: ashlar.meta.v1.WorkSpec.prune:type_name -> ashlar.meta.v1.PruneWork
+	24, // 15: ashlar.meta.v1.WorkSpec.put_document:type_name -> ashlar.meta.v1.PutDocumentWork
+	25, // 16: ashlar.meta.v1.WorkSpec.get_document:type_name -> ashlar.meta.v1.GetDocumentWork
+	21, // 17: ashlar.meta.v1.WorkSpec.scrub:type_name -> ashlar.meta.v1.ScrubWork
+	11, // 18: ashlar.meta.v1.WorkSpec.as_of:type_name -> ashlar.meta.v1.AsOfWork
+	10, // 19: ashlar.meta.v1.WorkSpec.check_copy:type_name -> ashlar.meta.v1.CheckCopyWork
+	39, // 20: ashlar.meta.v1.CheckCopyWork.backups:type_name -> ashlar.meta.v1.BackupRef
+	14, // 21: ashlar.meta.v1.AsOfWork.scan:type_name -> ashlar.meta.v1.ScanWork
+	25, // 22: ashlar.meta.v1.AsOfWork.get_document:type_name -> ashlar.meta.v1.GetDocumentWork
+	19, // 23: ashlar.meta.v1.AsOfWork.restore:type_name -> ashlar.meta.v1.RestoreWork
+	39, // 24: ashlar.meta.v1.AsOfWork.check:type_name -> ashlar.meta.v1.BackupRef
+	14, // 25: ashlar.meta.v1.AsOfWork.deletions:type_name -> ashlar.meta.v1.ScanWork
+	13, // 26: ashlar.meta.v1.OpenWork.sealed_key:type_name -> ashlar.meta.v1.SealedKey
+	39, // 27: ashlar.meta.v1.ScanWork.known:type_name -> ashlar.meta.v1.BackupRef
+	16, // 28: ashlar.meta.v1.VolumeVersion.ranges:type_name -> ashlar.meta.v1.ChunkRange
+	40, // 29: ashlar.meta.v1.BackupWork.backup:type_name -> ashlar.meta.v1.VolumeBackup
+	15, // 30: ashlar.meta.v1.BackupWork.snapshot:type_name -> ashlar.meta.v1.VolumeVersion
+	15, // 31: ashlar.meta.v1.BackupWork.base:type_name -> ashlar.meta.v1.VolumeVersion
+	39, // 32: ashlar.meta.v1.RestoreWork.backup:type_name -> ashlar.meta.v1.BackupRef
+	15, // 33: ashlar.meta.v1.RestoreWork.volume:type_name -> ashlar.meta.v1.VolumeVersion
+	18, // 34: ashlar.meta.v1.RestoreWork.grant:type_name -> ashlar.meta.v1.WriteGrant
+	15, // 35: ashlar.meta.v1.RestoreWork.current:type_name -> ashlar.meta.v1.VolumeVersion
+	15, // 36: ashlar.meta.v1.RestoreWork.base:type_name -> ashlar.meta.v1.VolumeVersion
+	39, // 37: ashlar.meta.v1.RestoreWork.base_backup:type_name -> ashlar.meta.v1.BackupRef
+	39, // 38: ashlar.meta.v1.VerifyWork.backup:type_name -> ashlar.meta.v1.BackupRef
+	2,  // 39: ashlar.meta.v1.FinishClaimRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
+	31, // 40: ashlar.meta.v1.FinishClaimRequest.result:type_name -> ashlar.meta.v1.WorkResult
+	32, // 41: ashlar.meta.v1.FinishClaimRequest.failure:type_name -> ashlar.meta.v1.WorkFailure
+	27, // 42: ashlar.meta.v1.WorkResult.slices:type_name -> ashlar.meta.v1.PlannedSlice
+	40, // 43: ashlar.meta.v1.WorkResult.backups:type_name -> ashlar.meta.v1.VolumeBackup
+	26, // 44: ashlar.meta.v1.WorkResult.documents:type_name -> ashlar.meta.v1.Document
+	41, // 45: ashlar.meta.v1.WorkResult.damage:type_name -> ashlar.meta.v1.BackupDamage
+	39, // 46: ashlar.meta.v1.WorkResult.lost:type_name -> ashlar.meta.v1.BackupRef
+	1,  // 47: ashlar.meta.v1.WorkFailure.kind:type_name -> ashlar.meta.v1.FailureKind
+	35, // 48: ashlar.meta.v1.ShowRoutesReply.copysets:type_name -> ashlar.meta.v1.CopysetRoute
+	37, // 49: ashlar.meta.v1.ShowRoutesReply.addresses:type_name -> ashlar.meta.v1.ShowRoutesReply.AddressesEntry
+	50, // [50:50] is the sub-list for method output_type
+	50, // [50:50] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_work_proto_init() }
@@ -3062,8 +3231,9 @@ func file_api_meta_v1_work_proto_init() {
 		(*WorkSpec_GetDocument)(nil),
 		(*WorkSpec_Scrub)(nil),
 		(*WorkSpec_AsOf)(nil),
+		(*WorkSpec_CheckCopy)(nil),
 	}
-	file_api_meta_v1_work_proto_msgTypes[8].OneofWrappers = []any{
+	file_api_meta_v1_work_proto_msgTypes[9].OneofWrappers = []any{
 		(*AsOfWork_Scan)(nil),
 		(*AsOfWork_GetDocument)(nil),
 		(*AsOfWork_Restore)(nil),
@@ -3076,7 +3246,7 @@ func file_api_meta_v1_work_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_work_proto_rawDesc), len(file_api_meta_v1_work_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   34,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -54,7 +54,7 @@ func (a *accessFlags) addBucket(c *cobra.Command) {
 // add adds the flags for an S3 server, and --key-file.
 func (a *accessFlags) add(c *cobra.Command) {
 	a.addBucket(c)
-	c.Flags().StringVar(&a.keyFile, "key-file", "", "read the repository's encryption key from `FILE`, or from stdin for -")
+	c.Flags().StringVar(&a.keyFile, "key-file", "", "read the repository's encryption key, or the recovery key of a cluster that has written to it, from `FILE`, or from stdin for -")
 }
 
 // addURL adds --repository-url.
@@ -143,20 +143,19 @@ func (a *accessFlags) chooseServer(out *metav1.RepositoryAccess) error {
 	return nil
 }
 
-// key reads the key in --key-file.
-func (a *accessFlags) key(ctx context.Context) (repository.Key, error) {
+// setKey sets the key in some settings, or the secrets of a recovery key, from --key-file.
+func (a *accessFlags) setKey(ctx context.Context, to *metav1.RepositoryAccess) error {
 	if a.keyFile == "" {
-		return repository.Key{}, errors.New("the repository's key is missing: specify --key-file FILE, the file that ashlar repository add has written")
+		return errors.New("the repository's key is missing: specify --key-file FILE, the file that ashlar repository add has written, or the cluster's recovery key")
 	}
 	text, err := a.readFile(ctx, "--key-file", a.keyFile)
 	if err != nil {
-		return repository.Key{}, err
+		return err
 	}
-	key, err := repository.ParseKey(text)
-	if err != nil {
-		return repository.Key{}, fmt.Errorf("--key-file %s: %w", a.keyFile, err)
+	if to.Key, to.RecoverySecrets, err = repository.ParseAnyKey(text); err != nil {
+		return fmt.Errorf("--key-file %s: %w", a.keyFile, err)
 	}
-	return key, nil
+	return nil
 }
 
 // open returns the bucket and the key of a repository that this program reads itself.
@@ -165,11 +164,14 @@ func (a *accessFlags) open(ctx context.Context) (bucket.Bucket, repository.Key, 
 	if err != nil {
 		return nil, repository.Key{}, err
 	}
-	key, err := a.key(ctx)
-	if err != nil {
+	if err := a.setKey(ctx, access); err != nil {
 		return nil, repository.Key{}, err
 	}
 	b, err := bucket.Open(adminapi.BucketConfig(access))
+	if err != nil {
+		return nil, repository.Key{}, err
+	}
+	key, err := repository.KeyOf(ctx, b, access.GetKey(), access.GetRecoverySecrets())
 	return b, key, err
 }
 
@@ -235,4 +237,13 @@ func withoutCluster(c *cobra.Command, f directCommand) *cobra.Command {
 		})
 	}
 	return c
+}
+
+// key reads the repository's own key from --key-file.
+func (a *accessFlags) key(ctx context.Context) (repository.Key, error) {
+	access := &metav1.RepositoryAccess{}
+	if err := a.setKey(ctx, access); err != nil {
+		return repository.Key{}, err
+	}
+	return repository.KeyFromBytes(access.GetKey())
 }

@@ -21,12 +21,13 @@ const repositoryAddHelp = `Add an S3 bucket or a directory as a repository for b
 
 LOCATION is s3://BUCKET/PREFIX or a directory. The bucket must exist. A
 directory must be at the same path on the machines of the workers, as with an
-NFS mount. A worker checks the access before the repository is added.
+NFS mount, and not on their system disks. A worker checks the access before the
+repository is added.
 
 All backups are encrypted with the repository's key. If the key file does not
-exist, a new repository is created and its key is written to that file. Keep a
-copy outside the cluster: without the key, no backup can be restored after the
-cluster is lost. To add an existing repository, specify its key file.
+exist, a new repository is created and its key is written to that file. The
+cluster's recovery key opens the repository too, so keep one of the two outside
+the cluster. To add an existing repository, specify either with --key-file.
 
 Unless the repository is read-only, a scrub downloads and checks all data of
 this cluster's backups every 30 days, for which a cloud provider may charge.
@@ -79,7 +80,7 @@ func repositoryAdd() *cobra.Command {
 			inv.noteWarnings(r.GetWarnings())
 			out.repositoryOut = newRepositoryOut(r)
 			out.Created = r.GetCreated() || out.KeyGenerated
-			err = inv.printAddedRepository(out)
+			err = inv.printAddedRepository(out, r.GetRecoveryKeyOpens())
 			if out.Format < cmp.Or(q.GetFormat(), repository.FormatNewest) && !q.GetReadOnly() {
 				inv.Err.Note("It has format 1. If no cluster of release 0.3.0 will use it, make backups after small writes smaller with: ashlar repository upgrade %s", out.Name)
 			}
@@ -91,9 +92,10 @@ func repositoryAdd() *cobra.Command {
 		"  ashlar repository add offsite s3://backups/ashlar --endpoint https://s3.example.com --credentials-file s3.env\n" +
 		"  ashlar repository add offsite /mnt/nfs/ashlar --key-file offsite.key --read-only"
 	a.add(c)
-	c.Flag("key-file").Usage = "`FILE` with the encryption key, or - for stdin; written for a new repository if it does not exist (default NAME.key)"
+	c.Flag("key-file").Usage = "`FILE` with the encryption key or a recovery key, or - for stdin; written for a new repository if it does not exist (default NAME.key)"
 	c.Flags().BoolVar(&q.ReadOnly, "read-only", false, "never write to the repository; implies --existing")
 	c.Flags().BoolVar(&q.Existing, "existing", false, "fail if the location has no repository, instead of creating one")
+	c.Flags().BoolVar(&q.Force, "force", false, "accept a directory on the system disk of a machine")
 	c.Flags().Uint32Var(&q.Format, "format", 0, "format `N` of a new repository: 1 for clusters of release 0.3.0")
 	c.Flag("format").Hidden = true
 	setDefaultTimeout(c, repositoryTimeout)
@@ -105,11 +107,9 @@ func (inv *invocation) addWithKey(ctx context.Context, q *metav1.AddRepositoryRe
 	if !a.c.Flag("key-file").Changed {
 		inv.Err.Note("Using the key in the existing file %s.", a.keyFile)
 	}
-	key, err := a.key(ctx)
-	if err != nil {
+	if err := a.setKey(ctx, q.GetAccess()); err != nil {
 		return nil, err
 	}
-	q.Access.Key = key[:]
 	return inv.Admin.AddRepository(ctx, q)
 }
 
@@ -120,14 +120,14 @@ func (inv *invocation) addWithKey(ctx context.Context, q *metav1.AddRepositoryRe
 func (inv *invocation) createRepository(ctx context.Context, q *metav1.AddRepositoryRequest, keyFile string) (*metav1.Repository, error) {
 	url := q.GetAccess().GetUrl()
 	if q.GetExisting() {
-		return nil, fmt.Errorf("an existing repository needs its key, but %s does not exist: specify the key with --key-file FILE", keyFile)
+		return nil, fmt.Errorf("an existing repository needs its key, but %s does not exist: specify it, or the recovery key of its cluster, with --key-file FILE", keyFile)
 	}
 	if below, err := filepath.Rel(url, keyFile); err == nil && filepath.IsLocal(below) {
 		return nil, fmt.Errorf("the key file %s would be inside the repository: choose another place with --key-file FILE", keyFile)
 	}
 	if err := adminapi.CheckNewRepository(ctx, inv.Admin, q); errors.Is(err, adminapi.ErrKeyNeeded) {
 		return nil, fmt.Errorf("%s has a repository already, and its key is needed, but %s does not exist.\n"+
-			"Specify the file that was written when the repository was created with --key-file FILE, or choose another location", url, keyFile)
+			"Specify the file that was written when the repository was created, or the recovery key of its cluster, with --key-file FILE, or choose another location", url, keyFile)
 	} else if err != nil {
 		return nil, err
 	}
@@ -143,7 +143,7 @@ func (inv *invocation) createRepository(ctx context.Context, q *metav1.AddReposi
 	return r, err
 }
 
-func (inv *invocation) printAddedRepository(o addedRepositoryOut) error {
+func (inv *invocation) printAddedRepository(o addedRepositoryOut, recoverable bool) error {
 	err := inv.Print(o, func(w io.Writer) {
 		verb := "added"
 		if o.Created {
@@ -151,12 +151,21 @@ func (inv *invocation) printAddedRepository(o addedRepositoryOut) error {
 		}
 		writeRow(w, fmt.Sprintf("repository %s %s at %s", o.Name, verb, o.location()))
 	})
-	if o.Created {
+	keyFile := cmp.Or(o.KeyFile, "the input of this command")
+	switch {
+	case o.Created && recoverable:
+		inv.Err.Note("\nIts encryption key is in %s. The cluster's recovery key opens it too (ashlar metadata recovery-key FILE).\n"+
+			"KEEP ONE OF THEM OUTSIDE THE CLUSTER, such as in a password manager.\n", keyFile)
+	case o.Created:
 		inv.Err.Note("\nIts encryption key is in %s.\nKEEP A COPY OF THE KEY OUTSIDE THE CLUSTER, such as in a password manager.\n"+
-			"If the cluster is lost, no backup can be restored without it.\n", cmp.Or(o.KeyFile, "the input of this command"))
+			"If the cluster is lost, no backup can be restored without it.\n", keyFile)
+	case !recoverable:
+		inv.Err.Note("Keep a copy of its key outside the cluster.")
+	}
+	if o.Created {
 		inv.Err.Note("To back up a volume: ashlar backup create VOLUME --repository %s --wait", o.Name)
 	} else {
-		inv.Err.Note("Keep a copy of its key outside the cluster.\nTo list its backups: ashlar backup list --repository %s --scan", o.Name)
+		inv.Err.Note("To list its backups: ashlar backup list --repository %s --scan", o.Name)
 	}
 	return err
 }

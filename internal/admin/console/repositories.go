@@ -90,14 +90,13 @@ func addRepository(ctx context.Context, v *visit) (string, error) {
 	} else if v.r.PostForm.Get("stored") == "" {
 		return "", errors.New("store a copy of the key outside the cluster first, and confirm that in the form")
 	}
-	key, err := repository.ParseKey([]byte(text))
-	if err != nil {
+	var err error
+	if q.Access.Key, q.Access.RecoverySecrets, err = repository.ParseAnyKey([]byte(text)); err != nil {
 		return "", err
 	}
 	if err := adminapi.BucketConfig(q.GetAccess()).Validate(); err != nil {
 		return "", err
 	}
-	q.Access.Key = key[:]
 	_, err = v.admin.AddRepository(ctx, q)
 	if q.GetExisting() {
 		return "/backups?done=repository-added", err

@@ -10,6 +10,7 @@
 //	CLUSTER/FAMILY/state/pin/ID.CLUSTER.ID a running backup and its parent
 //	CLUSTER/FAMILY/state/damaged/NAME      an object that later backups must not use
 //	CLUSTER/documents/KIND/ID              a file of the cluster
+//	CLUSTER/key/X                          the repository's key, for the cluster's recovery key; see sealed_key.go
 //
 // Any step may stop at any request, be repeated, or continue much later beside other steps. That is safe because of
 // these invariants, none of which depends on a clock:
@@ -119,6 +120,9 @@ func Open(ctx context.Context, b bucket.Bucket, o Options) (*Repository, error) 
 
 // ID returns the id of the repository, in hexadecimal digits.
 func (r *Repository) ID() string { return hex.EncodeToString(r.id[:]) }
+
+// Key returns the key with which the repository was opened.
+func (r *Repository) Key() Key { return r.key }
 
 // Created reports whether Open created the repository.
 func (r *Repository) Created() bool { return r.created }

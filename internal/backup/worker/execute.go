@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/backup/repository"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/direct"
+	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 )
 
 // volumes gives access to the volumes of the cluster.
@@ -84,6 +85,8 @@ func (e *executor) execute(ctx context.Context, a *metav1.Assignment, p *progres
 		return s.documents(ctx, work.GetDocument)
 	case *metav1.WorkSpec_AsOf:
 		return s.asOf(ctx, work.AsOf)
+	case *metav1.WorkSpec_CheckCopy:
+		return s.checkCopy(ctx, work.CheckCopy)
 	}
 	return nil, errUnknownWork
 }
@@ -91,9 +94,10 @@ func (e *executor) execute(ctx context.Context, a *metav1.Assignment, p *progres
 // open opens the repository for one step. That proves that the location still has it, and no key outlives the step.
 func (e *executor) open(ctx context.Context, a *metav1.Assignment, p *progress) (*repository.Repository, error) {
 	access := a.GetAccess()
-	key, err := repository.KeyFromBytes(access.GetKey())
-	if err != nil {
-		return nil, err
+	if a.GetSpec().GetOpen().GetRefuseSystemDisk() {
+		if err := checkNotOnSystemDisk(blockdev.System{}, access.GetUrl()); err != nil {
+			return nil, err
+		}
 	}
 	if err := checkPrivateTemp(access.GetUrl()); err != nil {
 		return nil, err
@@ -104,6 +108,10 @@ func (e *executor) open(ctx context.Context, a *metav1.Assignment, p *progress) 
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", repository.ErrInvalid, err)
+	}
+	key, err := repository.KeyOf(ctx, b, access.GetKey(), access.GetRecoverySecrets())
+	if err != nil {
+		return nil, err
 	}
 	metered := &meteredBucket{Bucket: b, up: e.up, down: e.down, limited: a.GetStep() == metav1.WorkStep_WORK_STEP_SLICE, progress: p}
 	o := repository.Options{Key: key, Pool: e.pool, ID: a.GetRepositoryId()}
@@ -134,9 +142,32 @@ func (s *step) check(ctx context.Context, w *metav1.OpenWork) (*metav1.WorkResul
 			return nil, err
 		}
 	}
-	return &metav1.WorkResult{
+	if k := w.GetSealedKey(); k != nil {
+		if err := s.repo.StoreSealedKey(ctx, s.GetCluster(), k.GetId(), k.GetContent(), k.GetRetiredIds()); err != nil {
+			return nil, err
+		}
+	}
+	out := &metav1.WorkResult{
 		RepositoryId: s.repo.ID(), Created: s.repo.Created(), RepositoryFormat: uint32(s.repo.Format()), Warnings: warningTexts(s.repo.Warnings()),
-	}, nil
+	}
+	if len(s.GetAccess().GetRecoverySecrets()) > 0 {
+		key := s.repo.Key()
+		out.RepositoryKey = key[:]
+	}
+	return out, nil
+}
+
+func (s *step) checkCopy(ctx context.Context, w *metav1.CheckCopyWork) (*metav1.WorkResult, error) {
+	var refs []repository.Ref
+	for _, m := range w.GetBackups() {
+		refs = append(refs, refOf(m))
+	}
+	incomplete, err := s.repo.Incomplete(ctx, refs)
+	out := &metav1.WorkResult{}
+	for _, ref := range incomplete {
+		out.Lost = append(out.Lost, refMessage(ref))
+	}
+	return out, err
 }
 
 func (s *step) scan(ctx context.Context, w *metav1.ScanWork) (*metav1.WorkResult, error) {

@@ -30,6 +30,7 @@ var failureKinds = []struct {
 	{repository.ErrReplacedConfig, metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY},
 	{bucket.ErrNoBucket, metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY},
 	{errPrivateTemp, metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY},
+	{errSystemDisk, metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY},
 	{repository.ErrGone, metav1.FailureKind_FAILURE_KIND_GONE},
 	{volumeio.ErrGone, metav1.FailureKind_FAILURE_KIND_GONE},
 	{repository.ErrDamaged, metav1.FailureKind_FAILURE_KIND_DAMAGED},

@@ -12,7 +12,7 @@
 // Releases up to 0.4.0 write neither check nor earlier-disk-key, and skip them when they read. Parse refuses a name that it does
 // not know, because the line may be a mistyped one with a key.
 //
-// The package also derives the passphrases of encrypted disks from the disk key.
+// The package also derives the passphrases of encrypted disks from the disk key, and seals the keys of repositories.
 package recoverykey
 
 import (
@@ -85,7 +85,8 @@ check: %x
 %s`, title, version, k.Sum()[:checkSize], k.lines())
 }
 
-var errNotAKey = errors.New("it is neither a recovery key file nor a seal key")
+// ErrNotAKey is the error of Parse for a file of another kind.
+var ErrNotAKey = errors.New("it is neither a recovery key file nor a seal key")
 
 // Parse reads a recovery key file, or a file with only a seal key. Its errors never quote the content.
 func Parse(file []byte) (Key, error) {
@@ -94,7 +95,7 @@ func Parse(file []byte) (Key, error) {
 	}
 	text, err := format.DecodeText(file)
 	if err != nil || len(file) > SizeMax {
-		return Key{}, errNotAKey
+		return Key{}, ErrNotAKey
 	}
 	if seal, err := hex.DecodeString(strings.TrimSpace(text)); err == nil && len(seal) == trust.SealKeySize {
 		return Key{Seal: seal}, nil
@@ -142,7 +143,7 @@ func readLines(text string) (map[string][]string, error) {
 		}
 	}
 	if !titled {
-		return nil, errNotAKey
+		return nil, ErrNotAKey
 	}
 	return values, nil
 }
@@ -152,7 +153,7 @@ func checkTitle(line string) error {
 	found, err := strconv.Atoi(number)
 	switch {
 	case !titled || err != nil:
-		return errNotAKey
+		return ErrNotAKey
 	case found != version:
 		return fmt.Errorf("it has version %d, and this release reads version %d: install the release that wrote it, or a newer one", found, version)
 	}

@@ -160,7 +160,7 @@ func Open(ctx context.Context, o Options) (*Backups, error) {
 	o.Jobs.Register(jobs.Kind{Name: kindScrub, Steps: jobs.Sliced, Spec: b.scrubSpec, End: b.endScrub})
 	o.Jobs.Repositories.Hook(jobs.RepositoryHooks{Remove: b.forgetScrubs, Describe: b.describeScrub})
 	o.Jobs.Register(jobs.Kind{Name: kindPrune, Steps: jobs.Single, Writes: true, Spec: b.pruneSpec, End: b.endPrune, Patience: prunePatience, Yields: true})
-	o.Jobs.Repositories.Hook(jobs.RepositoryHooks{Changed: b.repositoryChanged, Remove: b.removeRepository, Describe: b.describeRepository})
+	o.Jobs.Repositories.Hook(jobs.RepositoryHooks{Changed: b.repositoryChanged, Remove: b.removeRepository, Describe: b.describeRepository, Listed: b.restorable})
 	o.Catalog.Snapshots.Holds.Guard(b.protect)
 	return b, err
 }

@@ -43,6 +43,8 @@ type Options struct {
 	Removed func(machine string) bool
 	// Witness reports whether a machine is a witness, whose worker gets only the work that no other one can do. It may be nil.
 	Witness func(machine string) bool
+	// Installed reports whether supervisors run the cluster, whose repositories then do not belong on a system disk. It may be nil.
+	Installed func() bool
 	// Now returns the current time. The default is time.Now.
 	Now func() time.Time
 }

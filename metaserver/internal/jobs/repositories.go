@@ -75,6 +75,8 @@ type RepositoryHooks struct {
 	Remove func(x *metastore.Tx, r *Repository) error
 	// Describe completes the message of a repository. It is called without any lock of this package.
 	Describe func(m *metav1.Repository)
+	// Listed returns the backups that a new location must have, sorted by family. The turn may be held.
+	Listed func(repository string) []Listed
 }
 
 // Repositories holds the repositories.
@@ -173,6 +175,7 @@ func (rs *Repositories) Messages() []*metav1.Repository {
 func (rs *Repositories) message(r *repository) *metav1.Repository {
 	m := &metav1.Repository{Name: r.Name, Id: r.ID, Url: r.URL, Endpoint: r.Endpoint, Region: r.Region, ReadOnly: r.ReadOnly, AddedUnixMs: r.AddedUnixMs}
 	m.Format = max(r.Format, 1)
+	m.RecoveryKeyOpens = rs.storesKey(r)
 	m.Error, _ = rs.Trouble(r.Name)
 	for _, h := range rs.hooks {
 		if h.Describe != nil {

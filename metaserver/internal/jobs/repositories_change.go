@@ -3,7 +3,6 @@ package jobs
 import (
 	"cmp"
 	"context"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -26,7 +25,7 @@ func (rs *Repositories) checkAccess(a *metav1.RepositoryAccess) error {
 	switch {
 	case rs.e.o.Sealer == nil:
 		return apierr.New(apierr.Precondition, "the metaserver has no key to encrypt the secrets of a repository: set seal-key-file in its configuration")
-	case len(a.GetKey()) != keySize:
+	case len(a.GetKey()) != keySize && len(a.GetRecoverySecrets()) == 0:
 		return apierr.New(apierr.Invalid, "the key of a repository must have %d bytes, but this one has %d", keySize, len(a.GetKey()))
 	case proto.Size(a) > accessMax:
 		return apierr.New(apierr.Invalid, "the settings of a repository may have %d KiB: give only the certificate of the server's authority", accessMax>>10)
@@ -51,7 +50,7 @@ func (rs *Repositories) CheckAdd(q *metav1.AddRepositoryRequest) error {
 		switch a := q.GetAccess(); {
 		case r.Name == q.GetName():
 			return apierr.New(apierr.Exists, "repository %s already exists: choose another name, or change it with ashlar repository update", r.Name)
-		case strings.TrimRight(r.URL, "/") == strings.TrimRight(a.GetUrl(), "/") && r.Endpoint == a.GetEndpoint():
+		case r.isAt(a):
 			return alreadyAdded(a.GetUrl(), r)
 		}
 	}
@@ -84,12 +83,16 @@ func (rs *Repositories) add(ctx context.Context, q *metav1.AddRepositoryRequest,
 		return nil, err
 	}
 	r := withAccess(Repository{Name: q.GetName(), ReadOnly: q.GetReadOnly(), AddedUnixMs: rs.e.o.Now().UnixMilli()}, q.GetAccess())
+	if err := rs.recoverKey(ctx, r); err != nil {
+		return nil, err
+	}
 	create := !q.GetExisting() && !q.GetReadOnly()
+	refuse := !q.GetReadOnly() && rs.refusesSystemDisk(q.GetForce())
 	wanted := cmp.Or(q.GetFormat(), rs.e.Workers.defaultFormat())
 	// A directory that only some workers see must not be created again by another one.
-	opened, err := rs.open(ctx, r, &metav1.OpenWork{Create: create && !isDirectory(r.URL), Format: wanted})
+	opened, err := rs.open(ctx, r, &metav1.OpenWork{Create: create && !isDirectory(r.URL), Format: wanted, RefuseSystemDisk: refuse})
 	if create && isDirectory(r.URL) && FailureOf(err) == metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY {
-		opened, err = rs.open(ctx, r, &metav1.OpenWork{Create: true, Format: wanted})
+		opened, err = rs.open(ctx, r, &metav1.OpenWork{Create: true, Format: wanted, RefuseSystemDisk: refuse})
 	}
 	switch kind := FailureOf(err); {
 	case kind == metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY && !create:
@@ -115,6 +118,10 @@ func (rs *Repositories) add(ctx context.Context, q *metav1.AddRepositoryRequest,
 	})
 }
 
+func (rs *Repositories) refusesSystemDisk(force bool) bool {
+	return !force && rs.e.o.Installed != nil && rs.e.o.Installed()
+}
+
 func withAccess(r Repository, a *metav1.RepositoryAccess) *repository {
 	r.URL = a.GetUrl()
 	return &repository{Repository: r, Endpoint: a.GetEndpoint(), Region: a.GetRegion(), Addressing: a.GetAddressing(), CA: a.GetCaPem(), access: a}
@@ -123,6 +130,7 @@ func withAccess(r Repository, a *metav1.RepositoryAccess) *repository {
 // open lets a worker open a repository that is not stored yet.
 func (rs *Repositories) open(ctx context.Context, r *repository, work *metav1.OpenWork) (*metav1.WorkResult, error) {
 	work.Write = !r.ReadOnly
+	work.SealedKey = rs.sealedKey(r)
 	opened, err := rs.e.ask(ctx, r, &metav1.WorkSpec{Work: &metav1.WorkSpec_Open{Open: work}})
 	switch id := opened.GetRepositoryId(); {
 	case err != nil:
@@ -181,13 +189,14 @@ func (r *repository) merged(change *metav1.RepositoryAccess) *metav1.RepositoryA
 	return a
 }
 
-// Update changes the settings of a repository after a worker has found the same repository with them.
+// Update changes the settings of a repository after a worker has found the same repository with them and, at a new
+// location, all its backups.
 func (rs *Repositories) Update(ctx context.Context, q *metav1.UpdateRepositoryRequest) (*metav1.Repository, error) {
 	old, err := rs.find(q.GetName(), false)
 	if err != nil {
 		return nil, err
 	}
-	if old.access == nil && len(q.GetAccess().GetKey()) == 0 {
+	if old.access == nil && len(q.GetAccess().GetKey()) == 0 && len(q.GetAccess().GetRecoverySecrets()) == 0 {
 		return nil, old.sealError()
 	}
 	r := withAccess(old.Repository, old.merged(q.GetAccess()))
@@ -203,9 +212,21 @@ func (rs *Repositories) Update(ctx context.Context, q *metav1.UpdateRepositoryRe
 	if err := cmp.Or(rs.checkAccess(r.access), rs.checkUpgrade(r, q.GetFormat())); err != nil {
 		return nil, err
 	}
+	if err := rs.recoverKey(ctx, r); err != nil {
+		return nil, err
+	}
+	moves := !old.isAt(r.access)
+	recheck := func() error { return nil }
+	if moves {
+		if recheck, err = rs.checkCopy(ctx, r); err != nil {
+			return nil, err
+		}
+	}
 	if !r.ReadOnly || !proto.Equal(r.access, old.access) { // writes can be stopped while the repository is unreachable
 		probe := *r
-		opened, err := rs.open(ctx, &probe, &metav1.OpenWork{Create: !r.ReadOnly, Format: q.GetFormat(), Upgrade: q.GetFormat() != 0})
+		opened, err := rs.open(ctx, &probe, &metav1.OpenWork{
+			Create: !r.ReadOnly, Format: q.GetFormat(), Upgrade: q.GetFormat() != 0, RefuseSystemDisk: moves && rs.refusesSystemDisk(q.GetForce()),
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -216,7 +237,7 @@ func (rs *Repositories) Update(ctx context.Context, q *metav1.UpdateRepositoryRe
 		if now, _ := rs.find(old.Name, false); now != old { // nil if it was removed
 			return apierr.New(apierr.Precondition, "repository %s was changed or removed meanwhile: try again", old.Name)
 		}
-		return rs.checkUnused(r.Name, func(k *Kind) bool { return r.ReadOnly && k != nil && k.Writes })
+		return cmp.Or(recheck(), rs.checkUnused(r.Name, func(k *Kind) bool { return r.ReadOnly && k != nil && k.Writes }))
 	})
 	if err != nil {
 		return nil, err

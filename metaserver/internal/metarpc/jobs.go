@@ -101,20 +101,21 @@ func (a *adminServer) AddRepository(ctx context.Context, r *metav1.AddRepository
 // UpdateRepository implements metav1.AdminServer.
 func (a *adminServer) UpdateRepository(ctx context.Context, r *metav1.UpdateRepositoryRequest) (*metav1.Repository, error) {
 	t := termOf(ctx)
+	out, err := t.Jobs.Repositories.Update(ctx, r)
+	if err == nil {
+		t.recordRepository(out.GetName(), "updated")
+	} else if !alreadyApplied(ctx, err) {
+		return nil, err
+	}
 	if r.GetAcceptDamage() {
 		if err := t.VolumeBackups.AcceptDamage(jobs.Bookkeeping(ctx), r.GetName()); err != nil {
 			return nil, err
 		}
 	}
-	out, err := t.Jobs.Repositories.Update(ctx, r)
-	if err == nil {
-		t.recordRepository(out.GetName(), "updated")
-	}
-	if alreadyApplied(ctx, err) {
-		for _, m := range t.Jobs.Repositories.Messages() {
-			if m.GetName() == r.GetName() {
-				return m, nil
-			}
+	for _, m := range t.Jobs.Repositories.Messages() {
+		if m.GetName() == r.GetName() {
+			m.Warnings = out.GetWarnings()
+			return m, nil
 		}
 	}
 	return out, err

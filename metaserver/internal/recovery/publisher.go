@@ -41,7 +41,10 @@ const (
 // A description is stored only if it differs from the last one. It is kept until every backup is newer than its successor,
 // so a recovery finds one for each time for which it finds a backup.
 type Publisher struct {
-	o  Options
+	o Options
+	// retiredKeys returns the seal keys that should no longer open a repository.
+	retiredKeys func() [][]byte
+
 	mu struct {
 		sync.Mutex
 		// outboxes is keyed by the name of the repository.
@@ -74,6 +77,8 @@ type outbox struct {
 	busy         bool
 	// changed means that the repository was updated. Its documents may be gone, as after its bucket was emptied.
 	changed bool
+	// retired is the number of retired seal keys at the last check.
+	retired int
 	// After a failure, the next attempt waits until retry.
 	err   error
 	pause time.Duration
@@ -81,8 +86,8 @@ type outbox struct {
 }
 
 // NewPublisher returns a Publisher that does nothing until Run is called.
-func NewPublisher(o Options) *Publisher {
-	p := &Publisher{o: o}
+func NewPublisher(o Options, retiredKeys func() [][]byte) *Publisher {
+	p := &Publisher{o: o, retiredKeys: retiredKeys}
 	p.mu.outboxes = map[string]*outbox{}
 	o.Jobs.Repositories.Hook(jobs.RepositoryHooks{Changed: p.retryNow, Describe: p.complete})
 	return p
@@ -147,6 +152,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 
 // start starts to publish to the repositories that are behind v.
 func (p *Publisher) start(ctx context.Context, wg *sync.WaitGroup, all []*jobs.Repository, v version) {
+	retired := len(p.retiredKeys())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	old := p.mu.outboxes
@@ -158,8 +164,9 @@ func (p *Publisher) start(ctx context.Context, wg *sync.WaitGroup, all []*jobs.R
 			b = &outbox{repositoryID: r.ID}
 		}
 		p.mu.outboxes[r.Name] = b
-		if b.changed && !b.busy {
+		if (b.changed || b.retired != retired) && !b.busy {
 			b.changed = false
+			b.retired = retired
 			b.checked = time.Time{}
 		}
 		due, metadata := b.due(v, now)
@@ -238,10 +245,13 @@ func (p *Publisher) publish(ctx context.Context, repository string, s *published
 	return nil
 }
 
-// check reads the newest documents, so that a description that is missing or damaged is stored again, and new documents
-// sort last even if the clock has gone back.
+// check stores the repository's sealed key if that is missing. It reads the newest documents, so that a description that is missing or
+// damaged is stored again, and new documents sort last even if the clock has gone back.
 func (p *Publisher) check(ctx context.Context, repository string, s *published) error {
 	now := time.Now()
+	if err := p.o.Jobs.Repositories.StoreKey(ctx, repository, p.retiredKeys()); err != nil {
+		return err
+	}
 	if s.backedUp.IsZero() {
 		r, err := p.o.Jobs.Ask(ctx, repository, getDocuments(kindMetadata, p.o.Jobs.Cluster()))
 		if err != nil {
