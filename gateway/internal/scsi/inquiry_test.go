@@ -48,7 +48,7 @@ func TestInquiryVPD(t *testing.T) {
 		{"block limits", "B0", `00 B0 003C
 			01 01 0001 00000800 00000100 00000000 00010000 00000100 00000001 80000000 0000000000001000
 			00000020 00000020 00000020 00000000 00000000`, 4096},
-		{"characteristics", "B1", "00 B1 003C 0001 00 40 01" + strings.Repeat("00", 55), 512},
+		{"characteristics", "B1", "00 B1 003C 0001 00 00 01" + strings.Repeat("00", 55), 512},
 		{"provisioning", "B2", "00 B2 0004 0F E4 02 00", 512},
 		{"provisioning", "B2", "00 B2 0004 0C E4 02 00", 4096},
 	} {

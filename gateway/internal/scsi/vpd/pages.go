@@ -49,12 +49,11 @@ func AppendModePolicy(p []byte) []byte { return append(p, 0x3F, 0xFF, 0x00, 0) }
 //	4 MEDIUM ROTATION RATE(2): 1 does not rotate  6 PRODUCT TYPE  7 WABEREQ(7..6) WACEREQ(5..4) FORM FACTOR(3..0)
 //	8 ZONED(5..4) FUAB(1) VBULS(0)
 //
-// WABEREQ 01b: after a block erase blocks are read without an error. VBULS: VERIFY goes over unmapped blocks.
+// VBULS: VERIFY goes over unmapped blocks.
 func AppendCharacteristics(p []byte) []byte {
 	start := len(p)
 	p = append(p, make([]byte, 0x3C)...)
 	p[start+1] = 1
-	p[start+3] = 0x40
 	p[start+4] = 0x01
 	return p
 }
