@@ -3,26 +3,57 @@
 package machines
 
 import (
+	"bytes"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
 )
 
 // secretText is the content of the volume whose traces the tests look for.
 const secretText = "payroll-of-march"
 
-// hasSecret reports whether the raw bytes of a device have the text.
-func (m *machine) hasSecret(device string) bool {
-	m.t.Helper()
-	return m.run("{ dd if="+device+" bs=4M iflag=direct status=none || true; } | tr -d '\\0' | { grep -aqF "+secretText+" && echo yes || true; } || true") != ""
+// content returns the bytes of a drive, without the holes of its image.
+func (s *site) content(serial string) (all []byte) {
+	f, err := os.Open(filepath.Join(s.dir, serial+".img"))
+	e2e.Must(s.t, err)
+	defer f.Close()
+	for end := int64(0); ; {
+		start, err := f.Seek(end, unix.SEEK_DATA)
+		if errors.Is(err, unix.ENXIO) {
+			return all
+		}
+		e2e.Must(s.t, err)
+		end, err = f.Seek(start, unix.SEEK_HOLE)
+		e2e.Must(s.t, err)
+		part, err := io.ReadAll(io.NewSectionReader(f, start, end-start))
+		e2e.Must(s.t, err)
+		all = append(all, part...)
+	}
 }
 
-// checkErased checks that a command has said that it has erased a device, and that the device reads as zeros.
-func (m *machine) checkErased(out, device string) {
+func (s *site) hasSecret(serial string) bool {
+	return bytes.Contains(s.content(serial), []byte(secretText))
+}
+
+// checkErased runs a command that must erase a drive with the text, and say so.
+func (m *machine) checkErased(line, serial string) {
 	m.t.Helper()
-	if !strings.Contains(out, "is erased.") {
-		m.t.Errorf("the command says: %s", out)
+	if !m.site.hasSecret(serial) {
+		m.t.Fatalf("%s does not have the volume", serial)
 	}
-	m.run("cmp -n $(blockdev --getsize64 " + device + ") " + device + " /dev/zero")
+	if out := m.run(line + " 2>&1"); !strings.Contains(out, "Its drive is erased.") {
+		m.t.Errorf("%s: %s", line, out)
+	}
+	if len(bytes.Trim(m.site.content(serial), "\x00")) > 0 {
+		m.t.Errorf("%s is not all zeros", serial)
+	}
 }
 
 // TestRemovedDrivesAreErased moves a volume from drive to drive, with each command that removes one.
@@ -35,19 +66,19 @@ func TestRemovedDrivesAreErased(t *testing.T) {
 
 	b := m1.blankDrive("B")
 	m1.awaitOutput("ashlar disk list", "( B )")
-	if out := m1.run("ashlar disk replace 1 B --keep-data --yes"); !strings.Contains(out, "not erased") || !m1.hasSecret(a) {
+	if out := m1.run("ashlar disk replace 1 B --keep-data --yes"); !strings.Contains(out, "not erased") || !s.hasSecret("A") {
 		t.Errorf("the data was not kept: %s", out)
 	}
 
 	c := m1.blankDrive("C")
 	m1.awaitOutput("ashlar disk list", "( C )")
-	m1.checkErased(m1.run("ashlar disk replace 2 C --yes"), b)
+	m1.checkErased("ashlar disk replace 2 C --yes", "B")
 
 	m1.retry("ashlar disk add --format " + b) // it is blank
 	m1.retry("[ $(grep -c chunkserver /etc/ashlar/disks.json) = 2 ]")
-	m1.checkErased(m1.run("ashlar disk remove "+c), c)
+	m1.checkErased("ashlar disk remove "+c, "C")
 	m1.run("ashlar volume snapshot create v --name s && ashlar volume export v@s - | cmp - ~/image")
-	if !m1.hasSecret(a) {
+	if !s.hasSecret("A") {
 		t.Error("the drive whose data was to be kept has lost it")
 	}
 }
