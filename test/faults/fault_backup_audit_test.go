@@ -148,7 +148,9 @@ func objectKind(name string) string {
 	switch {
 	case len(parts) == 1:
 		return name
-	case parts[1] == "documents" || parts[1] == "check":
+	case parts[1] == "documents" || parts[1] == "key": // the cluster writes both in the background
+		return "documents"
+	case parts[1] == "check":
 		return parts[1]
 	case len(parts) > 4 && parts[2] == "state":
 		return "state/" + parts[3]

@@ -5,7 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/internal/backup/bucket"
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/buckettest"
 )
 
 func TestSealedKey(t *testing.T) {
@@ -51,5 +53,26 @@ func TestSealedKey(t *testing.T) {
 	mistyped := strings.Replace(second.Text(), "seal-key: 02", "seal-key: 03", 1)
 	if _, _, err := ParseAnyKey([]byte(mistyped)); err == nil || !strings.Contains(err.Error(), "a digit is wrong") {
 		t.Errorf("a mistyped recovery key: %v", err)
+	}
+}
+
+// TestSealedKeyInVersions: object lock also keeps the sealed key from an attacker who overwrites and deletes it.
+func TestSealedKeyInVersions(t *testing.T) {
+	ctx := t.Context()
+	b := must(bucket.Open(buckettest.StartLockedServer(t).NewConfig()))
+	r := must(Open(ctx, b, Options{Key: testKey, Pool: smallPool(), Create: true}))
+	secret := recoverykey.RepositorySecretOf(bytes.Repeat([]byte{1}, 32))
+	name := clusterA + sealedKeyDir + secret.ID()
+	for _, step := range []func() error{
+		func() error { return r.StoreSealedKey(ctx, clusterA, secret.ID(), secret.Seal(testKey[:]), nil) },
+		func() error { return b.Put(ctx, name, []byte("overwritten")) },
+		func() error { return b.Delete(ctx, name) },
+	} {
+		if err := step(); err != nil {
+			t.Fatal(err)
+		}
+		if key, err := KeyOf(ctx, b, nil, [][]byte{secret}); err != nil || key != testKey {
+			t.Fatalf("the key is not found: %v", err)
+		}
 	}
 }

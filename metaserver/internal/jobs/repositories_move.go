@@ -93,8 +93,8 @@ func errIncompleteCopy(r *repository, missing map[string]bool) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	return apierr.New(apierr.Precondition, "%s lacks all or part of these backups (%d): %s. Nothing was changed. Stop new backups "+
+	return apierr.New(apierr.Precondition, "the new location lacks all or part of these backups (%d): %s. Nothing was changed. Stop new backups "+
 		"(ashlar repository update %s --read-only), copy the repository again, and repeat this command with --read-only=false. "+
 		"If the backups are lost, delete them first (ashlar backup delete ID)",
-		r.URL, len(missing), format.Few(slices.Sorted(maps.Keys(missing)), missingNamedMax), names.Shell(r.Name))
+		len(missing), format.Few(slices.Sorted(maps.Keys(missing)), missingNamedMax), names.Shell(r.Name))
 }
