@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ashlar-storage/ashlar/internal/admin/cli"
 	"github.com/spf13/cobra"
 )
 
@@ -75,8 +76,7 @@ func printUsage(c *cobra.Command) error {
 			sub.Hidden = true
 		}
 	}
-	standard := new(cobra.Command).UsageFunc()
-	err := standard(c)
+	err := cli.StandardUsage(c)
 	for _, sub := range unlisted {
 		sub.Hidden = false
 	}

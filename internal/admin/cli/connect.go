@@ -45,6 +45,19 @@ type caller struct {
 // connectionFlags are the names of the flags that select the cluster and the credentials.
 var connectionFlags = []string{"api", "api-fingerprint", "context", "identity-dir", "meta", "token-file"}
 
+// plainSwitch hides the method of a boolean flag for which pflag adds "[=true|false]" to its name.
+type plainSwitch struct{ pflag.Value }
+
+// StandardUsage prints cobra's usage of a command.
+func StandardUsage(c *cobra.Command) error {
+	c.Flags().VisitAll(func(f *pflag.Flag) {
+		if f.Value.Type() == "bool" {
+			f.Value = plainSwitch{f.Value}
+		}
+	})
+	return new(cobra.Command).UsageFunc()(c)
+}
+
 // printUsage prints cobra's usage of a command, but with the connection flags in a section of their own.
 func printUsage(c *cobra.Command) error {
 	section := pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -56,8 +69,7 @@ func printUsage(c *cobra.Command) error {
 			defer func() { f.Hidden = false }()
 		}
 	}
-	standard := new(cobra.Command).UsageFunc()
-	if err := standard(c); err != nil {
+	if err := StandardUsage(c); err != nil {
 		return err
 	}
 	c.Print("\nConnection flags:\n", section.FlagUsages())
