@@ -21,7 +21,7 @@ import (
 )
 
 // Sessions are reported to the metaserver every second. With more than sessionsFew sessions, reports are less frequent
-// unless their number changes, or that of the working ones.
+// unless a session ends, or their number changes, or that of the working ones.
 const (
 	sessionsFew    = 64
 	reportEvery    = time.Second
@@ -60,10 +60,12 @@ func (g *Gateway) reportSessions(ctx context.Context, node metav1.NodeClient) er
 	watch := &linkWatch{announced: g.cfg.Announced()}
 	for {
 		if p := g.portal.Load(); p != nil {
+			endings := g.registry.Endings() // before the sessions, so that no ending is newer than they are
 			list := p.Sessions()
+			endings = withoutSession(endings, list)
 			links := g.checkLinks(watch, p, list)
 			counts := [2]int{len(list), countPaths(list, links)}
-			if len(list) <= sessionsFew || counts != reported || time.Since(last) >= reportEveryFew {
+			if len(list) <= sessionsFew || counts != reported || len(endings) > 0 || time.Since(last) >= reportEveryFew {
 				last = time.Now()
 				reported = counts
 				sessions := newSessions(list, links)
@@ -75,8 +77,12 @@ func (g *Gateway) reportSessions(ctx context.Context, node metav1.NodeClient) er
 				attempt, cancel := context.WithTimeout(ctx, registerTimeout)
 				_, err := node.ReportSessions(attempt, &metav1.ReportSessionsRequest{
 					Gateway: g.id.Load(), Sessions: sessions, TimedOut: lost, RefusedLogins: newRefusedLogins(p.Refusals()),
+					Ended: newEndedLogins(endings),
 				})
 				cancel()
+				if err == nil {
+					g.registry.Reported(endings)
+				}
 				failures.note(g.log, err)
 			}
 		}
@@ -124,6 +130,28 @@ func countPaths(list []portal.SessionInfo, links *portalLinks) (n int) {
 		}
 	}
 	return n
+}
+
+// withoutSession returns the endings of the hosts that have no session with the target. The others wait for a later report,
+// because a session is still listed while it closes.
+func withoutSession(endings []target.Ending, sessions []portal.SessionInfo) []target.Ending {
+	if len(endings) == 0 {
+		return nil
+	}
+	live := map[target.Login]bool{}
+	for i := range sessions {
+		l := sessions[i].Login
+		live[target.Login{Target: l.TargetName, Initiator: l.InitiatorName}] = true
+	}
+	return slices.DeleteFunc(endings, func(e target.Ending) bool { return live[e.Login] })
+}
+
+// newEndedLogins converts endings to API messages.
+func newEndedLogins(list []target.Ending) (out []*metav1.EndedLogin) {
+	for _, e := range list {
+		out = append(out, &metav1.EndedLogin{Initiator: e.Initiator, Target: e.Target, LoggedOut: e.LoggedOut})
+	}
+	return out
 }
 
 // newTimedOut converts timeouts to API messages.

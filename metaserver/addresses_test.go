@@ -43,7 +43,7 @@ func TestAddressesReachMachines(t *testing.T) {
 				t.Errorf("a token has %v, a client %v", token.Metaservers, client.Listed())
 			}
 		}
-		must(trusted.RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "second"}))(t)
+		must(trusted.RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "second", Confirmed: new(true)}))(t)
 		eventually(t, "the removed machine is forgotten", func() bool { return stored(d.address) && len(client.Addresses()) == 1 })
 	})
 }

@@ -84,7 +84,7 @@ func TestConfirmed(t *testing.T) {
 			{
 				"resize", func() (reply, error) {
 					size *= 2
-					return admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: "v", Size: size})
+					return admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: "v", Size: size, Confirmed: new(true)})
 				},
 				func(e *metav1.Exports) bool { return e.GetVolumes()[0].GetSize() == size },
 			},

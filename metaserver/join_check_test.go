@@ -82,7 +82,7 @@ func TestCheckJoinOfMember(t *testing.T) {
 		if reply := must(checkJoinAs(t, id, d.address, &metav1.CheckJoinRequest{}))(t); len(reply.GetExternalEtcd()) > 0 || len(reply.GetRoles()) != 1 {
 			t.Errorf("the reply is %v", reply)
 		}
-		must(c.RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "second"}))(t)
+		must(c.RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "second", Confirmed: new(true)}))(t)
 		eventually(t, "the machine is denied", func() bool {
 			_, err := checkJoinAs(t, id, d.address, &metav1.CheckJoinRequest{})
 			return status.Code(err) == codes.PermissionDenied

@@ -43,7 +43,7 @@ func TestGatewaysBeforeCopysets(t *testing.T) {
 		must(b.reserve(leaves, reservation.Register, 0, 2))(t)
 		must(b.Admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		must(b.Admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: guest}}))(t)
-		must(b.Admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v"}))(t)
+		must(b.Admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: iqn, Volume: "v", Shared: true}))(t)
 		for _, c := range []struct {
 			name   string
 			revoke func()

@@ -40,7 +40,7 @@ func TestRepeatedAfterOthers(t *testing.T) {
 			return ask(metav1.AdminClient.CreateTarget, &metav1.CreateTargetRequest{Iqn: iqn})
 		}
 		lun := func(volume string) call {
-			return ask(metav1.AdminClient.MapLUN, &metav1.MapLUNRequest{Iqn: iqn, Volume: volume})
+			return ask(metav1.AdminClient.MapLUN, &metav1.MapLUNRequest{Iqn: iqn, Volume: volume, Force: true})
 		}
 		allow := ask(metav1.AdminClient.AllowInitiator, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: host}})
 		deny := ask(metav1.AdminClient.DenyInitiator, &metav1.DenyInitiatorRequest{Iqn: iqn, Initiator: host})

@@ -256,7 +256,7 @@ func TestSealKeyAndMachines(t *testing.T) {
 		r.rotate(false)
 		r.awaitProgress("waiting for metaserver meta-3 (down)")
 		drawn := r.sealRecord().Next
-		must(r.trust.RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: removed.Name}))(t)
+		must(r.trust.RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: removed.Name, Confirmed: new(true)}))(t)
 		r.Await("another key", time.Minute, func() error {
 			if r.sealRecord().Next == drawn {
 				return errors.New("it is the same")

@@ -97,8 +97,8 @@ func TestTwoReplicasRollingUpgrade(t *testing.T) {
 func TestTwoReplicasRemoveMachine(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := twoReplicas(t)
-		must(c.Client.Trust().RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "machine-2"}))(t)
-		_, err := c.Client.Trust().RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "machine-3"})
+		must(c.Client.Trust().RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "machine-2", Confirmed: new(true)}))(t)
+		_, err := c.Client.Trust().RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "machine-3", Confirmed: new(true)})
 		wantCode(t, err, codes.FailedPrecondition, "no quorum without the chunkservers of machine-3")
 		c.Machines[1].PowerOff()
 		c.AwaitStatus("the takeover", time.Minute, func(s *metav1.ClusterStatusReply) bool {

@@ -256,7 +256,7 @@ func TestGrantRecords(t *testing.T) {
 			if user != "" {
 				i.ChapUser, i.ChapSecret = user, "secret-of-"+user
 			}
-			must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: i}))(t)
+			must(admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: i, ReplaceCredentials: i.GetChapUser() == ""}))(t)
 		}
 		check := func(when string, want ...string) {
 			t.Helper()

@@ -55,7 +55,7 @@ func (c Cluster) Fill(ctx context.Context) error {
 		{Name: bob, ChapUser: "bob", ChapSecret: "secret-of-bob", MutualUser: "target", MutualSecret: "secret-of-target"},
 		{Name: carol},
 	} {
-		if _, err := c.Admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: target, Initiator: i}); err != nil {
+		if _, err := c.Admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: target, Initiator: i, ReplaceCredentials: i.GetChapUser() == ""}); err != nil {
 			return err
 		}
 	}

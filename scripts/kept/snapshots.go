@@ -65,7 +65,7 @@ var history = []struct {
 	{"volume rollback db --to monday --keep-as undo --attached", "db", []patch{dbLast}},
 	{"volume clone db@monday trashed", "trashed", []patch{trashedFirst}},
 	{"volume snapshot create trashed --name last", "trashed", []patch{trashedSecond}},
-	{command: "target unmap " + clonesTarget + " --lun 4"},
+	{command: "target unmap --yes " + clonesTarget + " --lun 4"},
 	{command: "volume delete trashed --with-snapshots"},
 	{command: "volume snapshot schedule db,log --every 1h --keep 10,7d"},
 }
@@ -91,7 +91,7 @@ func (c Closed) fillVolumes(ctx context.Context) error {
 	if _, err := c.Run(ctx, "target", "create", clonesTarget); err != nil {
 		return err
 	}
-	if _, err := c.Run(ctx, "target", "allow", clonesTarget, "--initiator", carol); err != nil {
+	if _, err := c.Run(ctx, "target", "allow", clonesTarget, "--no-chap", "--initiator", carol); err != nil {
 		return err
 	}
 	mapped := map[string]bool{"": true}

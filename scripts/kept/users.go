@@ -69,7 +69,7 @@ func (c Closed) fillUsers(ctx context.Context) error {
 	if _, err := c.run(ctx, token, "machine", "join", "-", "--name", "retired", "--identity-dir", filepath.Join(c.Dir, "identity-retired")); err != nil {
 		return err
 	}
-	_, err = c.Run(ctx, "machine", "remove", "retired")
+	_, err = c.Run(ctx, "machine", "remove", "--yes", "retired")
 	return err
 }
 

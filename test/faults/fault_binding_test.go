@@ -53,7 +53,7 @@ func (b boundHosts) bind(host string) *metav1.BindVolumeReply {
 
 func (b boundHosts) unbind(host string) {
 	b.t.Helper()
-	_, err := b.api.UnbindVolume(b.t.Context(), &metav1.UnbindVolumeRequest{Volume: b.volume, Host: host})
+	_, err := b.api.UnbindVolume(b.t.Context(), &metav1.UnbindVolumeRequest{Volume: b.volume, Host: host, Confirmed: new(true)})
 	e2e.Must(b.t, err)
 }
 
@@ -174,7 +174,7 @@ func TestBindingHandover(t *testing.T) {
 	register, key := e2e.ReserveCommand(e2e.PRRegister, 0, 1)
 	b.do(h, register, 0, key)
 	e2e.Says(t, e2e.Admin(t, cl, "volume", "show", "v"), "Bound to", "node-1")
-	e2e.Admin(t, cl, "volume", "unbind", "v", "--from", "node-1")
+	e2e.Admin(t, cl, "volume", "unbind", "--yes", "v", "--from", "node-1")
 	next := b.connect(b.bind("node-2"), 0, 2)
 	if r, err := h.Do(staleCDB(0x2a, 0), 0, make([]byte, staleLength)); err == nil {
 		t.Errorf("the old session is open: %v", r.Err())
@@ -210,10 +210,10 @@ func TestFaultKilledBind(t *testing.T) {
 		b.signal("gateway-1", syscall.SIGCONT)
 		return target()
 	}
-	if got := killed("volume", "bind", "v", "--to", host); len(got.GetLuns()) != 1 || len(got.GetInitiators()) != 1 {
+	if got := killed("volume", "bind", "v", "--no-chap", "--to", host); len(got.GetLuns()) != 1 || len(got.GetInitiators()) != 1 {
 		t.Errorf("bind has left %v", got)
 	}
-	if got := killed("volume", "unbind", "v"); got != nil {
+	if got := killed("volume", "unbind", "--yes", "v"); got != nil {
 		t.Errorf("unbind has left %v", got)
 	}
 	e2e.Admin(t, cl, "volume", "delete", "v")
@@ -244,7 +244,7 @@ func TestManyBindings(t *testing.T) {
 		t.Errorf("%d volumes are bound", n)
 	}
 	all("UnbindVolume", func(name string) (proto.Message, error) {
-		return api.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: name, Host: "node-1"})
+		return api.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: name, Host: "node-1", Confirmed: new(true)})
 	})
 	if r, err := api.ListTargets(ctx, &metav1.ListTargetsRequest{}); err != nil || len(r.GetTargets()) != 1 {
 		t.Errorf("%d targets are left: %v", len(r.GetTargets()), err)

@@ -80,7 +80,7 @@ func TestFaultFullDisk(t *testing.T) {
 	other.Lock()
 
 	other.Client.Close()
-	e2e.Admin(t, cl, "target", "unmap", extra.Target, "--lun", "0")
+	e2e.Admin(t, cl, "target", "unmap", "--yes", extra.Target, "--lun", "0")
 	e2e.Admin(t, cl, "volume", "delete", extra.Volume)
 	t.Logf("a volume of 48 MiB deleted: 16 MiB written after %v", f.Until(16<<20/e2e.PieceLen, roomMax).Round(time.Millisecond))
 	if !f.Write(1 << 30 / e2e.PieceLen) {

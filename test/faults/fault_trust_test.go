@@ -60,7 +60,7 @@ func TestFaultClosing(t *testing.T) {
 	step("new authority")
 
 	r.Aborts = true
-	f.on("anna", "machine remove c3")
+	f.on("anna", "machine remove --yes c3")
 	for _, name := range []string{"c3/chunkserver", "c3/gateway"} {
 		f.await(name+" has stopped", func() bool { return strings.Contains(f.log(name), "ashlar: the machine was removed") })
 	}
@@ -175,7 +175,7 @@ func TestFaultTrustInterrupted(t *testing.T) {
 	f.user("anna", "viewer")
 	r := f.serve()
 	f.records()
-	f.on("m1", "machine remove thief")
+	f.on("m1", "machine remove --yes thief")
 	f.refused("thief", join, "was already used")
 
 	f.kill("g1/gateway") // the first step waits for it
@@ -202,7 +202,7 @@ func TestFaultTrustInterrupted(t *testing.T) {
 	f.refused("script", "metadata restore "+f.path("backup.gz"), "needs a certificate or token")
 	f.on("m1", "metadata restore --older "+f.path("backup.gz"))
 	f.refused("thief", "volume list", "ashlar machine join")
-	f.on("m1", "machine remove thief") // its record is back, and the new rotation waits for it
+	f.on("m1", "machine remove --yes thief") // its record is back, and the new rotation waits for it
 	f.await("the authority whose key was lost is replaced", rotated)
 	e2e.Says(t, f.on("anna", "cluster settings"), "closed")
 	e2e.Says(t, f.on("m1", "cluster audit"), "CreateVolume", "Restore")

@@ -240,7 +240,7 @@ func (f *fleet) serve() *e2e.Workload {
 	f.on("m1", "target create "+fleetTarget)
 	f.on("m1", "target map "+fleetTarget+" --lun 0 --volume payroll")
 	host := initiator.Config{Target: fleetTarget, Name: "iqn.2026-11.dev.ashlar.test:load"}
-	f.on("m1", "target allow "+fleetTarget+" --initiator "+host.Name)
+	f.on("m1", "target allow "+fleetTarget+" --no-chap --initiator "+host.Name)
 	f.healthy()
 	r := e2e.StartLoadOn(f.t, load.NewClient(host, f.daemons["c3/gateway"].listen, f.daemons["g1/gateway"].listen), e2e.MixedLoad)
 	r.Check("the beginning", 0)

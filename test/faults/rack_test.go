@@ -120,7 +120,7 @@ func (r *rack) export(name string) *load.Client {
 	host := initiator.Config{Target: "iqn.2026-11.dev.ashlar.test:" + name, Name: "iqn.2026-11.dev.ashlar.test:load"}
 	r.run("target create %s", host.Target)
 	r.run("target map %s --lun 0 --volume %s", host.Target, name)
-	r.run("target allow %s --initiator %s", host.Target, host.Name)
+	r.run("target allow %s --no-chap --initiator %s", host.Target, host.Name)
 	return load.NewClient(host, r.daemons["g1/gateway"].listen)
 }
 

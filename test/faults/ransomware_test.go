@@ -97,7 +97,7 @@ func (s *attackedSite) emptyBucket() {
 
 func (s *attackedSite) deleteVolumes() {
 	for lun, name := range strings.Split(drillVolumes, ",") {
-		s.run("target unmap %s --lun %d", drillTarget, lun)
+		s.run("target unmap --yes %s --lun %d", drillTarget, lun)
 		s.run("volume delete %s --now --with-snapshots", name)
 	}
 }
@@ -155,7 +155,7 @@ func TestRansomwareDeletesBackupsAndEmptiesBucket(t *testing.T) {
 	s := newAttackedSite(t)
 	s.run("backup delete %s --yes --wait", s.backup)
 	s.deleteVolumes()
-	s.run("target unmap %s --lun %d", s.cl.Target, s.cl.LUN)
+	s.run("target unmap --yes %s --lun %d", s.cl.Target, s.cl.LUN)
 	s.run("volume delete demo --now")
 	time.Sleep(5 * time.Second)
 	s.destroy()

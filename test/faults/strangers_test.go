@@ -91,7 +91,7 @@ func (f *fleet) strangers() []stranger {
 	gone := user(f.user("gone", "admin"))
 	f.on("m1", "user remove gone")
 	f.join("removed", "metaserver")
-	f.on("m1", "machine remove removed")
+	f.on("m1", "machine remove --yes removed")
 	gateway, chunkserver := f.open("g1", trust.Gateway), f.open("c1", trust.Chunkserver)
 	other := trusttest.New(f.t, metav1.Access_ACCESS_CLOSED).Authority
 	<-end

@@ -164,11 +164,11 @@ func (r *rig) lostQuorum() {
 // unbind checks that another host's loss of access leaves gotgt working, and that its own loss fails its commands.
 func (r *rig) unbind() {
 	r.gateway.Logout()
-	_, err := r.cluster.Admin.UnbindVolume(r.t.Context(), &metav1.UnbindVolumeRequest{Volume: volumeName, Host: "host-1"})
+	_, err := r.cluster.Admin.UnbindVolume(r.t.Context(), &metav1.UnbindVolumeRequest{Volume: volumeName, Host: "host-1", Confirmed: new(true)})
 	must(r.t, err)
 	must(r.t, r.gotgt.write(r.data(block), 0))
 
-	_, err = r.cluster.Admin.UnbindVolume(r.t.Context(), &metav1.UnbindVolumeRequest{Volume: volumeName, Host: "gotgt"})
+	_, err = r.cluster.Admin.UnbindVolume(r.t.Context(), &metav1.UnbindVolumeRequest{Volume: volumeName, Host: "gotgt", Confirmed: new(true)})
 	must(r.t, err)
 	gone := sense{key: 0x05, asc: 0x25}
 	r.expectSense("a read without access", r.gotgt.read(make([]byte, block), 0), gone)

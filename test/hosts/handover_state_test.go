@@ -83,7 +83,7 @@ func keepsReserve6(t *testing.T, u e2e.Unit) func() {
 	e2e.Must(t, err)
 	return func() {
 		// The gateway has applied exports since the handovers, which is when it releases the reservations of lost sessions.
-		e2e.Admin(t, u.Cluster, "target", "allow", u.Target, "--initiator", "iqn.2026-11.dev.ashlar.test:late")
+		e2e.Admin(t, u.Cluster, "target", "allow", u.Target, "--no-chap", "--initiator", "iqn.2026-11.dev.ashlar.test:late")
 		if err := other.Write(ctx, 0, 512, block); !e2e.Conflicted(err) {
 			t.Errorf("another host writes despite RESERVE(6): %v", err)
 		}
@@ -155,7 +155,7 @@ func keepsDigestsAndCHAP(t *testing.T, u e2e.Unit) func() {
 		q.MustReady()
 		q.Holds(0, 512, peer.Pattern(1<<20, 2))
 		idle.MustReady()
-		e2e.Admin(t, u.Cluster, "target", "deny", chap.Name, "--initiator", "*")
+		e2e.Admin(t, u.Cluster, "target", "deny", "--yes", chap.Name, "--initiator", "*")
 		idle.Closed()
 	}
 }
@@ -314,7 +314,7 @@ func TestHandoverChanges(t *testing.T) {
 		}
 
 		e2e.Must(t, writeSecond())
-		v.Run("target unmap " + v.Target + " --lun 1")
+		v.Run("target unmap --yes " + v.Target + " --lun 1")
 		if err := writeSecond(); !refusedWith(err, 0x05, 0x25, 0x00) {
 			t.Fatalf("%s: a write to an unmapped LUN: %v", name, err)
 		}

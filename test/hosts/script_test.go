@@ -125,7 +125,7 @@ func (g *scriptGroup) followChanges(h *scriptHost, noPath string) {
 		g.t.Fatal("a run without a change has ended a session")
 	}
 
-	g.admin("target", "unmap", "g", "second")
+	g.admin("target", "unmap", "--yes", "g", "second")
 	h.run(script, true, "volume second has no")
 	h.run(g.script(portalB, portalC), false, done)
 	h.wantLastingPaths("after an unmap", 1, all...)

@@ -28,7 +28,7 @@ func TestVMReusedLUN(t *testing.T) {
 	step := func(line string) {
 		switch strings.TrimSpace(line) {
 		case "step: reuse":
-			e2e.Admin(t, cl, "target", "unmap", "pool", "old")
+			e2e.Admin(t, cl, "target", "unmap", "--yes", "pool", "old")
 			e2e.Admin(t, cl, "target", "map", "pool", "new", "--lun", "0")
 			g, err := cl.Gateway(t.Context(), "gateway-1")
 			e2e.Must(t, err)
@@ -36,7 +36,7 @@ func TestVMReusedLUN(t *testing.T) {
 			e2e.Must(t, err)
 			e2e.Admin(t, cl, "target", "map", "pool", "signal-1", "--lun", "1")
 		case "step: disconnect":
-			e2e.Admin(t, cl, "target", "deny", "pool", "--host", host)
+			e2e.Admin(t, cl, "target", "deny", "--yes", "pool", "--host", host)
 			e2e.Admin(t, cl, "target", "allow", "pool", "--host", host, "--no-chap")
 			e2e.Admin(t, cl, "target", "map", "pool", "signal-2", "--lun", "2")
 		case "step: restart":

@@ -36,7 +36,7 @@ func TestVMScript(t *testing.T) {
 			e2e.Admin(t, cl, "target", "map", target, "--lun", "2", "--volume", "third")
 		case "step: new secret":
 			allow(chap.secret)
-			e2e.Admin(t, cl, "target", "unmap", target, "--lun", "2")
+			e2e.Admin(t, cl, "target", "unmap", "--yes", target, "--lun", "2")
 		}
 	}
 	for _, mode := range []string{"attach", "rebooted"} {

@@ -55,12 +55,12 @@ func (g *generator) changeAndLoseMetadata(after time.Duration) {
 // createGroup gives one reader one volume.
 func (g *generator) createGroup() {
 	g.ashlar("target create %s", groupTarget)
-	g.ashlar("target allow %s --initiator %s", groupTarget, initiatorPrefix+readers[0])
+	g.ashlar("target allow %s --initiator %s --no-chap --shared", groupTarget, initiatorPrefix+readers[0])
 	g.mapAt(0, g.someVolume().GetName())
 }
 
 func (g *generator) mapAt(lun int, name string) {
-	g.ashlar("target map %s %s --lun %d", groupTarget, name, lun)
+	g.ashlar("target map %s %s --lun %d --shared --force", groupTarget, name, lun)
 }
 
 // lunOf returns the LUN of a volume in the group, or -1.
@@ -83,7 +83,7 @@ func (g *generator) remap() {
 	for other := range groupLUNs {
 		id := volumeAt(g.seen.group, other)
 		if id == v.GetId() || id != noVolume && other == lun {
-			g.ashlar("target unmap %s --lun %d", groupTarget, other)
+			g.ashlar("target unmap %s --lun %d --yes", groupTarget, other)
 		}
 	}
 	g.mapAt(lun, v.GetName())
@@ -93,17 +93,17 @@ func (g *generator) remap() {
 func (g *generator) unmap() {
 	lun := pick(g, g.seen.group.GetLuns()...)
 	if lun != nil {
-		g.ashlar("target unmap %s --lun %d", groupTarget, lun.GetLun())
+		g.ashlar("target unmap %s --lun %d --yes", groupTarget, lun.GetLun())
 	}
 }
 
 func (g *generator) allowOrDeny() {
 	reader := pick(g, readers...)
-	verb := "allow"
+	verb, flags := "allow", "--no-chap --shared"
 	if admits(g.seen.group, reader) {
-		verb = "deny"
+		verb, flags = "deny", "--yes"
 	}
-	g.ashlar("target %s %s --initiator %s", verb, groupTarget, initiatorPrefix+reader)
+	g.ashlar("target %s %s --initiator %s %s", verb, groupTarget, initiatorPrefix+reader, flags)
 	g.step("read-luns")
 }
 

@@ -131,9 +131,9 @@ func (l *life) fenceStep(c *transcript.Call) {
 	victim := v.host(c.Args[2])
 	switch {
 	case c.Args[0] == "unbind" && len(c.Args) > 3:
-		l.do("ashlar volume unbind " + v.name() + " --timeout 10s")
+		l.do("ashlar volume unbind " + v.name() + " --timeout 10s --yes")
 	case c.Args[0] == "unbind":
-		l.do("ashlar volume unbind " + v.name() + " --from " + victim.name + " --timeout 10s")
+		l.do("ashlar volume unbind " + v.name() + " --from " + victim.name + " --timeout 10s --yes")
 	case v.heldSince.After(l.restoredAt) && v.hosts[0].isReady() && v.hosts[1].isReady():
 		victim.unregistered = true
 		l.hurry(v.name())

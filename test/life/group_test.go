@@ -131,10 +131,10 @@ func admits(target *metav1.Target, reader string) bool {
 func (l *life) releaseCommands(name string) (commands []string) {
 	for _, lun := range l.seen.group.GetLuns() {
 		if lun.GetVolume() == name {
-			commands = append(commands, fmt.Sprintf("target unmap %s --lun %d", groupTarget, lun.GetLun()))
+			commands = append(commands, fmt.Sprintf("target unmap %s --lun %d --yes", groupTarget, lun.GetLun()))
 		}
 	}
-	return append(commands, "volume unbind "+name)
+	return append(commands, "volume unbind "+name+" --yes")
 }
 
 func (l *life) checkGroup(listed *metav1.Target) {

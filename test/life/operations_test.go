@@ -148,7 +148,7 @@ func (g *generator) resize() {
 func (g *generator) enlarge(v *metav1.Volume) {
 	blocks := blocksIn(v.GetSize())
 	blocks = max(blocks, min(blocks+1+g.rnd.IntN(64), smallBlocksMax))
-	g.ashlar("volume resize %s --size %dKiB", v.GetName(), 4*blocks)
+	g.ashlar("volume resize %s --size %dKiB --yes", v.GetName(), 4*blocks)
 	g.step("io write %s %d 2", v.GetName(), blocks-2)
 }
 

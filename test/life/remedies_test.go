@@ -229,7 +229,7 @@ func (l *life) runActions(a *metav1.Incident) bool {
 func (l *life) drainAll(a *metav1.Incident) (acted bool) {
 	for _, action := range a.GetActions() {
 		if action.GetCommand() == "disk remove" && !action.GetIncomplete() && l.applies(action) {
-			acted = l.act(a.GetId(), "ashlar disk remove %s --no-wait", strings.Join(action.GetArguments(), " "))
+			acted = l.act(a.GetId(), "ashlar disk remove %s --no-wait --yes", strings.Join(action.GetArguments(), " "))
 		}
 	}
 	return acted
@@ -241,7 +241,7 @@ var widerSalvage = regexp.MustCompile(`ashlar cluster salvage --lost ([\d,]*\d)`
 func (l *life) planAndSalvage(why, line string) bool {
 	plan := l.run("%s", line)
 	if plan.Err == nil {
-		return l.act(why, "%s --apply", line)
+		return l.act(why, "%s --apply --yes", line)
 	}
 	l.note("%s: %s is refused: %s", why, line, plan.Stderr)
 	wider := widerSalvage.FindStringSubmatch(plan.Output)

@@ -71,7 +71,7 @@ func (l *life) fill(v *volume, h *host) {
 // deleteLargeVolumes saves the CPU time that the next incident would need to read them.
 func (g *generator) deleteLargeVolumes() {
 	for _, v := range those(g.seen.volumes, isLarge) {
-		g.ashlar("volume unbind %s", v.GetName())
+		g.ashlar("volume unbind %s --yes", v.GetName())
 		g.ashlar("volume delete %s --with-snapshots --now", v.GetName())
 	}
 }

@@ -109,7 +109,7 @@ func (l *life) restoreDamaged(b *metav1.VolumeBackup) bool {
 	if _, err := l.readVolume(l.named(name)); err != nil {
 		violated("data", "volume %s cannot be read: %v", name, err)
 	}
-	l.do("ashlar volume unbind " + name)
+	l.do("ashlar volume unbind " + name + " --yes")
 	l.do("ashlar volume delete " + name + " --now")
 	return true
 }

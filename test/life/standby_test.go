@@ -61,7 +61,7 @@ func (l *life) checkStandby() {
 		if after.GetApplied() == s.GetApplied() {
 			l.compareStandby(s, name, name+"-test")
 		}
-		l.run("on b ashlar volume unbind %s-test", name)
+		l.run("on b ashlar volume unbind %s-test --yes", name)
 		l.run("on b ashlar volume delete %s-test --now", name)
 	}
 }

@@ -46,7 +46,7 @@ func TestFaultAllMachinesRenumbered(t *testing.T) {
 		Portals []string
 	}
 	const name = "iqn.2026-12.dev.ashlar.test:renumbered"
-	m1.runJSON("ashlar volume bind vm-1 --to "+name, &binding)
+	m1.runJSON("ashlar volume bind vm-1 --no-chap --to "+name, &binding)
 	h := attach(t, name, binding.Target, binding.Portals...)
 	h.verify("with one replica")
 	m3.run("ashlar setup --disk /srv/d1 --join " + strings.TrimSpace(m1.run("ashlar machine token")))

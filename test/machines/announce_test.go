@@ -18,7 +18,7 @@ func TestUnannouncedGateways(t *testing.T) {
 	hv2.setup("--join "+m1.newToken("--roles gateway"), "joined")
 	m1.run("ashlar volume create vm-1 --size 1G")
 	var binding struct{ Target string }
-	m1.runJSON("ashlar volume bind vm-1 --to '*'", &binding)
+	m1.runJSON("ashlar volume bind vm-1 --no-chap --to '*'", &binding)
 	discover := func(portal string) string {
 		return "iscsi-ls iscsi://" + portal + " | grep -o 'Portal:[^,]*' | sort | xargs"
 	}
@@ -28,7 +28,7 @@ func TestUnannouncedGateways(t *testing.T) {
 	m1.awaitOutput("ashlar gateway list", `hv1 +127.0.0.1:3260 \(not announced\) +up .*\nhv2 +127.0.0.1:3260 \(not announced\) +up`)
 	m1.awaitOutput(discover(m1.portal()), "^Portal:"+m1.portal()+"\n$")
 	hv2.awaitOutput(discover("127.0.0.1"), "^Portal:127.0.0.1:3260\n$")
-	if out := m1.run("ashlar volume bind vm-1 --to '*' 2>&1"); strings.Contains(out, "127.0.0.1") || !strings.Contains(out, m1.address) {
+	if out := m1.run("ashlar volume bind vm-1 --no-chap --to '*' 2>&1"); strings.Contains(out, "127.0.0.1") || !strings.Contains(out, m1.address) {
 		t.Errorf("volume bind prints:\n%s", out)
 	}
 	m1.refuses("ashlar target redirect "+binding.Target+" --to 127.0.0.1:3260", "serves only its own machine")
@@ -42,11 +42,11 @@ func TestUnannouncedGateways(t *testing.T) {
 	gateway := m1.processOf("gateway")
 	m1.run("kill -STOP " + gateway)
 	m1.awaitStatus("Only machines with a gateway of their own can reach their volumes")
-	m1.awaitPrinted("ashlar volume bind vm-1 --to '*' 2>&1", "No announced gateway is up")
+	m1.awaitPrinted("ashlar volume bind vm-1 --no-chap --to '*' 2>&1", "No announced gateway is up")
 	hv1.run(io("127.0.0.1", "read"))
 	m1.run("kill -CONT " + gateway)
 
-	m1.run("ashlar volume unbind vm-1")
+	m1.run("ashlar volume unbind --yes vm-1")
 	hv1.refuses(io("127.0.0.1", "read"), "Failed to log in")
 	hv2.setup("--announce=true", "moved")
 	m1.awaitOutput("ashlar gateway list", `hv2 +`+hv2.portal()+` +up`)

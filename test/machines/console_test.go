@@ -121,7 +121,7 @@ func TestConsoleOfMachines(t *testing.T) {
 	const host = "iqn.2026-12.com.example:db-1"
 	var binding struct{ Target string }
 	m2.run("ashlar volume create db --size 1G")
-	m2.runJSON("ashlar volume bind db --to "+host, &binding)
+	m2.runJSON("ashlar volume bind db --no-chap --to "+host, &binding)
 	attach(t, host, binding.Target, m1.address+":3260").awaitIO()
 	other.await("/hosts", "", host, "1 of 3")
 	cutPower(m1)

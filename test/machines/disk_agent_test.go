@@ -140,7 +140,7 @@ func TestDiskIsReplacedFromAfar(t *testing.T) {
 	m1.diskCommandFails("ashlar disk add USED", "swap")
 	m2.run("blkid -p " + used + " | grep swap")
 
-	m1.run("ashlar disk replace 2 NEW-m2")
+	m1.run("ashlar disk replace 2 NEW-m2 --yes")
 	m1.awaitDisks("m1:" + disk1 + " m3:" + disk1 + " m2:" + disk2)
 	m2.retry("! grep '^" + devices[1] + " ' /proc/mounts")
 	m2.run("! blkid -p " + devices[1])

@@ -101,7 +101,7 @@ func TestFaultReplacedDisks(t *testing.T) {
 	const name = "iqn.2026-12.test:host"
 	var binding struct{ Target string }
 	m1.run("ashlar volume create db --size 1G")
-	m1.runJSON("ashlar volume bind db --to "+name, &binding)
+	m1.runJSON("ashlar volume bind db --no-chap --to "+name, &binding)
 	h := attach(t, name, binding.Target, m1.address+":3260")
 	m1.awaitDisks("m1:/srv/d1 m2:" + disk1 + " m3:/srv/d1")
 	m2.diskCommandFails("ashlar machine disk remove "+a, "nowhere to go")

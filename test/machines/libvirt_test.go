@@ -191,12 +191,12 @@ func (l *libvirtSite) fillPool() {
 	l.m1.retry("! test -e /proc/" + old)
 	var filler struct{ Target string }
 	l.m1.retry("ashlar volume create filler --size 1G")
-	l.m1.runJSON("ashlar volume bind filler --to '*'", &filler)
+	l.m1.runJSON("ashlar volume bind filler --no-chap --to '*'", &filler)
 	l.hv1.refuses("qemu-img bench -w -f raw -d 1 -s 4M -c 256 --pattern 1 iscsi://127.0.0.1/"+filler.Target+"/0", "No space left on device")
 	l.hv2.inGuest("head -c 16M /dev/urandom >/run/more")
 	wait := l.hv2.startInGuest("dd if=/run/more of=/mnt/more bs=1M oflag=direct status=none")
 	l.hv2.awaitPrinted(l.script("A full pool", 0), "paused (I/O error)", "vdb: no space")
-	l.m1.run("ashlar volume unbind filler && ashlar volume delete filler") // a full disk purges the trash
+	l.m1.run("ashlar volume unbind --yes filler && ashlar volume delete filler") // a full disk purges the trash
 	l.m1.retry("ashlar cluster status -o json | jq -e 'all(.alarms[]; .id | test(\"^disk-(full|nearly-full|filling)\") | not)'")
 	l.run(l.hv2, "A full pool", 1)
 	wait()

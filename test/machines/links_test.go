@@ -147,7 +147,7 @@ func multipathHosts(machines []*machine, chunks, chunkMiB uint64) []*e2e.Workloa
 		name := fmt.Sprint("iqn.2026-12.com.example:host-", n)
 		var binding struct{ Target string }
 		first.run(fmt.Sprintf("ashlar volume create vm-%d --size 512M --chunk-size %dM --timeout 3m", n, chunkMiB))
-		first.runJSON(fmt.Sprintf("ashlar volume bind vm-%d --to %s", n, name), &binding)
+		first.runJSON(fmt.Sprintf("ashlar volume bind vm-%d --no-chap --to %s", n, name), &binding)
 		client := load.NewMultipathClient(name, binding.Target, portals...)
 		time.Sleep(time.Second) // for all logins
 		ctx, cancel := context.WithTimeout(first.t.Context(), hangGuard)

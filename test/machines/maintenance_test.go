@@ -53,7 +53,7 @@ func newPlannedCluster(t *testing.T, n int, settings string) *plannedCluster {
 	}
 	var binding struct{ Target string }
 	c.machines[0].run("ashlar volume create vm-1 --size 100G")
-	c.machines[0].runJSON("ashlar volume bind vm-1 --to "+readmeHost, &binding)
+	c.machines[0].runJSON("ashlar volume bind vm-1 --no-chap --to "+readmeHost, &binding)
 	c.target, c.host = binding.Target, attach(t, readmeHost, binding.Target, portals...)
 	c.host.awaitIO()
 	return c

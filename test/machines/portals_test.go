@@ -47,7 +47,7 @@ func TestPortalWithoutAddress(t *testing.T) {
 	m.setup("--disk /srv/d1 --address "+m.address+" --portal "+m.address+" --portal "+second, "created")
 	const host = "iqn.2026-12.test:host"
 	m.retry("ashlar volume create db --size 1G")
-	m.run("ashlar volume bind db --to " + host)
+	m.run("ashlar volume bind db --no-chap --to " + host)
 	serves := func(portal string) { m.retry("iscsi-ls -i " + host + " iscsi://" + portal) }
 	m.run("ip address del " + second + "/24 dev eth0")
 	cutPower(m)

@@ -134,7 +134,7 @@ func (c *rebootCluster) startHost(volume string, size int64) *e2e.Workload {
 		Portals []string
 	}
 	admin.run(fmt.Sprintf("ashlar volume create %s --size %d --timeout 3m", volume, size))
-	admin.runJSON("ashlar volume bind "+volume+" --to "+name, &binding)
+	admin.runJSON("ashlar volume bind "+volume+" --no-chap --to "+name, &binding)
 	client := load.NewMultipathClient(name, binding.Target, binding.Portals...)
 	c.t.Cleanup(client.Close)
 	cfg := load.Config{Blocks: uint64(size / load.BlockLen), Depth: rebootDepth, MaxBlocks: 1, Seed: 1, Period: time.Second * rebootDepth / rebootRate}

@@ -57,7 +57,7 @@ func newDoomedCluster(t *testing.T, size int, flags string) *doomedCluster {
 	}
 	e2e.Must(t, os.WriteFile(c.secretFile, []byte("a-chap-secret"), 0o600))
 	var binding struct{ Target string }
-	m1.runJSON("ashlar volume bind v --to "+plainHost, &binding)
+	m1.runJSON("ashlar volume bind v --no-chap --to "+plainHost, &binding)
 	c.target = binding.Target
 	m1.run("ashlar target allow " + c.target + " --initiator " + chapHost + " --chap-user host --chap-secret-file " + c.secretFile)
 	e2e.Must(t, c.transfer(1, true))

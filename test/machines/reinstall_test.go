@@ -71,7 +71,7 @@ func (m *machine) withVolume() *host {
 	const initiator = "iqn.1993-08.org.debian:01:abc"
 	m.run("ashlar volume create v --size 1G")
 	var binding struct{ Target string }
-	m.runJSON("ashlar volume bind v --to "+initiator, &binding)
+	m.runJSON("ashlar volume bind v --no-chap --to "+initiator, &binding)
 	h := attach(m.t, initiator, binding.Target, m.address+":3260")
 	h.verify("the start")
 	h.stop()

@@ -238,7 +238,7 @@ func TestSetupAfterRemoval(t *testing.T) {
 		t.Errorf("with three machines the redundancy is %q", r.Redundancy)
 	}
 	m1.awaitHealthy()
-	m1.run("ashlar machine remove m3 --timeout 3m")
+	m1.run("ashlar machine remove --yes m3 --timeout 3m")
 	m3.awaitOnlySupervisor()
 	m3.refusesSetup("--disk /srv/d1", "was removed", "ashlar machine token")
 	identity := m3.run("cksum /srv/d1/CHUNKSERVER")
@@ -252,7 +252,7 @@ func TestSetupAfterRemoval(t *testing.T) {
 	m4 := s.add("m3")
 	join := "--disk /srv/d1 --join " + m1.newToken("")
 	m4.refusesSetup(join, "ashlar machine remove m3")
-	m1.run("ashlar machine remove m3 --timeout 3m")
+	m1.run("ashlar machine remove --yes m3 --timeout 3m")
 	m4.setup(join, "joined")
 	eventually(t, "the removal of the chunkserver", func() error { _, _, err := m1.try("! ashlar chunkserver show 3"); return err })
 
@@ -266,7 +266,7 @@ func TestSetupAfterRemoval(t *testing.T) {
 	m3.refusesSetup(join, "outdated data of chunkserver 3", "--erase")
 	m3.setup(join+" --erase", "joined")
 	m1.awaitHealthy()
-	m1.run("ashlar machine remove m5 --timeout 3m")
+	m1.run("ashlar machine remove --yes m5 --timeout 3m")
 	if r := m3.setup("--reset", "reset"); len(r.Next) != 1 || m3.run("ls -d /srv/d1/store") == "" {
 		t.Errorf("the reset of a removed machine: %+v", r)
 	}

@@ -211,7 +211,7 @@ func newGuestVolume(m *machine, name string) *guestVolume {
 	const guest = "iqn.2026-11.dev.ashlar.test:guest"
 	m.run("ashlar volume create " + name + " --size 8GiB")
 	var binding struct{ Target string }
-	m.runJSON("ashlar volume bind "+name+" --to "+guest, &binding)
+	m.runJSON("ashlar volume bind "+name+" --no-chap --to "+guest, &binding)
 	client := load.NewClient(initiator.Config{Target: binding.Target, Name: guest}, m.address+":3260")
 	m.t.Cleanup(client.Close)
 	return &guestVolume{t: m.t, client: client, written: map[int64][]byte{}}

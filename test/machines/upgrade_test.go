@@ -35,7 +35,7 @@ func (m *machine) attachLone() *loneHost {
 	name := "iqn.2026-12.com.example:at-" + m.name
 	m.run("ashlar volume create " + volume + " --size 1G --timeout 3m")
 	var binding struct{ Target string }
-	m.runJSON("ashlar volume bind "+volume+" --to "+name, &binding)
+	m.runJSON("ashlar volume bind "+volume+" --no-chap --to "+name, &binding)
 	h := &host{t: m.t, client: load.NewClient(initiator.Config{Target: binding.Target, Name: name}, m.portal())}
 	h.load = load.New(h.client, load.Config{Blocks: hostBlocks, Depth: 2, MaxBlocks: 32, ReadPct: 30, UnmapPct: 2, Seed: 1, Pause: 20 * time.Millisecond})
 	l := &loneHost{h, volume}
@@ -344,7 +344,7 @@ func TestFaultUpgradeKilledAtEachStep(t *testing.T) {
 	m1 := c.machines[0]
 	m1.run("ashlar volume create v --size 1G")
 	var binding struct{ Target string }
-	m1.runJSON("ashlar volume bind v --to "+readmeHost, &binding)
+	m1.runJSON("ashlar volume bind v --no-chap --to "+readmeHost, &binding)
 	h := attach(t, readmeHost, binding.Target, m1.portal(), c.machines[1].portal(), c.machines[2].portal())
 	for n, step := range []string{"", "machine.run", "chunkserver", "etcd", "metaserver", "gateway"} {
 		to := builds[n%2]

@@ -76,7 +76,7 @@ func TestSetupWithWitness(t *testing.T) {
 	}
 
 	w.refuses("ashlar disk add /srv/d1", "ashlar machine remove")
-	m1.shows("ashlar machine remove w")
+	m1.shows("ashlar machine remove w --yes")
 	w.shows("ashlar setup --join " + m1.newToken("") + " --disk /srv/d1")
 	m1.shows("ashlar pool set default --replicas 3")
 	m1.awaitCluster(m1, m2, w)

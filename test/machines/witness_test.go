@@ -15,14 +15,14 @@ import (
 // witnessMemoryMax is what the manual promises for all processes of a witness, in KiB.
 const witnessMemoryMax = 1 << 20
 
-// removeWitness removes the witness, which must cause a warning.
+// removeWitness removes the witness, which must need a confirmation.
 func (c *witnessCluster) removeWitness() {
 	c.t.Helper()
-	_, notes, err := c.storage[0].try("ashlar machine remove w --timeout 3m")
-	e2e.Must(c.t, err)
-	if !strings.Contains(notes, "Warning: without w, etcd has voters in fewer than three zones") {
+	_, notes, err := c.storage[0].try("ashlar machine remove w")
+	if err == nil || !strings.Contains(notes, "Warning: without w, etcd has voters in fewer than three zones") {
 		c.t.Errorf("the removal does not warn:\n%s", notes)
 	}
+	c.storage[0].run("ashlar machine remove w --yes --timeout 3m")
 }
 
 // replaceWitness removes the witness, and joins a new machine with its name.

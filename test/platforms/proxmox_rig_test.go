@@ -108,7 +108,7 @@ func (r *pveRig) use(volume string, f func(*e2e.Volume)) {
 	})
 	f(v)
 	v.Session.Logout(r.t.Context())
-	_, err = r.root.UnbindVolume(r.t.Context(), &metav1.UnbindVolumeRequest{Volume: volume, Host: "tester"})
+	_, err = r.root.UnbindVolume(r.t.Context(), &metav1.UnbindVolumeRequest{Volume: volume, Host: "tester", Confirmed: new(true)})
 	e2e.Must(r.t, err)
 }
 

@@ -197,7 +197,7 @@ func pveLeftoverBindings(r *pveRig, n *pveNode, prefix string) {
 	bind("backup", "")
 	n.refuses("bound to backup, and not by this storage", "volume_rollback_is_possible", disk, "monday")
 	n.refuses("bound to backup, and not by this storage", "vdisk_free", disk)
-	r.run("volume unbind %s --from backup", volume)
+	r.run("volume unbind --yes %s --from backup", volume)
 	n.do("guest", 100, "two")
 	n.refuses("active on node two, which has its guest", "vdisk_free", disk)
 	r.boundTo(volume, "two")

@@ -65,7 +65,7 @@ func TestAccessAtOnce(t *testing.T) {
 		do("target create %s", target)
 		for round := range uint64(3) {
 			do("target map %s --lun 1 --volume at-once", target)
-			do("target allow %s --initiator %s", target, hostName)
+			do("target allow %s --no-chap --initiator %s", target, hostName)
 			size := (64 + round) * mib
 			do("volume resize at-once --size %d", size)
 			var open []*initiator.Session
@@ -76,7 +76,7 @@ func TestAccessAtOnce(t *testing.T) {
 				}
 				open = append(open, s)
 			}
-			do("target deny %s --initiator %s", target, hostName)
+			do("target deny --yes %s --initiator %s", target, hostName)
 			for i, g := range r.Gateways {
 				select {
 				case <-open[i].Done():
@@ -87,7 +87,7 @@ func TestAccessAtOnce(t *testing.T) {
 					t.Errorf("%s after deny: %v", g.Name, err)
 				}
 			}
-			do("target unmap %s --lun 1", target)
+			do("target unmap --yes %s --lun 1", target)
 		}
 		r.changeWithSilentGateway(target)
 	})
@@ -101,7 +101,7 @@ func (r *rack) changeWithSilentGateway(target string) {
 	if len(pending) != 1 || !strings.HasPrefix(pending[0], "gateway-2 ") {
 		r.t.Errorf("without gateway-2, %q are named", pending)
 	}
-	r.changed(commandSilentMax, "target allow "+target+" --initiator "+hostName)
+	r.changed(commandSilentMax, "target allow "+target+" --no-chap --initiator "+hostName)
 	_, _, err := login(r.t, r.Gateways[0].Address, target, 2)
 	must(r.t, err)
 	r.Heal()
@@ -121,7 +121,7 @@ func TestBind(t *testing.T) {
 			Portals []string
 		}
 		for range 2 { // it can be repeated
-			r.decode("volume bind vm_1 --to "+hostName, &b)
+			r.decode("volume bind vm_1 --no-chap --to "+hostName, &b)
 		}
 		if len(b.Portals) != 1 {
 			t.Fatalf("portals %v", b.Portals)
@@ -132,7 +132,7 @@ func TestBind(t *testing.T) {
 		}
 		s.Close()
 		r.refused("volume bind vm_1 --to iqn.2026-11.dev.ashlar.test:other", "is bound to "+hostName)
-		r.run("volume unbind vm_1")
+		r.run("volume unbind --yes vm_1")
 		if _, _, err := login(t, b.Portals[0], b.Target, 0); err == nil {
 			t.Error("the host still has the disk")
 		}

@@ -51,8 +51,8 @@ func (s *recoverySite) backupIDs(flags string) (ids []string) {
 
 // deleteVolumes deletes the volumes from populate.
 func (s *recoverySite) deleteVolumes(c *peer.CHAP) {
-	s.run("target unmap %s --lun 0", c.Name)
-	s.run("target unmap %s --lun 3", c.Name)
+	s.run("target unmap --yes %s --lun 0", c.Name)
+	s.run("target unmap --yes %s --lun 3", c.Name)
 	s.run("volume delete db --now --with-snapshots")
 	s.run("volume delete log --now --with-snapshots")
 }

@@ -48,7 +48,7 @@ func TestSmallerDiskMissesTemporaryData(t *testing.T) {
 					}
 				} else {
 					tmp.host.Close()
-					r.run("volume unbind tmp")
+					r.run("volume unbind --yes tmp")
 					r.run("volume delete tmp --now")
 				}
 				time.Sleep(20 * time.Second)

@@ -203,7 +203,7 @@ func TestRollbackNeedsSessionReports(t *testing.T) {
 		const rollback = "volume rollback db --to old"
 		r := newRack(t, threeDisks, "gateways=2")
 		r.volume("db", "16MiB")
-		r.run("target allow %sdb --initiator %s", targetPrefix, name)
+		r.run("target allow %sdb --no-chap --initiator %s", targetPrefix, name)
 		r.run("volume snapshot create db@old")
 		latin := wire.Login{Initiator: name, Target: targetPrefix + "db", Keys: wire.WithKeys("InitiatorAlias=B\xfcro-PC")}
 		h, err := wire.Open(t.Context(), r.Gateways[1].Address, latin)

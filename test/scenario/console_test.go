@@ -213,10 +213,10 @@ var tenantSteps = [][2]string{
 	{"volume rollback t-a --to both", "before-rollback"},
 	{"volume limit t-a --iops 500", "500"},
 	{"volume label t-a tier=gold", "claim=orders\ntier=gold"},
-	{"volume bind t-b --to iqn.2026-12.com.example:tenant", "iqn.2026-11.dev.ashlar:v."},
+	{"volume bind t-b --no-chap --to iqn.2026-12.com.example:tenant", "iqn.2026-11.dev.ashlar:v."},
 	{"target list -o json", "t-b"},
 	{"session list", ""},
-	{"volume unbind t-b", "t-b"},
+	{"volume unbind --yes t-b", "t-b"},
 	{"volume delete t-b", "deleted"},
 	{"volume create t-c --size 8M", "t-c"},
 	{"volume undelete t-b", "quota of 16MiB"},
@@ -248,7 +248,7 @@ func TestLimitedUser(t *testing.T) {
 		tenant("volume create t-a --from $DIR/in.raw --label claim=orders", "claim=orders")
 		for _, line := range []string{
 			"volume create payroll --size 4M", "volume snapshot create t-a,payroll --name both", "volume clone payroll@both t-given",
-			"volume clone t-a@both payroll-2", "volume snapshot schedule t-a,payroll --every 1d --keep 2", "volume bind payroll --to iqn.2026-12.com.example:payroll",
+			"volume clone t-a@both payroll-2", "volume snapshot schedule t-a,payroll --every 1d --keep 2", "volume bind payroll --no-chap --to iqn.2026-12.com.example:payroll",
 		} {
 			r.run("%s", line)
 		}

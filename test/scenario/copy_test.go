@@ -22,11 +22,11 @@ func TestCopyOffload(t *testing.T) {
 		r.run("target create %s", target)
 		r.run("target map %s --lun 0 --volume source", target)
 		r.run("target map %s --lun 1 --volume destination", target)
-		r.run("target allow %s --initiator %s", target, hostName)
-		r.run("target allow %s --initiator %s", target, neighbor)
+		r.run("target allow %s --no-chap --initiator %s", target, hostName)
+		r.run("target allow %s --no-chap --initiator %s", target, neighbor)
 		r.run("target create %s", hiddenTarget)
 		r.run("target map %s --lun 0 --volume hidden", hiddenTarget)
-		r.run("target allow %s --initiator %s", hiddenTarget, neighbor)
+		r.run("target allow %s --no-chap --initiator %s", hiddenTarget, neighbor)
 		logIn := func(gateway int, target, host string, lun uint16) *disk {
 			return r.diskAt(gateway, lun, wire.Login{Initiator: host, Target: target, ISID: [6]byte{0x80, 5: byte(lun + 1)}})
 		}

@@ -136,7 +136,7 @@ func TestIdentityIsKept(t *testing.T) {
 		for _, steps := range [][]string{
 			{"volume snapshot create db --name s", "volume rollback db --to s --attached", "volume flatten db --wait"},
 			{"volume move db --wait"},
-			{"target unmap " + dbTarget + " --lun 0", "volume delete db --with-snapshots", "volume undelete db", "target map " + dbTarget + " db --lun 0"},
+			{"target unmap --yes " + dbTarget + " --lun 0", "volume delete db --with-snapshots", "volume undelete db", "target map " + dbTarget + " db --lun 0"},
 		} {
 			for _, step := range steps {
 				w.Must("wait 20s ashlar %s", step)

@@ -28,7 +28,7 @@ func (r *rack) export(name string) *load.Client {
 	r.t.Helper()
 	r.run("target create %s", targetPrefix+name)
 	r.run("target map %s --lun 0 --volume %s", targetPrefix+name, name)
-	r.run("target allow %s --initiator %s", targetPrefix+name, hostName)
+	r.run("target allow %s --no-chap --initiator %s", targetPrefix+name, hostName)
 	c := load.NewClient(initiator.Config{Target: targetPrefix + name, Name: hostName}, r.Gateways[0].Address)
 	r.t.Cleanup(c.Close)
 	return c
@@ -37,7 +37,7 @@ func (r *rack) export(name string) *load.Client {
 // unexport removes a volume from the target of export.
 func (r *rack) unexport(name string) {
 	r.t.Helper()
-	r.run("target unmap %s --lun 0", targetPrefix+name)
+	r.run("target unmap --yes %s --lun 0", targetPrefix+name)
 }
 
 // session returns the client's session, and logs in if necessary.

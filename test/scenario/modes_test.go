@@ -98,7 +98,7 @@ func TestWriteProtectionIsForAllGateways(t *testing.T) {
 		ctx := t.Context()
 		r := newRack(t, threeDisks, "gateways=2")
 		r.volume("db", "16MiB")
-		r.run("target allow %sdb --initiator %s", targetPrefix, writer)
+		r.run("target allow %sdb --no-chap --initiator %s", targetPrefix, writer)
 		r.healthy()
 		for _, s := range r.Chunkservers {
 			s.Disk.SetSyncDelay(time.Millisecond) // so that writes are in flight

@@ -191,7 +191,7 @@ func TestCopyBetweenTargets(t *testing.T) {
 		cdb, list := xcopy(own, same, 16*mib)
 		tag, err := own.Start(cdb, 0, list)
 		must(t, err)
-		r.run("target deny %ssame --initiator %s", targetPrefix, hostName)
+		r.run("target deny --yes %ssame --initiator %s", targetPrefix, hostName)
 		result, err := own.Finish(tag, list)
 		must(t, err)
 		wantSense(t, result.Err(), "0a/0d/02")
@@ -251,7 +251,7 @@ func TestUnmapFollowsPendingWrite(t *testing.T) {
 		const successor = hostName + "-2"
 		r := newRack(t, threeDisks)
 		r.volume("db", "16M")
-		r.run("target allow %sdb --initiator %s", targetPrefix, successor)
+		r.run("target allow %sdb --no-chap --initiator %s", targetPrefix, successor)
 		first := r.disk("db", hostName, "", 1)
 		second := r.disk("db", successor, "", 1)
 		first.write(0, 1)

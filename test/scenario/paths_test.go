@@ -27,7 +27,7 @@ func (w *watched) newPathHost(order ...uint64) *pathHost {
 	for i := 0; ; i++ {
 		name := fmt.Sprint(hostName, i)
 		if slices.IsSortedFunc(order, func(a, b uint64) int { return cmp.Compare(iscsiname.Rank(name, b), iscsiname.Rank(name, a)) }) {
-			w.Must("ashlar target allow %s --initiator %s", dbTarget, name)
+			w.Must("ashlar target allow %s --no-chap --initiator %s", dbTarget, name)
 			return &pathHost{w, name, map[int]*initiator.Session{}, map[int]int{}}
 		}
 	}

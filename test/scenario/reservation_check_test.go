@@ -124,7 +124,7 @@ func TestCheckAfterLoss(t *testing.T) {
 		"PREEMPT": func(_ *rack, rival clusterNode) { rival.send(prPreempt) },
 		"CLEAR":   func(_ *rack, rival clusterNode) { rival.send(prClear) },
 		"administrator": func(r *rack, _ clusterNode) {
-			r.run("volume reservation clear disk")
+			r.run("volume reservation clear --yes disk")
 		},
 		"PREEMPT after a restore": func(r *rack, rival clusterNode) {
 			r.run("metadata backup $DIR/before")

@@ -32,7 +32,7 @@ type clusterNode struct {
 func (r *rack) node(name string, gateway int) clusterNode {
 	r.t.Helper()
 	var binding struct{ Target string }
-	r.decode("volume bind disk --shared --to "+targetPrefix+name, &binding)
+	r.decode("volume bind disk --shared --no-chap --to "+targetPrefix+name, &binding)
 	s, err := initiator.Dial(r.t.Context(), initiator.Config{Portal: r.Gateways[gateway].Address, Target: binding.Target, Name: targetPrefix + name})
 	must(r.t, err)
 	r.t.Cleanup(s.Close)
@@ -96,7 +96,7 @@ func TestReservationOfFormerHost(t *testing.T) {
 			t.Errorf("the holder has access, but: %s", shown.Stderr)
 		}
 		old.Close()
-		r.run("volume unbind disk")
+		r.run("volume unbind --yes disk")
 
 		says(t, r.try("volume bind disk --shared --to "+targetPrefix+"new").Stderr, warning, "ashlar volume reservation clear disk")
 		r.run("target create %s", targetPrefix+"other")
@@ -121,7 +121,7 @@ func TestReservationOfFormerHost(t *testing.T) {
 		must(t, next.write())
 		says(t, r.run("cluster audit"), "ClearVolumeReservation", targetPrefix+"old")
 		r.restartMetaservers()
-		says(t, r.run("volume reservation clear disk"), "has no reservation")
+		says(t, r.run("volume reservation clear --yes disk"), "has no reservation")
 	})
 }
 
@@ -140,7 +140,7 @@ func TestNamePassesToAnotherHost(t *testing.T) {
 			})
 			must(t, err)
 			says(t, r.run("volume show disk"), "Attached")
-			r.run("volume unbind disk")
+			r.run("volume unbind --yes disk")
 		}
 	})
 }
@@ -190,14 +190,14 @@ func TestClearWithHosts(t *testing.T) {
 			t.Errorf("write after RESERVE(6): %v", err)
 		}
 		named := metadata.AppendToOutgoingContext(t.Context(), metaclient.RequestKey, strings.Repeat("1", 32))
-		_, err = r.Admin.ClearVolumeReservation(named, &metav1.ClearVolumeReservationRequest{Name: "disk"})
+		_, err = r.Admin.ClearVolumeReservation(named, &metav1.ClearVolumeReservationRequest{Name: "disk", Confirmed: new(true)})
 		must(t, err)
 		must(t, member.write())
 		if !holder.preempted() {
 			t.Error("the holder of RESERVE(6) got no unit attention")
 		}
 		member.send(prRegisterAndIgnore, prReserve)
-		_, err = r.Admin.ClearVolumeReservation(named, &metav1.ClearVolumeReservationRequest{Name: "disk"})
+		_, err = r.Admin.ClearVolumeReservation(named, &metav1.ClearVolumeReservationRequest{Name: "disk", Confirmed: new(true)})
 		must(t, err)
 		if err := holder.write(); !conflicts(err) {
 			t.Errorf("the retry of a clear has removed a later reservation: %v", err)
@@ -226,7 +226,7 @@ func TestClearWithoutData(t *testing.T) {
 			{Name: "other", Role: "operator", Prefix: "web"}: codes.PermissionDenied,
 			{Name: "owner", Role: "operator", Prefix: "di"}:  codes.OK,
 		} {
-			_, err := asUser(t, r.Cluster, user).ClearVolumeReservation(t.Context(), &metav1.ClearVolumeReservationRequest{Name: "disk"})
+			_, err := asUser(t, r.Cluster, user).ClearVolumeReservation(t.Context(), &metav1.ClearVolumeReservationRequest{Name: "disk", Confirmed: new(true)})
 			if status.Code(err) != want {
 				t.Errorf("user %s: %v", user.GetName(), err)
 			}

@@ -43,17 +43,17 @@ func TestRestoreAndBindings(t *testing.T) {
 	withLateDisk(t, func(t *testing.T, r *rack, late *testcluster.Chunkserver) {
 		first, second := hostName+".a", hostName+".b"
 		r.run("volume create db --size 4MiB --pool fast")
-		r.run("volume bind db --to %s", first)
+		r.run("volume bind db --no-chap --to %s", first)
 		r.run("metadata backup $DIR/before")
-		r.run("volume unbind db --from %s", first)
-		r.run("volume bind db --to %s", second)
+		r.run("volume unbind --yes db --from %s", first)
+		r.run("volume bind db --no-chap --to %s", second)
 		r.loseMetadataWithout(late)
 
-		_, err := r.Admin.UnbindVolume(t.Context(), &metav1.UnbindVolumeRequest{Volume: "db", Host: second, AllowPending: true})
+		_, err := r.Admin.UnbindVolume(t.Context(), &metav1.UnbindVolumeRequest{Volume: "db", Host: second, AllowPending: true, Confirmed: new(true)})
 		if err == nil {
 			t.Error("a binding that the metadata lacks counts as removed")
 		}
-		r.run("volume bind db --to %s", first)
+		r.run("volume bind db --no-chap --to %s", first)
 		r.returnWith(late, "db")
 		if bindings := r.shown("db").GetBindings(); len(bindings) != 1 || bindings[0].GetInitiator() != first {
 			t.Errorf("the bindings are %v", bindings)
@@ -69,7 +69,7 @@ func TestRestoreAndOutdatedName(t *testing.T) {
 		r.run("volume rename db old")
 		r.loseMetadataWithout(late)
 
-		r.run("volume bind db --to %s", hostName)
+		r.run("volume bind db --no-chap --to %s", hostName)
 		r.returnWith(late, "old")
 		r.wantState("old", metav1.VolumeState_VOLUME_STATE_DOUBTED)
 	})
@@ -85,14 +85,14 @@ func TestRestoreRespectsLaterTargets(t *testing.T) {
 		r.run("target create %s", created)
 		r.run("volume create db --size 4MiB --pool fast")
 		for _, target := range []string{deleted, created} {
-			r.run("target allow %s --initiator %s", target, hostName)
+			r.run("target allow %s --no-chap --initiator %s", target, hostName)
 			r.run("target map %s db --lun 1", target)
 		}
 		r.loseMetadataWithout(late)
 
 		r.run("target delete %s", deleted)
 		r.run("target create %s", created)
-		r.run("target allow %s --initiator %s.new", created, hostName)
+		r.run("target allow %s --no-chap --initiator %s.new", created, hostName)
 		r.returnWith(late, "db")
 		if luns := r.shown("db").GetMappedTo(); len(luns) > 0 {
 			t.Errorf("the volume has the LUNs %v", luns)
@@ -109,15 +109,15 @@ func TestRestoreKeepsNewestList(t *testing.T) {
 		r.run("volume create stale --size 4MiB --pool fast")
 		r.run("target map %s stale --lun 1", target)
 		r.run("metadata backup $DIR/before")
-		r.run("target allow %s --initiator %s.denied", target, hostName)
+		r.run("target allow %s --no-chap --initiator %s.denied", target, hostName)
 		time.Sleep(time.Second)
 		late.Stop()
-		r.run("target deny %s --initiator %s.denied", target, hostName)
+		r.run("target deny --yes %s --initiator %s.denied", target, hostName)
 		time.Sleep(time.Second)
 		r.loseMetadata("before")
 
 		r.awaitBack("current")
-		r.run("target unmap %s current", target)
+		r.run("target unmap --yes %s current", target)
 		r.returnWith(late, "stale")
 		r.wantRefused(target, hostName+".denied")
 	})
@@ -129,8 +129,8 @@ func TestRestoreAndLaterRevocations(t *testing.T) {
 		r.changeAfterBackup()
 		r.loseMetadataWithout(late)
 		target := targetPrefix + "db"
-		r.run("target deny %s --initiator %s.denied", target, hostName)
-		r.run("target unmap %s moved", target)
+		r.run("target deny --yes %s --initiator %s.denied", target, hostName)
+		r.run("target unmap --yes %s moved", target)
 		r.returnWith(late, "archive")
 		r.awaitBack("db")
 		r.healthy()
@@ -150,13 +150,13 @@ func TestRestoreKeepsEvidenceOfRevocation(t *testing.T) {
 		target := targetPrefix + "db"
 		r.run("volume create db --size 4MiB --pool fast")
 		r.export("db")
-		r.run("target allow %s --initiator %s.other", target, hostName)
+		r.run("target allow %s --no-chap --initiator %s.other", target, hostName)
 		r.run("metadata backup $DIR/before")
 		r.unexport("db")
 		r.run("volume delete db")
 		r.loseMetadataWithout(late)
 
-		r.run("target deny %s --initiator %s.other", target, hostName)
+		r.run("target deny --yes %s --initiator %s.other", target, hostName)
 		r.returnWith(late, "db")
 		r.wantState("db", metav1.VolumeState_VOLUME_STATE_DOUBTED)
 	})
@@ -169,7 +169,7 @@ func TestRestoreAfterAcceptance(t *testing.T) {
 		r.run("volume create db --size 4MiB --pool fast")
 		r.export("db")
 		r.run("metadata backup $DIR/before")
-		r.run("target deny %s --initiator %s", target, hostName)
+		r.run("target deny --yes %s --initiator %s", target, hostName)
 		r.loseMetadataWithout(late)
 
 		r.script.Must("wait ashlar volume accept db")
@@ -208,7 +208,7 @@ func TestRestoreKeepsIdentity(t *testing.T) {
 func TestRestoreAndUnbindOfSharedTarget(t *testing.T) {
 	withLateDisk(t, func(t *testing.T, r *rack, late *testcluster.Chunkserver) {
 		r.run("volume create db --size 4MiB")
-		r.run("volume bind db --to %s", hostName)
+		r.run("volume bind db --no-chap --to %s", hostName)
 		target := strings.Split(r.shown("db").GetMappedTo()[0], "/")[0]
 		r.run("volume create extra --size 4MiB --pool fast")
 		r.run("target map %s extra --lun 1", target)
@@ -216,7 +216,7 @@ func TestRestoreAndUnbindOfSharedTarget(t *testing.T) {
 		r.loseMetadataWithout(late)
 
 		r.awaitBack("db")
-		r.run("volume unbind db --from %s", hostName)
+		r.run("volume unbind --yes db --from %s", hostName)
 		r.returnWith(late, "extra")
 		if luns := r.shown("extra").GetMappedTo(); len(luns) > 0 {
 			t.Errorf("the volume has the LUNs %v", luns)
@@ -229,15 +229,15 @@ func TestRestoreKeepsUnmapOfReusedLUN(t *testing.T) {
 	withLateDisk(t, func(t *testing.T, r *rack, late *testcluster.Chunkserver) {
 		target := targetPrefix + "t"
 		r.run("target create %s", target)
-		r.run("target allow %s --initiator %s", target, hostName)
+		r.run("target allow %s --no-chap --initiator %s", target, hostName)
 		r.run("volume create v --size 4MiB --pool fast")
 		r.run("target map %s v --lun 1", target)
 		r.run("metadata backup $DIR/before")
 		r.loseMetadataWithout(late)
-		r.run("target unmap %s v", target)
+		r.run("target unmap --yes %s v", target)
 		r.run("volume create w --size 4MiB")
 		r.run("target map %s w --lun 1", target)
-		r.run("target unmap %s w", target)
+		r.run("target unmap --yes %s w", target)
 		r.returnWith(late, "v")
 		if luns := r.shown("v").GetMappedTo(); len(luns) > 0 {
 			t.Errorf("the volume has the LUNs %v", luns)
@@ -249,7 +249,7 @@ func TestRestoreKeepsUnmapOfReusedLUN(t *testing.T) {
 func TestRestoreKeepsUnmapFromEndedTarget(t *testing.T) {
 	withLateDisk(t, func(t *testing.T, r *rack, late *testcluster.Chunkserver) {
 		r.run("volume create db --size 4MiB")
-		r.run("volume bind db --to %s", hostName)
+		r.run("volume bind db --no-chap --to %s", hostName)
 		target := strings.Split(r.shown("db").GetMappedTo()[0], "/")[0]
 		r.run("volume create extra --size 4MiB --pool fast")
 		r.run("target map %s extra --lun 1", target)
@@ -257,10 +257,10 @@ func TestRestoreKeepsUnmapFromEndedTarget(t *testing.T) {
 		r.loseMetadataWithout(late)
 
 		r.awaitBack("db")
-		r.run("target unmap %s extra", target)
+		r.run("target unmap --yes %s extra", target)
 		r.run("volume create w --size 4MiB")
 		r.run("target map %s w --lun 1", target)
-		r.run("volume unbind db --from %s", hostName)
+		r.run("volume unbind --yes db --from %s", hostName)
 		r.returnWith(late, "extra")
 		if luns := r.shown("extra").GetMappedTo(); len(luns) > 0 {
 			t.Errorf("the volume has the LUNs %v", luns)
@@ -273,17 +273,17 @@ func TestRestoreMapsBesideReusedLUN(t *testing.T) {
 	withLateDisk(t, func(t *testing.T, r *rack, late *testcluster.Chunkserver) {
 		target := targetPrefix + "t"
 		r.run("target create %s", target)
-		r.run("target allow %s --initiator %s", target, hostName)
+		r.run("target allow %s --no-chap --initiator %s", target, hostName)
 		r.run("volume create v --size 4MiB --pool fast")
 		r.run("target map %s v --lun 1", target)
 		r.run("metadata backup $DIR/before")
-		r.run("target unmap %s v", target)
+		r.run("target unmap --yes %s v", target)
 		r.run("target map %s v --lun 2", target)
 		r.loseMetadataWithout(late)
 		for _, name := range []string{"w1", "w2"} {
 			r.run("volume create %s --size 4MiB", name)
 			r.run("target map %s %s --lun 3", target, name)
-			r.run("target unmap %s %s", target, name)
+			r.run("target unmap --yes %s %s", target, name)
 		}
 		r.returnWith(late, "v")
 		if luns := r.shown("v").GetMappedTo(); len(luns) != 1 || !strings.HasSuffix(luns[0], "/2") {

@@ -134,7 +134,7 @@ func TestRestoreFindsNewerVolumes(t *testing.T) {
 		if got := r.run("target script group --system linux"); got != secrets {
 			t.Errorf("the group's script is\n%s\nand was\n%s", got, secrets)
 		}
-		r.run("target unmap group --lun 3")
+		r.run("target unmap --yes group --lun 3")
 		r.script.Must("verify child two 1MiB 2MiB")
 		r.run("volume undelete trashed")
 		r.refused("volume show purged", "no volume")

@@ -210,7 +210,7 @@ func TestRestoreFindsOldCopyOfDeletedVolume(t *testing.T) {
 		r := newRack(t, threeDisks)
 		fast := r.addPool(1024)
 		r.switchWithoutOldDisk(fast)
-		r.run("target unmap %sdb --lun 0", targetPrefix)
+		r.run("target unmap --yes %sdb --lun 0", targetPrefix)
 		r.run("volume delete db --now")
 		r.run("metadata backup $DIR/deleted")
 
@@ -346,7 +346,7 @@ func TestRestoreKeepsLaterSecrets(t *testing.T) {
 		for _, name := range targets {
 			r.run("target create %s", targetPrefix+name)
 		}
-		r.run("target allow %sadded --initiator %s", targetPrefix, hostName)
+		r.run("target allow %sadded --no-chap --initiator %s", targetPrefix, hostName)
 		r.protect("changed", "a-stolen-secret")
 		r.protect("same", "a-third-secret")
 		r.run("metadata backup $DIR/before")

@@ -92,20 +92,20 @@ func (r *rack) changeAfterBackup() {
 	r.run("volume delete archive")
 	r.export("db")
 	r.run("target map %s moved --lun 1", target)
-	r.run("target allow %s --initiator %s.denied", target, hostName)
-	r.run("volume bind left --to %s", hostName)
+	r.run("target allow %s --no-chap --initiator %s.denied", target, hostName)
+	r.run("volume bind left --no-chap --to %s", hostName)
 	host := r.logIn(target, 1).ready()
 	host.write(0, 1)
 	must(r.t, host.Logout())
 	r.run("metadata backup $DIR/before")
 
 	for _, line := range []string{
-		"volume snapshot create db --name s", "volume clone db@s next", "target unmap TARGET db", "volume delete db --with-snapshots",
+		"volume snapshot create db --name s", "volume clone db@s next", "target unmap --yes TARGET db", "volume delete db --with-snapshots",
 		"volume rename next db", "target map TARGET db --lun 0 --yes",
-		"target unmap TARGET moved", "target map TARGET moved --lun 2", "volume label moved tier=gold",
-		"target deny TARGET --initiator HOST.denied", "target allow TARGET --initiator HOST.added",
-		"volume undelete archive", "volume bind archive --to HOST",
-		"volume unbind left --from HOST", "volume rename left swap", "volume rename right left", "volume rename swap right",
+		"target unmap --yes TARGET moved", "target map TARGET moved --lun 2", "volume label moved tier=gold",
+		"target deny --yes TARGET --initiator HOST.denied", "target allow TARGET --no-chap --initiator HOST.added",
+		"volume undelete archive", "volume bind archive --no-chap --to HOST",
+		"volume unbind --yes left --from HOST", "volume rename left swap", "volume rename right left", "volume rename swap right",
 	} {
 		r.run("%s", strings.NewReplacer("TARGET", target, "HOST", hostName).Replace(line))
 	}
@@ -168,7 +168,7 @@ func TestRestoreKeepsLaterCommands(t *testing.T) {
 		target := targetPrefix + "db"
 		r.run("volume create fresh --size 1MiB")
 		r.run("target map %s fresh --lun 2", target)
-		r.run("target allow %s --initiator %s.fresh", target, hostName)
+		r.run("target allow %s --no-chap --initiator %s.fresh", target, hostName)
 		r.run("volume rename left mine")
 		mine := r.shown("mine").GetId()
 		restart(fast)

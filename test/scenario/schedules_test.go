@@ -147,7 +147,7 @@ func TestRestoreIntoTheSameDisk(t *testing.T) {
 		s.run("backup create vm-1 --wait")
 		s.run("backup restore vm-1@latest --to vm-1-restored --wait")
 		s.run("backup verify vm-1@latest --data --wait")
-		s.run("volume unbind vm-1")
+		s.run("volume unbind --yes vm-1")
 		s.run("volume delete vm-1 --now --with-snapshots")
 		s.run("backup restore vm-1@latest --keep-identity --wait")
 		if again := bind(); again != target || target == "" {

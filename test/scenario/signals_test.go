@@ -32,7 +32,7 @@ func watch(t *testing.T, f func(*testing.T, *watched)) {
 		s.Must("ashlar volume create db --size 64MiB")
 		s.Must("ashlar target create %s", dbTarget)
 		s.Must("ashlar target map %s --lun 0 --volume db", dbTarget)
-		s.Must("ashlar target allow %s --initiator %s", dbTarget, hostName)
+		s.Must("ashlar target allow %s --no-chap --initiator %s", dbTarget, hostName)
 		s.Must("wait healthy")
 		f(t, &watched{s, s.Cluster(), t})
 	})

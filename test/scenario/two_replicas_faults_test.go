@@ -485,7 +485,7 @@ func TestTwoReplicasRevertedWitness(t *testing.T) {
 
 		says(t, alarm.GetRemedy(), "cluster salvage --lost")
 		b.Stop()
-		r.script.Must("wait ashlar cluster salvage --lost 2 --apply")
+		r.script.Must("wait ashlar cluster salvage --lost 2 --apply --yes")
 		r.run("volume accept db")
 		expectChunks(t, db, 2)
 		replaceDisk(b)

@@ -89,7 +89,7 @@ func TestTwoReplicasDamageWithTwoHistories(t *testing.T) {
 		r.AwaitAlarm("copysets-diverged", time.Minute)
 		says(t, r.try("chunkserver scrub --all --wait").Output, "1 damaged, 0 repaired")
 		b.Stop()
-		r.script.Must("wait ashlar cluster salvage --lost 2 --apply")
+		r.script.Must("wait ashlar cluster salvage --lost 2 --apply --yes")
 		r.run("volume accept db")
 		got := make([]byte, layout.BlockSize)
 		err := session(t, db).Read(t.Context(), 0, 512, got)

@@ -239,7 +239,7 @@ func TestTwoReplicasReplaceDisks(t *testing.T) {
 		r.script.Must("drive machine-2 NEW plug")
 		r.awaitBothCurrent()
 		r.longestPause("the start of the agent")
-		r.run("disk replace 2 NEW")
+		r.run("disk replace 2 NEW --yes")
 		r.awaitBothCurrent()
 		r.pausedAtMost(failPause, "the replacement")
 

@@ -277,7 +277,7 @@ type BindVolumeRequest struct {
 	Volume string `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
 	// host names the host, in up to 253 printable ASCII characters without spaces. Case does not matter.
 	Host string `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
-	// shared allows other hosts to be bound at the same time.
+	// shared allows other hosts to be bound at the same time, or to write through other targets.
 	Shared bool `protobuf:"varint,3,opt,name=shared,proto3" json:"shared,omitempty"`
 	// initiator is the host's own iSCSI name. Empty selects a name that belongs to the volume and passes from host to host.
 	Initiator string `protobuf:"bytes,4,opt,name=initiator,proto3" json:"initiator,omitempty"`
@@ -290,8 +290,13 @@ type BindVolumeRequest struct {
 	Note string `protobuf:"bytes,7,opt,name=note,proto3" json:"note,omitempty"`
 	// replace_credentials is as in AllowInitiatorRequest. It requires credentials, which may be an empty message.
 	ReplaceCredentials bool `protobuf:"varint,8,opt,name=replace_credentials,json=replaceCredentials,proto3" json:"replace_credentials,omitempty"`
-	// refuse_reuse is as in MapLUNRequest. It matters only after MapLUN has made another volume LUN 0 of the volume's target.
-	RefuseReuse   bool `protobuf:"varint,9,opt,name=refuse_reuse,json=refuseReuse,proto3" json:"refuse_reuse,omitempty"`
+	// refuse_reuse is as in MapLUNRequest.
+	RefuseReuse bool `protobuf:"varint,9,opt,name=refuse_reuse,json=refuseReuse,proto3" json:"refuse_reuse,omitempty"`
+	// force is as in MapLUNRequest.
+	Force bool `protobuf:"varint,10,opt,name=force,proto3" json:"force,omitempty"`
+	// per_host_chap makes a generated secret the one that initiator has for its other volumes, as Windows needs it.
+	// For a limited user, that covers only the user's own bindings.
+	PerHostChap   bool `protobuf:"varint,11,opt,name=per_host_chap,json=perHostChap,proto3" json:"per_host_chap,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -389,12 +394,26 @@ func (x *BindVolumeRequest) GetRefuseReuse() bool {
 	return false
 }
 
+func (x *BindVolumeRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+func (x *BindVolumeRequest) GetPerHostChap() bool {
+	if x != nil {
+		return x.PerHostChap
+	}
+	return false
+}
+
 // BindVolumeReply is the reply of BindVolume.
 type BindVolumeReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// binding is the new or existing binding.
 	Binding *Binding `protobuf:"bytes,1,opt,name=binding,proto3" json:"binding,omitempty"`
-	// credentials has the secrets only if the metaserver generated them. Each binding gets new ones.
+	// credentials has the secrets only if the metaserver generated them. Each binding gets new ones, unless per_host_chap is set.
 	Credentials *BindingCredentials `protobuf:"bytes,2,opt,name=credentials,proto3" json:"credentials,omitempty"`
 	// portals are the portals of all announced gateways, the best for this binding first, and those of gateways that are down last.
 	Portals []*BindingPortal `protobuf:"bytes,3,rep,name=portals,proto3" json:"portals,omitempty"`
@@ -499,7 +518,10 @@ type UnbindVolumeRequest struct {
 	// number, unless it is 0, restricts the call to that binding, so that a late call cannot remove a newer one.
 	Number uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
 	// allow_pending makes the call succeed even if a copyset has not confirmed yet. The hosts may not be fenced then.
-	AllowPending  bool `protobuf:"varint,4,opt,name=allow_pending,json=allowPending,proto3" json:"allow_pending,omitempty"`
+	AllowPending bool `protobuf:"varint,4,opt,name=allow_pending,json=allowPending,proto3" json:"allow_pending,omitempty"`
+	// confirmed removes even a host that has not logged out, as fencing requires.
+	// If it is absent, it is as in UnmapLUNRequest.
+	Confirmed     *bool `protobuf:"varint,5,opt,name=confirmed,proto3,oneof" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -558,6 +580,13 @@ func (x *UnbindVolumeRequest) GetNumber() uint64 {
 func (x *UnbindVolumeRequest) GetAllowPending() bool {
 	if x != nil {
 		return x.AllowPending
+	}
+	return false
+}
+
+func (x *UnbindVolumeRequest) GetConfirmed() bool {
+	if x != nil && x.Confirmed != nil {
+		return *x.Confirmed
 	}
 	return false
 }
@@ -659,7 +688,7 @@ const file_api_meta_v1_binding_proto_rawDesc = "" +
 	"\rBindingPortal\x12\x18\n" +
 	"\agateway\x18\x01 \x01(\tR\agateway\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x0e\n" +
-	"\x02up\x18\x03 \x01(\bR\x02up\"\xc6\x02\n" +
+	"\x02up\x18\x03 \x01(\bR\x02up\"\x80\x03\n" +
 	"\x11BindVolumeRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x16\n" +
@@ -669,7 +698,10 @@ const file_api_meta_v1_binding_proto_rawDesc = "" +
 	"\flong_secrets\x18\x06 \x01(\bR\vlongSecrets\x12\x12\n" +
 	"\x04note\x18\a \x01(\tR\x04note\x12/\n" +
 	"\x13replace_credentials\x18\b \x01(\bR\x12replaceCredentials\x12!\n" +
-	"\frefuse_reuse\x18\t \x01(\bR\vrefuseReuse\"\xac\x02\n" +
+	"\frefuse_reuse\x18\t \x01(\bR\vrefuseReuse\x12\x14\n" +
+	"\x05force\x18\n" +
+	" \x01(\bR\x05force\x12\"\n" +
+	"\rper_host_chap\x18\v \x01(\bR\vperHostChap\"\xac\x02\n" +
 	"\x0fBindVolumeReply\x121\n" +
 	"\abinding\x18\x01 \x01(\v2\x17.ashlar.meta.v1.BindingR\abinding\x12D\n" +
 	"\vcredentials\x18\x02 \x01(\v2\".ashlar.meta.v1.BindingCredentialsR\vcredentials\x127\n" +
@@ -677,12 +709,15 @@ const file_api_meta_v1_binding_proto_rawDesc = "" +
 	"\x06volume\x18\x04 \x01(\tR\x06volume\x12\x10\n" +
 	"\x03naa\x18\x05 \x01(\fR\x03naa\x12\x12\n" +
 	"\x04size\x18\x06 \x01(\x04R\x04size\x12)\n" +
-	"\x10pending_gateways\x18\a \x03(\tR\x0fpendingGateways\"~\n" +
+	"\x10pending_gateways\x18\a \x03(\tR\x0fpendingGateways\"\xaf\x01\n" +
 	"\x13UnbindVolumeRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12#\n" +
-	"\rallow_pending\x18\x04 \x01(\bR\fallowPending\"\xc9\x01\n" +
+	"\rallow_pending\x18\x04 \x01(\bR\fallowPending\x12!\n" +
+	"\tconfirmed\x18\x05 \x01(\bH\x00R\tconfirmed\x88\x01\x01B\f\n" +
+	"\n" +
+	"_confirmed\"\xc9\x01\n" +
 	"\x11UnbindVolumeReply\x121\n" +
 	"\aremoved\x18\x01 \x03(\v2\x17.ashlar.meta.v1.BindingR\aremoved\x12+\n" +
 	"\x04left\x18\x02 \x03(\v2\x17.ashlar.meta.v1.BindingR\x04left\x12)\n" +
@@ -730,6 +765,7 @@ func file_api_meta_v1_binding_proto_init() {
 	if File_api_meta_v1_binding_proto != nil {
 		return
 	}
+	file_api_meta_v1_binding_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

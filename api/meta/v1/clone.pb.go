@@ -384,7 +384,7 @@ type RollbackVolumeRequest struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// snapshot is the name of the snapshot to revert to.
 	Snapshot string `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	// attached allows the rollback while hosts are logged in.
+	// attached allows the rollback although hosts have not logged out.
 	Attached bool `protobuf:"varint,3,opt,name=attached,proto3" json:"attached,omitempty"`
 	// keep_as names the snapshot of the current content. The default is before-rollback-DATE-TIME.
 	KeepAs        string `protobuf:"bytes,4,opt,name=keep_as,json=keepAs,proto3" json:"keep_as,omitempty"`

@@ -207,6 +207,69 @@ func (x *RefusedLogin) GetHasAccess() bool {
 	return false
 }
 
+// EndedLogin says how the last session of a host with a target has ended at a gateway.
+type EndedLogin struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// initiator and target are iSCSI names.
+	Initiator string `protobuf:"bytes,1,opt,name=initiator,proto3" json:"initiator,omitempty"`
+	Target    string `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	// logged_out means that the host has chosen to log out. Otherwise it may still have the target's disks.
+	LoggedOut     bool `protobuf:"varint,3,opt,name=logged_out,json=loggedOut,proto3" json:"logged_out,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndedLogin) Reset() {
+	*x = EndedLogin{}
+	mi := &file_api_meta_v1_host_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndedLogin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndedLogin) ProtoMessage() {}
+
+func (x *EndedLogin) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_host_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndedLogin.ProtoReflect.Descriptor instead.
+func (*EndedLogin) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_host_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *EndedLogin) GetInitiator() string {
+	if x != nil {
+		return x.Initiator
+	}
+	return ""
+}
+
+func (x *EndedLogin) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *EndedLogin) GetLoggedOut() bool {
+	if x != nil {
+		return x.LoggedOut
+	}
+	return false
+}
+
 var File_api_meta_v1_host_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_host_proto_rawDesc = "" +
@@ -229,7 +292,13 @@ const file_api_meta_v1_host_proto_rawDesc = "" +
 	"lastUnixMs\x12\x1d\n" +
 	"\n" +
 	"has_access\x18\n" +
-	" \x01(\bR\thasAccessB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	" \x01(\bR\thasAccess\"a\n" +
+	"\n" +
+	"EndedLogin\x12\x1c\n" +
+	"\tinitiator\x18\x01 \x01(\tR\tinitiator\x12\x16\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1d\n" +
+	"\n" +
+	"logged_out\x18\x03 \x01(\bR\tloggedOutB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_host_proto_rawDescOnce sync.Once
@@ -243,10 +312,11 @@ func file_api_meta_v1_host_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_host_proto_rawDescData
 }
 
-var file_api_meta_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_api_meta_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_api_meta_v1_host_proto_goTypes = []any{
 	(*DownPortal)(nil),   // 0: ashlar.meta.v1.DownPortal
 	(*RefusedLogin)(nil), // 1: ashlar.meta.v1.RefusedLogin
+	(*EndedLogin)(nil),   // 2: ashlar.meta.v1.EndedLogin
 }
 var file_api_meta_v1_host_proto_depIdxs = []int32{
 	0, // [0:0] is the sub-list for method output_type
@@ -267,7 +337,7 @@ func file_api_meta_v1_host_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_host_proto_rawDesc), len(file_api_meta_v1_host_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1340,7 +1340,10 @@ type ResizeVolumeRequest struct {
 	// name is the name of the volume.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// size is the new size in bytes: a multiple of the logical block size, at most 1 PiB.
-	Size          uint64 `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
+	Size uint64 `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
+	// confirmed allows a size of more than twice what the volume's pool can store.
+	// If it is absent, it is as in UnmapLUNRequest.
+	Confirmed     *bool `protobuf:"varint,3,opt,name=confirmed,proto3,oneof" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1387,6 +1390,13 @@ func (x *ResizeVolumeRequest) GetSize() uint64 {
 		return x.Size
 	}
 	return 0
+}
+
+func (x *ResizeVolumeRequest) GetConfirmed() bool {
+	if x != nil && x.Confirmed != nil {
+		return *x.Confirmed
+	}
+	return false
 }
 
 type AcceptVolumeRequest struct {
@@ -2358,10 +2368,13 @@ type MapLUNRequest struct {
 	Volume string `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`
 	// read_only prevents hosts from writing through this LUN.
 	ReadOnly bool `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
-	// refuse_reuse makes the call fail if the LUN last had another volume, also in a deleted target with the same iSCSI name.
-	// A host may still have that disk. The error is OUT_OF_RANGE, which the call returns for nothing else.
-	// Releases up to 0.4.0 ignore the field.
-	RefuseReuse   bool `protobuf:"varint,5,opt,name=refuse_reuse,json=refuseReuse,proto3" json:"refuse_reuse,omitempty"`
+	// refuse_reuse has no effect: a reuse is refused unless force is set.
+	RefuseReuse bool `protobuf:"varint,5,opt,name=refuse_reuse,json=refuseReuse,proto3" json:"refuse_reuse,omitempty"`
+	// shared allows the volume's writers to be more than one host or one host group. They must use one cluster file system.
+	Shared bool `protobuf:"varint,6,opt,name=shared,proto3" json:"shared,omitempty"`
+	// force allows a LUN that last had another volume, also in a deleted target with the same iSCSI name. A host that still has
+	// that disk can overwrite the new volume.
+	Force         bool `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2431,6 +2444,20 @@ func (x *MapLUNRequest) GetRefuseReuse() bool {
 	return false
 }
 
+func (x *MapLUNRequest) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *MapLUNRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type MapVolumesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// iqn is the target's iSCSI name or short name.
@@ -2440,7 +2467,11 @@ type MapVolumesRequest struct {
 	// read_only prevents hosts from writing through these LUNs.
 	ReadOnly bool `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// refuse_reuse is as in MapLUNRequest.
-	RefuseReuse   bool `protobuf:"varint,4,opt,name=refuse_reuse,json=refuseReuse,proto3" json:"refuse_reuse,omitempty"`
+	RefuseReuse bool `protobuf:"varint,4,opt,name=refuse_reuse,json=refuseReuse,proto3" json:"refuse_reuse,omitempty"`
+	// shared is as in MapLUNRequest.
+	Shared bool `protobuf:"varint,5,opt,name=shared,proto3" json:"shared,omitempty"`
+	// force is as in MapLUNRequest.
+	Force         bool `protobuf:"varint,6,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2503,12 +2534,29 @@ func (x *MapVolumesRequest) GetRefuseReuse() bool {
 	return false
 }
 
+func (x *MapVolumesRequest) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *MapVolumesRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type UnmapLUNRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// iqn is the target's iSCSI name.
 	Iqn string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
 	// lun is the logical unit number to remove.
-	Lun           uint32 `protobuf:"varint,2,opt,name=lun,proto3" json:"lun,omitempty"`
+	Lun uint32 `protobuf:"varint,2,opt,name=lun,proto3" json:"lun,omitempty"`
+	// confirmed takes the volume even from hosts that have not logged out. If it is absent, it counts as false, but as true
+	// below feature level 9.
+	Confirmed     *bool `protobuf:"varint,3,opt,name=confirmed,proto3,oneof" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2557,6 +2605,13 @@ func (x *UnmapLUNRequest) GetLun() uint32 {
 	return 0
 }
 
+func (x *UnmapLUNRequest) GetConfirmed() bool {
+	if x != nil && x.Confirmed != nil {
+		return *x.Confirmed
+	}
+	return false
+}
+
 type AllowInitiatorRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// iqn is the target's iSCSI name.
@@ -2568,10 +2623,14 @@ type AllowInitiatorRequest struct {
 	// alone makes the call fail if the target has an entry for another initiator.
 	Alone bool `protobuf:"varint,4,opt,name=alone,proto3" json:"alone,omitempty"`
 	// replace_credentials removes the credentials that the request omits. Without any, the initiator needs no CHAP.
-	// Releases up to 0.3.0 always do that.
 	ReplaceCredentials bool `protobuf:"varint,5,opt,name=replace_credentials,json=replaceCredentials,proto3" json:"replace_credentials,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// shared is as in MapLUNRequest.
+	Shared bool `protobuf:"varint,6,opt,name=shared,proto3" json:"shared,omitempty"`
+	// confirmed allows the entry "*" in a target that has only named hosts.
+	// If it is absent, it is as in UnmapLUNRequest.
+	Confirmed     *bool `protobuf:"varint,7,opt,name=confirmed,proto3,oneof" json:"confirmed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AllowInitiatorRequest) Reset() {
@@ -2639,6 +2698,20 @@ func (x *AllowInitiatorRequest) GetReplaceCredentials() bool {
 	return false
 }
 
+func (x *AllowInitiatorRequest) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *AllowInitiatorRequest) GetConfirmed() bool {
+	if x != nil && x.Confirmed != nil {
+		return *x.Confirmed
+	}
+	return false
+}
+
 type AllowHostsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// iqn is the target's iSCSI name or short name.
@@ -2656,7 +2729,12 @@ type AllowHostsRequest struct {
 	// in all targets. It excludes credentials.
 	GenerateChap bool `protobuf:"varint,6,opt,name=generate_chap,json=generateChap,proto3" json:"generate_chap,omitempty"`
 	// long_secrets is as in AllowInitiatorRequest.
-	LongSecrets   bool `protobuf:"varint,7,opt,name=long_secrets,json=longSecrets,proto3" json:"long_secrets,omitempty"`
+	LongSecrets bool `protobuf:"varint,7,opt,name=long_secrets,json=longSecrets,proto3" json:"long_secrets,omitempty"`
+	// shared is as in MapLUNRequest.
+	Shared bool `protobuf:"varint,8,opt,name=shared,proto3" json:"shared,omitempty"`
+	// confirmed allows the call to replace or remove the credentials of hosts that are already in the target.
+	// If it is absent, it is as in UnmapLUNRequest.
+	Confirmed     *bool `protobuf:"varint,9,opt,name=confirmed,proto3,oneof" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2736,6 +2814,20 @@ func (x *AllowHostsRequest) GetGenerateChap() bool {
 func (x *AllowHostsRequest) GetLongSecrets() bool {
 	if x != nil {
 		return x.LongSecrets
+	}
+	return false
+}
+
+func (x *AllowHostsRequest) GetShared() bool {
+	if x != nil {
+		return x.Shared
+	}
+	return false
+}
+
+func (x *AllowHostsRequest) GetConfirmed() bool {
+	if x != nil && x.Confirmed != nil {
+		return *x.Confirmed
 	}
 	return false
 }
@@ -2900,7 +2992,10 @@ type DenyInitiatorRequest struct {
 	// iqn is the target's iSCSI name.
 	Iqn string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
 	// initiator is the iSCSI name or the readable name in the entry to remove. "*" removes only the wildcard entry.
-	Initiator     string `protobuf:"bytes,2,opt,name=initiator,proto3" json:"initiator,omitempty"`
+	Initiator string `protobuf:"bytes,2,opt,name=initiator,proto3" json:"initiator,omitempty"`
+	// confirmed removes even a host that has not logged out.
+	// If it is absent, it is as in UnmapLUNRequest.
+	Confirmed     *bool `protobuf:"varint,3,opt,name=confirmed,proto3,oneof" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2947,6 +3042,13 @@ func (x *DenyInitiatorRequest) GetInitiator() string {
 		return x.Initiator
 	}
 	return ""
+}
+
+func (x *DenyInitiatorRequest) GetConfirmed() bool {
+	if x != nil && x.Confirmed != nil {
+		return *x.Confirmed
+	}
+	return false
 }
 
 type RedirectTargetRequest struct {
@@ -9196,6 +9298,8 @@ type ReportSessionsRequest struct {
 	TimedOut []*LostPath `protobuf:"bytes,250,rep,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
 	// refused_logins has at most 64 entries.
 	RefusedLogins []*RefusedLogin `protobuf:"bytes,251,rep,name=refused_logins,json=refusedLogins,proto3" json:"refused_logins,omitempty"`
+	// ended has the hosts whose last session with a target has ended since the last successful report, at most 4096.
+	Ended         []*EndedLogin `protobuf:"bytes,252,rep,name=ended,proto3" json:"ended,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9254,6 +9358,13 @@ func (x *ReportSessionsRequest) GetTimedOut() []*LostPath {
 func (x *ReportSessionsRequest) GetRefusedLogins() []*RefusedLogin {
 	if x != nil {
 		return x.RefusedLogins
+	}
+	return nil
+}
+
+func (x *ReportSessionsRequest) GetEnded() []*EndedLogin {
+	if x != nil {
+		return x.Ended
 	}
 	return nil
 }
@@ -10450,10 +10561,13 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x04next\x18\xb8\x03 \x01(\tR\x04next\x12\x15\n" +
 	"\x05after\x18\xb9\x03 \x01(\tR\x05after\"'\n" +
 	"\x11ShowVolumeRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"=\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"n\n" +
 	"\x13ResizeVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
-	"\x04size\x18\x02 \x01(\x04R\x04size\")\n" +
+	"\x04size\x18\x02 \x01(\x04R\x04size\x12!\n" +
+	"\tconfirmed\x18\x03 \x01(\bH\x00R\tconfirmed\x88\x01\x01B\f\n" +
+	"\n" +
+	"_confirmed\")\n" +
 	"\x13AcceptVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"D\n" +
 	"\x13RenameVolumeRequest\x12\x12\n" +
@@ -10520,27 +10634,38 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x13DeleteTargetRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\">\n" +
 	"\x11DeleteTargetReply\x12)\n" +
-	"\x10pending_gateways\x18\x01 \x03(\tR\x0fpendingGateways\"\x8b\x01\n" +
+	"\x10pending_gateways\x18\x01 \x03(\tR\x0fpendingGateways\"\xb9\x01\n" +
 	"\rMapLUNRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x12\x10\n" +
 	"\x03lun\x18\x02 \x01(\rR\x03lun\x12\x16\n" +
 	"\x06volume\x18\x03 \x01(\tR\x06volume\x12\x1b\n" +
 	"\tread_only\x18\x04 \x01(\bR\breadOnly\x12!\n" +
-	"\frefuse_reuse\x18\x05 \x01(\bR\vrefuseReuse\"\x7f\n" +
+	"\frefuse_reuse\x18\x05 \x01(\bR\vrefuseReuse\x12\x16\n" +
+	"\x06shared\x18\x06 \x01(\bR\x06shared\x12\x14\n" +
+	"\x05force\x18\a \x01(\bR\x05force\"\xad\x01\n" +
 	"\x11MapVolumesRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x12\x18\n" +
 	"\avolumes\x18\x02 \x03(\tR\avolumes\x12\x1b\n" +
 	"\tread_only\x18\x03 \x01(\bR\breadOnly\x12!\n" +
-	"\frefuse_reuse\x18\x04 \x01(\bR\vrefuseReuse\"5\n" +
+	"\frefuse_reuse\x18\x04 \x01(\bR\vrefuseReuse\x12\x16\n" +
+	"\x06shared\x18\x05 \x01(\bR\x06shared\x12\x14\n" +
+	"\x05force\x18\x06 \x01(\bR\x05force\"f\n" +
 	"\x0fUnmapLUNRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x12\x10\n" +
-	"\x03lun\x18\x02 \x01(\rR\x03lun\"\xcc\x01\n" +
+	"\x03lun\x18\x02 \x01(\rR\x03lun\x12!\n" +
+	"\tconfirmed\x18\x03 \x01(\bH\x00R\tconfirmed\x88\x01\x01B\f\n" +
+	"\n" +
+	"_confirmed\"\x95\x02\n" +
 	"\x15AllowInitiatorRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x127\n" +
 	"\tinitiator\x18\x02 \x01(\v2\x19.ashlar.meta.v1.InitiatorR\tinitiator\x12!\n" +
 	"\flong_secrets\x18\x03 \x01(\bR\vlongSecrets\x12\x14\n" +
 	"\x05alone\x18\x04 \x01(\bR\x05alone\x12/\n" +
-	"\x13replace_credentials\x18\x05 \x01(\bR\x12replaceCredentials\"\x90\x02\n" +
+	"\x13replace_credentials\x18\x05 \x01(\bR\x12replaceCredentials\x12\x16\n" +
+	"\x06shared\x18\x06 \x01(\bR\x06shared\x12!\n" +
+	"\tconfirmed\x18\a \x01(\bH\x00R\tconfirmed\x88\x01\x01B\f\n" +
+	"\n" +
+	"_confirmed\"\xd9\x02\n" +
 	"\x11AllowHostsRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x12\x16\n" +
 	"\x06create\x18\x02 \x01(\bR\x06create\x12*\n" +
@@ -10548,7 +10673,11 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\vcredentials\x18\x04 \x01(\v2\".ashlar.meta.v1.BindingCredentialsR\vcredentials\x12\x17\n" +
 	"\ano_chap\x18\x05 \x01(\bR\x06noChap\x12#\n" +
 	"\rgenerate_chap\x18\x06 \x01(\bR\fgenerateChap\x12!\n" +
-	"\flong_secrets\x18\a \x01(\bR\vlongSecrets\"8\n" +
+	"\flong_secrets\x18\a \x01(\bR\vlongSecrets\x12\x16\n" +
+	"\x06shared\x18\b \x01(\bR\x06shared\x12!\n" +
+	"\tconfirmed\x18\t \x01(\bH\x00R\tconfirmed\x88\x01\x01B\f\n" +
+	"\n" +
+	"_confirmed\"8\n" +
 	"\x04Host\x12\x1c\n" +
 	"\tinitiator\x18\x01 \x01(\tR\tinitiator\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\">\n" +
@@ -10558,10 +10687,13 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x14ShowHostSecretsReply\x129\n" +
 	"\n" +
 	"initiators\x18\x01 \x03(\v2\x19.ashlar.meta.v1.InitiatorR\n" +
-	"initiators\"F\n" +
+	"initiators\"w\n" +
 	"\x14DenyInitiatorRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x12\x1c\n" +
-	"\tinitiator\x18\x02 \x01(\tR\tinitiator\"_\n" +
+	"\tinitiator\x18\x02 \x01(\tR\tinitiator\x12!\n" +
+	"\tconfirmed\x18\x03 \x01(\bH\x00R\tconfirmed\x88\x01\x01B\f\n" +
+	"\n" +
+	"_confirmed\"_\n" +
 	"\x15RedirectTargetRequest\x12\x10\n" +
 	"\x03iqn\x18\x01 \x01(\tR\x03iqn\x124\n" +
 	"\bredirect\x18\x02 \x01(\v2\x18.ashlar.meta.v1.RedirectR\bredirect\"\xa0\x06\n" +
@@ -11119,12 +11251,13 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04used\x18\x02 \x01(\x04R\x04used\x12\x1c\n" +
 	"\tavailable\x18\x03 \x01(\x04R\tavailable\x12\x10\n" +
-	"\x03low\x18\x04 \x01(\bR\x03low\"\xe4\x01\n" +
+	"\x03low\x18\x04 \x01(\bR\x03low\"\x97\x02\n" +
 	"\x15ReportSessionsRequest\x12\x18\n" +
 	"\agateway\x18\x01 \x01(\x04R\agateway\x123\n" +
 	"\bsessions\x18\x02 \x03(\v2\x17.ashlar.meta.v1.SessionR\bsessions\x126\n" +
 	"\ttimed_out\x18\xfa\x01 \x03(\v2\x18.ashlar.meta.v1.LostPathR\btimedOut\x12D\n" +
-	"\x0erefused_logins\x18\xfb\x01 \x03(\v2\x1c.ashlar.meta.v1.RefusedLoginR\rrefusedLogins\"\x15\n" +
+	"\x0erefused_logins\x18\xfb\x01 \x03(\v2\x1c.ashlar.meta.v1.RefusedLoginR\rrefusedLogins\x121\n" +
+	"\x05ended\x18\xfc\x01 \x03(\v2\x1a.ashlar.meta.v1.EndedLoginR\x05ended\"\x15\n" +
 	"\x13ReportSessionsReply\"g\n" +
 	"\x13WatchExportsRequest\x12\x18\n" +
 	"\agateway\x18\x01 \x01(\x04R\agateway\x12 \n" +
@@ -11541,148 +11674,149 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*Figures)(nil),                       // 150: ashlar.meta.v1.Figures
 	(*Scrubbing)(nil),                     // 151: ashlar.meta.v1.Scrubbing
 	(*Traffic)(nil),                       // 152: ashlar.meta.v1.Traffic
-	(*VolumeReservations)(nil),            // 153: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),            // 154: ashlar.meta.v1.LimitVolumeRequest
-	(*LabelVolumeRequest)(nil),            // 155: ashlar.meta.v1.LabelVolumeRequest
-	(*ShowVolumeReservationRequest)(nil),  // 156: ashlar.meta.v1.ShowVolumeReservationRequest
-	(*ClearVolumeReservationRequest)(nil), // 157: ashlar.meta.v1.ClearVolumeReservationRequest
-	(*CreateSnapshotRequest)(nil),         // 158: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 159: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),           // 160: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 161: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),            // 162: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),          // 163: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),          // 164: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),           // 165: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),            // 166: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),          // 167: ashlar.meta.v1.FlattenVolumeRequest
-	(*MoveVolumeRequest)(nil),             // 168: ashlar.meta.v1.MoveVolumeRequest
-	(*RollbackVolumeRequest)(nil),         // 169: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),            // 170: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),           // 171: ashlar.meta.v1.FinishImportRequest
-	(*OpenTransferRequest)(nil),           // 172: ashlar.meta.v1.OpenTransferRequest
-	(*AddRepositoryRequest)(nil),          // 173: ashlar.meta.v1.AddRepositoryRequest
-	(*UpdateRepositoryRequest)(nil),       // 174: ashlar.meta.v1.UpdateRepositoryRequest
-	(*ListRepositoriesRequest)(nil),       // 175: ashlar.meta.v1.ListRepositoriesRequest
-	(*RemoveRepositoryRequest)(nil),       // 176: ashlar.meta.v1.RemoveRepositoryRequest
-	(*ListWorkersRequest)(nil),            // 177: ashlar.meta.v1.ListWorkersRequest
-	(*ListJobsRequest)(nil),               // 178: ashlar.meta.v1.ListJobsRequest
-	(*ShowJobRequest)(nil),                // 179: ashlar.meta.v1.ShowJobRequest
-	(*CancelJobRequest)(nil),              // 180: ashlar.meta.v1.CancelJobRequest
-	(*CreateBackupRequest)(nil),           // 181: ashlar.meta.v1.CreateBackupRequest
-	(*ListBackupsRequest)(nil),            // 182: ashlar.meta.v1.ListBackupsRequest
-	(*ShowBackupRequest)(nil),             // 183: ashlar.meta.v1.ShowBackupRequest
-	(*VerifyBackupRequest)(nil),           // 184: ashlar.meta.v1.VerifyBackupRequest
-	(*DeleteBackupRequest)(nil),           // 185: ashlar.meta.v1.DeleteBackupRequest
-	(*PruneRepositoryRequest)(nil),        // 186: ashlar.meta.v1.PruneRepositoryRequest
-	(*RestoreBackupRequest)(nil),          // 187: ashlar.meta.v1.RestoreBackupRequest
-	(*CreateStandbyRequest)(nil),          // 188: ashlar.meta.v1.CreateStandbyRequest
-	(*ListStandbysRequest)(nil),           // 189: ashlar.meta.v1.ListStandbysRequest
-	(*TestStandbyRequest)(nil),            // 190: ashlar.meta.v1.TestStandbyRequest
-	(*PromoteStandbyRequest)(nil),         // 191: ashlar.meta.v1.PromoteStandbyRequest
-	(*DeleteStandbyRequest)(nil),          // 192: ashlar.meta.v1.DeleteStandbyRequest
-	(*RecoverClusterRequest)(nil),         // 193: ashlar.meta.v1.RecoverClusterRequest
-	(*BindVolumeRequest)(nil),             // 194: ashlar.meta.v1.BindVolumeRequest
-	(*UnbindVolumeRequest)(nil),           // 195: ashlar.meta.v1.UnbindVolumeRequest
-	(*ClusterSpaceRequest)(nil),           // 196: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),            // 197: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),              // 198: ashlar.meta.v1.ListTasksRequest
-	(*ListEventsRequest)(nil),             // 199: ashlar.meta.v1.ListEventsRequest
-	(*ListIncidentsRequest)(nil),          // 200: ashlar.meta.v1.ListIncidentsRequest
-	(*AddChannelRequest)(nil),             // 201: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),           // 202: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),          // 203: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),            // 204: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),              // 205: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),               // 206: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),             // 207: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),                // 208: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),             // 209: ashlar.meta.v1.DeletePoolRequest
-	(*ListDisksRequest)(nil),              // 210: ashlar.meta.v1.ListDisksRequest
-	(*AddDiskRequest)(nil),                // 211: ashlar.meta.v1.AddDiskRequest
-	(*RemoveDiskRequest)(nil),             // 212: ashlar.meta.v1.RemoveDiskRequest
-	(*PlanSalvageRequest)(nil),            // 213: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),                // 214: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),       // 215: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),              // 216: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),         // 217: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),           // 218: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),        // 219: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),            // 220: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),           // 221: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),           // 222: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),          // 223: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),          // 224: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),           // 225: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),            // 226: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),                // 227: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),       // 228: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),             // 229: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),           // 230: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),           // 231: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),              // 232: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),            // 233: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),             // 234: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),        // 235: ashlar.meta.v1.ResolveTransferRequest
-	(*ClearVolumeReservationReply)(nil),   // 236: ashlar.meta.v1.ClearVolumeReservationReply
-	(*CreateSnapshotReply)(nil),           // 237: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),            // 238: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                      // 239: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),           // 240: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),            // 241: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),            // 242: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),             // 243: ashlar.meta.v1.ReadSnapshotReply
-	(*MoveVolumeReply)(nil),               // 244: ashlar.meta.v1.MoveVolumeReply
-	(*WriteImportReply)(nil),              // 245: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),             // 246: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                    // 247: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),         // 248: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),         // 249: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),              // 250: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),                 // 251: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                           // 252: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),              // 253: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),               // 254: ashlar.meta.v1.ShowBackupReply
-	(*Standby)(nil),                       // 255: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),             // 256: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),              // 257: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),           // 258: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),            // 259: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),           // 260: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),               // 261: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),             // 262: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),             // 263: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),              // 264: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),                // 265: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),               // 266: ashlar.meta.v1.ListEventsReply
-	(*ListIncidentsReply)(nil),            // 267: ashlar.meta.v1.ListIncidentsReply
-	(*Channel)(nil),                       // 268: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),             // 269: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),            // 270: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),              // 271: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),                // 272: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                          // 273: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),               // 274: ashlar.meta.v1.DeletePoolReply
-	(*ListDisksReply)(nil),                // 275: ashlar.meta.v1.ListDisksReply
-	(*AddDiskReply)(nil),                  // 276: ashlar.meta.v1.AddDiskReply
-	(*Disk)(nil),                          // 277: ashlar.meta.v1.Disk
-	(*SalvagePlan)(nil),                   // 278: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),         // 279: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),                // 280: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),           // 281: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),             // 282: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),          // 283: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                   // 284: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),             // 285: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),              // 286: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                  // 287: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),               // 288: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),             // 289: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),             // 290: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),                // 291: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),              // 292: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),               // 293: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),          // 294: ashlar.meta.v1.ResolveTransferReply
+	(*EndedLogin)(nil),                    // 153: ashlar.meta.v1.EndedLogin
+	(*VolumeReservations)(nil),            // 154: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),            // 155: ashlar.meta.v1.LimitVolumeRequest
+	(*LabelVolumeRequest)(nil),            // 156: ashlar.meta.v1.LabelVolumeRequest
+	(*ShowVolumeReservationRequest)(nil),  // 157: ashlar.meta.v1.ShowVolumeReservationRequest
+	(*ClearVolumeReservationRequest)(nil), // 158: ashlar.meta.v1.ClearVolumeReservationRequest
+	(*CreateSnapshotRequest)(nil),         // 159: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 160: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),           // 161: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 162: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),            // 163: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),          // 164: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),          // 165: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),           // 166: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),            // 167: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),          // 168: ashlar.meta.v1.FlattenVolumeRequest
+	(*MoveVolumeRequest)(nil),             // 169: ashlar.meta.v1.MoveVolumeRequest
+	(*RollbackVolumeRequest)(nil),         // 170: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),            // 171: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),           // 172: ashlar.meta.v1.FinishImportRequest
+	(*OpenTransferRequest)(nil),           // 173: ashlar.meta.v1.OpenTransferRequest
+	(*AddRepositoryRequest)(nil),          // 174: ashlar.meta.v1.AddRepositoryRequest
+	(*UpdateRepositoryRequest)(nil),       // 175: ashlar.meta.v1.UpdateRepositoryRequest
+	(*ListRepositoriesRequest)(nil),       // 176: ashlar.meta.v1.ListRepositoriesRequest
+	(*RemoveRepositoryRequest)(nil),       // 177: ashlar.meta.v1.RemoveRepositoryRequest
+	(*ListWorkersRequest)(nil),            // 178: ashlar.meta.v1.ListWorkersRequest
+	(*ListJobsRequest)(nil),               // 179: ashlar.meta.v1.ListJobsRequest
+	(*ShowJobRequest)(nil),                // 180: ashlar.meta.v1.ShowJobRequest
+	(*CancelJobRequest)(nil),              // 181: ashlar.meta.v1.CancelJobRequest
+	(*CreateBackupRequest)(nil),           // 182: ashlar.meta.v1.CreateBackupRequest
+	(*ListBackupsRequest)(nil),            // 183: ashlar.meta.v1.ListBackupsRequest
+	(*ShowBackupRequest)(nil),             // 184: ashlar.meta.v1.ShowBackupRequest
+	(*VerifyBackupRequest)(nil),           // 185: ashlar.meta.v1.VerifyBackupRequest
+	(*DeleteBackupRequest)(nil),           // 186: ashlar.meta.v1.DeleteBackupRequest
+	(*PruneRepositoryRequest)(nil),        // 187: ashlar.meta.v1.PruneRepositoryRequest
+	(*RestoreBackupRequest)(nil),          // 188: ashlar.meta.v1.RestoreBackupRequest
+	(*CreateStandbyRequest)(nil),          // 189: ashlar.meta.v1.CreateStandbyRequest
+	(*ListStandbysRequest)(nil),           // 190: ashlar.meta.v1.ListStandbysRequest
+	(*TestStandbyRequest)(nil),            // 191: ashlar.meta.v1.TestStandbyRequest
+	(*PromoteStandbyRequest)(nil),         // 192: ashlar.meta.v1.PromoteStandbyRequest
+	(*DeleteStandbyRequest)(nil),          // 193: ashlar.meta.v1.DeleteStandbyRequest
+	(*RecoverClusterRequest)(nil),         // 194: ashlar.meta.v1.RecoverClusterRequest
+	(*BindVolumeRequest)(nil),             // 195: ashlar.meta.v1.BindVolumeRequest
+	(*UnbindVolumeRequest)(nil),           // 196: ashlar.meta.v1.UnbindVolumeRequest
+	(*ClusterSpaceRequest)(nil),           // 197: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),            // 198: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),              // 199: ashlar.meta.v1.ListTasksRequest
+	(*ListEventsRequest)(nil),             // 200: ashlar.meta.v1.ListEventsRequest
+	(*ListIncidentsRequest)(nil),          // 201: ashlar.meta.v1.ListIncidentsRequest
+	(*AddChannelRequest)(nil),             // 202: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),           // 203: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),          // 204: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),            // 205: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),              // 206: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),               // 207: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),             // 208: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),                // 209: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),             // 210: ashlar.meta.v1.DeletePoolRequest
+	(*ListDisksRequest)(nil),              // 211: ashlar.meta.v1.ListDisksRequest
+	(*AddDiskRequest)(nil),                // 212: ashlar.meta.v1.AddDiskRequest
+	(*RemoveDiskRequest)(nil),             // 213: ashlar.meta.v1.RemoveDiskRequest
+	(*PlanSalvageRequest)(nil),            // 214: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),                // 215: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),       // 216: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),              // 217: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),         // 218: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),           // 219: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),        // 220: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),            // 221: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),           // 222: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),           // 223: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),          // 224: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),          // 225: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),           // 226: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),            // 227: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),                // 228: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),       // 229: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),             // 230: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),           // 231: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),           // 232: ashlar.meta.v1.ReportWorkerRequest
+	(*ClaimWorkRequest)(nil),              // 233: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),            // 234: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),             // 235: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),        // 236: ashlar.meta.v1.ResolveTransferRequest
+	(*ClearVolumeReservationReply)(nil),   // 237: ashlar.meta.v1.ClearVolumeReservationReply
+	(*CreateSnapshotReply)(nil),           // 238: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),            // 239: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                      // 240: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),           // 241: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),            // 242: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),            // 243: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),             // 244: ashlar.meta.v1.ReadSnapshotReply
+	(*MoveVolumeReply)(nil),               // 245: ashlar.meta.v1.MoveVolumeReply
+	(*WriteImportReply)(nil),              // 246: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),             // 247: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                    // 248: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),         // 249: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),         // 250: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),              // 251: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),                 // 252: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                           // 253: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),              // 254: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),               // 255: ashlar.meta.v1.ShowBackupReply
+	(*Standby)(nil),                       // 256: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),             // 257: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),              // 258: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),           // 259: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),            // 260: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),           // 261: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),               // 262: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),             // 263: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),             // 264: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),              // 265: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),                // 266: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),               // 267: ashlar.meta.v1.ListEventsReply
+	(*ListIncidentsReply)(nil),            // 268: ashlar.meta.v1.ListIncidentsReply
+	(*Channel)(nil),                       // 269: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),             // 270: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),            // 271: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),              // 272: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),                // 273: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                          // 274: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),               // 275: ashlar.meta.v1.DeletePoolReply
+	(*ListDisksReply)(nil),                // 276: ashlar.meta.v1.ListDisksReply
+	(*AddDiskReply)(nil),                  // 277: ashlar.meta.v1.AddDiskReply
+	(*Disk)(nil),                          // 278: ashlar.meta.v1.Disk
+	(*SalvagePlan)(nil),                   // 279: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),         // 280: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),                // 281: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),           // 282: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),             // 283: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),          // 284: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                   // 285: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),             // 286: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),              // 287: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                  // 288: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),               // 289: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),             // 290: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),             // 291: ashlar.meta.v1.ReportWorkerReply
+	(*ClaimWorkReply)(nil),                // 292: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),              // 293: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),               // 294: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),          // 295: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	125, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
@@ -11786,280 +11920,281 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	67,  // 98: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
 	138, // 99: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
 	139, // 100: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	19,  // 101: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	6,   // 102: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	43,  // 103: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	85,  // 104: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	73,  // 105: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	153, // 106: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	110, // 107: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	109, // 108: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
-	115, // 109: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	115, // 110: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	115, // 111: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	9,   // 112: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	10,  // 113: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	12,  // 114: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	13,  // 115: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	16,  // 116: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	18,  // 117: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	15,  // 118: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	154, // 119: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	155, // 120: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
-	14,  // 121: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	156, // 122: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
-	157, // 123: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
-	158, // 124: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	159, // 125: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	160, // 126: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	161, // 127: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	162, // 128: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	163, // 129: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	164, // 130: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	165, // 131: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	166, // 132: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	167, // 133: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	168, // 134: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
-	169, // 135: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	9,   // 136: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	170, // 137: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	171, // 138: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	172, // 139: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
-	173, // 140: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
-	174, // 141: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
-	175, // 142: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
-	176, // 143: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
-	177, // 144: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
-	178, // 145: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
-	179, // 146: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
-	180, // 147: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
-	181, // 148: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
-	182, // 149: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
-	183, // 150: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
-	184, // 151: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
-	185, // 152: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
-	186, // 153: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
-	187, // 154: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
-	188, // 155: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
-	189, // 156: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
-	190, // 157: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
-	191, // 158: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
-	192, // 159: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
-	193, // 160: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
-	194, // 161: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
-	195, // 162: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
-	23,  // 163: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	24,  // 164: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	26,  // 165: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	27,  // 166: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	29,  // 167: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	30,  // 168: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
-	31,  // 169: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	32,  // 170: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	33,  // 171: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
-	35,  // 172: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
-	37,  // 173: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	38,  // 174: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	65,  // 175: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	69,  // 176: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	196, // 177: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	197, // 178: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	198, // 179: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	199, // 180: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	200, // 181: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
-	201, // 182: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	202, // 183: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	203, // 184: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	204, // 185: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	205, // 186: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	206, // 187: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	207, // 188: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	208, // 189: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	209, // 190: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	47,  // 191: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	49,  // 192: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	52,  // 193: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	210, // 194: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
-	211, // 195: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
-	212, // 196: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
-	53,  // 197: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	213, // 198: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	214, // 199: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	55,  // 200: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	57,  // 201: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	215, // 202: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	216, // 203: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	217, // 204: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	218, // 205: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	219, // 206: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	61,  // 207: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	63,  // 208: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	64,  // 209: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	59,  // 210: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	74,  // 211: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	75,  // 212: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	220, // 213: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	221, // 214: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	222, // 215: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	223, // 216: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	224, // 217: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	225, // 218: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	116, // 219: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	118, // 220: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	78,  // 221: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	80,  // 222: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	96,  // 223: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	96,  // 224: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	98,  // 225: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	105, // 226: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	226, // 227: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	107, // 228: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	111, // 229: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	113, // 230: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	227, // 231: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	228, // 232: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	229, // 233: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	230, // 234: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	120, // 235: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	231, // 236: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	232, // 237: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	233, // 238: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	234, // 239: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	235, // 240: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	6,   // 241: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	11,  // 242: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	6,   // 243: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 244: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	17,  // 245: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	6,   // 246: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 247: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 248: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 249: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 250: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	134, // 251: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
-	236, // 252: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
-	237, // 253: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	238, // 254: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	239, // 255: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	240, // 256: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	241, // 257: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	241, // 258: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	242, // 259: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	243, // 260: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	6,   // 261: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 262: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	244, // 263: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
-	6,   // 264: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 265: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	245, // 266: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	6,   // 267: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	246, // 268: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	247, // 269: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	247, // 270: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	248, // 271: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	249, // 272: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	250, // 273: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	251, // 274: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	252, // 275: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	252, // 276: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	252, // 277: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	253, // 278: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	254, // 279: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	252, // 280: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	252, // 281: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	252, // 282: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	252, // 283: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	255, // 284: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	256, // 285: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	257, // 286: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	258, // 287: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	259, // 288: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	260, // 289: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	261, // 290: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	262, // 291: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	19,  // 292: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	25,  // 293: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	19,  // 294: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	28,  // 295: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	19,  // 296: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 297: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
-	19,  // 298: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 299: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 300: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
-	36,  // 301: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
-	19,  // 302: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 303: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	66,  // 304: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	70,  // 305: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	263, // 306: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	264, // 307: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	265, // 308: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	266, // 309: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	267, // 310: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
-	268, // 311: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	269, // 312: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	270, // 313: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	271, // 314: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	272, // 315: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	273, // 316: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	273, // 317: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	273, // 318: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	274, // 319: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	48,  // 320: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	50,  // 321: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	39,  // 322: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	275, // 323: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
-	276, // 324: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
-	277, // 325: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
-	54,  // 326: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	278, // 327: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	278, // 328: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	56,  // 329: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	58,  // 330: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	279, // 331: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	280, // 332: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	281, // 333: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	282, // 334: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	283, // 335: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	62,  // 336: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	43,  // 337: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	43,  // 338: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	60,  // 339: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	76,  // 340: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	76,  // 341: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	284, // 342: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	146, // 343: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 344: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 345: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 346: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	285, // 347: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	117, // 348: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	119, // 349: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	79,  // 350: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	84,  // 351: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	97,  // 352: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	97,  // 353: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	103, // 354: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	106, // 355: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	286, // 356: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	108, // 357: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	112, // 358: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	114, // 359: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	287, // 360: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	153, // 361: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	288, // 362: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	289, // 363: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	121, // 364: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	290, // 365: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	291, // 366: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	292, // 367: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	293, // 368: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	294, // 369: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	241, // [241:370] is the sub-list for method output_type
-	112, // [112:241] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	153, // 101: ashlar.meta.v1.ReportSessionsRequest.ended:type_name -> ashlar.meta.v1.EndedLogin
+	19,  // 102: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	6,   // 103: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	43,  // 104: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	85,  // 105: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	73,  // 106: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	154, // 107: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	110, // 108: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	109, // 109: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
+	115, // 110: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	115, // 111: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	115, // 112: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	9,   // 113: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	10,  // 114: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	12,  // 115: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	13,  // 116: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	16,  // 117: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	18,  // 118: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	15,  // 119: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	155, // 120: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	156, // 121: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
+	14,  // 122: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	157, // 123: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
+	158, // 124: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
+	159, // 125: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	160, // 126: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	161, // 127: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	162, // 128: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	163, // 129: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	164, // 130: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	165, // 131: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	166, // 132: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	167, // 133: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	168, // 134: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	169, // 135: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
+	170, // 136: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	9,   // 137: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	171, // 138: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	172, // 139: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	173, // 140: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
+	174, // 141: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
+	175, // 142: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
+	176, // 143: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
+	177, // 144: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
+	178, // 145: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
+	179, // 146: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
+	180, // 147: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
+	181, // 148: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
+	182, // 149: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
+	183, // 150: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
+	184, // 151: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
+	185, // 152: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
+	186, // 153: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
+	187, // 154: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
+	188, // 155: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
+	189, // 156: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
+	190, // 157: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
+	191, // 158: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
+	192, // 159: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
+	193, // 160: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
+	194, // 161: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
+	195, // 162: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
+	196, // 163: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
+	23,  // 164: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	24,  // 165: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	26,  // 166: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	27,  // 167: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	29,  // 168: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	30,  // 169: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
+	31,  // 170: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	32,  // 171: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	33,  // 172: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
+	35,  // 173: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
+	37,  // 174: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	38,  // 175: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	65,  // 176: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	69,  // 177: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	197, // 178: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	198, // 179: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	199, // 180: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	200, // 181: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
+	201, // 182: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
+	202, // 183: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	203, // 184: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	204, // 185: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	205, // 186: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	206, // 187: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	207, // 188: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	208, // 189: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	209, // 190: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	210, // 191: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	47,  // 192: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	49,  // 193: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	52,  // 194: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	211, // 195: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
+	212, // 196: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
+	213, // 197: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
+	53,  // 198: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	214, // 199: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	215, // 200: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	55,  // 201: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	57,  // 202: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	216, // 203: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	217, // 204: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	218, // 205: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	219, // 206: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	220, // 207: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	61,  // 208: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	63,  // 209: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	64,  // 210: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	59,  // 211: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	74,  // 212: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	75,  // 213: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	221, // 214: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	222, // 215: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	223, // 216: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	224, // 217: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	225, // 218: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	226, // 219: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	116, // 220: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	118, // 221: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	78,  // 222: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	80,  // 223: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	96,  // 224: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	96,  // 225: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	98,  // 226: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	105, // 227: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	227, // 228: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	107, // 229: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	111, // 230: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	113, // 231: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	228, // 232: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	229, // 233: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	230, // 234: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	231, // 235: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	120, // 236: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	232, // 237: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	233, // 238: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	234, // 239: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	235, // 240: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	236, // 241: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	6,   // 242: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	11,  // 243: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	6,   // 244: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 245: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	17,  // 246: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	6,   // 247: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 248: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 249: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 250: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 251: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	134, // 252: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
+	237, // 253: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
+	238, // 254: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	239, // 255: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	240, // 256: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	241, // 257: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	242, // 258: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	242, // 259: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	243, // 260: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	244, // 261: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	6,   // 262: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 263: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	245, // 264: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
+	6,   // 265: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 266: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	246, // 267: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	6,   // 268: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	247, // 269: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	248, // 270: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	248, // 271: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	249, // 272: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	250, // 273: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	251, // 274: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	252, // 275: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	253, // 276: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	253, // 277: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	253, // 278: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	254, // 279: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	255, // 280: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	253, // 281: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	253, // 282: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	253, // 283: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	253, // 284: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	256, // 285: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	257, // 286: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	258, // 287: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	259, // 288: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	260, // 289: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	261, // 290: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	262, // 291: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	263, // 292: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	19,  // 293: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	25,  // 294: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	19,  // 295: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	28,  // 296: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	19,  // 297: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 298: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
+	19,  // 299: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 300: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 301: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
+	36,  // 302: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
+	19,  // 303: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 304: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	66,  // 305: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	70,  // 306: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	264, // 307: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	265, // 308: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	266, // 309: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	267, // 310: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	268, // 311: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
+	269, // 312: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	270, // 313: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	271, // 314: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	272, // 315: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	273, // 316: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	274, // 317: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	274, // 318: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	274, // 319: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	275, // 320: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	48,  // 321: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	50,  // 322: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	39,  // 323: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	276, // 324: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
+	277, // 325: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
+	278, // 326: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
+	54,  // 327: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	279, // 328: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	279, // 329: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	56,  // 330: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	58,  // 331: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	280, // 332: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	281, // 333: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	282, // 334: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	283, // 335: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	284, // 336: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	62,  // 337: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	43,  // 338: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	43,  // 339: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	60,  // 340: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	76,  // 341: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	76,  // 342: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	285, // 343: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	146, // 344: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 345: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 346: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 347: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	286, // 348: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	117, // 349: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	119, // 350: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	79,  // 351: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	84,  // 352: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	97,  // 353: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	97,  // 354: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	103, // 355: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	106, // 356: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	287, // 357: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	108, // 358: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	112, // 359: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	114, // 360: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	288, // 361: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	154, // 362: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	289, // 363: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	290, // 364: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	121, // 365: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	291, // 366: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	292, // 367: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	293, // 368: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	294, // 369: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	295, // 370: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	242, // [242:371] is the sub-list for method output_type
+	113, // [113:242] is the sub-list for method input_type
+	113, // [113:113] is the sub-list for extension type_name
+	113, // [113:113] is the sub-list for extension extendee
+	0,   // [0:113] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -12098,6 +12233,11 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_volume_reservation_proto_init()
 	file_api_meta_v1_watch_proto_init()
 	file_api_meta_v1_work_proto_init()
+	file_api_meta_v1_meta_proto_msgTypes[9].OneofWrappers = []any{}
+	file_api_meta_v1_meta_proto_msgTypes[27].OneofWrappers = []any{}
+	file_api_meta_v1_meta_proto_msgTypes[28].OneofWrappers = []any{}
+	file_api_meta_v1_meta_proto_msgTypes[29].OneofWrappers = []any{}
+	file_api_meta_v1_meta_proto_msgTypes[33].OneofWrappers = []any{}
 	file_api_meta_v1_meta_proto_msgTypes[82].OneofWrappers = []any{
 		(*Order_Create)(nil),
 		(*Order_Change)(nil),

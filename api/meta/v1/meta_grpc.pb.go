@@ -177,8 +177,8 @@ type AdminClient interface {
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if the size is invalid or smaller than the current
 	// one. FAILED_PRECONDITION during a snapshot, clone, rollback or import of the volume, or while it is being
-	// reconciled after a metadata restore. RESOURCE_EXHAUSTED if the pool has no free space or the volume has been
-	// enlarged too many times.
+	// reconciled after a metadata restore, or if the size needs confirmed. RESOURCE_EXHAUSTED if the pool has no free space
+	// or the volume has been enlarged too many times.
 	ResizeVolume(ctx context.Context, in *ResizeVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// DeleteVolume moves a volume to the trash, from which UndeleteVolume can restore it until trash-keep has passed.
 	// With now it deletes the volume permanently, and with deleted it purges a volume from the trash.
@@ -225,7 +225,8 @@ type AdminClient interface {
 	// CLEAR. Each registered path gets the unit attention RESERVATIONS PREEMPTED. It also ends a RESERVE(6). It needs no
 	// host, gateway or chunkserver.
 	//
-	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if an initiator is not in expected_initiators.
+	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if an initiator is not in expected_initiators,
+	// or has not logged out and confirmed is not set.
 	ClearVolumeReservation(ctx context.Context, in *ClearVolumeReservationRequest, opts ...grpc.CallOption) (*ClearVolumeReservationReply, error)
 	// CreateSnapshot takes a crash-consistent snapshot of one or more volumes at the same instant. It first raises the
 	// cluster's feature level if that is too low for snapshots.
@@ -415,10 +416,10 @@ type AdminClient interface {
 	RecoverCluster(ctx context.Context, in *RecoverClusterRequest, opts ...grpc.CallOption) (*RecoverClusterReply, error)
 	// BindVolume gives a host access to a volume. One transaction creates the volume's target, the LUN and the access list
 	// entry. Repeating the call returns the same binding. The call first raises the cluster's feature level if that is too
-	// low, unless host equals initiator, credentials is present and note is empty.
+	// low, unless host equals initiator, credentials or per_host_chap is present and note is empty.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a name or the credentials are invalid.
-	// FAILED_PRECONDITION if another host is bound and shared is not set, if another host is bound alone under a name of
+	// FAILED_PRECONDITION if another host is bound or can write, and shared is not set, if another host is bound alone under a name of
 	// the volume, if the volume cannot be mapped, or if the feature level cannot be raised yet. RESOURCE_EXHAUSTED at the
 	// limit of targets or of access list entries. UNAVAILABLE while an earlier host is not fenced yet, except for the
 	// requests that never raise the level. PERMISSION_DENIED if a limited user binds the initiator "*" without CHAP.
@@ -427,7 +428,7 @@ type AdminClient interface {
 	// copyset of the volume rejects the requests of the removed hosts. A host that is not bound is not an error.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. UNAVAILABLE if a copyset has not confirmed yet: the bindings are
-	// removed, and the call must be repeated.
+	// removed, and the call must be repeated. FAILED_PRECONDITION if a host has not logged out and confirmed is not set.
 	UnbindVolume(ctx context.Context, in *UnbindVolumeRequest, opts ...grpc.CallOption) (*UnbindVolumeReply, error)
 	// CreateTarget creates an iSCSI target with no LUNs and an empty access list. This and all other calls accept a
 	// target's short name in place of its iSCSI name. Releases up to 0.3.0 reject a short name as invalid.
@@ -450,26 +451,29 @@ type AdminClient interface {
 	//
 	// Errors: INVALID_ARGUMENT if iqn or the LUN is invalid. NOT_FOUND if the target or the volume does not exist.
 	// ALREADY_EXISTS if the LUN is mapped differently, or the volume is another LUN of the target. FAILED_PRECONDITION if
-	// the volume is an unfinished clone or import. OUT_OF_RANGE if refuse_reuse rejects the LUN.
+	// the volume is an unfinished clone or import, or if other hosts can write to it and shared is not set. OUT_OF_RANGE if
+	// the LUN last had another volume and force is not set.
 	MapLUN(ctx context.Context, in *MapLUNRequest, opts ...grpc.CallOption) (*Target, error)
 	// MapVolumes maps volumes to free LUNs of a target in one transaction. A volume that the target already maps keeps its
 	// LUN. A LUN that was unmapped goes to another volume only when no unused one is left.
 	//
 	// Errors: NOT_FOUND if the target or a volume does not exist. ALREADY_EXISTS if a volume is mapped with another value
-	// of read_only. FAILED_PRECONDITION if a volume is an unfinished clone or import, or would be writable while it is bound
-	// to one other host alone. RESOURCE_EXHAUSTED if too few LUNs are free. OUT_OF_RANGE if refuse_reuse rejects a LUN.
+	// of read_only. FAILED_PRECONDITION if a volume is an unfinished clone or import, or as in MapLUN without shared.
+	// RESOURCE_EXHAUSTED if too few LUNs are free. OUT_OF_RANGE as in MapLUN.
 	MapVolumes(ctx context.Context, in *MapVolumesRequest, opts ...grpc.CallOption) (*Target, error)
 	// UnmapLUN removes a LUN from a target and revokes access to its volume through that target.
 	//
 	// Errors: INVALID_ARGUMENT if iqn is not a valid iSCSI name. NOT_FOUND if the target or the LUN does not exist.
+	// FAILED_PRECONDITION if hosts have not logged out and confirmed is not set.
 	UnmapLUN(ctx context.Context, in *UnmapLUNRequest, opts ...grpc.CallOption) (*Target, error)
 	// AllowInitiator adds an entry to a target's access list (ACL), optionally with CHAP credentials, or updates the
 	// entry for the same initiator. That entry keeps its CHAP user and secrets if chap_user is empty, and its mutual
-	// credentials if mutual_user is empty, unless replace_credentials is set.
+	// credentials if mutual_user is empty, unless replace_credentials is set. A new entry without credentials gets a
+	// generated secret, which ShowHostSecrets returns, unless it is "*" or replace_credentials is set.
 	//
 	// Errors: INVALID_ARGUMENT if a name or the CHAP credentials are invalid. NOT_FOUND if the target does not exist.
 	// FAILED_PRECONDITION if there are secrets and the metaserver has no seal key, or if alone is set and the target
-	// allows another initiator. RESOURCE_EXHAUSTED if the access list is full.
+	// allows another initiator, or if the change needs shared or confirmed. RESOURCE_EXHAUSTED if the access list is full.
 	AllowInitiator(ctx context.Context, in *AllowInitiatorRequest, opts ...grpc.CallOption) (*Target, error)
 	// AllowHosts adds hosts to a target's access list, or updates their entries, in one transaction that can also create
 	// the target. A target with several hosts is a host group.
@@ -477,14 +481,16 @@ type AdminClient interface {
 	// Errors: as for CreateTarget and AllowInitiator. ALREADY_EXISTS if another initiator has one of the readable names.
 	// FAILED_PRECONDITION if the target holds the bindings of a volume.
 	AllowHosts(ctx context.Context, in *AllowHostsRequest, opts ...grpc.CallOption) (*Target, error)
-	// ShowHostSecrets returns the CHAP secrets that AllowHosts has generated for a target. It never returns a secret that a
-	// caller has chosen. A reply with a secret is recorded in the audit log.
+	// ShowHostSecrets returns the CHAP secrets that were generated for the hosts of a target. It never returns a secret that a
+	// caller has chosen, and to a limited user only those that belong to the user's bindings alone. A reply with a secret is
+	// recorded in the audit log.
 	//
 	// Errors: NOT_FOUND if the target or the host does not exist. FAILED_PRECONDITION if a secret cannot be decrypted.
 	ShowHostSecrets(ctx context.Context, in *ShowHostSecretsRequest, opts ...grpc.CallOption) (*ShowHostSecretsReply, error)
 	// DenyInitiator removes an entry from a target's access list and revokes the access that it granted.
 	//
 	// Errors: INVALID_ARGUMENT if a name is invalid. NOT_FOUND if the target or the entry does not exist.
+	// FAILED_PRECONDITION if the host has not logged out and confirmed is not set.
 	DenyInitiator(ctx context.Context, in *DenyInitiatorRequest, opts ...grpc.CallOption) (*Target, error)
 	// RedirectTarget makes gateways redirect logins to a target to another address, or removes a redirect. Existing
 	// sessions are unaffected.
@@ -1844,8 +1850,8 @@ type AdminServer interface {
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if the size is invalid or smaller than the current
 	// one. FAILED_PRECONDITION during a snapshot, clone, rollback or import of the volume, or while it is being
-	// reconciled after a metadata restore. RESOURCE_EXHAUSTED if the pool has no free space or the volume has been
-	// enlarged too many times.
+	// reconciled after a metadata restore, or if the size needs confirmed. RESOURCE_EXHAUSTED if the pool has no free space
+	// or the volume has been enlarged too many times.
 	ResizeVolume(context.Context, *ResizeVolumeRequest) (*Volume, error)
 	// DeleteVolume moves a volume to the trash, from which UndeleteVolume can restore it until trash-keep has passed.
 	// With now it deletes the volume permanently, and with deleted it purges a volume from the trash.
@@ -1892,7 +1898,8 @@ type AdminServer interface {
 	// CLEAR. Each registered path gets the unit attention RESERVATIONS PREEMPTED. It also ends a RESERVE(6). It needs no
 	// host, gateway or chunkserver.
 	//
-	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if an initiator is not in expected_initiators.
+	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if an initiator is not in expected_initiators,
+	// or has not logged out and confirmed is not set.
 	ClearVolumeReservation(context.Context, *ClearVolumeReservationRequest) (*ClearVolumeReservationReply, error)
 	// CreateSnapshot takes a crash-consistent snapshot of one or more volumes at the same instant. It first raises the
 	// cluster's feature level if that is too low for snapshots.
@@ -2082,10 +2089,10 @@ type AdminServer interface {
 	RecoverCluster(context.Context, *RecoverClusterRequest) (*RecoverClusterReply, error)
 	// BindVolume gives a host access to a volume. One transaction creates the volume's target, the LUN and the access list
 	// entry. Repeating the call returns the same binding. The call first raises the cluster's feature level if that is too
-	// low, unless host equals initiator, credentials is present and note is empty.
+	// low, unless host equals initiator, credentials or per_host_chap is present and note is empty.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a name or the credentials are invalid.
-	// FAILED_PRECONDITION if another host is bound and shared is not set, if another host is bound alone under a name of
+	// FAILED_PRECONDITION if another host is bound or can write, and shared is not set, if another host is bound alone under a name of
 	// the volume, if the volume cannot be mapped, or if the feature level cannot be raised yet. RESOURCE_EXHAUSTED at the
 	// limit of targets or of access list entries. UNAVAILABLE while an earlier host is not fenced yet, except for the
 	// requests that never raise the level. PERMISSION_DENIED if a limited user binds the initiator "*" without CHAP.
@@ -2094,7 +2101,7 @@ type AdminServer interface {
 	// copyset of the volume rejects the requests of the removed hosts. A host that is not bound is not an error.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. UNAVAILABLE if a copyset has not confirmed yet: the bindings are
-	// removed, and the call must be repeated.
+	// removed, and the call must be repeated. FAILED_PRECONDITION if a host has not logged out and confirmed is not set.
 	UnbindVolume(context.Context, *UnbindVolumeRequest) (*UnbindVolumeReply, error)
 	// CreateTarget creates an iSCSI target with no LUNs and an empty access list. This and all other calls accept a
 	// target's short name in place of its iSCSI name. Releases up to 0.3.0 reject a short name as invalid.
@@ -2117,26 +2124,29 @@ type AdminServer interface {
 	//
 	// Errors: INVALID_ARGUMENT if iqn or the LUN is invalid. NOT_FOUND if the target or the volume does not exist.
 	// ALREADY_EXISTS if the LUN is mapped differently, or the volume is another LUN of the target. FAILED_PRECONDITION if
-	// the volume is an unfinished clone or import. OUT_OF_RANGE if refuse_reuse rejects the LUN.
+	// the volume is an unfinished clone or import, or if other hosts can write to it and shared is not set. OUT_OF_RANGE if
+	// the LUN last had another volume and force is not set.
 	MapLUN(context.Context, *MapLUNRequest) (*Target, error)
 	// MapVolumes maps volumes to free LUNs of a target in one transaction. A volume that the target already maps keeps its
 	// LUN. A LUN that was unmapped goes to another volume only when no unused one is left.
 	//
 	// Errors: NOT_FOUND if the target or a volume does not exist. ALREADY_EXISTS if a volume is mapped with another value
-	// of read_only. FAILED_PRECONDITION if a volume is an unfinished clone or import, or would be writable while it is bound
-	// to one other host alone. RESOURCE_EXHAUSTED if too few LUNs are free. OUT_OF_RANGE if refuse_reuse rejects a LUN.
+	// of read_only. FAILED_PRECONDITION if a volume is an unfinished clone or import, or as in MapLUN without shared.
+	// RESOURCE_EXHAUSTED if too few LUNs are free. OUT_OF_RANGE as in MapLUN.
 	MapVolumes(context.Context, *MapVolumesRequest) (*Target, error)
 	// UnmapLUN removes a LUN from a target and revokes access to its volume through that target.
 	//
 	// Errors: INVALID_ARGUMENT if iqn is not a valid iSCSI name. NOT_FOUND if the target or the LUN does not exist.
+	// FAILED_PRECONDITION if hosts have not logged out and confirmed is not set.
 	UnmapLUN(context.Context, *UnmapLUNRequest) (*Target, error)
 	// AllowInitiator adds an entry to a target's access list (ACL), optionally with CHAP credentials, or updates the
 	// entry for the same initiator. That entry keeps its CHAP user and secrets if chap_user is empty, and its mutual
-	// credentials if mutual_user is empty, unless replace_credentials is set.
+	// credentials if mutual_user is empty, unless replace_credentials is set. A new entry without credentials gets a
+	// generated secret, which ShowHostSecrets returns, unless it is "*" or replace_credentials is set.
 	//
 	// Errors: INVALID_ARGUMENT if a name or the CHAP credentials are invalid. NOT_FOUND if the target does not exist.
 	// FAILED_PRECONDITION if there are secrets and the metaserver has no seal key, or if alone is set and the target
-	// allows another initiator. RESOURCE_EXHAUSTED if the access list is full.
+	// allows another initiator, or if the change needs shared or confirmed. RESOURCE_EXHAUSTED if the access list is full.
 	AllowInitiator(context.Context, *AllowInitiatorRequest) (*Target, error)
 	// AllowHosts adds hosts to a target's access list, or updates their entries, in one transaction that can also create
 	// the target. A target with several hosts is a host group.
@@ -2144,14 +2154,16 @@ type AdminServer interface {
 	// Errors: as for CreateTarget and AllowInitiator. ALREADY_EXISTS if another initiator has one of the readable names.
 	// FAILED_PRECONDITION if the target holds the bindings of a volume.
 	AllowHosts(context.Context, *AllowHostsRequest) (*Target, error)
-	// ShowHostSecrets returns the CHAP secrets that AllowHosts has generated for a target. It never returns a secret that a
-	// caller has chosen. A reply with a secret is recorded in the audit log.
+	// ShowHostSecrets returns the CHAP secrets that were generated for the hosts of a target. It never returns a secret that a
+	// caller has chosen, and to a limited user only those that belong to the user's bindings alone. A reply with a secret is
+	// recorded in the audit log.
 	//
 	// Errors: NOT_FOUND if the target or the host does not exist. FAILED_PRECONDITION if a secret cannot be decrypted.
 	ShowHostSecrets(context.Context, *ShowHostSecretsRequest) (*ShowHostSecretsReply, error)
 	// DenyInitiator removes an entry from a target's access list and revokes the access that it granted.
 	//
 	// Errors: INVALID_ARGUMENT if a name is invalid. NOT_FOUND if the target or the entry does not exist.
+	// FAILED_PRECONDITION if the host has not logged out and confirmed is not set.
 	DenyInitiator(context.Context, *DenyInitiatorRequest) (*Target, error)
 	// RedirectTarget makes gateways redirect logins to a target to another address, or removes a redirect. Existing
 	// sessions are unaffected.

@@ -1721,7 +1721,10 @@ type RemoveMachineRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // name or id
 	// force removes the machine even if copysets lose their quorum, or hosts their last path.
-	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	Force bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	// confirmed removes even a machine that is running and not drained, or whose etcd member a pool with two replicas needs.
+	// If it is absent, it is as in UnmapLUNRequest.
+	Confirmed     *bool `protobuf:"varint,3,opt,name=confirmed,proto3,oneof" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1766,6 +1769,13 @@ func (x *RemoveMachineRequest) GetName() string {
 func (x *RemoveMachineRequest) GetForce() bool {
 	if x != nil {
 		return x.Force
+	}
+	return false
+}
+
+func (x *RemoveMachineRequest) GetConfirmed() bool {
+	if x != nil && x.Confirmed != nil {
+		return *x.Confirmed
 	}
 	return false
 }
@@ -2970,10 +2980,13 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x0fexpires_unix_ms\x18\x02 \x01(\x03R\rexpiresUnixMs\"\x15\n" +
 	"\x13ListMachinesRequest\"H\n" +
 	"\x11ListMachinesReply\x123\n" +
-	"\bmachines\x18\x01 \x03(\v2\x17.ashlar.meta.v1.MachineR\bmachines\"@\n" +
+	"\bmachines\x18\x01 \x03(\v2\x17.ashlar.meta.v1.MachineR\bmachines\"q\n" +
 	"\x14RemoveMachineRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\x12!\n" +
+	"\tconfirmed\x18\x03 \x01(\bH\x00R\tconfirmed\x88\x01\x01B\f\n" +
+	"\n" +
+	"_confirmed\"\x14\n" +
 	"\x12RemoveMachineReply\"\x9f\x02\n" +
 	"\x04User\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -3271,6 +3284,7 @@ func file_api_meta_v1_trust_proto_init() {
 	file_api_meta_v1_seal_proto_init()
 	file_api_meta_v1_trust_proto_msgTypes[17].OneofWrappers = []any{}
 	file_api_meta_v1_trust_proto_msgTypes[18].OneofWrappers = []any{}
+	file_api_meta_v1_trust_proto_msgTypes[24].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -171,6 +171,7 @@ type TrustClient interface {
 	//
 	// Errors: NOT_FOUND if the machine does not exist. FAILED_PRECONDITION if it runs the only metaserver or "ashlar etcd",
 	// if etcd would lose its quorum, or if force is not set and copysets would lose their quorum or a host its last path.
+	// Also if the removal does harm and confirmed is not set.
 	// RESOURCE_EXHAUSTED if too many machines were removed under the current certificate authority.
 	RemoveMachine(ctx context.Context, in *RemoveMachineRequest, opts ...grpc.CallOption) (*RemoveMachineReply, error)
 	// CreateUser creates a user and returns the user's token.
@@ -626,6 +627,7 @@ type TrustServer interface {
 	//
 	// Errors: NOT_FOUND if the machine does not exist. FAILED_PRECONDITION if it runs the only metaserver or "ashlar etcd",
 	// if etcd would lose its quorum, or if force is not set and copysets would lose their quorum or a host its last path.
+	// Also if the removal does harm and confirmed is not set.
 	// RESOURCE_EXHAUSTED if too many machines were removed under the current certificate authority.
 	RemoveMachine(context.Context, *RemoveMachineRequest) (*RemoveMachineReply, error)
 	// CreateUser creates a user and returns the user's token.

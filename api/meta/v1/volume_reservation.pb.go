@@ -270,8 +270,11 @@ type ClearVolumeReservationRequest struct {
 	// expected_initiators, unless it is empty, makes the call fail if any other initiator is registered or has reserved the
 	// volume. Pass the initiators that ShowVolumeReservation returned, so that a host that came later keeps its reservation.
 	ExpectedInitiators []string `protobuf:"bytes,2,rep,name=expected_initiators,json=expectedInitiators,proto3" json:"expected_initiators,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// confirmed clears even the reservation or registration of a host that has not logged out.
+	// If it is absent, it is as in UnmapLUNRequest.
+	Confirmed     *bool `protobuf:"varint,3,opt,name=confirmed,proto3,oneof" json:"confirmed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClearVolumeReservationRequest) Reset() {
@@ -316,6 +319,13 @@ func (x *ClearVolumeReservationRequest) GetExpectedInitiators() []string {
 		return x.ExpectedInitiators
 	}
 	return nil
+}
+
+func (x *ClearVolumeReservationRequest) GetConfirmed() bool {
+	if x != nil && x.Confirmed != nil {
+		return *x.Confirmed
+	}
+	return false
 }
 
 // ClearVolumeReservationReply is the reply of ClearVolumeReservation.
@@ -395,10 +405,13 @@ const file_api_meta_v1_volume_reservation_proto_rawDesc = "" +
 	"\tlogged_in\x18\b \x01(\bR\bloggedIn\x12\x12\n" +
 	"\x04host\x18\t \x01(\tR\x04host\"2\n" +
 	"\x1cShowVolumeReservationRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"d\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x95\x01\n" +
 	"\x1dClearVolumeReservationRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12/\n" +
-	"\x13expected_initiators\x18\x02 \x03(\tR\x12expectedInitiators\"\x85\x01\n" +
+	"\x13expected_initiators\x18\x02 \x03(\tR\x12expectedInitiators\x12!\n" +
+	"\tconfirmed\x18\x03 \x01(\bH\x00R\tconfirmed\x88\x01\x01B\f\n" +
+	"\n" +
+	"_confirmed\"\x85\x01\n" +
 	"\x1bClearVolumeReservationReply\x12;\n" +
 	"\acleared\x18\x01 \x01(\v2!.ashlar.meta.v1.ReservationStatusR\acleared\x12)\n" +
 	"\x10pending_gateways\x18\x02 \x03(\tR\x0fpendingGatewaysB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
@@ -438,6 +451,7 @@ func file_api_meta_v1_volume_reservation_proto_init() {
 	if File_api_meta_v1_volume_reservation_proto != nil {
 		return
 	}
+	file_api_meta_v1_volume_reservation_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -155,7 +155,7 @@ func (c *client) responseError(resp *http.Response, body []byte) error {
 	_ = json.Unmarshal(body, &f) // without a known code, the response is not from a console
 	for code, known := range httpErrors {
 		if known.name == f.Code {
-			return status.Error(code, f.Message)
+			return withAdvice(status.New(code, f.Message), f.Advice)
 		}
 	}
 	switch resp.StatusCode {

@@ -47,8 +47,9 @@ var Services = []string{"ashlar.meta.v1.Admin", "ashlar.meta.v1.Trust", "ashlar.
 
 // errorBody is the body of a response whose status is not 200.
 type errorBody struct {
-	Code    string `json:"code"`
-	Message string `json:"message"`
+	Code    string       `json:"code"`
+	Message string       `json:"message"`
+	Advice  []adviceBody `json:"advice,omitempty"`
 }
 
 // httpErrors maps each gRPC code to its Connect name and HTTP status.
@@ -83,7 +84,7 @@ func writeErrorWith(w http.ResponseWriter, httpStatus int, err error) {
 	st := status.Convert(err)
 	w.Header().Set("Content-Type", asJSON)
 	w.WriteHeader(httpStatus)
-	_ = json.NewEncoder(w).Encode(errorBody{httpErrors[st.Code()].name, st.Message()}) // fails only if the caller is gone
+	_ = json.NewEncoder(w).Encode(errorBody{httpErrors[st.Code()].name, st.Message(), adviceOf(err)}) // fails only if the caller is gone
 }
 
 // IsCall reports whether a request is for one of the Services.

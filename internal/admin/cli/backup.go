@@ -170,7 +170,7 @@ func backupDelete() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := inv.confirmOrYes("This permanently deletes "+what+".", exact.GetId()); err != nil {
+			if err := inv.confirm(harm{Effects: []string{"this permanently deletes " + what + "."}, Answer: exact.GetId()}); err != nil {
 				return err
 			}
 			j, err := callWithTimeout(ctx, inv, inv.Admin.DeleteBackup, &metav1.DeleteBackupRequest{Backup: exact})

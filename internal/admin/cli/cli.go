@@ -12,7 +12,7 @@
 //	output.go    tables and JSON
 //	waiting.go   status lines on stderr
 //	errors.go    errors from the cluster, and exit statuses
-//	confirm.go   questions before a harmful change; harm_*.go look up what it affects
+//	confirm.go   questions before a harmful change
 //	terminal.go  reading answers from a terminal
 //	usage.go     errors for an invalid command line
 //	complete.go  shell completion

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -132,9 +131,8 @@ func writeList(w io.Writer, title string, items []string) {
 
 func clusterSalvage() *cobra.Command {
 	var lost string
-	var apply, yes bool
-	var c *cobra.Command
-	c = newCommand("salvage --lost ID,ID", "Recover copysets whose quorum is permanently lost", cobra.NoArgs,
+	var apply bool
+	c := newCommand("salvage --lost ID,ID", "Recover copysets whose quorum is permanently lost", cobra.NoArgs,
 		func(ctx context.Context, inv *invocation, _ []string) error {
 			ids, err := adminapi.ParseIDs(lost)
 			if err != nil {
@@ -152,12 +150,8 @@ func clusterSalvage() *cobra.Command {
 					return err
 				}
 			}
-			if in, ok := c.InOrStdin().(*os.File); ok && !yes {
-				if _, terminal := terminalSize(in); terminal {
-					if err := inv.confirmSalvage(ctx, in, plan); err != nil {
-						return err
-					}
-				}
+			if err := inv.confirm(harm{Effects: []string{cannotBeUndone}, Answer: adminapi.SalvageConfirmation(plan)}); err != nil {
+				return err
 			}
 			return inv.applySalvage(ctx, plan)
 		})
@@ -170,14 +164,14 @@ command prints its plan and changes nothing.
 With --apply, the lost chunkservers are removed permanently, and each copyset
 continues from the surviving replica with the most recent log. Acknowledged
 writes that had not reached that replica are lost. The affected volumes are
-unavailable until "ashlar volume accept". On a terminal, the command first asks
-for confirmation. If it is interrupted, the salvage continues.
+unavailable until "ashlar volume accept". The command first asks for
+confirmation; a script needs --yes. If it is interrupted, the salvage continues.
 
 Chunkservers of an earlier salvage need not be named again.`
 	c.Example = "  ashlar cluster salvage --lost 1,2\n  ashlar cluster salvage --lost 1,2 --apply"
 	c.Flags().Var(ListFlag(&lost), "lost", "the chunkservers whose data is permanently gone, as `ID,ID`")
 	c.Flags().BoolVar(&apply, "apply", false, "carry out the plan (requires the role admin)")
-	c.Flags().BoolVar(&yes, "yes", false, "with --apply, do not ask for confirmation on a terminal")
+	addYesFlag(c)
 	markLongRunning(c)
 	setDefaultTimeout(c, 3*time.Minute) // a failing replica gets a minute to recover
 	return c
@@ -226,17 +220,6 @@ func (inv *invocation) showSalvage(plan *metav1.SalvagePlan, apply bool) error {
 		return errors.New("nothing was changed, because no copyset needs a salvage")
 	}
 	return nil
-}
-
-// confirmSalvage has the administrator type the lost chunkservers.
-func (inv *invocation) confirmSalvage(ctx context.Context, in *os.File, plan *metav1.SalvagePlan) error {
-	return inv.confirmByTyping(ctx, in, adminapi.SalvageConfirmation(plan))
-}
-
-// confirmByTyping returns an error unless the user types want.
-func (inv *invocation) confirmByTyping(ctx context.Context, in *os.File, want string) error {
-	_, _ = fmt.Fprintf(inv.Err, "\nThis cannot be undone. To continue, type %q: ", want)
-	return expectLine(ctx, in, want)
 }
 
 // applySalvage starts a salvage, waits for its end, and prints the next steps.

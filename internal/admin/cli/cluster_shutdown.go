@@ -152,13 +152,7 @@ func (inv *invocation) confirmShutdown(plan *metav1.ShutdownClusterReply) error 
 	if names := plan.GetHosts(); len(names) > 0 {
 		inv.Err.Note("These hosts are logged in, and lose their volumes: %s.", format.List(names))
 	}
-	if inv.yes() {
-		return nil
-	}
-	if onTerminal(inv.command.InOrStdin()) {
-		return inv.askToType("No volume is available until the next start.", "shutdown")
-	}
-	return errors.New("nothing was changed: to shut the cluster down, add --yes")
+	return inv.confirm(harm{Effects: []string{"no volume is available until the next start."}, Answer: "shutdown"})
 }
 
 // followShutdown prints the progress until the metaservers have stopped, or only the administrator can stop them. It returns

@@ -4,8 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/status"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // harm is what a command is about to do to a working machine, to hosts that are logged in, or for good to a volume.
@@ -18,44 +25,56 @@ type harm struct {
 	Answer string
 }
 
-// runFunc runs a command.
-type runFunc = func(context.Context, *invocation, []string) error
+// cannotBeUndone is the effect of a command whose plan has said the rest.
+const cannotBeUndone = "this cannot be undone."
 
-// harmFunc looks up the harm of a command, and changes nothing. An error ends the command, so it must be one that
-// the command would return too.
-type harmFunc func(context.Context, *invocation, []string) (harm, error)
+// hostsShown limits the number of hosts named in a message.
+const hostsShown = 10
 
-// newHarmfulCommand is newCommand for a command that can do such harm.
-//
-// Invariant: f runs only after the harm has been described. A user at a terminal has also agreed to it, or specified
-// --yes. A script is never asked: its stdout and exit status are those of f.
-func newHarmfulCommand(use, short string, args cobra.PositionalArgs, find harmFunc, f runFunc) *cobra.Command {
-	c := newCommand(use, short, args, func(ctx context.Context, inv *invocation, args []string) error {
-		h, err := find(ctx, inv, args)
-		if err != nil {
-			return err
-		}
-		return inv.afterConsent(ctx, h, func(ctx context.Context) error { return f(ctx, inv, args) })
-	})
-	addYesFlag(c)
-	return c
+// hostsQuestionHelp ends the help of a command that can cut off hosts.
+const hostsQuestionHelp = `If a host that has not logged out is affected, the command names it, and asks for
+confirmation. Without a terminal it refuses, unless you specify --yes.`
+
+// change makes a request that the metaserver rejects if it does harm and is not confirmed.
+type change func(ctx context.Context, confirmed bool) error
+
+// withConsent makes a change. If the metaserver wants a confirmation, the user is asked: h has the answer, and
+// any effects besides those that the metaserver names.
+func (inv *invocation) withConsent(ctx context.Context, h harm, f change) error {
+	err := f(ctx, inv.yes())
+	advice := adminapi.Advice(err, action.Confirmed)
+	if advice == "" || !inv.interactive() {
+		return err
+	}
+	effect := strings.TrimSpace(strings.Replace(status.Convert(err).Message(), advice, "", 1))
+	h.Effects = append([]string{effect}, h.Effects...)
+	return inv.afterConsent(ctx, h, func(ctx context.Context) error { return f(ctx, true) })
 }
 
-// afterConsent describes a harm and runs f. On a terminal, the user must first agree or have specified --yes.
+// takeFromHosts is withConsent for a change that can cut off hosts. During an upgrade, it asks in place of a metaserver that
+// does not look for them yet.
+func (inv *invocation) takeFromHosts(ctx context.Context, h harm, f change) error {
+	if inv.yes() {
+		return f(ctx, true)
+	}
+	r, err := inv.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
+	if isOutage(err) {
+		return err
+	}
+	if err != nil || level.Level(r.GetNewest()) >= level.Safeguards { // a limited user may not ask
+		return inv.withConsent(ctx, h, f)
+	}
+	h.Effects = []string{"the active metaserver runs an earlier release, and does not check whether hosts are affected."}
+	h.Safer = []string{"To check that: " + inv.commandLine("ashlar session list")}
+	return inv.afterConsent(ctx, h, func(ctx context.Context) error { return f(ctx, true) })
+}
+
+// afterConsent runs f if the user agrees to a harm. The user's time does not count towards --timeout.
 func (inv *invocation) afterConsent(ctx context.Context, h harm, f func(context.Context) error) error {
-	if len(h.Effects) == 0 {
+	if len(h.Effects) == 0 || inv.yes() {
 		return f(ctx)
 	}
-	for _, effect := range h.Effects {
-		inv.Err.Note("Warning: %s", effect)
-	}
-	if inv.yes() || !inv.interactive() {
-		return f(ctx)
-	}
-	for _, advice := range h.Safer {
-		inv.Err.Note("%s", advice)
-	}
-	if err := inv.askToType("Nothing has been changed yet.", h.Answer); err != nil {
+	if err := inv.confirm(h); err != nil {
 		return err
 	}
 	ctx, cancel := inv.restartTimeout(ctx)
@@ -63,27 +82,37 @@ func (inv *invocation) afterConsent(ctx context.Context, h harm, f func(context.
 	return f(ctx)
 }
 
-// addYesFlag adds --yes to a command.
-func addYesFlag(c *cobra.Command) { c.Flags().Bool("yes", false, "do not ask for confirmation") }
+// confirm returns an error unless the user agrees to a harm: with --yes, or by typing the answer to its description. If
+// nobody can be asked, the answer is no.
+func (inv *invocation) confirm(h harm) error {
+	if inv.yes() {
+		return nil
+	}
+	for _, effect := range h.Effects {
+		inv.Err.Note("Warning: %s", effect)
+	}
+	for _, advice := range h.Safer {
+		inv.Err.Note("%s", advice)
+	}
+	if !inv.interactive() {
+		return errors.New("nothing was changed: to confirm, add --yes")
+	}
+	_, _ = fmt.Fprintf(inv.Err, "\nNothing has been changed yet. To continue, type %q: ", h.Answer)
+	return expectLine(inv.command.Context(), inv.command.InOrStdin(), h.Answer)
+}
+
+// addYesFlag adds --yes to the help of a command that can ask for confirmation.
+func addYesFlag(c *cobra.Command) {
+	c.Flags().Bool("yes", false, "confirm in advance; without a terminal, the command otherwise refuses to do harm")
+}
+
+// acceptYes makes all other commands accept --yes too, so that a script need not know which of them ask.
+func acceptYes(root *cobra.Command) {
+	if root.PersistentFlags().Lookup("yes") == nil {
+		root.PersistentFlags().Bool("yes", false, "")
+		root.PersistentFlags().Lookup("yes").Hidden = true
+	}
+}
 
 // yes reports whether the command has --yes.
 func (inv *invocation) yes() bool { return inv.command.Flag("yes").Value.String() == "true" }
-
-// confirmOrYes is for a command that has always needed --yes in a script. Unless it has that flag, it prints a warning
-// and has the user type want. Without a terminal, it returns an error that asks for --yes.
-func (inv *invocation) confirmOrYes(warning, want string) error {
-	switch {
-	case inv.yes():
-		return nil
-	case onTerminal(inv.command.InOrStdin()):
-		return inv.askToType(warning, want)
-	}
-	inv.Err.Note("%s", warning)
-	return errors.New("nothing was changed: to confirm, add --yes")
-}
-
-// askToType prints a warning, and returns an error unless the user types want.
-func (inv *invocation) askToType(warning, want string) error {
-	_, _ = fmt.Fprintf(inv.Err, "\n%s To continue, type %q: ", warning, want)
-	return expectLine(inv.command.Context(), inv.command.InOrStdin(), want)
-}

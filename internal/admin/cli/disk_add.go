@@ -50,7 +50,8 @@ it again.
 
 SERIAL is the serial number of a free drive in "ashlar disk list". Its machine
 checks that the drive is blank and unused, formats it with XFS, and encrypts it
-if the cluster does. This needs the role admin, and asks first on a terminal.
+if the cluster does. This needs the role admin. The command asks for
+confirmation if the drive has unknown data, or is failing or worn.
 
 PATH is a block device, or an empty directory on a mounted file system. Run the
 command as root on its machine. --format formats a blank device. A device that
@@ -82,7 +83,9 @@ func (inv *invocation) addDrives(ctx context.Context, serials []string, machine 
 	}
 	h := harm{Answer: "yes"}
 	for _, serial := range serials {
-		h.Effects = append(h.Effects, formatEffects(freeDrive(list, machine, serial, flags.Erase))...)
+		if d := freeDrive(list, machine, serial, flags.Erase); d.GetUnknownData() || apistate.NeedsReplacement(d.GetHealth()) {
+			h.Effects = append(h.Effects, formatEffects(d)...)
+		}
 	}
 	o := addedDrivesOut{Disks: []clusterDiskOut{}, Warnings: []string{}}
 	err = inv.afterConsent(ctx, h, func(context.Context) error {

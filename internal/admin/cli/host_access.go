@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -25,7 +26,7 @@ type chapFlags struct {
 func (f *chapFlags) register(c *cobra.Command) {
 	c.Flags().StringVar(&f.user, "chap-user", "", "CHAP `USER` name of the host")
 	c.Flags().StringVar(&f.secretFile, "chap-secret-file", "", "read the CHAP secret (12 to 16 bytes) from `FILE`, or - for stdin")
-	c.Flags().BoolVar(&f.none, "no-chap", false, "remove the host's CHAP credentials, so that it logs in without a secret")
+	c.Flags().BoolVar(&f.none, "no-chap", false, "let the host log in without a secret: anyone who knows its initiator name can then use its volumes")
 }
 
 // read checks the flags and reads the secrets. It returns a function that makes the request for an initiator.
@@ -85,17 +86,23 @@ func distinctHosts(flag string, values []string) ([]string, error) {
 	return hosts, nil
 }
 
+func containsFold(names []string, name string) bool {
+	return slices.ContainsFunc(names, func(other string) bool { return strings.EqualFold(other, name) })
+}
+
 // forEachHost calls change for all hosts, even after an error: a mistyped name must not leave another host with access.
-// The error names the hosts for which change has failed.
-func forEachHost(hosts []string, change func(host string) error) error {
+// The error names the hosts for which change has failed. Each host has a --timeout of its own, because the user may be asked.
+func (inv *invocation) forEachHost(ctx context.Context, hosts []string, change func(ctx context.Context, host string) error) error {
 	if len(hosts) == 1 {
-		return change(hosts[0])
+		return change(ctx, hosts[0])
 	}
 	var errs []error
 	var reasons []string
 	failed := map[string][]string{}
 	for _, host := range hosts {
-		err := change(host)
+		one, cancel := inv.restartTimeout(ctx)
+		err := change(one, host)
+		cancel()
 		if err == nil {
 			continue
 		}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -17,7 +18,7 @@ import (
 
 func machineRemove() *cobra.Command {
 	force := false
-	c := newHarmfulCommand("remove MACHINE", "Remove a dead or running machine with its daemons, disks and certificate", cobra.ExactArgs(1), removeMachineHarm,
+	c := newCommand("remove MACHINE", "Remove a dead or running machine with its daemons, disks and certificate", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
 			return removeMachine(ctx, inv, args[0], force)
 		})
@@ -40,10 +41,11 @@ A removed machine keeps its keys and its copy of the metadata until you run
 run "ashlar cluster rotate-seal-key".
 
 If the machine is running and not drained, or a pool with two replicas needs its
-etcd member, the command says what is lost. On a terminal it then asks for
-confirmation; a script continues.`
+etcd member, the command says what is lost, and asks for confirmation. Without a
+terminal it refuses, unless you specify --yes.`
 	c.Example = "  ashlar machine remove m2"
 	c.Flags().BoolVar(&force, "force", false, "remove the machine even if copysets lose their quorum, or hosts their last path")
+	addYesFlag(c)
 	setDefaultTimeout(c, time.Minute)
 	return c
 }
@@ -61,14 +63,21 @@ func removeMachine(ctx context.Context, inv *invocation, name string, force bool
 			_, _ = inv.listSessions(ctx, &metav1.ListSessionsRequest{Gateway: d.GetName()})
 		}
 	}
-	if _, err := inv.Trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: name, Force: force}); err != nil {
-		return err
-	}
+	return inv.takeFromHosts(ctx, harm{Answer: cmp.Or(m.GetName(), name)}, func(ctx context.Context, confirmed bool) error {
+		if _, err := inv.Trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: name, Force: force, Confirmed: &confirmed}); err != nil {
+			return err
+		}
+		return followRemoval(ctx, inv, name, m)
+	})
+}
+
+// followRemoval waits until a machine has left, and says what is left to do.
+func followRemoval(ctx context.Context, inv *invocation, name string, m *metav1.Machine) error {
 	if len(m.GetDaemons()) > 0 {
 		inv.Err.Note("Stopping these daemons: %s.", format.List(m.GetDaemons()))
 	}
 	w := work{Name: "the removal of " + name, Resume: inv.sameCommand(), Outage: handover}
-	err = inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
+	err := inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
 		left, err := findMachine(ctx, inv, m.GetId())
 		text := "waiting for " + name + " to leave etcd and stop its daemons; ashlar cluster status has the details"
 		return progress{Text: text, Done: left == nil}, err

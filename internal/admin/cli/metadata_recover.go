@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"slices"
 	"time"
 
@@ -29,12 +28,11 @@ type recoverEtcdOut struct {
 }
 
 func metadataRecover() *cobra.Command {
-	var c *cobra.Command
 	var file string
-	var empty, yes bool
-	c = newLocalCommand("recover", "Continue with this machine's etcd member after the quorum is permanently lost", cobra.NoArgs,
+	var empty bool
+	c := newLocalCommand("recover", "Continue with this machine's etcd member after the quorum is permanently lost", cobra.NoArgs,
 		func(ctx context.Context, inv *invocation, _ []string) error {
-			return inv.recoverEtcd(ctx, c.InOrStdin(), file, empty, yes)
+			return inv.recoverEtcd(ctx, file, empty)
 		})
 	c.Long = c.Short + `.
 
@@ -50,7 +48,7 @@ for example behind a faulty network. Repair that, or stop the service there.`
 	c.Example = "  ashlar metadata recover\n  ashlar metadata recover --empty"
 	c.Flags().StringVar(&file, "config", machine.DefaultFile, "the machine's configuration `FILE`")
 	c.Flags().BoolVar(&empty, "empty", false, "all members are lost: start an empty etcd, for the restore of a backup")
-	c.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	addYesFlag(c)
 	markLongRunning(c)
 	return c
 }
@@ -73,7 +71,7 @@ func localEtcd(file string) (name, dir string, err error) {
 	return cfg.Name, etcd.Dir, err
 }
 
-func (inv *invocation) recoverEtcd(ctx context.Context, in io.Reader, file string, empty, yes bool) error {
+func (inv *invocation) recoverEtcd(ctx context.Context, file string, empty bool) error {
 	name, dir, err := localEtcd(file)
 	if err != nil {
 		return err
@@ -84,14 +82,8 @@ func (inv *invocation) recoverEtcd(ctx context.Context, in io.Reader, file strin
 	}
 	others := otherMembers(before)
 	_, _ = io.WriteString(inv.Err, recoveryRisk(name, others, empty))
-	f, ok := in.(*os.File)
-	if !yes {
-		if _, terminal := terminalSize(f); !ok || !terminal {
-			return errors.New("nothing was changed: to accept this risk, add --yes")
-		}
-		if err := inv.confirmByTyping(ctx, f, name); err != nil {
-			return err
-		}
+	if err := inv.confirm(harm{Effects: []string{cannotBeUndone}, Answer: name}); err != nil {
+		return err
 	}
 	if err := inv.forceEtcd(ctx, file, dir, empty); err != nil {
 		return err

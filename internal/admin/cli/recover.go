@@ -182,10 +182,8 @@ func (r *recoverRun) propose(f *lossFacts) error {
 	case r.dryRun:
 		inv.Err.Note("This is only the plan. To carry it out, leave out --dry-run.")
 		return errPlanOnly
-	case !inv.interactive():
-		return errors.New("nothing was changed: to carry out this plan, add --yes")
 	}
-	return inv.askToType("This cannot be undone.", "recover")
+	return inv.confirm(harm{Effects: []string{cannotBeUndone}, Answer: "recover"})
 }
 
 // apply carries out the plan of a machine that reaches a metaserver or an etcd daemon.

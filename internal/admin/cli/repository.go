@@ -145,8 +145,8 @@ func repositoryRemove() *cobra.Command {
 				if known.GetName() != args[0] {
 					continue
 				}
-				warning := "The backups stay in " + known.GetUrl() + ", but the cluster forgets their key. Without your copy of the key file, they can never be restored."
-				if err := inv.confirmOrYes(warning, args[0]); err != nil {
+				warning := "the backups stay in " + known.GetUrl() + ", but the cluster forgets their key. Without your copy of the key file, they can never be restored."
+				if err := inv.confirm(harm{Effects: []string{warning}, Answer: args[0]}); err != nil {
 					return err
 				}
 			}

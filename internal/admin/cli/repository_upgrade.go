@@ -27,25 +27,32 @@ No data is converted. All backups stay restorable, running jobs continue, and
 the next backup is incremental.`
 
 func repositoryUpgrade() *cobra.Command {
-	c := newHarmfulCommand("upgrade REPOSITORY", "Change a repository to format 2, in which backups upload less", cobra.ExactArgs(1), repositoryUpgradeHarm,
+	c := newCommand("upgrade REPOSITORY", "Change a repository to format 2, in which backups upload less", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
-			r, err := adminapi.UpgradeRepository(ctx, inv.Admin, args[0])
+			h, err := repositoryUpgradeHarm(ctx, inv, args[0])
 			if err != nil {
 				return err
 			}
-			o := newRepositoryOut(r)
-			return inv.Print(o, func(w io.Writer) { writeRow(w, fmt.Sprintf("repository %s has format %d", o.Name, o.Format)) })
+			return inv.afterConsent(ctx, h, func(ctx context.Context) error {
+				r, err := adminapi.UpgradeRepository(ctx, inv.Admin, args[0])
+				if err != nil {
+					return err
+				}
+				o := newRepositoryOut(r)
+				return inv.Print(o, func(w io.Writer) { writeRow(w, fmt.Sprintf("repository %s has format %d", o.Name, o.Format)) })
+			})
 		})
+	addYesFlag(c)
 	c.Long = repositoryUpgradeHelp
 	c.Example = "  ashlar repository upgrade offsite"
 	setDefaultTimeout(c, repositoryTimeout)
 	return c
 }
 
-func repositoryUpgradeHarm(ctx context.Context, inv *invocation, args []string) (harm, error) {
+func repositoryUpgradeHarm(ctx context.Context, inv *invocation, name string) (harm, error) {
 	list, err := inv.Admin.ListRepositories(ctx, &metav1.ListRepositoriesRequest{})
 	for _, r := range list.GetRepositories() {
-		if r.GetName() == args[0] && r.GetFormat() < repository.FormatNewest && !r.GetReadOnly() {
+		if r.GetName() == name && r.GetFormat() < repository.FormatNewest && !r.GetReadOnly() {
 			return harm{
 				Effects: []string{"clusters of release 0.3.0 can no longer use repository " + r.GetName() + " after this, and their standbys stop following. It cannot be undone."},
 				Safer:   []string{"Upgrade every cluster that uses the repository first."},

@@ -135,7 +135,9 @@ func (r *cloneTest) attach(ctx context.Context, host int, volume string) (err er
 	if _, err := r.admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: target, Volume: volume}); err != nil {
 		return err
 	}
-	if _, err := r.admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: target, Initiator: &metav1.Initiator{Name: cloneTestInitiator}}); err != nil {
+	if _, err := r.admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{
+		Iqn: target, Initiator: &metav1.Initiator{Name: cloneTestInitiator}, ReplaceCredentials: true,
+	}); err != nil {
 		return err
 	}
 	r.hosts[host], err = selftest.NewProbe(ctx, selftest.HostOptions{
@@ -255,7 +257,7 @@ func (r *cloneTest) remove(ctx context.Context) error {
 		if h := r.hosts[host]; h != nil {
 			h.Close()
 		}
-		note(r.admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: cloneTestTarget(name)}))
+		note(r.admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: cloneTestTarget(name), Confirmed: new(true)}))
 		note(r.admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: cloneTestTarget(name)}))
 		note(r.admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: name, Now: true, WithSnapshots: true}))
 	}

@@ -313,7 +313,8 @@ func standbyDelete() *cobra.Command {
 			}
 			b, err := inv.findStandby(ctx, q.GetVolumes()[0])
 			if err == nil && len(b.GetVolumes()) == len(q.GetVolumes()) { // otherwise the call explains the mistake
-				err = inv.confirmOrYes(fmt.Sprintf("This permanently deletes the standby volumes %s. Their backups stay in repository %s.", args[0], b.GetRepository()), args[0])
+				effect := fmt.Sprintf("this permanently deletes the standby volumes %s. Their backups stay in repository %s.", args[0], b.GetRepository())
+				err = inv.confirm(harm{Effects: []string{effect}, Answer: args[0]})
 			}
 			if err != nil {
 				return err

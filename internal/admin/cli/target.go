@@ -259,7 +259,7 @@ func targetShow() *cobra.Command {
 }
 
 func targetDelete() *cobra.Command {
-	c := newHarmfulCommand("delete TARGET", "Delete a target that has no LUNs", cobra.ExactArgs(1), deleteTargetHarm, func(ctx context.Context, inv *invocation, args []string) error {
+	c := newCommand("delete TARGET", "Delete a target that has no LUNs", cobra.ExactArgs(1), func(ctx context.Context, inv *invocation, args []string) error {
 		r, err := inv.Admin.DeleteTarget(ctx, &metav1.DeleteTargetRequest{Iqn: args[0]})
 		if err != nil {
 			return err
@@ -267,7 +267,7 @@ func targetDelete() *cobra.Command {
 		inv.warnPendingGateways(r.GetPendingGateways())
 		return inv.printDeleted("target", args[0])
 	})
-	c.Long = c.Short + ".\n\n" + hostsQuestionHelp
+	c.Long = c.Short + ".\n\nIts hosts keep trying to log in, until you remove their paths."
 	c.Example = "  ashlar target delete iqn.2026-12.com.example:vm-1"
 	return c
 }

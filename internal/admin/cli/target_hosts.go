@@ -32,6 +32,7 @@ type groupFlags struct {
 	file     string
 	chap     chapFlags
 	generate bool
+	shared   bool
 }
 
 func (f *groupFlags) register(c *cobra.Command) {
@@ -163,7 +164,7 @@ func targetAllow() *cobra.Command {
 			case len(initiators) > 0 && (f.given() || f.generate):
 				return errors.New("--initiator excludes --host, --hosts-file and --generate-chap: specify all hosts with --host")
 			case len(initiators) > 0:
-				return inv.allowInitiators(ctx, args[0], initiators, &f.chap)
+				return inv.allowInitiators(ctx, args[0], initiators, f)
 			case f.given():
 				return inv.allowHosts(ctx, args[0], f)
 			}
@@ -177,11 +178,19 @@ This adds the hosts to the target's access list (ACL, LUN masking).
 
 Without CHAP flags, a new --host gets the credentials that all other hosts of the
 target have in common, which may be none, and otherwise a generated secret. A new
---initiator gets no CHAP. A host that is already allowed keeps the credentials
-that you omit: its own, and those for mutual CHAP. To remove them, use --no-chap.`
+--initiator gets a generated secret, and * gets none. A host that is already
+allowed keeps the credentials that you omit: its own, and those for mutual CHAP.
+To remove them, use --no-chap.
+
+The command asks for confirmation if a hosts file, or a list with new hosts,
+would replace the credentials of a host that is already allowed. It also asks
+before it adds * to named hosts. Without a terminal it refuses, unless you
+specify --yes.`
 	c.Example = "  ashlar target allow esx --host esx17=iqn.1998-01.com.vmware:esx17\n" +
 		"  ashlar target allow iqn.2026-12.com.example:vm-1 --initiator '*' --chap-user vm-1 --chap-secret-file secret.txt"
 	f.register(c)
+	addYesFlag(c)
+	c.Flags().BoolVar(&f.shared, "shared", false, sharedUsage)
 	c.Flags().BoolVar(&f.generate, "generate-chap", false, "give each host a generated CHAP secret, unless it has one")
 	c.Flags().StringArrayVar(&initiators, "initiator", nil, "iSCSI `NAME` of an initiator, or * for any; can be repeated")
 	c.Flags().StringVar(&f.chap.oldSecretFile, "chap-old-secret-file", "", "read the previous secret from `FILE`; it stays valid until the initiator uses the new one")
@@ -198,7 +207,15 @@ func (inv *invocation) allowHosts(ctx context.Context, target string, f *groupFl
 	if err != nil {
 		return err
 	}
-	t, err := inv.Admin.AllowHosts(ctx, q)
+	isNew := func(h *metav1.Host) bool { return adminapi.FindHost(before, h.GetInitiator()) == nil }
+	onlyMembers := f.file == "" && !slices.ContainsFunc(q.GetHosts(), isNew) // then CHAP flags can only be meant for them
+	q.Shared = f.shared
+	var t *metav1.Target
+	err = inv.withConsent(ctx, harm{Answer: "yes"}, func(ctx context.Context, confirmed bool) (err error) {
+		q.Confirmed = new(confirmed || onlyMembers)
+		t, err = inv.Admin.AllowHosts(ctx, q)
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -258,14 +275,13 @@ func (inv *invocation) noteNextStep(t *metav1.Target, hosts []*metav1.Initiator)
 	}
 }
 
-// allowInitiators adds initiators to a target's access list one by one, and prints the target. Metaservers of all
-// releases support that.
-func (inv *invocation) allowInitiators(ctx context.Context, target string, initiators []string, chap *chapFlags) error {
+// allowInitiators adds initiators to a target's access list one by one, and prints the target.
+func (inv *invocation) allowInitiators(ctx context.Context, target string, initiators []string, f *groupFlags) error {
 	initiators, err := distinctHosts("initiator", initiators)
 	if err != nil {
 		return err
 	}
-	access, err := chap.read(ctx)
+	access, err := f.chap.read(ctx)
 	if err != nil {
 		return err
 	}
@@ -273,20 +289,29 @@ func (inv *invocation) allowInitiators(ctx context.Context, target string, initi
 	if err != nil {
 		return err
 	}
-	generated := slices.ContainsFunc(t.GetInitiators(), (*metav1.Initiator).GetChapGenerated)
-	err = forEachHost(initiators, func(initiator string) error {
-		next, change, err := adminapi.Allow(ctx, inv.Admin, t, access(initiator))
-		if err != nil {
-			return err
-		}
-		t = next
-		inv.warnOfChange(initiator, change)
-		if generated && !chap.none && adminapi.FindHost(t, initiator).GetChapUser() == "" {
-			inv.Err.Note("Warning: %s needs no CHAP secret, unlike the other hosts. For a generated one, use --host and --generate-chap.", initiator)
-		}
-		return nil
+	before := t
+	err = inv.forEachHost(ctx, initiators, func(ctx context.Context, initiator string) error {
+		return inv.withConsent(ctx, harm{Answer: "yes"}, func(ctx context.Context, confirmed bool) error {
+			q := access(initiator)
+			q.Shared = f.shared
+			q.Confirmed = confirmed
+			next, change, err := adminapi.Allow(ctx, inv.Admin, t, q)
+			if err != nil {
+				return err
+			}
+			t = next
+			inv.warnOfChange(initiator, change)
+			return nil
+		})
 	})
-	return inv.printTarget(t, err)
+	err = inv.printTarget(t, err)
+	for _, i := range t.GetInitiators() {
+		if i.GetChapGenerated() && adminapi.FindHost(before, i.GetName()) == nil {
+			inv.Err.Note("%s has a generated CHAP secret. The script for its SYSTEM (linux, esxi or windows) has it: %s", i.GetName(),
+				inv.commandLine("ashlar target script "+action.Quote(adminapi.TargetName(t))+" --host "+action.Quote(i.GetName())+" --system SYSTEM"))
+		}
+	}
+	return err
 }
 
 func targetDeny() *cobra.Command {
@@ -307,14 +332,7 @@ func targetDeny() *cobra.Command {
 		checked, err = distinctHosts("initiator", append(checked, slices.DeleteFunc(slices.Clone(initiators), isStored)...))
 		return append(checked, slices.Compact(slices.Sorted(maps.Values(stored)))...), err
 	}
-	c := newHarmfulCommand("deny TARGET --host NAME", "Revoke the access of hosts to a target", cobra.ExactArgs(1),
-		func(ctx context.Context, inv *invocation, args []string) (harm, error) {
-			all, err := denied(ctx, inv, args[0])
-			if err != nil {
-				return harm{}, err
-			}
-			return inv.denyHarm(ctx, args[0], all)
-		},
+	c := newCommand("deny TARGET --host NAME", "Revoke the access of hosts to a target", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
 			all, err := denied(ctx, inv, args[0])
 			if err != nil {
@@ -327,6 +345,7 @@ func targetDeny() *cobra.Command {
 		"  ashlar target deny iqn.2026-12.com.example:vm-1 --initiator iqn.1991-05.com.microsoft:host-1"
 	c.Flags().StringArrayVar(&hosts, "host", nil, "readable `NAME` or IQN of a host; can be repeated")
 	c.Flags().StringArrayVar(&initiators, "initiator", nil, "iSCSI `NAME` of an initiator, or * for the wildcard entry; can be repeated")
+	addYesFlag(c)
 	return c
 }
 
@@ -351,13 +370,14 @@ func (inv *invocation) invisibleNames(ctx context.Context, target string, names 
 // deny removes hosts from a target's access list, and prints the target.
 func (inv *invocation) deny(ctx context.Context, target string, hosts []string) error {
 	var t *metav1.Target
-	err := forEachHost(hosts, func(host string) error {
-		next, err := inv.Admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: target, Initiator: host})
-		if err != nil {
+	err := inv.forEachHost(ctx, hosts, func(ctx context.Context, host string) error {
+		return inv.takeFromHosts(ctx, harm{Answer: "yes"}, func(ctx context.Context, confirmed bool) error {
+			next, err := inv.Admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: target, Initiator: host, Confirmed: &confirmed})
+			if err == nil {
+				t = next
+			}
 			return err
-		}
-		t = next
-		return nil
+		})
 	})
 	if err != nil {
 		inv.warnPendingRevocation(t.GetPendingGateways(), t.GetPendingCopysets())

@@ -13,6 +13,12 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 )
 
+// The usage of the flags that accept a second writer, and the reuse of a LUN.
+const (
+	sharedUsage = "allow writers that are not in one host group; they must use one file system designed for shared disks"
+	reuseUsage  = "reuse a LUN that last had another volume; first remove the old disk from all hosts"
+)
+
 func targetMap() *cobra.Command {
 	q := &metav1.MapLUNRequest{}
 	c := newCommand("map TARGET VOLUME...", "Add volumes to a target", cobra.MinimumNArgs(1),
@@ -21,39 +27,39 @@ func targetMap() *cobra.Command {
 			if q.GetVolume() != "" {
 				volumes = append([]string{q.GetVolume()}, volumes...)
 			}
+			q.RefuseReuse = !q.GetForce() // for the metaserver of an upgrade that has not begun
 			switch {
 			case len(volumes) == 0:
 				return errors.New("VOLUME is missing: " + usageLine(inv.command))
 			case !inv.command.Flags().Changed("lun"):
-				return inv.confirmReuse(ctx, func(ctx context.Context, refuse bool) error {
-					return inv.mapVolumes(ctx, &metav1.MapVolumesRequest{Iqn: args[0], Volumes: volumes, ReadOnly: q.GetReadOnly(), RefuseReuse: refuse})
+				return inv.mapVolumes(ctx, &metav1.MapVolumesRequest{
+					Iqn: args[0], Volumes: volumes, ReadOnly: q.GetReadOnly(), Shared: q.GetShared(), Force: q.GetForce(), RefuseReuse: q.GetRefuseReuse(),
 				})
 			case len(volumes) > 1:
 				return errors.New("--lun is for one volume: omit it, and each volume gets a free LUN")
 			}
 			q.Iqn = args[0]
 			q.Volume = volumes[0]
-			return inv.confirmReuse(ctx, func(ctx context.Context, refuse bool) error {
-				q.RefuseReuse = refuse
-				return inv.mapLUN(ctx, q)
-			})
+			return inv.mapLUN(ctx, q)
 		})
 	c.Long = c.Short + `.
 
 Each volume gets a free LUN, which is the same on all hosts of the target. Either
 all volumes are added, or none. A volume that is already mapped keeps its LUN.
-The LUN of an unmapped volume goes to another one only when no unused LUN is left.
 
 Hosts that are logged in find the new volumes with a rescan. If the target has
 several hosts, they must use a file system designed for shared disks.
 
-` + reuseHelp
+The command refuses a volume that hosts outside this target can write to, unless
+you specify --shared. It refuses a LUN that last had another volume, unless you
+specify --force: a host that still has the old disk could overwrite the new one.`
 	c.Example = "  ashlar target map esx datastore-1 datastore-2\n" +
 		"  ashlar target map iqn.2026-12.com.example:vm-1 --lun 0 --volume vm-1"
 	c.Flags().Uint32Var(&q.Lun, "lun", 0, "`LUN` from 0 to 255, for one volume (default: a free one)")
 	c.Flags().StringVar(&q.Volume, "volume", "", "`NAME` of a volume, in place of the argument")
 	c.Flags().BoolVar(&q.ReadOnly, "read-only", false, "reject writes to these LUNs")
-	addYesFlag(c)
+	c.Flags().BoolVar(&q.Shared, "shared", false, sharedUsage)
+	c.Flags().BoolVar(&q.Force, "force", false, reuseUsage)
 	return c
 }
 
@@ -83,10 +89,7 @@ func (inv *invocation) mapVolumes(ctx context.Context, q *metav1.MapVolumesReque
 		return err
 	}
 	for _, volume := range q.GetVolumes() {
-		v, err := inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
-		if err == nil && !q.GetReadOnly() {
-			inv.warnOtherTargets(v, t.GetIqn())
-		}
+		v, _ := inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume}) // only for the warning
 		inv.warnIfAbandoned(newReservationOut(v.GetReservation()))
 	}
 	inv.noteAfterMap(ctx, t)
@@ -106,18 +109,11 @@ func (inv *invocation) noteAfterMap(ctx context.Context, t *metav1.Target) {
 
 func targetUnmap() *cobra.Command {
 	var lun uint32
-	c := newHarmfulCommand("unmap TARGET VOLUME...", "Remove volumes from a target", cobra.MinimumNArgs(1),
-		func(ctx context.Context, inv *invocation, args []string) (harm, error) {
-			if inv.command.Flags().Changed("lun") == (len(args) > 1) {
-				return harm{}, errors.New("specify either the volumes or --lun: " + usageLine(inv.command))
-			}
-			luns, err := inv.lunsToUnmap(ctx, args, lun)
-			if err != nil {
-				return harm{}, err
-			}
-			return inv.unmapHarm(ctx, args[0], luns)
-		},
+	c := newCommand("unmap TARGET VOLUME...", "Remove volumes from a target", cobra.MinimumNArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
+			if inv.command.Flags().Changed("lun") == (len(args) > 1) {
+				return errors.New("specify either the volumes or --lun: " + usageLine(inv.command))
+			}
 			luns, err := inv.lunsToUnmap(ctx, args, lun)
 			if err != nil {
 				return err
@@ -127,6 +123,7 @@ func targetUnmap() *cobra.Command {
 	c.Long = c.Short + ".\n\nUnmount and detach the volumes on all hosts first.\n\n" + hostsQuestionHelp
 	c.Example = "  ashlar target unmap esx datastore-2\n  ashlar target unmap iqn.2026-12.com.example:vm-1 --lun 0"
 	c.Flags().Uint32Var(&lun, "lun", 0, "remove this `LUN`, from 0 to 255, in place of a volume")
+	addYesFlag(c)
 	return c
 }
 
@@ -162,9 +159,25 @@ func (inv *invocation) lunsToUnmap(ctx context.Context, args []string, lun uint3
 func (inv *invocation) unmap(ctx context.Context, target string, luns []uint32) error {
 	var t *metav1.Target
 	var copysets []uint64
+	agreed := false // the same hosts lose all LUNs, so one answer is enough
 	for n, lun := range luns {
+		var next *metav1.Target
+		unmap := func(ctx context.Context, confirmed bool) (err error) {
+			agreed = confirmed
+			next, err = inv.Admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: target, Lun: lun, Confirmed: &confirmed})
+			return err
+		}
+		var err error
 		call, cancel := inv.restartTimeout(ctx)
-		next, err := inv.Admin.UnmapLUN(call, &metav1.UnmapLUNRequest{Iqn: target, Lun: lun})
+		if agreed {
+			err = unmap(call, true)
+		} else {
+			h := harm{Answer: "yes"}
+			if later := luns[n+1:]; len(later) > 0 {
+				h.Effects = []string{fmt.Sprintf("they also lose the volumes at the LUNs %d.", later)}
+			}
+			err = inv.takeFromHosts(call, h, unmap)
+		}
 		cancel()
 		if err != nil {
 			if n > 0 {

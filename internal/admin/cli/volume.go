@@ -380,35 +380,26 @@ func volumeShow() *cobra.Command {
 
 func volumeResize() *cobra.Command {
 	var bytes sizeFlag
-	c := newHarmfulCommand("resize NAME --size SIZE", "Grow a volume", cobra.ExactArgs(1),
-		func(ctx context.Context, inv *invocation, args []string) (harm, error) {
-			return inv.resizeHarm(ctx, args[0], uint64(bytes))
-		},
+	c := newCommand("resize NAME --size SIZE", "Grow a volume", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
-			v, err := inv.Admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: args[0], Size: uint64(bytes)})
-			if err != nil {
-				return err
-			}
-			return inv.printVolume(v)
+			return inv.withConsent(ctx, harm{Answer: "yes"}, func(ctx context.Context, confirmed bool) error {
+				v, err := inv.Admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: args[0], Size: uint64(bytes), Confirmed: &confirmed})
+				if err != nil {
+					return err
+				}
+				return inv.printVolume(v)
+			})
 		})
+	addYesFlag(c)
 	c.Long = c.Short + `.
 
 A volume cannot shrink. If the new size is more than twice what its pool can
-store, the command warns. On a terminal it then asks for confirmation; a script
-continues.`
+store, the command asks for confirmation. Without a terminal it refuses, unless
+you specify --yes.`
 	c.Example = "  ashlar volume resize vm-1 --size 1.5T"
 	c.Flags().Var(&bytes, "size", "new size, such as 10G or 1.5TiB (binary units; a plain number is bytes)")
 	requireFlag(c, "size")
 	return c
-}
-
-// resizeHarm returns the harm of growing a volume to size bytes.
-func (inv *invocation) resizeHarm(ctx context.Context, volume string, size uint64) (harm, error) {
-	warning, err := adminapi.ResizeWarning(ctx, inv.Admin, volume, size)
-	if warning == "" {
-		return harm{}, onlyOutage(err)
-	}
-	return harm{Effects: []string{warning}, Answer: "yes"}, nil
 }
 
 func volumeRename() *cobra.Command {

@@ -22,6 +22,7 @@ type bindFlags struct {
 	hosts    []string
 	chap     chapFlags
 	shared   bool
+	force    bool
 	commands string
 }
 
@@ -36,6 +37,10 @@ allows the initiator. With --commands, it prints the script that connects a
 Linux, Windows or ESXi host, or the options for QEMU. The script is that of
 "ashlar target script", and sets up multipath if there are several portals.
 
+A new binding gets a generated CHAP secret, unless you specify --chap-user or
+--no-chap. A host has the same one for all its volumes. The output of --commands
+and of -o json has it.
+
 To see the commands again, repeat it. A host that is already bound keeps its
 CHAP credentials, unless you specify new ones or --no-chap. For several hosts,
 -o json prints an array.
@@ -47,7 +52,7 @@ For a cluster of hosts that share several volumes, use a host group instead of
 	o.chap.register(c)
 	c.Flags().BoolVar(&o.shared, "shared", false, "allow several hosts; they must use a file system designed for shared disks")
 	c.Flags().StringVar(&o.commands, "commands", "", "print only the script or the options for this `SYSTEM`: linux, windows, esxi or qemu")
-	addYesFlag(c)
+	c.Flags().BoolVar(&o.force, "force", false, reuseUsage)
 	requireFlag(c, "to")
 	return c
 }
@@ -56,16 +61,6 @@ For a cluster of hosts that share several volumes, use a host group instead of
 func (inv *invocation) isBound(ctx context.Context, volume string) bool {
 	v, err := inv.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: volume})
 	return err == nil && slices.Contains(v.GetMappedTo(), adminapi.BindingTarget(v)+"/0")
-}
-
-// warnOtherTargets warns about the targets other than own through which hosts can access a volume.
-func (inv *invocation) warnOtherTargets(v *metav1.Volume, own string) {
-	for _, m := range v.GetMappedTo() {
-		if !strings.HasPrefix(m, own+"/") {
-			inv.Err.Note("volume %s is also mapped as %s: hosts that use both will corrupt each other's data, unless their file system is designed for shared disks",
-				v.GetName(), m)
-		}
-	}
 }
 
 // bind binds a volume to hosts, and prints the bindings.
@@ -90,26 +85,22 @@ func (inv *invocation) bind(ctx context.Context, volume string, o *bindFlags) er
 		return err
 	}
 	var bindings []*hostscript.Binding
-	err = forEachHost(hosts, func(host string) error {
+	err = inv.forEachHost(ctx, hosts, func(ctx context.Context, host string) error {
 		q := access(host)
-		q.Alone = !o.shared
-		return inv.confirmReuse(ctx, func(ctx context.Context, refuse bool) error {
-			q.RefuseReuse = refuse
-			b, change, err := adminapi.Bind(ctx, inv.Admin, v, q)
-			if err != nil {
-				return err
-			}
-			bindings = append(bindings, b)
-			inv.warnOfChange(host, change)
-			return nil
-		})
+		q.Shared = o.shared
+		q.Reuse = o.force
+		b, change, err := adminapi.Bind(ctx, inv.Admin, v, q)
+		if err != nil {
+			return err
+		}
+		bindings = append(bindings, b)
+		inv.warnOfChange(host, change)
+		return nil
 	})
 	if err != nil {
 		return err
 	}
-	if !o.shared {
-		inv.warnOtherTargets(v, adminapi.BindingTarget(v))
-	} else if system == nil {
+	if o.shared && system == nil {
 		inv.Err.Note("For a cluster of hosts, a host group needs far fewer commands and sessions: see ashlar target create --help.")
 	}
 	if v.GetReservation() != nil {
@@ -131,6 +122,9 @@ func (inv *invocation) printBindings(bindings []*hostscript.Binding, system *hos
 			writeField(w, "Target", last.Target)
 			writeField(w, "LUN", last.LUN)
 			writeField(w, "Portals", format.List(last.Portals))
+			if last.ChapSecret != "" {
+				writeField(w, "CHAP", "user "+last.ChapUser+", with a generated secret (see the commands below, or -o json)")
+			}
 		}
 		for _, b := range bindings {
 			again := "ashlar volume bind " + action.Quote(b.Volume) + " --to " + action.Quote(b.Initiator)
@@ -170,10 +164,7 @@ func (inv *invocation) noteOnCommands(bindings []*hostscript.Binding, system *ho
 
 func volumeUnbind() *cobra.Command {
 	var from []string
-	c := newHarmfulCommand("unbind NAME", "Revoke the access of some or all hosts to a bound volume", cobra.ExactArgs(1),
-		func(ctx context.Context, inv *invocation, args []string) (harm, error) {
-			return inv.unbindHarm(ctx, args[0], from)
-		},
+	c := newCommand("unbind NAME", "Revoke the access of some or all hosts to a bound volume", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error { return inv.unbind(ctx, args[0], from) })
 	c.Long = c.Short + `.
 
@@ -185,6 +176,7 @@ the hosts of a volume.
 ` + hostsQuestionHelp
 	c.Example = "  ashlar volume unbind vm-1\n  ashlar volume unbind vm-1 --from node-1"
 	c.Flags().StringArrayVar(&from, "from", nil, "`NAME` of a host or of its initiator (IQN); can be repeated (default: all hosts)")
+	addYesFlag(c)
 	return c
 }
 
@@ -220,12 +212,14 @@ func (inv *invocation) unbind(ctx context.Context, volume string, from []string)
 		}
 	}
 	var r *metav1.UnbindVolumeReply
-	err = forEachHost(hosts, func(host string) error {
-		next, err := adminapi.Unbind(ctx, inv.Admin, v, host)
-		if err == nil {
-			r = next
-		}
-		return err
+	err = inv.forEachHost(ctx, hosts, func(ctx context.Context, host string) error {
+		return inv.takeFromHosts(ctx, harm{Answer: "yes"}, func(ctx context.Context, confirmed bool) error {
+			next, err := adminapi.Unbind(ctx, inv.Admin, v, host, confirmed)
+			if err == nil {
+				r = next
+			}
+			return err
+		})
 	})
 	inv.warnPendingRevocation(r.GetPendingGateways(), r.GetPendingCopysets())
 	if err != nil {

@@ -169,11 +169,12 @@ The current content is first saved as a new snapshot. The volume keeps its
 identity, its LUNs and all its snapshots, and takes the size of the snapshot. No
 data is copied.
 
-Unmount the volume on all hosts first, or their caches will corrupt the restored
-content. See docs/hosts.md for the steps on each host.`
+The command refuses while a host has not logged out, also if its connection is
+broken, because its cache would corrupt the restored content. docs/hosts.md has
+the steps for a host that stays logged in.`
 	c.Example = "  ashlar volume rollback vm-1 --to before-upgrade"
 	c.Flags().StringVar(&q.Snapshot, "to", "", "`NAME` of the snapshot")
-	c.Flags().BoolVar(&q.Attached, "attached", false, "roll back even if hosts are logged in; they must have unmounted the volume")
+	c.Flags().BoolVar(&q.Attached, "attached", false, "roll back although hosts have not logged out; each must have unmounted the volume, or be switched off")
 	c.Flags().StringVar(&q.KeepAs, "keep-as", "", "save the current content as the snapshot `NAME` (default: before-rollback-DATE-TIME)")
 	requireFlag(c, "to")
 	setDefaultTimeout(c, workTimeout)

@@ -152,19 +152,17 @@ to the volume, and whether it is logged in at any gateway.`
 }
 
 func reservationClear() *cobra.Command {
-	var seen *reservationOut
-	c := newHarmfulCommand("clear NAME", "Remove the reservation and all registrations of a volume", cobra.ExactArgs(1),
-		func(ctx context.Context, inv *invocation, args []string) (harm, error) {
+	c := newCommand("clear NAME", "Remove the reservation and all registrations of a volume", cobra.ExactArgs(1),
+		func(ctx context.Context, inv *invocation, args []string) error {
 			r, err := inv.Admin.ShowVolumeReservation(ctx, &metav1.ShowVolumeReservationRequest{Name: args[0]})
 			if err != nil {
-				return harm{}, err
+				return err
 			}
-			seen = newReservationOut(r)
-			return seen.clearHarm(), nil
-		},
-		func(ctx context.Context, inv *invocation, args []string) error {
-			return inv.clearReservation(ctx, args[0], seen)
+			return inv.takeFromHosts(ctx, harm{Answer: "yes"}, func(ctx context.Context, confirmed bool) error {
+				return inv.clearReservation(ctx, args[0], newReservationOut(r), confirmed)
+			})
 		})
+	addYesFlag(c)
 	c.Long = c.Short + `.
 
 Use it when the holder is gone, and other hosts get RESERVATION CONFLICT. It needs
@@ -179,26 +177,14 @@ If another host registers while the command runs, nothing is changed. With
 	return c
 }
 
-// clearHarm returns the harm of clearing the reservation.
-func (o *reservationOut) clearHarm() harm {
-	hosts := o.hosts(func(p reservedPathOut) bool { return p.LoggedIn })
-	if hosts == "" {
-		return harm{}
-	}
-	return harm{
-		Effects: []string{fmt.Sprintf("these hosts are logged in, and lose their reservation or registration on volume %s: %s", o.Volume, hosts)},
-		Safer: []string{"Their cluster may take the disk offline, and a host that it has fenced can write again. To avoid that, first take " +
-			"the disk out of that cluster."},
-		Answer: "yes",
-	}
-}
-
 // clearReservation clears a volume's reservation, provided that it involves only the hosts in seen.
-func (inv *invocation) clearReservation(ctx context.Context, volume string, seen *reservationOut) error {
+func (inv *invocation) clearReservation(ctx context.Context, volume string, seen *reservationOut, confirmed bool) error {
 	cleared := seen
 	if len(seen.Paths) > 0 {
 		initiators := slices.Compact(collect(seen.Paths, func(p reservedPathOut) string { return p.Initiator }))
-		r, err := inv.Admin.ClearVolumeReservation(ctx, &metav1.ClearVolumeReservationRequest{Name: volume, ExpectedInitiators: initiators})
+		r, err := inv.Admin.ClearVolumeReservation(ctx, &metav1.ClearVolumeReservationRequest{
+			Name: volume, ExpectedInitiators: initiators, Confirmed: &confirmed,
+		})
 		if err != nil {
 			return err
 		}

@@ -113,11 +113,11 @@ func (t *statusWriter) silent() bool {
 	return time.Since(t.lastWrite) >= silenceMax
 }
 
-// printWaiting reports a wait, unless it is the same as the last one.
+// printWaiting reports a wait, unless it is the same as the last one, or the command has written something since the lookup.
 func (t *statusWriter) printWaiting(text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if text == t.lastWaiting {
+	if text == t.lastWaiting || time.Since(t.lastWrite) < silenceMax {
 		return
 	}
 	t.lastWaiting = text

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -47,16 +46,11 @@ func (v *visit) requestedAccess() (adminapi.Access, error) {
 		ChapUser: v.Field("chap-user"), ChapSecret: v.r.PostForm.Get("chap-secret"),
 		MutualUser: v.Field("mutual-user"), MutualSecret: v.r.PostForm.Get("mutual-secret"),
 	}
-	q := adminapi.Access{Initiator: i, NoCHAP: v.Field("no-chap") != ""}
+	q := adminapi.Access{Initiator: i, NoCHAP: v.Field("no-chap") != "", Shared: v.Field("shared") != "", Reuse: v.Field("reuse") != ""}
 	if q.NoCHAP && i.GetChapUser()+i.GetChapSecret()+i.GetMutualUser()+i.GetMutualSecret() != "" {
-		return q, errors.New("either enter credentials or choose “Remove CHAP”, not both")
+		return q, errors.New("either enter credentials or choose “No CHAP”, not both")
 	}
 	return q, nil
-}
-
-func alreadyMapped(m *metav1.Volume, mapping string) error {
-	return fmt.Errorf("volume %s is already mapped as %s. Two hosts corrupt each other's data unless they use a cluster file system. "+
-		"If they do, choose “Share the volume”", m.GetName(), mapping)
 }
 
 func bind(ctx context.Context, v *visit) (string, error) {
@@ -68,20 +62,24 @@ func bind(ctx context.Context, v *visit) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	q.Alone = v.Field("shared") == ""
-	q.RefuseReuse = v.Field("reuse") == ""
-	own := adminapi.BindingTarget(m) + "/0"
-	if at := slices.IndexFunc(m.GetMappedTo(), func(lun string) bool { return lun != own }); at >= 0 && q.Alone {
-		return "", alreadyMapped(m, m.GetMappedTo()[at])
-	}
 	_, change, err := adminapi.Bind(ctx, v.admin, m, q)
-	if taken, ok := errors.AsType[*adminapi.AlreadyBoundError](err); ok {
-		return "", fmt.Errorf("the volume is already bound to %s. Unbind that host first, or choose “Share the volume” if it has a cluster file system", taken.Host)
-	}
 	if change.Warning != "" {
 		return "", errors.New(change.Warning)
 	}
-	return address("/connect", "name", m.GetName(), "host", q.Initiator.GetName(), "system", v.system().Key), v.askReuse(err)
+	return address("/connect", "name", m.GetName(), "host", q.Initiator.GetName(), "system", v.system().Key), err
+}
+
+// withSecret returns an access entry with its generated secret, if the visitor may see that. The refresh of a page does
+// without, because the metaserver records each reading of a secret in the audit log.
+func (v *visit) withSecret(ctx context.Context, target string, entry *metav1.Initiator) (*metav1.Initiator, error) {
+	if !entry.GetChapGenerated() || !v.Changes() || v.r.Header.Get("Ashlar-Refresh") != "" {
+		return entry, nil
+	}
+	r, err := v.admin.ShowHostSecrets(ctx, &metav1.ShowHostSecretsRequest{Iqn: target, Host: entry.GetName()})
+	if err != nil || len(r.GetInitiators()) == 0 {
+		return entry, err
+	}
+	return r.GetInitiators()[0], nil
 }
 
 // connectPage shows the commands that connect a host, and waits for its login. The commands are built from the
@@ -99,8 +97,12 @@ func connectPage(ctx context.Context, v *visit) (data, error) {
 	if at < 0 {
 		return nil, status.Errorf(codes.NotFound, "volume %s is not bound to this host", m.GetName())
 	}
+	entry, err := v.withSecret(ctx, adminapi.BindingTarget(m), accesses[at].Initiator)
+	if err != nil {
+		return nil, err
+	}
 	r, err := v.admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
-	b := hostscript.NewBinding(m, adminapi.BindingTarget(m), accesses[at].Initiator, r.GetGateways())
+	b := hostscript.NewBinding(m, adminapi.BindingTarget(m), entry, r.GetGateways())
 	markLocal(accesses[at].Hosts, r.GetGateways())
 	var through []string
 	for _, h := range accesses[at].Hosts {

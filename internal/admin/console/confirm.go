@@ -117,7 +117,7 @@ func unbind(ctx context.Context, v *visit) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	r, err := adminapi.Unbind(ctx, v.admin, m, v.Field("host"))
+	r, err := adminapi.Unbind(ctx, v.admin, m, v.Field("host"), *v.confirmed())
 	if len(r.GetPendingCopysets()) > 0 {
 		return v.back("unbind-pending"), err
 	}

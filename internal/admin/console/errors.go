@@ -13,12 +13,14 @@ import (
 // formAdvice says how to set each field in the console.
 var formAdvice = map[action.Field]string{
 	action.BackupCluster:    "Enter the id of one in the form",
+	action.Confirmed:        "Otherwise, choose “Continue anyway”",
 	action.DeleteBackups:    "choose “Also delete backups” and type the volume name in the form",
 	action.DeleteSnapshots:  "type the volume name in the form",
 	action.EraseDrive:       "use the command line with --erase",
 	action.ForceDeletePool:  "type the pool name in the form",
 	action.ForceDrain:       "choose “Drain it even if no other machine can take over its etcd member”",
 	action.ForceMaintenance: "choose “Start the maintenance anyway”",
+	action.ForceReuse:       "choose “Reuse the LUN”",
 	action.ForceSetPool:     "type the pool name in the form",
 	action.ForceShutdown:    "choose “Shut down although hosts may be logged in”",
 	action.KeepBackups:      "keep more backups",
@@ -26,6 +28,7 @@ var formAdvice = map[action.Field]string{
 	action.LongSecrets:      "ashlar target allow --long-secrets",
 	action.ReplaceUser:      "choose “New token” in the user's row",
 	action.RollbackAttached: "choose “Hosts may stay logged in”",
+	action.Shared:           "choose “Share the volume”",
 }
 
 // advises reports whether an error advises to set one of the fields.

@@ -124,7 +124,7 @@ func allowHosts(ctx context.Context, v *visit) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	q := &metav1.AllowHostsRequest{Iqn: v.Field("iqn"), Hosts: hosts}
+	q := &metav1.AllowHostsRequest{Iqn: v.Field("iqn"), Hosts: hosts, Shared: v.Field("shared") != "", Confirmed: v.confirmed()}
 	if q.GetIqn() == "" {
 		q.Iqn = v.Field("group")
 		q.Create = true
@@ -158,6 +158,6 @@ func renameHost(ctx context.Context, v *visit) (string, error) {
 		return "", errors.New("this host is no longer in the group")
 	}
 	renamed := &metav1.Host{Initiator: entry.GetName(), Name: v.Field("new-name")}
-	t, err = v.admin.AllowHosts(ctx, &metav1.AllowHostsRequest{Iqn: t.GetIqn(), Hosts: []*metav1.Host{renamed}})
+	t, err = v.admin.AllowHosts(ctx, &metav1.AllowHostsRequest{Iqn: t.GetIqn(), Hosts: []*metav1.Host{renamed}, Confirmed: new(false)})
 	return targetChanged(t, "host-renamed"), err
 }

@@ -41,16 +41,6 @@ func addVolumesPage(ctx context.Context, v *visit) (data, error) {
 	return data{"Target": t, "Volumes": paged(v, append(free, used...)), "AnyMapped": len(used) > 0}, nil
 }
 
-// checkSharing returns an error if a volume is mapped in another target than iqn, unless the form says to share it.
-func (v *visit) checkSharing(m *metav1.Volume, iqn string) error {
-	for _, mapping := range m.GetMappedTo() {
-		if other, _ := cutMapping(mapping); other != iqn && v.Field("shared") == "" {
-			return alreadyMapped(m, mapping)
-		}
-	}
-	return nil
-}
-
 // mapVolumes maps the picked volumes to free LUNs.
 func mapVolumes(ctx context.Context, v *visit) (string, error) {
 	t, err := v.target(ctx)
@@ -67,18 +57,13 @@ func mapVolumes(ctx context.Context, v *visit) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		err = v.checkSharing(m, t.GetIqn())
-		if err != nil {
-			return "", err
-		}
 		if m.GetReservation().GetAbandoned() {
 			reserved = append(reserved, name)
 		}
 	}
 	t, err = v.admin.MapVolumes(ctx, &metav1.MapVolumesRequest{
-		Iqn: t.GetIqn(), Volumes: names, ReadOnly: v.Field("read-only") != "", RefuseReuse: v.Field("reuse") == "",
+		Iqn: t.GetIqn(), Volumes: names, ReadOnly: v.Field("read-only") != "", Shared: v.Field("shared") != "", Force: v.Field("reuse") != "",
 	})
-	err = v.askReuse(err)
 	if len(reserved) > 0 {
 		return address("/target", "iqn", t.GetIqn(), "done", "volumes-added", "reserved", strings.Join(reserved, ",")), err
 	}

@@ -335,7 +335,7 @@ func (v *visit) machineRemoval(ctx context.Context) (*removal, error) {
 	subject.Hosts = m.dependentHosts(sessions)
 	subject.Pools = m.dependentPools(v.health)
 	return &removal{subject, "Remove machine " + m.GetName(), m.GetName(), m.URL(), func(ctx context.Context) (string, error) {
-		_, err := v.trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: m.GetId()})
+		_, err := v.trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: m.GetId(), Confirmed: v.confirmed()})
 		return "/machines?done=machine-removed", err
 	}}, nil
 }

@@ -97,7 +97,7 @@ func (v *visit) hostRemoval(ctx context.Context, name string) (*removal, error) 
 	}{entries[at], g}
 	title := "Remove a host from " + adminapi.TargetName(t)
 	return &removal{subject, title, adminapi.HostName(subject.Initiator), address("/target", "iqn", t.GetIqn()), func(ctx context.Context) (string, error) {
-		changed, err := v.admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: t.GetIqn(), Initiator: name})
+		changed, err := v.admin.DenyInitiator(ctx, &metav1.DenyInitiatorRequest{Iqn: t.GetIqn(), Initiator: name, Confirmed: v.confirmed()})
 		return targetChanged(changed, "denied"), err
 	}}, nil
 }

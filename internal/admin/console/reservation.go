@@ -68,7 +68,9 @@ func clearReservation(ctx context.Context, v *visit) (string, error) {
 	if len(shown) == 0 {
 		return "", errors.New("nothing was changed: check the hosts below, and confirm again")
 	}
-	r, err := v.admin.ClearVolumeReservation(ctx, &metav1.ClearVolumeReservationRequest{Name: v.Field("name"), ExpectedInitiators: shown})
+	r, err := v.admin.ClearVolumeReservation(ctx, &metav1.ClearVolumeReservationRequest{
+		Name: v.Field("name"), ExpectedInitiators: shown, Confirmed: v.confirmed(),
+	})
 	if len(r.GetPendingGateways()) > 0 {
 		return v.back("reservation-pending"), err
 	}

@@ -8,8 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"google.golang.org/grpc/status"
-
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 )
@@ -94,27 +92,11 @@ func mapVolume(ctx context.Context, v *visit) (string, error) {
 	if err != nil {
 		return "", errors.New("enter a LUN from 0 to 255")
 	}
-	m, err := v.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: v.Field("volume")})
-	if err != nil {
-		return "", err
-	}
-	err = v.checkSharing(m, v.Field("iqn"))
-	if err != nil {
-		return "", err
-	}
 	t, err := v.admin.MapLUN(ctx, &metav1.MapLUNRequest{
-		Iqn: v.Field("iqn"), Lun: uint32(lun), Volume: m.GetName(), ReadOnly: v.Field("read-only") != "", RefuseReuse: v.Field("reuse") == "",
+		Iqn: v.Field("iqn"), Lun: uint32(lun), Volume: v.Field("volume"), ReadOnly: v.Field("read-only") != "",
+		Shared: v.Field("shared") != "", Force: v.Field("reuse") != "",
 	})
-	return targetChanged(t, "mapped"), v.askReuse(err)
-}
-
-// askReuse returns err. If that refuses the reuse of a LUN, it adds the remedy, and the form offers to confirm the reuse.
-func (v *visit) askReuse(err error) error {
-	if !adminapi.RefusedReuse(err) {
-		return err
-	}
-	v.AskReuse = true
-	return fmt.Errorf("%s. Remove the old disk from all hosts, and then choose “Reuse the LUN”", status.Convert(err).Message())
+	return targetChanged(t, "mapped"), err
 }
 
 // unmap takes the LUN from the confirmed volume, so that an old page cannot unmap another one.
@@ -127,11 +109,11 @@ func unmap(ctx context.Context, v *visit) (string, error) {
 	if at < 0 {
 		return "", fmt.Errorf("volume %s is not mapped in this target", v.Field("name"))
 	}
-	t, err = v.admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: t.GetIqn(), Lun: t.GetLuns()[at].GetLun()})
+	t, err = v.admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: t.GetIqn(), Lun: t.GetLuns()[at].GetLun(), Confirmed: v.confirmed()})
 	return targetChanged(t, "unmapped"), err
 }
 
-// allowHost adds or updates an entry of the access list.
+// allowHost sets the credentials of an entry of the access list. It adds only the first entry of a target.
 func allowHost(ctx context.Context, v *visit) (string, error) {
 	t, err := v.target(ctx)
 	if err != nil {
@@ -140,6 +122,9 @@ func allowHost(ctx context.Context, v *visit) (string, error) {
 	q, err := v.requestedAccess()
 	if err != nil {
 		return "", err
+	}
+	if len(t.GetInitiators()) > 0 && adminapi.FindHost(t, q.Initiator.GetName()).GetName() != strings.ToLower(q.Initiator.GetName()) {
+		return "", fmt.Errorf("%s is not the initiator name of a host in this group: choose one from the list, or use “Add hosts”", q.Initiator.GetName())
 	}
 	t, change, err := adminapi.Allow(ctx, v.admin, t, q)
 	if change.Warning != "" {

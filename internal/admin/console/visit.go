@@ -75,8 +75,6 @@ type visit struct {
 	Data data
 	// Error explains why an action failed or why the page cannot be shown.
 	Error string
-	// AskReuse means that the action has failed because a LUN last had another volume.
-	AskReuse bool
 	// AskDelete means that a schedule was refused because it would delete snapshots or backups.
 	AskDelete bool
 	// Token is a token that the action has created.

@@ -162,24 +162,14 @@ func rename(ctx context.Context, v *visit) (string, error) {
 	return address("/volume", "name", m.GetName(), "done", "renamed"), err
 }
 
-// resize grows a volume. If the form has the field "confirmed", a size far beyond the pool's is accepted only once that
-// field repeats it.
+// resize grows a volume. A confirmation counts only for the size that was refused.
 func resize(ctx context.Context, v *visit) (string, error) {
 	n, err := v.size()
 	if err != nil {
 		return "", err
 	}
-	if v.r.PostForm.Has("confirmed") && v.Field("confirmed") != v.Field("size") {
-		warning, err := adminapi.ResizeWarning(ctx, v.admin, v.Field("name"), n)
-		if unlessOlder(err) != nil {
-			return "", err
-		}
-		if warning != "" {
-			v.Warnings = []string{units(warning) + "."}
-			return "", nil
-		}
-	}
-	_, err = v.admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: v.Field("name"), Size: n})
+	confirmed := v.Field("confirmed") == v.Field("size")
+	_, err = v.admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: v.Field("name"), Size: n, Confirmed: &confirmed})
 	return v.back("resized"), err
 }
 

@@ -105,18 +105,12 @@ func TestScheduleSurvivesItsForm(t *testing.T) {
 	f.called("SetSchedule", "none")
 }
 
-func TestResizeFarBeyondThePoolAsks(t *testing.T) {
-	const question = "can never shrink back to 1 GiB"
+// TestResizeConfirmation: a confirmation counts only for the size that was refused.
+func TestResizeConfirmation(t *testing.T) {
 	f := newFake(t)
 	f.reply("ShowVolume", `name: "db" size: 1073741824 pool: "p"`)
-	f.reply("ListPools", `pools { name: "p" usable_capacity: 107374182400 }`)
-	f.see("/volume?name=db", "do=resize&confirmed=&size=10+GB", "Volume resized")
-	f.called("ResizeVolume", `name: "db" size: 10737418240`)
-	f.see("/volume?name=db", "do=resize&confirmed=&size=10+TB", question, "Resize to 10 TB anyway")
-	f.see("/volume?name=db", "do=resize&confirmed=10+TB&confirmed=&size=100+TB", question)
-	f.called("ResizeVolume", "none")
-	for _, form := range []string{"do=resize&confirmed=10+TB&confirmed=&size=10+TB", "do=resize&size=10T"} {
-		f.see("/volume?name=db", form, "Volume resized")
-		f.called("ResizeVolume", `name: "db" size: 10995116277760`)
+	for form, want := range map[string]string{"": "false", "10+GB": "false", "10+TB": "true"} {
+		f.see("/volume?name=db", "do=resize&size=10+TB&confirmed="+form, "Volume resized")
+		f.called("ResizeVolume", `name: "db" size: 10995116277760 confirmed: `+want)
 	}
 }

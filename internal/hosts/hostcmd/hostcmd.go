@@ -133,7 +133,9 @@ func (h *Host) checkOwner(v *metav1.Volume, b *metav1.Binding) error {
 }
 
 func (h *Host) unbind(ctx context.Context, naa string, b *metav1.Binding) error {
-	_, err := h.Admin.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: "naa:" + naa, Host: b.GetHost(), Number: b.GetNumber()})
+	_, err := h.Admin.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{
+		Volume: "naa:" + naa, Host: b.GetHost(), Number: b.GetNumber(), Confirmed: new(true), // the binding is this host's own
+	})
 	return err
 }
 

@@ -92,6 +92,9 @@ func (b *Binding) Advice(s *System) string {
 		return ""
 	}
 	out := []string{s.run}
+	if b.ChapSecret != "" {
+		out = append(out, "The text has the CHAP secret: keep it from other users, and delete it afterwards.")
+	}
 	if s.HasScript() {
 		out = append(out, s.secretNotes(b.hosts(), fromPlaceholder)...)
 		if s.Key == "linux" {
@@ -99,7 +102,7 @@ func (b *Binding) Advice(s *System) string {
 		}
 		return strings.Join(out, " ")
 	}
-	if b.ChapUser != "" {
+	if b.ChapUser != "" && b.ChapSecret == "" {
 		out = append(out, "SECRET stands for the CHAP secret, in single quotes.")
 	}
 	if b.mutualUser != "" {
@@ -132,11 +135,11 @@ func (b *Binding) Commands(s *System) []string {
 }
 
 func (b *Binding) hosts() []*metav1.Initiator {
-	return []*metav1.Initiator{{Name: b.Initiator, ChapUser: b.ChapUser, MutualUser: b.mutualUser}}
+	return []*metav1.Initiator{{Name: b.Initiator, ChapUser: b.ChapUser, ChapSecret: b.ChapSecret, MutualUser: b.mutualUser}}
 }
 
-// All returns the remark and the commands for all systems, as lines for display. A script is too long for that, so its
-// place has the command that prints it.
+// All returns the remark and the commands for all systems, as lines for display. A script is too long for that, and a
+// secret does not belong there, so their place has the command that prints them.
 func (b *Binding) All(printScript func(s *System) string) (out []string) {
 	if r := b.Remark(); r != "" {
 		out = []string{"", r}
@@ -149,6 +152,8 @@ func (b *Binding) All(printScript func(s *System) string) (out []string) {
 			if s.Key == "linux" {
 				out = append(out, "# To detach the volume, unmount it and run: iscsiadm -m node -T "+quoteShell(b.Target)+" --logout")
 			}
+		case b.ChapSecret != "":
+			out = append(out, "", s.Name+":", "# Print the options for the VM:", printScript(s))
 		default:
 			out = slices.Concat(out, []string{"", s.Name + ":", "# " + b.Advice(s)}, b.Commands(s))
 		}
@@ -170,9 +175,13 @@ func qemuCommands(b *Binding, portals []portal) []string {
 	}
 	// The NAA at the end of the target's name keeps the secrets of several volumes apart.
 	id := "chap-" + b.Target[strings.LastIndexByte(b.Target, '.')+1:]
+	secret := "SECRET"
+	if b.ChapSecret != "" {
+		secret = quoteShell(b.ChapSecret)
+	}
 	return []string{
 		"install -m 600 /dev/null " + quoteShell(id),
-		"printf %s SECRET >" + quoteShell(id),
+		"printf %s " + secret + " >" + quoteShell(id),
 		line + ",file.user=" + quoteQEMU(b.ChapUser) + ",file.password-secret=" + quoteQEMU(id) + initiator +
 			" -object secret,id=" + quoteQEMU(id) + ",file=" + quoteQEMU(id),
 	}

@@ -60,7 +60,7 @@ func (s *Storage) Resize(ctx context.Context, disk string, size uint64) error {
 	case isTemplate(disk):
 		return fmt.Errorf("disk %s belongs to a template, and is read-only: resize its clones instead", disk)
 	case size != v.GetSize():
-		if v, err = s.Admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: byNAA(v), Size: size}); err != nil {
+		if v, err = s.Admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: byNAA(v), Size: size, Confirmed: new(true)}); err != nil {
 			return err
 		}
 	}

@@ -322,7 +322,9 @@ func (s *Storage) release(ctx context.Context, v *metav1.Volume) error {
 		bindings = []*metav1.Binding{{Host: s.Node}}
 	}
 	for _, b := range bindings {
-		_, err := s.Admin.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{Volume: byNAA(v), Host: b.GetHost(), Number: b.GetNumber()})
+		_, err := s.Admin.UnbindVolume(ctx, &metav1.UnbindVolumeRequest{
+			Volume: byNAA(v), Host: b.GetHost(), Number: b.GetNumber(), Confirmed: new(true), // a node that has failed cannot log out
+		})
 		if err != nil {
 			return status.Errorf(status.Code(err), "unbinding node %s: %s", b.GetHost(), status.Convert(err).Message())
 		}

@@ -243,7 +243,7 @@ func changesInThePause(t *testing.T, r *rig) {
 
 	// The volume is unmapped.
 	result = inPause(9, func() {
-		must(t, errorOf(r.admin.UnmapLUN(t.Context(), &metav1.UnmapLUNRequest{Iqn: rigTarget})))
+		must(t, errorOf(r.admin.UnmapLUN(t.Context(), &metav1.UnmapLUNRequest{Iqn: rigTarget, Confirmed: new(true)})))
 	})
 	if result.Err() == nil {
 		t.Error("a write to an unmapped volume succeeds")

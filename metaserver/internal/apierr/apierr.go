@@ -26,7 +26,7 @@ const (
 	Exhausted
 	// Denied means that the caller belongs to another cluster or has the wrong identity.
 	Denied
-	// Reused means that a LUN has had another volume, and the request asks to be rejected then.
+	// Reused means that a LUN has had another volume, which a host may still know.
 	Reused
 )
 
@@ -50,6 +50,12 @@ func New(k Kind, format string, args ...any) error {
 		}
 	}
 	return e
+}
+
+// Unconfirmed rejects a request that does harm, and lacks the field "confirmed". The message describes the harm, and the
+// safer way.
+func Unconfirmed(format string, args ...any) error {
+	return New(Precondition, "%s. %s", fmt.Sprintf(format, args...), action.Confirmed.Say("To continue anyway, add --yes"))
 }
 
 // Is reports whether err is or wraps an *Error of kind k.

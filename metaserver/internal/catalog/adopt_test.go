@@ -37,7 +37,7 @@ func newMappedRig(t *testing.T) *rig {
 		r.must(err)
 	}
 	_, errCreate := r.Targets.Create(ctx, groupIQN, "")
-	_, errAllow := r.Targets.Allow(ctx, groupIQN, Grant{Name: hostIQN})
+	_, errAllow := r.Targets.Allow(ctx, groupIQN, Grant{Name: hostIQN, Replace: true}, Consent{})
 	_, errMap := r.Targets.MapLUN(ctx, groupIQN, 0, "b", MapOptions{})
 	r.must(errors.Join(errCreate, errAllow, errMap))
 	return r
@@ -148,13 +148,13 @@ func TestStaleDescription(t *testing.T) {
 			b, c := r.description(2), r.description(3)
 			_, _, errUnmap := r.Targets.UnmapLUN(ctx, groupIQN, 0)
 			_, errDelete := r.Trash.Delete(ctx, DeleteRequest{Name: "b"})
-			_, errMap := r.Targets.MapLUN(ctx, groupIQN, 0, "c", MapOptions{})
+			_, errMap := r.Targets.MapLUN(ctx, groupIQN, 0, "c", MapOptions{Reuse: true})
 			r.must(errors.Join(errUnmap, errDelete, errMap))
 			if release == "0.5.0" {
 				r.dropStamps()
 			} else {
 				_, errRename := r.Volumes.Rename(ctx, "c", "b")
-				_, errAllow := r.Targets.Allow(ctx, groupIQN, Grant{Name: hostIQN + "2"})
+				_, errAllow := r.Targets.Allow(ctx, groupIQN, Grant{Name: hostIQN + "2", Replace: true}, Consent{})
 				r.must(errors.Join(errRename, errAllow))
 			}
 			want := r.summary()

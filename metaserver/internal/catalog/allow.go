@@ -13,12 +13,14 @@ import (
 )
 
 // Allow adds an entry to a target's access list, or updates the one with the same name. If g has the binding of a lost
-// cluster, a new entry gets it, with a number of this cluster.
-func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant) (*TargetRecord, error) {
+// cluster, a new entry gets it, with a number of this cluster. A new named entry without credentials gets a generated
+// secret, unless g.Replace asks for none.
+func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant, c Consent) (*TargetRecord, error) {
 	if err := cmp.Or(g.check(), ts.secrets.checkKey(&g)); err != nil {
 		return nil, err
 	}
-	return ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
+	c.Credentials = true // credentials for a single entry can mean nothing else
+	return ts.change(ctx, iqn, c, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
 		i, found := t.search(g.Name)
 		if !found {
 			if t.entry(g.HostName) != nil { // a recovered host gives way to its successor
@@ -26,6 +28,11 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant) (*TargetRecor
 			}
 			if g.Binding.Number != 0 {
 				g.Binding.Number = ts.newBindingNumber(x)
+			}
+			if g.ChapUser == "" && g.MutualUser == "" && !g.Replace && g.Name != anyInitiator {
+				if err := ts.giveHostSecret(&g, ts.knownHosts(t)); err != nil {
+					return false, err
+				}
 			}
 			return true, ts.allow(x, t, &g)
 		}
@@ -86,6 +93,7 @@ func (ts *Targets) allow(x *metastore.Tx, t *TargetRecord, g *Grant) error {
 	rec := ts.secrets.seal(t.IQN, g)
 	rec.Allowed = ts.cat.Describer.stamp()
 	i, found := t.search(g.Name)
+	rec.NoCHAP = g.ChapUser == "" && (!found || g.Replace || t.Grants[i].NoCHAP)
 	list := slices.Clone(t.Grants)
 	more := rec.bytes()
 	switch {
@@ -122,7 +130,7 @@ func (ts *Targets) Deny(ctx context.Context, iqn, host string) (*TargetRecord, [
 		return nil, nil, err
 	}
 	var raised []layout.VolumeID
-	t, err := ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
+	t, err := ts.change(ctx, iqn, Consent{}, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
 		gone := t.entry(host)
 		if gone == nil {
 			return false, t.errNoEntry(host)
@@ -150,6 +158,15 @@ func (ts *Targets) Serves(target, initiator string) bool {
 	defer ts.mu.RUnlock()
 	t := ts.mu.targets[target]
 	return t != nil && len(t.LUNs) > 0 && t.admits(initiator)
+}
+
+// Denies returns a function that reports whether an initiator would lose its access with the entry that Deny would remove.
+func (t *TargetRecord) Denies(host string) func(initiator string) bool {
+	left := *t
+	if gone := t.entry(strings.ToLower(host)); gone != nil {
+		left.Grants = slices.DeleteFunc(slices.Clone(t.Grants), func(g SealedGrant) bool { return g.Name == gone.Name })
+	}
+	return func(initiator string) bool { return !left.admits(initiator) }
 }
 
 // admits reports whether an entry of the access list applies to an initiator.

@@ -79,7 +79,7 @@ func (r *rig) openVolumes() (a, b layout.VolumeID) {
 	r.must(r.createSmall("b"))
 	r.must(errorOf(r.Targets.Create(ctx, target, "")))
 	r.must(errorOf(r.Targets.MapVolumes(ctx, target, []string{"a", "b"}, MapOptions{})))
-	r.must(errorOf(r.Targets.Allow(ctx, target, Grant{Name: "*"})))
+	r.must(errorOf(r.Targets.Allow(ctx, target, Grant{Name: "*"}, Consent{Open: true})))
 	return r.volume("a").ID, r.volume("b").ID
 }
 

@@ -158,6 +158,13 @@ func (p *Attachments) forgetLocked(a *Attachment) {
 // count returns the number of attachments of a volume. The caller holds the Writer's turn or lock.
 func (p *Attachments) count(volume layout.VolumeID) int { return len(p.mu.attachments[volume]) }
 
+// InUse reports whether any host has ever used one of the volumes of a target, since the last metadata restore.
+func (p *Attachments) InUse(t *TargetRecord) bool {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return slices.ContainsFunc(t.LUNs, func(l LUN) bool { return p.count(l.Volume) > 0 })
+}
+
 // Of returns the attachments of a volume that have an epoch, and whose hosts still have access. They are sorted by
 // initiator name. The caller must not modify them.
 func (p *Attachments) Of(volume layout.VolumeID) []*Attachment {

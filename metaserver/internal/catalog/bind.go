@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -51,7 +50,7 @@ func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err e
 		return err
 	}
 	v := out.Volume
-	t, err := ts.bindingTarget(v, MapOptions{RefuseReuse: q.RefuseReuse})
+	t, err := ts.bindingTarget(v)
 	if err != nil {
 		return err
 	}
@@ -71,11 +70,15 @@ func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err e
 			return err
 		}
 	}
+	consent := Consent{Reuse: q.Reuse, Shared: q.Shared, Open: q.Shared, Credentials: true}
+	if err := ts.safeguard(cmp.Or(ts.get(t.IQN), &TargetRecord{}), t, consent); err != nil {
+		return err
+	}
 	ts.put(x, t)
 	i, _ := t.search(g.Name)
 	out.Target = t
 	out.Entry = t.Grants[i]
-	if g.Binding.Generated {
+	if g.Binding.Generated || g.Generated && !q.Limited {
 		out.Secret = g.ChapSecret
 	}
 	if old == nil && out.Entry.passesOn() { // another host may have registered the free name, with SPEC_I_PT
@@ -85,7 +88,7 @@ func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err e
 }
 
 // bindingTarget returns a copy of a volume's own target, or a new one, with the volume as LUN 0.
-func (ts *Targets) bindingTarget(v *VolumeRecord, o MapOptions) (*TargetRecord, error) {
+func (ts *Targets) bindingTarget(v *VolumeRecord) (*TargetRecord, error) {
 	t := ts.get(v.BindingTarget())
 	if t != nil {
 		t = t.clone()
@@ -111,7 +114,8 @@ func (ts *Targets) bindingTarget(v *VolumeRecord, o MapOptions) (*TargetRecord, 
 	if err := ts.cat.Admit(v, OpMap); err != nil {
 		return nil, err
 	}
-	return t, ts.reuseError(t, o, t.addLUN(LUN{Volume: v.ID}))
+	t.addLUN(LUN{Volume: v.ID})
+	return t, nil
 }
 
 // bindingGrant returns the access entry for a request. old is the entry that the request repeats, or nil. An existing
@@ -125,7 +129,7 @@ func (ts *Targets) bindingGrant(x *metastore.Tx, q *BindRequest, v *VolumeRecord
 		case err == nil:
 			g = ts.renewed(kept, q.Idle)
 			generate = false
-		case !old.Binding.Generated:
+		case !old.Binding.Generated && !(old.Generated && q.usesHostSecret()):
 			return g, errUndecryptable(old)
 		}
 		g.Name, g.Binding = old.Name, old.Binding
@@ -142,8 +146,10 @@ func (ts *Targets) bindingGrant(x *metastore.Tx, q *BindRequest, v *VolumeRecord
 		g.Name = freeInitiator(v, t)
 	}
 	if generate {
-		g = Grant{Name: g.Name, ChapUser: generatedUser, ChapSecret: newSecret(), Binding: g.Binding}
-		g.Binding.Generated = true
+		g = Grant{Name: g.Name, Binding: g.Binding}
+		if err := ts.generate(&g, q, t); err != nil {
+			return g, err
+		}
 	}
 	if g.Binding.Number != 0 {
 		g.Binding.Shared, g.Binding.Note = q.Shared, q.Note
@@ -151,12 +157,38 @@ func (ts *Targets) bindingGrant(x *metastore.Tx, q *BindRequest, v *VolumeRecord
 	return g, q.checkWildcard(old, &g)
 }
 
+// generate gives a binding in t a secret. Windows has one secret for the discovery at a portal, so with q.PerHost it is the same
+// for all volumes of a host, or for those that a limited user binds.
+func (ts *Targets) generate(g *Grant, q *BindRequest, t *TargetRecord) error {
+	if q.usesHostSecret() {
+		g.Binding.Generated = false
+		return ts.giveHostSecret(g, ts.knownHosts(t))
+	}
+	if q.PerHost && ts.secrets.Sealer == nil {
+		return errNoSealKey
+	}
+	var siblings []*TargetRecord
+	if s := ts.cat.scope; s != nil && q.PerHost && q.Grant.Name != "" {
+		for _, v := range ts.cat.Volumes.covered(s) {
+			other := cmp.Or(ts.get(v.BindingTarget()), &TargetRecord{})
+			if i, found := other.search(g.Name); found && other.Grants[i].Binding.Generated && ts.cat.coversLUNs(s, other) {
+				siblings = append(siblings, other)
+			}
+		}
+	}
+	g.ChapUser = generatedUser
+	g.ChapSecret = ts.generatedSecret(siblings, g.Name)
+	g.Binding.Generated = true
+	return nil
+}
+
 // holds reports whether storing g in place of old would change nothing.
 func (ts *Targets) holds(iqn string, old *SealedGrant, g *Grant) bool {
 	was, err := ts.secrets.open(iqn, *old)
 	was.LongSecrets = g.LongSecrets
 	was.Replace = g.Replace
-	return err == nil && was == *g
+	choosesNoCHAP := g.Replace && g.ChapUser == "" && !old.NoCHAP
+	return err == nil && was == *g && !choosesNoCHAP
 }
 
 // UnbindResult is the result of Targets.Unbind.
@@ -172,7 +204,6 @@ type UnbindResult struct {
 // other than 0 restricts it to that binding. One transaction removes the entries, ends their reservations, raises the
 // access generation, and deletes the target if no entry is left. Unbind waits for the copysets even if it removes nothing.
 func (ts *Targets) Unbind(ctx context.Context, volume, host string, number uint64) (out UnbindResult, err error) {
-	host = strings.ToLower(host)
 	var raised []layout.VolumeID
 	emptied := false
 	err = ts.cat.w.Update(ctx, func(x *metastore.Tx) (err error) {
@@ -181,9 +212,7 @@ func (ts *Targets) Unbind(ctx context.Context, volume, host string, number uint6
 		}
 		t := cmp.Or(ts.get(out.Volume.BindingTarget()), &TargetRecord{})
 		for _, g := range t.Grants {
-			hostMatches := host == "" || host == g.Host() || host == g.Name
-			numberMatches := number == 0 || number == g.Binding.Number
-			if hostMatches && numberMatches {
+			if g.removedBy(host, number) {
 				out.Removed = append(out.Removed, g)
 			} else {
 				out.Left = append(out.Left, g)

@@ -6,10 +6,12 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
 
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -53,6 +55,11 @@ func (g *SealedGrant) passesOn() bool {
 	return g.Binding.Number != 0 && strings.HasPrefix(g.Name, iscsiname.VolumePrefix)
 }
 
+// HasGeneratedSecret reports whether the metaserver has chosen the secret with which a host logs in under its own name.
+func (g *SealedGrant) HasGeneratedSecret() bool {
+	return g.Generated || g.Binding.Generated && !g.passesOn()
+}
+
 // BindRequest asks for a binding.
 type BindRequest struct {
 	Volume, Host, Note string
@@ -61,8 +68,10 @@ type BindRequest struct {
 	Grant Grant
 	// Generate ignores the credentials in Grant. A new binding gets generated ones, and an existing one keeps its own.
 	Generate bool
-	// RefuseReuse is as in MapOptions.
-	RefuseReuse bool
+	// PerHost makes a generated secret the one that the host has for its other volumes.
+	PerHost bool
+	// Reuse is as in Consent.
+	Reuse bool
 	// Limited means that the caller is a limited user.
 	Limited bool
 	// Idle means that no host is logged in to the volume. It is needed only if Targets.BindsExposed.
@@ -70,7 +79,28 @@ type BindRequest struct {
 }
 
 // Plain reports whether an access entry without a Binding can express the request, as in earlier releases. Call Check first.
-func (q *BindRequest) Plain() bool { return q.Host == q.Grant.Name && !q.Generate && q.Note == "" }
+func (q *BindRequest) Plain() bool {
+	return q.Host == q.Grant.Name && (!q.Generate || q.usesHostSecret()) && q.Note == ""
+}
+
+// usesHostSecret reports whether a generated secret is to be the one that the host has in its groups. A limited user
+// must not learn that one.
+func (q *BindRequest) usesHostSecret() bool {
+	return q.PerHost && !q.Limited && q.Grant.Name != "" && q.Grant.Name != anyInitiator
+}
+
+// removedBy reports whether an unbind of a host, or of all if it is empty, removes the entry. A number other than 0 must be the binding's.
+func (g *SealedGrant) removedBy(host string, number uint64) bool {
+	host = strings.ToLower(host)
+	return (host == "" || host == g.Host() || host == g.Name) && (number == 0 || number == g.Binding.Number)
+}
+
+// Unbinds returns a function that reports whether an initiator would lose its access with the entries that Unbind would remove.
+func (t *TargetRecord) Unbinds(host string, number uint64) func(initiator string) bool {
+	left := *t
+	left.Grants = slices.DeleteFunc(slices.Clone(t.Grants), func(g SealedGrant) bool { return g.removedBy(host, number) })
+	return func(initiator string) bool { return !left.admits(initiator) }
+}
 
 // Check validates the request and folds its names to lower case.
 func (q *BindRequest) Check() error {
@@ -126,11 +156,11 @@ func (q *BindRequest) existing(volume string, t *TargetRecord) (own *SealedGrant
 		case sameName:
 			return nil, apierr.New(apierr.Precondition, "volume %q is bound to %s, which has the same initiator name: "+
 				"give each host its own name, or unbind it first (%s)", volume, g.Host(), unbind)
+		case !q.Shared && q.Grant.Name != "" && !g.passesOn():
+			return nil, apierr.New(apierr.Precondition, "volume %q is bound to %s: unbind it first (%s). If the hosts use a cluster file system, %s",
+				volume, g.Host(), unbind, action.Shared.Say("add --shared"))
 		case !q.Shared:
 			return nil, apierr.New(apierr.Precondition, "volume %q is bound to %s: unbind it first (%s)", volume, g.Host(), unbind)
-		case g.passesOn() && !g.Binding.Shared:
-			return nil, apierr.New(apierr.Precondition, "volume %q is bound to %s, which does not share it: unbind it first (%s)",
-				volume, g.Host(), unbind)
 		}
 	}
 	return own, nil

@@ -28,6 +28,8 @@ type SealedGrant struct {
 	// HostName and Generated are as in Grant. Releases up to 0.3.0 drop them when they store the entry.
 	HostName  string `json:"host_name,omitempty"`
 	Generated bool   `json:"generated,omitempty"`
+	// NoCHAP means that a request has chosen to do without CHAP. It only keeps the status quiet, so its loss is harmless.
+	NoCHAP bool `json:"no_chap,omitempty"`
 	// Allowed is the last change of the entry.
 	Allowed Stamp `json:"allowed,omitzero"`
 }
@@ -49,7 +51,7 @@ type Grant struct {
 	Binding Binding
 	// HostName is the readable name of a host in a host group, in lower case, or empty.
 	HostName string
-	// Generated means that the metaserver chose ChapSecret for a host in a host group, and may therefore return it.
+	// Generated means that the metaserver chose ChapSecret for the host, in all its targets, and may therefore return it.
 	Generated bool
 }
 

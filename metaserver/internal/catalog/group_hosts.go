@@ -37,6 +37,7 @@ type HostsRequest struct {
 	Credentials Grant
 	// Generate gives each host a generated secret, unless it has one.
 	Generate bool
+	Consent  Consent
 }
 
 // chosen reports whether the request has credentials for the hosts, or asks for none.
@@ -65,7 +66,7 @@ func (ts *Targets) AllowHosts(ctx context.Context, q *HostsRequest) (*TargetReco
 	if q.Create {
 		return ts.create(ctx, q.Target, q.Request, func(x *metastore.Tx, t *TargetRecord) error { return ts.allowHosts(x, t, q) })
 	}
-	return ts.change(ctx, q.Target, func(x *metastore.Tx, t *TargetRecord) (bool, error) { return true, ts.allowHosts(x, t, q) })
+	return ts.change(ctx, q.Target, q.Consent, func(x *metastore.Tx, t *TargetRecord) (bool, error) { return true, ts.allowHosts(x, t, q) })
 }
 
 // allowHosts adds the entries of a request to x. The caller must add t to x afterwards.
@@ -90,13 +91,9 @@ func (ts *Targets) allowHosts(x *metastore.Tx, t *TargetRecord, q *HostsRequest)
 		switch {
 		case q.chosen():
 		case q.Generate, old != nil && old.Generated, old == nil && common == nil:
-			if ts.secrets.Sealer == nil {
-				return apierr.New(apierr.Precondition, "the metaserver has no key to encrypt CHAP secrets: set seal-key-file in its "+
-					"configuration, or let the hosts log in without CHAP (--no-chap)")
+			if err := ts.giveHostSecret(&g, known); err != nil {
+				return err
 			}
-			g.ChapUser = generatedUser
-			g.ChapSecret = ts.generatedSecret(known.generated[h.Initiator], h.Initiator)
-			g.Generated = true
 		case old == nil:
 			g.inherit(common)
 		}
@@ -155,6 +152,21 @@ func (ts *Targets) commonCredentials(t *TargetRecord) *Grant {
 		common = credentials
 	}
 	return common
+}
+
+// errNoSealKey rejects a request that needs a generated secret.
+var errNoSealKey = apierr.New(apierr.Precondition, "the metaserver has no key to encrypt CHAP secrets: set seal-key-file in its "+
+	"configuration, or let the hosts log in without CHAP (--no-chap)")
+
+// giveHostSecret gives an entry the generated secret that its host has in other targets, or else a new one.
+func (ts *Targets) giveHostSecret(g *Grant, known *hostIndex) error {
+	if ts.secrets.Sealer == nil {
+		return errNoSealKey
+	}
+	g.ChapUser = generatedUser
+	g.ChapSecret = ts.generatedSecret(known.generated[g.Name], g.Name)
+	g.Generated = true
+	return nil
 }
 
 // generatedSecret returns the generated secret that an initiator has in the first of some targets, or else a new one.
@@ -298,6 +310,15 @@ func (ts *Targets) HostName(iqn, initiator string) string {
 	return t.Grants[i].HostName
 }
 
+// HostOf returns the name by which an administrator knows an initiator: its readable name, the host of its binding, or its own.
+func (t *TargetRecord) HostOf(initiator string) string {
+	i, found := t.search(initiator)
+	if !found {
+		return initiator
+	}
+	return cmp.Or(t.Grants[i].HostName, t.Grants[i].Host())
+}
+
 // InitiatorOf returns the iSCSI name of the host with a readable name. It returns any other name unchanged.
 func (ts *Targets) InitiatorOf(host string) string {
 	if !names.IsHost(host) {
@@ -314,10 +335,14 @@ type HostSecret struct {
 	Secret string
 }
 
-// HostSecrets returns the entry of one host of a target, or all entries if host is empty.
-func (ts *Targets) HostSecrets(target, host string) ([]HostSecret, error) {
+// HostSecrets returns the entry of one host of a target, or all entries if host is empty. With a scope, the target must be in it,
+// and the result lacks the secret that a host has in all its targets.
+func (ts *Targets) HostSecrets(target, host string, s *Scope) ([]HostSecret, error) {
 	ts.mu.RLock()
 	t, err := ts.named(target)
+	if s != nil && (err != nil || len(t.LUNs) == 0 || !ts.cat.coversLUNs(s, t)) {
+		err = NoTarget(target)
+	}
 	ts.mu.RUnlock()
 	if err != nil {
 		return nil, err
@@ -337,7 +362,7 @@ func (ts *Targets) HostSecrets(target, host string) ([]HostSecret, error) {
 	out := make([]HostSecret, len(entries))
 	for i, sealed := range entries {
 		out[i].Entry = sealed
-		if !sealed.Generated {
+		if !sealed.HasGeneratedSecret() || s != nil && sealed.Generated {
 			continue
 		}
 		g, err := ts.secrets.open(t.IQN, sealed)

@@ -2,13 +2,10 @@ package catalog
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -20,58 +17,51 @@ func (ts *Targets) MapVolumes(ctx context.Context, target string, volumes []stri
 	if len(volumes) == 0 {
 		return nil, apierr.New(apierr.Invalid, "the list of volumes is empty")
 	}
-	return ts.change(ctx, target, func(_ *metastore.Tx, t *TargetRecord) (bool, error) {
+	return ts.change(ctx, target, o.Consent, func(_ *metastore.Tx, t *TargetRecord) (bool, error) {
 		if err := t.checkGroup(); err != nil {
 			return false, err
 		}
-		before := len(t.LUNs)
-		var reused []LUN
+		before := slices.Clone(t.LUNs)
 		for _, volume := range volumes {
-			former, err := ts.mapVolume(t, volume, o.ReadOnly)
-			if err != nil {
+			if err := ts.mapVolume(t, volume, o); err != nil {
 				return false, err
 			}
-			reused = append(reused, former...)
 		}
-		return len(t.LUNs) > before, ts.reuseError(t, o, reused)
+		return !slices.Equal(before, t.LUNs), nil
 	})
 }
 
-// mapVolume adds a volume to t, unless t maps it. It returns the result of addLUN.
-func (ts *Targets) mapVolume(t *TargetRecord, volume string, readOnly bool) ([]LUN, error) {
+// mapVolume adds a volume to t, unless t maps it.
+func (ts *Targets) mapVolume(t *TargetRecord, volume string, o MapOptions) error {
 	v, err := ts.cat.Volumes.named(volume)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if i := t.indexOf(v.ID); i >= 0 {
-		if l := t.LUNs[i]; l.ReadOnly != readOnly {
-			return nil, apierr.New(apierr.Exists, "volume %q is already LUN %d of %s%s: to change whether it is read-only, unmap it first "+
+		if l := t.LUNs[i]; l.ReadOnly != o.ReadOnly {
+			return apierr.New(apierr.Exists, "volume %q is already LUN %d of %s%s: to change whether it is read-only, unmap it first "+
 				"(ashlar target unmap %[3]s %[1]s)", v.Name, l.LUN, t.Name(), readOnlyNote(l.ReadOnly))
 		}
-		return nil, nil
+		t.share(i, o.Consent)
+		return nil
 	}
 	if err := ts.cat.Admit(v, OpMap); err != nil {
-		return nil, err
-	}
-	if g := ts.soleHost(v); g != nil && !readOnly && t.entry(g.Name) == nil {
-		return nil, apierr.New(apierr.Precondition, "volume %q is bound to %s, which does not share it: unbind it first (ashlar volume unbind %[1]s --from %[3]s)",
-			v.Name, g.Host(), names.Shell(g.Host()))
+		return err
 	}
 	lun, ok := t.freeLUN(v.ID)
 	if !ok {
-		return nil, apierr.New(apierr.Exhausted, "target %s has no free LUN for volume %q: unmap another volume, or create a second target "+
+		return apierr.New(apierr.Exhausted, "target %s has no free LUN for volume %q: unmap another volume, or create a second target "+
 			"with the same hosts", t.Name(), v.Name)
 	}
-	return t.addLUN(LUN{LUN: lun, Volume: v.ID, ReadOnly: readOnly}), nil
+	t.addLUN(LUN{LUN: lun, Volume: v.ID, ReadOnly: o.ReadOnly})
+	return nil
 }
 
-// soleHost returns the entry of the host to which a volume is bound alone, or nil.
-func (ts *Targets) soleHost(v *VolumeRecord) *SealedGrant {
-	own := ts.get(v.BindingTarget())
-	if own == nil || own.indexOf(v.ID) < 0 || len(own.Grants) != 1 || own.Grants[0].Binding.Shared {
-		return nil
-	}
-	return &own.Grants[0]
+// share marks t.LUNs[i] as shared if c says so, and reports whether that is a change.
+func (t *TargetRecord) share(i int, c Consent) bool {
+	changed := c.Shared && !t.LUNs[i].Shared
+	t.LUNs[i].Shared = t.LUNs[i].Shared || c.Shared
+	return changed
 }
 
 // indexOf returns the position of a volume in t.LUNs, or -1.
@@ -105,36 +95,10 @@ func (t *TargetRecord) freeLUN(volume layout.VolumeID) (lun uint32, ok bool) {
 	return 0, false
 }
 
-// addLUN maps a LUN that is free. If the LUN last had another volume, it returns that mapping, for reuseError.
-func (t *TargetRecord) addLUN(l LUN) (reused []LUN) {
+// addLUN maps a LUN that is free.
+func (t *TargetRecord) addLUN(l LUN) {
 	t.LUNs = append(t.LUNs, l)
 	slices.SortFunc(t.LUNs, func(a, b LUN) int { return int(a.LUN) - int(b.LUN) })
-
-	for _, former := range t.Freed {
-		if former.LUN == l.LUN && former.Volume != l.Volume {
-			reused = append(reused, former)
-		}
-	}
-	return reused
-}
-
-// reuseError returns an error if LUNs of t were reused and o refuses that. It does not look at the sessions, because a
-// host without one may have the old disk too.
-func (ts *Targets) reuseError(t *TargetRecord, o MapOptions, reused []LUN) error {
-	if !o.RefuseReuse || len(reused) == 0 {
-		return nil
-	}
-
-	var luns []string
-	for _, l := range reused {
-		former := "a deleted volume"
-		if v := ts.cat.Volumes.get(l.Volume); v != nil {
-			former = fmt.Sprintf("volume %q", v.Name)
-		}
-		luns = append(luns, fmt.Sprintf("%s at LUN %d", former, l.LUN))
-	}
-	return apierr.New(apierr.Reused, "target %s had %s: a host that still has the old disk could overwrite the new volume",
-		t.Name(), strings.Join(luns, ", "))
 }
 
 // removeLUN unmaps t.LUNs[i].

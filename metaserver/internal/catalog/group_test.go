@@ -63,7 +63,7 @@ func TestLargestHostGroup(t *testing.T) {
 		last.Name = "last-" + group
 		r.must(errorOf(r.Targets.AllowHosts(t.Context(), q)))
 		r.term()
-		entries, err := r.Targets.HostSecrets(group, "")
+		entries, err := r.Targets.HostSecrets(group, "", nil)
 		r.must(err)
 		same := func(s HostSecret, h Host) bool { return h == Host{s.Entry.Name, s.Entry.HostName} }
 		if !slices.EqualFunc(entries, q.Hosts, same) {
@@ -99,10 +99,10 @@ func TestReuseInAFullGroup(t *testing.T) {
 
 		r.must(r.createSmall("b"))
 		both := []string{"a", "b"}
-		r.refused("had a deleted volume at LUN 0")(r.Targets.MapVolumes(t.Context(), "esx", both, MapOptions{RefuseReuse: true}))
+		r.refused("had a deleted volume at LUN 0")(r.Targets.MapVolumes(t.Context(), "esx", both, MapOptions{}))
 		if mapped := r.Targets.List(nil)[0].LUNs; len(mapped) > 0 {
 			t.Errorf("the refused request has mapped %v", mapped)
 		}
-		r.must(errorOf(r.Targets.MapVolumes(t.Context(), "esx", both, MapOptions{})))
+		r.must(errorOf(r.Targets.MapVolumes(t.Context(), "esx", both, MapOptions{Reuse: true})))
 	})
 }

@@ -30,7 +30,7 @@ func (ts *Targets) Redirect(ctx context.Context, iqn string, r Redirect) (*Targe
 			return nil, err
 		}
 	}
-	return ts.change(ctx, iqn, func(_ *metastore.Tx, t *TargetRecord) (bool, error) {
+	return ts.change(ctx, iqn, Consent{}, func(_ *metastore.Tx, t *TargetRecord) (bool, error) {
 		i, found := slices.BinarySearchFunc(t.Redirects, r.Gateway, func(a Redirect, name string) int { return cmp.Compare(a.Gateway, name) })
 		switch {
 		case found && r.Address == "":

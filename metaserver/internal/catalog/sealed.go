@@ -43,6 +43,14 @@ func (g *SealedGrant) remedy(iqn string) seal.Secret {
 				"detach and attach it on its host. If the host no longer uses the volume, unbind it.",
 			Commands: []string{seal.Command("volume unbind", volume, "--from", g.Host())},
 		}
+	case g.Generated && IsBindingTarget(iqn):
+		volume := "naa:" + strings.TrimPrefix(iqn, bindingTargetPrefix)
+		return seal.Secret{
+			Kind: "host", Subject: "host " + g.Name + " of volume " + volume,
+			Advice: "Generated secrets of bound hosts: for one host at a time, stop using its volumes, unbind all of them and deny it in all " +
+				"its groups, bind them again, and run its scripts.",
+			Commands: []string{seal.Command("volume unbind", volume, "--from", g.Name), seal.Command("volume bind", volume, "--to", g.Name)},
+		}
 	case g.Generated:
 		host := cmp.Or(g.HostName, g.Name)
 		named := strings.TrimPrefix(g.HostName+"="+g.Name, "=")

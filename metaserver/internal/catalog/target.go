@@ -31,14 +31,15 @@ type LUN struct {
 	LUN      uint32          `json:"lun"`
 	Volume   layout.VolumeID `json:"volume"`
 	ReadOnly bool            `json:"read_only,omitempty"`
+	// Shared means that a request has allowed other writers. It only keeps the status quiet, so its loss is harmless.
+	Shared bool `json:"shared,omitempty"`
 	// Changed is when the LUN was mapped or, in TargetRecord.Freed, when a command has unmapped it.
 	Changed Stamp `json:"changed,omitzero"`
 }
 
-// same reports whether two LUNs differ at most in their stamps.
+// same reports whether two LUNs give hosts the same access.
 func (l LUN) same(other LUN) bool {
-	other.Changed = l.Changed
-	return l == other
+	return l.LUN == other.LUN && l.Volume == other.Volume && l.ReadOnly == other.ReadOnly
 }
 
 // TargetRecord is the record of a target in etcd.
@@ -168,13 +169,22 @@ func (ts *Targets) Resolve(name string) (string, error) {
 	return t.IQN, nil
 }
 
+// Find returns the target with an iSCSI name or a short name, or nil. The caller must not modify it.
+func (ts *Targets) Find(name string) *TargetRecord {
+	ts.mu.RLock()
+	defer ts.mu.RUnlock()
+	t, _ := ts.named(name) // t is nil after an error
+	return t
+}
+
 // NoTarget returns the error for a target that does not exist.
 func NoTarget(name string) error {
 	return apierr.New(apierr.NotFound, "there is no target %s: see ashlar target list", strings.ToLower(name))
 }
 
-// change applies f to a copy of the target iqn and stores it. f returns false when there is nothing to change.
-func (ts *Targets) change(ctx context.Context, iqn string, f func(*metastore.Tx, *TargetRecord) (bool, error)) (*TargetRecord, error) {
+// change applies f to a copy of the target iqn and stores it, unless safeguard rejects the result. f returns false when
+// there is nothing to change.
+func (ts *Targets) change(ctx context.Context, iqn string, c Consent, f func(*metastore.Tx, *TargetRecord) (bool, error)) (*TargetRecord, error) {
 	var out *TargetRecord
 	err := ts.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		old, err := ts.named(iqn)
@@ -187,10 +197,14 @@ func (ts *Targets) change(ctx context.Context, iqn string, f func(*metastore.Tx,
 			return err
 		}
 		out = old
-		if changed {
-			out = next
-			ts.put(x, next)
+		if !changed {
+			return nil
 		}
+		if err := ts.safeguard(old, next, c); err != nil {
+			return err
+		}
+		out = next
+		ts.put(x, next)
 		return nil
 	})
 	if err != nil {
@@ -283,8 +297,7 @@ func (ts *Targets) Delete(ctx context.Context, iqn string) error {
 // MapOptions are the options of a new mapping.
 type MapOptions struct {
 	ReadOnly bool
-	// RefuseReuse rejects a LUN that last had another volume.
-	RefuseReuse bool
+	Consent
 }
 
 // MapLUN maps a volume to a LUN of a target. It is idempotent.
@@ -292,7 +305,7 @@ func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume st
 	if lun > lunMax {
 		return nil, apierr.New(apierr.Invalid, "a LUN must be a number from 0 to %d, not %d", lunMax, lun)
 	}
-	return ts.change(ctx, iqn, func(_ *metastore.Tx, t *TargetRecord) (bool, error) {
+	return ts.change(ctx, iqn, o.Consent, func(_ *metastore.Tx, t *TargetRecord) (bool, error) {
 		v, err := ts.cat.Volumes.named(volume)
 		if err != nil {
 			return false, err
@@ -301,10 +314,10 @@ func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume st
 			return false, err
 		}
 		want := LUN{LUN: lun, Volume: v.ID, ReadOnly: o.ReadOnly}
-		for _, l := range t.LUNs {
+		for i, l := range t.LUNs {
 			switch {
 			case l.same(want):
-				return false, nil
+				return t.share(i, o.Consent), nil
 			case l.LUN == lun:
 				return false, apierr.New(apierr.Exists, "LUN %d of %s is in use by volume %q%s: unmap it first, or choose another LUN",
 					lun, t.IQN, ts.cat.Volumes.nameOf(l.Volume), readOnlyNote(l.ReadOnly))
@@ -312,7 +325,8 @@ func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume st
 				return false, apierr.New(apierr.Exists, "volume %q is already LUN %d of %s: unmap it first to change its LUN", volume, l.LUN, t.IQN)
 			}
 		}
-		return true, ts.reuseError(t, o, t.addLUN(want))
+		t.addLUN(want)
+		return true, nil
 	})
 }
 
@@ -320,7 +334,7 @@ func (ts *Targets) MapLUN(ctx context.Context, iqn string, lun uint32, volume st
 // notified yet.
 func (ts *Targets) UnmapLUN(ctx context.Context, iqn string, lun uint32) (*TargetRecord, []layout.CopysetID, error) {
 	var raised []layout.VolumeID
-	t, err := ts.change(ctx, iqn, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
+	t, err := ts.change(ctx, iqn, Consent{}, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
 		i := slices.IndexFunc(t.LUNs, func(l LUN) bool { return l.LUN == lun })
 		if i < 0 {
 			return false, apierr.New(apierr.NotFound, "target %s has no LUN %d: see ashlar target show %s", t.Name(), lun, t.Name())

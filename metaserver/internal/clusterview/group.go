@@ -11,7 +11,7 @@ import (
 func Initiator(g catalog.SealedGrant) *metav1.Initiator {
 	return &metav1.Initiator{
 		Name: g.Name, ChapUser: g.ChapUser, MutualUser: g.MutualUser, ChapRotating: g.ChapOldSecret != nil, Binding: g.Binding.Number,
-		Host: g.HostName, ChapGenerated: g.Generated,
+		Host: g.HostName, ChapGenerated: g.HasGeneratedSecret(),
 	}
 }
 

@@ -69,6 +69,7 @@ func Status(v *clusterview.View, in *Input) *metav1.ClusterStatusReply {
 	addNotes(out, p.poolNotes()...)
 	p.agentNotes(out, in.Version)
 	p.loginNotes(out)
+	p.accessNotes(out)
 	p.trashNotes(out, in.Catalog)
 	p.restoreNotes(out)
 	p.upgradeNotes(out, in.Metaserver)

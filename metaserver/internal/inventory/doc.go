@@ -6,11 +6,13 @@
 //	inventory/ID                   Record: what is known of the machine with that id
 //	path/TARGET INITIATOR          the gateways at which the initiator has a session with the target, and
 //	                               which of them may be its optimized path
+//	holder/TARGET INITIATOR        the gateways at which the initiator has logged in and not out (see Holders)
 //
 // Invariants:
 //
 //   - Reports change memory only, and never wait for etcd. Run stores the changes, and retries while etcd rejects them.
-//   - The records are a cache. Reports replace them, backups omit them, and earlier releases ignore them.
+//   - The records are a cache. Reports replace them, backups omit them, and earlier releases ignore them. Backups
+//     do have the holders, because no report brings back a host without a connection.
 //   - Only a report removes a daemon or a path from its record; silence does not. The exceptions are an administrator's
 //     removal of the machine, metaserver or gateway, and a host that logs out of another session (see Paths).
 //   - Orders for supervisors are in memory only. Whoever gives one stores its id first, and gives it again in each term.

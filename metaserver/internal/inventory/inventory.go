@@ -19,6 +19,7 @@ import (
 const (
 	machineTable = "inventory"
 	pathTable    = "path"
+	holderTable  = "holder"
 )
 
 // stepEvery is the interval at which changes are stored.
@@ -44,6 +45,7 @@ type Options struct {
 // Inventory holds the machines' reports and the hosts' paths during one term. It is safe for concurrent use.
 type Inventory struct {
 	Paths    *Paths
+	Holders  *Holders
 	Refusals Refusals
 	Disks    *Disks
 
@@ -80,7 +82,8 @@ func Open(ctx context.Context, o Options) (*Inventory, error) {
 	v.mu.stored = map[string]*Record{}
 	v.mu.supervisors = map[string]*supervisor{}
 	v.mu.orders, v.Paths = map[string]*metav1.MachineOrder{}, newPaths(o)
-	return v, cmp.Or(v.Paths.load(ctx), metastore.LoadAll(ctx, o.Store, machineTable, func(id string, r *Record) error {
+	v.Holders = newHolders(o)
+	return v, cmp.Or(v.Paths.load(ctx), v.Holders.load(ctx), metastore.LoadAll(ctx, o.Store, machineTable, func(id string, r *Record) error {
 		v.mu.stored[id] = r
 		return nil
 	}))
@@ -104,9 +107,9 @@ func (v *Inventory) Run(ctx context.Context) error {
 	}.Run(ctx)
 }
 
-// Step stores the changes since the last call, in at most one transaction for machines and one for paths.
+// Step stores the changes since the last call, in at most one transaction each for machines, paths and holders.
 func (v *Inventory) Step(ctx context.Context) error {
-	return errors.Join(v.storeMachines(ctx), v.Paths.store(ctx))
+	return errors.Join(v.storeMachines(ctx), v.Paths.store(ctx), v.Holders.store(ctx))
 }
 
 // full reports whether a transaction should take no more records. A record has less than half of etcd's limit.

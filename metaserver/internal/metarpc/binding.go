@@ -22,7 +22,7 @@ func (a *adminServer) BindVolume(ctx context.Context, r *metav1.BindVolumeReques
 	c := r.GetCredentials()
 	q := &catalog.BindRequest{
 		Volume: r.GetVolume(), Host: r.GetHost(), Note: r.GetNote(), Shared: r.GetShared(), Generate: c == nil,
-		Limited: scopeOf(ctx) != nil, RefuseReuse: r.GetRefuseReuse(),
+		Limited: scopeOf(ctx) != nil, Reuse: r.GetForce(), PerHost: r.GetPerHostChap(),
 		Grant: catalog.Grant{
 			Name: r.GetInitiator(), ChapUser: c.GetChapUser(), ChapSecret: c.GetChapSecret(), ChapOldSecret: c.GetChapOldSecret(),
 			MutualUser: c.GetMutualUser(), MutualSecret: c.GetMutualSecret(), LongSecrets: r.GetLongSecrets(),
@@ -59,12 +59,16 @@ func (a *adminServer) BindVolume(ctx context.Context, r *metav1.BindVolumeReques
 }
 
 func (*adminServer) UnbindVolume(ctx context.Context, r *metav1.UnbindVolumeRequest) (*metav1.UnbindVolumeReply, error) {
+	if err := checkUnbind(ctx, r); err != nil {
+		return nil, err
+	}
 	t := termOf(ctx)
 	until := time.Now().Add(confirmMax)
 	u, err := t.Catalog.Targets.Unbind(ctx, r.GetVolume(), r.GetHost(), r.GetNumber())
 	if err != nil {
 		return nil, err
 	}
+	t.Inventory.Holders.Prune(u.Volume.BindingTarget())
 	if len(u.Pending) > 0 && !r.GetAllowPending() {
 		return nil, unfenced("volume "+strconv.Quote(u.Volume.Name)+" is unbound, but the host is not fenced yet", u.Pending)
 	}

@@ -62,8 +62,7 @@ func (a *adminServer) RollbackVolume(ctx context.Context, r *metav1.RollbackVolu
 		if r.GetAttached() {
 			return nil
 		}
-		p := a.s.view(ctx)
-		return t.sessions.checkUnused(ctx, p.Cluster.Gateways, q.Volume, p.Catalog.Mapped[id])
+		return t.checkUnused(ctx, q.Volume, a.s.viewOf(ctx, id).Catalog.Mapped[id])
 	}
 	if err := a.s.requireLevel(ctx, level.Clones, "rollbacks", func() error { return t.Catalog.Clones.CheckRollback(q) }); err != nil {
 		return nil, err

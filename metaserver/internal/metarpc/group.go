@@ -13,6 +13,7 @@ func (a *adminServer) AllowHosts(ctx context.Context, r *metav1.AllowHostsReques
 	c := r.GetCredentials()
 	q := &catalog.HostsRequest{
 		Target: r.GetIqn(), Create: r.GetCreate(), Request: requestOf(ctx), Generate: r.GetGenerateChap(),
+		Consent: catalog.Consent{Shared: r.GetShared(), Credentials: isConfirmed(ctx, r.Confirmed)},
 		Credentials: catalog.Grant{
 			ChapUser: c.GetChapUser(), ChapSecret: c.GetChapSecret(), ChapOldSecret: c.GetChapOldSecret(),
 			MutualUser: c.GetMutualUser(), MutualSecret: c.GetMutualSecret(), LongSecrets: r.GetLongSecrets(), Replace: r.GetNoChap(),
@@ -28,12 +29,14 @@ func (a *adminServer) AllowHosts(ctx context.Context, r *metav1.AllowHostsReques
 
 func (a *adminServer) MapVolumes(ctx context.Context, r *metav1.MapVolumesRequest) (*metav1.Target, error) {
 	return a.changeTarget(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, error) {
-		return cat.Targets.MapVolumes(ctx, r.GetIqn(), r.GetVolumes(), catalog.MapOptions{ReadOnly: r.GetReadOnly(), RefuseReuse: r.GetRefuseReuse()})
+		return cat.Targets.MapVolumes(ctx, r.GetIqn(), r.GetVolumes(), catalog.MapOptions{
+			ReadOnly: r.GetReadOnly(), Consent: catalog.Consent{Reuse: r.GetForce(), Shared: r.GetShared()},
+		})
 	})
 }
 
 func (*adminServer) ShowHostSecrets(ctx context.Context, r *metav1.ShowHostSecretsRequest) (*metav1.ShowHostSecretsReply, error) {
-	secrets, err := termOf(ctx).Catalog.Targets.HostSecrets(r.GetIqn(), r.GetHost())
+	secrets, err := termOf(ctx).Catalog.Targets.HostSecrets(r.GetIqn(), r.GetHost(), scopeOf(ctx))
 	if err != nil {
 		return nil, err
 	}

@@ -34,7 +34,7 @@ func (ts *trustServer) RemoveMachine(ctx context.Context, r *metav1.RemoveMachin
 			return nil, err
 		}
 	}
-	err := t.Credentials.Removals.RemoveMachine(ctx, r.GetName(), func(m *auth.Machine) error { return ts.s.checkRemoval(ctx, m, r.GetForce()) })
+	err := t.Credentials.Removals.RemoveMachine(ctx, r.GetName(), func(m *auth.Machine) error { return ts.s.checkRemoval(ctx, m, r) })
 	switch {
 	case err == nil || alreadyApplied(ctx, err):
 		return &metav1.RemoveMachineReply{}, nil
@@ -54,7 +54,7 @@ func (t *activeTerm) awaitHeartbeats(ctx context.Context) error {
 
 // checkRemoval returns why a machine cannot be removed, or nil. Removals are checked one at a time, and each check counts
 // the machines that are leaving as gone.
-func (s *Server) checkRemoval(ctx context.Context, m *auth.Machine, force bool) error {
+func (s *Server) checkRemoval(ctx context.Context, m *auth.Machine, r *metav1.RemoveMachineRequest) error {
 	t := termOf(ctx)
 	p := s.viewOf(ctx)
 	own := m.ID == s.o.Identity.Machine().ID
@@ -62,11 +62,16 @@ func (s *Server) checkRemoval(ctx context.Context, m *auth.Machine, force bool) 
 		return apierr.New(apierr.Precondition, "the active metaserver runs on %s, and no other machine has a standby: start one, or set up a machine "+
 			"with the role metaserver (ashlar machine token), then run the command there", m.Name)
 	}
-	if !force {
+	if !r.GetForce() {
 		if err := t.checkCopysets(p, m); err != nil {
 			return err
 		}
 		if err := checkHosts(p, m); err != nil {
+			return err
+		}
+	}
+	if !isConfirmed(ctx, r.Confirmed) {
+		if err := checkMachineHarm(p, p.MachineByID(m.ID), t.EtcdMembers.Has(m.ID)); err != nil {
 			return err
 		}
 	}

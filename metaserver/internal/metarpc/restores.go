@@ -56,20 +56,20 @@ func (a *adminServer) RestoreBackup(ctx context.Context, r *metav1.RestoreBackup
 func (a *adminServer) CreateStandby(ctx context.Context, r *metav1.CreateStandbyRequest) (*metav1.Standby, error) {
 	return termOf(ctx).Restores.Create(ctx, &restores.CreateRequest{
 		Volumes: r.GetVolumes(), Repository: r.GetRepository(), Cluster: r.GetCluster(), Pool: r.GetPool(), ReplaceLocal: r.GetReplaceLocal(),
-		Call: requestOf(ctx), Unused: a.checkLoggedOut,
+		Call: requestOf(ctx), Unused: checkLoggedOut,
 	})
 }
 
-// checkLoggedOut rejects a failback while hosts may be logged in to a target with one of the LUNs ("IQN/LUN").
-func (a *adminServer) checkLoggedOut(ctx context.Context, volumes string, luns []string) error {
-	hosts, silent, err := termOf(ctx).sessions.hostsOf(ctx, a.s.view(ctx).Cluster.Gateways, luns)
+// checkLoggedOut rejects a failback while a host may have a target with one of the LUNs ("IQN/LUN").
+func checkLoggedOut(ctx context.Context, volumes string, luns []string) error {
+	hosts, silent, err := termOf(ctx).holdersOf(ctx, luns)
 	iqn, lun, _ := strings.Cut(luns[0], "/")
 	switch {
 	case err != nil:
 		return err
-	case len(hosts) > 0:
-		return apierr.New(apierr.Precondition, "hosts are logged in to %s: %s. Log them out. If they use other volumes of the same target, unmount these "+
-			"and unmap each of them instead (ashlar target unmap %s --lun %s)", volumes, strings.Join(hosts, ", "), iqn, lun)
+	case hosts != "":
+		return apierr.New(apierr.Precondition, "these hosts have not logged out, and may still have %s: %s. Log them out. If they use other volumes of "+
+			"the same target or are switched off, unmount these and unmap each of them instead (ashlar target unmap %s --lun %s)", volumes, hosts, iqn, lun)
 	case silent != nil:
 		return apierr.New(apierr.Precondition, "gateway %s does not report its sessions, so hosts may still be using %s. Start it, remove it if it is gone "+
 			"for good (ashlar gateway remove %[1]s), or unmap each volume (ashlar target unmap %[3]s --lun %[4]s)", names.Shell(silent.Name), volumes, iqn, lun)

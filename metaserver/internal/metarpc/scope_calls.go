@@ -60,12 +60,13 @@ var limitedCalls = map[string]limitedCall{
 	metav1.Admin_FinishImport_FullMethodName: allow(byID, replyFilter.volume),
 	metav1.Admin_OpenTransfer_FullMethodName: allow(byID, unfiltered), // stillPermitted checks each use of the ticket
 
-	metav1.Admin_BindVolume_FullMethodName:   allow(bindings, unfiltered),
-	metav1.Admin_UnbindVolume_FullMethodName: allow(bindings, unfiltered),
-	metav1.Admin_ListTargets_FullMethodName:  allow(noVolume, replyFilter.targets),
-	metav1.Admin_ShowTarget_FullMethodName:   allow(noVolume, replyFilter.target),
-	metav1.Admin_ListSessions_FullMethodName: allow(noVolume, replyFilter.sessions),
-	metav1.Admin_ListGateways_FullMethodName: allow(noVolume, replyFilter.gateways),
+	metav1.Admin_BindVolume_FullMethodName:      allow(bindings, unfiltered),
+	metav1.Admin_UnbindVolume_FullMethodName:    allow(bindings, unfiltered),
+	metav1.Admin_ShowHostSecrets_FullMethodName: allow(noVolume, unfiltered), // the handler checks the target
+	metav1.Admin_ListTargets_FullMethodName:     allow(noVolume, replyFilter.targets),
+	metav1.Admin_ShowTarget_FullMethodName:      allow(noVolume, replyFilter.target),
+	metav1.Admin_ListSessions_FullMethodName:    allow(noVolume, replyFilter.sessions),
+	metav1.Admin_ListGateways_FullMethodName:    allow(noVolume, replyFilter.gateways),
 
 	metav1.Admin_ShowFigures_FullMethodName:  allow(byVolume, replyFilter.statistics), // it adds up only the scope's volumes
 	metav1.Admin_ListPools_FullMethodName:    allow(noVolume, unfiltered),

@@ -18,7 +18,7 @@ import (
 // the cluster.
 var refusedCalls = strings.Fields(`
 	AcceptVolume SetSchedule CreateTarget DeleteTarget MapLUN UnmapLUN AllowInitiator DenyInitiator RedirectTarget
-	MapVolumes AllowHosts ShowHostSecrets
+	MapVolumes AllowHosts
 	ClusterStatus ClusterSpace ListTasks ListEvents ListIncidents ListChannels AddChannel RemoveChannel TestChannel CollectFiles
 	CreatePool SetPool DeletePool ListChunkservers ShowChunkserver DrainChunkserver RemoveChunkserver RemoveGateway RemoveMetaserver
 	MoveVolume ShowCopyset ReplacePeer PlanSalvage Salvage Scrub Digest CheckStop DrainMachine SetMaintenance ShutdownCluster

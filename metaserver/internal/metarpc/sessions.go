@@ -19,6 +19,7 @@ func (n *nodeServer) ReportSessions(ctx context.Context, r *metav1.ReportSession
 		return nil, apierr.New(apierr.NotFound, "gateway %d is not registered: register first", r.GetGateway())
 	}
 	nameSessions(t.Catalog.Targets, r.GetSessions())
+	t.Inventory.Holders.Report(r.GetGateway(), r.GetSessions(), r.GetEnded()) // first, because checks wait for the next line
 	if err := t.sessions.report(r.GetGateway(), name, r.GetSessions()); err != nil {
 		return nil, err
 	}

@@ -14,8 +14,7 @@ import (
 // sessionsMax bounds the sessions in the report of one gateway.
 const sessionsMax = 4096
 
-// sessionTable holds the iSCSI sessions that each gateway last reported in this term. They are informational, except
-// that a rollback is rejected while hosts are logged in. The zero value is empty.
+// sessionTable holds the iSCSI sessions that each gateway last reported in this term. The zero value is empty.
 type sessionTable struct {
 	mu struct {
 		sync.Mutex

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -20,28 +21,38 @@ const (
 	// freshPoll is the polling interval of that wait.
 	freshPoll = 10 * time.Millisecond
 	// namedMax bounds the hosts that an error lists.
-	namedMax = 3
+	namedMax = 10
 )
 
 var passAttached = action.RollbackAttached.Say("pass --attached")
 
-// checkUnused rejects the rollback of a volume unless every gateway reports, after the call began, that no host is
-// logged in to a target with one of the volume's LUNs ("IQN/LUN").
-//
-// A gateway that is down counts too. It may still be serving and only have lost the metaservers. If not, its hosts keep
-// their caches while they wait for it.
-func (t *sessionTable) checkUnused(ctx context.Context, gateways []topology.Gateway, volume string, luns []string) error {
-	hosts, silent, err := t.hostsOf(ctx, gateways, luns)
+// checkUnused rejects the rollback of a volume while a host may have a target with one of the volume's LUNs ("IQN/LUN").
+func (t *activeTerm) checkUnused(ctx context.Context, volume string, luns []string) error {
+	hosts, silent, err := t.holdersOf(ctx, luns)
 	switch {
 	case err != nil:
 		return err
-	case len(hosts) > 0:
-		return apierr.New(apierr.Precondition, "hosts are logged in to volume %q: %s. Their caches would corrupt the restored data. Log them out, or unmount "+
-			"the volume on each of them and %s", volume, strings.Join(hosts, ", "), passAttached)
+	case hosts != "":
+		return apierr.New(apierr.Precondition, "these hosts have not logged out, and may still have volume %q: %s. Their caches would corrupt the "+
+			"restored data. Log them out, or make sure that each has unmounted the volume or is switched off, and %s", volume, hosts, passAttached)
 	case silent != nil:
 		return unreported(silent, volume)
 	}
 	return nil
+}
+
+// holdersOf names the holders of the targets with some LUNs, once every gateway has reported after the call began. It also
+// returns a gateway that has not, if there is one: that may still be serving new hosts, and only have lost the metaservers.
+func (t *activeTerm) holdersOf(ctx context.Context, luns []string) (hosts string, silent *topology.Gateway, err error) {
+	_, silent, err = t.sessions.hostsOf(ctx, t.Topology.ViewOf().Gateways, luns)
+	var all []string
+	for _, l := range luns {
+		if target := t.Catalog.Targets.Find(l[:strings.LastIndexByte(l, '/')]); target != nil {
+			all = append(all, hostNames(target, t.Inventory.Holders.Of(target.IQN))...)
+		}
+	}
+	slices.Sort(all)
+	return format.Few(slices.Compact(all), namedMax), silent, err
 }
 
 // hostsOf returns the first few hosts that are logged in to a target with one of the LUNs, and a gateway without a fresh

@@ -1,6 +1,7 @@
 package metarpc
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -23,7 +24,7 @@ func TestUnusedNeedsFreshReports(t *testing.T) {
 		refusal  string
 	}{
 		{name: "fresh", next: time.Second},
-		{name: "fresh with a host", next: time.Second, list: host, refusal: `hosts are logged in to volume "v": iqn.host.`},
+		{name: "fresh with a host", next: time.Second, list: host, refusal: "hosts are logged in: iqn.host"},
 		{name: "many sessions", next: 6 * time.Second},
 		{name: "many sessions with a host", next: 6 * time.Second, list: host, refusal: "hosts are logged in"},
 		{name: "stale", refusal: "gateway 'gw 2' does not report its sessions"},
@@ -51,10 +52,15 @@ func TestUnusedNeedsFreshReports(t *testing.T) {
 				if c.unmapped {
 					luns = nil
 				}
-				err := table.checkUnused(t.Context(), []topology.Gateway{
+				hosts, silent, err := table.hostsOf(t.Context(), []topology.Gateway{
 					{GatewayRecord: topology.GatewayRecord{ID: 1, Name: "gw-1"}, Up: true, MayServe: true},
 					{GatewayRecord: topology.GatewayRecord{ID: 2, Name: "gw 2"}, Up: !c.down, MayServe: !c.down},
-				}, "v", luns)
+				}, luns)
+				if len(hosts) > 0 {
+					err = errors.New("hosts are logged in: " + hosts[0])
+				} else if silent != nil {
+					err = unreported(silent, "v")
+				}
 				if (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
 					t.Errorf("got %v, want %q", err, c.refusal)
 				}

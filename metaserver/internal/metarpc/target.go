@@ -52,6 +52,7 @@ func (a *adminServer) revokeAccess(
 	if err != nil {
 		return nil, err
 	}
+	termOf(ctx).Inventory.Holders.Prune(out.GetIqn())
 	out.PendingCopysets = layout.Numbers(untold)
 	return out, nil
 }
@@ -98,11 +99,16 @@ func (a *adminServer) DeleteTarget(ctx context.Context, r *metav1.DeleteTargetRe
 
 func (a *adminServer) MapLUN(ctx context.Context, r *metav1.MapLUNRequest) (*metav1.Target, error) {
 	return a.changeTarget(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, error) {
-		return cat.Targets.MapLUN(ctx, r.GetIqn(), r.GetLun(), r.GetVolume(), catalog.MapOptions{ReadOnly: r.GetReadOnly(), RefuseReuse: r.GetRefuseReuse()})
+		return cat.Targets.MapLUN(ctx, r.GetIqn(), r.GetLun(), r.GetVolume(), catalog.MapOptions{
+			ReadOnly: r.GetReadOnly(), Consent: catalog.Consent{Reuse: r.GetForce(), Shared: r.GetShared()},
+		})
 	})
 }
 
 func (a *adminServer) UnmapLUN(ctx context.Context, r *metav1.UnmapLUNRequest) (*metav1.Target, error) {
+	if err := a.checkUnmap(ctx, r); err != nil {
+		return nil, err
+	}
 	return a.revokeAccess(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, []layout.CopysetID, error) {
 		return cat.Targets.UnmapLUN(ctx, r.GetIqn(), r.GetLun())
 	})
@@ -115,11 +121,14 @@ func (a *adminServer) AllowInitiator(ctx context.Context, r *metav1.AllowInitiat
 			Name: i.GetName(), ChapUser: i.GetChapUser(), ChapSecret: i.GetChapSecret(),
 			MutualUser: i.GetMutualUser(), MutualSecret: i.GetMutualSecret(),
 			ChapOldSecret: i.GetChapOldSecret(), LongSecrets: r.GetLongSecrets(), Alone: r.GetAlone(), Replace: r.GetReplaceCredentials(),
-		})
+		}, catalog.Consent{Shared: r.GetShared(), Open: isConfirmed(ctx, r.Confirmed)})
 	})
 }
 
 func (a *adminServer) DenyInitiator(ctx context.Context, r *metav1.DenyInitiatorRequest) (*metav1.Target, error) {
+	if err := checkDeny(ctx, r); err != nil {
+		return nil, err
+	}
 	return a.revokeAccess(ctx, r.GetIqn(), func(cat *catalog.Catalog) (*catalog.TargetRecord, []layout.CopysetID, error) {
 		return cat.Targets.Deny(ctx, r.GetIqn(), r.GetInitiator())
 	})

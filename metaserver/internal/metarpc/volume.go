@@ -93,6 +93,9 @@ func (a *adminServer) ShowVolume(ctx context.Context, r *metav1.ShowVolumeReques
 }
 
 func (a *adminServer) ResizeVolume(ctx context.Context, r *metav1.ResizeVolumeRequest) (*metav1.Volume, error) {
+	if err := a.checkResize(ctx, r); err != nil {
+		return nil, err
+	}
 	return a.changeVolume(ctx, r.GetName(), func(cat *catalog.Catalog) (*catalog.VolumeRecord, error) {
 		return cat.Volumes.Resize(ctx, r.GetName(), r.GetSize())
 	})

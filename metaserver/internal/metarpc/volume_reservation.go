@@ -18,6 +18,9 @@ func (a *adminServer) ShowVolumeReservation(ctx context.Context, r *metav1.ShowV
 
 // ClearVolumeReservation implements metav1.AdminServer.
 func (a *adminServer) ClearVolumeReservation(ctx context.Context, r *metav1.ClearVolumeReservationRequest) (*metav1.ClearVolumeReservationReply, error) {
+	if err := checkClear(ctx, r); err != nil {
+		return nil, err
+	}
 	out := &metav1.ClearVolumeReservationReply{Cleared: &metav1.ReservationStatus{Volume: r.GetName()}}
 	var err error
 	out.PendingGateways, err = confirmed(ctx, func(cat *catalog.Catalog) error {

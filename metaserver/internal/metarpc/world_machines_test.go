@@ -190,7 +190,7 @@ func (w *world) login(hosts, gateways []string, in bool) {
 		}
 	}
 	for _, h := range hosts {
-		_, err := termOf(w.ctx).Catalog.Targets.Allow(w.ctx, worldTarget, catalog.Grant{Name: hostName(h)})
+		_, err := termOf(w.ctx).Catalog.Targets.Allow(w.ctx, worldTarget, catalog.Grant{Name: hostName(h), Replace: true}, catalog.Consent{})
 		w.must(err)
 	}
 }

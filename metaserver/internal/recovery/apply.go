@@ -231,6 +231,9 @@ func (r *Recoverer) apply(ctx context.Context, p *plan) error {
 	return r.createDefaults(ctx, p)
 }
 
+// asRecovered accepts the access that the lost cluster had.
+var asRecovered = catalog.Consent{Reuse: true, Shared: true, Open: true}
+
 func (r *Recoverer) createTarget(ctx context.Context, t *targetPlan) error {
 	iqn := t.step.GetSubject()
 	if t.step.GetAction() == create {
@@ -239,7 +242,7 @@ func (r *Recoverer) createTarget(ctx context.Context, t *targetPlan) error {
 		}
 	}
 	for _, i := range t.initiators {
-		_, err := r.o.Catalog.Targets.Allow(ctx, iqn, i.grant())
+		_, err := r.o.Catalog.Targets.Allow(ctx, iqn, i.grant(), asRecovered)
 		if err = rejected(err, t.access); err != nil {
 			return err
 		}

@@ -168,7 +168,7 @@ func (r *Recoverer) export(ctx context.Context, p *pending, name string) error {
 		return err
 	}
 	for _, m := range p.LUNs {
-		_, err := r.o.Catalog.Targets.MapLUN(ctx, m.IQN, m.LUN, name, catalog.MapOptions{ReadOnly: m.ReadOnly})
+		_, err := r.o.Catalog.Targets.MapLUN(ctx, m.IQN, m.LUN, name, catalog.MapOptions{ReadOnly: m.ReadOnly, Consent: asRecovered})
 		if err = r.report(err, "map volume "+name); err != nil {
 			return err
 		}

@@ -178,7 +178,7 @@ func (c *cluster) accept(name string) error {
 
 func (c *cluster) unbind(name string) {
 	c.t.Helper()
-	c.must(errorOf(c.Admin.UnbindVolume(c.ctx, &metav1.UnbindVolumeRequest{Volume: name, Host: "host-1"})))
+	c.must(errorOf(c.Admin.UnbindVolume(c.ctx, &metav1.UnbindVolumeRequest{Volume: name, Host: "host-1", Confirmed: new(true)})))
 }
 
 func (c *cluster) delete(name string, now bool) {

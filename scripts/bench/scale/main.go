@@ -173,7 +173,7 @@ func (b *bench) remap(ctx context.Context, on bool) error {
 	defer cancel()
 	const lun = 200
 	if !on {
-		_, err := b.admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: b.c.Target, Lun: lun})
+		_, err := b.admin.UnmapLUN(ctx, &metav1.UnmapLUNRequest{Iqn: b.c.Target, Lun: lun, Confirmed: new(true)})
 		return err
 	}
 	t, err := b.admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: b.c.Target, Lun: lun, Volume: volumeName(0)})

@@ -273,7 +273,9 @@ func (a *administrator) create() {
 
 func (a *administrator) allow(host int) {
 	a.t.Helper()
-	_, err := a.admin.AllowInitiator(a.t.Context(), &metav1.AllowInitiatorRequest{Iqn: target, Initiator: &metav1.Initiator{Name: hostName(host)}})
+	_, err := a.admin.AllowInitiator(a.t.Context(), &metav1.AllowInitiatorRequest{
+		Iqn: target, Initiator: &metav1.Initiator{Name: hostName(host)}, ReplaceCredentials: true,
+	})
 	a.must(err)
 }
 
@@ -281,7 +283,7 @@ func (a *administrator) allow(host int) {
 func (a *administrator) takeAway() {
 	a.t.Helper()
 	a.allow(hosts)
-	_, err := a.admin.DenyInitiator(a.t.Context(), &metav1.DenyInitiatorRequest{Iqn: target, Initiator: hostName(hosts)})
+	_, err := a.admin.DenyInitiator(a.t.Context(), &metav1.DenyInitiatorRequest{Iqn: target, Initiator: hostName(hosts), Confirmed: new(true)})
 	a.must(err)
 }
 

@@ -18,7 +18,8 @@ const lostPortsMax = 4096
 type diskTable struct {
 	ports map[nexusKey]*portDisks
 	// lost has the *portDisks without a session, the oldest first.
-	lost list.List
+	lost    list.List
+	endings endings
 }
 
 // portDisks is an entry of a diskTable.
@@ -53,6 +54,7 @@ func (t *diskTable) release(p *portDisks) {
 		return
 	}
 
+	t.endings.add(p.key, false)
 	p.lost = t.lost.PushBack(p)
 	for t.lost.Len() > lostPortsMax {
 		oldest, _ := t.lost.Remove(t.lost.Front()).(*portDisks)
@@ -64,6 +66,7 @@ func (t *diskTable) release(p *portDisks) {
 func (t *diskTable) forget(p *portDisks) {
 	if t.ports[p.key] == p {
 		delete(t.ports, p.key)
+		t.endings.add(p.key, true)
 	}
 }
 

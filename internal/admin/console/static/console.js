@@ -14,6 +14,7 @@ function fetchPage() {
   return new Promise((resolve) => {
     const request = new XMLHttpRequest();
     request.open("GET", location.href);
+    request.setRequestHeader("Ashlar-Refresh", "1");
     request.responseType = "document";
     request.timeout = 15000;
     request.onloadend = () => resolve(request);

@@ -140,6 +140,7 @@ func (c call) unpublish(ctx context.Context, id, nodeID string) error {
 // that for each of many volumes, occupy its requests, and report only a timeout.
 func (c call) fence(ctx context.Context, v *metav1.Volume, q *metav1.UnbindVolumeRequest) error {
 	q.AllowPending = true
+	q.Confirmed = new(true) // a node that is dead or cut off cannot log out
 	var pending []uint64
 	for {
 		reply, err := c.admin.UnbindVolume(ctx, q)

@@ -123,7 +123,7 @@ func (c call) enlarge(ctx context.Context, v *metav1.Volume, r *csi.CapacityRang
 	if err != nil || size == v.GetSize() {
 		return v, err
 	}
-	v, err = c.admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: byNAA(volumeID(v)), Size: size})
+	v, err = c.admin.ResizeVolume(ctx, &metav1.ResizeVolumeRequest{Name: byNAA(volumeID(v)), Size: size, Confirmed: new(true)})
 	return v, transient(err)
 }
 

@@ -186,7 +186,8 @@ class Cluster:
 
     def grow(self, volume: Message, size: int) -> None:
         if int(volume["size"]) < size:
-            self.change("ResizeVolume", {"name": ref(volume), "size": size})
+            request = {"name": ref(volume), "size": size, "confirmed": True}
+            self.change("ResizeVolume", request)
 
     def limit(self, volume: Message, limits: dict[str, int]) -> None:
         self.call("LimitVolume", {"name": ref(volume), **limits})
@@ -277,4 +278,6 @@ class Cluster:
         # An earlier attempt may have removed a binding without completing the fence.
         # Unbinding a host that does not exist waits for it.
         for host in hosts or [{"host": "cinder.ashlar.dev/none"}]:
-            self.call("UnbindVolume", {"volume": ref(volume), **host})
+            # A host that has failed cannot log out.
+            request = {"volume": ref(volume), "confirmed": True, **host}
+            self.call("UnbindVolume", request)

@@ -277,7 +277,7 @@ class Volumes(rig.Case):
         ashlar("volume bind cinder-old --to iqn.2026-11.com.example:x")
         bound = self.manage("cinder-old", "error")
         self.assertIn("bound or mapped", self.reason("volume", bound))
-        ashlar("volume unbind cinder-old")
+        ashlar("volume unbind cinder-old --yes")
 
         limited = self.volume_type(total_iops_sec="700")
         volume = self.manage("cinder-old", volume_type=limited)

@@ -142,7 +142,7 @@ set_up() {
 
   ashlar volume create v --size 64MiB
   local target
-  target=$(ashlar volume bind v --to $initiator -o json | jq -r .target)
+  target=$(ashlar volume bind v --no-chap --to $initiator -o json | jq -r .target)
   ask attach "$target" $initiator
   ask verify the setup
 }

@@ -279,7 +279,7 @@ step_gateways() {
 step_fenced() {
   dev=$(ashlar host attach b)
   exec 7<>"$dev"
-  ask admin volume unbind b
+  ask admin volume unbind --yes b
   await 60 sessions 0
   echo old | dd bs=4k conv=sync,fsync status=none >&7 &
   local writer=$!
