@@ -85,19 +85,18 @@ failed. SCRUB is how much of the data the current pass of the scrub has read.`
 func repositoryUpdate() *cobra.Command {
 	a := &accessFlags{}
 	readOnly := false
+	force := false
 	var scrub scrubFlags
 	c := newCommand("update REPOSITORY", "Change the credentials or the address of a repository", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) (err error) {
-			q := &metav1.UpdateRepositoryRequest{Name: args[0]}
+			q := &metav1.UpdateRepositoryRequest{Name: args[0], Force: force}
 			if q.Access, err = a.settings(ctx); err != nil {
 				return err
 			}
 			if a.c.Flag("key-file").Changed {
-				key, err := a.key(ctx)
-				if err != nil {
+				if err := a.setKey(ctx, q.GetAccess()); err != nil {
 					return err
 				}
-				q.Access.Key = key[:]
 			}
 			scrub.fill(a.c, q)
 			if a.c.Flag("read-only").Changed {
@@ -122,13 +121,15 @@ func repositoryUpdate() *cobra.Command {
 	c.Long = c.Short + `.
 
 Only the specified settings change, and environment variables are ignored. A
-worker first checks that the new settings lead to the same repository. The
-encryption key cannot be changed; --key-file gives it back to a cluster that has
-lost its secrets.`
+worker first checks that the new settings lead to the same repository, and that
+a new --url or --endpoint has all backups that the cluster lists. The encryption
+key cannot be changed; --key-file gives it back to a cluster that has lost its
+secrets.`
 	c.Example = "  ashlar repository update offsite --credentials-file s3.env\n  ashlar repository update offsite --read-only=false"
 	a.add(c)
 	c.Flags().StringVar(&a.url, "url", "", "new `LOCATION` of a repository that was moved: s3://BUCKET/PREFIX or a directory")
 	c.Flags().BoolVar(&readOnly, "read-only", false, "never write to the repository; --read-only=false allows it again")
+	c.Flags().BoolVar(&force, "force", false, "accept a new directory on the system disk of a machine")
 	scrub.add(c)
 	setDefaultTimeout(c, repositoryTimeout)
 	return c
@@ -146,6 +147,9 @@ func repositoryRemove() *cobra.Command {
 					continue
 				}
 				warning := "the backups stay in " + known.GetUrl() + ", but the cluster forgets their key. Without your copy of the key file, they can never be restored."
+				if known.GetRecoveryKeyOpens() {
+					warning = "the backups stay in " + known.GetUrl() + ", but the cluster forgets them. Restoring them then takes the key file or the recovery key."
+				}
 				if err := inv.confirm(harm{Effects: []string{warning}, Answer: args[0]}); err != nil {
 					return err
 				}
@@ -158,8 +162,9 @@ func repositoryRemove() *cobra.Command {
 	c.Long = c.Short + `.
 
 Nothing is deleted from the bucket or directory, but the cluster forgets the
-credentials and the encryption key. Check that you have the key file: it is
-needed to add the repository again. No job, schedule or standby may be using it.
+credentials and the encryption key. Adding the repository again takes its key
+file, or the recovery key of a cluster that has written to it.
+No job, schedule or standby may be using it.
 
 The command asks for confirmation. Without a terminal, it needs --yes.`
 	c.Example = "  ashlar repository remove offsite"

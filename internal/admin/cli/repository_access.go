@@ -238,12 +238,3 @@ func withoutCluster(c *cobra.Command, f directCommand) *cobra.Command {
 	}
 	return c
 }
-
-// key reads the repository's own key from --key-file.
-func (a *accessFlags) key(ctx context.Context) (repository.Key, error) {
-	access := &metav1.RepositoryAccess{}
-	if err := a.setKey(ctx, access); err != nil {
-		return repository.Key{}, err
-	}
-	return repository.KeyFromBytes(access.GetKey())
-}
