@@ -223,7 +223,7 @@ func TestLimitedUserRecord(t *testing.T) {
 		if err := cmp.Or(grow(ctx, c.tenant, 5<<20), grow(ctx, c.root, 6<<20)); err != nil {
 			t.Error(err)
 		}
-		viewer := c.user(&metav1.CreateUserRequest{Name: "viewer", Role: "viewer", Prefix: "t-"})
+		viewer := c.user(&metav1.CreateUserRequest{Name: "viewer", Role: "viewer", Prefix: "t-", Existing: true})
 		wantCode(t, grow(ctx, viewer, 7<<20), codes.PermissionDenied, "has the role viewer")
 	})
 }

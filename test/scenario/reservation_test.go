@@ -222,9 +222,9 @@ func TestClearWithoutData(t *testing.T) {
 		began := time.Now()
 		says(t, r.run("volume show disk"), "Stalled", "write exclusive")
 		for user, want := range map[*metav1.CreateUserRequest]codes.Code{
-			{Name: "viewer", Role: "viewer"}:                 codes.PermissionDenied,
-			{Name: "other", Role: "operator", Prefix: "web"}: codes.PermissionDenied,
-			{Name: "owner", Role: "operator", Prefix: "di"}:  codes.OK,
+			{Name: "viewer", Role: "viewer"}:                                codes.PermissionDenied,
+			{Name: "other", Role: "operator", Prefix: "web"}:                codes.PermissionDenied,
+			{Name: "owner", Role: "operator", Prefix: "di", Existing: true}: codes.OK,
 		} {
 			_, err := asUser(t, r.Cluster, user).ClearVolumeReservation(t.Context(), &metav1.ClearVolumeReservationRequest{Name: "disk", Confirmed: new(true)})
 			if status.Code(err) != want {

@@ -44,7 +44,7 @@ func TestCostOfManyBindings(t *testing.T) {
 		r := newRack(t, closed)
 		ctx := t.Context()
 		r.script.Must("wait ashlar volume create t-own --size 1MiB")
-		tenant := asUser(t, r.Cluster, &metav1.CreateUserRequest{Name: "tenant", Role: "operator", Prefix: "t-"})
+		tenant := asUser(t, r.Cluster, &metav1.CreateUserRequest{Name: "tenant", Role: "operator", Prefix: "t-", Existing: true})
 		bindOthers := func(from, to int) {
 			var g errgroup.Group
 			g.SetLimit(50)

@@ -1945,7 +1945,9 @@ type CreateUserRequest struct {
 	// prefix, unless it is empty, limits the user to volumes whose names begin with it. An admin cannot have one.
 	Prefix string `protobuf:"bytes,340,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// quota, unless it is 0, limits the total size of the volumes with that prefix, in bytes. The trash does not count.
-	Quota         uint64 `protobuf:"varint,341,opt,name=quota,proto3" json:"quota,omitempty"`
+	Quota uint64 `protobuf:"varint,341,opt,name=quota,proto3" json:"quota,omitempty"`
+	// existing allows a prefix that already has volumes, also in the trash, or that equals another user's.
+	Existing      bool `protobuf:"varint,342,opt,name=existing,proto3" json:"existing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2020,6 +2022,13 @@ func (x *CreateUserRequest) GetQuota() uint64 {
 		return x.Quota
 	}
 	return 0
+}
+
+func (x *CreateUserRequest) GetExisting() bool {
+	if x != nil {
+		return x.Existing
+	}
+	return false
 }
 
 type SetQuotaRequest struct {
@@ -2997,14 +3006,15 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x10password_exposed\x18\x06 \x01(\bR\x0fpasswordExposed\x12\x17\n" +
 	"\x06prefix\x18\xd4\x02 \x01(\tR\x06prefix\x12\x15\n" +
 	"\x05quota\x18\xd5\x02 \x01(\x04R\x05quota\x12!\n" +
-	"\vprovisioned\x18\xd6\x02 \x01(\x04R\vprovisioned\"\xaa\x01\n" +
+	"\vprovisioned\x18\xd6\x02 \x01(\x04R\vprovisioned\"\xc7\x01\n" +
 	"\x11CreateUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12#\n" +
 	"\rvalid_seconds\x18\x03 \x01(\x04R\fvalidSeconds\x12\x18\n" +
 	"\areplace\x18\x04 \x01(\bR\areplace\x12\x17\n" +
 	"\x06prefix\x18\xd4\x02 \x01(\tR\x06prefix\x12\x15\n" +
-	"\x05quota\x18\xd5\x02 \x01(\x04R\x05quota\";\n" +
+	"\x05quota\x18\xd5\x02 \x01(\x04R\x05quota\x12\x1b\n" +
+	"\bexisting\x18\xd6\x02 \x01(\bR\bexisting\";\n" +
 	"\x0fSetQuotaRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05quota\x18\x02 \x01(\x04R\x05quota\"\x12\n" +

@@ -177,7 +177,8 @@ type TrustClient interface {
 	// CreateUser creates a user and returns the user's token.
 	//
 	// Errors: INVALID_ARGUMENT if the name or the role is invalid. ALREADY_EXISTS if the user exists and replace is not
-	// set. FAILED_PRECONDITION if the cluster is open. RESOURCE_EXHAUSTED if the cluster has reached its limit of users.
+	// set. FAILED_PRECONDITION if the cluster is open, if the prefix begins with another user's or the reverse, or if it
+	// is in use and existing is not set. RESOURCE_EXHAUSTED if the cluster has reached its limit of users.
 	CreateUser(ctx context.Context, in *CreateUserRequest, opts ...grpc.CallOption) (*InviteReply, error)
 	// SetQuota changes the quota of a user with a prefix. The token stays valid.
 	//
@@ -633,7 +634,8 @@ type TrustServer interface {
 	// CreateUser creates a user and returns the user's token.
 	//
 	// Errors: INVALID_ARGUMENT if the name or the role is invalid. ALREADY_EXISTS if the user exists and replace is not
-	// set. FAILED_PRECONDITION if the cluster is open. RESOURCE_EXHAUSTED if the cluster has reached its limit of users.
+	// set. FAILED_PRECONDITION if the cluster is open, if the prefix begins with another user's or the reverse, or if it
+	// is in use and existing is not set. RESOURCE_EXHAUSTED if the cluster has reached its limit of users.
 	CreateUser(context.Context, *CreateUserRequest) (*InviteReply, error)
 	// SetQuota changes the quota of a user with a prefix. The token stays valid.
 	//

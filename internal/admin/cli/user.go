@@ -85,9 +85,10 @@ func userCreate() *cobra.Command {
 	c.Long = c.Short + `.
 
 With --prefix, the user can see and use only the volumes whose names begin with
-it, and cannot manage targets, backups or the cluster. End a prefix with a
-hyphen: "k8s1" also covers "k8s10-db". Volumes in the trash and snapshots do not
-count against --quota.
+it, and cannot manage targets, backups or the cluster. A prefix cannot begin with
+another user's, or the reverse. One that already has volumes, or equals another
+user's, needs --existing. Volumes in the trash and snapshots do not count against
+--quota.
 
 With --replace, the user keeps a prefix and a quota that you do not specify. To
 lift the prefix, remove the user first.`
@@ -97,6 +98,7 @@ lift the prefix, remove the user first.`
 	c.Flags().StringVar(&expires, "expires", "90d", "the token expires after `DURATION`, or never")
 	c.Flags().BoolVar(&q.Replace, "replace", false, "issue a new token for an existing user and revoke the old one")
 	c.Flags().StringVar(&q.Prefix, "prefix", "", "limit the user to volumes whose names begin with `PREFIX`")
+	c.Flags().BoolVar(&q.Existing, "existing", false, "allow a prefix that already has volumes, or that equals another user's")
 	c.Flags().StringVar(&quota, "quota", "", "limit the total `SIZE` of the volumes with that prefix, such as 500G")
 	requireFlag(c, "role")
 	return c

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/status"
@@ -32,7 +31,7 @@ func (inv *invocation) createUser(ctx context.Context, q *metav1.CreateUserReque
 	all := list.GetUsers()
 	switch i := slices.IndexFunc(all, func(u *metav1.User) bool { return u.GetName() == q.GetName() }); {
 	case i >= 0 && all[i].GetPrefix() != "":
-		inv.describeLimits(ctx, all[i], all)
+		inv.describeLimits(ctx, all[i])
 	case !limited:
 	case err != nil:
 		return nil, fmt.Errorf("user %s was created, but the token is not shown, because its limits could not be confirmed (%s): "+
@@ -45,15 +44,8 @@ func (inv *invocation) createUser(ctx context.Context, q *metav1.CreateUserReque
 }
 
 // describeLimits notes what a user is limited to, and what weakens that.
-func (inv *invocation) describeLimits(ctx context.Context, u *metav1.User, all []*metav1.User) {
+func (inv *invocation) describeLimits(ctx context.Context, u *metav1.User) {
 	inv.Err.Note("%s is limited to volumes whose names begin with %q. %s", u.GetName(), u.GetPrefix(), quotaSentence(u))
-	for _, o := range all {
-		a := u.GetPrefix()
-		b := o.GetPrefix()
-		if b != "" && a != b && (strings.HasPrefix(a, b) || strings.HasPrefix(b, a)) {
-			inv.Err.Note("The prefix overlaps with %q of user %s: both can use the volumes whose names begin with %q.", b, o.GetName(), max(a, b))
-		}
-	}
 	if r, err := inv.Trust.ShowTrust(ctx, &metav1.ShowTrustRequest{}); err == nil && r.GetTrust().GetAccess() != metav1.Access_ACCESS_CLOSED {
 		inv.Err.Note("The cluster is not closed, so a caller without a token can use all volumes. To close it: ashlar cluster set access closed")
 	}

@@ -17,6 +17,7 @@ var formAdvice = map[action.Field]string{
 	action.DeleteBackups:    "choose “Also delete backups” and type the volume name in the form",
 	action.DeleteSnapshots:  "type the volume name in the form",
 	action.EraseDrive:       "use the command line with --erase",
+	action.ExistingPrefix:   "choose “The prefix may be in use”",
 	action.ForceDeletePool:  "type the pool name in the form",
 	action.ForceDrain:       "choose “Drain it even if no other machine can take over its etcd member”",
 	action.ForceMaintenance: "choose “Start the maintenance anyway”",

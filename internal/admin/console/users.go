@@ -78,7 +78,7 @@ func users(ctx context.Context, v *visit) (data, error) {
 }
 
 func createUser(ctx context.Context, v *visit) (string, error) {
-	q := &metav1.CreateUserRequest{Name: v.Field("user"), Role: v.Field("role"), Prefix: v.Field("prefix")}
+	q := &metav1.CreateUserRequest{Name: v.Field("user"), Role: v.Field("role"), Prefix: v.Field("prefix"), Existing: v.Field("existing") != ""}
 	if text := v.Field("quota"); text != "" {
 		n, err := format.ParseSize(text)
 		if err != nil || n < quotaMin {

@@ -12,6 +12,7 @@ const (
 	DeleteBackups    Field = "SetScheduleRequest.delete_backups"
 	DeleteSnapshots  Field = "SetScheduleRequest.delete_snapshots"
 	EraseDrive       Field = "AddDiskRequest.erase"
+	ExistingPrefix   Field = "CreateUserRequest.existing"
 	ForceDeletePool  Field = "DeletePoolRequest.force"
 	ForceDrain       Field = "DrainMachineRequest.force"
 	ForceMaintenance Field = "SetMaintenanceRequest.force"

@@ -13,6 +13,7 @@ func (us *Users) Notes() (notes []action.Text) {
 	if r := us.Restored(); r != nil {
 		notes = append(notes, us.restoreNote(r))
 	}
+	notes = append(notes, us.overlapNotes()...)
 	exposed, unreadable := 0, 0
 	for _, u := range us.List() {
 		switch {

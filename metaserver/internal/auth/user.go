@@ -63,6 +63,9 @@ type UserSpec struct {
 	// Prefix and Quota are as in User.
 	Prefix string
 	Quota  uint64
+	// Volumes are the names that begin with Prefix, also in the trash. Existing allows them, and another user with that prefix.
+	Volumes  []string
+	Existing bool
 }
 
 // Create adds a user and returns their token.
@@ -108,7 +111,7 @@ func (us *Users) plan(q UserSpec, old *User, n int) (*User, error) {
 	case q.Rank == trust.Admin:
 		return nil, apierr.New(apierr.Invalid, "an admin cannot be limited to a prefix: use the role operator or viewer")
 	}
-	return u, names.Prefix(u.Prefix)
+	return u, cmp.Or(names.Prefix(u.Prefix), us.checkPrefix(q, old, u))
 }
 
 // SetQuota changes the quota of a user with a prefix. The token stays valid.

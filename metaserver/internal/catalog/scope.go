@@ -214,6 +214,19 @@ func (vs *Volumes) Provisioned(prefix string) uint64 {
 	return vs.provisioned(prefix)
 }
 
+// NamesWith returns the sorted names of the volumes that a user with this prefix could reach, including those in the trash.
+func (vs *Volumes) NamesWith(prefix string) (names []string) {
+	vs.mu.RLock()
+	defer vs.mu.RUnlock()
+	for v := range vs.all() {
+		if !v.Deleting && strings.HasPrefix(v.Name, prefix) {
+			names = append(names, v.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 func (vs *Volumes) provisioned(prefix string) (total uint64) {
 	for _, v := range vs.covered(&Scope{Prefix: prefix}) {
 		total += uint64(v.charge())

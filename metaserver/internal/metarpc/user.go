@@ -22,9 +22,11 @@ func (ts *trustServer) CreateUser(ctx context.Context, r *metav1.CreateUserReque
 	t := termOf(ctx)
 	q := auth.UserSpec{
 		Name: r.GetName(), Rank: rank, Life: time.Duration(min(r.GetValidSeconds(), validSecondsMax)) * time.Second, Replace: r.GetReplace(),
-		Prefix: r.GetPrefix(), Quota: r.GetQuota(),
+		Prefix: r.GetPrefix(), Quota: r.GetQuota(), Existing: r.GetExisting(),
 	}
-	if q.Prefix != "" { // an older metaserver would serve the token without its limits
+	if q.Prefix != "" {
+		q.Volumes = t.Catalog.Volumes.NamesWith(q.Prefix)
+		// An older metaserver would serve the token without its limits.
 		if err := ts.s.requireLevel(ctx, level.Labels, "users with a prefix", func() error { return t.Credentials.Users.Check(q) }); err != nil {
 			return nil, err
 		}
