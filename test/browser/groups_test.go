@@ -3,9 +3,11 @@
 package browser
 
 import (
+	"archive/zip"
 	"encoding/binary"
+	"encoding/json"
 	"fmt"
-	"os"
+	"io/fs"
 	"regexp"
 	"strings"
 	"sync"
@@ -47,12 +49,19 @@ func TestConsoleHostGroup(t *testing.T) {
 	b.check("group-script")
 	b.toggle("Copy")
 	b.await(`document.getElementById("copied").textContent === "Copied"`)
-	script, err := os.ReadFile(b.downloadAs("button", "Download", b.t.TempDir(), "esx-esxi.sh"))
+	scripts, err := zip.OpenReader(b.downloadAs("button", "Scripts of all hosts", b.t.TempDir(), "scripts.zip"))
 	e2e.Must(t, err)
-	if want := b.admin("target", "script", "esx", "--system", "esxi"); strings.TrimSpace(string(script)) != want {
-		t.Fatalf("the download is\n%s\nand the command prints\n%s", script, want)
-	}
+	defer scripts.Close()
 	for n := 1; n <= 15; n++ {
+		var want struct {
+			Text     string
+			FileName string `json:"file_name"`
+		}
+		e2e.Must(t, json.Unmarshal([]byte(b.admin("target", "script", "esx", "--system", "esxi", "--host", esxHost(n), "-o", "json")), &want))
+		script, err := fs.ReadFile(scripts, want.FileName)
+		if err != nil || string(script) != want.Text {
+			t.Fatalf("the download is\n%s\nand the command prints\n%s\n%v", script, want.Text, err)
+		}
 		for _, portal := range b.cl.Portals {
 			b.register(b.logInAs(string(script), portal, esxHost(n)), uint64(n))
 		}

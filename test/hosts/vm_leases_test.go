@@ -90,8 +90,8 @@ func attachLeaseHosts(t *testing.T, cl *cluster.Cluster) (one, two *e2e.LeaseHos
 	e2e.Admin(t, cl, "target", "map", "pair", "shared")
 	var v struct{ NAA string }
 	adminJSON(t, cl, &v, "volume", "show", "shared")
-	script := e2e.Admin(t, cl, "target", "script", "pair", "--system", "linux")
 	for _, h := range []*e2e.LeaseHost{one, two} {
+		script := e2e.Admin(t, cl, "target", "script", "pair", "--system", "linux", "--host", h.Initiator())
 		h.Connect()
 		h.Shell("cat >attach.Shell <<'END-OF-FILE'\n" + script + "\nEND-OF-FILE")
 		h.Shell("(sh attach.Shell && ln -s /dev/mapper/3" + v.NAA + " $volume) >/dev/ttyS0 2>&1 &")

@@ -116,10 +116,12 @@ func (in *installations) addHostGroup(manifest *keptManifest) {
 	in.luns = manifest.LUNs
 
 	ctx, client := in.dial()
-	r, err := client.Admin().ShowHostSecrets(ctx, &metav1.ShowHostSecretsRequest{Iqn: group.IQN})
+	t, err := client.Admin().ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: group.IQN})
 	e2e.Must(in.t, err)
 	for volume, lun := range in.luns {
-		host := r.GetInitiators()[lun%2]
+		r, err := client.Admin().ShowHostSecrets(ctx, &metav1.ShowHostSecretsRequest{Iqn: group.IQN, Host: t.GetInitiators()[lun%2].GetName()})
+		e2e.Must(in.t, err)
+		host := r.GetInitiators()[0]
 		manifest.Logins[volume] = wire.Login{Initiator: host.GetName(), Target: group.IQN, User: host.GetChapUser(), Secret: host.GetChapSecret()}
 	}
 }

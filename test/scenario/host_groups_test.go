@@ -98,7 +98,7 @@ func TestNewSecret(t *testing.T) {
 		w.alarms()
 
 		says(t, allow("--chap-secret-file $DIR/second"), "If this CHAP secret is new to hv1, run its script now")
-		script := "ashlar target script " + dbTarget + " --system SYSTEM"
+		script := "ashlar target script " + dbTarget + " --system SYSTEM --dir scripts"
 		says(t, w.alarms("login-refused"), "Host hv1 has access to target "+dbTarget, "the CHAP secret has changed", script)
 		shown := w.Must("ashlar target show %s 2>&1", dbTarget)
 		says(t, shown, "Old secret:", "The CHAP secret of hv1 has changed", script)

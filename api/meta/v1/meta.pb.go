@@ -2892,7 +2892,8 @@ type ShowHostSecretsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// iqn is the target's iSCSI name or short name.
 	Iqn string `protobuf:"bytes,1,opt,name=iqn,proto3" json:"iqn,omitempty"`
-	// host is the readable name or the iSCSI name of one host. Empty selects all hosts.
+	// host is the readable name or the iSCSI name of one host. It is required if the target has several hosts and a
+	// generated secret. Otherwise empty selects all hosts.
 	Host          string `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -481,11 +481,12 @@ type AdminClient interface {
 	// Errors: as for CreateTarget and AllowInitiator. ALREADY_EXISTS if another initiator has one of the readable names.
 	// FAILED_PRECONDITION if the target holds the bindings of a volume.
 	AllowHosts(ctx context.Context, in *AllowHostsRequest, opts ...grpc.CallOption) (*Target, error)
-	// ShowHostSecrets returns the CHAP secrets that were generated for the hosts of a target. It never returns a secret that a
+	// ShowHostSecrets returns the CHAP secret that was generated for one host of a target. It never returns a secret that a
 	// caller has chosen, and to a limited user only those that belong to the user's bindings alone. A reply with a secret is
 	// recorded in the audit log.
 	//
 	// Errors: NOT_FOUND if the target or the host does not exist. FAILED_PRECONDITION if a secret cannot be decrypted.
+	// INVALID_ARGUMENT if host is required and empty.
 	ShowHostSecrets(ctx context.Context, in *ShowHostSecretsRequest, opts ...grpc.CallOption) (*ShowHostSecretsReply, error)
 	// DenyInitiator removes an entry from a target's access list and revokes the access that it granted.
 	//
@@ -2154,11 +2155,12 @@ type AdminServer interface {
 	// Errors: as for CreateTarget and AllowInitiator. ALREADY_EXISTS if another initiator has one of the readable names.
 	// FAILED_PRECONDITION if the target holds the bindings of a volume.
 	AllowHosts(context.Context, *AllowHostsRequest) (*Target, error)
-	// ShowHostSecrets returns the CHAP secrets that were generated for the hosts of a target. It never returns a secret that a
+	// ShowHostSecrets returns the CHAP secret that was generated for one host of a target. It never returns a secret that a
 	// caller has chosen, and to a limited user only those that belong to the user's bindings alone. A reply with a secret is
 	// recorded in the audit log.
 	//
 	// Errors: NOT_FOUND if the target or the host does not exist. FAILED_PRECONDITION if a secret cannot be decrypted.
+	// INVALID_ARGUMENT if host is required and empty.
 	ShowHostSecrets(context.Context, *ShowHostSecretsRequest) (*ShowHostSecretsReply, error)
 	// DenyInitiator removes an entry from a target's access list and revokes the access that it granted.
 	//

@@ -253,7 +253,7 @@ func (inv *invocation) newSecretRemedy(t *metav1.Target) string {
 		return "Store the new secret on the host, and log in again, one path at a time."
 	}
 	return "Run on the host the script for its SYSTEM (linux, esxi or windows): " +
-		inv.commandLine("ashlar target script "+action.Quote(adminapi.TargetName(t))+" --system SYSTEM")
+		inv.commandLine("ashlar target script "+action.Quote(adminapi.TargetName(t))+" --system SYSTEM --dir scripts")
 }
 
 // noteNextStep says what a target still lacks, or else how to connect some of its hosts.
@@ -271,7 +271,7 @@ func (inv *invocation) noteNextStep(t *metav1.Target, hosts []*metav1.Initiator)
 		host := adminapi.HostName(hosts[0])
 		inv.Err.Note(script, host, command("script", "--host "+action.Quote(host)+" --system SYSTEM"))
 	default:
-		inv.Err.Note(script, "each host", command("script", "--system SYSTEM"))
+		inv.Err.Note(script, "each host", command("script", "--system SYSTEM --dir scripts"))
 	}
 }
 

@@ -1,6 +1,8 @@
 package console
 
 import (
+	"archive/zip"
+	"bytes"
 	"fmt"
 	"strings"
 	"testing"
@@ -109,13 +111,20 @@ func TestScriptKeepsSecretsFromViewers(t *testing.T) {
 	f.as("operator")
 	f.see("/target?iqn=iqn.g", "", "Add hosts")
 	f.called("ShowHostSecrets", "none")
-	f.see("/script?iqn=iqn.g&system=windows&host=iqn.a", "", secret, "Download esx-windows.ps1")
+	f.see("/script?iqn=iqn.g&system=windows&host=iqn.a", "", secret, "Download iqn.a.ps1")
 	f.called("ShowHostSecrets", `iqn: "iqn.g" host: "iqn.a"`)
 	w := f.see("/script?iqn=iqn.g&system=esxi", "download=yes", secret)
-	if h := w.Header(); h.Get("Content-Disposition") != "attachment; filename=esx-esxi.sh" || !strings.HasPrefix(w.Body.String(), "#!/bin/sh") {
+	if h := w.Header(); h.Get("Content-Disposition") != "attachment; filename=iqn.a.sh" || !strings.HasPrefix(w.Body.String(), "#!/bin/sh") {
 		t.Errorf("the download has the header %v", h)
 	}
-	f.see("/script?iqn=iqn.g&host=nobody", "", `has no host "nobody"`, "All hosts")
+	f.see("/script?iqn=iqn.g&host=nobody", "", `has no host "nobody"`, "!All hosts")
+	f.called("ShowHostSecrets", `iqn: "iqn.g" host: "iqn.a"`)
+
+	body := f.see("/script?iqn=iqn.g&system=esxi", "all=yes").Body.Bytes()
+	archive, err := zip.NewReader(bytes.NewReader(body), int64(len(body)))
+	if err != nil || len(archive.File) != 2 || archive.File[0].Mode() != 0o600 {
+		t.Errorf("the archive: %+v, %v", archive, err)
+	}
 }
 
 func TestClearReservation(t *testing.T) {

@@ -1,10 +1,12 @@
 package console
 
 import (
+	"archive/zip"
 	"context"
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/status"
 
@@ -29,7 +31,15 @@ func (v *visit) scriptSystem(t *metav1.Target) *hostscript.System {
 }
 
 func (v *visit) script(ctx context.Context, t *metav1.Target) (*hostscript.Script, error) {
-	return hostscript.ForTarget(ctx, v.admin, v.trust, t, hostscript.Request{System: v.scriptSystem(t), Host: v.Field("host")})
+	return hostscript.ForTarget(ctx, v.admin, v.trust, t, hostscript.Request{System: v.scriptSystem(t), Host: v.scriptHost(t)})
+}
+
+// scriptHost returns the host in the field "host". Its default is all hosts, or the first one if each has its own script.
+func (v *visit) scriptHost(t *metav1.Target) string {
+	if v.Field("host") == "" && hostscript.NeedsHost(t) {
+		return t.GetInitiators()[0].GetName()
+	}
+	return v.Field("host")
 }
 
 // scriptPage shows the script that attaches the hosts of a target. It is not refreshed, because the metaserver records
@@ -40,7 +50,7 @@ func scriptPage(ctx context.Context, v *visit) (data, error) {
 		return nil, err
 	}
 	systems := slices.DeleteFunc(slices.Clone(hostscript.Systems), func(s hostscript.System) bool { return !s.HasScript() })
-	out := data{"Target": t, "Systems": systems, "System": v.scriptSystem(t)}
+	out := data{"Target": t, "Systems": systems, "System": v.scriptSystem(t), "Host": v.scriptHost(t), "NeedsHost": hostscript.NeedsHost(t)}
 	if len(t.GetInitiators()) == 0 {
 		return out, nil
 	}
@@ -57,7 +67,7 @@ func scriptPage(ctx context.Context, v *visit) (data, error) {
 	return out, err
 }
 
-// sendScript sends the script as a file.
+// sendScript sends the script as a file, or with the field "all" each host's in an archive.
 func sendScript(ctx context.Context, v *visit) error {
 	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 	defer cancel()
@@ -65,11 +75,31 @@ func sendScript(ctx context.Context, v *visit) error {
 	if err != nil {
 		return err
 	}
+	if v.Field("all") != "" {
+		return sendScripts(ctx, v, t)
+	}
 	s, err := v.script(ctx, t)
 	if err != nil {
 		return err
 	}
 	d := &download{w: v.w, name: s.FileName, contentType: "application/octet-stream"}
 	_, _ = io.WriteString(d, s.Text) // fails only if the browser is gone
+	return nil
+}
+
+func sendScripts(ctx context.Context, v *visit, t *metav1.Target) error {
+	scripts, err := hostscript.ForEachHost(ctx, v.admin, v.trust, t, hostscript.Request{System: v.scriptSystem(t)})
+	if err != nil {
+		return err
+	}
+	archive := zip.NewWriter(&download{w: v.w, name: "scripts.zip", contentType: "application/zip"})
+	for _, s := range scripts {
+		header := &zip.FileHeader{Name: s.FileName, Method: zip.Deflate, Modified: time.Now()}
+		header.SetMode(0o600)
+		if file, err := archive.CreateHeader(header); err == nil {
+			_, _ = io.WriteString(file, s.Text)
+		}
+	}
+	_ = archive.Close() // writes fail only if the browser is gone
 	return nil
 }

@@ -118,7 +118,7 @@ var (
 	VolumePurgeAnyName  = changesIfCompleted("volume purge", "NAME")
 	VolumePurgeAnyID    = changesIfCompleted("volume purge", "ID")
 	TargetAllowAny      = changesIfCompleted("target allow")
-	TargetScript        = define(Action{Command: "target script", Arguments: []string{"{target}", "--system", "SYSTEM"}, Incomplete: true})
+	TargetScript        = define(Action{Command: "target script", Arguments: []string{"{target}", "--system", "SYSTEM", "--dir", "scripts"}, Incomplete: true})
 	SnapshotSchedules   = shows("volume snapshot schedule")
 	SnapshotListAny     = define(Action{Command: "volume snapshot list", Arguments: []string{"VOLUME"}, Incomplete: true})
 	DeleteUnrecordedAny = changesIfCompleted("volume snapshot delete", "VOLUME", "--unrecorded")

@@ -38,15 +38,15 @@ const (
 var Systems = []System{
 	{
 		Key: "linux", Name: "Linux", Find: "cat /etc/iscsi/initiatorname.iscsi", script: linuxScript, scriptSuffix: ".sh",
-		run: `Run the script on each host as root, with "sh FILE".`,
+		run: `Run the script on its host as root, with "sh FILE".`,
 	},
 	{
 		Key: "windows", Name: "Windows", Find: "Start-Service MSiSCSI; (Get-InitiatorPort).NodeAddress", script: windowsScript, scriptSuffix: ".ps1",
-		run: `Run the script on each host as Administrator, with "powershell -ExecutionPolicy Bypass -File FILE.ps1".`,
+		run: `Run the script on its host as Administrator, with "powershell -ExecutionPolicy Bypass -File FILE.ps1".`,
 	},
 	{
 		Key: "esxi", Name: "ESXi", Find: "esxcli iscsi adapter get --adapter=" + esxiAdapter, script: esxiScript, scriptSuffix: ".sh",
-		run: `Run the script in the ESXi Shell of each host, with "sh FILE".`,
+		run: `Run the script in the ESXi Shell of its host, with "sh FILE".`,
 	},
 	{Key: "qemu", Name: "QEMU", run: "Add the options to those of your VM."},
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -19,7 +20,7 @@ import (
 type Request struct {
 	// System must have a script.
 	System *System
-	// Host is the readable name or the initiator name of one host. Empty selects all hosts.
+	// Host is the readable name or the initiator name of one host. Empty selects all hosts, unless they would get each other's secrets.
 	Host string
 	// Portals replaces the portals that ForTarget would choose.
 	Portals []string
@@ -41,6 +42,8 @@ type Script struct {
 	Portals  []string `json:"portals"`
 	FileName string   `json:"file_name"`
 	Text     string   `json:"text"`
+	// Host is the name of the only host, if one was selected.
+	Host string `json:"host,omitempty"`
 	// HasSecrets is set if Text has CHAP secrets.
 	HasSecrets bool `json:"has_secrets"`
 	// Notes are sentences for the administrator.
@@ -70,46 +73,114 @@ const (
 	multipathUnused   multipathUse = "unused"
 )
 
-// ForTarget returns the script that attaches the hosts of a target. It has the secrets that the cluster has generated
-// for them, and asks for any others when it runs.
+// ForTarget returns the script that attaches one host of a target, or all if that reveals no host's secret to another. It has
+// the secret that the cluster has generated, and asks for any other when it runs.
 func ForTarget(ctx context.Context, admin metav1.AdminClient, trust metav1.TrustClient, t *metav1.Target, q Request) (*Script, error) {
-	v := &scriptValues{target: t.GetIqn(), group: cmp.Or(t.GetName(), t.GetIqn()), multipath: multipathRequired, secrets: fromEnvironment}
+	w, err := newTargetWriter(ctx, admin, trust, t, q)
+	if err != nil {
+		return nil, err
+	}
+	if q.Host == "" && NeedsHost(t) {
+		return nil, fmt.Errorf("each host of %s has a CHAP secret and so a script of its own: add --host NAME for one, or --dir DIR for all", w.values.group)
+	}
+	return w.script(ctx, q.Host)
+}
+
+// ForEachHost returns a script for each host of a target, with distinct file names. It ignores q.Host.
+func ForEachHost(ctx context.Context, admin metav1.AdminClient, trust metav1.TrustClient, t *metav1.Target, q Request) ([]*Script, error) {
+	w, err := newTargetWriter(ctx, admin, trust, t, q)
+	if err != nil {
+		return nil, err
+	}
+	hosts, omitted := printableHosts(t.GetInitiators())
+	if len(hosts) == 0 {
+		return nil, errors.New(strings.Join(omitted, " "))
+	}
+	var all []*Script
+	taken := map[string]bool{}
+	for _, i := range hosts {
+		s, err := w.script(ctx, i.GetName())
+		if err != nil {
+			return nil, err
+		}
+		for taken[s.FileName] {
+			s.FileName = "_" + s.FileName
+		}
+		taken[s.FileName] = true
+		s.Notes = append(s.Notes, omitted...)
+		all = append(all, s)
+	}
+	return all, nil
+}
+
+// NeedsHost reports whether one script for all hosts of a target would give a host another's secret.
+func NeedsHost(t *metav1.Target) bool {
+	return len(t.GetInitiators()) > 1 && slices.ContainsFunc(t.GetInitiators(), (*metav1.Initiator).GetChapGenerated)
+}
+
+// targetWriter has what the scripts of one target have in common.
+type targetWriter struct {
+	admin  metav1.AdminClient
+	target *metav1.Target
+	system *System
+	// values lacks the hosts.
+	values scriptValues
+	notes  []string
+}
+
+func newTargetWriter(ctx context.Context, admin metav1.AdminClient, trust metav1.TrustClient, t *metav1.Target, q Request) (*targetWriter, error) {
+	w := &targetWriter{admin: admin, target: t, system: q.System}
+	v := &w.values
+	*v = scriptValues{target: t.GetIqn(), group: cmp.Or(t.GetName(), t.GetIqn()), multipath: multipathRequired, secrets: fromEnvironment}
 	v.allow = "ashlar target allow " + quoteShell(v.group) + " --host"
-	s := &Script{Target: t.GetIqn(), System: q.System.Key}
-	s.FileName = strings.ReplaceAll(v.group, ":", "-") + "-" + q.System.Key + q.System.scriptSuffix
 	r, err := admin.ListGateways(ctx, &metav1.ListGatewaysRequest{})
 	if err != nil {
 		return nil, err
 	}
 	v.clusterPortals = clusterPortals(r.GetGateways())
-	v.portals, s.Notes, err = scriptPortals(ctx, admin, trust, t, r.GetGateways(), q.Portals)
+	v.portals, w.notes, err = scriptPortals(ctx, admin, trust, t, r.GetGateways(), q.Portals)
 	if err != nil {
 		return nil, err
 	}
+	if len(t.GetInitiators()) == 0 {
+		return nil, fmt.Errorf(`target %s has no hosts: add them with "ashlar target allow %[1]s --host NAME=IQN"`, quoteShell(v.group))
+	}
+	v.volumes, err = targetVolumes(ctx, admin, t)
+	return w, err
+}
+
+// notInFileNames matches what a host's name loses in the name of its script.
+var notInFileNames = regexp.MustCompile(`^[.-]|[^A-Za-z0-9._-]`)
+
+// script returns the script of one host, or of all if host is empty.
+func (w *targetWriter) script(ctx context.Context, host string) (*Script, error) {
+	v := w.values
+	s := &Script{Target: v.target, System: w.system.Key, Notes: slices.Clone(w.notes)}
 	for _, p := range v.portals {
 		s.Portals = append(s.Portals, p.String())
 	}
-	v.volumes, err = targetVolumes(ctx, admin, t)
-	if err != nil {
-		return nil, err
-	}
-	v.hosts, err = scriptHosts(ctx, admin, t, quoteShell(v.group), q.Host)
+	hosts, err := scriptHosts(ctx, w.admin, w.target, quoteShell(v.group), host)
 	if err != nil {
 		return nil, err
 	}
 	var omitted []string
-	v.hosts, omitted = printableHosts(v.hosts)
+	v.hosts, omitted = printableHosts(hosts)
 	if len(v.hosts) == 0 {
 		return nil, errors.New(strings.Join(omitted, " "))
 	}
-	s.Notes = append(s.Notes, omitted...)
-	s.Text = q.System.script(v)
-	s.HasSecrets = slices.ContainsFunc(v.hosts, func(i *metav1.Initiator) bool { return i.GetChapSecret() != "" })
-	s.Notes = append(s.Notes, q.System.run)
-	if s.HasSecrets {
-		s.Notes = append(s.Notes, "The script has CHAP secrets: keep it from other users, and delete it afterwards.")
+	s.FileName = strings.ReplaceAll(v.group, ":", "-") + "-" + w.system.Key + w.system.scriptSuffix
+	if host != "" {
+		s.Host = cmp.Or(v.hosts[0].GetHost(), v.hosts[0].GetName())
+		s.FileName = notInFileNames.ReplaceAllString(s.Host, "_") + w.system.scriptSuffix
 	}
-	s.Notes = append(s.Notes, q.System.secretNotes(v.hosts, v.secrets)...)
+	s.Notes = append(s.Notes, omitted...)
+	s.Text = w.system.script(&v)
+	s.HasSecrets = slices.ContainsFunc(v.hosts, func(i *metav1.Initiator) bool { return i.GetChapSecret() != "" })
+	s.Notes = append(s.Notes, w.system.run)
+	if s.HasSecrets {
+		s.Notes = append(s.Notes, "A script has the CHAP secret of its host: keep it from other users and hosts, and delete it afterwards.")
+	}
+	s.Notes = append(s.Notes, w.system.secretNotes(v.hosts, v.secrets)...)
 	return s, nil
 }
 
@@ -143,10 +214,7 @@ func scriptHosts(ctx context.Context, admin metav1.AdminClient, t *metav1.Target
 	hosts := slices.DeleteFunc(slices.Clone(t.GetInitiators()), func(i *metav1.Initiator) bool {
 		return host != "" && !strings.EqualFold(host, i.GetName()) && !strings.EqualFold(host, i.GetHost())
 	})
-	switch {
-	case len(t.GetInitiators()) == 0:
-		return nil, fmt.Errorf(`target %s has no hosts: add them with "ashlar target allow %[1]s --host NAME=IQN"`, group)
-	case len(hosts) == 0:
+	if len(hosts) == 0 {
 		return nil, fmt.Errorf(`target %s has no host %q: "ashlar target show %[1]s" lists its hosts`, group, host)
 	}
 	if slices.ContainsFunc(hosts, (*metav1.Initiator).GetChapGenerated) {

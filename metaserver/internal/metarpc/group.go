@@ -2,8 +2,10 @@ package metarpc
 
 import (
 	"context"
+	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -39,6 +41,9 @@ func (*adminServer) ShowHostSecrets(ctx context.Context, r *metav1.ShowHostSecre
 	secrets, err := termOf(ctx).Catalog.Targets.HostSecrets(r.GetIqn(), r.GetHost(), scopeOf(ctx))
 	if err != nil {
 		return nil, err
+	}
+	if len(secrets) > 1 && slices.ContainsFunc(secrets, func(s catalog.HostSecret) bool { return s.Secret != "" }) {
+		return nil, apierr.New(apierr.Invalid, "each host of this target has its own CHAP secret, which the others must not learn: name one host (--host)")
 	}
 	out := &metav1.ShowHostSecretsReply{}
 	for _, s := range secrets {
