@@ -173,8 +173,8 @@ func (r *ocfsRig) attach() {
 	r.two.put("load.py", string(load))
 	for _, volume := range []string{"shared", "raw"} {
 		e2e.Admin(t, r.cl, "target", "map", "nodes", volume)
-		for i, n := range []*ocfsNode{r.one, r.two} {
-			n.put("attach.sh", e2e.Admin(t, r.cl, "target", "script", "nodes", "--system", "linux", "--host", fmt.Sprint("node", i+1)))
+		for _, n := range []*ocfsNode{r.one, r.two} {
+			n.put("attach.sh", e2e.Admin(t, r.cl, "target", "script", "nodes", "--system", "linux", "--host", n.initiator()))
 			n.sh("sh attach.sh")
 		}
 	}

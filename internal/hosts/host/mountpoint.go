@@ -59,7 +59,7 @@ func (v *volume) checkEmpty(s *Spec) error {
 	}
 	f, err := v.openBare(dir)
 	if err != nil {
-		return nil //nolint:nilerr // protect creates a missing directory, and reports other errors
+		return nil // protect creates a missing directory, and reports other errors
 	}
 	defer f.Close() //nolint:errcheck // only read from
 	if names, _ := f.Readdirnames(1); len(names) > 0 {
