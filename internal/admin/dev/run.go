@@ -83,7 +83,7 @@ func runCluster(ctx context.Context, hurry <-chan struct{}, o *options, stdout, 
 		r = newInProcess(o, hurry)
 	}
 	defer func() { err = errors.Join(err, stopAll(o.dir, r, instances, hurry)) }()
-	lun, err := startCluster(ctx, o, r, instances, stderr)
+	path, err := startCluster(ctx, o, r, instances, stderr)
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil
@@ -92,7 +92,7 @@ func runCluster(ctx context.Context, hurry <-chan struct{}, o *options, stdout, 
 	}
 	suggest(o, stderr)
 	defer startConsole(ctx, o, stderr)()
-	fmt.Fprintf(stdout, "ready iscsi://%s/%s/%d\n", localAddress(o.portal), targetName(o.volumeName), lun)
+	fmt.Fprintf(stdout, "ready iscsi://%s/%s\n", localAddress(o.portal), path)
 	defer startGatewayCleanup(ctx, o, stderr)()
 	for {
 		select {
@@ -136,7 +136,7 @@ func endedError(o *options, e endedInstance) error {
 
 // startCluster starts the daemons in order, each kind once the previous one is ready, and sets up the volume. It
 // returns the LUN of the volume.
-func startCluster(ctx context.Context, o *options, r runner, instances []*instance, stderr io.Writer) (lun uint32, err error) {
+func startCluster(ctx context.Context, o *options, r runner, instances []*instance, stderr io.Writer) (path string, err error) {
 	timeout := startTimeout(o.dir, stderr)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("the cluster did not become ready within %v; see the logs in %s", timeout, filepath.Join(o.dir, "log")))
 	defer cancel()
@@ -146,10 +146,10 @@ func startCluster(ctx context.Context, o *options, r runner, instances []*instan
 		case "chunkserver":
 			err = initAuthority(ctx, o, stderr)
 		case "gateway":
-			lun, err = setUp(ctx, o, reporter)
+			path, err = setUp(ctx, o, reporter)
 		}
 		if err != nil {
-			return 0, err
+			return "", err
 		}
 		var started []*instance
 		for _, inst := range instances {
@@ -158,26 +158,26 @@ func startCluster(ctx context.Context, o *options, r runner, instances []*instan
 			}
 			fresh := kind == "chunkserver" && !exists(inst.dataDir(o.dir))
 			if err := r.start(inst); err != nil {
-				return 0, err
+				return "", err
 			}
 			// New chunkservers start one at a time, so that chunkserver-N gets the id N.
 			if fresh {
 				if err := awaitReady(ctx, o, r, inst, reporter); err != nil {
-					return 0, err
+					return "", err
 				}
 			}
 			started = append(started, inst)
 		}
 		for _, inst := range started {
 			if err := awaitReady(ctx, o, r, inst, reporter); err != nil {
-				return 0, err
+				return "", err
 			}
 		}
 	}
 	if err := startWorkers(ctx, o, r, instances, reporter); err != nil {
-		return 0, err
+		return "", err
 	}
-	return lun, awaitPaths(ctx, o)
+	return path, awaitPaths(ctx, o)
 }
 
 // startTimeout returns how long the start may take on the disk of dir. It warns if that disk is slow.

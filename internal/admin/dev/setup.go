@@ -33,12 +33,12 @@ const (
 	reportNoSpaceAfter = 10 * time.Second
 )
 
-// setUp waits until the store is ready, then creates and exports the volume unless an earlier run did. It returns the
-// volume's LUN for the ready line.
-func setUp(ctx context.Context, o *options, reporter *waitReporter) (lun uint32, err error) {
+// setUp waits until the store is ready, then creates and exports the volume unless an earlier run did. It returns
+// TARGET/LUN for the ready line.
+func setUp(ctx context.Context, o *options, reporter *waitReporter) (path string, err error) {
 	client, err := o.dial()
 	if err != nil {
-		return 0, err
+		return "", err
 	}
 	defer client.Close() //nolint:errcheck // no data can be lost
 	e := &volumeSetup{admin: client.Admin(), opts: o, stderr: reporter.to}
@@ -59,10 +59,10 @@ func setUp(ctx context.Context, o *options, reporter *waitReporter) (lun uint32,
 		func(ctx context.Context) error { return closeCluster(ctx, client.Trust(), o, reporter.to) },
 	} {
 		if err := retryUntilReady(ctx, waits, func(ctx context.Context) error { return messageOnly(step(ctx)) }); err != nil {
-			return 0, fmt.Errorf("set up volume %s: %w", o.volumeName, err)
+			return "", fmt.Errorf("set up volume %s: %w", o.volumeName, err)
 		}
 	}
-	return e.at, nil
+	return e.path, nil
 }
 
 // awaitPaths waits until every gateway knows the others. Until then, a host would discover only some of its paths.
@@ -118,7 +118,9 @@ type volumeSetup struct {
 	admin  metav1.AdminClient
 	opts   *options
 	stderr io.Writer
-	at     uint32 // the LUN, set by lun
+	// path is the TARGET/LUN of the volume, and elsewhere means that the user has given it to other hosts. lun sets both.
+	path      string
+	elsewhere bool
 }
 
 // volume creates the volume, unless it exists. It warns if the existing volume has a different size.
@@ -172,36 +174,41 @@ func (e *volumeSetup) target(ctx context.Context) error {
 	return unlessExists(err)
 }
 
-// lun finds the volume in its target, or maps it at the first free LUN.
+// lun maps the volume in its target, unless the user has mapped or bound it elsewhere.
 func (e *volumeSetup) lun(ctx context.Context) error {
-	t, err := e.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: targetName(e.opts.volumeName)})
+	name := e.opts.volumeName
+	target := targetName(name)
+	v, err := e.admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: name})
 	if err != nil {
 		return err
 	}
-	e.at = 0
-	for _, l := range t.GetLuns() { // in order
-		if l.GetVolume() == e.opts.volumeName {
-			e.at = l.GetLun()
-			return nil
+	for _, path := range v.GetMappedTo() {
+		own := strings.HasPrefix(path, target+"/")
+		e.elsewhere = e.elsewhere || !own
+		if own || e.path == "" {
+			e.path = path
 		}
 	}
+	if e.path != "" {
+		return nil
+	}
+	t, err := e.admin.MapVolumes(ctx, &metav1.MapVolumesRequest{Iqn: target, Volumes: []string{name}})
 	for _, l := range t.GetLuns() {
-		if l.GetLun() == e.at {
-			e.at++
+		if l.GetVolume() == name {
+			e.path = fmt.Sprintf("%s/%d", target, l.GetLun())
 		}
 	}
-	_, err = e.admin.MapLUN(ctx, &metav1.MapLUNRequest{Iqn: t.GetIqn(), Lun: e.at, Volume: e.opts.volumeName})
 	return err
 }
 
-// access allows every initiator, unless the target has access entries already. Other machines need --allow-any-host.
+// access allows every initiator, unless the volume has hosts already. Other machines need --allow-any-host.
 func (e *volumeSetup) access(ctx context.Context) error {
 	host, _, _ := net.SplitHostPort(e.opts.portal)
 	if !network.IsLoopback(host) && !e.opts.anyHost {
 		return e.namedHostsOnly(ctx)
 	}
 	t, err := e.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: targetName(e.opts.volumeName)})
-	if err != nil || len(t.GetInitiators()) > 0 {
+	if err != nil || len(t.GetInitiators()) > 0 || e.elsewhere {
 		return err
 	}
 	_, err = e.admin.AllowInitiator(ctx, &metav1.AllowInitiatorRequest{Iqn: t.GetIqn(), Initiator: &metav1.Initiator{Name: "*"}})

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -101,11 +100,10 @@ func TestCopysetsServe(t *testing.T) {
 	}
 }
 
-// withVolumes keeps volumes and one target.
+// withVolumes keeps volumes.
 type withVolumes struct {
 	metav1.AdminClient
 	volumes []*metav1.Volume
-	luns    []*metav1.LUN
 }
 
 func (c *withVolumes) ShowVolume(_ context.Context, r *metav1.ShowVolumeRequest, _ ...grpc.CallOption) (*metav1.Volume, error) {
@@ -125,15 +123,6 @@ func (c *withVolumes) CreateVolume(_ context.Context, r *metav1.CreateVolumeRequ
 	v := &metav1.Volume{Name: r.GetName(), Size: r.GetSize()}
 	c.volumes = append(c.volumes, v)
 	return v, nil
-}
-
-func (c *withVolumes) ShowTarget(_ context.Context, r *metav1.ShowTargetRequest, _ ...grpc.CallOption) (*metav1.Target, error) {
-	return &metav1.Target{Iqn: r.GetIqn(), Luns: c.luns}, nil
-}
-
-func (c *withVolumes) MapLUN(_ context.Context, r *metav1.MapLUNRequest, _ ...grpc.CallOption) (*metav1.Target, error) {
-	c.luns = append(c.luns, &metav1.LUN{Lun: r.GetLun(), Volume: r.GetVolume()})
-	return &metav1.Target{Iqn: r.GetIqn(), Luns: c.luns}, nil
 }
 
 // TestVolumeThatIsThere: a volume of another size is told of if somebody asked for the size, and one that is spelled otherwise is refused.
@@ -167,30 +156,6 @@ func TestVolumeThatIsThere(t *testing.T) {
 		}
 		if _, err := cluster.ShowVolume(t.Context(), &metav1.ShowVolumeRequest{Name: o.volumeName}); (err == nil) != (c.refused == "") {
 			t.Errorf("%s: the volume is there: %t", c.ask, err == nil)
-		}
-	}
-}
-
-// TestReadyLineNamesTheVolume: the LUN of the ready line is the volume that was asked for, whatever else its target has.
-func TestReadyLineNamesTheVolume(t *testing.T) {
-	for _, c := range []struct {
-		has  []*metav1.LUN
-		want uint32
-	}{
-		{nil, 0},
-		{[]*metav1.LUN{{Lun: 0, Volume: "demo"}}, 0},
-		{[]*metav1.LUN{{Lun: 0, Volume: "db"}, {Lun: 7, Volume: "demo"}}, 7},
-		{[]*metav1.LUN{{Lun: 0, Volume: "db"}, {Lun: 1, Volume: "Demo"}, {Lun: 3, Volume: "x"}}, 2},
-	} {
-		cluster := &withVolumes{luns: c.has}
-		e := &volumeSetup{admin: cluster, opts: &options{volumeName: "demo"}}
-		for range 2 { // a step may be repeated
-			if err := e.lun(t.Context()); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if e.at != c.want || !slices.ContainsFunc(cluster.luns, func(l *metav1.LUN) bool { return l.GetLun() == c.want && l.GetVolume() == "demo" }) {
-			t.Errorf("%v: LUN %d, want %d", cluster.luns, e.at, c.want)
 		}
 	}
 }
