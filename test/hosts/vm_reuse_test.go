@@ -29,7 +29,7 @@ func TestVMReusedLUN(t *testing.T) {
 		switch strings.TrimSpace(line) {
 		case "step: reuse":
 			e2e.Admin(t, cl, "target", "unmap", "--yes", "pool", "old")
-			e2e.Admin(t, cl, "target", "map", "pool", "new", "--lun", "0")
+			e2e.Admin(t, cl, "target", "map", "pool", "new", "--lun", "0", "--force")
 			g, err := cl.Gateway(t.Context(), "gateway-1")
 			e2e.Must(t, err)
 			_, err = g.HandOver(t.Context())

@@ -90,7 +90,7 @@ func TestRollback(t *testing.T) {
 		v.unmap(2*mib, mib)
 		lost := slices.Clone(v.want)
 
-		v.refused("volume rollback VOL --to old", "hosts are logged in", hostName, "--attached")
+		v.refused("volume rollback VOL --to old", "have not logged out", hostName, "--attached")
 		v.refused("volume rollback VOL --to never --attached", "there is no snapshot golden@never")
 		says(t, v.run("volume rollback VOL --to old --attached --keep-as lost"), "ashlar volume rollback golden --to lost")
 		v.want = old
@@ -209,7 +209,7 @@ func TestRollbackNeedsSessionReports(t *testing.T) {
 		h, err := wire.Open(t.Context(), r.Gateways[1].Address, latin)
 		must(t, err)
 		defer h.Close()
-		r.refused(rollback, "hosts are logged in", name)
+		r.refused(rollback, "have not logged out", name)
 
 		r.Gateways[1].Kill()
 		r.awaitProblem("Gateway gateway-2 (")

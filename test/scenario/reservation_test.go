@@ -158,7 +158,7 @@ func TestClearWithHosts(t *testing.T) {
 			return strings.Count(r.run("volume reservation show disk -o json"), `"logged_in": true`) == 2
 		})
 		declined := r.script.Do("terminal ashlar volume reservation clear disk\nno")
-		says(t, declined.Stderr, "these hosts are logged in", targetPrefix+"holder", "To continue")
+		says(t, declined.Stderr, "these hosts have not logged out", targetPrefix+"holder", "To continue")
 		if declined.Err == nil || !conflicts(late.write()) {
 			t.Fatalf("the reservation was cleared without consent:\n%s", declined.Output)
 		}
@@ -175,7 +175,8 @@ func TestClearWithHosts(t *testing.T) {
 			t.Fatal("a refused clear has caused a unit attention")
 		}
 
-		says(t, r.try("volume reservation clear disk").Stderr, "these hosts are logged in")
+		r.refused("volume reservation clear disk", "these hosts have not logged out")
+		r.run("volume reservation clear disk --yes")
 		if !holder.preempted() || !member.preempted() || !late.preempted() {
 			t.Error("a registered host got no unit attention")
 		}

@@ -101,7 +101,7 @@ func (r *rack) changeAfterBackup() {
 
 	for _, line := range []string{
 		"volume snapshot create db --name s", "volume clone db@s next", "target unmap --yes TARGET db", "volume delete db --with-snapshots",
-		"volume rename next db", "target map TARGET db --lun 0 --yes",
+		"volume rename next db", "target map TARGET db --lun 0 --force",
 		"target unmap --yes TARGET moved", "target map TARGET moved --lun 2", "volume label moved tier=gold",
 		"target deny --yes TARGET --initiator HOST.denied", "target allow TARGET --no-chap --initiator HOST.added",
 		"volume undelete archive", "volume bind archive --no-chap --to HOST",

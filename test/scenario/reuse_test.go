@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"bytes"
+	"fmt"
 	"net/url"
 	"strings"
 	"testing"
@@ -67,7 +68,8 @@ func TestReusedLUN(t *testing.T) {
 		away.Close()
 
 		r.unexport("old")
-		says(t, r.run("target map %s new --lun 0 2>&1", target), `had volume "old" at LUN 0`)
+		r.refused(fmt.Sprintf("target map %s new --lun 0", target), `had volume "old" at LUN 0`)
+		r.run("target map %s new --lun 0 --force", target)
 		for range 2 {
 			_, err := connected.Next() // the Async Messages of the unmap and the map
 			must(t, err)
@@ -84,7 +86,8 @@ func TestReusedLUN(t *testing.T) {
 		r.run("target allow %s --no-chap --initiator %s", target, hostName)
 		says(t, r.run("target map %s old 2>&1", target), "LUN 1:")
 		r.run("target unmap --yes %s old", target)
-		says(t, r.run("target map %s old --lun 0 2>&1", target), `had volume "new" at LUN 0`)
+		r.refused(fmt.Sprintf("target map %s old --lun 0", target), `had volume "new" at LUN 0`)
+		r.run("target map %s old --lun 0 --force", target)
 		back := r.logIn(target, 1).ready()
 		back.holds(0, 1)
 
@@ -92,7 +95,7 @@ func TestReusedLUN(t *testing.T) {
 		r.run("target delete %s", target)
 		r.run("target create %s", target)
 		r.run("target allow %s --no-chap --initiator %s", target, hostName)
-		r.run("target map %s new --lun 0", target)
+		r.run("target map %s new --lun 0 --force", target)
 		stale := r.logIn(target, 1)
 		stale.absent("after the target was created again")
 
@@ -108,7 +111,7 @@ func TestReusedLUNAfterRedirect(t *testing.T) {
 		r, target := newReuseRack(t)
 		host := r.logIn(target, 1).ready()
 		r.unexport("old")
-		r.run("target map %s new --lun 0", target)
+		r.run("target map %s new --lun 0 --force", target)
 		r.run("target redirect %s --to 127.0.0.9:3260", target)
 		for range 3 {
 			_, err := host.Next() // the Async Messages of the unmap, the map and the redirect
@@ -134,7 +137,7 @@ func TestReusedLUNAfterRestore(t *testing.T) {
 		target := targetPrefix + "old"
 		r.run("metadata backup $DIR/records.gz")
 		r.unexport("old")
-		r.run("target map %s new --lun 0", target)
+		r.run("target map %s new --lun 0 --force", target)
 		r.logIn(target, 1).ready().Close()
 
 		r.script.Must("wipe etcd")
@@ -167,10 +170,6 @@ func TestReusedLUNInConsole(t *testing.T) {
 		form.Set("reuse", "on")
 		console.submit("/target?iqn="+target, form)
 		says(t, r.run("target show %s", target), "LUN 0")
-
-		// The HTTP API carries no error details.
-		r.unexport("old")
-		says(t, r.run("target map %s old --lun 0 --api %s 2>&1", target, console.url), `had volume "new" at LUN 0`, "LUN 0:    old")
 	})
 }
 
