@@ -58,6 +58,9 @@ func addDiskPage(ctx context.Context, v *visit) (data, error) {
 	}
 	free := v.devices(v.Field("machine")).Free
 	at := slices.IndexFunc(free, func(d *metav1.OtherDevice) bool { return d.GetSerial() == v.Field("serial") })
+	if at < 0 && v.Error != "" { // the refusal of the form says why the drive is not free
+		return nil, status.Error(codes.FailedPrecondition, v.Error)
+	}
 	if at < 0 {
 		return nil, status.Error(codes.NotFound, "the machine has no free drive with this serial number: see the page Disks")
 	}
