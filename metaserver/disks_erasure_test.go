@@ -1,13 +1,47 @@
 package metaserver_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc/codes"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
+
+// TestRemoveMachineErasesFirst: no caller removes a drained machine with its data by omission.
+func TestRemoveMachineErasesFirst(t *testing.T) {
+	testenv.Slow(t)
+	simulate(t, func(t *testing.T) {
+		c := newCluster(t, testcluster.Config{Chunkservers: 4})
+		c.Machines[3].RunDiskAgent()
+		c.Await("the drain", 3*time.Minute, func() error {
+			r, err := c.Admin.DrainMachine(t.Context(), &metav1.DrainMachineRequest{Name: "machine-4"})
+			if err == nil && !r.GetDrain().GetDone() {
+				return fmt.Errorf("it is %v", r)
+			}
+			return err
+		})
+		request := &metav1.RemoveMachineRequest{Name: "machine-4"}
+		_, err := c.Client.Trust().RemoveMachine(t.Context(), request)
+		wantCode(t, err, codes.FailedPrecondition, "set erase")
+
+		request.Erase = true
+		c.Await("the removal", time.Minute, func() error {
+			if ids := must(c.Client.Trust().RemoveMachine(t.Context(), request))(t).GetErasing(); len(ids) > 0 {
+				return fmt.Errorf("it waits for %v", ids)
+			}
+			return nil
+		})
+		if last := apistate.ErasureOf(must(c.Admin.ListDisks(t.Context(), &metav1.ListDisksRequest{}))(t), 4); last.GetState() != apistate.OrderDone {
+			t.Errorf("the machine was removed during %v", last)
+		}
+	})
+}
 
 // TestErasure: only a drive that has worked until its data had moved may be erased, and only if no request has asked to keep it.
 func TestErasure(t *testing.T) {

@@ -78,6 +78,14 @@ func TestRemovedDrivesAreErased(t *testing.T) {
 	m1.retry("[ $(grep -c chunkserver /etc/ashlar/disks.json) = 2 ]")
 	m1.checkErased("ashlar disk remove "+c, "C")
 	m1.run("ashlar volume snapshot create v --name s && ashlar volume export v@s - | cmp - ~/image")
+
+	m2 := s.add("m2")
+	m2.run("ashlar setup --format --disk " + m2.blankDrive("D") + " --join " + m1.newToken("--roles chunkserver"))
+	m1.checkErased("ashlar disk remove B", "B")
+	m1.retry("ashlar disk add --format " + b)
+	m1.retry("ashlar machine drain m2 --wait")
+	m1.checkErased("ashlar machine remove m2", "D")
+	m1.run("! ashlar machine show m2 && ashlar volume export v@s - | cmp - ~/image")
 	if !s.hasSecret("A") {
 		t.Error("the drive whose data was to be kept has lost it")
 	}

@@ -1724,7 +1724,11 @@ type RemoveMachineRequest struct {
 	Force bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
 	// confirmed removes even a machine that is running and not drained, or whose etcd member a pool with two replicas needs.
 	// If it is absent, it is as in UnmapLUNRequest.
-	Confirmed     *bool `protobuf:"varint,3,opt,name=confirmed,proto3,oneof" json:"confirmed,omitempty"`
+	Confirmed *bool `protobuf:"varint,3,opt,name=confirmed,proto3,oneof" json:"confirmed,omitempty"`
+	// A running machine with drained disks whose drives can be erased, as in RemoveDiskRequest, needs erase, keep_data or force.
+	// erase begins the erasures, and the machine is removed by the first call after them. keep_data and force leave the drives as they are.
+	Erase         bool `protobuf:"varint,4,opt,name=erase,proto3" json:"erase,omitempty"`
+	KeepData      bool `protobuf:"varint,5,opt,name=keep_data,json=keepData,proto3" json:"keep_data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1780,8 +1784,25 @@ func (x *RemoveMachineRequest) GetConfirmed() bool {
 	return false
 }
 
+func (x *RemoveMachineRequest) GetErase() bool {
+	if x != nil {
+		return x.Erase
+	}
+	return false
+}
+
+func (x *RemoveMachineRequest) GetKeepData() bool {
+	if x != nil {
+		return x.KeepData
+	}
+	return false
+}
+
 type RemoveMachineReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// erasing has the ids of the disks that are being removed and erased. The machine is not removed then: follow them with
+	// ListDisks, and repeat the call.
+	Erasing       []uint64 `protobuf:"varint,1,rep,packed,name=erasing,proto3" json:"erasing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1814,6 +1835,13 @@ func (x *RemoveMachineReply) ProtoReflect() protoreflect.Message {
 // Deprecated: Use RemoveMachineReply.ProtoReflect.Descriptor instead.
 func (*RemoveMachineReply) Descriptor() ([]byte, []int) {
 	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *RemoveMachineReply) GetErasing() []uint64 {
+	if x != nil {
+		return x.Erasing
+	}
+	return nil
 }
 
 type User struct {
@@ -2989,14 +3017,17 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x0fexpires_unix_ms\x18\x02 \x01(\x03R\rexpiresUnixMs\"\x15\n" +
 	"\x13ListMachinesRequest\"H\n" +
 	"\x11ListMachinesReply\x123\n" +
-	"\bmachines\x18\x01 \x03(\v2\x17.ashlar.meta.v1.MachineR\bmachines\"q\n" +
+	"\bmachines\x18\x01 \x03(\v2\x17.ashlar.meta.v1.MachineR\bmachines\"\xa4\x01\n" +
 	"\x14RemoveMachineRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\x12!\n" +
-	"\tconfirmed\x18\x03 \x01(\bH\x00R\tconfirmed\x88\x01\x01B\f\n" +
+	"\tconfirmed\x18\x03 \x01(\bH\x00R\tconfirmed\x88\x01\x01\x12\x14\n" +
+	"\x05erase\x18\x04 \x01(\bR\x05erase\x12\x1b\n" +
+	"\tkeep_data\x18\x05 \x01(\bR\bkeepDataB\f\n" +
 	"\n" +
-	"_confirmed\"\x14\n" +
-	"\x12RemoveMachineReply\"\x9f\x02\n" +
+	"_confirmed\".\n" +
+	"\x12RemoveMachineReply\x12\x18\n" +
+	"\aerasing\x18\x01 \x03(\x04R\aerasing\"\x9f\x02\n" +
 	"\x04User\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12&\n" +

@@ -17,10 +17,10 @@ import (
 )
 
 func machineRemove() *cobra.Command {
-	force := false
+	var force, keepData bool
 	c := newCommand("remove MACHINE", "Remove a dead or running machine with its daemons, disks and certificate", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
-			return removeMachine(ctx, inv, args[0], force)
+			return removeMachine(ctx, inv, args[0], force, keepData)
 		})
 	c.Long = c.Short + `.
 
@@ -34,7 +34,8 @@ of "ashlar machine token" on it, and it joins again with its data disks.
 
 The command refuses if copysets or etcd would lose their quorum, or a host its
 last path. To keep all replicas while you retire a running machine, first run
-"ashlar machine drain".
+"ashlar machine drain". The drives of a drained machine are erased first, as by
+"ashlar disk remove", unless you specify --keep-data or --force.
 
 A removed machine keeps its keys and its copy of the metadata until you run
 "ashlar setup --reset" on it. If it had a metaserver and may be in other hands,
@@ -45,12 +46,13 @@ etcd member, the command says what is lost, and asks for confirmation. Without a
 terminal it refuses, unless you specify --yes.`
 	c.Example = "  ashlar machine remove m2"
 	c.Flags().BoolVar(&force, "force", false, "remove the machine even if copysets lose their quorum, or hosts their last path")
+	c.Flags().BoolVar(&keepData, "keep-data", false, "do not erase the drives of a drained machine")
 	addYesFlag(c)
 	setDefaultTimeout(c, time.Minute)
 	return c
 }
 
-func removeMachine(ctx context.Context, inv *invocation, name string, force bool) error {
+func removeMachine(ctx context.Context, inv *invocation, name string, force, keepData bool) error {
 	m, err := findMachine(ctx, inv, name)
 	if err != nil {
 		return err
@@ -64,11 +66,42 @@ func removeMachine(ctx context.Context, inv *invocation, name string, force bool
 		}
 	}
 	return inv.takeFromHosts(ctx, harm{Answer: cmp.Or(m.GetName(), name)}, func(ctx context.Context, confirmed bool) error {
-		if _, err := inv.Trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: name, Force: force, Confirmed: &confirmed}); err != nil {
+		q := &metav1.RemoveMachineRequest{Name: name, Force: force, Confirmed: &confirmed, Erase: !keepData, KeepData: keepData}
+		r, err := inv.Trust.RemoveMachine(ctx, q)
+		switch {
+		case err != nil:
 			return err
+		case len(r.GetErasing()) > 0:
+			return eraseAndRemove(ctx, inv, q, m, r.GetErasing())
 		}
 		return followRemoval(ctx, inv, name, m)
 	})
+}
+
+// eraseAndRemove follows the erasures that precede the removal of a machine, however long they take, and then repeats the request.
+func eraseAndRemove(ctx context.Context, inv *invocation, q *metav1.RemoveMachineRequest, m *metav1.Machine, ids []uint64) error {
+	erasing, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(inv.command.Context(), cancel)()
+	for _, id := range ids {
+		r := &removal{inv: inv, first: &metav1.Disk{Id: id, Managed: true}, erasure: erasure{disk: id, planned: true}}
+		if err := r.follow(erasing); err != nil {
+			inv.Err.Note("%s is not removed yet: run the command again.", m.GetName())
+			return err
+		}
+		inv.Err.Note("%s", r.result().Text)
+	}
+	ctx, cancel = inv.restartTimeout(ctx)
+	defer cancel()
+	r, err := inv.Trust.RemoveMachine(ctx, q)
+	switch {
+	case err != nil:
+		return err
+	case len(r.GetErasing()) > 0:
+		return fmt.Errorf("%s is not removed, because its drives are not erased yet: run the command again, or add --keep-data", m.GetName())
+	}
+	m.Disks = slices.DeleteFunc(m.GetDisks(), func(d *metav1.MachineDisk) bool { return slices.Contains(ids, d.GetChunkserver()) })
+	return followRemoval(ctx, inv, q.GetName(), m)
 }
 
 // followRemoval waits until a machine has left, and says what is left to do.
@@ -108,6 +141,8 @@ func explainRemoval(ctx context.Context, inv *invocation, m *metav1.Machine) {
 	if len(m.GetDisks()) == 0 {
 		return
 	}
+	ids := collect(m.GetDisks(), func(d *metav1.MachineDisk) string { return fmt.Sprint(d.GetChunkserver()) })
+	inv.Err.Note("These disks were not erased, so they may still have data of volumes: %s.", format.List(ids))
 	r, err := inv.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
 	if err != nil { // the removal has succeeded
 		return

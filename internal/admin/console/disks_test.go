@@ -133,6 +133,20 @@ func TestRemoveDisk(t *testing.T) {
 	f.see("/disk-removal?id=1", "", "was not erased", "it is in use")
 }
 
+// TestRemoveDrainedMachine: the page does not call a machine removed whose drives are still being erased.
+func TestRemoveDrainedMachine(t *testing.T) {
+	const page = "/remove?kind=machine&name=m1"
+	f := newFake(t)
+	f.reply("ClusterStatus", `machines { id: "a" name: "m1" state: "up" drain { done: true } }`)
+	f.reply("ListDisks", `erasures { disk: 1 state: "running" total_bytes: 4096 }`)
+	f.reply("RemoveMachine", `erasing: 1`)
+	f.see(page, "", "Do not erase the drives")
+	f.see(page, "do=remove&typed=m1", "stays until its drives are erased", "while it is being erased")
+	f.reply("RemoveMachine", ``)
+	f.see(page, "do=remove&typed=m1&keep-data=on", "is being removed")
+	f.called("RemoveMachine", `name: "a" confirmed: false keep_data: true`)
+}
+
 // TestGiveUpDisk: a disk that is down cannot be drained. Giving it up needs a confirmation.
 func TestGiveUpDisk(t *testing.T) {
 	const page = "/remove?anyway=yes&kind=chunkserver&name=1"

@@ -335,7 +335,11 @@ func (v *visit) machineRemoval(ctx context.Context) (*removal, error) {
 	subject.Hosts = m.dependentHosts(sessions)
 	subject.Pools = m.dependentPools(v.health)
 	return &removal{subject, "Remove machine " + m.GetName(), m.GetName(), m.URL(), func(ctx context.Context) (string, error) {
-		_, err := v.trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: m.GetId(), Confirmed: v.confirmed()})
+		keep := v.Field("keep-data") != ""
+		r, err := v.trust.RemoveMachine(ctx, &metav1.RemoveMachineRequest{Name: m.GetId(), Confirmed: v.confirmed(), Erase: !keep, KeepData: keep})
+		if ids := r.GetErasing(); len(ids) > 0 {
+			return address("/disk-removal", "id", ids[0], "done", "machine-erasing"), nil
+		}
 		return "/machines?done=machine-removed", err
 	}}, nil
 }

@@ -153,6 +153,7 @@ var successMessages = map[string]string{
 	"disk-added":          "Disk added.", "gateway-removed": "Gateway removed.",
 	"disk-replaced": "The new disk is in service.", "disk-kept": "Removal canceled. The disk stays in the cluster.",
 	"scrub": "Scrub started.", "snapshots": "Snapshots created.", "delete-several": "Volumes moved to the trash.", "purge-several": "Volumes deleted permanently.",
+	"machine-erasing": "The machine stays until its drives are erased. Remove it again then.",
 	"machine-removed": "The machine is being removed. Its disks stay listed until their replicas are rebuilt.",
 	"maintenance":     "Maintenance set. Stop the machine only when it is ready, and ok to stop.", "maintenance-ended": "Maintenance ended.",
 	"machine-drain": "Drain started.", "finished": "Upgrade finished.", "shutdown-canceled": "The shutdown has ended.",

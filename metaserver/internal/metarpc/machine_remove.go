@@ -35,6 +35,9 @@ func (ts *trustServer) RemoveMachine(ctx context.Context, r *metav1.RemoveMachin
 		}
 	}
 	err := t.Credentials.Removals.RemoveMachine(ctx, r.GetName(), func(m *auth.Machine) error { return ts.s.checkRemoval(ctx, m, r) })
+	if ids, ok := errors.AsType[drivesFirstError](err); ok {
+		return &metav1.RemoveMachineReply{Erasing: ids}, t.removeDisks(ctx, ids)
+	}
 	switch {
 	case err == nil || alreadyApplied(ctx, err):
 		return &metav1.RemoveMachineReply{}, nil
@@ -78,7 +81,7 @@ func (s *Server) checkRemoval(ctx context.Context, m *auth.Machine, r *metav1.Re
 	if own {
 		return errOwnMachine
 	}
-	return nil
+	return t.checkDrives(p, p.MachineByID(m.ID), r)
 }
 
 // checkCopysets rejects the removal of a machine that has a voter of a copyset with no quorum elsewhere, and no replica that can
