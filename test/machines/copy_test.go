@@ -35,6 +35,7 @@ func TestClonedSystemDisk(t *testing.T) {
 	withDisk.awaitLog("the machine does not have the address " + m2.address)
 	withDisk.refusesSetup("--reset", "if this is a copy, start the original")
 	withoutDisk.onTerminal("! ashlar setup --address "+withoutDisk.address, "no")
+	withoutDisk.refusesSetup("--address "+withoutDisk.address, "add --yes")
 	m1.awaitPrinted("ashlar machine list | tr -s ' '", "m2 "+m2.address+" down")
 
 	m2.boot()

@@ -97,6 +97,7 @@ func SetupCommand() *cobra.Command {
 		o.Timeout = inv.Timeout
 		o.Note = inv.Err.Note
 		o.Print = inv.printSetup
+		o.Confirmed = inv.yes()
 		if isTerminal(c.InOrStdin()) && !inv.JSON {
 			o.Ask = asker(c.InOrStdin(), inv.Err)
 		}
@@ -144,7 +145,8 @@ func (f *setupFlags) add(flags *pflag.FlagSet, o *setup.Options) {
 	flags.BoolVar(&f.announce, "announce", true, "offer the gateway to hosts; with --announce=false it serves only this machine")
 	flags.StringSliceVar(&o.Peers, "peer", nil, "record that another machine has moved, as `NAME=IP` (repeatable)")
 	flags.StringSliceVar(&o.Meta, "meta", nil, "look for the cluster's metaservers at `HOST:PORT[,...]` (default: those in the token)")
-	flags.BoolVar(&o.Force, "force", false, "change the address without checking it, for example before the machine has it; with --adopt, do not wait until a restart is safe")
+	flags.BoolVar(&o.Force, "force", false, "change the address without checking it, for example before the machine has it; accept metadata on an ashlar volume; with --adopt, do not wait until a restart is safe")
+	addYesFlag(c)
 	flags.BoolVar(&f.recover, "recover", false, "bring back the cluster on the disks, after all its system disks were lost")
 	flags.StringVar(&f.recovery.KeyFile, "recovery-key-file", "", "with --recover, read the recovery key, or the seal key, from `FILE`")
 	flags.StringVar(&f.recovery.KeyFile, "seal-key-file", "", "the same as --recovery-key-file `FILE`")
@@ -178,11 +180,11 @@ func checkSetupFlags(flags *pflag.FlagSet, o *setup.Options) (err error) {
 		switch bad := checkSetupValue(f); {
 		case bad != nil:
 			err = bad
-		case set("reset") && !slices.Contains([]string{"reset", "output", "timeout"}, f.Name):
+		case set("reset") && !slices.Contains([]string{"reset", "output", "timeout", "yes"}, f.Name):
 			err = fmt.Errorf("--reset cannot be combined with --%s: reset the machine first, and then set it up", f.Name)
-		case set("adopt") && !slices.Contains([]string{"adopt", "config", "name", "address", "force", "output", "timeout"}, f.Name):
+		case set("adopt") && !slices.Contains([]string{"adopt", "config", "name", "address", "force", "output", "timeout", "yes"}, f.Name):
 			err = fmt.Errorf("--adopt cannot be combined with --%s: the daemons keep their settings", f.Name)
-		case set("builtin-etcd") && !slices.Contains([]string{"builtin-etcd", "output", "timeout"}, f.Name):
+		case set("builtin-etcd") && !slices.Contains([]string{"builtin-etcd", "output", "timeout", "yes"}, f.Name):
 			err = fmt.Errorf("--builtin-etcd cannot be combined with --%s: run it on its own", f.Name)
 		case set("recover") && slices.Contains([]string{"join", "older", "peer"}, f.Name):
 			err = fmt.Errorf("--recover cannot be combined with --%s: run it on one machine, and the join commands that it prints on the others", f.Name)

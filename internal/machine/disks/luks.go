@@ -169,8 +169,11 @@ func (p *Plan) checkEncryption(ctx context.Context, d *Planned) error {
 	case d.Encrypted:
 		return checkCryptsetup()
 	case !p.request.encrypts() || device.Name != "" && h.sys.Describe(device).Encrypted:
-	case p.request.Encrypt == nil:
+	case p.request.Encrypt == nil && (d.Known || d.Chunkserver != 0 || d.Device != ""): // it has the data of a chunkserver already
 		p.warn("%s is not encrypted, although the cluster encrypts its disks. Only a blank device is encrypted, with --format.", d.Path)
+	case p.request.Encrypt == nil:
+		return fmt.Errorf("%s is not encrypted, although the cluster encrypts its disks: specify a blank device with --format, "+
+			"or add --encrypt=false to store volumes there in the clear", d.Path)
 	case d.Device == "":
 		return fmt.Errorf("%s is a directory on a disk that is not encrypted: specify a blank device with --format, or leave out --encrypt", d.Path)
 	default:

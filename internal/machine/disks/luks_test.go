@@ -116,10 +116,16 @@ func TestInterruptedEncryption(t *testing.T) {
 	for path, why := range map[string]string{d.Path: "cannot be encrypted in place", dir: "on a disk that is not encrypted"} {
 		_, err = l.Check(t.Context(), Request{Paths: []string{path}, Format: true, Encrypt: new(true)})
 		l.Says(err, why)
-		p, err := l.Check(t.Context(), Request{Paths: []string{path}, Format: true, ClusterEncrypts: true})
-		l.Must(err)
-		l.Says(p.Warnings, "is not encrypted, although")
 	}
+
+	// An encrypting cluster takes back a disk that it has had, but takes a new one in the clear only on request.
+	p, err := l.Check(t.Context(), Request{Paths: []string{d.Path}, Format: true, ClusterEncrypts: true})
+	l.Must(err)
+	l.Says(p.Warnings, "is not encrypted, although")
+	_, err = l.Check(t.Context(), Request{Paths: []string{dir}, ClusterEncrypts: true})
+	l.Says(err, "add --encrypt=false")
+	_, err = l.Check(t.Context(), Request{Paths: []string{dir}, ClusterEncrypts: true, Encrypt: new(false)})
+	l.Must(err)
 }
 
 // TestCrypttab: only the line that release 0.4.0 has written for the disk is removed.

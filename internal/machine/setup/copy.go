@@ -31,13 +31,13 @@ func AddressWarning(ctx context.Context, cfg *machine.Config) string {
 func (r *run) confirmMove(ctx context.Context, next *machine.Config) error {
 	cfg := r.current
 	present := func(d machine.Disk) bool { return disks.Inspect(d.Dir).Owner.ID != 0 }
-	if next.Address == cfg.Address || !cfg.LacksAddress() || len(cfg.Disks) == 0 || slices.ContainsFunc(cfg.Disks, present) {
+	if r.Confirmed || next.Address == cfg.Address || !cfg.LacksAddress() || len(cfg.Disks) == 0 || slices.ContainsFunc(cfg.Disks, present) {
 		return nil
 	}
 	r.warn(fmt.Sprintf("this machine has none of the data disks of %s. If it is a copy of %[1]s, it must not take the original's place: "+
 		`start that, and run "ashlar setup --reset" here`, cfg.Name))
 	if r.Ask == nil {
-		return nil
+		return fmt.Errorf("nothing was changed: if this is %s itself, add --yes", cfg.Name)
 	}
 	answer, err := r.Ask(ctx, "Is this "+cfg.Name+" itself? Type yes or no", "no")
 	if err != nil || answer == "yes" {

@@ -26,8 +26,11 @@ type Options struct {
 	Announce *bool
 	// Peers are NAME=ADDRESS: the new addresses of other machines.
 	Peers []string
-	// Force accepts a new Address that the machine does not have yet, or a recovery key file that has only the right disk key.
+	// Force accepts a new Address that the machine does not have yet, metadata on an ashlar volume, or a recovery key file that
+	// has only the right disk key.
 	Force bool
+	// Confirmed says that a machine which moves without any of its disks is no copy.
+	Confirmed bool
 
 	// Disks are directories and devices. Format allows formatting the devices. Erase allows destroying unknown data, and that of
 	// chunkservers that the cluster has removed.

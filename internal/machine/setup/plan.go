@@ -87,20 +87,21 @@ func (r *run) plan(ctx context.Context) (*plan, error) {
 	if err := cmp.Or(checkDataDir(p.cfg.Dir), r.checkEtcd(ctx, p)); err != nil {
 		return nil, err
 	}
-	if r.Token != nil && p.cfg.RunsEtcd() {
-		r.warn(volumeWarning(p.cfg.Dir, r.host.VolumeBelow(p.cfg.Dir)))
+	if r.Token != nil && p.cfg.RunsEtcd() && !r.Force {
+		if err := checkNotOnVolume(p.cfg.Dir, r.host.VolumeBelow(p.cfg.Dir)); err != nil {
+			return nil, err
+		}
 	}
 	return p, r.checkNetwork(ctx, p)
 }
 
-// volumeWarning returns the warning about metadata on an ashlar volume, or "" if device is empty. A device does not tell
-// which cluster stores it.
-func volumeWarning(dir, device string) string {
+// checkNotOnVolume refuses metadata on an ashlar volume, unless device is empty. A device does not tell which cluster stores it.
+func checkNotOnVolume(dir, device string) error {
 	if device == "" {
-		return ""
+		return nil
 	}
-	return fmt.Sprintf("%s is on %s, which is an ashlar volume. If this cluster stores that volume, the failure of another machine can stop all I/O, "+
-		"because the cluster then waits for itself: remove this machine (ashlar machine remove), and join it again with a local disk", dir, device)
+	return fmt.Errorf("%s is on %s, which is an ashlar volume. If this cluster stores that volume, the failure of another machine can stop all I/O, "+
+		"because the cluster then waits for itself: use a local disk. If another cluster stores it, add --force", dir, device)
 }
 
 // describeMachine sets the name, the zone and the addresses, in the configuration and in the options.
