@@ -107,6 +107,7 @@ func newRoot() *cobra.Command {
 		root.AddCommand(c)
 	}
 	arrangeHelp(root)
+	cli.AcceptYes(root)
 	cli.ExplainUsageErrors(root)
 	return root
 }

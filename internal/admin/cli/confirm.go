@@ -106,12 +106,10 @@ func addYesFlag(c *cobra.Command) {
 	c.Flags().Bool("yes", false, "confirm in advance; without a terminal, the command otherwise refuses to do harm")
 }
 
-// acceptYes makes all other commands accept --yes too, so that a script need not know which of them ask.
-func acceptYes(root *cobra.Command) {
-	if root.PersistentFlags().Lookup("yes") == nil {
-		root.PersistentFlags().Bool("yes", false, "")
-		root.PersistentFlags().Lookup("yes").Hidden = true
-	}
+// AcceptYes makes all other commands accept --yes too, so that a script need not know which of them ask.
+func AcceptYes(root *cobra.Command) {
+	root.PersistentFlags().Bool("yes", false, "")
+	root.PersistentFlags().Lookup("yes").Hidden = true
 }
 
 // yes reports whether the command has --yes.

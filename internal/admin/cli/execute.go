@@ -15,7 +15,6 @@ import (
 // Execute runs a command line.
 func Execute(ctx context.Context, root *cobra.Command, args []string) error {
 	root.SetArgs(args)
-	acceptYes(root)
 	if slices.Contains(args, cobra.ShellCompRequestCmd) || slices.Contains(args, cobra.ShellCompNoDescRequestCmd) {
 		registerFlagCompletions(root)
 	}

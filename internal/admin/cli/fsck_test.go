@@ -19,6 +19,7 @@ func fsck(t *testing.T, args ...string) (out string, status int) {
 	t.Helper()
 	root := &cobra.Command{Use: "ashlar", SilenceErrors: true, SilenceUsage: true}
 	root.AddCommand(FsckCommand())
+	AcceptYes(root)
 	ExplainUsageErrors(root)
 	var stdout, stderr bytes.Buffer
 	root.SetOut(&stdout)

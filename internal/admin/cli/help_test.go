@@ -14,6 +14,7 @@ func runLine(t *testing.T, line ...string) (string, error) {
 	t.Helper()
 	root := &cobra.Command{Use: "ashlar", SilenceErrors: true, SilenceUsage: true}
 	root.AddCommand(Commands()...)
+	AcceptYes(root)
 	ExplainUsageErrors(root)
 	var out bytes.Buffer
 	root.SetOut(&out)

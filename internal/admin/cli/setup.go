@@ -125,6 +125,7 @@ func SetupCommand() *cobra.Command {
 	markLongRunning(c)
 	setDefaultTimeout(c, 2*time.Minute)
 	f.add(c.Flags(), &o)
+	addYesFlag(c)
 	completeFlags(c, withFiles, "disk", "recovery-key-file", "metadata-file", "config", "etcd-ca", "etcd-cert", "etcd-key")
 	completeFlags(c, withNothing, "pool") // there is no cluster to ask yet
 	addCompletion(c)
@@ -146,7 +147,6 @@ func (f *setupFlags) add(flags *pflag.FlagSet, o *setup.Options) {
 	flags.StringSliceVar(&o.Peers, "peer", nil, "record that another machine has moved, as `NAME=IP` (repeatable)")
 	flags.StringSliceVar(&o.Meta, "meta", nil, "look for the cluster's metaservers at `HOST:PORT[,...]` (default: those in the token)")
 	flags.BoolVar(&o.Force, "force", false, "change the address without checking it, for example before the machine has it; accept metadata on an ashlar volume; with --adopt, do not wait until a restart is safe")
-	addYesFlag(c)
 	flags.BoolVar(&f.recover, "recover", false, "bring back the cluster on the disks, after all its system disks were lost")
 	flags.StringVar(&f.recovery.KeyFile, "recovery-key-file", "", "with --recover, read the recovery key, or the seal key, from `FILE`")
 	flags.StringVar(&f.recovery.KeyFile, "seal-key-file", "", "the same as --recovery-key-file `FILE`")

@@ -34,6 +34,7 @@ func usageTree() *cobra.Command {
 		return nil
 	}}
 	root.AddCommand(volume, daemon, strict)
+	AcceptYes(root)
 	ExplainUsageErrors(root)
 	root.SetOut(io.Discard)
 	root.SetErr(io.Discard)

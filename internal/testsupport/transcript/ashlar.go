@@ -92,6 +92,7 @@ func (c *Call) execute(ctx context.Context, stdin io.Reader) error {
 	root := &cobra.Command{Use: "ashlar", SilenceErrors: true, SilenceUsage: true}
 	root.AddCommand(cli.Commands()...)
 	root.AddCommand(cli.SelftestCommand(), cli.ProxmoxCommand())
+	cli.AcceptYes(root)
 	cli.ExplainUsageErrors(root)
 	root.SetIn(stdin)
 	root.SetOut(c.Stdout)
