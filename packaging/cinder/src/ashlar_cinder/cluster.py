@@ -16,7 +16,7 @@ import base64
 import contextlib
 import logging
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from .client import Client, Error, Message
 
@@ -86,6 +86,20 @@ def optional(step: str) -> Iterator[None]:
         yield
     except Error as e:
         LOG.warning("Could not %s: %s", step, e)
+
+
+def confirmed(
+    call: Callable[[str, Message], Message], method: str, request: Message
+) -> Message:
+    """Make a call that the cluster refuses without a confirmation."""
+    try:
+        return call(method, {**request, "confirmed": True})
+    except Error as e:
+        # Consoles up to release 0.6.0 reject the field. It is needed only after all
+        # of them have been upgraded.
+        if e.code != "invalid_argument" or 'unknown field "confirmed"' not in str(e):
+            raise
+    return call(method, request)
 
 
 class Cluster:
@@ -186,8 +200,7 @@ class Cluster:
 
     def grow(self, volume: Message, size: int) -> None:
         if int(volume["size"]) < size:
-            request = {"name": ref(volume), "size": size, "confirmed": True}
-            self.change("ResizeVolume", request)
+            confirmed(self.change, "ResizeVolume", {"name": ref(volume), "size": size})
 
     def limit(self, volume: Message, limits: dict[str, int]) -> None:
         self.call("LimitVolume", {"name": ref(volume), **limits})
@@ -279,5 +292,4 @@ class Cluster:
         # Unbinding a host that does not exist waits for it.
         for host in hosts or [{"host": "cinder.ashlar.dev/none"}]:
             # A host that has failed cannot log out.
-            request = {"volume": ref(volume), "confirmed": True, **host}
-            self.call("UnbindVolume", request)
+            confirmed(self.call, "UnbindVolume", {"volume": ref(volume), **host})
