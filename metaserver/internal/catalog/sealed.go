@@ -45,19 +45,23 @@ func (g *SealedGrant) remedy(iqn string) seal.Secret {
 		}
 	case g.Generated && IsBindingTarget(iqn):
 		volume := "naa:" + strings.TrimPrefix(iqn, bindingTargetPrefix)
+		bind := []string{volume, "--to", g.Name}
+		if g.Binding.Shared {
+			bind = append(bind, "--shared")
+		}
 		return seal.Secret{
 			Kind: "host", Subject: "host " + g.Name + " of volume " + volume,
 			Advice: "Generated secrets of bound hosts: for one host at a time, stop using its volumes, unbind all of them and deny it in all " +
 				"its groups, bind them again, and run its scripts.",
-			Commands: []string{seal.Command("volume unbind", volume, "--from", g.Name), seal.Command("volume bind", volume, "--to", g.Name)},
+			Commands: []string{seal.Command("volume unbind", volume, "--from", g.Name), seal.Command("volume bind", bind...)},
 		}
 	case g.Generated:
 		host := cmp.Or(g.HostName, g.Name)
 		named := strings.TrimPrefix(g.HostName+"="+g.Name, "=")
 		return seal.Secret{
 			Kind: "host", Subject: "host " + host + " of " + target,
-			Advice: "Generated secrets of host groups: for one host at a time, move its guests away, deny it in all its groups, allow it again, " +
-				"and run its script.",
+			Advice: "Generated secrets of host groups: for one host at a time, move its guests away, deny it in all its groups, unbind any volumes " +
+				"that are bound to it, allow it again, and run its script.",
 			Commands: []string{seal.Command("target deny", target, "--host", host), seal.Command("target allow", target, "--host", named, "--generate-chap")},
 		}
 	}

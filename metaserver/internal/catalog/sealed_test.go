@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
@@ -24,6 +25,16 @@ func TestGrantFieldsAreDescribed(t *testing.T) {
 	}
 	if len(missing) > 0 {
 		t.Errorf("SealedGrant.fields lacks %v", missing)
+	}
+}
+
+// TestRemedyKeepsSharing: without --shared, the command would be refused while another host has the volume.
+func TestRemedyKeepsSharing(t *testing.T) {
+	for _, shared := range []bool{false, true} {
+		g := SealedGrant{Name: "iqn.2026-01.example:host", Generated: true, Binding: Binding{Number: 1, Shared: shared}}
+		if bind := g.remedy(bindingTargetPrefix + "60").Commands[1]; strings.HasSuffix(bind, " --shared") != shared {
+			t.Errorf("shared is %v: %s", shared, bind)
+		}
 	}
 }
 
