@@ -19,7 +19,8 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant, c Consent) (*
 	if err := cmp.Or(g.check(), ts.secrets.checkKey(&g)); err != nil {
 		return nil, err
 	}
-	c.Credentials = true // credentials for a single entry can mean nothing else
+	chosen := g.ChapUser != "" || g.MutualUser != "" || g.Replace
+	c.Credentials = c.Credentials || chosen // credentials for a single entry can mean nothing else
 	return ts.change(ctx, iqn, c, func(x *metastore.Tx, t *TargetRecord) (bool, error) {
 		i, found := t.search(g.Name)
 		if !found {
@@ -29,7 +30,7 @@ func (ts *Targets) Allow(ctx context.Context, iqn string, g Grant, c Consent) (*
 			if g.Binding.Number != 0 {
 				g.Binding.Number = ts.newBindingNumber(x)
 			}
-			if g.ChapUser == "" && g.MutualUser == "" && !g.Replace && g.Name != anyInitiator {
+			if !chosen && g.Name != anyInitiator {
 				if err := ts.giveHostSecret(&g, ts.knownHosts(t)); err != nil {
 					return false, err
 				}
@@ -169,13 +170,15 @@ func (t *TargetRecord) Denies(host string) func(initiator string) bool {
 	return func(initiator string) bool { return !left.admits(initiator) }
 }
 
+// Names reports whether an initiator has its own entry in the access list.
+func (t *TargetRecord) Names(initiator string) bool {
+	_, found := t.search(initiator)
+	return found
+}
+
 // admits reports whether an entry of the access list applies to an initiator.
 func (t *TargetRecord) admits(initiator string) bool {
-	has := func(name string) bool {
-		_, ok := t.search(name)
-		return ok
-	}
-	return has(initiator) || has(anyInitiator) && matchesAny(initiator)
+	return t.Names(initiator) || t.Names(anyInitiator) && matchesAny(initiator)
 }
 
 // matchesAny reports whether a wildcard entry applies to an initiator. It does not to a name that belongs to a volume.

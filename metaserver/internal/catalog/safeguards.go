@@ -27,6 +27,8 @@ type Consent struct {
 	Credentials bool
 	// Open allows an entry * beside named hosts.
 	Open bool
+	// Holders are the initiators that may have the target's disks. Those that * admits count as hosts that have access.
+	Holders []string
 }
 
 // safeguard compares a target before and after a change, and rejects the risks that c does not accept. Every change that a
@@ -165,10 +167,27 @@ func (ts *Targets) checkCredentials(old, next *TargetRecord, c Consent) error {
 		}
 	}
 	if len(hosts) == 0 {
-		return nil
+		return ts.checkNamed(old, next, c.Holders)
 	}
 	return apierr.Unconfirmed("this replaces or removes the CHAP credentials of hosts that are already in %s: %s. To keep them, leave "+
 		"these hosts out", next.Name(), format.Few(hosts, namedMax))
+}
+
+// checkNamed rejects a first entry for a holder that has other credentials than *, because the host's own entry takes precedence.
+func (ts *Targets) checkNamed(old, next *TargetRecord, holders []string) error {
+	var hosts []string
+	was := old.entry(anyInitiator)
+	for _, name := range holders {
+		now := next.entry(name)
+		if was != nil && now != nil && old.entry(name) == nil && !ts.keepsCredentials(old.IQN, was, now) {
+			hosts = append(hosts, next.HostOf(name))
+		}
+	}
+	if len(hosts) == 0 {
+		return nil
+	}
+	return apierr.Unconfirmed("these hosts use %s through its entry *, and cannot reconnect until they have their new CHAP credentials: %s. "+
+		"To avoid that, first log them out, or give them the same credentials as *", next.Name(), format.Few(hosts, namedMax))
 }
 
 // keepsCredentials reports whether an entry still requires and accepts what a host has. A secret that cannot be decrypted

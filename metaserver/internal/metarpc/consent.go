@@ -56,6 +56,22 @@ func (t *activeTerm) currentHolders(ctx context.Context, target *catalog.TargetR
 	return holders()
 }
 
+// accessConsent returns what a request that adds or updates access entries of a target accepts.
+func accessConsent(ctx context.Context, iqn string, shared bool, field *bool) catalog.Consent {
+	t := termOf(ctx)
+	confirmed := isConfirmed(ctx, field)
+	c := catalog.Consent{Shared: shared, Credentials: confirmed, Open: confirmed}
+	target := t.Catalog.Targets.Find(iqn)
+	if confirmed || target == nil {
+		return c
+	}
+	unnamed := func(initiator string) bool { return !target.Names(initiator) }
+	if slices.ContainsFunc(t.Inventory.Holders.Of(target.IQN), unnamed) { // other requests need not wait for the gateways
+		c.Holders = t.currentHolders(ctx, target, unnamed)
+	}
+	return c
+}
+
 // hostNames returns the sorted names by which an administrator knows some initiators of a target.
 func hostNames(target *catalog.TargetRecord, initiators []string) (out []string) {
 	for _, initiator := range initiators {

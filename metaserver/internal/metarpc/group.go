@@ -15,7 +15,7 @@ func (a *adminServer) AllowHosts(ctx context.Context, r *metav1.AllowHostsReques
 	c := r.GetCredentials()
 	q := &catalog.HostsRequest{
 		Target: r.GetIqn(), Create: r.GetCreate(), Request: requestOf(ctx), Generate: r.GetGenerateChap(),
-		Consent: catalog.Consent{Shared: r.GetShared(), Credentials: isConfirmed(ctx, r.Confirmed)},
+		Consent: accessConsent(ctx, r.GetIqn(), r.GetShared(), r.Confirmed),
 		Credentials: catalog.Grant{
 			ChapUser: c.GetChapUser(), ChapSecret: c.GetChapSecret(), ChapOldSecret: c.GetChapOldSecret(),
 			MutualUser: c.GetMutualUser(), MutualSecret: c.GetMutualSecret(), LongSecrets: r.GetLongSecrets(), Replace: r.GetNoChap(),

@@ -121,7 +121,7 @@ func (a *adminServer) AllowInitiator(ctx context.Context, r *metav1.AllowInitiat
 			Name: i.GetName(), ChapUser: i.GetChapUser(), ChapSecret: i.GetChapSecret(),
 			MutualUser: i.GetMutualUser(), MutualSecret: i.GetMutualSecret(),
 			ChapOldSecret: i.GetChapOldSecret(), LongSecrets: r.GetLongSecrets(), Alone: r.GetAlone(), Replace: r.GetReplaceCredentials(),
-		}, catalog.Consent{Shared: r.GetShared(), Open: isConfirmed(ctx, r.Confirmed)})
+		}, accessConsent(ctx, r.GetIqn(), r.GetShared(), r.Confirmed))
 	})
 }
 
