@@ -155,7 +155,8 @@ func TestConsoleOffersConsent(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newRack(t, "small open workers=0")
 		r.volume("db", "16MiB")
-		r.logIn(targetPrefix+"db", 1).ready().Close()
+		r.logIn(targetPrefix+"db", 1).ready()
+		r.script.Must("sleep 2s")
 		d := r.startConsole("127.0.0.1:7490")
 		says(t, r.script.Do("terminal ashlar target unmap "+targetPrefix+"db db --api "+d.url+"\nno").Stderr, "have not logged out", `type "yes"`)
 
@@ -180,10 +181,23 @@ func TestHoldersSurviveFailures(t *testing.T) {
 			t.Cleanup(s.Close)
 			return s
 		}
+		crash := func() {
+			s := logIn(0)
+			must(t, s.Ready(t.Context()))
+			must(t, s.Read(t.Context(), 0, 512, make([]byte, 512)))
+			s.Close()
+		}
 		logIn(0).Logout(t.Context())
 		r.run(rollback + " --keep-as first")
 
-		logIn(0).Close() // between two reports
+		probe := logIn(0) // like iscsi-ls -s, which never logs out
+		must(t, probe.Ready(t.Context()))
+		_, _, err := probe.Capacity(t.Context())
+		must(t, err)
+		probe.Close()
+		r.run(rollback + " --keep-as probed")
+
+		crash() // between two reports
 		r.refused(rollback, "have not logged out", hostName)
 		for _, step := range []string{"sleep 2s", "kill gateway-1", "start gateway-1", "sleep 3m"} {
 			r.script.Must("%s", step)
@@ -197,11 +211,34 @@ func TestHoldersSurviveFailures(t *testing.T) {
 		logIn(0).Logout(t.Context())
 		r.run(rollback + " --keep-as second")
 
-		logIn(0).Close()
+		crash()
 		r.script.Must("sleep 2s")
 		r.run("target deny %sdb --host %s --yes", targetPrefix, hostName)
 		r.run("target allow %sdb --no-chap --initiator %s", targetPrefix, hostName)
 		r.run(rollback + " --keep-as third")
+	})
+}
+
+// TestNamingKeepsAccess: a host that uses a target through * gets no secret without a confirmation, because it could not reconnect.
+func TestNamingKeepsAccess(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, "small workers=0")
+		r.CreateVolume("db", mib)
+		group := r.createGroup("group")
+		r.run("target map group db")
+		r.run("target allow group --initiator '*'")
+		r.logIn(group, 1).ready()
+		r.script.Must("sleep 2s")
+
+		r.run("target allow group --initiator %s.absent", hostName)
+		for _, flag := range []string{"--initiator", "--host"} {
+			r.refused("target allow group "+flag+" "+hostName, "cannot reconnect", hostName, "--yes")
+		}
+		r.logIn(group, 2).ready()
+		for _, flag := range []string{"--no-chap", "--yes"} {
+			r.run("target allow group --initiator %s %s", hostName, flag)
+			r.run("target deny group --initiator %s", hostName)
+		}
 	})
 }
 

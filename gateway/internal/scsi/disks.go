@@ -3,6 +3,7 @@ package scsi
 import (
 	"maps"
 	"sync"
+	"sync/atomic"
 )
 
 // Disks records the logical unit that an initiator port had first at each LUN, by its NAA designator. A host keeps a disk
@@ -12,7 +13,8 @@ import (
 //
 // The zero value is empty. It is safe for concurrent use.
 type Disks struct {
-	mu struct {
+	used atomic.Bool
+	mu   struct {
 		sync.Mutex
 		naas map[uint16][16]byte
 	}
@@ -32,6 +34,16 @@ func (d *Disks) Add(lun uint16, naa [16]byte) bool {
 	d.mu.naas[lun] = naa
 	return true
 }
+
+// Use records that the initiator port may have read or changed one of the disks.
+func (d *Disks) Use() {
+	if !d.used.Load() { // a store for each command would move the cache line between CPUs
+		d.used.Store(true)
+	}
+}
+
+// Used reports whether Use was called. A port that has only listed or identified the disks has nothing of them in a cache.
+func (d *Disks) Used() bool { return d.used.Load() }
 
 // All returns a copy of the designators, by LUN.
 func (d *Disks) All() map[uint16][16]byte {

@@ -156,6 +156,9 @@ func (a *attachment) admit(c *Command) *operation {
 	if op.traits&writes != 0 && !a.writable(c) {
 		return nil
 	}
+	if op.traits&blocking != 0 {
+		a.nexus.config.Disks.Use()
+	}
 	return op
 }
 

@@ -54,7 +54,10 @@ func (t *diskTable) release(p *portDisks) {
 		return
 	}
 
-	t.endings.add(p.key, false)
+	// Tools such as iscsi-ls never log out. But their session may have held back the logout of another one.
+	if p.Used() || t.endings.has(p.key) {
+		t.endings.add(p.key, false)
+	}
 	p.lost = t.lost.PushBack(p)
 	for t.lost.Len() > lostPortsMax {
 		oldest, _ := t.lost.Remove(t.lost.Front()).(*portDisks)
@@ -107,6 +110,7 @@ func (t *diskTable) restore(state *sessionstate.PortDisks) error {
 	}
 
 	p := &portDisks{key: key}
+	p.Use() // the state does not say
 	for lun, naa := range state.GetNaas() {
 		if lun > math.MaxUint16 || len(naa) != 16 {
 			return fmt.Errorf("disk %d of %q is invalid", lun, key.initiator)

@@ -21,3 +21,21 @@ func TestDiskTableIsBounded(t *testing.T) {
 		t.Errorf("%d ports", len(table.ports))
 	}
 }
+
+// TestEndingOfUnusedPort: the loss of a session that has used no disk is reported only if it replaces a logout.
+func TestEndingOfUnusedPort(t *testing.T) {
+	table := &diskTable{ports: map[nexusKey]*portDisks{}}
+	key := func(group uint16) nexusKey { return nexusKey{initiator: "host", target: "target", group: group} }
+	table.release(table.acquire(key(1)))
+	if len(table.endings.last) != 0 {
+		t.Errorf("endings: %v", table.endings.last)
+	}
+
+	standby, active := table.acquire(key(1)), table.acquire(key(2))
+	table.forget(active)
+	table.release(active)
+	table.release(standby)
+	if e, ok := table.endings.last[Login{Target: "target", Initiator: "host"}]; !ok || e.LoggedOut {
+		t.Errorf("endings: %v", table.endings.last)
+	}
+}

@@ -22,12 +22,18 @@ type endings struct {
 	count uint64
 }
 
+// has reports whether the host of a port has an ending.
+func (e *endings) has(key nexusKey) bool {
+	_, known := e.last[Login{Target: key.target, Initiator: key.initiator}]
+	return known
+}
+
 func (e *endings) add(key nexusKey, loggedOut bool) {
 	if e.last == nil {
 		e.last = map[Login]Ending{}
 	}
 	l := Login{Target: key.target, Initiator: key.initiator}
-	if _, known := e.last[l]; known || len(e.last) < endingsMax {
+	if e.has(key) || len(e.last) < endingsMax {
 		e.count++
 		e.last[l] = Ending{l, loggedOut, e.count}
 	}
