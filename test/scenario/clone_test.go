@@ -210,6 +210,8 @@ func TestRollbackNeedsSessionReports(t *testing.T) {
 		must(t, err)
 		defer h.Close()
 		r.refused(rollback, "have not logged out", name)
+		must(t, h.Logout())
+		r.script.Must("sleep 2s")
 
 		r.Gateways[1].Kill()
 		r.awaitProblem("Gateway gateway-2 (")
