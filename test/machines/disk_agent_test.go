@@ -149,7 +149,7 @@ func TestDiskIsReplacedFromAfar(t *testing.T) {
 	m3.blankDrive("NEW-m3")
 	m3.breakDiskForGood(disk1)
 	command := m1.awaitOutput("ashlar status", `(ashlar\s+disk\s+replace\s+3\s+NEW-m3)`)
-	m1.run(strings.Join(strings.Fields(command), " "))
+	m1.run(strings.Join(strings.Fields(command), " ") + " --yes")
 	m1.awaitDisks("m1:" + disk1 + " m2:" + disk2 + " m3:" + disk2)
 	m3.retry("! grep '^" + devices[2] + " ' /proc/mounts")
 	h.verify("a failed disk was replaced")

@@ -129,7 +129,7 @@ func TestFaultReplacedDisks(t *testing.T) {
 	cutPower(m3)
 	m3.boot()
 	m1.awaitOutput("ashlar status", `(?s)Disk 3 of m3.*(ashlar\s+disk\s+replace\s+3)`)
-	m3.run("ashlar disk add " + c + " --format && ashlar disk remove 3")
+	m3.run("ashlar disk add " + c + " --format && ashlar disk remove 3 --yes")
 	m1.awaitDisks("m1:/srv/d1 m2:" + disk1 + " m3:" + disk2)
 	h.verify("a new disk was added, and then a missing one removed")
 
