@@ -36,7 +36,12 @@ var targetName = regexp.MustCompile(`iqn\.2026-11\.dev\.ashlar:v\.[0-9a-f]+`)
 
 // work runs a load through a portal until the test ends, or until stop.
 func (b *tab) work(portal, target, name string, cfg load.Config) (stop func()) {
-	client := load.NewClient(initiator.Config{Target: target, Name: name}, portal)
+	return b.workAs(portal, initiator.Config{Target: target, Name: name}, cfg)
+}
+
+// workAs is work for a host that may have credentials.
+func (b *tab) workAs(portal string, host initiator.Config, cfg load.Config) (stop func()) {
+	client := load.NewClient(host, portal)
 	ctx, cancel := context.WithCancel(b.t.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() { load.New(client, cfg).Run(ctx) })
@@ -110,9 +115,11 @@ func bind(b *tab) {
 	b.toggle("Copy")
 	b.await(`document.getElementById("copied").textContent === "Copied"`)
 	target := targetName.FindString(commands)
-	b.work(b.cl.Portals[0], target, hostName, light)
+	_, secret, _ := strings.Cut(commands, "user=ashlar secret=")
+	secret, _, _ = strings.Cut(secret, " ")
+	b.workAs(b.cl.Portals[0], initiator.Config{Target: target, Name: hostName, ChapUser: "ashlar", ChapSecret: secret}, light)
 	b.see("Connected through 1 of 2 gateways")
-	second, err := wire.Open(b.t.Context(), b.cl.Portals[1], wire.Login{Initiator: hostName, Target: target})
+	second, err := wire.Open(b.t.Context(), b.cl.Portals[1], wire.Login{Initiator: hostName, Target: target, User: "ashlar", Secret: secret})
 	e2e.Must(b.t, err)
 	defer second.Close()
 	b.see("Connected through 2 of 2 gateways")
@@ -123,7 +130,7 @@ func bind(b *tab) {
 	b.await(`parseFloat(document.querySelector(".key.line1 strong").textContent) > 0 && document.querySelector("path.line").getAttribute("d")`)
 	b.press("Resize", "it can never shrink")
 	b.fill("New size", "128 TB")
-	b.press("Resize", "is far more than", "Resize to 128 TB anyway")
+	b.press("Resize", "is far more than", "Continue anyway, with 128 TB")
 	b.check("resize")
 	b.fill("New size", "128 MB")
 	b.press("Resize", "Volume resized", "128 MiB")
@@ -245,7 +252,7 @@ func hostileNames(b *tab) {
 	b.open("/export?name=demo")
 	b.fill("Linux", kb.ArrowLeft)
 	b.fill("Initiator name", name)
-	b.press("Bind", "corrupt each other's data")
+	b.press("Bind", "another writer would corrupt its data")
 	b.fill("CHAP user", hostile)
 	b.fill("CHAP secret", "twelve bytes")
 	b.toggle("Share the volume")
