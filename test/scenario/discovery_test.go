@@ -26,7 +26,7 @@ func TestNewHostIsListedAfterDiscovery(t *testing.T) {
 		}
 		w.prints("ashlar session list --refused", newHost+" .* not-allowed")
 
-		w.Must("ashlar target allow %s --initiator '*'", dbTarget)
+		w.Must("ashlar target allow %s --initiator '*' --yes", dbTarget)
 		must(t, logIn(hostName, ""))
 		must(t, logIn(newHost, ""))
 		w.prints("ashlar session list --refused", newHost+" .* discovery-only")
