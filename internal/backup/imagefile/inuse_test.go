@@ -2,9 +2,11 @@ package imagefile
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -69,16 +71,59 @@ func TestFileInUse(t *testing.T) {
 	}
 }
 
-func TestDevice(t *testing.T) {
+// attachLoop returns a loop device for a file.
+func attachLoop(t *testing.T, file, sectorSize string) string {
+	t.Helper()
 	testenv.Need(t, testenv.Root, "losetup", "/dev/loop-control")
-	w := newWorkshop(t)
-	attach := func(file, sectorSize string) string {
-		name, err := exec.CommandContext(t.Context(), "losetup", "--find", "--show", "--sector-size", sectorSize, w.path(file)).Output()
-		must(t, err)
-		device := string(bytes.TrimSpace(name))
-		t.Cleanup(func() { must(t, exec.Command("losetup", "--detach", device).Run()) }) //nolint:noctx // the test's context has ended
-		return device
+	name, err := exec.CommandContext(t.Context(), "losetup", "--find", "--show", "--sector-size", sectorSize, file).Output()
+	must(t, err)
+	device := string(bytes.TrimSpace(name))
+	t.Cleanup(func() { must(t, exec.Command("losetup", "--detach", device).Run()) }) //nolint:noctx // the test's context has ended
+	return device
+}
+
+// A logical volume on a drive with sectors of 4096 bytes has that size too, even if its virtual machine has seen 512 bytes.
+func TestContentOfDeviceWithLargeSectors(t *testing.T) {
+	const size, start = 8 << 20, 1 << 20
+	mbr := func(unit uint32) map[int]string {
+		entry := le.AppendUint32(le.AppendUint32([]byte{0, 0, 0, 0, 0x83, 0, 0, 0}, start/unit), (size-start)/unit)
+		return map[int]string{mbrTableAt: string(entry), 510: "\x55\xaa", start: "XFSB"}
 	}
+	for name, c := range map[string]struct {
+		content map[int]string
+		want    int
+	}{
+		"GPT for 512":   {map[int]string{512: "EFI PART"}, 512},
+		"GPT for 4096":  {map[int]string{4096: "EFI PART"}, 4096},
+		"MBR for 512":   {mbr(512), 512},
+		"MBR for 4096":  {mbr(4096), 4096},
+		"XFS for 512":   {map[int]string{0: "XFSB", 102: "\x02\x00"}, 512},
+		"XFS for 4096":  {map[int]string{0: "XFSB", 102: "\x10\x00"}, 4096},
+		"NTFS for 512":  {map[int]string{3: "NTFS    \x00\x02"}, 512},
+		"NTFS for 4096": {map[int]string{3: "NTFS    \x00\x10"}, 4096},
+		"ext for 1024":  {map[int]string{1028: "\x10", 1080: "\x53\xef"}, 512},
+		"ext for 4096":  {map[int]string{1028: "\x10", 1048: "\x02", 1080: "\x53\xef"}, 4096},
+	} {
+		t.Run(name, func(t *testing.T) {
+			disk := make([]byte, size)
+			for at, text := range c.content {
+				copy(disk[at:], text)
+			}
+			file := filepath.Join(t.TempDir(), "disk")
+			must(t, os.WriteFile(file, disk, 0o600))
+			im, err := Open(t.Context(), Options{From: attachLoop(t, file, "4096"), Note: t.Logf})
+			must(t, err)
+			defer im.Close()
+			if got := cmp.Or(im.BlockSize(), sector); got != c.want {
+				t.Errorf("it has blocks of %d bytes", got)
+			}
+		})
+	}
+}
+
+func TestDevice(t *testing.T) {
+	w := newWorkshop(t)
+	attach := func(file, sectorSize string) string { return attachLoop(t, w.path(file), sectorSize) }
 	w.disk = w.disk[:2<<20]
 	w.write("disk.raw", w.disk)
 	device := attach("disk.raw", "4096")

@@ -3,8 +3,12 @@ package imagefile
 import (
 	"cmp"
 	"fmt"
+	"io"
 	"slices"
 )
+
+// mbrTableAt is the offset of the first partition's entry in an MBR.
+const mbrTableAt = 446
 
 // BlockSize returns the sector size that the device or the image declares, unless that is 512 bytes, or else the one for which
 // the GPT of the disk was made, or 0.
@@ -18,6 +22,29 @@ func gptBlock(head []byte) int {
 		}
 	}
 	return 0
+}
+
+// madeForSmallSectors reports whether the content of a device with larger sectors was made for 512 bytes. A virtual machine
+// usually sees that size, whatever the device has.
+func madeForSmallSectors(device io.ReaderAt, sectorSize int64) bool {
+	read := func(at int64) []byte {
+		b := make([]byte, headBytes)
+		_, _ = device.ReadAt(b, at) // zeroes are no evidence, and the import reports the error
+		return b
+	}
+	head := read(0)
+	switch {
+	case gptBlock(head) != 0:
+		return !has(head, int(sectorSize), "EFI PART")
+	case partitionsEnd(head, sectorSize) > 0: // an MBR does not state its unit
+		start := int64(le.Uint32(head[mbrTableAt+8:]))
+		return looksLikeDisk(read(start*sector)) && !looksLikeDisk(read(start*sectorSize))
+	case has(head, 0, "XFSB"):
+		return be.Uint16(head[102:]) == sector
+	case has(head, 3, "NTFS    "), has(head, 54, "FAT1"), has(head, 82, "FAT32   "):
+		return le.Uint16(head[11:]) == sector
+	}
+	return has(head, 1080, "\x53\xef") && extSize(head) > 0 && 1024<<le.Uint32(head[1048:]) < sectorSize
 }
 
 // checkLength rejects a raw disk that is shorter than its partition table or file system says. A negative length means unknown.
@@ -43,7 +70,7 @@ func (im *Image) checkPipe() error {
 
 // partitionsEnd returns the offset at which the last partition of a disk ends, or 0 without a valid partition table.
 func partitionsEnd(head []byte, sectorSize int64) int64 {
-	const mbrTableAt, mbrEntryBytes, mbrProtective = 446, 16, 0xee
+	const mbrEntryBytes, mbrProtective = 16, 0xee
 	if !has(head, sector-2, "\x55\xaa") {
 		return 0
 	}

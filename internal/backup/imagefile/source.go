@@ -73,10 +73,10 @@ func (im *Image) open(ctx context.Context) error {
 	return im.checkFile(ctx)
 }
 
-// askSectorSize notes the sector size of a block device, unless the device only holds an image.
+// askSectorSize notes the sector size of a block device, unless the device only holds an image, or a disk with sectors of 512 bytes.
 func (im *Image) askSectorSize(f *os.File) {
 	size, err := unix.IoctlGetUint32(int(f.Fd()), unix.BLKSSZGET)
-	if err == nil && size != sector && (im.o.Format == "" || im.o.Format == formatRaw) {
+	if err == nil && size != sector && (im.o.Format == "" || im.o.Format == formatRaw) && !madeForSmallSectors(f, int64(size)) {
 		im.sectorSize = int(size)
 	}
 }
