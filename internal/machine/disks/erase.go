@@ -72,8 +72,8 @@ func (t *Table) dropErasure(uuid string) {
 	t.Erasures = slices.DeleteFunc(t.Erasures, func(e Erasure) bool { return e.UUID == uuid })
 }
 
-// EraseDrive takes step 3 for a device that Scan has found with the UUID of an erasure. It refuses one that is in use, or has another
-// UUID by now. It calls progress with the bytes that are done.
+// EraseDrive takes step 3 for a device that Scan has found with the UUID of an erasure. It refuses one that is in use, and stops as soon
+// as it has another UUID. It calls progress with the bytes that are done.
 func (h Host) EraseDrive(ctx context.Context, e Erasure, d Device, progress func(int64)) (err error) {
 	if e.Refusal != "" {
 		return errors.New(e.Refusal)
@@ -89,8 +89,12 @@ func (h Host) EraseDrive(ctx context.Context, e Erasure, d Device, progress func
 		return fmt.Errorf("it %w", err)
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	if c, err := identify(d.node); err != nil || c.uuid == "" || c.uuid != e.UUID {
-		return errors.Join(fmt.Errorf("it no longer has the UUID %s", e.UUID), err)
+	zero := func(at, length int64) error { // the claim does not keep out another machine that sees the drive
+		c, err := identify(d.node)
+		if err != nil || c.uuid == "" || c.uuid != e.UUID {
+			return errors.Join(fmt.Errorf("it no longer has the UUID %s", e.UUID), err)
+		}
+		return zeroRange(f, at, length)
 	}
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
@@ -100,12 +104,12 @@ func (h Host) EraseDrive(ctx context.Context, e Erasure, d Device, progress func
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := zeroRange(f, at, min(eraseStep, size-at)); err != nil {
+		if err := zero(at, min(eraseStep, size-at)); err != nil {
 			return err
 		}
 		progress(at)
 	}
-	return zeroRange(f, 0, eraseLast)
+	return zero(0, eraseLast)
 }
 
 // claimDevice opens a device for writing. Nothing can mount or format it until it is closed.

@@ -56,6 +56,27 @@ func TestEraseDrive(t *testing.T) {
 	}
 }
 
+// Another machine that sees the drive, as in a shared shelf, can format it during the erasure.
+func TestEraseDriveStopsForNewOwner(t *testing.T) {
+	l := newDiskLab(t)
+	if l == nil {
+		return
+	}
+	device, dir := l.used("a")
+	e := l.removed(dir)
+	const uuidAt, last = 32, "$(($(blockdev --getsize64 %[1]s) - 7))"
+	formatted := false
+	err := l.EraseDrive(t.Context(), e, l.scan(device), func(int64) {
+		if !formatted {
+			l.Sh("printf 0123456789abcdef | dd of=%s bs=1 seek=%d conv=fsync", device, uuidAt)
+			l.Sh("printf payroll | dd of=%s bs=1 seek="+last+" conv=fsync", device)
+		}
+		formatted = true
+	})
+	l.Says(err, "no longer has the UUID")
+	l.Sh("dd if=%s bs=1 skip="+last+" | grep -a payroll", device)
+}
+
 // A device is not erased if it has other data, is in use, or has been given to something else.
 func TestEraseDriveRefusals(t *testing.T) {
 	l := newDiskLab(t)
