@@ -300,7 +300,7 @@ func TestEarlierAccessIsListed(t *testing.T) {
 		r.rewriteMetadata(regexp.MustCompile(`,"(shared|no_chap)":true`), "")
 		says(t, r.run("cluster status --verbose"), sharing, open)
 		r.logIn(targetPrefix+"db", 1).ready()
-		r.run("target allow %sdb --initiator %s.second", targetPrefix, hostName)
+		says(t, r.run("target allow %sdb --host %s.second", targetPrefix, hostName), "second (CHAP")
 
 		r.run("target map %sdb db --shared", targetPrefix)
 		r.run("target allow %sdb --initiator %s --no-chap", targetPrefix, hostName)

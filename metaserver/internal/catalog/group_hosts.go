@@ -139,14 +139,16 @@ func (g *Grant) inherit(from *Grant) {
 }
 
 // commonCredentials returns the credentials that all entries of t have, which may be none. It returns nil if t has no
-// entry, if they differ, or if they are generated, because a generated secret belongs to one host.
+// entry, if they differ, or if they are generated, because a generated secret belongs to one host. Nor does a lack of CHAP
+// pass on, unless a request has chosen it.
 func (ts *Targets) commonCredentials(t *TargetRecord) *Grant {
 	var common *Grant
 	for _, sealed := range t.Grants {
 		g, err := ts.secrets.open(t.IQN, sealed)
 		credentials := &Grant{}
 		credentials.inherit(&g)
-		if err != nil || g.Generated || common != nil && *common != *credentials {
+		unchosen := sealed.ChapUser == "" && !sealed.NoCHAP
+		if err != nil || unchosen || g.Generated || common != nil && *common != *credentials {
 			return nil
 		}
 		common = credentials
