@@ -198,6 +198,9 @@ func snapshots(b *tab) {
 	b.press("Roll back", "Nothing was changed")
 	b.check("confirm")
 	b.fill("Type the volume name", "db")
+	b.press("Roll back", "have not logged out") // the host has only lost its connection
+	b.toggle("Hosts may stay logged in")
+	b.fill("Type the volume name", "db")
 	b.press("Roll back", "Volume rolled back", "before-rollback")
 	b.press("Delete before-rollback", "will be deleted permanently")
 	b.fill("Type the volume name", "db")
