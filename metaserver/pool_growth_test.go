@@ -103,13 +103,25 @@ func TestOneCopyOnSeveralDisks(t *testing.T) {
 				for machine := range 2 {
 					c.addDisk(1 + machine)
 					_, err := c.Admin.CreateVolume(t.Context(), &metav1.CreateVolumeRequest{Name: "db", Size: 1 << 30})
-					wantCode(t, err, codes.FailedPrecondition, "run ashlar pool set default --replicas 1")
+					wantCode(t, err, codes.FailedPrecondition, "run ashlar pool set default --accept-one-copy")
 				}
 				resolve(c)
 				c.CreateVolume("db", 1<<30)
 			})
 		})
 	}
+	t.Run("accepted, and grows later", func(t *testing.T) {
+		simulate(t, func(t *testing.T) {
+			c := oneDisk(t, growing)
+			c.addDisk(1)
+			must(c.Admin.SetPool(t.Context(), &metav1.SetPoolRequest{Name: "default", AcceptOneCopy: true}))(t)
+			c.CreateVolume("db", 1<<30)
+			awaitRemedy(t, c.Admin, "no-redundancy", "Add 2 more machines")
+			c.addDisk(2)
+			c.addDisk(3)
+			awaitReplicas(t, c.Admin, 3)
+		})
+	})
 	t.Run("has a volume", func(t *testing.T) {
 		simulate(t, func(t *testing.T) {
 			c := growingCluster(t)

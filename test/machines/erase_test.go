@@ -109,6 +109,6 @@ func TestDrivesWithUnknownData(t *testing.T) {
 		}
 		m.run(line + " --erase && grep '^" + device + " ' /proc/mounts")
 	}
-	m.diskCommandFails("ashlar volume create v --size 1G", "ashlar pool set default --replicas 1")
-	m.run("ashlar pool set default --replicas 1 && ashlar volume create v --size 1G")
+	m.diskCommandFails("ashlar volume create v --size 1G", "ashlar pool set default --accept-one-copy")
+	m.run("ashlar pool set default --accept-one-copy && ashlar volume create v --size 1G")
 }

@@ -426,8 +426,11 @@ type SetPoolRequest struct {
 	Force bool `protobuf:"varint,4,opt,name=force,proto3" json:"force,omitempty"`
 	// backup_share_percent is as in Pool. If it is absent, the share stays.
 	BackupSharePercent *uint32 `protobuf:"varint,360,opt,name=backup_share_percent,json=backupSharePercent,proto3,oneof" json:"backup_share_percent,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// accept_one_copy allows volumes while the pool has several disks, but too few zones for more than one replica. It still
+	// grows towards replicas_goal.
+	AcceptOneCopy bool `protobuf:"varint,361,opt,name=accept_one_copy,json=acceptOneCopy,proto3" json:"accept_one_copy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetPoolRequest) Reset() {
@@ -493,6 +496,13 @@ func (x *SetPoolRequest) GetBackupSharePercent() uint32 {
 		return *x.BackupSharePercent
 	}
 	return 0
+}
+
+func (x *SetPoolRequest) GetAcceptOneCopy() bool {
+	if x != nil {
+		return x.AcceptOneCopy
+	}
+	return false
 }
 
 type DeletePoolRequest struct {
@@ -619,13 +629,14 @@ const file_api_meta_v1_pool_proto_rawDesc = "" +
 	"\x11CreatePoolRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12%\n" +
-	"\x0eovercommit_max\x18\x03 \x01(\x01R\rovercommitMax\"\xf8\x01\n" +
+	"\x0eovercommit_max\x18\x03 \x01(\x01R\rovercommitMax\"\xa1\x02\n" +
 	"\x0eSetPoolRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\breplicas\x18\x02 \x01(\rH\x00R\breplicas\x88\x01\x01\x12*\n" +
 	"\x0eovercommit_max\x18\x03 \x01(\x01H\x01R\rovercommitMax\x88\x01\x01\x12\x14\n" +
 	"\x05force\x18\x04 \x01(\bR\x05force\x126\n" +
-	"\x14backup_share_percent\x18\xe8\x02 \x01(\rH\x02R\x12backupSharePercent\x88\x01\x01B\v\n" +
+	"\x14backup_share_percent\x18\xe8\x02 \x01(\rH\x02R\x12backupSharePercent\x88\x01\x01\x12'\n" +
+	"\x0faccept_one_copy\x18\xe9\x02 \x01(\bR\racceptOneCopyB\v\n" +
 	"\t_replicasB\x11\n" +
 	"\x0f_overcommit_maxB\x17\n" +
 	"\x15_backup_share_percent\"=\n" +

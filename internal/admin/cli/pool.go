@@ -186,7 +186,7 @@ func poolSet() *cobra.Command {
 			if c.Flags().Changed("backup-share") {
 				q.BackupSharePercent = &share
 			}
-			if q.Replicas == nil && q.OvercommitMax == nil && q.BackupSharePercent == nil {
+			if q.Replicas == nil && q.OvercommitMax == nil && q.BackupSharePercent == nil && !q.GetAcceptOneCopy() {
 				return errors.New("nothing to change: specify --replicas N, --overcommit-max RATIO or --backup-share PERCENT")
 			}
 			p, err := inv.Admin.SetPool(ctx, q)
@@ -222,6 +222,7 @@ With 100 they never pause. Running jobs follow a change within 30 seconds.`
 	c.Flags().Uint32Var(&replicas, "replicas", 0, "keep `N` replicas: 1, 2, 3, 5 or 7")
 	c.Flags().StringVar(&ratio, "overcommit-max", "", overcommitUsage)
 	c.Flags().Uint32Var(&share, "backup-share", 0, "give backups, restores and moves `PERCENT` of the time beside busy hosts: 10 to 100")
+	c.Flags().BoolVar(&q.AcceptOneCopy, "accept-one-copy", false, "allow volumes with one replica, until the pool has the zones to grow")
 	c.Flags().BoolVar(&q.Force, "force", false, "confirm that replicas are deleted")
 	return c
 }

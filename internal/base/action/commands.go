@@ -93,6 +93,7 @@ var (
 	PoolSetAny          = changesIfCompleted("pool set")
 	PoolReplicas        = changes("pool set", "{pool}", "--replicas", "{count}")
 	PoolReplicasForce   = changes("pool set", "{pool}", "--replicas", "{count}", "--force")
+	PoolAcceptOneCopy   = changes("pool set", "{pool}", "--accept-one-copy")
 	PoolOneReplica      = changes("pool set", "{pool}", "--replicas", "1")
 	CopysetShow         = shows("copyset show", "{copyset}")
 	CopysetReplacePeer  = changes("copyset replace-peer", "{copyset}", "--peer", "{peer}")

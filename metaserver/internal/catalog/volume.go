@@ -435,8 +435,8 @@ func (vs *Volumes) place(pool string, chunks, chunkSize uint32) ([]layout.Copyse
 	candidates, known := vs.cat.o.Space.Candidates(pool)
 	if len(candidates) > 0 && candidates[0].OneCopy && !vs.anyInPool(pool) {
 		return nil, apierr.New(apierr.Precondition, "pool %q has several disks, but would keep only one copy of the volume, so that a failed disk loses it: "+
-			"replicas need three machines (ashlar status has the next step). To keep one copy, even after more machines have joined, first run %s",
-			pool, action.PoolOneReplica.With(pool).Plain())
+			"replicas need three machines (ashlar status has the next step). To accept one copy until they have joined, first run %s",
+			pool, action.PoolAcceptOneCopy.With(pool).Plain())
 	}
 	open := slices.DeleteFunc(slices.Clone(candidates), func(c placement.Candidate) bool { return vs.cat.o.Salvaging(c.ID) })
 	if 2*len(open) < len(candidates) { // the volume would stay on the few others

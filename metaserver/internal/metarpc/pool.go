@@ -52,7 +52,9 @@ func (a *adminServer) CreatePool(ctx context.Context, r *metav1.CreatePoolReques
 }
 
 func (a *adminServer) SetPool(ctx context.Context, r *metav1.SetPoolRequest) (*metav1.Pool, error) {
-	q := topology.PoolChange{Name: r.GetName(), OvercommitMax: r.OvercommitMax, BackupShare: r.BackupSharePercent, Force: r.GetForce()}
+	q := topology.PoolChange{
+		Name: r.GetName(), OvercommitMax: r.OvercommitMax, BackupShare: r.BackupSharePercent, Force: r.GetForce(), AcceptOneCopy: r.GetAcceptOneCopy(),
+	}
 	if r.Replicas != nil {
 		q.Replicas = new(int(r.GetReplicas()))
 	}

@@ -38,7 +38,7 @@ func Candidates(cl *Cluster, pool string) (candidates []Candidate, known bool) {
 
 // keepsOneCopy returns Candidate.OneCopy. A pool that has the zones for more replicas is about to grow.
 func keepsOneCopy(cl *Cluster, pool string) bool {
-	if p := cl.Pools[pool]; p.Replicas > 1 || p.Goal <= 1 {
+	if p := cl.Pools[pool]; p.Replicas > 1 || p.Goal <= 1 || p.AcceptsOneCopy {
 		return false
 	}
 	disks := 0

@@ -338,6 +338,8 @@ type Pool struct {
 	Explicit bool
 	// Goal is the count to which the pool grows by itself, or 0.
 	Goal int
+	// AcceptsOneCopy is true if an administrator allows volumes before the pool has grown.
+	AcceptsOneCopy bool
 }
 
 // live reports whether a member's replica is known to be healthy.

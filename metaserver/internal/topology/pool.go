@@ -23,6 +23,8 @@ type Pool struct {
 	// Goal is the count to which the pool grows as zones are added. It is 0 for a pool that does not, and stays set when
 	// Replicas has reached it.
 	Goal int `json:"goal,omitempty"`
+	// AcceptsOneCopy is true if an administrator allows volumes before the pool has grown. Its loss only brings back a refusal.
+	AcceptsOneCopy bool `json:"accepts_one_copy,omitempty"`
 	// Restored is true if older metadata was restored after Replicas was chosen. The count may have been raised since
 	// the backup, so no replica is removed until an administrator sets it again.
 	Restored bool `json:"restored,omitempty"`
@@ -219,7 +221,7 @@ func (ps *Pools) Get(name string) (Pool, bool) {
 func (ps *Pools) states() map[string]placement.Pool {
 	out := map[string]placement.Pool{}
 	for name, p := range ps.all() {
-		out[name] = placement.Pool{Replicas: p.Replicas, Explicit: p.Explicit && !p.Restored, Goal: p.Goal}
+		out[name] = placement.Pool{Replicas: p.Replicas, Explicit: p.Explicit && !p.Restored, Goal: p.Goal, AcceptsOneCopy: p.AcceptsOneCopy}
 	}
 	return out
 }

@@ -33,6 +33,8 @@ type PoolChange struct {
 	Create bool
 	// Force confirms that replicas will be deleted.
 	Force bool
+	// AcceptOneCopy sets Pool.AcceptsOneCopy.
+	AcceptOneCopy bool
 }
 
 func (q *PoolChange) check() error {
@@ -46,7 +48,7 @@ func (q *PoolChange) check() error {
 		return apierr.New(apierr.Invalid, "%d is not a backup share: expected a percentage from %d to 100", *q.BackupShare, volumeio.ShareMin)
 	case q.Create:
 		return names.Pool(q.Name)
-	case n == nil && ratio == nil && q.BackupShare == nil:
+	case n == nil && ratio == nil && q.BackupShare == nil && !q.AcceptOneCopy:
 		return apierr.New(apierr.Invalid, "nothing to change: specify the replica count, the overcommit limit or the backup share")
 	}
 	return nil
@@ -104,6 +106,7 @@ func (ps *Pools) changed(q PoolChange) (Pool, error) {
 		p.Restored = false
 		p.Goal = 0
 	}
+	p.AcceptsOneCopy = p.AcceptsOneCopy || q.AcceptOneCopy
 	if q.OvercommitMax != nil {
 		p.OvercommitMax = *q.OvercommitMax
 	}
