@@ -153,7 +153,7 @@ func (a *Applier) do(t *task) {
 	switch t.kind {
 	case taskApply:
 		switch {
-		case c.dead:
+		case c.dead.Load():
 		case c.stuck:
 			c.waiting = append(c.waiting, *t)
 		default:
@@ -164,14 +164,14 @@ func (a *Applier) do(t *task) {
 	case taskPlaced:
 		a.placed(t)
 	case taskFreeze:
-		if c.dead || c.data.Ahead() {
+		if c.dead.Load() || c.data.Ahead() {
 			t.frozen(nil)
 			return
 		}
 		t.frozen(c.data.Store().Freeze(c.state.Marshal()))
 	case taskOwn:
 		err := sched.ErrStopped
-		if !c.dead {
+		if !c.dead.Load() {
 			err = t.own(c.data.Store())
 		}
 		t.reply <- err
@@ -311,7 +311,7 @@ func (a *Applier) unblock(c *Content) {
 
 // retry runs the waiting tasks again.
 func (a *Applier) retry(c *Content) {
-	if !c.stuck || c.dead || c.replaced {
+	if !c.stuck || c.dead.Load() || c.replaced {
 		return
 	}
 	tasks := c.waiting
@@ -329,7 +329,7 @@ func (a *Applier) retry(c *Content) {
 // install replaces the content with a raft snapshot, on another goroutine.
 func (a *Applier) install(t *task) {
 	c, image := t.c, t.image
-	if c.dead {
+	if c.dead.Load() {
 		image.End(sched.ErrStopped)
 		return
 	}

@@ -47,13 +47,13 @@ type Content struct {
 	// While an entry cannot be applied (stuck), it and all later ones wait here.
 	waiting []task
 	stuck   bool
-	dead    bool
 	// While a raft snapshot is being installed (replaced), all tasks wait in later.
 	replaced bool
 	later    []task
 
 	// Published by the applier.
 	store   atomic.Pointer[blockstore.Copyset]
+	dead    atomic.Bool
 	applied atomic.Uint64
 	floor   atomic.Uint64 // no reads below this applied index: a repaired block already contains later entries
 	view    atomic.Pointer[copyset.View]
@@ -116,8 +116,18 @@ func (c *Content) Break() { c.end() }
 
 // end drops all waiting and future entries.
 func (c *Content) end() {
-	c.dead = true
+	c.dead.Store(true)
 	c.waiting = nil
+}
+
+// stopped reports whether the content applies no further entries.
+func (c *Content) stopped() bool {
+	select {
+	case <-c.ap.stopped:
+		return true
+	default:
+		return c.dead.Load()
+	}
 }
 
 // postpone queues a task until the raft snapshot is installed. A checkpoint does not wait, and skips the content

@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,9 @@ import (
 
 // errNoPeer means that the copyset has no other peer.
 var errNoPeer = errors.New("apply: there is no other peer")
+
+// ErrLocal means that a repair has failed because of this replica. That says nothing about the other copies.
+var ErrLocal = errors.New("this replica cannot take a copy")
 
 // repairQueueMax limits the queued repairs. If the queue is full, the entry's next retry requests the repair again.
 const repairQueueMax = 64
@@ -98,8 +102,8 @@ func (r *Repairer) Repaired() int64 { return r.repaired.Load() }
 // Waiting returns the number of queued repairs.
 func (r *Repairer) Waiting() int { return len(r.jobs) }
 
-// Repair replaces a damaged block with another peer's copy of the same version; see identity.go. On failure it returns the
-// last peer's error.
+// Repair replaces a damaged block with another peer's copy of the same version; see identity.go. On failure it returns
+// ErrLocal, or else the last peer's error.
 func (r *Repairer) Repair(ctx context.Context, c *Content, e *blockstore.ChecksumError) error {
 	return r.fetch(ctx, c, e, false)
 }
@@ -157,7 +161,7 @@ func (r *Repairer) fetch(ctx context.Context, c *Content, e *blockstore.Checksum
 		return h, err
 	})
 	if err != nil {
-		return fmt.Errorf("apply: copyset %d: %w", c.id, err)
+		return fmt.Errorf("apply: copyset %d: %w: %w", c.id, ErrLocal, err)
 	}
 	identified := h.ChecksumError != nil
 	if !identified && !entry { // the block has been discarded
@@ -183,11 +187,13 @@ func (r *Repairer) fetch(ctx context.Context, c *Content, e *blockstore.Checksum
 		return response{to: q, Copy: got}, err
 	}
 	var newest uint64 // the last entry that a copy may contain
+	var local error   // why a good copy was not stored
 	put := func(got response) error {
 		newest = max(newest, got.At.Index, got.Through)
 		switch {
 		case got.verdict == sameVersion:
-			return c.repairNamed(ctx, h.Damage, got.Data)
+			local = c.repairNamed(ctx, h.Damage, got.Data)
+			return local
 		case entry && got.to == newer(got.to.of):
 			return c.RepairForEntry(ctx, e.Chunk, e.Block*layout.BlockSize, &got.Copy)
 		case got.verdict == unproven:
@@ -198,6 +204,10 @@ func (r *Repairer) fetch(ctx context.Context, c *Content, e *blockstore.Checksum
 	err = firstCopy(ctx, r.clock, r.stopped, requests, read, put)
 	if err != nil && !entry && h.current && r.overwritten(ctx, c, h.Damage, newest) {
 		return nil
+	}
+	// The others may have overwritten the block with an entry that a stopped replica never applies.
+	if err != nil && (local != nil || c.stopped() || errors.Is(ctx.Err(), context.Canceled)) {
+		return fmt.Errorf("apply: copyset %d: %w: %w", c.id, ErrLocal, cmp.Or(local, err))
 	}
 	if err != nil {
 		return fmt.Errorf("apply: copyset %d: %w", c.id, err)

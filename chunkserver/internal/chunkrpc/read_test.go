@@ -252,6 +252,24 @@ func TestReadOfDamagedRun(t *testing.T) {
 	}
 }
 
+func (s *scratched) Probe(ch layout.ChunkID, _, _ uint32, _ bool) error {
+	return &blockstore.ChecksumError{Chunk: ch}
+}
+
+// TestPartialWriteOfDamagedBlock: the same holds for a write that needs the old block.
+func TestPartialWriteOfDamagedBlock(t *testing.T) {
+	for err, want := range map[error]chunkwire.Status{errors.New("no copy"): chunkwire.Checksum, multiraft.ErrDiskFailed: chunkwire.IO} {
+		within(t, &scratched{fake: newFake(), err: err}, func(t *testing.T, se *session, take func(*chunkv1.Requests) chan error) {
+			take(&chunkv1.Requests{Version: 1, Requests: []*chunkv1.Request{writeOf(1, make([]byte, 512))}})
+			synctest.Wait()
+			se.Next()
+			if len(se.sent) != 1 || se.sent[0].Status != want {
+				t.Errorf("%v: the responses are %v, want status %d", err, se.sent, want)
+			}
+		})
+	}
+}
+
 // flushes counts the calls of a stream.
 type flushes struct{ flushed, woken int }
 

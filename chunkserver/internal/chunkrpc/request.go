@@ -98,6 +98,10 @@ func (p *probe) run(ctx context.Context) {
 		rctx, cancel := context.WithTimeout(ctx, repairTimeout)
 		rerr := p.m.se.s.groups.repair(rctx, p.g, damaged)
 		cancel()
+		if errors.Is(rerr, multiraft.ErrDiskFailed) { // the client tries the next leader
+			p.m.Done(multiraft.Reply{Status: multiraft.Failed, Err: rerr})
+			return
+		}
 		if rerr != nil && try >= triesMax {
 			p.m.Done(multiraft.Reply{Status: multiraft.Damaged, Err: err})
 			return

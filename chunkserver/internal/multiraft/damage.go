@@ -6,14 +6,15 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 )
 
-// ErrDiskFailed means that a repair has failed together with this disk. Another peer may have the block, and will lead.
+// ErrDiskFailed means that a repair has failed because of this disk or its replica. Another peer may have the block.
 var ErrDiskFailed = errors.New("multiraft: the disk has failed")
 
-// Repair replaces a damaged block that a request has hit with another peer's copy. If that fails, it returns
-// ErrDiskFailed or notifies Config.Damaged.
+// Repair replaces a damaged block that a request has hit with another peer's copy. If that fails, it notifies
+// Config.Damaged, unless the disk is known to have failed. Only an error other than ErrDiskFailed is one for the host.
 func (h *Host) Repair(ctx context.Context, g *Group, e *blockstore.ChecksumError) error {
 	err := g.Repair(ctx, e)
 	if err == nil {
@@ -27,6 +28,9 @@ func (h *Host) Repair(ctx context.Context, g *Group, e *blockstore.ChecksumError
 		inBase := *e
 		inBase.Chunk.Volume = base.Volume
 		g.reportDamage(&inBase)
+	}
+	if errors.Is(err, apply.ErrLocal) { // a failing disk is noticed only at the next sync
+		return fmt.Errorf("%w: %w", ErrDiskFailed, err)
 	}
 	return err
 }

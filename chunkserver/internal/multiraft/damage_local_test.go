@@ -1,0 +1,108 @@
+package multiraft
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/storage/cut"
+	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
+)
+
+// TestRepairFailsLocally: the leader's data file fails, and neither its log nor its store has noticed yet. A repair that fails
+// for the leader's own reasons says nothing about the other copies, so the client must be sent on.
+func TestRepairFailsLocally(t *testing.T) {
+	// stop overwrites the damaged block. The leader cannot apply that, and its replica stops.
+	stop := func(c *cluster, lead layout.ChunkserverID) {
+		for block := range 2 { // the first write stays in memory
+			cmd := c.command(1-block, 33)
+			c.group(lead).Propose(&cmd, make(waiter, 1))
+			synctest.Wait()
+		}
+		time.Sleep(2 * testTick)
+	}
+	// The repair of a snapshot's block writes to the file at once.
+	snapshot := func(c *cluster, _ layout.ChunkserverID) {
+		for _, op := range []copyset.Op{copyset.OpHold, copyset.OpKeep} {
+			c.retry(copyset.Command{Op: op, Seq: 1, Payload: cut.Volumes([]layout.VolumeID{c.command(0, 0).Chunk.Volume})})
+		}
+	}
+	type steps func(c *cluster, lead layout.ChunkserverID)
+	for name, test := range map[string]struct {
+		before, during steps
+		canceled       bool
+		version        uint64
+	}{
+		"the replica has stopped":     {before: stop},
+		"the replica stops meanwhile": {during: stop},
+		"the copy cannot be written":  {before: snapshot, version: 1},
+		"the chunkserver stops":       {canceled: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var failing atomic.Value
+				old := wrapFS
+				t.Cleanup(func() { wrapFS = old })
+				wrapFS = func(fs vfs.FS) vfs.FS {
+					return vfs.NewFault(fs, func(op vfs.Op) vfs.Fault {
+						if failing.Load() == fs && op.Base() == "blocks" && (op.Kind == vfs.OpReadAt || op.Kind == vfs.OpWriteAt) {
+							return vfs.Fault{Err: syscall.EIO}
+						}
+						return vfs.Fault{}
+					})
+				}
+				gate := make(chan struct{})
+				c := newCluster(t, 3, func(cfg *Config) {
+					cfg.CheckpointEvery = time.Hour
+					cfg.Transport = &slowPort{cfg.Transport, gate}
+				})
+				for id, s := range c.servers {
+					s.deferred = layout.BlockSize / 2
+					c.restart(id)
+				}
+				c.found(1, 2, 3)
+				c.retry(c.command(0, 11))
+				c.equal(1, 2, 3)
+				lead := c.leader()
+				c.checkpointed(lead)
+				s := c.servers[lead]
+				g := c.group(lead)
+				failing.Store(s.fs)
+				_, r := c.read(lead, 0)
+				damaged := checksumError(t, r.Err)
+				damaged.Version = test.version
+
+				if test.before != nil {
+					test.before(c, lead)
+				}
+				ctx, cancel := context.WithCancel(c.ctx())
+				defer cancel()
+				result := make(chan error)
+				go func() { result <- s.host.Repair(ctx, g, damaged) }()
+				synctest.Wait()
+				if test.during != nil {
+					test.during(c, lead)
+				}
+				if test.canceled {
+					cancel()
+					synctest.Wait()
+				}
+				close(gate)
+				err := <-result
+				if failure := errors.Join(s.host.Err(), s.store.Err()); failure != nil {
+					t.Fatalf("the failure is already known: %v", failure)
+				}
+				if !errors.Is(err, ErrDiskFailed) {
+					t.Errorf("the host gets a medium error: %v", err)
+				}
+				failing.Store(vfs.NewMem())
+			})
+		})
+	}
+}
