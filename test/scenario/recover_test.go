@@ -266,6 +266,34 @@ func TestRecoverBindings(t *testing.T) {
 	})
 }
 
+// TestRecoverAddsNoWriter: a promoted volume that has got a new host is not given to its former ones too. Sharing that the lost
+// cluster had returns, also if one of its hosts was bound here first.
+func TestRecoverAddsNoWriter(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		old := newRecoverySite(newRack(t, recoverySettings))
+		old.run("volume create db --size 8MiB")
+		old.run("volume create log --size 8MiB")
+		group := old.createGroup("esx --host " + hostName + ".a")
+		old.run("target map esx db log")
+		old.run("volume bind log --to %s.b --shared", hostName)
+		old.run("backup create db,log --wait")
+		s := newRecoverySite(old.second(recoverySettings))
+		s.run("standby create --volumes db,log --wait")
+		old.awaitDocuments()
+		old.killAll()
+
+		s.run("standby promote db,log")
+		s.run("volume bind db --to %s.b", hostName)
+		s.run("volume bind log --to %s.b", hostName)
+		says(t, s.recover("--no-restore --apply --wait"), "lun "+group+"/0 skip", "lun "+group+"/1 create")
+		if db, log := s.shown("db").GetMappedTo(), s.shown("log").GetMappedTo(); len(db) != 1 || len(log) != 2 {
+			t.Errorf("db is mapped to %v, and log to %v", db, log)
+		}
+		s.run("volume unbind db")
+		says(t, s.recover("--no-restore --apply --wait"), "lun "+group+"/0 create")
+	})
+}
+
 // TestRecoverWaitsForGateways: the command does not report LUNs that a gateway has yet to learn of.
 func TestRecoverWaitsForGateways(t *testing.T) {
 	scenario(t, func(t *testing.T) {

@@ -17,4 +17,5 @@
 //     cluster's hosts. An existing entry that allows more than before stays, and the plan has a note about it.
 //  4. A volume counts as deleted only if the description lacks it and is newer than its last backup.
 //  5. A binding returns with its host, name and secret, under a new number, unless its volume was bound anew here.
+//  6. A volume that has a new writer here gets no writable LUN of the lost cluster.
 package recovery

@@ -266,6 +266,7 @@ func (p *plan) planTargets() {
 		here[t.IQN] = t
 	}
 
+	newWriters := p.newWriters(families)
 	for _, t := range p.src.Targets {
 		out := &targetPlan{step: p.add("target", t.IQN, keep, "it exists")}
 		old := here[t.IQN]
@@ -302,7 +303,7 @@ func (p *plan) planTargets() {
 		}
 		p.planAccess(out, &t, old)
 		for _, l := range t.LUNs {
-			p.planLUN(t.IQN, l, old)
+			p.planLUN(t.IQN, l, old, newWriters[l.Family])
 		}
 	}
 }
@@ -359,7 +360,38 @@ func (t *target) reboundIn(here *catalog.TargetRecord) bool {
 	})
 }
 
-func (p *plan) planLUN(iqn string, l lun, old *catalog.TargetRecord) {
+// newWriters returns, for each family, a host that can write to its volume here, but could not in the lost cluster.
+func (p *plan) newWriters(families map[layout.VolumeID]string) map[string]string {
+	type host struct{ initiator, name string }
+	before := map[string][]map[host]bool{}
+	for _, t := range p.src.Targets {
+		hosts := map[host]bool{}
+		for _, i := range t.Initiators {
+			hosts[host{i.Name, cmp.Or(i.Binding.Host, i.Name)}] = true
+		}
+		for _, l := range t.LUNs {
+			if !l.ReadOnly {
+				before[l.Family] = append(before[l.Family], hosts)
+			}
+		}
+	}
+
+	writers := map[string]string{}
+	for _, t := range p.local.view.Targets {
+		for _, l := range t.LUNs {
+			family := families[l.Volume]
+			isNew := func(g catalog.SealedGrant) bool {
+				return !slices.ContainsFunc(before[family], func(hosts map[host]bool) bool { return hosts[host{g.Name, g.Host()}] })
+			}
+			if i := slices.IndexFunc(t.Grants, isNew); i >= 0 && !l.ReadOnly {
+				writers[family] = t.HostOf(t.Grants[i].Name)
+			}
+		}
+	}
+	return writers
+}
+
+func (p *plan) planLUN(iqn string, l lun, old *catalog.TargetRecord, newWriter string) {
 	v := p.volumes[l.Family]
 	if v == nil {
 		return
@@ -376,6 +408,10 @@ func (p *plan) planLUN(iqn string, l lun, old *catalog.TargetRecord) {
 	case slices.ContainsFunc(old.LUNs, func(o catalog.LUN) bool { return o.LUN == l.LUN }):
 		step.Action = fail
 		step.Detail = fmt.Sprintf("another volume is in the place of %s: unmap it (ashlar target unmap %s --lun %d)", name, iqn, l.LUN)
+	case newWriter != "" && !l.ReadOnly:
+		step.Action = skip
+		step.Detail = fmt.Sprintf("%s now uses %s, and another writer would corrupt it: to map it, first take it from there (ashlar volume show %[2]s)",
+			newWriter, name)
 	default:
 		v.luns = append(v.luns, mapping{IQN: iqn, LUN: l.LUN, ReadOnly: l.ReadOnly})
 		v.dependent = append(v.dependent, step)
