@@ -10,9 +10,14 @@ import (
 // all unsynced changes are lost. The receiver is not modified, so goroutines that still use it do no harm, and it can
 // be crashed again with another outcome. No locks are held in the new file system. The same state and seed give the
 // same result.
-func (m *Mem) Crash(rng *rand.Rand) *Mem {
+func (m *Mem) Crash(rng *rand.Rand) *Mem { return m.CrashWith(rng, func() {}) }
+
+// CrashWith is Crash for a disk that also has state outside m. It calls copyRest, which must not use m, while m cannot
+// change, so that both copies are of one instant even if their user still runs.
+func (m *Mem) CrashWith(rng *rand.Rand, copyRest func()) *Mem {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+	defer copyRest()
 	c := crasher{rng: rng, made: map[*memNode]*memNode{}, out: NewMem()}
 	c.style = c.pickStyle()
 	c.uniform = rng == nil || rng.IntN(2) == 0

@@ -23,8 +23,10 @@ import (
 // crash stops a server. Its disk keeps the synced data and a random part of the rest.
 func (c *cluster) crash(id layout.ChunkserverID, rng *rand.Rand) {
 	s := c.servers[id]
-	fs := s.fs.Crash(rng)
-	index := s.index.CrashClone(pebblevfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng})
+	var index *pebblevfs.MemFS
+	fs := s.fs.CrashWith(rng, func() {
+		index = s.index.CrashClone(pebblevfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng})
+	})
 	c.halt(id)
 	s.fs, s.index = fs, index
 }

@@ -69,8 +69,7 @@ func (d *Disk) inject(op vfs.Op) vfs.Fault {
 
 // crash replaces the content with what a power cut leaves. The killed process keeps the old content to itself.
 func (d *Disk) crash() {
-	d.files = d.files.Crash(d.rng)
-	d.index = d.index.CrashClone(pebblevfs.CrashCloneCfg{})
+	d.files = d.files.CrashWith(d.rng, func() { d.index = d.index.CrashClone(pebblevfs.CrashCloneCfg{}) })
 }
 
 // Copy returns another disk with the content that a power cut would leave now, like the snapshot of a virtual machine.
