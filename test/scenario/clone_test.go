@@ -107,7 +107,7 @@ func TestRollback(t *testing.T) {
 			t.Errorf("diff across the rollback: %s, want %s", got, want)
 		}
 
-		v.client.Close()
+		v.session().Logout(t.Context())
 		says(t, v.run("volume rollback VOL --to lost"), "before-rollback-")
 		v.want = lost
 		v.whole("undone")

@@ -183,7 +183,7 @@ func (r *lossRack) salvageDisks(lost []*testcluster.Chunkserver, start ...*testc
 	}
 	line := "cluster salvage --lost " + strings.Join(ids, ",")
 	r.script.Must("wait ashlar %s", line)
-	r.run("%s --apply", line)
+	r.run("%s --apply --yes", line)
 	r.run("volume accept --all")
 }
 

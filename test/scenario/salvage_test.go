@@ -42,7 +42,7 @@ func (r *rack) salvage(lost string) string {
 	if m == nil {
 		r.t.Fatalf("the plan names no command:\n%s", plan)
 	}
-	return r.run("%s", m[1])
+	return r.run("%s --yes", m[1])
 }
 
 // TestSalvageTwoDisksLost loses two of three disks under load, and follows only the printed commands. The survivor has every
@@ -269,7 +269,7 @@ func TestSalvageClosed(t *testing.T) {
 			line := "cluster salvage --lost " + ids
 			r.await("the advice to salvage", func() bool { return strings.Contains(r.try("cluster status --verbose").Stdout, line) })
 			r.refused(line + " --apply --identity-dir " + r.Machines[1].IdentityDir)
-			r.run("%s --apply", line)
+			r.run("%s --apply --yes", line)
 			r.run("volume accept --all")
 		}
 		r.compareAllReplicas() // the survivor is then up to date
