@@ -14,7 +14,8 @@
 //	8  in the metadata: the order of changes, the first snapshot of each range, the outcome of interrupted moves, the UUIDs of disks
 //	9  in the metadata: which hosts may still have a volume, and which volumes were shared on request; which drives
 //	   are erased after their removal; whether the encryption of volume data was declined.
-//	   In repositories: their keys, sealed for the recovery key
+//	   In repositories: their keys, sealed for the recovery key. In both, and also at lower levels, because older daemons
+//	   ignore them: the numbers that order backups
 //
 // Rules for a new level:
 //

@@ -137,6 +137,11 @@ type VolumeBackup struct {
 	IntervalSeconds uint32 `protobuf:"varint,320,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"`
 	// before_salvage is set by ListBackups for this cluster's last backup from before a salvage, which retention keeps.
 	BeforeSalvage bool `protobuf:"varint,24,opt,name=before_salvage,json=beforeSalvage,proto3" json:"before_salvage,omitempty"`
+	// sequence is the number of the snapshot, which grows with each one that the cluster takes. It is 0 in backups by releases
+	// up to 0.6.0.
+	Sequence uint64 `protobuf:"varint,25,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	// maybe_older means that a backup with a lower id may have newer data, which `sequence` then shows. Otherwise none has.
+	MaybeOlder    bool `protobuf:"varint,26,opt,name=maybe_older,json=maybeOlder,proto3" json:"maybe_older,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -342,6 +347,20 @@ func (x *VolumeBackup) GetIntervalSeconds() uint32 {
 func (x *VolumeBackup) GetBeforeSalvage() bool {
 	if x != nil {
 		return x.BeforeSalvage
+	}
+	return false
+}
+
+func (x *VolumeBackup) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *VolumeBackup) GetMaybeOlder() bool {
+	if x != nil {
+		return x.MaybeOlder
 	}
 	return false
 }
@@ -1103,7 +1122,7 @@ const file_api_meta_v1_backup_proto_rawDesc = "" +
 	"\tBackupRef\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06family\x18\x02 \x01(\tR\x06family\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\tR\x02id\"\xa2\a\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\"\xdf\a\n" +
 	"\fVolumeBackup\x12+\n" +
 	"\x03ref\x18\x01 \x01(\v2\x19.ashlar.meta.v1.BackupRefR\x03ref\x12\x1e\n" +
 	"\n" +
@@ -1135,7 +1154,10 @@ const file_api_meta_v1_backup_proto_rawDesc = "" +
 	"\x0funchanged_since\x18\x16 \x01(\v2\x19.ashlar.meta.v1.BackupRefR\x0eunchangedSince\x12#\n" +
 	"\rafter_salvage\x18\x17 \x01(\tR\fafterSalvage\x12*\n" +
 	"\x10interval_seconds\x18\xc0\x02 \x01(\rR\x0fintervalSeconds\x12%\n" +
-	"\x0ebefore_salvage\x18\x18 \x01(\bR\rbeforeSalvage\"=\n" +
+	"\x0ebefore_salvage\x18\x18 \x01(\bR\rbeforeSalvage\x12\x1a\n" +
+	"\bsequence\x18\x19 \x01(\x04R\bsequence\x12\x1f\n" +
+	"\vmaybe_older\x18\x1a \x01(\bR\n" +
+	"maybeOlder\"=\n" +
 	"\vGroupMember\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x16\n" +
 	"\x06family\x18\x02 \x01(\tR\x06family\"r\n" +

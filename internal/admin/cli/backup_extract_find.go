@@ -125,7 +125,7 @@ func findDirectly(ctx context.Context, inv *invocation, r *repository.Repository
 }
 
 func backupAge(b repository.Backup) backuporder.Age {
-	return backuporder.Age{ID: b.ID, Scheduled: b.Scheduled, TakenUnixMs: b.Taken.UnixMilli()}
+	return backuporder.Age{ID: b.ID, Sequence: b.Sequence, MaybeOlder: b.MaybeOlder, Scheduled: b.Scheduled, TakenUnixMs: b.Taken.UnixMilli()}
 }
 
 func (q repositoryQuery) notFound(ctx context.Context, r *repository.Repository, name string, partial []repository.Backup) error {
@@ -186,7 +186,7 @@ func volumeBackupMessage(b repository.Backup) *metav1.VolumeBackup {
 		Ref: ref(b.Ref), Volume: b.Volume, Snapshot: b.Snapshot, Size: uint64(b.Size), LogicalBlock: b.LogicalBlock, ChunkSize: b.ChunkSize,
 		StripeUnit: b.StripeUnit, StripeCount: b.StripeCount, Pool: b.Pool, TakenUnixMs: b.Taken.UnixMilli(), FinishedUnixMs: b.Finished.UnixMilli(),
 		Parent: ref(b.Parent), Origin: ref(b.Origin), UnchangedSince: ref(b.UnchangedSince), AfterSalvage: b.AfterSalvage,
-		Scheduled: b.Scheduled, DataBytes: uint64(b.DataBytes), UploadedBytes: uint64(b.UploadedBytes),
+		Scheduled: b.Scheduled, DataBytes: uint64(b.DataBytes), UploadedBytes: uint64(b.UploadedBytes), Sequence: b.Sequence, MaybeOlder: b.MaybeOlder,
 	}
 	for _, g := range b.Group {
 		m.Group = append(m.Group, &metav1.GroupMember{Volume: g.Volume, Family: g.Family})

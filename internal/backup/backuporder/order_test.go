@@ -18,7 +18,32 @@ func TestID(t *testing.T) {
 	}
 }
 
-func TestLatest(t *testing.T) {
+// The times say the opposite of the numbers.
+func TestLatestByNumber(t *testing.T) {
+	all := []Age{{ID: FormatID(day(1), 0), TakenUnixMs: day(28).UnixMilli()}}
+	for i, c := range []struct {
+		why        string
+		sequence   uint64
+		maybeOlder bool
+		latest     int
+	}{
+		{"after a backup without a number", 10, false, 1},
+		{"a new snapshot", 30, false, 2},
+		{"an old snapshot", 20, true, 2},
+		{"the latest snapshot again", 30, true, 4},
+		{"a newer snapshot from before a metadata restore", 40, true, 5},
+		{"all machines were reset", 15, false, 6},
+		{"an old snapshot after that", 14, true, 6},
+	} {
+		a := Age{ID: FormatID(day(2+i), 0), Sequence: c.sequence, MaybeOlder: c.maybeOlder, TakenUnixMs: day(20 - i).UnixMilli()}
+		all = append(all, a)
+		if got := Latest(all, func(a Age) Age { return a }); got != all[c.latest] {
+			t.Errorf("%s: the latest is %+v, want %+v", c.why, got, all[c.latest])
+		}
+	}
+}
+
+func TestLatestWithoutNumbers(t *testing.T) {
 	var all []Age
 	for _, c := range []struct {
 		started, taken, latest int

@@ -52,6 +52,9 @@ type Backup struct {
 	// Taken is when the snapshot was taken, and Finished when the manifest was written.
 	Taken    time.Time `json:"taken"`
 	Finished time.Time `json:"finished"`
+	// Sequence and MaybeOlder order the data of a cluster's backups: see package backuporder.
+	Sequence   uint64 `json:"sequence,omitempty,string"`
+	MaybeOlder bool   `json:"maybe_older,omitempty"`
 	// Group has all volumes that were backed up at the same instant, including this one.
 	Group []Member `json:"group"`
 	// Parent is the backup with which this one was compared, and Origin the one from which the volume was last restored.

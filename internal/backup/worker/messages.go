@@ -60,7 +60,7 @@ func backupOf(m *metav1.VolumeBackup) repository.Backup {
 		Ref: refOf(m.GetRef()), Volume: m.GetVolume(), Snapshot: m.GetSnapshot(), Size: int64(m.GetSize()), LogicalBlock: m.GetLogicalBlock(),
 		ChunkSize: m.GetChunkSize(), StripeUnit: m.GetStripeUnit(), StripeCount: m.GetStripeCount(), Pool: m.GetPool(),
 		Taken: time.UnixMilli(m.GetTakenUnixMs()).UTC(), Parent: refOf(m.GetParent()), Origin: refOf(m.GetOrigin()), Scheduled: m.GetScheduled(),
-		AfterSalvage: m.GetAfterSalvage(), IntervalSeconds: m.GetIntervalSeconds(),
+		AfterSalvage: m.GetAfterSalvage(), IntervalSeconds: m.GetIntervalSeconds(), Sequence: m.GetSequence(), MaybeOlder: m.GetMaybeOlder(),
 	}
 	for _, g := range m.GetGroup() {
 		b.Group = append(b.Group, repository.Member{Volume: g.GetVolume(), Family: g.GetFamily()})
@@ -75,6 +75,7 @@ func backupMessage(b *repository.Backup, a *metav1.Assignment) *metav1.VolumeBac
 		ChunkSize: b.ChunkSize, StripeUnit: b.StripeUnit, StripeCount: b.StripeCount, Pool: b.Pool,
 		TakenUnixMs: b.Taken.UnixMilli(), FinishedUnixMs: b.Finished.UnixMilli(), Parent: refMessage(b.Parent), Origin: refMessage(b.Origin),
 		UnchangedSince: refMessage(b.UnchangedSince), AfterSalvage: b.AfterSalvage, IntervalSeconds: b.IntervalSeconds,
+		Sequence: b.Sequence, MaybeOlder: b.MaybeOlder,
 		Scheduled: b.Scheduled, DataBytes: uint64(b.DataBytes), UploadedBytes: uint64(b.UploadedBytes), Foreign: b.Cluster != a.GetCluster(),
 	}
 	for _, g := range b.Group {

@@ -31,6 +31,8 @@ type origin struct {
 	Since       string `json:"since"`
 	SinceUnixMs int64  `json:"since_unix_ms"`
 	Era         uint64 `json:"era,omitempty"`
+	// NextCut sorts it among the snapshots: only later ones have at least this number. Releases up to 0.6.0 omit it.
+	NextCut uint64 `json:"next_cut,omitempty"`
 }
 
 func originKey(id layout.VolumeID) string { return fmt.Sprintf("%016x", uint64(id)) }
@@ -39,6 +41,7 @@ func originKey(id layout.VolumeID) string { return fmt.Sprintf("%016x", uint64(i
 // in that repository. It adds one change to x, and shares another with jobs.Engine.Start.
 func (b *Backups) RecordOrigin(x *metastore.Tx, volume layout.VolumeID, m Match) {
 	r := &origin{Match: m, Volume: volume, Since: b.o.Jobs.NewBackupID(x), SinceUnixMs: b.o.Now().UnixMilli(), Era: b.o.Era}
+	r.NextCut = b.o.Catalog.Snapshots.NextNumber()
 	x.Put(originTable, originKey(volume), r)
 	x.Apply(func() { b.mu.origins[volume] = r })
 }

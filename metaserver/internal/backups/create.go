@@ -259,6 +259,7 @@ func (b *Backups) commonCut(volumes []*catalog.VolumeRecord, name string) (cut u
 // startBackup adds the job that backs up a cut of volumes to x. The volumes are sorted by name.
 func (b *Backups) startBackup(x *metastore.Tx, repository string, volumes []*catalog.VolumeRecord, cut uint64, d backupJob, call string) (*jobs.Job, error) {
 	j := jobs.Job{Kind: kindBackup, Repository: repository, Backup: b.o.Jobs.NewBackupID(x), Call: call}
+	maybeOlder := b.maybeOlder(volumes, cut)
 	for _, v := range volumes {
 		r := b.snapshot(layout.Base{Volume: v.ID, Version: cut})
 		origin, _ := b.Origin(v.ID)
@@ -266,6 +267,7 @@ func (b *Backups) startBackup(x *metastore.Tx, repository string, volumes []*cat
 		d.Parts = append(d.Parts, backupPart{member: member{
 			Volume: v.Name, Family: Family(v), Snapshot: r.Name, Size: uint64(r.Size), LogicalBlock: v.LogicalBlock, ChunkSize: v.ChunkSize,
 			StripeUnit: v.StripeUnit, StripeCount: v.StripeCount, Pool: v.Pool, TakenUnixMs: r.CreatedUnixMs, Origin: origin.Backup, Source: r.Version(),
+			Sequence: cut, MaybeOlder: maybeOlder,
 		}})
 	}
 	j.Data = encode(d)

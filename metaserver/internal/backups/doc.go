@@ -63,4 +63,7 @@
 //     never on the progress of a job. Manifests have the interval, so that a standby needs nothing else from its source.
 //  15. A schedule ends only on a request to end it: its removal, that of its default schedule, or the exempting label. A
 //     move or another label can only replace a copy of a default schedule, and the reply says so.
+//  16. No clock decides which data is newer. A manifest has the cut of its snapshot, and a mark if a backup of a later cut
+//     may have started before it (package backuporder). The mark is set in the transaction that allocates the id. A schedule
+//     backs up only a cut above that of the latest backup, so retention can rely on the order of ids.
 package backups

@@ -209,6 +209,7 @@ func (b *Backups) recordOutcome(x *metastore.Tx, j *jobs.Job, d *backupJob) {
 		switch {
 		case j.Outcome == jobs.Done:
 			f.Failure = failure{}
+			f.Highest = max(f.Highest, cut)
 		case j.Outcome == jobs.Failed && !j.Restored:
 			f.Failure = failure{Count: f.Failure.Count + 1, Text: text, Kind: j.Failure, Cut: cut, Scheduled: d.Scheduled || f.Failure.Scheduled, UnixMs: b.o.Now().UnixMilli()}
 		}

@@ -6,20 +6,93 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/backuporder"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// OfEarlierSnapshot is as in backuporder.Age.
-func OfEarlierSnapshot(b *metav1.VolumeBackup) bool {
-	return ageOf(b).OfEarlierSnapshot()
-}
-
-func ageOf(b *metav1.VolumeBackup) backuporder.Age {
-	return backuporder.Age{ID: b.GetRef().GetId(), Scheduled: b.GetScheduled(), TakenUnixMs: b.GetTakenUnixMs()}
+// AgeOf returns what orders a backup among those of its cluster.
+func AgeOf(b *metav1.VolumeBackup) backuporder.Age {
+	return backuporder.Age{
+		ID: b.GetRef().GetId(), Sequence: b.GetSequence(), MaybeOlder: b.GetMaybeOlder(), Scheduled: b.GetScheduled(), TakenUnixMs: b.GetTakenUnixMs(),
+	}
 }
 
 // age returns the age of a backup, which is that of each member.
 func (r *backup) age() backuporder.Age {
-	return backuporder.Age{ID: r.ID, Scheduled: r.Scheduled, TakenUnixMs: r.Members[0].TakenUnixMs}
+	m := &r.Members[0]
+	return backuporder.Age{ID: r.ID, Sequence: m.Sequence, MaybeOlder: m.MaybeOlder, Scheduled: r.Scheduled, TakenUnixMs: m.TakenUnixMs}
+}
+
+// maybeOlder reports whether a backup of newer data than a cut of volumes may have been started, in any repository. The
+// caller holds the turn.
+func (b *Backups) maybeOlder(volumes []*catalog.VolumeRecord, cut uint64) bool {
+	if cut < b.o.Era { // the lost metadata may have known one
+		return true
+	}
+	for version := range b.mu.reads {
+		if version.Version > cut && slices.ContainsFunc(volumes, func(v *catalog.VolumeRecord) bool { return v.ID == version.Volume }) {
+			return true
+		}
+	}
+	for _, v := range volumes {
+		r := b.snapshot(layout.Base{Volume: v.ID, Version: cut})
+		for _, l := range b.mu.lists {
+			if l.families[Family(v)].Highest > cut || b.compareWithLatest(r, l, Family(v)) < 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// compareWithLatest is like backuporder.Compare for a snapshot and the latest backup of its family. The caller holds the turn
+// or the lock.
+func (b *Backups) compareWithLatest(r *snapshots.Record, l *list, family string) int {
+	latest := l.latest(family)
+	if latest == nil {
+		return 1
+	}
+	m := latest.member(family)
+	switch cut := cmp.Or(m.Sequence, m.Source.Version); {
+	case cut >= b.o.Catalog.Snapshots.NextNumber(): // from a history that all machines have lost
+		return 1
+	case cut != 0:
+		return cmp.Compare(r.Cut, cut)
+	case r.ForBackup:
+		return 1
+	}
+	return b.compareUnnumbered(r, m.TakenUnixMs)
+}
+
+// compareUnnumbered compares a snapshot with something of which a release up to 0.6.0 has stored only the time.
+func (b *Backups) compareUnnumbered(r *snapshots.Record, unixMs int64) int {
+	if unixMs > b.o.Now().UnixMilli() {
+		return 1
+	}
+	return cmp.Compare(r.CreatedUnixMs, unixMs)
+}
+
+// afterOrigin reports whether a snapshot was taken after its volume was last restored or promoted.
+func (b *Backups) afterOrigin(r *snapshots.Record) bool {
+	switch o := b.mu.origins[r.Volume]; {
+	case o == nil:
+		return true
+	case o.NextCut == 0:
+		return b.compareUnnumbered(r, o.SinceUnixMs) > 0
+	default:
+		return r.Cut >= o.NextCut
+	}
+}
+
+// latestAnywhere returns the backup with the newest data of a family in all repositories, or nil.
+func (b *Backups) latestAnywhere(family string) (best *backup) {
+	for _, repository := range b.o.Jobs.Repositories.All() {
+		if r := b.list(repository.Name).latest(family); r != nil && (best == nil || backuporder.Compare(r.age(), best.age()) > 0) {
+			best = r
+		}
+	}
+	return best
 }
 
 // latest returns the listed backup with the newest data of a family, or nil.
@@ -50,9 +123,9 @@ func latestGroup(groups [][]*metav1.VolumeBackup) []*metav1.VolumeBackup {
 	}
 	var best [][]*metav1.VolumeBackup
 	for _, sorted := range repositories {
-		best = append(best, backuporder.Latest(sorted, func(g []*metav1.VolumeBackup) backuporder.Age { return ageOf(g[0]) }))
+		best = append(best, backuporder.Latest(sorted, func(g []*metav1.VolumeBackup) backuporder.Age { return AgeOf(g[0]) }))
 	}
 	return slices.MaxFunc(best, func(a, b []*metav1.VolumeBackup) int {
-		return cmp.Or(cmp.Compare(a[0].GetTakenUnixMs(), b[0].GetTakenUnixMs()), byID(a, b))
+		return cmp.Or(backuporder.Compare(AgeOf(a[0]), AgeOf(b[0])), byID(a, b))
 	})
 }

@@ -78,6 +78,9 @@ type member struct {
 	Damage         string `json:"damage,omitempty"`
 	// ManifestMissing means that the damage is only what a scan has found, so a later scan can disprove it.
 	ManifestMissing bool `json:"manifest_missing,omitempty"`
+	// Sequence and MaybeOlder are the same in all members.
+	Sequence   uint64 `json:"sequence,omitempty"`
+	MaybeOlder bool   `json:"maybe_older,omitempty"`
 	// Source is the snapshot that was copied. It is zero for a backup that a scan has found.
 	Source layout.Base `json:"source,omitzero"`
 }
@@ -88,6 +91,7 @@ func memberOf(m *metav1.VolumeBackup) member {
 		ChunkSize: m.GetChunkSize(), StripeUnit: m.GetStripeUnit(), StripeCount: m.GetStripeCount(), Pool: m.GetPool(),
 		TakenUnixMs: m.GetTakenUnixMs(), FinishedUnixMs: m.GetFinishedUnixMs(), Parent: RefOf(m.GetParent()), Origin: RefOf(m.GetOrigin()),
 		UnchangedSince: RefOf(m.GetUnchangedSince()), DataBytes: m.GetDataBytes(), UploadedBytes: m.GetUploadedBytes(),
+		Sequence: m.GetSequence(), MaybeOlder: m.GetMaybeOlder(),
 	}
 }
 
@@ -135,7 +139,7 @@ func (r *backup) messages(cluster string, want func(*member) bool) (out []*metav
 			LogicalBlock: m.LogicalBlock, ChunkSize: m.ChunkSize, StripeUnit: m.StripeUnit, StripeCount: m.StripeCount, Pool: m.Pool,
 			TakenUnixMs: m.TakenUnixMs, FinishedUnixMs: m.FinishedUnixMs, Group: group, Parent: m.Parent.Message(), Origin: m.Origin.Message(),
 			UnchangedSince: m.UnchangedSince.Message(), Scheduled: r.Scheduled, DataBytes: m.DataBytes, UploadedBytes: m.UploadedBytes,
-			VerifiedUnixMs: m.VerifiedUnixMs, Damage: m.Damage,
+			VerifiedUnixMs: m.VerifiedUnixMs, Damage: m.Damage, Sequence: m.Sequence, MaybeOlder: m.MaybeOlder,
 		})
 	}
 	return out
@@ -148,6 +152,8 @@ type family struct {
 	// Handled is the cut of the last scheduled snapshot whose backup was finished or canceled.
 	Handled uint64  `json:"handled,omitempty"`
 	Failure failure `json:"failure,omitzero"`
+	// Highest is the highest cut whose backup has finished. It outlasts that backup, which a standby may have applied.
+	Highest uint64 `json:"highest,omitempty"`
 	// Tombstoned and Collected are the pruneJob.Before of the last prune that only wrote tombstones, and of the last other one.
 	Tombstoned string `json:"marked,omitempty"`
 	Collected  string `json:"collected,omitempty"`

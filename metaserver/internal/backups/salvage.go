@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // salvages is the record of a family whose volume has been backed up after a salvage. Until then, the last backup from
@@ -140,18 +141,20 @@ func (b *Backups) forgetSalvages(x *metastore.Tx, local map[string]bool) {
 // DescribeSalvage adds the last backup of each volume to the plan of a salvage, and what the salvage means for backups. A nil
 // Backups adds nothing.
 func (b *Backups) DescribeSalvage(plan *metav1.SalvagePlan) {
-	var volumes []*metav1.Volume
-	for _, m := range plan.GetVolumes() {
-		volumes = append(volumes, &metav1.Volume{Id: m.GetId()})
+	if b == nil {
+		return
 	}
-	b.Describe(volumes...)
+	b.mu.RLock()
+	defer b.mu.RUnlock()
 	some := false
-	for i, m := range plan.GetVolumes() {
-		for _, s := range volumes[i].GetBackups() {
-			if s.GetLastUnixMs() > m.GetLastBackupUnixMs() {
-				m.LastBackup, m.LastBackupUnixMs = s.GetLast(), s.GetLastUnixMs()
-				some = true
-			}
+	for _, m := range plan.GetVolumes() {
+		v := b.o.Catalog.Volumes.Record(layout.VolumeID(m.GetId()))
+		if v == nil {
+			continue
+		}
+		if r := b.latestAnywhere(Family(v)); r != nil {
+			m.LastBackup, m.LastBackupUnixMs = r.ID, r.member(Family(v)).TakenUnixMs
+			some = true
 		}
 	}
 	if some {

@@ -104,7 +104,6 @@ func (b *Backups) dueCut(c *snapshots.Schedule, running map[string][]*jobs.Job) 
 	}
 	l := b.list(c.Backup.Repository)
 	r := b.newestScheduled(volumes)
-	now := b.o.Now()
 	if r == nil {
 		return 0
 	}
@@ -118,24 +117,13 @@ func (b *Backups) dueCut(c *snapshots.Schedule, running map[string][]*jobs.Job) 
 			return 0
 		}
 		// The newest backup must not be older than an earlier one, or than what the volume was promoted from.
-		last := b.lastTaken(l, v)
-		needed = needed || f.Handled != r.Cut && (last < r.CreatedUnixMs || last > now.UnixMilli())
+		own := b.snapshot(layout.Base{Volume: v.ID, Version: r.Cut})
+		needed = needed || f.Handled != r.Cut && b.compareWithLatest(own, l, f.Family) > 0 && b.afterOrigin(own)
 	}
 	if !needed {
 		return 0
 	}
 	return r.Cut
-}
-
-// lastTaken returns the time of a volume's latest backup or of its origin, whichever is later, or 0.
-func (b *Backups) lastTaken(l *list, v *catalog.VolumeRecord) (unixMs int64) {
-	if r := l.latest(Family(v)); r != nil {
-		unixMs = r.member(Family(v)).TakenUnixMs
-	}
-	if r := b.mu.origins[v.ID]; r != nil {
-		unixMs = max(unixMs, r.SinceUnixMs)
-	}
-	return unixMs
 }
 
 // pausing reports whether the backup of a cut has to wait because the family's last one has failed.

@@ -196,6 +196,18 @@ func TestBackupOfOldSnapshotIsNotTheLatest(t *testing.T) {
 	f.expect(nil, "volume db create 20260101-23")
 }
 
+func TestLatestBackupAfterClockWentBack(t *testing.T) {
+	f := newFixture(t)
+	f.describe("old", description{Volumes: volumes("db")})
+	for i, sequence := range []uint64{10, 30, 20} {
+		f.do("old", &metav1.WorkSpec{Work: &metav1.WorkSpec_Backup{Backup: &metav1.BackupWork{Backup: &metav1.VolumeBackup{
+			Ref:    &metav1.BackupRef{Cluster: "old", Family: family("db"), Id: fmt.Sprintf("20260101-0%d0000-000000", i)},
+			Volume: "db", Sequence: sequence, MaybeOlder: sequence == 20, TakenUnixMs: int64(100 - sequence),
+		}}}})
+	}
+	f.expect(nil, "volume db create 20260101-01")
+}
+
 func TestTargetsThatAreInUse(t *testing.T) {
 	f := newFixture(t)
 	f.backUp("old", 1, "db")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/backup/backuporder"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 )
@@ -176,10 +177,10 @@ func (m manifests) newestComplete(family string) (best *metav1.VolumeBackup, sho
 		case complete && len(short) > 0:
 			return nil, short
 		case complete:
-			if best == nil || b.GetTakenUnixMs() > best.GetTakenUnixMs() {
+			if best == nil || backuporder.Compare(backups.AgeOf(b), backups.AgeOf(best)) > 0 {
 				best = b
 			}
-			if !backups.OfEarlierSnapshot(b) { // otherwise a backup with a lower id may have newer data
+			if backups.AgeOf(b).InOrder() { // otherwise a backup with a lower id may have newer data
 				return best, nil
 			}
 		}

@@ -47,7 +47,8 @@ func (m *Manager) startApply(ctx context.Context, s *standby, group []*metav1.Vo
 			if b.GetLogicalBlock() != v.LogicalBlock {
 				return apierr.New(apierr.Precondition, "volume %q has blocks of %d bytes, but its backup has blocks of %d bytes", v.Name, v.LogicalBlock, b.GetLogicalBlock())
 			}
-			p := part{Backup: backups.RefOf(b.GetRef()), Name: b.GetVolume(), Size: b.GetSize(), TakenUnixMs: b.GetTakenUnixMs(), Salvage: v.Salvage.Number}
+			p := part{Backup: backups.RefOf(b.GetRef()), Name: b.GetVolume(), Size: b.GetSize(), Salvage: v.Salvage.Number}
+			p.Sequence, p.TakenUnixMs = b.GetSequence(), b.GetTakenUnixMs()
 			j.Parts = append(j.Parts, jobs.Part{Volume: v.Name, VolumeID: v.ID, Key: "standby " + v.ID.String(), Data: encode(p)})
 		}
 
@@ -341,7 +342,7 @@ func (m *Manager) commit(ctx context.Context, j *jobs.Job) error {
 			if b.Applied.Backup.ID == "" && v.Clone.Inbound.FlagNumber != 0 {
 				m.recordOrigin(then, s.Repository, v.ID, p.Backup, 0) // frees the base of the backups from before the failback
 			}
-			b.Applied = applied{Cut: cut, Backup: p.Backup, TakenUnixMs: p.TakenUnixMs, Salvage: p.Salvage}
+			b.Applied = applied{Cut: cut, Backup: p.Backup, Sequence: p.Sequence, TakenUnixMs: p.TakenUnixMs, Salvage: p.Salvage}
 			b.Base = applied{}
 			b.CleanAt = fenced[i].Access
 		}

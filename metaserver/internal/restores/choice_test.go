@@ -11,15 +11,39 @@ import (
 
 func TestNewStandbyIgnoresBackupOfOldSnapshot(t *testing.T) {
 	slow(t)
-	simnet.Test(t, func(t *testing.T) {
+	variants(t, 2, func(t *testing.T, numbered int) {
 		a, b := twoSites(t)
+		a.backup("db", "log")
 		id, want := a.backup("db", "log")
-		a.bucket.setEdit(func(m *metav1.VolumeBackup) bool { m.TakenUnixMs -= time.Hour.Milliseconds(); return true })
+		a.bucket.setEdit(func(m *metav1.VolumeBackup) bool {
+			if numbered == 1 {
+				m.Sequence, m.MaybeOlder = 1, true
+			} else {
+				m.Sequence = 0
+				m.TakenUnixMs -= time.Hour.Milliseconds()
+			}
+			return true
+		})
 		a.write("db", content{0: "an hour old"})
 		a.backup("db", "log")
 		b.must(b.create(CreateRequest{}))
 		b.until("a backup", func() bool { return b.standby("db").GetApplied() != "" })
 		b.until("the standby to catch up", func() bool { s := b.standby("db"); return s.GetNewest() == s.GetApplied() })
+		b.promoted(id, want, "db", "log")
+	})
+}
+
+func TestStandbyFollowsAfterClockWentBack(t *testing.T) {
+	slow(t)
+	simnet.Test(t, func(t *testing.T) {
+		a, b := following(t)
+		a.bucket.setEdit(func(m *metav1.VolumeBackup) bool { m.TakenUnixMs -= 24 * time.Hour.Milliseconds(); return true })
+		a.backup("db")
+		a.backup("log")
+		b.until("the error", func() bool { return strings.Contains(b.standby("db").GetError(), "ashlar backup create db,log") })
+		a.write("db", content{0: "the last write"})
+		id, want := a.backup("db", "log")
+		b.applied("db", id)
 		b.promoted(id, want, "db", "log")
 	})
 }

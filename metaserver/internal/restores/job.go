@@ -22,9 +22,10 @@ import (
 // part is the Data of a job's part.
 type part struct {
 	Backup backups.Ref `json:"backup"`
-	// Name, Size and TakenUnixMs are those in the backup.
+	// Name, Size, Sequence and TakenUnixMs are those in the backup.
 	Name        string `json:"name,omitempty"`
 	Size        uint64 `json:"size,omitempty"`
+	Sequence    uint64 `json:"sequence,omitempty"`
 	TakenUnixMs int64  `json:"taken_unix_ms,omitempty"`
 	// Current and Base are the cuts of the snapshots in metav1.RestoreWork, or 0.
 	Current    uint64      `json:"current,omitempty"`
@@ -40,11 +41,12 @@ type part struct {
 type progress struct {
 	// Identity means that a restore keeps the identity of the volumes.
 	Identity bool `json:"identity,omitempty"`
-	// Latest is as in Request, and TakenUnixMs the time of the first backup that the restore has read. Pruned is set from the
-	// loss of a backup until its successor is chosen.
-	Latest      bool  `json:"latest,omitempty"`
-	TakenUnixMs int64 `json:"taken_unix_ms,omitempty"`
-	Pruned      bool  `json:"pruned,omitempty"`
+	// Latest is as in Request, and Sequence and TakenUnixMs are those of the first backup that the restore has read. Pruned is
+	// set from the loss of a backup until its successor is chosen.
+	Latest      bool   `json:"latest,omitempty"`
+	Sequence    uint64 `json:"sequence,omitempty"`
+	TakenUnixMs int64  `json:"taken_unix_ms,omitempty"`
+	Pruned      bool   `json:"pruned,omitempty"`
 	// AsOfUnixMs is as in Request.
 	AsOfUnixMs int64 `json:"as_of_unix_ms,omitempty"`
 	// Opened means that the fence before the job's writes has been started, and WritesFenced that after them.

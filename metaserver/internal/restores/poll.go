@@ -10,6 +10,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/backup/backuporder"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 )
@@ -227,10 +228,10 @@ func (q *query) newer(b *metav1.VolumeBackup) bool {
 	return id > q.after.Backup.ID || (q.again && id == q.after.Backup.ID)
 }
 
-// wants reports whether a backup is newer, and is of all families. A manual backup of an old snapshot is not wanted, because
+// wants reports whether a backup is newer, and is of all families. A backup of an old snapshot is not wanted, because
 // it would take the standby back in time.
 func (q *query) wants(b *metav1.VolumeBackup) bool {
-	backInTime := !b.GetScheduled() && b.GetTakenUnixMs() < q.after.TakenUnixMs
+	backInTime := (b.GetSequence() != 0 || !b.GetScheduled()) && q.after.compare(b) < 0
 	lacks := func(family string) bool { return !includes(b, family) }
 	return q.newer(b) && !backInTime && !slices.ContainsFunc(q.families, lacks)
 }
@@ -266,10 +267,10 @@ func (q *query) candidates(all []*metav1.VolumeBackup) (out [][]*metav1.VolumeBa
 		}
 	}
 
-	// Ids give the order of the data, except for backups of earlier snapshots. So the time decides up to the first other one.
-	n := slices.IndexFunc(out, func(g []*metav1.VolumeBackup) bool { return !backups.OfEarlierSnapshot(g[0]) }) + 1
+	// Ids give the order of the data, except for backups of earlier snapshots. Those are compared up to the first other one.
+	n := slices.IndexFunc(out, func(g []*metav1.VolumeBackup) bool { return backups.AgeOf(g[0]).InOrder() }) + 1
 	slices.SortStableFunc(out[:cmp.Or(n, len(out))], func(a, b []*metav1.VolumeBackup) int {
-		return cmp.Compare(b[0].GetTakenUnixMs(), a[0].GetTakenUnixMs())
+		return backuporder.Compare(backups.AgeOf(b[0]), backups.AgeOf(a[0]))
 	})
 	return out, n > 0
 }
@@ -366,7 +367,7 @@ func separate(s *standby, heads []*metav1.VolumeBackup) error {
 	for _, b := range s.Members {
 		h := backupOf(heads, b.Family)
 		whole := !slices.ContainsFunc(s.Members, func(other member) bool { return !includes(h, other.Family) })
-		if whole || h.GetRef().GetId() <= b.Applied.Backup.ID || h.GetTakenUnixMs() <= b.Applied.TakenUnixMs {
+		if whole || h.GetRef().GetId() <= b.Applied.Backup.ID || b.Applied.compare(h) <= 0 {
 			return nil
 		}
 		names = append(names, h.GetVolume())

@@ -94,7 +94,10 @@ func (m *Manager) Restore(ctx context.Context, q Request) (*metav1.Job, error) {
 
 		j := jobs.Job{
 			Kind: kindRestore, Repository: q.Backups[0].GetRepository(), Backup: q.Backups[0].GetRef().GetId(), Call: q.Call,
-			Data:       encode(progress{Identity: q.KeepIdentity, Latest: q.Latest, TakenUnixMs: q.Backups[0].GetTakenUnixMs(), AsOfUnixMs: q.AsOfUnixMs}),
+			Data: encode(progress{
+				Identity: q.KeepIdentity, Latest: q.Latest, AsOfUnixMs: q.AsOfUnixMs,
+				Sequence: q.Backups[0].GetSequence(), TakenUnixMs: q.Backups[0].GetTakenUnixMs(),
+			}),
 			SkipDamage: true, ZeroLost: q.ZeroLost,
 		}
 		for i, v := range volumes {

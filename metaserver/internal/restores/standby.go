@@ -86,9 +86,15 @@ type member struct {
 type applied struct {
 	Cut         uint64      `json:"cut"`
 	Backup      backups.Ref `json:"backup,omitzero"`
+	Sequence    uint64      `json:"sequence,omitempty"`
 	TakenUnixMs int64       `json:"taken_unix_ms,omitempty"`
 	// Salvage is the number of the volume's last salvage before the snapshot.
 	Salvage uint64 `json:"salvage,omitempty"`
+}
+
+// compare is backuporder.Compare for a backup whose id is not lower than that of the applied one.
+func (a applied) compare(b *metav1.VolumeBackup) int {
+	return backuporder.Compare(backups.AgeOf(b), backuporder.Age{ID: a.Backup.ID, Sequence: a.Sequence, TakenUnixMs: a.TakenUnixMs})
 }
 
 // status is what this term knows about a standby.

@@ -96,7 +96,8 @@ func (m *Manager) reopen(ctx context.Context, j *jobs.Job) (all []*catalog.Volum
 func (m *Manager) successor(ctx context.Context, j *jobs.Job) ([]*metav1.VolumeBackup, error) {
 	first := decode[part](j.Parts[0].Data)
 	from := source{Repository: j.Repository, Cluster: first.Backup.Cluster}
-	q := query{after: applied{Backup: first.Backup, TakenUnixMs: decode[progress](j.Data).TakenUnixMs}}
+	state := decode[progress](j.Data)
+	q := query{after: applied{Backup: first.Backup, Sequence: state.Sequence, TakenUnixMs: state.TakenUnixMs}}
 	for _, p := range j.Parts {
 		q.families = append(q.families, decode[part](p.Data).Backup.Family)
 	}
