@@ -15,11 +15,11 @@ func TestLate(t *testing.T) {
 		7 * day:     7*day + 6*time.Hour,
 	} {
 		for age, want := range map[time.Duration]bool{
-			0:                      false,
-			allowed:                false,
-			allowed + time.Second:  true,
-			-allowed:               false, // by a clock that is ahead
-			-allowed - time.Second: true,
+			0:                                false,
+			allowed:                          false,
+			allowed + time.Second:            true,
+			interval - allowed:               false, // by a clock that is ahead
+			interval - allowed - time.Second: true,
 		} {
 			if got := Late(now.Add(-age), now, interval); got != want {
 				t.Errorf("at an interval of %v and an age of %v, Late is %v", interval, age, got)

@@ -53,6 +53,8 @@ func Age(unixMs int64) string {
 	}
 	d := time.Since(time.UnixMilli(unixMs))
 	switch {
+	case d < -time.Minute:
+		return "in the future"
 	case d < 0:
 		return "now"
 	case d < time.Minute:

@@ -70,7 +70,7 @@ func (b *Backups) expired(l *list) (out []*backup) {
 					continue
 				}
 				successor := chain[i+1].member(family) // the rules always keep the newest backup
-				if now.Sub(time.UnixMilli(successor.FinishedUnixMs)) >= successorAge {
+				if now.Sub(time.UnixMilli(successor.FinishedUnixMs)).Abs() >= successorAge {
 					votes[r]++
 				}
 			}

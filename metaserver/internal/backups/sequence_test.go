@@ -111,3 +111,46 @@ func TestMarkOutlastsTheNewerBackup(t *testing.T) {
 		}
 	})
 }
+
+func TestScheduledBackupAfterClockWentBack(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		must(r.schedule(hourly("24", "db"), false))(t)
+		for n := 1; n <= 4; n++ {
+			r.served()
+			r.settle()
+			if got := r.ids("db", false); len(got) != n {
+				t.Fatalf("backups after %d runs: %v", n, got)
+			}
+			if n == 2 {
+				r.setBack(time.Hour)
+			} else {
+				r.pass(time.Hour)
+			}
+		}
+	})
+}
+
+func TestJumpDoesNotEndGraceAfterRestore(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		id := idOf(r.backup("db"))
+		r.saveMetadata()()
+		r.ids("", true)
+		want := func(protected bool) {
+			t.Helper()
+			v := r.named("db")
+			r.mu.RLock()
+			defer r.mu.RUnlock()
+			if r.inGrace(r.list(repo), id) != protected || r.cat.Trash.Pending(v.Restore.Grace) != protected {
+				t.Fatalf("want protection %v: %+v, %+v", protected, r.list(repo).scanned, v.Restore)
+			}
+		}
+		r.setBack(-365 * 24 * time.Hour)
+		want(true)
+		r.pass(restoreGrace + time.Minute)
+		want(false)
+	})
+}

@@ -151,10 +151,10 @@ func (b *Backups) restoreSchedule(x *metastore.Tx, r *Revival, group []*Settings
 // backup in the same period would make that one expire, although it may have newer data than the restored volume.
 func (b *Backups) lastScheduled(repository, family string) (unixMs int64) {
 	_, taken := scheduledOf(b.list(repository).chains[family], family, anyBackup)
-	for _, t := range taken {
-		unixMs = max(unixMs, t.UnixMilli())
+	if len(taken) == 0 {
+		return 0
 	}
-	return unixMs
+	return taken[len(taken)-1].UnixMilli()
 }
 
 // wouldExpire reports whether rules from a description would delete backups right away. The rules that this cluster saved

@@ -68,6 +68,8 @@ type Trash struct {
 	passed time.Duration
 	// kept is the stored value of the clock.
 	kept time.Duration
+	// awaited is the latest deadline that Pending was asked about.
+	awaited atomic.Int64
 	// leaving is the space that permanently deleted volumes are about to free.
 	leaving placement.Purging
 	// count is the number of volumes, and outlook the result of the last check. Heartbeats read them.
@@ -121,6 +123,18 @@ func (t *Trash) setLocked(v *VolumeRecord) {
 
 // clock returns the current value of the trash clock.
 func (t *Trash) clock() time.Duration { return t.passed + t.cat.o.Now().Sub(t.began) }
+
+// Deadline returns the value of the trash clock after d. It is for other delays before a deletion, which a jump of the wall
+// clock must not shorten either.
+func (t *Trash) Deadline(d time.Duration) time.Duration { return t.clock() + d }
+
+// Pending reports whether a deadline has yet to pass. The clock is stored until it has.
+func (t *Trash) Pending(deadline time.Duration) bool {
+	for was := t.awaited.Load(); was < int64(deadline); was = t.awaited.Load() {
+		t.awaited.CompareAndSwap(was, int64(deadline))
+	}
+	return t.clock() < deadline
+}
 
 // putClock adds the current value of the trash clock to x.
 func (t *Trash) putClock(x *metastore.Tx) {
@@ -407,7 +421,8 @@ func (t *Trash) empty(ctx context.Context) error {
 	err := t.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		x.Quiet = true
 		due = t.due(holdings, complete)
-		if len(t.mu.volumes) > 0 && t.clock()-t.kept >= clockEvery {
+		needed := len(t.mu.volumes) > 0 || t.kept < time.Duration(t.awaited.Load())
+		if needed && t.clock()-t.kept >= clockEvery {
 			t.putClock(x)
 		}
 		return nil

@@ -235,7 +235,9 @@ func (p *Publisher) publish(ctx context.Context, repository string, s *published
 	}
 	work := &metav1.PutDocumentWork{Kind: kindMetadata, Id: s.id, Content: file.Bytes(), Keep: metadataKept}
 	if now.Sub(s.expired) >= refreshEvery {
-		work.ExpireDescriptions = p.expiry(now)
+		if !s.expired.IsZero() {
+			work.ExpireDescriptions = p.expiry(s.expired, now)
+		}
 		s.expired = now // if this is what fails, the next attempt stores the metadata without it
 	}
 	if err := p.put(ctx, repository, work); err != nil {
@@ -277,14 +279,20 @@ func (p *Publisher) check(ctx context.Context, repository string, s *published) 
 }
 
 // expiry returns the id before which only the backups in a repository need descriptions. A running backup is not there yet.
-func (p *Publisher) expiry(now time.Time) string {
-	before := backuporder.FormatID(now.Add(-descriptionLife), 0)
+func (p *Publisher) expiry(last, now time.Time) string {
+	before := dayOld(last, now)
 	for _, j := range p.o.Jobs.Jobs() {
 		if j.Backup != "" {
 			before = min(before, j.Backup)
 		}
 	}
 	return before
+}
+
+// dayOld returns an id before which documents are at least descriptionLife old. last is the time of the previous expiry,
+// which was that long ago by the monotonic clock. So a jump of the wall clock since then makes no document older.
+func dayOld(last, now time.Time) string {
+	return min(backuporder.FormatID(last, 0), backuporder.FormatID(now.Add(-descriptionLife), 0))
 }
 
 func (p *Publisher) put(ctx context.Context, repository string, w *metav1.PutDocumentWork) error {

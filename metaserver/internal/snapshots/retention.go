@@ -67,21 +67,30 @@ func (k Retention) span(every time.Duration) (most time.Duration) {
 	return most
 }
 
+// periodsOf returns the number of the period of each unit for the snapshot with index i, taken at t.
+func periodsOf(i int, t time.Time) [len(retentionUnits)]int64 {
+	_, offset := t.Zone()
+	day := (t.Unix() + int64(offset)) / (24 * 3600)
+	return [...]int64{int64(i), t.Unix() / 3600, day, (day + 3) / 7, int64(t.Year())*12 + int64(t.Month())}
+}
+
 // retained reports which snapshots to keep. taken holds their times, in the order in which they were taken. The last
-// one is always kept. Days, weeks and months are those of the times' location, and weeks start on Monday.
-func (k Retention) retained(taken []time.Time) []bool {
+// one is always kept. Days, weeks and months are those of the times' location, and weeks start on Monday. uncounted is as
+// Schedule.uncounted.
+func (k Retention) retained(taken []time.Time, uncounted func(unit int, t time.Time) bool) []bool {
 	stay := make([]bool, len(taken))
 	var seen [len(retentionUnits)]map[int64]bool
+	left := k
 	for i, t := range slices.Backward(taken) {
-		_, offset := t.Zone()
-		day := (t.Unix() + int64(offset)) / (24 * 3600)
-		periods := [len(retentionUnits)]int64{int64(i), t.Unix() / 3600, day, (day + 3) / 7, int64(t.Year())*12 + int64(t.Month())}
-		for u, p := range periods {
+		for u, p := range periodsOf(i, t) {
 			if seen[u] == nil {
 				seen[u] = map[int64]bool{}
 			}
-			if len(seen[u]) < k[u] && !seen[u][p] {
+			if left[u] > 0 && !seen[u][p] {
 				seen[u][p], stay[i] = true, true
+				if !uncounted(u, t) {
+					left[u]--
+				}
 			}
 		}
 		stay[i] = stay[i] || i == len(taken)-1

@@ -24,7 +24,7 @@ func after(k Retention, taken []time.Time, first time.Time, hours int) []time.Ti
 	for h := range hours {
 		all := append(taken, first.Add(time.Duration(h)*time.Hour)) //nolint:gocritic // taken is made anew
 		taken = nil
-		for i, stays := range k.retained(all) {
+		for i, stays := range k.retained(all, new(Schedule).uncounted) {
 			if stays {
 				taken = append(taken, all[i])
 			}

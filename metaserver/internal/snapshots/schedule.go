@@ -18,6 +18,8 @@ import (
 const (
 	// everyMin and everyMax bound the interval of a schedule.
 	everyMin, everyMax = time.Minute, 366 * 24 * time.Hour
+	// correctionMax is how far the clock may go back behind a schedule's last snapshot without causing another one.
+	correctionMax = 5 * time.Minute
 )
 
 // Schedule periodically takes snapshots of a group of volumes. It is replaced, never modified.
@@ -28,10 +30,20 @@ type Schedule struct {
 	Keep    Retention         `json:"keep"`
 	// LastUnixMs is the time of its last snapshot, or 0 before the first.
 	LastUnixMs int64 `json:"last_unix_ms,omitempty"`
+	// Jumps are the jumps of the clock for which the rules keep more.
+	Jumps []jump `json:"jumps,omitempty"`
 	// Backup is nil for a schedule without backups.
 	Backup *BackupPolicy `json:"backup,omitempty"`
 	// Calendar is nil for a schedule at multiples of Every in UTC.
 	Calendar *Calendar `json:"-"`
+
+	// ran is LastUnixMs with the monotonic clock, or zero if that snapshot is from an earlier term.
+	ran time.Time
+}
+
+// continues makes a new schedule continue where old has stopped.
+func (c *Schedule) continues(old *Schedule) {
+	c.LastUnixMs, c.Jumps, c.ran = old.LastUnixMs, old.Jumps, old.ran
 }
 
 // period returns the last scheduled time up to t, and the first one after t.
@@ -54,13 +66,19 @@ func (c *Schedule) location() *time.Location {
 	return time.UTC
 }
 
-// Next returns when the next snapshot is due. Each period gets one snapshot; missed periods are not made up.
+// Next returns when the next snapshot is due. Each period gets one snapshot; missed periods are not made up. After the clock
+// has gone back, the periods that it repeats get one again.
 func (c *Schedule) Next(now time.Time) time.Time {
-	start, end := c.period(now)
-	if last := time.UnixMilli(c.LastUnixMs); c.LastUnixMs != 0 && !last.Before(start) && last.Before(end) {
-		return end
+	last := time.UnixMilli(c.LastUnixMs)
+	if next := c.After(last); c.LastUnixMs != 0 && now.Before(next) && !c.wentBack(now) {
+		return next
 	}
 	return now
+}
+
+// wentBack reports whether now is before the last snapshot by more than a small correction of the clock.
+func (c *Schedule) wentBack(now time.Time) bool {
+	return time.UnixMilli(c.LastUnixMs).Sub(now) > min(correctionMax, c.Every/2)
 }
 
 // ScheduleRequest asks for a schedule. If both Every and Months are zero, it asks to remove the schedule.
@@ -94,7 +112,9 @@ type Schedules struct {
 	// slots holds a token for each schedule that has just started.
 	slots  chan struct{}
 	served chan struct{}
-	mu     struct {
+	// began is the start of the term.
+	began time.Time
+	mu    struct {
 		*sync.RWMutex // the Writer's
 		all           map[uint64]*Schedule
 		byVolume      map[layout.VolumeID]*Schedule
@@ -110,7 +130,7 @@ type failure struct {
 }
 
 func newSchedules(s *Snapshots) *Schedules {
-	cs := &Schedules{s: s, slots: make(chan struct{}, scheduleConcurrency), served: make(chan struct{}, 1)}
+	cs := &Schedules{s: s, began: s.o.Now(), slots: make(chan struct{}, scheduleConcurrency), served: make(chan struct{}, 1)}
 	cs.mu.RWMutex = s.mu.RWMutex
 	cs.mu.all = map[uint64]*Schedule{}
 	cs.mu.byVolume = map[layout.VolumeID]*Schedule{}
@@ -224,7 +244,7 @@ func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []st
 			return err
 		}
 		if old := cs.Of(c.Volumes[0]); old != nil && slices.Equal(old.Volumes, c.Volumes) {
-			c.LastUnixMs = old.LastUnixMs
+			c.continues(old)
 		}
 		if c.Every == 0 {
 			cs.leave(x, c.Volumes)
@@ -304,6 +324,8 @@ func (cs *Schedules) sweep(x *metastore.Tx) {
 type ScheduleInfo struct {
 	*Schedule
 	Names []string
+	// NewestUnixMs is the time of the newest scheduled snapshot that exists, or 0. It is 0 until the schedule has run.
+	NewestUnixMs int64
 	// Failure is the reason why the last attempt failed, or empty if it did not or the schedule is paused.
 	Failure string
 	// Paused is the result of Schedules.Paused.
@@ -317,6 +339,9 @@ func (cs *Schedules) List() []ScheduleInfo {
 	var out []ScheduleInfo
 	for _, c := range cs.mu.all {
 		info := ScheduleInfo{Schedule: c, Names: cs.names(c), Paused: cs.Paused(c)}
+		if r := cs.newest(c); r != nil && c.LastUnixMs != 0 {
+			info.NewestUnixMs = r.CreatedUnixMs
+		}
 		if info.Paused == "" {
 			info.Failure = cs.mu.failed[c.ID].why
 		}
@@ -351,21 +376,59 @@ func (cs *Schedules) fail(c *Schedule, err error) {
 	}
 }
 
-// serve takes a schedule's snapshot and deletes its expired ones. The call id is derived from the period, so a term
-// that finds the work half done does not take a second snapshot.
+// newest returns the last scheduled snapshot that is ready among a schedule's volumes, or nil. The caller holds the turn or
+// the lock.
+func (cs *Schedules) newest(c *Schedule) (newest *Record) {
+	for _, id := range c.Volumes {
+		for _, r := range cs.s.of(id) {
+			if r.Scheduled && r.State == Ready && (newest == nil || r.Cut > newest.Cut) {
+				newest = r
+			}
+		}
+	}
+	return newest
+}
+
+// take takes the snapshot that follows a schedule's last one, and returns its time. The call id is derived from the stored
+// time of the last one, so a term that finds the work half done takes no second snapshot, whatever its clock says.
+func (cs *Schedules) take(ctx context.Context, c *Schedule, now time.Time) (unixMs int64, err error) {
+	cs.mu.RLock()
+	q := &CreateRequest{Volumes: cs.names(c), Call: fmt.Sprintf("schedule %d after %d", c.ID, c.LastUnixMs), scheduled: true}
+	q.Name = cs.freeName(c, "auto-"+now.UTC().Format("20060102-150405"))
+	r := cs.newest(c)
+	cs.mu.RUnlock()
+	switch {
+	case len(q.Volumes) == 0:
+		return now.UnixMilli(), nil
+	case r != nil && r.Request == q.Call && r.CreatedUnixMs != c.LastUnixMs:
+		return r.CreatedUnixMs, nil
+	}
+	all, err := cs.s.creator.create(ctx, ctx, q)
+	if err != nil {
+		return 0, err
+	}
+	return all[0].Records[0].CreatedUnixMs, nil
+}
+
+// freeName returns a name that no volume of a schedule has. A clock that has gone back repeats the names. The caller holds
+// the lock.
+func (cs *Schedules) freeName(c *Schedule, wanted string) string {
+	name := wanted
+	for n := 2; slices.ContainsFunc(c.Volumes, func(id layout.VolumeID) bool { return cs.s.find(id, name) != nil }); n++ {
+		name = fmt.Sprintf("%s-%d", wanted, n)
+	}
+	return name
+}
+
+// serve takes a schedule's snapshot and deletes its expired ones.
 func (cs *Schedules) serve(ctx context.Context, c *Schedule) error {
 	now := cs.s.o.Now()
-	cs.mu.RLock()
-	q := &CreateRequest{Volumes: cs.names(c), Name: "auto-" + now.UTC().Format("20060102-150405"), scheduled: true}
-	start, _ := c.period(now)
-	q.Call = fmt.Sprintf("schedule %d at %d", c.ID, start.Unix())
-	taken := slices.ContainsFunc(c.Volumes, func(id layout.VolumeID) bool {
-		return slices.ContainsFunc(cs.s.of(id), func(r *Record) bool { return r.Request == q.Call && r.State == Ready })
-	})
-	cs.mu.RUnlock()
-	var failed error
-	if len(q.Volumes) > 0 && !taken {
-		_, failed = cs.s.creator.create(ctx, ctx, q)
+	taken, failed := cs.take(ctx, c, now)
+	ran := now.Add(time.UnixMilli(taken).Sub(now))
+	if failed == nil {
+		if err := cs.noteJump(ctx, c, ran); err != nil {
+			return err
+		}
 	}
 	if err := cmp.Or(failed, cs.prune(ctx, c.ID)); err != nil { // prune even after a failure: rules that keep fewer snapshots may resolve it
 		return err
@@ -374,7 +437,7 @@ func (cs *Schedules) serve(ctx context.Context, c *Schedule) error {
 		if c := cs.mu.all[c.ID]; c != nil {
 			next := *c
 			next.Volumes = slices.DeleteFunc(slices.Clone(c.Volumes), func(id layout.VolumeID) bool { return cs.s.o.Volumes.Get(id) == nil })
-			next.LastUnixMs = now.UnixMilli()
+			next.LastUnixMs, next.ran = taken, ran
 			cs.put(x, &next)
 		}
 		return nil

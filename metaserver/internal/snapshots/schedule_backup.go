@@ -106,7 +106,7 @@ func (c *Schedule) RetainedBackups(taken []time.Time) []bool {
 	for i, t := range taken {
 		local[i] = t.In(c.location())
 	}
-	return c.Backup.Keep.retained(local)
+	return c.Backup.Keep.retained(local, c.uncounted)
 }
 
 // ExpiringBackups is for a schedule that is about to replace old, which may be nil. It reports which of a volume's

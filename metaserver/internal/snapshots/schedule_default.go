@@ -106,7 +106,7 @@ func (cs *Schedules) Follower(template *Schedule, volume layout.VolumeID) *Sched
 	if old == nil {
 		return c
 	}
-	c.LastUnixMs = old.LastUnixMs
+	c.continues(old)
 	if c.Backup != nil && old.Backup != nil && old.Backup.Repository == c.Backup.Repository && old.Every <= c.Every {
 		c.Backup.SinceUnixMs = old.Backup.SinceUnixMs
 	}

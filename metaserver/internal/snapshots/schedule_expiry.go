@@ -25,7 +25,7 @@ func (c *Schedule) unkept(records []*Record, later ...time.Time) (out []*Record)
 	for _, t := range later {
 		times = append(times, t.In(c.location()))
 	}
-	for i, stays := range c.Keep.retained(times)[:len(own)] {
+	for i, stays := range c.Keep.retained(times, c.uncounted)[:len(own)] {
 		if !stays {
 			out = append(out, own[i])
 		}

@@ -1,0 +1,64 @@
+package snapshots
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+)
+
+// A jump of the clock starts new periods although no time has passed, and each would displace the oldest one of its rule.
+// So the period into which the clock jumps, and the next one, are kept without being counted. When a period counts again, a
+// whole one has really passed.
+//
+// Only the monotonic clock of a term proves that time has passed. An outage of the cluster therefore counts as a jump.
+
+// jumpsMax bounds the jumps of a schedule. Each adds at most 12 snapshots, which fit between retainedMax and perVolumeMax.
+const jumpsMax = 4
+
+// jump has the times of two successive snapshots between which the clock has jumped.
+type jump struct {
+	FromUnixMs int64 `json:"from_unix_ms"`
+	ToUnixMs   int64 `json:"to_unix_ms"`
+}
+
+func (j jump) size() int64 { return max(j.ToUnixMs-j.FromUnixMs, j.FromUnixMs-j.ToUnixMs) }
+
+// jumped reports whether the clock has jumped between the last snapshot and one taken at t, in a term that started at began.
+// Up to one interval passes unseen in any failover, so a jump forward has to be longer than two.
+func (c *Schedule) jumped(t, began time.Time) bool {
+	seen := t.Sub(cmp.Or(c.ran, began))
+	return c.LastUnixMs != 0 && (c.wentBack(t) || t.Add(-seen).Sub(time.UnixMilli(c.LastUnixMs)) > 2*c.Every)
+}
+
+// noteJump stores a jump before the snapshot taken at t, if there was one. It must precede the deletions for that snapshot.
+func (cs *Schedules) noteJump(ctx context.Context, c *Schedule, t time.Time) error {
+	j := jump{c.LastUnixMs, t.UnixMilli()}
+	if !c.jumped(t, cs.began) || slices.Contains(c.Jumps, j) {
+		return nil
+	}
+	return cs.s.update(ctx, func(x *metastore.Tx) error {
+		if c := cs.mu.all[c.ID]; c != nil {
+			longest := slices.SortedFunc(slices.Values(c.Jumps), func(a, b jump) int { return cmp.Compare(b.size(), a.size()) })
+			next := *c
+			next.Jumps = append(longest[:min(len(longest), jumpsMax-1)], j)
+			cs.put(x, &next)
+		}
+		return nil
+	})
+}
+
+// uncounted reports whether a rule keeps the period of t without counting it. unit is an index of retentionUnits.
+func (c *Schedule) uncounted(unit int, t time.Time) bool {
+	period := func(t time.Time) int64 { return periodsOf(0, t.In(c.location()))[unit] }
+	return slices.ContainsFunc(c.Jumps, func(j jump) bool {
+		to := time.UnixMilli(j.ToUnixMs)
+		if unit == 0 {
+			return !t.Before(to) && t.Before(c.After(c.After(to)))
+		}
+		first := period(to)
+		return first != period(time.UnixMilli(j.FromUnixMs)) && first <= period(t) && period(t) <= max(first+1, period(c.After(to)))
+	})
+}

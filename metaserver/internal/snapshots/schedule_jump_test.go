@@ -1,0 +1,137 @@
+package snapshots
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+)
+
+// at sets the clock, lets the schedules run, and checks the names of the snapshots of volume a, without their common start.
+func (r *rig) at(clock time.Duration, want string) {
+	r.t.Helper()
+	r.ahead.Store(int64(clock))
+	time.Sleep(3 * scheduleEvery)
+	all, err := r.List("a")
+	r.must(err)
+	var got []string
+	for _, s := range all[0].Records {
+		if s.State == Ready {
+			got = append(got, strings.TrimPrefix(s.Name, "auto-20261201-"))
+		}
+	}
+	if strings.Join(got, " ") != want {
+		r.t.Fatalf("at %v: %v, want %s", clock, got, want)
+	}
+}
+
+func TestScheduleAfterClockWentBack(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.must(r.schedule(time.Hour, "24", "a"))
+		r.at(0, "000000")
+		r.at(time.Hour, "000000 010000")
+		r.at(time.Hour-time.Second, "000000 010000") // a step by NTP
+		r.at(time.Hour, "000000 010000")
+		r.term()
+		r.at(2*time.Hour, "000000 010000 020000")
+		if jumps := r.Schedules.List()[0].Jumps; len(jumps) > 0 {
+			t.Errorf("jumps after a small step and a failover: %v", jumps)
+		}
+		r.at(30*time.Minute, "000000 010000 020000 003000")
+		r.at(time.Hour, "000000 010000 020000 003000 010000-2")
+
+		_, err := r.Delete(t.Context(), []string{"a"}, "auto-20261201-010000-2")
+		r.must(err)
+		if got := time.UnixMilli(r.Schedules.List()[0].NewestUnixMs).UTC(); got.Format(time.TimeOnly) != "00:30:00" {
+			t.Errorf("the schedule reports a snapshot at %v", got)
+		}
+	})
+}
+
+// A term has ended between the snapshot and the schedule's record.
+func TestHalfServedSchedule(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.must(r.schedule(time.Hour, "24", "a"))
+		r.at(0, "000000")
+		before := r.Schedules.List()[0].Schedule
+		r.at(time.Hour, "000000 010000")
+		r.must(r.update(t.Context(), func(x *metastore.Tx) error {
+			r.Schedules.put(x, before)
+			return nil
+		}))
+		r.term()
+		r.at(time.Hour+time.Minute, "000000 010000")
+		r.at(2*time.Hour, "000000 010000 020000")
+	})
+}
+
+func TestJumpDeletesNoSnapshotEarly(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.must(r.schedule(time.Hour, "2", "a"))
+		r.at(0, "000000")
+		r.at(time.Hour, "000000 010000")
+		r.stop()
+		r.ahead.Store(int64(10*time.Hour - time.Minute))
+		r.term()
+		r.at(10*time.Hour-time.Minute, "000000 010000 095900")
+		r.term()
+		r.at(10*time.Hour, "000000 010000 095900 100000")
+		r.at(11*time.Hour, "010000 095900 100000 110000")
+		r.at(12*time.Hour, "110000 120000")
+	})
+}
+
+// A clock jumps by years, and is corrected three hours later. Each rule reaches at least as far back as with a right clock.
+func TestJumpShortensNoRule(t *testing.T) {
+	start := time.Date(2026, 1, 5, 0, 0, 0, 0, time.UTC)
+	const jumpAt, wrongFor = 100*24 + 7, 3
+	type snapshot struct {
+		hour  int
+		taken time.Time
+	}
+	for _, rules := range []string{"3", "3h", "3d", "3w", "3mo"} {
+		for _, by := range []time.Duration{-9000 * time.Hour, 9000 * time.Hour} {
+			keep, err := parseRetention(rules)
+			if err != nil {
+				t.Fatal(err)
+			}
+			right, wrong := &Schedule{Every: time.Hour}, &Schedule{Every: time.Hour}
+			kept := map[*Schedule][]snapshot{}
+			for hour := range 2 * jumpAt {
+				for _, c := range []*Schedule{right, wrong} {
+					now := start.Add(time.Duration(hour) * time.Hour)
+					if c == wrong && hour >= jumpAt && hour < jumpAt+wrongFor {
+						now = now.Add(by)
+					}
+					if c.jumped(now, now) {
+						c.Jumps = append(c.Jumps, jump{c.LastUnixMs, now.UnixMilli()})
+					}
+					c.LastUnixMs = now.UnixMilli()
+					kept[c] = append(kept[c], snapshot{hour, now})
+					var times []time.Time
+					for _, s := range kept[c] {
+						times = append(times, s.taken)
+					}
+					stay := keep.retained(times, c.uncounted)
+					all := slices.Clone(kept[c])
+					kept[c] = slices.DeleteFunc(kept[c], func(s snapshot) bool { return !stay[slices.Index(all, s)] })
+				}
+				if kept[wrong][0].hour > kept[right][0].hour || len(kept[wrong]) > 3+2*len(wrong.Jumps) {
+					t.Fatalf("rule %s, jump by %v, hour %d: %v, but with a right clock %v", rules, by, hour, kept[wrong], kept[right])
+				}
+			}
+			if len(right.Jumps) != 0 || len(wrong.Jumps) != 2 {
+				t.Errorf("jumps %v and %v", right.Jumps, wrong.Jumps)
+			}
+		}
+	}
+}
