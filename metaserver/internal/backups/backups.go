@@ -71,6 +71,7 @@ type Backups struct {
 	kick    chan struct{}
 	scans   scans
 	watch   watch
+	numbers *metastore.IDs[numbers]
 	// The Writer's lock guards defaults, and settings, which has those of the deleted volumes by family.
 	defaults defaults
 	settings map[string]*Settings
@@ -127,7 +128,11 @@ func Open(ctx context.Context, o Options) (*Backups, error) {
 	b.watch.probed = map[string]time.Time{}
 	b.watch.totals = map[string]JobTotal{}
 	b.countJobs()
-	err := cmp.Or(
+	var err error
+	if b.numbers, err = metastore.LoadIDs(ctx, o.Store, "backups", numbers{}); err != nil {
+		return nil, err
+	}
+	err = cmp.Or(
 		metastore.LoadAll(ctx, o.Store, backupTable, func(_ string, r *backup) error {
 			b.listLocked(r.Repository).set(r.ID, r)
 			return nil

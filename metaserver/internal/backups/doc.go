@@ -26,6 +26,7 @@
 //	table "backupsalvage"  key FAMILY             the backups that are kept because of a salvage
 //	table "backupsettings" key FAMILY             the labels, limit and schedule of a deleted volume
 //	table "defaultschedule" key NUMBER            a default schedule
+//	table "ids"            key "backups"          the next cut when a repository was last removed
 //
 // All changes go through the catalog's metastore.Writer. "The turn" and "the lock" in comments are the Writer's.
 //

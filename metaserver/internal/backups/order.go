@@ -11,6 +11,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
+// numbers is the package's record among the ids.
+type numbers struct {
+	// RemovedBelow is above the cuts of all backups in repositories that have been removed, and may be added again.
+	RemovedBelow uint64 `json:"removed_below,omitempty"`
+}
+
 // AgeOf returns what orders a backup among those of its cluster.
 func AgeOf(b *metav1.VolumeBackup) backuporder.Age {
 	return backuporder.Age{
@@ -27,7 +33,7 @@ func (r *backup) age() backuporder.Age {
 // maybeOlder reports whether a backup of newer data than a cut of volumes may have been started, in any repository. The
 // caller holds the turn.
 func (b *Backups) maybeOlder(volumes []*catalog.VolumeRecord, cut uint64) bool {
-	if cut < b.o.Era { // the lost metadata may have known one
+	if cut < max(b.o.Era, b.numbers.Next().RemovedBelow) { // the lost metadata or a removed repository may have one
 		return true
 	}
 	for version := range b.mu.reads {

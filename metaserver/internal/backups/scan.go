@@ -580,6 +580,7 @@ func (b *Backups) removeRepository(x *metastore.Tx, r *jobs.Repository) error {
 	x.DeleteAll(backupTable, r.Name+"/")
 	x.DeleteAll(familyTable, r.Name+"/")
 	x.Delete(scanTable, r.Name)
+	b.numbers.In(x).RemovedBelow = b.o.Catalog.Snapshots.NextNumber()
 	x.Apply(func() {
 		delete(b.mu.lists, r.Name)
 		b.wake()

@@ -154,3 +154,24 @@ func TestJumpDoesNotEndGraceAfterRestore(t *testing.T) {
 		want(false)
 	})
 }
+
+func TestLatestInRepositoryThatWasRemoved(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.snap("old", "db")
+		id := idOf(r.backup("db"))
+		r.must(r.e.Repositories.Remove(r.ctx, repo))
+		r.failover()
+		other := access()
+		other.Url = "/other"
+		must(r.e.Repositories.Add(r.ctx, &metav1.AddRepositoryRequest{Name: "other", Access: other}, ""))(t)
+		r.backupOfSnapshot("old", "db")
+		if w := r.backup("log"); w.GetBackup().GetMaybeOlder() {
+			t.Error(w)
+		}
+		r.addRepository()
+		r.ids("", true)
+		r.wantLatest("db", id)
+	})
+}
