@@ -76,23 +76,26 @@ func periodsOf(i int, t time.Time) [len(retentionUnits)]int64 {
 
 // retained reports which snapshots to keep. taken holds their times, in the order in which they were taken. The last
 // one is always kept. Days, weeks and months are those of the times' location, and weeks start on Monday. uncounted is as
-// Schedule.uncounted.
+// Schedule.uncounted. A period that the clock has repeated is kept each time, because it has really passed each time.
 func (k Retention) retained(taken []time.Time, uncounted func(unit int, t time.Time) bool) []bool {
 	stay := make([]bool, len(taken))
 	var seen [len(retentionUnits)]map[int64]bool
+	var later [len(retentionUnits)]int64
 	left := k
 	for i, t := range slices.Backward(taken) {
-		for u, p := range periodsOf(i, t) {
+		periods := periodsOf(i, t)
+		for u, p := range periods {
 			if seen[u] == nil {
 				seen[u] = map[int64]bool{}
 			}
-			if left[u] > 0 && !seen[u][p] {
-				seen[u][p], stay[i] = true, true
-				if !uncounted(u, t) {
+			if left[u] > 0 && (!seen[u][p] || p != later[u]) {
+				if seen[u][p] || !uncounted(u, t) {
 					left[u]--
 				}
+				seen[u][p], stay[i] = true, true
 			}
 		}
+		later = periods
 		stay[i] = stay[i] || i == len(taken)-1
 	}
 	return stay

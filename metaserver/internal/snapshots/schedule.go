@@ -243,6 +243,7 @@ func (cs *Schedules) Set(ctx context.Context, p *ScheduleRequest) (expiring []st
 		if err := cs.resolve(c, p); err != nil {
 			return err
 		}
+		c.Jumps = cs.jumpsOf(c.Volumes)
 		if old := cs.Of(c.Volumes[0]); old != nil && slices.Equal(old.Volumes, c.Volumes) {
 			c.continues(old)
 		}

@@ -90,7 +90,7 @@ func TestJumpDeletesNoSnapshotEarly(t *testing.T) {
 	})
 }
 
-// A clock jumps by years, and is corrected three hours later. Each rule reaches at least as far back as with a right clock.
+// A clock jumps by hours to years, and is corrected three hours later. Each rule reaches at least as far back as with a right clock.
 func TestJumpShortensNoRule(t *testing.T) {
 	start := time.Date(2026, 1, 5, 0, 0, 0, 0, time.UTC)
 	const jumpAt, wrongFor = 100*24 + 7, 3
@@ -99,13 +99,17 @@ func TestJumpShortensNoRule(t *testing.T) {
 		taken time.Time
 	}
 	for _, rules := range []string{"3", "3h", "3d", "3w", "3mo"} {
-		for _, by := range []time.Duration{-9000 * time.Hour, 9000 * time.Hour} {
+		for _, by := range []time.Duration{-9000 * time.Hour, -900 * time.Hour, -30 * time.Hour, -3 * time.Hour, 3 * time.Hour, 30 * time.Hour, 9000 * time.Hour} {
 			keep, err := parseRetention(rules)
 			if err != nil {
 				t.Fatal(err)
 			}
 			right, wrong := &Schedule{Every: time.Hour}, &Schedule{Every: time.Hour}
 			kept := map[*Schedule][]snapshot{}
+			extra := 2
+			if rules == "3" && by.Abs() <= wrongFor*time.Hour { // both passes of the repeated hours are uncounted
+				extra = 4
+			}
 			for hour := range 2 * jumpAt {
 				for _, c := range []*Schedule{right, wrong} {
 					now := start.Add(time.Duration(hour) * time.Hour)
@@ -113,7 +117,7 @@ func TestJumpShortensNoRule(t *testing.T) {
 						now = now.Add(by)
 					}
 					if c.jumped(now, now) {
-						c.Jumps = append(c.Jumps, jump{c.LastUnixMs, now.UnixMilli()})
+						c.Jumps = append(c.Jumps, jump{c.LastUnixMs, now.UnixMilli(), c.Every})
 					}
 					c.LastUnixMs = now.UnixMilli()
 					kept[c] = append(kept[c], snapshot{hour, now})
@@ -125,7 +129,7 @@ func TestJumpShortensNoRule(t *testing.T) {
 					all := slices.Clone(kept[c])
 					kept[c] = slices.DeleteFunc(kept[c], func(s snapshot) bool { return !stay[slices.Index(all, s)] })
 				}
-				if kept[wrong][0].hour > kept[right][0].hour || len(kept[wrong]) > 3+2*len(wrong.Jumps) {
+				if kept[wrong][0].hour > kept[right][0].hour || len(kept[wrong]) > 3+extra*len(wrong.Jumps) {
 					t.Fatalf("rule %s, jump by %v, hour %d: %v, but with a right clock %v", rules, by, hour, kept[wrong], kept[right])
 				}
 			}
@@ -134,4 +138,78 @@ func TestJumpShortensNoRule(t *testing.T) {
 			}
 		}
 	}
+}
+
+// The clock is months behind for one snapshot, which must not replace the one that was really taken in that month.
+func TestRepeatedPeriodKeepsItsSnapshot(t *testing.T) {
+	var times []time.Time
+	for month := time.January; month <= time.June; month++ {
+		times = append(times, time.Date(2026, month, 20, 0, 0, 0, 0, time.UTC))
+	}
+	june, wrong := times[5], times[2].Add(time.Hour)
+	times = append(times, wrong, june.Add(time.Hour))
+	c := &Schedule{Every: time.Hour}
+	c.Jumps = []jump{{june.UnixMilli(), wrong.UnixMilli(), c.Every}, {wrong.UnixMilli(), times[7].UnixMilli(), c.Every}}
+	keep, err := parseRetention("6mo")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if stay := keep.retained(times, c.uncounted); slices.Contains(stay, false) {
+		t.Errorf("kept: %v", stay)
+	}
+}
+
+// afterOutage returns a rig in which an hourly schedule of volume a keeps two snapshots more than its rule says.
+func afterOutage(t *testing.T) *rig {
+	r := newRig(t)
+	r.must(r.schedule(time.Hour, "3", "a"))
+	r.at(0, "000000")
+	r.at(time.Hour, "000000 010000")
+	r.stop()
+	r.ahead.Store(int64(10 * time.Hour))
+	r.term()
+	r.at(10*time.Hour, "000000 010000 100000")
+	r.at(11*time.Hour, "000000 010000 100000 110000")
+	return r
+}
+
+func TestGroupGrowsAfterOutage(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := afterOutage(t)
+		r.at(12*time.Hour, "000000 010000 100000 110000 120000")
+		r.must(r.schedule(time.Hour, "3", "b", "a"))
+		r.at(12*time.Hour, "010000 100000 110000 120000 120000-2")
+	})
+}
+
+func TestLongerIntervalAfterOutage(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := afterOutage(t)
+		r.at(12*time.Hour, "000000 010000 100000 110000 120000")
+		_, err := r.Schedules.Set(t.Context(), &ScheduleRequest{Volumes: []string{"a"}, Every: day, Keep: "1", Delete: true})
+		r.must(err)
+		r.at(day, "auto-20261202-000000")
+	})
+}
+
+// Earlier outages were longer than the step of a clock that is then corrected.
+func TestCorrectionKeepsItsJump(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.must(r.schedule(time.Hour, "24", "a"))
+		r.at(0, "000000")
+		for _, clock := range []time.Duration{7 * day, 14 * day, 21 * day, 24 * day, 21*day + time.Hour} {
+			r.stop()
+			r.ahead.Store(int64(clock))
+			r.term()
+			time.Sleep(3 * scheduleEvery)
+		}
+		ahead := time.Date(2026, 12, 25, 0, 0, 0, 0, time.UTC)
+		if c := r.Schedules.List()[0]; !c.uncounted(2, ahead) || len(c.Jumps) != jumpsMax {
+			t.Errorf("jumps: %v", c.Jumps)
+		}
+	})
 }
