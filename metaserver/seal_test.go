@@ -40,6 +40,10 @@ var sealCalls = map[string][]string{
 	"internal/sealkey/open.go":             {sealkey.Table},
 }
 
+// sealCallsForRepositories counts the calls whose result is stored in a repository, and in no table. The transcript
+// repository_recovery_key.txt of the command line checks that the old key opens none of them after a replacement.
+var sealCallsForRepositories = map[string]int{"internal/jobs/repositories_key.go": 1}
+
 // addSecrets stores a secret of each kind.
 func (r *sealRig) addSecrets() {
 	t := r.t
@@ -73,7 +77,7 @@ func TestEverySealedFieldIsResealed(t *testing.T) {
 			return err
 		}
 		source := string(must(os.ReadFile(path))(t))
-		if calls := strings.Count(source, ".Seal("); calls != len(sealCalls[path]) {
+		if calls := strings.Count(source, ".Seal("); calls != len(sealCalls[path])+sealCallsForRepositories[path] {
 			t.Errorf("%s seals %d fields: describe each in a seal.Table of sealedTables, store one in addSecrets, and list it in sealCalls", path, calls)
 		}
 		return nil
