@@ -28,7 +28,13 @@ const hostBlocks = 64 << 20 / load.BlockLen
 // attach starts a host on LUN 0 of a target, which must be empty and admit the initiator without CHAP.
 func attach(t *testing.T, name, target string, portals ...string) *host {
 	t.Helper()
-	h := &host{t: t, client: load.NewClient(initiator.Config{Target: target, Name: name}, portals...)}
+	return attachWith(t, initiator.Config{Target: target, Name: name}, portals...)
+}
+
+// attachWith is attach for a host that may have a CHAP secret.
+func attachWith(t *testing.T, login initiator.Config, portals ...string) *host {
+	t.Helper()
+	h := &host{t: t, client: load.NewClient(login, portals...)}
 	h.client.SetTimeout(10 * time.Second) // a machine without power does not close its connections
 	h.load = load.New(h.client, load.Config{Blocks: hostBlocks, Depth: 4, MaxBlocks: 32, ReadPct: 30, UnmapPct: 2, Seed: 1, Pause: 10 * time.Millisecond})
 	h.start()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
+	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
 const readmeHost = "iqn.1993-08.org.debian:01:abc"
@@ -109,15 +110,18 @@ func TestFaultInstalledCluster(t *testing.T) {
 	m3.run(readme(t, "ashlar status"))
 	m2.run(readme(t, "ashlar volume create"))
 	var binding struct {
-		Target  string
-		Portals []string
+		Target     string
+		Portals    []string
+		ChapUser   string `json:"chap_user"`
+		ChapSecret string `json:"chap_secret"`
 	}
 	m2.runJSON(readme(t, "ashlar volume bind"), &binding)
 	slices.Sort(binding.Portals)
 	if !slices.Equal(binding.Portals, []string{m1.portal(), m2.portal(), m3.portal()}) {
 		t.Fatalf("the host is given the portals %q", binding.Portals)
 	}
-	h := attach(t, readmeHost, binding.Target, m1.portal(), m2.portal())
+	login := initiator.Config{Target: binding.Target, Name: readmeHost, ChapUser: binding.ChapUser, ChapSecret: binding.ChapSecret}
+	h := attachWith(t, login, m1.portal(), m2.portal())
 	m1.awaitCluster(m1, m2, m3)
 	if _, _, err := m1.try("ashlar volume list --identity-dir '' --meta " + m1.address + ":7400"); err == nil {
 		t.Error("the cluster accepts a caller without credentials")
@@ -158,7 +162,7 @@ func TestFaultInstalledCluster(t *testing.T) {
 	h.client.Use(m3.portal())
 	h.verify(step("only the new and the moved machine"))
 	eventually(t, "a change of the metadata", func() error {
-		_, _, err := m4.try("ashlar volume resize vm-1 --size 200G")
+		_, _, err := m4.try("ashlar volume resize vm-1 --size 200G --yes")
 		return err
 	})
 }

@@ -325,7 +325,7 @@ func TestFaultDrainAndRemove(t *testing.T) {
 	m2.awaitCluster(m2, m3, m4)
 	cutPower(m1, m3)
 	c.host.verify("m1 is removed, and m3 is off")
-	m4.retry("ashlar volume resize vm-1 --size 200G")
+	m4.retry("ashlar volume resize vm-1 --size 200G --yes")
 }
 
 // awaitStopped waits until no process of ashlar is left on the machines.
