@@ -25,7 +25,7 @@ func TestConsoleSelection(t *testing.T) {
 			token := strings.TrimSpace(r.run("user create %s", user))
 			return []string{"Cookie", d.signIn("do=token&token=" + url.QueryEscape(token))}
 		}
-		viewer, tenant := as("viewer --role viewer"), as("tenant --role operator --prefix t-")
+		viewer, tenant := as("viewer --role viewer"), as("tenant --role operator --prefix t- --existing")
 
 		d.ask("/delete-volumes", "do=delete&volume=t-a&volume=t-b&typed=delete+2+volumes", 403, "Deleted 0 of 2 volumes", viewer...)
 		d.ask("/snapshot-volumes", "do=snapshot&volume=t-a&snapshot=s", 403, "has the role viewer", viewer...)

@@ -192,7 +192,7 @@ func TestRestoreKeepsIdentity(t *testing.T) {
 		s.run("volume delete db --now --with-snapshots")
 		time.Sleep(5 * time.Second)
 		s.run("backup restore db@latest --keep-identity --wait")
-		s.run("target map %s db --lun 0 --yes", targetPrefix+"db")
+		s.run("target map %s db --lun 0 --force", targetPrefix+"db")
 		time.Sleep(time.Second)
 
 		s.loseMetadata("before")
@@ -200,6 +200,24 @@ func TestRestoreKeepsIdentity(t *testing.T) {
 		s.wantState("db", metav1.VolumeState_VOLUME_STATE_ACTIVE)
 		if v := s.shown("db"); v.GetSerial() != serial || len(v.GetMappedTo()) != 1 {
 			t.Errorf("the volume is %v", v)
+		}
+	})
+}
+
+// TestRestoreIntoSameDisk: the manual's steps for a bound volume give it its target back, and meet no refusal.
+func TestRestoreIntoSameDisk(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		s := newRecoverySite(newRack(t, "small open"))
+		s.run("volume create db --size 8MiB")
+		s.run("volume bind db --to %s", hostName)
+		before := s.shown("db").GetMappedTo()
+		s.run("backup create db --wait")
+		s.run("volume unbind db")
+		s.run("volume delete db --now --with-snapshots")
+		s.run("backup restore db@latest --keep-identity --wait")
+		s.run("volume bind db --to %s", hostName)
+		if after := s.shown("db").GetMappedTo(); len(after) != 1 || after[0] != before[0] {
+			t.Errorf("the volume has the LUNs %v, want %v", after, before)
 		}
 	})
 }
@@ -236,7 +254,7 @@ func TestRestoreKeepsUnmapOfReusedLUN(t *testing.T) {
 		r.loseMetadataWithout(late)
 		r.run("target unmap --yes %s v", target)
 		r.run("volume create w --size 4MiB")
-		r.run("target map %s w --lun 1", target)
+		r.run("target map %s w --lun 1 --force", target)
 		r.run("target unmap --yes %s w", target)
 		r.returnWith(late, "v")
 		if luns := r.shown("v").GetMappedTo(); len(luns) > 0 {
@@ -259,7 +277,7 @@ func TestRestoreKeepsUnmapFromEndedTarget(t *testing.T) {
 		r.awaitBack("db")
 		r.run("target unmap --yes %s extra", target)
 		r.run("volume create w --size 4MiB")
-		r.run("target map %s w --lun 1", target)
+		r.run("target map %s w --lun 1 --force", target)
 		r.run("volume unbind --yes db --from %s", hostName)
 		r.returnWith(late, "extra")
 		if luns := r.shown("extra").GetMappedTo(); len(luns) > 0 {
@@ -282,7 +300,7 @@ func TestRestoreMapsBesideReusedLUN(t *testing.T) {
 		r.loseMetadataWithout(late)
 		for _, name := range []string{"w1", "w2"} {
 			r.run("volume create %s --size 4MiB", name)
-			r.run("target map %s %s --lun 3", target, name)
+			r.run("target map %s %s --lun 3 --force", target, name)
 			r.run("target unmap --yes %s %s", target, name)
 		}
 		r.returnWith(late, "v")

@@ -186,7 +186,7 @@ func TestRefusedLogins(t *testing.T) {
 		const secret = "the-right-secret"
 		w.Must("cat > $DIR/secret\n%s", secret)
 		for _, name := range []string{hostName, "'*'"} {
-			w.Must("ashlar target allow %s --initiator %s --chap-user u --chap-secret-file $DIR/secret", dbTarget, name)
+			w.Must("ashlar target allow %s --initiator %s --chap-user u --chap-secret-file $DIR/secret --yes", dbTarget, name)
 		}
 		try := func(name, target, user, secret string) error {
 			h, err := wire.Open(t.Context(), w.Gateways[0].Address, wire.Login{Initiator: name, Target: target, User: user, Secret: secret})
