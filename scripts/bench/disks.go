@@ -31,7 +31,8 @@ const (
 	smallCopysets = 3
 )
 
-func imageFile(dir string, n int) string  { return filepath.Join(dir, fmt.Sprintf("disk-%d.img", n+1)) }
+func imageFile(dir string, n int) string { return filepath.Join(dir, fmt.Sprintf("disk-%d.img", n+1)) }
+
 func mountPoint(dir string, n int) string { return filepath.Join(dir, fmt.Sprint("chunkserver-", n+1)) }
 
 // smallDiskEnv fits the chunkservers to disks of this size. The capacity also scales the margin of free space.

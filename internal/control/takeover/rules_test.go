@@ -29,6 +29,7 @@ func state(edits ...edit) *State {
 }
 
 func replica(p layout.PeerID, f func(*Replica)) edit { return func(s *State) { f(&s.Replicas[p-1]) } }
+
 func report(p layout.PeerID, f func(*Report)) edit {
 	return func(s *State) { f(s.Replicas[p-1].Report) }
 }
@@ -44,6 +45,7 @@ func ahead(p layout.PeerID) edit    { return report(p, func(r *Report) { r.Versi
 func changing(p layout.PeerID) edit { return report(p, func(r *Report) { r.Settled = false }) }
 func unfenced(p layout.PeerID) edit { return report(p, func(r *Report) { r.Fenced = false }) }
 func oldToken(p layout.PeerID) edit { return report(p, func(r *Report) { r.Confirmed = token - 1 }) }
+
 func soleVoter(p layout.PeerID) edit {
 	return report(p, func(r *Report) { r.SoleVoter = true })
 }
