@@ -163,7 +163,7 @@ func (r *backupRig) createSmall() *backupVolume {
 func (r *backupRig) unmap(v *backupVolume) {
 	for _, mapping := range r.show(v.name).GetMappedTo() {
 		iqn, _, _ := strings.Cut(mapping, "/")
-		backupCall(r, r.api.UnmapLUN, &metav1.UnmapLUNRequest{Iqn: iqn})
+		backupCall(r, r.api.UnmapLUN, &metav1.UnmapLUNRequest{Iqn: iqn, Confirmed: new(true)})
 	}
 }
 
@@ -178,7 +178,8 @@ func (r *backupRig) deleteVolume(v *backupVolume) {
 func (r *backupRig) newTarget() string {
 	iqn := "iqn.2026-12.dev.ashlar.test:" + r.newName("t")
 	backupCall(r, r.api.CreateTarget, &metav1.CreateTargetRequest{Iqn: iqn})
-	backupCall(r, r.api.AllowInitiator, &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: e2e.HostName}})
+	withoutCHAP := &metav1.AllowInitiatorRequest{Iqn: iqn, Initiator: &metav1.Initiator{Name: e2e.HostName}, ReplaceCredentials: true}
+	backupCall(r, r.api.AllowInitiator, withoutCHAP)
 	return iqn
 }
 

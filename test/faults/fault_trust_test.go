@@ -67,7 +67,7 @@ func TestFaultClosing(t *testing.T) {
 	step("c3 removed")
 	f.refused("anna", "machine remove m1 --force", "ashlar etcd runs on m1")
 	f.refused("anna", "machine remove c2", "no quorum", "--force")
-	e2e.Says(t, f.on("anna", "cluster audit --by anna"), "SetTrust", "ACCESS_CLOSED", `RemoveMachine`, `{"name":"c3"}`)
+	e2e.Says(t, f.on("anna", "cluster audit --by anna"), "SetTrust", "ACCESS_CLOSED", `RemoveMachine`, `{"name":"c3",`)
 	r.Stop()
 	r.Verify("at the end")
 }

@@ -239,11 +239,19 @@ func failBack(t *testing.T, chain *writeChain, from, to *drillSite) *writeChain 
 	if sent := from.proxy.Counters().BytesWritten; sent > fewWritesBytes {
 		t.Errorf("%d writes caused an upload of %d bytes", fewWrites, sent)
 	}
+	to.refused("standby create --volumes "+drillVolumes, "have not logged out") // the site died under its hosts
+	volumes := strings.Split(drillVolumes, ",")
+	for _, volume := range volumes {
+		to.run("target unmap %s %s --yes", drillTarget, volume)
+	}
 	to.refused("standby create --volumes "+drillVolumes, "--replace-local")
 	to.run("standby create --volumes %s --replace-local --wait", drillVolumes)
 	e2e.Must(t, <-chain.start(from, 2*fewWrites))
 	from.backUp()
 	to.promote("--wait")
+	for lun, volume := range volumes {
+		to.run("target map %s %s --lun %d", drillTarget, volume, lun)
+	}
 	e2e.Says(t, to.run("volume snapshot list data"), "before-")
 	return chain.prefix(to, "", 2*fewWrites, 2*fewWrites)
 }
