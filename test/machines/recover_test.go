@@ -59,7 +59,7 @@ func newDoomedCluster(t *testing.T, size int, flags string) *doomedCluster {
 	var binding struct{ Target string }
 	m1.runJSON("ashlar volume bind v --no-chap --to "+plainHost, &binding)
 	c.target = binding.Target
-	m1.run("ashlar target allow " + c.target + " --initiator " + chapHost + " --chap-user host --chap-secret-file " + c.secretFile)
+	m1.run("ashlar target allow " + c.target + " --shared --initiator " + chapHost + " --chap-user host --chap-secret-file " + c.secretFile)
 	e2e.Must(t, c.transfer(1, true))
 	m1.run("ashlar volume snapshot create v --name s")
 	e2e.Must(t, c.transfer(2, true))
