@@ -19,8 +19,8 @@ const witnessMemoryMax = 1 << 20
 func (c *witnessCluster) removeWitness() {
 	c.t.Helper()
 	_, notes, err := c.storage[0].try("ashlar machine remove w")
-	if err == nil || !strings.Contains(notes, "Warning: without w, etcd has voters in fewer than three zones") {
-		c.t.Errorf("the removal does not warn:\n%s", notes)
+	if err == nil || !strings.Contains(notes, "without w, etcd has voters in fewer than three zones") {
+		c.t.Errorf("the removal is not refused with its reason:\n%s", notes)
 	}
 	c.storage[0].run("ashlar machine remove w --yes --timeout 3m")
 }
