@@ -1,6 +1,7 @@
 package chunkserver
 
 import (
+	"slices"
 	"time"
 
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
@@ -42,6 +43,8 @@ type Config struct {
 	// QuietAfter is how long a copyset must be idle before it quiesces. A quiesced copyset costs nothing, but its next
 	// read waits for one round trip between chunkservers. 0 disables quiescing.
 	QuietAfter time.Duration `yaml:"quiet-after"`
+	// ReadCheck says how a leader makes sure that it has not been replaced when it serves a read. Empty means ReadCheckAuto.
+	ReadCheck string `yaml:"read-check"`
 	// CheckpointEvery and LogBytes limit, by time and by size in bytes, how much of the log a restart may have to
 	// replay.
 	CheckpointEvery time.Duration `yaml:"checkpoint-every"`
@@ -102,7 +105,7 @@ type Options struct {
 	FS vfs.FS
 	// IndexFS is the file system for the index. Nil means the operating system's.
 	IndexFS pebblevfs.FS
-	// SystemRoot is the directory with sys and proc, which describe the disk. It is empty except in tests.
+	// SystemRoot is the directory with sys and proc, which describe the disk and the CPU. It is empty except in tests.
 	SystemRoot string
 	// SegmentSize is the size of a raft log segment, and GrowStep the increment of the data file, in bytes. 0 selects
 	// the defaults, which suit real disks.
@@ -129,7 +132,7 @@ func Default() Config {
 		Dir: "/var/lib/ashlar/chunkserver", Listen: "127.0.0.1:7500", Metaservers: []string{"127.0.0.1:7400"},
 		Pool: "default", Zone: "zone-1", Server: "server-1",
 		Reserve: blockstore.DefaultReserve,
-		Tick:    100 * time.Millisecond, ElectionTicks: 8, QuietAfter: 10 * time.Second,
+		Tick:    100 * time.Millisecond, ElectionTicks: 8, QuietAfter: 10 * time.Second, ReadCheck: ReadCheckAuto,
 		CheckpointEvery: 30 * time.Second, LogBytes: 1 << 30, RetainLogBytes: 16 << 30,
 		Readers:    16,
 		Scrub:      Scrub{Interval: 7 * 24 * time.Hour, RateMax: 64 << 20},
@@ -163,6 +166,8 @@ func (c *Config) Validate() error {
 		return configs.Errorf("election-ticks", "%d is not in [3, 1000]", c.ElectionTicks)
 	case c.QuietAfter != 0 && c.QuietAfter < time.Duration(c.ElectionTicks)*c.Tick:
 		return configs.Errorf("quiet-after", "%v is neither 0 nor at least %d ticks of %v", c.QuietAfter, c.ElectionTicks, c.Tick)
+	case !slices.Contains([]string{"", ReadCheckAuto, ReadCheckQuorum, ReadCheckLease}, c.ReadCheck):
+		return configs.Errorf("read-check", "%q is not auto, quorum or lease", c.ReadCheck)
 	case c.CheckpointEvery < 10*time.Millisecond:
 		return configs.Errorf("checkpoint-every", "%v is less than 10ms", c.CheckpointEvery)
 	case c.LogBytes < 4*segmentSize:

@@ -23,7 +23,7 @@ func (v *versionService) leader(ctx context.Context, id uint64, closed bool) (*m
 	if g == nil {
 		return nil, status.Errorf(codes.Unavailable, "copyset %d has no peer here", id)
 	}
-	if err := g.AwaitLease(ctx); err != nil {
+	if err := g.AwaitCurrent(ctx); err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	if g.Closed() && !closed {

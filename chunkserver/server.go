@@ -253,6 +253,9 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	mcfg.Exact = p.supportsExact
 	mcfg.Link = p.net.Quality
 	mcfg.Clock = clock.New().Now
+	check := readCheck(s.cfg.ReadCheck, s.opts.SystemRoot)
+	s.log.Info("chose how reads are checked", zap.String("read_check", check))
+	mcfg.TrustClock = check == ReadCheckLease
 	mcfg.Appended = p.pace.appended
 	mcfg.Pace = p.pace.beginCheck
 	mcfg.Takeovers = p.stepped

@@ -29,6 +29,10 @@ election-ticks: 8
 # Duration without reads or writes after which a copyset is quiesced. A quiesced copyset stops its timers, and its next
 # read waits for one network round trip. 0s disables quiescing.
 quiet-after: 10s
+# How a leader makes sure that it has not been replaced when it serves a read. quorum asks the other replicas, which takes
+# one network round trip. lease relies on the clock, and can return old data if a hypervisor pauses or migrates the
+# machine. auto is lease on an x86 machine whose CPU reports no hypervisor, and quorum on any other.
+read-check: auto
 # Maximum duration between checkpoints, which limits how much of the raft log a restart has to replay. At least 10ms.
 checkpoint-every: 30s
 # Maximum amount of raft log that a restart has to replay, in bytes. At least 256 MiB.

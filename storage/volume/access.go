@@ -59,8 +59,8 @@ func (c *Client) EnforceAccess(ctx context.Context, m *layout.Map, access layout
 	return asking.Wait()
 }
 
-// checkAccess asks a copyset for the allocation of a chunk that does not exist. Like any read, that is served under the
-// leader's lease, raises a lower generation, and waits while the copy is sealed. chunkwire.RaiseAccess would need a
+// checkAccess asks a copyset for the allocation of a chunk that does not exist. Like any read, only a current leader
+// serves that. It raises a lower generation, and waits while the copy is sealed. chunkwire.RaiseAccess would need a
 // write to disk each time, and would also succeed in a copy that the volume has left.
 func (c *Client) checkAccess(ctx context.Context, m *layout.Map, id layout.CopysetID, access layout.AccessGeneration) error {
 	if ctx.Err() != nil {

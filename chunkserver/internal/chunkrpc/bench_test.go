@@ -27,6 +27,8 @@ import (
 type fake struct {
 	data []byte
 	crc  uint32
+	// unconfirmed, if not nil, receives the reads instead of their being confirmed.
+	unconfirmed chan multiraft.Waiter
 }
 
 func newFake() *fake {
@@ -48,6 +50,14 @@ func (f *fake) Propose(c *copyset.Command, w multiraft.Waiter) {
 func (f *fake) ProposeCached(c *copyset.Command, w multiraft.Waiter) bool {
 	f.Propose(c, w)
 	return true
+}
+
+func (f *fake) ConfirmRead(_ *multiraft.ReadBatch, w multiraft.Waiter) {
+	if f.unconfirmed != nil {
+		f.unconfirmed <- w
+		return
+	}
+	w.Done(multiraft.Reply{Status: multiraft.Done})
 }
 
 func (f *fake) Read(_ layout.ChunkID, _ uint32, dst []byte, crcs []uint32, _ *multiraft.Access) ([]uint32, multiraft.Reply) {
@@ -74,7 +84,7 @@ func (f *fake) FinishRead(layout.VolumeID, *blockstore.Located, *vfs.Range, []ui
 func (f *fake) Prefetch(layout.ChunkID, uint32, uint32) {}
 
 func (f *fake) FindChunks(layout.ChunkID, uint32, bool, *multiraft.Access) ([]layout.Run, multiraft.Reply) {
-	return nil, multiraft.Reply{}
+	return nil, multiraft.Reply{Status: multiraft.Done, Outcome: copyset.Outcome{Code: copyset.OK}}
 }
 
 func (f *fake) FindChunksCached(layout.ChunkID, uint32, *multiraft.Access) ([]layout.Run, bool) {

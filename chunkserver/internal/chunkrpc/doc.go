@@ -23,5 +23,5 @@
 //
 // A mutation's fences are checked when it is applied; a read's are checked before and after the read. If a read has a
 // newer fence than the copyset, an entry raises the copyset's fence and the read is retried. A damaged block is
-// repaired from another peer and read again.
+// repaired from another peer and read again. The result of a read is sent once the read is confirmed (read_confirm.go).
 package chunkrpc

@@ -29,6 +29,8 @@ type read struct {
 	repairedTo uint32
 	// raised is set once a raise of this read has been applied.
 	raised bool
+
+	join join
 }
 
 // read starts a read. A short one is left to serveCached.
@@ -51,6 +53,8 @@ func (se *session) read(g group, p *chunkwire.Request, weight int) {
 		se.invalid(p, weight, err)
 		return
 	}
+
+	g.ConfirmRead(&se.arrived, (*confirmation)(r))
 	if r.op == chunkwire.Allocation || r.n > inlineReadMax || se.shortBytes+weight > inlineBytesMax {
 		r.queue()
 		return
@@ -86,6 +90,10 @@ func (se *session) serveCached() {
 			if !se.s.direct.start(r, false) {
 				missed = append(missed, r)
 			}
+			continue
+		}
+		p = r.confirmed(p)
+		if p == nil {
 			continue
 		}
 		if size+length(p) > batchBytes {
@@ -148,7 +156,15 @@ func (r *read) queue() {
 // refuse ends a read that found the queue full.
 func (r *read) refuse() { r.finish(reply(r.id, &multiraft.Reply{Status: multiraft.Busy})) }
 
+// finish ends the read with its result, which is sent once the read is confirmed.
 func (r *read) finish(p *chunkwire.Response) {
+	p = r.confirmed(p)
+	if p != nil {
+		r.respond(p)
+	}
+}
+
+func (r *read) respond(p *chunkwire.Response) {
 	se, weight := r.se, r.weight
 	r.free()
 	se.answer(weight, p)

@@ -121,7 +121,8 @@ func (d *directReads) submit(batch []vfs.QueuedRead) {
 	}
 }
 
-// end frees the slot of a read, and returns it with its response. If the read has failed, it queues it for a reader instead.
+// end frees the slot of a read, and returns it with its response if that can be sent now. If the read has failed, it queues
+// it for a reader instead.
 func (d *directReads) end(x *vfs.QueuedRead) (*read, *chunkwire.Response) {
 	s := &d.slots[x.Tag]
 	r, p := s.r, s.p
@@ -135,6 +136,10 @@ func (d *directReads) end(x *vfs.QueuedRead) (*read, *chunkwire.Response) {
 		return nil, nil
 	}
 	p.ID, p.Status = r.id, chunkwire.OK
+	p = r.confirmed(p)
+	if p == nil {
+		return nil, nil
+	}
 	return r, p
 }
 

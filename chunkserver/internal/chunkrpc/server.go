@@ -58,6 +58,7 @@ type Host interface {
 type group interface {
 	Propose(c *copyset.Command, w multiraft.Waiter)
 	ProposeCached(c *copyset.Command, w multiraft.Waiter) bool
+	ConfirmRead(b *multiraft.ReadBatch, w multiraft.Waiter)
 	Read(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *multiraft.Access) ([]uint32, multiraft.Reply)
 	ReadCached(ch layout.ChunkID, off uint32, dst []byte, crcs []uint32, a *multiraft.Access) ([]uint32, multiraft.Reply, bool)
 	Locate(ch layout.ChunkID, off, length uint32, wait bool, at *blockstore.Located, a *multiraft.Access) bool
@@ -164,6 +165,8 @@ type session struct {
 	batch   chunkwire.Requests
 	buffer  *payload.Buffer // of a long batch
 	command copyset.Command // of the request being started
+	// arrived has the reads whose queries are not sent yet.
+	arrived multiraft.ReadBatch
 	// short holds the reads that wait for serveCached, and served its unsent responses.
 	short      []*read
 	shortBytes int
@@ -231,6 +234,7 @@ func (se *session) take(t *chunkwire.Requests) error {
 				se.begin(r)
 			}
 		}
+		se.arrived.Send() // first, so that the round trip overlaps with the reads
 		se.serveCached()
 		list = list[n:]
 	}

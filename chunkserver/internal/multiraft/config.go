@@ -117,8 +117,10 @@ type (
 	Message = raftnode.Message
 	// Reply is the response to a proposal or read.
 	Reply = raftnode.Reply
-	// Waiter gets the reply to a proposal.
+	// Waiter gets the reply to a proposal, or the confirmation of a read.
 	Waiter = raftnode.Waiter
+	// ReadBatch collects reads that are confirmed together.
+	ReadBatch = raftnode.ReadBatch
 )
 
 // The statuses of a Reply; see raftnode.Status.

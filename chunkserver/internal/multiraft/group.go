@@ -132,6 +132,10 @@ type Access struct {
 	Access    layout.AccessGeneration
 }
 
+// ConfirmRead must precede the calls that serve a read, an allocation query or a search for chunks. Their result may be
+// sent only after w has got Done; see raftnode.Node.ConfirmRead.
+func (g *Group) ConfirmRead(b *ReadBatch, w Waiter) { g.node.ConfirmRead(b, w) }
+
 // readable checks the lease and the fences. Done with OK means that the read may proceed, or that its data may be used.
 func (g *Group) readable(v layout.VolumeID, a *Access) Reply {
 	if !g.node.Leased() || g.content.ReadsBlocked() {

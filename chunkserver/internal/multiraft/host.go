@@ -162,6 +162,7 @@ func (h *Host) setGroup(id layout.CopysetID, g *Group) {
 func (h *Host) Deliver(from layout.ChunkserverID, msgs []Message) {
 	groups := h.groups.Load()
 	received := int64(0)
+	var responses []Message
 	for _, m := range msgs {
 		if m.Copyset == 0 && m.Quiet != 0 {
 			h.noteSpace(from, m.Space)
@@ -170,10 +171,13 @@ func (h *Host) Deliver(from layout.ChunkserverID, msgs []Message) {
 		}
 		received += raftnode.Payload(m.Raft.GetEntries())
 		if g := groups.byID[m.Copyset]; g != nil && (len(m.Raft.GetEntries()) == 0 || g.fit(m.Raft)) {
-			g.node.Deliver(from, &m)
+			g.node.Deliver(from, &m, &responses)
 		}
 	}
 	h.received.Add(received)
+	if len(responses) > 0 {
+		h.cfg.Transport.Send(from, responses)
+	}
 }
 
 // Received returns the total size of the entries that leaders have sent here, in bytes.

@@ -67,7 +67,7 @@ func (h *Host) imageGroup(m *Message) (*Group, error) {
 		return nil, ErrNoGroup
 	}
 	if m.Raft.GetSnapshot().GetMetadata().GetIndex() <= g.Applied() {
-		g.node.Deliver(0, &Message{Copyset: m.Copyset, Raft: m.Raft}) // raft notifies the leader, which missed the response to an earlier one
+		g.node.Deliver(0, &Message{Copyset: m.Copyset, Raft: m.Raft}, nil) // raft notifies the leader, which missed an earlier response
 		return nil, fmt.Errorf("multiraft: copyset %d has already applied the raft snapshot's entries", g.id)
 	}
 	if err := g.node.Err(); err != nil { // it may have no content

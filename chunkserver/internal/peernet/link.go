@@ -55,8 +55,9 @@ func (l *link) begin(run func(*link, context.Context)) *link {
 type queued uint8
 
 const (
-	queuedFirst queued = 1 << iota // the queue was empty, so no other goroutine has it written
-	queuedLost                     // the queue was full
+	queuedFirst  queued = 1 << iota // the queue was empty, so no other goroutine has it written
+	queuedLost                      // the queue was full
+	queuedUrgent                    // the first message in the queue is urgent
 )
 
 // add queues a message. The caller must pass the result to start.
@@ -72,19 +73,27 @@ func (l *link) add(m *multiraft.Message) queued {
 	}
 	l.mu.bytes += size
 	l.mu.queue = append(l.mu.queue, *m)
-	if len(l.mu.queue) == 1 {
+	switch first := len(l.mu.queue) == 1; {
+	case first && m.Urgent:
+		return queuedUrgent
+	case first:
 		return queuedFirst
 	}
 	return 0
 }
 
 // start has the stream's goroutine write the added messages, along with those that other goroutines are about to add. A
-// leader thus starts its own log write first. l may be nil if q is 0.
+// leader thus starts its own log write first. An urgent message is written by the caller, which saves waking that
+// goroutine. l may be nil if q is 0.
 func (l *link) start(q queued) {
 	if q == 0 {
 		return
 	}
-	if conn := l.conn.Load(); conn != nil && q&queuedFirst != 0 {
+	switch conn := l.conn.Load(); {
+	case conn == nil:
+	case q&queuedUrgent != 0:
+		conn.Flush()
+	case q&queuedFirst != 0:
 		conn.Wake()
 	}
 	if q&queuedLost != 0 {

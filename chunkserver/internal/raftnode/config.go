@@ -24,6 +24,9 @@ type Config struct {
 	QuietTicks int
 	// DriftPercent is the maximum difference in clock rate between two chunkservers. The read lease is shortened by it.
 	DriftPercent int
+	// TrustClock declares that the clock never stands still while time passes, so that the lease alone permits a read.
+	// Otherwise a quorum confirms each read (readquorum.go).
+	TrustClock bool
 	// MessageBytes limits the entries in one MsgApp. InflightMessages and InflightBytes limit those in flight to one
 	// peer.
 	MessageBytes     uint64

@@ -17,6 +17,7 @@
 //	worker.go       the goroutine: inbox, ticks, rounds
 //	step.go         stepping messages and handling Ready
 //	lease.go        the read lease (package lease has the proof)
+//	readquorum.go   a quorum confirms reads, without a clock
 //	quiesce.go      idle nodes stop ticking (package quiesce has the rules)
 //	transfer.go     leadership transfer
 //	commitindex.go  deferring messages that carry only a commit index
@@ -40,5 +41,6 @@
 //
 // # Lock order
 //
-// worker.mu, proposals.mu and the locks of windows and log readers are never held together or with any other lock. No I/O happens under them.
+// worker.mu, proposals.mu, readQuorum.mu and the locks of windows and log readers are never held together or with any other
+// lock. No I/O happens under them.
 package raftnode

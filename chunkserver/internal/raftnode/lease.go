@@ -33,7 +33,8 @@ type readLease struct {
 // LeaseEnd returns when this leader's read lease expires, on the workers' clock, or 0 if it has none.
 func (p *published) LeaseEnd() time.Duration { return time.Duration(p.lease.Load()) }
 
-// Leased reports whether this peer may serve a read now. Readers check it before and after the read.
+// Leased reports whether this peer has a lease by its own clock. Readers check it before and after the read, and also
+// wait for ConfirmRead.
 func (n *Node) Leased() bool {
 	end := n.LeaseEnd()
 	return end != 0 && n.w.all.now() < end
@@ -103,8 +104,21 @@ func (l *readLease) publishLease() {
 	w := l.n.w
 	handsOver := n.transferTicks > 0 && !lease.KeptInTransfer.Made()
 	if n.dead || n.state != raft.StateLeader || n.quiet || handsOver || n.appliedTerm != n.term {
-		n.lease.Store(0)
+		n.endLease()
 		return
 	}
-	n.lease.Store(int64(l.answers.End(n.peer, w.now, w.all.cfg.leaseLength(), n.members.Quorum)))
+
+	end := l.answers.End(n.peer, w.now, w.all.cfg.leaseLength(), n.members.Quorum)
+	if end > w.now {
+		n.reads.accept(n.term, n.members)
+	} else {
+		n.reads.refuse() // a quorum is silent, and the clients had better look for another leader
+	}
+	n.lease.Store(int64(end))
+}
+
+// endLease stops all reads, including those that wait for their confirmation.
+func (n *Node) endLease() {
+	n.lease.Store(0)
+	n.reads.refuse()
 }

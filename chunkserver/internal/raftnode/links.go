@@ -95,7 +95,7 @@ func (n *Node) stepDown(better layout.PeerID) {
 	if best != better && n.quorumLinks(0) == linkquality.Recovering {
 		return
 	}
-	n.lease.Store(0)
+	n.endLease()
 	for range 2 { // the first check forgets who has responded, and the second finds no quorum
 		_ = n.raw.Step(&raftpb.Message{Type: raftpb.MsgCheckQuorum.Enum(), From: new(raft.LocalApplyThread)}) // cannot fail
 	}

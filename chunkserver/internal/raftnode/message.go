@@ -28,6 +28,8 @@ type Message struct {
 	ImageBytes int64
 	// Overtakes, in an outgoing message, lets it pass the entries that were sent before it.
 	Overtakes bool
+	// Urgent, in an outgoing message without entries, says that a read waits for it.
+	Urgent bool
 	// Lent, in an outgoing message, has references to the buffers of its entries. The network may release them once,
 	// when it no longer reads the entries. It need not, for example if it drops the message.
 	Lent []*payload.Buffer

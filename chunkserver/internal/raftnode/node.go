@@ -38,6 +38,7 @@ type Node struct {
 	images    *raftsnap.Outgoing
 	proposals *proposals
 	created   time.Duration // on the workers' clock
+	reads     readQuorum
 
 	published
 	owned
@@ -60,6 +61,7 @@ type published struct {
 
 	syncedCommit atomic.Uint64 // see SyncedCommit
 	neededAfter  atomic.Uint64 // see NeededAfter
+	followedTerm atomic.Uint64 // see publishFollowedTerm
 
 	lastChange     atomic.Uint64 // see LastChange
 	changesOrdered atomic.Int32  // the events of orderChange that the worker has yet to handle
@@ -162,7 +164,7 @@ func (n *Node) Break(err error) {
 // End fails all pending proposals after the workers have been closed.
 func (n *Node) End() {
 	n.failure.CompareAndSwap(nil, new(ErrStopped))
-	n.lease.Store(0)
+	n.endLease()
 	n.proposals.Abandon(n.notLeader(), true)
 }
 
@@ -176,8 +178,8 @@ func (n *Node) Event(what string, err error) {
 	n.w.all.log.Info(what, fields...)
 }
 
-// Leading reports whether this peer believes that it is the leader. Only Leased and a proposal's outcome are
-// guarantees.
+// Leading reports whether this peer believes that it is the leader. Only a confirmed read and a proposal's outcome
+// are guarantees.
 func (p *published) Leading() bool { return p.leading.Load() }
 
 // Err returns the reason why the node stopped, or nil.
@@ -206,8 +208,14 @@ func (p *published) failed() Reply {
 	return Reply{Status: Failed, Err: *e}
 }
 
-// Deliver passes the node a message from another chunkserver. The node takes ownership of its content.
-func (n *Node) Deliver(from layout.ChunkserverID, m *Message) {
+// Deliver passes the node a message from another chunkserver. The node takes ownership of its content. It may append
+// to responses, which the caller must send back.
+func (n *Node) Deliver(from layout.ChunkserverID, m *Message, responses *[]Message) {
+	handled := n.deliverConfirmation(m.Raft, responses)
+	if handled {
+		return
+	}
+
 	inbox := &n.w.all.inbox
 	if bytes := Payload(m.Raft.GetEntries()); bytes > 0 && inbox.Add(bytes) > inboxMax {
 		inbox.Add(-bytes)

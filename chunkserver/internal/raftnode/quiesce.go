@@ -153,7 +153,7 @@ func (q *quiescence) quiesce() {
 	}
 	q.quiet = true
 	n.period.Add(1) // before the lease ends: a read that finds no lease wakes the group
-	n.lease.Store(0)
+	n.endLease()
 	q.asking.Touch()
 	q.calling = false
 	w.awake = without(w.awake, n)

@@ -137,12 +137,13 @@ func (w *worker) observe(n *Node, rd *raft.Ready) {
 	if !raft.IsEmptyHardState(rd.HardState) {
 		n.term, n.commit = rd.HardState.GetTerm(), rd.HardState.GetCommit()
 	}
+	n.publishFollowedTerm()
 	if term != n.term || !raft.IsEmptySnap(rd.Snapshot) {
 		w.forget(n, len(n.pooled))
 	}
 	if state != n.state || term != n.term {
 		if state == raft.StateLeader {
-			n.lease.Store(0)
+			n.endLease()
 			n.leading.Store(false)
 		}
 		n.readRefused.Store(false)

@@ -104,7 +104,7 @@ func (s *leaderTransfer) handOver(to layout.PeerID) {
 	n := s.n
 	s.transferTicks = 1
 	s.successor = to
-	n.lease.Store(0)
+	n.endLease()
 	n.raw.TransferLeader(uint64(to))
 }
 

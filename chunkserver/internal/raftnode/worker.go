@@ -32,8 +32,7 @@ type worker struct {
 	groups   []*Node // by copyset
 	awake    []*Node // by copyset: the groups that tick
 	dirty    []*Node
-	out      map[layout.ChunkserverID][]Message
-	to       []layout.ChunkserverID // the keys of out, in insertion order
+	out      outbox
 	lastTick time.Duration
 	now      time.Duration // read once per round
 	ticked   bool          // this round includes a tick
@@ -44,7 +43,7 @@ type worker struct {
 
 func newWorker(a *Workers) *worker {
 	return &worker{
-		all: a, bell: a.clock.NewBell(), out: map[layout.ChunkserverID][]Message{},
+		all: a, bell: a.clock.NewBell(),
 		proposal: &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64)},
 	}
 }
@@ -153,23 +152,11 @@ func (w *worker) round(events []event) {
 		n.countUnapplied()
 	}
 	w.dirty = w.dirty[:0]
-	for _, to := range w.to {
-		if msgs := w.out[to]; len(msgs) > 0 {
-			w.all.net.Send(to, msgs)
-			clear(msgs)
-			w.out[to] = msgs[:0]
-		}
-	}
+	w.out.send(w.all.net)
 }
 
 // queue buffers a message until the end of the round.
-func (w *worker) queue(to layout.ChunkserverID, m Message) {
-	msgs, ok := w.out[to]
-	if !ok {
-		w.to = append(w.to, to)
-	}
-	w.out[to] = append(msgs, m)
-}
+func (w *worker) queue(to layout.ChunkserverID, m Message) { w.out.add(to, m) }
 
 // guard runs f. If raft panics, guard stops the group and returns false. Raft panics on a broken invariant, for example
 // when the leader believes that this peer has entries that it lacks.
@@ -307,7 +294,8 @@ func (w *worker) stop(n *Node, err error) {
 		w.all.liveness.Renew() // wakes the peers that quiesced with this one, which would wait for it forever
 	}
 	n.failure.CompareAndSwap(nil, &err)
-	n.lease.Store(0)
+	n.endLease()
+	n.publishFollowedTerm()
 	n.leading.Store(false)
 	n.leader.Store(0)
 	for _, p := range n.props {
@@ -335,6 +323,7 @@ func (w *worker) tick(n *Node) {
 	if n.state == raft.StateLeader {
 		n.heard.Store(int64(w.now))
 		n.updateNeeded()
+		n.queryTerm(&w.out, true)
 	}
 	w.mark(n)
 	n.idle()

@@ -30,6 +30,7 @@ type Workers struct {
 	paced, prompt *logReader
 	windows       windows
 
+	queries      queryNumbers
 	nextProposal atomic.Uint64
 	proposed     proposalBytes
 	inbox        atomic.Int64 // bytes of received entries that no worker has processed yet
@@ -44,6 +45,8 @@ func New(cfg *Config, clock *sched.Clock, now func() time.Duration, stopped <-ch
 	var base [8]byte
 	_, _ = rand.Read(base[:]) // never fails
 	a.nextProposal.Store(binary.LittleEndian.Uint64(base[:]))
+	a.queries.origin = a.nextProposal.Load() / 2 // so that the numbers never wrap
+	a.queries.last.Store(a.queries.origin)
 	_, _ = rand.Read(base[:])
 	a.liveness = quiesce.NewLiveness(quiesce.Incarnation(binary.LittleEndian.Uint64(base[:])), cfg.HeartbeatTicks, cfg.ElectionTicks)
 	a.paced = newLogReader(clock, cfg.Pace)

@@ -110,6 +110,7 @@ func (c *Cluster) newChunkserver(on *Machine, adjust ...func(*Chunkserver)) *Chu
 	s.Config.LogBytes = logBytes
 	s.Config.MapCache = cacheBytes
 	s.Config.IndexCache = cacheBytes
+	s.Config.ReadCheck = chunkserver.ReadCheckQuorum // whatever machine runs the test
 	s.Disk = newDisk(s.Config.Dir, c.cfg.DiskSize, c.cfg.Seed, uint64(n))
 	if c.cfg.Chunkserver != nil {
 		c.cfg.Chunkserver(&s.Config)
