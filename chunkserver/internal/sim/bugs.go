@@ -135,6 +135,10 @@ const (
 	ChecksumProves
 	// ReadUnpinned: the blocks of a direct read may be reused while it is in flight.
 	ReadUnpinned
+	// LeaseInPause: a virtual machine relies on its lease, although its clock stands still in a pause.
+	LeaseInPause
+	// TermUnchecked: a voter confirms a read although it is in a later term.
+	TermUnchecked
 	// ListedUnconfirmed: two voters are listed as current without a confirmation.
 	ListedUnconfirmed
 	// OneVoterAsked: two voters are listed on the report of one.
@@ -179,7 +183,7 @@ var bugNames = [bugs]string{
 	"WriteUnrecorded", "EqualChecksumKept", "KeptFreed", "KeptNotDurable", "MergeNotRepeated", "HaveTooNew",
 	"StagingTakenAsCurrent", "StagingNotSynced",
 	"VersionsNotRelocated", "FreedBeforeDurable", "OverwrittenExchanged",
-	"ChecksumProves", "ReadUnpinned",
+	"ChecksumProves", "ReadUnpinned", "LeaseInPause", "TermUnchecked",
 	"ListedUnconfirmed", "OneVoterAsked", "RevisionUnreported", "UnsettledListed", "OldReportBelieved", "ThirdVoterWhileListed",
 	"ThirdVoterUnreported", "ListedVoterRemoved", "LateOrderObeyed", "CampaignAtOnce", "RestoredListKept", "TakeoverUnfenced",
 	"WitnessReverted", "RecordNotResumed", "StaleCopyServes",
@@ -191,6 +195,10 @@ func (b Bug) String() string { return bugNames[b] }
 func (b Bug) aging() bool {
 	return b >= VersionsNotRelocated && b <= OverwrittenExchanged || b == ReadUnpinned
 }
+
+// pauses reports whether the bug needs a clock that stands still. The other bugs run on bare metal, where no confirmation
+// hides a mistake of the lease.
+func (b Bug) pauses() bool { return b == LeaseInPause || b == TermUnchecked }
 
 // bugHooks are the hooks through which a bug acts.
 type bugHooks struct {
@@ -274,6 +282,8 @@ func (b *bugHooks) configure(p *cluster.Process, cfg *multiraft.Config) {
 			}
 			return p.Clock()
 		}
+	case b.Bug == LeaseInPause:
+		cfg.TrustClock = true
 	case b.Bug == OlderServes, b.Bug == LostUnchecked, b.Bug == StaleCopyServes:
 		cfg.DirUnconfirmed = false
 	}
@@ -305,6 +315,17 @@ func (b *bugHooks) received(p *cluster.Process, from layout.ChunkserverID, msgs 
 		if b.Bug == AckBeforeSync {
 			pretend(p.Node.Cluster.Nodes[from-1].Process, m, p.Node.ID)
 		}
+	}
+}
+
+// ignoreTerm gives each response to a query the term of its receiver. The voters respond in any term, because the runs with
+// a bug have Plan.OldRelease.
+func (b *bugHooks) ignoreTerm(p *cluster.Process, m *multiraft.Message) {
+	if b.Bug != TermUnchecked || m.Raft.GetType() != raftpb.MsgReadIndexResp {
+		return
+	}
+	if g := p.Host.Group(m.Copyset); g != nil {
+		m.Raft.Term = new(g.Report().Term)
 	}
 }
 

@@ -41,6 +41,8 @@
 //
 //   - duel (nemesis/duel.go): a leader is replaced without noticing, and clients keep reading from it. LeaseUnchecked,
 //     LeaseTooLong, ClockDrifts, NoQuarantine, TicksMadeUp, LeaseInTransfer and PromiseForgotten need this.
+//   - PausedDuel (nemesis/pause.go): the leader's machine is paused with its clock, alone or with the readers' gateway.
+//     LeaseInPause and TermUnchecked need this.
 //   - Relapse (nemesis/nemesis.go): a member restarts right after a membership change, and reaches only the replaced member.
 //     CommitForgotten needs this.
 //   - Disturb (nemesis/changes.go): writes, slow syncs and failing links begin around the order for a membership change.

@@ -50,6 +50,8 @@ type Options struct {
 	// TwoCopies runs a copyset with two replicas. A bug in takeovers implies it, and so does a Script, which replaces the faults.
 	TwoCopies bool
 	Script    Script
+	// Pause, if not 0, makes all machines virtual, and begins the faults with a duel in which that is paused.
+	Pause nemesis.Pause
 	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. The run
 	// has no other faults. With CrashLate, the crash follows the modification. With CatchUps, see crashInCatchUp.
 	CrashAt   int
@@ -138,6 +140,10 @@ func (o *Options) choose() *cluster.Plan {
 	}
 	if o.Bug == NoBug {
 		p.DrawTwins(o.Seed)
+		p.DrawVirtual(o.Seed)
+	}
+	if o.Pause != 0 || o.Bug.pauses() {
+		p.Virtual = cluster.AllVirtual
 	}
 	if o.Twins || o.Bug == ChecksumProves {
 		p.WithTwins()
@@ -210,7 +216,10 @@ func newSimulation(o Options) *simulation {
 		s.nemesis.Sent(p.Node.ID, to, msgs)
 		b.sent(p, to, msgs)
 	}
-	h.Arriving = b.arriving
+	h.Arriving = func(p *cluster.Process, m *multiraft.Message) {
+		b.arriving(p, m)
+		b.ignoreTerm(p, m)
+	}
 	h.Received = b.received
 	h.Read = b.read
 	h.Propose = b.propose
@@ -263,7 +272,7 @@ func (s *simulation) live() {
 		defer s.damage.Check()
 	}
 	if s.opts.CrashAt == 0 && !s.opts.Steady {
-		s.Spawn(nil, "nemesis", s.nemesis.Run)
+		s.Spawn(nil, "nemesis", s.injectFaults)
 	}
 	s.Spawn(nil, "compactor", s.Defragment)
 	if s.Plan.Versions {
@@ -313,6 +322,14 @@ func (s *simulation) live() {
 	}
 	s.nemesis.Heal()
 	s.checker.Check()
+}
+
+// injectFaults runs the nemesis.
+func (s *simulation) injectFaults() {
+	if s.opts.Pause != 0 {
+		s.nemesis.PausedDuel(s.Sets[0], s.opts.Pause)
+	}
+	s.nemesis.Run()
 }
 
 // enough reports whether the faults may end.

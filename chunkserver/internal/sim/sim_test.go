@@ -157,6 +157,9 @@ func simulate(t *testing.T, o Options, seeds uint64) {
 	if n >= seedsShort && sum.DirectReads == 0 {
 		t.Error("no read has bypassed the page cache")
 	}
+	if n >= seedsShort && min(sum.MachinePauses, sum.ReadsAwaitingQuorum) == 0 {
+		t.Error("no machine was paused, or no read has waited for a quorum")
+	}
 	if n >= seedsShort && o.Clones && min(sum.Clones, sum.Rollbacks, sum.Flattens) == 0 {
 		t.Error("nothing was cloned, rolled back, or flattened")
 	}
@@ -253,7 +256,7 @@ var seeds = [bugs]uint64{
 	TailDropped: 758, TermTooLow: 216, OldMembersAnswered: 201, OpenedEarly: 13, LostUnchecked: 5, RemovedPeerVotes: 140,
 	WriteUnrecorded: 1, EqualChecksumKept: 4, KeptFreed: 1, KeptNotDurable: 12, MergeNotRepeated: 6, HaveTooNew: 7,
 	StagingTakenAsCurrent: 4, StagingNotSynced: 4, VersionsNotRelocated: 1, FreedBeforeDurable: 24, OverwrittenExchanged: 1,
-	ChecksumProves: 4, ReadUnpinned: 1,
+	ChecksumProves: 4, ReadUnpinned: 1, LeaseInPause: 4, TermUnchecked: 3,
 	ListedUnconfirmed: 3, OneVoterAsked: 21, RevisionUnreported: 3, UnsettledListed: 99, OldReportBelieved: 3, ThirdVoterWhileListed: 21,
 	ThirdVoterUnreported: 9, ListedVoterRemoved: 1, LateOrderObeyed: 6, CampaignAtOnce: 4, RestoredListKept: 1, TakeoverUnfenced: 3,
 	WitnessReverted: 6, RecordNotResumed: 19, StaleCopyServes: 5,

@@ -44,6 +44,8 @@ type Client struct {
 	at  *Copyset
 	// leader is the leader of each copyset, as far as the client knows.
 	leader map[*Copyset]layout.ChunkserverID
+	// gateway is the machine of the client's gateway, or nil for one that is never paused.
+	gateway *Node
 }
 
 func newClient(cl *Cluster, id int) *Client {
@@ -62,6 +64,7 @@ func (c *Client) fence() layout.Fence { return layout.Fence{Epoch: c.epoch} }
 
 // run does n operations.
 func (c *Client) run(n int) {
+	c.UseGatewayOn(c.cl.Nodes[c.id%len(c.cl.Nodes)])
 	for range n {
 		c.cl.Sleep(1 + time.Duration(c.rng.Int64N(int64(c.cl.Plan.ThinkMax))))
 		c.cl.Park(func() bool { return c.cl.Now >= c.cl.Lull }, c.cl.Lull)
@@ -142,7 +145,9 @@ func (c *Client) repeat(s *Copyset, o *Operation) bool {
 		return false
 	}
 	for {
+		c.passGateway()
 		r, answered := c.ask(s, o)
+		c.passGateway()
 		c.cl.Say("client %d: %v: %s", c.id, o, answer(r, answered))
 		switch {
 		case !answered:
@@ -247,7 +252,7 @@ func (p *Process) read(s *Copyset, o *Operation, a *multiraft.Access) (r multira
 	dst := make([]byte, o.N*copyset.SectorSize)
 	for range RepairsMax {
 		replied := cl.Salvage.watch(p, g)
-		r = cl.hooks.Read(p, s, o, a, dst, g)
+		r = p.confirmRead(g, func() multiraft.Reply { return cl.hooks.Read(p, s, o, a, dst, g) })
 		replied(r)
 		if r.Status != multiraft.Done || r.Outcome.Code != copyset.OK {
 			if r.Status == multiraft.Damaged && p.Repair(g, r.Err) {

@@ -169,7 +169,7 @@ func (f *Filler) sweep() {
 		f.cl.Sleep(f.cl.Within(sweepEvery))
 		for _, n := range f.cl.Nodes {
 			for _, s := range f.cl.Sets {
-				if p, g := n.Process, n.group(s); g != nil && !p.Paused {
+				if p, g := n.Process, n.group(s); g != nil && !p.Stopped() {
 					f.cl.Spawn(p, "sweep", func() { p.Check("sweep", s, g.Own(f.cl.Ctx, sweepAll)) })
 				}
 			}
@@ -199,7 +199,7 @@ func (n *Node) group(s *Copyset) *multiraft.Group {
 func (f *Filler) troubled(s *Copyset) (all []multiraft.Report) {
 	for _, id := range s.Where() {
 		n := f.cl.Nodes[id-1]
-		if g := n.group(s); g == nil || n.Process.Paused {
+		if g := n.group(s); g == nil || n.Process.Stopped() {
 			all = append(all, multiraft.Report{})
 		} else if r := g.Report(); r.Err != nil {
 			all = append(all, r)

@@ -114,8 +114,9 @@ func (n *Network) Deliver(from, to layout.ChunkserverID, msgs []multiraft.Messag
 			in[i].Raft = clone(m.Raft)
 			in[i].Buffer = pool(in[i].Raft.GetEntries())
 			n.cl.hooks.Arriving(p, &in[i])
+			p.answerLikeOldRelease(&in[i])
 		}
-		p.Host.Deliver(from, in)
+		p.deliver(from, in)
 		n.cl.hooks.Received(p, from, msgs)
 	})
 }

@@ -36,6 +36,9 @@ type Node struct {
 	Erased map[PeerName]bool
 	// Revision is the highest election revision of a metaserver that it has stored.
 	Revision int64
+	// paused: a hypervisor has paused the machine. Its clock resumes at runningRate.
+	paused      bool
+	runningRate float64
 }
 
 // Sick reports whether the disk has this run's DiskFault.
@@ -48,7 +51,7 @@ func (p *Process) Clock() time.Duration { return p.Node.Clock.At(p.Node.Cluster.
 func (p *Process) TrueTime(at time.Duration) time.Duration { return p.Node.Clock.True(at) }
 
 // Stopped implements loop.Owner.
-func (p *Process) Stopped() bool { return p.Paused }
+func (p *Process) Stopped() bool { return p.Paused || p.Node.paused }
 
 // Dead implements loop.Owner.
 func (p *Process) Dead() bool { return p.dead }
@@ -195,6 +198,7 @@ func (p *Process) run() (err error) {
 	cfg.SpaceMargin = spaceMargin
 	cfg.Logger = n.logger()
 	cfg.QuietTicks = n.Cluster.Plan.QuietTicks
+	cfg.TrustClock = !n.Virtual()
 	p.judge(&cfg)
 	n.Cluster.hooks.Configure(p, &cfg)
 	host, err := multiraft.New(cfg)

@@ -93,6 +93,8 @@ type Plan struct {
 	CatchUps bool
 	// Aging: an Ager overwrites a volume that is defragmented. Ballast: another volume makes the disks 95 % full.
 	Aging, Ballast bool
+	// Virtual has a bit for each chunkserver whose machine is virtual; see Node.Virtual.
+	Virtual uint16
 	// Twins: the blocks that hosts write have equal checksums.
 	Twins bool
 	// TwoCopies: the only copyset is in a pool with two replicas. Scripted: a script causes all its faults.

@@ -44,7 +44,9 @@ func (c *Client) glance(s *Copyset, at int, n *Node) {
 	if c.rng.IntN(waitEvery) == 0 {
 		timeout = waitTimeout
 	}
+	c.passGateway()
 	answered := c.cl.call(Outside, int(n.ID), "glance", timeout, true, func(p *Process) { r, seen = p.read(s, o, a) })
+	c.passGateway()
 	if answered && r.Status == multiraft.Done && r.Outcome.Code == copyset.OK {
 		o.Seen = seen
 		o.Out = r.Outcome

@@ -10,6 +10,24 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
+// confirmRead runs a read beside its confirmation, as package chunkrpc does.
+func (p *Process) confirmRead(g *multiraft.Group, read func() multiraft.Reply) multiraft.Reply {
+	var batch multiraft.ReadBatch
+	confirmation := &Waiter{}
+	g.ConfirmRead(&batch, confirmation)
+	batch.Send()
+	r := read()
+
+	if !confirmation.done {
+		p.Node.Cluster.Stats.ReadsAwaitingQuorum++
+		p.Node.Cluster.Park(func() bool { return confirmation.done }, 0)
+	}
+	if confirmation.reply.Status != multiraft.Done {
+		return confirmation.reply
+	}
+	return r
+}
+
 // ServeRead reads as package chunkrpc does: from the page cache or directly, and otherwise as a reader. The page cache has a
 // quarter of the data.
 func (p *Process) ServeRead(s *Copyset, o *Operation, a *multiraft.Access, dst []byte, g *multiraft.Group) multiraft.Reply {

@@ -13,6 +13,8 @@ type Stats struct {
 	Crashes, PowerCuts, Refused int
 	// Partitions, Pauses of a process, Skips of its clock, requested Transfers of leadership; Faults of all kinds.
 	Partitions, Pauses, Skips, Transfers, Faults int
+	// MachinePauses in which the clock stood still, and the requests and responses that were HeldInGateway by one.
+	MachinePauses, HeldInGateway int
 	// Packets sent, Lost and Doubled.
 	Packets, Lost, Doubled int
 	// DiskChanges: writes, syncs and the like. Images sent, Installed images, Repaired blocks.
@@ -30,6 +32,8 @@ type Stats struct {
 	FailedReads int
 	// DirectReads that were served, those whose leader was Deposed meanwhile, and others that Failed.
 	DirectReads, DirectReadsDeposed, DirectReadsFailed int
+	// ReadsAwaitingQuorum had their result before their confirmation.
+	ReadsAwaitingQuorum int
 	// Gathered: blocks moved by defragmentation. Versions of volumes taken.
 	Gathered, Versions int
 	// Blocks that defragmentation has copied, by its rule. Of these, ReturnedFull and RewrittenFull on disks at least 95 % full.
@@ -72,6 +76,7 @@ func (s *Stats) counts() []*int {
 		&s.Added, &s.Removed, &s.ReplacedInPlace, &s.OnlyReplicaMoves, &s.TakenBack, &s.FailedReads,
 		&s.Interrupted, &s.Kept, &s.Resumed, &s.ResumedAfterRestart, &s.Trims,
 		&s.Returned, &s.Rewritten, &s.Evacuated, &s.ReturnedFull, &s.RewrittenFull,
+		&s.MachinePauses, &s.HeldInGateway, &s.ReadsAwaitingQuorum,
 		&s.DirectReads, &s.DirectReadsDeposed, &s.DirectReadsFailed,
 		&s.Takeovers, &s.PlannedTakeovers, &s.QuiescedTakeovers, &s.Listings, &s.ThirdVoters, &s.StaleAccepted, &s.Failovers, &s.Restores,
 	}
@@ -92,6 +97,7 @@ func (s *Stats) String() string {
 		"%d transfers; %d packets (%d lost, %d doubled), %d changes of disks, "+
 		"%d images (%d interrupted, %d installed: %d kept blocks, %d resumed, %d after a restart), %d trims, %d peers replaced, %d digests, "+
 		"%d voters added, %d removed, %d replaced in place, %d moves of the only replica, %d learners taken back, %d failed reads, "+
+		"%d pauses of machines (%d held in a gateway), %d reads waited for a quorum, "+
 		"%d direct reads (%d more of a deposed leader, %d failed), "+
 		"%d blocks gathered (of %d returned, %d rewritten and %d evacuated; %d returned and %d rewritten on full disks), "+
 		"%d versions, %d cuts (%d more failed), %d clones (%d rollbacks, %d flattens), "+
@@ -102,6 +108,7 @@ func (s *Stats) String() string {
 		s.Transfers, s.Packets, s.Lost, s.Doubled, s.DiskChanges,
 		s.Images, s.Interrupted, s.Installed, s.Kept, s.Resumed, s.ResumedAfterRestart, s.Trims, s.Replaced, s.Digests,
 		s.Added, s.Removed, s.ReplacedInPlace, s.OnlyReplicaMoves, s.TakenBack, s.FailedReads,
+		s.MachinePauses, s.HeldInGateway, s.ReadsAwaitingQuorum,
 		s.DirectReads, s.DirectReadsDeposed, s.DirectReadsFailed,
 		s.Gathered, s.Returned, s.Rewritten, s.Evacuated, s.ReturnedFull, s.RewrittenFull,
 		s.Versions, s.Cuts, s.CutsFailed, s.Clones, s.Rollbacks, s.Flattens, s.Damages, s.Hopeless, s.Repaired, s.Full, s.Refusals,

@@ -25,5 +25,10 @@ func (c *Clock) True(at time.Duration) time.Duration {
 	return c.Since + time.Duration(wait) + 1
 }
 
+// SetRate changes the clock's speed from now on. At 0 it stands still, and True must not be called.
+func (c *Clock) SetRate(now time.Duration, rate float64) {
+	c.Since, c.Base, c.Rate = now, c.At(now), rate
+}
+
 // Skip moves the clock forward, as after a machine suspend.
 func (c *Clock) Skip(now, d time.Duration) { c.Since, c.Base = now, c.At(now)+d }

@@ -157,7 +157,8 @@ func (x *Nemesis) second(s *cluster.Copyset) *cluster.Client {
 const secondMax = 3 * time.Second
 
 // probe has one client write at the electing chunkservers and three read: two at the old leader, one at the others.
-func (x *Nemesis) probe(s *cluster.Copyset, writer *cluster.Client, old *cluster.Node, others []*cluster.Node, end time.Duration) {
+// It returns the first two.
+func (x *Nemesis) probe(s *cluster.Copyset, writer *cluster.Client, old *cluster.Node, others []*cluster.Node, end time.Duration) []*cluster.Client {
 	at := x.Dice.IntN(cluster.Area)
 	x.Clients = append(x.Clients, writer)
 	x.Spawn(nil, "writer", func() {
@@ -166,8 +167,11 @@ func (x *Nemesis) probe(s *cluster.Copyset, writer *cluster.Client, old *cluster
 		}
 		writer.Done = true
 	})
+	var readers []*cluster.Client
 	for _, where := range [][]*cluster.Node{{old}, {old}, others} {
 		reader := writer.Reader()
 		x.Spawn(nil, "reader", func() { reader.Watch(s, at, where, end) })
+		readers = append(readers, reader)
 	}
+	return readers[:2]
 }

@@ -5,6 +5,7 @@
 //   - Packets are lost, duplicated, delayed and reordered. Links are cut in one or both directions, or flap.
 //   - In some runs the links of chunkservers are rated as late or down, so that leaders step down (links.go).
 //   - Processes are suspended and resumed. Clocks drift within the lease's allowance, and jump forward.
+//   - Virtual machines are paused with their clocks and gateways. A leader may be replaced meanwhile (pause.go).
 //   - Disks are slow, or temporarily full (full.go). In some runs all take seconds for a sync (cluster/slow.go).
 //   - Leadership moves, and peers are replaced. Followers fall so far behind that they need raft snapshots.
 //   - Raft snapshots are interrupted by resets, by crashes of either end and by leader changes. In some runs followers are
@@ -121,7 +122,11 @@ func (x *Nemesis) fault() {
 		x.Net.Far = x.Within(farMax)
 		x.After(x.Within(cutMax), func() { x.Net.Far = 0 })
 	case 10, 11:
-		x.pause(n)
+		if n.Virtual() && x.Dice.IntN(2) == 0 {
+			n.Pause(x.Within(pauseMax))
+		} else {
+			x.pause(n)
+		}
 	case 12:
 		n.Clock.Skip(x.Now, x.Within(skipMax))
 		x.Stats.Skips++
@@ -146,9 +151,9 @@ func (x *Nemesis) fault() {
 		x.CompareReplicas(x.Sets[x.Dice.IntN(len(x.Sets))])
 	case 21, 22:
 		if x.Two != nil {
-			x.depose(x.Two.Set)
+			x.drawDuel(x.Two.Set, x.depose)
 		} else if !x.Plan.Salvage { // its clients would outlive their access
-			x.duel(x.Sets[x.Dice.IntN(len(x.Sets))])
+			x.drawDuel(x.Sets[x.Dice.IntN(len(x.Sets))], x.duel)
 		}
 	default:
 		x.lead(n)
@@ -317,6 +322,7 @@ func (x *Nemesis) Heal() {
 	}
 	for _, n := range x.Nodes {
 		n.Slow = 0
+		n.Resume()
 		x.disks.room(n)
 		if n.Process != nil {
 			n.Process.Paused = false
