@@ -216,7 +216,11 @@ func (g *Gateway) start(ctx context.Context) error {
 func (g *Gateway) assemble(meta *metaclient.Client, reg *metav1.RegisterGatewayReply) {
 	g.meta, g.registration = meta, reg
 	g.id.Store(reg.GetId())
-	g.router = chunkclient.NewRouter(chunkclient.Options{Cluster: reg.GetClusterId(), Identity: g.opts.Identity})
+	g.router = chunkclient.NewRouter(chunkclient.Options{
+		Cluster: reg.GetClusterId(), Identity: g.opts.Identity,
+		// A hypervisor can hide a pause from this machine's clock, but the chunkservers then close its silent streams.
+		StreamEnded: func() { g.volumes.CountHang() },
+	})
 	g.volumes = volumes.New(volumes.Config{
 		Log: g.log, Store: g.router, Meta: meta.Node(), Gateway: reg.GetId(), Port: uint16(reg.GetRelativePort()), InFlight: g.cfg.InFlight,
 		Unit: func(id layout.VolumeID) *lu.Unit { return g.registry.Unit(uint64(id)) },

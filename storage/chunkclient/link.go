@@ -48,6 +48,8 @@ type streamLink struct {
 	created time.Time // zero for a relayed link, which starts with a stream
 	cancel  context.CancelFunc
 	stopped chan struct{}
+	// ended is Options.StreamEnded.
+	ended func()
 	// conn is the stream, nil while there is none.
 	conn    atomic.Pointer[stream.Conn]
 	contact stream.Contact
@@ -81,18 +83,18 @@ type batch struct {
 }
 
 // newLink starts a direct link.
-func newLink(id *trust.Identity, address string, h stream.Hello) *streamLink {
+func newLink(id *trust.Identity, address string, h stream.Hello, ended func()) *streamLink {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &streamLink{id: id, address: address, hello: h, created: time.Now(), cancel: cancel, stopped: make(chan struct{})}
+	l := &streamLink{id: id, address: address, hello: h, created: time.Now(), cancel: cancel, stopped: make(chan struct{}), ended: ended}
 	l.mu.flight = map[uint64]*Call{}
 	go l.run(ctx)
 	return l
 }
 
 // newRelayedLink starts a link that uses only the given stream.
-func newRelayedLink(conn *stream.Conn) *streamLink {
+func newRelayedLink(conn *stream.Conn, ended func()) *streamLink {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &streamLink{cancel: cancel, stopped: make(chan struct{})}
+	l := &streamLink{cancel: cancel, stopped: make(chan struct{}), ended: ended}
 	l.mu.flight = map[uint64]*Call{}
 	l.attach(conn)
 	go func() { // Close waits for it
@@ -233,6 +235,7 @@ func (l *streamLink) attach(conn *stream.Conn) {
 func (l *streamLink) serve(ctx context.Context, conn *stream.Conn) error {
 	in := chunkwire.Responses{Take: l.answered}
 	err := conn.Run(ctx, l, in.Parse, nil)
+	l.ended()
 	l.conn.Store(nil)
 	l.taken = nil
 	l.next = 0

@@ -20,7 +20,7 @@ type pair struct {
 
 func (p *pair) Start(c *Call) {
 	if large(&c.Request) {
-		p.once.Do(func() { p.large.Store(newLink(p.small.id, p.small.address, p.small.hello)) })
+		p.once.Do(func() { p.large.Store(newLink(p.small.id, p.small.address, p.small.hello, p.small.ended)) })
 		if l := p.large.Load(); l != nil && l.conn.Load() != nil {
 			l.Start(c)
 			return

@@ -40,13 +40,13 @@ func (r *Router) dialRelay(ctx context.Context, relay stream.Relay, cs layout.Ch
 	if err != nil {
 		return nil, err
 	}
-	p := &pair{small: newRelayedLink(small)}
+	p := &pair{small: newRelayedLink(small, r.opts.StreamEnded)}
 	large, err := relay.Dial(ctx, r.opts.Identity, r.hello(cs), payloadMax)
 	if err != nil {
 		p.Close()
 		return nil, err
 	}
-	p.once.Do(func() { p.large.Store(newRelayedLink(large)) })
+	p.once.Do(func() { p.large.Store(newRelayedLink(large, r.opts.StreamEnded)) })
 	return p, nil
 }
 

@@ -63,7 +63,7 @@ func (r *Router) dial(cs layout.ChunkserverID, address string, named bool) *rout
 		h.To = cs
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &routes{router: r, cs: cs, direct: &pair{small: newLink(r.opts.Identity, address, h)}, cancel: cancel}
+	l := &routes{router: r, cs: cs, direct: &pair{small: newLink(r.opts.Identity, address, h, r.opts.StreamEnded)}, cancel: cancel}
 	l.running.Go(func() { l.run(ctx) })
 	return l
 }

@@ -30,6 +30,9 @@ type Options struct {
 	Cluster []byte
 	// Identity authenticates this machine to the chunkservers. If nil, streams do not use TLS.
 	Identity *trust.Identity
+	// StreamEnded is called when a stream to a chunkserver has ended, before its requests fail. It must not block, and may be
+	// nil.
+	StreamEnded func()
 	// Dial creates the link to a chunkserver's address. The default uses a stream. Tests replace it.
 	Dial func(address string) (Link, error)
 	// Below returns a random duration below d, for backoff jitter. The default uses math/rand. Tests replace it.
@@ -86,6 +89,9 @@ func NewRouter(opts Options) *Router {
 	}
 	if opts.WindowMax == 0 {
 		opts.WindowMax = math.MaxInt64
+	}
+	if opts.StreamEnded == nil {
+		opts.StreamEnded = func() {}
 	}
 	r := &Router{opts: opts, created: time.Now()}
 	if opts.Below == nil {

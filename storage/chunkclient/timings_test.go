@@ -44,7 +44,7 @@ func TestTimings(t *testing.T) {
 	t.Cleanup(wg.Wait)
 	s := stream.NewServer(lis, stream.Config{Services: map[stream.Purpose]stream.Service{stream.Chunk: {Max: 1 << 20, Serve: respond}}})
 	wg.Go(func() { _ = s.Run(t.Context()) })
-	l := newLink(nil, lis.Addr().String(), stream.Hello{Purpose: stream.Chunk})
+	l := newLink(nil, lis.Addr().String(), stream.Hello{Purpose: stream.Chunk}, func() {})
 	defer l.Close()
 	var want *chunkwire.Timing
 	var began time.Time

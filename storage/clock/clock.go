@@ -11,7 +11,8 @@
 // A cached value never survives a suspend: stopping and restarting the devices takes longer than fresh, and the
 // monotonic clock counts that time. Now therefore returns an instant between its call and its return, behind by at most
 // fresh. It is never ahead, so a time-limited promise never expires early. Setting the wall clock has no effect. A
-// pause that a hypervisor hides from its guest is not detected.
+// pause that a hypervisor hides from its guest is not detected, so on a virtual machine no guarantee may rest on this
+// clock alone.
 package clock
 
 import (

@@ -14,7 +14,8 @@ const (
 )
 
 // hangs counts how often the process hung: was stopped, suspended or starved of CPU. Its initiators may have given up
-// on their commands and failed over in the meantime. Only the clock reveals a hang, so every sender checks it first.
+// on their commands and failed over in the meantime. The clock reveals a hang, so every sender checks it first. One in
+// which the clock stood still has to be reported with CountHang.
 type hangs struct {
 	clock *clock.Clock
 	beat  atomic.Int64 // when Watch last read the clock; 0 if Watch is not running

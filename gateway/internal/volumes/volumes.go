@@ -75,6 +75,9 @@ func (v *Volumes) Run(ctx context.Context) error {
 // Wait waits for outstanding requests to the store.
 func (v *Volumes) Wait() { v.client.Wait() }
 
+// CountHang makes every command need a new liveness check.
+func (v *Volumes) CountHang() { v.client.CountHang() }
+
 // SetOutage is that of volume.Client.
 func (v *Volumes) SetOutage(lasts bool) { v.client.SetOutage(lasts) }
 
