@@ -112,8 +112,17 @@ func (c *cluster) addDisk(n int) uint64 {
 // silence isolates the leader of a copyset until Heal.
 func (c *cluster) silence(copyset uint64) {
 	c.t.Helper()
-	leader := must(c.Admin.ShowCopyset(c.t.Context(), &metav1.ShowCopysetRequest{Id: copyset}))(c.t).GetLeader()
-	c.Chunkservers[leader-1].Isolate()
+	c.Chunkservers[c.withLeader(copyset).GetLeader()-1].Isolate()
+}
+
+// withLeader returns a copyset once its leader has reported, which may be a heartbeat after it has begun to serve.
+func (c *cluster) withLeader(copyset uint64) (set *metav1.Copyset) {
+	c.t.Helper()
+	eventually(c.t, "a leader reports", func() bool {
+		set = must(c.Admin.ShowCopyset(c.t.Context(), &metav1.ShowCopysetRequest{Id: copyset}))(c.t)
+		return set.GetLeader() != 0
+	})
+	return set
 }
 
 func (c *cluster) status() *metav1.ClusterStatusReply {

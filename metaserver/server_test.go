@@ -163,7 +163,7 @@ func TestReplacePeer(t *testing.T) {
 		ctx := t.Context()
 		c.CreateVolume("v", 1<<30)
 		verify := c.write("v", 64<<10)
-		set := must(admin.ShowCopyset(ctx, &metav1.ShowCopysetRequest{Id: 1}))(t)
+		set := c.withLeader(1)
 		var peer *metav1.Peer
 		for _, p := range set.GetPeers() {
 			if p.GetChunkserver() == set.GetLeader() {
