@@ -110,6 +110,8 @@ type Options struct {
 	// SegmentSize is the size of a raft log segment, and GrowStep the increment of the data file, in bytes. 0 selects
 	// the defaults, which suit real disks.
 	SegmentSize, GrowStep int64
+	// Clock, if set, replaces the monotonic clock of leases and raft timers. It is meant for tests.
+	Clock func() time.Duration
 	// NoRelay makes the chunkserver refuse to relay streams, as releases up to 0.4.0 do. It is meant for tests.
 	NoRelay bool
 	// Static, if set, replaces the metaservers. It is meant for tests and benchmarks.

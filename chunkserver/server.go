@@ -180,7 +180,7 @@ func (s *Server) identify(ctx context.Context, p *parts) (err error) {
 func (s *Server) beatConfig(p *parts) heartbeat.Config {
 	c := heartbeat.Config{
 		Address: s.address, AdminAddress: s.opts.AdminAddress, Pool: s.cfg.Pool, Zone: s.cfg.Zone, Server: s.cfg.Server,
-		Version: s.opts.Version, Logger: s.log, Location: s.location(),
+		Version: s.opts.Version, Logger: s.log, Location: s.location(), Now: s.opts.Identity.Now,
 		Disk:             func() heartbeat.Disk { return p.disk.report(p.host.Err()) },
 		Slow:             func(slow bool) { p.disk.slow.Store(slow) },
 		LacksCertificate: s.lacksCertificate, Metaservers: p.meta.Reported,
@@ -253,6 +253,9 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	mcfg.Exact = p.supportsExact
 	mcfg.Link = p.net.Quality
 	mcfg.Clock = clock.New().Now
+	if s.opts.Clock != nil {
+		mcfg.Clock = s.opts.Clock
+	}
 	check := readCheck(s.cfg.ReadCheck, s.opts.SystemRoot)
 	s.log.Info("chose how reads are checked", zap.String("read_check", check))
 	mcfg.TrustClock = check == ReadCheckLease

@@ -347,7 +347,7 @@ func (g *Gateway) heartbeat(ctx context.Context) error {
 		askSpace, spaceVolumes := g.spaceRequests.next()
 		attempt, cancel := context.WithTimeout(ctx, registerTimeout)
 		reply, err := node.GatewayHeartbeat(attempt, &metav1.GatewayHeartbeatRequest{
-			Id: g.id.Load(), TimeUnixMs: time.Now().UnixMilli(), Sessions: uint32(g.stats().Sessions), Version: g.opts.Version, Level: uint32(level.Newest),
+			Id: g.id.Load(), TimeUnixMs: g.opts.Identity.Now().UnixMilli(), Sessions: uint32(g.stats().Sessions), Version: g.opts.Version, Level: uint32(level.Newest),
 			ExportsRevision: applied, Space: askSpace, Refusing: g.refusing(), History: *g.history.Load(),
 			Refused: g.volumes.Refused(), Links: reports.links(), Traffic: reports.traffic(), NameConflicts: g.nameConflicts(),
 			DownPortals: links.messages(), NoLink: links.none, SpaceVolumes: spaceVolumes, ReadsNaaMark: true, Waits: g.volumes.Waits(),

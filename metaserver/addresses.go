@@ -13,7 +13,7 @@ const reportLife = 3 * time.Second
 // newAddresses returns the list of addresses that the term hands out.
 func (t *term) newAddresses() *addresses.List {
 	return addresses.New(addresses.Options{
-		Log: t.s.log, Cluster: t.topology.Cluster(), Identity: t.s.o.Identity, Running: t.s.rpc.RunningMetaservers, Now: time.Now,
+		Log: t.s.log, Cluster: t.topology.Cluster(), Identity: t.s.o.Identity, Running: t.s.rpc.RunningMetaservers, Now: t.s.o.Identity.Now,
 		Machines: func() (out []addresses.Machine) {
 			reports := t.inventory.Reports()
 			for _, rec := range t.credentials.Machines() {

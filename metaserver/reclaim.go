@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -43,7 +42,7 @@ func (t *term) reclaim(ctx context.Context) error {
 	}
 	from, _, _ := net.SplitHostPort(t.s.cfg.advertised())
 	ctx = metastore.WithEntry(ctx, &metastore.Entry{TimeUnixMs: r.GetTimeUnixMs(), Caller: "machine " + r.GetName(), Address: from, Call: "Join", Request: "{}"})
-	signed, err := t.credentials.Reclaim(ctx, &auth.CertificateRequest{Name: r.GetName(), CSR: r.GetRequest(), Time: time.Now(), From: from})
+	signed, err := t.credentials.Reclaim(ctx, &auth.CertificateRequest{Name: r.GetName(), CSR: r.GetRequest(), Time: t.s.o.Identity.Now(), From: from})
 	if err == nil {
 		err = r.Save(id.Dir(), clusterview.Joined(t.topology.Cluster(), t.credentials.State(), signed))
 	}

@@ -259,7 +259,7 @@ func (re *metadataRestorer) load(ctx context.Context, store *metastore.Store, fi
 func (t *term) header() metabackup.Header {
 	return metabackup.Header{
 		Cluster: t.topology.Cluster().String(), Name: t.s.cfg.Cluster, Term: t.topology.Revision(), Terms: t.history.Number(),
-		Time: time.Now().UTC().Truncate(time.Second),
+		Time: t.s.o.Identity.Now().UTC().Truncate(time.Second),
 	}
 }
 

@@ -2,7 +2,6 @@ package metaserver
 
 import (
 	"context"
-	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/salvage"
@@ -15,7 +14,7 @@ import (
 // salvager returns the worker that salvages and retires copysets.
 func (t *term) salvager() *salvage.Salvager {
 	return salvage.New(salvage.Options{
-		Salvages: t.topology.Salvages, Volumes: t.catalog.Volumes, RestoredBelow: t.history.RestoredBelow(), Log: t.s.log, Now: time.Now,
+		Salvages: t.topology.Salvages, Volumes: t.catalog.Volumes, RestoredBelow: t.history.RestoredBelow(), Log: t.s.log, Now: t.s.o.Identity.Now,
 		Copysets: closedCopysets{copysetClient{t.router}, t.replicas, t.catalog.Clones},
 	})
 }

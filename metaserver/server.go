@@ -293,10 +293,12 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 	defer stop()
 	g, gctx := errgroup.WithContext(work)
 	g.Go(func() error { return store.Run(gctx) })
+	g.Go(func() error { return store.RunUptime(gctx) })
 	g.Go(func() error { return store.Audit.Run(gctx) })
 	g.Go(func() error { return t.watch(gctx, store, e.Valid) })
 	g.Go(func() error { return s.stepDownIfIsolated(gctx, e) })
 	g.Go(func() error { return t.preferWitness(gctx) })
+	g.Go(func() error { return t.preferRightClock(gctx) })
 	g.Go(func() error { return t.topology.Run(gctx) })
 	g.Go(func() error { return t.catalog.Run(gctx) })
 	g.Go(func() error { return t.volumeWork(gctx) })
@@ -350,7 +352,7 @@ func (s *Server) limits() placement.Limits {
 // topologyOptions returns the options of a term's topology.
 func (s *Server) topologyOptions(store *metastore.Store, changed func()) topology.Options {
 	return topology.Options{
-		Store: store, Level: store.Level(), Log: s.log, Changed: changed, Limits: s.limits(),
+		Store: store, Level: store.Level(), Log: s.log, Changed: changed, Limits: s.limits(), Now: s.o.Identity.Now,
 		Arrange:   placement.CopysetTargets{Replicas: s.cfg.Replicas, PerServer: s.cfg.CopysetsPerChunkserver},
 		DownAfter: s.cfg.DownAfter, CopysetSettle: s.cfg.CopysetSettle, LeaderMoves: s.cfg.LeaderMoves, GrowReplicas: s.cfg.GrowReplicas,
 	}

@@ -94,7 +94,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 	if interrupted, err := metabackup.RestoreInterrupted(ctx, store); err != nil || interrupted {
 		return cmp.Or(err, error(&blocker{empty: true, text: "a metadata restore was interrupted: run it again with ashlar recover --metadata-file FILE"}))
 	}
-	if t.history, err = metabackup.OpenHistory(ctx, store, time.Now); errors.As(err, new(*metabackup.SplitBrainError)) {
+	if t.history, err = metabackup.OpenHistory(ctx, store, t.s.o.Identity.Now); errors.As(err, new(*metabackup.SplitBrainError)) {
 		return &blocker{text: err.Error()}
 	}
 	if err != nil {
@@ -136,6 +136,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		Publish: func(ctx context.Context) error { return t.exports.Publish(ctx, t.topology) },
 		Owners:  t.credentials.Users.Owners, Unreported: t.topology.Unreported,
 		Descriptions: descriptions, Topology: t.topology, RestoredBelow: t.history.RestoredBelow(),
+		Now: t.s.o.Identity.Now, ClockInDoubt: t.clockInDoubt,
 	})
 	if err == nil && !t.s.cfg.AcceptLostSecrets && !t.credentials.HasClusterKey() && t.catalog.Targets.SecretsLost() {
 		return &blocker{text: "the stored CHAP secrets were encrypted with another key: give this metaserver the seal-key-file of the others, or the newest " +
@@ -172,7 +173,7 @@ func (t *term) begin() {
 func (t *term) openMachines(ctx context.Context, store *metastore.Store) (err error) {
 	t.inventory, err = inventory.Open(ctx, inventory.Options{
 		Store: store, Log: t.s.log, Credentials: t.credentials, Candidates: t.s.election.Candidates, Gateways: t.topology.Gateways.States,
-		Serves: t.catalog.Targets.Serves, CandidatesChanged: t.exports.Changed,
+		Serves: t.catalog.Targets.Serves, CandidatesChanged: t.exports.Changed, Now: t.s.o.Identity.Now,
 	})
 	if err != nil {
 		return err
@@ -181,6 +182,7 @@ func (t *term) openMachines(ctx context.Context, store *metastore.Store) (err er
 	t.maintenance, err = maintenance.Open(ctx, maintenance.Options{
 		Store: store, Log: t.s.log, Events: t.events, Topology: t.topology, Credentials: t.credentials, Inventory: t.inventory,
 		Candidates: t.s.election.Candidates, Local: func() string { return t.s.o.Identity.Machine().ID }, Restored: t.history.RecoveryCause() != "",
+		Now: t.s.o.Identity.Now,
 	})
 	if err != nil {
 		return err

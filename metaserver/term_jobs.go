@@ -24,7 +24,7 @@ func (t *term) openJobs(ctx context.Context, store *metastore.Store, sealer *sea
 	t.jobs, err = jobs.Open(ctx, jobs.Options{
 		Store: store, Writer: t.catalog.Writer(), Log: t.s.log, Sealer: sealer, Cluster: t.topology.Cluster().String(), Term: t.history.Number(),
 		Ready: t.topology.MajorityReported, Removed: func(machine string) bool { return t.credentials.Find(machine) == nil },
-		Witness: t.isWitness,
+		Witness: t.isWitness, Now: t.s.o.Identity.Now,
 		Installed: func() bool {
 			return slices.ContainsFunc(t.inventory.Machines(), func(m *inventory.Machine) bool { return m.Supervised })
 		},
@@ -34,7 +34,7 @@ func (t *term) openJobs(ctx context.Context, store *metastore.Store, sealer *sea
 	}
 	t.volumeBackups, err = backups.Open(ctx, backups.Options{
 		Store: store, Catalog: t.catalog, Jobs: t.jobs, Log: t.s.log, Record: t.events.Record, Era: t.history.RestoredBelow(),
-		Standbys: func() []*metav1.Standby { return t.volumeRestores.Standbys() },
+		Standbys: func() []*metav1.Standby { return t.volumeRestores.Standbys() }, Now: t.s.o.Identity.Now,
 	})
 	if err != nil {
 		return err

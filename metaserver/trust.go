@@ -22,7 +22,7 @@ func (t *term) openCredentials(ctx context.Context, store *metastore.Store, seal
 	id, cluster := t.s.o.Identity, t.topology.Cluster()
 	t.credentials, err = auth.Open(ctx, auth.Options{
 		Store: store, Log: t.s.log, Sealer: sealer, Cluster: cluster, Changed: t.trusted, CertificateEnd: id.Expires,
-		Needed: t.etcdMembers.Has, Release: t.topology.Release,
+		Needed: t.etcdMembers.Has, Release: t.topology.Release, Now: id.Now, Local: func() string { return id.Machine().ID },
 		HasEtcd: func(machine string) bool { return len(t.s.etcd.On(machine)) > 0 },
 	})
 	if err != nil {
@@ -82,7 +82,7 @@ func (t *term) certify(ctx context.Context) error {
 		}
 	}
 	ctx = metastore.WithEntry(ctx, &metastore.Entry{TimeUnixMs: r.GetTimeUnixMs(), Caller: "machine " + r.GetName(), Address: from, Call: "Init", Request: "{}"})
-	q := &auth.CertificateRequest{Name: r.GetName(), CSR: r.GetRequest(), Time: time.Now(), From: from}
+	q := &auth.CertificateRequest{Name: r.GetName(), CSR: r.GetRequest(), Time: t.s.o.Identity.Now(), From: from}
 	signed, err := t.credentials.Recertify(ctx, q, held.ID)
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func (t *term) expireAudit(ctx context.Context, audit *metastore.Audit) error {
 		if !t.credentials.Followers.ClockConfirmed() {
 			return nil
 		}
-		return audit.Expire(ctx, time.Now())
+		return audit.Expire(ctx, t.s.o.Identity.Now())
 	}
 	return metastore.Loop{
 		Every: expireEvery, Step: step,

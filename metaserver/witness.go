@@ -97,7 +97,14 @@ func (t *term) preferWitness(ctx context.Context) error {
 			return nil
 		}
 		since = time.Now()
-		return t.stepDownFor(ctx, chosen, toWitness)
+		return t.stepDownFor(ctx, chosen, func() {
+			if toWitness {
+				t.s.witnessAttempts.add(chosen.Address)
+				t.s.log.Info("stepping down for the witness", zap.String("next", chosen.Name))
+			} else {
+				t.s.log.Warn("stepping down: this witness has no contact with a machine or chunkserver that is running", zap.String("next", chosen.Name))
+			}
+		})
 	}
 	return metastore.Loop{Every: witnessCheckEvery, Step: step, Log: t.s.log, Failure: "cannot step down for another metaserver"}.Run(ctx)
 }
@@ -119,10 +126,11 @@ func (t *term) betterStandby() (next election.Candidate, isWitness bool) {
 	// The witness would miss a chunkserver too, unless a link of this machine is at fault.
 	witnessHelps := !cutOff || missesMachine || t.hasLinkFault(self.ID, "")
 	standbys = slices.DeleteFunc(standbys, func(s standby) bool { return s.machine.Leaving || planned.Avoided(s.machine.ID) })
+	clocks := t.credentials.Followers.Clocks()
 	onWitness := inventory.OnlyMetaserver(self.Roles)
 	for _, s := range standbys {
 		switch witness := inventory.OnlyMetaserver(s.machine.Roles); {
-		case witness && !onWitness && witnessHelps && s.inContact() && !t.hasLinkFault(s.machine.ID, ""):
+		case witness && !onWitness && witnessHelps && s.inContact() && !t.hasLinkFault(s.machine.ID, "") && clocks.Agree(self.ID, s.machine.ID):
 			return s.Candidate, true
 		case witness || !onWitness || !cutOff || t.hasLinkFault(s.machine.ID, self.ID): // it would do no better
 		case s.inContact():
@@ -160,20 +168,22 @@ func (t *term) hasLinkFault(machine, except string) bool {
 	})
 }
 
-// stepDownFor ends the term so that next wins the election.
-func (t *term) stepDownFor(ctx context.Context, next election.Candidate, isWitness bool) error {
+// stepDownFor ends the term so that next wins the election. It calls report once that is certain.
+func (t *term) stepDownFor(ctx context.Context, next election.Candidate, report func()) error {
 	ctx, cancel := context.WithTimeout(ctx, putNextMax)
 	defer cancel()
-	if err := t.s.election.PutNext(ctx, t.election, next); err != nil {
+	if err := t.putNext(ctx, next); err != nil {
 		return err
 	}
-	if isWitness {
-		t.s.witnessAttempts.add(next.Address)
-		t.s.log.Info("stepping down for the witness", zap.String("next", next.Name))
-	} else {
-		t.s.log.Warn("stepping down: this witness has no contact with a machine or chunkserver that is running", zap.String("next", next.Name))
-	}
+	report()
 	_ = t.events.Flush(ctx) // at worst, an event is missing
 	t.election.End()
 	return nil
+}
+
+// putNext makes a standby the successor of this term.
+func (t *term) putNext(ctx context.Context, next election.Candidate) error {
+	ctx, cancel := context.WithTimeout(ctx, putNextMax)
+	defer cancel()
+	return t.s.election.PutNext(ctx, t.election, next)
 }

@@ -15,7 +15,7 @@
 //	9  in the metadata: which hosts may still have a volume, and which volumes were shared on request; which drives
 //	   are erased after their removal; whether the encryption of volume data was declined.
 //	   In repositories: their keys, sealed for the recovery key. In both, and also at lower levels, because older daemons
-//	   ignore them: the numbers that order backups. Likewise in the metadata: jumps of the clock, and the end of the grace
+//	   ignore them: the numbers that order backups. Likewise in the metadata: the uptime, jumps of the clock, expired tokens, and the end of the grace
 //	   period after a restore
 //
 // Rules for a new level:

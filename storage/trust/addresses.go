@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -173,7 +174,7 @@ func move(a *metav1.ClusterAddresses, m *metav1.MachineAddresses, host string) {
 	a.Metaservers = slices.DeleteFunc(a.Metaservers, func(address string) bool { return slices.Contains(m.GetMetaservers(), address) })
 	m.Address = host
 	m.Etcd = at(m.GetEtcd())
-	m.ChangedUnixMs = max(m.GetChangedUnixMs()+1, clock().UnixMilli())
+	m.ChangedUnixMs = max(m.GetChangedUnixMs()+1, time.Now().UnixMilli())
 	for n, address := range m.GetMetaservers() {
 		m.Metaservers[n] = at(address)
 	}

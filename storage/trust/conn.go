@@ -68,7 +68,7 @@ func (c *Conn) watched() *Conn {
 		return c
 	}
 	c.id.conns.add(c)
-	if c.id.now().ends(c, clock()) { // the state has changed during the handshake
+	if c.id.now().ends(c, c.id.Now()) { // the state has changed during the handshake
 		_ = c.Close()
 	}
 	return c
@@ -134,7 +134,7 @@ func (i *Identity) Accept(nc net.Conn) (*Conn, error) {
 	c.Caller.Secure = true
 	if chain := t.ConnectionState().PeerCertificates; len(chain) > 0 {
 		c.peer = chain[0]
-		c.Caller.Machine, c.Caller.Refused = c.under.judge(c.peer, clock())
+		c.Caller.Machine, c.Caller.Refused = c.under.judge(c.peer, c.id.Now())
 	}
 	c.Caller.Stranger = !c.Caller.Certified() && i.isStranger(nc)
 	return c.watched(), nil
@@ -202,7 +202,7 @@ func (c *Conn) handshake(ctx context.Context, address string, role Role) error {
 	config := c.under.tls()
 	config.InsecureSkipVerify = true // VerifyConnection checks the certificate against the cluster's authorities
 	config.VerifyConnection = func(s tls.ConnectionState) (err error) {
-		if c.Caller.Machine, err = c.under.judgeServer(s.PeerCertificates, clock(), role); err != nil {
+		if c.Caller.Machine, err = c.under.judgeServer(s.PeerCertificates, c.id.Now(), role); err != nil {
 			return &CertificateError{address, c.Caller.Name, err}
 		}
 		return nil

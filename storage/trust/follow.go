@@ -92,7 +92,7 @@ func (f *follower) turn(ctx context.Context) (removed bool) {
 	if keys := r.GetSealKeys(); keys != nil {
 		f.warn("cannot save the seal keys to disk", SaveSealKeys(f.id.dir, keys))
 	}
-	if err == nil && f.id.now().stale(clock()) && time.Since(f.tried) > renewPause {
+	if err == nil && f.id.now().stale(f.id.Now()) && time.Since(f.tried) > renewPause {
 		f.tried = time.Now()
 		f.warn("cannot renew this machine's certificate yet", f.renew(ctx))
 	}
@@ -102,7 +102,7 @@ func (f *follower) turn(ctx context.Context) (removed bool) {
 func (f *follower) ask(ctx context.Context) (*metav1.FollowReply, error) {
 	k := f.id.now()
 	q := &metav1.FollowRequest{
-		Daemon: f.daemon, Revision: k.state.GetRevision(), ExpiresUnixMs: k.certificate.Leaf.NotAfter.UnixMilli(), TimeUnixMs: clock().UnixMilli(),
+		Daemon: f.daemon, Revision: k.state.GetRevision(), ExpiresUnixMs: k.certificate.Leaf.NotAfter.UnixMilli(), TimeUnixMs: f.id.Now().UnixMilli(),
 		AddressesVersion: f.addresses.GetVersion(),
 	}
 	if a := k.issuer(k.certificate.Leaf); a != nil {
@@ -117,13 +117,14 @@ func (f *follower) ask(ctx context.Context) (*metav1.FollowReply, error) {
 
 // renew renews the certificate, unless another daemon on the machine already has.
 func (f *follower) renew(ctx context.Context) error {
-	if err := f.id.Reload(); err != nil || !f.id.now().stale(clock()) {
+	if err := f.id.Reload(); err != nil || !f.id.now().stale(f.id.Now()) {
 		return err
 	}
 	r, err := NewRequest(f.id.Machine().Name)
 	if err != nil {
 		return err
 	}
+	r.TimeUnixMs = f.id.Now().UnixMilli()
 	reply, err := securely(ctx, f.cluster.Renew, &metav1.RenewRequest{Machine: r.CertificateRequest})
 	if err != nil {
 		return err

@@ -17,9 +17,6 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// clock is the wall clock of this machine.
-var clock = time.Now
-
 // Identity holds this machine's certificate or a user's token, and the state needed to verify peers. A nil Identity has
 // neither, and all its connections are plaintext. It is safe for concurrent use.
 type Identity struct {
@@ -38,6 +35,8 @@ type Identity struct {
 	local atomic.Bool
 	// private is set if the directory has privateFile.
 	private bool
+	// clock is set by SetClock.
+	clock func() time.Time
 	// dialer is set by SetDialer.
 	dialer func(ctx context.Context, d *net.Dialer, address string) (net.Conn, error)
 
@@ -49,6 +48,17 @@ func newIdentity(k *known, log *zap.Logger) *Identity {
 	i := &Identity{log: cmp.Or(log, zap.NewNop()), turns: make(turns, 1)}
 	i.known.Store(k)
 	return i
+}
+
+// SetClock replaces the clock of the machine, for a test that runs several in one process. Call it before any other method.
+func (i *Identity) SetClock(now func() time.Time) { i.clock = now }
+
+// Now returns the time on this machine.
+func (i *Identity) Now() time.Time {
+	if i == nil || i.clock == nil {
+		return time.Now()
+	}
+	return i.clock()
 }
 
 // Open returns the Identity of a daemon with the given role. If the files are missing, it has no certificate until
@@ -225,7 +235,7 @@ func (i *Identity) take(k *known) {
 		i.log.Info("the cluster's trust state has changed", zap.Uint64("revision", k.state.GetRevision()), zap.Stringer("access", k.state.GetAccess()),
 			zap.Int("authorities", len(k.authorities)), zap.Int("removed machines", len(k.state.GetRemoved())))
 	}
-	now := clock()
+	now := i.Now()
 	for _, c := range i.conns.all() {
 		if k.ends(c, now) {
 			_ = c.Close() // the error is irrelevant

@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
+	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
@@ -33,7 +34,7 @@ func NewRequest(name string) (*Request, error) {
 	if err != nil {
 		return nil, fmt.Errorf("trust: %w", err)
 	}
-	return &Request{&metav1.CertificateRequest{Name: name, Request: der, TimeUnixMs: clock().UnixMilli()}, private}, nil
+	return &Request{&metav1.CertificateRequest{Name: name, Request: der, TimeUnixMs: time.Now().UnixMilli()}, private}, nil
 }
 
 // keptRequest is the content of requestFile.

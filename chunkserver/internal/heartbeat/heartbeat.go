@@ -61,6 +61,8 @@ type Config struct {
 	Address, AdminAddress string
 	Pool, Zone, Server    string
 	Version               string
+	// Now is the machine's clock. The default is time.Now.
+	Now func() time.Time
 	// Location identifies the disk. It may be nil.
 	Location *metav1.DiskLocation
 	// Disk returns the state of the disk. It must not wait for the disk.
@@ -256,6 +258,9 @@ type response struct {
 
 // New returns a Beat for a chunkserver that has an id.
 func New(meta Meta, host Host, id *Identity, cfg Config) *Beat {
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
 	b := &Beat{
 		meta: meta, host: host, id: id, cfg: cfg,
 		stores: make(chan *response), moves: make(chan *response), takeovers: make(chan *response),

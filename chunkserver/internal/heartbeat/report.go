@@ -25,7 +25,7 @@ func (b *Beat) report() *metav1.ChunkserverHeartbeatRequest {
 	d := b.cfg.Disk()
 	r := &metav1.ChunkserverHeartbeatRequest{
 		Id: uint64(b.id.Chunkserver()), ClusterId: cluster[:], Address: b.cfg.Address, AdminAddress: b.cfg.AdminAddress,
-		Version: b.cfg.Version, Level: uint32(level.Newest), TimeUnixMs: time.Now().UnixMilli(), ElectionRevision: b.id.Revision(),
+		Version: b.cfg.Version, Level: uint32(level.Newest), TimeUnixMs: b.cfg.Now().UnixMilli(), ElectionRevision: b.id.Revision(),
 		Capacity: uint64(max(d.Capacity, 0)), Used: uint64(max(d.Used, 0)), Disk: health(&d), Generation: b.id.Generation(),
 		Space: space(&d.Space), History: b.id.history.latest(), KeepsRecords: b.cfg.Records != nil,
 		Links: b.cfg.links(), Figures: figures(&d), Scrub: b.cfg.scrubbing(), Location: b.cfg.Location, AddressesSum: b.addresses.sum,

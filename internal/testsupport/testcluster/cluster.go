@@ -232,6 +232,9 @@ func (c *Cluster) Heal() {
 		d.Node.SetIsolated(false)
 		d.Node.SetUnplugged(false)
 	}
+	for _, m := range c.Machines {
+		m.leaseClock.setStopped(false)
+	}
 }
 
 // Status returns the status of the cluster.

@@ -250,3 +250,16 @@ func TestDamage(t *testing.T) {
 		v.verify()
 	})
 }
+
+func TestSetClock(t *testing.T) {
+	var m Machine
+	before := m.Now()
+	m.SetClock(-20 * 365 * 24 * time.Hour)
+	after := m.Now()
+	if passed := after.Sub(before); passed < 0 || passed > time.Hour {
+		t.Errorf("the monotonic clock has moved by %v", passed)
+	}
+	if step := after.Round(0).Sub(before); (step - m.ClockAhead()).Abs() > time.Hour {
+		t.Errorf("the wall clock has moved by %v", step)
+	}
+}

@@ -92,6 +92,7 @@ func (d *Daemon) Start() {
 	p.identity, err = trust.Open(d.Machine.IdentityDir, d.role, p.log)
 	c.check(err)
 	p.identity.SetDialer(d.Node.Dial)
+	p.identity.SetClock(d.Machine.Now)
 	p.service, err = d.build(p.env)
 	c.check(err)
 	d.Node.Revive()

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
@@ -28,6 +29,10 @@ type Machine struct {
 	cluster *Cluster
 	// upgrade is nil until Install.
 	upgrade *Upgrade
+	// ahead is how far the wall clock is ahead of the true time, in nanoseconds.
+	ahead atomic.Int64
+	// leaseClock is the clock of its chunkservers.
+	leaseClock stoppableClock
 }
 
 func (c *Cluster) ip(machine int) string { return fmt.Sprintf("10.0.%d.%d", c.cfg.Site, machine) }
@@ -119,7 +124,17 @@ func (c *Cluster) Invite(roles ...trust.Role) *trust.Invitation {
 // DialInvited returns the client of a machine that has only a token, and calls from an IP address. The caller closes it.
 func (c *Cluster) DialInvited(invitation *trust.Invitation, ip string) *metaclient.Client {
 	c.t.Helper()
-	identity := trust.Invited(invitation)
+	return c.dialAs(trust.Invited(invitation), invitation, ip)
+}
+
+// DialUser is like DialInvited, for the token of a user.
+func (c *Cluster) DialUser(token *trust.Invitation, ip string) *metaclient.Client {
+	c.t.Helper()
+	return c.dialAs(trust.User(token), token, ip)
+}
+
+func (c *Cluster) dialAs(identity *trust.Identity, invitation *trust.Invitation, ip string) *metaclient.Client {
+	c.t.Helper()
 	identity.SetDialer(simnet.Current().NewNode(ip).Dial)
 	client, err := metaclient.Dial(invitation.Metaservers, metaclient.Options{Identity: identity})
 	c.check(err)

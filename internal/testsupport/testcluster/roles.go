@@ -124,6 +124,7 @@ func (c *Cluster) newChunkserver(on *Machine, adjust ...func(*Chunkserver)) *Chu
 		server, err := chunkserver.New(s.Config, chunkserver.Options{
 			Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version,
 			FS: fs, IndexFS: index, SegmentSize: segmentSize, GrowStep: growStep, SystemRoot: s.systemRoot, NoRelay: s.NoRelay,
+			Clock: on.leaseClock.now,
 		})
 		return service{server, "chunkserver " + s.Address, s.Config.Metaservers}, err
 	}

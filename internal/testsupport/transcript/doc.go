@@ -29,6 +29,7 @@
 //
 //	stop|start|kill DAEMON...              meta-1, chunkserver-1, gateway-1, worker-1, etcd; active is the active metaserver
 //	power-off|power-on|partition MACHINE...
+//	freeze MACHINE                         is partition, and stops the clock of its leases, as a hypervisor can
 //	isolate DAEMON..., cut DAEMON DAEMON, heal
 //	delay DAEMON DAEMON DURATION           makes the packets between them late, until heal
 //	impair MACHINE FAULT [MACHINE|port]    half breaks its links to all machines and etcd, or to one machine, until heal; port
@@ -41,6 +42,7 @@
 //	cut-hosts GATEWAY...                   drops the packets of hosts, until heal; the portal keeps its link
 //	system-disk MACHINE PERCENT            makes the machine report that usage; 0 ends the reports
 //	wipe etcd|METASERVER...                ends it, and deletes its data
+//	clock MACHINE|all AHEAD                steps wall clocks to that distance from the true time, such as 3h or -72h
 //	slow-etcd DURATION                     delays each write
 //	disk CHUNKSERVER FAULT                 slow DURATION, fail, fail-reads (of blocks), full-below (thin storage), repair,
 //	                                       fill [LEAVE], unfill, resize SIZE,

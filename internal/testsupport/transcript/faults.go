@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
@@ -46,6 +47,26 @@ func cut(c *Call) error {
 
 func delay(c *Call) error {
 	c.daemon(c.Args[0]).Delay(c.daemon(c.Args[1]), c.Duration(2))
+	return nil
+}
+
+func freeze(c *Call) error {
+	c.machine(c.Args[0]).Freeze()
+	return nil
+}
+
+func setClock(c *Call) error {
+	ahead, err := time.ParseDuration(c.Args[1])
+	if err != nil {
+		return mistakef("%v", err)
+	}
+	machines := c.Cluster().Machines
+	if c.Args[0] != "all" {
+		machines = []*testcluster.Machine{c.machine(c.Args[0])}
+	}
+	for _, m := range machines {
+		m.SetClock(ahead)
+	}
 	return nil
 }
 

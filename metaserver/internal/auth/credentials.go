@@ -51,6 +51,8 @@ type Options struct {
 	Release func(ctx context.Context, machine string, chunkservers []layout.ChunkserverID) error
 	// CertificateEnd returns when this machine's certificate expires, or the zero time if it has none. It may be nil.
 	CertificateEnd func() time.Time
+	// Local returns the id of this metaserver's machine. It may be nil.
+	Local func() string
 	// Now is the clock. It defaults to time.Now.
 	Now func() time.Time
 }
@@ -80,6 +82,9 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
+	if o.Local == nil {
+		o.Local = func() string { return "" }
+	}
 	if o.HasEtcd == nil {
 		o.HasEtcd = func(string) bool { return false }
 	}
@@ -97,7 +102,7 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 	}
 	c := &Credentials{o: o, w: metastore.NewWriter(o.Store, func() {})}
 	c.Users, c.Rotation = &Users{c: c}, &Rotation{c: c}
-	c.Followers = &Followers{c: c, began: o.Now(), machines: map[string]map[string]report{}}
+	c.Followers = &Followers{c: c, began: o.Now(), machines: map[string]map[string]report{}, readings: map[string]clockReading{}}
 	c.Removals = &Removals{c: c, since: map[string]time.Time{}}
 	c.AnonymousCallers = &AnonymousCallers{c: c, last: map[string]int64{}, news: map[string]int64{}}
 	c.mu.RWMutex, c.Users.mu.RWMutex = &c.w.RWMutex, &c.w.RWMutex
@@ -146,12 +151,12 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 // stepEvery is the interval at which rotations and removals advance.
 const stepEvery = 500 * time.Millisecond
 
-// Run drives rotations and removals to completion, and stores anonymous callers and grace periods, until ctx is done or
-// the term ends.
+// Run drives rotations and removals to completion, and stores anonymous callers, grace periods and expiries, until ctx is
+// done or the term ends.
 func (c *Credentials) Run(ctx context.Context) error {
 	step := func(ctx context.Context) error {
 		return errors.Join(c.encryptByDefault(ctx), c.grantGrace(ctx), c.Removals.step(ctx), c.Rotation.step(ctx),
-			c.AnonymousCallers.step(ctx), c.Followers.recordMoves(ctx))
+			c.AnonymousCallers.step(ctx), c.Followers.recordMoves(ctx), c.storeExpiries(ctx))
 	}
 	return metastore.Loop{
 		Every: stepEvery, Step: step,

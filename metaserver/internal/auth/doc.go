@@ -25,6 +25,7 @@
 //   - A metaserver signs nothing while most machines disagree with its clock (Followers.clockDisputed). It renews
 //     nothing until they confirm the clock: with a fresh certificate from the future it would consider all others
 //     expired.
+//   - Tokens are issued and expire by the time of most running machines (Clocks). An expiry is stored, so no clock undoes it.
 //   - The State identifies each valid token and password, and machines keep it on disk. A restore therefore revives
 //     none that the restoring machine knows to be revoked (Start).
 //   - The cluster's disk keys and the last saved recovery key file each open every encrypted disk (disk_key.go).

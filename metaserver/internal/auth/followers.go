@@ -55,6 +55,7 @@ type Followers struct {
 
 	mu       sync.Mutex
 	machines map[string]map[string]report // by machine id and daemon name
+	readings map[string]clockReading      // by machine id
 }
 
 // Follow records the report of a daemon with a certificate, and reports whether its machine is being removed. After a
@@ -104,6 +105,7 @@ func (r *Followers) note(machine string, p *Report) bool {
 		return false
 	}
 	daemons[p.Daemon] = report{*p, now}
+	r.readings[machine] = clockReading{p.Time, now}
 	return true
 }
 
@@ -163,10 +165,11 @@ func (r *Followers) Unconfirmed() []string {
 
 // clocks returns the machines whose clocks are far from this metaserver's, and the number of those that agree with it.
 func (r *Followers) clocks() (off []string, agree int) {
+	clocks := r.Clocks()
 	for _, m := range r.c.Machines() {
-		switch all := r.running(m.ID); {
-		case len(all) == 0:
-		case all[0].at.Sub(all[0].Time).Abs() > clockMax:
+		switch ahead, running := clocks[m.ID]; {
+		case !running:
+		case ahead.Abs() > clockMax:
 			off = append(off, m.Name)
 		default:
 			agree++

@@ -20,6 +20,8 @@ import (
 type invitation struct {
 	Roles         []trust.Role `json:"roles"`
 	ExpiresUnixMs int64        `json:"expires_unix_ms"`
+	// Expired is as in User.
+	Expired bool `json:"expired,omitempty"`
 	// Issuer is the id of the machine whose certificate created it. It is empty for a user, and in records of release
 	// 0.3.0. The invitation is valid only while that machine is a member.
 	Issuer string `json:"issuer,omitempty"`
@@ -38,7 +40,7 @@ func (c *Credentials) InviteMachine(ctx context.Context, roles []trust.Role, lif
 		return "", ends, apierr.New(apierr.Invalid, "a machine token can be valid for at most %d days", invitationLifeMax/(24*time.Hour))
 	}
 	secret = trust.NewSecret()
-	ends = c.o.Now().Add(life)
+	ends = c.majorityTime().Add(life)
 	key := trust.SecretSum(secret)
 	return secret, ends, c.update(ctx, func(x *metastore.Tx) error {
 		if _, err := c.signer(c.State()); err != nil { // the machine would not be able to join
@@ -69,9 +71,9 @@ func (c *Credentials) InviteMachine(ctx context.Context, roles []trust.Role, lif
 func (c *Credentials) forget(x *metastore.Tx) (left int) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	now := c.o.Now().UnixMilli()
+	now := c.majorityTime().UnixMilli()
 	for key, v := range c.mu.invitations {
-		if v.ExpiresUnixMs > now || x.Len() > metastore.BatchMax/2 {
+		if !v.Expired && v.ExpiresUnixMs > now || x.Len() > metastore.BatchMax/2 {
 			left++
 			continue
 		}
@@ -96,7 +98,7 @@ func (c *Credentials) invited(key string, request []byte) (*invitation, error) {
 			"Get a new one with ashlar machine token")
 	case v.Machine != "" && (!bytes.Equal(v.Request, request) || c.mu.machines[v.Machine] == nil):
 		return nil, apierr.New(apierr.Denied, "the token was already used, and is valid for one machine only: get a new one with ashlar machine token")
-	case v.ExpiresUnixMs < c.o.Now().UnixMilli():
+	case v.Expired || v.ExpiresUnixMs < c.majorityTime().UnixMilli():
 		return nil, apierr.New(apierr.Denied, "the token expired on %s (UTC): get a new one with ashlar machine token", date(v.ExpiresUnixMs))
 	case v.Machine == "" && v.Issuer != "" && !c.isMember(v.Issuer):
 		return nil, apierr.New(apierr.Denied, "the token was created on a machine that has since been removed or replaced: get a new one with ashlar machine token")

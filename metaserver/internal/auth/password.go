@@ -131,7 +131,7 @@ func (us *Users) Reauthenticate(ctx context.Context, name, token, current string
 		return errWrong
 	}
 	fresh := func(s SignIn) bool {
-		return s.Token == sum && s.ByToken && now.Sub(time.UnixMilli(s.ExpiresUnixMs).Add(-signInLife)).Abs() < freshSignIn
+		return s.Token == sum && s.ByToken && us.c.majorityTime().Sub(time.UnixMilli(s.ExpiresUnixMs).Add(-signInLife)).Abs() < freshSignIn
 	}
 	if u.Token == sum || slices.ContainsFunc(u.SignIns, fresh) {
 		return nil

@@ -86,13 +86,13 @@ func (us *Users) SignInByToken(ctx context.Context, token string) (string, SignI
 // signIn creates a sign-in token for a user. proven reports whether the credential is still valid for the stored user.
 func (us *Users) signIn(ctx context.Context, name string, byToken bool, proven func(*User) bool) (string, SignIn, error) {
 	token := trust.NewSecret()
-	now := us.c.o.Now()
+	now := us.c.majorityTime()
 	s := SignIn{Token: trust.SecretSum(token), ExpiresUnixMs: now.Add(signInLife).UnixMilli(), ByToken: byToken}
 	err := us.change(ctx, name, func(u *User) error {
 		switch {
 		case !proven(u):
 			return errWrong
-		case u.ExpiresUnixMs != 0 && u.ExpiresUnixMs < now.UnixMilli():
+		case u.expired(now.UnixMilli()):
 			return trust.Unknown("the account of %s expired on %s: an admin can renew it with ashlar user create %s --role %s --replace", name, date(u.ExpiresUnixMs), name, u.Rank)
 		}
 		u.SignIns = append(slices.DeleteFunc(u.SignIns, func(s SignIn) bool { return s.ExpiresUnixMs < now.UnixMilli() }), s)

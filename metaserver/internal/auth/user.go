@@ -31,6 +31,8 @@ type User struct {
 	CreatedUnixMs int64  `json:"created_unix_ms"`
 	// ExpiresUnixMs is when the token expires, or 0 for never.
 	ExpiresUnixMs int64 `json:"expires_unix_ms,omitempty"`
+	// Expired is set once that time has passed, and outlasts a clock that goes back.
+	Expired bool `json:"expired,omitempty"`
 	// Unsealed is a password hash as earlier releases stored it. Start moves it to the password table.
 	Unsealed *PasswordHash `json:"password,omitempty"`
 	SignIns  []SignIn      `json:"sign_ins,omitempty"`
@@ -93,12 +95,12 @@ func (us *Users) plan(q UserSpec, old *User, n int) (*User, error) {
 	case old == nil && n >= usersMax:
 		return nil, apierr.New(apierr.Exhausted, "there are %d users, which is the limit: remove some (ashlar user remove)", n)
 	}
-	u := &User{Name: q.Name, Rank: q.Rank.String(), CreatedUnixMs: us.c.o.Now().UnixMilli(), Prefix: q.Prefix, Quota: q.Quota}
+	u := &User{Name: q.Name, Rank: q.Rank.String(), CreatedUnixMs: us.c.majorityTime().UnixMilli(), Prefix: q.Prefix, Quota: q.Quota}
 	if old != nil {
 		u.Prefix, u.Quota = cmp.Or(u.Prefix, old.Prefix), cmp.Or(u.Quota, old.Quota)
 	}
 	if q.Life > 0 {
-		u.ExpiresUnixMs = us.c.o.Now().Add(q.Life).UnixMilli()
+		u.ExpiresUnixMs = us.c.majorityTime().Add(q.Life).UnixMilli()
 	}
 	switch {
 	case u.Prefix == "" && u.Quota != 0:
@@ -200,14 +202,14 @@ func (us *Users) ends(x *metastore.Tx, u *User) {
 func (us *Users) Authenticate(token string) (*User, trust.Rank, error) {
 	const remedy = "root on a metaserver's machine can create a new one with ashlar user create"
 	sum := trust.SecretSum(token)
-	now := us.c.o.Now().UnixMilli()
+	now := us.c.majorityTime().UnixMilli()
 	us.mu.RLock()
 	defer us.mu.RUnlock()
 	for _, u := range us.mu.users {
 		switch {
 		case !u.has(sum, now):
-		case u.ExpiresUnixMs != 0 && u.ExpiresUnixMs < now:
-			return nil, trust.NoRank, trust.Unknown("the token of %s expired on %s, and the metaserver's clock shows %s (UTC): %s %s --role %s --replace",
+		case u.expired(now):
+			return nil, trust.NoRank, trust.Unknown("the token of %s expired on %s, and the cluster's clock shows %s (UTC): %s %s --role %s --replace",
 				u.Name, date(u.ExpiresUnixMs), date(now), remedy, u.Name, u.Rank)
 		default:
 			rank, err := trust.ParseRank(u.Rank)

@@ -111,6 +111,7 @@ func (r *rig) now() time.Time {
 // pass advances the clock. Running claims may expire, and are then assigned again.
 func (r *rig) pass(d time.Duration) {
 	r.skew.Add(int64(d))
+	r.o.Store.Uptime.AtLeast(r.o.Store.Uptime.Now() + d)
 	r.await("the worker", func() bool { return slices.ContainsFunc(r.e.Workers.List(), (*metav1.Worker).GetUp) })
 	r.wake()
 }
@@ -129,6 +130,9 @@ func (r *rig) open(restored bool) {
 		Etcd: etcdclient.Of(r.etcd), Prefix: "/" + t.Name(), ElectionKey: key, Revision: must(r.etcd.Put(ctx, key, ""))(t).Header.Revision,
 		Valid: func() bool { return true },
 	}))(t)
+	if r.Backups != nil && !restored {
+		store.Uptime.AtLeast(r.o.Store.Uptime.Now()) // a metaserver stores it every minute
+	}
 	r.cat = must(catalog.Open(ctx, catalog.Options{
 		Store: store, Log: log, Space: copysets{}, Copysets: copysets{}, Now: r.now, TrashKeep: time.Hour, RaiseWait: time.Millisecond,
 		Owners: func() []string { return []string{"db", "log"} },

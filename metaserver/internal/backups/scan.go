@@ -44,7 +44,7 @@ type scanRecord struct {
 	// RestoredUnixMs is the time of the first scan after a metadata restore, and KeepBelow a backup id of that time.
 	RestoredUnixMs int64  `json:"restored_unix_ms,omitempty"`
 	KeepBelow      string `json:"keep_below,omitempty"`
-	// Grace is the end of the grace period, as a catalog.Trash.Deadline. Releases up to 0.6.0 omit it.
+	// Grace is the end of the grace period, as a metastore.Uptime. Releases up to 0.6.0 omit it.
 	Grace time.Duration `json:"grace,omitempty"`
 }
 
@@ -83,7 +83,7 @@ func (b *Backups) inGrace(l *list, id string) bool {
 		return true // only the first scan sets KeepBelow
 	}
 	if l.scanned.Grace != 0 {
-		return b.o.Catalog.Trash.Pending(l.scanned.Grace) && id < l.scanned.KeepBelow
+		return b.o.Store.Uptime.Now() < l.scanned.Grace && id < l.scanned.KeepBelow
 	}
 	return id < l.scanned.KeepBelow && b.o.Now().Before(time.UnixMilli(l.scanned.RestoredUnixMs).Add(restoreGrace))
 }
@@ -527,7 +527,7 @@ func (b *Backups) putScan(x *metastore.Tx, l *list) {
 		if next.Era != b.o.Era {
 			next.RestoredUnixMs = b.o.Now().UnixMilli()
 			next.KeepBelow = id
-			next.Grace = b.o.Catalog.Trash.Deadline(restoreGrace)
+			next.Grace = b.o.Store.Uptime.Now() + restoreGrace
 		}
 	}
 	next.UnixMs = b.o.Now().UnixMilli()

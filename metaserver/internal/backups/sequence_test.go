@@ -144,7 +144,7 @@ func TestJumpDoesNotEndGraceAfterRestore(t *testing.T) {
 			v := r.named("db")
 			r.mu.RLock()
 			defer r.mu.RUnlock()
-			if r.inGrace(r.list(repo), id) != protected || r.cat.Trash.Pending(v.Restore.Grace) != protected {
+			if r.inGrace(r.list(repo), id) != protected || (r.o.Store.Uptime.Now() < v.Restore.Grace) != protected {
 				t.Fatalf("want protection %v: %+v, %+v", protected, r.list(repo).scanned, v.Restore)
 			}
 		}

@@ -28,7 +28,7 @@ func (a *Attachment) Moves(now time.Time) int { return len(a.recentMoves(now)) }
 // recentMoves returns a copy of the times of the moves in the ten minutes before now.
 func (a *Attachment) recentMoves(now time.Time) []int64 {
 	return slices.DeleteFunc(slices.Clone(a.MovesUnixMs), func(m int64) bool {
-		return now.UnixMilli()-m >= movesWindow.Milliseconds()
+		return now.Sub(time.UnixMilli(m)).Abs() >= movesWindow // the clock may have gone back
 	})
 }
 

@@ -109,6 +109,8 @@ type Options struct {
 	Publish func(context.Context) error
 	// Seed determines the placement of chunks.
 	Seed uint64
+	// ClockInDoubt is as in snapshots.Options.
+	ClockInDoubt func() bool
 	// Now returns the current time. The default is time.Now.
 	Now func() time.Time
 }
@@ -195,7 +197,7 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 		return nil, err
 	}
 	cat.Snapshots, err = snapshots.Open(ctx, snapshots.Options{
-		Store: o.Store, Writer: cat.w, Volumes: snapshotVolumes{cat}, Copysets: o.Copysets, Log: o.Log, Now: o.Now,
+		Store: o.Store, Writer: cat.w, Volumes: snapshotVolumes{cat}, Copysets: o.Copysets, Log: o.Log, Now: o.Now, ClockInDoubt: o.ClockInDoubt,
 		CheckShare: cat.checkVolumeShare, Unreported: o.Unreported,
 	})
 	if err != nil {

@@ -53,7 +53,7 @@ type Restore struct {
 	// UnixMs is the time of the restore. Above is higher than the number of any earlier cut.
 	UnixMs int64  `json:"unix_ms,omitempty"`
 	Above  uint64 `json:"above,omitempty"`
-	// Grace is the end of the grace period on the trash clock. Releases up to 0.6.0 omit it.
+	// Grace is the end of the grace period as a metastore.Uptime. Releases up to 0.6.0 omit it.
 	Grace time.Duration `json:"grace,omitempty"`
 	// Former are the copies that the volume has left since the backup. The end of the reconciliation deletes them.
 	Former []layout.VolumeID `json:"former,omitempty"`
@@ -234,7 +234,7 @@ func (rc *Reconciler) begin(old *VolumeRecord, above uint64, safe bool) *VolumeR
 	}
 	next.Restore.UnixMs = rc.cat.o.Now().UnixMilli()
 	next.Restore.Above = above
-	next.Restore.Grace = rc.cat.Trash.Deadline(restoreGrace)
+	next.Restore.Grace = rc.cat.o.Store.Uptime.Now() + restoreGrace
 	if rc.cat.o.Replicas != nil {
 		next.Restore.Pending = Restored
 		next.Restore.Unsafe = !safe

@@ -29,7 +29,7 @@ func (s snapshotVolumes) Get(id layout.VolumeID) *snapshots.Volume {
 		DataEnd: v.DataEnd, Reconciling: v.reconciling(), MayHaveLost: v.Clone.Lost, Receiving: v.Clone.Inbound, Pinned: v.Move.pinned(),
 	}
 	out.Rests = s.cat.Rests(v)
-	if s.cat.Trash.Pending(v.Restore.Grace) || v.Restore.Grace == 0 && v.Restore.Recent(s.cat.o.Now()) {
+	if s.cat.o.Store.Uptime.Now() < v.Restore.Grace || v.Restore.Grace == 0 && v.Restore.Recent(s.cat.o.Now()) {
 		out.KeepBelow = v.Restore.Above
 	}
 	return out

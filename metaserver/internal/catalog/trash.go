@@ -22,23 +22,17 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Intervals of the trash.
-const (
-	// trashEvery is the interval between checks of the trash.
-	trashEvery = time.Second
-	// clockEvery is the interval at which the trash clock is stored. Each write causes the metadata to be copied to
-	// chunkservers.
-	clockEvery = time.Hour
-)
+// trashEvery is the interval between checks of the trash.
+const trashEvery = time.Second
 
-// clockKey is the key of the trash clock in trashTable. The other keys are volume ids.
+// clockKey is the key in trashTable of the cluster's uptime at the last deletion. The other keys are volume ids.
 const clockKey = "clock"
 
 // TrashEntry describes a deleted volume that can still be undeleted.
 type TrashEntry struct {
 	// DeletedUnixMs is for display only.
 	DeletedUnixMs int64 `json:"deleted_unix_ms,omitempty"`
-	// Until is when the volume expires, on the trash clock.
+	// Until is when the volume expires, as a metastore.Uptime.
 	Until time.Duration `json:"until,omitempty"`
 	// Request identifies the call that deleted the volume.
 	Request string `json:"request,omitempty"`
@@ -48,28 +42,20 @@ type TrashEntry struct {
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
 }
 
-// trashRecord is a volume in the trash, or the trash's clock.
+// trashRecord is a volume in the trash, or the record under clockKey.
 type trashRecord struct {
 	Volume *VolumeRecord `json:"volume,omitempty"`
 	TrashEntry
 	Clock time.Duration `json:"clock,omitempty"`
 }
 
-// Trash holds the deleted volumes that can still be undeleted. The turn guards its clock.
+// Trash holds the deleted volumes that can still be undeleted.
 type Trash struct {
 	// Deleting is called with the turn held when a call deletes a volume, and may add to its transaction. It must be set
 	// before the catalog is shared.
 	Deleting func(x *metastore.Tx, v *VolumeRecord)
 
 	cat *Catalog
-	// passed is the value of the trash clock when the term began. Time without an active metaserver does not count, and
-	// a jump of the wall clock purges no volume.
-	began  time.Time
-	passed time.Duration
-	// kept is the stored value of the clock.
-	kept time.Duration
-	// awaited is the latest deadline that Pending was asked about.
-	awaited atomic.Int64
 	// leaving is the space that permanently deleted volumes are about to free.
 	leaving placement.Purging
 	// count is the number of volumes, and outlook the result of the last check. Heartbeats read them.
@@ -83,7 +69,7 @@ type Trash struct {
 }
 
 func newTrash(cat *Catalog) *Trash {
-	t := &Trash{cat: cat, began: cat.o.Now(), leaving: placement.Purging{}}
+	t := &Trash{cat: cat, leaving: placement.Purging{}}
 	t.outlook.Store(&purgeOutlook{})
 	t.mu.RWMutex = &cat.w.RWMutex
 	t.mu.volumes = map[layout.VolumeID]*VolumeRecord{}
@@ -100,7 +86,7 @@ func (t *Trash) Keep() time.Duration { return t.cat.o.TrashKeep }
 func (t *Trash) load(ctx context.Context) error {
 	return metastore.LoadAll(ctx, t.cat.o.Store, trashTable, func(key string, r *trashRecord) error {
 		if key == clockKey {
-			t.passed, t.kept = r.Clock, r.Clock
+			t.cat.o.Store.Uptime.AtLeast(r.Clock)
 			return nil
 		}
 		v := r.Volume
@@ -121,27 +107,8 @@ func (t *Trash) setLocked(v *VolumeRecord) {
 	t.count.Store(int64(len(t.mu.volumes)))
 }
 
-// clock returns the current value of the trash clock.
-func (t *Trash) clock() time.Duration { return t.passed + t.cat.o.Now().Sub(t.began) }
-
-// Deadline returns the value of the trash clock after d. It is for other delays before a deletion, which a jump of the wall
-// clock must not shorten either.
-func (t *Trash) Deadline(d time.Duration) time.Duration { return t.clock() + d }
-
-// Pending reports whether a deadline has yet to pass. The clock is stored until it has.
-func (t *Trash) Pending(deadline time.Duration) bool {
-	for was := t.awaited.Load(); was < int64(deadline); was = t.awaited.Load() {
-		t.awaited.CompareAndSwap(was, int64(deadline))
-	}
-	return t.clock() < deadline
-}
-
-// putClock adds the current value of the trash clock to x.
-func (t *Trash) putClock(x *metastore.Tx) {
-	now := t.clock()
-	x.Put(trashTable, clockKey, trashRecord{Clock: now})
-	x.Apply(func() { t.kept = now })
-}
+// clock returns the cluster's uptime. A jump of the wall clock therefore purges no volume.
+func (t *Trash) clock() time.Duration { return t.cat.o.Store.Uptime.Now() }
 
 // DeleteResult is the result of a deletion.
 type DeleteResult struct {
@@ -216,7 +183,7 @@ func (t *Trash) Delete(ctx context.Context, q DeleteRequest) (DeleteResult, erro
 
 // moveToTrash returns the record of a volume that moves to the trash.
 func (t *Trash) moveToTrash(x *metastore.Tx, v *VolumeRecord, request string) *VolumeRecord {
-	t.putClock(x)
+	x.Put(trashTable, clockKey, trashRecord{Clock: t.clock()})
 	next := v.raised()
 	next.Rights = next.Access
 	next.Trash = &TrashEntry{DeletedUnixMs: t.cat.o.Now().UnixMilli(), Until: t.clock() + t.cat.o.TrashKeep, Request: request}
@@ -421,10 +388,6 @@ func (t *Trash) empty(ctx context.Context) error {
 	err := t.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		x.Quiet = true
 		due = t.due(holdings, complete)
-		needed := len(t.mu.volumes) > 0 || t.kept < time.Duration(t.awaited.Load())
-		if needed && t.clock()-t.kept >= clockEvery {
-			t.putClock(x)
-		}
 		return nil
 	})
 	for i := 0; err == nil && i < len(due); i++ {

@@ -102,7 +102,7 @@ func (p *View) stopGateway(g topology.Gateway, sessions []*metav1.Session, at ti
 	}
 	if g.Up {
 		// Heartbeats are more frequent than reports, so their number of sessions reveals a login or logout.
-		out.Sessions, out.Current = sessions, !at.IsZero() && time.Since(at) <= sessionsAgeMax && len(sessions) == int(g.Sessions)
+		out.Sessions, out.Current = sessions, !at.IsZero() && p.Cluster.Now.Sub(at) <= sessionsAgeMax && len(sessions) == int(g.Sessions)
 		if len(sessions) <= sessionsFew && at.Before(out.Last) {
 			out.Last = at
 		}

@@ -2,6 +2,7 @@ package clusterview
 
 import (
 	"slices"
+	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
@@ -106,7 +107,15 @@ func roles(all []trust.Role) []string {
 // User converts a user to its API message.
 func User(u *auth.User) *metav1.User {
 	return &metav1.User{
-		Name: u.Name, Role: u.Rank, CreatedUnixMs: u.CreatedUnixMs, ExpiresUnixMs: u.ExpiresUnixMs,
+		Name: u.Name, Role: u.Rank, CreatedUnixMs: u.CreatedUnixMs, ExpiresUnixMs: userExpiry(u),
 		HasPassword: u.HasPassword(), PasswordExposed: u.PasswordExposed(), Prefix: u.Prefix, Quota: u.Quota,
 	}
+}
+
+// userExpiry returns when a user's token expires. For an expired one that is never in the future, even if the clock has gone back.
+func userExpiry(u *auth.User) int64 {
+	if now := time.Now().UnixMilli(); u.Expired && u.ExpiresUnixMs > now {
+		return min(u.CreatedUnixMs, now)
+	}
+	return u.ExpiresUnixMs
 }

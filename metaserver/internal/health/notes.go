@@ -16,7 +16,7 @@ const reportsLate = 15 * time.Second
 func (p *cluster) snapshotNotes(out *metav1.ClusterStatusReply) {
 	var unrecorded []string
 	for _, v := range p.Catalog.Volumes {
-		if s := p.Catalog.Snapshots[v.CopyID()]; !v.Deleting && p.Cluster.Kept[v.CopyID()].Versions > s.Records+s.Retained && time.Since(s.Changed) > reportsLate {
+		if s := p.Catalog.Snapshots[v.CopyID()]; !v.Deleting && p.Cluster.Kept[v.CopyID()].Versions > s.Records+s.Retained && p.Cluster.Now.Sub(s.Changed) > reportsLate {
 			unrecorded = append(unrecorded, v.Name)
 		}
 	}
@@ -49,7 +49,7 @@ func (p *cluster) moveNotes(out *metav1.ClusterStatusReply) {
 	for _, v := range p.Catalog.Volumes {
 		m := &v.Move
 		trouble := p.Catalog.MoveTroubles[m.ID]
-		failedRecently := m.State == catalog.MoveFailed && time.Since(time.UnixMilli(m.EndedUnixMs)) < failedMoveNoted
+		failedRecently := m.State == catalog.MoveFailed && p.Cluster.Now.Sub(time.UnixMilli(m.EndedUnixMs)) < failedMoveNoted
 		switch {
 		case trouble.Text != "" && !trouble.Stuck:
 			notes = append(notes, action.Format("The move of volume %s is waiting: %s.", v.Name, trouble.Text))

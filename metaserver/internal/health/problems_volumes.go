@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
@@ -69,7 +68,7 @@ func (p *problems) accessProblems(cat *catalog.Catalog) {
 	for _, iqn := range slices.Sorted(maps.Keys(unraised)) {
 		p.raise(alarm.TargetUntold, alarm.With{"target": iqn, "cause": unraised[iqn]})
 	}
-	now := time.Now()
+	now := p.Cluster.Now
 	moving := slices.DeleteFunc(cat.Attachments.Moving(movesMany), func(a *catalog.Attachment) bool { return p.volumes[a.Volume] == nil })
 	slices.SortFunc(moving, func(a, b *catalog.Attachment) int { return cmp.Compare(b.Moves(now), a.Moves(now)) })
 	for _, a := range moving[:min(len(moving), listMax)] {

@@ -67,13 +67,13 @@ func (p *cluster) restoreNotes(out *metav1.ClusterStatusReply) {
 			reconciling = append(reconciling, v.Name)
 		}
 		switch {
-		case !v.Restore.Recent(time.Now()):
+		case !v.Restore.Recent(p.Cluster.Now):
 		case v.Restore.Discovered:
 			discovered = append(discovered, v.Name)
 		case v.Restore.Updated:
 			updated = append(updated, v.Name)
 		}
-		if s := p.Catalog.Snapshots[v.CopyID()]; v.Restore.Recent(time.Now()) && s.Ready+s.Incomplete > 0 {
+		if s := p.Catalog.Snapshots[v.CopyID()]; v.Restore.Recent(p.Cluster.Now) && s.Ready+s.Incomplete > 0 {
 			until = v.Restore.Until()
 			if s.Recovered > 0 {
 				recovered = append(recovered, v.Name)
@@ -105,7 +105,7 @@ func (p *cluster) restoreNotes(out *metav1.ClusterStatusReply) {
 	}
 	if !until.IsZero() {
 		addNotes(out, action.Format("For another %s, schedules delete no snapshot from before the metadata restore. "+
-			"Check that their rules are still the ones that you want.", hours(time.Until(until))))
+			"Check that their rules are still the ones that you want.", hours(until.Sub(p.Cluster.Now))))
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 // fourth. The others describe etcd itself.
 var excludedTables = map[string]bool{
 	"attachment": true, "initiator": true,
-	"directory": true, "statistics": true, "inventory": true, "path": true, "worker": true,
+	"directory": true, "statistics": true, "inventory": true, "path": true, "worker": true, "uptime": true,
 	"maintenance": true, "shutdown": true, "upgrade": true, "event": true, "observed": true, "outbox": true,
 	"jobstep": true, "jobended": true, "recovery": true, "described": true, "discovery": true,
 	historyTable: true, "election": true, blockedTable: true, "request": true, restoreTable: true,

@@ -81,7 +81,7 @@ func admit(ctx context.Context, id *trust.Identity, c *auth.Credentials, method 
 		c.AnonymousCallers.Observe(claim.Caller.Address, !r.Allows(&claim.Caller.Machine, claim.Rank))
 	}
 	if hasEntry(r) {
-		ctx = metastore.WithEntry(ctx, entryOf(claim, caller, method, request))
+		ctx = metastore.WithEntry(ctx, entryOf(claim, caller, method, request, id.Now()))
 	}
 	return ctx, nil
 }
@@ -92,10 +92,10 @@ func hasEntry(r *trust.Right) bool {
 }
 
 // entryOf returns the audit entry of a call.
-func entryOf(claim *trust.Claim, caller, method string, request any) *metastore.Entry {
+func entryOf(claim *trust.Claim, caller, method string, request any, now time.Time) *metastore.Entry {
 	root := claim.Rank == trust.NoRank && claim.Caller.Certified() && claim.Caller.Has(trust.Metaserver)
 	e := &metastore.Entry{
-		TimeUnixMs: time.Now().UnixMilli(), Caller: caller, Address: claim.Caller.Address, Call: claim.Subject, Request: requestText(request),
+		TimeUnixMs: now.UnixMilli(), Caller: caller, Address: claim.Caller.Address, Call: claim.Subject, Request: requestText(request),
 		Limited: !root,
 	}
 	switch method {

@@ -101,7 +101,7 @@ func (a *adminServer) ListTasks(ctx context.Context, _ *metav1.ListTasksRequest)
 // level.
 func (a *adminServer) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgradeRequest) (*metav1.UpgradeStatusReply, error) {
 	// The retry after the raise arrives at the start of a term, when all daemons would be listed as down.
-	if err := awaitReports(ctx, time.Now(), func() bool { return !a.s.view(ctx).Young() }); err != nil {
+	if err := a.s.awaitReports(ctx, a.s.o.Identity.Now(), func() bool { return !a.s.view(ctx).Young() }); err != nil {
 		return nil, err
 	}
 	r, err := a.UpgradeStatus(ctx, nil)

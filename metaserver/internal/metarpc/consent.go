@@ -49,7 +49,7 @@ func (t *activeTerm) currentHolders(ctx context.Context, target *catalog.TargetR
 	defer awaited.On(ctx, awaited.Named("the gateways of the volume's hosts"))()
 	brief, cancel := context.WithTimeout(ctx, changeReported)
 	defer cancel()
-	began := time.Now()
+	began := t.sessions.identity.Now()
 	for _, g := range t.Topology.ViewOf().Gateways {
 		t.sessions.await(brief, &g, began)
 	}

@@ -273,7 +273,7 @@ func (s *Server) additionReply(ctx context.Context, add inventory.Addition) (*me
 		return out, nil
 	case state == apistate.OrderFailed:
 		return nil, apierr.New(apierr.Precondition, "%s cannot add the drive: %s", m.GetName(), add.Status.GetError())
-	case state == apistate.OrderDone && time.Since(add.Since) > serveWaitMax:
+	case state == apistate.OrderDone && s.o.Identity.Now().Sub(add.Since) > serveWaitMax:
 		return nil, apierr.New(apierr.Precondition, "%s has added the drive as disk %d, but it does not serve: see ashlar status",
 			m.GetName(), add.Status.GetChunkserver())
 	case state != apistate.OrderDone && p.DiskReport(m) == nil:

@@ -189,7 +189,7 @@ func (e *Exports) build(last *metav1.Exports, t *topology.Topology, cat *catalog
 		m.DownPortals = nil
 		m.Up = g.MayServe && !g.CutOff && !g.NoLink // do not report gateways as down just because this metaserver has just become active
 		m.Avoided = g.Avoided || g.NoLink           // a gateway reports itself as up, but has to agree with the others on the preferred one
-		if !g.MayServe && min(time.Since(g.Last), p.Cluster.Age) > goneAfter {
+		if !g.MayServe && min(p.Cluster.Now.Sub(g.Last), p.Cluster.Age) > goneAfter {
 			m.Portals = nil
 		}
 		x.Gateways = append(x.Gateways, m)

@@ -46,9 +46,9 @@ func (t *Term) lastSessions(gateway uint64) ([]*metav1.Session, time.Time) {
 }
 
 // awaitReports calls settled until it returns true, or until reportsMax after began.
-func awaitReports(ctx context.Context, began time.Time, settled func() bool) error {
+func (s *Server) awaitReports(ctx context.Context, began time.Time, settled func() bool) error {
 	defer awaited.On(ctx, awaited.Named("the daemons"))()
-	return wait.Until(ctx, reportsPoll, func() (bool, error) { return settled() || time.Since(began) >= reportsMax, nil })
+	return wait.Until(ctx, reportsPoll, func() (bool, error) { return settled() || s.o.Identity.Now().Sub(began) >= reportsMax, nil })
 }
 
 // stopQuery asks whether machines can be stopped, by the reports that arrive after the call began.
@@ -61,7 +61,7 @@ type stopQuery struct {
 }
 
 func (s *Server) newStopQuery(ctx context.Context, machines ...string) *stopQuery {
-	q := &stopQuery{s: s, t: termOf(ctx).Term, began: time.Now(), blocked: s.o.Blocked(ctx)}
+	q := &stopQuery{s: s, t: termOf(ctx).Term, began: s.o.Identity.Now(), blocked: s.o.Blocked(ctx)}
 	for _, name := range machines {
 		if m := q.t.Credentials.Find(name); m != nil {
 			name = m.Name
@@ -82,7 +82,7 @@ func (q *stopQuery) reasons() []stopcheck.Reason {
 
 // await returns the reasons once reports are no longer missing. If they are all temporary, it waits for their end too.
 func (q *stopQuery) await(ctx context.Context) (out []stopcheck.Reason, err error) {
-	err = awaitReports(ctx, q.began, func() bool {
+	err = q.s.awaitReports(ctx, q.began, func() bool {
 		out = q.reasons()
 		lasting := slices.ContainsFunc(out, func(r stopcheck.Reason) bool { return !r.Temporary })
 		return len(out) == 0 || lasting && !slices.ContainsFunc(out, func(r stopcheck.Reason) bool { return r.ID == stopcheck.Unknown })
@@ -201,7 +201,7 @@ func (a *adminServer) DrainMachine(ctx context.Context, r *metav1.DrainMachineRe
 	}
 	if !r.GetCancel() {
 		known := func() bool { return t.Topology.Heard() && (!t.EtcdMembers.Builtin() || t.EtcdMembers.View() != nil) }
-		if err := awaitReports(ctx, time.Now(), known); err != nil {
+		if err := a.s.awaitReports(ctx, a.s.o.Identity.Now(), known); err != nil {
 			return nil, err
 		}
 	}

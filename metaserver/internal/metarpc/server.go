@@ -230,6 +230,7 @@ func (s *Server) Register(server *grpc.Server) {
 // Begin starts serving calls in term t.
 func (s *Server) Begin(t *Term) {
 	ctx, cancel := context.WithCancel(context.Background())
+	t.sessions.identity = s.o.Identity
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.term = &activeTerm{Term: t, ctx: ctx, cancel: cancel, resets: newResets(), shares: qos.NewShares(time.Now())}

@@ -9,6 +9,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 // sessionsMax bounds the sessions in the report of one gateway.
@@ -16,6 +17,9 @@ const sessionsMax = 4096
 
 // sessionTable holds the iSCSI sessions that each gateway last reported in this term. The zero value is empty.
 type sessionTable struct {
+	// identity has the machine's clock.
+	identity *trust.Identity
+
 	mu struct {
 		sync.Mutex
 		reports map[uint64]sessionReport
@@ -44,7 +48,7 @@ func (t *sessionTable) report(gateway uint64, name string, list []*metav1.Sessio
 	if t.mu.reports == nil {
 		t.mu.reports = map[uint64]sessionReport{}
 	}
-	t.mu.reports[gateway] = sessionReport{list, time.Now()}
+	t.mu.reports[gateway] = sessionReport{list, t.identity.Now()}
 	return nil
 }
 

@@ -62,7 +62,7 @@ func (t *sessionTable) hostsOf(ctx context.Context, gateways []topology.Gateway,
 		return nil, nil, ctx.Err()
 	}
 	defer awaited.On(ctx, func(context.Context) string { return "the gateways of the volume's hosts" })()
-	began := time.Now()
+	began := t.identity.Now()
 	for i := range gateways {
 		g := &gateways[i]
 		r, fresh := t.await(ctx, g, began)
@@ -88,7 +88,7 @@ func (t *sessionTable) hostsOf(ctx context.Context, gateways []topology.Gateway,
 func (t *sessionTable) await(ctx context.Context, g *topology.Gateway, began time.Time) (sessionReport, bool) {
 	for {
 		r := t.of(g.ID)
-		if fresh := r.at.After(began); fresh || !g.MayServe || ctx.Err() != nil || time.Since(began) >= freshMax {
+		if fresh := r.at.After(began); fresh || !g.MayServe || ctx.Err() != nil || t.identity.Now().Sub(began) >= freshMax {
 			return r, fresh
 		}
 		time.Sleep(freshPoll)

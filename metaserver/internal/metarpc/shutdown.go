@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
@@ -43,12 +42,12 @@ func (a *adminServer) ShutdownCluster(ctx context.Context, r *metav1.ShutdownClu
 // checkShutdown returns the hosts that are logged in, or why the cluster cannot be shut down.
 func (s *Server) checkShutdown(ctx context.Context, force bool) (hosts []string, err error) {
 	t := termOf(ctx)
-	began := time.Now()
+	began := s.o.Identity.Now()
 	if err := t.Maintenance.ShutdownAdmissible(); err != nil {
 		return nil, err
 	}
 	var silent []string
-	err = awaitReports(ctx, began, func() bool {
+	err = s.awaitReports(ctx, began, func() bool {
 		hosts, silent = s.stopState(t.Term, nil).Hosts(began)
 		return len(silent) == 0 && t.Topology.Heard() && !slices.ContainsFunc(s.viewOf(ctx).Machines(), func(m *metav1.Machine) bool {
 			return m.GetSupervised() && m.GetState() != apistate.MachineDown && t.Inventory.Reports()[m.GetId()].At.IsZero()

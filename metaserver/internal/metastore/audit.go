@@ -27,6 +27,8 @@ type Entry struct {
 	Address    string `json:"address"`
 	Call       string `json:"call"`
 	Request    string `json:"request"`
+	// Uptime is the cluster's when the entry was stored. Entries of releases up to 0.6.0 have none.
+	Uptime time.Duration `json:"uptime,omitempty"`
 
 	// Limited means that the call is rejected if its caller has used up its share of the log. Throttled means that the
 	// call also counts against throttledMax.
@@ -58,9 +60,10 @@ func CallerOf(ctx context.Context) string {
 	return ""
 }
 
-// auditEnd is the record with the number of the last entry.
+// auditEnd is the record with the number and the uptime of the last entry.
 type auditEnd struct {
-	Last uint64 `json:"last_entry"`
+	Last   uint64        `json:"last_entry"`
+	Uptime time.Duration `json:"uptime,omitempty"`
 }
 
 func entryKey(number uint64) string { return fmt.Sprintf("%016x", number) }
@@ -83,6 +86,7 @@ func (a *Audit) Load(ctx context.Context) error {
 	a.scan.Lock()
 	defer a.scan.Unlock()
 	a.last.Store(end.next.Last)
+	a.s.Uptime.AtLeast(end.next.Uptime)
 	a.uncounted = end.next.Last
 	a.space.reset(a.s.o.AuditMax)
 	return err
@@ -101,8 +105,9 @@ func (a *Audit) join(ctx context.Context, b *Batch) (_ *Batch, done func(error),
 	with := &Batch{ops: slices.Clone(b.ops)}
 	entry := *e
 	entry.Number = a.last.Load() + 1
+	entry.Uptime = a.s.Uptime.Now()
 	with.Put(auditTable, entryKey(entry.Number), entry)
-	with.Put(idsTable, auditTable, auditEnd{entry.Number})
+	with.Put(idsTable, auditTable, auditEnd{entry.Number, entry.Uptime})
 	return with, func(err error) {
 		switch {
 		case err == nil:
@@ -209,6 +214,14 @@ func (a *Audit) count(ctx context.Context) error {
 	return err
 }
 
+// age returns the age of an entry. Only one without an uptime depends on the wall clock.
+func (a *Audit) age(e *Entry, now time.Time) time.Duration {
+	if e.Uptime == 0 {
+		return now.Sub(time.UnixMilli(e.TimeUnixMs))
+	}
+	return a.s.Uptime.Now() - e.Uptime
+}
+
 // Expire deletes the entries that are older than auditLife, oldest first.
 func (a *Audit) Expire(ctx context.Context, now time.Time) error {
 	if err := a.count(ctx); err != nil {
@@ -221,7 +234,7 @@ func (a *Audit) Expire(ctx context.Context, now time.Time) error {
 		}
 		var b Batch
 		for _, e := range page {
-			if b.Len() == BatchMax || now.Sub(time.UnixMilli(e.TimeUnixMs)) <= auditLife {
+			if b.Len() == BatchMax || a.age(&e, now) <= auditLife {
 				break
 			}
 			b.Delete(auditTable, entryKey(e.Number))

@@ -60,14 +60,19 @@ func TestAuditBounds(t *testing.T) {
 		const old, all = BatchMax + 10, pageRecords + 20
 		s := elect(t, connect(t), "/bounded", "a")
 		now := time.Now()
-		note := func(age time.Duration) {
-			if err := s.Audit.Note(WithEntry(t.Context(), &Entry{TimeUnixMs: now.Add(-age).UnixMilli()})); err != nil {
+		note := func(uptime time.Duration) {
+			s.Uptime.AtLeast(uptime)
+			if err := s.Audit.Note(WithEntry(t.Context(), &Entry{TimeUnixMs: now.UnixMilli()})); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for n := range all {
-			note(auditLife + time.Duration(old-n)*time.Minute - time.Second)
+			note(time.Duration(n) * time.Minute)
 		}
+		if err := s.Audit.Expire(t.Context(), now.Add(10*auditLife)); err != nil || len(entries(t, s, 0)) != all {
+			t.Errorf("after a jump of the clock: %v, %v", entries(t, s, 0), err)
+		}
+		s.Uptime.AtLeast(auditLife + old*time.Minute - time.Second)
 		if got := entries(t, s, all); len(got) != all-1 || got[0] != all-1 || got[all-2] != 1 {
 			t.Errorf("below the last one: %v", got)
 		}

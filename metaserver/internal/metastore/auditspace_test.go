@@ -39,7 +39,8 @@ func TestAuditSpace(t *testing.T) {
 		if err := next.Audit.Expire(t.Context(), now); err != nil || next.Audit.Usage() != s.Audit.Usage() || !apierr.Is(note(next), apierr.Exhausted) {
 			t.Errorf("the next term counts %+v, want %+v: %v", next.Audit.Usage(), s.Audit.Usage(), err)
 		}
-		if err := next.Audit.Expire(t.Context(), now.Add(auditLife+time.Hour)); err != nil || next.Audit.Usage().Total != 0 || note(next) != nil {
+		next.Uptime.AtLeast(auditLife + time.Hour)
+		if err := next.Audit.Expire(t.Context(), now); err != nil || next.Audit.Usage().Total != 0 || note(next) != nil {
 			t.Errorf("after 90 days: %+v, %v", next.Audit.Usage(), err)
 		}
 	})

@@ -94,7 +94,8 @@ type Options struct {
 // Store writes the metadata during one term of the active metaserver. Commits run one at a time. A Store is safe for
 // concurrent use.
 type Store struct {
-	Audit Audit
+	Audit  Audit
+	Uptime Uptime
 
 	o Options
 	// turn holds one token, which serializes transactions. Only its holder writes txn and dead.
@@ -120,6 +121,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	o.Backlog = cmp.Or(o.Backlog, &Backlog{})
 	s := &Store{o: o, turn: make(chan struct{}, 1)}
 	s.Audit.s = s
+	s.Uptime.began = time.Now()
 	s.turn <- struct{}{}
 	// The read has the same fence as a write. It writes nothing, because a full etcd rejects even writes that change
 	// nothing.
@@ -148,7 +150,7 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 		return nil, fmt.Errorf("metastore: the transaction number %q is damaged: %w", value(r, 1), err)
 	}
 	s.txn.Store(last)
-	return s, cmp.Or(s.loadRequests(ctx), s.Audit.Load(ctx))
+	return s, cmp.Or(s.loadRequests(ctx), s.loadUptime(ctx), s.Audit.Load(ctx))
 }
 
 // read sends a transaction that writes nothing.

@@ -12,7 +12,7 @@ import (
 // runAt sets the clock, and waits until the only schedule has run at that time.
 func (r *rig) runAt(ahead time.Duration) {
 	r.t.Helper()
-	r.ahead.Store(int64(ahead))
+	r.pass(ahead)
 	r.eventually("the schedule runs", func() bool {
 		r.Schedules.work(r.t.Context())
 		return r.Schedules.List()[0].LastUnixMs == r.o.Now().UnixMilli()

@@ -30,20 +30,19 @@ type Schedule struct {
 	Keep    Retention         `json:"keep"`
 	// LastUnixMs is the time of its last snapshot, or 0 before the first.
 	LastUnixMs int64 `json:"last_unix_ms,omitempty"`
+	// Uptime is the cluster's at its last snapshot.
+	Uptime time.Duration `json:"uptime,omitempty"`
 	// Jumps are the jumps of the clock for which the rules keep more.
 	Jumps []jump `json:"jumps,omitempty"`
 	// Backup is nil for a schedule without backups.
 	Backup *BackupPolicy `json:"backup,omitempty"`
 	// Calendar is nil for a schedule at multiples of Every in UTC.
 	Calendar *Calendar `json:"-"`
-
-	// ran is LastUnixMs with the monotonic clock, or zero if that snapshot is from an earlier term.
-	ran time.Time
 }
 
 // continues makes a new schedule continue where old has stopped.
 func (c *Schedule) continues(old *Schedule) {
-	c.LastUnixMs, c.Jumps, c.ran = old.LastUnixMs, old.Jumps, old.ran
+	c.LastUnixMs, c.Uptime, c.Jumps = old.LastUnixMs, old.Uptime, old.Jumps
 }
 
 // period returns the last scheduled time up to t, and the first one after t.
@@ -112,9 +111,7 @@ type Schedules struct {
 	// slots holds a token for each schedule that has just started.
 	slots  chan struct{}
 	served chan struct{}
-	// began is the start of the term.
-	began time.Time
-	mu    struct {
+	mu     struct {
 		*sync.RWMutex // the Writer's
 		all           map[uint64]*Schedule
 		byVolume      map[layout.VolumeID]*Schedule
@@ -130,7 +127,7 @@ type failure struct {
 }
 
 func newSchedules(s *Snapshots) *Schedules {
-	cs := &Schedules{s: s, began: s.o.Now(), slots: make(chan struct{}, scheduleConcurrency), served: make(chan struct{}, 1)}
+	cs := &Schedules{s: s, slots: make(chan struct{}, scheduleConcurrency), served: make(chan struct{}, 1)}
 	cs.mu.RWMutex = s.mu.RWMutex
 	cs.mu.all = map[uint64]*Schedule{}
 	cs.mu.byVolume = map[layout.VolumeID]*Schedule{}
@@ -142,6 +139,10 @@ func newSchedules(s *Snapshots) *Schedules {
 func (cs *Schedules) load(ctx context.Context) error {
 	byKey := map[string]*Schedule{}
 	err := metastore.LoadAll(ctx, cs.s.o.Store, scheduleTable, func(key string, c *Schedule) error {
+		if c.Uptime == 0 && c.LastUnixMs != 0 {
+			// An earlier release has taken the last snapshot. Up to one interval has passed since then in a running cluster.
+			c.Uptime = cs.s.o.Store.Uptime.Now() - min(cs.s.o.Now().Sub(time.UnixMilli(c.LastUnixMs)), c.Every)
+		}
 		cs.setLocked(c)
 		byKey[key] = c
 		return nil
@@ -423,11 +424,10 @@ func (cs *Schedules) freeName(c *Schedule, wanted string) string {
 
 // serve takes a schedule's snapshot and deletes its expired ones.
 func (cs *Schedules) serve(ctx context.Context, c *Schedule) error {
-	now := cs.s.o.Now()
-	taken, failed := cs.take(ctx, c, now)
-	ran := now.Add(time.UnixMilli(taken).Sub(now))
+	taken, failed := cs.take(ctx, c, cs.s.o.Now())
+	uptime := cs.s.o.Store.Uptime.Now()
 	if failed == nil {
-		if err := cs.noteJump(ctx, c, ran); err != nil {
+		if err := cs.noteJump(ctx, c, time.UnixMilli(taken), uptime); err != nil {
 			return err
 		}
 	}
@@ -438,7 +438,7 @@ func (cs *Schedules) serve(ctx context.Context, c *Schedule) error {
 		if c := cs.mu.all[c.ID]; c != nil {
 			next := *c
 			next.Volumes = slices.DeleteFunc(slices.Clone(c.Volumes), func(id layout.VolumeID) bool { return cs.s.o.Volumes.Get(id) == nil })
-			next.LastUnixMs, next.ran = taken, ran
+			next.LastUnixMs, next.Uptime = taken, uptime
 			cs.put(x, &next)
 		}
 		return nil

@@ -14,10 +14,13 @@ import (
 // So the period into which the clock jumps, and the next one, are kept without being counted. When a period counts again, a
 // whole one has really passed.
 //
-// Only the monotonic clock of a term proves that time has passed. An outage of the cluster therefore counts as a jump.
+// Only the cluster's uptime proves that time has passed. An outage of the cluster therefore counts as a jump.
 
 // jumpsMax bounds the jumps of a schedule. Each adds at most 12 snapshots, which fit between retainedMax and perVolumeMax.
 const jumpsMax = 4
+
+// unprovenMax is the most time between two snapshots that the uptime may lack without a jump. Reboots and failovers take less.
+const unprovenMax = 15 * time.Minute
 
 // jump has the times of two successive snapshots between which the clock has jumped.
 type jump struct {
@@ -29,17 +32,16 @@ type jump struct {
 
 func (j jump) size() int64 { return max(j.ToUnixMs-j.FromUnixMs, j.FromUnixMs-j.ToUnixMs) }
 
-// jumped reports whether the clock has jumped between the last snapshot and one taken at t, in a term that started at began.
-// Up to one interval passes unseen in any failover, so a jump forward has to be longer than two.
-func (c *Schedule) jumped(t, began time.Time) bool {
-	seen := t.Sub(cmp.Or(c.ran, began))
-	return c.LastUnixMs != 0 && (c.wentBack(t) || t.Add(-seen).Sub(time.UnixMilli(c.LastUnixMs)) > 2*c.Every)
+// jumped reports whether the clock has jumped between the last snapshot and one taken at t, with that uptime.
+func (c *Schedule) jumped(t time.Time, uptime time.Duration) bool {
+	unproven := t.Add(c.Uptime - uptime).Sub(time.UnixMilli(c.LastUnixMs))
+	return c.LastUnixMs != 0 && (c.wentBack(t) || unproven > min(unprovenMax, 2*c.Every))
 }
 
 // noteJump stores a jump before the snapshot taken at t, if there was one. It must precede the deletions for that snapshot.
-func (cs *Schedules) noteJump(ctx context.Context, c *Schedule, t time.Time) error {
+func (cs *Schedules) noteJump(ctx context.Context, c *Schedule, t time.Time, uptime time.Duration) error {
 	j := jump{c.LastUnixMs, t.UnixMilli(), c.Every}
-	if !c.jumped(t, cs.began) || slices.Contains(c.Jumps, j) {
+	if !c.jumped(t, uptime) || slices.Contains(c.Jumps, j) {
 		return nil
 	}
 	return cs.s.update(ctx, func(x *metastore.Tx) error {

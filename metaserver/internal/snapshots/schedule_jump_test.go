@@ -10,10 +10,20 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
-// at sets the clock, lets the schedules run, and checks the names of the snapshots of volume a, without their common start.
+// pass lets the cluster run until its clock shows a time, or sets the clock back to it.
+func (r *rig) pass(clock time.Duration) {
+	uptime := &r.o.Store.Uptime
+	uptime.AtLeast(uptime.Now() + clock - time.Duration(r.ahead.Load()))
+	var b metastore.Batch
+	b.Put("uptime", "cluster", map[string]time.Duration{"uptime": uptime.Now()})
+	r.must(r.o.Store.Commit(r.t.Context(), &b))
+	r.ahead.Store(int64(clock))
+}
+
+// at passes to a time, lets the schedules run, and checks the names of the snapshots of volume a, without their common start.
 func (r *rig) at(clock time.Duration, want string) {
 	r.t.Helper()
-	r.ahead.Store(int64(clock))
+	r.pass(clock)
 	time.Sleep(3 * scheduleEvery)
 	all, err := r.List("a")
 	r.must(err)
@@ -90,6 +100,46 @@ func TestJumpDeletesNoSnapshotEarly(t *testing.T) {
 	})
 }
 
+// The clock steps by less than an interval, and a failover follows before the next snapshot.
+func TestSmallJumpDeletesNoSnapshotEarly(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.must(r.schedule(time.Hour, "2", "a"))
+		r.at(0, "000000")
+		r.at(time.Hour, "000000 010000")
+		r.ahead.Add(int64(40 * time.Minute))
+		r.term()
+		r.at(2*time.Hour, "000000 010000 020000")
+	})
+}
+
+// Neither a reboot nor a record without an uptime, as release 0.6.0 stores it, counts as a jump.
+func TestRebootIsNoJump(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.must(r.schedule(time.Hour, "2", "a"))
+		r.at(0, "000000")
+		r.at(time.Hour, "000000 010000")
+		r.stop()
+		r.ahead.Add(int64(10 * time.Minute))
+		r.term()
+		r.at(2*time.Hour, "010000 020000")
+
+		old := *r.Schedules.List()[0].Schedule
+		old.Uptime = 0
+		r.must(r.update(t.Context(), func(x *metastore.Tx) error {
+			r.Schedules.put(x, &old)
+			return nil
+		}))
+		r.stop()
+		r.ahead.Add(int64(50 * time.Minute))
+		r.term()
+		r.at(3*time.Hour, "020000 030000")
+	})
+}
+
 // A clock jumps by hours to years, and is corrected three hours later. Each rule reaches at least as far back as with a right clock.
 func TestJumpShortensNoRule(t *testing.T) {
 	start := time.Date(2026, 1, 5, 0, 0, 0, 0, time.UTC)
@@ -116,10 +166,10 @@ func TestJumpShortensNoRule(t *testing.T) {
 					if c == wrong && hour >= jumpAt && hour < jumpAt+wrongFor {
 						now = now.Add(by)
 					}
-					if c.jumped(now, now) {
+					if uptime := time.Duration(hour) * time.Hour; c.jumped(now, uptime) {
 						c.Jumps = append(c.Jumps, jump{c.LastUnixMs, now.UnixMilli(), c.Every})
 					}
-					c.LastUnixMs = now.UnixMilli()
+					c.LastUnixMs, c.Uptime = now.UnixMilli(), time.Duration(hour)*time.Hour
 					kept[c] = append(kept[c], snapshot{hour, now})
 					var times []time.Time
 					for _, s := range kept[c] {

@@ -37,7 +37,12 @@ func (cs *Schedules) work(ctx context.Context) {
 	defer wg.Wait()
 	starting, cancel := context.WithTimeout(ctx, scheduleEvery)
 	defer cancel()
-	for _, c := range cs.due() {
+
+	due := cs.due()
+	if len(due) > 0 && cs.s.o.ClockInDoubt != nil && cs.s.o.ClockInDoubt() {
+		return
+	}
+	for _, c := range due {
 		select {
 		case cs.slots <- struct{}{}:
 		case <-starting.Done():

@@ -146,6 +146,8 @@ type Options struct {
 	Copysets Copysets
 	Log      *zap.Logger
 	Now      func() time.Time
+	// ClockInDoubt reports whether schedules have to wait for a few seconds, because Now may be wrong. It may be nil.
+	ClockInDoubt func() bool
 	// CheckShare returns an error if the owner of a volume may not take more of a limit. count returns how much one volume
 	// has. The caller holds the turn or the lock. It may be nil.
 	CheckShare func(volume layout.VolumeID, u Usage, count func(layout.VolumeID) int) error

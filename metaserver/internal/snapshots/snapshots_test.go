@@ -330,16 +330,16 @@ func TestSchedule(t *testing.T) {
 		tick()
 		r.settles("a@mine 1 ready, a@auto-20261201-000000 2 ready, b@auto-20261201-000000 2 ready", 6)
 		r.term()
-		r.ahead.Store(int64(59 * time.Minute))
+		r.pass(59 * time.Minute)
 		r.Schedules.work(t.Context())
 		r.must(r.schedule(0, "", "b"))
-		r.ahead.Store(int64(5 * time.Hour))
+		r.pass(5 * time.Hour)
 		tick()
 		const left = "a@mine 1 ready, a@auto-20261201-000000 2 ready, a@auto-20261201-050000 3 ready, b@auto-20261201-000000 2 ready"
 		r.settles(left, 8)
 
 		r.inject(func(context.Context, layout.CopysetID, cut.Step, uint64) error { return errSilent })
-		r.ahead.Store(int64(6 * time.Hour))
+		r.pass(6 * time.Hour)
 		tick()
 		for began := time.Now(); !strings.Contains(r.Schedules.List()[0].Failure, "has no quorum"); time.Sleep(5 * time.Millisecond) {
 			if time.Since(began) > time.Minute {
