@@ -46,7 +46,7 @@ func (l *life) explains(a *metav1.Alarm) bool {
 	case "metaserver-down": // or cannot reach etcd
 		return slices.ContainsFunc(daemons, l.hadTrouble) || recent(l.etcdTroubled)
 	case "metaserver-young":
-		return l.anyHadTrouble("meta-") || recent(l.etcdTroubled) || recent(l.unmanaged.end) || l.movedToWitness()
+		return l.anyHadTrouble("meta-") || recent(l.etcdTroubled) || recent(l.unmanaged.end) || l.movedToWitness() || recent(l.differed)
 	case "metaserver-hindered", "standby-uncertified":
 		return recent(l.networkCut) || recent(l.etcdTroubled)
 	case "no-worker":
@@ -67,6 +67,10 @@ func (l *life) explains(a *metav1.Alarm) bool {
 		return lately(l.etcdTroubled) || recent(l.obscured)
 	case "etcd-slow", "etcd-refuses":
 		return lately(l.etcdTroubled)
+	case "chunkserver-clock", "gateway-clock", "machine-clock", "metaserver-clock": // the reports of a step arrive one by one
+		return recent(l.differed) || recent(l.stepped)
+	case "certificate-ended", "certificate-ends": // until it is renewed
+		return l.hadClockMonthsOff()
 
 	// Disks.
 	case "disk-failed", "disk-slow": // a disk that does not respond counts as failed

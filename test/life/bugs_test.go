@@ -122,6 +122,40 @@ var plantedBugs = []plantedBug{
 		}},
 		seed: 6, features: "metadata", finding: "is listed as|has read at LUN",
 	},
+	{
+		name: "LatestByTime",
+		edits: []edit{
+			{"internal/backup/backuporder", "if age(b).InOrder() {", "if false {"},
+			{"internal/backup/backuporder", "Compare(age(b), age(best)) > 0", "age(b).TakenUnixMs > age(best).TakenUnixMs"},
+		},
+		seed: timeSeedWithTwoReplicas, features: wrongTimes, finding: "@latest is backup|the standby lacks backup",
+	},
+	{
+		// The periods that a jump of the clock starts count like others.
+		name:  "JumpExpiresSnapshots",
+		edits: []edit{{"metaserver/internal/snapshots", "if !c.jumped(t, uptime) ||", "if true ||"}},
+		seed:  timeSeedWithTwoReplicas, features: wrongTimes, finding: "has expired early",
+	},
+	{
+		name:  "DisputedClockStaysActive",
+		edits: []edit{{"metaserver/internal/auth", "return running && 2*against > len(c)", "return running && against < 0"}},
+		seed:  timeSeedWithTwoReplicas, features: wrongTimes, finding: "stays active, although its clock",
+	},
+	{
+		name:  "ExpiryIsNotStored",
+		edits: []edit{{"metaserver/internal/auth", "return u.Expired || u.ExpiresUnixMs", "return u.ExpiresUnixMs"}},
+		seed:  timeSeedWithTwoReplicas, features: wrongTimes, finding: "an expired token works again",
+	},
+	{
+		name:  "ReadsTrustTheClock",
+		edits: []edit{{"chunkserver", "mcfg.TrustClock = check == ReadCheckLease", "mcfg.TrustClock = true"}},
+		seed:  timeSeedWithTwoReplicas, features: wrongTimes, finding: "property data",
+	},
+	{
+		name:  "OlderDiskServes",
+		edits: []edit{{"metaserver/internal/topology", "if err := d.older(c.DirReport); err != nil {", "if err := d.older(c.DirReport); false {"}},
+		seed:  timeSeedWithTwoReplicas, features: wrongTimes, finding: "property data",
+	},
 }
 
 // plant returns the new content of the files that a bug changes, by their absolute paths.

@@ -75,6 +75,10 @@ var backupWord = regexp.MustCompile(`backup~\d+`)
 // do runs a command or a fault, and lets the model follow.
 func (l *life) do(line string) transcript.Result {
 	line = backupWord.ReplaceAllStringFunc(line, func(word string) string { return l.backupNamed(word, strings.Contains(line, " restore ")) })
+	if strings.HasPrefix(line, "add machine") {
+		l.correctClocks("a new machine has the right time")
+	}
+	mark(&l.rescheduled, strings.Contains(line, "snapshot schedule") || strings.Contains(line, "snapshot delete"))
 	l.recordIO()
 	var c command
 	for name, effect := range effects {
@@ -123,6 +127,10 @@ func kindOf(words []string) string {
 		return "impair pair"
 	case words[0] == "impair":
 		return "impair machine"
+	case words[0] == "clock" && words[1] == "all":
+		return "clock of all"
+	case words[0] == "clock":
+		return "clock of a machine"
 	case words[0] == "add":
 		return "add " + words[1]
 	case words[0] == "on":

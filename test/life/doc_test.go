@@ -29,6 +29,11 @@
 // In the seeds with the feature "two replicas", the pools have two, mostly on two machines beside a witness. A missing disk then
 // excuses a wait only if it may have the only current copy, or if no metaserver can order a takeover (takeovers_test.go).
 //
+// The seeds with the feature "wrong times" step the wall clock of one machine or of all, by minutes to years in both directions
+// (clocks_test.go). VOLUME@latest must have the newest data, no snapshot may expire early, no expired token may work again,
+// and a metaserver with a disputed clock has to step down. They also freeze machines with their clocks, and run chunkservers on
+// earlier copies of their disks (vm_test.go). No read may be stale.
+//
 // Hosts choose their data so that a checksum does not identify it. In two thirds of the blocks, all versions have the same
 // CRC32C, and in half of those it is that of zeros (history_test.go). The test compares the bytes.
 //
@@ -84,6 +89,10 @@
 //	save-metadata DELAY FILE
 //	                       takes a metadata backup in the background, during the next steps
 //	lose-metadata [FILE]   wipes etcd. The administrator restores FILE, or else the copy that the status names
+//	expire-token           lets a user's token expire. It is tried again from the first step of a clock on
+//	copy-disk CHUNKSERVER  keeps a copy of its disk
+//	revert CHUNKSERVER DURATION
+//	                       runs it on that copy for some time, and leaves it down with its own disk
 //	read-luns              lets the readers try each LUN of the target iqn.2026-01.example.test:group. The model follows
 //	                       "target map" and "target unmap" with --lun, and "target allow" and "target deny" with --initiator
 //	pause DURATION         watches the status

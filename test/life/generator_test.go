@@ -65,6 +65,9 @@ func allFeatures() (all []string) {
 
 // dueFaults returns the share of a fixed seed, and nothing for other seeds.
 func dueFaults(seed uint64) (due []fault) {
+	if seed == timeSeedWithThreeReplicas || seed == timeSeedWithTwoReplicas {
+		return timeFaults
+	}
 	for n, f := range faults {
 		if seed <= fixedSeeds && uint64(n%faultShares) == (seed-1)%faultShares {
 			due = append(due, f)
@@ -82,6 +85,9 @@ func featuresOf(seed uint64) []string {
 	})
 	if hasTwoReplicas(seed) {
 		features = append(features, twoReplicas)
+	}
+	if hasWrongTimes(seed) {
+		features = slices.Compact(slices.Sorted(slices.Values(append(features, wrongTimes, "backups", "schedules"))))
 	}
 	return features
 }
@@ -169,6 +175,9 @@ func (g *generator) setUp(seed uint64) {
 		checkpoints = "2s" // small writes reach the data file only then
 	}
 	layout := fmt.Sprintf("metaservers=%d chunkservers=%d", pick(g, 1, 1, 2), pick(g, 3, 3, 4))
+	if g.features[wrongTimes] && g.chance(2) {
+		layout = "metaservers=3 chunkservers=3"
+	}
 	if g.features[twoReplicas] {
 		const withWitness = "metaservers=3 chunkservers=2"
 		layout = "two-replicas " + pick(g, withWitness, withWitness, layout)
@@ -243,7 +252,7 @@ func (g *generator) incident() {
 func (g *generator) fault() {
 	weighted := g.owed()
 	if len(weighted) == 0 {
-		for _, f := range faults {
+		for _, f := range slices.Concat(faults, timeFaults) {
 			if !slices.ContainsFunc(f.needs(), func(feature string) bool { return !g.features[feature] }) {
 				weighted = append(weighted, slices.Repeat([]fault{f}, f.weight)...)
 			}

@@ -45,6 +45,8 @@ func (l *life) look() error {
 	registered := l.registeredDisks()
 	all, err := l.list()
 	if err == nil {
+		l.correctTimes(&all)
+		l.checkTimes(&l.seen, &all)
 		l.seen = all
 		l.learn(&all)
 		l.learnSpace(&all)

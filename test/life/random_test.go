@@ -48,6 +48,16 @@ func TestOtherFixedSeeds(t *testing.T) {
 	}
 }
 
+func TestSeedsWithWrongTimes(t *testing.T) {
+	testenv.Slow(t)
+	for _, seed := range []uint64{timeSeedWithTwoReplicas, timeSeedWithThreeReplicas} {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			runSeed(t, seed)
+		})
+	}
+}
+
 // TestFixedSeedsShareAllFaults checks the shares. runSeed checks that each share has really happened.
 func TestFixedSeedsShareAllFaults(t *testing.T) {
 	due := map[string]bool{}

@@ -112,7 +112,8 @@ func (l *life) restoreAsTold(why string) bool {
 	file := l.restoreFrom
 	if _, err := os.Stat(file); err != nil {
 		file = named[2]
-		l.saved[file], _ = time.Parse(time.DateTime, named[1])
+		shown, _ := time.Parse(time.DateTime, named[1])
+		l.saved[file] = time.UnixMilli(l.trueTime(shown.UnixMilli()))
 	}
 	l.note("%s: restoring %s", why, file)
 	l.metadataLost = l.do("ashlar metadata restore "+file+" --older").Err != nil
@@ -154,6 +155,8 @@ func (l *life) bringBack(a *metav1.Alarm) bool {
 		return len(l.cutOff) > 0 && l.act(id, "heal")
 	case "system-disk-filling", "system-disk-full":
 		return l.systemDisks[a.GetMachine()] && l.act(id, "system-disk %s 0", a.GetMachine())
+	case "chunkserver-clock", "gateway-clock", "machine-clock", "metaserver-clock", "certificate-ended", "certificate-ends":
+		return l.correctClocks(id)
 	case "etcd-slow":
 		return l.slowEtcd && l.act(id, "slow-etcd 0s")
 	case "repository-unreachable", "backup-failing", "backup-overdue":

@@ -22,7 +22,9 @@ func (l *life) standby() (*metav1.Standby, error) {
 	if len(all.GetStandbys()) == 0 {
 		return nil, err
 	}
-	return all.GetStandbys()[0], nil
+	s := all.GetStandbys()[0]
+	s.AppliedUnixMs = l.trueTime(s.GetAppliedUnixMs())
+	return s, nil
 }
 
 // awaitStandby waits until the standby has the newest data that a backup has now. It returns nil if there is no standby.

@@ -20,7 +20,7 @@ const firstDrawnSeed = 1000
 // hasTwoReplicas uses random numbers of its own, so that it changes no other feature of a seed.
 func hasTwoReplicas(seed uint64) bool {
 	if seed < firstDrawnSeed {
-		return seed > faultShares && seed <= fixedSeeds
+		return seed > faultShares && seed <= fixedSeeds || seed == timeSeedWithTwoReplicas
 	}
 	return rand.New(rand.NewPCG(seed, 2)).IntN(3) == 0
 }

@@ -77,6 +77,7 @@ type truth struct {
 	activeSince time.Time
 
 	takeovers
+	clocks
 	period
 }
 
@@ -133,6 +134,8 @@ type disk struct {
 	// present is the last time at which it was not missing. passedOver is set if it has since been listed without any vote.
 	present    time.Time
 	passedOver bool
+	// earlier is the last copy of it, or nil.
+	earlier *testcluster.Disk
 }
 
 // blockCopy identifies the bytes of a block, whichever volumes and snapshots have them.
@@ -148,6 +151,7 @@ func newTruth(c *testcluster.Cluster) truth {
 		isolated: map[string]bool{}, unreachable: map[string]bool{}, stopped: map[string]time.Time{}, links: map[link]bool{},
 	}
 	t.doubted = map[string]bool{}
+	t.trueTimes = map[int64]int64{}
 	t.replicasEverMin = t.replicas
 	t.beginPeriod()
 	return t
@@ -239,7 +243,7 @@ func (t *truth) follow(words []string) {
 		}
 	case "add":
 		t.reconfigured = time.Now()
-	case "partition", "power-off":
+	case "partition", "power-off", "freeze":
 		for _, d := range t.world.Daemons() {
 			if slices.Contains(words[1:], d.Machine.Name) {
 				t.isolate(d.Name)
@@ -338,6 +342,7 @@ func (t *truth) update() {
 			violated("work", "%s has exited: %v", d.Name, d.Err())
 		}
 	}
+	t.updateClocks()
 	t.updateNetwork()
 	t.updateDisks()
 	t.updateQuorum()

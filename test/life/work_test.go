@@ -29,6 +29,7 @@ func (l *life) settle() {
 	l.checkLUNs()
 	l.readmitAll()
 	l.checkData()
+	l.checkLatest()
 	l.checkStandby()
 	l.repair() // reading may have revealed damage
 	clear(l.damaged)
@@ -39,6 +40,7 @@ func (l *life) settle() {
 // endFaults ends the faults that no alarm has led to.
 func (l *life) endFaults() {
 	const why = "without an alarm"
+	l.correctClocks(why)
 	l.setRepositoryAway(false)
 	l.setLatency(0)
 	l.repairBucket()
@@ -142,7 +144,9 @@ func (l *life) garbage(requested map[string]bool) (out []string) {
 		manifests, _ := filepath.Glob(filepath.Join(family, "backup/*"))
 		for _, manifest := range manifests {
 			id := filepath.Base(manifest)
-			if at, _, ok := backuporder.ParseID(id); ok && at.Before(l.restoredAt) && !requested[id] {
+			at, _, ok := backuporder.ParseID(id)
+			beforeRestore := at.Before(l.restoredAt) || l.restored && !l.stepped.IsZero() // an id may have a wrong time
+			if ok && beforeRestore && !requested[id] {
 				waiting = max(waiting, id)
 			}
 		}
