@@ -11,15 +11,16 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // offerMax is how long a machine's offer to run an etcd member lasts. Machines report once a second.
 const offerMax = 5 * time.Second
 
 // newEtcdMembers returns the term's controller of the built-in etcd. It must not run before the term is open.
-func (t *term) newEtcdMembers(valid func() bool) *etcdmembers.Controller {
+func (t *term) newEtcdMembers(valid func() bool, l level.Level) *etcdmembers.Controller {
 	return etcdmembers.New(etcdmembers.Options{
-		Etcd: t.s.etcd, Identity: t.s.o.Identity, Log: t.s.log, Machines: t.etcdMachines,
+		Etcd: t.s.etcd, Identity: t.s.o.Identity, Log: t.s.log, Machines: t.etcdMachines, Level: l,
 		Valid:   func() bool { return valid() && t.hasOwnCluster() },
 		Removed: func(machine string) bool { return t.credentials.State().HasRemoved(machine) },
 	})

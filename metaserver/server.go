@@ -266,7 +266,7 @@ func (s *Server) lead(ctx context.Context, e *election.Term) error {
 		return nil
 	}
 	t := &term{s: s, election: e, reach: topology.Reachability{Identity: s.o.Identity}, kick: make(chan struct{}, 1)}
-	t.etcdMembers = t.newEtcdMembers(e.Valid)
+	t.etcdMembers = t.newEtcdMembers(e.Valid, store.Level())
 	defer t.close() // recovery after a restore may have connected to chunkservers before it failed
 	if err := s.opened(ctx, t.open(ctx, store)); err != nil {
 		return fmt.Errorf("loading the metadata: %w", err)

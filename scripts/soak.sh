@@ -49,7 +49,7 @@ soak_life() {
 # session draws a seed of its own, and multiraft depends on the scheduler.
 sim_packages=(
   ./storage/{blockstore,raftlog,volume} ./chunkserver/internal/{copyset,multiraft,sim,sim/hosts} ./gateway/internal/iscsi/session
-  ./metaserver/internal/placement
+  ./metaserver/internal/placement ./internal/control/etcdcontacts
 )
 sim_tests='^Test(Crash.*|Model|DifferenceModel|SideModel|AgainstModel|CompareAndWriteTakesEffectOnce|Replicas|PowerCut|Linearizable|Random|Sim.*|Hosts.*)$'
 
@@ -73,6 +73,7 @@ soak_bugs() {
   local status=0
   go_test -timeout 4h -run '^Test(Sim|Hosts)(Bugs|Repeats)$' ./chunkserver/internal/sim ./chunkserver/internal/sim/hosts || status=1
   go_test -v -timeout 4h -run '^TestPlantedBugs$' ./test/life -life.bugs || status=1
+  go_test -v -timeout 1h -run '^TestPlantedBugs$' ./internal/control/etcdcontacts -contacts.bugs || status=1
   return $status
 }
 

@@ -253,6 +253,7 @@ var apiImporters = []string{
 	"internal/hosts/csi/...",
 	"internal/control/apistate",
 
+	"internal/control/etcdcontacts",
 	"internal/control/etcdwire",
 	"internal/control/outage",
 	"internal/control/prober",

@@ -18,6 +18,7 @@ var pure = []string{
 	"storage/internal/congestion",
 	"storage/internal/fair",
 	"storage/layout",
+	"internal/control/etcdcontacts",
 	"internal/control/takeover",
 }
 

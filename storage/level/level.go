@@ -16,7 +16,7 @@
 //	   are erased after their removal; whether the encryption of volume data was declined.
 //	   In repositories: their keys, sealed for the recovery key. In both, and also at lower levels, because older daemons
 //	   ignore them: the numbers that order backups. Likewise in the metadata: the uptime, jumps of the clock, expired tokens, and the end of the grace
-//	   period after a restore
+//	   period after a restore. Likewise in the built-in etcd: the counts of its members' contacts
 //
 // Rules for a new level:
 //
@@ -84,6 +84,9 @@ const (
 	TwoReplicas Level = 8
 	// Safeguards is the level from which every metaserver keeps the fields behind its refusals of harmful changes.
 	Safeguards Level = 9
+	// EtcdContacts is the level from which an etcd member that has counted its contacts is refused without them. They are
+	// stored and sent at lower levels too, because older daemons ignore them.
+	EtcdContacts Level = 9
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Safeguards
 )

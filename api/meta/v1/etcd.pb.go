@@ -36,7 +36,7 @@ const (
 	EtcdPhase_ETCD_PHASE_JOINING EtcdPhase = 2
 	// The daemon runs a member.
 	EtcdPhase_ETCD_PHASE_MEMBER EtcdPhase = 3
-	// The directory has a member from before the machine joined again. The member does not run.
+	// The directory has a member from before the machine joined again, or an older copy of a member. The member does not run.
 	EtcdPhase_ETCD_PHASE_STALE EtcdPhase = 4
 )
 
@@ -241,7 +241,9 @@ type EtcdState struct {
 	// applied_index is the last raft entry that the member has applied.
 	AppliedIndex uint64 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
 	// sync_ms is how long the latest syncs of the member's raft log took at least, in milliseconds. Earlier releases omit it.
-	SyncMs        uint32 `protobuf:"varint,8,opt,name=sync_ms,json=syncMs,proto3" json:"sync_ms,omitempty"`
+	SyncMs uint32 `protobuf:"varint,8,opt,name=sync_ms,json=syncMs,proto3" json:"sync_ms,omitempty"`
+	// contacts reveal a member that was restored to an earlier state. Releases up to 0.6.0 omit them.
+	Contacts      *EtcdContacts `protobuf:"bytes,9,opt,name=contacts,proto3" json:"contacts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -332,6 +334,187 @@ func (x *EtcdState) GetSyncMs() uint32 {
 	return 0
 }
 
+func (x *EtcdState) GetContacts() *EtcdContacts {
+	if x != nil {
+		return x.Contacts
+	}
+	return nil
+}
+
+// EtcdContacts is what a member knows of its own contacts, and of those of the other members.
+type EtcdContacts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// members has the newest known counts of each member, by its name.
+	Members map[string]*EtcdCounts `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// restored is set once this member has found that it was restored to an earlier state.
+	Restored bool `protobuf:"varint,2,opt,name=restored,proto3" json:"restored,omitempty"`
+	// required is set once no member may return to a release that does not count its contacts.
+	Required      bool `protobuf:"varint,3,opt,name=required,proto3" json:"required,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EtcdContacts) Reset() {
+	*x = EtcdContacts{}
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EtcdContacts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EtcdContacts) ProtoMessage() {}
+
+func (x *EtcdContacts) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EtcdContacts.ProtoReflect.Descriptor instead.
+func (*EtcdContacts) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_etcd_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *EtcdContacts) GetMembers() map[string]*EtcdCounts {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *EtcdContacts) GetRestored() bool {
+	if x != nil {
+		return x.Restored
+	}
+	return false
+}
+
+func (x *EtcdContacts) GetRequired() bool {
+	if x != nil {
+		return x.Required
+	}
+	return false
+}
+
+// EtcdCounts says how often one member has been in contact with each other member.
+type EtcdCounts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// partners are in the order of their last contacts.
+	Partners []*EtcdPartner `protobuf:"bytes,1,rep,name=partners,proto3" json:"partners,omitempty"`
+	// dropped is the number of former members that were dropped from partners.
+	Dropped       uint64 `protobuf:"varint,2,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EtcdCounts) Reset() {
+	*x = EtcdCounts{}
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EtcdCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EtcdCounts) ProtoMessage() {}
+
+func (x *EtcdCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EtcdCounts.ProtoReflect.Descriptor instead.
+func (*EtcdCounts) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_etcd_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *EtcdCounts) GetPartners() []*EtcdPartner {
+	if x != nil {
+		return x.Partners
+	}
+	return nil
+}
+
+func (x *EtcdCounts) GetDropped() uint64 {
+	if x != nil {
+		return x.Dropped
+	}
+	return 0
+}
+
+// EtcdPartner is a member with which another one has been in contact.
+type EtcdPartner struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is the name of the member.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// count is the number of rounds with a contact.
+	Count         uint64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EtcdPartner) Reset() {
+	*x = EtcdPartner{}
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EtcdPartner) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EtcdPartner) ProtoMessage() {}
+
+func (x *EtcdPartner) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EtcdPartner.ProtoReflect.Descriptor instead.
+func (*EtcdPartner) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_etcd_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *EtcdPartner) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *EtcdPartner) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 // EtcdAssignment tells an idle daemon that it has been added as a learner.
 type EtcdAssignment struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -349,7 +532,7 @@ type EtcdAssignment struct {
 
 func (x *EtcdAssignment) Reset() {
 	*x = EtcdAssignment{}
-	mi := &file_api_meta_v1_etcd_proto_msgTypes[3]
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -361,7 +544,7 @@ func (x *EtcdAssignment) String() string {
 func (*EtcdAssignment) ProtoMessage() {}
 
 func (x *EtcdAssignment) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_etcd_proto_msgTypes[3]
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -374,7 +557,7 @@ func (x *EtcdAssignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdAssignment.ProtoReflect.Descriptor instead.
 func (*EtcdAssignment) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_etcd_proto_rawDescGZIP(), []int{3}
+	return file_api_meta_v1_etcd_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *EtcdAssignment) GetName() string {
@@ -418,7 +601,7 @@ type EtcdRecovery struct {
 
 func (x *EtcdRecovery) Reset() {
 	*x = EtcdRecovery{}
-	mi := &file_api_meta_v1_etcd_proto_msgTypes[4]
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -430,7 +613,7 @@ func (x *EtcdRecovery) String() string {
 func (*EtcdRecovery) ProtoMessage() {}
 
 func (x *EtcdRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_etcd_proto_msgTypes[4]
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -443,7 +626,7 @@ func (x *EtcdRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdRecovery.ProtoReflect.Descriptor instead.
 func (*EtcdRecovery) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_etcd_proto_rawDescGZIP(), []int{4}
+	return file_api_meta_v1_etcd_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EtcdRecovery) GetApply() bool {
@@ -474,14 +657,16 @@ type EtcdRequest struct {
 	// recovery forces a new cluster.
 	Recovery *EtcdRecovery `protobuf:"bytes,5,opt,name=recovery,proto3" json:"recovery,omitempty"`
 	// restored names a member with generation -1 whose cluster has the metadata again.
-	Restored      string `protobuf:"bytes,6,opt,name=restored,proto3" json:"restored,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Restored string `protobuf:"bytes,6,opt,name=restored,proto3" json:"restored,omitempty"`
+	// require_contacts is set by the active metaserver from feature level 9 on. It sets required in the member's contacts.
+	RequireContacts bool `protobuf:"varint,7,opt,name=require_contacts,json=requireContacts,proto3" json:"require_contacts,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *EtcdRequest) Reset() {
 	*x = EtcdRequest{}
-	mi := &file_api_meta_v1_etcd_proto_msgTypes[5]
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -493,7 +678,7 @@ func (x *EtcdRequest) String() string {
 func (*EtcdRequest) ProtoMessage() {}
 
 func (x *EtcdRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_etcd_proto_msgTypes[5]
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -506,7 +691,7 @@ func (x *EtcdRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdRequest.ProtoReflect.Descriptor instead.
 func (*EtcdRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_etcd_proto_rawDescGZIP(), []int{5}
+	return file_api_meta_v1_etcd_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *EtcdRequest) GetFrom() *EtcdState {
@@ -551,6 +736,13 @@ func (x *EtcdRequest) GetRestored() string {
 	return ""
 }
 
+func (x *EtcdRequest) GetRequireContacts() bool {
+	if x != nil {
+		return x.RequireContacts
+	}
+	return false
+}
+
 // EtcdReply is the response to an EtcdRequest.
 type EtcdReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -564,7 +756,7 @@ type EtcdReply struct {
 
 func (x *EtcdReply) Reset() {
 	*x = EtcdReply{}
-	mi := &file_api_meta_v1_etcd_proto_msgTypes[6]
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -576,7 +768,7 @@ func (x *EtcdReply) String() string {
 func (*EtcdReply) ProtoMessage() {}
 
 func (x *EtcdReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_etcd_proto_msgTypes[6]
+	mi := &file_api_meta_v1_etcd_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -589,7 +781,7 @@ func (x *EtcdReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EtcdReply.ProtoReflect.Descriptor instead.
 func (*EtcdReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_etcd_proto_rawDescGZIP(), []int{6}
+	return file_api_meta_v1_etcd_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *EtcdReply) GetState() *EtcdState {
@@ -620,7 +812,7 @@ const file_api_meta_v1_etcd_proto_rawDesc = "" +
 	"\n" +
 	"machine_id\x18\x04 \x01(\tR\tmachineId\x12\x18\n" +
 	"\amachine\x18\x05 \x01(\tR\amachine\x12\x18\n" +
-	"\aaddress\x18\x06 \x01(\tR\aaddress\"\xb3\x02\n" +
+	"\aaddress\x18\x06 \x01(\tR\aaddress\"\xed\x02\n" +
 	"\tEtcdState\x12,\n" +
 	"\x04self\x18\x01 \x01(\v2\x18.ashlar.meta.v1.EtcdPeerR\x04self\x12/\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x19.ashlar.meta.v1.EtcdPhaseR\x05phase\x12\x1d\n" +
@@ -632,7 +824,22 @@ const file_api_meta_v1_etcd_proto_rawDesc = "" +
 	"\amembers\x18\x05 \x03(\v2\x18.ashlar.meta.v1.EtcdPeerR\amembers\x12\x16\n" +
 	"\x06leader\x18\x06 \x01(\x04R\x06leader\x12#\n" +
 	"\rapplied_index\x18\a \x01(\x04R\fappliedIndex\x12\x17\n" +
-	"\async_ms\x18\b \x01(\rR\x06syncMs\"\x97\x01\n" +
+	"\async_ms\x18\b \x01(\rR\x06syncMs\x128\n" +
+	"\bcontacts\x18\t \x01(\v2\x1c.ashlar.meta.v1.EtcdContactsR\bcontacts\"\xe3\x01\n" +
+	"\fEtcdContacts\x12C\n" +
+	"\amembers\x18\x01 \x03(\v2).ashlar.meta.v1.EtcdContacts.MembersEntryR\amembers\x12\x1a\n" +
+	"\brestored\x18\x02 \x01(\bR\brestored\x12\x1a\n" +
+	"\brequired\x18\x03 \x01(\bR\brequired\x1aV\n" +
+	"\fMembersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x120\n" +
+	"\x05value\x18\x02 \x01(\v2\x1a.ashlar.meta.v1.EtcdCountsR\x05value:\x028\x01\"_\n" +
+	"\n" +
+	"EtcdCounts\x127\n" +
+	"\bpartners\x18\x01 \x03(\v2\x1b.ashlar.meta.v1.EtcdPartnerR\bpartners\x12\x18\n" +
+	"\adropped\x18\x02 \x01(\x04R\adropped\"7\n" +
+	"\vEtcdPartner\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"\x97\x01\n" +
 	"\x0eEtcdAssignment\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -643,14 +850,15 @@ const file_api_meta_v1_etcd_proto_rawDesc = "" +
 	"\amembers\x18\x04 \x03(\v2\x18.ashlar.meta.v1.EtcdPeerR\amembers\":\n" +
 	"\fEtcdRecovery\x12\x14\n" +
 	"\x05apply\x18\x01 \x01(\bR\x05apply\x12\x14\n" +
-	"\x05empty\x18\x02 \x01(\bR\x05empty\"\xf8\x01\n" +
+	"\x05empty\x18\x02 \x01(\bR\x05empty\"\xa3\x02\n" +
 	"\vEtcdRequest\x12-\n" +
 	"\x04from\x18\x01 \x01(\v2\x19.ashlar.meta.v1.EtcdStateR\x04from\x12\x18\n" +
 	"\aconnect\x18\x02 \x01(\tR\aconnect\x122\n" +
 	"\x04join\x18\x03 \x01(\v2\x1e.ashlar.meta.v1.EtcdAssignmentR\x04join\x12\x16\n" +
 	"\x06retire\x18\x04 \x01(\tR\x06retire\x128\n" +
 	"\brecovery\x18\x05 \x01(\v2\x1c.ashlar.meta.v1.EtcdRecoveryR\brecovery\x12\x1a\n" +
-	"\brestored\x18\x06 \x01(\tR\brestored\"R\n" +
+	"\brestored\x18\x06 \x01(\tR\brestored\x12)\n" +
+	"\x10require_contacts\x18\a \x01(\bR\x0frequireContacts\"R\n" +
 	"\tEtcdReply\x12/\n" +
 	"\x05state\x18\x01 \x01(\v2\x19.ashlar.meta.v1.EtcdStateR\x05state\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error*\x81\x01\n" +
@@ -674,31 +882,39 @@ func file_api_meta_v1_etcd_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_etcd_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_meta_v1_etcd_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_api_meta_v1_etcd_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_api_meta_v1_etcd_proto_goTypes = []any{
 	(EtcdPhase)(0),         // 0: ashlar.meta.v1.EtcdPhase
 	(*EtcdOffer)(nil),      // 1: ashlar.meta.v1.EtcdOffer
 	(*EtcdPeer)(nil),       // 2: ashlar.meta.v1.EtcdPeer
 	(*EtcdState)(nil),      // 3: ashlar.meta.v1.EtcdState
-	(*EtcdAssignment)(nil), // 4: ashlar.meta.v1.EtcdAssignment
-	(*EtcdRecovery)(nil),   // 5: ashlar.meta.v1.EtcdRecovery
-	(*EtcdRequest)(nil),    // 6: ashlar.meta.v1.EtcdRequest
-	(*EtcdReply)(nil),      // 7: ashlar.meta.v1.EtcdReply
+	(*EtcdContacts)(nil),   // 4: ashlar.meta.v1.EtcdContacts
+	(*EtcdCounts)(nil),     // 5: ashlar.meta.v1.EtcdCounts
+	(*EtcdPartner)(nil),    // 6: ashlar.meta.v1.EtcdPartner
+	(*EtcdAssignment)(nil), // 7: ashlar.meta.v1.EtcdAssignment
+	(*EtcdRecovery)(nil),   // 8: ashlar.meta.v1.EtcdRecovery
+	(*EtcdRequest)(nil),    // 9: ashlar.meta.v1.EtcdRequest
+	(*EtcdReply)(nil),      // 10: ashlar.meta.v1.EtcdReply
+	nil,                    // 11: ashlar.meta.v1.EtcdContacts.MembersEntry
 }
 var file_api_meta_v1_etcd_proto_depIdxs = []int32{
-	2, // 0: ashlar.meta.v1.EtcdState.self:type_name -> ashlar.meta.v1.EtcdPeer
-	0, // 1: ashlar.meta.v1.EtcdState.phase:type_name -> ashlar.meta.v1.EtcdPhase
-	2, // 2: ashlar.meta.v1.EtcdState.members:type_name -> ashlar.meta.v1.EtcdPeer
-	2, // 3: ashlar.meta.v1.EtcdAssignment.members:type_name -> ashlar.meta.v1.EtcdPeer
-	3, // 4: ashlar.meta.v1.EtcdRequest.from:type_name -> ashlar.meta.v1.EtcdState
-	4, // 5: ashlar.meta.v1.EtcdRequest.join:type_name -> ashlar.meta.v1.EtcdAssignment
-	5, // 6: ashlar.meta.v1.EtcdRequest.recovery:type_name -> ashlar.meta.v1.EtcdRecovery
-	3, // 7: ashlar.meta.v1.EtcdReply.state:type_name -> ashlar.meta.v1.EtcdState
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	2,  // 0: ashlar.meta.v1.EtcdState.self:type_name -> ashlar.meta.v1.EtcdPeer
+	0,  // 1: ashlar.meta.v1.EtcdState.phase:type_name -> ashlar.meta.v1.EtcdPhase
+	2,  // 2: ashlar.meta.v1.EtcdState.members:type_name -> ashlar.meta.v1.EtcdPeer
+	4,  // 3: ashlar.meta.v1.EtcdState.contacts:type_name -> ashlar.meta.v1.EtcdContacts
+	11, // 4: ashlar.meta.v1.EtcdContacts.members:type_name -> ashlar.meta.v1.EtcdContacts.MembersEntry
+	6,  // 5: ashlar.meta.v1.EtcdCounts.partners:type_name -> ashlar.meta.v1.EtcdPartner
+	2,  // 6: ashlar.meta.v1.EtcdAssignment.members:type_name -> ashlar.meta.v1.EtcdPeer
+	3,  // 7: ashlar.meta.v1.EtcdRequest.from:type_name -> ashlar.meta.v1.EtcdState
+	7,  // 8: ashlar.meta.v1.EtcdRequest.join:type_name -> ashlar.meta.v1.EtcdAssignment
+	8,  // 9: ashlar.meta.v1.EtcdRequest.recovery:type_name -> ashlar.meta.v1.EtcdRecovery
+	3,  // 10: ashlar.meta.v1.EtcdReply.state:type_name -> ashlar.meta.v1.EtcdState
+	5,  // 11: ashlar.meta.v1.EtcdContacts.MembersEntry.value:type_name -> ashlar.meta.v1.EtcdCounts
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_etcd_proto_init() }
@@ -712,7 +928,7 @@ func file_api_meta_v1_etcd_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_etcd_proto_rawDesc), len(file_api_meta_v1_etcd_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

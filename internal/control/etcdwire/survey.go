@@ -71,6 +71,14 @@ func Find(members []*metav1.EtcdPeer, name string) *metav1.EtcdPeer {
 	return nil
 }
 
+// TakesPart reports whether a daemon runs a member, or is about to.
+func TakesPart(s *metav1.EtcdState) bool { return s.GetPhase() == Member || s.GetPhase() == Joining }
+
+// SameCluster reports whether two daemons take part in the same etcd cluster.
+func SameCluster(a, b *metav1.EtcdState) bool {
+	return TakesPart(a) && TakesPart(b) && a.GetClusterId() == b.GetClusterId()
+}
+
 // Leads reports whether a daemon's member is the leader. A leader steps down when it loses its quorum.
 func Leads(s *metav1.EtcdState) bool {
 	return s.GetPhase() == Member && s.GetLeader() != 0 && s.GetLeader() == s.GetSelf().GetId()

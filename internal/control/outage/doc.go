@@ -4,6 +4,7 @@
 //	probe.go     which machines respond
 //	incident.go  the incident that follows from the facts; it does no I/O
 //	network.go   the incident of a machine behind a network that works only in part
+//	restored.go  the incident after a machine was restored to an earlier state
 //	find.go      how a client gets that incident
 //
 // Invariants:

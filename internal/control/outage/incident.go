@@ -38,6 +38,9 @@ type Etcd struct {
 	Needed  int
 	// Survivor is the machine of the responding member with the newest metadata, or empty if none responds.
 	Survivor string
+	// Restored are the machines whose members were restored to an earlier state. Diverged are those whose members have another
+	// history than that of Survivor. Neither are in Missing.
+	Restored, Diverged []string
 }
 
 // Data says which volumes the chunkservers serve.
@@ -59,6 +62,9 @@ func (f *Facts) Incident() *metav1.Incident {
 		return f.cutOff(fault)
 	}
 	incident := newIncident(f.title(), f.text(), f.impact(), f.steps())
+	if f.followsRestore() {
+		incident = f.afterRestore()
+	}
 	if f.Data != nil {
 		incident.Volumes = f.Data.Stopped[:min(len(f.Data.Stopped), namesMax)]
 		incident.VolumeCount = uint32(len(f.Data.Stopped))
@@ -206,14 +212,22 @@ func (f *Facts) steps() action.Remedy {
 	case f.Etcd.Needed <= 0:
 		return steps
 	default:
-		steps = append(steps,
-			action.Format("If a machine no longer boots, keep its data disks, and run %s as root on %s.",
-				action.Recover.On(f.Etcd.Survivor), f.Etcd.Survivor).If(action.Lost),
-			action.Format("Then reinstall the machine, and run the command there that %s prints (%s).",
-				action.MachineToken, action.Manual("docs/tasks/reinstall-a-machine.md")).If(action.Lost))
+		steps = append(steps, stepsWithoutMachine(f.Etcd.Survivor)...)
 	}
-	return append(steps, action.Format("Only if the data disks are lost too, see %s: a salvage can lose the last writes.",
-		action.Manual("docs/disaster-recovery.md")))
+	return append(steps, salvageStep())
+}
+
+// stepsWithoutMachine returns the steps for a machine that does not return.
+func stepsWithoutMachine(survivor string) action.Remedy {
+	return action.Remedy{
+		action.Format("If a machine no longer boots, keep its data disks, and run %s as root on %s.", action.Recover.On(survivor), survivor).If(action.Lost),
+		action.Format("Then reinstall the machine, and run the command there that %s prints (%s).",
+			action.MachineToken, action.Manual("docs/tasks/reinstall-a-machine.md")).If(action.Lost),
+	}
+}
+
+func salvageStep() action.Text {
+	return action.Format("Only if the data disks are lost too, see %s: a salvage can lose the last writes.", action.Manual("docs/disaster-recovery.md"))
 }
 
 // restart returns the sentences of the harmless step.

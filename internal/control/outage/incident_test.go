@@ -54,6 +54,28 @@ func TestIncident(t *testing.T) {
 			Facts{Machines: machines(probe.Silent, probe.Silent, probe.Works, probe.SmallOnly), Etcd: twoMissing},
 			[]string{"The cluster has no quorum: m1 and m2 do not respond", "ashlar recover"},
 		},
+		"a restored witness": {
+			Facts{
+				Machines: machines(probe.Silent, probe.Works, probe.Works), Data: &Data{All: true},
+				Etcd: &Etcd{Missing: []string{"m1"}, Needed: 1, Survivor: "m2", Restored: []string{"m3"}},
+			},
+			[]string{"no quorum: m3 was restored to an earlier state", "older copy", "I/O has stopped", "Start m1", "ashlar recover as root on m2", "salvage"},
+		},
+		"a restored machine alone": {
+			Facts{Machines: machines(probe.Silent, probe.Silent, probe.Works), Etcd: &Etcd{Needed: 1, Restored: []string{"m3"}}},
+			[]string{"m3 was restored", "Start m1 and m2", "Only if all copies of the metadata are lost"},
+		},
+		"two restored machines": {
+			Facts{Machines: machines(probe.Works, probe.Works, probe.Works), Etcd: &Etcd{Needed: 1, Survivor: "m2", Restored: []string{"m3", "m1"}}},
+			[]string{"m1 and m3 were restored", "\nRun ashlar recover as root on m2"},
+		},
+		"different histories": {
+			Facts{
+				Machines: machines(probe.Works, probe.Works, probe.Works),
+				Etcd:     &Etcd{Needed: 1, Survivor: "m2", Restored: []string{"m3"}, Diverged: []string{"m1"}},
+			},
+			[]string{"m3 was restored", "m1 and m2 have different metadata", "\nRun ashlar recover as root on m2"},
+		},
 		"no member": {
 			Facts{Machines: machines(probe.Works, probe.Works, probe.Works), Etcd: &Etcd{}},
 			[]string{"is unknown", "the firewalls", "Only if all copies of the metadata are lost for good, run ashlar recover as root on m3"},

@@ -85,7 +85,7 @@ func (d *Daemon) retireIfDamaged(others []*metav1.EtcdState) error {
 // is then on one of them.
 func othersHaveQuorum(own *metav1.EtcdState, others []*metav1.EtcdState) bool {
 	for _, leader := range others {
-		if !etcdwire.Leads(leader) || !sameCluster(own, leader) {
+		if !etcdwire.Leads(leader) || !etcdwire.SameCluster(own, leader) {
 			continue
 		}
 		voters := etcdwire.Voters(leader.GetMembers())

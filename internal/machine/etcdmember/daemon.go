@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/etcdcontacts"
 	"github.com/ashlar-storage/ashlar/internal/control/etcdwire"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -51,6 +52,8 @@ type Daemon struct {
 	actions chan func()
 	// syncMs is the latest result of measureSyncs.
 	syncMs atomic.Uint32
+	// reunited has a value if a member was met that had been out of contact.
+	reunited chan struct{}
 
 	// Owned by Run.
 	saved *metav1.EtcdState // the content of the state file
@@ -70,6 +73,8 @@ type Daemon struct {
 		// state is never modified, only replaced.
 		state *metav1.EtcdState
 		etcd  *embed.Etcd
+		// contacts belong to the directory that state describes.
+		contacts *etcdcontacts.Ledger
 		// serving is done when the clients have to be disconnected. It is nil until etcd serves.
 		serving context.Context //nolint:containedctx // the lifetime of one start of etcd
 		unserve context.CancelFunc
@@ -78,7 +83,10 @@ type Daemon struct {
 
 // New returns a Daemon that does nothing until Run is called. o.Dir must be an absolute path.
 func New(o Options) *Daemon {
-	return &Daemon{o: o, dir: directory{o.Dir, o.Log}, fatal: make(fatalHook, 1), actions: make(chan func())}
+	return &Daemon{
+		o: o, dir: directory{o.Dir, o.Log},
+		fatal: make(fatalHook, 1), actions: make(chan func()), reunited: make(chan struct{}, 1),
+	}
 }
 
 // Ready returns nil if the daemon serves clients, or has no member to run.
@@ -90,6 +98,8 @@ func (d *Daemon) Ready() error {
 		return nil
 	case phase == etcdwire.Joining:
 		return errors.New("etcd is joining the other members")
+	case phase == etcdwire.Stale && d.mu.contacts.Restored():
+		return errors.New("etcd has a member that was restored to an earlier state, which the active metaserver replaces")
 	case phase == etcdwire.Stale:
 		return errors.New("etcd has a member from before this machine joined again, which the active metaserver replaces")
 	case len(d.mu.state.GetMembers()) > 1:
@@ -110,11 +120,15 @@ func (d *Daemon) Run(ctx context.Context) (err error) {
 	if d.saved, err = d.dir.load(); err != nil {
 		return err
 	}
+	contacts, err := d.dir.loadContacts()
+	if err != nil {
+		return err
+	}
 	if err := d.proxy.dir.Chdir(); err != nil {
 		return err
 	}
-	d.peers = newPeers(d.proxy, d.state)
-	d.setState(d.saved)
+	d.peers = newPeers(d.proxy, d.state, d.admit)
+	d.setMember(d.saved, contacts)
 	stopControl, err := d.proxy.serveSocket(controlSocket, d.serveControl)
 	if err != nil {
 		return err
@@ -124,7 +138,7 @@ func (d *Daemon) Run(ctx context.Context) (err error) {
 	defer d.proxy.serve(d.serveCaller, d.serveRemoved)()
 	var others []*metav1.EtcdState
 	if len(d.saved.GetMembers()) > 1 {
-		others = d.peers.greet(ctx, nil, searchMax) // a member of a replaced cluster must not even start
+		others = d.peers.greet(ctx, nil, searchMax) // a restored member, or one of a replaced cluster, must not even start
 	}
 	if err := d.retireIfDamaged(others); err != nil {
 		return err
@@ -134,6 +148,7 @@ func (d *Daemon) Run(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	wg.Go(func() { d.peers.run(ctx) })
+	wg.Go(func() { d.countContacts(ctx) })
 	wg.Go(func() { d.measureSyncs(ctx) })
 	wg.Go(func() { d.restartIfIsolated(ctx) })
 	if err = d.loop(ctx); errors.Is(err, ErrFatal) {
@@ -188,6 +203,9 @@ func (d *Daemon) step(ctx context.Context) error {
 	if err := d.checkMachine(); err != nil {
 		return err
 	}
+	if err := d.stopIfRestored(); err != nil {
+		return err
+	}
 	s := d.mu.state
 	if by := d.peers.replacedBy(s); by != "" {
 		return d.retire("another etcd cluster has replaced its own, and has a member on " + by)
@@ -212,7 +230,7 @@ func (d *Daemon) found() error {
 		if err != nil {
 			return err
 		}
-		d.setState(s)
+		d.setMember(s, nil)
 	}
 	return d.dir.dropFound()
 }
@@ -225,7 +243,7 @@ func (d *Daemon) checkMachine() error {
 	if m.ID == "" || m.ID == s.GetSelf().GetMachineId() || s.GetPhase() == etcdwire.Stale {
 		return nil
 	}
-	if takesPart(s) && movedTo(s, m) {
+	if etcdwire.TakesPart(s) && movedTo(s, m) {
 		if voters := etcdwire.Voters(s.GetMembers()); len(voters) != 1 || voters[0].GetName() != s.GetSelf().GetName() {
 			s.Phase = etcdwire.Stale // never saved
 			d.setState(s)
@@ -429,9 +447,17 @@ func (d *Daemon) retire(why string) error {
 	s, err := d.dir.reset(why)
 	if err == nil {
 		d.saved = s
-		d.setState(s)
+		d.setMember(s, nil)
 	}
 	return err
+}
+
+// setMember switches to another directory, with its stored contacts. They are nil for a new one.
+func (d *Daemon) setMember(s *metav1.EtcdState, contacts *metav1.EtcdContacts) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.state = s
+	d.mu.contacts = etcdcontacts.NewLedger(contacts)
 }
 
 func (d *Daemon) setState(s *metav1.EtcdState) {
@@ -461,11 +487,11 @@ func (d *Daemon) trySave() {
 // state returns the state for others. The caller owns it.
 func (d *Daemon) state() *metav1.EtcdState {
 	d.mu.Lock()
-	s := proto.CloneOf(d.mu.state)
+	s := d.mu.contacts.Report(d.mu.state)
 	e := d.mu.etcd
 	d.mu.Unlock()
 	s.Self.Address = d.o.Advertise
-	if takesPart(s) && movedTo(s, d.o.Identity.Machine()) { // checkMachine has not seen it yet
+	if etcdwire.TakesPart(s) && movedTo(s, d.o.Identity.Machine()) { // checkMachine has not seen it yet
 		s.Phase = etcdwire.Stale
 	}
 	if e == nil || closed(e.Server.StopNotify()) {

@@ -9,10 +9,11 @@
 //
 // The data directory of a managed member:
 //
-//	member/             etcd's data, and ashlar.json: the member's name and phase, and the addresses of the others
-//	member/crash-N      the reports of the last consecutive crashes; an empty one is of a start without a crash
-//	new/                a member of a new cluster that is being prepared
-//	new-cluster         empty; permits a daemon without a member to create the first cluster
-//	removed-TIME/       a former member/, which is never used again
-//	run/                the sockets
+//	member/               etcd's data, and ashlar.json: the member's name and phase, and the addresses of the others
+//	member/contacts.json  the counts that reveal a restored member (package etcdcontacts)
+//	member/crash-N        the reports of the last consecutive crashes; an empty one is of a start without a crash
+//	new/                  a member of a new cluster that is being prepared
+//	new-cluster           empty; permits a daemon without a member to create the first cluster
+//	removed-TIME/         a former member/, which is never used again
+//	run/                  the sockets
 package etcdmember

@@ -3,6 +3,7 @@ package etcdmember
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net"
 	"slices"
 	"sync"
@@ -41,6 +42,8 @@ type peers struct {
 	proxy *proxy
 	// state returns the state of this daemon.
 	state func() *metav1.EtcdState
+	// admit is Daemon.admit.
+	admit func(other *metav1.EtcdState) error
 
 	// sockets has the function that closes each member's socket. Only update and close use it.
 	sockets map[string]func()
@@ -66,18 +69,10 @@ type peer struct {
 	met  time.Time
 }
 
-func newPeers(proxy *proxy, state func() *metav1.EtcdState) *peers {
-	p := &peers{proxy: proxy, state: state, sockets: map[string]func(){}}
+func newPeers(proxy *proxy, state func() *metav1.EtcdState, admit func(*metav1.EtcdState) error) *peers {
+	p := &peers{proxy: proxy, state: state, admit: admit, sockets: map[string]func(){}}
 	p.mu.known = map[string]*peer{}
 	return p
-}
-
-func takesPart(s *metav1.EtcdState) bool {
-	return s.GetPhase() == etcdwire.Member || s.GetPhase() == etcdwire.Joining
-}
-
-func sameCluster(a, b *metav1.EtcdState) bool {
-	return takesPart(a) && takesPart(b) && a.GetClusterId() == b.GetClusterId()
 }
 
 // replaces reports whether the cluster of a is a later recovery than that of b.
@@ -101,15 +96,22 @@ func (p *peers) mentionLocked(m *metav1.EtcdPeer) *peer {
 	return k
 }
 
-// meet records the state that another daemon has sent.
-func (p *peers) meet(other *metav1.EtcdState) {
+// meet records the state that another daemon has sent. It returns an error if etcd must not be connected to that daemon.
+func (p *peers) meet(other *metav1.EtcdState) (refusal error) {
+	refusal = p.admit(other)
+	p.note(other)
+	return refusal
+}
+
+// note records the generation and the addresses in a state. Those of a refused member count too, so that it can be told why.
+func (p *peers) note(other *metav1.EtcdState) {
 	own := p.state()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if other.GetPhase() == etcdwire.Member && other.GetGeneration() >= p.mu.newest.GetGeneration() {
 		p.mu.newest = other
 	}
-	if !sameCluster(own, other) {
+	if !etcdwire.SameCluster(own, other) {
 		return
 	}
 	for _, m := range other.GetMembers() {
@@ -132,6 +134,14 @@ func (p *peers) syncTime(name string) time.Duration {
 		return k.sync
 	}
 	return 0
+}
+
+// metWithin reports whether a state of a member has arrived within a period.
+func (p *peers) metWithin(name string, period time.Duration) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	k := p.mu.known[name]
+	return k != nil && time.Since(k.met) < period
 }
 
 // replacedBy returns the machine of a member whose cluster has replaced that of s, or "".
@@ -223,9 +233,12 @@ func (p *peers) forward(ctx context.Context, etcd net.Conn, name string) {
 	defer cancel()
 	c, s, err := etcdwire.Open(dial, p.proxy.id, p.describe(name).GetAddress(), &metav1.EtcdRequest{From: p.state(), Connect: name})
 	if s != nil {
-		p.meet(s)
+		err = errors.Join(err, p.meet(s))
 	}
 	if err != nil {
+		if c != nil {
+			_ = c.Close() // nothing was sent
+		}
 		_ = wait.Sleep(dial, redialPause)
 		return
 	}
@@ -271,7 +284,7 @@ func (p *peers) run(ctx context.Context) {
 	for round := 1; ctx.Err() == nil; round++ {
 		_ = wait.Sleep(ctx, greetEvery)
 		switch s := p.state(); {
-		case !takesPart(s):
+		case !etcdwire.TakesPart(s):
 		case syncTime(s) >= slowSync:
 			p.greet(ctx, etcdwire.Addresses(s.GetMembers()), searchMax)
 		case len(p.missing(s)) > 0:
@@ -284,9 +297,11 @@ func (p *peers) run(ctx context.Context) {
 
 // missing returns the other members that are not in contact.
 func (p *peers) missing(s *metav1.EtcdState) []*metav1.EtcdPeer {
-	return slices.DeleteFunc(slices.Clone(s.GetMembers()), func(m *metav1.EtcdPeer) bool {
-		return m.GetName() == s.GetSelf().GetName() || p.inContact(m.GetName())
-	})
+	return slices.DeleteFunc(otherMembers(s), func(m *metav1.EtcdPeer) bool { return p.inContact(m.GetName()) })
+}
+
+func otherMembers(s *metav1.EtcdState) []*metav1.EtcdPeer {
+	return slices.DeleteFunc(slices.Clone(s.GetMembers()), func(m *metav1.EtcdPeer) bool { return m.GetName() == s.GetSelf().GetName() })
 }
 
 // greet exchanges states with the given addresses, the missing members and n other daemons. It returns the states of
@@ -320,7 +335,7 @@ func (p *peers) greet(ctx context.Context, always []string, n int) []*metav1.Etc
 		return s.GetSelf().GetMachineId() == p.proxy.id.Machine().ID
 	})
 	for _, s := range states {
-		p.meet(proto.CloneOf(s))
+		_ = p.meet(proto.CloneOf(s)) // no connection follows
 	}
 	return states
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/etcdcontacts"
 	"github.com/ashlar-storage/ashlar/internal/control/etcdwire"
 )
 
@@ -77,7 +78,7 @@ func (d *Daemon) recover(r *metav1.EtcdRecovery, others []*metav1.EtcdState) err
 	}
 	d.o.Log.Warn("etcd was forced into a new cluster")
 	d.peers.forgetNewest()
-	d.setState(s)
+	d.setMember(s, nil)
 	return nil
 }
 
@@ -103,7 +104,7 @@ func CanContinue(s *metav1.EtcdState) bool {
 // checkRecovery returns an error if a recovery is not needed, or would lose more metadata than necessary. others are
 // the daemons that respond.
 func checkRecovery(own *metav1.EtcdState, others []*metav1.EtcdState, empty bool) error {
-	all := append([]*metav1.EtcdState{own}, others...)
+	all, _ := etcdcontacts.Usable(append([]*metav1.EtcdState{own}, others...))
 	best := etcdwire.Newest(all)
 	if best != nil {
 		voters := etcdwire.Voters(best.GetMembers())

@@ -31,12 +31,19 @@ func (d *Daemon) serveCaller(ctx context.Context, c *trust.Conn) {
 		return
 	}
 	_ = c.SetDeadline(time.Time{})
+	refusal := errors.New("the request has no state")
 	if from := q.GetFrom(); from.GetSelf() != nil {
 		from.Self.MachineId, from.Self.Machine = c.Caller.ID, c.Caller.Name
-		d.peers.meet(from)
+		refusal = d.peers.meet(from)
 	}
+	if q.GetRequireContacts() {
+		d.requireContacts()
+	}
+
 	var err error
 	switch {
+	case q.GetConnect() != "" && refusal != nil:
+		err = refusal
 	case q.GetConnect() != "":
 		d.servePeer(ctx, c, &q)
 		return
@@ -78,7 +85,7 @@ func (d *Daemon) serveClient(ctx context.Context, c *trust.Conn) {
 
 // servePeer forwards the peer protocol of another member.
 func (d *Daemon) servePeer(ctx context.Context, c net.Conn, q *metav1.EtcdRequest) {
-	if s := d.state(); q.GetConnect() != s.GetSelf().GetName() || !sameCluster(s, q.GetFrom()) {
+	if s := d.state(); q.GetConnect() != s.GetSelf().GetName() || !etcdwire.SameCluster(s, q.GetFrom()) {
 		d.reply(c, errors.New("that member does not run here"))
 		return
 	}

@@ -12,6 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
+	"github.com/ashlar-storage/ashlar/internal/control/etcdcontacts"
 	"github.com/ashlar-storage/ashlar/internal/control/etcdwire"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -171,7 +172,11 @@ type QuorumError struct {
 	Needed  int
 	// Survivor is the machine of the responding member that knows most, or empty if none responds.
 	Survivor string
-	text     string
+	// Restored are the machines whose members were restored to an earlier state. Diverged are those whose members have another
+	// history than that of Survivor. Both respond, and are not in Missing, but count for no quorum.
+	Restored, Diverged []string
+
+	text string
 }
 
 func (e *QuorumError) Error() string { return e.text }
@@ -179,16 +184,20 @@ func (e *QuorumError) Error() string { return e.text }
 // noQuorum returns a *QuorumError that says which machines etcd needs. best may be nil. Unless the lack of a
 // leader is lasting, it returns nil for a state that is normal during a start or an election.
 func noQuorum(best *metav1.EtcdState, states []*metav1.EtcdState, lasting bool) error {
-	survivor := etcdwire.Newest(states)
+	usable, excluded := etcdcontacts.Usable(states)
+	survivor := etcdwire.Newest(usable)
 	voters := etcdwire.Voters(best.GetMembers())
-	missing := slices.DeleteFunc(slices.Clone(voters), func(m *metav1.EtcdPeer) bool { return etcdwire.Running(states, m.GetName()) != nil })
+	missing := slices.DeleteFunc(slices.Clone(voters), func(m *metav1.EtcdPeer) bool { return etcdwire.Running(usable, m.GetName()) != nil })
 	needed := len(voters)/2 + 1 - (len(voters) - len(missing))
 	if !lasting && (survivor == nil || needed <= 0 || len(voters) == 0) {
 		return nil
 	}
-	e := &QuorumError{Needed: needed}
-	for _, m := range missing {
-		e.Missing = append(e.Missing, m.GetMachine())
+
+	excluded.Restored, excluded.Diverged = etcdwire.Voters(excluded.Restored), etcdwire.Voters(excluded.Diverged) // a learner is no cause
+	missing = slices.DeleteFunc(missing, func(m *metav1.EtcdPeer) bool { return excluded.Has(m.GetName()) })
+	e := &QuorumError{
+		Missing: machineNames(missing), Needed: needed,
+		Restored: machineNames(excluded.Restored), Diverged: machineNames(excluded.Diverged),
 	}
 	if survivor == nil || len(voters) == 0 {
 		where := "the machines that have one"
@@ -203,10 +212,22 @@ func noQuorum(best *metav1.EtcdState, states []*metav1.EtcdState, lasting bool) 
 	case needed <= 0:
 		e.text = "etcd has no leader, although enough of its members are running (" + etcdwire.Machines(voters) +
 			"): check that these machines can reach each other's etcd port, and the log of etcd on each"
+	case len(e.Diverged) > 0:
+		e.text = "etcd has no quorum: its members on " + etcdwire.Machines(excluded.Diverged) + " and " + e.Survivor +
+			" have different histories, because a member was restored to an earlier state: see ashlar status"
+	case len(e.Restored) > 0:
+		e.text = "etcd has no quorum: its member on " + etcdwire.Machines(excluded.Restored) + " was restored to an earlier state: see ashlar status"
 	case needed < len(missing):
 		e.text = fmt.Sprintf("etcd has no quorum: bring back at least %d of the machines %s", needed, etcdwire.Machines(missing))
 	default:
 		e.text = "etcd has no quorum: bring back " + etcdwire.Machines(missing)
 	}
 	return e
+}
+
+func machineNames(members []*metav1.EtcdPeer) (names []string) {
+	for _, m := range members {
+		names = append(names, m.GetMachine())
+	}
+	return names
 }

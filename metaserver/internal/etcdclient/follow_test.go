@@ -48,6 +48,19 @@ func TestNoQuorum(t *testing.T) {
 	}
 }
 
+// TestRestoredMember: a restored voter is named as the cause, and not as a machine to start. A restored learner is no cause.
+func TestRestoredMember(t *testing.T) {
+	for members, restored := range map[string][]string{"a b c": {"c"}, "a b* c*": nil} {
+		states := running(members, "b c")
+		states[1].Phase = etcdwire.Stale
+		states[1].Contacts = &metav1.EtcdContacts{Restored: true}
+		e, _ := errors.AsType[*QuorumError](noQuorum(states[0], states, false))
+		if e == nil || !slices.Equal(e.Restored, restored) || !slices.Equal(e.Missing, []string{"a"}) || e.Needed != 1 || e.Survivor != "b" {
+			t.Errorf("%s: got %#v", members, e)
+		}
+	}
+}
+
 // TestVoterAddresses: no learner, a moved voter at its new address, and no daemon that has taken a voter's address.
 func TestVoterAddresses(t *testing.T) {
 	states := append(running("a b c d e*", "a e"),

@@ -17,6 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/control/etcdwire"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdclient"
+	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -45,6 +46,8 @@ type Options struct {
 	Removed  func(machine string) bool
 	// Valid reports whether the term still lasts, and has the metadata of this machine's cluster.
 	Valid func() bool
+	// Level is the cluster's feature level.
+	Level level.Level
 	Log   *zap.Logger
 }
 
@@ -185,7 +188,7 @@ func (c *Controller) ask(ctx context.Context, machines []Machine) []*metav1.Etcd
 		}
 	}
 	asked := c.rotation.Next(always, others, sparesMax)
-	states := etcdwire.Ask(ctx, c.o.Identity, asked, &metav1.EtcdRequest{})
+	states := etcdwire.Ask(ctx, c.o.Identity, asked, &metav1.EtcdRequest{RequireContacts: c.o.Level >= level.EtcdContacts})
 	for _, address := range others {
 		if s := c.idle[address]; s != nil && !slices.Contains(asked, address) {
 			states = append(states, s)

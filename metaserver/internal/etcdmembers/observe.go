@@ -6,6 +6,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/control/etcdcontacts"
 	"github.com/ashlar-storage/ashlar/internal/control/etcdwire"
 )
 
@@ -70,10 +71,10 @@ func (o *observation) machine(id string) (Machine, bool) {
 	return Machine{}, false
 }
 
-// own returns the state of the daemon that has a member's directory, or nil.
+// own returns the state of the daemon that has a member's directory and may run it, or nil.
 func (o *observation) own(name string) *metav1.EtcdState {
 	for _, s := range o.states {
-		if s.GetSelf().GetName() == name && s.GetPhase() != etcdwire.Stale {
+		if s.GetSelf().GetName() == name && s.GetPhase() != etcdwire.Stale && !etcdcontacts.Restored(s, o.states) {
 			return s
 		}
 	}
@@ -183,6 +184,8 @@ func (o *observation) requests(v *View) map[string]*metav1.EtcdRequest {
 	for _, s := range o.states {
 		name, address := s.GetSelf().GetName(), s.GetSelf().GetAddress()
 		switch m, phase := etcdwire.Find(members, name), s.GetPhase(); {
+		case etcdcontacts.Outdates(s, o.leader()):
+			// The leader may be a copy from when it was the only voter. Its membership then lacks the members that came later.
 		case phase == etcdwire.Stale, m == nil && phase == etcdwire.Joining,
 			m == nil && phase == etcdwire.Member && (s.GetClusterId() == o.cluster || s.GetGeneration() <= generation):
 			out[address] = &metav1.EtcdRequest{Retire: name}

@@ -215,7 +215,10 @@ func (w *Watcher) etcdFacts() *outage.Etcd {
 	var lacking *etcdclient.QuorumError
 	switch {
 	case errors.As(problem, &lacking):
-		return &outage.Etcd{Missing: lacking.Missing, Needed: lacking.Needed, Survivor: lacking.Survivor}
+		return &outage.Etcd{
+			Missing: lacking.Missing, Needed: lacking.Needed, Survivor: lacking.Survivor,
+			Restored: lacking.Restored, Diverged: lacking.Diverged,
+		}
 	case problem != nil || w.o.Etcd.Builtin():
 		return nil
 	}
