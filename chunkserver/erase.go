@@ -18,7 +18,9 @@ import (
 const identityName = "CHUNKSERVER"
 
 // ownNames are the other entries that a chunkserver creates in its directory.
-var ownNames = []string{"store", "log", "records", "GENERATION", "HISTORY", "LOST", "ORIGIN", peerlist.Name, scrub.Name, probeName, multiraft.SetAsideDir}
+var ownNames = []string{
+	"store", "log", "records", "GENERATION", "HISTORY", "LOST", "ORIGIN", "REVOKED", peerlist.Name, scrub.Name, probeName, multiraft.SetAsideDir,
+}
 
 // OtherEntry returns the name of an entry of a data directory that no chunkserver has created, or "".
 func OtherEntry(dir string) (string, error) {

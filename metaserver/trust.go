@@ -23,6 +23,7 @@ func (t *term) openCredentials(ctx context.Context, store *metastore.Store, seal
 	t.credentials, err = auth.Open(ctx, auth.Options{
 		Store: store, Log: t.s.log, Sealer: sealer, Cluster: cluster, Changed: t.trusted, CertificateEnd: id.Expires,
 		Needed: t.etcdMembers.Has, Release: t.topology.Release, Now: id.Now, Local: func() string { return id.Machine().ID },
+		NeededKnown: t.etcdMembers.Known, HasMajorities: t.topology.HasMajorities,
 		HasEtcd: func(machine string) bool { return len(t.s.etcd.On(machine)) > 0 },
 	})
 	if err != nil {

@@ -65,12 +65,15 @@ type follower struct {
 	tried time.Time
 	// addresses is the list that was received last.
 	addresses *metav1.ClusterAddresses
-	warned    map[string]time.Time
+	// revocationsWanted is that of the last response.
+	revocationsWanted bool
+	warned            map[string]time.Time
 }
 
 // turn fetches the state, and renews a stale certificate. It reports whether the machine was removed.
 func (f *follower) turn(ctx context.Context) (removed bool) {
 	r, err := f.ask(ctx)
+	f.revocationsWanted = r.GetRevocationsWanted()
 	switch {
 	case isRemoval(err):
 		f.refused++
@@ -103,7 +106,7 @@ func (f *follower) ask(ctx context.Context) (*metav1.FollowReply, error) {
 	k := f.id.now()
 	q := &metav1.FollowRequest{
 		Daemon: f.daemon, Revision: k.state.GetRevision(), ExpiresUnixMs: k.certificate.Leaf.NotAfter.UnixMilli(), TimeUnixMs: f.id.Now().UnixMilli(),
-		AddressesVersion: f.addresses.GetVersion(),
+		AddressesVersion: f.addresses.GetVersion(), Revocations: ReportRevocations(k.state.GetRevocations().GetIds(), f.revocationsWanted),
 	}
 	if a := k.issuer(k.certificate.Leaf); a != nil {
 		sum := Sum(a.Raw)

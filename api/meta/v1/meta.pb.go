@@ -6877,7 +6877,9 @@ type ChunkserverHeartbeatRequest struct {
 	// addresses_sum is that of the last reply whose addresses the chunkserver has applied, or 0 to ask for all addresses.
 	AddressesSum uint64 `protobuf:"fixed64,22,opt,name=addresses_sum,json=addressesSum,proto3" json:"addresses_sum,omitempty"`
 	// leaving means that the process is about to stop, and still serves. The other replica of each copyset with two should take over.
-	Leaving       bool `protobuf:"varint,130,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	Leaving bool `protobuf:"varint,130,opt,name=leaving,proto3" json:"leaving,omitempty"`
+	// revocations is absent in releases up to 0.6.0.
+	Revocations   *RevocationsReport `protobuf:"bytes,171,opt,name=revocations,proto3" json:"revocations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7120,6 +7122,13 @@ func (x *ChunkserverHeartbeatRequest) GetLeaving() bool {
 		return x.Leaving
 	}
 	return false
+}
+
+func (x *ChunkserverHeartbeatRequest) GetRevocations() *RevocationsReport {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
 }
 
 type CopysetReport struct {
@@ -7647,8 +7656,11 @@ type ChunkserverHeartbeatReply struct {
 	// takeovers_pending, in response to leaving, means that the chunkserver still votes in a copyset whose other replica is about
 	// to take over. A stop would pause its I/O.
 	TakeoversPending bool `protobuf:"varint,130,opt,name=takeovers_pending,json=takeoversPending,proto3" json:"takeovers_pending,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// revocations replaces the chunkserver's list, if that differs. revocations_wanted asks for that list instead.
+	Revocations       *Revocations `protobuf:"bytes,131,opt,name=revocations,proto3" json:"revocations,omitempty"`
+	RevocationsWanted bool         `protobuf:"varint,132,opt,name=revocations_wanted,json=revocationsWanted,proto3" json:"revocations_wanted,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ChunkserverHeartbeatReply) Reset() {
@@ -7775,6 +7787,20 @@ func (x *ChunkserverHeartbeatReply) GetLevel() uint32 {
 func (x *ChunkserverHeartbeatReply) GetTakeoversPending() bool {
 	if x != nil {
 		return x.TakeoversPending
+	}
+	return false
+}
+
+func (x *ChunkserverHeartbeatReply) GetRevocations() *Revocations {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
+func (x *ChunkserverHeartbeatReply) GetRevocationsWanted() bool {
+	if x != nil {
+		return x.RevocationsWanted
 	}
 	return false
 }
@@ -10456,7 +10482,7 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/backup.proto\x1a\x19api/meta/v1/binding.proto\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x1capi/meta/v1/disk_admin.proto\x1a\x17api/meta/v1/event.proto\x1a\x16api/meta/v1/host.proto\x1a\x1aapi/meta/v1/incident.proto\x1a\x15api/meta/v1/job.proto\x1a\x17api/meta/v1/label.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/move.proto\x1a\x18api/meta/v1/notify.proto\x1a\x16api/meta/v1/pool.proto\x1a\x19api/meta/v1/recover.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/repository.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x19api/meta/v1/standby.proto\x1a\x1aapi/meta/v1/transfer.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a$api/meta/v1/volume_reservation.proto\x1a\x17api/meta/v1/watch.proto\x1a\x16api/meta/v1/work.proto\"\xd7\x01\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/backup.proto\x1a\x19api/meta/v1/binding.proto\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x1capi/meta/v1/disk_admin.proto\x1a\x17api/meta/v1/event.proto\x1a\x16api/meta/v1/host.proto\x1a\x1aapi/meta/v1/incident.proto\x1a\x15api/meta/v1/job.proto\x1a\x17api/meta/v1/label.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/move.proto\x1a\x18api/meta/v1/notify.proto\x1a\x16api/meta/v1/pool.proto\x1a\x19api/meta/v1/recover.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/repository.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1capi/meta/v1/revocation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x19api/meta/v1/standby.proto\x1a\x1aapi/meta/v1/transfer.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a$api/meta/v1/volume_reservation.proto\x1a\x17api/meta/v1/watch.proto\x1a\x16api/meta/v1/work.proto\"\xd7\x01\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\x125\n" +
@@ -11027,7 +11053,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x18RegisterChunkserverReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\x9e\b\n" +
+	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xe4\b\n" +
 	"\x1bChunkserverHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
@@ -11066,7 +11092,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\blost_sum\x18* \x01(\x04R\alostSum\x12\x12\n" +
 	"\x04lost\x18P \x03(\x04R\x04lost\x12#\n" +
 	"\raddresses_sum\x18\x16 \x01(\x06R\faddressesSum\x12\x19\n" +
-	"\aleaving\x18\x82\x01 \x01(\bR\aleaving\"\xc5\t\n" +
+	"\aleaving\x18\x82\x01 \x01(\bR\aleaving\x12D\n" +
+	"\vrevocations\x18\xab\x01 \x01(\v2!.ashlar.meta.v1.RevocationsReportR\vrevocations\"\xc5\t\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +
@@ -11121,7 +11148,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\tallocated\x18\x02 \x01(\x04R\tallocated\x12\x12\n" +
 	"\x04kept\x18\x03 \x01(\x04R\x04kept\x12\x1a\n" +
 	"\bversions\x18\x04 \x01(\rR\bversions\x12\x14\n" +
-	"\x05based\x18\x05 \x01(\bR\x05based\"\x88\x04\n" +
+	"\x05based\x18\x05 \x01(\bR\x05based\"\xf8\x04\n" +
 	"\x19ChunkserverHeartbeatReply\x12+\n" +
 	"\x11election_revision\x18\x01 \x01(\x03R\x10electionRevision\x12-\n" +
 	"\x06orders\x18\x02 \x03(\v2\x15.ashlar.meta.v1.OrderR\x06orders\x12@\n" +
@@ -11138,7 +11165,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x04lost\x18) \x03(\x04R\x04lost\x12%\n" +
 	"\x0epurge_possible\x18K \x01(\bR\rpurgePossible\x12\x14\n" +
 	"\x05level\x18x \x01(\rR\x05level\x12,\n" +
-	"\x11takeovers_pending\x18\x82\x01 \x01(\bR\x10takeoversPending\">\n" +
+	"\x11takeovers_pending\x18\x82\x01 \x01(\bR\x10takeoversPending\x12>\n" +
+	"\vrevocations\x18\x83\x01 \x01(\v2\x1b.ashlar.meta.v1.RevocationsR\vrevocations\x12.\n" +
+	"\x12revocations_wanted\x18\x84\x01 \x01(\bR\x11revocationsWanted\">\n" +
 	"\x12ChunkserverAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xff\x03\n" +
@@ -11674,150 +11703,152 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*Links)(nil),                         // 149: ashlar.meta.v1.Links
 	(*Figures)(nil),                       // 150: ashlar.meta.v1.Figures
 	(*Scrubbing)(nil),                     // 151: ashlar.meta.v1.Scrubbing
-	(*Traffic)(nil),                       // 152: ashlar.meta.v1.Traffic
-	(*EndedLogin)(nil),                    // 153: ashlar.meta.v1.EndedLogin
-	(*VolumeReservations)(nil),            // 154: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),            // 155: ashlar.meta.v1.LimitVolumeRequest
-	(*LabelVolumeRequest)(nil),            // 156: ashlar.meta.v1.LabelVolumeRequest
-	(*ShowVolumeReservationRequest)(nil),  // 157: ashlar.meta.v1.ShowVolumeReservationRequest
-	(*ClearVolumeReservationRequest)(nil), // 158: ashlar.meta.v1.ClearVolumeReservationRequest
-	(*CreateSnapshotRequest)(nil),         // 159: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 160: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),           // 161: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 162: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),            // 163: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),          // 164: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),          // 165: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),           // 166: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),            // 167: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),          // 168: ashlar.meta.v1.FlattenVolumeRequest
-	(*MoveVolumeRequest)(nil),             // 169: ashlar.meta.v1.MoveVolumeRequest
-	(*RollbackVolumeRequest)(nil),         // 170: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),            // 171: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),           // 172: ashlar.meta.v1.FinishImportRequest
-	(*OpenTransferRequest)(nil),           // 173: ashlar.meta.v1.OpenTransferRequest
-	(*AddRepositoryRequest)(nil),          // 174: ashlar.meta.v1.AddRepositoryRequest
-	(*UpdateRepositoryRequest)(nil),       // 175: ashlar.meta.v1.UpdateRepositoryRequest
-	(*ListRepositoriesRequest)(nil),       // 176: ashlar.meta.v1.ListRepositoriesRequest
-	(*RemoveRepositoryRequest)(nil),       // 177: ashlar.meta.v1.RemoveRepositoryRequest
-	(*ListWorkersRequest)(nil),            // 178: ashlar.meta.v1.ListWorkersRequest
-	(*ListJobsRequest)(nil),               // 179: ashlar.meta.v1.ListJobsRequest
-	(*ShowJobRequest)(nil),                // 180: ashlar.meta.v1.ShowJobRequest
-	(*CancelJobRequest)(nil),              // 181: ashlar.meta.v1.CancelJobRequest
-	(*CreateBackupRequest)(nil),           // 182: ashlar.meta.v1.CreateBackupRequest
-	(*ListBackupsRequest)(nil),            // 183: ashlar.meta.v1.ListBackupsRequest
-	(*ShowBackupRequest)(nil),             // 184: ashlar.meta.v1.ShowBackupRequest
-	(*VerifyBackupRequest)(nil),           // 185: ashlar.meta.v1.VerifyBackupRequest
-	(*DeleteBackupRequest)(nil),           // 186: ashlar.meta.v1.DeleteBackupRequest
-	(*PruneRepositoryRequest)(nil),        // 187: ashlar.meta.v1.PruneRepositoryRequest
-	(*RestoreBackupRequest)(nil),          // 188: ashlar.meta.v1.RestoreBackupRequest
-	(*CreateStandbyRequest)(nil),          // 189: ashlar.meta.v1.CreateStandbyRequest
-	(*ListStandbysRequest)(nil),           // 190: ashlar.meta.v1.ListStandbysRequest
-	(*TestStandbyRequest)(nil),            // 191: ashlar.meta.v1.TestStandbyRequest
-	(*PromoteStandbyRequest)(nil),         // 192: ashlar.meta.v1.PromoteStandbyRequest
-	(*DeleteStandbyRequest)(nil),          // 193: ashlar.meta.v1.DeleteStandbyRequest
-	(*RecoverClusterRequest)(nil),         // 194: ashlar.meta.v1.RecoverClusterRequest
-	(*BindVolumeRequest)(nil),             // 195: ashlar.meta.v1.BindVolumeRequest
-	(*UnbindVolumeRequest)(nil),           // 196: ashlar.meta.v1.UnbindVolumeRequest
-	(*ClusterSpaceRequest)(nil),           // 197: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),            // 198: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),              // 199: ashlar.meta.v1.ListTasksRequest
-	(*ListEventsRequest)(nil),             // 200: ashlar.meta.v1.ListEventsRequest
-	(*ListIncidentsRequest)(nil),          // 201: ashlar.meta.v1.ListIncidentsRequest
-	(*AddChannelRequest)(nil),             // 202: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),           // 203: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),          // 204: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),            // 205: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),              // 206: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),               // 207: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),             // 208: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),                // 209: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),             // 210: ashlar.meta.v1.DeletePoolRequest
-	(*ListDisksRequest)(nil),              // 211: ashlar.meta.v1.ListDisksRequest
-	(*AddDiskRequest)(nil),                // 212: ashlar.meta.v1.AddDiskRequest
-	(*RemoveDiskRequest)(nil),             // 213: ashlar.meta.v1.RemoveDiskRequest
-	(*PlanSalvageRequest)(nil),            // 214: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),                // 215: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),       // 216: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),              // 217: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),         // 218: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),           // 219: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),        // 220: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),            // 221: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),           // 222: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),           // 223: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),          // 224: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),          // 225: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),           // 226: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),            // 227: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),                // 228: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),       // 229: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),             // 230: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),           // 231: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),           // 232: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),              // 233: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),            // 234: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),             // 235: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),        // 236: ashlar.meta.v1.ResolveTransferRequest
-	(*ClearVolumeReservationReply)(nil),   // 237: ashlar.meta.v1.ClearVolumeReservationReply
-	(*CreateSnapshotReply)(nil),           // 238: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),            // 239: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                      // 240: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),           // 241: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),            // 242: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),            // 243: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),             // 244: ashlar.meta.v1.ReadSnapshotReply
-	(*MoveVolumeReply)(nil),               // 245: ashlar.meta.v1.MoveVolumeReply
-	(*WriteImportReply)(nil),              // 246: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),             // 247: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                    // 248: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),         // 249: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),         // 250: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),              // 251: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),                 // 252: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                           // 253: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),              // 254: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),               // 255: ashlar.meta.v1.ShowBackupReply
-	(*Standby)(nil),                       // 256: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),             // 257: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),              // 258: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),           // 259: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),            // 260: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),           // 261: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),               // 262: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),             // 263: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),             // 264: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),              // 265: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),                // 266: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),               // 267: ashlar.meta.v1.ListEventsReply
-	(*ListIncidentsReply)(nil),            // 268: ashlar.meta.v1.ListIncidentsReply
-	(*Channel)(nil),                       // 269: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),             // 270: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),            // 271: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),              // 272: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),                // 273: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                          // 274: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),               // 275: ashlar.meta.v1.DeletePoolReply
-	(*ListDisksReply)(nil),                // 276: ashlar.meta.v1.ListDisksReply
-	(*AddDiskReply)(nil),                  // 277: ashlar.meta.v1.AddDiskReply
-	(*Disk)(nil),                          // 278: ashlar.meta.v1.Disk
-	(*SalvagePlan)(nil),                   // 279: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),         // 280: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),                // 281: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),           // 282: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),             // 283: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),          // 284: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                   // 285: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),             // 286: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),              // 287: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                  // 288: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),               // 289: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),             // 290: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),             // 291: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),                // 292: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),              // 293: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),               // 294: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),          // 295: ashlar.meta.v1.ResolveTransferReply
+	(*RevocationsReport)(nil),             // 152: ashlar.meta.v1.RevocationsReport
+	(*Revocations)(nil),                   // 153: ashlar.meta.v1.Revocations
+	(*Traffic)(nil),                       // 154: ashlar.meta.v1.Traffic
+	(*EndedLogin)(nil),                    // 155: ashlar.meta.v1.EndedLogin
+	(*VolumeReservations)(nil),            // 156: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),            // 157: ashlar.meta.v1.LimitVolumeRequest
+	(*LabelVolumeRequest)(nil),            // 158: ashlar.meta.v1.LabelVolumeRequest
+	(*ShowVolumeReservationRequest)(nil),  // 159: ashlar.meta.v1.ShowVolumeReservationRequest
+	(*ClearVolumeReservationRequest)(nil), // 160: ashlar.meta.v1.ClearVolumeReservationRequest
+	(*CreateSnapshotRequest)(nil),         // 161: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 162: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),           // 163: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 164: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),            // 165: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),          // 166: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),          // 167: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),           // 168: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),            // 169: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),          // 170: ashlar.meta.v1.FlattenVolumeRequest
+	(*MoveVolumeRequest)(nil),             // 171: ashlar.meta.v1.MoveVolumeRequest
+	(*RollbackVolumeRequest)(nil),         // 172: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),            // 173: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),           // 174: ashlar.meta.v1.FinishImportRequest
+	(*OpenTransferRequest)(nil),           // 175: ashlar.meta.v1.OpenTransferRequest
+	(*AddRepositoryRequest)(nil),          // 176: ashlar.meta.v1.AddRepositoryRequest
+	(*UpdateRepositoryRequest)(nil),       // 177: ashlar.meta.v1.UpdateRepositoryRequest
+	(*ListRepositoriesRequest)(nil),       // 178: ashlar.meta.v1.ListRepositoriesRequest
+	(*RemoveRepositoryRequest)(nil),       // 179: ashlar.meta.v1.RemoveRepositoryRequest
+	(*ListWorkersRequest)(nil),            // 180: ashlar.meta.v1.ListWorkersRequest
+	(*ListJobsRequest)(nil),               // 181: ashlar.meta.v1.ListJobsRequest
+	(*ShowJobRequest)(nil),                // 182: ashlar.meta.v1.ShowJobRequest
+	(*CancelJobRequest)(nil),              // 183: ashlar.meta.v1.CancelJobRequest
+	(*CreateBackupRequest)(nil),           // 184: ashlar.meta.v1.CreateBackupRequest
+	(*ListBackupsRequest)(nil),            // 185: ashlar.meta.v1.ListBackupsRequest
+	(*ShowBackupRequest)(nil),             // 186: ashlar.meta.v1.ShowBackupRequest
+	(*VerifyBackupRequest)(nil),           // 187: ashlar.meta.v1.VerifyBackupRequest
+	(*DeleteBackupRequest)(nil),           // 188: ashlar.meta.v1.DeleteBackupRequest
+	(*PruneRepositoryRequest)(nil),        // 189: ashlar.meta.v1.PruneRepositoryRequest
+	(*RestoreBackupRequest)(nil),          // 190: ashlar.meta.v1.RestoreBackupRequest
+	(*CreateStandbyRequest)(nil),          // 191: ashlar.meta.v1.CreateStandbyRequest
+	(*ListStandbysRequest)(nil),           // 192: ashlar.meta.v1.ListStandbysRequest
+	(*TestStandbyRequest)(nil),            // 193: ashlar.meta.v1.TestStandbyRequest
+	(*PromoteStandbyRequest)(nil),         // 194: ashlar.meta.v1.PromoteStandbyRequest
+	(*DeleteStandbyRequest)(nil),          // 195: ashlar.meta.v1.DeleteStandbyRequest
+	(*RecoverClusterRequest)(nil),         // 196: ashlar.meta.v1.RecoverClusterRequest
+	(*BindVolumeRequest)(nil),             // 197: ashlar.meta.v1.BindVolumeRequest
+	(*UnbindVolumeRequest)(nil),           // 198: ashlar.meta.v1.UnbindVolumeRequest
+	(*ClusterSpaceRequest)(nil),           // 199: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),            // 200: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),              // 201: ashlar.meta.v1.ListTasksRequest
+	(*ListEventsRequest)(nil),             // 202: ashlar.meta.v1.ListEventsRequest
+	(*ListIncidentsRequest)(nil),          // 203: ashlar.meta.v1.ListIncidentsRequest
+	(*AddChannelRequest)(nil),             // 204: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),           // 205: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),          // 206: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),            // 207: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),              // 208: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),               // 209: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),             // 210: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),                // 211: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),             // 212: ashlar.meta.v1.DeletePoolRequest
+	(*ListDisksRequest)(nil),              // 213: ashlar.meta.v1.ListDisksRequest
+	(*AddDiskRequest)(nil),                // 214: ashlar.meta.v1.AddDiskRequest
+	(*RemoveDiskRequest)(nil),             // 215: ashlar.meta.v1.RemoveDiskRequest
+	(*PlanSalvageRequest)(nil),            // 216: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),                // 217: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),       // 218: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),              // 219: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),         // 220: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),           // 221: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),        // 222: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),            // 223: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),           // 224: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),           // 225: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),          // 226: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),          // 227: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),           // 228: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),            // 229: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),                // 230: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),       // 231: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),             // 232: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),           // 233: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),           // 234: ashlar.meta.v1.ReportWorkerRequest
+	(*ClaimWorkRequest)(nil),              // 235: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),            // 236: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),             // 237: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),        // 238: ashlar.meta.v1.ResolveTransferRequest
+	(*ClearVolumeReservationReply)(nil),   // 239: ashlar.meta.v1.ClearVolumeReservationReply
+	(*CreateSnapshotReply)(nil),           // 240: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),            // 241: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                      // 242: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),           // 243: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),            // 244: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),            // 245: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),             // 246: ashlar.meta.v1.ReadSnapshotReply
+	(*MoveVolumeReply)(nil),               // 247: ashlar.meta.v1.MoveVolumeReply
+	(*WriteImportReply)(nil),              // 248: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),             // 249: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                    // 250: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),         // 251: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),         // 252: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),              // 253: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),                 // 254: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                           // 255: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),              // 256: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),               // 257: ashlar.meta.v1.ShowBackupReply
+	(*Standby)(nil),                       // 258: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),             // 259: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),              // 260: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),           // 261: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),            // 262: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),           // 263: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),               // 264: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),             // 265: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),             // 266: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),              // 267: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),                // 268: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),               // 269: ashlar.meta.v1.ListEventsReply
+	(*ListIncidentsReply)(nil),            // 270: ashlar.meta.v1.ListIncidentsReply
+	(*Channel)(nil),                       // 271: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),             // 272: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),            // 273: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),              // 274: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),                // 275: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                          // 276: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),               // 277: ashlar.meta.v1.DeletePoolReply
+	(*ListDisksReply)(nil),                // 278: ashlar.meta.v1.ListDisksReply
+	(*AddDiskReply)(nil),                  // 279: ashlar.meta.v1.AddDiskReply
+	(*Disk)(nil),                          // 280: ashlar.meta.v1.Disk
+	(*SalvagePlan)(nil),                   // 281: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),         // 282: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),                // 283: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),           // 284: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),             // 285: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),          // 286: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                   // 287: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),             // 288: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),              // 289: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                  // 290: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),               // 291: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),             // 292: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),             // 293: ashlar.meta.v1.ReportWorkerReply
+	(*ClaimWorkReply)(nil),                // 294: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),              // 295: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),               // 296: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),          // 297: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	125, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
@@ -11893,309 +11924,311 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	150, // 70: ashlar.meta.v1.ChunkserverHeartbeatRequest.figures:type_name -> ashlar.meta.v1.Figures
 	151, // 71: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
 	137, // 72: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
-	42,  // 73: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	83,  // 74: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	82,  // 75: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	86,  // 76: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	85,  // 77: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	90,  // 78: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	91,  // 79: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	93,  // 80: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	94,  // 81: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	95,  // 82: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	89,  // 83: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	87,  // 84: ashlar.meta.v1.Order.take_over:type_name -> ashlar.meta.v1.TakeOver
-	88,  // 85: ashlar.meta.v1.Order.confirm:type_name -> ashlar.meta.v1.ConfirmMembers
-	42,  // 86: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	92,  // 87: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 88: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	82,  // 89: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	149, // 90: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	152, // 91: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	102, // 92: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	101, // 93: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	148, // 94: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
-	99,  // 95: ashlar.meta.v1.GatewayHeartbeatRequest.waits:type_name -> ashlar.meta.v1.Waits
-	100, // 96: ashlar.meta.v1.Waits.commands:type_name -> ashlar.meta.v1.WaitingCommand
-	104, // 97: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	67,  // 98: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	138, // 99: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
-	139, // 100: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	153, // 101: ashlar.meta.v1.ReportSessionsRequest.ended:type_name -> ashlar.meta.v1.EndedLogin
-	19,  // 102: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	6,   // 103: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	43,  // 104: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	85,  // 105: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	73,  // 106: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	154, // 107: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	110, // 108: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	109, // 109: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
-	115, // 110: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	115, // 111: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	115, // 112: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	9,   // 113: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	10,  // 114: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	12,  // 115: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	13,  // 116: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	16,  // 117: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	18,  // 118: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	15,  // 119: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	155, // 120: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	156, // 121: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
-	14,  // 122: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	157, // 123: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
-	158, // 124: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
-	159, // 125: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	160, // 126: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	161, // 127: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	162, // 128: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	163, // 129: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	164, // 130: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	165, // 131: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	166, // 132: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	167, // 133: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	168, // 134: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	169, // 135: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
-	170, // 136: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	9,   // 137: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	171, // 138: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	172, // 139: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	173, // 140: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
-	174, // 141: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
-	175, // 142: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
-	176, // 143: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
-	177, // 144: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
-	178, // 145: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
-	179, // 146: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
-	180, // 147: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
-	181, // 148: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
-	182, // 149: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
-	183, // 150: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
-	184, // 151: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
-	185, // 152: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
-	186, // 153: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
-	187, // 154: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
-	188, // 155: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
-	189, // 156: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
-	190, // 157: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
-	191, // 158: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
-	192, // 159: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
-	193, // 160: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
-	194, // 161: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
-	195, // 162: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
-	196, // 163: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
-	23,  // 164: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	24,  // 165: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	26,  // 166: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	27,  // 167: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	29,  // 168: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	30,  // 169: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
-	31,  // 170: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	32,  // 171: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	33,  // 172: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
-	35,  // 173: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
-	37,  // 174: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	38,  // 175: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	65,  // 176: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	69,  // 177: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	197, // 178: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	198, // 179: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	199, // 180: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	200, // 181: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	201, // 182: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
-	202, // 183: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	203, // 184: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	204, // 185: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	205, // 186: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	206, // 187: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	207, // 188: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	208, // 189: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	209, // 190: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	210, // 191: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	47,  // 192: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	49,  // 193: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	52,  // 194: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	211, // 195: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
-	212, // 196: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
-	213, // 197: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
-	53,  // 198: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	214, // 199: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	215, // 200: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	55,  // 201: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	57,  // 202: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	216, // 203: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	217, // 204: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	218, // 205: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	219, // 206: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	220, // 207: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	61,  // 208: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	63,  // 209: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	64,  // 210: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	59,  // 211: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	74,  // 212: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	75,  // 213: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	221, // 214: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	222, // 215: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	223, // 216: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	224, // 217: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	225, // 218: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	226, // 219: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	116, // 220: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	118, // 221: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	78,  // 222: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	80,  // 223: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	96,  // 224: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	96,  // 225: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	98,  // 226: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	105, // 227: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	227, // 228: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	107, // 229: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	111, // 230: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	113, // 231: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	228, // 232: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	229, // 233: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	230, // 234: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	231, // 235: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	120, // 236: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	232, // 237: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	233, // 238: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	234, // 239: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	235, // 240: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	236, // 241: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	6,   // 242: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	11,  // 243: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	6,   // 244: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 245: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	17,  // 246: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	6,   // 247: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 248: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 249: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 250: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 251: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	134, // 252: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
-	237, // 253: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
-	238, // 254: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	239, // 255: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	240, // 256: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	241, // 257: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	242, // 258: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	242, // 259: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	243, // 260: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	244, // 261: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	6,   // 262: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 263: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	245, // 264: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
-	6,   // 265: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 266: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	246, // 267: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	6,   // 268: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	247, // 269: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	248, // 270: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	248, // 271: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	249, // 272: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	250, // 273: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	251, // 274: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	252, // 275: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	253, // 276: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	253, // 277: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	253, // 278: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	254, // 279: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	255, // 280: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	253, // 281: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	253, // 282: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	253, // 283: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	253, // 284: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	256, // 285: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	257, // 286: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	258, // 287: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	259, // 288: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	260, // 289: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	261, // 290: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	262, // 291: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	263, // 292: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	19,  // 293: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	25,  // 294: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	19,  // 295: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	28,  // 296: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	19,  // 297: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 298: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
-	19,  // 299: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 300: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 301: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
-	36,  // 302: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
-	19,  // 303: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 304: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	66,  // 305: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	70,  // 306: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	264, // 307: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	265, // 308: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	266, // 309: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	267, // 310: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	268, // 311: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
-	269, // 312: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	270, // 313: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	271, // 314: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	272, // 315: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	273, // 316: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	274, // 317: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	274, // 318: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	274, // 319: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	275, // 320: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	48,  // 321: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	50,  // 322: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	39,  // 323: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	276, // 324: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
-	277, // 325: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
-	278, // 326: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
-	54,  // 327: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	279, // 328: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	279, // 329: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	56,  // 330: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	58,  // 331: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	280, // 332: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	281, // 333: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	282, // 334: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	283, // 335: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	284, // 336: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	62,  // 337: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	43,  // 338: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	43,  // 339: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	60,  // 340: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	76,  // 341: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	76,  // 342: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	285, // 343: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	146, // 344: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 345: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 346: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 347: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	286, // 348: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	117, // 349: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	119, // 350: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	79,  // 351: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	84,  // 352: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	97,  // 353: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	97,  // 354: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	103, // 355: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	106, // 356: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	287, // 357: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	108, // 358: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	112, // 359: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	114, // 360: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	288, // 361: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	154, // 362: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	289, // 363: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	290, // 364: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	121, // 365: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	291, // 366: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	292, // 367: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	293, // 368: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	294, // 369: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	295, // 370: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	242, // [242:371] is the sub-list for method output_type
-	113, // [113:242] is the sub-list for method input_type
-	113, // [113:113] is the sub-list for extension type_name
-	113, // [113:113] is the sub-list for extension extendee
-	0,   // [0:113] is the sub-list for field type_name
+	152, // 73: ashlar.meta.v1.ChunkserverHeartbeatRequest.revocations:type_name -> ashlar.meta.v1.RevocationsReport
+	42,  // 74: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	83,  // 75: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	82,  // 76: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	86,  // 77: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	85,  // 78: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	153, // 79: ashlar.meta.v1.ChunkserverHeartbeatReply.revocations:type_name -> ashlar.meta.v1.Revocations
+	90,  // 80: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	91,  // 81: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	93,  // 82: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	94,  // 83: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	95,  // 84: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	89,  // 85: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	87,  // 86: ashlar.meta.v1.Order.take_over:type_name -> ashlar.meta.v1.TakeOver
+	88,  // 87: ashlar.meta.v1.Order.confirm:type_name -> ashlar.meta.v1.ConfirmMembers
+	42,  // 88: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	92,  // 89: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 90: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	82,  // 91: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	149, // 92: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	154, // 93: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	102, // 94: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	101, // 95: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	148, // 96: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	99,  // 97: ashlar.meta.v1.GatewayHeartbeatRequest.waits:type_name -> ashlar.meta.v1.Waits
+	100, // 98: ashlar.meta.v1.Waits.commands:type_name -> ashlar.meta.v1.WaitingCommand
+	104, // 99: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	67,  // 100: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	138, // 101: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
+	139, // 102: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	155, // 103: ashlar.meta.v1.ReportSessionsRequest.ended:type_name -> ashlar.meta.v1.EndedLogin
+	19,  // 104: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	6,   // 105: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	43,  // 106: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	85,  // 107: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	73,  // 108: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	156, // 109: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	110, // 110: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	109, // 111: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
+	115, // 112: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	115, // 113: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	115, // 114: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	9,   // 115: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	10,  // 116: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	12,  // 117: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	13,  // 118: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	16,  // 119: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	18,  // 120: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	15,  // 121: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	157, // 122: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	158, // 123: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
+	14,  // 124: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	159, // 125: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
+	160, // 126: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
+	161, // 127: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	162, // 128: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	163, // 129: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	164, // 130: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	165, // 131: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	166, // 132: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	167, // 133: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	168, // 134: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	169, // 135: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	170, // 136: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	171, // 137: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
+	172, // 138: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	9,   // 139: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	173, // 140: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	174, // 141: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	175, // 142: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
+	176, // 143: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
+	177, // 144: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
+	178, // 145: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
+	179, // 146: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
+	180, // 147: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
+	181, // 148: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
+	182, // 149: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
+	183, // 150: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
+	184, // 151: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
+	185, // 152: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
+	186, // 153: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
+	187, // 154: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
+	188, // 155: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
+	189, // 156: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
+	190, // 157: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
+	191, // 158: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
+	192, // 159: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
+	193, // 160: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
+	194, // 161: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
+	195, // 162: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
+	196, // 163: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
+	197, // 164: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
+	198, // 165: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
+	23,  // 166: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	24,  // 167: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	26,  // 168: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	27,  // 169: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	29,  // 170: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	30,  // 171: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
+	31,  // 172: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	32,  // 173: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	33,  // 174: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
+	35,  // 175: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
+	37,  // 176: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	38,  // 177: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	65,  // 178: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	69,  // 179: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	199, // 180: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	200, // 181: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	201, // 182: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	202, // 183: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
+	203, // 184: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
+	204, // 185: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	205, // 186: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	206, // 187: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	207, // 188: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	208, // 189: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	209, // 190: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	210, // 191: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	211, // 192: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	212, // 193: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	47,  // 194: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	49,  // 195: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	52,  // 196: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	213, // 197: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
+	214, // 198: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
+	215, // 199: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
+	53,  // 200: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	216, // 201: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	217, // 202: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	55,  // 203: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	57,  // 204: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	218, // 205: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	219, // 206: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	220, // 207: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	221, // 208: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	222, // 209: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	61,  // 210: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	63,  // 211: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	64,  // 212: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	59,  // 213: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	74,  // 214: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	75,  // 215: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	223, // 216: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	224, // 217: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	225, // 218: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	226, // 219: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	227, // 220: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	228, // 221: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	116, // 222: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	118, // 223: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	78,  // 224: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	80,  // 225: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	96,  // 226: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	96,  // 227: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	98,  // 228: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	105, // 229: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	229, // 230: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	107, // 231: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	111, // 232: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	113, // 233: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	230, // 234: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	231, // 235: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	232, // 236: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	233, // 237: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	120, // 238: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	234, // 239: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	235, // 240: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	236, // 241: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	237, // 242: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	238, // 243: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	6,   // 244: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	11,  // 245: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	6,   // 246: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 247: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	17,  // 248: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	6,   // 249: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 250: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 251: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 252: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 253: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	134, // 254: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
+	239, // 255: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
+	240, // 256: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	241, // 257: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	242, // 258: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	243, // 259: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	244, // 260: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	244, // 261: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	245, // 262: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	246, // 263: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	6,   // 264: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 265: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	247, // 266: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
+	6,   // 267: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 268: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	248, // 269: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	6,   // 270: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	249, // 271: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	250, // 272: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	250, // 273: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	251, // 274: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	252, // 275: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	253, // 276: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	254, // 277: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	255, // 278: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	255, // 279: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	255, // 280: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	256, // 281: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	257, // 282: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	255, // 283: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	255, // 284: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	255, // 285: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	255, // 286: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	258, // 287: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	259, // 288: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	260, // 289: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	261, // 290: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	262, // 291: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	263, // 292: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	264, // 293: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	265, // 294: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	19,  // 295: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	25,  // 296: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	19,  // 297: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	28,  // 298: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	19,  // 299: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 300: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
+	19,  // 301: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 302: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 303: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
+	36,  // 304: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
+	19,  // 305: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 306: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	66,  // 307: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	70,  // 308: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	266, // 309: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	267, // 310: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	268, // 311: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	269, // 312: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	270, // 313: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
+	271, // 314: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	272, // 315: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	273, // 316: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	274, // 317: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	275, // 318: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	276, // 319: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	276, // 320: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	276, // 321: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	277, // 322: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	48,  // 323: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	50,  // 324: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	39,  // 325: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	278, // 326: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
+	279, // 327: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
+	280, // 328: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
+	54,  // 329: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	281, // 330: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	281, // 331: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	56,  // 332: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	58,  // 333: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	282, // 334: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	283, // 335: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	284, // 336: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	285, // 337: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	286, // 338: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	62,  // 339: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	43,  // 340: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	43,  // 341: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	60,  // 342: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	76,  // 343: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	76,  // 344: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	287, // 345: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	146, // 346: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 347: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 348: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 349: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	288, // 350: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	117, // 351: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	119, // 352: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	79,  // 353: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	84,  // 354: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	97,  // 355: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	97,  // 356: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	103, // 357: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	106, // 358: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	289, // 359: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	108, // 360: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	112, // 361: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	114, // 362: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	290, // 363: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	156, // 364: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	291, // 365: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	292, // 366: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	121, // 367: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	293, // 368: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	294, // 369: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	295, // 370: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	296, // 371: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	297, // 372: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	244, // [244:373] is the sub-list for method output_type
+	115, // [115:244] is the sub-list for method input_type
+	115, // [115:115] is the sub-list for extension type_name
+	115, // [115:115] is the sub-list for extension extendee
+	0,   // [0:115] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -12224,6 +12257,7 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_report_proto_init()
 	file_api_meta_v1_repository_proto_init()
 	file_api_meta_v1_reservation_proto_init()
+	file_api_meta_v1_revocation_proto_init()
 	file_api_meta_v1_salvage_proto_init()
 	file_api_meta_v1_snapshot_proto_init()
 	file_api_meta_v1_space_proto_init()

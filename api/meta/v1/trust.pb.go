@@ -97,7 +97,9 @@ type TrustState struct {
 	// grace is set after the whole cluster was off for months, or its clocks jumped ahead.
 	Grace *ExpiryGrace `protobuf:"bytes,9,opt,name=grace,proto3" json:"grace,omitempty"`
 	// disk_key is sent only to machines with the role metaserver.
-	DiskKey       *SealedDiskKey `protobuf:"bytes,520,opt,name=disk_key,json=diskKey,proto3" json:"disk_key,omitempty"`
+	DiskKey *SealedDiskKey `protobuf:"bytes,520,opt,name=disk_key,json=diskKey,proto3" json:"disk_key,omitempty"`
+	// revocations lets a metaserver revoke the same again after a metadata restore.
+	Revocations   *Revocations `protobuf:"bytes,521,opt,name=revocations,proto3" json:"revocations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -198,6 +200,13 @@ func (x *TrustState) GetGrace() *ExpiryGrace {
 func (x *TrustState) GetDiskKey() *SealedDiskKey {
 	if x != nil {
 		return x.DiskKey
+	}
+	return nil
+}
+
+func (x *TrustState) GetRevocations() *Revocations {
+	if x != nil {
+		return x.Revocations
 	}
 	return nil
 }
@@ -328,7 +337,9 @@ type FollowRequest struct {
 	// addresses_version is the version of the ClusterAddresses that the daemon received last.
 	AddressesVersion uint64 `protobuf:"fixed64,160,opt,name=addresses_version,json=addressesVersion,proto3" json:"addresses_version,omitempty"`
 	// seal_key_ids is set by a metaserver.
-	SealKeyIds    *SealKeyIDs `protobuf:"bytes,500,opt,name=seal_key_ids,json=sealKeyIds,proto3" json:"seal_key_ids,omitempty"`
+	SealKeyIds *SealKeyIDs `protobuf:"bytes,500,opt,name=seal_key_ids,json=sealKeyIds,proto3" json:"seal_key_ids,omitempty"`
+	// revocations describes those of the daemon's TrustState. It is absent in releases up to 0.6.0.
+	Revocations   *RevocationsReport `protobuf:"bytes,501,opt,name=revocations,proto3" json:"revocations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -412,6 +423,13 @@ func (x *FollowRequest) GetSealKeyIds() *SealKeyIDs {
 	return nil
 }
 
+func (x *FollowRequest) GetRevocations() *RevocationsReport {
+	if x != nil {
+		return x.Revocations
+	}
+	return nil
+}
+
 type FollowReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// trust is set when the daemon does not have the latest state.
@@ -421,9 +439,11 @@ type FollowReply struct {
 	// addresses is set when the daemon has another version.
 	Addresses *ClusterAddresses `protobuf:"bytes,160,opt,name=addresses,proto3" json:"addresses,omitempty"`
 	// seal_keys is set when a metaserver lacks one of them.
-	SealKeys      *SealKeys `protobuf:"bytes,500,opt,name=seal_keys,json=sealKeys,proto3" json:"seal_keys,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SealKeys *SealKeys `protobuf:"bytes,500,opt,name=seal_keys,json=sealKeys,proto3" json:"seal_keys,omitempty"`
+	// revocations_wanted asks for the list of revocations. The daemon gets no trust until it has sent it.
+	RevocationsWanted bool `protobuf:"varint,501,opt,name=revocations_wanted,json=revocationsWanted,proto3" json:"revocations_wanted,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *FollowReply) Reset() {
@@ -482,6 +502,13 @@ func (x *FollowReply) GetSealKeys() *SealKeys {
 		return x.SealKeys
 	}
 	return nil
+}
+
+func (x *FollowReply) GetRevocationsWanted() bool {
+	if x != nil {
+		return x.RevocationsWanted
+	}
+	return false
 }
 
 // Removed is the detail of the error that a removed machine gets.
@@ -2887,7 +2914,7 @@ var File_api_meta_v1_trust_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\x1a\x19api/meta/v1/address.proto\x1a\x1capi/meta/v1/disk_agent.proto\x1a\x1aapi/meta/v1/disk_key.proto\x1a\x16api/meta/v1/join.proto\x1a\x19api/meta/v1/machine.proto\x1a\x18api/meta/v1/report.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/seal.proto\"\xa3\x04\n" +
+	"\x17api/meta/v1/trust.proto\x12\x0eashlar.meta.v1\x1a\x19api/meta/v1/address.proto\x1a\x1capi/meta/v1/disk_agent.proto\x1a\x1aapi/meta/v1/disk_key.proto\x1a\x16api/meta/v1/join.proto\x1a\x19api/meta/v1/machine.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/revocation.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/seal.proto\"\xe3\x04\n" +
 	"\n" +
 	"TrustState\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1d\n" +
@@ -2900,7 +2927,8 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\fchunkservers\x18\a \x03(\v2,.ashlar.meta.v1.TrustState.ChunkserversEntryR\fchunkservers\x12J\n" +
 	"\x10user_credentials\x18\b \x01(\v2\x1f.ashlar.meta.v1.UserCredentialsR\x0fuserCredentials\x121\n" +
 	"\x05grace\x18\t \x01(\v2\x1b.ashlar.meta.v1.ExpiryGraceR\x05grace\x129\n" +
-	"\bdisk_key\x18\x88\x04 \x01(\v2\x1d.ashlar.meta.v1.SealedDiskKeyR\adiskKey\x1a?\n" +
+	"\bdisk_key\x18\x88\x04 \x01(\v2\x1d.ashlar.meta.v1.SealedDiskKeyR\adiskKey\x12>\n" +
+	"\vrevocations\x18\x89\x04 \x01(\v2\x1b.ashlar.meta.v1.RevocationsR\vrevocations\x1a?\n" +
 	"\x11ChunkserversEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"#\n" +
@@ -2910,7 +2938,7 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x15expired_after_unix_ms\x18\x01 \x01(\x03R\x12expiredAfterUnixMs\x12 \n" +
 	"\ffrom_unix_ms\x18\x02 \x01(\x03R\n" +
 	"fromUnixMs\x12\"\n" +
-	"\runtil_unix_ms\x18\x03 \x01(\x03R\vuntilUnixMs\"\x98\x02\n" +
+	"\runtil_unix_ms\x18\x03 \x01(\x03R\vuntilUnixMs\"\xde\x02\n" +
 	"\rFollowRequest\x12\x16\n" +
 	"\x06daemon\x18\x01 \x01(\tR\x06daemon\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1c\n" +
@@ -2920,12 +2948,14 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"timeUnixMs\x12,\n" +
 	"\x11addresses_version\x18\xa0\x01 \x01(\x06R\x10addressesVersion\x12=\n" +
 	"\fseal_key_ids\x18\xf4\x03 \x01(\v2\x1a.ashlar.meta.v1.SealKeyIDsR\n" +
-	"sealKeyIds\"\xce\x01\n" +
+	"sealKeyIds\x12D\n" +
+	"\vrevocations\x18\xf5\x03 \x01(\v2!.ashlar.meta.v1.RevocationsReportR\vrevocations\"\xfe\x01\n" +
 	"\vFollowReply\x120\n" +
 	"\x05trust\x18\x01 \x01(\v2\x1a.ashlar.meta.v1.TrustStateR\x05trust\x12\x14\n" +
 	"\x05leave\x18\x02 \x01(\bR\x05leave\x12?\n" +
 	"\taddresses\x18\xa0\x01 \x01(\v2 .ashlar.meta.v1.ClusterAddressesR\taddresses\x126\n" +
-	"\tseal_keys\x18\xf4\x03 \x01(\v2\x18.ashlar.meta.v1.SealKeysR\bsealKeys\"\t\n" +
+	"\tseal_keys\x18\xf4\x03 \x01(\v2\x18.ashlar.meta.v1.SealKeysR\bsealKeys\x12.\n" +
+	"\x12revocations_wanted\x18\xf5\x03 \x01(\bR\x11revocationsWanted\"\t\n" +
 	"\aRemoved\"6\n" +
 	"\x18ExportRecoveryKeyRequest\x12\x1a\n" +
 	"\bconfirms\x18\x01 \x01(\bR\bconfirms\"z\n" +
@@ -3192,30 +3222,32 @@ var file_api_meta_v1_trust_proto_goTypes = []any{
 	(*AuditEntry)(nil),                // 44: ashlar.meta.v1.AuditEntry
 	nil,                               // 45: ashlar.meta.v1.TrustState.ChunkserversEntry
 	(*SealedDiskKey)(nil),             // 46: ashlar.meta.v1.SealedDiskKey
-	(*SealKeyIDs)(nil),                // 47: ashlar.meta.v1.SealKeyIDs
-	(*ClusterAddresses)(nil),          // 48: ashlar.meta.v1.ClusterAddresses
-	(*SealKeys)(nil),                  // 49: ashlar.meta.v1.SealKeys
-	(*PresentedDisk)(nil),             // 50: ashlar.meta.v1.PresentedDisk
-	(*MachineDaemon)(nil),             // 51: ashlar.meta.v1.MachineDaemon
-	(*MachineDisk)(nil),               // 52: ashlar.meta.v1.MachineDisk
-	(*Maintenance)(nil),               // 53: ashlar.meta.v1.Maintenance
-	(*MachineDrain)(nil),              // 54: ashlar.meta.v1.MachineDrain
-	(*SystemDisk)(nil),                // 55: ashlar.meta.v1.SystemDisk
-	(*CheckJoinRequest)(nil),          // 56: ashlar.meta.v1.CheckJoinRequest
-	(*ReportMachineRequest)(nil),      // 57: ashlar.meta.v1.ReportMachineRequest
-	(*ReportDisksRequest)(nil),        // 58: ashlar.meta.v1.ReportDisksRequest
-	(*SendFilesRequest)(nil),          // 59: ashlar.meta.v1.SendFilesRequest
-	(*RotateSealKeyRequest)(nil),      // 60: ashlar.meta.v1.RotateSealKeyRequest
-	(*ShowSealKeyRequest)(nil),        // 61: ashlar.meta.v1.ShowSealKeyRequest
-	(*CreateDiskKeyRequest)(nil),      // 62: ashlar.meta.v1.CreateDiskKeyRequest
-	(*DiskPassphraseRequest)(nil),     // 63: ashlar.meta.v1.DiskPassphraseRequest
-	(*CheckJoinReply)(nil),            // 64: ashlar.meta.v1.CheckJoinReply
-	(*ReportMachineReply)(nil),        // 65: ashlar.meta.v1.ReportMachineReply
-	(*ReportDisksReply)(nil),          // 66: ashlar.meta.v1.ReportDisksReply
-	(*SendFilesReply)(nil),            // 67: ashlar.meta.v1.SendFilesReply
-	(*SealKeyReply)(nil),              // 68: ashlar.meta.v1.SealKeyReply
-	(*CreateDiskKeyReply)(nil),        // 69: ashlar.meta.v1.CreateDiskKeyReply
-	(*DiskPassphraseReply)(nil),       // 70: ashlar.meta.v1.DiskPassphraseReply
+	(*Revocations)(nil),               // 47: ashlar.meta.v1.Revocations
+	(*SealKeyIDs)(nil),                // 48: ashlar.meta.v1.SealKeyIDs
+	(*RevocationsReport)(nil),         // 49: ashlar.meta.v1.RevocationsReport
+	(*ClusterAddresses)(nil),          // 50: ashlar.meta.v1.ClusterAddresses
+	(*SealKeys)(nil),                  // 51: ashlar.meta.v1.SealKeys
+	(*PresentedDisk)(nil),             // 52: ashlar.meta.v1.PresentedDisk
+	(*MachineDaemon)(nil),             // 53: ashlar.meta.v1.MachineDaemon
+	(*MachineDisk)(nil),               // 54: ashlar.meta.v1.MachineDisk
+	(*Maintenance)(nil),               // 55: ashlar.meta.v1.Maintenance
+	(*MachineDrain)(nil),              // 56: ashlar.meta.v1.MachineDrain
+	(*SystemDisk)(nil),                // 57: ashlar.meta.v1.SystemDisk
+	(*CheckJoinRequest)(nil),          // 58: ashlar.meta.v1.CheckJoinRequest
+	(*ReportMachineRequest)(nil),      // 59: ashlar.meta.v1.ReportMachineRequest
+	(*ReportDisksRequest)(nil),        // 60: ashlar.meta.v1.ReportDisksRequest
+	(*SendFilesRequest)(nil),          // 61: ashlar.meta.v1.SendFilesRequest
+	(*RotateSealKeyRequest)(nil),      // 62: ashlar.meta.v1.RotateSealKeyRequest
+	(*ShowSealKeyRequest)(nil),        // 63: ashlar.meta.v1.ShowSealKeyRequest
+	(*CreateDiskKeyRequest)(nil),      // 64: ashlar.meta.v1.CreateDiskKeyRequest
+	(*DiskPassphraseRequest)(nil),     // 65: ashlar.meta.v1.DiskPassphraseRequest
+	(*CheckJoinReply)(nil),            // 66: ashlar.meta.v1.CheckJoinReply
+	(*ReportMachineReply)(nil),        // 67: ashlar.meta.v1.ReportMachineReply
+	(*ReportDisksReply)(nil),          // 68: ashlar.meta.v1.ReportDisksReply
+	(*SendFilesReply)(nil),            // 69: ashlar.meta.v1.SendFilesReply
+	(*SealKeyReply)(nil),              // 70: ashlar.meta.v1.SealKeyReply
+	(*CreateDiskKeyReply)(nil),        // 71: ashlar.meta.v1.CreateDiskKeyReply
+	(*DiskPassphraseReply)(nil),       // 72: ashlar.meta.v1.DiskPassphraseReply
 }
 var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.TrustState.access:type_name -> ashlar.meta.v1.Access
@@ -3223,91 +3255,93 @@ var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	2,  // 2: ashlar.meta.v1.TrustState.user_credentials:type_name -> ashlar.meta.v1.UserCredentials
 	3,  // 3: ashlar.meta.v1.TrustState.grace:type_name -> ashlar.meta.v1.ExpiryGrace
 	46, // 4: ashlar.meta.v1.TrustState.disk_key:type_name -> ashlar.meta.v1.SealedDiskKey
-	47, // 5: ashlar.meta.v1.FollowRequest.seal_key_ids:type_name -> ashlar.meta.v1.SealKeyIDs
-	1,  // 6: ashlar.meta.v1.FollowReply.trust:type_name -> ashlar.meta.v1.TrustState
-	48, // 7: ashlar.meta.v1.FollowReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
-	49, // 8: ashlar.meta.v1.FollowReply.seal_keys:type_name -> ashlar.meta.v1.SealKeys
-	12, // 9: ashlar.meta.v1.InitRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
-	12, // 10: ashlar.meta.v1.JoinRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
-	50, // 11: ashlar.meta.v1.JoinRequest.disks:type_name -> ashlar.meta.v1.PresentedDisk
-	12, // 12: ashlar.meta.v1.RenewRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
-	1,  // 13: ashlar.meta.v1.JoinReply.trust:type_name -> ashlar.meta.v1.TrustState
-	16, // 14: ashlar.meta.v1.JoinReply.machine:type_name -> ashlar.meta.v1.Machine
-	48, // 15: ashlar.meta.v1.JoinReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
-	51, // 16: ashlar.meta.v1.Machine.known_daemons:type_name -> ashlar.meta.v1.MachineDaemon
-	52, // 17: ashlar.meta.v1.Machine.disks:type_name -> ashlar.meta.v1.MachineDisk
-	53, // 18: ashlar.meta.v1.Machine.maintenance:type_name -> ashlar.meta.v1.Maintenance
-	54, // 19: ashlar.meta.v1.Machine.drain:type_name -> ashlar.meta.v1.MachineDrain
-	55, // 20: ashlar.meta.v1.Machine.system_disks:type_name -> ashlar.meta.v1.SystemDisk
-	0,  // 21: ashlar.meta.v1.SetTrustRequest.access:type_name -> ashlar.meta.v1.Access
-	1,  // 22: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
-	16, // 23: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
-	27, // 24: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
-	32, // 25: ashlar.meta.v1.ListUsersReply.restored:type_name -> ashlar.meta.v1.RestoredUsers
-	44, // 26: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
-	11, // 27: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
-	13, // 28: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
-	56, // 29: ashlar.meta.v1.Trust.CheckJoin:input_type -> ashlar.meta.v1.CheckJoinRequest
-	14, // 30: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
-	4,  // 31: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
-	57, // 32: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
-	58, // 33: ashlar.meta.v1.Trust.ReportDisks:input_type -> ashlar.meta.v1.ReportDisksRequest
-	59, // 34: ashlar.meta.v1.Trust.SendFiles:input_type -> ashlar.meta.v1.SendFilesRequest
-	17, // 35: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
-	18, // 36: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
-	20, // 37: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
-	60, // 38: ashlar.meta.v1.Trust.RotateSealKey:input_type -> ashlar.meta.v1.RotateSealKeyRequest
-	61, // 39: ashlar.meta.v1.Trust.ShowSealKey:input_type -> ashlar.meta.v1.ShowSealKeyRequest
-	7,  // 40: ashlar.meta.v1.Trust.ExportRecoveryKey:input_type -> ashlar.meta.v1.ExportRecoveryKeyRequest
-	9,  // 41: ashlar.meta.v1.Trust.ConfirmRecoveryKey:input_type -> ashlar.meta.v1.ConfirmRecoveryKeyRequest
-	62, // 42: ashlar.meta.v1.Trust.CreateDiskKey:input_type -> ashlar.meta.v1.CreateDiskKeyRequest
-	63, // 43: ashlar.meta.v1.Trust.DiskPassphrase:input_type -> ashlar.meta.v1.DiskPassphraseRequest
-	21, // 44: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
-	23, // 45: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
-	25, // 46: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
-	28, // 47: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
-	29, // 48: ashlar.meta.v1.Trust.SetQuota:input_type -> ashlar.meta.v1.SetQuotaRequest
-	30, // 49: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
-	33, // 50: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
-	35, // 51: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
-	37, // 52: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
-	39, // 53: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
-	41, // 54: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
-	42, // 55: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
-	15, // 56: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
-	15, // 57: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
-	64, // 58: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
-	15, // 59: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
-	5,  // 60: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
-	65, // 61: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
-	66, // 62: ashlar.meta.v1.Trust.ReportDisks:output_type -> ashlar.meta.v1.ReportDisksReply
-	67, // 63: ashlar.meta.v1.Trust.SendFiles:output_type -> ashlar.meta.v1.SendFilesReply
-	19, // 64: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
-	19, // 65: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
-	19, // 66: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
-	68, // 67: ashlar.meta.v1.Trust.RotateSealKey:output_type -> ashlar.meta.v1.SealKeyReply
-	68, // 68: ashlar.meta.v1.Trust.ShowSealKey:output_type -> ashlar.meta.v1.SealKeyReply
-	8,  // 69: ashlar.meta.v1.Trust.ExportRecoveryKey:output_type -> ashlar.meta.v1.ExportRecoveryKeyReply
-	10, // 70: ashlar.meta.v1.Trust.ConfirmRecoveryKey:output_type -> ashlar.meta.v1.ConfirmRecoveryKeyReply
-	69, // 71: ashlar.meta.v1.Trust.CreateDiskKey:output_type -> ashlar.meta.v1.CreateDiskKeyReply
-	70, // 72: ashlar.meta.v1.Trust.DiskPassphrase:output_type -> ashlar.meta.v1.DiskPassphraseReply
-	22, // 73: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
-	24, // 74: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
-	26, // 75: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
-	22, // 76: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
-	27, // 77: ashlar.meta.v1.Trust.SetQuota:output_type -> ashlar.meta.v1.User
-	31, // 78: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
-	34, // 79: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
-	36, // 80: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
-	38, // 81: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
-	40, // 82: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
-	27, // 83: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
-	43, // 84: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
-	56, // [56:85] is the sub-list for method output_type
-	27, // [27:56] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	47, // 5: ashlar.meta.v1.TrustState.revocations:type_name -> ashlar.meta.v1.Revocations
+	48, // 6: ashlar.meta.v1.FollowRequest.seal_key_ids:type_name -> ashlar.meta.v1.SealKeyIDs
+	49, // 7: ashlar.meta.v1.FollowRequest.revocations:type_name -> ashlar.meta.v1.RevocationsReport
+	1,  // 8: ashlar.meta.v1.FollowReply.trust:type_name -> ashlar.meta.v1.TrustState
+	50, // 9: ashlar.meta.v1.FollowReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
+	51, // 10: ashlar.meta.v1.FollowReply.seal_keys:type_name -> ashlar.meta.v1.SealKeys
+	12, // 11: ashlar.meta.v1.InitRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
+	12, // 12: ashlar.meta.v1.JoinRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
+	52, // 13: ashlar.meta.v1.JoinRequest.disks:type_name -> ashlar.meta.v1.PresentedDisk
+	12, // 14: ashlar.meta.v1.RenewRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
+	1,  // 15: ashlar.meta.v1.JoinReply.trust:type_name -> ashlar.meta.v1.TrustState
+	16, // 16: ashlar.meta.v1.JoinReply.machine:type_name -> ashlar.meta.v1.Machine
+	50, // 17: ashlar.meta.v1.JoinReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
+	53, // 18: ashlar.meta.v1.Machine.known_daemons:type_name -> ashlar.meta.v1.MachineDaemon
+	54, // 19: ashlar.meta.v1.Machine.disks:type_name -> ashlar.meta.v1.MachineDisk
+	55, // 20: ashlar.meta.v1.Machine.maintenance:type_name -> ashlar.meta.v1.Maintenance
+	56, // 21: ashlar.meta.v1.Machine.drain:type_name -> ashlar.meta.v1.MachineDrain
+	57, // 22: ashlar.meta.v1.Machine.system_disks:type_name -> ashlar.meta.v1.SystemDisk
+	0,  // 23: ashlar.meta.v1.SetTrustRequest.access:type_name -> ashlar.meta.v1.Access
+	1,  // 24: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
+	16, // 25: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
+	27, // 26: ashlar.meta.v1.ListUsersReply.users:type_name -> ashlar.meta.v1.User
+	32, // 27: ashlar.meta.v1.ListUsersReply.restored:type_name -> ashlar.meta.v1.RestoredUsers
+	44, // 28: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
+	11, // 29: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
+	13, // 30: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
+	58, // 31: ashlar.meta.v1.Trust.CheckJoin:input_type -> ashlar.meta.v1.CheckJoinRequest
+	14, // 32: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
+	4,  // 33: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
+	59, // 34: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
+	60, // 35: ashlar.meta.v1.Trust.ReportDisks:input_type -> ashlar.meta.v1.ReportDisksRequest
+	61, // 36: ashlar.meta.v1.Trust.SendFiles:input_type -> ashlar.meta.v1.SendFilesRequest
+	17, // 37: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
+	18, // 38: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
+	20, // 39: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
+	62, // 40: ashlar.meta.v1.Trust.RotateSealKey:input_type -> ashlar.meta.v1.RotateSealKeyRequest
+	63, // 41: ashlar.meta.v1.Trust.ShowSealKey:input_type -> ashlar.meta.v1.ShowSealKeyRequest
+	7,  // 42: ashlar.meta.v1.Trust.ExportRecoveryKey:input_type -> ashlar.meta.v1.ExportRecoveryKeyRequest
+	9,  // 43: ashlar.meta.v1.Trust.ConfirmRecoveryKey:input_type -> ashlar.meta.v1.ConfirmRecoveryKeyRequest
+	64, // 44: ashlar.meta.v1.Trust.CreateDiskKey:input_type -> ashlar.meta.v1.CreateDiskKeyRequest
+	65, // 45: ashlar.meta.v1.Trust.DiskPassphrase:input_type -> ashlar.meta.v1.DiskPassphraseRequest
+	21, // 46: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
+	23, // 47: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
+	25, // 48: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
+	28, // 49: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
+	29, // 50: ashlar.meta.v1.Trust.SetQuota:input_type -> ashlar.meta.v1.SetQuotaRequest
+	30, // 51: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
+	33, // 52: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
+	35, // 53: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
+	37, // 54: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
+	39, // 55: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
+	41, // 56: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
+	42, // 57: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
+	15, // 58: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
+	15, // 59: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
+	66, // 60: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
+	15, // 61: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
+	5,  // 62: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
+	67, // 63: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
+	68, // 64: ashlar.meta.v1.Trust.ReportDisks:output_type -> ashlar.meta.v1.ReportDisksReply
+	69, // 65: ashlar.meta.v1.Trust.SendFiles:output_type -> ashlar.meta.v1.SendFilesReply
+	19, // 66: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
+	19, // 67: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
+	19, // 68: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
+	70, // 69: ashlar.meta.v1.Trust.RotateSealKey:output_type -> ashlar.meta.v1.SealKeyReply
+	70, // 70: ashlar.meta.v1.Trust.ShowSealKey:output_type -> ashlar.meta.v1.SealKeyReply
+	8,  // 71: ashlar.meta.v1.Trust.ExportRecoveryKey:output_type -> ashlar.meta.v1.ExportRecoveryKeyReply
+	10, // 72: ashlar.meta.v1.Trust.ConfirmRecoveryKey:output_type -> ashlar.meta.v1.ConfirmRecoveryKeyReply
+	71, // 73: ashlar.meta.v1.Trust.CreateDiskKey:output_type -> ashlar.meta.v1.CreateDiskKeyReply
+	72, // 74: ashlar.meta.v1.Trust.DiskPassphrase:output_type -> ashlar.meta.v1.DiskPassphraseReply
+	22, // 75: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
+	24, // 76: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
+	26, // 77: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
+	22, // 78: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
+	27, // 79: ashlar.meta.v1.Trust.SetQuota:output_type -> ashlar.meta.v1.User
+	31, // 80: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
+	34, // 81: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
+	36, // 82: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
+	38, // 83: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
+	40, // 84: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
+	27, // 85: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
+	43, // 86: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
+	58, // [58:87] is the sub-list for method output_type
+	29, // [29:58] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_trust_proto_init() }
@@ -3321,6 +3355,7 @@ func file_api_meta_v1_trust_proto_init() {
 	file_api_meta_v1_join_proto_init()
 	file_api_meta_v1_machine_proto_init()
 	file_api_meta_v1_report_proto_init()
+	file_api_meta_v1_revocation_proto_init()
 	file_api_meta_v1_maintenance_proto_init()
 	file_api_meta_v1_seal_proto_init()
 	file_api_meta_v1_trust_proto_msgTypes[17].OneofWrappers = []any{}

@@ -232,6 +232,8 @@ type Beat struct {
 	stores, moves, takeovers chan *response
 	accepted                 acceptedChanges
 	nudge                    chan struct{}
+	// revoked feeds the goroutine that stores the revoked credentials.
+	revoked chan []uint64
 	// stepped is the time of the last Stepped, or nil.
 	stepped atomic.Pointer[time.Time]
 	// leaving is set by Leave, and left gets a value when no takeover is pending after that.
@@ -263,7 +265,7 @@ func New(meta Meta, host Host, id *Identity, cfg Config) *Beat {
 	}
 	b := &Beat{
 		meta: meta, host: host, id: id, cfg: cfg,
-		stores: make(chan *response), moves: make(chan *response), takeovers: make(chan *response),
+		stores: make(chan *response), moves: make(chan *response), takeovers: make(chan *response), revoked: make(chan []uint64),
 		nudge: make(chan struct{}, 1), left: make(chan struct{}, 1), cached: map[layout.CopysetID]cachedReport{},
 	}
 	b.addresses.start(id.Addresses())
@@ -280,6 +282,7 @@ func (b *Beat) Run(ctx context.Context) error {
 	wg.Go(func() { b.store(ctx) })
 	wg.Go(func() { b.move(ctx) })
 	wg.Go(func() { b.takeOver(ctx) })
+	wg.Go(func() { b.storeRevocations(ctx) })
 	failing := false
 	for ctx.Err() == nil {
 		began := time.Now()
@@ -363,6 +366,7 @@ func (b *Beat) dispatch(r *metav1.ChunkserverHeartbeatReply) error {
 	if a.revision < have {
 		return fmt.Errorf("chunkserver: rejected orders of election %d: already seen %d", a.revision, have)
 	}
+	b.exchangeRevocations(r)
 	lost := b.refuse(r.GetLost())
 	if b.addresses.update(r) {
 		b.cfg.Addresses(b.addresses.current.all)

@@ -44,12 +44,13 @@ func (e *ForeignError) Error() string {
 type Identity struct {
 	file smallfile.File
 	// storing serializes updates. It is held across I/O, so that they reach the disk in call order.
-	storing    iolock.Mutex
-	now        atomic.Pointer[record]
-	generation generation
-	origin     origin
-	history    history
-	lost       lostList
+	storing     iolock.Mutex
+	now         atomic.Pointer[record]
+	generation  generation
+	origin      origin
+	history     history
+	lost        lostList
+	revocations revocations
 }
 
 type record struct {
@@ -98,6 +99,7 @@ func OpenIdentity(fs vfs.FS, dir string) (*Identity, error) {
 		return nil, fmt.Errorf("chunkserver: %w", err)
 	}
 	i.history.open(fs, dir)
+	i.revocations.open(fs, dir)
 	if err := errors.Join(i.generation.open(fs, dir), i.origin.open(fs, dir), i.lost.open(fs, dir)); err != nil {
 		return nil, err
 	}

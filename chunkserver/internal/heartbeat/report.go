@@ -29,7 +29,7 @@ func (b *Beat) report() *metav1.ChunkserverHeartbeatRequest {
 		Capacity: uint64(max(d.Capacity, 0)), Used: uint64(max(d.Used, 0)), Disk: health(&d), Generation: b.id.Generation(),
 		Space: space(&d.Space), History: b.id.history.latest(), KeepsRecords: b.cfg.Records != nil,
 		Links: b.cfg.links(), Figures: figures(&d), Scrub: b.cfg.scrubbing(), Location: b.cfg.Location, AddressesSum: b.addresses.sum,
-		Leaving: b.leaving.Load(),
+		Leaving: b.leaving.Load(), Revocations: b.id.revocations.report(),
 	}
 	r.Run, r.LogOrigin, r.LogPosition = b.id.origin.report()
 	r.LostKnown, r.LostSum = b.id.lost.confirm()

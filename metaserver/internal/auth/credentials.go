@@ -46,9 +46,13 @@ type Options struct {
 	HasEtcd func(machine string) bool
 	// Needed reports whether a machine that is leaving still has a member of the built-in etcd. It may be nil.
 	Needed func(machine string) bool
+	// NeededKnown reports whether Needed knows the members yet. It may be nil.
+	NeededKnown func() bool
 	// Release gives up the gateways and chunkservers of a machine before its removal completes. It may be called several
 	// times, and may be nil.
 	Release func(ctx context.Context, machine string, chunkservers []layout.ChunkserverID) error
+	// HasMajorities reports whether some chunkservers include a majority of each copyset. It may be nil.
+	HasMajorities func(among func(layout.ChunkserverID) bool) bool
 	// CertificateEnd returns when this machine's certificate expires, or the zero time if it has none. It may be nil.
 	CertificateEnd func() time.Time
 	// Local returns the id of this metaserver's machine. It may be nil.
@@ -63,6 +67,7 @@ type Credentials struct {
 	Followers        *Followers
 	Rotation         *Rotation
 	Removals         *Removals
+	Revocations      *Revocations
 	AnonymousCallers *AnonymousCallers
 
 	o Options
@@ -94,6 +99,9 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 	if o.Release == nil {
 		o.Release = func(context.Context, string, []layout.ChunkserverID) error { return nil }
 	}
+	if o.HasMajorities == nil {
+		o.HasMajorities = func(func(layout.ChunkserverID) bool) bool { return true }
+	}
 	if o.CertificateEnd == nil {
 		o.CertificateEnd = func() time.Time { return time.Time{} }
 	}
@@ -104,6 +112,7 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 	c.Users, c.Rotation = &Users{c: c}, &Rotation{c: c}
 	c.Followers = &Followers{c: c, began: o.Now(), machines: map[string]map[string]report{}, readings: map[string]clockReading{}}
 	c.Removals = &Removals{c: c, since: map[string]time.Time{}}
+	c.Revocations = &Revocations{c: c, heard: map[Keeper]bool{}}
 	c.AnonymousCallers = &AnonymousCallers{c: c, last: map[string]int64{}, news: map[string]int64{}}
 	c.mu.RWMutex, c.Users.mu.RWMutex = &c.w.RWMutex, &c.w.RWMutex
 	c.mu.state = &State{}
@@ -156,7 +165,7 @@ const stepEvery = 500 * time.Millisecond
 func (c *Credentials) Run(ctx context.Context) error {
 	step := func(ctx context.Context) error {
 		return errors.Join(c.encryptByDefault(ctx), c.grantGrace(ctx), c.Removals.step(ctx), c.Rotation.step(ctx),
-			c.AnonymousCallers.step(ctx), c.Followers.recordMoves(ctx), c.storeExpiries(ctx))
+			c.AnonymousCallers.step(ctx), c.Followers.recordMoves(ctx), c.storeExpiries(ctx), c.Revocations.step(ctx))
 	}
 	return metastore.Loop{
 		Every: stepEvery, Step: step,
@@ -283,6 +292,7 @@ func (c *Credentials) catchUp(ctx context.Context, kept *State) error {
 		}
 		s := kept.next(c.o.Now())
 		s.EncryptionDeclined = old.EncryptionDeclined && !s.EncryptData // machines do not store it
+		s.revoke(old.Revoked...)
 		lost := false
 		for n, a := range s.Authorities {
 			at := slices.IndexFunc(old.Authorities, func(o Authority) bool { return bytes.Equal(o.Certificate, a.Certificate) })

@@ -7,7 +7,7 @@
 //	user/NAME            User, with the SHA-256 of the token
 //	password/NAME        sealed hash of the user's password
 //	diskkey/key          DiskKey: the sealed keys of the encrypted disks
-//	restored/users       Restored: what the last restore did with the users
+//	restored/users       Restored: what the last restore did with the users, and which credentials it brought back
 //	stranger/ADDRESS     the last call of an administrator without a certificate or token, in a mixed cluster
 //
 // Invariants:
@@ -27,7 +27,7 @@
 //     expired.
 //   - Tokens are issued and expire by the time of most running machines (Clocks). An expiry is stored, so no clock undoes it.
 //   - The State identifies each valid token and password, and machines keep it on disk. A restore therefore revives
-//     none that the restoring machine knows to be revoked (Start).
+//     none that the restoring machine knows to be revoked (Start), or that any disk does (revocations.go).
 //   - The cluster's disk keys and the last saved recovery key file each open every encrypted disk (disk_key.go).
 //   - After a long outage, no certificate is renewed until the State has a Grace for the other machines.
 package auth

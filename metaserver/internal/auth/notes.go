@@ -13,6 +13,10 @@ func (us *Users) Notes() (notes []action.Text) {
 	if r := us.Restored(); r != nil {
 		notes = append(notes, us.restoreNote(r))
 	}
+	if r := us.c.lastRestore(); r != nil && r.Unconfirmed && len(r.Kept) > 0 {
+		notes = append(notes, action.Words("Tokens and passwords from before the restore are refused until most disks have confirmed that they were "+
+			"not revoked. Start or join the missing machines."))
+	}
 	notes = append(notes, us.overlapNotes()...)
 	exposed, unreadable := 0, 0
 	for _, u := range us.List() {

@@ -102,6 +102,7 @@ func (rs *Removals) revoke(x *metastore.Tx, id, heir string) error {
 	if !s.HasRemoved(id) {
 		s.Removed = append(s.Removed, Removal{id, s.Revision})
 	}
+	s.revoke(machineCredentialID(id))
 	for chunkserver, machine := range s.Chunkservers {
 		switch {
 		case machine != id:

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 const (
@@ -38,10 +39,12 @@ func (u *User) ids() []uint64 {
 	case u == nil:
 		return nil
 	case u.password == nil:
-		return []uint64{credentialID([]byte(u.Token))}
+		return []uint64{u.tokenID()}
 	}
-	return []uint64{credentialID([]byte(u.Token)), u.password.ID}
+	return []uint64{u.tokenID(), u.password.ID}
 }
+
+func (u *User) tokenID() uint64 { return credentialID([]byte(u.Token)) }
 
 // with returns a copy of v without the revoked ids and with the valid ones. v may be nil.
 func (v *ValidIDs) with(valid, revoked []uint64) *ValidIDs {
@@ -63,6 +66,12 @@ type Restored struct {
 	Kept             []string `json:"kept,omitempty"`
 	Removed          []string `json:"removed,omitempty"`
 	PasswordsRemoved []string `json:"passwords_removed,omitempty"`
+	// Inherited has the sorted ids of the tokens, passwords and machines in the restored metadata. Unconfirmed is set until
+	// enough disks have reported which of them were revoked.
+	Inherited   []uint64 `json:"inherited,omitempty"`
+	Unconfirmed bool     `json:"unconfirmed,omitempty"`
+	// Machine is the id of the machine whose metaserver has restored the metadata, or empty.
+	Machine string `json:"machine,omitempty"`
 }
 
 // Restored returns the outcome of a restore within the last week, or nil. The caller must not modify it.
@@ -102,7 +111,8 @@ func (c *Credentials) Start(ctx context.Context, kept *State, restored bool) err
 			return err
 		}
 	}
-	return nil
+	// This machine's list is about to be replaced, and may be from another history than its revision suggests.
+	return c.Revocations.merge(ctx, slices.Concat(kept.Revoked, without(c.State().Revoked, kept.Revoked)))
 }
 
 // reconcile revokes all invitations and sign-ins of restored metadata, and the tokens and passwords that are not in valid.
@@ -110,8 +120,7 @@ func (us *Users) reconcile(ctx context.Context, valid *ValidIDs) error {
 	r := us.outcome(valid)
 	err := us.c.update(ctx, func(x *metastore.Tx) error {
 		us.c.uninvite(x)
-		x.Put(restoredTable, restoredKey, r)
-		x.Apply(func() { us.mu.restored = r })
+		us.putRestored(x, r)
 		return nil
 	})
 	if err != nil {
@@ -133,9 +142,14 @@ func (us *Users) reconcile(ctx context.Context, valid *ValidIDs) error {
 	return nil
 }
 
+func (us *Users) putRestored(x *metastore.Tx, r *Restored) {
+	x.Put(restoredTable, restoredKey, r)
+	x.Apply(func() { us.mu.restored = r })
+}
+
 // reconciled returns a restored user without sign-ins and without a revoked password, or nil if the token is revoked.
 func (u *User) reconciled(valid *ValidIDs) *User {
-	if valid.revoked(u.ids()[0]) {
+	if valid.revoked(u.tokenID()) {
 		return nil
 	}
 	next := *u
@@ -149,7 +163,11 @@ func (u *User) reconciled(valid *ValidIDs) *User {
 // outcome returns what reconcile will have done. One restore can be noticed in several terms, so the removals of a
 // recent outcome stay listed while they apply.
 func (us *Users) outcome(valid *ValidIDs) *Restored {
-	r := &Restored{TimeUnixMs: us.c.o.Now().UnixMilli()}
+	r := &Restored{TimeUnixMs: us.c.o.Now().UnixMilli(), Inherited: us.c.credentialIDs()}
+	if us.c.o.Local != nil {
+		r.Machine = us.c.o.Local()
+	}
+	r.Unconfirmed = !us.c.o.HasMajorities(func(layout.ChunkserverID) bool { return false })
 	if last := us.Restored(); last != nil {
 		r.Removed = slices.DeleteFunc(slices.Clone(last.Removed), func(name string) bool { return us.Named(name) != nil })
 		r.PasswordsRemoved = slices.DeleteFunc(slices.Clone(last.PasswordsRemoved), func(name string) bool {

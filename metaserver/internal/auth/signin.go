@@ -64,12 +64,15 @@ func (us *Users) SignInByPassword(ctx context.Context, name, text string) (strin
 	if name == "" {
 		return "", SignIn{}, errWrong
 	}
-	hash := us.Named(name).hash()
+	user := us.Named(name)
+	hash := user.hash()
 	switch right, err := us.guard.check(ctx, name, text, hash, us.c.o.Now()); {
 	case err != nil:
 		return "", SignIn{}, err
 	case !right:
 		return "", SignIn{}, errWrong
+	case us.c.lastRestore().suspends(user.password.ID):
+		return "", SignIn{}, errUnconfirmed
 	}
 	return us.signIn(ctx, name, false, func(u *User) bool { return u.hash() == hash })
 }

@@ -45,6 +45,8 @@ type State struct {
 	// Valid identifies the users' valid tokens and passwords. It is nil if they are unknown because an earlier release
 	// wrote the State.
 	Valid *ValidIDs `json:"valid,omitempty"`
+	// Revoked has the ids of the last revoked tokens, passwords and machines, oldest first. See revocations.go.
+	Revoked []uint64 `json:"revoked,omitempty"`
 	// Grace is the last grace period for expired certificates, nil if there was none.
 	Grace *Grace `json:"grace,omitempty"`
 	// ClosePending is true if the cluster is mixed only because cluster init did not run on the active metaserver's

@@ -186,6 +186,7 @@ func (us *Users) replace(x *metastore.Tx, old, u *User) {
 	if revoked, valid := old.ids(), u.ids(); !slices.Equal(revoked, valid) {
 		s := us.c.State().next(us.c.o.Now())
 		s.Valid = s.Valid.with(valid, revoked)
+		s.revoke(without(revoked, valid)...)
 		us.c.put(x, s)
 	}
 }
@@ -211,6 +212,8 @@ func (us *Users) Authenticate(token string) (*User, trust.Rank, error) {
 		case u.expired(now):
 			return nil, trust.NoRank, trust.Unknown("the token of %s expired on %s, and the cluster's clock shows %s (UTC): %s %s --role %s --replace",
 				u.Name, date(u.ExpiresUnixMs), date(now), remedy, u.Name, u.Rank)
+		case u.Token == sum && us.mu.restored.suspends(u.tokenID()): // a sign-in is always newer than the restore
+			return nil, trust.NoRank, errUnconfirmed
 		default:
 			rank, err := trust.ParseRank(u.Rank)
 			return u, rank, err

@@ -35,6 +35,9 @@ func Trust(cluster [16]byte, s *auth.State) *metav1.TrustState {
 	if s.Valid != nil {
 		out.UserCredentials = &metav1.UserCredentials{Ids: s.Valid.IDs}
 	}
+	if len(s.Revoked) > 0 {
+		out.Revocations = &metav1.Revocations{Ids: s.Revoked}
+	}
 	if g := s.Grace; g != nil {
 		out.Grace = &metav1.ExpiryGrace{ExpiredAfterUnixMs: g.ExpiredAfterUnixMs, FromUnixMs: g.FromUnixMs, UntilUnixMs: g.UntilUnixMs}
 	}
@@ -65,6 +68,7 @@ func TrustState(m *metav1.TrustState) *auth.State {
 	if v := m.GetUserCredentials(); v != nil {
 		s.Valid = &auth.ValidIDs{IDs: v.GetIds()}
 	}
+	s.Revoked = m.GetRevocations().GetIds()
 	if g := m.GetGrace(); g != nil {
 		s.Grace = &auth.Grace{ExpiredAfterUnixMs: g.GetExpiredAfterUnixMs(), FromUnixMs: g.GetFromUnixMs(), UntilUnixMs: g.GetUntilUnixMs()}
 	}
@@ -78,6 +82,14 @@ func TrustState(m *metav1.TrustState) *auth.State {
 		s.Removed = append(s.Removed, auth.Removal{ID: id, Revision: m.GetRevision()})
 	}
 	return s
+}
+
+// RevocationsReport decodes a daemon's report. It returns nil for nil.
+func RevocationsReport(m *metav1.RevocationsReport) *auth.RevocationsReport {
+	if m == nil {
+		return nil
+	}
+	return &auth.RevocationsReport{Sum: m.GetSum(), HasIDs: m.GetList() != nil, IDs: m.GetList().GetIds()}
 }
 
 // AccessOf converts an access mode to its API value.

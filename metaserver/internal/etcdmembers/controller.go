@@ -264,6 +264,9 @@ func (c *Controller) Has(machine string) bool {
 	return slices.ContainsFunc(c.Members(), func(m Member) bool { return m.Machine == machine })
 }
 
+// Known reports whether Has can tell the machines apart yet.
+func (c *Controller) Known() bool { return c == nil || c.View() != nil || !c.o.Etcd.Builtin() }
+
 // awaitsSuccessor reports whether a machine is needed only until a new learner has caught up.
 func (v *View) awaitsSuccessor(machine string) bool {
 	needed, down := v.Needed(machine)

@@ -118,7 +118,12 @@ func (ts *trustServer) Follow(ctx context.Context, r *metav1.FollowRequest) (*me
 		return nil, err
 	}
 	out := &metav1.FollowReply{Leave: leave, SealKeys: t.SealKeys.Follow(ctx, new(trust.CallerOf(ctx)), r.GetDaemon(), r.GetSealKeyIds())}
-	if r.GetRevision() < t.Credentials.State().Revision {
+	from := auth.Keeper{Machine: trust.CallerOf(ctx).ID}
+	out.RevocationsWanted, err = t.Credentials.Revocations.Hear(ctx, from, clusterview.RevocationsReport(r.GetRevocations()))
+	if err != nil {
+		return nil, err
+	}
+	if r.GetRevision() < t.Credentials.State().Revision && !out.GetRevocationsWanted() {
 		out.Trust = clusterview.MachineTrust(t.Topology.Cluster(), t.Credentials.State(), trust.CallerOf(ctx).Roles)
 	}
 	if all := t.Addresses.Current(); all.GetVersion() != r.GetAddressesVersion() {

@@ -13,26 +13,43 @@ func (t *Topology) Unreported() map[layout.CopysetID]bool {
 
 	out := map[layout.CopysetID]bool{}
 	for id, c := range t.Copysets.all() {
-		if !t.votersReported(c.rec) {
+		if !hasMajority(c.rec, t.hasReported) {
 			out[id] = true
 		}
 	}
 	return out
 }
 
-// votersReported reports whether a majority of a copyset's voters has sent a heartbeat in this term. The caller holds the
-// lock.
-func (t *Topology) votersReported(rec *placement.Copyset) bool {
-	voters, heard := 0, 0
+// hasReported reports whether a chunkserver has sent a heartbeat in this term. The caller holds the lock.
+func (t *Topology) hasReported(id layout.ChunkserverID) bool {
+	s := t.Chunkservers.get(id)
+	return s != nil && !s.beat.IsZero()
+}
+
+// HasMajorities reports whether some chunkservers include a majority of the voters of each copyset. One that has never had a
+// leader does not count.
+func (t *Topology) HasMajorities(among func(layout.ChunkserverID) bool) bool {
+	t.w.RLock()
+	defer t.w.RUnlock()
+
+	for _, c := range t.Copysets.all() {
+		if c.rec.Founded && !hasMajority(c.rec, among) {
+			return false
+		}
+	}
+	return true
+}
+
+func hasMajority(rec *placement.Copyset, among func(layout.ChunkserverID) bool) bool {
+	voters, included := 0, 0
 	for _, p := range rec.Peers {
 		if p.Role != placement.Voter {
 			continue
 		}
 		voters++
-		s := t.Chunkservers.get(p.Chunkserver)
-		if s != nil && !s.beat.IsZero() {
-			heard++
+		if among(p.Chunkserver) {
+			included++
 		}
 	}
-	return heard > voters/2
+	return included > voters/2
 }
