@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -80,6 +82,8 @@ type Server struct {
 	fatal            func(error)
 	metadataRestorer metadataRestorer
 	copies           copies
+	// hardwareIDs tell this machine from a copy of it.
+	hardwareIDs []string
 	// auditBacklog holds the audit entries that are waiting for space in etcd.
 	auditBacklog metastore.Backlog
 	// blocked is the reason why the last term could not start, or nil if it started.
@@ -98,7 +102,7 @@ func New(cfg Config, o Options) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	s := &Server{cfg: cfg, o: o, log: o.Log, copies: copies{root: cfg.Dir}}
+	s := &Server{cfg: cfg, o: o, log: o.Log, copies: copies{root: cfg.Dir}, hardwareIDs: hardwareIDs(os.DirFS("/sys/class/net"), cfg.Dir)}
 	s.metadataRestorer = metadataRestorer{s: s, jobs: make(chan restoration)}
 	if s.log == nil {
 		s.log = zap.NewNop()
@@ -113,7 +117,7 @@ func New(cfg Config, o Options) (*Server, error) {
 		Etcd: etcd, Prefix: s.prefix() + "/election", TTL: cfg.Lease, Log: s.log,
 		Self: election.Candidate{
 			Name: cfg.name(), Address: cfg.advertised(), Version: o.Version, Level: uint32(level.Newest), SinceUnixMs: time.Now().UnixMilli(),
-			RotatesSealKey: true, AcceptsLostSecrets: cfg.AcceptLostSecrets,
+			RotatesSealKey: true, AcceptsLostSecrets: cfg.AcceptLostSecrets, Hardware: strings.Join(s.hardwareIDs, " "),
 		},
 	})
 	s.outage = s.newOutageWatcher()

@@ -24,7 +24,7 @@ func (t *term) openJobs(ctx context.Context, store *metastore.Store, sealer *sea
 	t.jobs, err = jobs.Open(ctx, jobs.Options{
 		Store: store, Writer: t.catalog.Writer(), Log: t.s.log, Sealer: sealer, Cluster: t.topology.Cluster().String(), Term: t.history.Number(),
 		Ready: t.topology.MajorityReported, Removed: func(machine string) bool { return t.credentials.Find(machine) == nil },
-		Witness: t.isWitness, Now: t.s.o.Identity.Now,
+		Witness: t.isWitness, Now: t.s.o.Identity.Now, Era: t.history.RestoredBelow(), Hardware: t.s.hardware,
 		Installed: func() bool {
 			return slices.ContainsFunc(t.inventory.Machines(), func(m *inventory.Machine) bool { return m.Supervised })
 		},

@@ -730,6 +730,14 @@ groups:
         annotations:
           summary: "A repository cannot be accessed"
           description: "Restore the workers' access to the bucket or directory, or correct its address or credentials (see ashlar repository update --help). Scheduled backups and standbys then resume by themselves. Run ashlar cluster status for the details."
+      - alert: AshlarRepositoryUnclaimed
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"repository-unclaimed\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: repository-unclaimed, severity: warning}
+        annotations:
+          summary: "A repository may belong to a copy of the cluster"
+          description: "If this is the real cluster, stop the other one, and claim the repository (ashlar repository update REPOSITORY --claim). In a copy, make the repository read-only (ashlar repository update REPOSITORY --read-only). Run ashlar cluster status for the details."
       - alert: AshlarWorkerStalled
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"worker-stalled\"}) > 0"
         for: 2m

@@ -72,7 +72,7 @@ soak_fuzz() {
 soak_bugs() {
   local status=0
   go_test -timeout 4h -run '^Test(Sim|Hosts)(Bugs|Repeats)$' ./chunkserver/internal/sim ./chunkserver/internal/sim/hosts || status=1
-  go_test -v -timeout 4h -run '^TestPlantedBugs$' ./test/life -life.bugs || status=1
+  go_test -v -timeout 4h -run '^TestPlanted(Restore)?Bugs$' ./test/life -life.bugs || status=1
   go_test -v -timeout 1h -run '^TestPlantedBugs$' ./internal/control/etcdcontacts -contacts.bugs || status=1
   return $status
 }

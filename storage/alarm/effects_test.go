@@ -94,6 +94,7 @@ var effects = map[string]string{
 	"more-work-stuck":         "As for work-stuck.",
 	"no-worker":               "Backups, restores and standbys wait.",
 	"repository-unreachable":  "Its backups, restores and standbys make no progress.",
+	"repository-unclaimed":    "It gets no backups from this cluster.",
 	"worker-stalled":          "Other workers take its backups, restores and standbys. Without one, they are slow or wait.",
 	"backup-failing":          "Changes since the last backup are not backed up.",
 	"backup-overdue":          "Changes since the last backup are not backed up.",

@@ -27,7 +27,7 @@ func (a Alarm) Subject() string {
 		return a.fill("initiator {initiator}, volume {volume}")
 	case ScheduleFails, BackupFailing, BackupOverdue, StandbyFailing, StandbyBehind:
 		return a.fill("volume {volumes}")
-	case RepositoryUnreachable, WorkerStalled, BackupDamaged:
+	case RepositoryUnreachable, RepositoryUnclaimed, WorkerStalled, BackupDamaged:
 		return a.fill("repository {repository}")
 	case ChannelFailing:
 		return a.fill("channel {channel}")

@@ -652,6 +652,14 @@ var (
 		Impact:     "Its backups, restores and standbys make no progress.",
 	}, action.Format("Restore the workers' access to the bucket or directory, or correct its address or credentials (see %s). Scheduled backups "+
 		"and standbys then resume by themselves.", action.RepositoryUpdateHelp.If(action.Otherwise)))
+	RepositoryUnclaimed = row(Kind{
+		ID: "repository-unclaimed", Severity: Warning, Title: "A repository may belong to a copy of the cluster",
+		Text:   "This cluster does not write to repository {repository}, because {cause}.",
+		Impact: "It gets no backups from this cluster.",
+	},
+		action.Format("If this is the real cluster, stop the other one, and claim the repository (%s).", action.RepositoryClaim.If(action.Checked)),
+		action.Format("In a copy, make the repository read-only (%s).", action.RepositoryReadOnly.If(action.Otherwise)),
+	)
 	WorkerStalled = row(Kind{
 		ID: "worker-stalled", Severity: Warning, Title: "A repository does not respond to some workers",
 		Text: "The directory of repository {repository} hangs or is very slow on {machines}. Its jobs go to other workers, if it responds to any.",

@@ -14,9 +14,10 @@
 //	8  in the metadata: the order of changes, the first snapshot of each range, the outcome of interrupted moves, the UUIDs of disks
 //	9  in the metadata: which hosts may still have a volume, and which volumes were shared on request; which drives
 //	   are erased after their removal; whether the encryption of volume data was declined.
-//	   In repositories: their keys, sealed for the recovery key. In both, and also at lower levels, because older daemons
-//	   ignore them: the numbers that order backups. Likewise in the metadata: the uptime, jumps of the clock, expired tokens, and the end of the grace
-//	   period after a restore. Likewise in the built-in etcd: the counts of its members' contacts
+//	   On data disks: the revoked credentials. In repositories: owner records, and their keys, sealed for the recovery key. In
+//	   the metadata and in repositories, and also at lower levels, because older daemons ignore them: the numbers that order
+//	   backups. Likewise in the metadata: the uptime, jumps of the clock, expired tokens, and the end of the grace period after
+//	   a restore. Likewise in the built-in etcd: the counts of its members' contacts
 //
 // Rules for a new level:
 //

@@ -14,6 +14,9 @@
 //	remedies  following the incidents ends in a healthy cluster, and discards no data that was recoverable
 //	work      all work ends, and all space comes back
 //
+// Copies of a cluster (copies_test.go), and credentials that were revoked after a metadata backup (revocations_test.go), have
+// seeded tests of their own.
+//
 // Each volume has two hosts, which prefer different gateways. They run from its creation to its deletion, also while they
 // are unbound or preempted, and through metadata restores. They write blocks in several chunks in a fixed order, and share a
 // counter (workload_test.go). A command that names their volume makes them write faster. A host has one session at a time,

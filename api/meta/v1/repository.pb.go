@@ -181,8 +181,11 @@ type Repository struct {
 	Warnings []string `protobuf:"bytes,320,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// recovery_key_opens means that this cluster keeps the repository's key in it, sealed so that its recovery key opens it.
 	RecoveryKeyOpens bool `protobuf:"varint,321,opt,name=recovery_key_opens,json=recoveryKeyOpens,proto3" json:"recovery_key_opens,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// needs_claim means that a copy of this cluster, or its original, may be using the repository. This cluster writes nothing
+	// to it until UpdateRepository claims it.
+	NeedsClaim    bool `protobuf:"varint,322,opt,name=needs_claim,json=needsClaim,proto3" json:"needs_claim,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Repository) Reset() {
@@ -320,6 +323,13 @@ func (x *Repository) GetRecoveryKeyOpens() bool {
 	return false
 }
 
+func (x *Repository) GetNeedsClaim() bool {
+	if x != nil {
+		return x.NeedsClaim
+	}
+	return false
+}
+
 type AddRepositoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name follows the same rules as a name in CreateVolume.
@@ -427,7 +437,9 @@ type UpdateRepositoryRequest struct {
 	// accept_damage ends the alarm for the backups that are now marked as damaged. They stay, and keep their marks.
 	AcceptDamage bool `protobuf:"varint,311,opt,name=accept_damage,json=acceptDamage,proto3" json:"accept_damage,omitempty"`
 	// force accepts a new location on the system disk of a machine.
-	Force         bool `protobuf:"varint,312,opt,name=force,proto3" json:"force,omitempty"`
+	Force bool `protobuf:"varint,312,opt,name=force,proto3" json:"force,omitempty"`
+	// claim makes this cluster the one that writes to the repository, in place of any copy of it or of its original.
+	Claim         bool `protobuf:"varint,313,opt,name=claim,proto3" json:"claim,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -507,6 +519,13 @@ func (x *UpdateRepositoryRequest) GetAcceptDamage() bool {
 func (x *UpdateRepositoryRequest) GetForce() bool {
 	if x != nil {
 		return x.Force
+	}
+	return false
+}
+
+func (x *UpdateRepositoryRequest) GetClaim() bool {
+	if x != nil {
+		return x.Claim
 	}
 	return false
 }
@@ -691,7 +710,7 @@ const file_api_meta_v1_repository_proto_rawDesc = "" +
 	"\x11access_key_secret\x18\b \x01(\tR\x0faccessKeySecret\x12\x10\n" +
 	"\x03key\x18\t \x01(\fR\x03key\x12)\n" +
 	"\x10recovery_secrets\x18\n" +
-	" \x03(\fR\x0frecoverySecrets\"\xc8\x03\n" +
+	" \x03(\fR\x0frecoverySecrets\"\xea\x03\n" +
 	"\n" +
 	"Repository\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
@@ -709,14 +728,16 @@ const file_api_meta_v1_repository_proto_rawDesc = "" +
 	"\x06format\x18\xac\x02 \x01(\rR\x06format\x126\n" +
 	"\x05scrub\x18\xb6\x02 \x01(\v2\x1f.ashlar.meta.v1.RepositoryScrubR\x05scrub\x12\x1b\n" +
 	"\bwarnings\x18\xc0\x02 \x03(\tR\bwarnings\x12-\n" +
-	"\x12recovery_key_opens\x18\xc1\x02 \x01(\bR\x10recoveryKeyOpens\"\xcd\x01\n" +
+	"\x12recovery_key_opens\x18\xc1\x02 \x01(\bR\x10recoveryKeyOpens\x12 \n" +
+	"\vneeds_claim\x18\xc2\x02 \x01(\bR\n" +
+	"needsClaim\"\xcd\x01\n" +
 	"\x14AddRepositoryRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\x06access\x18\x02 \x01(\v2 .ashlar.meta.v1.RepositoryAccessR\x06access\x12\x1b\n" +
 	"\tread_only\x18\x03 \x01(\bR\breadOnly\x12\x1a\n" +
 	"\bexisting\x18\x04 \x01(\bR\bexisting\x12\x17\n" +
 	"\x06format\x18\xac\x02 \x01(\rR\x06format\x12\x15\n" +
-	"\x05force\x18\xad\x02 \x01(\bR\x05force\"\xa1\x02\n" +
+	"\x05force\x18\xad\x02 \x01(\bR\x05force\"\xb8\x02\n" +
 	"\x17UpdateRepositoryRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\x06access\x18\x02 \x01(\v2 .ashlar.meta.v1.RepositoryAccessR\x06access\x12 \n" +
@@ -725,7 +746,8 @@ const file_api_meta_v1_repository_proto_rawDesc = "" +
 	"\n" +
 	"scrub_days\x18\xb6\x02 \x01(\rH\x01R\tscrubDays\x88\x01\x01\x12$\n" +
 	"\raccept_damage\x18\xb7\x02 \x01(\bR\facceptDamage\x12\x15\n" +
-	"\x05force\x18\xb8\x02 \x01(\bR\x05forceB\f\n" +
+	"\x05force\x18\xb8\x02 \x01(\bR\x05force\x12\x15\n" +
+	"\x05claim\x18\xb9\x02 \x01(\bR\x05claimB\f\n" +
 	"\n" +
 	"_read_onlyB\r\n" +
 	"\v_scrub_days\"\x19\n" +

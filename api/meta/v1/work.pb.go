@@ -722,6 +722,7 @@ type WorkSpec struct {
 	//	*WorkSpec_Scrub
 	//	*WorkSpec_AsOf
 	//	*WorkSpec_CheckCopy
+	//	*WorkSpec_Owner
 	Work          isWorkSpec_Work `protobuf_oneof:"work"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -863,6 +864,15 @@ func (x *WorkSpec) GetCheckCopy() *CheckCopyWork {
 	return nil
 }
 
+func (x *WorkSpec) GetOwner() *OwnerWork {
+	if x != nil {
+		if x, ok := x.Work.(*WorkSpec_Owner); ok {
+			return x.Owner
+		}
+	}
+	return nil
+}
+
 type isWorkSpec_Work interface {
 	isWorkSpec_Work()
 }
@@ -911,6 +921,10 @@ type WorkSpec_CheckCopy struct {
 	CheckCopy *CheckCopyWork `protobuf:"bytes,331,opt,name=check_copy,json=checkCopy,proto3,oneof"`
 }
 
+type WorkSpec_Owner struct {
+	Owner *OwnerWork `protobuf:"bytes,332,opt,name=owner,proto3,oneof"`
+}
+
 func (*WorkSpec_Open) isWorkSpec_Work() {}
 
 func (*WorkSpec_Scan) isWorkSpec_Work() {}
@@ -933,6 +947,127 @@ func (*WorkSpec_AsOf) isWorkSpec_Work() {}
 
 func (*WorkSpec_CheckCopy) isWorkSpec_Work() {}
 
+func (*WorkSpec_Owner) isWorkSpec_Work() {}
+
+// OwnerWork returns the newest owner record of this cluster in WorkResult.owner.
+type OwnerWork struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// create, if present, is stored first, unless a record has its number.
+	Create *OwnerRecord `protobuf:"bytes,1,opt,name=create,proto3" json:"create,omitempty"`
+	// from is the lowest number of interest, unless the repository has only lower ones.
+	From          uint64 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnerWork) Reset() {
+	*x = OwnerWork{}
+	mi := &file_api_meta_v1_work_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnerWork) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnerWork) ProtoMessage() {}
+
+func (x *OwnerWork) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_work_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnerWork.ProtoReflect.Descriptor instead.
+func (*OwnerWork) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *OwnerWork) GetCreate() *OwnerRecord {
+	if x != nil {
+		return x.Create
+	}
+	return nil
+}
+
+func (x *OwnerWork) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+// OwnerRecord shows which of the clusters with one id writes to a repository.
+type OwnerRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// number is 0 if the repository has no record.
+	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	// token is random. It is empty if the record is damaged.
+	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// hardware identifies the machines of the owner's metaservers.
+	Hardware      []string `protobuf:"bytes,3,rep,name=hardware,proto3" json:"hardware,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnerRecord) Reset() {
+	*x = OwnerRecord{}
+	mi := &file_api_meta_v1_work_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnerRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnerRecord) ProtoMessage() {}
+
+func (x *OwnerRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_work_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnerRecord.ProtoReflect.Descriptor instead.
+func (*OwnerRecord) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *OwnerRecord) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *OwnerRecord) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *OwnerRecord) GetHardware() []string {
+	if x != nil {
+		return x.Hardware
+	}
+	return nil
+}
+
 // CheckCopyWork reports in WorkResult.lost which backups lack an object. It writes nothing.
 type CheckCopyWork struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -944,7 +1079,7 @@ type CheckCopyWork struct {
 
 func (x *CheckCopyWork) Reset() {
 	*x = CheckCopyWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[8]
+	mi := &file_api_meta_v1_work_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -956,7 +1091,7 @@ func (x *CheckCopyWork) String() string {
 func (*CheckCopyWork) ProtoMessage() {}
 
 func (x *CheckCopyWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[8]
+	mi := &file_api_meta_v1_work_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -969,7 +1104,7 @@ func (x *CheckCopyWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckCopyWork.ProtoReflect.Descriptor instead.
 func (*CheckCopyWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{8}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CheckCopyWork) GetBackups() []*BackupRef {
@@ -998,7 +1133,7 @@ type AsOfWork struct {
 
 func (x *AsOfWork) Reset() {
 	*x = AsOfWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[9]
+	mi := &file_api_meta_v1_work_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1010,7 +1145,7 @@ func (x *AsOfWork) String() string {
 func (*AsOfWork) ProtoMessage() {}
 
 func (x *AsOfWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[9]
+	mi := &file_api_meta_v1_work_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1023,7 +1158,7 @@ func (x *AsOfWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AsOfWork.ProtoReflect.Descriptor instead.
 func (*AsOfWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{9}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AsOfWork) GetUnixMs() int64 {
@@ -1142,7 +1277,7 @@ type OpenWork struct {
 
 func (x *OpenWork) Reset() {
 	*x = OpenWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[10]
+	mi := &file_api_meta_v1_work_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1154,7 +1289,7 @@ func (x *OpenWork) String() string {
 func (*OpenWork) ProtoMessage() {}
 
 func (x *OpenWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[10]
+	mi := &file_api_meta_v1_work_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1167,7 +1302,7 @@ func (x *OpenWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenWork.ProtoReflect.Descriptor instead.
 func (*OpenWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{10}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *OpenWork) GetCreate() bool {
@@ -1225,7 +1360,7 @@ type SealedKey struct {
 
 func (x *SealedKey) Reset() {
 	*x = SealedKey{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[11]
+	mi := &file_api_meta_v1_work_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1237,7 +1372,7 @@ func (x *SealedKey) String() string {
 func (*SealedKey) ProtoMessage() {}
 
 func (x *SealedKey) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[11]
+	mi := &file_api_meta_v1_work_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1250,7 +1385,7 @@ func (x *SealedKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealedKey.ProtoReflect.Descriptor instead.
 func (*SealedKey) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{11}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SealedKey) GetId() string {
@@ -1293,7 +1428,7 @@ type ScanWork struct {
 
 func (x *ScanWork) Reset() {
 	*x = ScanWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[12]
+	mi := &file_api_meta_v1_work_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1305,7 +1440,7 @@ func (x *ScanWork) String() string {
 func (*ScanWork) ProtoMessage() {}
 
 func (x *ScanWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[12]
+	mi := &file_api_meta_v1_work_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1318,7 +1453,7 @@ func (x *ScanWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanWork.ProtoReflect.Descriptor instead.
 func (*ScanWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{12}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ScanWork) GetCluster() string {
@@ -1379,7 +1514,7 @@ type VolumeVersion struct {
 
 func (x *VolumeVersion) Reset() {
 	*x = VolumeVersion{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[13]
+	mi := &file_api_meta_v1_work_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1391,7 +1526,7 @@ func (x *VolumeVersion) String() string {
 func (*VolumeVersion) ProtoMessage() {}
 
 func (x *VolumeVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[13]
+	mi := &file_api_meta_v1_work_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1404,7 +1539,7 @@ func (x *VolumeVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeVersion.ProtoReflect.Descriptor instead.
 func (*VolumeVersion) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{13}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VolumeVersion) GetVolume() uint64 {
@@ -1468,7 +1603,7 @@ type ChunkRange struct {
 
 func (x *ChunkRange) Reset() {
 	*x = ChunkRange{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[14]
+	mi := &file_api_meta_v1_work_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1480,7 +1615,7 @@ func (x *ChunkRange) String() string {
 func (*ChunkRange) ProtoMessage() {}
 
 func (x *ChunkRange) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[14]
+	mi := &file_api_meta_v1_work_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1493,7 +1628,7 @@ func (x *ChunkRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkRange.ProtoReflect.Descriptor instead.
 func (*ChunkRange) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{14}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ChunkRange) GetFirst() uint32 {
@@ -1532,7 +1667,7 @@ type BackupWork struct {
 
 func (x *BackupWork) Reset() {
 	*x = BackupWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[15]
+	mi := &file_api_meta_v1_work_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1544,7 +1679,7 @@ func (x *BackupWork) String() string {
 func (*BackupWork) ProtoMessage() {}
 
 func (x *BackupWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[15]
+	mi := &file_api_meta_v1_work_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1557,7 +1692,7 @@ func (x *BackupWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupWork.ProtoReflect.Descriptor instead.
 func (*BackupWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{15}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *BackupWork) GetBackup() *VolumeBackup {
@@ -1593,7 +1728,7 @@ type WriteGrant struct {
 
 func (x *WriteGrant) Reset() {
 	*x = WriteGrant{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[16]
+	mi := &file_api_meta_v1_work_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1605,7 +1740,7 @@ func (x *WriteGrant) String() string {
 func (*WriteGrant) ProtoMessage() {}
 
 func (x *WriteGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[16]
+	mi := &file_api_meta_v1_work_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1618,7 +1753,7 @@ func (x *WriteGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteGrant.ProtoReflect.Descriptor instead.
 func (*WriteGrant) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{16}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WriteGrant) GetInitiator() uint64 {
@@ -1664,7 +1799,7 @@ type RestoreWork struct {
 
 func (x *RestoreWork) Reset() {
 	*x = RestoreWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[17]
+	mi := &file_api_meta_v1_work_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1676,7 +1811,7 @@ func (x *RestoreWork) String() string {
 func (*RestoreWork) ProtoMessage() {}
 
 func (x *RestoreWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[17]
+	mi := &file_api_meta_v1_work_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1689,7 +1824,7 @@ func (x *RestoreWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreWork.ProtoReflect.Descriptor instead.
 func (*RestoreWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{17}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RestoreWork) GetBackup() *BackupRef {
@@ -1751,7 +1886,7 @@ type VerifyWork struct {
 
 func (x *VerifyWork) Reset() {
 	*x = VerifyWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[18]
+	mi := &file_api_meta_v1_work_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1763,7 +1898,7 @@ func (x *VerifyWork) String() string {
 func (*VerifyWork) ProtoMessage() {}
 
 func (x *VerifyWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[18]
+	mi := &file_api_meta_v1_work_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1776,7 +1911,7 @@ func (x *VerifyWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyWork.ProtoReflect.Descriptor instead.
 func (*VerifyWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{18}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *VerifyWork) GetBackup() *BackupRef {
@@ -1808,7 +1943,7 @@ type ScrubWork struct {
 
 func (x *ScrubWork) Reset() {
 	*x = ScrubWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[19]
+	mi := &file_api_meta_v1_work_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +1955,7 @@ func (x *ScrubWork) String() string {
 func (*ScrubWork) ProtoMessage() {}
 
 func (x *ScrubWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[19]
+	mi := &file_api_meta_v1_work_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +1968,7 @@ func (x *ScrubWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubWork.ProtoReflect.Descriptor instead.
 func (*ScrubWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{19}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ScrubWork) GetFamily() string {
@@ -1877,7 +2012,7 @@ type ScrubPlan struct {
 
 func (x *ScrubPlan) Reset() {
 	*x = ScrubPlan{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[20]
+	mi := &file_api_meta_v1_work_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1889,7 +2024,7 @@ func (x *ScrubPlan) String() string {
 func (*ScrubPlan) ProtoMessage() {}
 
 func (x *ScrubPlan) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[20]
+	mi := &file_api_meta_v1_work_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1902,7 +2037,7 @@ func (x *ScrubPlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubPlan.ProtoReflect.Descriptor instead.
 func (*ScrubPlan) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{20}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ScrubPlan) GetNextSlice() uint32 {
@@ -1940,7 +2075,7 @@ type PruneWork struct {
 
 func (x *PruneWork) Reset() {
 	*x = PruneWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[21]
+	mi := &file_api_meta_v1_work_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1952,7 +2087,7 @@ func (x *PruneWork) String() string {
 func (*PruneWork) ProtoMessage() {}
 
 func (x *PruneWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[21]
+	mi := &file_api_meta_v1_work_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1965,7 +2100,7 @@ func (x *PruneWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneWork.ProtoReflect.Descriptor instead.
 func (*PruneWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{21}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PruneWork) GetFamily() string {
@@ -2022,7 +2157,7 @@ type PutDocumentWork struct {
 
 func (x *PutDocumentWork) Reset() {
 	*x = PutDocumentWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[22]
+	mi := &file_api_meta_v1_work_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2034,7 +2169,7 @@ func (x *PutDocumentWork) String() string {
 func (*PutDocumentWork) ProtoMessage() {}
 
 func (x *PutDocumentWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[22]
+	mi := &file_api_meta_v1_work_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2047,7 +2182,7 @@ func (x *PutDocumentWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutDocumentWork.ProtoReflect.Descriptor instead.
 func (*PutDocumentWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{22}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PutDocumentWork) GetKind() string {
@@ -2097,7 +2232,7 @@ type GetDocumentWork struct {
 
 func (x *GetDocumentWork) Reset() {
 	*x = GetDocumentWork{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[23]
+	mi := &file_api_meta_v1_work_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2109,7 +2244,7 @@ func (x *GetDocumentWork) String() string {
 func (*GetDocumentWork) ProtoMessage() {}
 
 func (x *GetDocumentWork) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[23]
+	mi := &file_api_meta_v1_work_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2122,7 +2257,7 @@ func (x *GetDocumentWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDocumentWork.ProtoReflect.Descriptor instead.
 func (*GetDocumentWork) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{23}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetDocumentWork) GetKind() string {
@@ -2150,7 +2285,7 @@ type Document struct {
 
 func (x *Document) Reset() {
 	*x = Document{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[24]
+	mi := &file_api_meta_v1_work_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2162,7 +2297,7 @@ func (x *Document) String() string {
 func (*Document) ProtoMessage() {}
 
 func (x *Document) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[24]
+	mi := &file_api_meta_v1_work_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2175,7 +2310,7 @@ func (x *Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Document.ProtoReflect.Descriptor instead.
 func (*Document) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{24}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Document) GetCluster() string {
@@ -2210,7 +2345,7 @@ type PlannedSlice struct {
 
 func (x *PlannedSlice) Reset() {
 	*x = PlannedSlice{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[25]
+	mi := &file_api_meta_v1_work_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2222,7 +2357,7 @@ func (x *PlannedSlice) String() string {
 func (*PlannedSlice) ProtoMessage() {}
 
 func (x *PlannedSlice) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[25]
+	mi := &file_api_meta_v1_work_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2235,7 +2370,7 @@ func (x *PlannedSlice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedSlice.ProtoReflect.Descriptor instead.
 func (*PlannedSlice) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{25}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PlannedSlice) GetSlice() uint32 {
@@ -2263,7 +2398,7 @@ type SliceResult struct {
 
 func (x *SliceResult) Reset() {
 	*x = SliceResult{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[26]
+	mi := &file_api_meta_v1_work_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2410,7 @@ func (x *SliceResult) String() string {
 func (*SliceResult) ProtoMessage() {}
 
 func (x *SliceResult) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[26]
+	mi := &file_api_meta_v1_work_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2423,7 @@ func (x *SliceResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SliceResult.ProtoReflect.Descriptor instead.
 func (*SliceResult) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{26}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SliceResult) GetSlice() uint32 {
@@ -2318,7 +2453,7 @@ type FinishClaimRequest struct {
 
 func (x *FinishClaimRequest) Reset() {
 	*x = FinishClaimRequest{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[27]
+	mi := &file_api_meta_v1_work_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2330,7 +2465,7 @@ func (x *FinishClaimRequest) String() string {
 func (*FinishClaimRequest) ProtoMessage() {}
 
 func (x *FinishClaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[27]
+	mi := &file_api_meta_v1_work_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2343,7 +2478,7 @@ func (x *FinishClaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishClaimRequest.ProtoReflect.Descriptor instead.
 func (*FinishClaimRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{27}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FinishClaimRequest) GetWorker() *WorkerIdentity {
@@ -2382,7 +2517,7 @@ type FinishClaimReply struct {
 
 func (x *FinishClaimReply) Reset() {
 	*x = FinishClaimReply{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[28]
+	mi := &file_api_meta_v1_work_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2394,7 +2529,7 @@ func (x *FinishClaimReply) String() string {
 func (*FinishClaimReply) ProtoMessage() {}
 
 func (x *FinishClaimReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[28]
+	mi := &file_api_meta_v1_work_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2407,7 +2542,7 @@ func (x *FinishClaimReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishClaimReply.ProtoReflect.Descriptor instead.
 func (*FinishClaimReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{28}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{30}
 }
 
 type WorkResult struct {
@@ -2444,13 +2579,15 @@ type WorkResult struct {
 	Lost []*BackupRef `protobuf:"bytes,370,rep,name=lost,proto3" json:"lost,omitempty"`
 	// repository_key is a result of OpenWork, if the access has recovery secrets.
 	RepositoryKey []byte `protobuf:"bytes,371,opt,name=repository_key,json=repositoryKey,proto3" json:"repository_key,omitempty"`
+	// owner is the result of OwnerWork.
+	Owner         *OwnerRecord `protobuf:"bytes,372,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorkResult) Reset() {
 	*x = WorkResult{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[29]
+	mi := &file_api_meta_v1_work_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2462,7 +2599,7 @@ func (x *WorkResult) String() string {
 func (*WorkResult) ProtoMessage() {}
 
 func (x *WorkResult) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[29]
+	mi := &file_api_meta_v1_work_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2475,7 +2612,7 @@ func (x *WorkResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkResult.ProtoReflect.Descriptor instead.
 func (*WorkResult) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{29}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WorkResult) GetTransferred() uint64 {
@@ -2611,6 +2748,13 @@ func (x *WorkResult) GetRepositoryKey() []byte {
 	return nil
 }
 
+func (x *WorkResult) GetOwner() *OwnerRecord {
+	if x != nil {
+		return x.Owner
+	}
+	return nil
+}
+
 type WorkFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  FailureKind            `protobuf:"varint,1,opt,name=kind,proto3,enum=ashlar.meta.v1.FailureKind" json:"kind,omitempty"`
@@ -2624,7 +2768,7 @@ type WorkFailure struct {
 
 func (x *WorkFailure) Reset() {
 	*x = WorkFailure{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[30]
+	mi := &file_api_meta_v1_work_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2636,7 +2780,7 @@ func (x *WorkFailure) String() string {
 func (*WorkFailure) ProtoMessage() {}
 
 func (x *WorkFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[30]
+	mi := &file_api_meta_v1_work_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2649,7 +2793,7 @@ func (x *WorkFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkFailure.ProtoReflect.Descriptor instead.
 func (*WorkFailure) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{30}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *WorkFailure) GetKind() FailureKind {
@@ -2683,7 +2827,7 @@ type ShowRoutesRequest struct {
 
 func (x *ShowRoutesRequest) Reset() {
 	*x = ShowRoutesRequest{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[31]
+	mi := &file_api_meta_v1_work_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2695,7 +2839,7 @@ func (x *ShowRoutesRequest) String() string {
 func (*ShowRoutesRequest) ProtoMessage() {}
 
 func (x *ShowRoutesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[31]
+	mi := &file_api_meta_v1_work_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2708,7 +2852,7 @@ func (x *ShowRoutesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowRoutesRequest.ProtoReflect.Descriptor instead.
 func (*ShowRoutesRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{31}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ShowRoutesRequest) GetCopysets() []uint64 {
@@ -2731,7 +2875,7 @@ type ShowRoutesReply struct {
 
 func (x *ShowRoutesReply) Reset() {
 	*x = ShowRoutesReply{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[32]
+	mi := &file_api_meta_v1_work_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2743,7 +2887,7 @@ func (x *ShowRoutesReply) String() string {
 func (*ShowRoutesReply) ProtoMessage() {}
 
 func (x *ShowRoutesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[32]
+	mi := &file_api_meta_v1_work_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2756,7 +2900,7 @@ func (x *ShowRoutesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowRoutesReply.ProtoReflect.Descriptor instead.
 func (*ShowRoutesReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{32}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ShowRoutesReply) GetClusterId() []byte {
@@ -2802,7 +2946,7 @@ type CopysetRoute struct {
 
 func (x *CopysetRoute) Reset() {
 	*x = CopysetRoute{}
-	mi := &file_api_meta_v1_work_proto_msgTypes[33]
+	mi := &file_api_meta_v1_work_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2814,7 +2958,7 @@ func (x *CopysetRoute) String() string {
 func (*CopysetRoute) ProtoMessage() {}
 
 func (x *CopysetRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_work_proto_msgTypes[33]
+	mi := &file_api_meta_v1_work_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2827,7 +2971,7 @@ func (x *CopysetRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopysetRoute.ProtoReflect.Descriptor instead.
 func (*CopysetRoute) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{33}
+	return file_api_meta_v1_work_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CopysetRoute) GetCopyset() uint64 {
@@ -2913,7 +3057,7 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\x05slice\x18\n" +
 	" \x01(\rR\x05slice\x123\n" +
 	"\x06slices\x18\v \x03(\v2\x1b.ashlar.meta.v1.SliceResultR\x06slices\x12\x1b\n" +
-	"\tread_only\x18\f \x01(\bR\breadOnly\"\xfd\x04\n" +
+	"\tread_only\x18\f \x01(\bR\breadOnly\"\xb1\x05\n" +
 	"\bWorkSpec\x12.\n" +
 	"\x04open\x18\x01 \x01(\v2\x18.ashlar.meta.v1.OpenWorkH\x00R\x04open\x12.\n" +
 	"\x04scan\x18\x02 \x01(\v2\x18.ashlar.meta.v1.ScanWorkH\x00R\x04scan\x124\n" +
@@ -2926,8 +3070,16 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\x05scrub\x18\xb6\x02 \x01(\v2\x19.ashlar.meta.v1.ScrubWorkH\x00R\x05scrub\x120\n" +
 	"\x05as_of\x18\xca\x02 \x01(\v2\x18.ashlar.meta.v1.AsOfWorkH\x00R\x04asOf\x12?\n" +
 	"\n" +
-	"check_copy\x18\xcb\x02 \x01(\v2\x1d.ashlar.meta.v1.CheckCopyWorkH\x00R\tcheckCopyB\x06\n" +
-	"\x04work\"D\n" +
+	"check_copy\x18\xcb\x02 \x01(\v2\x1d.ashlar.meta.v1.CheckCopyWorkH\x00R\tcheckCopy\x122\n" +
+	"\x05owner\x18\xcc\x02 \x01(\v2\x19.ashlar.meta.v1.OwnerWorkH\x00R\x05ownerB\x06\n" +
+	"\x04work\"T\n" +
+	"\tOwnerWork\x123\n" +
+	"\x06create\x18\x01 \x01(\v2\x1b.ashlar.meta.v1.OwnerRecordR\x06create\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\x04R\x04from\"W\n" +
+	"\vOwnerRecord\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12\x1a\n" +
+	"\bhardware\x18\x03 \x03(\tR\bhardware\"D\n" +
 	"\rCheckCopyWork\x123\n" +
 	"\abackups\x18\x01 \x03(\v2\x19.ashlar.meta.v1.BackupRefR\abackups\"\xc7\x02\n" +
 	"\bAsOfWork\x12\x17\n" +
@@ -3037,7 +3189,7 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\x05claim\x18\x02 \x01(\x04R\x05claim\x122\n" +
 	"\x06result\x18\x03 \x01(\v2\x1a.ashlar.meta.v1.WorkResultR\x06result\x125\n" +
 	"\afailure\x18\x04 \x01(\v2\x1b.ashlar.meta.v1.WorkFailureR\afailure\"\x12\n" +
-	"\x10FinishClaimReply\"\xdb\x05\n" +
+	"\x10FinishClaimReply\"\x8f\x06\n" +
 	"\n" +
 	"WorkResult\x12 \n" +
 	"\vtransferred\x18\x01 \x01(\x04R\vtransferred\x124\n" +
@@ -3059,7 +3211,8 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\x0fdeleted_unix_ms\x18\xcb\x02 \x03(\x03R\rdeletedUnixMs\x125\n" +
 	"\x06damage\x18\xb6\x02 \x01(\v2\x1c.ashlar.meta.v1.BackupDamageR\x06damage\x12.\n" +
 	"\x04lost\x18\xf2\x02 \x03(\v2\x19.ashlar.meta.v1.BackupRefR\x04lost\x12&\n" +
-	"\x0erepository_key\x18\xf3\x02 \x01(\fR\rrepositoryKey\"g\n" +
+	"\x0erepository_key\x18\xf3\x02 \x01(\fR\rrepositoryKey\x122\n" +
+	"\x05owner\x18\xf4\x02 \x01(\v2\x1b.ashlar.meta.v1.OwnerRecordR\x05owner\"g\n" +
 	"\vWorkFailure\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.ashlar.meta.v1.FailureKindR\x04kind\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x13\n" +
@@ -3109,7 +3262,7 @@ func file_api_meta_v1_work_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_work_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_api_meta_v1_work_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_api_meta_v1_work_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_api_meta_v1_work_proto_goTypes = []any{
 	(WorkStep)(0),               // 0: ashlar.meta.v1.WorkStep
 	(FailureKind)(0),            // 1: ashlar.meta.v1.FailureKind
@@ -3121,95 +3274,100 @@ var file_api_meta_v1_work_proto_goTypes = []any{
 	(*ClaimWorkReply)(nil),      // 7: ashlar.meta.v1.ClaimWorkReply
 	(*Assignment)(nil),          // 8: ashlar.meta.v1.Assignment
 	(*WorkSpec)(nil),            // 9: ashlar.meta.v1.WorkSpec
-	(*CheckCopyWork)(nil),       // 10: ashlar.meta.v1.CheckCopyWork
-	(*AsOfWork)(nil),            // 11: ashlar.meta.v1.AsOfWork
-	(*OpenWork)(nil),            // 12: ashlar.meta.v1.OpenWork
-	(*SealedKey)(nil),           // 13: ashlar.meta.v1.SealedKey
-	(*ScanWork)(nil),            // 14: ashlar.meta.v1.ScanWork
-	(*VolumeVersion)(nil),       // 15: ashlar.meta.v1.VolumeVersion
-	(*ChunkRange)(nil),          // 16: ashlar.meta.v1.ChunkRange
-	(*BackupWork)(nil),          // 17: ashlar.meta.v1.BackupWork
-	(*WriteGrant)(nil),          // 18: ashlar.meta.v1.WriteGrant
-	(*RestoreWork)(nil),         // 19: ashlar.meta.v1.RestoreWork
-	(*VerifyWork)(nil),          // 20: ashlar.meta.v1.VerifyWork
-	(*ScrubWork)(nil),           // 21: ashlar.meta.v1.ScrubWork
-	(*ScrubPlan)(nil),           // 22: ashlar.meta.v1.ScrubPlan
-	(*PruneWork)(nil),           // 23: ashlar.meta.v1.PruneWork
-	(*PutDocumentWork)(nil),     // 24: ashlar.meta.v1.PutDocumentWork
-	(*GetDocumentWork)(nil),     // 25: ashlar.meta.v1.GetDocumentWork
-	(*Document)(nil),            // 26: ashlar.meta.v1.Document
-	(*PlannedSlice)(nil),        // 27: ashlar.meta.v1.PlannedSlice
-	(*SliceResult)(nil),         // 28: ashlar.meta.v1.SliceResult
-	(*FinishClaimRequest)(nil),  // 29: ashlar.meta.v1.FinishClaimRequest
-	(*FinishClaimReply)(nil),    // 30: ashlar.meta.v1.FinishClaimReply
-	(*WorkResult)(nil),          // 31: ashlar.meta.v1.WorkResult
-	(*WorkFailure)(nil),         // 32: ashlar.meta.v1.WorkFailure
-	(*ShowRoutesRequest)(nil),   // 33: ashlar.meta.v1.ShowRoutesRequest
-	(*ShowRoutesReply)(nil),     // 34: ashlar.meta.v1.ShowRoutesReply
-	(*CopysetRoute)(nil),        // 35: ashlar.meta.v1.CopysetRoute
-	nil,                         // 36: ashlar.meta.v1.ReportWorkerRequest.WaitingMsEntry
-	nil,                         // 37: ashlar.meta.v1.ShowRoutesReply.AddressesEntry
-	(*RepositoryAccess)(nil),    // 38: ashlar.meta.v1.RepositoryAccess
-	(*BackupRef)(nil),           // 39: ashlar.meta.v1.BackupRef
-	(*VolumeBackup)(nil),        // 40: ashlar.meta.v1.VolumeBackup
-	(*BackupDamage)(nil),        // 41: ashlar.meta.v1.BackupDamage
+	(*OwnerWork)(nil),           // 10: ashlar.meta.v1.OwnerWork
+	(*OwnerRecord)(nil),         // 11: ashlar.meta.v1.OwnerRecord
+	(*CheckCopyWork)(nil),       // 12: ashlar.meta.v1.CheckCopyWork
+	(*AsOfWork)(nil),            // 13: ashlar.meta.v1.AsOfWork
+	(*OpenWork)(nil),            // 14: ashlar.meta.v1.OpenWork
+	(*SealedKey)(nil),           // 15: ashlar.meta.v1.SealedKey
+	(*ScanWork)(nil),            // 16: ashlar.meta.v1.ScanWork
+	(*VolumeVersion)(nil),       // 17: ashlar.meta.v1.VolumeVersion
+	(*ChunkRange)(nil),          // 18: ashlar.meta.v1.ChunkRange
+	(*BackupWork)(nil),          // 19: ashlar.meta.v1.BackupWork
+	(*WriteGrant)(nil),          // 20: ashlar.meta.v1.WriteGrant
+	(*RestoreWork)(nil),         // 21: ashlar.meta.v1.RestoreWork
+	(*VerifyWork)(nil),          // 22: ashlar.meta.v1.VerifyWork
+	(*ScrubWork)(nil),           // 23: ashlar.meta.v1.ScrubWork
+	(*ScrubPlan)(nil),           // 24: ashlar.meta.v1.ScrubPlan
+	(*PruneWork)(nil),           // 25: ashlar.meta.v1.PruneWork
+	(*PutDocumentWork)(nil),     // 26: ashlar.meta.v1.PutDocumentWork
+	(*GetDocumentWork)(nil),     // 27: ashlar.meta.v1.GetDocumentWork
+	(*Document)(nil),            // 28: ashlar.meta.v1.Document
+	(*PlannedSlice)(nil),        // 29: ashlar.meta.v1.PlannedSlice
+	(*SliceResult)(nil),         // 30: ashlar.meta.v1.SliceResult
+	(*FinishClaimRequest)(nil),  // 31: ashlar.meta.v1.FinishClaimRequest
+	(*FinishClaimReply)(nil),    // 32: ashlar.meta.v1.FinishClaimReply
+	(*WorkResult)(nil),          // 33: ashlar.meta.v1.WorkResult
+	(*WorkFailure)(nil),         // 34: ashlar.meta.v1.WorkFailure
+	(*ShowRoutesRequest)(nil),   // 35: ashlar.meta.v1.ShowRoutesRequest
+	(*ShowRoutesReply)(nil),     // 36: ashlar.meta.v1.ShowRoutesReply
+	(*CopysetRoute)(nil),        // 37: ashlar.meta.v1.CopysetRoute
+	nil,                         // 38: ashlar.meta.v1.ReportWorkerRequest.WaitingMsEntry
+	nil,                         // 39: ashlar.meta.v1.ShowRoutesReply.AddressesEntry
+	(*RepositoryAccess)(nil),    // 40: ashlar.meta.v1.RepositoryAccess
+	(*BackupRef)(nil),           // 41: ashlar.meta.v1.BackupRef
+	(*VolumeBackup)(nil),        // 42: ashlar.meta.v1.VolumeBackup
+	(*BackupDamage)(nil),        // 43: ashlar.meta.v1.BackupDamage
 }
 var file_api_meta_v1_work_proto_depIdxs = []int32{
 	2,  // 0: ashlar.meta.v1.ReportWorkerRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
 	4,  // 1: ashlar.meta.v1.ReportWorkerRequest.claims:type_name -> ashlar.meta.v1.ClaimProgress
-	36, // 2: ashlar.meta.v1.ReportWorkerRequest.waiting_ms:type_name -> ashlar.meta.v1.ReportWorkerRequest.WaitingMsEntry
+	38, // 2: ashlar.meta.v1.ReportWorkerRequest.waiting_ms:type_name -> ashlar.meta.v1.ReportWorkerRequest.WaitingMsEntry
 	2,  // 3: ashlar.meta.v1.ClaimWorkRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
 	8,  // 4: ashlar.meta.v1.ClaimWorkReply.assignment:type_name -> ashlar.meta.v1.Assignment
-	38, // 5: ashlar.meta.v1.Assignment.access:type_name -> ashlar.meta.v1.RepositoryAccess
+	40, // 5: ashlar.meta.v1.Assignment.access:type_name -> ashlar.meta.v1.RepositoryAccess
 	0,  // 6: ashlar.meta.v1.Assignment.step:type_name -> ashlar.meta.v1.WorkStep
 	9,  // 7: ashlar.meta.v1.Assignment.spec:type_name -> ashlar.meta.v1.WorkSpec
-	28, // 8: ashlar.meta.v1.Assignment.slices:type_name -> ashlar.meta.v1.SliceResult
-	12, // 9: ashlar.meta.v1.WorkSpec.open:type_name -> ashlar.meta.v1.OpenWork
-	14, // 10: ashlar.meta.v1.WorkSpec.scan:type_name -> ashlar.meta.v1.ScanWork
-	17, // 11: ashlar.meta.v1.WorkSpec.backup:type_name -> ashlar.meta.v1.BackupWork
-	19, // 12: ashlar.meta.v1.WorkSpec.restore:type_name -> ashlar.meta.v1.RestoreWork
-	20, // 13: ashlar.meta.v1.WorkSpec.verify:type_name -> ashlar.meta.v1.VerifyWork
-	23, // 14: ashlar.meta.v1.WorkSpec.prune:type_name -> ashlar.meta.v1.PruneWork
-	24, // 15: ashlar.meta.v1.WorkSpec.put_document:type_name -> ashlar.meta.v1.PutDocumentWork
-	25, // 16: ashlar.meta.v1.WorkSpec.get_document:type_name -> ashlar.meta.v1.GetDocumentWork
-	21, // 17: ashlar.meta.v1.WorkSpec.scrub:type_name -> ashlar.meta.v1.ScrubWork
-	11, // 18: ashlar.meta.v1.WorkSpec.as_of:type_name -> ashlar.meta.v1.AsOfWork
-	10, // 19: ashlar.meta.v1.WorkSpec.check_copy:type_name -> ashlar.meta.v1.CheckCopyWork
-	39, // 20: ashlar.meta.v1.CheckCopyWork.backups:type_name -> ashlar.meta.v1.BackupRef
-	14, // 21: ashlar.meta.v1.AsOfWork.scan:type_name -> ashlar.meta.v1.ScanWork
-	25, // 22: ashlar.meta.v1.AsOfWork.get_document:type_name -> ashlar.meta.v1.GetDocumentWork
-	19, // 23: ashlar.meta.v1.AsOfWork.restore:type_name -> ashlar.meta.v1.RestoreWork
-	39, // 24: ashlar.meta.v1.AsOfWork.check:type_name -> ashlar.meta.v1.BackupRef
-	14, // 25: ashlar.meta.v1.AsOfWork.deletions:type_name -> ashlar.meta.v1.ScanWork
-	13, // 26: ashlar.meta.v1.OpenWork.sealed_key:type_name -> ashlar.meta.v1.SealedKey
-	39, // 27: ashlar.meta.v1.ScanWork.known:type_name -> ashlar.meta.v1.BackupRef
-	16, // 28: ashlar.meta.v1.VolumeVersion.ranges:type_name -> ashlar.meta.v1.ChunkRange
-	40, // 29: ashlar.meta.v1.BackupWork.backup:type_name -> ashlar.meta.v1.VolumeBackup
-	15, // 30: ashlar.meta.v1.BackupWork.snapshot:type_name -> ashlar.meta.v1.VolumeVersion
-	15, // 31: ashlar.meta.v1.BackupWork.base:type_name -> ashlar.meta.v1.VolumeVersion
-	39, // 32: ashlar.meta.v1.RestoreWork.backup:type_name -> ashlar.meta.v1.BackupRef
-	15, // 33: ashlar.meta.v1.RestoreWork.volume:type_name -> ashlar.meta.v1.VolumeVersion
-	18, // 34: ashlar.meta.v1.RestoreWork.grant:type_name -> ashlar.meta.v1.WriteGrant
-	15, // 35: ashlar.meta.v1.RestoreWork.current:type_name -> ashlar.meta.v1.VolumeVersion
-	15, // 36: ashlar.meta.v1.RestoreWork.base:type_name -> ashlar.meta.v1.VolumeVersion
-	39, // 37: ashlar.meta.v1.RestoreWork.base_backup:type_name -> ashlar.meta.v1.BackupRef
-	39, // 38: ashlar.meta.v1.VerifyWork.backup:type_name -> ashlar.meta.v1.BackupRef
-	2,  // 39: ashlar.meta.v1.FinishClaimRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
-	31, // 40: ashlar.meta.v1.FinishClaimRequest.result:type_name -> ashlar.meta.v1.WorkResult
-	32, // 41: ashlar.meta.v1.FinishClaimRequest.failure:type_name -> ashlar.meta.v1.WorkFailure
-	27, // 42: ashlar.meta.v1.WorkResult.slices:type_name -> ashlar.meta.v1.PlannedSlice
-	40, // 43: ashlar.meta.v1.WorkResult.backups:type_name -> ashlar.meta.v1.VolumeBackup
-	26, // 44: ashlar.meta.v1.WorkResult.documents:type_name -> ashlar.meta.v1.Document
-	41, // 45: ashlar.meta.v1.WorkResult.damage:type_name -> ashlar.meta.v1.BackupDamage
-	39, // 46: ashlar.meta.v1.WorkResult.lost:type_name -> ashlar.meta.v1.BackupRef
-	1,  // 47: ashlar.meta.v1.WorkFailure.kind:type_name -> ashlar.meta.v1.FailureKind
-	35, // 48: ashlar.meta.v1.ShowRoutesReply.copysets:type_name -> ashlar.meta.v1.CopysetRoute
-	37, // 49: ashlar.meta.v1.ShowRoutesReply.addresses:type_name -> ashlar.meta.v1.ShowRoutesReply.AddressesEntry
-	50, // [50:50] is the sub-list for method output_type
-	50, // [50:50] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	30, // 8: ashlar.meta.v1.Assignment.slices:type_name -> ashlar.meta.v1.SliceResult
+	14, // 9: ashlar.meta.v1.WorkSpec.open:type_name -> ashlar.meta.v1.OpenWork
+	16, // 10: ashlar.meta.v1.WorkSpec.scan:type_name -> ashlar.meta.v1.ScanWork
+	19, // 11: ashlar.meta.v1.WorkSpec.backup:type_name -> ashlar.meta.v1.BackupWork
+	21, // 12: ashlar.meta.v1.WorkSpec.restore:type_name -> ashlar.meta.v1.RestoreWork
+	22, // 13: ashlar.meta.v1.WorkSpec.verify:type_name -> ashlar.meta.v1.VerifyWork
+	25, // 14: ashlar.meta.v1.WorkSpec.prune:type_name -> ashlar.meta.v1.PruneWork
+	26, // 15: ashlar.meta.v1.WorkSpec.put_document:type_name -> ashlar.meta.v1.PutDocumentWork
+	27, // 16: ashlar.meta.v1.WorkSpec.get_document:type_name -> ashlar.meta.v1.GetDocumentWork
+	23, // 17: ashlar.meta.v1.WorkSpec.scrub:type_name -> ashlar.meta.v1.ScrubWork
+	13, // 18: ashlar.meta.v1.WorkSpec.as_of:type_name -> ashlar.meta.v1.AsOfWork
+	12, // 19: ashlar.meta.v1.WorkSpec.check_copy:type_name -> ashlar.meta.v1.CheckCopyWork
+	10, // 20: ashlar.meta.v1.WorkSpec.owner:type_name -> ashlar.meta.v1.OwnerWork
+	11, // 21: ashlar.meta.v1.OwnerWork.create:type_name -> ashlar.meta.v1.OwnerRecord
+	41, // 22: ashlar.meta.v1.CheckCopyWork.backups:type_name -> ashlar.meta.v1.BackupRef
+	16, // 23: ashlar.meta.v1.AsOfWork.scan:type_name -> ashlar.meta.v1.ScanWork
+	27, // 24: ashlar.meta.v1.AsOfWork.get_document:type_name -> ashlar.meta.v1.GetDocumentWork
+	21, // 25: ashlar.meta.v1.AsOfWork.restore:type_name -> ashlar.meta.v1.RestoreWork
+	41, // 26: ashlar.meta.v1.AsOfWork.check:type_name -> ashlar.meta.v1.BackupRef
+	16, // 27: ashlar.meta.v1.AsOfWork.deletions:type_name -> ashlar.meta.v1.ScanWork
+	15, // 28: ashlar.meta.v1.OpenWork.sealed_key:type_name -> ashlar.meta.v1.SealedKey
+	41, // 29: ashlar.meta.v1.ScanWork.known:type_name -> ashlar.meta.v1.BackupRef
+	18, // 30: ashlar.meta.v1.VolumeVersion.ranges:type_name -> ashlar.meta.v1.ChunkRange
+	42, // 31: ashlar.meta.v1.BackupWork.backup:type_name -> ashlar.meta.v1.VolumeBackup
+	17, // 32: ashlar.meta.v1.BackupWork.snapshot:type_name -> ashlar.meta.v1.VolumeVersion
+	17, // 33: ashlar.meta.v1.BackupWork.base:type_name -> ashlar.meta.v1.VolumeVersion
+	41, // 34: ashlar.meta.v1.RestoreWork.backup:type_name -> ashlar.meta.v1.BackupRef
+	17, // 35: ashlar.meta.v1.RestoreWork.volume:type_name -> ashlar.meta.v1.VolumeVersion
+	20, // 36: ashlar.meta.v1.RestoreWork.grant:type_name -> ashlar.meta.v1.WriteGrant
+	17, // 37: ashlar.meta.v1.RestoreWork.current:type_name -> ashlar.meta.v1.VolumeVersion
+	17, // 38: ashlar.meta.v1.RestoreWork.base:type_name -> ashlar.meta.v1.VolumeVersion
+	41, // 39: ashlar.meta.v1.RestoreWork.base_backup:type_name -> ashlar.meta.v1.BackupRef
+	41, // 40: ashlar.meta.v1.VerifyWork.backup:type_name -> ashlar.meta.v1.BackupRef
+	2,  // 41: ashlar.meta.v1.FinishClaimRequest.worker:type_name -> ashlar.meta.v1.WorkerIdentity
+	33, // 42: ashlar.meta.v1.FinishClaimRequest.result:type_name -> ashlar.meta.v1.WorkResult
+	34, // 43: ashlar.meta.v1.FinishClaimRequest.failure:type_name -> ashlar.meta.v1.WorkFailure
+	29, // 44: ashlar.meta.v1.WorkResult.slices:type_name -> ashlar.meta.v1.PlannedSlice
+	42, // 45: ashlar.meta.v1.WorkResult.backups:type_name -> ashlar.meta.v1.VolumeBackup
+	28, // 46: ashlar.meta.v1.WorkResult.documents:type_name -> ashlar.meta.v1.Document
+	43, // 47: ashlar.meta.v1.WorkResult.damage:type_name -> ashlar.meta.v1.BackupDamage
+	41, // 48: ashlar.meta.v1.WorkResult.lost:type_name -> ashlar.meta.v1.BackupRef
+	11, // 49: ashlar.meta.v1.WorkResult.owner:type_name -> ashlar.meta.v1.OwnerRecord
+	1,  // 50: ashlar.meta.v1.WorkFailure.kind:type_name -> ashlar.meta.v1.FailureKind
+	37, // 51: ashlar.meta.v1.ShowRoutesReply.copysets:type_name -> ashlar.meta.v1.CopysetRoute
+	39, // 52: ashlar.meta.v1.ShowRoutesReply.addresses:type_name -> ashlar.meta.v1.ShowRoutesReply.AddressesEntry
+	53, // [53:53] is the sub-list for method output_type
+	53, // [53:53] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_work_proto_init() }
@@ -3232,8 +3390,9 @@ func file_api_meta_v1_work_proto_init() {
 		(*WorkSpec_Scrub)(nil),
 		(*WorkSpec_AsOf)(nil),
 		(*WorkSpec_CheckCopy)(nil),
+		(*WorkSpec_Owner)(nil),
 	}
-	file_api_meta_v1_work_proto_msgTypes[9].OneofWrappers = []any{
+	file_api_meta_v1_work_proto_msgTypes[11].OneofWrappers = []any{
 		(*AsOfWork_Scan)(nil),
 		(*AsOfWork_GetDocument)(nil),
 		(*AsOfWork_Restore)(nil),
@@ -3246,7 +3405,7 @@ func file_api_meta_v1_work_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_work_proto_rawDesc), len(file_api_meta_v1_work_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   36,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -86,10 +86,11 @@ func repositoryUpdate() *cobra.Command {
 	a := &accessFlags{}
 	readOnly := false
 	force := false
+	claim := false
 	var scrub scrubFlags
 	c := newCommand("update REPOSITORY", "Change the credentials or the address of a repository", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) (err error) {
-			q := &metav1.UpdateRepositoryRequest{Name: args[0], Force: force}
+			q := &metav1.UpdateRepositoryRequest{Name: args[0], Force: force, Claim: claim}
 			if q.Access, err = a.settings(ctx); err != nil {
 				return err
 			}
@@ -101,7 +102,7 @@ func repositoryUpdate() *cobra.Command {
 			scrub.fill(a.c, q)
 			if a.c.Flag("read-only").Changed {
 				q.ReadOnly = &readOnly
-			} else if proto.Size(q.GetAccess()) == 0 && !changesScrub(q) {
+			} else if proto.Size(q.GetAccess()) == 0 && !changesScrub(q) && !claim {
 				return errors.New("nothing to change: specify --credentials-file, --url, --endpoint, --read-only or another flag from --help")
 			}
 			r, err := inv.Admin.UpdateRepository(ctx, q)
@@ -124,12 +125,16 @@ Only the specified settings change, and environment variables are ignored. A
 worker first checks that the new settings lead to the same repository, and that
 a new --url or --endpoint has all backups that the cluster lists. The encryption
 key cannot be changed; --key-file gives it back to a cluster that has lost its
-secrets.`
+secrets.
+
+Of a cluster and its copies, only one writes to a repository. --claim makes it
+this one, and stops the others at their next write. Never use it in a rehearsal.`
 	c.Example = "  ashlar repository update offsite --credentials-file s3.env\n  ashlar repository update offsite --read-only=false"
 	a.add(c)
 	c.Flags().StringVar(&a.url, "url", "", "new `LOCATION` of a repository that was moved: s3://BUCKET/PREFIX or a directory")
 	c.Flags().BoolVar(&readOnly, "read-only", false, "never write to the repository; --read-only=false allows it again")
 	c.Flags().BoolVar(&force, "force", false, "accept a new directory on the system disk of a machine")
+	c.Flags().BoolVar(&claim, "claim", false, "take the repository over from a copy of this cluster, or from its former machines")
 	scrub.add(c)
 	setDefaultTimeout(c, repositoryTimeout)
 	return c

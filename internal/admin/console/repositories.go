@@ -124,6 +124,7 @@ func updateRepository(ctx context.Context, v *visit) (string, error) {
 		return "", errors.New("enter both the access key and its secret, or neither")
 	}
 	q.AcceptDamage = v.r.PostForm.Get("accept-damage") != ""
+	q.Claim = v.r.PostForm.Get("claim") != ""
 	if text := v.Field("scrub-days"); text != "" {
 		days, err := strconv.ParseUint(text, 10, 32)
 		if err != nil {

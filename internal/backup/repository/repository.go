@@ -10,6 +10,7 @@
 //	CLUSTER/FAMILY/state/pin/ID.CLUSTER.ID a running backup and its parent
 //	CLUSTER/FAMILY/state/damaged/NAME      an object that later backups must not use
 //	CLUSTER/documents/KIND/ID              a file of the cluster
+//	CLUSTER/owner/N                        which of the clusters with this id writes; see owner.go
 //	CLUSTER/key/X                          the repository's key, for the cluster's recovery key; see sealed_key.go
 //
 // Any step may stop at any request, be repeated, or continue much later beside other steps. That is safe because of

@@ -87,6 +87,8 @@ func (e *executor) execute(ctx context.Context, a *metav1.Assignment, p *progres
 		return s.asOf(ctx, work.AsOf)
 	case *metav1.WorkSpec_CheckCopy:
 		return s.checkCopy(ctx, work.CheckCopy)
+	case *metav1.WorkSpec_Owner:
+		return s.owner(ctx, work.Owner)
 	}
 	return nil, errUnknownWork
 }
@@ -155,6 +157,16 @@ func (s *step) check(ctx context.Context, w *metav1.OpenWork) (*metav1.WorkResul
 		out.RepositoryKey = key[:]
 	}
 	return out, nil
+}
+
+func (s *step) owner(ctx context.Context, w *metav1.OwnerWork) (_ *metav1.WorkResult, err error) {
+	var newest repository.Owner
+	if m := w.GetCreate(); m != nil {
+		newest, err = s.repo.AddOwner(ctx, s.GetCluster(), repository.Owner{Number: m.GetNumber(), Token: m.GetToken(), Hardware: m.GetHardware()})
+	} else {
+		newest, err = s.repo.NewestOwner(ctx, s.GetCluster(), w.GetFrom())
+	}
+	return &metav1.WorkResult{Owner: &metav1.OwnerRecord{Number: newest.Number, Token: newest.Token, Hardware: newest.Hardware}}, err
 }
 
 func (s *step) checkCopy(ctx context.Context, w *metav1.CheckCopyWork) (*metav1.WorkResult, error) {

@@ -129,6 +129,8 @@ var (
 var (
 	RepositoryUpdateHelp   = shows("repository update", "--help")
 	RepositoryAcceptDamage = changes("repository update", "{repository}", "--accept-damage")
+	RepositoryClaim        = changes("repository update", "{repository}", "--claim")
+	RepositoryReadOnly     = changes("repository update", "{repository}", "--read-only")
 	BackupJobs             = shows("backup jobs")
 	BackupCreate           = changes("backup create", "{volumes}", "--repository", "{repository}")
 	BackupCreateAny        = changesIfCompleted("backup create")

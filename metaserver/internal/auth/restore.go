@@ -163,10 +163,7 @@ func (u *User) reconciled(valid *ValidIDs) *User {
 // outcome returns what reconcile will have done. One restore can be noticed in several terms, so the removals of a
 // recent outcome stay listed while they apply.
 func (us *Users) outcome(valid *ValidIDs) *Restored {
-	r := &Restored{TimeUnixMs: us.c.o.Now().UnixMilli(), Inherited: us.c.credentialIDs()}
-	if us.c.o.Local != nil {
-		r.Machine = us.c.o.Local()
-	}
+	r := &Restored{TimeUnixMs: us.c.o.Now().UnixMilli(), Inherited: us.c.credentialIDs(), Machine: us.c.o.Local()}
 	r.Unconfirmed = !us.c.o.HasMajorities(func(layout.ChunkserverID) bool { return false })
 	if last := us.Restored(); last != nil {
 		r.Removed = slices.DeleteFunc(slices.Clone(last.Removed), func(name string) bool { return us.Named(name) != nil })

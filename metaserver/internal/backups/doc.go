@@ -6,6 +6,7 @@
 //	base.go                    choose the parent and the base, and protect snapshots
 //	scan.go, select.go         reconcile the list, and find backups
 //	order.go, history.go       decide which backup is the latest
+//	copies.go                  recognize the backups that a copy of the cluster has made
 //	verify.go, prune.go        check and delete backups
 //	collect.go                 decide which prunes delete objects
 //	damage.go, scrub.go        mark damaged backups, upload their data again, and read all data regularly
@@ -67,4 +68,7 @@
 //  16. No clock decides which data is newer. A manifest has the cut of its snapshot, and a mark if a backup of a later cut
 //     may have started before it (package backuporder). The mark is set in the transaction that allocates the id. A schedule
 //     backs up only a cut above that of the latest backup, so retention can rely on the order of ids.
+//  17. A cluster that does not own a repository (package jobs) starts no backup or prune there, and expires nothing. Once the
+//     ownership was contested, a backup that only a scan finds may have the data of a copy of the cluster. It is listed, but is never
+//     chosen as the latest, and retention neither counts nor deletes it.
 package backups

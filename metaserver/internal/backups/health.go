@@ -37,7 +37,7 @@ type Health struct {
 	NoWorker string
 	Workers  []*metav1.Worker
 	// All lists are sorted.
-	Unreachable, Stalled, Failing, Overdue, Damaged, StandbyFailing, StandbyBehind []Problem
+	Unclaimed, Unreachable, Stalled, Failing, Overdue, Damaged, StandbyFailing, StandbyBehind []Problem
 }
 
 // Problem is a problem of a repository, or of a group of volumes in it.
@@ -127,6 +127,9 @@ func (b *Backups) Health() (h Health) {
 	for _, r := range b.o.Jobs.Repositories.All() {
 		if p := o.damage(b.list(r.Name)); len(p.Backups) > 0 {
 			h.Damaged = append(h.Damaged, p)
+		}
+		if b.o.Jobs.Repositories.NeedsClaim(r) {
+			h.Unclaimed = append(h.Unclaimed, Problem{Repository: r.Name, Cause: b.o.Jobs.Repositories.ClaimCause(r)})
 		}
 		if cause, _ := b.o.Jobs.Repositories.Trouble(r.Name); o.held("unreachable "+r.Name, cause != "" && h.NoWorker == "", unreachableAfter) {
 			h.Unreachable = append(h.Unreachable, Problem{Repository: r.Name, Cause: cause})
@@ -238,7 +241,8 @@ func (o *observation) schedule(h *Health, c *snapshots.Schedule) {
 		}
 	}
 	running := p.Job != nil && p.Job.GetError() == ""
-	explained := h.explains(l.repository)
+	unclaimed := slices.ContainsFunc(h.Unclaimed, func(p Problem) bool { return p.Repository == l.repository })
+	explained := h.explains(l.repository) || unclaimed
 	lacksSnapshots := o.o.Catalog.Snapshots.Schedules.Failing(c) // this has an alarm of its own
 	o.held(scheduleKey("late", c), late, 0)
 	overdue := o.held(scheduleKey("overdue", c), late && !explained && !lacksSnapshots, alarmAfter)
@@ -345,7 +349,7 @@ func (b *Backups) startProbes(ctx context.Context, wg *sync.WaitGroup) {
 		}
 		b.watch.probed[r.Name] = time.Time{}
 		wg.Go(func() {
-			if b.probe(ctx, r, cause != "" && !r.ReadOnly) && cause != "" && now.Sub(since) >= unreachableAfter {
+			if b.probe(ctx, r, cause != "" && b.o.Jobs.Repositories.Writable(r)) && cause != "" && now.Sub(since) >= unreachableAfter {
 				b.repositoryChanged(r)
 			}
 			b.watch.Lock()

@@ -56,7 +56,7 @@ func (b *Backups) maybeOlder(volumes []*catalog.VolumeRecord, cut uint64) bool {
 // or the lock.
 func (b *Backups) compareWithLatest(r *snapshots.Record, l *list, family string) int {
 	latest := l.latest(family)
-	if latest == nil {
+	if latest == nil || latest.FromCopy { // the cuts of a copy have no order with these
 		return 1
 	}
 	m := latest.member(family)

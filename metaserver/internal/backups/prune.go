@@ -208,7 +208,7 @@ func (b *Backups) startPrunes(ctx context.Context) error {
 	for _, repository := range b.o.Jobs.Repositories.All() {
 		err := b.update(ctx, func(x *metastore.Tx) error {
 			l := b.list(repository.Name)
-			if repository.ReadOnly || !b.scanned(l) {
+			if !b.o.Jobs.Repositories.Writable(repository) || !b.scanned(l) {
 				return nil
 			}
 			due := b.duePrunes(l)
@@ -290,7 +290,7 @@ func (b *Backups) prunable(l *list, r *backup) bool { return r.Era == b.o.Era ||
 // canPrune reports whether a prune is expected to write tombstones now.
 func (b *Backups) canPrune(l *list, r *jobs.Repository) bool {
 	trouble, _ := b.o.Jobs.Repositories.Trouble(r.Name)
-	writable := !r.ReadOnly && trouble == ""
+	writable := b.o.Jobs.Repositories.Writable(r) && trouble == ""
 	if !writable || !slices.ContainsFunc(b.o.Jobs.Workers.List(), (*metav1.Worker).GetUp) {
 		return false
 	}

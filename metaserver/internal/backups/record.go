@@ -54,6 +54,8 @@ type backup struct {
 	Expired bool `json:"expired,omitempty"`
 	// Accepted means that an administrator has ended the alarm about the backup's damage.
 	Accepted bool `json:"accepted,omitempty"`
+	// FromCopy means that another cluster with this id may have made the backup (invariant 17).
+	FromCopy bool `json:"from_copy,omitempty"`
 }
 
 // member is one volume of a backup. Most fields are as in metav1.VolumeBackup.

@@ -20,10 +20,10 @@ import (
 // one can compare their indexes until then.
 const successorAge = 15 * time.Minute
 
-// scheduledOf returns those backups of a family's chain that a schedule has made, and their times.
+// scheduledOf returns those backups of a family's chain that a schedule of this cluster has made, and their times.
 func scheduledOf(chain []*backup, family string, want func(*backup) bool) (out []*backup, taken []time.Time) {
 	for _, r := range chain {
-		if r.Scheduled && want(r) {
+		if r.Scheduled && !r.FromCopy && want(r) {
 			out, taken = append(out, r), append(taken, time.UnixMilli(r.member(family).TakenUnixMs))
 		}
 	}
@@ -92,7 +92,7 @@ func (b *Backups) expired(l *list) (out []*backup) {
 // retain deletes the backups that the schedules no longer keep.
 func (b *Backups) retain(ctx context.Context) error {
 	for _, repository := range b.o.Jobs.Repositories.All() {
-		for more := !repository.ReadOnly; more; {
+		for more := b.o.Jobs.Repositories.Writable(repository); more; {
 			err := b.update(ctx, func(x *metastore.Tx) error {
 				old := b.expired(b.list(repository.Name))
 				more = len(old) > changesMax

@@ -252,11 +252,15 @@ func (b *Backups) scan(ctx context.Context, repository string, all bool) (foreig
 		}
 	}
 
+	contested := false
 	if err == nil {
+		contested, err = b.mayBeFromCopy(ctx, l, own)
+	}
+	if err == nil && !contested {
 		err = b.learnSalvages(ctx, repository, own)
 	}
 	if err == nil {
-		err = b.reconcile(ctx, l, own, result)
+		err = b.reconcile(ctx, l, own, result, contested)
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, errRemoved) {
 		b.o.Log.Debug("cannot scan repository", zap.String("repository", repository), zap.Error(err))
@@ -334,8 +338,9 @@ func (b *Backups) ask(ctx context.Context, repository string, work *metav1.ScanW
 	return b.o.Jobs.Ask(ctx, repository, &metav1.WorkSpec{Work: &metav1.WorkSpec_Scan{Scan: work}})
 }
 
-// reconcile makes a list agree with the groups that a scan has found. result is that of the whole scan.
-func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*metav1.VolumeBackup, result *metav1.WorkResult) error {
+// reconcile makes a list agree with the groups that a scan has found. result is that of the whole scan, and contested
+// that of mayBeFromCopy.
+func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*metav1.VolumeBackup, result *metav1.WorkResult, contested bool) error {
 	partial := len(result.GetWarnings()) > 0 // some manifests were unreadable
 	lostMembers := lostMembersOf(result)
 
@@ -385,6 +390,7 @@ func (b *Backups) reconcile(ctx context.Context, l *list, found map[string][]*me
 					next = marked
 				}
 				if next != nil {
+					next.FromCopy = old == nil && contested || old != nil && old.FromCopy
 					b.put(x, next)
 				}
 			}

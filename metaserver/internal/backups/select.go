@@ -151,11 +151,16 @@ func (b *Backups) ownCandidates(repositories []*jobs.Repository, sel *metav1.Bac
 		r := l.backups[sel.GetId()]
 		if sel.GetId() == latest {
 			r = l.latest(f.family)
-			if r != nil {
+			if r != nil && !r.FromCopy {
 				found = append(found, r.messages(b.cluster, func(m *member) bool { return m.Family == f.family }))
 				continue
 			}
-			r = l.latestOf(f)
+			if r == nil {
+				r = l.latestOf(f)
+			}
+			if r != nil && r.FromCopy {
+				return f, nil, fromCopyError(r, f.name)
+			}
 		}
 		if r != nil && r.State == incomplete {
 			return f, nil, apierr.New(apierr.Precondition, "%s", incompleteText(r))

@@ -49,6 +49,8 @@ type Candidate struct {
 	RotatesSealKey bool `json:"rotates_seal_key,omitempty"`
 	// AcceptsLostSecrets is the setting accept-lost-secrets.
 	AcceptsLostSecrets bool `json:"accepts_lost_secrets,omitempty"`
+	// Hardware has the ids of the candidate's machine, separated by spaces. Releases up to 0.6.0 omit it.
+	Hardware string `json:"hardware,omitempty"`
 	// Instance identifies the process, in hexadecimal digits; New sets it.
 	Instance string `json:"instance,omitempty"`
 

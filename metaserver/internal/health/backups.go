@@ -28,6 +28,9 @@ func (p *problems) backupProblems() {
 		p.raise(alarm.NoWorker, alarm.With{"work": h.NoWorker})
 		p.advise(p.workerRemedy(h.Workers))
 	}
+	for _, b := range h.Unclaimed {
+		p.raise(alarm.RepositoryUnclaimed, alarm.With{"repository": action.Name(b.Repository), "cause": b.Cause})
+	}
 	for _, b := range h.Unreachable {
 		p.raise(alarm.RepositoryUnreachable, alarm.With{"repository": action.Name(b.Repository), "cause": sentence(b.Cause)})
 	}

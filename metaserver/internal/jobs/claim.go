@@ -153,7 +153,8 @@ func (e *Engine) assign(r *metav1.ClaimWorkRequest) (c *claim, a *metav1.Assignm
 	c.moved = e.o.Now()
 	e.mu.claims[c.ID] = c
 	a = &metav1.Assignment{
-		Claim: c.ID, Cluster: e.o.Cluster, Repository: in.Name, RepositoryId: in.ID, Access: in.access, ReadOnly: in.ReadOnly, Step: c.Step,
+		Claim: c.ID, Cluster: e.o.Cluster, Repository: in.Name, RepositoryId: in.ID, Access: in.access, Step: c.Step,
+		ReadOnly: in.ReadOnly || e.Repositories.ownerLocked(in.ID).needsClaim(),
 	}
 	if c.question != nil {
 		c.question.claim = c
@@ -240,7 +241,7 @@ func (e *Engine) runnableLocked(s *state, w *worker) bool {
 	switch {
 	case !e.mu.ready || k == nil || in == nil || in.access == nil || !s.job.Prepared || s.job.Outcome != "" || s.verdict.outcome != "":
 		return false
-	case now.Before(s.retry.until) || now.Before(s.avoid[w.Name].until):
+	case now.Before(s.retry.until) || now.Before(s.avoid[w.Name].until) || e.awaitsRenewalLocked(s, k):
 		return false
 	case e.Workers.replaceableLocked(w, in, s.declined) || e.Workers.sparedLocked(w, in, s.failedAt):
 		return false

@@ -11,6 +11,7 @@
 // The tables are:
 //
 //	repository/NAME            a repository, with its secrets sealed
+//	ownership/ID               this cluster's right to write to the repository with that id; see ownership.go
 //	job/ID                     a job that is not closed
 //	jobstep/ID/PART/plan       the plan of a part
 //	jobstep/ID/PART/slice/N    the result of a slice

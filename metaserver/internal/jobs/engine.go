@@ -23,6 +23,7 @@ const (
 	stepTable       = "jobstep"
 	endedTable      = "jobended"
 	workerTable     = "worker"
+	ownershipTable  = "ownership"
 )
 
 // Options configure an Engine.
@@ -37,6 +38,10 @@ type Options struct {
 	Cluster string
 	// Term is higher than the number of any earlier term. It is the upper half of claim ids.
 	Term uint64
+	// Era changes with each metadata restore, and is 0 before the first.
+	Era uint64
+	// Hardware returns the sorted ids of the machines of the running metaservers. If it is nil, repositories get no owner records.
+	Hardware func() []string
 	// Ready reports whether the metadata is known to be current. No job proceeds before that. It may be nil.
 	Ready func() bool
 	// Removed reports whether a machine has left the cluster, so that its worker is forgotten. It may be nil.
@@ -89,8 +94,8 @@ type Engine struct {
 		// slices counts the slices that were assigned.
 		slices    uint64
 		questions []*question
-		// preparing and ending count the calls of Kind.Prepare and Kind.End in progress.
-		preparing, ending int
+		// preparing and ending count the calls of Kind.Prepare and Kind.End in progress, and renewing the jobs in a renewal.
+		preparing, ending, renewing int
 		// work is closed and replaced when there may be new work.
 		work chan struct{}
 		// observedID is the highest id from ObserveBackupID.
@@ -114,7 +119,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 	if e.ids, err = metastore.LoadIDs(ctx, o.Store, "jobs", ids{Job: 1}); err != nil {
 		return nil, err
 	}
-	for _, load := range []func(context.Context) error{e.Repositories.load, e.Workers.load, e.loadJobs, e.loadSteps, e.loadEnded} {
+	for _, load := range []func(context.Context) error{e.Repositories.load, e.Repositories.loadOwners, e.Workers.load, e.loadJobs, e.loadSteps, e.loadEnded} {
 		if err := load(ctx); err != nil {
 			return nil, err
 		}

@@ -102,6 +102,7 @@ func (e *Engine) stepFailedLocked(c *claim, k *Kind, f *metav1.WorkFailure) {
 	s := c.state
 	now := e.o.Now()
 	v := verdict{text: f.GetText(), failure: f.GetKind(), part: c.Part}
+	s.renewed = false // the retry may come much later
 	avoid := s.avoid[c.Worker].next(now)
 	final := concernsPart(f.GetKind())
 	switch f.GetKind() {

@@ -59,6 +59,7 @@ type question struct {
 // Failure is the error of Ask if a worker has reported one. It wraps an *apierr.Error.
 type Failure struct {
 	Kind metav1.FailureKind
+	full bool
 	err  error
 }
 
@@ -74,8 +75,14 @@ func FailureOf(err error) metav1.FailureKind {
 	return metav1.FailureKind_FAILURE_KIND_UNSPECIFIED
 }
 
+// isFull reports whether err says that a repository has no space left.
+func isFull(err error) bool {
+	f, ok := errors.AsType[*Failure](err)
+	return ok && f.full
+}
+
 func newFailure(f *metav1.WorkFailure) error {
-	return &Failure{Kind: f.GetKind(), err: apierr.New(apierr.Precondition, "%s", f.GetText())}
+	return &Failure{Kind: f.GetKind(), full: f.GetFull(), err: apierr.New(apierr.Precondition, "%s", f.GetText())}
 }
 
 // callKey is the context key of a call's name.
@@ -95,6 +102,11 @@ func (e *Engine) Ask(ctx context.Context, repository string, spec *metav1.WorkSp
 	}
 	if in.access == nil {
 		return nil, in.sealError()
+	}
+	if needsRenewal(spec) {
+		if err := e.Repositories.renew(ctx, in); err != nil {
+			return nil, err
+		}
 	}
 	return e.ask(ctx, in, spec)
 }
@@ -238,8 +250,10 @@ func (e *Engine) finishQuestionLocked(c *claim, result *metav1.WorkResult, f *me
 
 // refuseLocked answers a question with a failure, which also becomes the error of the repository.
 func (e *Engine) refuseLocked(q *question, f *metav1.WorkFailure) {
-	if e.Repositories.all[q.in.Name] == q.in && !concernsPart(f.GetKind()) {
-		e.Repositories.failedLocked(q.in.Name, writes(q.spec), f.GetText())
+	renews := q.spec.GetOwner().GetCreate() != nil
+	tolerated := renews && f.GetFull()
+	if e.Repositories.all[q.in.Name] == q.in && !concernsPart(f.GetKind()) && !tolerated {
+		e.Repositories.failedLocked(q.in.Name, writes(q.spec) || renews, f.GetText())
 	}
 	e.answerLocked(q, nil, newFailure(f))
 }

@@ -1,6 +1,7 @@
 package jobs
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -83,9 +84,11 @@ type RepositoryHooks struct {
 type Repositories struct {
 	e     *Engine
 	hooks []RepositoryHooks
-	// all and troubles are guarded by the Engine's lock.
+	// all, troubles and owners are guarded by the Engine's lock.
 	all      map[string]*repository
 	troubles map[string]trouble
+	// owners is keyed by the id of the repository.
+	owners map[string]*owner
 }
 
 func (rs *Repositories) load(ctx context.Context) error {
@@ -128,6 +131,8 @@ func (rs *Repositories) find(name string, write bool) (*repository, error) {
 	case write && found.ReadOnly:
 		return nil, apierr.New(apierr.Precondition, "repository %s is read-only in this cluster: to write to it, run ashlar repository update %s --read-only=false",
 			found.Name, names.Shell(found.Name))
+	case write && rs.NeedsClaim(&found.Repository):
+		return nil, rs.claimError(&found.Repository)
 	}
 	return found, nil
 }
@@ -149,7 +154,7 @@ func public(r *repository, err error) (*Repository, error) {
 // Find returns a repository. The empty name selects the only one.
 func (rs *Repositories) Find(name string) (*Repository, error) { return public(rs.find(name, false)) }
 
-// FindWritable is like Find, but fails for a read-only repository.
+// FindWritable is like Find, but fails for a repository that is read-only, or needs a claim.
 func (rs *Repositories) FindWritable(name string) (*Repository, error) {
 	return public(rs.find(name, true))
 }
@@ -177,6 +182,10 @@ func (rs *Repositories) message(r *repository) *metav1.Repository {
 	m.Format = max(r.Format, 1)
 	m.RecoveryKeyOpens = rs.storesKey(r)
 	m.Error, _ = rs.Trouble(r.Name)
+	m.NeedsClaim = rs.NeedsClaim(&r.Repository)
+	if m.GetNeedsClaim() {
+		m.Error = cmp.Or(m.GetError(), rs.claimError(&r.Repository).Error())
+	}
 	for _, h := range rs.hooks {
 		if h.Describe != nil {
 			h.Describe(m)

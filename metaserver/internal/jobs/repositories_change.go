@@ -90,9 +90,9 @@ func (rs *Repositories) add(ctx context.Context, q *metav1.AddRepositoryRequest,
 	refuse := !q.GetReadOnly() && rs.refusesSystemDisk(q.GetForce())
 	wanted := cmp.Or(q.GetFormat(), rs.e.Workers.defaultFormat())
 	// A directory that only some workers see must not be created again by another one.
-	opened, err := rs.open(ctx, r, &metav1.OpenWork{Create: create && !isDirectory(r.URL), Format: wanted, RefuseSystemDisk: refuse})
+	opened, err := rs.openToWrite(ctx, r, &metav1.OpenWork{Create: create && !isDirectory(r.URL), Format: wanted, RefuseSystemDisk: refuse}, false)
 	if create && isDirectory(r.URL) && FailureOf(err) == metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY {
-		opened, err = rs.open(ctx, r, &metav1.OpenWork{Create: true, Format: wanted, RefuseSystemDisk: refuse})
+		opened, err = rs.openToWrite(ctx, r, &metav1.OpenWork{Create: true, Format: wanted, RefuseSystemDisk: refuse}, false)
 	}
 	switch kind := FailureOf(err); {
 	case kind == metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY && !create:
@@ -130,7 +130,6 @@ func withAccess(r Repository, a *metav1.RepositoryAccess) *repository {
 // open lets a worker open a repository that is not stored yet.
 func (rs *Repositories) open(ctx context.Context, r *repository, work *metav1.OpenWork) (*metav1.WorkResult, error) {
 	work.Write = !r.ReadOnly
-	work.SealedKey = rs.sealedKey(r)
 	opened, err := rs.e.ask(ctx, r, &metav1.WorkSpec{Work: &metav1.WorkSpec_Open{Open: work}})
 	switch id := opened.GetRepositoryId(); {
 	case err != nil:
@@ -205,6 +204,9 @@ func (rs *Repositories) Update(ctx context.Context, q *metav1.UpdateRepositoryRe
 	if q.ReadOnly != nil {
 		r.ReadOnly = q.GetReadOnly()
 	}
+	if q.GetClaim() && r.ReadOnly {
+		return nil, apierr.New(apierr.Precondition, "repository %s is read-only in this cluster: to claim it, add --read-only=false", r.Name)
+	}
 	if q.GetScrubDays() > scrubDaysMax {
 		return nil, apierr.New(apierr.Invalid, "a scrub may take at most %d days: to turn it off, specify 0", scrubDaysMax)
 	}
@@ -224,9 +226,9 @@ func (rs *Repositories) Update(ctx context.Context, q *metav1.UpdateRepositoryRe
 	}
 	if !r.ReadOnly || !proto.Equal(r.access, old.access) { // writes can be stopped while the repository is unreachable
 		probe := *r
-		opened, err := rs.open(ctx, &probe, &metav1.OpenWork{
+		opened, err := rs.openToWrite(ctx, &probe, &metav1.OpenWork{
 			Create: !r.ReadOnly, Format: q.GetFormat(), Upgrade: q.GetFormat() != 0, RefuseSystemDisk: moves && rs.refusesSystemDisk(q.GetForce()),
-		})
+		}, q.GetClaim())
 		if err != nil {
 			return nil, err
 		}

@@ -35,7 +35,7 @@ func (rs *Repositories) StoreKey(ctx context.Context, name string, retired [][]b
 	for _, key := range retired {
 		work.SealedKey.RetiredIds = append(work.SealedKey.RetiredIds, recoverykey.RepositorySecretOf(key).ID())
 	}
-	_, err = rs.e.ask(ctx, r, &metav1.WorkSpec{Work: &metav1.WorkSpec_Open{Open: work}})
+	_, err = rs.e.Ask(ctx, name, &metav1.WorkSpec{Work: &metav1.WorkSpec_Open{Open: work}})
 	return err
 }
 

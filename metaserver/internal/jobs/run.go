@@ -28,6 +28,7 @@ func (e *Engine) Run(ctx context.Context) error {
 	wg.Go(func() { e.runStore(ctx) })
 	step := func(ctx context.Context) error {
 		e.advance(ctx, &wg, e.o.Ready == nil || e.o.Ready())
+		e.offerHardware(ctx, &wg)
 		return nil
 	}
 	return metastore.Loop{Every: waitPause, Wake: e.kick, StepFirst: true, Step: step}.Run(ctx)
@@ -96,6 +97,9 @@ func (e *Engine) actionLocked(s *state) (action func(context.Context) error, cou
 	}
 	if !j.Prepared && (k.Steps == Single || e.blockerLocked(s) == 0) {
 		return func(ctx context.Context) error { return e.prepare(ctx, k, j) }, &e.mu.preparing
+	}
+	if j.Prepared && e.awaitsRenewalLocked(s, k) && e.Workers.anyUpLocked() {
+		return e.renewalLocked(s, k), &e.mu.renewing
 	}
 	return nil, nil
 }

@@ -52,7 +52,11 @@ type state struct {
 	// lastClaim is the id of the job's last claim in this term.
 	lastClaim uint64
 
-	// stopHook cancels the call of Prepare or End that is in progress, if any. specs counts the calls of Spec.
+	// renewed means that the ownership of the repository was renewed for the job's last steps.
+	renewed bool
+
+	// stopHook cancels the renewal, or the call of Prepare or End, that is in progress, if any.
+	// specs counts the calls of Spec.
 	stopHook context.CancelFunc
 	specs    int
 	// verdict is the outcome that has yet to be stored, if any.

@@ -14,7 +14,7 @@ import (
 var excludedTables = map[string]bool{
 	"attachment": true, "initiator": true,
 	"directory": true, "statistics": true, "inventory": true, "path": true, "worker": true, "uptime": true,
-	"maintenance": true, "shutdown": true, "upgrade": true, "event": true, "observed": true, "outbox": true,
+	"maintenance": true, "shutdown": true, "upgrade": true, "event": true, "observed": true, "outbox": true, "ownership": true,
 	"jobstep": true, "jobended": true, "recovery": true, "described": true, "discovery": true,
 	historyTable: true, "election": true, blockedTable: true, "request": true, restoreTable: true,
 }

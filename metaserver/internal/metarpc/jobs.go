@@ -107,6 +107,11 @@ func (a *adminServer) UpdateRepository(ctx context.Context, r *metav1.UpdateRepo
 	} else if !alreadyApplied(ctx, err) {
 		return nil, err
 	}
+	if r.GetClaim() {
+		if err := t.VolumeBackups.Rescan(ctx, r.GetName()); err != nil {
+			return nil, err
+		}
+	}
 	if r.GetAcceptDamage() {
 		if err := t.VolumeBackups.AcceptDamage(jobs.Bookkeeping(ctx), r.GetName()); err != nil {
 			return nil, err

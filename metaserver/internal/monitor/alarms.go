@@ -38,6 +38,7 @@ var slowAlarms = map[string]time.Duration{
 	// Package backups reports a condition only when it has held for some time in the term.
 	alarm.NoWorker.ID:              2 * time.Minute,
 	alarm.RepositoryUnreachable.ID: 10 * time.Minute,
+	alarm.RepositoryUnclaimed.ID:   2 * time.Minute,
 	alarm.WorkerStalled.ID:         2 * time.Minute,
 	alarm.BackupFailing.ID:         7 * time.Minute,
 	alarm.BackupOverdue.ID:         12 * time.Minute,

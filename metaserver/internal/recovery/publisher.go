@@ -170,7 +170,7 @@ func (p *Publisher) start(ctx context.Context, wg *sync.WaitGroup, all []*jobs.R
 			b.checked = time.Time{}
 		}
 		due, metadata := b.due(v, now)
-		if !due || r.ReadOnly || b.busy || now.Before(b.retry) {
+		if !due || !p.o.Jobs.Repositories.Writable(r) || b.busy || now.Before(b.retry) {
 			continue
 		}
 		b.busy = true

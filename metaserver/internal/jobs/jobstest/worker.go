@@ -142,6 +142,8 @@ type repository struct {
 	backups []*metav1.VolumeBackup
 	// documents has the newest one of each kind and cluster.
 	documents map[string]map[string]*metav1.Document
+	// owners has the newest owner record of each cluster.
+	owners map[string]*metav1.OwnerRecord
 }
 
 // Do is a Handler. Each plan has one slice.
@@ -154,6 +156,7 @@ func (rs *Repositories) Do(_ context.Context, a *metav1.Assignment) (*metav1.Wor
 	r := rs.all[url]
 	if r == nil && a.GetSpec().GetOpen().GetCreate() && a.GetRepositoryId() == "" {
 		r = &repository{key: key, documents: map[string]map[string]*metav1.Document{"metadata": {}, "description": {}}}
+		r.owners = map[string]*metav1.OwnerRecord{}
 		if rs.all == nil {
 			rs.all = map[string]*repository{}
 		}
@@ -187,6 +190,11 @@ func (r *repository) do(a *metav1.Assignment, out *metav1.WorkResult) {
 			ref := b.GetRef()
 			return ref.GetCluster() == a.GetCluster() && ref.GetFamily() == w.Prune.GetFamily() && slices.Contains(w.Prune.GetDelete(), ref.GetId())
 		})
+	case *metav1.WorkSpec_Owner:
+		if record := w.Owner.GetCreate(); record.GetNumber() > r.owners[a.GetCluster()].GetNumber() {
+			r.owners[a.GetCluster()] = record
+		}
+		out.Owner = r.owners[a.GetCluster()]
 	case *metav1.WorkSpec_Scan:
 		out.Backups = r.scan(w.Scan)
 	case *metav1.WorkSpec_PutDocument:
