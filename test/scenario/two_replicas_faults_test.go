@@ -10,6 +10,7 @@ import (
 	"hash/crc32"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,12 +44,17 @@ func TestTwoReplicasMachineFails(t *testing.T) {
 	})
 }
 
-// stall blocks all changes of disks until the returned function is called.
+// stall blocks all changes of disks until the returned function is called. It begins with the next write to the raft log. A stall
+// that begins elsewhere, such as between two log segments, counts only after 10 s, like a slow checkpoint.
 func stall(t *testing.T, servers ...*testcluster.Chunkserver) (release func()) {
 	stalled, release := context.WithCancel(t.Context())
 	for _, s := range servers {
+		var begun atomic.Bool
 		s.Disk.SetFault(func(op vfs.Op) vfs.Fault {
-			if changes(op) {
+			if op.Kind == vfs.OpWriteAt && strings.HasSuffix(op.Base(), ".log") {
+				begun.Store(true)
+			}
+			if begun.Load() && changes(op) {
 				<-stalled.Done()
 			}
 			return vfs.Fault{}
