@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -25,6 +24,8 @@ const (
 	completeAfter = 3 * trust.FollowEvery
 	// daemonsMax bounds the daemons of one machine. daemonMax bounds a daemon's name, in bytes.
 	daemonsMax, daemonMax = 1000, 300
+	// revisionStepMax bounds how far one machine can raise the revision in a term. It is about 280 years in milliseconds.
+	revisionStepMax = 1 << 43
 	// endsSoon is the remaining lifetime below which an unrenewed certificate raises an alarm.
 	endsSoon = 60 * 24 * time.Hour
 )
@@ -50,8 +51,8 @@ type report struct {
 type Followers struct {
 	c     *Credentials
 	began time.Time
-	// outrun is set once the revision has been raised for a daemon that had a higher one.
-	outrun atomic.Bool
+	// outrun has the ids of the machines for whose higher revision the State's has been raised.
+	outrun sync.Map
 
 	mu       sync.Mutex
 	machines map[string]map[string]report // by machine id and daemon name
@@ -70,15 +71,19 @@ func (r *Followers) Follow(ctx context.Context, from *trust.Caller, p *Report) (
 		return false, apierr.New(apierr.Exhausted, "a machine can have at most %d daemons, each with a name of at most %d bytes", daemonsMax, daemonMax)
 	}
 	m := c.Find(from.ID)
-	ahead := p.Revision > c.State().Revision && !r.outrun.Load()
+	_, outrun := r.outrun.Load(from.ID)
+	ahead := p.Revision > c.State().Revision && !outrun
 	if m != nil && !ahead {
 		return c.Removals.Stopping(m), nil
 	}
 	return false, c.update(ctx, func(x *metastore.Tx) error {
 		if ahead {
-			c.put(x, c.State().next(c.o.Now()))
+			// The lost revisions may be from a clock that was ahead, so the time alone need not exceed them.
+			s := c.State().next(c.o.Now())
+			s.Revision = max(s.Revision, min(p.Revision, s.Revision+revisionStepMax)+1)
+			c.put(x, s)
 			c.o.Log.Warn("a daemon's trust state is newer than the metadata: redo the removals and setting changes made since the backup", zap.String("machine", from.Name))
-			x.Apply(func() { r.outrun.Store(true) })
+			x.Apply(func() { r.outrun.Store(from.ID, true) })
 		}
 		if c.mu.machines[from.ID] == nil && !c.State().HasRemoved(from.ID) {
 			c.putMachine(x, &Machine{
