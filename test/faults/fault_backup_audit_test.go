@@ -148,7 +148,7 @@ func objectKind(name string) string {
 	switch {
 	case len(parts) == 1:
 		return name
-	case parts[1] == "documents" || parts[1] == "key": // the cluster writes both in the background
+	case parts[1] == "documents" || parts[1] == "key" || parts[1] == "owner": // the cluster writes them in the background
 		return "documents"
 	case parts[1] == "check":
 		return parts[1]
