@@ -52,8 +52,10 @@ type peers struct {
 		sync.Mutex
 		known map[string]*peer
 		// newest is the member with the highest generation that was met.
-		newest   *metav1.EtcdState
-		rotation etcdwire.Rotation
+		newest *metav1.EtcdState
+		// generation is the highest one in any state, whatever its phase.
+		generation int64
+		rotation   etcdwire.Rotation
 	}
 }
 
@@ -108,6 +110,7 @@ func (p *peers) note(other *metav1.EtcdState) {
 	own := p.state()
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.mu.generation = max(p.mu.generation, other.GetGeneration())
 	if other.GetPhase() == etcdwire.Member && other.GetGeneration() >= p.mu.newest.GetGeneration() {
 		p.mu.newest = other
 	}
@@ -169,6 +172,14 @@ func (p *peers) generationOf(s *metav1.EtcdState) int64 {
 		return max(p.mu.newest.GetGeneration(), s.GetGeneration())
 	}
 	return s.GetGeneration()
+}
+
+// nextGeneration returns the generation for a recovery from s. It exceeds each one that is known. The time orders it after
+// the recoveries of which no daemon that was met knows.
+func (p *peers) nextGeneration(s *metav1.EtcdState) int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return max(s.GetGeneration()+1, p.mu.generation+1, time.Now().UnixMilli())
 }
 
 // describe returns what is known of a member.

@@ -67,7 +67,7 @@ func (d *Daemon) recover(r *metav1.EtcdRecovery, others []*metav1.EtcdState) err
 	if d.failed != nil {
 		return d.failed
 	}
-	generation := max(own.GetGeneration()+1, time.Now().UnixMilli())
+	generation := d.peers.nextGeneration(own)
 	if r.GetEmpty() {
 		generation = etcdwire.Unrestored
 	}
@@ -88,7 +88,7 @@ func (d *Daemon) restored(name string) error {
 	if name != s.GetSelf().GetName() || s.GetGeneration() != etcdwire.Unrestored {
 		return nil
 	}
-	s.Generation = max(time.Now().UnixMilli(), 1)
+	s.Generation = d.peers.nextGeneration(s)
 	if err := d.save(s); err != nil {
 		return err
 	}
