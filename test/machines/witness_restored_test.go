@@ -148,7 +148,7 @@ func TestFaultWitnessRestoredUnnoticed(t *testing.T) {
 	w.awaitStatus("I/O waits for disk 1 on m1")
 
 	m1.boot()
-	where := m1.awaitOutput("ashlar cluster status --timeout 5s", `(?s)w was restored.*different\s+metadata.*ashlar\s+recover\s+as\s+root\s+on\s+(m\d)`)
+	where := m1.awaitOutput("ashlar cluster status --timeout 5s", `(?s)w was restored.*different\s+metadata.*?ashlar\s+recover\s+as\s+root\s+on\s+(m\d)`)
 	t.Log(map[string]*machine{"m1": m1, "m2": m2}[where].run("ashlar recover --yes"))
 	c.resumeHosts("the recovery")
 	m1.awaitOutput("ashlar volume list", `(?m)^later `)

@@ -35,6 +35,7 @@ func command(line string) Text { return single(Part{Kind: CommandPart, Text: lin
 // Commands for the services of a machine.
 var (
 	StartService    = command("systemctl start ashlar")
+	StopService     = command("systemctl stop ashlar")
 	RestartService  = command("systemctl restart ashlar")
 	ServiceStatus   = command("systemctl status ashlar")
 	ServiceLog      = command("journalctl -u ashlar")

@@ -63,18 +63,18 @@ func TestIncident(t *testing.T) {
 		},
 		"a restored machine alone": {
 			Facts{Machines: machines(probe.Silent, probe.Silent, probe.Works), Etcd: &Etcd{Needed: 1, Restored: []string{"m3"}}},
-			[]string{"m3 was restored", "Start m1 and m2", "Only if all copies of the metadata are lost"},
+			[]string{"m3 was restored", "Start m1 and m2", "Only if no machine with newer", "ashlar recover as root on m3, which continues"},
 		},
 		"two restored machines": {
 			Facts{Machines: machines(probe.Works, probe.Works, probe.Works), Etcd: &Etcd{Needed: 1, Survivor: "m2", Restored: []string{"m3", "m1"}}},
-			[]string{"m1 and m3 were restored", "\nRun ashlar recover as root on m2"},
+			[]string{"m1 and m3 were restored", "If m2 was running", "recover as root on m2", "\nOtherwise", "stop ashlar there", "recover as root on m1"},
 		},
 		"different histories": {
 			Facts{
 				Machines: machines(probe.Works, probe.Works, probe.Works),
 				Etcd:     &Etcd{Needed: 1, Survivor: "m2", Restored: []string{"m3"}, Diverged: []string{"m1"}},
 			},
-			[]string{"m3 was restored", "m1 and m2 have different metadata", "\nRun ashlar recover as root on m2"},
+			[]string{"m3 was restored", "m1 and m2 have different metadata", "If m2 was running", "recover as root on m2", "\nOtherwise", "recover as root on m1"},
 		},
 		"no member": {
 			Facts{Machines: machines(probe.Works, probe.Works, probe.Works), Etcd: &Etcd{}},

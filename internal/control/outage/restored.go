@@ -37,10 +37,16 @@ func (f *Facts) afterRestore() *metav1.Incident {
 func (f *Facts) stepsAfterRestore() action.Remedy {
 	e := f.Etcd
 	survivor := e.Survivor
-	if survivor == "" {
-		return f.steps()
-	}
+	// excluded is the machine with the best metadata that does not count.
+	excluded := cmp.Or(firstName(e.Diverged), firstName(e.Restored))
 	restart := action.Join(f.restart(), " ")
+	if survivor == "" {
+		return action.Remedy{
+			action.Format("%s Newer metadata may be there.", restart),
+			action.Format("Only if no machine with newer metadata returns, run %s as root on %s, which continues from the older copy (%s).",
+				action.Recover.On(excluded), excluded, action.Manual("docs/disaster-recovery.md")).If(action.Lost),
+		}
+	}
 
 	quorumCanReturn := len(e.Missing) >= e.Needed
 	if quorumCanReturn {
@@ -52,6 +58,21 @@ func (f *Facts) stepsAfterRestore() action.Remedy {
 	if len(e.Missing) > 0 {
 		harmless = action.Format("%s Newer metadata may be there.", restart)
 	}
-	return action.Remedy{harmless, action.Format("Run %s as root on %s (%s). The other machines then get the metadata from there.",
-		action.Recover.On(survivor), survivor, action.Manual("docs/disaster-recovery.md"))}
+
+	// Two histories have no order, and the one with more entries may be that of a side that served no host.
+	return action.Remedy{
+		harmless,
+		action.Format("If %s was running when hosts last wrote, run %s as root on %s (%s). The other machines then get the metadata from there.",
+			survivor, action.Recover.On(survivor), survivor, action.Manual("docs/disaster-recovery.md")).If(action.Checked),
+		action.Format("Otherwise %s lacks the changes of that time. Run %s there, then %s as root on %s, and then %s on %s.",
+			survivor, action.StopService, action.Recover.On(excluded), excluded, action.StartService, survivor).If(action.Otherwise),
+	}
+}
+
+// firstName returns the first of some names in alphabetical order, or "".
+func firstName(names []string) string {
+	if len(names) == 0 {
+		return ""
+	}
+	return slices.Min(names)
 }
