@@ -189,7 +189,7 @@ func TestUndescribedRevocation(t *testing.T) {
 				}
 				r.reconciled()
 
-				r.o.Store.Uptime.AtLeast(r.Trash.clock() + restoreGrace)
+				r.o.Store.Uptime.AtLeast(r.o.Store.Uptime.Now() + restoreGrace)
 				r.must(r.Trash.empty(ctx))
 				waits, kept := r.volume("b").AwaitsAcceptance(), len(r.View().Trash) == 1
 				if unknown := missed > 0; waits != unknown || kept != unknown {

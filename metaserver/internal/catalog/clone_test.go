@@ -50,6 +50,8 @@ type rig struct {
 	frozen bool
 	// salvaging and diskFull apply to all copysets.
 	salvaging, diskFull atomic.Bool
+	// roomy means that no disk is nearly full, so the trash is not purged for space.
+	roomy atomic.Bool
 }
 
 func newRig(t *testing.T) *rig {

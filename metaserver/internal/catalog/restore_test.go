@@ -27,6 +27,9 @@ type heldData struct {
 func (r *rig) Complete() bool { return true }
 
 func (r *rig) NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk {
+	if r.roomy.Load() {
+		return nil
+	}
 	return map[layout.ChunkserverID]placement.NearlyFullDisk{1: {Over: 1 << 30}}
 }
 

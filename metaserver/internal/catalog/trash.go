@@ -25,14 +25,14 @@ import (
 // trashEvery is the interval between checks of the trash.
 const trashEvery = time.Second
 
-// clockKey is the key in trashTable of the cluster's uptime at the last deletion. The other keys are volume ids.
+// clockKey is the key in trashTable of the trash clock. The other keys are volume ids.
 const clockKey = "clock"
 
 // TrashEntry describes a deleted volume that can still be undeleted.
 type TrashEntry struct {
 	// DeletedUnixMs is for display only.
 	DeletedUnixMs int64 `json:"deleted_unix_ms,omitempty"`
-	// Until is when the volume expires, as a metastore.Uptime.
+	// Until is when the volume expires, on the trash clock.
 	Until time.Duration `json:"until,omitempty"`
 	// Request identifies the call that deleted the volume.
 	Request string `json:"request,omitempty"`
@@ -46,7 +46,9 @@ type TrashEntry struct {
 type trashRecord struct {
 	Volume *VolumeRecord `json:"volume,omitempty"`
 	TrashEntry
-	Clock time.Duration `json:"clock,omitempty"`
+	// Clock is a value of the trash clock, and Uptime the cluster's uptime at that time. Releases up to 0.6.0 omit Uptime.
+	Clock  time.Duration `json:"clock,omitempty"`
+	Uptime time.Duration `json:"uptime,omitempty"`
 }
 
 // Trash holds the deleted volumes that can still be undeleted.
@@ -56,6 +58,9 @@ type Trash struct {
 	Deleting func(x *metastore.Tx, v *VolumeRecord)
 
 	cat *Catalog
+	// behind is how far the trash clock is behind the uptime. The turn guards behindStored.
+	behind       time.Duration
+	behindStored bool
 	// leaving is the space that permanently deleted volumes are about to free.
 	leaving placement.Purging
 	// count is the number of volumes, and outlook the result of the last check. Heartbeats read them.
@@ -84,9 +89,10 @@ func (t *Trash) Keep() time.Duration { return t.cat.o.TrashKeep }
 
 // load reads the records of deleted volumes, and the clock.
 func (t *Trash) load(ctx context.Context) error {
-	return metastore.LoadAll(ctx, t.cat.o.Store, trashTable, func(key string, r *trashRecord) error {
+	var clock trashRecord
+	err := metastore.LoadAll(ctx, t.cat.o.Store, trashTable, func(key string, r *trashRecord) error {
 		if key == clockKey {
-			t.cat.o.Store.Uptime.AtLeast(r.Clock)
+			clock = *r
 			return nil
 		}
 		v := r.Volume
@@ -95,6 +101,13 @@ func (t *Trash) load(ctx context.Context) error {
 		t.cat.Volumes.setLocked(v)
 		return nil
 	})
+
+	// After a downgrade, release 0.6.0 continues from the stored clock, however far the uptime has advanced since.
+	uptime := &t.cat.o.Store.Uptime
+	uptime.AtLeast(clock.Uptime)
+	t.behind = cmp.Or(clock.Uptime, uptime.Now()) - clock.Clock
+	t.behindStored = clock.Uptime != 0
+	return err
 }
 
 // setLocked updates memory for a volume that enters, stays in or leaves the trash.
@@ -107,8 +120,15 @@ func (t *Trash) setLocked(v *VolumeRecord) {
 	t.count.Store(int64(len(t.mu.volumes)))
 }
 
-// clock returns the cluster's uptime. A jump of the wall clock therefore purges no volume.
-func (t *Trash) clock() time.Duration { return t.cat.o.Store.Uptime.Now() }
+// clock returns the trash clock. It advances with the cluster's uptime, so a jump of the wall clock purges no volume.
+func (t *Trash) clock() time.Duration { return t.cat.o.Store.Uptime.Now() - t.behind }
+
+// putClock adds the trash clock to x.
+func (t *Trash) putClock(x *metastore.Tx) {
+	uptime := t.cat.o.Store.Uptime.Now()
+	x.Put(trashTable, clockKey, trashRecord{Clock: uptime - t.behind, Uptime: uptime})
+	x.Apply(func() { t.behindStored = true })
+}
 
 // DeleteResult is the result of a deletion.
 type DeleteResult struct {
@@ -183,7 +203,7 @@ func (t *Trash) Delete(ctx context.Context, q DeleteRequest) (DeleteResult, erro
 
 // moveToTrash returns the record of a volume that moves to the trash.
 func (t *Trash) moveToTrash(x *metastore.Tx, v *VolumeRecord, request string) *VolumeRecord {
-	x.Put(trashTable, clockKey, trashRecord{Clock: t.clock()})
+	t.putClock(x)
 	next := v.raised()
 	next.Rights = next.Access
 	next.Trash = &TrashEntry{DeletedUnixMs: t.cat.o.Now().UnixMilli(), Until: t.clock() + t.cat.o.TrashKeep, Request: request}
@@ -388,6 +408,9 @@ func (t *Trash) empty(ctx context.Context) error {
 	err := t.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		x.Quiet = true
 		due = t.due(holdings, complete)
+		if len(t.mu.volumes) > 0 && !t.behindStored {
+			t.putClock(x)
+		}
 		return nil
 	})
 	for i := 0; err == nil && i < len(due); i++ {

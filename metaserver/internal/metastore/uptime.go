@@ -31,8 +31,8 @@ func (u *Uptime) Now() time.Duration {
 	return time.Duration(u.atBegin.Load()) + time.Since(u.began) + 1
 }
 
-// AtLeast raises the uptime to a value that it is known to have had. Whoever stores uptimes in records that a backup
-// contains calls it while loading them, because restored metadata has no uptime of its own.
+// AtLeast raises the uptime to a value that it is known to have had. The trash and the audit log call it while they
+// load their records, because restored metadata has no uptime of its own.
 func (u *Uptime) AtLeast(reached time.Duration) {
 	if behind := reached - u.Now(); behind > 0 {
 		u.atBegin.Add(int64(behind))
