@@ -65,6 +65,15 @@ func (c Clocks) correction() time.Duration {
 	return 0
 }
 
+// reachedBy returns how far at least n clocks are ahead. It returns false if fewer machines are running.
+func (c Clocks) reachedBy(n int) (ahead time.Duration, known bool) {
+	all := slices.Sorted(maps.Values(c))
+	if len(all) < n {
+		return 0, false
+	}
+	return all[len(all)-n], true
+}
+
 // majorityTime returns the wall time of most running machines. Tokens are issued and expire by it.
 func (c *Credentials) majorityTime() time.Time {
 	return c.o.Now().Round(0).Add(c.Followers.Clocks().correction())

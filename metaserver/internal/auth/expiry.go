@@ -28,13 +28,13 @@ func (u *User) withExpiries(now int64) *User {
 
 // storeExpiries marks the user and machine tokens that have expired, and deletes such sign-ins.
 func (c *Credentials) storeExpiries(ctx context.Context) error {
-	// After a power failure, the first machine to start may be the one with a wrong clock.
-	halfHaveReported := 2*len(c.Followers.Clocks()) >= len(c.Machines())
-	if !c.Followers.Complete() || !halfHaveReported {
+	// Machines that are off count too. After a power failure, the first one to start may be the one with a wrong clock.
+	ahead, known := c.Followers.Clocks().reachedBy(len(c.Machines())/2 + 1)
+	if !c.Followers.Complete() || !known {
 		return nil
 	}
 
-	now := c.majorityTime().UnixMilli()
+	now := c.o.Now().Add(ahead).UnixMilli()
 	return c.update(ctx, func(x *metastore.Tx) error {
 		// The next step continues where the transaction is full.
 		for _, old := range c.Users.mu.users {
