@@ -38,24 +38,32 @@ func TestWitnessWithWrongClock(t *testing.T) {
 		r.run("volume snapshot schedule db --every 1h --keep 10")
 		time.Sleep(5 * time.Second)
 
+		before := r.terms()
 		r.w.SetClock(-time.Since(time.Unix(0, 0)))
-		r.becomesActive(r.a, 10*time.Second)
+		time.Sleep(10 * time.Second)
+		active, other := r.Metaservers[0], r.Metaservers[1] // they have joined the election in any order
+		if other.Active() {
+			active, other = other, active
+		}
+		if n := r.terms() - before; n != 1 || !active.Active() {
+			t.Fatalf("%s is active after %d changes", r.Active().Name, n)
+		}
 		if listed := r.run("volume snapshot list db"); strings.Contains(listed, "1970") {
 			t.Errorf("a snapshot has the wrong time:\n%s", listed)
 		}
 		r.staysActive("the witness's clock is wrong", sleeps(2*handOverMax))
 
-		// The witness is now before b in the election. Without a, nobody could outvote it.
-		r.Metaservers[1].Stop()
-		r.Metaservers[1].Start()
+		// The witness is now before the other standby. Without the active machine, nobody could outvote it.
+		other.Stop()
+		other.Start()
 		time.Sleep(10 * time.Second)
-		r.a.PowerOff()
+		active.Machine.PowerOff()
 		time.Sleep(15 * time.Second)
-		if active := r.Active(); active.Machine != r.b {
-			t.Errorf("%s has become active", active.Name)
+		if next := r.Active(); next != other {
+			t.Errorf("%s has become active", next.Name)
 		}
 
-		r.a.PowerOn()
+		active.Machine.PowerOn()
 		r.w.SetClock(0)
 		r.becomesActive(r.w, 10*witnessWait)
 	})
