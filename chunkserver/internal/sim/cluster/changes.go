@@ -1,9 +1,11 @@
 package cluster
 
 import (
+	"errors"
 	"slices"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -42,7 +44,8 @@ func (p *Plan) WithChanges(seed uint64) {
 	p.ThinkMax = time.Second
 }
 
-// keepChanging runs random operations on a copyset's membership, one at a time. After the last fault it begins no more.
+// keepChanging runs random operations on a copyset's membership, one at a time. After the last fault it only replaces
+// peers that are stuck.
 func (m *Metaserver) keepChanging(s *Copyset) {
 	for i := 0; i < changesPerRun && !m.Quiet; i++ {
 		m.Sleep(m.Within(changePauseMax))
@@ -67,6 +70,29 @@ func (m *Metaserver) keepChanging(s *Copyset) {
 		}
 	}
 	s.moves = false
+	m.replaceStuck(s)
+}
+
+// replaceStuck replaces each peer that is stuck for longer than outMin. It does not return.
+func (m *Metaserver) replaceStuck(s *Copyset) {
+	var before []layout.PeerID
+	for ; ; m.Sleep(outMin) {
+		stuck := slices.DeleteFunc(s.Peers(), func(p layout.PeerID) bool { return !m.Nodes[s.At(p)-1].stuck(s) })
+		if len(stuck) > 0 && slices.Contains(before, stuck[0]) {
+			s.moves = true
+			m.replaceInPlace(s, stuck[0])
+			m.Stats.ReplacedInPlace++
+			s.moves = false
+		}
+		before = stuck
+	}
+}
+
+// stuck reports whether a replica waits for the result of a compare and write. Read errors that pass are enough for that, if
+// the other peers have restarted or installed a raft snapshot meanwhile. It creates no checkpoints.
+func (n *Node) stuck(s *Copyset) bool {
+	g := n.group(s)
+	return g != nil && errors.Is(g.Report().Err, apply.ErrAhead)
 }
 
 // somePeer returns a random peer.

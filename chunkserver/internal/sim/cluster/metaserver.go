@@ -129,9 +129,9 @@ func (m *Metaserver) settled(s *Copyset, gone layout.PeerID, index uint64) bool 
 	return !slices.ContainsFunc(s.Peers(), func(p layout.PeerID) bool { return p != gone && !m.Nodes[s.At(p)-1].checkpointed(s, index) })
 }
 
-// checkpointed reports whether the last checkpoint of a replica includes an index, or the replica is out.
+// checkpointed reports whether the last checkpoint of a replica includes an index, or the replica is to be replaced.
 func (n *Node) checkpointed(s *Copyset, index uint64) bool {
-	if n.out(s) {
+	if n.out(s) || n.Cluster.Plan.Changes && n.stuck(s) {
 		return true
 	}
 	if !n.serves() {
