@@ -377,6 +377,10 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 		}
 	}
 	s.setHost(&parts{})
+	rejected := errors.As(err, new(*heartbeat.RefusedError))
+	if rejected { // its data may be outdated, and the handover takes its time
+		err = errors.Join(err, listener.stop())
+	}
 	if beats != nil && err == nil && p.host.MayBeTakenOver() {
 		beats.Leave()
 	}
@@ -384,7 +388,7 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 	_ = copies.stop()
 	_ = disk.stop()
 	handOver(p.host)
-	if beats != nil && !errors.As(err, new(*heartbeat.RefusedError)) {
+	if beats != nil && !rejected {
 		beats.ReportStop()
 	}
 	_ = scrubber.stop()

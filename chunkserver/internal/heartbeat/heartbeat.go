@@ -247,6 +247,8 @@ type Beat struct {
 	cached map[layout.CopysetID]cachedReport
 	quiet  []byte // the encoded reports of quiesced copysets
 	usages usages
+	// position is that of the raft log in the last heartbeat.
+	position uint64
 }
 
 // response is the part of a metaserver's response that must be stored.
@@ -275,6 +277,15 @@ func New(meta Meta, host Host, id *Identity, cfg Config) *Beat {
 // Run sends heartbeats until ctx is done, and then returns nil. It returns a *RefusedError if the metaserver says that
 // this chunkserver must not serve.
 func (b *Beat) Run(ctx context.Context) error {
+	err := b.run(ctx)
+	if err == nil || b.cfg.Disk().Err != nil { // a failed disk may be in use elsewhere
+		return err
+	}
+	return errors.Join(err, b.id.origin.reject(b.position))
+}
+
+// run is Run without the record of a rejection. It returns after all its goroutines.
+func (b *Beat) run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -319,6 +330,7 @@ func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	report := b.report()
+	b.position = report.GetLogPosition()
 	r, err := b.meta.ChunkserverHeartbeat(ctx, report)
 	switch status.Code(err) {
 	case codes.NotFound:

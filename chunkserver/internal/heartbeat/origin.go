@@ -18,7 +18,7 @@ import (
 // While the directory is unconfirmed, the small file ORIGIN (magic "ashlaror", version 1) holds the origin in 8 bytes,
 // little endian. 0, or no file, means that it is confirmed. The file is written before anything is appended to the log,
 // and is reset to 0 before any other position is reported. A process that crashes in between is therefore not mistaken
-// for a copy.
+// for a copy. A rejected heartbeat makes the directory unconfirmed again.
 //
 // Disks that ignore syncs may lose acknowledged writes, on all machines at once if they lose power together. No newer
 // directory exists then, and an administrator creates the file NEWEST. The next metaserver accepts the directory as it
@@ -67,6 +67,16 @@ func (o *origin) persist() error {
 		return nil
 	}
 	return o.store(o.at)
+}
+
+// reject makes the position of a rejected heartbeat the origin of the next process. A machine that was reverted with its
+// memory may be only a few writes behind, and stopping writes to the log. A directory that was rejected for another reason
+// stays acceptable, because it has reported no higher position.
+func (o *origin) reject(position uint64) error {
+	if o.stored || position == 0 {
+		return nil
+	}
+	return o.store(position)
 }
 
 // confirm records that a metaserver has confirmed the directory. Only one goroutine may call it.
