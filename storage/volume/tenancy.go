@@ -143,8 +143,13 @@ func (o *operation) checkLiveness(ctx context.Context) error {
 	h.mu.Lock()
 	h.usableLocked()
 	t, hangs := h.mu.tenancy, h.mu.hangs
+	proof := h.newProof()
+	if o.wanted.hangs != hangs {
+		// The tenancy shares this check. Boot firmware passes it by a retry, which would otherwise need a second one.
+		h.mu.proof = proof
+	}
 	h.mu.Unlock()
-	if err := o.awaitProof(ctx, h.newProof()); err != nil {
+	if err := o.awaitProof(ctx, proof); err != nil {
 		return err
 	}
 	o.tenancy, o.wanted = t, wanted{h.client.hangs.now(), hangs}

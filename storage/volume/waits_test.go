@@ -2,7 +2,9 @@ package volume_test
 
 import (
 	"context"
+	"math"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -133,5 +135,46 @@ func TestLongOperationIsNoWait(t *testing.T) {
 			t.Error("the write is too short for this test")
 		}
 		must(t, <-done)
+	})
+}
+
+// firmware replies to no ping. It passes the liveness checks that had begun when it was made to retry its command.
+type firmware struct{ clock, proven atomic.Int64 }
+
+// firmwareProof is a liveness check of a firmware. at is the logical time of the first Await.
+type firmwareProof struct {
+	host *firmware
+	at   atomic.Int64
+}
+
+func (p *firmwareProof) Await(ctx context.Context) error {
+	p.at.CompareAndSwap(0, p.host.clock.Add(1))
+	if p.at.Load() > p.host.proven.Load() {
+		<-ctx.Done()
+	}
+	return context.Cause(ctx)
+}
+
+// TestOneRetryAfterHang: a hang finds a command in flight. UEFI tries it only twice, so the retry must need no further check.
+func TestOneRetryAfterHang(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNetwork(t, gigabit, 256*mib)
+		host := &firmware{}
+		host.proven.Store(math.MaxInt64)
+		h := n.open(1, func() volume.Proof { return &firmwareProof{host: host} })
+		n.dropCopyset(2)
+		ctx, abort := context.WithCancel(n.ctx)
+		n.wg.Go(func() { h.ReadAt(ctx, make([]byte, 4096), in(2)) })
+		time.Sleep(time.Second)
+
+		host.proven.Store(host.clock.Load())
+		n.client.CountHang()
+		time.Sleep(10 * time.Second)
+		abort()
+		host.proven.Store(host.clock.Load())
+
+		ctx, cancel := context.WithTimeout(n.ctx, time.Second)
+		defer cancel()
+		must(t, h.ReadAt(ctx, make([]byte, 4096), in(1)))
 	})
 }
