@@ -219,7 +219,7 @@ func (g *Gateway) assemble(meta *metaclient.Client, reg *metav1.RegisterGatewayR
 	g.router = chunkclient.NewRouter(chunkclient.Options{
 		Cluster: reg.GetClusterId(), Identity: g.opts.Identity,
 		// A hypervisor can hide a pause from this machine's clock, but the chunkservers then close its silent streams.
-		StreamEnded: func() { g.volumes.CountHang() },
+		StreamEnded: func() { g.volumes.CountStreamEnd() },
 	})
 	g.volumes = volumes.New(volumes.Config{
 		Log: g.log, Store: g.router, Meta: meta.Node(), Gateway: reg.GetId(), Port: uint16(reg.GetRelativePort()), InFlight: g.cfg.InFlight,

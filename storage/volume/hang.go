@@ -14,12 +14,13 @@ const (
 )
 
 // hangs counts how often the process hung: was stopped, suspended or starved of CPU. Its initiators may have given up
-// on their commands and failed over in the meantime. The clock reveals a hang, so every sender checks it first. One in
-// which the clock stood still has to be reported with CountHang.
+// on their commands and failed over in the meantime. The clock reveals a hang, so every sender checks it first.
 type hangs struct {
 	clock *clock.Clock
 	beat  atomic.Int64 // when Watch last read the clock; 0 if Watch is not running
 	seen  atomic.Uint64
+	// streamEnds counts the calls of CountStreamEnd.
+	streamEnds atomic.Uint64
 }
 
 // count returns the number of hangs so far.
@@ -48,6 +49,11 @@ func (c *Client) Hangs() uint64 { return c.hangs.count() }
 
 // CountHang counts a pause as a hang, however short it was.
 func (c *Client) CountHang() { c.hangs.seen.Add(1) }
+
+// CountStreamEnd reports that a stream to a chunkserver has ended, which is the only sign of a hang in which the clock stood
+// still. The mutations that have begun need a new liveness check. Reads and later commands need none: streams end whenever
+// a chunkserver restarts, and each check costs boot firmware one of its two tries.
+func (c *Client) CountStreamEnd() { c.hangs.streamEnds.Add(1) }
 
 // Watch detects hangs of the process until ctx is done, and returns the error of ctx. After a hang, an operation that
 // has not been sent yet needs a new liveness check.

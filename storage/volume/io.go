@@ -151,6 +151,7 @@ func (o *operation) do(ctx context.Context, op chunkwire.Op, data []byte, off, l
 		return nil, fmt.Errorf("%w: %d bytes at %d are not whole sectors", ErrOutOfRange, length, off)
 	}
 	o.wanted = h.wantedNow()
+	o.wanted.mutation = mutates(op)
 	o.startWaiting(!mutates(op), off, length)
 	defer o.stopWaiting(ctx)
 	if err := o.enter(ctx); err != nil {

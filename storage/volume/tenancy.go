@@ -75,18 +75,22 @@ func (h *Handle) Doubt() bool {
 type wanted struct {
 	at    int64  // on hangs.clock
 	hangs uint64 // number of hangs until then
+	// streamEnds is the number of those until then. It counts only for a mutation.
+	streamEnds uint64
+	mutation   bool
 }
 
 // wantedNow returns the value for a new operation, whose command has just arrived.
 func (h *Handle) wantedNow() wanted {
 	g := &h.client.hangs
-	return wanted{g.now(), g.seen.Load()}
+	return wanted{at: g.now(), hangs: g.seen.Load(), streamEnds: g.streamEnds.Load()}
 }
 
 // late reports whether w is too old, or predates a hang, for a mutation to be sent or retried.
 func (h *Handle) late(w wanted) bool {
 	g := &h.client.hangs
-	return h.newProof != nil && (w.hangs != g.count() || g.now()-w.at > int64(lateAfter))
+	mayHaveHung := w.hangs != g.count() || w.mutation && w.streamEnds != g.streamEnds.Load()
+	return h.newProof != nil && (mayHaveHung || g.now()-w.at > int64(lateAfter))
 }
 
 // beginLocked begins a tenancy.
@@ -142,7 +146,7 @@ func (o *operation) checkLiveness(ctx context.Context) error {
 	h := o.handle
 	h.mu.Lock()
 	h.usableLocked()
-	t, hangs := h.mu.tenancy, h.mu.hangs
+	t, hangs, streamEnds := h.mu.tenancy, h.mu.hangs, h.client.hangs.streamEnds.Load()
 	proof := h.newProof()
 	if o.wanted.hangs != hangs {
 		// The tenancy shares this check. Boot firmware passes it by a retry, which would otherwise need a second one.
@@ -152,7 +156,7 @@ func (o *operation) checkLiveness(ctx context.Context) error {
 	if err := o.awaitProof(ctx, proof); err != nil {
 		return err
 	}
-	o.tenancy, o.wanted = t, wanted{h.client.hangs.now(), hangs}
+	o.tenancy, o.wanted = t, wanted{h.client.hangs.now(), hangs, streamEnds, o.wanted.mutation}
 	return nil
 }
 

@@ -51,3 +51,26 @@ func TestHiddenPauseOfGateway(t *testing.T) {
 		}
 	})
 }
+
+// TestFirmwareReadsWhileChunkserversRestart: the ends of streams cost a host that replies to no ping none of its tries.
+func TestFirmwareReadsWhileChunkserversRestart(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, "small workers=0")
+		r.volume("root", loadVolume)
+		s, err := initiator.Dial(t.Context(), initiator.Config{Portal: r.Gateways[0].Address, Target: targetPrefix + "root", Name: hostName, IgnorePings: true})
+		must(t, err)
+		defer s.Close()
+		must(t, s.Ready(t.Context()))
+		read := func() error { return s.Read(t.Context(), 0, 512, make([]byte, 4*loadChunk)) }
+		if read() != nil { // the first liveness check
+			must(t, read())
+		}
+
+		for _, c := range r.Chunkservers {
+			c.Node.Kill()
+			c.Node.Revive()
+			time.Sleep(3 * time.Second)
+			must(t, read())
+		}
+	})
+}

@@ -75,8 +75,8 @@ func (v *Volumes) Run(ctx context.Context) error {
 // Wait waits for outstanding requests to the store.
 func (v *Volumes) Wait() { v.client.Wait() }
 
-// CountHang makes every command need a new liveness check.
-func (v *Volumes) CountHang() { v.client.CountHang() }
+// CountStreamEnd is that of volume.Client.
+func (v *Volumes) CountStreamEnd() { v.client.CountStreamEnd() }
 
 // SetOutage is that of volume.Client.
 func (v *Volumes) SetOutage(lasts bool) { v.client.SetOutage(lasts) }
