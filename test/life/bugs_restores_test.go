@@ -48,7 +48,7 @@ var restoreBugs = map[string][]plantedBug{
 		},
 		{
 			name:    "RevocationsAreNotMerged",
-			edits:   []edit{{"metaserver/internal/auth", "if rs.Differs(report) {", "if false {"}},
+			edits:   []edit{{"metaserver/internal/auth", "case !differs:", "case !differs || true:"}},
 			finding: "the revoked token of user",
 		},
 	},

@@ -112,7 +112,7 @@ func Open(ctx context.Context, o Options) (*Credentials, error) {
 	c.Users, c.Rotation = &Users{c: c}, &Rotation{c: c}
 	c.Followers = &Followers{c: c, began: o.Now(), machines: map[string]map[string]report{}, readings: map[string]clockReading{}}
 	c.Removals = &Removals{c: c, since: map[string]time.Time{}}
-	c.Revocations = &Revocations{c: c, heard: map[Keeper]bool{}}
+	c.Revocations = &Revocations{c: c, heard: map[Keeper]bool{}, pending: map[Keeper][]uint64{}}
 	c.AnonymousCallers = &AnonymousCallers{c: c, last: map[string]int64{}, news: map[string]int64{}}
 	c.mu.RWMutex, c.Users.mu.RWMutex = &c.w.RWMutex, &c.w.RWMutex
 	c.mu.state = &State{}

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 
@@ -26,13 +27,14 @@ import (
 //     metadata, or a member of etcd, so root on that machine keeps its access.
 //  4. Inherited tokens and passwords are refused until a majority of each copyset has been heard. That includes a disk that
 //     was running at the time of any revocation at which a copyset had a quorum. Newer credentials work immediately.
+//  5. A report never waits for etcd, because heartbeats carry it.
 
 // revokedMax bounds State.Revoked. The oldest ids are dropped.
 const revokedMax = 4096
 
 // errUnconfirmed is temporary, so that clients retry during the seconds that a restore usually needs.
-var errUnconfirmed = status.Error(codes.Unavailable, "the metadata was restored, and earlier tokens and passwords wait until most disks have "+
-	"confirmed that they were not revoked: start or join the missing machines, or run ashlar as root on a metaserver's machine")
+var errUnconfirmed = status.Error(codes.Unavailable, "the metadata was restored, and earlier tokens and passwords wait until the disks have "+
+	"confirmed that they were not revoked: start or join the missing machines, or run ashlar status as root on a metaserver's machine")
 
 // Revocations merges the lists of revoked credentials that daemons report.
 type Revocations struct {
@@ -41,6 +43,8 @@ type Revocations struct {
 	mu sync.Mutex
 	// heard has the Keepers whose lists were merged in this term.
 	heard map[Keeper]bool
+	// pending has the lists that are still to be merged.
+	pending map[Keeper][]uint64
 }
 
 // Keeper is a daemon that keeps a list: a chunkserver on its data disk, or any daemon on the system disk of its machine.
@@ -91,26 +95,45 @@ func (rs *Revocations) Differs(report *RevocationsReport) bool {
 	return report != nil && report.Sum != trust.ReportRevocations(rs.c.State().Revoked, false).GetSum()
 }
 
-// Hear merges the list in a report. If it returns true, the daemon has to send its list, and must not get another one yet.
-func (rs *Revocations) Hear(ctx context.Context, from Keeper, report *RevocationsReport) (wanted bool, err error) {
-	if rs.c.lastRestore() == nil || rs.hasHeard(from) {
-		return false, nil
+// Hear takes the list in a report, and leaves it to the next step. wanted means that the daemon has to send its list. It must not
+// get another one until heard is true.
+func (rs *Revocations) Hear(from Keeper, report *RevocationsReport) (wanted, heard bool) {
+	if rs.c.lastRestore() == nil {
+		return false, true
 	}
-
-	if rs.Differs(report) {
-		knowsEtcd := rs.c.o.NeededKnown == nil || rs.c.o.NeededKnown() // for invariant 3
-		if !report.HasIDs || !knowsEtcd {
-			return true, nil
-		}
-		if err := rs.merge(metastore.WithEntry(metastore.WithRequest(ctx, ""), nil), report.IDs); err != nil {
-			return false, err
-		}
-	}
+	differs := rs.Differs(report)
 
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	rs.heard[from] = true
-	return false, nil
+	_, pending := rs.pending[from]
+	switch {
+	case rs.heard[from] || pending:
+	case !differs:
+		rs.heard[from] = true
+	case report.HasIDs:
+		rs.pending[from] = slices.Clone(report.IDs[max(len(report.IDs)-revokedMax, 0):])
+	default:
+		return true, false
+	}
+	return false, rs.heard[from]
+}
+
+// mergePending merges the lists that Hear has taken.
+func (rs *Revocations) mergePending(ctx context.Context) error {
+	rs.mu.Lock()
+	pending := maps.Clone(rs.pending)
+	rs.mu.Unlock()
+
+	for from, ids := range pending {
+		if err := rs.merge(ctx, ids); err != nil {
+			return err
+		}
+		rs.mu.Lock()
+		rs.heard[from] = true
+		delete(rs.pending, from)
+		rs.mu.Unlock()
+	}
+	return nil
 }
 
 func (rs *Revocations) hasHeard(k Keeper) bool {
@@ -204,9 +227,15 @@ func withName(names []string, name string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(append(slices.Clip(names), name))))
 }
 
-// step ends the wait of the inherited tokens and passwords once enough disks have been heard.
+// step merges the reported lists, and ends the wait of the inherited tokens and passwords once enough disks have been heard.
 func (rs *Revocations) step(ctx context.Context) error {
 	c := rs.c
+	if c.o.NeededKnown == nil || c.o.NeededKnown() { // for invariant 3
+		if err := rs.mergePending(ctx); err != nil {
+			return err
+		}
+	}
+
 	if r := c.lastRestore(); r == nil || !r.Unconfirmed {
 		return nil
 	}

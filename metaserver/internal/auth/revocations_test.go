@@ -2,8 +2,10 @@ package auth
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
 // TestRevocationsSpareSurvivor: a list removes neither the machines on which the restored cluster runs, nor a newer user.
@@ -18,8 +20,8 @@ func TestRevocationsSpareSurvivor(t *testing.T) {
 		b.o.Local = func() string { return local }
 		b.o.Needed = func(machine string) bool { return machine == member }
 		hear := func() {
-			_, err := b.Revocations.Hear(t.Context(), Keeper{Chunkserver: 1}, &RevocationsReport{Sum: 1, HasIDs: true, IDs: ids})
-			b.must(err)
+			b.Revocations.Hear(Keeper{Chunkserver: 1}, &RevocationsReport{Sum: 1, HasIDs: true, IDs: ids})
+			b.must(b.Revocations.step(t.Context()))
 		}
 
 		hear()
@@ -36,6 +38,41 @@ func TestRevocationsSpareSurvivor(t *testing.T) {
 		}
 		if b.Find("a") == nil || b.Find("b") == nil || b.Users.Named("ben") == nil {
 			t.Errorf("too much was revoked: %v and %v are left", b.Machines(), b.Users.List())
+		}
+	})
+}
+
+// TestReportDoesNotWaitForEtcd: a heartbeat is answered while another change holds the turn. Its list is not replaced until it is merged.
+func TestReportDoesNotWaitForEtcd(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		b.user("anna")
+		b.restart(&State{}, true)
+		disk := Keeper{Chunkserver: 1}
+		hear := func(report *RevocationsReport, wantWanted, wantHeard bool) {
+			t.Helper()
+			if wanted, heard := b.Revocations.Hear(disk, report); wanted != wantWanted || heard != wantHeard {
+				t.Errorf("%+v is wanted: %v, and heard: %v", report, wanted, heard)
+			}
+		}
+
+		release := make(chan struct{})
+		done := make(chan error)
+		go func() { done <- b.update(t.Context(), func(*metastore.Tx) error { <-release; return nil }) }()
+		synctest.Wait()
+		hear(&RevocationsReport{Sum: 1}, true, false)
+		hear(&RevocationsReport{Sum: 1, HasIDs: true, IDs: b.Users.Named("anna").ids()}, false, false)
+		go func() { done <- b.Revocations.step(t.Context()) }()
+		synctest.Wait()
+		hear(&RevocationsReport{Sum: 1}, false, false)
+
+		close(release)
+		b.must(<-done)
+		b.must(<-done)
+		hear(&RevocationsReport{Sum: 1}, false, true)
+		if b.Users.Named("anna") != nil {
+			t.Error("the list was not merged")
 		}
 	})
 }

@@ -119,11 +119,9 @@ func (ts *trustServer) Follow(ctx context.Context, r *metav1.FollowRequest) (*me
 	}
 	out := &metav1.FollowReply{Leave: leave, SealKeys: t.SealKeys.Follow(ctx, new(trust.CallerOf(ctx)), r.GetDaemon(), r.GetSealKeyIds())}
 	from := auth.Keeper{Machine: trust.CallerOf(ctx).ID}
-	out.RevocationsWanted, err = t.Credentials.Revocations.Hear(ctx, from, clusterview.RevocationsReport(r.GetRevocations()))
-	if err != nil {
-		return nil, err
-	}
-	if r.GetRevision() < t.Credentials.State().Revision && !out.GetRevocationsWanted() {
+	wanted, heard := t.Credentials.Revocations.Hear(from, clusterview.RevocationsReport(r.GetRevocations()))
+	out.RevocationsWanted = wanted
+	if heard && r.GetRevision() < t.Credentials.State().Revision {
 		out.Trust = clusterview.MachineTrust(t.Topology.Cluster(), t.Credentials.State(), trust.CallerOf(ctx).Roles)
 	}
 	if all := t.Addresses.Current(); all.GetVersion() != r.GetAddressesVersion() {

@@ -122,9 +122,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 		KeepsUsage: !a.UsageDropped, Copied: a.Copied, History: t.History.Mark(), PurgePossible: t.Catalog.Trash.PurgePossible(b.ID),
 		Lost: layout.Numbers(a.Lost), Level: uint32(t.Level), TakeoversPending: a.TakeoversPending,
 	}
-	if err := t.exchangeRevocations(ctx, b.ID, clusterview.RevocationsReport(r.GetRevocations()), out); err != nil {
-		return nil, err
-	}
+	t.exchangeRevocations(b.ID, clusterview.RevocationsReport(r.GetRevocations()), out)
 	if r.GetKeepsRecords() && r.GetDiskError() == "" && t.keepers.Chosen(b.ID, t.Topology.Chunkservers.Zone(b.ID), time.Now()) {
 		if f, _, ok := n.s.o.LatestBackup(); ok {
 			out.Records = f.Content[:]
@@ -145,15 +143,13 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 }
 
 // exchangeRevocations takes a chunkserver's list of revoked credentials if the metadata may lack some, and then keeps it current.
-func (t *activeTerm) exchangeRevocations(
-	ctx context.Context, id layout.ChunkserverID, report *auth.RevocationsReport, out *metav1.ChunkserverHeartbeatReply,
-) (err error) {
+func (t *activeTerm) exchangeRevocations(id layout.ChunkserverID, report *auth.RevocationsReport, out *metav1.ChunkserverHeartbeatReply) {
 	revocations := t.Credentials.Revocations
-	out.RevocationsWanted, err = revocations.Hear(ctx, auth.Keeper{Chunkserver: id}, report)
-	if err == nil && !out.GetRevocationsWanted() && t.Level >= level.Safeguards && revocations.Differs(report) {
+	wanted, heard := revocations.Hear(auth.Keeper{Chunkserver: id}, report)
+	out.RevocationsWanted = wanted
+	if heard && t.Level >= level.Safeguards && revocations.Differs(report) {
 		out.Revocations = &metav1.Revocations{Ids: t.Credentials.State().Revoked}
 	}
-	return err
 }
 
 // wallTime converts Unix milliseconds to a time, and 0 to the zero time.
