@@ -182,3 +182,35 @@ func (r *revoking) run(rng *rand.Rand, dataDisksKnow bool) {
 	}
 	r.Must("ashlar status --verbose | grep 'removed users demoted'")
 }
+
+// TestTokensAfterLostDisks: if the disks that a restore waits for are lost, the status names the ways out, and they work.
+func TestTokensAfterLostDisks(t *testing.T) {
+	t.Parallel()
+	for name, settings := range map[string]string{"one replica": "metaserver.replicas=1", "two replicas": "two-replicas"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			transcript.Test(t, "cluster small gateways=0 workers=0 chunkservers=2 "+settings, func(t *testing.T, s *transcript.Script) {
+				r := &revoking{Script: s, t: t, clients: map[string]*metaclient.Client{}}
+				r.addUser("driver")
+				r.Must("ashlar volume create db --size 1GiB")
+				r.Must("sleep 5s")
+				r.Must("ashlar metadata backup $DIR/old")
+				r.Must("kill meta-1 chunkserver-2")
+				r.Must("wipe etcd")
+				r.Must("start etcd meta-1")
+				r.Must("wait 1m ashlar metadata restore $DIR/old --older")
+
+				r.Must("ashlar status | grep 'a salvage ends the wait.*new tokens'")
+				r.addUser("new")
+				if r.tokenWorks("driver") || !r.tokenWorks("new") {
+					t.Fatal("only the new token should work")
+				}
+				r.Must("wait 1m ashlar cluster salvage --lost 2 --apply --yes")
+				r.Must("sleep 5s")
+				if !r.tokenWorks("driver") {
+					t.Fatal("a valid token is refused after the salvage")
+				}
+			})
+		})
+	}
+}
