@@ -304,6 +304,20 @@ func TestCopyOfCluster(t *testing.T) {
 			w.restoreMetadata()
 			w.backUp()
 		}},
+		{"a recovery on other hardware prints its claim", true, func(w *twins) {
+			w.powerOn(w.stopped)
+			w.Must("ashlar metadata backup $DIR/metadata")
+			w.Must("wipe etcd")
+			w.Must("start etcd")
+			w.Must("sleep 10s")
+			var claim string
+			w.guard(func() {
+				claim = w.Must("ashlar recover --metadata-file $DIR/metadata --older --yes | grep -o 'ashlar repository update .*'")
+			})
+			w.Must("%s", strings.TrimSpace(claim))
+			w.owner = w.running
+			w.backUp()
+		}},
 		{"the copy starts first on the same hardware", false, func(w *twins) {
 			w.owner = w.stopped
 			w.powerOn(w.stopped)

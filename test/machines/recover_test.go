@@ -267,6 +267,7 @@ func TestRecoverMistakes(t *testing.T) {
 	c := newDoomedCluster(t, 1, "")
 	m := c.machines[0]
 	kept := m.site.dir
+	m.run("install -d -m 777 " + kept + "/backups && ashlar repository add offsite " + kept + "/backups --key-file ~/offsite.key --force")
 	m.run("ashlar metadata backup " + kept + "/records.gz; cp /var/lib/ashlar/identity/seal.key " + kept)
 	c.loseSystemDisks()
 	m.setAddress(m.site.address(9))
@@ -294,6 +295,11 @@ func TestRecoverMistakes(t *testing.T) {
 	if !strings.Contains(strings.Join(r.Next, "\n"), "-p "+m.portal()) {
 		t.Errorf("the hosts are not told of the new portal: %q", r.Next)
 	}
+	const claim = "  ashlar repository update offsite --claim"
+	if !slices.Contains(r.Next, claim) {
+		t.Errorf("the next steps lack the claim: %q", r.Next)
+	}
+	m.run(claim)
 	m.refusesSetup("--reset", "volumes")
 	m.run("ashlar user create anna --role operator --replace >" + c.tokenFile) // the old token has the old address
 	c.checkRecovered(r, false)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -206,6 +207,9 @@ func (r *recoverRun) apply(ctx context.Context) error {
 			return err
 		}
 		r.out.Restore = result
+	}
+	if claims := setup.ClaimCommands(ctx, inv.Admin); len(claims) > 0 {
+		p.Next = append(p.Next, setup.ClaimAdvice+" "+strings.Join(claims, "; "))
 	}
 	r.out.Applied = true
 	return inv.Print(r.out, func(w io.Writer) {

@@ -42,7 +42,7 @@ func (r *run) finishRecovery(ctx context.Context, cfg *machine.Config) error {
 	result := r.newResult(cfg, Recovered)
 	result.MetadataTime = rec.Time
 	result.KeyReplaced = rec.KeyLost
-	result.Next = slices.Concat(result.Next, rec.Next, state.decisions())
+	result.Next = slices.Concat(result.Next, rec.Next, claimLines(ctx, client.Admin()), state.decisions())
 	if len(rec.Others) == 0 {
 		result.Redundancy = state.redundancy(cfg)
 	}
