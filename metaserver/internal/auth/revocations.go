@@ -219,7 +219,9 @@ func (rs *Revocations) revokeUser(x *metastore.Tx, name string, revoked map[uint
 		return
 	}
 	us.putRestored(x, &outcome)
-	rs.c.o.Log.Warn("a disk shows that the token or password of a restored user had been revoked: revoking it again", zap.String("user", name))
+	x.Apply(func() {
+		rs.c.o.Log.Warn("a disk shows that the token or password of a restored user had been revoked: revoking it again", zap.String("user", name))
+	})
 }
 
 // withName returns a sorted copy of names that has name.

@@ -1,8 +1,12 @@
 package auth
 
 import (
+	"errors"
 	"testing"
 	"testing/synctest"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -73,6 +77,28 @@ func TestReportDoesNotWaitForEtcd(t *testing.T) {
 		hear(&RevocationsReport{Sum: 1}, false, true)
 		if b.Users.Named("anna") != nil {
 			t.Error("the list was not merged")
+		}
+	})
+}
+
+// TestFailedRevocationIsNotLogged: on a full etcd, each step tries again.
+func TestFailedRevocationIsNotLogged(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		b.user("anna")
+		b.restart(&State{}, true)
+		core, logs := observer.New(zap.WarnLevel)
+		b.o.Log = zap.New(core)
+
+		for want, failure := range []error{errors.New("etcd is full"), nil} {
+			err := b.update(t.Context(), func(x *metastore.Tx) error {
+				b.Revocations.revokeUser(x, "anna", map[uint64]bool{b.Users.Named("anna").tokenID(): true})
+				return failure
+			})
+			if !errors.Is(err, failure) || logs.Len() != want {
+				t.Errorf("%d warnings after the result %v", logs.Len(), err)
+			}
 		}
 	})
 }
