@@ -225,13 +225,14 @@ func (l *life) checkExpiredTokens() {
 // one is at least a minute old when the second after it is taken.
 func (l *life) checkNothingExpiredEarly(before, now *listing) {
 	const ageMin = 55 * time.Second
-	if l.restored || l.salvaged || time.Since(l.rescheduled) < lateMax {
+	if l.restored || l.salvaged {
 		return
 	}
 	for _, s := range before.ready() {
-		age := time.Since(time.UnixMilli(s.GetCreatedUnixMs()))
+		taken := time.UnixMilli(s.GetCreatedUnixMs())
+		age := time.Since(taken)
 		hasVolume := now.volume(s.GetVolume()).GetId() == s.GetVolumeId()
-		if s.GetScheduled() && hasVolume && now.snapshot(nameOf(s)) == nil && age < ageMin {
+		if s.GetScheduled() && hasVolume && now.snapshot(nameOf(s)) == nil && age < ageMin && l.rescheduled.Before(taken) {
 			violated("data", "snapshot %s has expired early, after %v", nameOf(s), age)
 		}
 	}

@@ -78,7 +78,6 @@ func (l *life) do(line string) transcript.Result {
 	if strings.HasPrefix(line, "add machine") {
 		l.correctClocks("a new machine has the right time")
 	}
-	mark(&l.rescheduled, strings.Contains(line, "snapshot schedule") || strings.Contains(line, "snapshot delete"))
 	l.recordIO()
 	var c command
 	for name, effect := range effects {
@@ -99,6 +98,9 @@ func (l *life) do(line string) transcript.Result {
 	}
 	for _, proposal := range c.proposals {
 		proposal(r.Err)
+	}
+	if strings.Contains(line, "snapshot schedule") || strings.Contains(line, "snapshot delete") {
+		l.rescheduled = latest(l.rescheduled, time.Now().Add(when(r.Err != nil, lateMax)))
 	}
 	if r.Err == nil {
 		l.count(kindOf(strings.Fields(line)))

@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -38,28 +39,36 @@ func TestWitnessWithWrongClock(t *testing.T) {
 		r.run("volume snapshot schedule db --every 1h --keep 10")
 		time.Sleep(5 * time.Second)
 
-		before := r.terms()
 		r.w.SetClock(-time.Since(time.Unix(0, 0)))
 		time.Sleep(10 * time.Second)
-		active, other := r.Metaservers[0], r.Metaservers[1] // they have joined the election in any order
-		if other.Active() {
-			active, other = other, active
+		active, standby := r.Metaservers[0], r.Metaservers[1]
+		if standby.Active() {
+			active, standby = standby, active
 		}
-		if n := r.terms() - before; n != 1 || !active.Active() {
-			t.Fatalf("%s is active after %d changes", r.Active().Name, n)
+		if !active.Active() {
+			t.Fatal("the witness has not stepped down")
 		}
 		if listed := r.run("volume snapshot list db"); strings.Contains(listed, "1970") {
 			t.Errorf("a snapshot has the wrong time:\n%s", listed)
 		}
 		r.staysActive("the witness's clock is wrong", sleeps(2*handOverMax))
 
-		// The witness is now before the other standby. Without the active machine, nobody could outvote it.
-		other.Stop()
-		other.Start()
-		time.Sleep(10 * time.Second)
+		// A restart puts the standby behind the witness. Without the active machine, nobody could outvote that.
+		standby.Stop()
+		standby.Start()
+		standby.AwaitReady()
+		time.Sleep(time.Second)
+		for range 100 {
+			status, err := r.Status()
+			must(t, err)
+			if slices.ContainsFunc(status.GetAlarms(), func(a *metav1.Alarm) bool { return a.GetId() == "metaserver-down" }) {
+				t.Fatalf("the standby that has to join again counts as down: %v", status.GetProblems())
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
 		active.Machine.PowerOff()
 		time.Sleep(15 * time.Second)
-		if next := r.Active(); next != other {
+		if next := r.Active(); next != standby {
 			t.Errorf("%s has become active", next.Name)
 		}
 

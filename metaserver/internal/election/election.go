@@ -103,6 +103,9 @@ type Election struct {
 		read       time.Time     // when they were read
 		first      int64         // the CreateRevision of the first candidate's key, 0 if unknown
 		changed    chan struct{} // closed when first changes
+		// rejoining are the standbys whose keys PutNext has deleted at the time moved.
+		rejoining []Candidate
+		moved     time.Time
 	}
 }
 
@@ -137,7 +140,7 @@ func (e *Election) Candidates() []Candidate {
 	if !inContact && time.Since(e.mu.read) > pollEvery+e.o.TTL {
 		return nil
 	}
-	return slices.Clone(e.mu.candidates)
+	return e.withRejoiningLocked(slices.Clone(e.mu.candidates))
 }
 
 // Run campaigns, again after each term, until ctx is done, and returns ctx's error.

@@ -3,6 +3,8 @@ package election
 import (
 	"context"
 	"errors"
+	"slices"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -19,17 +21,37 @@ func (e *Election) PutNext(ctx context.Context, t *Term, next Candidate) error {
 		clientv3.Compare(clientv3.CreateRevision(t.key), "=", t.Revision()),
 		clientv3.Compare(clientv3.ModRevision(next.key), "=", next.Revision),
 	}}
+	var moved []Candidate
 	for _, c := range e.Candidates() {
 		if c.key == next.key {
 			break
 		}
 		if c.key != t.key {
 			txn.Then = append(txn.Then, clientv3.OpDelete(c.key))
+			moved = append(moved, c)
 		}
 	}
+	e.mu.Lock()
+	e.mu.rejoining, e.mu.moved = moved, time.Now()
+	e.mu.Unlock()
+
 	r, _, err := e.o.Etcd.Commit(ctx, txn)
 	if err == nil && !r.Succeeded {
 		return errCandidateChanged
 	}
 	return err
+}
+
+// withRejoiningLocked appends the standbys that this term has just moved back. They are not down, and have as long to join again
+// as a lease lasts.
+func (e *Election) withRejoiningLocked(all []Candidate) []Candidate {
+	if !e.leading.Load() || len(all) == 0 || time.Since(e.mu.moved) > e.o.TTL {
+		return all
+	}
+	for _, moved := range e.mu.rejoining {
+		if !slices.ContainsFunc(all, func(c Candidate) bool { return c.Address == moved.Address }) {
+			all = append(all, moved)
+		}
+	}
+	return all
 }
