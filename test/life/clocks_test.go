@@ -51,6 +51,11 @@ func (g *generator) stepOneClock() {
 		m = g.active.Machine
 	}
 	g.underWrongClock(m.Name)
+	if g.isWhole() && len(g.cluster.Metaservers) > 1 { // long enough for checkActiveClock
+		name := g.active.Machine.Name
+		g.step("do clock %s %v", name, g.drawStep())
+		g.step("pause %v", noticeMax+lookEvery)
+	}
 }
 
 func (g *generator) stepAllClocks() { g.underWrongClock("all") }
