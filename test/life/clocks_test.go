@@ -196,9 +196,11 @@ func (l *life) checkActiveClock() {
 func (l *life) expireToken() {
 	ctx, cancel := l.within(listMax)
 	defer cancel()
-	name := fmt.Sprint("user-", l.journal.newStamp())
+	name := fmt.Sprint("user-", l.counts["expire-token"])
+	l.count("expire-token")
 	created, err := l.cluster.Client.Trust().CreateUser(ctx, &metav1.CreateUserRequest{Name: name, Role: "viewer", ValidSeconds: 1})
 	if err != nil {
+		l.note("cannot create a user: %v", err)
 		return
 	}
 	invitation, err := trust.ParseInvitation(created.GetInvitation())
