@@ -81,13 +81,12 @@ REFERENCE_PKGS = $(dir $(shell find . -path ./scripts/e2e/cache -prune -o -name 
 reference: ## generate docs/reference and packaging/ashlar.rules.yml from the code
 	$(GO) test -vet=off -count=1 -tags $(TAGS) -run '^TestReference' $(REFERENCE_PKGS) -reference.write
 
-# Stores the Go API and the other names of a release, which later code has to keep. With FROM, a directory with the source of an
-# earlier release, it stores only the Go API.
+# Stores the Go API and the other names of a release, which later code has to keep. Delete those of the release before it.
 .PHONY: api
 api:
 	$(if $(RELEASE),,$(error name the release: make api RELEASE=0.6.0))
-	$(GO) test -count=1 -tags lint ./scripts/lint -run '^TestAPI$$' -api.store '$(RELEASE)' -api.from '$(abspath $(FROM))'
-	$(if $(FROM),,$(GO) test -vet=off -count=1 -tags $(TAGS) -run '^TestReference' $(REFERENCE_PKGS) -reference.release '$(RELEASE)')
+	$(GO) test -count=1 -tags lint ./scripts/lint -run '^TestAPI$$' -api.store '$(RELEASE)'
+	$(GO) test -vet=off -count=1 -tags $(TAGS) -run '^TestReference' $(REFERENCE_PKGS) -reference.release '$(RELEASE)'
 
 # Makes the picture in the README; needs Chromium.
 .PHONY: picture
@@ -278,5 +277,3 @@ $(TOOLS)/benchstat:
 # The linter refuses a module that needs a newer Go than the one that built it, so it is compiled here.
 $(TOOLS)/golangci-lint:
 	GOBIN=$(TOOLS) $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v$(GOLANGCI_LINT_VERSION)
-
-include scripts/aliases.mk

@@ -3,7 +3,6 @@
 package lint
 
 import (
-	"cmp"
 	"flag"
 	"maps"
 	"os"
@@ -16,19 +15,18 @@ import (
 	"golang.org/x/exp/apidiff"
 )
 
-// The Go API is every package that another module can import: all but main packages and those below an internal directory.
-// TestAPI compares it with the export file of each release in apiDir. "make api RELEASE=NAME" adds the file of a new release.
+// The Go API is that of the packages that the manual shows. TestAPI compares it with the export file of the last release in
+// apiDir, which "make api RELEASE=NAME" writes.
 
 const apiDir = "testdata/api"
 
-var (
-	apiStore = flag.String("api.store", "", "store the API under this release name")
-	apiFrom  = flag.String("api.from", "", "with -api.store: the absolute path of an earlier release's source")
-)
+var apiStore = flag.String("api.store", "", "store the API under this release name")
 
-// newPackages are the importable packages that no stored release has. Add one only if it is meant for other programs, because
-// its names can never be removed. Any other new package goes below an internal directory.
-var newPackages []string
+// documentedPackages are those of docs/client.md, with the packages that their signatures use, and the README's gotgt.
+var documentedPackages = []string{
+	"./api/...", "./gateway/gotgt", "./storage/chunkclient", "./storage/chunkwire", "./storage/layout", "./storage/level",
+	"./storage/metaclient", "./storage/reservation", "./storage/stream", "./storage/trust", "./storage/volume",
+}
 
 // allowedChanges match the reports of apidiff that are expected in any release.
 var allowedChanges = []*regexp.Regexp{
@@ -38,22 +36,8 @@ var allowedChanges = []*regexp.Regexp{
 	regexp.MustCompile(`^api/\S+\.\w+Client\.\w+: added$`),
 	// These constants name the newest format, so they rise with it.
 	regexp.MustCompile(`^storage/(level\.Newest|stream\.VersionMax): value changed `),
-}
-
-// knownBreaks are the incompatible changes that were released before this gate existed and cannot be undone, by the release that
-// they break. Each is the beginning of a report of apidiff. docs/reference/older-releases.md gives the replacements.
-// Do not add to this list.
-var knownBreaks = map[string][]string{
-	"8d75519": {
-		"metaserver.Raiser.RaiseAccess: changed from ",
-		"storage/chunkclient.Op: changed from uint8 to int32",
-		"storage/chunkclient.Status: changed from uint8 to int32",
-		"storage/stream.Dial: changed from ",
-		"(*storage/volume.Handle).CompareAndWrite: changed from ",
-		"(*storage/volume.Handle).Fence: changed from ",
-		"storage/volume.Attacher.Attach: changed from ",
-		"storage/volume.Attacher.Number: added",
-	},
+	// The changelog has the upgrade step for the removal of SANITIZE.
+	regexp.MustCompile(`(Sanitiz\S*|reservation\.HasSnapshots): removed$`),
 }
 
 // flatName matches the directory in a name of an export file, and the first letter after it.
@@ -67,41 +51,23 @@ func unflatten(report string) string {
 }
 
 // checkAPI compares the API of b with export files, which releases has by name.
-func checkAPI(t *testing.T, b build, releases map[string]string, known map[string][]string, added []string) []string {
+func checkAPI(t *testing.T, b build, releases map[string]string) []string {
 	t.Helper()
 	var out []string
 	now := b.parseExport(t, "the current API", b.export(t))
-	released := map[string]bool{}
 	for _, name := range sorted(releases) {
 		for l := range strings.Lines(releases[name]) {
 			dir, ok := strings.CutPrefix(strings.TrimSpace(l), packageMark)
-			if !ok {
-				continue
-			}
-			released[dir] = true
-			if !slices.Contains(b.public, dir) {
+			if ok && !slices.Contains(b.public, dir) {
 				out = append(out, dir+": package of release "+name+" removed")
 			}
 		}
-		unused := slices.Clone(known[name])
 		for _, c := range apidiff.Changes(b.parseExport(t, name, releases[name]), now).Changes {
 			change := unflatten(c.Message)
 			if c.Compatible || slices.ContainsFunc(allowedChanges, func(re *regexp.Regexp) bool { return re.MatchString(change) }) {
 				continue
 			}
-			if i := slices.IndexFunc(unused, func(k string) bool { return strings.HasPrefix(change, k) }); i >= 0 {
-				unused = slices.Delete(unused, i, i+1)
-				continue
-			}
-			out = append(out, change+": breaks programs written for release "+name+"; keep the old form, in deprecated.go if it is replaced")
-		}
-		for _, k := range unused {
-			out = append(out, k+": in knownBreaks, but not a change since release "+name)
-		}
-	}
-	for _, dir := range b.public {
-		if !released[dir] && !slices.Contains(added, dir) {
-			out = append(out, dir+": new importable package; move it below an internal directory, or add it to newPackages")
+			out = append(out, change+": breaks programs written for release "+name)
 		}
 	}
 	return out
@@ -120,13 +86,11 @@ func TestAPI(t *testing.T) {
 		}
 		releases[strings.TrimSuffix(filepath.Base(f), ".txt")] = string(text)
 	}
-	b := compile(t, cmp.Or(*apiFrom, root(t)))
-	if *apiFrom == "" || *apiStore == "" { // an earlier release need not be compatible with later ones
-		if len(releases) == 0 {
-			t.Fatal("no export files in " + apiDir)
-		}
-		report(t, checkAPI(t, b, releases, knownBreaks, newPackages))
+	if len(releases) == 0 {
+		t.Fatal("no export files in " + apiDir)
 	}
+	b := compile(t, root(t), documentedPackages...)
+	report(t, checkAPI(t, b, releases))
 	if *apiStore != "" && !t.Failed() {
 		write(t, filepath.Join(apiDir, *apiStore+".txt"), b.export(t))
 	}
@@ -146,7 +110,7 @@ func sampleModule(t *testing.T, packages map[string]string) build {
 		}
 		write(t, filepath.Join(top, dir, "x.go"), strings.ReplaceAll(text, `import "./`, `import "`+module+"/"))
 	}
-	return compile(t, top)
+	return compile(t, top, "./...")
 }
 
 func TestAPICatches(t *testing.T) {
@@ -184,7 +148,7 @@ func TestAPICatches(t *testing.T) {
 			"wire":         "type Request struct{ ID, Op int }",
 			"tool":         "package main\nfunc main() {}",
 		})
-		expect(t, checkAPI(t, sampleModule(t, now), releases, nil, []string{"wire"}))
+		expect(t, checkAPI(t, sampleModule(t, now), releases))
 	})
 	t.Run("incompatible", func(t *testing.T) {
 		now := maps.Clone(old)
@@ -205,14 +169,12 @@ func TestAPICatches(t *testing.T) {
 			"api/v1":       "type AdminClient interface{ List() }",
 			"b/internal/x": "type Error struct{}",
 			"c":            "type Request struct{ Op int }\nfunc Do(Request) {}",
-			"wire":         "",
 		})
-		known := map[string][]string{"1.0": {"c.Do: changed from ", "c.Request: removed"}}
-		expect(t, checkAPI(t, sampleModule(t, now), releases, known, nil),
+		expect(t, checkAPI(t, sampleModule(t, now), releases),
 			"empty: package of release 1.0 removed",
 			"(*a.List[T]).Add: changed", "a.Client.Put: added", "a.Gone: removed", "a.Half: value changed", "a.Item.Close: removed",
 			"a.Item.Size: removed", "a.Key: old is comparable", "a.Letter: changed", "a.Limit: value changed", "a.Open: changed",
-			"a.Out: changed", "api/v1.AdminClient.Show: removed", "b/internal/x.Error.Offset: removed",
-			"c.Request: removed: in knownBreaks", "wire: new importable package")
+			"a.Out: changed", "api/v1.AdminClient.Show: removed", "c.Do: changed",
+			"b/internal/x.Error.Offset: removed")
 	})
 }

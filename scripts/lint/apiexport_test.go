@@ -36,8 +36,8 @@ type build struct {
 	public []string // directories of the importable packages
 }
 
-// compile builds the importable packages of the module in dir, as they are shipped.
-func compile(t *testing.T, dir string) build {
+// compile builds the importable packages of the module in dir that match the patterns, as they are shipped.
+func compile(t *testing.T, dir string, patterns ...string) build {
 	t.Helper()
 	t.Setenv("CGO_ENABLED", "0")
 	list := func(args ...string) (rows [][]string) {
@@ -54,7 +54,8 @@ func compile(t *testing.T, dir string) build {
 	}
 	var b build
 	args := []string{"-export", "-deps", "-f", "={{.ImportPath}} {{.Export}}"}
-	for _, row := range list("-f", `{{if and .GoFiles (ne .Name "main")}}={{.ImportPath}}{{end}}`, "./...") {
+	libraries := []string{"-f", `{{if and .GoFiles (ne .Name "main")}}={{.ImportPath}}{{end}}`}
+	for _, row := range list(append(libraries, patterns...)...) {
 		if !slices.Contains(strings.Split(row[0], "/"), "internal") {
 			b.public = append(b.public, relative(row[0]))
 			args = append(args, row[0])

@@ -79,9 +79,6 @@ func (m *model) checkCompared(c *Copyset, v layout.VolumeID) error {
 		if got, err := diffBlocks(c, v, from, n); err != nil || !maps.Equal(got, changed) {
 			return errors.Join(err, fmt.Errorf("volume %d from version %d to %d: %v differ, want %v", v, from, n, got, changed))
 		}
-		if got, err := diffChunks(c, v, from, n, changed); err != nil || !maps.Equal(got, changed) {
-			return errors.Join(err, fmt.Errorf("volume %d from version %d to %d: %v differ in the changed chunks, want %v", v, from, n, got, changed))
-		}
 	}
 	if got, next, err := c.History().Count(layout.ChunkID{Volume: v}); err != nil || next != NoChunk || !slices.Equal(got, want) {
 		return errors.Join(err, fmt.Errorf("volume %d: counts %v, want %v", v, got, want))
@@ -136,17 +133,6 @@ func (m *model) checkInherited(c *Copyset, v layout.VolumeID) error {
 func diffBlocks(c *Copyset, v layout.VolumeID, from, to uint64) (map[[2]uint32]bool, error) {
 	return changedBlocks(v, func(first layout.ChunkID, least uint32) ([]Change, uint32, error) {
 		return c.History().Diff(from, to, first, least)
-	})
-}
-
-// diffChunks is diffBlocks for the chunks of the changed blocks, and for chunk 1.
-func diffChunks(c *Copyset, v layout.VolumeID, from, to uint64, changed map[[2]uint32]bool) (map[[2]uint32]bool, error) {
-	chunks := map[uint32]bool{1: true}
-	for block := range changed {
-		chunks[block[0]] = true
-	}
-	return changedBlocks(v, func(first layout.ChunkID, least uint32) ([]Change, uint32, error) {
-		return c.History().DiffChunks(from, to, first, least, slices.Sorted(maps.Keys(chunks)))
 	})
 }
 
@@ -279,26 +265,5 @@ func TestCompareInSteps(t *testing.T) {
 	}
 	if _, _, err := c.History().Diff(3, 4, layout.ChunkID{Volume: 1}, 0); !errors.Is(err, ErrNoVersion) {
 		t.Errorf("from a version that is not there: %v", err)
-	}
-}
-
-// TestDiffChunksInSteps: a step covers only the given chunks, and ends at the border of one, not before the least one.
-func TestDiffChunksInSteps(t *testing.T) {
-	c := create(t, newDisk(t).open(t), 1)
-	const runs = stepRuns / 2 // in each chunk
-	for i := range uint32(6 * runs) {
-		mustWrite(t, c, layout.ChunkID{Volume: 1, Index: i / runs}, i%runs*2*layout.BlockSize, pattern(1, layout.BlockSize))
-	}
-	if err := c.History().Take(1, 4); err != nil {
-		t.Fatal(err)
-	}
-	for _, x := range []struct {
-		first, least, next uint32
-		chunks             int
-	}{{0, 0, 3, 2}, {0, 4, 5, 3}, {3, 0, 7, 2}, {4, 0, NoChunk, 1}} {
-		changes, next, err := c.History().DiffChunks(0, 4, layout.ChunkID{Volume: 1, Index: x.first}, x.least, []uint32{0, 2, 3, 5, 7})
-		if err != nil || next != x.next || len(changes) != x.chunks*runs {
-			t.Errorf("%+v: %d changes, next %d, %v", x, len(changes), next, err)
-		}
 	}
 }

@@ -316,7 +316,7 @@ func TestGatherReturns(t *testing.T) {
 	mustReadVersion(t, c, 1, chunk0, first)
 
 	slot, err := c.content.Lookup(chunk0, 0, make([]extent.Entry, 1))
-	if err := errors.Join(err, c.DeleteVersion(1, 1)); err != nil {
+	if err := errors.Join(err, deleteVersion(c, 1, 1)); err != nil {
 		t.Fatal(err)
 	}
 	mustCommit(t, s, c.Freeze(nil))
