@@ -35,7 +35,8 @@
 // The seeds with the feature "wrong times" step the wall clock of one machine or of all, by minutes to years in both directions
 // (clocks_test.go). VOLUME@latest must have the newest data, no snapshot may expire early, no expired token may work again,
 // and a metaserver with a disputed clock has to step down. They also freeze machines with their clocks, and run chunkservers on
-// earlier copies of their disks (vm_test.go). No read may be stale.
+// earlier copies of their disks (vm_test.go). No read may be stale. A host at a frozen gateway soon waits for a write, so only the
+// chunkservers' simulator finds a leader that trusts its stopped clock.
 //
 // Hosts choose their data so that a checksum does not identify it. In two thirds of the blocks, all versions have the same
 // CRC32C, and in half of those it is that of zeros (history_test.go). The test compares the bytes.
