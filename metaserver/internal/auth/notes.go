@@ -16,7 +16,7 @@ func (us *Users) Notes() (notes []action.Text) {
 	if r := us.c.lastRestore(); r != nil && r.Unconfirmed && len(r.Kept) > 0 {
 		notes = append(notes, action.Words("Tokens and passwords from before the restore are refused until most replicas of all data have "+
 			"confirmed that they were not revoked. Start or join the missing machines. If their disks are lost, a salvage ends the wait. "+
-			"Root on a metaserver's machine does not wait, and can give users and drivers new tokens, which work immediately."))
+			"Root on a machine with the metadata service does not wait, and can give users and drivers new tokens, which work immediately."))
 	}
 	notes = append(notes, us.overlapNotes()...)
 	exposed, unreadable := 0, 0
