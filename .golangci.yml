@@ -1,4 +1,4 @@
-# golangci-lint (make check and make lint; the Makefile has the version). The import direction, sizes and names are tests in scripts/lint.
+# golangci-lint (make check and make lint; the Makefile has the version). The import direction, sizes and names are tests in test/lint.
 version: "2"
 run:
   build-tags: [invariants, e2e, libvirt, lint]

@@ -76,7 +76,7 @@ gen: $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc ## generate the Go code 
 	bash scripts/gen.sh
 
 # The tests that check the generated files also write them: see internal/testsupport/reference.
-REFERENCE_PKGS = $(dir $(shell find . -path ./scripts/e2e/cache -prune -o -name reference_test.go -print))
+REFERENCE_PKGS = $(dir $(shell find . -path ./test/cache -prune -o -name reference_test.go -print))
 .PHONY: reference
 reference: ## generate docs/reference and packaging/ashlar.rules.yml from the code
 	$(GO) test -vet=off -count=1 -tags $(TAGS) -run '^TestReference' $(REFERENCE_PKGS) -reference.write
@@ -85,7 +85,7 @@ reference: ## generate docs/reference and packaging/ashlar.rules.yml from the co
 .PHONY: api
 api:
 	$(if $(RELEASE),,$(error name the release: make api RELEASE=0.6.0))
-	$(GO) test -count=1 -tags lint ./scripts/lint -run '^TestAPI$$' -api.store '$(RELEASE)'
+	$(GO) test -count=1 -tags lint ./test/lint -run '^TestAPI$$' -api.store '$(RELEASE)'
 	$(GO) test -vet=off -count=1 -tags $(TAGS) -run '^TestReference' $(REFERENCE_PKGS) -reference.release '$(RELEASE)'
 
 # Makes the picture in the README; needs Chromium.
@@ -152,7 +152,7 @@ test-smoke-and-lint:
 	@$(MAKE) -k -j2 test-smoke lint
 
 lint: tools
-	@$(call layer,lint) nice $(GO_TEST) -count=1 -tags lint ./scripts/lint
+	@$(call layer,lint) nice $(GO_TEST) -count=1 -tags lint ./test/lint
 
 # With -short, each suite of real processes runs only its few smoke tests.
 test-smoke: build $(LAYER) $(TEST_TOOLS)
@@ -177,7 +177,7 @@ suite = $(call layer,$(1),$(if $(value RUN),-v)) $(2) -run '$(or $(value RUN),.)
 suite-full: test-deps
 	@$(call suite,full,$(GO_ONLY) -count=1) ./...
 suite-race: test-deps
-	@$(call suite,race,$(RACE)) $$($(GO) list ./... | grep -v /scripts/lint)
+	@$(call suite,race,$(RACE)) $$($(GO) list ./... | grep -v /test/lint)
 suite-platforms: $(TOOLS)/csi-sanity
 $(addprefix suite-,$(SYSTEM_SUITES)): suite-%: build
 	@$(MAKE) test-deps FOR=$*
@@ -190,28 +190,28 @@ test-deps: ## install what test-all needs: Debian packages, pinned tools and a t
 
 # ---- benchmarks --------------------------------------------------------------------------------------
 
-# scripts/bench/README.md describes them, and their ARGS. io measures the data path against Debian's tgt.
+# test/bench/README.md describes them, and their ARGS. io measures the data path against Debian's tgt.
 NAME = io
 PROGRAM_BENCHMARKS = scale snapshots clones rebuild backup handover
 BENCHMARKS = io engine parts large scheduler $(PROGRAM_BENCHMARKS)
 .PHONY: bench $(addprefix bench-,$(BENCHMARKS))
-bench: ## measure the data path, or another part (NAME=engine, backup, rebuild, …: see scripts/bench/README.md)
+bench: ## measure the data path, or another part (NAME=engine, backup, rebuild, …: see test/bench/README.md)
 	$(if $(filter-out $(BENCHMARKS),$(NAME)),$(error there is no benchmark $(NAME); the benchmarks are: $(BENCHMARKS)))
 	@$(MAKE) bench-$(NAME)
 
 bench-io: PGO = $(PROFILE)
 bench-io: build
-	$(GO) run ./scripts/bench $(ARGS)
+	$(GO) run ./test/bench $(ARGS)
 
 bench-backup: $(TOOLS)/versitygw
 $(addprefix bench-,$(PROGRAM_BENCHMARKS)): bench-%: build
-	$(GO) run ./scripts/bench/$* $(ARGS)
+	$(GO) run ./test/bench/$* $(ARGS)
 
 bench-engine: build
 	$(GO) build -o bin/ramtarget ./gateway/ramtarget
-	$(GO) build -o bin/gotgt ./scripts/bench/gotgt
+	$(GO) build -o bin/gotgt ./test/bench/gotgt
 	$(GO) build -o bin/gotgt-volume ./gateway/gotgt/example
-	$(GO) run ./scripts/bench -engine -o bin/bench-engine.jsonl $(ARGS)
+	$(GO) run ./test/bench -engine -o bin/bench-engine.jsonl $(ARGS)
 
 PARTS  = ^Benchmark(Append|AppendCPU|Write4K|Write1M|Read4K|Read1M|Checksum)$$
 COUNT ?= 8
@@ -245,7 +245,7 @@ clean: ## remove bin/
 
 .PHONY: $(LAYER)
 $(LAYER):
-	@$(GO) build -o $@ ./scripts/layer
+	@$(GO) build -o $@ ./internal/testsupport/layer
 
 $(AXE):
 	mkdir -p $(TOOLS) && cd $(TOOLS) && npm pack --silent axe-core@$(AXE_VERSION)

@@ -128,4 +128,4 @@ require (
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
 
-ignore ./scripts/e2e/cache
+ignore ./test/cache

@@ -19,9 +19,9 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/freeport"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver"
-	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
 
 // memberEnv tells the test's program that it is to be a member of an etcd of three: "NUMBER PORT DIR".

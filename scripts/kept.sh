@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# kept.sh COMMIT FILE [--closed]: has the release of a commit write a small cluster, and packs its directory for the tests. Package scripts/kept fills the
+# kept.sh COMMIT FILE [--closed]: has the release of a commit write a small cluster, and packs its directory for the tests. Package internal/testsupport/kept fills the
 # cluster. META and PORTAL are the addresses that the cluster takes; it needs the 99 ports above META too. --closed adds the features of levels 4, 6 and 7.
 # ASHLAR names a binary of COMMIT, if you have one.
 set -euo pipefail
@@ -16,7 +16,7 @@ else
 	git archive "$commit" | tar -x -C "$work/source"
 	(cd "$work/source" && go build -o "$work/ashlar" ./cmd/ashlar)
 fi
-go build -o "$work/fill" ./scripts/kept/fill
+go build -o "$work/fill" ./internal/testsupport/kept/fill
 
 [ -z "$closed" ] || export ASHLAR_TRASH_KEEP=24h
 "$work/ashlar" dev ${closed:+--closed} --separate --dir "$work/data" --volume demo=64MiB --meta "$meta" --portal "$portal" >"$work/out" &

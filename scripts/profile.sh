@@ -16,7 +16,7 @@ trap finish EXIT
 
 # With -trimpath the profile names no directory of the user.
 $GO build -trimpath -o "$work/ashlar" ./cmd/ashlar
-$GO build -o "$work/bench" ./scripts/bench
+$GO build -o "$work/bench" ./test/bench
 # "go tool" compiles pprof on its first use, which can take longer than the load.
 pprof=$($GO tool -n pprof)
 ASHLAR_COPYSETS_PER_CHUNKSERVER=100 "$work/ashlar" dev --separate --dir "$work/cluster" --volume demo=256MiB >"$work/out" 2>"$work/log" &

@@ -150,9 +150,9 @@ fi
 
 for release in "${releases[@]}"; do
   for builder in "${builders[@]}"; do
-    build=(env "E2E_DEBIAN=$release" timeout --foreground 1800 bash "scripts/e2e/vm/$builder")
+    build=(env "E2E_DEBIAN=$release" timeout --foreground 1800 bash "test/vm/$builder")
     if ! "${build[@]}" --check; then
-      echo "test-deps: the test VM of $builder with Debian $release is missing in scripts/e2e/cache"
+      echo "test-deps: the test VM of $builder with Debian $release is missing in test/cache"
       stop_if_checking
       echo "test-deps: building it, as root"
       as_root "${build[@]}" >/dev/null

@@ -16,9 +16,9 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/dev"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/freeport"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/kept"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
-	"github.com/ashlar-storage/ashlar/scripts/freeport"
-	"github.com/ashlar-storage/ashlar/scripts/kept"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )

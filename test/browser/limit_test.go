@@ -5,7 +5,7 @@ package browser
 import (
 	"strings"
 
-	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/load"
 )
 
 // limits sets a limit, sees a host reach it, and removes it.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/cluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/load"
 )
 
 // backgroundPause is the longest that an operation may take beside work in the background, on a machine that is busy with other

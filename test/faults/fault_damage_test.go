@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/cluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 )
 
 // TestFaultLimit: in a closed cluster, a bandwidth limit holds through a failover, without any metaserver, and through the

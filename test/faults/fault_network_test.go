@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/load"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
 )
 
 // truthMax is the time within which the status has to tell a fault of the network.

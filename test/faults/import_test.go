@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/cluster"
 )
 
 // TestImport takes a cloud image to a host, and an export back into a volume.

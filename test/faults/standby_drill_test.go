@@ -16,7 +16,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/buckettest"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 )
 
 const (

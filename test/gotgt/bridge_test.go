@@ -11,7 +11,7 @@ import (
 	"github.com/gostor/gotgt/pkg/api"
 
 	"github.com/ashlar-storage/ashlar/gateway/gotgt"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 )
 
 const (

@@ -9,11 +9,11 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
+	"github.com/ashlar-storage/ashlar/internal/initiator/wire"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator/checks"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator/peer"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/cluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator/checks"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator/peer"
 )
 
 // TestChecks runs the protocol checks of package checks, and the hostile ones, against the cluster; with E2E_ORACLE=tgt

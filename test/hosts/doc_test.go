@@ -1,7 +1,7 @@
 // Package hosts connects to real gateways with common initiators and with the project's own. The tests need the build tag e2e.
 //
 //	host_test.go          libiscsi's tools and QEMU's block layer
-//	vm_test.go            open-iscsi, ext4 and fio in a small Linux VM (see scripts/e2e/vm)
+//	vm_test.go            open-iscsi, ext4 and fio in a small Linux VM (see test/vm)
 //	vm_tools_test.go      sg3_utils and ddpt in the VM
 //	vm_bind_test.go       the commands that "volume bind" prints, in the VM and in QEMU
 //	script_*test.go       the scripts for ESXi and Windows in busybox and PowerShell, with stand-ins that really log in
@@ -13,7 +13,7 @@
 //	volume_move_test.go   moves of volumes under QEMU, Linux, COMPARE AND WRITE and a host that outruns them
 //	reset_test.go         LOGICAL UNIT RESET across two gateways
 //	paths_test.go         ALUA states of two gateways
-//	checks_test.go        valid and malformed protocol exchanges (scripts/e2e/initiator/checks and hostile)
+//	checks_test.go        valid and malformed protocol exchanges (internal/testsupport/rig/initiator/checks and hostile)
 //	selftest_test.go      "ashlar selftest" for each kind of host
 //	conformance_test.go   libiscsi's iscsi-test-cu
 //

@@ -23,7 +23,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/cluster"
 )
 
 // attachedHosts are initiators that each keep a verified load on a volume of their own, over a single path.

@@ -20,8 +20,8 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/esxipath"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
 // The host's other storage, which is only a row in each list. A command that would change it fails the test.

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/cluster"
 )
 
 // wantTopology reads what "multipath -ll" said under a name, and wants path groups and paths that match, in any order.

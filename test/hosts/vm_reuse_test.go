@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/cluster"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
 )
 
 // TestVMReusedLUN gives a LUN another volume while Linux still has the old disk. No write for that disk reaches the new

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 )
 
 // recordIO brings the model up to date with the operations that the hosts have started and ended.

@@ -14,8 +14,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
 // The administrator does what the incidents of the status say, and nothing else.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/load"
 )
 
 // setUpWithTwoPortals sets up three machines with a build. Their gateways each have a portal in two subnets, which it returns.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
+	"github.com/ashlar-storage/ashlar/internal/initiator/wire"
 )
 
 // An archive with two replicas has the machines m1 and m2, and the witness w. Both replicas have the first write, and so does the

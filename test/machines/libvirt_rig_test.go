@@ -106,7 +106,7 @@ func (m *machine) startLibvirt(hosts string) {
 	m.retry("virsh -c qemu:///system version")
 }
 
-// domainXML is the test VM of scripts/e2e/vm. Its disks are read-only, so libvirt can migrate it without shared files.
+// domainXML is the test VM of test/vm. Its disks are read-only, so libvirt can migrate it without shared files.
 const domainXML = `<domain type='qemu'>
   <name>vm-1</name>
   <memory unit='MiB'>320</memory>

@@ -222,7 +222,7 @@ func (l *libvirtSite) verify() {
 	l.t.Logf("rounds %d and %d are intact in the exports", fs, raw)
 }
 
-// roundContent returns what a round of scripts/e2e/vm/rounds writes: each block repeats the round and its own offset.
+// roundContent returns what a round of test/vm/rounds writes: each block repeats the round and its own offset.
 func roundContent(round uint32) (content []byte) {
 	const size, block = 2 << 20, 16 << 10
 	for len(content) < size {

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/load"
 )
 
 // shortRecoverAfter is the metaservers' recover-after in these tests.

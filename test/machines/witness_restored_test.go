@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/load"
 )
 
 // copyIsKnownAfter is the time after which, as the manual says, the other machines recognize a copy.

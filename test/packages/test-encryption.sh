@@ -10,8 +10,8 @@ make --no-print-directory --silent package ARCH=amd64 DIST="$work/share"
 
 boot() {
   echo "=== $1"
-  scripts/e2e/vm/run.sh --systemd --mem 2048 --timeout 3600 --disk "$work/root.qcow2" --share "$work/share" \
-    --drive "$work/one" --drive "$work/two" --drive "$work/stick" scripts/e2e/vm/guest/encryption.sh "$1"
+  test/vm/run.sh --systemd --mem 2048 --timeout 3600 --disk "$work/root.qcow2" --share "$work/share" \
+    --drive "$work/one" --drive "$work/two" --drive "$work/stick" test/vm/guest/encryption.sh "$1"
 }
 
 # readable DISK… prints those of the guest's known texts that are on the raw disks. tar skips the holes.

@@ -36,8 +36,8 @@ boot() {
   local step=$1 disk drives=()
   shift
   for disk; do drives+=(--drive "$work/$disk"); done
-  scripts/e2e/vm/run.sh --systemd --mem 2048 --timeout 3600 --disk "$work/root.qcow2" --share "$work/share" "${drives[@]}" \
-    scripts/e2e/vm/guest/package.sh "$step"
+  test/vm/run.sh --systemd --mem 2048 --timeout 3600 --disk "$work/root.qcow2" --share "$work/share" "${drives[@]}" \
+    test/vm/guest/package.sh "$step"
 }
 truncate -s 20G "$work"/{one,two,kept}
 truncate -s 1M "$work/stick"

@@ -143,6 +143,6 @@ make_in "$work/previous" package ARCH=amd64 DIST="$work/share/old" >/dev/null
 say apt upgrades it in the VM
 cp "$release/ashlar.asc" docs/install.md "$work/share/"
 truncate -s 20G "$work/one"
-scripts/e2e/vm/run.sh --systemd --mem 2048 --timeout 7200 --share "$work/share" --drive "$work/one" \
-  scripts/e2e/vm/guest/package.sh release "http://10.0.2.2:$port/release" "$version"
+test/vm/run.sh --systemd --mem 2048 --timeout 7200 --share "$work/share" --drive "$work/one" \
+  test/vm/guest/package.sh release "http://10.0.2.2:$port/release" "$version"
 echo "test-release.sh: PASS in $SECONDS s"

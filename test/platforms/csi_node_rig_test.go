@@ -25,7 +25,7 @@ import (
 	grpcstatus "google.golang.org/grpc/status"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/cluster"
 )
 
 // Limits that guard against a hang: of a VM's life, of a command in it, and of a CSI call.

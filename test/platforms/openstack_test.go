@@ -20,9 +20,9 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/freeport"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/cluster"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
-	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
 
 // openstackMax limits one run of the Python tests.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/cluster"
 )
 
 // TestProxmoxVM runs the Proxmox VE storage plugin in a VM, with open-iscsi and multipath-tools, and checks the data of each disk.

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
+	"github.com/ashlar-storage/ashlar/internal/initiator/wire"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 )
 
 // Limits of a command that changes what is exported.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator/peer"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator/peer"
 )
 
 // linkFiles gives each file below from the same name below to, unless that exists.

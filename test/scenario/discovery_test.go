@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
+	"github.com/ashlar-storage/ashlar/internal/initiator/wire"
 )
 
 // TestNewHostIsListedAfterDiscovery: a discovery is enough to learn a host's name, even if it succeeds through an entry *.

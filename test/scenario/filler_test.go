@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/load"
 )
 
 const (

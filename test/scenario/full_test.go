@@ -10,8 +10,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
 // allowancesMax is the most that volumes may grow on a full disk of diskSize, in bytes: half of its margin.

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
 // TestHiddenPauseOfGateway shows a gateway what it sees after a pause in which its clock stood still: a write has just

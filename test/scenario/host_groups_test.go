@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/control/portgroups"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 )
 
 // listedGroups returns the target port groups that a path reports.

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/load"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
 )
 
 // TestHypervisors attaches 16 hosts to 20 volumes with two commands, fewer with -short. They keep their locks and their data while

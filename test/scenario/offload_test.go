@@ -8,8 +8,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
 	"github.com/ashlar-storage/ashlar/internal/control/naa"
+	"github.com/ashlar-storage/ashlar/internal/initiator/wire"
 )
 
 // disk is a session at the target of one volume, with blocks of 512 bytes.

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator/peer"
+	"github.com/ashlar-storage/ashlar/internal/initiator/wire"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator/peer"
 )
 
 // recoverySettings are those of both clusters in a test of "cluster recover".

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
 // bulkVolume is the size of each host's volume, in chunks of 1 MiB.

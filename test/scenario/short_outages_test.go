@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
 const (

@@ -14,9 +14,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/load"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
 )
 
 // snapped is a volume with a host, and a copy of its bytes. In its commands, VOL stands for its name.

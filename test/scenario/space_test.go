@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/load"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
 // This file has returns of a replica while hosts keep writing.

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
 	"github.com/ashlar-storage/ashlar/internal/control/contexts"
+	"github.com/ashlar-storage/ashlar/internal/initiator/wire"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )

@@ -5,10 +5,10 @@ import (
 	"testing"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
+	"github.com/ashlar-storage/ashlar/internal/initiator/wire"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
 // TestGeneratedSecrets: each host has a secret of its own for all its groups, which only an audited call returns.

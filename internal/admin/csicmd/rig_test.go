@@ -22,8 +22,8 @@ import (
 	grpcstatus "google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
 	"github.com/ashlar-storage/ashlar/internal/hosts/csi/publish"
+	"github.com/ashlar-storage/ashlar/internal/initiator/wire"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/transcript"
 	"github.com/ashlar-storage/ashlar/storage/trust"

@@ -17,8 +17,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/freeport"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
-	"github.com/ashlar-storage/ashlar/scripts/freeport"
 )
 
 // devAt returns the arguments of a small "ashlar dev" on ports of its own.

@@ -3,7 +3,7 @@ package dev
 import (
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/scripts/freeport"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/freeport"
 )
 
 func TestChoosePreferredPort(t *testing.T) {

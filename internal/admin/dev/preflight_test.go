@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
-	"github.com/ashlar-storage/ashlar/scripts/freeport"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/freeport"
 )
 
 // TestFewFiles: a limit of open files that the cluster would reach is refused in one line, and nothing is started.

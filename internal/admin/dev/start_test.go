@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/scripts/freeport"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/freeport"
 )
 
 // TestDevStartOfDaemonThatEnds: "ashlar dev start" names the reason when a daemon can not start, or ends at once, and does not say that it runs.

@@ -14,6 +14,6 @@
 //	check_atomic.go       COMPARE AND WRITE, and its use as a heartbeat
 //	check_copy.go         EXTENDED COPY, tokens (ODX)
 //
-// The package works with any target: its initiator (cmd/ashlar/initiator/wire) shares no code with the gateway. Checks
+// The package works with any target: its initiator (internal/initiator/wire) shares no code with the gateway. Checks
 // that change data or reservations run only if the caller allows writes, and write only the allowed blocks.
 package selftest

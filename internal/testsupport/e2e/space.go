@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/cluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/load"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
 )
 
 // DiskSize is the size of a small disk, in bytes. The raft log has at most 256 MiB of it, and writes are refused below the

@@ -22,7 +22,7 @@ const (
 )
 
 // VMFile returns the path of a file of the test VM, for a test that runs in the directory of its suite.
-func VMFile(name string) string { return filepath.Join("..", "..", "scripts", "e2e", "vm", name) }
+func VMFile(name string) string { return filepath.Join("..", "vm", name) }
 
 // BuildVM builds the VM's image if it is missing.
 func BuildVM(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/scripts/e2e/cluster"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/load"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/cluster"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/load"
 )
 
 // verifyMax bounds one pass over the region.

@@ -10,7 +10,7 @@ import (
 )
 
 // releasesDir has a directory for each release, with one list for each kind of name.
-const releasesDir = "scripts/lint/testdata/api"
+const releasesDir = "test/lint/testdata/api"
 
 // Optional ends the line of something that may be absent. A later release may drop the suffix, but not add it.
 const Optional = " optional"

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator"
 )
 
 // HostTimers are the timeouts in which operating systems differ.

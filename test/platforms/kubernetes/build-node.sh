@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # build-node.sh - make the VM image of a Kubernetes node out of Debian packages; the last line of stdout is its folder:
 #   root.img          systemd, containerd, open-iscsi and multipath-tools, with the files of ./node
-#   vmlinux, initrd   those of scripts/e2e/vm/build.sh
+#   vmlinux, initrd   those of test/vm/build.sh
 #   containerd, ctr   the same programs as in root.img, with which cluster.sh unpacks images outside the VM
 # Needs root.
 set -euo pipefail
@@ -12,7 +12,7 @@ packages=systemd,systemd-sysv,udev,kmod,mount,iproute2,procps,e2fsprogs
 packages+=,containerd,runc,containernetworking-plugins,open-iscsi,multipath-tools
 modules="virtio_pci virtio_net virtio_blk virtio_rng scsi_mod sd_mod sg iscsi_tcp autofs4 overlay veth loop
   dm-mod dm-multipath dm-round-robin dm-service-time dm-queue-length scsi_dh_alua ext4 xfs crc32c_generic"
-base=$(bash ../../../scripts/e2e/vm/build.sh)
+base=$(bash ../../vm/build.sh)
 version=$(grep -aom1 'Linux version [0-9][^ ]*' "$base/vmlinux" | awk 'NR == 1 { print $3 }')
 key=$({ echo "$release $version"; cat build-node.sh; find node -type f | LC_ALL=C sort | xargs sha256sum; } | sha256sum | cut -c1-12)
 cache=${base%/*}

@@ -25,7 +25,7 @@ mkdir -p "$built"/{bin,crd,images}
 
 programs="kube-apiserver kube-controller-manager kube-scheduler kubelet kubectl helm"
 if [ -z "${KUBERNETES_BIN-}" ]; then
-  conda=$top/scripts/e2e/cache/conda-kubernetes-$KUBERNETES_VERSION-helm-$HELM_VERSION
+  conda=$top/test/cache/conda-kubernetes-$KUBERNETES_VERSION-helm-$HELM_VERSION
   KUBERNETES_BIN=$conda/bin
   if [ ! -e "$conda/done" ]; then
     command -v micromamba >/dev/null ||

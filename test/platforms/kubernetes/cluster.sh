@@ -132,7 +132,7 @@ start_node() {
   fi
   make_disk
   qemu-img create -q -f qcow2 -F raw -b "$(realpath "$built/node/root.img")" "$dir/root.qcow2"
-  # One thread emulates both CPUs: see scripts/e2e/vm/run.sh.
+  # One thread emulates both CPUs: see test/vm/run.sh.
   start node qemu-system-x86_64 -M q35 -accel tcg,thread=single -cpu Nehalem -smp 2 -m 3072 \
     -nodefaults -no-user-config -display none -serial stdio \
     -kernel "$built/node/vmlinux" -initrd "$built/node/initrd" -append "$kernel" \

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/cmd/ashlar/initiator/wire"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator/checks"
-	"github.com/ashlar-storage/ashlar/scripts/e2e/initiator/peer"
+	"github.com/ashlar-storage/ashlar/internal/initiator/wire"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator/checks"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator/peer"
 )
 
 // Names and secrets of the target that the checks are run against.

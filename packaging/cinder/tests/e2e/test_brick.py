@@ -28,7 +28,7 @@ class Brick(rig.Case):
         volume, here = self.volume(), Path(__file__).parent
         self.write(volume, 1)
         done = rig.run(
-            str(Path(rig.SETTINGS["root"], "scripts/e2e/vm/run.sh")),
+            str(Path(rig.SETTINGS["root"], "test/vm/run.sh")),
             *("--timeout", "840", "--share", "/usr", str(here / "guest.sh")),
             multipath_settings(),
             (here / "guest.py").read_text(),
