@@ -88,6 +88,8 @@ const (
 	// EtcdContacts is the level from which an etcd member that has counted its contacts is refused without them. They are
 	// stored and sent at lower levels too, because older daemons ignore them.
 	EtcdContacts Level = 9
+	// Oldest is the lowest level at which this release runs. An older cluster is raised to it while it is stopped.
+	Oldest Level = 8
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Safeguards
 )
