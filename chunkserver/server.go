@@ -28,7 +28,6 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/clock"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 	"github.com/ashlar-storage/ashlar/storage/stream"
@@ -50,6 +49,8 @@ type Server struct {
 		sync.Mutex
 		host *multiraft.Host // set while serving
 		disk *disk
+		// waiting is why the chunkserver does not start, or nil.
+		waiting error
 	}
 }
 
@@ -83,6 +84,9 @@ func (s *Server) Address() string { return s.address }
 func (s *Server) Ready() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.mu.waiting != nil {
+		return s.mu.waiting
+	}
 	if s.mu.host == nil {
 		return errors.New("chunkserver: not registered, or recovering its disk")
 	}
@@ -120,6 +124,16 @@ type parts struct {
 func (s *Server) Run(ctx context.Context) (err error) {
 	p := &parts{watch: diskwatch.New()}
 	defer func() { err = errors.Join(err, p.close()) }()
+	if s.opts.Static == nil {
+		p.meta, err = metaclient.Dial(s.cfg.Metaservers, metaclient.Options{Log: s.log, Identity: s.opts.Identity, Stored: true})
+		if err != nil {
+			return err
+		}
+	}
+	if s.awaitLevelIfOld(ctx, p) != nil {
+		return nil //nolint:nilerr // ctx is done
+	}
+
 	lis, err := network.Listen(s.cfg.Listen)
 	if err != nil {
 		return fmt.Errorf("chunkserver: %w", err)
@@ -156,6 +170,10 @@ func (s *Server) identify(ctx context.Context, p *parts) (err error) {
 	if err := s.checkDir(); err != nil {
 		return err
 	}
+	if err := s.awaitLevelIfBlank(ctx, p); err != nil {
+		return err
+	}
+
 	if p.id, err = heartbeat.OpenIdentity(s.opts.FS, s.cfg.Dir); err != nil {
 		return err
 	}
@@ -171,9 +189,6 @@ func (s *Server) identify(ctx context.Context, p *parts) (err error) {
 	if st := s.opts.Static; st != nil {
 		return p.id.Claim(st.Cluster, st.ID)
 	}
-	if p.meta, err = metaclient.Dial(s.cfg.Metaservers, metaclient.Options{Log: s.log, Identity: s.opts.Identity, Stored: true}); err != nil {
-		return err
-	}
 	return heartbeat.Register(ctx, p.meta.Node(), p.id, s.beatConfig(p), s.capacity())
 }
 
@@ -188,7 +203,6 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		Scrub:         func() scrub.State { return p.scrub.State() },
 		Confirmed:     func() { p.host.ConfirmDir() },
 		PurgePossible: func(possible bool) { p.host.SetPurgePossible(possible) },
-		Upgrade:       func(l level.Level) error { return upgrade(p.store, l) },
 		Addresses:     func(a map[layout.ChunkserverID]string) { p.net.SetAddresses(a) },
 		Lost:          func(ids []layout.ChunkserverID) { p.net.Refuse(ids) },
 		Digest: func(id layout.CopysetID) *digest.Result {
@@ -200,27 +214,6 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		c.Records = p.records.notify
 	}
 	return c
-}
-
-// upgrade switches the store to the formats that the cluster's feature level allows.
-func upgrade(store *blockstore.Store, l level.Level) error {
-	switch {
-	case l >= level.BlockDates:
-		return store.DateBlocks()
-	case l >= level.Changes:
-		return store.TrackChanges()
-	case l >= level.Moves:
-		return store.AllowSeals()
-	case l >= level.Deltas:
-		return store.Upgrade()
-	}
-	return nil
-}
-
-// supportsExact implements multiraft.Config.Exact. The store's format shows that the cluster has reached level.Deltas, which
-// no release without exact compare and writes supports. That also covers a chunkserver that this process has never reached.
-func (p *parts) supportsExact(cs layout.ChunkserverID) bool {
-	return p.store.Upgraded() || p.net.Exact(cs)
 }
 
 // lacksCertificate reports whether the chunkserver has no certificate. Unreadable files count as none.
@@ -241,6 +234,9 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	if p.store, err = blockstore.Open(data, s.cfg.Dir+"/store", blockstore.Identity{Cluster: cluster, Chunkserver: id}, bopts); err != nil {
 		return err
 	}
+	if err := p.store.DateBlocks(); err != nil {
+		return err
+	}
 	p.pace = &imagePace{p: p, cfg: &s.cfg}
 	p.net = peernet.New(peernet.Config{Cluster: cluster, Self: id, Identity: s.opts.Identity, Pace: p.pace, Transferred: p.stepped, Logger: s.log})
 	p.net.Refuse(p.id.Lost())
@@ -250,7 +246,6 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	mcfg.Store = p.store
 	mcfg.Transport = p.net
 	mcfg.Logger = s.log
-	mcfg.Exact = p.supportsExact
 	mcfg.Link = p.net.Quality
 	mcfg.Clock = clock.New().Now
 	if s.opts.Clock != nil {

@@ -3,23 +3,15 @@ package gateway
 import (
 	"context"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// registerOnce makes one attempt to register. An unannounced gateway never falls back to RegisterGateway, because the
-// metaserver would offer it to hosts.
+// registerOnce makes one attempt to register.
 func (g *Gateway) registerOnce(ctx context.Context, node metav1.NodeClient, r *metav1.RegisterGatewayRequest) (*metav1.RegisterGatewayReply, error) {
 	if g.cfg.Announced() {
 		return node.RegisterGateway(ctx, r)
 	}
-	reply, err := node.RegisterUnannouncedGateway(ctx, r)
-	if status.Code(err) == codes.Unimplemented {
-		err = status.Error(codes.FailedPrecondition, "the active metaserver runs a release without announce: false: upgrade the cluster first")
-	}
-	return reply, err
+	return node.RegisterUnannouncedGateway(ctx, r)
 }
 
 // convert validates and converts the exports for this gateway.

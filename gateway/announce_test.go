@@ -1,14 +1,9 @@
 package gateway
 
 import (
-	"context"
 	"slices"
 	"strings"
 	"testing"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
@@ -61,21 +56,5 @@ func TestUnannouncedPaths(t *testing.T) {
 		if a, b := e.targets.Targets[0].Redirect, e.targets.Targets[1].Redirect; a != nil || b == nil {
 			t.Errorf("redirects %v and %v, want only the second", a, b)
 		}
-	}
-}
-
-// earlierNode is a metaserver without unannounced gateways. Any other call panics.
-type earlierNode struct{ metav1.NodeClient }
-
-func (earlierNode) RegisterUnannouncedGateway(
-	context.Context, *metav1.RegisterGatewayRequest, ...grpc.CallOption,
-) (*metav1.RegisterGatewayReply, error) {
-	return nil, status.Error(codes.Unimplemented, "unknown method")
-}
-
-func TestUnannouncedAtEarlierMetaserver(t *testing.T) {
-	_, err := unannounced(t).registerOnce(t.Context(), earlierNode{}, &metav1.RegisterGatewayRequest{})
-	if err == nil || !strings.Contains(err.Error(), "upgrade the cluster first") {
-		t.Errorf("registration: %v", err)
 	}
 }

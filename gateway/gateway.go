@@ -79,6 +79,8 @@ type Gateway struct {
 	links atomic.Pointer[portalLinks]
 	// id is assigned by the metaserver.
 	id atomic.Uint64
+	// tooOld is set if the cluster's level has kept the gateway from registering.
+	tooOld atomic.Bool
 	// lastReply is when a metaserver last replied to a heartbeat, or nil.
 	lastReply atomic.Pointer[time.Time]
 	// applied is the revision of the exports in use. exportsApplied is signaled when it changes.
@@ -92,7 +94,7 @@ type Gateway struct {
 	spaceRequests spaceRequests
 	// isns registers the exports with an iSNS server. It is nil if registration is off.
 	isns *registrar
-	// history is the latest known position in the metadata history, and level the cluster's feature level or 0.
+	// history is the latest known position in the metadata history, and level the cluster's feature level.
 	history atomic.Pointer[[]byte]
 	level   atomic.Uint32
 	// restored holds the predecessor's backends from Resume until Run.
@@ -147,6 +149,8 @@ func New(cfg Config, o Options) (*Gateway, error) {
 // Ready returns nil once the gateway is serving initiators.
 func (g *Gateway) Ready() error {
 	switch {
+	case g.id.Load() == 0 && g.tooOld.Load():
+		return fmt.Errorf("the gateway is not registered: %w", level.ErrTooOld)
 	case g.id.Load() == 0:
 		return errors.New("the gateway is not registered: no metaserver has responded")
 	case g.portal.Load() == nil:
@@ -208,6 +212,7 @@ func (g *Gateway) start(ctx context.Context) error {
 		_ = meta.Close() // nothing is lost
 		return err
 	}
+	g.level.Store(uint32(meta.Level()))
 	g.assemble(meta, reg)
 	return nil
 }
@@ -250,6 +255,9 @@ func (g *Gateway) register(ctx context.Context, node metav1.NodeClient) (*metav1
 		cancel()
 		if err == nil {
 			return reply, nil
+		}
+		if errors.Is(err, level.ErrTooOld) {
+			g.tooOld.Store(true)
 		}
 		if status.Code(err) == codes.AlreadyExists && time.Since(began) > nameTimeout {
 			return nil, fmt.Errorf("the gateway is not registered: %s", status.Convert(err).Message())

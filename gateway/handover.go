@@ -68,8 +68,7 @@ func (g *Gateway) formatFor(to Successor) (uint32, error) {
 	if err := g.Ready(); err != nil {
 		return 0, err
 	}
-	// As long as no metaserver has reported the level, it may be any that this build supports.
-	if need := cmp.Or(level.Level(g.level.Load()), level.Newest); to.Level < need {
+	if need := level.Level(g.level.Load()); to.Level < need {
 		return 0, fmt.Errorf("the installed binary supports feature level %d, and the cluster needs %d: install a newer release", to.Level, need)
 	}
 	format := handoverstate.Choose(handoverstate.Formats(), to.Formats)

@@ -26,6 +26,7 @@ func loadFixture(t *testing.T) (*handoverstate.Gateway, Config) {
 	must(t, err)
 	s, err := handoverstate.Decode(data)
 	must(t, err)
+	s.Level = uint32(level.Oldest)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer l.Close()
@@ -64,6 +65,7 @@ func TestFormat1(t *testing.T) {
 	s, cfg := loadFixture(t)
 	for want, damage := range map[string]func(*handoverstate.Gateway){
 		"format 99":       func(s *handoverstate.Gateway) { s.Format = 99 },
+		"--offline":       func(s *handoverstate.Gateway) { s.Level = uint32(level.Oldest - 1) },
 		"incomplete":      func(s *handoverstate.Gateway) { s.Exports = nil },
 		"reservations":    func(s *handoverstate.Gateway) { s.Units[0].Reservations = nil },
 		"not exported":    func(s *handoverstate.Gateway) { s.Volumes.Backends[0].Volume = 99 },

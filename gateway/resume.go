@@ -22,6 +22,10 @@ func (g *Gateway) Resume(state []byte) (sessions int, err error) {
 	if err != nil {
 		return 0, err
 	}
+	if err := checkPredecessor(s); err != nil {
+		return 0, err
+	}
+
 	meta, err := g.dial()
 	if err != nil {
 		return 0, err

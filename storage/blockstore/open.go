@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"io"
+	"os"
 	"path"
 
 	"go.uber.org/zap"
@@ -47,6 +48,12 @@ func Open(fs vfs.FS, dir string, id Identity, opts Options) (*Store, error) {
 		s.preloader.start()
 	}
 	return s, nil
+}
+
+// Exists reports whether dir has a store. If that cannot be told, it returns true, and leaves the error to Open.
+func Exists(fs vfs.FS, dir string) bool {
+	_, err := fs.Stat(path.Join(dir, disk.IdentityName))
+	return !errors.Is(err, os.ErrNotExist)
 }
 
 // setDefaults replaces zero values with the defaults.

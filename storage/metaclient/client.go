@@ -86,7 +86,8 @@ type Client struct {
 	id       *trust.Identity
 	stored   bool
 	tlsOnly  bool
-	started  atomic.Bool // set by the first call
+	started  atomic.Bool   // set by the first call
+	level    atomic.Uint32 // set by CheckLevel
 	distrust distrust
 	waits    chan struct{} // semaphore for calls that wait for copysets
 	seeking  chan struct{} // held while a call searches for the active metaserver
@@ -188,7 +189,7 @@ func (c *Client) Scrub() chunkv1.ScrubClient {
 
 // Node returns the service for chunkservers and gateways. A call follows the active metaserver until it gets a response
 // or its context is done, so give it a deadline. The service's WatchExports stream ends on failover;
-// Client.WatchExports reconnects.
+// Client.WatchExports reconnects. A gateway cannot register, and a worker gets no work, until CheckLevel succeeds.
 func (c *Client) Node() metav1.NodeClient {
 	return metav1.NewNodeClient(&follower{c: c})
 }

@@ -39,6 +39,12 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 		ctx, cancel = context.WithTimeout(ctx, f.timeout)
 		defer cancel()
 	}
+	if entryMethods[method] {
+		if err := f.c.CheckLevel(ctx); err != nil {
+			return err
+		}
+	}
+
 	bare := ctx
 	request := newRequestID()
 	a := pendingCall{c: f.c, request: request, said: map[string]string{}}

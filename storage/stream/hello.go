@@ -15,7 +15,7 @@ import (
 // The protocol versions. A chunkserver with VersionExact supports exactly-once compare and writes (package copyset).
 // VersionEcho adds the large message after the answer, and the payload of keepalives.
 const (
-	VersionMin   = 1
+	VersionMin   = 3
 	VersionExact = 2
 	VersionEcho  = 3
 	VersionMax   = VersionEcho

@@ -62,10 +62,10 @@ func TestNegotiate(t *testing.T) {
 		want uint8
 		code Code
 	}{
-		"same":          {Hello{lowest: 1, highest: 1}, 1, Accepted},
+		"same":          {Hello{lowest: VersionMin, highest: VersionMin}, VersionMin, Accepted},
 		"newer":         {Hello{lowest: 1, highest: 9}, VersionMax, Accepted},
 		"much newer":    {Hello{lowest: VersionMax + 1, highest: 9}, 0, BadVersion},
-		"older":         {Hello{lowest: 0, highest: 0}, 0, BadVersion},
+		"older":         {Hello{lowest: 1, highest: VersionMin - 1}, 0, BadVersion},
 		"the other way": {Hello{lowest: 2, highest: 1}, 0, BadVersion},
 		"flags":         {Hello{lowest: 1, highest: 9, flags: 0x40}, 0, BadFlags},
 	} {

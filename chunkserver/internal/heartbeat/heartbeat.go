@@ -74,9 +74,6 @@ type Config struct {
 	// Confirmed is called when a metaserver confirms a directory that was unconfirmed when the heartbeats began. It may
 	// be nil.
 	Confirmed func()
-	// Upgrade receives the cluster's feature level, once for each new level, and again after an error. It may wait for
-	// the disk. It may be nil.
-	Upgrade func(level.Level) error
 	// Records receives the content of the latest metadata file, if this chunkserver should keep a copy. It must not
 	// block. If it is nil, the chunkserver keeps no copies.
 	Records func(recordcopy.Content)
@@ -237,10 +234,8 @@ type Beat struct {
 	// stepped is the time of the last Stepped, or nil.
 	stepped atomic.Pointer[time.Time]
 	// leaving is set by Leave, and left gets a value when no takeover is pending after that.
-	leaving atomic.Bool
-	left    chan struct{}
-	// upgraded is the last level for which Config.Upgrade has succeeded.
-	upgraded  atomic.Uint32
+	leaving   atomic.Bool
+	left      chan struct{}
 	addresses addresses
 
 	// Owned by Run.
@@ -257,7 +252,6 @@ type response struct {
 	copied    bool // a copy of the directory was rejected: increment the generation now
 	addresses *addressList
 	orders    []*metav1.Order
-	upgrade   level.Level // the cluster's level if it is new, otherwise 0
 }
 
 // New returns a Beat for a chunkserver that has an id.
@@ -319,11 +313,6 @@ func (b *Beat) run(ctx context.Context) error {
 	return nil
 }
 
-// restartFirst is appended to the rejection of a second registration. A metaserver that ignores the position in that
-// request mistakes a current directory for a stale copy.
-const restartFirst = ". Before you change the directory, restart the chunkserver once: a metaserver of an older release may reject " +
-	"a running chunkserver by mistake"
-
 // once sends one heartbeat and dispatches the response, without blocking on the disk. It returns the time until the
 // next heartbeat.
 func (b *Beat) once(ctx context.Context) (time.Duration, error) {
@@ -338,7 +327,7 @@ func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 		// rejoined. The copysets stay as they are.
 		again := register(ctx, b.meta, b.id, b.cfg, b.cfg.Disk().Capacity)
 		if status.Code(again) == codes.PermissionDenied {
-			return interval, &RefusedError{Text: status.Convert(again).Message() + restartFirst}
+			return interval, &RefusedError{Text: status.Convert(again).Message()}
 		}
 		return interval, errors.Join(err, again)
 	case codes.Unauthenticated: // the cluster was closed, which this machine would otherwise never learn
@@ -398,11 +387,8 @@ func (b *Beat) dispatch(r *metav1.ChunkserverHeartbeatReply) error {
 	if len(takeovers) > 0 {
 		b.offer(b.takeovers, &response{revision: a.revision, orders: takeovers})
 	}
-	if b.cfg.Upgrade != nil && r.GetLevel() > b.upgraded.Load() {
-		a.upgrade = level.Level(r.GetLevel())
-	}
 	marked := b.id.history.update(r.GetHistory())
-	if a.revision > have || len(a.orders) > 0 || b.id.generation.due() || marked || lost || a.copied || a.upgrade != 0 ||
+	if a.revision > have || len(a.orders) > 0 || b.id.generation.due() || marked || lost || a.copied ||
 		!b.id.Confirmed() || b.addresses.unstored() {
 		b.offer(b.stores, a)
 	}
@@ -435,27 +421,12 @@ func (b *Beat) store(ctx context.Context) {
 				b.execute(ctx, a.orders)
 			}
 			b.accepted.count(a.orders, -1)
-			if err == nil {
-				err = b.upgrade(a.upgrade) // last, because on a full disk it fails until an order has freed space
-			}
 			if err != nil && !failing {
 				b.cfg.Logger.Warn("cannot store the metaserver's response", zap.Error(err))
 			}
 			failing = err != nil
 		}
 	}
-}
-
-// upgrade passes a level to Config.Upgrade if it is new.
-func (b *Beat) upgrade(l level.Level) error {
-	if uint32(l) <= b.upgraded.Load() {
-		return nil
-	}
-	if err := b.cfg.Upgrade(l); err != nil {
-		return fmt.Errorf("upgrade to feature level %d: %w", l, err)
-	}
-	b.upgraded.Store(uint32(l))
-	return nil
 }
 
 // fence stores an election revision, and returns nil if its orders may be executed.

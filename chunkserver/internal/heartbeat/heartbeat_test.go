@@ -230,7 +230,6 @@ func (b *Beat) beat() (time.Duration, error) {
 	case a := <-b.stores:
 		err = errors.Join(err, b.persist(a))
 		b.execute(context.Background(), a.orders)
-		err = errors.Join(err, b.upgrade(a.upgrade))
 	default:
 	}
 	return pause, err

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 const (
@@ -30,18 +32,18 @@ func (w *Worker) reportLoop(ctx context.Context) {
 			return
 		}
 		code := status.Code(err)
-		// A metaserver of an earlier release has no work. A rolling upgrade must not wait for this worker.
-		if code == codes.OK || code == codes.Unimplemented {
+		switch {
+		case err == nil:
 			w.notReady.Store(nil)
-		} else {
+		case errors.Is(err, level.ErrTooOld):
+			w.notReady.Store(new(fmt.Errorf("the worker takes no work: %w", err)))
+		default:
 			w.notReady.Store(new(fmt.Errorf("cannot report to the metaserver: %s", status.Convert(err).Message())))
 		}
 		switch code {
 		case last:
 		case codes.OK:
 			w.o.Log.Info("the metaserver accepts reports again")
-		case codes.Unimplemented:
-			w.o.Log.Info("the active metaserver runs a release without workers: waiting for its upgrade")
 		default:
 			w.o.Log.Warn("cannot report to the metaserver: retrying, while running steps continue", zap.Error(err))
 		}

@@ -19,6 +19,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
+
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // fakeNode is a metaserver behind a metaclient: while it is down, calls wait.
@@ -327,13 +329,14 @@ func TestStopWithoutAMetaserverIsBounded(t *testing.T) {
 }
 
 func TestRefusedWorker(t *testing.T) {
-	for code, ready := range map[codes.Code]bool{codes.Unimplemented: true, codes.Unauthenticated: false} {
+	for _, refusal := range []error{status.Error(codes.Unauthenticated, "no"), level.ErrTooOld} {
 		withRig(t, func(r *rig) {
-			r.with(func() { r.refusal = status.Error(code, "no") })
+			r.with(func() { r.refusal = refusal })
 			time.Sleep(time.Minute)
 			r.with(func() {
-				if err := r.worker.Ready(); (err == nil) != ready || r.requests > 62 {
-					r.t.Errorf("%v: ready: %v, %d requests in a minute", code, err, r.requests)
+				err := r.worker.Ready()
+				if err == nil || errors.Is(err, level.ErrTooOld) != errors.Is(refusal, level.ErrTooOld) || r.requests > 62 {
+					r.t.Errorf("%v: ready: %v, %d requests in a minute", refusal, err, r.requests)
 				}
 			})
 		})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -54,6 +55,8 @@ const (
 	requestKey  = "ashlar-request"
 	// metaserversKey lists the metaservers in the trailer of a response.
 	metaserversKey = "ashlar-metaservers"
+	// levelKey has the feature level in the trailer of a response.
+	levelKey = "ashlar-level"
 	// protocol is the protocol version of this metaserver. A newer caller that still supports it sends this number.
 	protocol = "1"
 	// requestMax bounds the request's name in bytes.
@@ -306,6 +309,9 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 		defer end()
 		ctx, end = t.withQuestions(in, info.FullMethod)
 		defer end()
+	}
+	if info.FullMethod == metav1.Node_ShowReservations_FullMethodName { // a daemon asks this before it registers
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(levelKey, strconv.Itoa(int(t.Level)))) // it fails only if the caller is gone
 	}
 	r, err := t.serveInScope(ctx, info.FullMethod, req, next)
 	if err == nil {

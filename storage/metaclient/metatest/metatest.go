@@ -5,15 +5,19 @@
 package metatest
 
 import (
+	"context"
+	"strconv"
 	"testing"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/network"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // Serve serves a fake on a loopback address until the test ends, and returns the address. The fake may implement any of
@@ -24,7 +28,7 @@ func Serve(t testing.TB, fake any, o ...grpc.ServerOption) (address string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := grpc.NewServer(o...)
+	g := grpc.NewServer(append(o, grpc.ChainUnaryInterceptor(reportLevel(fake)))...)
 	if s, ok := fake.(metav1.AdminServer); ok {
 		metav1.RegisterAdminServer(g, s)
 	}
@@ -47,6 +51,26 @@ func Serve(t testing.TB, fake any, o ...grpc.ServerOption) (address string) {
 		<-done
 	})
 	return l.Addr().String()
+}
+
+// Leveled is a fake whose cluster is not at level.Newest.
+type Leveled interface {
+	// ClusterLevel returns the feature level. With 0, the trailers of responses have none.
+	ClusterLevel() level.Level
+}
+
+// reportLevel returns an interceptor that adds the cluster's feature level to the response that a client reads it from.
+func reportLevel(fake any) grpc.UnaryServerInterceptor {
+	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		l := level.Newest
+		if f, ok := fake.(Leveled); ok {
+			l = f.ClusterLevel()
+		}
+		if l != 0 && info.FullMethod == metav1.Node_ShowReservations_FullMethodName {
+			_ = grpc.SetTrailer(ctx, metadata.Pairs("ashlar-level", strconv.Itoa(int(l)))) // it fails only if the caller is gone
+		}
+		return next(ctx, request)
+	}
 }
 
 // Standby returns the error of a standby metaserver. active is the address of the active one, or "" if unknown.

@@ -16,8 +16,8 @@ import (
 const (
 	// LockName is the name of the lock file.
 	LockName = "LOCK"
-	// identityName is the name of the file that identifies the disk's owner.
-	identityName = "IDENTITY"
+	// IdentityName is the name of the file that identifies the disk's owner.
+	IdentityName = "IDENTITY"
 	identityTemp = "IDENTITY.tmp"
 	lostFound    = "lost+found" // in the root of an empty ext4 file system
 
@@ -122,7 +122,7 @@ func parseIdentity(b []byte) (Header, error) {
 // ReadHeader reads IDENTITY and checks that its owner is want. ok is false if the directory is missing or empty. It
 // changes nothing.
 func ReadHeader(fsys vfs.FS, dir string, want Identity) (i Header, ok bool, err error) {
-	f, err := fsys.Open(path.Join(dir, identityName), vfs.ReadOnly)
+	f, err := fsys.Open(path.Join(dir, IdentityName), vfs.ReadOnly)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Header{}, false, checkEmpty(fsys, dir)
 	}
@@ -185,7 +185,7 @@ func WriteHeader(fsys vfs.FS, dir string, i Header) error {
 	if err := errors.Join(write(), f.Close()); err != nil {
 		return WrapIO("identity", err)
 	}
-	if err := fsys.Rename(temp, path.Join(dir, identityName)); err != nil {
+	if err := fsys.Rename(temp, path.Join(dir, IdentityName)); err != nil {
 		return WrapIO("identity", err)
 	}
 	if err := vfs.SyncDir(fsys, dir); err != nil {

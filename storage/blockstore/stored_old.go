@@ -1,0 +1,16 @@
+package blockstore
+
+import (
+	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
+)
+
+// HasOldFormat reports whether dir has a store in a format below 6, which releases before 0.6.0 can still open. It is
+// false if there is no store. It reads one small file and writes nothing, so the store may be open.
+func HasOldFormat(fs vfs.FS, dir string) (bool, error) {
+	if !Exists(fs, dir) {
+		return false, nil
+	}
+	h, err := disk.LoadHeader(fs, dir)
+	return err == nil && !h.Dates, err
+}
