@@ -162,16 +162,15 @@ func TestCostDoesNotDependOnAge(t *testing.T) {
 	start := time.Now().Add(-30 * time.Minute)
 	young := newAgedSite(t, start, 1)
 	old := newAgedSite(t, start, 365)
-	copies := formatOf(t) - FormatExtents // a backup writes two, and reads its manifest for that
 	for _, c := range []struct {
 		name string
 		step func(s *agedSite)
 		most cost
 	}{
-		{"scheduled backup", func(s *agedSite) { s.backUp(true) }, cost{22 + 3*copies, 2040}},
-		{"manual backup", func(s *agedSite) { s.backUp(false) }, cost{28 + 3*copies, 3050}},
+		{"scheduled backup", func(s *agedSite) { s.backUp(true) }, cost{25, 2040}},
+		{"manual backup", func(s *agedSite) { s.backUp(false) }, cost{31, 3050}},
 		{"first poll of a worker", func(s *agedSite) { s.poll(ScanSpec{Newest: 1}) }, cost{5, 1150}},
-		{"poll", func(s *agedSite) { s.poll(ScanSpec{Newest: 1}) }, cost{3, 9 + copies}},
+		{"poll", func(s *agedSite) { s.poll(ScanSpec{Newest: 1}) }, cost{3, 10}},
 		{"search for a group", func(s *agedSite) { s.poll(ScanSpec{Newest: 16}) }, cost{20, 1150}},
 		{"scan for an id", func(s *agedSite) { s.poll(ScanSpec{ID: s.refs[len(s.refs)-1].ID}) }, cost{4, 8}},
 		{"prune that marks", func(s *agedSite) { s.pruneOld(true, s.refs[10].ID) }, cost{1, 0}},
@@ -332,8 +331,8 @@ func TestPruneWithLockedRecords(t *testing.T) {
 	for range recordsMax {
 		s.prune(clusterA)
 	}
-	if result := s.prune(clusterA, refs[1]); result.DeletedObjects != 3 {
-		t.Errorf("%+v, want a manifest, an index and a pack", result)
+	if result := s.prune(clusterA, refs[1]); result.DeletedObjects != 5 {
+		t.Errorf("%+v, want a pack, and a manifest and an index with their copies", result)
 	}
 }
 

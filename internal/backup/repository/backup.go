@@ -169,10 +169,8 @@ func (r *Repository) FinishBackup(ctx context.Context, s BackupSpec, state []byt
 	if err := r.checkNotDeleted(ctx, ref); err != nil {
 		return Backup{}, err
 	}
-	if r.keepsCopies() {
-		if err := r.copyManifest(ctx, ref); err != nil {
-			return Backup{}, err
-		}
+	if err := r.copyManifest(ctx, ref); err != nil {
+		return Backup{}, err
 	}
 	if s.Backup.Parent.check() == nil {
 		_ = r.bucket.Delete(ctx, pin{ref, s.Backup.Parent}.name()) // otherwise the next prune removes it

@@ -32,9 +32,7 @@ type sliceBackup struct {
 	old      *index
 	layers   []layer
 	unusable map[string]bool
-	// layered selects format 2.
-	layered bool
-	changed *sliceChanges
+	changed  *sliceChanges
 	// known compares data with old if there is no base, or is nil.
 	known *comparer
 	// survey.same becomes the new index. Each batch writes only the entries of its own extents.
@@ -84,10 +82,7 @@ func (r *Repository) BackupSlice(ctx context.Context, s BackupSpec, state []byte
 	}
 	result := sliceResult{Ref: ref, Uploaded: b.mu.uploaded}
 	if ref.Index == b.name.String() {
-		size := ref.Size
-		if ref.layered() {
-			size *= 2
-		}
+		size := 2 * ref.Size // with its copy
 		result.Uploaded += size
 		p.add(0, size)
 	}
@@ -106,9 +101,7 @@ func (b *sliceBackup) run(ctx context.Context, plan backupState, base volumeio.S
 	if parent == nil || !plan.Inherit {
 		base = nil
 	}
-	// A slice never returns to format 1, even if ashlar.json does.
 	inherited, _ := parent.slice(b.slice)
-	b.layered = b.r.format >= FormatBlocks || inherited.layered()
 	if err := b.listChanges(ctx, base); err != nil {
 		return sliceRef{}, err
 	}
@@ -147,7 +140,7 @@ func (b *sliceBackup) listChanges(ctx context.Context, base volumeio.Snapshot) (
 // rewrite stores the changed blocks, and then those that remain in packs that are damaged or too costly.
 func (b *sliceBackup) rewrite(ctx context.Context, inherited sliceRef) (sliceRef, error) {
 	b.survey = b.changed.survey(b.old)
-	if b.layered && !b.changed.relative {
+	if !b.changed.relative {
 		b.known = b.r.newComparer(b.old)
 	}
 	err := b.upload(ctx, func(ctx context.Context) error {
@@ -182,10 +175,7 @@ func (b *sliceBackup) replacesLayers() bool {
 }
 
 func (b *sliceBackup) writeIndex(ctx context.Context, x *index) (sliceRef, error) {
-	switch {
-	case !b.layered:
-		return b.r.writeIndex(ctx, b.name, b.slice, x)
-	case b.replacesLayers():
+	if b.replacesLayers() {
 		return b.r.writeLayer(ctx, b.name, b.slice, x, b.old, nil)
 	}
 	return b.r.writeLayer(ctx, b.name, b.slice, x, b.old, b.layers)
@@ -241,12 +231,12 @@ func (b *sliceBackup) upload(ctx context.Context, fill func(context.Context) err
 }
 
 // changedBlocks returns what must be read, and puts the rest of those extents into the new index. An extent is read
-// whole in format 1, and if at most a quarter of it is unchanged.
+// whole if at most a quarter of it is unchanged.
 func (b *sliceBackup) changedBlocks() []wanted {
 	var list []wanted
 	for _, w := range b.survey.read {
 		unchanged := w.blocks &^ b.survey.written[w.number]
-		if b.layered && worthKeeping(unchanged, w.blocks) {
+		if worthKeeping(unchanged, w.blocks) {
 			b.survey.same[w.number] = b.old[w.number].patched(w.number, unchanged)
 			w.blocks &^= unchanged
 		}
@@ -280,10 +270,7 @@ func (b *sliceBackup) store(ctx context.Context, list []wanted, compare bool) er
 			if err != nil || content.blocks == 0 {
 				return err
 			}
-			record := newRecord{extent: &extent{fingerprint: content, number: n}, payload: data}
-			if b.layered {
-				record.hashes = b.r.hashBlocks(data)
-			}
+			record := newRecord{extent: &extent{fingerprint: content, number: n}, payload: data, hashes: b.r.hashBlocks(data)}
 			if repeats || compressible(data) {
 				if frame := b.r.pool.encoder.EncodeAll(data, spare[:0]); len(frame) < len(data) {
 					record.payload = frame
@@ -359,20 +346,14 @@ func (b *sliceBackup) add(ctx context.Context, records []newRecord) error {
 		e.pack = open.pack
 		e.offset = len(open.object)
 		open.object = open.cipher.seal(open.object, e.payload)
-		if e.hashes != nil {
-			open.hashes = appendHashEntry(open.hashes, e.extent, e.hashes)
-		}
+		open.hashes = appendHashEntry(open.hashes, e.extent, e.hashes)
 	}
 	return nil
 }
 
 // sizeWith returns the size that the pack has if it ends after another record.
 func (p *openPack) sizeWith(e newRecord) int {
-	size := len(p.object) + e.length
-	if e.hashes != nil {
-		size += len(p.hashes) + hashEntrySize + len(e.hashes) + tagSize
-	}
-	return size
+	return len(p.object) + e.length + len(p.hashes) + hashEntrySize + len(e.hashes) + tagSize
 }
 
 // flushLocked starts the upload of the open pack.
@@ -382,10 +363,8 @@ func (b *sliceBackup) flushLocked() {
 		return
 	}
 	b.mu.open = nil
-	if open.hashes != nil {
-		open.pack.Hashes = int64(len(open.object))
-		open.object = open.cipher.seal(open.object, open.hashes)
-	}
+	open.pack.Hashes = int64(len(open.object))
+	open.object = open.cipher.seal(open.object, open.hashes)
 	open.pack.Size = int64(len(open.object))
 	b.mu.uploaded += open.pack.Size
 	b.startUpload(open)

@@ -124,13 +124,13 @@ func TestSparsePackIsReplaced(t *testing.T) {
 	s := newSite(t)
 	v := newVolume(mib)
 	v.fill(s.rng, 0, 2*extentSize, noise)
-	v.unmap(extentSize+20*blockSize, mib)
+	v.unmap(extentSize+12*blockSize, mib)
 	first := s.backup(v, Ref{})
 	v.fill(s.rng, 0, extentSize, text)
 	second := s.backup(v, first.Ref)
 	s.prune(clusterA, first.Ref)
 	if names := s.names(first.ID); len(names) > 0 {
-		t.Errorf("%q remain for 20 of 84 blocks", names)
+		t.Errorf("%q remain for 12 of 76 blocks", names)
 	}
 	s.checkAll(second.Ref)
 }
@@ -202,8 +202,8 @@ func TestObjectsRevealNothing(t *testing.T) {
 			t.Errorf("%s has the volume's name or data", name)
 		}
 	}
-	if len(salts) != 5 {
-		t.Errorf("%d salts for two attempts and a manifest: %q", len(salts), s.mem.Names())
+	if len(salts) != 8 {
+		t.Errorf("%d salts for two attempts and a manifest, with the copies: %q", len(salts), s.mem.Names())
 	}
 }
 

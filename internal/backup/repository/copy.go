@@ -8,18 +8,15 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/backup/bucket"
 )
 
-// A manifest or an index says where thousands of times its size in data is, so format 2 stores each twice. These
+// A manifest or an index says where thousands of times its size in data is, so each is stored twice. These
 // invariants hold:
 //
 //  1. A copy has the same records as its original, and is written after it. So either of them proves that the backup is finished.
 //  2. A copy is needed for as long as its original is.
 //  3. One of the two is replaced only with the authenticated content of the other.
 //
-// Release 0.4.0 writes no copies and ignores them. A scrub or a verification adds those that are missing.
+// A scrub or a verification adds the copies that are missing.
 const copySuffix = ".copy"
-
-// keepsCopies reports whether new manifests get a copy.
-func (r *Repository) keepsCopies() bool { return r.format >= FormatBlocks }
 
 // readEither reads an object or, if that is damaged, its copy.
 func readEither[T any](name string, read func(name string) (T, error)) (T, error) {
@@ -127,7 +124,7 @@ func (p repairer) index(ctx context.Context, ref indexRef) error {
 // repair reads an object and its copy, and replaces the one that is damaged. If both are, their readers report it. convert
 // authenticates one, and returns its content sealed as the other.
 func (p repairer) repair(ctx context.Context, name string, convert func(from, to string) ([]byte, error)) error {
-	if !p.r.keepsCopies() || !isHex(p.cluster) {
+	if !isHex(p.cluster) {
 		return nil
 	}
 	second := name + copySuffix

@@ -38,8 +38,8 @@ var spoilers = map[string]func(s *site, name string){
 	"missing":               func(s *site, name string) { s.mem.SetObject(name, nil) },
 }
 
-// TestFormat2NoObjectCostsMoreThanItsData spoils each object in turn, and checks what is lost before and after a prune.
-func TestFormat2NoObjectCostsMoreThanItsData(t *testing.T) {
+// TestNoObjectCostsMoreThanItsData spoils each object in turn, and checks what is lost before and after a prune.
+func TestNoObjectCostsMoreThanItsData(t *testing.T) {
 	testenv.Slow(t)
 	intact := newSite(t)
 	v, refs := intact.everyKind()
@@ -95,8 +95,8 @@ func (s *site) spoilHalf(copies bool) {
 	s.dropCache()
 }
 
-// TestFormat2ScrubRestoresCopies also covers a repository that release 0.4.0 has written, which has none.
-func TestFormat2ScrubRestoresCopies(t *testing.T) {
+// TestScrubRestoresCopies also covers a repository that has none.
+func TestScrubRestoresCopies(t *testing.T) {
 	s := newSite(t)
 	_, refs := s.everyKind()
 	for _, copies := range []bool{true, false, true} {
@@ -112,7 +112,7 @@ func TestFormat2ScrubRestoresCopies(t *testing.T) {
 	}
 }
 
-func TestFormat2BackupReplacesIndexThatCannotBeRepaired(t *testing.T) {
+func TestBackupReplacesIndexThatCannotBeRepaired(t *testing.T) {
 	s := newSite(t)
 	v, ref, layers := s.layered()
 	s.flip(layers[0].Index+copySuffix, -1)

@@ -1,104 +1,16 @@
 package repository
 
 import (
-	"encoding/json"
 	"errors"
-	"reflect"
-	"runtime"
 	"strings"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/internal/backup/bucket"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/buckettest"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
 
-// formatOf returns the format of a test's repositories.
-func formatOf(t testing.TB) int {
-	if strings.Contains(t.Name(), "Format2") {
-		return FormatBlocks
-	}
-	return FormatExtents
-}
-
-// TestFormat2 repeats the tests that apply to both formats.
-func TestFormat2(t *testing.T) {
-	for _, test := range []func(*testing.T){
-		TestCostDoesNotDependOnSize, TestBackupStaysSmall, TestUnchangedSince, TestDamagedParentDoesNotSpread, TestProgress,
-		TestMemoryBudget, TestRead, TestRestoreWritesOnlyDifferences, TestDamageIsFound, TestCorruptionBeforeEncryption, TestCrashAtEveryCall,
-		TestPruneBesideAnotherCluster, TestLateManifest, TestDeletionDuringRestore, TestAppendOnly,
-		TestCostDoesNotDependOnAge, TestBackupRepairsOldRepository, TestMarkThenCollect, TestBackupsBesideCollection,
-		TestPruneWithOneIncompleteListing, TestPruneKeepsBackupWithoutManifest, TestRemovalOfDestroyedCluster,
-		TestOnePercentChanged, TestBackupBesidePruneOfItsParent, TestDamageCostsOnlyItsBlocks, TestScrubReadsDataOnce, TestDeletionIsNoDamage,
-		TestUnreadableObjectIsRevised, TestPruneKeepsWhatUnreadableObjectsMightName,
-	} {
-		_, name, _ := strings.Cut(runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name(), ".Test")
-		t.Run(name, test)
-	}
-}
-
 func (s *site) reopen() *Repository {
 	return must(Open(s.t.Context(), s.mem, Options{Key: testKey, Pool: s.pool}))
-}
-
-func TestUpgrade(t *testing.T) {
-	s := newSite(t)
-	v := newVolume(SliceSize + mib)
-	v.fill(s.rng, SliceSize-mib, 2*mib, noise)
-	first := s.backup(v, Ref{})
-
-	// One slice of a running backup is done by a worker that has opened the repository before the upgrade.
-	v.fill(s.rng, SliceSize-blockSize, 2*blockSize, noise)
-	spec := s.spec(clusterA, v, first.Ref)
-	plan := must(s.PlanBackup(t.Context(), spec))
-	before := s.reopen()
-	s.check(s.Upgrade(t.Context(), FormatBlocks))
-	s.Repository = s.reopen()
-	results := map[uint32][]byte{
-		0: must(before.BackupSlice(t.Context(), spec, plan.State, 0, nil)),
-		1: must(s.BackupSlice(t.Context(), spec, plan.State, 1, nil)),
-	}
-	second := must(before.FinishBackup(t.Context(), spec, plan.State, results))
-
-	// Even that worker continues a slice of format 2 in that format.
-	v.fill(s.rng, SliceSize+blockSize, blockSize, noise)
-	third := must(runBackup(t.Context(), before, s.spec(clusterA, v, second.Ref), nil))
-	v.fill(s.rng, SliceSize-mib, blockSize, noise)
-	fourth := s.backup(v, third.Ref)
-	if third.UploadedBytes > 2*blockSize || fourth.UploadedBytes > 2*blockSize {
-		t.Errorf("a changed block uploads %d and %d bytes", third.UploadedBytes, fourth.UploadedBytes)
-	}
-	s.checkAll(first.Ref, second.Ref, third.Ref)
-	s.prune(clusterA, first.Ref, second.Ref, third.Ref)
-	s.checkAll(fourth.Ref)
-	s.check(s.Upgrade(t.Context(), FormatExtents))
-	s.expect(s.Upgrade(t.Context(), FormatNewest+1), ErrInvalid)
-	if format := s.reopen().Format(); format != FormatBlocks {
-		t.Errorf("the format is %d", format)
-	}
-}
-
-func TestUpgradeInBucketThatRefusesOverwrites(t *testing.T) {
-	s := newSite(t)
-	s.refuse(func(c buckettest.Call) bool { return c.Op == buckettest.Put && c.Name == configName }, bucket.ErrDenied)
-	err := s.Upgrade(t.Context(), FormatBlocks)
-	s.expect(err, bucket.ErrDenied, "store this line")
-	if s.Format() != FormatExtents {
-		t.Fatal("the refused upgrade has changed the format")
-	}
-	s.mem.SetObject(configName, []byte(err.Error()[strings.Index(err.Error(), "{"):]))
-	s.check(s.reopen().Upgrade(t.Context(), FormatBlocks))
-}
-
-// Release 0.3.0 may have opened the repository before the upgrade. It rejects an entry unless split exceeds the header.
-func TestFormat2IsInvalidForOlderReleases(t *testing.T) {
-	s := newSite(t)
-	_, refs := s.chain(1)
-	var m struct{ Slices []struct{ Split int64 } }
-	s.check(json.Unmarshal(must(s.getObject(t.Context(), refs[0].manifestName(), manifestMax)), &m))
-	if len(m.Slices) != 1 || m.Slices[0].Split > headerSize {
-		t.Errorf("got %+v", m)
-	}
 }
 
 // scatter writes single blocks at random places.
@@ -138,7 +50,7 @@ func (s *site) scatteredBackups(v *volume, last Ref, backups, blocks int) (Ref, 
 	return last, float64(uploaded) / float64(backups*blocks*blockSize)
 }
 
-func TestFormat2ScatteredWrites(t *testing.T) {
+func TestScatteredWrites(t *testing.T) {
 	testenv.Slow(t)
 	s := newSite(t)
 	s.pool = NewPool(MemoryDefault)
@@ -164,7 +76,7 @@ func TestFormat2ScatteredWrites(t *testing.T) {
 }
 
 // However long a schedule has run, a restore and the repository stay small.
-func TestFormat2HistoryStaysBounded(t *testing.T) {
+func TestHistoryStaysBounded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("makes thousands of backups")
 	}
@@ -196,7 +108,7 @@ func TestFormat2HistoryStaysBounded(t *testing.T) {
 	}
 }
 
-func TestFormat2StandbyMovesOnlyChangedBlocks(t *testing.T) {
+func TestStandbyMovesOnlyChangedBlocks(t *testing.T) {
 	s := newSite(t)
 	s.pool = NewPool(MemoryDefault)
 	v := newVolume(8 * mib)
@@ -221,7 +133,7 @@ func TestFormat2StandbyMovesOnlyChangedBlocks(t *testing.T) {
 }
 
 // A volume goes from any backup to any other, also backwards, and reads no index that both have.
-func TestFormat2RestoreBetweenAnyBackups(t *testing.T) {
+func TestRestoreBetweenAnyBackups(t *testing.T) {
 	s := newSite(t)
 	v := newVolume(2 * mib)
 	v.fill(s.rng, 0, v.size-extentSize, text)
@@ -266,7 +178,7 @@ func (s *site) layered() (*volume, Ref, []layer) {
 	return v, third.Ref, layers
 }
 
-func TestFormat2DamagedLayer(t *testing.T) {
+func TestDamagedLayer(t *testing.T) {
 	for i := range 3 {
 		for _, missing := range []bool{false, true} {
 			s := newSite(t)
@@ -296,7 +208,7 @@ func TestFormat2DamagedLayer(t *testing.T) {
 	}
 }
 
-func TestFormat2DamagedPieceCostsOnlyItsBlocks(t *testing.T) {
+func TestDamagedPieceCostsOnlyItsBlocks(t *testing.T) {
 	s := newSite(t)
 	v, ref, layers := s.layered()
 	name := strings.Replace(layers[1].Index, "/index/", "/data/", 1) + "-0"

@@ -54,7 +54,7 @@ func FuzzIndex(f *testing.F) {
 	s := newSite(f)
 	_, refs := s.chain(2)
 	m := must(s.manifest(f.Context(), refs[1]))
-	packs, entries := must(s.readIndex(f.Context(), m, 0)).encode()
+	packs, entries := must(s.readIndex(f.Context(), m, 0)).encodeFormat1()
 	f.Add(mustJSON(indexHead{Packs: packs}), entries)
 	f.Fuzz(func(t *testing.T, head, entries []byte) {
 		ref := m.Slices[0]

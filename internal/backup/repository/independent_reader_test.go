@@ -32,13 +32,9 @@ import (
 
 func TestReaderFromReference(t *testing.T) {
 	testenv.Slow(t)
-	dirs := []string{"testdata/format-1", "testdata/format-2"}
-	for _, format := range []int{1, 2} {
-		fresh := t.TempDir()
-		repository.WriteSample(t, fresh, format)
-		dirs = append(dirs, fresh)
-	}
-	for _, dir := range dirs {
+	fresh := t.TempDir()
+	repository.WriteSample(t, fresh)
+	for _, dir := range []string{"testdata/format-1", "testdata/format-2", fresh} {
 		r := &reader{objects: os.DirFS(dir + "/repository"), zstd: ok(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1)))}
 		r.open(string(ok(os.ReadFile(dir + "/key"))))
 		got, want := map[string]string{}, map[string]string{}

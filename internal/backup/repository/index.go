@@ -3,20 +3,18 @@ package repository
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/binary"
 	"encoding/json"
 	"math/bits"
 	"slices"
 )
 
 const (
-	blockSize       = 4096
-	extentBlocks    = 64
-	extentSize      = extentBlocks * blockSize
-	sliceExtents    = SliceSize / extentSize
-	packMax         = 16 << 20
-	indexMax        = 16 << 20
-	extentEntrySize = 60
+	blockSize    = 4096
+	extentBlocks = 64
+	extentSize   = extentBlocks * blockSize
+	sliceExtents = SliceSize / extentSize
+	packMax      = 16 << 20
+	indexMax     = 16 << 20
 )
 
 // pack is an entry of the pack table of an index.
@@ -98,24 +96,6 @@ func (x *index) packUse() map[*pack]int64 {
 	return use
 }
 
-func (x *index) encode() (packs []*pack, entries []byte) {
-	numbers := map[*pack]int{}
-	for _, e := range x.extents() {
-		n, ok := numbers[e.pack]
-		if !ok {
-			n, numbers[e.pack] = len(packs), len(packs)
-			packs = append(packs, e.pack)
-		}
-		for _, field := range [...]int{e.number, n, e.offset, e.length} {
-			entries = binary.LittleEndian.AppendUint32(entries, uint32(field))
-		}
-		entries = binary.LittleEndian.AppendUint64(entries, e.blocks)
-		entries = binary.LittleEndian.AppendUint32(entries, e.crc)
-		entries = append(entries, e.hash[:]...)
-	}
-	return packs, entries
-}
-
 // describe returns the entry of a manifest for x, without the sizes of the index.
 func (x *index) describe(name objectName, slice uint32) sliceRef {
 	ref := sliceRef{Slice: slice, indexRef: indexRef{Index: name.String()}}
@@ -144,16 +124,6 @@ func (r *Repository) sealIndex(name string, head indexHead, entries []byte) ([]b
 	return r.sealCompressed(c, object, entries), int64(len(object))
 }
 
-// writeIndex stores x, which is not empty and has no pieces, as an index of format 1.
-func (r *Repository) writeIndex(ctx context.Context, name objectName, slice uint32, x *index) (sliceRef, error) {
-	packs, entries := x.encode()
-	ref := x.describe(name, slice)
-	object, split := r.sealIndex(ref.Index, indexHead{Slice: slice, Packs: packs}, entries)
-	ref.Split = split
-	ref.Size = int64(len(object))
-	return ref, r.bucket.Put(ctx, ref.Index, object)
-}
-
 func parseIndexHead(ref indexRef, slice uint32, content []byte) (head indexHead, err error) {
 	if json.Unmarshal(content, &head) != nil || head.Slice != slice || len(head.Packs) > 2*sliceExtents {
 		return head, damaged(ref.Index, "its pack table is not valid")
@@ -180,28 +150,7 @@ func (x *index) apply(o *indexObject) (*cover, error) {
 	if o.ref.layered() {
 		return x.applyLayer(o)
 	}
-	if len(o.entries)%extentEntrySize != 0 {
-		return nil, damaged(o.ref.Index, "its extent table is not valid")
-	}
-	covers := new(cover)
-	all := make([]extent, len(o.entries)/extentEntrySize)
-	last := -1
-	for i := range all {
-		entry := o.entries[i*extentEntrySize:]
-		field := func(n int) int { return int(binary.LittleEndian.Uint32(entry[4*n:])) }
-		e := &all[i]
-		*e = extent{number: field(0), offset: field(2), length: field(3)}
-		e.blocks, e.crc = binary.LittleEndian.Uint64(entry[16:]), binary.LittleEndian.Uint32(entry[24:])
-		copy(e.hash[:], entry[28:])
-		if e.number <= last || e.number >= sliceExtents || field(1) >= len(o.Packs) || e.blocks == 0 || !o.Packs[field(1)].holds(e.offset, e.length, e.blocks) {
-			return nil, damaged(o.ref.Index, "an entry of its extent table is not valid")
-		}
-		e.pack = o.Packs[field(1)]
-		x[e.number] = e
-		covers[e.number] = allBlocks
-		last = e.number
-	}
-	return covers, nil
+	return x.applyFormat1(o)
 }
 
 // checkSize checks that all blocks lie within a volume of the given size.

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// In format 2, a slice is described by a stack of indexes, its layers. The manifest names the newest, whose head names
+// A slice is described by a stack of indexes, its layers. The manifest names the newest, whose head names
 // the older ones. Each layer replaces some blocks of those below it. These invariants hold for every slice:
 //
 //  1. A layer replaces every block in which the slice differs from the layers below it. So a block is never taken from a
@@ -15,8 +15,6 @@ import (
 //  2. A layer covers less than a quarter as many blocks as the one below it, so there are at most layersMax.
 //  3. The older layers and the packs of an index are its own, or are in use in the parent. So prunes stay safe.
 //  4. An index that has only new data has no older layers, so a prune need not read it.
-//  5. Releases that know only format 1 take a manifest or a slice result that names such an index for damaged, because
-//     its entry has no split. They neither restore it nor continue it, and their prunes keep all that it may refer to.
 const (
 	layerRatio = 4
 	layersMax  = 12
@@ -24,7 +22,7 @@ const (
 	layerMax = 40 << 20
 )
 
-// indexRef locates an index. Split is the offset of the second record in format 1, and Head in format 2.
+// indexRef locates an index. Head is the offset of its second record. Only format 1 has Split instead (stored_old.go).
 type indexRef struct {
 	Index string `json:"index"`
 	Size  int64  `json:"size"`
@@ -167,7 +165,7 @@ func (c *cover) absorb(layers []layer) []indexRef {
 	return older
 }
 
-// writeLayer stores x, which is not empty, as an index of format 2. It builds on layers, which describe old.
+// writeLayer stores x, which is not empty, as a layer. It builds on layers, which describe old.
 func (r *Repository) writeLayer(ctx context.Context, name objectName, slice uint32, x, old *index, layers []layer) (sliceRef, error) {
 	ref := x.describe(name, slice)
 	covers := x.changesSince(old)
@@ -185,7 +183,7 @@ func (r *Repository) writeLayer(ctx context.Context, name objectName, slice uint
 	return r.putLayer(ctx, ref, x, covers, older)
 }
 
-// putLayer stores the covered blocks of x as an index of format 2, and completes its entry for the manifest.
+// putLayer stores the covered blocks of x as a layer, and completes its entry for the manifest.
 func (r *Repository) putLayer(ctx context.Context, ref sliceRef, x *index, covers *cover, older []indexRef) (sliceRef, error) {
 	packs, entries := x.encodeLayer(covers)
 	object, headSize := r.sealIndex(ref.Index, indexHead{Slice: ref.Slice, Packs: packs, Older: older}, entries)

@@ -139,7 +139,7 @@ func (r *Repository) findInVersions(ctx context.Context, id string, objects bool
 }
 
 // precedes reports whether r is an earlier state of a location at which the repository with an id was created later, with
-// the same key. Release 0.4.0 does that in an emptied bucket, as does an access key that cannot list versions.
+// the same key. That happens in an emptied bucket, with an access key that cannot list versions.
 func (r *Repository) precedes(ctx context.Context, id string) bool {
 	if _, ok := r.bucket.(*Past); !ok {
 		return false

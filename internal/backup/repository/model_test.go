@@ -58,16 +58,10 @@ func TestModel(t *testing.T) {
 			for i, id := range []string{clusterA, clusterB} {
 				m.clusters[i] = &modelCluster{id: id, volume: newVolume(SliceSize + mib)}
 			}
-			// Of four seeds, one stays at format 1, two start at format 2, and one is upgraded while steps are running.
-			upgradeAt := []int{-1, 0, 100, 0}[seed%4]
 			if seed%4 != 3 {
 				m.pool = layerPool()
 			}
-			for i := range 300 {
-				if i == upgradeAt {
-					m.Repository = m.reopen()
-					m.check(m.Upgrade(t.Context(), FormatBlocks))
-				}
+			for range 300 {
 				m.act(m.clusters[m.rng.IntN(2)])
 			}
 			m.settle()

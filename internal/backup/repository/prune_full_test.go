@@ -55,7 +55,7 @@ func (s *site) independent(n int) (v *volume, refs []Ref) {
 	return v, refs
 }
 
-func TestFormat2PruneOfBucketThatRefusesTombstones(t *testing.T) {
+func TestPruneOfBucketThatRefusesTombstones(t *testing.T) {
 	s := newSite(t)
 	_, refs := s.independent(3)
 	full := s.through(overQuota{s.mem, s.mem, 3 * mib / 2})
@@ -74,7 +74,7 @@ func TestFormat2PruneOfBucketThatRefusesTombstones(t *testing.T) {
 	s.checkTidy(clusterA)
 }
 
-func TestFormat2PruneOfFullBucketThatRefusesDeletions(t *testing.T) {
+func TestPruneOfFullBucketThatRefusesDeletions(t *testing.T) {
 	s := newSite(t)
 	_, refs := s.independent(2)
 	s.refuse(func(c buckettest.Call) bool { return c.Op == buckettest.Delete }, bucket.ErrDenied)
@@ -85,7 +85,7 @@ func TestFormat2PruneOfFullBucketThatRefusesDeletions(t *testing.T) {
 
 // The bucket refuses only the pruning cluster's uploads here, so that another one can pin the backup at any moment. The prune
 // may stop at any call, and a later one finishes the deletion.
-func TestFormat2BackupBesidePruneOfFullBucket(t *testing.T) {
+func TestBackupBesidePruneOfFullBucket(t *testing.T) {
 	testenv.Slow(t)
 	start := newSite(t)
 	v := newVolume(SliceSize + extentSize)

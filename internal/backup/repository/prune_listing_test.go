@@ -187,10 +187,10 @@ func TestPruneKeepsForgottenBackupWithoutManifest(t *testing.T) {
 	s.prune(clusterA, refs[0])
 	unrecorded := s.backup(v, refs[1]).Ref
 	manifest := s.mem.Object(refs[1].manifestName())
-	s.mem.SetObject(refs[1].manifestName(), nil)
-	s.mem.SetObject(unrecorded.manifestName(), nil)
+	s.mem.SetObject(s.alone(refs[1].manifestName()), nil)
+	s.mem.SetObject(s.alone(unrecorded.manifestName()), nil)
 	unreadable := s.backup(v, Ref{}).Ref
-	s.mem.SetUnreadable(unreadable.manifestName(), 0)
+	s.mem.SetUnreadable(s.alone(unreadable.manifestName()), 0)
 
 	lost := must(s.FindLost(t.Context(), clusterA, []string{family}, []Ref{refs[0], unrecorded}))
 	slices.SortFunc(lost, func(a, b Ref) int { return strings.Compare(a.ID, b.ID) })

@@ -207,7 +207,7 @@ func TestPruneKeepsWhatDamageMightName(t *testing.T) {
 			v, refs := s.chain(1)
 			v.fill(s.rng, 0, blockSize, noise)
 			b := s.run(s.spec(cluster, v, refs[0]))
-			name := s.names(kind + b.ID)[0]
+			name := s.alone(s.originals(kind + b.ID)[0])
 			intact := s.mem.Object(name)
 			s.flip(name, headerSize)
 			s.dropCache()
@@ -246,8 +246,8 @@ func TestPruneLeavesUnknownAndLaterObjects(t *testing.T) {
 	for _, name := range []string{"data/" + refs[0].ID + "/notes.txt", "backup/README", "state/other/x", "index/y"} {
 		s.mem.SetObject(refs[0].dir()+name, []byte("not ours"))
 	}
-	if got := must(s.Prune(t.Context(), spec, nil)); got.DeletedObjects != 3 || got.DeletedBytes == 0 {
-		t.Fatalf("%+v, want a manifest, an index and a pack", got)
+	if got := must(s.Prune(t.Context(), spec, nil)); got.DeletedObjects != 5 || got.DeletedBytes == 0 {
+		t.Fatalf("%+v, want a pack, and a manifest and an index with their copies", got)
 	}
 	s.checkAll(must(s.FinishBackup(t.Context(), running, plan.State, map[uint32][]byte{0: result})).Ref)
 }
@@ -311,7 +311,7 @@ func TestCostOfSchedule(t *testing.T) {
 	s.backup(v, refs[kept-1])
 	s.mem.ResetCounters()
 	s.prune(clusterA, refs[1])
-	if c := s.mem.Counters(); c.Calls() > 31 {
+	if c := s.mem.Counters(); c.Calls() > 33 {
 		t.Errorf("prune: %+v", c)
 	}
 	s.mem.ResetCounters()

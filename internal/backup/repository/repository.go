@@ -33,7 +33,6 @@
 package repository
 
 import (
-	"cmp"
 	"context"
 	"crypto/hkdf"
 	"crypto/sha256"
@@ -41,7 +40,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -92,7 +90,7 @@ func parseConfig(text []byte) (config, error) {
 		return config{}, fmt.Errorf("%w (%d; this release reads up to format %d): upgrade Ashlar", ErrNewerFormat, version.Format, FormatNewest)
 	}
 	var c config
-	if json.Unmarshal(text, &c) != nil || c.Format < FormatExtents || len(c.ID) != 2*idSize || !isHex(c.ID) || c.Checksum != c.checksum() {
+	if json.Unmarshal(text, &c) != nil || c.Format < formatOldest || len(c.ID) != 2*idSize || !isHex(c.ID) || c.Checksum != c.checksum() {
 		return config{}, damaged(configName, "it is not valid")
 	}
 	return c, nil
@@ -100,10 +98,7 @@ func parseConfig(text []byte) (config, error) {
 
 // Open opens the repository in a bucket.
 func Open(ctx context.Context, b bucket.Bucket, o Options) (*Repository, error) {
-	r := &Repository{bucket: b, pool: o.Pool, key: o.Key, format: cmp.Or(o.Format, FormatNewest)}
-	if err := checkFormat(r.format); err != nil {
-		return nil, err
-	}
+	r := &Repository{bucket: b, pool: o.Pool, key: o.Key, format: FormatNewest}
 	err := r.readConfig(ctx)
 	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrWrongKey) {
 		err = r.openWithoutConfig(ctx, o, err)
@@ -212,9 +207,6 @@ func (r *Repository) recoverID(ctx context.Context, keysMax int) (found, readabl
 		if err != nil && !errors.Is(err, enough) {
 			return false, false, err
 		}
-	}
-	if len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, copySuffix) }) {
-		r.format = FormatExtents // nothing shows that all its users know a later one
 	}
 	for _, name := range names {
 		header, err := r.bucket.Get(ctx, nil, name, 0, headerSize)

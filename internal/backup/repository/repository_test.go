@@ -212,7 +212,7 @@ func TestScan(t *testing.T) {
 	v, refs := s.chain(3)
 	foreign := s.run(s.spec(clusterB, v, refs[2])).Ref
 	s.existing()
-	s.flip(refs[2].manifestName(), -1)
+	s.flip(s.alone(refs[2].manifestName()), -1)
 	for _, c := range []struct {
 		spec     ScanSpec
 		want     []Ref

@@ -45,10 +45,6 @@ func TestRead(t *testing.T) {
 
 // The volume has the content of an older backup, changed by the case. The newer backup differs in one extent.
 func TestRestoreWritesOnlyDifferences(t *testing.T) {
-	var comparesBlocks int64
-	if formatOf(t) == FormatBlocks {
-		comparesBlocks = 1
-	}
 	for name, c := range map[string]struct {
 		change func(s *site, v *volume, spec *RestoreSpec)
 		// extents is the most that is written, and read the most that is read.
@@ -58,7 +54,7 @@ func TestRestoreWritesOnlyDifferences(t *testing.T) {
 		"no base":   {func(_ *site, _ *volume, spec *RestoreSpec) { spec.Base = nil }, 1, 4},
 		"flattened": {func(_ *site, v *volume, _ *RestoreSpec) { v.flatten() }, 1, 4},
 		"written":   {func(s *site, v *volume, _ *RestoreSpec) { v.fill(s.rng, mib-blockSize, 3*mib, text) }, 2, 1},
-		"unmapped":  {func(_ *site, v *volume, _ *RestoreSpec) { v.unmap(extentSize+blockSize, blockSize) }, 2, comparesBlocks},
+		"unmapped":  {func(_ *site, v *volume, _ *RestoreSpec) { v.unmap(extentSize+blockSize, blockSize) }, 2, 1},
 		"lost":      {func(_ *site, v *volume, _ *RestoreSpec) { v.blocks[70], v.blocks[900] = lostBlock, lostBlock }, 2, 0},
 		"shrunk":    {func(_ *site, v *volume, _ *RestoreSpec) { v.resize(mib - 512) }, 2, 1},
 		"grown": {func(s *site, v *volume, spec *RestoreSpec) {

@@ -10,21 +10,16 @@ import (
 // A backup uploads unchanged blocks again where their history would make a restore too costly. For each slice of which it
 // reads all indexes, it ensures that
 //
-//  1. every pack is at least a quarter in use in format 1, and a sixth in format 2, which bounds the bytes that are
-//     stored and downloaded;
-//  2. in format 2, the blocks of a window are in at most windowPacksMax packs of earlier backups, which bounds the
-//     requests.
+//  1. every pack is at least a sixth in use, which bounds the bytes that are stored and downloaded;
+//  2. the blocks of a window are in at most windowPacksMax packs of earlier backups, which bounds the requests.
 //
-// Under scattered writes, all packs and windows age at the same rate. Each has a slightly different limit in format 2,
+// Under scattered writes, all packs and windows age at the same rate. Each has a slightly different limit,
 // because one backup would otherwise rewrite all of them, and a standby would fall behind.
 const windowPacksMax = 120
 
 // sparse reports whether too little of a pack is in use.
-func (p *pack) sparse(use int64, layered bool) bool {
-	factor := 4.0
-	if layered {
-		factor += 2 * float64(p.Salt[0]) / 256
-	}
+func (p *pack) sparse(use int64) bool {
+	factor := 4 + 2*float64(p.Salt[0])/256
 	return factor*float64(use) < float64(cmp.Or(p.Hashes, p.Size)-headerSize)
 }
 
@@ -35,15 +30,12 @@ func (b *sliceBackup) blocksToMove() []wanted {
 	// leave has the packs of the parent, with true for those that are given up.
 	leave := map[*pack]bool{}
 	for p := range b.old.packUse() {
-		leave[p] = b.unusable[p.Name] || p.sparse(use[p], b.layered)
+		leave[p] = b.unusable[p.Name] || p.sparse(use[p])
 	}
 	var list []wanted
 	for first := 0; first < sliceExtents; first += windowExtents {
 		window := x[first : first+windowExtents]
-		var small map[*pack]bool
-		if b.layered {
-			small = packsToMerge(window, leave, windowPacksMax-first/windowExtents*37%(windowPacksMax/2))
-		}
+		small := packsToMerge(window, leave, windowPacksMax-first/windowExtents*37%(windowPacksMax/2))
 		for i, e := range window {
 			var blocks uint64
 			for _, p := range e.asPieces() {

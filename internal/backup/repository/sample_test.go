@@ -32,14 +32,13 @@ func (v *volume) digest() string {
 
 // WriteSample writes a repository with every kind of object to dir/repository, its key to dir/key, and the digest of
 // each existing backup to dir/backups.json.
-func WriteSample(t *testing.T, dir string, format int) {
+func WriteSample(t *testing.T, dir string) {
 	s := newSite(t)
 	v := newVolume(SliceSize + extentSize + 512)
 	v.fill(s.rng, 0, 2*extentSize, text)
 	v.fill(s.rng, 3*extentSize+blockSize, 2*blockSize, noise)
 	v.fill(s.rng, SliceSize+extentSize-blockSize, mib, text)
-	first := s.backup(v, Ref{})
-	s.check(s.Upgrade(t.Context(), format))
+	first := s.backupInFormat1(v)
 	v.unmap(5*blockSize, 3*blockSize)
 	v.fill(s.rng, extentSize+9*blockSize, 2*blockSize, text)
 	v.fill(s.rng, SliceSize, blockSize, noise)
@@ -71,9 +70,9 @@ func WriteSample(t *testing.T, dir string, format int) {
 // another with -write-sample.
 func TestReleasedFormat(t *testing.T) {
 	if *sampleDir != "" {
-		WriteSample(t, *sampleDir, FormatNewest)
+		WriteSample(t, *sampleDir)
 	}
-	for format := FormatExtents; format <= FormatNewest; format++ {
+	for format := formatOldest; format <= FormatNewest; format++ {
 		checkSample(t, fmt.Sprint("testdata/format-", format))
 	}
 }

@@ -21,7 +21,7 @@ import (
 // weekDefault is the size for which the test has a limit for uploads. More backups of a larger slice merge more packs.
 const weekDefault = 64
 
-var weekMiB = flag.Int("week-mib", weekDefault, "data in each of the slices of TestFormat2WeekOfScatteredWrites")
+var weekMiB = flag.Int("week-mib", weekDefault, "data in each of the slices of TestWeekOfScatteredWrites")
 
 // journal is a volume whose blocks are computed from the number of the write that has set them, so that snapshots cost nothing.
 // The start of each slice has data.
@@ -110,9 +110,9 @@ func (s *site) bytesIn(part string) (size int64) {
 	return size
 }
 
-// TestFormat2WeekOfScatteredWrites gives two slices the wear of 500 random writes a second on 1 TiB for a week. Each backup
+// TestWeekOfScatteredWrites gives two slices the wear of 500 random writes a second on 1 TiB for a week. Each backup
 // changes 117 blocks of a slice, as one minute does there. With -week-mib 4096, there are as many backups as there.
-func TestFormat2WeekOfScatteredWrites(t *testing.T) {
+func TestWeekOfScatteredWrites(t *testing.T) {
 	testenv.Slow(t)
 	cryptotest.SetGlobalRandom(t, 1) // the salt of a pack decides when it is uploaded again
 	const perSlice, minutes = 117, 7 * 24 * 60
@@ -188,7 +188,7 @@ func TestFormat2WeekOfScatteredWrites(t *testing.T) {
 	s.check(s.verify(VerifySpec{Backup: refs[len(refs)-1], Data: true}))
 }
 
-func TestFormat2ComparesPatchedExtents(t *testing.T) {
+func TestComparesPatchedExtents(t *testing.T) {
 	s := newSite(t)
 	v, ref, _ := s.layered()
 	standby := v.snapshot()

@@ -67,7 +67,7 @@ func must[T any](value T, err error) T {
 
 func newSite(t testing.TB) *site {
 	s := &site{t: t, mem: buckettest.NewMemory(), rng: rand.New(rand.NewPCG(1, 2)), content: map[Ref]*volume{}}
-	s.Repository = must(Open(t.Context(), s.mem, Options{Key: testKey, Pool: smallPool(), Create: true, Format: formatOf(t)}))
+	s.Repository = must(Open(t.Context(), s.mem, Options{Key: testKey, Pool: smallPool(), Create: true}))
 	return s
 }
 

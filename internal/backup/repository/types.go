@@ -197,8 +197,6 @@ type Options struct {
 	ID string
 	// Create creates the repository if the location has none and ID is empty.
 	Create bool
-	// Format is the format of a repository that is created. 0 selects FormatNewest.
-	Format int
 	// WithoutConfig opens a repository that has lost its ashlar.json, with a warning.
 	WithoutConfig bool
 	// RestoreConfig stores a lost ashlar.json again, if the bucket has kept versions of the repository.

@@ -97,7 +97,7 @@ func TestFailingStorageIsNoDamage(t *testing.T) {
 func TestEarlierVerdictZeroesNothing(t *testing.T) {
 	s := newSite(t)
 	v, refs := s.chain(1)
-	name := s.names("/index/")[0]
+	name := s.alone(s.originals("/index/")[0])
 	var failures atomic.Int64
 	s.refuse(func(c buckettest.Call) bool { return c.Name == name && failures.Add(-1) >= 0 }, bucket.ErrUnreadable)
 
@@ -195,7 +195,7 @@ func TestUnreadableManifestDoesNotFailRunningBackup(t *testing.T) {
 	plan := must(s.PlanBackup(t.Context(), spec))
 	for _, ref := range []Ref{refs[0], spec.Backup.Ref} {
 		s.dropCache()
-		s.mem.SetUnreadable(ref.manifestName(), 0)
+		s.mem.SetUnreadable(s.alone(ref.manifestName()), 0)
 		_, err := s.FinishBackup(t.Context(), spec, plan.State, nil)
 		if !errors.Is(err, bucket.ErrUnreadable) || errors.Is(err, ErrDamaged) {
 			t.Errorf("%v: %v", ref, err)

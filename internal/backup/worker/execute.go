@@ -126,7 +126,6 @@ func (e *executor) open(ctx context.Context, a *metav1.Assignment, p *progress) 
 	if w := a.GetSpec().GetOpen(); w != nil {
 		adding := o.ID == ""
 		o.Create = w.GetCreate()
-		o.Format = int(w.GetFormat())
 		o.RestoreConfig = w.GetWrite() && (adding || w.GetCreate())
 		o.WithoutConfig = adding && !w.GetWrite()
 	}
@@ -140,7 +139,7 @@ func (s *step) check(ctx context.Context, w *metav1.OpenWork) (*metav1.WorkResul
 		}
 	}
 	if w.GetUpgrade() {
-		if err := s.repo.Upgrade(ctx, int(w.GetFormat())); err != nil {
+		if err := s.repo.Upgrade(ctx); err != nil {
 			return nil, err
 		}
 	}
