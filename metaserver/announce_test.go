@@ -3,7 +3,6 @@ package metaserver_test
 import (
 	"context"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -64,21 +63,5 @@ func TestUnannouncedGateways(t *testing.T) {
 			x := must(must(node.WatchExports(watch, &metav1.WatchExportsRequest{Gateway: g1, Level: known}))(t).Recv())(t)
 			return len(x.GetGateways()) == 1 && x.GetGateways()[0].GetId() == g1 && len(x.GetTargets()) == 1 && len(x.GetTargets()[0].GetRedirects()) == 0
 		})
-	})
-}
-
-// TestUnannouncedNeedsLevel: below its level, an earlier metaserver may become active, and would export the gateway.
-func TestUnannouncedNeedsLevel(t *testing.T) {
-	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
-		atLevel(t, "4")
-		client := dial(t, start(t, testConfig(), metaserver.Options{}).address)
-		_, err := client.Node().RegisterUnannouncedGateway(t.Context(),
-			&metav1.RegisterGatewayRequest{Level: known, Name: "hv1", Portals: []string{"127.0.0.1:3260"}})
-		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "needs feature level 5") {
-			t.Errorf("registration at level 4: %v", err)
-		}
-		if list := must(client.Admin().ListGateways(t.Context(), &metav1.ListGatewaysRequest{}))(t).GetGateways(); len(list) > 0 {
-			t.Errorf("gateways: %v", list)
-		}
 	})
 }

@@ -57,7 +57,7 @@ func recordsIn(t *testing.T, file []byte) (out string) {
 	}
 }
 
-// TestCopies: a copy is made after a change, a standby has it too, and a chunkserver that does not know copies hears nothing.
+// TestCopies: a copy is made after a change, a standby has it too, and a chunkserver that keeps no copies hears nothing.
 func TestCopies(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c, v := lossy(t)
@@ -86,7 +86,7 @@ func TestCopies(t *testing.T) {
 		c.Chunkservers[0].Stop()
 		beat := &metav1.ChunkserverHeartbeatRequest{Id: 1, Level: known, Capacity: 1 << 40}
 		if r := must(client.Node().ChunkserverHeartbeat(t.Context(), beat))(t); r.GetRecords() != nil {
-			t.Error("an older chunkserver hears of copies")
+			t.Error("a chunkserver that keeps no copies hears of them")
 		}
 		beat.KeepsRecords = true
 		if r := must(client.Node().ChunkserverHeartbeat(t.Context(), beat))(t); len(r.GetRecords()) != 8 {

@@ -277,22 +277,21 @@ func TestBindingsAfterRestore(t *testing.T) {
 	})
 }
 
-// TestBindingsAtLowerLevel: the request of the command line needs no new feature level. Its entry is that of earlier releases, and
-// keeps its number 0 when the level is raised.
-func TestBindingsAtLowerLevel(t *testing.T) {
+// TestUnnumberedBinding: an old access entry without a number counts as a binding, and keeps its number 0.
+func TestUnnumberedBinding(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const own = "iqn.2026-11.com.example:a"
-		b := newBoundVolume(oneDisk(t, startingAt(t, "1")))
+		b := newBoundVolume(oneDisk(t))
 		ctx := t.Context()
 		q := &metav1.BindVolumeRequest{Volume: "v", Host: own, Initiator: own, Shared: true, Credentials: &metav1.BindingCredentials{}}
-		must(b.Admin.BindVolume(ctx, q))(t)
-		b.unbind(own)
+		target := must(b.Admin.BindVolume(ctx, q))(t).GetBinding().GetTarget()
+		b.meta.Stop()
+		must(etcdClient(t).Put(ctx, prefix+"grant/"+target+"/"+own, "\x01"+`{"target":"`+target+`","name":"`+own+`"}`))(t)
+		b.start()
+
 		early := must(b.Admin.BindVolume(ctx, q))(t).GetBinding()
-		if record := tableOf(t, "target")[early.GetTarget()]; formatOf(t) != "1" || strings.Contains(record, "binding") {
-			t.Errorf("format %s, record %s", formatOf(t), record)
-		}
-		if next := b.bind("b", true).GetBinding(); next.GetNumber() == 0 || formatOf(t) != "5" {
-			t.Errorf("format %s, %v", formatOf(t), next)
+		if next := b.bind("b", true).GetBinding(); next.GetNumber() == 0 {
+			t.Errorf("a new binding: %v", next)
 		}
 		if again := must(b.Admin.BindVolume(ctx, q))(t).GetBinding(); again.GetNumber() != 0 || again.GetHost() != own {
 			t.Errorf("repeated: %v", again)

@@ -75,9 +75,9 @@ func threeZones(t *testing.T, settings ...setting) *cluster {
 	return newCluster(t, testcluster.Config{Chunkservers: 3, Open: true}, settings...)
 }
 
-// startingAt makes a new cluster start at an earlier feature level.
-func startingAt(t *testing.T, format string) setting {
-	once := sync.OnceFunc(func() { atLevel(t, format) })
+// beforeUpgrade makes a new cluster start at level.Oldest.
+func beforeUpgrade(t *testing.T) setting {
+	once := sync.OnceFunc(func() { atOldestLevel(t) })
 	return func(*metaserver.Config) { once() }
 }
 
@@ -234,9 +234,9 @@ func (g *gateway) reconnect() {
 	time.Sleep(time.Second)
 }
 
-// addOlder registers chunkserver 2 as an earlier release would, in a pool of its own. It returns a function that
+// addOlder registers chunkserver 2 as the previous release would, in a pool of its own. It returns a function that
 // registers it with the current release.
-func (c *cluster) addOlder(old uint32) (upgrade func()) {
+func (c *cluster) addOlder() (upgrade func()) {
 	c.t.Helper()
 	register := func(l uint32) {
 		c.t.Helper()
@@ -244,7 +244,7 @@ func (c *cluster) addOlder(old uint32) (upgrade func()) {
 		id := must(c.Client.Node().RegisterChunkserver(c.t.Context(), q))(c.t).GetId()
 		must(c.Client.Node().ChunkserverHeartbeat(c.t.Context(), &metav1.ChunkserverHeartbeatRequest{Level: l, Id: id}))(c.t)
 	}
-	register(old)
+	register(known - 1)
 	return func() { register(known) }
 }
 

@@ -2,6 +2,7 @@ package metaserver
 
 import (
 	"context"
+	"sync/atomic"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
@@ -23,8 +24,17 @@ func (r copysetClient) RaiseEpoch(ctx context.Context, c layout.CopysetID, v lay
 	return g.Epoch, outcome(q, &resp, err)
 }
 
+// descriptionClient stores descriptions in copysets. drop is Options.DropDescriptions.
+type descriptionClient struct {
+	r    *termRouter
+	drop *atomic.Bool
+}
+
 // Describe implements catalog.Descriptions.
-func (r copysetClient) Describe(ctx context.Context, c layout.CopysetID, v layout.VolumeID, fence layout.Fence, data []byte) error {
+func (r descriptionClient) Describe(ctx context.Context, c layout.CopysetID, v layout.VolumeID, fence layout.Fence, data []byte) error {
+	if r.drop != nil && r.drop.Load() {
+		return nil
+	}
 	q := &chunkwire.Request{Op: chunkwire.Describe, Copyset: c, Chunk: layout.ChunkID{Volume: v}, Fence: fence, Data: data}
 	resp, err := r.r.Do(ctx, q, nil)
 	return outcome(q, &resp, err)

@@ -149,7 +149,7 @@ func TestWildcardOfLimitedUser(t *testing.T) {
 	})
 }
 
-// TestWildcardOmitsVolumeNames: a gateway of an earlier release accepts the login, but gets no epoch for it.
+// TestWildcardOmitsVolumeNames: even if a gateway accepts the login, it gets no epoch for it.
 func TestWildcardOmitsVolumeNames(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		b := newBoundVolume(oneDisk(t))

@@ -20,7 +20,7 @@ import (
 
 const diskUUID = "0f8fad5b-d9cb-469f-a165-70867728950e"
 
-// savedDiskKey returns the disk key in a new recovery key file, which it gets as release 0.4.0 does.
+// savedDiskKey returns the disk key in a new recovery key file, which it does not confirm.
 func savedDiskKey(t *testing.T, c metav1.TrustClient) []byte {
 	t.Helper()
 	file := must(c.ExportRecoveryKey(t.Context(), &metav1.ExportRecoveryKeyRequest{}))(t).GetSecret()

@@ -52,9 +52,9 @@ func TestErasure(t *testing.T) {
 		remove func(*metav1.RemoveDiskRequest)
 	}
 	for name, c := range map[string]struct {
-		level  string
-		run    func(rig)
-		erased bool
+		upgrading bool
+		run       func(rig)
+		erased    bool
 	}{
 		"working": {erased: true, run: func(r rig) {
 			r.remove(&metav1.RemoveDiskRequest{})
@@ -84,13 +84,13 @@ func TestErasure(t *testing.T) {
 			r.remove(&metav1.RemoveDiskRequest{})
 			r.Chunkservers[1].Kill()
 		}},
-		"during an upgrade": {level: "8", run: func(r rig) { r.remove(&metav1.RemoveDiskRequest{}) }},
+		"during an upgrade": {upgrading: true, run: func(r rig) { r.remove(&metav1.RemoveDiskRequest{}) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T) {
 				var settings []setting
-				if c.level != "" {
-					settings = append(settings, startingAt(t, c.level))
+				if c.upgrading {
+					settings = append(settings, beforeUpgrade(t))
 				}
 				cl, agents := withAgents(t, settings...)
 				agents[1].Plug("NEW")

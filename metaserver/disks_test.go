@@ -238,38 +238,28 @@ func TestRemoveStoppedDisk(t *testing.T) {
 }
 
 // TestRemoveDiskWithoutAgent: a chunkserver that was started by hand becomes releasable, and is deleted once it is stopped.
-// Below feature level 7, that takes a second call.
 func TestRemoveDiskWithoutAgent(t *testing.T) {
 	testenv.Slow(t)
-	t.Parallel()
-	for level, state := range map[string]string{"6": apistate.DiskDraining, "7": apistate.DiskRemoving} {
-		t.Run(level, func(t *testing.T) {
-			simulate(t, func(t *testing.T) {
-				c := threeZones(t, startingAt(t, level))
-				c.addDisk(2)
-				time.Sleep(2 * time.Second)
-				must(c.removeDisk(2))(t)
-				if d := must(c.Admin.RemoveDisk(t.Context(), &metav1.RemoveDiskRequest{Id: 2, Cancel: true}))(t); d.GetState() != apistate.DiskOK {
-					t.Errorf("after the cancellation, the disk is %v", d)
-				}
-				if d := must(c.removeDisk(2))(t); d.GetState() != state || d.GetReleasable() || d.GetManaged() {
-					t.Errorf("the disk is %v", d)
-				}
-				c.Await("a releasable disk", 3*time.Minute, func() error {
-					d := c.listedDisk(2)
-					if d.GetState() == apistate.DiskDraining && d.GetCopysets() == 0 {
-						d = must(c.removeDisk(2))(t)
-					}
-					if !d.GetReleasable() || d.GetCopysets() > 0 {
-						return fmt.Errorf("it is %v", d)
-					}
-					return nil
-				})
-				c.Chunkservers[1].Stop()
-				c.awaitDisk(2, "")
-			})
+	simulate(t, func(t *testing.T) {
+		c := threeZones(t)
+		c.addDisk(2)
+		time.Sleep(2 * time.Second)
+		must(c.removeDisk(2))(t)
+		if d := must(c.Admin.RemoveDisk(t.Context(), &metav1.RemoveDiskRequest{Id: 2, Cancel: true}))(t); d.GetState() != apistate.DiskOK {
+			t.Errorf("after the cancellation, the disk is %v", d)
+		}
+		if d := must(c.removeDisk(2))(t); d.GetState() != apistate.DiskRemoving || d.GetReleasable() || d.GetManaged() {
+			t.Errorf("the disk is %v", d)
+		}
+		c.Await("a releasable disk", 3*time.Minute, func() error {
+			if d := c.listedDisk(2); !d.GetReleasable() || d.GetCopysets() > 0 {
+				return fmt.Errorf("it is %v", d)
+			}
+			return nil
 		})
-	}
+		c.Chunkservers[1].Stop()
+		c.awaitDisk(2, "")
+	})
 }
 
 // TestDiskUse: a machine may use a disk only if no other machine can have it.

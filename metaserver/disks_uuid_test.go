@@ -33,14 +33,14 @@ func (c *cluster) expectDiskOn(uuid, serial string, want uint64) {
 func TestDiskUUIDs(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Config{Chunkservers: 3})
-		c.Machines[0].RunOldDiskAgent().Stop()
+		c.Machines[0].RunDiskAgentWithoutUUIDs().Stop()
 		report := func(machine int, uuid string, missing bool) {
 			c.reportDisks(machine, &metav1.ReportDisksRequest{Disks: []*metav1.ReportedDisk{{Chunkserver: 1, Uuid: uuid, Missing: missing}}})
 		}
 		report(1, "first", false) // not its machine
 		c.expectDiskOn("first", "", 0)
 		c.expectDiskOn("first", "OTHER", 0)
-		c.expectDiskOn("first", "DISK-1", 1) // as after release 0.5.0
+		c.expectDiskOn("first", "DISK-1", 1) // its record has no UUID
 		volume := &metav1.OtherDevice{Device: "/dev/vg/guest", Uuid: "guest", Serial: "DISK-1", Model: testcluster.DriveModel, Part: true}
 		if found := c.reportDisks(0, &metav1.ReportDisksRequest{Devices: []*metav1.OtherDevice{volume}}).GetChunkserverByUuid(); len(found) > 0 {
 			t.Errorf("a logical volume on the drive of a disk counts as that disk: %v", found)

@@ -359,8 +359,8 @@ func wrongNote(t *testing.T) string {
 // send heartbeats meanwhile.
 func TestSlowStartOfTerm(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		c := oneDisk(t, startingAt(t, "4"))
-		c.CreateVolume("v", 1<<30)
+		c := oneDisk(t)
+		awaitReplicas(t, c.Admin, 1)
 		c.meta.Stop()
 		c.Chunkservers[0].Isolate() // so that the call below arrives before the first heartbeat
 		pending := must(metastore.Encode(metabackup.PendingRecovery{Cause: "a restore"}))(t)
@@ -371,7 +371,7 @@ func TestSlowStartOfTerm(t *testing.T) {
 		if tells(t, c.Admin, "is down") {
 			t.Errorf("at the start of the term: %q", c.status().GetProblems())
 		}
-		_, err := setReplicas(t, onlyTo(t, c.meta.Address), 3, false)
+		_, err := onlyTo(t, c.meta.Address).DeletePool(t.Context(), &metav1.DeletePoolRequest{Name: "default", Force: true})
 		wantCode(t, err, codes.FailedPrecondition, "has just become active")
 		c.AwaitAlarm("chunkserver-down", 10*time.Second)
 	})

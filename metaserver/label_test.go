@@ -75,24 +75,3 @@ func TestLabelsAndNAA(t *testing.T) {
 		}
 	})
 }
-
-// TestLabelsRaiseLevel: the first label raises the feature level, and nothing is stored while a daemon is older.
-func TestLabelsRaiseLevel(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		ctx := t.Context()
-		c := oneDisk(t, startingAt(t, "4"))
-		admin := c.Admin
-		c.CreateVolume("v", 1<<20)
-		upgrade := c.addOlder(4)
-		set := map[string]string{"app": "db"}
-		_, err := admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "w", Size: 1 << 20, Labels: set})
-		wantCode(t, err, codes.FailedPrecondition, "labels require the new release")
-		_, err = admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Set: set})
-		wantCode(t, err, codes.FailedPrecondition, "labels require the new release")
-		must(admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Remove: []string{"app"}}))(t)
-		upgrade()
-		if v := must(admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Set: set}))(t); len(v.GetLabels()) != 1 || formatOf(t) != "5" {
-			t.Errorf("format %s, %v", formatOf(t), v)
-		}
-	})
-}

@@ -74,32 +74,3 @@ func TestLimit(t *testing.T) {
 		}
 	})
 }
-
-// TestLimitRaises: the first limit raises the feature level, unless a daemon is older or the request stores nothing.
-func TestLimitRaises(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		ctx := t.Context()
-		c := oneDisk(t, startingAt(t, "4"))
-		admin := c.Admin
-		c.CreateVolume("v", 1<<20)
-		upgrade := c.addOlder(4)
-		weight := &metav1.LimitVolumeRequest{Name: "v", Weight: new(uint32(200))}
-		_, err := admin.LimitVolume(ctx, weight)
-		wantCode(t, err, codes.FailedPrecondition, "limits and weights require the new release on all daemons")
-		wantCode(t, err, codes.FailedPrecondition, "Install the new release for chunkserver 2")
-		upgrade()
-		_, err = admin.LimitVolume(ctx, &metav1.LimitVolumeRequest{Name: "other", Iops: new(uint64(100))})
-		wantCode(t, err, codes.NotFound, "there is no volume")
-		_, err = admin.LimitVolume(ctx, &metav1.LimitVolumeRequest{Name: "v", Iops: new(uint64(99))})
-		wantCode(t, err, codes.InvalidArgument, "out of range")
-		must(admin.LimitVolume(ctx, &metav1.LimitVolumeRequest{Name: "v", Iops: new(uint64(0)), Weight: new(uint32(100))}))(t)
-		for _, rec := range stored(t, "volume") {
-			if f := formatOf(t); f != "4" || rec["limit"] != nil {
-				t.Errorf("format %s and record %v without a limit", f, rec)
-			}
-		}
-		if v := must(admin.LimitVolume(ctx, weight))(t); v.GetLimit().GetWeight() != 200 || formatOf(t) != "5" {
-			t.Errorf("format %s, %v", formatOf(t), v)
-		}
-	})
-}

@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs/jobstest"
 )
 
-// TestMetricNames: a new cluster hides the names of volumes, and one of an earlier release shows them. Both have the ids.
+// TestMetricNames: a new cluster hides the names of volumes, and one with old metadata shows them. Both have the ids.
 func TestMetricNames(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := oneDisk(t)

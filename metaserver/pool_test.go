@@ -54,11 +54,11 @@ func setReplicas(t *testing.T, admin metav1.AdminClient, n uint32, force bool) (
 	return admin.SetPool(t.Context(), &metav1.SetPoolRequest{Name: "default", Replicas: &n, Force: force})
 }
 
-// TestPoolCountIsDerivedOnce opens the copysets of an earlier release. Their pool keeps its count when they lose voters
+// TestPoolCountIsDerivedOnce opens old copysets without a record of their pool. Their pool keeps its count when they lose voters
 // right after the upgrade, as in a salvage.
 func TestPoolCountIsDerivedOnce(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
-		atLevel(t, "4")
+		atOldestLevel(t)
 		etcd := etcdClient(t)
 		store := func(pool string, first int, voters ...int) {
 			for i, n := range voters {
@@ -76,44 +76,39 @@ func TestPoolCountIsDerivedOnce(t *testing.T) {
 		cfg := testConfig()
 		cfg.Replicas = 7
 		d := start(t, cfg, metaserver.Options{})
-		check := func(when string, admin metav1.AdminClient, stored int) {
+		check := func(when string, admin metav1.AdminClient) {
 			t.Helper()
 			got := ""
 			for _, p := range must(admin.ListPools(t.Context(), &metav1.ListPoolsRequest{}))(t).GetPools() {
 				got += fmt.Sprint(p.GetName(), " ", p.GetReplicas(), p.GetExplicit(), "; ")
 			}
-			if records := tableOf(t, "pool"); got != "most 3 false; single 1 false; tie 3 false; " || len(records) != stored {
+			if records := tableOf(t, "pool"); got != "most 3 false; single 1 false; tie 3 false; " || len(records) != 3 {
 				t.Errorf("%s: %s with the records %v", when, got, records)
 			}
 		}
 		admin := dial(t, d.address).Admin()
 		_, err := admin.SetPool(t.Context(), &metav1.SetPoolRequest{Name: "most", Replicas: new(uint32(1))})
 		wantCode(t, err, codes.FailedPrecondition, "pass --force")
-		check("at level 4", admin, 0)
-		must(admin.FinishUpgrade(t.Context(), &metav1.FinishUpgradeRequest{}))(t)
-		check("after the upgrade", admin, 3)
+		check("in the first term", admin)
 		d.stop(t)
 		store("most", 1, 1, 1, 1, 1)
-		check("with one voter each", dial(t, start(t, cfg, metaserver.Options{}).address).Admin(), 3)
+		check("with one voter each", dial(t, start(t, cfg, metaserver.Options{}).address).Admin())
 	})
 }
 
-// TestPoolGrowsAndShrinks follows the remedies from one replica at level 4 to three, and goes back.
+// TestPoolGrowsAndShrinks follows the remedies from one replica to three, and goes back.
 func TestPoolGrowsAndShrinks(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		c := oneDisk(t, startingAt(t, "4"))
+		c := oneDisk(t)
 		admin := c.Admin
 		awaitReplicas(t, admin, 1)
 		c.meta.Config.Replicas = 3
 		c.restart()
 		awaitRemedy(t, admin, "pool-below-setting", "ashlar pool set default --replicas 3")
-		if n := len(tableOf(t, "pool")); n != 0 {
-			t.Errorf("%d pools are stored at level 4", n)
-		}
 
 		p := must(setReplicas(t, admin, 3, false))(t)
-		if p.GetCopysetsBelow() != p.GetCopysets() || formatOf(t) != "5" {
-			t.Errorf("level %s, %v", formatOf(t), p)
+		if p.GetCopysetsBelow() != p.GetCopysets() {
+			t.Errorf("the pool is %v", p)
 		}
 		eventually(t, "the pool lacks two zones", func() bool {
 			warnings := must(admin.ShowPool(t.Context(), &metav1.ShowPoolRequest{Name: "default"}))(t).GetWarnings()

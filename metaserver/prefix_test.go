@@ -1,7 +1,6 @@
 package metaserver_test
 
 import (
-	"encoding/json"
 	"strings"
 	"testing"
 	"time"
@@ -51,40 +50,6 @@ func TestPrefixesDoNotOverlap(t *testing.T) {
 		}
 		if notes := strings.Join(c.status().GetNotes(), " "); strings.Contains(notes, "overlap") {
 			t.Error(notes)
-		}
-	})
-}
-
-// TestOverlapOfEarlierRelease: such users keep working and can be renewed, and the status lists them until one is narrowed.
-func TestOverlapOfEarlierRelease(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		c := newTenancy(t)
-		ctx := t.Context()
-		wide := c.user(&metav1.CreateUserRequest{Name: "wide", Role: "viewer", Prefix: "w-"})
-		c.meta.Stop()
-		stored := must(etcdClient(t).Get(ctx, prefix+"user/wide"))(t).Kvs[0].Value
-		var record map[string]any
-		if err := json.Unmarshal(stored[1:], &record); err != nil {
-			t.Fatal(err)
-		}
-		record["prefix"] = "t"
-		must(etcdClient(t).Put(ctx, prefix+"user/wide", string(stored[:1])+string(must(json.Marshal(record))(t))))(t)
-		c.start()
-
-		listed := func() bool {
-			return strings.Contains(strings.Join(c.status().GetNotes(), " "), "tenant (t-) and wide (t)")
-		}
-		must(wide.Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{}))(t)
-		c.user(&metav1.CreateUserRequest{Name: "wide", Role: "viewer", Replace: true})
-		must(c.root.Trust().SetQuota(ctx, &metav1.SetQuotaRequest{Name: "tenant", Quota: 1 << 30}))(t)
-		_, err := c.root.Trust().CreateUser(ctx, &metav1.CreateUserRequest{Name: "wide", Role: "operator", Replace: true})
-		wantCode(t, err, codes.FailedPrecondition, "overlaps with")
-		if !listed() {
-			t.Errorf("the pair is not listed: %v", c.status().GetNotes())
-		}
-		c.user(&metav1.CreateUserRequest{Name: "wide", Role: "viewer", Prefix: "tw-", Replace: true})
-		if listed() {
-			t.Error("the pair is still listed")
 		}
 	})
 }

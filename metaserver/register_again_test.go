@@ -12,8 +12,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// TestSecondRegistration: a process whose log has grown registers again, with its position or, as earlier releases do,
-// without. Older copies are still refused.
+// TestSecondRegistration: a process whose log has grown registers again, with its position or without. Older copies are
+// still refused.
 func TestSecondRegistration(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		d := start(t, testConfig(), metaserver.Options{})

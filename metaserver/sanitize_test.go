@@ -11,12 +11,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/reservation"
 )
 
-// TestSanitizeOfEarlierRelease: a SANITIZE that release 0.6.0 has left running fails, its gateway can neither finish it nor begin
+// TestSanitizeOfPreviousRelease: a SANITIZE that the previous release has left running fails, its gateway can neither finish it nor begin
 // another, and the volume is released on request once no such gateway is left.
-func TestSanitizeOfEarlierRelease(t *testing.T) {
+func TestSanitizeOfPreviousRelease(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		const iqn, host = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:a"
-		c := oneDisk(t, startingAt(t, "8"))
+		c := oneDisk(t, beforeUpgrade(t))
 		ctx := t.Context()
 		v := must(c.Admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: "v", Size: 1 << 30}))(t)
 		must(c.Admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
@@ -52,11 +52,10 @@ func TestSanitizeOfEarlierRelease(t *testing.T) {
 		}
 
 		time.Sleep(time.Minute) // until the metaserver has heard from all daemons
-		upgrade := c.addOlder(8)
 		accept := &metav1.AcceptVolumeRequest{Name: "v"}
 		_, err := c.Admin.AcceptVolume(ctx, accept)
-		wantCode(t, err, codes.FailedPrecondition, "require the new release on all daemons")
-		upgrade()
+		wantCode(t, err, codes.FailedPrecondition, "first run ashlar cluster upgrade finish")
+		must(c.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{}))(t)
 		if z := must(c.Admin.AcceptVolume(ctx, accept))(t).GetSanitize(); z != nil {
 			t.Errorf("accepted, but %v", z)
 		}

@@ -310,7 +310,7 @@ func TestSealKeyForced(t *testing.T) {
 	})
 }
 
-// TestSealKeyRefusals: a user who is no admin, a metaserver of 0.3.0, and a cluster that is not closed.
+// TestSealKeyRefusals: a user who is no admin, and a cluster that is not closed.
 func TestSealKeyRefusals(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		r := newSealRig(t, 1, 0)
@@ -318,13 +318,6 @@ func TestSealKeyRefusals(t *testing.T) {
 		token := must(r.trust.CreateUser(t.Context(), &metav1.CreateUserRequest{Name: "anna", Role: "operator"}))(t).GetInvitation()
 		_, err := r.Dial(trust.User(must(trust.ParseInvitation(token))(t))).Trust().RotateSealKey(t.Context(), q)
 		wantCode(t, err, codes.PermissionDenied, "admin")
-
-		older := prefix + "election/older"
-		must(r.etcd.Put(t.Context(), older, `{"name":"older","address":"10.0.0.99:7400","version":"0.3.0","level":5}`))(t)
-		r.AwaitStatus("the older metaserver", time.Minute, func(s *metav1.ClusterStatusReply) bool { return len(s.GetMetaservers()) == 2 })
-		_, err = r.trust.RotateSealKey(t.Context(), q)
-		wantCode(t, err, codes.FailedPrecondition, "metaserver older runs release 0.3.0")
-		must(r.etcd.Delete(t.Context(), older))(t)
 
 		must(r.trust.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_MIXED.Enum()}))(t)
 		_, err = r.trust.RotateSealKey(t.Context(), q)

@@ -66,6 +66,8 @@ type Options struct {
 	// IndependentEtcd promises that an etcd other than the built-in one survives the loss of any zone, which pools with two replicas
 	// need. A metaserver that listens on loopback needs no promise: its cluster is a trial on one machine.
 	IndependentEtcd bool
+	// DropDescriptions is for tests of volumes without descriptions. While it is true, none reaches a copyset. It may be nil.
+	DropDescriptions *atomic.Bool
 }
 
 // Server is a metaserver.

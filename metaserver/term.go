@@ -126,13 +126,13 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		t.router = &termRouter{router, t.election}
 		raiser = copysetClient{t.router}
 		replicas = t.replicas
-		descriptions = copysetClient{t.router}
+		descriptions = descriptionClient{t.router, t.s.o.DropDescriptions}
 	}
 	t.catalog, err = catalog.Open(ctx, catalog.Options{
 		Raiser: salvage.Raiser{Raiser: raiser, Salvages: t.topology.Salvages}, Salvaging: t.topology.Salvages.Has,
 		Store: store, Log: t.s.log, Space: t.topology, Sealer: sealer, Changed: t.changed, LeastEpoch: t.history.LeastEpoch(),
 		TrashKeep: t.s.cfg.TrashKeep, Copysets: copysetClient{t.router}, Revision: t.history.Revision(), Replicas: replicas, Counter: t.counter,
-		Seed: uint64(t.history.Revision()), Fences: t.fences(), LargeUnmap: t.topology.Gateways.AllKnowLargeUnmap,
+		Seed: uint64(t.history.Revision()), Fences: t.fences(),
 		Publish: func(ctx context.Context) error { return t.exports.Publish(ctx, t.topology) },
 		Owners:  t.credentials.Users.Owners, Unreported: t.topology.Unreported,
 		Descriptions: descriptions, Topology: t.topology, RestoredBelow: t.history.RestoredBelow(),

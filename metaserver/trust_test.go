@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,7 +18,6 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testetcd"
 	"github.com/ashlar-storage/ashlar/metaserver"
-	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -226,25 +224,6 @@ func TestRenew(t *testing.T) {
 		defer cancel()
 		if err := id.Follow(ctx, second, "gateway late"); !errors.Is(err, trust.ErrRemoved) {
 			t.Errorf("a daemon that starts on a removed machine: %v", err)
-		}
-	})
-}
-
-// TestCloseRaisesLevel: a metaserver of the first release does not open the records of a closed cluster.
-func TestCloseRaisesLevel(t *testing.T) {
-	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
-		atLevel(t, "1")
-		d, dir := trusting(t)
-		c := found(t, d, dir)
-		if got := formatOf(t); got != "1" {
-			t.Errorf("a mixed cluster has the format %s", got)
-		}
-		eventually(t, "the cluster is closed", func() bool {
-			r, _ := c.SetTrust(t.Context(), &metav1.SetTrustRequest{Access: metav1.Access_ACCESS_CLOSED.Enum(), Force: true})
-			return r.GetTrust().GetAccess() == metav1.Access_ACCESS_CLOSED
-		})
-		if got := formatOf(t); got != fmt.Sprint(level.Newest) {
-			t.Errorf("a closed cluster has the format %s", got)
 		}
 	})
 }

@@ -13,22 +13,18 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
-// TestTwoReplicasConditions: an external etcd is refused without raising the feature level, except in a trial on loopback.
+// TestTwoReplicasConditions: an external etcd is refused, except in a trial on loopback.
 func TestTwoReplicasConditions(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
-		atLevel(t, "7")
 		q := &metav1.CreatePoolRequest{Name: "pair", Replicas: 2}
 		d := startAt(t, testConfig(), metaserver.Options{}, "10.0.0.1:7400")
 		_, err := dial(t, d.address).Admin().CreatePool(t.Context(), q)
 		wantCode(t, err, codes.FailedPrecondition, "two replicas need the built-in etcd")
-		if got := formatOf(t); got != "7" {
-			t.Errorf("the refusal has raised the level to %s", got)
-		}
 		d.stop(t)
 
 		p := must(dial(t, start(t, testConfig(), metaserver.Options{}).address).Admin().CreatePool(t.Context(), q))(t)
-		if p.GetReplicas() != 2 || !p.GetExplicit() || formatOf(t) != "8" {
-			t.Errorf("the pool is %v, at level %s", p, formatOf(t))
+		if p.GetReplicas() != 2 || !p.GetExplicit() {
+			t.Errorf("the pool is %v", p)
 		}
 	})
 }

@@ -54,10 +54,10 @@ func (s *supervisor) end(t *testing.T, failure string) {
 	}
 }
 
-// rolling is a cluster at level 4 with two metaservers that were started by hand, and the supervised machines a and b.
+// rolling is a cluster at level.Oldest with two metaservers that were started by hand, and the supervised machines a and b.
 func rolling(t *testing.T) (first *daemon, admin metav1.AdminClient, a, b *supervisor) {
 	t.Helper()
-	atLevel(t, "4")
+	atOldestLevel(t)
 	first, dir := trusting(t)
 	root := found(t, first, dir)
 	cfg := testConfig()
@@ -98,8 +98,6 @@ func TestRollingUpgrade(t *testing.T) {
 		wantCode(t, err, codes.FailedPrecondition, "a is being upgraded")
 		_, err = admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
 		wantCode(t, err, codes.FailedPrecondition, "The upgrade to 2 is in progress.")
-		_, err = admin.CreatePool(ctx, &metav1.CreatePoolRequest{Name: "fast", Replicas: 3})
-		wantCode(t, err, codes.FailedPrecondition, "no way back")
 
 		first.stop(t)
 		a.end(t, "the gateway has refused")
@@ -113,7 +111,7 @@ func TestRollingUpgrade(t *testing.T) {
 		a.end(t, "")
 		b.end(t, "")
 		eventually(t, "the end", func() bool { return status().GetUpgrade() == nil })
-		if p := must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t).GetProgress(); p.GetState() != "done" || formatOf(t) != "4" {
+		if p := must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t).GetProgress(); p.GetState() != "done" || formatOf(t) != "8" {
 			t.Errorf("the upgrade is %v, at level %s", p, formatOf(t))
 		}
 		eventually(t, "the finish", func() bool {

@@ -18,11 +18,11 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver"
 )
 
-// atLevel makes records of an empty cluster as a release of that level does.
-func atLevel(t *testing.T, format string) {
+// atOldestLevel stores the records of an empty cluster at level.Oldest.
+func atOldestLevel(t *testing.T) {
 	t.Helper()
 	c := etcdClient(t)
-	for key, value := range map[string]string{"format": format, "txn": "0"} {
+	for key, value := range map[string]string{"format": fmt.Sprint(known - 1), "txn": "0"} {
 		must(c.Put(t.Context(), prefix+key, value))(t)
 	}
 }
@@ -49,17 +49,17 @@ func tableOf(t *testing.T, table string) map[string]string {
 	return out
 }
 
-// TestUpgrade: a cluster of the first level stays there until it is told otherwise, which is refused while an older daemon is about. After
-// that older ones are refused.
+// TestUpgrade: a cluster at level 8 stays there until it is told otherwise, which is refused while an older daemon is about. After that
+// older ones are refused.
 func TestUpgrade(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		c := oneDisk(t, startingAt(t, "1"))
+		c := oneDisk(t, beforeUpgrade(t))
 		c.AddMetaserver(c.AddMachine())
 		admin, node := c.Admin, c.Client.Node()
-		upgrade := c.addOlder(0)
-		gateway := must(node.RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Name: "g", Portals: []string{"10.0.0.1:3260"}}))(t).GetId()
+		upgrade := c.addOlder()
+		gateway := must(node.RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Level: known - 1, Name: "g", Portals: []string{"10.0.0.1:3260"}}))(t).GetId()
 		status := func() *metav1.UpgradeStatusReply {
 			return must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t)
 		}
@@ -71,24 +71,24 @@ func TestUpgrade(t *testing.T) {
 		_, err := admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
 		wantCode(t, err, codes.FailedPrecondition, "Gateway g (10.0.0.1:3260) runs an older release")
 		wantCode(t, err, codes.FailedPrecondition, "Install the new release for chunkserver 2")
-		if s := status(); s.GetLevel() != 1 || s.GetNewest() != known || len(s.GetDaemons()) != 5 {
+		if s := status(); s.GetLevel() != 8 || s.GetNewest() != known || len(s.GetDaemons()) != 5 {
 			t.Errorf("%v", s)
 		}
 
 		upgrade()
 		must(node.GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Id: gateway, Level: known}))(t)
 		eventually(t, "nothing is in the way", func() bool { return len(status().GetObstacles()) == 0 })
-		if s := status(); !strings.Contains(s.GetNext(), "ashlar cluster upgrade finish") || formatOf(t) != "1" {
+		if s := status(); !strings.Contains(s.GetNext(), "ashlar cluster upgrade finish") || formatOf(t) != "8" {
 			t.Errorf("%v, format %s", s, formatOf(t))
 		}
 		told := func() uint32 {
 			return must(node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Level: known, Id: 2, Capacity: 1 << 40}))(t).GetLevel()
 		}
-		if l := told(); l != 1 {
+		if l := told(); l != 8 {
 			t.Errorf("before the upgrade a chunkserver is told level %d", l)
 		}
-		must(must(node.WatchExports(ctx, &metav1.WatchExportsRequest{Gateway: gateway}))(t).Recv())(t) // as an older release asks
-		for range 2 {                                                                                  // the second time nothing is left to do
+		must(must(node.WatchExports(ctx, &metav1.WatchExportsRequest{Gateway: gateway, Level: 8}))(t).Recv())(t)
+		for range 2 { // the second time nothing is left to do
 			if s := must(admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{}))(t); s.GetLevel() != known || s.GetNext() != "Nothing is left to do." {
 				t.Errorf("%v", s)
 			}
@@ -101,76 +101,23 @@ func TestUpgrade(t *testing.T) {
 		}
 
 		const sentence = "The cluster is at level 9, which cannot be lowered. Install the release that the metaservers run, and restart it"
-		_, err = node.RegisterChunkserver(ctx, &metav1.RegisterChunkserverRequest{Uuid: append(make([]byte, 15), 9), Address: "127.0.0.1:9", Version: "0.0.9"})
-		wantCode(t, err, codes.InvalidArgument, "the chunkserver at 127.0.0.1:9 runs a release that is too old (version 0.0.9, feature level 1). "+sentence)
-		_, err = node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Id: 2})
+		_, err = node.RegisterChunkserver(ctx, &metav1.RegisterChunkserverRequest{Uuid: append(make([]byte, 15), 9), Address: "127.0.0.1:9", Version: "0.0.9", Level: 8})
+		wantCode(t, err, codes.InvalidArgument, "the chunkserver at 127.0.0.1:9 runs a release that is too old (version 0.0.9, feature level 8). "+sentence)
+		_, err = node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Id: 2, Level: 8})
 		wantCode(t, err, codes.PermissionDenied, sentence) // its process ends
-		_, err = node.RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Name: "old"})
+		_, err = node.RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Name: "old", Level: 8})
 		wantCode(t, err, codes.InvalidArgument, "gateway old runs a release that is too old")
-		_, err = node.GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Id: gateway})
+		_, err = node.GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Id: gateway, Level: 8})
 		wantCode(t, err, codes.NotFound, "gateway g runs a release that is too old")
-		_, err = must(node.WatchExports(ctx, &metav1.WatchExportsRequest{Gateway: gateway}))(t).Recv()
+		_, err = must(node.WatchExports(ctx, &metav1.WatchExportsRequest{Gateway: gateway, Level: 8}))(t).Recv()
 		wantCode(t, err, codes.FailedPrecondition, "too old for feature level 9")
-	})
-}
-
-// TestSnapshotRaises: the first snapshot raises the level, unless a daemon is older or the snapshot is refused anyway.
-func TestSnapshotRaises(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		c := oneDisk(t, startingAt(t, "2"))
-		admin := c.Admin
-		c.CreateVolume("v", 1<<20)
-		upgrade := c.addOlder(2)
-		_, err := admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: []string{"v"}, Name: "s"})
-		wantCode(t, err, codes.FailedPrecondition, "Chunkserver 2 (10.0.0.99:7500) runs an older release")
-		upgrade()
-		_, err = admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: []string{"other"}, Name: "s"})
-		wantCode(t, err, codes.NotFound, "there is no volume")
-		if f := formatOf(t); f != "2" {
-			t.Errorf("format %s after refusals", f)
-		}
-		c.Chunkservers[0].Kill()
-		r := must(admin.SetSchedule(ctx, &metav1.SetScheduleRequest{Volumes: []string{"v"}, EverySeconds: 3600, Keep: "24h"}))(t)
-		if f := formatOf(t); f != "5" || len(r.GetSchedules()) != 1 {
-			t.Errorf("format %s, %v", f, r)
-		}
-		upgrade() // schedules run only in a term that has had a heartbeat
-		c.AwaitStatus("the failure of the schedule", time.Minute, func(st *metav1.ClusterStatusReply) bool {
-			return strings.Contains(strings.Join(st.GetProblems(), " "), "The snapshot schedule of v is failing")
-		})
-	})
-}
-
-// TestRaiseBesidePreviousRelease: a feature of level 5 raises the level only that far, so daemons of that level do not
-// prevent it. They do prevent the finish.
-func TestRaiseBesidePreviousRelease(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		ctx := t.Context()
-		c := oneDisk(t, startingAt(t, "4"))
-		c.CreateVolume("v", 1<<20)
-		upgrade := c.addOlder(5)
-		must(c.Admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{Name: "v", Set: map[string]string{"app": "db"}}))(t)
-		if f := formatOf(t); f != "5" {
-			t.Errorf("format %s", f)
-		}
-		c.addOlder(5) // the new term has not heard of it
-		eventually(t, "the older chunkserver is the obstacle", func() bool {
-			_, err := c.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
-			return err != nil && strings.Contains(err.Error(), "Chunkserver 2 (10.0.0.99:7500) runs an older release")
-		})
-		upgrade()
-		if s := must(c.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{}))(t); s.GetLevel() != known {
-			t.Errorf("%v", s)
-		}
 	})
 }
 
 // TestFinishListsDaemonsAsUp: the finish ends the term, and the next one answers.
 func TestFinishListsDaemonsAsUp(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		c := threeZones(t, startingAt(t, "5"))
+		c := threeZones(t, beforeUpgrade(t))
 		c.CreateVolume("v", 1<<20)
 		s := must(c.Admin.FinishUpgrade(t.Context(), &metav1.FinishUpgradeRequest{}))(t)
 		if s.GetLevel() != known || len(s.GetDaemons()) < 4 {
@@ -189,7 +136,7 @@ func TestUpgradeDown(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		c := threeZones(t, startingAt(t, "1"))
+		c := threeZones(t, beforeUpgrade(t))
 		admin := c.Admin
 		status := func() *metav1.UpgradeStatusReply {
 			return must(admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{}))(t)
@@ -234,14 +181,12 @@ func entriesOf(t *testing.T, admin metav1.AdminClient, iqn string) []string {
 	return out
 }
 
-// TestGrantRecords: below level 2 access entries lie in the record of their target, from then on each is a record of its own, and a change writes
-// no other one.
+// TestGrantRecords: each access entry is a record of its own, and a change writes no other one.
 func TestGrantRecords(t *testing.T) {
 	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		const iqn, host = "iqn.2026-12.com.example:t", "iqn.2026-12.com.example:host-"
-		atLevel(t, "1")
 		cfg := testConfig()
 		cfg.SealKeyFile = filepath.Join(t.TempDir(), "key")
 		if err := os.WriteFile(cfg.SealKeyFile, []byte(strings.Repeat("1", 64)), 0o600); err != nil {
@@ -267,15 +212,11 @@ func TestGrantRecords(t *testing.T) {
 		must(admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: iqn}))(t)
 		allow("b", "")
 		allow("a", "alice")
-		if r := tableOf(t, "target")[iqn]; !strings.Contains(r, host+"a") || !strings.Contains(r, host+"b") || len(tableOf(t, "grant")) > 0 {
-			t.Errorf("at level 1 the target's record is %s", r)
-		}
 
-		must(admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{}))(t)
-		check("after the upgrade", host+"a alice", host+"b")
+		check("at first", host+"a alice", host+"b")
 		before := tableOf(t, "target")[iqn]
 		if all := tableOf(t, "grant"); strings.Contains(before, host) || len(all) != 2 || !strings.Contains(all[iqn+"/"+host+"a"], "alice") {
-			t.Errorf("at level 2 the target's record is %s, and those of entries are %v", before, all)
+			t.Errorf("the target's record is %s, and those of entries are %v", before, all)
 		}
 		revision := func() int64 {
 			return must(etcdClient(t).Get(ctx, prefix+"target/"+iqn))(t).Kvs[0].ModRevision
@@ -300,34 +241,6 @@ func TestGrantRecords(t *testing.T) {
 	})
 }
 
-// TestGrantsInterrupted: a metaserver that ended while it gave access entries records of their own has lost none and made none twice.
-func TestGrantsInterrupted(t *testing.T) {
-	withEtcd(t, func(t *testing.T, _ *testetcd.Etcd) {
-		const iqn = "iqn.2026-12.com.example:t"
-		atLevel(t, "2")
-		c := etcdClient(t)
-		put := func(key, record string) {
-			must(c.Put(t.Context(), prefix+key, "\x01"+record))(t)
-		}
-		var names, list []string
-		for i := range 250 {
-			name := fmt.Sprintf("iqn.2026-12.com.example:host-%03d", i)
-			names, list = append(names, name), append(list, fmt.Sprintf(`{"name":%q}`, name))
-			if i < 100 {
-				put("grant/"+iqn+"/"+name, fmt.Sprintf(`{"target":%q,"name":%q}`, iqn, name))
-			}
-		}
-		put("target/"+iqn, fmt.Sprintf(`{"iqn":%q,"grants":[%s]}`, iqn, strings.Join(list, ",")))
-		admin := dial(t, start(t, testConfig(), metaserver.Options{}).address).Admin()
-		if got := entriesOf(t, admin, iqn); !slices.Equal(got, names) {
-			t.Errorf("%d entries: %v", len(got), got)
-		}
-		if r := tableOf(t, "target")[iqn]; len(tableOf(t, "grant")) != len(names) || strings.Contains(r, "host") {
-			t.Errorf("%d records of entries, and the target's is %s", len(tableOf(t, "grant")), r)
-		}
-	})
-}
-
 // TestFinishWhileTheActiveEnds: the active metaserver ends at any moment of a finish. The call is answered by the next one, and no entry is lost.
 func TestFinishWhileTheActiveEnds(t *testing.T) {
 	t.Parallel()
@@ -337,7 +250,7 @@ func TestFinishWhileTheActiveEnds(t *testing.T) {
 			withEtcd(t, func(t *testing.T, etcd *testetcd.Etcd) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
-				atLevel(t, "1")
+				atOldestLevel(t)
 				var names, list []string
 				for n := range 250 {
 					name := fmt.Sprintf("iqn.2026-12.com.example:host-%03d", n)
@@ -365,27 +278,4 @@ func TestFinishWhileTheActiveEnds(t *testing.T) {
 			})
 		})
 	}
-}
-
-// TestProductIDs: volumes share a product only once no gateway can report another one, and the earlier ones keep theirs.
-func TestProductIDs(t *testing.T) {
-	simulate(t, func(t *testing.T) {
-		ctx := t.Context()
-		c := oneDisk(t, startingAt(t, "6"))
-		c.CreateVolume("old", 1<<20)
-		must(c.Admin.CreateSnapshot(ctx, &metav1.CreateSnapshotRequest{Volumes: []string{"old"}, Name: "s"}))(t)
-		eventually(t, "the upgrade is finished", func() bool {
-			_, err := c.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
-			return err == nil
-		})
-		c.CreateVolume("new", 1<<20)
-		must(c.Admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: "old", Snapshot: "s", Name: "clone"}))(t)
-		must(c.Admin.DeleteVolume(ctx, &metav1.DeleteVolumeRequest{Name: "old", WithSnapshots: true}))(t)
-		must(c.Admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: "old"}))(t)
-		for name, want := range map[string]string{"old": "00000001 VOL", "new": "VOLUME", "clone": "VOLUME"} {
-			if got := must(c.Admin.ShowVolume(ctx, &metav1.ShowVolumeRequest{Name: name}))(t).GetProductId(); got != want {
-				t.Errorf("volume %s has the product %q, want %q", name, got, want)
-			}
-		}
-	})
 }

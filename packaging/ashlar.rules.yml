@@ -609,7 +609,7 @@ groups:
         labels: {id: volume-unrecorded, severity: warning}
         annotations:
           summary: "Copysets have data of unknown volumes"
-          description: "Start all machines, and the volumes return by themselves. Those from before the upgrade from 0.4.0 was finished need a later metadata backup, such as a copy in DIR/records of a disk: ashlar recover --metadata-file FILE. To give a volume up and free its space: ashlar volume purge ID. Run ashlar cluster status for the details."
+          description: "Start all machines, and the volumes return by themselves. Those that do not return need a later metadata backup, such as a copy in DIR/records of a disk: ashlar recover --metadata-file FILE. To give a volume up and free its space: ashlar volume purge ID. Run ashlar cluster status for the details."
       - alert: AshlarVolumeTruncated
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-truncated\"}) > 0"
         for: 30s

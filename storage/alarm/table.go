@@ -558,7 +558,7 @@ var (
 			"or are copies that a move has left behind.",
 	},
 		action.Words("Start all machines, and the volumes return by themselves."),
-		action.Format("Those from before the upgrade from 0.4.0 was finished need a later metadata backup, "+
+		action.Format("Those that do not return need a later metadata backup, "+
 			"such as a copy in DIR/records of a disk: %s.",
 			action.RestoreAny.If(action.Checked)),
 		action.Format("To give a volume up and free its space: %s", action.VolumePurgeAnyID.If(action.Otherwise)),

@@ -288,7 +288,7 @@ func TestBindingsGetSecrets(t *testing.T) {
 	})
 }
 
-// TestEarlierAccessIsListed: what an earlier release has allowed keeps working, and the status names it until a request has chosen it.
+// TestEarlierAccessIsListed: access in old records keeps working, and the status names it until a request has chosen it.
 func TestEarlierAccessIsListed(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		const sharing, open = "not in one group can write to db", "can log in as " + hostName
@@ -335,4 +335,20 @@ func TestFencingDuringUpgrade(t *testing.T) {
 		_, err := r.Admin.UnbindVolume(t.Context(), &metav1.UnbindVolumeRequest{Volume: "db"})
 		must(t, err)
 	})
+}
+
+// lowerLevel sets a new cluster to feature level 8.
+func (r *rack) lowerLevel() {
+	r.t.Helper()
+	etcd := r.Etcd.Client()
+	keys, err := etcd.Get(r.t.Context(), "/ashlar/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
+	must(r.t, err)
+	for _, kv := range keys.Kvs {
+		if strings.HasSuffix(string(kv.Key), "/format") {
+			_, err = etcd.Put(r.t.Context(), string(kv.Key), "8")
+			must(r.t, err)
+		}
+	}
+	r.restartMetaservers()
+	r.healthy()
 }

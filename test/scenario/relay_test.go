@@ -44,7 +44,7 @@ func (r *rack) leads(s *testcluster.Chunkserver) {
 	}
 }
 
-// withoutRelay restarts a chunkserver as one that refuses to relay, like release 0.4.0.
+// withoutRelay restarts a chunkserver as one that refuses to relay.
 func (r *rack) withoutRelay(s *testcluster.Chunkserver) {
 	s.Stop()
 	s.NoRelay = true

@@ -145,7 +145,7 @@ func TestRestoreAndLaterRevocations(t *testing.T) {
 func TestRestoreKeepsEvidenceOfRevocation(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newRack(t, "small open workers=0", "metaserver.trash-keep=1h")
-		r.lowerLevel()
+		r.DropDescriptions.Store(true)
 		late := r.addPool(1024)
 		target := targetPrefix + "db"
 		r.run("volume create db --size 4MiB --pool fast")
@@ -154,6 +154,7 @@ func TestRestoreKeepsEvidenceOfRevocation(t *testing.T) {
 		r.run("metadata backup $DIR/before")
 		r.unexport("db")
 		r.run("volume delete db")
+		r.DropDescriptions.Store(false)
 		r.loseMetadataWithout(late)
 
 		r.run("target deny --yes %s --initiator %s.other", target, hostName)

@@ -6,11 +6,16 @@ import (
 	"testing"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 )
+
+// loseUndescribed is loseMetadata for a cluster that has dropped its descriptions so far. It stores them from now on.
+func (r *rack) loseUndescribed(file string) string {
+	r.t.Helper()
+	r.DropDescriptions.Store(false)
+	return r.loseMetadata(file)
+}
 
 // loseMetadata replaces the metadata with a backup in $DIR. The command returns when nothing more can be done.
 func (r *rack) loseMetadata(file string) string {
@@ -43,22 +48,6 @@ func (r *rack) addSecondDisk() *testcluster.Chunkserver {
 	r.await("copysets on the second disk", func() bool { return reported(r.status(), s).GetLeaders() > 0 })
 	r.healthy()
 	return s
-}
-
-// lowerLevel sets a new cluster to the feature level of release 0.4.0.
-func (r *rack) lowerLevel() {
-	r.t.Helper()
-	etcd := r.Etcd.Client()
-	keys, err := etcd.Get(r.t.Context(), "/ashlar/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
-	must(r.t, err)
-	for _, kv := range keys.Kvs {
-		if strings.HasSuffix(string(kv.Key), "/format") {
-			_, err = etcd.Put(r.t.Context(), string(kv.Key), "6")
-			must(r.t, err)
-		}
-	}
-	r.restartMetaservers()
-	r.healthy()
 }
 
 // TestRestoreWhileDiskIsAway restores metadata that knows neither a volume's new copysets nor their disks. One of those disks
@@ -206,12 +195,12 @@ func TestRestoreAfterUnknowingSalvage(t *testing.T) {
 	})
 }
 
-// TestRestoreBelowLayouts: at the level of release 0.4.0, a moved volume waits and a newer one raises an alarm, until a later
-// backup supplies their layouts. After the upgrade, the copysets have those too.
-func TestRestoreBelowLayouts(t *testing.T) {
+// TestRestoreWithoutDescriptions: without descriptions, a moved volume waits and a newer one raises an alarm, until a later backup
+// supplies their layouts. The copysets then get those too.
+func TestRestoreWithoutDescriptions(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newRack(t, threeDisks)
-		r.lowerLevel()
+		r.DropDescriptions.Store(true)
 		v := r.attach("golden", r.golden())
 		r.run("metadata backup $DIR/before")
 		v.run("volume move VOL --wait")
@@ -220,7 +209,7 @@ func TestRestoreBelowLayouts(t *testing.T) {
 		r.script.Must("write newer one")
 		r.run("metadata backup $DIR/after")
 
-		says(t, r.loseMetadata("before"), "it has moved", "ashlar recover --metadata-file")
+		says(t, r.loseUndescribed("before"), "it has moved", "ashlar recover --metadata-file")
 		r.refused("volume purge 2", "may hold the data of a volume that has moved")
 		r.refused("metadata restore $DIR/before", "still has its metadata")
 		r.run("recover --metadata-file $DIR/moved --yes")
@@ -232,7 +221,6 @@ func TestRestoreBelowLayouts(t *testing.T) {
 		r.run("volume accept newer")
 		r.script.Must("verify newer one")
 
-		r.run("cluster upgrade finish")
 		r.healthy()
 		time.Sleep(2 * time.Second)
 		r.loseMetadata("before")

@@ -121,13 +121,13 @@ func (r *rack) useCanceledCopy(fast *testcluster.Chunkserver) {
 	r.awaitPoolData("default", 0)
 }
 
-// TestRestoreCanceledSwitchBelowLayouts: a backup from before the upgrade does not delete the copy that is now in use.
-func TestRestoreCanceledSwitchBelowLayouts(t *testing.T) {
+// TestRestoreCanceledSwitchWithoutDescriptions: a backup from before the first descriptions does not delete the copy that is now in use.
+func TestRestoreCanceledSwitchWithoutDescriptions(t *testing.T) {
 	for _, when := range []string{"before", "after"} {
-		t.Run(when+" the upgrade", func(t *testing.T) {
+		t.Run(when+" the descriptions", func(t *testing.T) {
 			scenario(t, func(t *testing.T) {
 				r := newRack(t, threeDisks)
-				r.lowerLevel()
+				r.DropDescriptions.Store(true)
 				fast := r.addPool(1024)
 				v := r.attach("golden", r.golden())
 				v.cancelSealedMove(fast.Stop)
@@ -135,12 +135,13 @@ func TestRestoreCanceledSwitchBelowLayouts(t *testing.T) {
 				r.useCanceledCopy(fast)
 				r.run("metadata backup $DIR/later")
 				if when == "after" {
-					r.run("cluster upgrade finish")
+					r.DropDescriptions.Store(false)
+					r.run("volume label golden described=yes")
 					r.healthy()
 					time.Sleep(2 * time.Second)
 				}
 
-				r.loseMetadata("canceled")
+				r.loseUndescribed("canceled")
 				time.Sleep(20 * time.Second)
 				if when == "before" {
 					r.run("metadata restore $DIR/later")

@@ -216,7 +216,7 @@ func TestRestoreOfCurrentMetadata(t *testing.T) {
 func TestRestoreWithUnknownState(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newRack(t, "small open workers=0", "metaserver.trash-keep=1h")
-		r.lowerLevel()
+		r.DropDescriptions.Store(true)
 		r.volume("db", "4MiB")
 		r.volume("calm", "4MiB")
 		r.run("volume create archive --size 4MiB")
@@ -226,7 +226,7 @@ func TestRestoreWithUnknownState(t *testing.T) {
 		r.run("volume delete db")
 		r.run("volume undelete archive")
 
-		says(t, r.loseMetadata("before"), "ashlar volume accept db", "ashlar volume undelete")
+		says(t, r.loseUndescribed("before"), "ashlar volume accept db", "ashlar volume undelete")
 		r.awaitBack("db")
 		r.wantState("db", metav1.VolumeState_VOLUME_STATE_DOUBTED)
 		r.wantState("calm", metav1.VolumeState_VOLUME_STATE_ACTIVE)

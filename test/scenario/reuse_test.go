@@ -131,7 +131,7 @@ func TestReusedLUNAfterRedirect(t *testing.T) {
 func TestReusedLUNAfterRestore(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newRack(t, "small open workers=0")
-		r.lowerLevel()
+		r.DropDescriptions.Store(true)
 		r.volume("old", "16MiB")
 		r.run("volume create new --size 16MiB")
 		target := targetPrefix + "old"
@@ -140,6 +140,7 @@ func TestReusedLUNAfterRestore(t *testing.T) {
 		r.run("target map %s new --lun 0 --force", target)
 		r.logIn(target, 1).ready().Close()
 
+		r.DropDescriptions.Store(false)
 		r.script.Must("wipe etcd")
 		r.script.Must("start etcd")
 		r.script.Must("wait ashlar metadata restore $DIR/records.gz")

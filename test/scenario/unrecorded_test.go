@@ -9,7 +9,7 @@ import (
 func TestPurgeUnrecordedVolume(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newRack(t, threeDisks)
-		r.lowerLevel()
+		r.DropDescriptions.Store(true)
 		r.run("volume create kept --size 4MiB")
 		r.script.Must("write kept one")
 		r.run("metadata backup $DIR/before")
@@ -17,7 +17,7 @@ func TestPurgeUnrecordedVolume(t *testing.T) {
 		r.script.Must("write unwanted two")
 		purge := fmt.Sprint("volume purge ", r.shown("unwanted").GetId())
 
-		r.loseMetadata("before")
+		r.loseUndescribed("before")
 		r.awaitBack("kept")
 		says(t, r.AwaitAlarm("volume-unrecorded", waitMax).GetRemedy(), "ashlar volume purge ID")
 		r.run("%s", purge)

@@ -132,13 +132,13 @@ type VolumeBackup struct {
 	// of this cluster's own backups omits it.
 	AfterSalvage string `protobuf:"bytes,23,opt,name=after_salvage,json=afterSalvage,proto3" json:"after_salvage,omitempty"`
 	// interval_seconds is the interval of the schedule that backed the volume up to this repository at the time, also for a
-	// backup made by hand. It is 0 without such a schedule, and in backups by release 0.3.0. The list of this cluster's own
-	// backups omits it.
+	// backup made by hand. It is 0 without such a schedule, and in old backups. The list of this cluster's own backups
+	// omits it.
 	IntervalSeconds uint32 `protobuf:"varint,320,opt,name=interval_seconds,json=intervalSeconds,proto3" json:"interval_seconds,omitempty"`
 	// before_salvage is set by ListBackups for this cluster's last backup from before a salvage, which retention keeps.
 	BeforeSalvage bool `protobuf:"varint,24,opt,name=before_salvage,json=beforeSalvage,proto3" json:"before_salvage,omitempty"`
-	// sequence is the number of the snapshot, which grows with each one that the cluster takes. It is 0 in backups by releases
-	// up to 0.6.0.
+	// sequence is the number of the snapshot, which grows with each one that the cluster takes. It is 0 in backups by the
+	// previous release, and in old ones.
 	Sequence uint64 `protobuf:"varint,25,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// maybe_older means that a backup with a lower id may have newer data, which `sequence` then shows. Otherwise none has.
 	MaybeOlder    bool `protobuf:"varint,26,opt,name=maybe_older,json=maybeOlder,proto3" json:"maybe_older,omitempty"`

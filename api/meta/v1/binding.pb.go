@@ -28,8 +28,8 @@ type Binding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// host names the host. For an access list entry that BindVolume did not create, it is the initiator's name.
 	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
-	// number identifies the binding, and is never reused. It is 0 for an entry that BindVolume did not create,
-	// or created below feature level 5.
+	// number identifies the binding, and is never reused. It is 0 for an entry that BindVolume did not create, and for
+	// some old ones.
 	Number uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
 	// target is the iSCSI name of the volume's target.
 	Target string `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`

@@ -27,7 +27,7 @@ const (
 type FlattenAdvice int32
 
 const (
-	// FLATTEN_ADVICE_UNSPECIFIED: the metaserver runs release 0.3.0 or an older one.
+	// FLATTEN_ADVICE_UNSPECIFIED: there is no advice.
 	FlattenAdvice_FLATTEN_ADVICE_UNSPECIFIED FlattenAdvice = 0
 	// FLATTEN_ADVICE_NOT_NEEDED: the chain is short.
 	FlattenAdvice_FLATTEN_ADVICE_NOT_NEEDED FlattenAdvice = 1

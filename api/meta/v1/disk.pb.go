@@ -38,7 +38,7 @@ type DiskLocation struct {
 	Drives []*Drive `protobuf:"bytes,4,rep,name=drives,proto3" json:"drives,omitempty"`
 	// summary has the machine, directory, device and serial numbers in one line. The metaserver sets it.
 	Summary string `protobuf:"bytes,5,opt,name=summary,proto3" json:"summary,omitempty"`
-	// encrypted means that all data on device passes through dm-crypt. Release 0.3.0 does not report it.
+	// encrypted means that all data on device passes through dm-crypt.
 	Encrypted     bool `protobuf:"varint,520,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

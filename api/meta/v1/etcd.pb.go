@@ -240,9 +240,9 @@ type EtcdState struct {
 	Leader uint64 `protobuf:"varint,6,opt,name=leader,proto3" json:"leader,omitempty"`
 	// applied_index is the last raft entry that the member has applied.
 	AppliedIndex uint64 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	// sync_ms is how long the latest syncs of the member's raft log took at least, in milliseconds. Earlier releases omit it.
+	// sync_ms is how long the latest syncs of the member's raft log took at least, in milliseconds.
 	SyncMs uint32 `protobuf:"varint,8,opt,name=sync_ms,json=syncMs,proto3" json:"sync_ms,omitempty"`
-	// contacts reveal a member that was restored to an earlier state. Releases up to 0.6.0 omit them.
+	// contacts reveal a member that was restored to an earlier state. The previous release omits them.
 	Contacts      *EtcdContacts `protobuf:"bytes,9,opt,name=contacts,proto3" json:"contacts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

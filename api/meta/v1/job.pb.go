@@ -56,8 +56,7 @@ type Job struct {
 	// deleted_objects and deleted_bytes are what a prune has deleted.
 	DeletedObjects uint64 `protobuf:"varint,14,opt,name=deleted_objects,json=deletedObjects,proto3" json:"deleted_objects,omitempty"`
 	DeletedBytes   uint64 `protobuf:"varint,15,opt,name=deleted_bytes,json=deletedBytes,proto3" json:"deleted_bytes,omitempty"`
-	// failure is the kind of error, if a worker has reported the error with which the job failed. Releases up to 0.3.0 leave
-	// it unspecified.
+	// failure is the kind of error, if a worker has reported the error with which the job failed.
 	Failure FailureKind `protobuf:"varint,16,opt,name=failure,proto3,enum=ashlar.meta.v1.FailureKind" json:"failure,omitempty"`
 	// lost has the volumes of a restore whose backups are damaged.
 	Lost          []*VolumeLoss `protobuf:"bytes,310,rep,name=lost,proto3" json:"lost,omitempty"`

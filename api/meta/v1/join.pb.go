@@ -382,8 +382,6 @@ type CheckJoinReply struct {
 	Disks []*KnownDisk `protobuf:"bytes,241,rep,name=disks,proto3" json:"disks,omitempty"`
 	// former is set if the caller takes the place of the machine with its name, or has taken it and not started yet.
 	Former *FormerMachine `protobuf:"bytes,242,opt,name=former,proto3" json:"former,omitempty"`
-	// recovered_from is set only by releases 0.3.0 and 0.4.0, after "ashlar setup --recover" until a second machine is back.
-	RecoveredFrom *RecoveredFrom `protobuf:"bytes,245,opt,name=recovered_from,json=recoveredFrom,proto3" json:"recovered_from,omitempty"`
 	// portals has the HOST:PORT of each portal that the gateways announce to hosts.
 	Portals []string `protobuf:"bytes,270,rep,name=portals,proto3" json:"portals,omitempty"`
 	// encrypted means that the cluster encrypts new disks by default.
@@ -513,13 +511,6 @@ func (x *CheckJoinReply) GetFormer() *FormerMachine {
 	return nil
 }
 
-func (x *CheckJoinReply) GetRecoveredFrom() *RecoveredFrom {
-	if x != nil {
-		return x.RecoveredFrom
-	}
-	return nil
-}
-
 func (x *CheckJoinReply) GetPortals() []string {
 	if x != nil {
 		return x.Portals
@@ -532,87 +523,6 @@ func (x *CheckJoinReply) GetEncrypted() bool {
 		return x.Encrypted
 	}
 	return false
-}
-
-// RecoveredFrom identifies the metadata backup from which a cluster was recovered.
-type RecoveredFrom struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// term and revision order the backups of a cluster, as in BackupFile.
-	Term     int64 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
-	Revision int64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	// time_unix_ms is when the backup was taken.
-	TimeUnixMs int64 `protobuf:"varint,3,opt,name=time_unix_ms,json=timeUnixMs,proto3" json:"time_unix_ms,omitempty"`
-	// catalog is a hash of the backup's volumes, snapshots, targets and users.
-	Catalog []byte `protobuf:"bytes,4,opt,name=catalog,proto3" json:"catalog,omitempty"`
-	// machine is the name of the machine that has recovered the cluster.
-	Machine       string `protobuf:"bytes,5,opt,name=machine,proto3" json:"machine,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *RecoveredFrom) Reset() {
-	*x = RecoveredFrom{}
-	mi := &file_api_meta_v1_join_proto_msgTypes[5]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *RecoveredFrom) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*RecoveredFrom) ProtoMessage() {}
-
-func (x *RecoveredFrom) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_join_proto_msgTypes[5]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use RecoveredFrom.ProtoReflect.Descriptor instead.
-func (*RecoveredFrom) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_join_proto_rawDescGZIP(), []int{5}
-}
-
-func (x *RecoveredFrom) GetTerm() int64 {
-	if x != nil {
-		return x.Term
-	}
-	return 0
-}
-
-func (x *RecoveredFrom) GetRevision() int64 {
-	if x != nil {
-		return x.Revision
-	}
-	return 0
-}
-
-func (x *RecoveredFrom) GetTimeUnixMs() int64 {
-	if x != nil {
-		return x.TimeUnixMs
-	}
-	return 0
-}
-
-func (x *RecoveredFrom) GetCatalog() []byte {
-	if x != nil {
-		return x.Catalog
-	}
-	return nil
-}
-
-func (x *RecoveredFrom) GetMachine() string {
-	if x != nil {
-		return x.Machine
-	}
-	return ""
 }
 
 var File_api_meta_v1_join_proto protoreflect.FileDescriptor
@@ -643,7 +553,7 @@ const file_api_meta_v1_join_proto_rawDesc = "" +
 	"\agateway\x18\x02 \x01(\tR\agateway\x12\x18\n" +
 	"\aportals\x18\x03 \x03(\tR\aportals\x12 \n" +
 	"\vunannounced\x18\x04 \x01(\bR\vunannounced\x121\n" +
-	"\x14missing_chunkservers\x18\x05 \x03(\x04R\x13missingChunkservers\"\xde\x04\n" +
+	"\x14missing_chunkservers\x18\x05 \x03(\x04R\x13missingChunkservers\"\xaf\x04\n" +
 	"\x0eCheckJoinReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x14\n" +
@@ -660,17 +570,9 @@ const file_api_meta_v1_join_proto_rawDesc = "" +
 	" \x03(\tR\x05pools\x12#\n" +
 	"\rexternal_etcd\x18\v \x03(\tR\fexternalEtcd\x120\n" +
 	"\x05disks\x18\xf1\x01 \x03(\v2\x19.ashlar.meta.v1.KnownDiskR\x05disks\x126\n" +
-	"\x06former\x18\xf2\x01 \x01(\v2\x1d.ashlar.meta.v1.FormerMachineR\x06former\x12E\n" +
-	"\x0erecovered_from\x18\xf5\x01 \x01(\v2\x1d.ashlar.meta.v1.RecoveredFromR\rrecoveredFrom\x12\x19\n" +
+	"\x06former\x18\xf2\x01 \x01(\v2\x1d.ashlar.meta.v1.FormerMachineR\x06former\x12\x19\n" +
 	"\aportals\x18\x8e\x02 \x03(\tR\aportals\x12\x1d\n" +
-	"\tencrypted\x18\x88\x04 \x01(\bR\tencrypted\"\x95\x01\n" +
-	"\rRecoveredFrom\x12\x12\n" +
-	"\x04term\x18\x01 \x01(\x03R\x04term\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x03R\brevision\x12 \n" +
-	"\ftime_unix_ms\x18\x03 \x01(\x03R\n" +
-	"timeUnixMs\x12\x18\n" +
-	"\acatalog\x18\x04 \x01(\fR\acatalog\x12\x18\n" +
-	"\amachine\x18\x05 \x01(\tR\amachineB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
+	"\tencrypted\x18\x88\x04 \x01(\bR\tencryptedJ\x06\b\xf5\x01\x10\xf6\x01R\x0erecovered_fromB5Z3github.com/ashlar-storage/ashlar/api/meta/v1;metav1b\x06proto3"
 
 var (
 	file_api_meta_v1_join_proto_rawDescOnce sync.Once
@@ -684,25 +586,23 @@ func file_api_meta_v1_join_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_join_proto_rawDescData
 }
 
-var file_api_meta_v1_join_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_api_meta_v1_join_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_api_meta_v1_join_proto_goTypes = []any{
 	(*CheckJoinRequest)(nil), // 0: ashlar.meta.v1.CheckJoinRequest
 	(*PresentedDisk)(nil),    // 1: ashlar.meta.v1.PresentedDisk
 	(*KnownDisk)(nil),        // 2: ashlar.meta.v1.KnownDisk
 	(*FormerMachine)(nil),    // 3: ashlar.meta.v1.FormerMachine
 	(*CheckJoinReply)(nil),   // 4: ashlar.meta.v1.CheckJoinReply
-	(*RecoveredFrom)(nil),    // 5: ashlar.meta.v1.RecoveredFrom
 }
 var file_api_meta_v1_join_proto_depIdxs = []int32{
 	1, // 0: ashlar.meta.v1.CheckJoinRequest.disks:type_name -> ashlar.meta.v1.PresentedDisk
 	2, // 1: ashlar.meta.v1.CheckJoinReply.disks:type_name -> ashlar.meta.v1.KnownDisk
 	3, // 2: ashlar.meta.v1.CheckJoinReply.former:type_name -> ashlar.meta.v1.FormerMachine
-	5, // 3: ashlar.meta.v1.CheckJoinReply.recovered_from:type_name -> ashlar.meta.v1.RecoveredFrom
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_join_proto_init() }
@@ -716,7 +616,7 @@ func file_api_meta_v1_join_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_join_proto_rawDesc), len(file_api_meta_v1_join_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

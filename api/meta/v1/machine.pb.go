@@ -53,7 +53,7 @@ type ReportMachineRequest struct {
 	SystemDisks []*SystemDisk `protobuf:"bytes,250,rep,name=system_disks,json=systemDisks,proto3" json:"system_disks,omitempty"`
 	// probes are the results of the probes that have ended since the previous report.
 	Probes []*ProbeResult `protobuf:"bytes,300,rep,name=probes,proto3" json:"probes,omitempty"`
-	// load is unset in the first 2 s of a supervisor, and in releases up to 0.5.0.
+	// load is unset in the first 2 s of a supervisor.
 	Load          *MachineLoad `protobuf:"bytes,301,opt,name=load,proto3" json:"load,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -818,7 +818,7 @@ type LostPath struct {
 	// since_unix_ms is the time of the gateway's last heartbeat, or when the path stopped working. It is 0 if it is not known.
 	SinceUnixMs int64 `protobuf:"varint,5,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
 	// cause is gateway-down, no-link (the gateway's portal has no link), timeout (the host has stopped responding) or stalled
-	// (the host responds, but data does not get through). Releases up to 0.3.0 leave it empty, and know only the first.
+	// (the host responds, but data does not get through).
 	Cause string `protobuf:"bytes,250,opt,name=cause,proto3" json:"cause,omitempty"`
 	// address is the host's IP address, portal the gateway's HOST:PORT, and mtu that of their connection. They are set only
 	// for a path that has stalled.

@@ -268,12 +268,11 @@ type NotActive struct {
 	// why is what prevents this metaserver from becoming active. It is empty for a healthy standby.
 	Why string `protobuf:"bytes,2,opt,name=why,proto3" json:"why,omitempty"`
 	// incident is set while this metaserver reaches neither etcd nor an active metaserver. It says which machines respond,
-	// and what that means for hosts. Releases up to 0.3.0 omit it.
+	// and what that means for hosts.
 	Incident *Incident `protobuf:"bytes,260,opt,name=incident,proto3" json:"incident,omitempty"`
 	// notifying means that this metaserver sends the notifications about the incident.
 	Notifying bool `protobuf:"varint,261,opt,name=notifying,proto3" json:"notifying,omitempty"`
 	// metadata_lost means that etcd is running, but has no metadata, and that this metaserver accepts a backup to restore.
-	// Releases up to 0.4.0 omit it.
 	MetadataLost bool `protobuf:"varint,780,opt,name=metadata_lost,json=metadataLost,proto3" json:"metadata_lost,omitempty"`
 	// metadata_copy is set with it: the path of the newest metadata backup on the metaserver's machine, if that has one.
 	MetadataCopy  string `protobuf:"bytes,781,opt,name=metadata_copy,json=metadataCopy,proto3" json:"metadata_copy,omitempty"`
@@ -353,8 +352,7 @@ func (x *NotActive) GetMetadataCopy() string {
 	return ""
 }
 
-// Advice is the detail of an error that the caller can avoid by setting a field of its request. Releases up to 0.3.0 do
-// not send it.
+// Advice is the detail of an error that the caller can avoid by setting a field of its request.
 type Advice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// field is the field with the name of its message, such as "ShutdownClusterRequest.force".
@@ -477,7 +475,7 @@ type Volume struct {
 	// one_copy_since_unix_ms is as in Pool, for the copysets of the volume.
 	OneCopySinceUnixMs int64 `protobuf:"varint,900,opt,name=one_copy_since_unix_ms,json=oneCopySinceUnixMs,proto3" json:"one_copy_since_unix_ms,omitempty"`
 	// degraded means that a copyset of the volume is among ClusterStatusReply.copysets_degraded: it serves I/O with fewer
-	// working and current replicas than its pool asks for. Releases up to 0.5.0 leave it false.
+	// working and current replicas than its pool asks for.
 	Degraded bool `protobuf:"varint,901,opt,name=degraded,proto3" json:"degraded,omitempty"`
 	// limit is absent if the volume has no I/O limit and the default weight. Otherwise its burst_ms and weight are set.
 	Limit *VolumeLimit `protobuf:"bytes,100,opt,name=limit,proto3" json:"limit,omitempty"`
@@ -501,14 +499,13 @@ type Volume struct {
 	Move *VolumeMove `protobuf:"bytes,580,opt,name=move,proto3" json:"move,omitempty"`
 	// copy_id is the id under which the copysets store the volume since its last move. It is 0 if they use id.
 	CopyId uint64 `protobuf:"varint,581,opt,name=copy_id,json=copyId,proto3" json:"copy_id,omitempty"`
-	// pool is the pool that stores the volume. Earlier releases leave it empty.
+	// pool is the pool that stores the volume.
 	Pool string `protobuf:"bytes,589,opt,name=pool,proto3" json:"pool,omitempty"`
 	// schedule_note is set by LabelVolume if the change affects which default schedule selects the volume. It says what
 	// becomes of the volume's schedule.
 	ScheduleNote string `protobuf:"bytes,790,opt,name=schedule_note,json=scheduleNote,proto3" json:"schedule_note,omitempty"`
-	// product_id is the product identification in the INQUIRY data, without padding. It never changes. It is "VOLUME" for a
-	// volume that was created at feature level 7 or later. Otherwise it is the lower 32 bits of id as 8 hexadecimal digits in
-	// upper case, followed by " VOL". Earlier releases leave it empty.
+	// product_id is the product identification in the INQUIRY data, without padding. It never changes. It is "VOLUME" for all
+	// but old volumes. Otherwise it is the lower 32 bits of id as 8 hexadecimal digits in upper case, followed by " VOL".
 	ProductId     string `protobuf:"bytes,800,opt,name=product_id,json=productId,proto3" json:"product_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3147,7 +3144,7 @@ type Chunkserver struct {
 	Space *DiskSpace `protobuf:"bytes,18,opt,name=space,proto3" json:"space,omitempty"`
 	// silent means that the chunkserver serves I/O but its heartbeats do not arrive, so state is DOWN.
 	Silent bool `protobuf:"varint,19,opt,name=silent,proto3" json:"silent,omitempty"`
-	// location identifies the disk, also while the chunkserver is down. Chunkservers of earlier releases report none.
+	// location identifies the disk, also while the chunkserver is down.
 	Location *DiskLocation `protobuf:"bytes,170,opt,name=location,proto3" json:"location,omitempty"`
 	// removing means that the chunkserver is removed automatically once it is drained and down.
 	Removing bool `protobuf:"varint,171,opt,name=removing,proto3" json:"removing,omitempty"`
@@ -3511,7 +3508,7 @@ type DiskSpace struct {
 	GivenBack uint64 `protobuf:"varint,15,opt,name=given_back,json=givenBack,proto3" json:"given_back,omitempty"`
 	// reserved is the free space that is kept for the log, index and checkpoints. Reported capacities exclude it.
 	Reserved uint64 `protobuf:"varint,16,opt,name=reserved,proto3" json:"reserved,omitempty"`
-	// file_system_size and file_system_free describe the file system of the data directory. Earlier releases send 0.
+	// file_system_size and file_system_free describe the file system of the data directory.
 	FileSystemSize uint64 `protobuf:"varint,75,opt,name=file_system_size,json=fileSystemSize,proto3" json:"file_system_size,omitempty"`
 	FileSystemFree uint64 `protobuf:"varint,76,opt,name=file_system_free,json=fileSystemFree,proto3" json:"file_system_free,omitempty"`
 	// file_system is a number that is equal for chunkservers that share a file system, or 0 if unknown.
@@ -3695,11 +3692,10 @@ type Peer struct {
 	Match uint64 `protobuf:"varint,4,opt,name=match,proto3" json:"match,omitempty"`
 	// up reports whether the peer's chunkserver is up.
 	Up bool `protobuf:"varint,5,opt,name=up,proto3" json:"up,omitempty"`
-	// needs_snapshot, in a leader's heartbeat, means that its log no longer has the entry after match. Releases up to
-	// 0.3.0 omit it.
+	// needs_snapshot, in a leader's heartbeat, means that its log no longer has the entry after match.
 	NeedsSnapshot bool `protobuf:"varint,6,opt,name=needs_snapshot,json=needsSnapshot,proto3" json:"needs_snapshot,omitempty"`
 	// log_bytes, in a leader's heartbeat, is the size of its entries after match. It is 0 with needs_snapshot, and for a peer
-	// that has all committed entries. Releases up to 0.4.0 omit it.
+	// that has all committed entries.
 	LogBytes      uint64 `protobuf:"varint,7,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4343,8 +4339,7 @@ type ShowChunkserverReply struct {
 	Chunkserver *Chunkserver `protobuf:"bytes,1,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	// copysets are those that have or are about to have a replica on it, sorted by id.
 	Copysets []*Copyset `protobuf:"bytes,2,rep,name=copysets,proto3" json:"copysets,omitempty"`
-	// damaged has up to 1,000 of its blocks that no replica could repair. It is empty for a chunkserver of release 0.3.0
-	// or earlier.
+	// damaged has up to 1,000 of its blocks that no replica could repair.
 	Damaged       []*DamagedRange `protobuf:"bytes,3,rep,name=damaged,proto3" json:"damaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5278,7 +5273,7 @@ type Session struct {
 	Unresponsive bool `protobuf:"varint,250,opt,name=unresponsive,proto3" json:"unresponsive,omitempty"`
 	NoLink       bool `protobuf:"varint,251,opt,name=no_link,json=noLink,proto3" json:"no_link,omitempty"`
 	// access_state is the ALUA state that the gateway reports for this path: optimized, non-optimized or unavailable. It is
-	// empty for a discovery session, and at a gateway of release 0.3.0 or earlier.
+	// empty for a discovery session.
 	AccessState string `protobuf:"bytes,430,opt,name=access_state,json=accessState,proto3" json:"access_state,omitempty"`
 	// host is the readable name of the host, or empty. Gateways omit it in their reports.
 	Host string `protobuf:"bytes,400,opt,name=host,proto3" json:"host,omitempty"`
@@ -5289,7 +5284,7 @@ type Session struct {
 	// does not make its gateway the optimized one.
 	Avoided bool `protobuf:"varint,520,opt,name=avoided,proto3" json:"avoided,omitempty"`
 	// outdated_secret means that the host's access entry no longer accepts the CHAP credentials of this session's login, or
-	// their absence. Gateways of release 0.4.0 or earlier never set it.
+	// their absence.
 	OutdatedSecret bool `protobuf:"varint,800,opt,name=outdated_secret,json=outdatedSecret,proto3" json:"outdated_secret,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -5654,7 +5649,7 @@ type ClusterStatusReply struct {
 	Etcd []*EtcdMember `protobuf:"bytes,16,rep,name=etcd,proto3" json:"etcd,omitempty"`
 	// alarms are the problems, in the same order.
 	Alarms []*Alarm `protobuf:"bytes,17,rep,name=alarms,proto3" json:"alarms,omitempty"`
-	// incidents group the alarms by cause, the most urgent first. Releases up to 0.3.0 leave it empty.
+	// incidents group the alarms by cause, the most urgent first.
 	Incidents []*Incident `protobuf:"bytes,240,rep,name=incidents,proto3" json:"incidents,omitempty"`
 	// notes_with_actions repeats the notes that have commands or other parts.
 	NotesWithActions []*Note `protobuf:"bytes,231,rep,name=notes_with_actions,json=notesWithActions,proto3" json:"notes_with_actions,omitempty"`
@@ -5684,8 +5679,7 @@ type ClusterStatusReply struct {
 	RefusedLogins []*RefusedLogin `protobuf:"bytes,250,rep,name=refused_logins,json=refusedLogins,proto3" json:"refused_logins,omitempty"`
 	// usage_unknown means that capacity and used lack a disk that has never reported its usage.
 	UsageUnknown bool `protobuf:"varint,251,opt,name=usage_unknown,json=usageUnknown,proto3" json:"usage_unknown,omitempty"`
-	// ok_to_stop says which machine may be rebooted next. It is absent in a cluster without machines, and in releases up to
-	// 0.4.0.
+	// ok_to_stop says which machine may be rebooted next. It is absent in a cluster without machines.
 	OkToStop *OkToStop `protobuf:"bytes,252,opt,name=ok_to_stop,json=okToStop,proto3" json:"ok_to_stop,omitempty"`
 	// one_copy_since_unix_ms is as in Pool, for all pools.
 	OneCopySinceUnixMs int64 `protobuf:"varint,900,opt,name=one_copy_since_unix_ms,json=oneCopySinceUnixMs,proto3" json:"one_copy_since_unix_ms,omitempty"`
@@ -6611,11 +6605,11 @@ type RegisterChunkserverRequest struct {
 	// newest is an administrator's assertion that this is the newest copy of the directory, whatever the metaserver has
 	// recorded.
 	Newest bool `protobuf:"varint,14,opt,name=newest,proto3" json:"newest,omitempty"`
-	// log_position as in the heartbeat, for a process that registers again. Earlier releases send none.
+	// log_position as in the heartbeat, for a process that registers again.
 	LogPosition uint64 `protobuf:"varint,15,opt,name=log_position,json=logPosition,proto3" json:"log_position,omitempty"`
-	// location identifies the disk. Earlier releases send none.
+	// location identifies the disk.
 	Location *DiskLocation `protobuf:"bytes,170,opt,name=location,proto3" json:"location,omitempty"`
-	// level is the newest feature level that the daemon supports. Releases at the first level omit it.
+	// level is the newest feature level that the daemon supports.
 	Level uint32 `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"`
 	// history is the newest mark received from a metaserver. It shows how far the metadata had advanced.
 	History       []byte `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"`
@@ -6878,7 +6872,7 @@ type ChunkserverHeartbeatRequest struct {
 	AddressesSum uint64 `protobuf:"fixed64,22,opt,name=addresses_sum,json=addressesSum,proto3" json:"addresses_sum,omitempty"`
 	// leaving means that the process is about to stop, and still serves. The other replica of each copyset with two should take over.
 	Leaving bool `protobuf:"varint,130,opt,name=leaving,proto3" json:"leaving,omitempty"`
-	// revocations is absent in releases up to 0.6.0.
+	// revocations is absent in the previous release.
 	Revocations   *RevocationsReport `protobuf:"bytes,171,opt,name=revocations,proto3" json:"revocations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7152,7 +7146,7 @@ type CopysetReport struct {
 	Error         string `protobuf:"bytes,14,opt,name=error,proto3" json:"error,omitempty"`
 	// digest is the replica's latest digest. It is absent if none was computed since the chunkserver started.
 	Digest *ReplicaDigest `protobuf:"bytes,15,opt,name=digest,proto3" json:"digest,omitempty"`
-	// conf_kept means that the membership of conf_version is durable on the reporter. Earlier releases do not set it.
+	// conf_kept means that the membership of conf_version is durable on the reporter.
 	ConfKept bool `protobuf:"varint,16,opt,name=conf_kept,json=confKept,proto3" json:"conf_kept,omitempty"`
 	// usage_kept means that usage is omitted: it is unchanged since the last report, or will be reported later.
 	UsageKept bool `protobuf:"varint,17,opt,name=usage_kept,json=usageKept,proto3" json:"usage_kept,omitempty"`
@@ -7183,14 +7177,14 @@ type CopysetReport struct {
 	// unreadable means that removal_error or snapshot_error is a read error of the replica that would be deleted or
 	// overwritten, at a block that no other replica has.
 	Unreadable bool `protobuf:"varint,101,opt,name=unreadable,proto3" json:"unreadable,omitempty"`
-	// unapplied_bytes is the size of the entries after applied, if that is before commit. Releases up to 0.4.0 omit it.
+	// unapplied_bytes is the size of the entries after applied, if that is before commit.
 	UnappliedBytes uint64 `protobuf:"varint,102,opt,name=unapplied_bytes,json=unappliedBytes,proto3" json:"unapplied_bytes,omitempty"`
 	// takeover is the number of the last TakeOver that the replica has applied, or 0.
 	Takeover uint64 `protobuf:"varint,130,opt,name=takeover,proto3" json:"takeover,omitempty"`
 	// confirmed is the token of the last ConfirmMembers that it has applied since the membership of conf_version began, or 0.
 	Confirmed uint64 `protobuf:"fixed64,131,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	// settled means that this membership is durable on the reporter, and that no later change or takeover is in its log or on its
-	// way there, also from an order that it has accepted earlier. Releases up to 0.5.0 omit it.
+	// way there, also from an order that it has accepted earlier.
 	Settled bool `protobuf:"varint,132,opt,name=settled,proto3" json:"settled,omitempty"`
 	// other_history means that the reporter is the only voter, and has heard from another leader.
 	OtherHistory bool `protobuf:"varint,133,opt,name=other_history,json=otherHistory,proto3" json:"other_history,omitempty"`
@@ -7630,7 +7624,7 @@ type ChunkserverHeartbeatReply struct {
 	Orders           []*Order `protobuf:"bytes,2,rep,name=orders,proto3" json:"orders,omitempty"`
 	// addresses are those of all chunkservers, or only those that differ from the list with the request's addresses_sum.
 	Addresses []*ChunkserverAddress `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"`
-	// addresses_sum is a checksum of all addresses. Releases up to 0.5.0 omit it, and always send all addresses.
+	// addresses_sum is a checksum of all addresses.
 	AddressesSum uint64 `protobuf:"fixed64,8,opt,name=addresses_sum,json=addressesSum,proto3" json:"addresses_sum,omitempty"`
 	IntervalMs   uint32 `protobuf:"varint,4,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
 	// disk_slow notifies the chunkserver that its disk is slow.
@@ -7650,8 +7644,7 @@ type ChunkserverHeartbeatReply struct {
 	// purge_possible means that the metaserver may free space on this disk by purging deleted volumes. A full disk then
 	// delays writes for longer before it rejects them.
 	PurgePossible bool `protobuf:"varint,75,opt,name=purge_possible,json=purgePossible,proto3" json:"purge_possible,omitempty"`
-	// level is the cluster's feature level. The chunkserver starts to use the disk formats of that level. Releases below
-	// level 5 omit it.
+	// level is the cluster's feature level. The chunkserver starts to use the disk formats of that level.
 	Level uint32 `protobuf:"varint,120,opt,name=level,proto3" json:"level,omitempty"`
 	// takeovers_pending, in response to leaving, means that the chunkserver still votes in a copyset whose other replica is about
 	// to take over. A stop would pause its I/O.
@@ -8046,7 +8039,7 @@ func (*Order_TakeOver) isOrder_Do() {}
 func (*Order_Confirm) isOrder_Do() {}
 
 // TakeOver makes one of two voters the only one, and the other a learner. The peer has every acknowledged write, and treats its
-// whole log as committed. The order needs feature level 8.
+// whole log as committed.
 type TakeOver struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// number identifies the takeover. The order does nothing unless it is higher than any in the replica's data and log.
@@ -8101,7 +8094,7 @@ func (x *TakeOver) GetPeer() uint64 {
 }
 
 // ConfirmMembers asks the leader to commit a token under the membership of conf_version. A replica that has applied it has all
-// entries that were committed under earlier memberships. The order needs feature level 8.
+// entries that were committed under earlier memberships.
 type ConfirmMembers struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ConfVersion   uint64                 `protobuf:"varint,1,opt,name=conf_version,json=confVersion,proto3" json:"conf_version,omitempty"`
@@ -8156,7 +8149,6 @@ func (x *ConfirmMembers) GetToken() uint64 {
 
 // SalvageCopyset makes one peer the only voter of a copyset that has permanently lost its quorum. The peer treats its
 // whole log as committed. The copyset is then closed: it answers the requests of hosts with STATUS_BUSY until OP_OPEN.
-// The order needs feature level 5.
 type SalvageCopyset struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// number identifies the salvage. The order does nothing unless it is higher than the last one that the replica applied.
@@ -8413,7 +8405,7 @@ func (x *MemberChange) GetKind() MemberChange_Kind {
 }
 
 // RemoveReplica frees the space of a peer that is no longer a member. The chunkserver keeps the replica until a voter
-// confirms that it needs none of its blocks. Releases up to 0.4.0 delete it immediately.
+// confirms that it needs none of its blocks.
 type RemoveReplica struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Peer  uint64                 `protobuf:"varint,1,opt,name=peer,proto3" json:"peer,omitempty"`
@@ -8583,8 +8575,8 @@ type RegisterGatewayRequest struct {
 	AdminAddress string   `protobuf:"bytes,3,opt,name=admin_address,json=adminAddress,proto3" json:"admin_address,omitempty"`
 	Version      string   `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
 	Level        uint32   `protobuf:"varint,50,opt,name=level,proto3" json:"level,omitempty"` // as in RegisterChunkserverRequest
-	// reads_naa_mark means that the gateway announces larger UNMAP limits for a volume whose NAA designator is marked.
-	// Releases up to 0.3.0 do not.
+	// reads_naa_mark means that the gateway announces larger UNMAP limits for a volume whose NAA designator is marked. Every
+	// gateway sets it. Only the previous release reads it.
 	ReadsNaaMark  bool `protobuf:"varint,420,opt,name=reads_naa_mark,json=readsNaaMark,proto3" json:"reads_naa_mark,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8761,7 +8753,7 @@ type GatewayHeartbeatRequest struct {
 	DownPortals  []*DownPortal `protobuf:"bytes,250,rep,name=down_portals,json=downPortals,proto3" json:"down_portals,omitempty"`
 	NoLink       bool          `protobuf:"varint,251,opt,name=no_link,json=noLink,proto3" json:"no_link,omitempty"`
 	ReadsNaaMark bool          `protobuf:"varint,420,opt,name=reads_naa_mark,json=readsNaaMark,proto3" json:"reads_naa_mark,omitempty"` // as in RegisterGatewayRequest
-	// waits is in every heartbeat, even if it is empty. Releases up to 0.4.0 omit it.
+	// waits is in every heartbeat, even if it is empty.
 	Waits         *Waits `protobuf:"bytes,750,opt,name=waits,proto3" json:"waits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9179,8 +9171,7 @@ type GatewayHeartbeatReply struct {
 	// space covers all volumes. It is set if the gateway requested it and the disks have reported to the metaserver.
 	Space   []*VolumeSpace `protobuf:"bytes,2,rep,name=space,proto3" json:"space,omitempty"`
 	History []byte         `protobuf:"bytes,30,opt,name=history,proto3" json:"history,omitempty"` // as in ChunkserverHeartbeatReply
-	// level is the cluster's feature level, which the gateway's successor in a handover must support. Releases below
-	// level 5 omit it.
+	// level is the cluster's feature level, which the gateway's successor in a handover must support.
 	Level         uint32 `protobuf:"varint,240,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9437,7 +9428,7 @@ type WatchExportsRequest struct {
 	Gateway uint64                 `protobuf:"varint,1,opt,name=gateway,proto3" json:"gateway,omitempty"`
 	// differences means that the gateway accepts incremental Exports, split into parts.
 	Differences bool `protobuf:"varint,2,opt,name=differences,proto3" json:"differences,omitempty"`
-	// level is the newest feature level that the gateway supports. Releases below feature level 6 omit it.
+	// level is the newest feature level that the gateway supports.
 	Level         uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9515,7 +9506,7 @@ type Exports struct {
 	Gone *ExportsGone `protobuf:"bytes,11,opt,name=gone,proto3" json:"gone,omitempty"`
 	// lost_chunkservers are all chunkservers that a salvage has removed, ascending. The gateway sends them no requests.
 	LostChunkservers []uint64 `protobuf:"varint,12,rep,packed,name=lost_chunkservers,json=lostChunkservers,proto3" json:"lost_chunkservers,omitempty"`
-	// host_paths has the hosts that are logged in to a target. Up to release 0.5.0, it omits those at all running gateways.
+	// host_paths has the hosts that are logged in to a target.
 	HostPaths     []*HostPaths `protobuf:"bytes,430,rep,name=host_paths,json=hostPaths,proto3" json:"host_paths,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -199,23 +199,23 @@ type AdminClient interface {
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if the new name is invalid. ALREADY_EXISTS if it
 	// is taken. FAILED_PRECONDITION during a clone, rollback or import of the volume.
 	RenameVolume(ctx context.Context, in *RenameVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
-	// LimitVolume sets, changes or removes the I/O limit and the weight of a volume. It first raises the cluster's feature
-	// level if that is too low for limits.
+	// LimitVolume sets, changes or removes the I/O limit and the weight of a volume.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a value is out of range, if no field is
-	// present, or for a burst without a limit. FAILED_PRECONDITION if the feature level cannot be raised yet.
+	// present, or for a burst without a limit.
 	LimitVolume(ctx context.Context, in *LimitVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
-	// LabelVolume sets and removes labels of a volume. It first raises the cluster's feature level if that is too low.
+	// LabelVolume sets and removes labels of a volume.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a key or value is invalid, or for too many
-	// labels. FAILED_PRECONDITION if the feature level cannot be raised yet.
+	// labels.
 	LabelVolume(ctx context.Context, in *LabelVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// AcceptVolume confirms a volume after a salvage or a metadata restore, so that hosts can use it. Each call clears one
 	// blocker, in this order: a salvage, reservations that the restore may have set back, a reconciliation that cannot
 	// finish, an import with an unknown outcome, an unfinished SANITIZE. Other volumes are left unchanged.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if one of its copysets is still being salvaged,
-	// if it was deleted after the backup, or if its reconciliation has not failed.
+	// if it was deleted after the backup, if its reconciliation has not failed, or if it has an unfinished SANITIZE and the
+	// cluster is at feature level 8.
 	AcceptVolume(ctx context.Context, in *AcceptVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// ShowVolumeReservation returns the reservation and the registrations of a volume.
 	//
@@ -228,14 +228,12 @@ type AdminClient interface {
 	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if an initiator is not in expected_initiators,
 	// or has not logged out and confirmed is not set.
 	ClearVolumeReservation(ctx context.Context, in *ClearVolumeReservationRequest, opts ...grpc.CallOption) (*ClearVolumeReservationReply, error)
-	// CreateSnapshot takes a crash-consistent snapshot of one or more volumes at the same instant. It first raises the
-	// cluster's feature level if that is too low for snapshots.
+	// CreateSnapshot takes a crash-consistent snapshot of one or more volumes at the same instant.
 	//
 	// Errors: INVALID_ARGUMENT if the name is invalid, or if the list of volumes is empty or has duplicates. NOT_FOUND if
 	// a volume does not exist. ALREADY_EXISTS if a volume has a snapshot with that name. RESOURCE_EXHAUSTED for more than
 	// 64 volumes, at the limit of snapshots, or if a disk is nearly full. FAILED_PRECONDITION if a copyset is unavailable
-	// or too slow, if a volume is being cloned, rolled back, imported or reconciled, or if the feature level
-	// cannot be raised yet.
+	// or too slow, or if a volume is being cloned, rolled back, imported or reconciled.
 	CreateSnapshot(ctx context.Context, in *CreateSnapshotRequest, opts ...grpc.CallOption) (*CreateSnapshotReply, error)
 	// ListSnapshots lists the snapshots of one volume, with their space usage, or those of all volumes.
 	//
@@ -253,13 +251,12 @@ type AdminClient interface {
 	// volumes. FAILED_PRECONDITION if the snapshot is being taken, cloned or rolled back to, or if an export holds it and
 	// force is not set.
 	DeleteSnapshot(ctx context.Context, in *DeleteSnapshotRequest, opts ...grpc.CallOption) (*DeleteSnapshotReply, error)
-	// SetSchedule sets or removes the snapshot schedule of a group of volumes, and returns the new schedule, if any. It
-	// first raises the cluster's feature level if that is too low for snapshots.
+	// SetSchedule sets or removes the snapshot schedule of a group of volumes, and returns the new schedule, if any.
 	//
 	// Errors: INVALID_ARGUMENT if the list of volumes, the interval, the time of day, the time zone or the retention
 	// rules are invalid. NOT_FOUND if a volume does not exist. RESOURCE_EXHAUSTED for more than 64 volumes, or if the
 	// rules would keep too many snapshots. FAILED_PRECONDITION if the schedule would delete snapshots that are currently
-	// kept and delete_snapshots is not set, or if the feature level cannot be raised yet.
+	// kept and delete_snapshots is not set.
 	SetSchedule(ctx context.Context, in *SetScheduleRequest, opts ...grpc.CallOption) (*ListSchedulesReply, error)
 	// ListSchedules lists all snapshot schedules.
 	ListSchedules(ctx context.Context, in *ListSchedulesRequest, opts ...grpc.CallOption) (*ListSchedulesReply, error)
@@ -275,13 +272,12 @@ type AdminClient interface {
 	// INVALID_ARGUMENT if the ranges or the name of the hold are invalid. RESOURCE_EXHAUSTED if too many exports hold
 	// snapshots. FAILED_PRECONDITION if no replica of a copyset can serve the snapshot.
 	ReadSnapshot(ctx context.Context, in *ReadSnapshotRequest, opts ...grpc.CallOption) (*ReadSnapshotReply, error)
-	// CloneVolume creates a volume with the content of a snapshot, without copying data. It first raises the cluster's
-	// feature level if that is too low for clones.
+	// CloneVolume creates a volume with the content of a snapshot, without copying data.
 	//
 	// Errors: INVALID_ARGUMENT if the new name is invalid. ALREADY_EXISTS if it is taken. NOT_FOUND if the source volume
 	// or snapshot does not exist. RESOURCE_EXHAUSTED if the chain of bases is too long or the cluster has reached its
-	// limit of volumes. FAILED_PRECONDITION if the snapshot is not ready, a copyset is unavailable, the source is being
-	// reconciled after a metadata restore, or the feature level cannot be raised yet.
+	// limit of volumes. FAILED_PRECONDITION if the snapshot is not ready, a copyset is unavailable, or the source is
+	// being reconciled after a metadata restore.
 	CloneVolume(ctx context.Context, in *CloneVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// FlattenVolume starts or cancels copying the inherited data into a volume, and returns immediately. ShowVolume
 	// reports the progress. A volume without a base is left unchanged.
@@ -290,28 +286,25 @@ type AdminClient interface {
 	// reconciled, or if cancel is set and no flatten is running or all data has already been copied.
 	FlattenVolume(ctx context.Context, in *FlattenVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// MoveVolume starts or cancels copying a volume and its snapshots to a fresh placement, and returns immediately.
-	// ShowVolume reports the progress. If the volume is already moving to that pool, it returns that move. It first raises
-	// the cluster's feature level if that is too low for moves.
+	// ShowVolume reports the progress. If the volume is already moving to that pool, it returns that move.
 	//
 	// Errors: NOT_FOUND if the volume or the pool does not exist. RESOURCE_EXHAUSTED if the copy does not fit.
 	// FAILED_PRECONDITION if the state of the volume forbids a move, if it is moving to another pool, or if cancel is set
 	// and no move is running.
 	MoveVolume(ctx context.Context, in *MoveVolumeRequest, opts ...grpc.CallOption) (*MoveVolumeReply, error)
 	// RollbackVolume takes a snapshot of a volume's current content, and then reverts the volume to the content and size
-	// of an earlier snapshot. It first raises the cluster's feature level if that is too low for rollbacks.
+	// of an earlier snapshot.
 	//
 	// Errors: NOT_FOUND if the volume or the snapshot does not exist. INVALID_ARGUMENT if keep_as is invalid.
-	// ALREADY_EXISTS if it is taken. RESOURCE_EXHAUSTED if the chain of bases is too long, or at the limit of
-	// snapshots. FAILED_PRECONDITION if hosts may be using the volume and attached is not set, if the
-	// snapshot is not ready, if the volume is busy with another operation or has data beyond its size, if a copyset is
-	// unavailable, or if the feature level cannot be raised yet.
+	// ALREADY_EXISTS if it is taken. RESOURCE_EXHAUSTED if the chain of bases is too long, or at the limit of snapshots.
+	// FAILED_PRECONDITION if hosts may be using the volume and attached is not set, if the snapshot is not ready, if the
+	// volume is busy with another operation or has data beyond its size, or if a copyset is unavailable.
 	RollbackVolume(ctx context.Context, in *RollbackVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
-	// BeginImport creates a volume to be filled with WriteImport. It cannot be mapped before FinishImport. The call first
-	// raises the cluster's feature level if that is too low for imports.
+	// BeginImport creates a volume to be filled with WriteImport. It cannot be mapped before FinishImport.
 	//
 	// Errors: INVALID_ARGUMENT if the name, size or geometry is invalid. ALREADY_EXISTS if the name is taken. NOT_FOUND
-	// if the pool does not exist. FAILED_PRECONDITION if the pool has no copysets yet or the feature level cannot be
-	// raised yet. RESOURCE_EXHAUSTED if the pool has no free space or the cluster has reached its limit of volumes.
+	// if the pool does not exist. FAILED_PRECONDITION if the pool has no copysets yet. RESOURCE_EXHAUSTED if the pool has
+	// no free space or the cluster has reached its limit of volumes.
 	BeginImport(ctx context.Context, in *CreateVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// WriteImport writes up to 4 MiB to a volume that is being imported.
 	//
@@ -415,14 +408,13 @@ type AdminClient interface {
 	// Errors: NOT_FOUND if the repository has no such cluster. INVALID_ARGUMENT if it has several and none is selected.
 	RecoverCluster(ctx context.Context, in *RecoverClusterRequest, opts ...grpc.CallOption) (*RecoverClusterReply, error)
 	// BindVolume gives a host access to a volume. One transaction creates the volume's target, the LUN and the access list
-	// entry. Repeating the call returns the same binding. The call first raises the cluster's feature level if that is too
-	// low, unless host equals initiator, credentials or per_host_chap is present and note is empty.
+	// entry. Repeating the call returns the same binding.
 	//
-	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a name or the credentials are invalid.
-	// FAILED_PRECONDITION if another host is bound or can write, and shared is not set, if another host is bound alone under a name of
-	// the volume, if the volume cannot be mapped, or if the feature level cannot be raised yet. RESOURCE_EXHAUSTED at the
-	// limit of targets or of access list entries. UNAVAILABLE while an earlier host is not fenced yet, except for the
-	// requests that never raise the level. PERMISSION_DENIED if a limited user binds the initiator "*" without CHAP.
+	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a name or the credentials are invalid. FAILED_PRECONDITION
+	// if another host is bound or can write, and shared is not set, if another host is bound alone under a name of the volume, or if
+	// the volume cannot be mapped. RESOURCE_EXHAUSTED at the limit of targets or of access list entries. UNAVAILABLE while an earlier
+	// host is not fenced yet, unless host equals initiator, credentials or per_host_chap is present and note is empty.
+	// PERMISSION_DENIED if a limited user binds the initiator "*" without CHAP.
 	BindVolume(ctx context.Context, in *BindVolumeRequest, opts ...grpc.CallOption) (*BindVolumeReply, error)
 	// UnbindVolume removes bindings in one transaction, and the target with the last of them. It succeeds only when every
 	// copyset of the volume rejects the requests of the removed hosts. A host that is not bound is not an error.
@@ -431,7 +423,7 @@ type AdminClient interface {
 	// removed, and the call must be repeated. FAILED_PRECONDITION if a host has not logged out and confirmed is not set.
 	UnbindVolume(ctx context.Context, in *UnbindVolumeRequest, opts ...grpc.CallOption) (*UnbindVolumeReply, error)
 	// CreateTarget creates an iSCSI target with no LUNs and an empty access list. This and all other calls accept a
-	// target's short name in place of its iSCSI name. Releases up to 0.3.0 reject a short name as invalid.
+	// target's short name in place of its iSCSI name.
 	//
 	// Errors: INVALID_ARGUMENT if iqn is neither an iSCSI name nor a short name. ALREADY_EXISTS if the target exists. RESOURCE_EXHAUSTED
 	// if the cluster has reached its limit of targets.
@@ -542,23 +534,22 @@ type AdminClient interface {
 	//
 	// Errors: NOT_FOUND if the pool does not exist.
 	ShowPool(ctx context.Context, in *ShowPoolRequest, opts ...grpc.CallOption) (*Pool, error)
-	// CreatePool creates a pool before its chunkservers register. It raises the feature level if necessary.
+	// CreatePool creates a pool before its chunkservers register.
 	//
 	// Errors: INVALID_ARGUMENT for an invalid name, count or limit. ALREADY_EXISTS if the pool exists. RESOURCE_EXHAUSTED
-	// if there are 1,000 pools. FAILED_PRECONDITION if a daemon runs an older release.
+	// if there are 1,000 pools.
 	CreatePool(ctx context.Context, in *CreatePoolRequest, opts ...grpc.CallOption) (*Pool, error)
 	// SetPool changes a pool's replica count or overcommit limit, and returns immediately. Replicas are added or deleted
-	// in the background. It raises the feature level if necessary.
+	// in the background.
 	//
 	// Errors: INVALID_ARGUMENT for an invalid count or limit, or if both are absent. NOT_FOUND if the pool does not
-	// exist. FAILED_PRECONDITION if replicas would be deleted and force is not set, or if a daemon runs an older release.
+	// exist. FAILED_PRECONDITION if replicas would be deleted and force is not set.
 	SetPool(ctx context.Context, in *SetPoolRequest, opts ...grpc.CallOption) (*Pool, error)
-	// DeletePool deletes a pool without volumes, together with its copysets and chunkservers. It raises the feature level
-	// if necessary.
+	// DeletePool deletes a pool without volumes, together with its copysets and chunkservers.
 	//
 	// Errors: NOT_FOUND if the pool does not exist. FAILED_PRECONDITION if it has a volume, also in the trash, if one of
-	// its chunkservers is up, if it has chunkservers and force is not set, if it shares a chunkserver with another pool,
-	// or if a daemon runs an older release.
+	// its chunkservers is up, if it has chunkservers and force is not set, or if it shares a chunkserver with another
+	// pool.
 	DeletePool(ctx context.Context, in *DeletePoolRequest, opts ...grpc.CallOption) (*DeletePoolReply, error)
 	// ListChunkservers lists all chunkservers.
 	ListChunkservers(ctx context.Context, in *ListChunkserversRequest, opts ...grpc.CallOption) (*ListChunkserversReply, error)
@@ -578,8 +569,6 @@ type AdminClient interface {
 	// serial number or the id is invalid. FAILED_PRECONDITION if the machine's disk agent does not report, or refuses the drive.
 	AddDisk(ctx context.Context, in *AddDiskRequest, opts ...grpc.CallOption) (*AddDiskReply, error)
 	// RemoveDisk starts or cancels the removal of a disk, and returns immediately. The cluster completes it by itself.
-	// Below feature level 7, a working disk is only drained: its state is draining, and the call has to be repeated once
-	// it has no copysets.
 	//
 	// Errors: NOT_FOUND if the disk does not exist. FAILED_PRECONDITION if the data of a working disk has nowhere to go, or
 	// if the copysets of one that is down or has failed have no quorum without it.
@@ -595,8 +584,7 @@ type AdminClient interface {
 	PlanSalvage(ctx context.Context, in *PlanSalvageRequest, opts ...grpc.CallOption) (*SalvagePlan, error)
 	// Salvage permanently removes lost chunkservers, and starts to recover the copysets that have no quorum without them
 	// from the surviving replicas. Acknowledged writes may be lost. Hosts cannot use the affected volumes until
-	// AcceptVolume. The call first raises the cluster's feature level if that is too low. It returns the plan immediately,
-	// and ListTasks shows the progress.
+	// AcceptVolume. It returns the plan immediately, and ListTasks shows the progress.
 	//
 	// Errors: NOT_FOUND if a chunkserver does not exist. FAILED_PRECONDITION if the plan has obstacles, if no copyset needs
 	// a salvage, or if a copyset without a survivor is not listed in the request.
@@ -1873,23 +1861,23 @@ type AdminServer interface {
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if the new name is invalid. ALREADY_EXISTS if it
 	// is taken. FAILED_PRECONDITION during a clone, rollback or import of the volume.
 	RenameVolume(context.Context, *RenameVolumeRequest) (*Volume, error)
-	// LimitVolume sets, changes or removes the I/O limit and the weight of a volume. It first raises the cluster's feature
-	// level if that is too low for limits.
+	// LimitVolume sets, changes or removes the I/O limit and the weight of a volume.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a value is out of range, if no field is
-	// present, or for a burst without a limit. FAILED_PRECONDITION if the feature level cannot be raised yet.
+	// present, or for a burst without a limit.
 	LimitVolume(context.Context, *LimitVolumeRequest) (*Volume, error)
-	// LabelVolume sets and removes labels of a volume. It first raises the cluster's feature level if that is too low.
+	// LabelVolume sets and removes labels of a volume.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a key or value is invalid, or for too many
-	// labels. FAILED_PRECONDITION if the feature level cannot be raised yet.
+	// labels.
 	LabelVolume(context.Context, *LabelVolumeRequest) (*Volume, error)
 	// AcceptVolume confirms a volume after a salvage or a metadata restore, so that hosts can use it. Each call clears one
 	// blocker, in this order: a salvage, reservations that the restore may have set back, a reconciliation that cannot
 	// finish, an import with an unknown outcome, an unfinished SANITIZE. Other volumes are left unchanged.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if one of its copysets is still being salvaged,
-	// if it was deleted after the backup, or if its reconciliation has not failed.
+	// if it was deleted after the backup, if its reconciliation has not failed, or if it has an unfinished SANITIZE and the
+	// cluster is at feature level 8.
 	AcceptVolume(context.Context, *AcceptVolumeRequest) (*Volume, error)
 	// ShowVolumeReservation returns the reservation and the registrations of a volume.
 	//
@@ -1902,14 +1890,12 @@ type AdminServer interface {
 	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if an initiator is not in expected_initiators,
 	// or has not logged out and confirmed is not set.
 	ClearVolumeReservation(context.Context, *ClearVolumeReservationRequest) (*ClearVolumeReservationReply, error)
-	// CreateSnapshot takes a crash-consistent snapshot of one or more volumes at the same instant. It first raises the
-	// cluster's feature level if that is too low for snapshots.
+	// CreateSnapshot takes a crash-consistent snapshot of one or more volumes at the same instant.
 	//
 	// Errors: INVALID_ARGUMENT if the name is invalid, or if the list of volumes is empty or has duplicates. NOT_FOUND if
 	// a volume does not exist. ALREADY_EXISTS if a volume has a snapshot with that name. RESOURCE_EXHAUSTED for more than
 	// 64 volumes, at the limit of snapshots, or if a disk is nearly full. FAILED_PRECONDITION if a copyset is unavailable
-	// or too slow, if a volume is being cloned, rolled back, imported or reconciled, or if the feature level
-	// cannot be raised yet.
+	// or too slow, or if a volume is being cloned, rolled back, imported or reconciled.
 	CreateSnapshot(context.Context, *CreateSnapshotRequest) (*CreateSnapshotReply, error)
 	// ListSnapshots lists the snapshots of one volume, with their space usage, or those of all volumes.
 	//
@@ -1927,13 +1913,12 @@ type AdminServer interface {
 	// volumes. FAILED_PRECONDITION if the snapshot is being taken, cloned or rolled back to, or if an export holds it and
 	// force is not set.
 	DeleteSnapshot(context.Context, *DeleteSnapshotRequest) (*DeleteSnapshotReply, error)
-	// SetSchedule sets or removes the snapshot schedule of a group of volumes, and returns the new schedule, if any. It
-	// first raises the cluster's feature level if that is too low for snapshots.
+	// SetSchedule sets or removes the snapshot schedule of a group of volumes, and returns the new schedule, if any.
 	//
 	// Errors: INVALID_ARGUMENT if the list of volumes, the interval, the time of day, the time zone or the retention
 	// rules are invalid. NOT_FOUND if a volume does not exist. RESOURCE_EXHAUSTED for more than 64 volumes, or if the
 	// rules would keep too many snapshots. FAILED_PRECONDITION if the schedule would delete snapshots that are currently
-	// kept and delete_snapshots is not set, or if the feature level cannot be raised yet.
+	// kept and delete_snapshots is not set.
 	SetSchedule(context.Context, *SetScheduleRequest) (*ListSchedulesReply, error)
 	// ListSchedules lists all snapshot schedules.
 	ListSchedules(context.Context, *ListSchedulesRequest) (*ListSchedulesReply, error)
@@ -1949,13 +1934,12 @@ type AdminServer interface {
 	// INVALID_ARGUMENT if the ranges or the name of the hold are invalid. RESOURCE_EXHAUSTED if too many exports hold
 	// snapshots. FAILED_PRECONDITION if no replica of a copyset can serve the snapshot.
 	ReadSnapshot(context.Context, *ReadSnapshotRequest) (*ReadSnapshotReply, error)
-	// CloneVolume creates a volume with the content of a snapshot, without copying data. It first raises the cluster's
-	// feature level if that is too low for clones.
+	// CloneVolume creates a volume with the content of a snapshot, without copying data.
 	//
 	// Errors: INVALID_ARGUMENT if the new name is invalid. ALREADY_EXISTS if it is taken. NOT_FOUND if the source volume
 	// or snapshot does not exist. RESOURCE_EXHAUSTED if the chain of bases is too long or the cluster has reached its
-	// limit of volumes. FAILED_PRECONDITION if the snapshot is not ready, a copyset is unavailable, the source is being
-	// reconciled after a metadata restore, or the feature level cannot be raised yet.
+	// limit of volumes. FAILED_PRECONDITION if the snapshot is not ready, a copyset is unavailable, or the source is
+	// being reconciled after a metadata restore.
 	CloneVolume(context.Context, *CloneVolumeRequest) (*Volume, error)
 	// FlattenVolume starts or cancels copying the inherited data into a volume, and returns immediately. ShowVolume
 	// reports the progress. A volume without a base is left unchanged.
@@ -1964,28 +1948,25 @@ type AdminServer interface {
 	// reconciled, or if cancel is set and no flatten is running or all data has already been copied.
 	FlattenVolume(context.Context, *FlattenVolumeRequest) (*Volume, error)
 	// MoveVolume starts or cancels copying a volume and its snapshots to a fresh placement, and returns immediately.
-	// ShowVolume reports the progress. If the volume is already moving to that pool, it returns that move. It first raises
-	// the cluster's feature level if that is too low for moves.
+	// ShowVolume reports the progress. If the volume is already moving to that pool, it returns that move.
 	//
 	// Errors: NOT_FOUND if the volume or the pool does not exist. RESOURCE_EXHAUSTED if the copy does not fit.
 	// FAILED_PRECONDITION if the state of the volume forbids a move, if it is moving to another pool, or if cancel is set
 	// and no move is running.
 	MoveVolume(context.Context, *MoveVolumeRequest) (*MoveVolumeReply, error)
 	// RollbackVolume takes a snapshot of a volume's current content, and then reverts the volume to the content and size
-	// of an earlier snapshot. It first raises the cluster's feature level if that is too low for rollbacks.
+	// of an earlier snapshot.
 	//
 	// Errors: NOT_FOUND if the volume or the snapshot does not exist. INVALID_ARGUMENT if keep_as is invalid.
-	// ALREADY_EXISTS if it is taken. RESOURCE_EXHAUSTED if the chain of bases is too long, or at the limit of
-	// snapshots. FAILED_PRECONDITION if hosts may be using the volume and attached is not set, if the
-	// snapshot is not ready, if the volume is busy with another operation or has data beyond its size, if a copyset is
-	// unavailable, or if the feature level cannot be raised yet.
+	// ALREADY_EXISTS if it is taken. RESOURCE_EXHAUSTED if the chain of bases is too long, or at the limit of snapshots.
+	// FAILED_PRECONDITION if hosts may be using the volume and attached is not set, if the snapshot is not ready, if the
+	// volume is busy with another operation or has data beyond its size, or if a copyset is unavailable.
 	RollbackVolume(context.Context, *RollbackVolumeRequest) (*Volume, error)
-	// BeginImport creates a volume to be filled with WriteImport. It cannot be mapped before FinishImport. The call first
-	// raises the cluster's feature level if that is too low for imports.
+	// BeginImport creates a volume to be filled with WriteImport. It cannot be mapped before FinishImport.
 	//
 	// Errors: INVALID_ARGUMENT if the name, size or geometry is invalid. ALREADY_EXISTS if the name is taken. NOT_FOUND
-	// if the pool does not exist. FAILED_PRECONDITION if the pool has no copysets yet or the feature level cannot be
-	// raised yet. RESOURCE_EXHAUSTED if the pool has no free space or the cluster has reached its limit of volumes.
+	// if the pool does not exist. FAILED_PRECONDITION if the pool has no copysets yet. RESOURCE_EXHAUSTED if the pool has
+	// no free space or the cluster has reached its limit of volumes.
 	BeginImport(context.Context, *CreateVolumeRequest) (*Volume, error)
 	// WriteImport writes up to 4 MiB to a volume that is being imported.
 	//
@@ -2089,14 +2070,13 @@ type AdminServer interface {
 	// Errors: NOT_FOUND if the repository has no such cluster. INVALID_ARGUMENT if it has several and none is selected.
 	RecoverCluster(context.Context, *RecoverClusterRequest) (*RecoverClusterReply, error)
 	// BindVolume gives a host access to a volume. One transaction creates the volume's target, the LUN and the access list
-	// entry. Repeating the call returns the same binding. The call first raises the cluster's feature level if that is too
-	// low, unless host equals initiator, credentials or per_host_chap is present and note is empty.
+	// entry. Repeating the call returns the same binding.
 	//
-	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a name or the credentials are invalid.
-	// FAILED_PRECONDITION if another host is bound or can write, and shared is not set, if another host is bound alone under a name of
-	// the volume, if the volume cannot be mapped, or if the feature level cannot be raised yet. RESOURCE_EXHAUSTED at the
-	// limit of targets or of access list entries. UNAVAILABLE while an earlier host is not fenced yet, except for the
-	// requests that never raise the level. PERMISSION_DENIED if a limited user binds the initiator "*" without CHAP.
+	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a name or the credentials are invalid. FAILED_PRECONDITION
+	// if another host is bound or can write, and shared is not set, if another host is bound alone under a name of the volume, or if
+	// the volume cannot be mapped. RESOURCE_EXHAUSTED at the limit of targets or of access list entries. UNAVAILABLE while an earlier
+	// host is not fenced yet, unless host equals initiator, credentials or per_host_chap is present and note is empty.
+	// PERMISSION_DENIED if a limited user binds the initiator "*" without CHAP.
 	BindVolume(context.Context, *BindVolumeRequest) (*BindVolumeReply, error)
 	// UnbindVolume removes bindings in one transaction, and the target with the last of them. It succeeds only when every
 	// copyset of the volume rejects the requests of the removed hosts. A host that is not bound is not an error.
@@ -2105,7 +2085,7 @@ type AdminServer interface {
 	// removed, and the call must be repeated. FAILED_PRECONDITION if a host has not logged out and confirmed is not set.
 	UnbindVolume(context.Context, *UnbindVolumeRequest) (*UnbindVolumeReply, error)
 	// CreateTarget creates an iSCSI target with no LUNs and an empty access list. This and all other calls accept a
-	// target's short name in place of its iSCSI name. Releases up to 0.3.0 reject a short name as invalid.
+	// target's short name in place of its iSCSI name.
 	//
 	// Errors: INVALID_ARGUMENT if iqn is neither an iSCSI name nor a short name. ALREADY_EXISTS if the target exists. RESOURCE_EXHAUSTED
 	// if the cluster has reached its limit of targets.
@@ -2216,23 +2196,22 @@ type AdminServer interface {
 	//
 	// Errors: NOT_FOUND if the pool does not exist.
 	ShowPool(context.Context, *ShowPoolRequest) (*Pool, error)
-	// CreatePool creates a pool before its chunkservers register. It raises the feature level if necessary.
+	// CreatePool creates a pool before its chunkservers register.
 	//
 	// Errors: INVALID_ARGUMENT for an invalid name, count or limit. ALREADY_EXISTS if the pool exists. RESOURCE_EXHAUSTED
-	// if there are 1,000 pools. FAILED_PRECONDITION if a daemon runs an older release.
+	// if there are 1,000 pools.
 	CreatePool(context.Context, *CreatePoolRequest) (*Pool, error)
 	// SetPool changes a pool's replica count or overcommit limit, and returns immediately. Replicas are added or deleted
-	// in the background. It raises the feature level if necessary.
+	// in the background.
 	//
 	// Errors: INVALID_ARGUMENT for an invalid count or limit, or if both are absent. NOT_FOUND if the pool does not
-	// exist. FAILED_PRECONDITION if replicas would be deleted and force is not set, or if a daemon runs an older release.
+	// exist. FAILED_PRECONDITION if replicas would be deleted and force is not set.
 	SetPool(context.Context, *SetPoolRequest) (*Pool, error)
-	// DeletePool deletes a pool without volumes, together with its copysets and chunkservers. It raises the feature level
-	// if necessary.
+	// DeletePool deletes a pool without volumes, together with its copysets and chunkservers.
 	//
 	// Errors: NOT_FOUND if the pool does not exist. FAILED_PRECONDITION if it has a volume, also in the trash, if one of
-	// its chunkservers is up, if it has chunkservers and force is not set, if it shares a chunkserver with another pool,
-	// or if a daemon runs an older release.
+	// its chunkservers is up, if it has chunkservers and force is not set, or if it shares a chunkserver with another
+	// pool.
 	DeletePool(context.Context, *DeletePoolRequest) (*DeletePoolReply, error)
 	// ListChunkservers lists all chunkservers.
 	ListChunkservers(context.Context, *ListChunkserversRequest) (*ListChunkserversReply, error)
@@ -2252,8 +2231,6 @@ type AdminServer interface {
 	// serial number or the id is invalid. FAILED_PRECONDITION if the machine's disk agent does not report, or refuses the drive.
 	AddDisk(context.Context, *AddDiskRequest) (*AddDiskReply, error)
 	// RemoveDisk starts or cancels the removal of a disk, and returns immediately. The cluster completes it by itself.
-	// Below feature level 7, a working disk is only drained: its state is draining, and the call has to be repeated once
-	// it has no copysets.
 	//
 	// Errors: NOT_FOUND if the disk does not exist. FAILED_PRECONDITION if the data of a working disk has nowhere to go, or
 	// if the copysets of one that is down or has failed have no quorum without it.
@@ -2269,8 +2246,7 @@ type AdminServer interface {
 	PlanSalvage(context.Context, *PlanSalvageRequest) (*SalvagePlan, error)
 	// Salvage permanently removes lost chunkservers, and starts to recover the copysets that have no quorum without them
 	// from the surviving replicas. Acknowledged writes may be lost. Hosts cannot use the affected volumes until
-	// AcceptVolume. The call first raises the cluster's feature level if that is too low. It returns the plan immediately,
-	// and ListTasks shows the progress.
+	// AcceptVolume. It returns the plan immediately, and ListTasks shows the progress.
 	//
 	// Errors: NOT_FOUND if a chunkserver does not exist. FAILED_PRECONDITION if the plan has obstacles, if no copyset needs
 	// a salvage, or if a copyset without a survivor is not listed in the request.
@@ -5159,8 +5135,7 @@ type NodeClient interface {
 	RegisterChunkserver(ctx context.Context, in *RegisterChunkserverRequest, opts ...grpc.CallOption) (*RegisterChunkserverReply, error)
 	ChunkserverHeartbeat(ctx context.Context, in *ChunkserverHeartbeatRequest, opts ...grpc.CallOption) (*ChunkserverHeartbeatReply, error)
 	RegisterGateway(ctx context.Context, in *RegisterGatewayRequest, opts ...grpc.CallOption) (*RegisterGatewayReply, error)
-	// RegisterUnannouncedGateway registers a gateway that serves only its own machine. It needs feature level 5. It is a call
-	// of its own so that earlier metaservers, which would offer the gateway to hosts, reject it.
+	// RegisterUnannouncedGateway registers a gateway that serves only its own machine.
 	RegisterUnannouncedGateway(ctx context.Context, in *RegisterGatewayRequest, opts ...grpc.CallOption) (*RegisterGatewayReply, error)
 	GatewayHeartbeat(ctx context.Context, in *GatewayHeartbeatRequest, opts ...grpc.CallOption) (*GatewayHeartbeatReply, error)
 	// ReportSessions replaces the list of a gateway's sessions. They decide the hosts' optimized paths.
@@ -5437,8 +5412,7 @@ type NodeServer interface {
 	RegisterChunkserver(context.Context, *RegisterChunkserverRequest) (*RegisterChunkserverReply, error)
 	ChunkserverHeartbeat(context.Context, *ChunkserverHeartbeatRequest) (*ChunkserverHeartbeatReply, error)
 	RegisterGateway(context.Context, *RegisterGatewayRequest) (*RegisterGatewayReply, error)
-	// RegisterUnannouncedGateway registers a gateway that serves only its own machine. It needs feature level 5. It is a call
-	// of its own so that earlier metaservers, which would offer the gateway to hosts, reject it.
+	// RegisterUnannouncedGateway registers a gateway that serves only its own machine.
 	RegisterUnannouncedGateway(context.Context, *RegisterGatewayRequest) (*RegisterGatewayReply, error)
 	GatewayHeartbeat(context.Context, *GatewayHeartbeatRequest) (*GatewayHeartbeatReply, error)
 	// ReportSessions replaces the list of a gateway's sessions. They decide the hosts' optimized paths.

@@ -122,7 +122,7 @@ func (*MachineOrder_Upgrade) isMachineOrder_Action() {}
 func (*MachineOrder_Stop) isMachineOrder_Action() {}
 
 // UpgradeOrder makes the supervisor re-execute itself, restart each daemon that runs another build, and hand the gateway
-// over. It also leads back to an older release.
+// over. It also leads back to the previous release.
 type UpgradeOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// version is the version that the installed binary must have.

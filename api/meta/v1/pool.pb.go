@@ -61,7 +61,7 @@ type Pool struct {
 	// usable_unknown is as unknown in UsableSpace.
 	UsableUnknown bool `protobuf:"varint,250,opt,name=usable_unknown,json=usableUnknown,proto3" json:"usable_unknown,omitempty"`
 	// backup_share_percent is the part of the time in which backups, restores, exports and imports use the pool's disks
-	// while hosts are busy, from 10 to 100. Releases up to 0.3.0 leave it 0.
+	// while hosts are busy, from 10 to 100.
 	BackupSharePercent uint32 `protobuf:"varint,360,opt,name=backup_share_percent,json=backupSharePercent,proto3" json:"backup_share_percent,omitempty"`
 	// one_copy_since_unix_ms is the earliest time since which a copyset with two replicas has had only one that is current, or 0.
 	OneCopySinceUnixMs int64 `protobuf:"varint,900,opt,name=one_copy_since_unix_ms,json=oneCopySinceUnixMs,proto3" json:"one_copy_since_unix_ms,omitempty"`

@@ -175,7 +175,7 @@ type Repository struct {
 	Created bool `protobuf:"varint,11,opt,name=created,proto3" json:"created,omitempty"`
 	// format is the format of the repository when this cluster last added or updated it.
 	Format uint32 `protobuf:"varint,300,opt,name=format,proto3" json:"format,omitempty"`
-	// scrub is absent in releases up to 0.3.0.
+	// scrub is the state of the repository's scrub.
 	Scrub *RepositoryScrub `protobuf:"bytes,310,opt,name=scrub,proto3" json:"scrub,omitempty"`
 	// warnings say what is wrong with a repository that was opened nevertheless. Only AddRepository and UpdateRepository set them.
 	Warnings []string `protobuf:"bytes,320,rep,name=warnings,proto3" json:"warnings,omitempty"`
@@ -340,7 +340,7 @@ type AddRepositoryRequest struct {
 	ReadOnly bool `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// existing refuses a location that has no repository, instead of creating one.
 	Existing bool `protobuf:"varint,4,opt,name=existing,proto3" json:"existing,omitempty"`
-	// format is the format of a repository that is created. 0 selects the default of the release, which is 2.
+	// format is the format of a repository that is created. It must be 0 or 2, which both select format 2.
 	Format uint32 `protobuf:"varint,300,opt,name=format,proto3" json:"format,omitempty"`
 	// force accepts a directory on the system disk of a machine.
 	Force         bool `protobuf:"varint,301,opt,name=force,proto3" json:"force,omitempty"`
@@ -429,8 +429,7 @@ type UpdateRepositoryRequest struct {
 	Access *RepositoryAccess `protobuf:"bytes,2,opt,name=access,proto3" json:"access,omitempty"`
 	// read_only, if present, is as in Repository.
 	ReadOnly *bool `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3,oneof" json:"read_only,omitempty"`
-	// format, if not 0, raises the repository to this format. That cannot be undone, and releases that do not know the
-	// format can then no longer use the repository.
+	// format, if not 0, raises the repository to this format. That cannot be undone.
 	Format uint32 `protobuf:"varint,300,opt,name=format,proto3" json:"format,omitempty"`
 	// scrub_days, if present, is as RepositoryScrub.days.
 	ScrubDays *uint32 `protobuf:"varint,310,opt,name=scrub_days,json=scrubDays,proto3,oneof" json:"scrub_days,omitempty"`

@@ -330,8 +330,8 @@ func (x *VolumeReservations) GetOtherRegistrations() []*Registration {
 	return nil
 }
 
-// Sanitize is a SANITIZE that release 0.6.0 or an earlier one has begun and not finished. Hosts cannot use the volume
-// until AcceptVolume.
+// Sanitize is a SANITIZE that was begun before the upgrade to this release, and is not finished. Hosts cannot use the
+// volume until AcceptVolume.
 type Sanitize struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// id is the version of the volume's reservations with which the SANITIZE began.
@@ -883,7 +883,7 @@ type AwaitResetReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// pending_gateways are those that have not acted on it, each with the reason.
 	PendingGateways []string `protobuf:"bytes,1,rep,name=pending_gateways,json=pendingGateways,proto3" json:"pending_gateways,omitempty"`
-	// raised means that all copysets of the volume reject requests from before the reset. Older metaservers never set it.
+	// raised means that all copysets of the volume reject requests from before the reset.
 	Raised        bool `protobuf:"varint,2,opt,name=raised,proto3" json:"raised,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

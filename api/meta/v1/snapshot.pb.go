@@ -1123,14 +1123,14 @@ type ListSchedulesReply struct {
 	Schedules []*Schedule `protobuf:"bytes,1,rep,name=schedules,proto3" json:"schedules,omitempty"`
 	// expiring has VOLUME@NAME of the existing snapshots that the new schedule will delete. Only SetSchedule sets it.
 	Expiring []string `protobuf:"bytes,2,rep,name=expiring,proto3" json:"expiring,omitempty"`
-	// extended is false for an older metaserver, which ignores the fields of SetScheduleRequest from every_months on.
+	// extended is always true.
 	Extended bool `protobuf:"varint,3,opt,name=extended,proto3" json:"extended,omitempty"`
 	// expiring_backups has the ids of the existing backups that the new schedule will delete. Only SetSchedule sets it.
 	ExpiringBackups []string `protobuf:"bytes,250,rep,name=expiring_backups,json=expiringBackups,proto3" json:"expiring_backups,omitempty"`
 	// defaults are the default schedules, in order of precedence. Their volumes are those that follow them, or are about to.
 	// SetSchedule returns only the one that it has set.
 	Defaults []*Schedule `protobuf:"bytes,350,rep,name=defaults,proto3" json:"defaults,omitempty"`
-	// defaults_supported is false for an older metaserver, which has no default schedules.
+	// defaults_supported is always true. Clients of the previous release require it.
 	DefaultsSupported bool `protobuf:"varint,351,opt,name=defaults_supported,json=defaultsSupported,proto3" json:"defaults_supported,omitempty"`
 	// notes name the volumes whose schedule or backups end, or that change to another default schedule. Only SetSchedule
 	// with a selector sets them.
@@ -1562,7 +1562,7 @@ type BackupGap struct {
 	Reason string `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
 	// detail explains the reason, and says what to do.
 	Detail string `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`
-	// cause is detail without its advice for the command line. Releases up to 0.5.0 leave it empty.
+	// cause is detail without its advice for the command line.
 	Cause         string `protobuf:"bytes,3,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

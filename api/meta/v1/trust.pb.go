@@ -338,7 +338,7 @@ type FollowRequest struct {
 	AddressesVersion uint64 `protobuf:"fixed64,160,opt,name=addresses_version,json=addressesVersion,proto3" json:"addresses_version,omitempty"`
 	// seal_key_ids is set by a metaserver.
 	SealKeyIds *SealKeyIDs `protobuf:"bytes,500,opt,name=seal_key_ids,json=sealKeyIds,proto3" json:"seal_key_ids,omitempty"`
-	// revocations describes those of the daemon's TrustState. It is absent in releases up to 0.6.0.
+	// revocations describes those of the daemon's TrustState. It is absent in the previous release.
 	Revocations   *RevocationsReport `protobuf:"bytes,501,opt,name=revocations,proto3" json:"revocations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1881,8 +1881,8 @@ type User struct {
 	ExpiresUnixMs int64 `protobuf:"varint,4,opt,name=expires_unix_ms,json=expiresUnixMs,proto3" json:"expires_unix_ms,omitempty"` // 0: never
 	// has_password reports whether the user has a console password.
 	HasPassword bool `protobuf:"varint,5,opt,name=has_password,json=hasPassword,proto3" json:"has_password,omitempty"`
-	// password_exposed means that an earlier release stored the hash unsealed, so old backups and the copies on
-	// chunkservers may contain it.
+	// password_exposed means that the hash was once stored unsealed, so old backups and the copies on chunkservers may
+	// contain it.
 	PasswordExposed bool `protobuf:"varint,6,opt,name=password_exposed,json=passwordExposed,proto3" json:"password_exposed,omitempty"`
 	// prefix is as in CreateUserRequest.
 	Prefix string `protobuf:"bytes,340,opt,name=prefix,proto3" json:"prefix,omitempty"`

@@ -115,8 +115,7 @@ type TrustClient interface {
 	// SetTrust changes the settings that are present in the request.
 	//
 	// Errors: INVALID_ARGUMENT if access is set to anything but mixed or closed. FAILED_PRECONDITION if the cluster is
-	// open, if closing it would lock out callers and force is not set, or if closing it needs a feature level that cannot
-	// be raised yet.
+	// open, or if closing it would lock out callers and force is not set.
 	SetTrust(ctx context.Context, in *SetTrustRequest, opts ...grpc.CallOption) (*TrustReply, error)
 	// RotateAuthority starts the rotation to a new certificate authority, which continues in the background.
 	//
@@ -125,7 +124,7 @@ type TrustClient interface {
 	// RotateSealKey starts to replace the seal key and then the certificate authority, unless that is in progress. It
 	// continues in the background.
 	//
-	// Errors: FAILED_PRECONDITION if the cluster is not closed, or if a metaserver runs an earlier release.
+	// Errors: FAILED_PRECONDITION if the cluster is not closed.
 	RotateSealKey(ctx context.Context, in *RotateSealKeyRequest, opts ...grpc.CallOption) (*SealKeyReply, error)
 	// ShowSealKey returns the progress of a replacement of the seal key, and names the secrets that should be changed.
 	ShowSealKey(ctx context.Context, in *ShowSealKeyRequest, opts ...grpc.CallOption) (*SealKeyReply, error)
@@ -146,8 +145,7 @@ type TrustClient interface {
 	//
 	// Errors: INVALID_ARGUMENT if the key has the wrong size or is for another cluster. ALREADY_EXISTS if the key is not
 	// verified, and the cluster or its disks have another one. FAILED_PRECONDITION if the cluster is open or the metaserver
-	// has no usable seal key. Without a key, also if encrypted disks need a key that is lost, or if the metaservers run
-	// different releases.
+	// has no usable seal key. Without a key, also if encrypted disks need a key that is lost.
 	CreateDiskKey(ctx context.Context, in *CreateDiskKeyRequest, opts ...grpc.CallOption) (*CreateDiskKeyReply, error)
 	// DiskPassphrase returns the passphrase of an encrypted disk to a machine with the role chunkserver, or with an
 	// invitation for that role. The audit log records the call.
@@ -572,8 +570,7 @@ type TrustServer interface {
 	// SetTrust changes the settings that are present in the request.
 	//
 	// Errors: INVALID_ARGUMENT if access is set to anything but mixed or closed. FAILED_PRECONDITION if the cluster is
-	// open, if closing it would lock out callers and force is not set, or if closing it needs a feature level that cannot
-	// be raised yet.
+	// open, or if closing it would lock out callers and force is not set.
 	SetTrust(context.Context, *SetTrustRequest) (*TrustReply, error)
 	// RotateAuthority starts the rotation to a new certificate authority, which continues in the background.
 	//
@@ -582,7 +579,7 @@ type TrustServer interface {
 	// RotateSealKey starts to replace the seal key and then the certificate authority, unless that is in progress. It
 	// continues in the background.
 	//
-	// Errors: FAILED_PRECONDITION if the cluster is not closed, or if a metaserver runs an earlier release.
+	// Errors: FAILED_PRECONDITION if the cluster is not closed.
 	RotateSealKey(context.Context, *RotateSealKeyRequest) (*SealKeyReply, error)
 	// ShowSealKey returns the progress of a replacement of the seal key, and names the secrets that should be changed.
 	ShowSealKey(context.Context, *ShowSealKeyRequest) (*SealKeyReply, error)
@@ -603,8 +600,7 @@ type TrustServer interface {
 	//
 	// Errors: INVALID_ARGUMENT if the key has the wrong size or is for another cluster. ALREADY_EXISTS if the key is not
 	// verified, and the cluster or its disks have another one. FAILED_PRECONDITION if the cluster is open or the metaserver
-	// has no usable seal key. Without a key, also if encrypted disks need a key that is lost, or if the metaservers run
-	// different releases.
+	// has no usable seal key. Without a key, also if encrypted disks need a key that is lost.
 	CreateDiskKey(context.Context, *CreateDiskKeyRequest) (*CreateDiskKeyReply, error)
 	// DiskPassphrase returns the passphrase of an encrypted disk to a machine with the role chunkserver, or with an
 	// invitation for that role. The audit log records the call.

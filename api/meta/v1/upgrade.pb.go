@@ -251,7 +251,7 @@ type UpgradeProgress struct {
 	EndedUnixMs   int64 `protobuf:"varint,8,opt,name=ended_unix_ms,json=endedUnixMs,proto3" json:"ended_unix_ms,omitempty"`
 	// accept_pause is as in StartUpgradeRequest.
 	AcceptPause bool `protobuf:"varint,9,opt,name=accept_pause,json=acceptPause,proto3" json:"accept_pause,omitempty"`
-	// remedy_steps are remedy, divided into steps. There are none if a release up to 0.4.0 has stopped the upgrade.
+	// remedy_steps are remedy, divided into steps. An old record of an upgrade may have none.
 	RemedySteps   []*RemedyStep `protobuf:"bytes,10,rep,name=remedy_steps,json=remedySteps,proto3" json:"remedy_steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -45,12 +45,11 @@ type Alarm struct {
 	PartOf string `protobuf:"bytes,131,opt,name=part_of,json=partOf,proto3" json:"part_of,omitempty"`
 	// subject distinguishes the alarms with one id, such as "chunkserver 3". It is empty for an alarm about the whole cluster.
 	Subject string `protobuf:"bytes,230,opt,name=subject,proto3" json:"subject,omitempty"`
-	// actions are the ashlar commands in remedy, in the same order, which is the order of preference. Releases up to 0.3.0
-	// leave actions and objects empty.
+	// actions are the ashlar commands in remedy, in the same order, which is the order of preference.
 	Actions []*Action `protobuf:"bytes,231,rep,name=actions,proto3" json:"actions,omitempty"`
 	// objects are what the alarm is about. An alarm about the whole cluster has none.
 	Objects []*AlarmObject `protobuf:"bytes,232,rep,name=objects,proto3" json:"objects,omitempty"`
-	// steps are remedy and actions, divided into steps. Releases up to 0.4.0 send none: show remedy as one step then.
+	// steps are remedy and actions, divided into steps.
 	Steps []*RemedyStep `protobuf:"bytes,233,rep,name=steps,proto3" json:"steps,omitempty"`
 	// role is the role of the daemon that keeps failing, such as etcd, in an alarm daemon-failing. Otherwise it is empty.
 	Role string `protobuf:"bytes,234,opt,name=role,proto3" json:"role,omitempty"`
@@ -261,7 +260,7 @@ func (x *RemedyStep) GetParts() []*TextPart {
 }
 
 // TextPart is a piece of a text that a client can show in its own way. The parts of a text, joined without a separator,
-// are that text. A text that has only words has no parts, and releases up to 0.5.0 send none.
+// are that text. A text that has only words has no parts.
 type TextPart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// kind is empty for words. Otherwise it is one of these, or a value of a later release, which is shown as words:
@@ -692,7 +691,7 @@ type Scrubbing struct {
 	// began_unix_ms is set while a pass runs, and done_bytes is its progress.
 	BeganUnixMs int64  `protobuf:"varint,3,opt,name=began_unix_ms,json=beganUnixMs,proto3" json:"began_unix_ms,omitempty"`
 	DoneBytes   uint64 `protobuf:"varint,4,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
-	// damaged lists the blocks that unrepairable counts. Releases up to 0.3.0 leave it empty.
+	// damaged lists the blocks that unrepairable counts.
 	Damaged       []*DamagedBlock `protobuf:"bytes,5,rep,name=damaged,proto3" json:"damaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1171,7 +1170,7 @@ type ShowFiguresReply struct {
 	// total is the sum of the volumes.
 	Total *Figures `protobuf:"bytes,4,opt,name=total,proto3" json:"total,omitempty"`
 	// machines has the machines that have reported their load recently, sorted by name. It is empty if a volume was
-	// requested, and in releases up to 0.5.0.
+	// requested.
 	Machines      []*MachineFigures `protobuf:"bytes,5,rep,name=machines,proto3" json:"machines,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1600,7 +1599,7 @@ type Task struct {
 	// from_chunkserver and to_chunkserver are the source and destination of a replica move.
 	FromChunkserver uint64 `protobuf:"varint,7,opt,name=from_chunkserver,json=fromChunkserver,proto3" json:"from_chunkserver,omitempty"`
 	ToChunkserver   uint64 `protobuf:"varint,8,opt,name=to_chunkserver,json=toChunkserver,proto3" json:"to_chunkserver,omitempty"`
-	// chunkserver is the subject of a drain or a scrub. Releases up to 0.3.0 leave it 0.
+	// chunkserver is the subject of a drain or a scrub.
 	Chunkserver uint64 `protobuf:"varint,9,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	// transfer is set for the kinds rebuild, catch-up, replicas, drain and rebalance.
 	Transfer      *Transfer `protobuf:"bytes,70,opt,name=transfer,proto3" json:"transfer,omitempty"`

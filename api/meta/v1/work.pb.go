@@ -255,7 +255,7 @@ type ReportWorkerRequest struct {
 	// stopping gives up all claims.
 	Stopping bool `protobuf:"varint,4,opt,name=stopping,proto3" json:"stopping,omitempty"`
 	// waiting_ms has the age of the oldest call that has not returned, by the RepositoryAccess.url of a directory. It
-	// includes the calls of steps that have ended. Releases up to 0.4.0 leave it empty.
+	// includes the calls of steps that have ended.
 	WaitingMs     map[string]uint64 `protobuf:"bytes,5,rep,name=waiting_ms,json=waitingMs,proto3" json:"waiting_ms,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1790,8 +1790,7 @@ type RestoreWork struct {
 	// read, and compared with the backup by its hash.
 	Base       *VolumeVersion `protobuf:"bytes,5,opt,name=base,proto3" json:"base,omitempty"`
 	BaseBackup *BackupRef     `protobuf:"bytes,6,opt,name=base_backup,json=baseBackup,proto3" json:"base_backup,omitempty"`
-	// skip_damage writes zeroes in place of damaged data, and lists it in WorkResult.damage. Workers of releases up to 0.3.0
-	// ignore it, and fail.
+	// skip_damage writes zeroes in place of damaged data, and lists it in WorkResult.damage.
 	SkipDamage    bool `protobuf:"varint,310,opt,name=skip_damage,json=skipDamage,proto3" json:"skip_damage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2938,7 +2937,7 @@ type CopysetRoute struct {
 	Voters []uint64 `protobuf:"varint,2,rep,packed,name=voters,proto3" json:"voters,omitempty"`
 	// readers are the addresses of the replicas that can serve snapshots, with the leader last.
 	Readers []string `protobuf:"bytes,3,rep,name=readers,proto3" json:"readers,omitempty"`
-	// backup_share_percent is that of the copyset's pool. Releases up to 0.3.0 leave it 0.
+	// backup_share_percent is that of the copyset's pool.
 	BackupSharePercent uint32 `protobuf:"varint,360,opt,name=backup_share_percent,json=backupSharePercent,proto3" json:"backup_share_percent,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache

@@ -1,9 +1,9 @@
 // Package naa stores in the NAA designator of a volume that it announces the larger UNMAP limits.
 //
 // A host must see the same limits for as long as it knows a disk, and it knows the disk by its designator. The choice is
-// therefore part of the designator, which every backup and every release preserves: bytes 4 to 7 are the CRC32C of bytes
-// 8 to 15. Releases up to 0.3.0 chose all of them at random, so one in 2^32 of their volumes has that checksum by chance.
-// This is hidden state: see metaserver/DESIGN.md.
+// therefore part of the designator, which every backup preserves: bytes 4 to 7 are the CRC32C of bytes 8 to 15. In the
+// designators of old volumes all of them are random, so one in 2^32 has that checksum by chance. This is hidden state:
+// see metaserver/DESIGN.md.
 package naa
 
 import (

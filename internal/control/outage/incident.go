@@ -77,7 +77,7 @@ func newIncident(title, text, impact string, remedy action.Remedy) *metav1.Incid
 	return &metav1.Incident{
 		Id: alarm.NoMetaserver.ID, Severity: string(alarm.Critical),
 		Title: title, Text: text, Impact: impact, Steps: steps, Actions: steps.Actions(),
-		Remedy: strings.Join(steps.Texts(), "\n"), // clients of 0.4.0 show each line as a step
+		Remedy: strings.Join(steps.Texts(), "\n"), // a line for each step
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -75,6 +76,8 @@ type Cluster struct {
 	Admin  metav1.AdminClient
 	// SealKeyFile holds the metaservers' seal key.
 	SealKeyFile string
+	// DropDescriptions is metaserver.Options.DropDescriptions, for all metaservers.
+	DropDescriptions atomic.Bool
 
 	t       testing.TB
 	cfg     Config

@@ -52,8 +52,9 @@ type drive struct {
 // one with the id N is on a healthy drive with the serial number DISK-N.
 func (m *Machine) RunDiskAgent() *DiskAgent { return m.runDiskAgent(true) }
 
-// RunOldDiskAgent is RunDiskAgent with an agent that reports no UUIDs for those drives, as in release 0.5.0.
-func (m *Machine) RunOldDiskAgent() *DiskAgent { return m.runDiskAgent(false) }
+// RunDiskAgentWithoutUUIDs is RunDiskAgent with an agent that reports no UUIDs for those drives, so that their records
+// stay without one.
+func (m *Machine) RunDiskAgentWithoutUUIDs() *DiskAgent { return m.runDiskAgent(false) }
 
 func (m *Machine) runDiskAgent(uuids bool) *DiskAgent {
 	c := m.cluster

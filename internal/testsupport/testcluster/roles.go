@@ -54,7 +54,9 @@ func (c *Cluster) AddMetaserver(on *Machine) *Metaserver {
 	}
 	m.build = func(e env) (service, error) {
 		// No machine's failure affects etcd, which has a node of its own.
-		s, err := metaserver.New(m.Config, metaserver.Options{Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version, IndependentEtcd: true})
+		s, err := metaserver.New(m.Config, metaserver.Options{
+			Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version, IndependentEtcd: true, DropDescriptions: &c.DropDescriptions,
+		})
 		return service{s, "metaserver " + m.Address, []string{m.Address}}, err
 	}
 	c.Metaservers = append(c.Metaservers, m)

@@ -10,7 +10,6 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // The disk key is replaced after each replacement of the seal key, in these steps:
@@ -190,7 +189,7 @@ func (c *Credentials) DiskKeysSaved(ctx context.Context, keys recoverykey.DiskKe
 func (c *Credentials) replaceExposedDiskKey(ctx context.Context) error {
 	return c.update(ctx, func(x *metastore.Tx) error {
 		keys, _ := c.DiskKeys()
-		if keys == nil || !c.o.Sealer.Exposed(string(keys[0])) || c.o.Store.Level() < level.DiskKeys {
+		if keys == nil || !c.o.Sealer.Exposed(string(keys[0])) {
 			return nil
 		}
 		k := c.sealDiskKeys(recoverykey.DiskKeys{recoverykey.NewDiskKey()}.Merge(keys))
@@ -216,17 +215,6 @@ func (c *Credentials) copyToState(x *metastore.Tx, k *DiskKey) {
 	}
 }
 
-// publishDiskKey updates the copy in the State. It is outdated after the seal key was replaced, and missing if an earlier
-// release has written the State.
-func (c *Credentials) publishDiskKey(ctx context.Context) error {
-	return c.update(ctx, func(x *metastore.Tx) error {
-		if k := c.storedDiskKey(); k != nil {
-			c.copyToState(x, k)
-		}
-		return nil
-	})
-}
-
 // adoptDiskKey adds the keys on this machine's disk if the metadata is older than they are.
 func (c *Credentials) adoptDiskKey(ctx context.Context, kept *State) error {
 	return c.update(ctx, func(x *metastore.Tx) error {
@@ -248,6 +236,17 @@ func (c *Credentials) adoptDiskKey(ctx context.Context, kept *State) error {
 		}
 		c.o.Log.Warn("the metadata is older than the disk key: adopting this machine's copy")
 		c.putDiskKey(x, &k)
+		return nil
+	})
+}
+
+// publishDiskKey updates the copy in the State. It is outdated after the seal key was replaced, and missing in an old
+// State.
+func (c *Credentials) publishDiskKey(ctx context.Context) error {
+	return c.update(ctx, func(x *metastore.Tx) error {
+		if k := c.storedDiskKey(); k != nil {
+			c.copyToState(x, k)
+		}
 		return nil
 	})
 }

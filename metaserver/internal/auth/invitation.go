@@ -22,8 +22,8 @@ type invitation struct {
 	ExpiresUnixMs int64        `json:"expires_unix_ms"`
 	// Expired is as in User.
 	Expired bool `json:"expired,omitempty"`
-	// Issuer is the id of the machine whose certificate created it. It is empty for a user, and in records of release
-	// 0.3.0. The invitation is valid only while that machine is a member.
+	// Issuer is the id of the machine whose certificate created it. It is empty for a user, and in old records. The
+	// invitation is valid only while that machine is a member.
 	Issuer string `json:"issuer,omitempty"`
 	// Machine is the id of the machine that joined with it, and Request the SHA-256 of its request. Both are empty
 	// until then.

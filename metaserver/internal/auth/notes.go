@@ -29,7 +29,7 @@ func (us *Users) Notes() (notes []action.Text) {
 		}
 	}
 	if exposed > 0 {
-		notes = append(notes, action.Format("Passwords that an earlier release stored unsealed: %d. Old backups and copies on the disks have their "+
+		notes = append(notes, action.Format("Passwords that were once stored unsealed: %d. Old backups and copies on the disks have their "+
 			"hashes, so change them. %s names the users.", exposed, action.UserList))
 	}
 	if unreadable > 0 {

@@ -15,10 +15,9 @@ import (
 // freshSignIn is how long after a sign-in by token a password can be set without further proof.
 const freshSignIn = 10 * time.Minute
 
-// userPassword is the password of a user. It has a record of its own: a metaserver of an earlier release drops unknown
-// fields when it rewrites the User, but leaves an unknown table alone. It is never changed in place.
+// userPassword is the password of a user, in a record of its own. It is never changed in place.
 type userPassword struct {
-	// Token is User.Token. A record with another one is void: an earlier release has replaced or removed the user.
+	// Token is User.Token. A record with another one is void: the user was replaced or removed.
 	Token string `json:"token"`
 	// ID identifies the password in ValidIDs.
 	ID uint64 `json:"id,string"`
@@ -45,8 +44,8 @@ func (u *User) HasPassword() bool { return u.hash() != nil }
 // PasswordExposed reports whether old backups and copies may have the unsealed hash of the user's password.
 func (u *User) PasswordExposed() bool { return u.HasPassword() && u.password.Exposed }
 
-// loadPasswords gives the loaded users their passwords. An unsealed hash is the newer one: only a release that does
-// not know the password table writes it.
+// loadPasswords gives the loaded users their passwords. If an old record has an unsealed hash, that is the newer one; see
+// stored_old.go.
 func (us *Users) loadPasswords(ctx context.Context) error {
 	for _, u := range us.mu.users {
 		if h := u.Unsealed; h != nil {
@@ -82,30 +81,6 @@ func (us *Users) setHash(u *User, h *PasswordHash, exposed bool) error {
 		Token: u.Token, ID: credentialID(h.Salt), Sealed: us.c.o.Sealer.Seal(string(text), seal.PasswordPlace(u.Name)), Exposed: exposed, hash: h,
 	}
 	u.Unsealed = nil
-	return nil
-}
-
-// sealPasswords seals the hashes that an earlier release has stored.
-func (us *Users) sealPasswords(ctx context.Context) error {
-	if us.c.o.Sealer == nil {
-		return nil
-	}
-	unsealed := slices.DeleteFunc(us.List(), func(u *User) bool { return u.Unsealed == nil })
-	for batch := range slices.Chunk(unsealed, usersPerBatch) {
-		err := us.c.update(ctx, func(x *metastore.Tx) error {
-			for _, old := range batch {
-				u := *old
-				if err := us.setHash(&u, old.Unsealed, true); err != nil {
-					return err
-				}
-				us.store(x, old, &u)
-			}
-			return nil
-		})
-		if err != nil {
-			return err
-		}
-	}
 	return nil
 }
 

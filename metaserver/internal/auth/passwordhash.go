@@ -99,8 +99,8 @@ func (h *PasswordHash) of(text string) []byte {
 	return argon2.IDKey([]byte(text), h.Salt, h.Passes, h.Memory, 1, sumBytes)
 }
 
-// matches reports whether text is the password in any Unicode normalization form. Earlier releases hashed passwords as
-// they were typed. The time depends on text only.
+// matches reports whether text is the password in any Unicode normalization form. Old hashes are of the password as it
+// was typed. The time depends on text only.
 func (h *PasswordHash) matches(text string) bool {
 	text = text[:min(len(text), typedMax)]
 	equal := 0

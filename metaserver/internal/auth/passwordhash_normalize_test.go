@@ -15,7 +15,7 @@ func TestNormalization(t *testing.T) {
 	}
 	typed := &PasswordHash{Passes: 1, Memory: 8, Salt: made.Salt}
 	typed.Sum = typed.of(decomposed)
-	for name, h := range map[string]*PasswordHash{"new": made, "earlier release": typed} {
+	for name, h := range map[string]*PasswordHash{"new": made, "as typed": typed} {
 		for text, want := range map[string]bool{composed: true, decomposed: true, "grune Wiese 1": false} {
 			if got, err := g.check(t.Context(), name, text, h, time.Now()); got != want || err != nil {
 				t.Errorf("%s, %+q: %v, %v", name, text, got, err)

@@ -22,7 +22,7 @@ func nested(a, b *User) bool {
 // checkPrefix returns an error if u, which replaces old, would gain access to volumes that may be somebody else's. old may be nil.
 //
 // An expired user counts, because a new token brings it back. A removed one leaves only its volumes, so any volume counts. A
-// change that gives no new right passes, so that users from earlier releases can renew their tokens.
+// change that gives no new right passes, so that stored users with nested prefixes can renew their tokens.
 func (us *Users) checkPrefix(q UserSpec, old, u *User) error {
 	samePrefix := old != nil && old.Prefix == u.Prefix
 	if samePrefix && (old.Rank == u.Rank || q.Rank == trust.Viewer) {
@@ -53,7 +53,7 @@ func (us *Users) checkPrefix(q UserSpec, old, u *User) error {
 	return nil
 }
 
-// overlapNotes lists the pairs of users that checkPrefix would refuse. They come from an earlier release, or its backups.
+// overlapNotes lists the pairs of users that checkPrefix would refuse. Only old records have them.
 func (us *Users) overlapNotes() []action.Text {
 	limited := slices.DeleteFunc(us.List(), func(u *User) bool { return u.Prefix == "" })
 	var pairs []string

@@ -185,19 +185,3 @@ func (us *Users) outcome(valid *ValidIDs) *Restored {
 	}
 	return r
 }
-
-// track adds the tokens and passwords that an earlier release has stored to the State.
-func (us *Users) track(ctx context.Context) error {
-	var ids []uint64
-	for _, u := range us.List() {
-		ids = append(ids, u.ids()...)
-	}
-	return us.c.update(ctx, func(x *metastore.Tx) error {
-		s := us.c.State().next(us.c.o.Now())
-		if s.Access != AccessOpen && (s.Valid == nil || slices.ContainsFunc(ids, s.Valid.revoked)) {
-			s.Valid = s.Valid.with(ids, nil)
-			us.c.put(x, s)
-		}
-		return nil
-	})
-}

@@ -90,7 +90,8 @@ func (c *Credentials) lastRestore() *Restored {
 	return c.Users.mu.restored
 }
 
-// Differs reports whether a daemon keeps another list than the State's. report is nil for a release that keeps none.
+// Differs reports whether a daemon keeps another list than the State's. report is nil for the previous release, which
+// keeps none.
 func (rs *Revocations) Differs(report *RevocationsReport) bool {
 	return report != nil && report.Sum != trust.ReportRevocations(rs.c.State().Revoked, false).GetSum()
 }

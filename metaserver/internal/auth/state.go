@@ -42,8 +42,7 @@ type State struct {
 	Forced bool `json:"forced,omitempty"`
 	// Chunkservers maps each chunkserver that has presented a certificate to the id of its machine.
 	Chunkservers map[uint64]string `json:"chunkservers,omitempty"`
-	// Valid identifies the users' valid tokens and passwords. It is nil if they are unknown because an earlier release
-	// wrote the State.
+	// Valid identifies the users' valid tokens and passwords. It is nil in an old State; see stored_old.go.
 	Valid *ValidIDs `json:"valid,omitempty"`
 	// Revoked has the ids of the last revoked tokens, passwords and machines, oldest first. See revocations.go.
 	Revoked []uint64 `json:"revoked,omitempty"`
@@ -52,7 +51,7 @@ type State struct {
 	// ClosePending is true if the cluster is mixed only because cluster init did not run on the active metaserver's
 	// machine.
 	ClosePending bool `json:"close_pending,omitempty"`
-	// DiskKey is a copy of the disk key's record, or nil. The record is separate, because an earlier release drops this field.
+	// DiskKey is a copy of the disk key's record, or nil.
 	DiskKey *DiskKey `json:"disk_key,omitempty"`
 }
 

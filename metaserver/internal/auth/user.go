@@ -23,7 +23,7 @@ type User struct {
 	// Rank is the name of a trust.Rank.
 	Rank string `json:"rank"`
 	// Prefix, unless it is empty, limits the user to the volumes whose names begin with it. It never changes for a token.
-	// Quota, unless it is 0, limits their total size, in bytes. Both need level.Labels.
+	// Quota, unless it is 0, limits their total size, in bytes.
 	Prefix string `json:"prefix,omitempty"`
 	Quota  uint64 `json:"quota,omitempty"`
 	// Token is the SHA-256 of the user's token (trust.SecretSum).
@@ -33,7 +33,7 @@ type User struct {
 	ExpiresUnixMs int64 `json:"expires_unix_ms,omitempty"`
 	// Expired is set once that time has passed, and outlasts a clock that goes back.
 	Expired bool `json:"expired,omitempty"`
-	// Unsealed is a password hash as earlier releases stored it. Start moves it to the password table.
+	// Unsealed is the password hash in an old record; see stored_old.go.
 	Unsealed *PasswordHash `json:"password,omitempty"`
 	SignIns  []SignIn      `json:"sign_ins,omitempty"`
 
@@ -73,12 +73,6 @@ type UserSpec struct {
 // Create adds a user and returns their token.
 func (us *Users) Create(ctx context.Context, q UserSpec) (token string, u *User, err error) {
 	return us.put(ctx, q.Name, func(old *User, n int) (*User, error) { return us.plan(q, old, n) })
-}
-
-// Check returns the error that Create would return now, if any.
-func (us *Users) Check(q UserSpec) error {
-	_, err := us.plan(q, us.Named(q.Name), len(us.List()))
-	return err
 }
 
 // plan returns the record of a new user, without a token. old is the user with the same name or nil, and n the number of

@@ -31,7 +31,7 @@ type origin struct {
 	Since       string `json:"since"`
 	SinceUnixMs int64  `json:"since_unix_ms"`
 	Era         uint64 `json:"era,omitempty"`
-	// NextCut sorts it among the snapshots: only later ones have at least this number. Releases up to 0.6.0 omit it.
+	// NextCut sorts it among the snapshots: only later ones have at least this number. The previous release omits it.
 	NextCut uint64 `json:"next_cut,omitempty"`
 }
 

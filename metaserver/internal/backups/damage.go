@@ -43,8 +43,8 @@ func (s *suspicion) add(d *metav1.BackupDamage) {
 	s.Where = jobs.MergeDamage(s.Where, &metav1.BackupDamage{Slices: d.GetSlices(), AllSlices: d.GetAllSlices()})
 }
 
-// suspicion returns the record of a family, which need not be stored. Without a record, marks are from a release that
-// did not store their slices.
+// suspicion returns the record of a family, which need not be stored. Old marks have no record, so their slices are
+// unknown.
 func (l *list) suspicion(family string) suspicion {
 	if s, ok := l.suspects[family]; ok {
 		return s

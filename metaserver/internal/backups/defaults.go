@@ -210,12 +210,6 @@ type Expiry struct {
 	lostSnapshots, lostBackups []string
 }
 
-// Check validates a request without regard to the cluster's state.
-func (q *DefaultRequest) Check() error {
-	_, err := q.parse(nil)
-	return err
-}
-
 // parse returns the requested default schedule. It has the number and the backup settings of the one in all that it
 // replaces, and no template if the request removes that one.
 func (q *DefaultRequest) parse(all []*Default) (d *Default, err error) {

@@ -71,14 +71,6 @@ func (b *Backups) compareWithLatest(r *snapshots.Record, l *list, family string)
 	return b.compareUnnumbered(r, m.TakenUnixMs)
 }
 
-// compareUnnumbered compares a snapshot with something of which a release up to 0.6.0 has stored only the time.
-func (b *Backups) compareUnnumbered(r *snapshots.Record, unixMs int64) int {
-	if unixMs > b.o.Now().UnixMilli() {
-		return 1
-	}
-	return cmp.Compare(r.CreatedUnixMs, unixMs)
-}
-
 // afterOrigin reports whether a snapshot was taken after its volume was last restored or promoted.
 func (b *Backups) afterOrigin(r *snapshots.Record) bool {
 	switch o := b.mu.origins[r.Volume]; {

@@ -44,7 +44,7 @@ type scanRecord struct {
 	// RestoredUnixMs is the time of the first scan after a metadata restore, and KeepBelow a backup id of that time.
 	RestoredUnixMs int64  `json:"restored_unix_ms,omitempty"`
 	KeepBelow      string `json:"keep_below,omitempty"`
-	// Grace is the end of the grace period, as a metastore.Uptime. Releases up to 0.6.0 omit it.
+	// Grace is the end of the grace period, as a metastore.Uptime. The previous release omits it.
 	Grace time.Duration `json:"grace,omitempty"`
 }
 
@@ -468,13 +468,7 @@ func reconciled(repository string, old *backup, g []*metav1.VolumeBackup, keep b
 const (
 	// missingManifest describes the damage that a scan finds.
 	missingManifest = "a manifest is missing or unreadable"
-	// legacyMissingManifest stands for member.ManifestMissing in the records of releases up to 0.5.0. It must never change.
-	legacyMissingManifest = "a manifest is missing or unreadable"
 )
-
-func (m *member) lacksOnlyManifest() bool {
-	return m.ManifestMissing || m.Damage == legacyMissingManifest
-}
 
 // markMissing marks the members of a backup as damaged that are not among the manifests g.
 func markMissing(r *backup, g []*metav1.VolumeBackup) {

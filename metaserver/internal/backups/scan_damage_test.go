@@ -7,8 +7,8 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// TestScanClearsOnlyMissingManifests: a scan that finds a manifest disproves no other damage. Releases up to 0.5.0 have
-// stored the kind of damage only in its text.
+// TestScanClearsOnlyMissingManifests: a scan that finds a manifest disproves no other damage. Old records have the kind
+// of damage only in its text.
 func TestScanClearsOnlyMissingManifests(t *testing.T) {
 	found := []*metav1.VolumeBackup{{Ref: &metav1.BackupRef{Family: "f", Id: "1"}, Group: []*metav1.GroupMember{{Family: "f"}}}}
 	for record, left := range map[string]string{

@@ -78,7 +78,7 @@ func TestLatestAfterMetadataRestore(t *testing.T) {
 	})
 }
 
-// The repository has a number that no machine remembers, or a backup by an earlier release whose clock was ahead.
+// The repository has a number that no machine remembers, or a backup by the previous release whose clock was ahead.
 func TestLatestAfterUnknownHistory(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {

@@ -73,7 +73,7 @@ func (a *Access) revoke(x *metastore.Tx, t *TargetRecord, volumes ...layout.Volu
 // raiseListed adds the next access generation of the volumes in t.Raise to x, and removes them from that list. It stops
 // early to leave space in x for t, which is added next.
 func (a *Access) raiseListed(x *metastore.Tx, t *TargetRecord) {
-	slices.Sort(t.Raise) // the list is a set, but earlier releases wrote duplicates
+	slices.Sort(t.Raise) // the list is a set, but old records may have duplicates
 	t.Raise = slices.Compact(t.Raise)
 	bytes := x.Bytes() + sizeOf(t)
 	for ; len(t.Raise) > 0; t.Raise = t.Raise[1:] {

@@ -219,7 +219,9 @@ func (r *rig) operations() []testOperation {
 			return errorOf(r.Targets.MapLUN(ctx, target, 0, v.Name, MapOptions{}))
 		}},
 		{"bind", r.bind},
-		{"create-same-name", func(_ context.Context, v *VolumeRecord) error { return r.Volumes.CheckVacant(v.Name) }},
+		{"create-same-name", func(ctx context.Context, v *VolumeRecord) error {
+			return errorOf(r.Volumes.Create(ctx, VolumeSpec{Name: v.Name, Size: 1 << 20}))
+		}},
 		{"label", func(ctx context.Context, v *VolumeRecord) error {
 			return errorOf(r.Volumes.Label(ctx, v.Name, map[string]string{"k": "v"}, nil))
 		}},
@@ -253,11 +255,12 @@ func (r *rig) operations() []testOperation {
 			}
 			return nil
 		})},
-		{"clone", func(_ context.Context, v *VolumeRecord) error {
-			return r.Clones.CheckClone(&snapshots.CloneRequest{Volume: v.Name, Snapshot: "s", Name: "clone"})
+		{"clone", func(ctx context.Context, v *VolumeRecord) error {
+			return errorOf(r.Clones.Clone(ctx, &snapshots.CloneRequest{Volume: v.Name, Snapshot: "s", Name: "clone"}))
 		}},
-		{"rollback", func(_ context.Context, v *VolumeRecord) error {
-			return r.Clones.CheckRollback(&snapshots.RollbackRequest{Volume: v.Name, Snapshot: "s"})
+		{"rollback", func(ctx context.Context, v *VolumeRecord) error {
+			unused := func(context.Context, layout.VolumeID) error { return nil }
+			return errorOf(r.Clones.Rollback(ctx, &snapshots.RollbackRequest{Volume: v.Name, Snapshot: "s", Unused: unused}))
 		}},
 		{"flatten", func(ctx context.Context, v *VolumeRecord) error { return errorOf(r.Clones.Flatten(ctx, v.Name, false)) }},
 		{"move", func(ctx context.Context, v *VolumeRecord) error {

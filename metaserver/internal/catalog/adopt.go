@@ -49,8 +49,8 @@ func (cat *Catalog) adopt(ctx context.Context, found *Description) error {
 	})
 }
 
-// awaitsDescriptions reports whether a copyset may have a description that is newer than the record. Of the volumes that
-// release 0.5.0 has left unreconciled, that applies only to those that it has found: its later changes have no stamps.
+// awaitsDescriptions reports whether a copyset may have a description that is newer than the record. Of old records that
+// are still unreconciled, that applies only to the discovered ones: the later changes of the others have no stamps.
 func (v *VolumeRecord) awaitsDescriptions() bool {
 	return v.Restore.Access != 0 || v.Restore.Discovered && v.Restore.Pending == Restored
 }

@@ -85,7 +85,7 @@ func (r *rig) summary() string {
 	return strings.Join(parts, " ")
 }
 
-// dropStamps gives the catalog the records that release 0.5.0 would have written.
+// dropStamps gives the catalog old records, which have no stamps.
 func (r *rig) dropStamps() {
 	r.must(r.w.Update(r.t.Context(), func(x *metastore.Tx) error {
 		for old := range r.Volumes.all() {
@@ -141,7 +141,7 @@ func TestAdoptionInAnyOrder(t *testing.T) {
 // TestStaleDescription: a description that has missed changes undoes none of them.
 func TestStaleDescription(t *testing.T) {
 	t.Parallel()
-	for _, release := range []string{"this release", "0.5.0"} {
+	for _, stamped := range []bool{true, false} {
 		simnet.Test(t, func(t *testing.T) {
 			r := newMappedRig(t)
 			ctx := t.Context()
@@ -150,7 +150,7 @@ func TestStaleDescription(t *testing.T) {
 			_, errDelete := r.Trash.Delete(ctx, DeleteRequest{Name: "b"})
 			_, errMap := r.Targets.MapLUN(ctx, groupIQN, 0, "c", MapOptions{Reuse: true})
 			r.must(errors.Join(errUnmap, errDelete, errMap))
-			if release == "0.5.0" {
+			if !stamped {
 				r.dropStamps()
 			} else {
 				_, errRename := r.Volumes.Rename(ctx, "c", "b")
@@ -161,7 +161,7 @@ func TestStaleDescription(t *testing.T) {
 			r.restored(r.reported(0, b, c))
 			r.reconciled()
 			if got := r.summary(); got != want {
-				t.Errorf("the metadata of %s has become %q, and was %q", release, got, want)
+				t.Errorf("stamped %v: the metadata has become %q, and was %q", stamped, got, want)
 			}
 		})
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // generatedUser is the CHAP user of generated credentials.
@@ -31,7 +30,7 @@ type BindResult struct {
 }
 
 // Bind gives a host access to a volume in one transaction, which creates whatever is missing of the volume's target, its
-// LUN 0 and the access entry. It is idempotent. q must have passed Check, and must be Plain below level.Bindings.
+// LUN 0 and the access entry. It is idempotent. q must have passed Check.
 func (ts *Targets) Bind(ctx context.Context, q *BindRequest) (BindResult, error) {
 	for {
 		var out BindResult
@@ -58,7 +57,7 @@ func (ts *Targets) bind(x *metastore.Tx, q *BindRequest, out *BindResult) (err e
 	if err != nil {
 		return err
 	}
-	if old == nil && !q.Plain() && ts.cat.o.Raiser != nil && len(ts.cat.revoker.pendingCopysets(v.ID)) > 0 {
+	if old == nil && !q.plain() && ts.cat.o.Raiser != nil && len(ts.cat.revoker.pendingCopysets(v.ID)) > 0 {
 		return errUnfenced
 	}
 	g, err := ts.bindingGrant(x, q, v, t, old)
@@ -139,7 +138,7 @@ func (ts *Targets) bindingGrant(x *metastore.Tx, q *BindRequest, v *VolumeRecord
 		if err != nil {
 			return g, err
 		}
-	case ts.cat.o.Store.Level() >= level.Bindings:
+	default:
 		g.Binding = Binding{Number: ts.newBindingNumber(x), Host: q.Host, CreatedUnixMs: ts.cat.o.Now().UnixMilli()}
 	}
 	if g.Name == "" {

@@ -28,8 +28,8 @@ const (
 	hostMax, noteMax = 253, 512
 )
 
-// Binding is the part of an access entry that Targets.Bind adds. Entries that were made in another way, or below
-// level.Bindings, have the zero value.
+// Binding is the part of an access entry that Targets.Bind adds. Entries that were made in another way, and old ones,
+// have the zero value.
 type Binding struct {
 	// Number is never reused.
 	Number uint64 `json:"number"`
@@ -78,8 +78,8 @@ type BindRequest struct {
 	Idle bool
 }
 
-// Plain reports whether an access entry without a Binding can express the request, as in earlier releases. Call Check first.
-func (q *BindRequest) Plain() bool {
+// plain reports whether the request only names a host by its own initiator name, as the command line does. Call Check first.
+func (q *BindRequest) plain() bool {
 	return q.Host == q.Grant.Name && (!q.Generate || q.usesHostSecret()) && q.Note == ""
 }
 

@@ -87,8 +87,6 @@ type Options struct {
 	Salvaging func(layout.CopysetID) bool
 	// Unreported returns the copysets whose chunkservers have yet to show that the metadata is current. It may be nil.
 	Unreported func() map[layout.CopysetID]bool
-	// LargeUnmap reports whether a new NAA designator gets the checksum of package naa. It may be nil.
-	LargeUnmap func() bool
 	// Owners returns the prefixes of the limited users who can change volumes. It is called with the turn or the lock held,
 	// and may be nil.
 	Owners func() []string

@@ -17,7 +17,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 const (
@@ -35,8 +34,7 @@ type Descriptions interface {
 	Describe(ctx context.Context, c layout.CopysetID, id layout.VolumeID, fence layout.Fence, data []byte) error
 }
 
-// Describer keeps the Description of each volume current in its copysets. That includes the volumes from before
-// level.Layouts.
+// Describer keeps the Description of each volume current in its copysets.
 //
 // Invariants:
 //
@@ -100,7 +98,9 @@ func newDescriber(cat *Catalog) *Describer {
 // load reads the digests, after all other records. Each volume is then compared with its digest once.
 func (d *Describer) load(ctx context.Context) error {
 	clear(d.mu.changed)
-	d.checkAll()
+	for v := range d.cat.Volumes.all() {
+		d.mu.backlog[v.ID] = true
+	}
 	return metastore.LoadAll(ctx, d.cat.o.Store, describedTable, func(_ string, r *describedRecord) error {
 		d.mu.backlog[r.Volume] = true
 		d.mu.digests[r.Volume] = r.Digest
@@ -108,28 +108,11 @@ func (d *Describer) load(ctx context.Context) error {
 	})
 }
 
-// checkAll adds all volumes to the backlog. The caller holds the turn or the lock.
-func (d *Describer) checkAll() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for v := range d.cat.Volumes.all() {
-		d.mu.backlog[v.ID] = true
-	}
-}
-
-// enabled reports whether volumes are described. Restored metadata may have a lower level than the cluster has had, and
-// descriptions must not become stale then. The caller holds the turn or the lock.
-func (d *Describer) enabled() bool {
-	return d.cat.o.Descriptions != nil && (d.cat.o.Store.Level() >= level.Layouts || d.cat.Discovery.mu.rec.Described)
-}
-
 // required reports whether a change of a volume's layout has to wait for its description. The caller holds the turn or the
 // lock.
 func (d *Describer) required(v *VolumeRecord) bool {
-	if v.NeedsConfirmation == ConfirmDeleted { // its copysets store nothing for it
-		return false
-	}
-	return d.enabled() || d.cat.Discovery.unsearched(v.describers()) != 0
+	purged := v.NeedsConfirmation == ConfirmDeleted // its copysets store nothing for it
+	return d.cat.o.Descriptions != nil && !purged
 }
 
 // changed notes that the description of a volume may have changed.

@@ -38,7 +38,7 @@ type Description struct {
 	LUNs     []DescribedLUN `json:"luns,omitempty"`
 	// LUNsOmitted means that some LUNs did not fit.
 	LUNsOmitted bool `json:"luns_omitted,omitempty"`
-	// Sanitize is the SANITIZE that an earlier release has left unfinished.
+	// Sanitize is the SANITIZE that an old record has as unfinished; see stored_old.go.
 	Sanitize *reservation.Sanitize `json:"sanitize,omitempty"`
 	// LastSalvage is the number of the cluster's last salvage when the description was stored.
 	LastSalvage uint64 `json:"last_salvage,omitempty"`
@@ -111,8 +111,8 @@ func (d *Description) lunIn(iqn string) *DescribedLUN {
 	return nil
 }
 
-// mayOmit reports whether a volume's LUN in t may be missing from its description only for lack of space. Release 0.5.0 does
-// not set LUNsOmitted.
+// mayOmit reports whether a volume's LUN in t may be missing from its description only for lack of space. Old descriptions
+// lack LUNsOmitted.
 func (d *Description) mayOmit(id layout.VolumeID, t *TargetRecord) bool {
 	if d.InTrash || d.lunIn(t.IQN) != nil {
 		return false

@@ -31,8 +31,6 @@ type discoveryRecord struct {
 	Searched []layout.CopysetID `json:"searched,omitempty"`
 	// Unrecorded are the copies that these copysets had, and the metadata lacked.
 	Unrecorded []layout.VolumeID `json:"unrecorded,omitempty"`
-	// Described is set once a copyset has had a description.
-	Described bool `json:"described,omitempty"`
 }
 
 // Discovery finds the volumes that restored metadata lacks, by their descriptions. It searches each copyset from before the
@@ -133,7 +131,6 @@ func (d *Discovery) search(ctx context.Context) error {
 	failed := d.cat.o.Replicas.Inspect(ctx, due, inv)
 	searched := slices.DeleteFunc(due, func(c layout.CopysetID) bool { return failed[c] != nil })
 
-	described := false
 	var complete []*Description
 	unrecorded := map[layout.VolumeID]bool{}
 	for _, id := range slices.Backward(slices.Sorted(maps.Keys(inv))) { // the latest copy of a volume comes first
@@ -141,7 +138,6 @@ func (d *Discovery) search(ctx context.Context) error {
 			continue
 		}
 		found := newestDescription(inv[id])
-		described = described || found != nil
 		if found != nil && !found.Partial {
 			complete = append(complete, found)
 		}
@@ -161,21 +157,20 @@ func (d *Discovery) search(ctx context.Context) error {
 			}
 		}
 	}
-	if err := d.record(ctx, searched, unrecorded, described); err != nil {
+	if err := d.record(ctx, searched, unrecorded); err != nil {
 		return err
 	}
 	return d.takeSwitched(ctx)
 }
 
 // record adds the result of a search to the discoveryRecord, and removes the copies that have got a record.
-func (d *Discovery) record(ctx context.Context, searched []layout.CopysetID, unrecorded map[layout.VolumeID]bool, described bool) error {
+func (d *Discovery) record(ctx context.Context, searched []layout.CopysetID, unrecorded map[layout.VolumeID]bool) error {
 	_, recorded := d.recorded()
 	return d.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		next := d.mu.rec
 		if len(searched) > 0 {
 			next.Searched = slices.Sorted(slices.Values(slices.Concat(next.Searched, searched)))
 		}
-		next.Described = next.Described || described
 		for _, id := range next.Unrecorded {
 			unrecorded[id] = true
 		}
@@ -188,12 +183,7 @@ func (d *Discovery) record(ctx context.Context, searched []layout.CopysetID, unr
 
 		x.Quiet = true
 		x.Put(discoveryTable, discoveryKey, next)
-		x.Apply(func() {
-			if next.Described != d.mu.rec.Described {
-				d.cat.Describer.checkAll()
-			}
-			d.mu.rec = next
-		})
+		x.Apply(func() { d.mu.rec = next })
 		return nil
 	})
 }
@@ -286,8 +276,13 @@ func (d *Discovery) newRecord(x *metastore.Tx, found *Description) *VolumeRecord
 	v.Access = max(v.Access+1, layout.AccessGeneration(d.cat.o.RestoredBelow))
 	v.Rights = v.Access
 	v.Pending = nil
-	next := d.reconcileAgain(&v)
-	next.Restore.Hold = next.Restore.Hold || found.Stamp != Stamp{} // whatever the restored level, the cluster has had level.Layouts
 	d.cat.o.Log.Warn("recovering a volume that the metadata lacks", zap.String("volume", v.Name), zap.Uint64("id", uint64(v.ID)))
-	return next
+	return d.reconcileAgain(&v)
+}
+
+// Lacking reports whether copysets are known to have volumes that the metadata lacks.
+func (d *Discovery) Lacking() bool {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return len(d.mu.rec.Unrecorded) > 0
 }

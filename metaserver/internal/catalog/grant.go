@@ -25,7 +25,7 @@ type SealedGrant struct {
 	// ChapOldSecret is also valid, so that the initiator has time to switch to ChapSecret.
 	ChapOldSecret []byte  `json:"chap_old_secret,omitempty"`
 	Binding       Binding `json:"binding,omitzero"`
-	// HostName and Generated are as in Grant. Releases up to 0.3.0 drop them when they store the entry.
+	// HostName and Generated are as in Grant.
 	HostName  string `json:"host_name,omitempty"`
 	Generated bool   `json:"generated,omitempty"`
 	// NoCHAP means that a request has chosen to do without CHAP. It only keeps the status quiet, so its loss is harmless.

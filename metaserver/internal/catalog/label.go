@@ -17,7 +17,7 @@ func CheckLabels(all map[string]string) error {
 	return nil
 }
 
-// Label sets and removes labels of a volume. It writes nothing if they stay the same. Any label needs level.Labels.
+// Label sets and removes labels of a volume. It writes nothing if they stay the same.
 func (vs *Volumes) Label(ctx context.Context, name string, set map[string]string, remove []string) (*VolumeRecord, error) {
 	var rec *VolumeRecord
 	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {

@@ -18,14 +18,7 @@ func (vs *Volumes) Limit(id layout.VolumeID) qos.Limit {
 	return qos.Limit{}
 }
 
-// CheckExists returns an error if there is no volume with the given name.
-func (vs *Volumes) CheckExists(name string) error {
-	_, err := vs.Find(name)
-	return err
-}
-
-// ChangeLimit replaces the I/O limit of a volume with the result of change. It writes nothing if that is the same. Any
-// limit other than the zero one needs level.Limits.
+// ChangeLimit replaces the I/O limit of a volume with the result of change. It writes nothing if that is the same.
 func (vs *Volumes) ChangeLimit(ctx context.Context, name string, change func(qos.Limit) (qos.Limit, error)) (*VolumeRecord, error) {
 	var rec *VolumeRecord
 	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {

@@ -37,14 +37,6 @@ func (vs *Volumes) Find(name string) (*VolumeRecord, error) {
 	return vs.named(name)
 }
 
-// CheckVacant returns an error if no volume of this name can be created. The caller holds neither the turn nor the lock.
-func (vs *Volumes) CheckVacant(name string) error {
-	vs.mu.RLock()
-	defer vs.mu.RUnlock()
-	_, err := vs.vacant(name, "")
-	return err
-}
-
 // The functions below are for packages that share the catalog's Writer. Their caller holds the turn or the lock.
 
 // Record returns a volume that has not been permanently deleted, or nil. It may be in the trash.

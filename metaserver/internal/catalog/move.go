@@ -58,9 +58,6 @@ type Move struct {
 // Running reports whether the move has started and not ended.
 func (m *Move) Running() bool { return m.State == MoveRunning }
 
-// legacyRestoreFailure stands for MayHaveSwitched in the records of releases up to 0.5.0. It must never change.
-const legacyRestoreFailure = "the metadata was restored"
-
 // endedWithoutSwitch reports whether the move is known to have ended before its switch.
 func (m *Move) endedWithoutSwitch() bool {
 	return !m.Running() && !m.MayHaveSwitched && m.Failure != legacyRestoreFailure

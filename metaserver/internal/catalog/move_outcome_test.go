@@ -23,7 +23,4 @@ func TestStoredMoveOutcome(t *testing.T) {
 			t.Errorf("gaveUp is %v for %s", got, record)
 		}
 	}
-	if metadataRestored != legacyRestoreFailure {
-		t.Errorf("release 0.5.0 would ignore the seals of a move that has failed with %q", metadataRestored)
-	}
 }

@@ -3,7 +3,6 @@ package catalog
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -12,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -170,78 +168,6 @@ func (r *reconciliation) lastStripe() uint32 {
 	v := &r.next
 	size := min(v.Size, cmp.Or(v.Clone.Work.To.Size, v.Size))
 	return uint32(size/(int64(v.ChunkSize)*int64(v.StripeCount))) * v.StripeCount
-}
-
-// inferPlacement is placement for a volume from before level.Layouts. It derives the ranges from the stored chunks.
-func (r *reconciliation) inferPlacement(ctx context.Context) error {
-	m := r.old.layoutMap()
-
-	// Chunks below first are known to be where the record says, so they are not listed.
-	first := r.lastStripe()
-	switch {
-	case !r.old.Restore.Unsafe:
-	case m.Copy == 0:
-		first = min(first, m.Ranges[0].Chunks) // the first range is the same in all backups
-	default:
-		first = 0
-	}
-	chunks, err := r.cat.o.Replicas.Chunks(ctx, m.CopyID(), slices.Collect(maps.Keys(r.states)), first)
-	if err != nil {
-		return err
-	}
-
-	stored := r.locate(m, chunks)
-
-	// The placement must also list the copysets that have only versions or a base of the volume (invariant 3 of Reconciler).
-	var keep []layout.CopysetID
-	for c, in := range r.states {
-		if len(in.Versions) > 0 || in.Rebased > 0 {
-			keep = append(keep, c)
-		}
-	}
-	slices.Sort(keep)
-
-	// spare gets the chunks that have neither data nor a place in the record.
-	spare := m.Ranges[0].Copysets
-	if len(stored) > 0 {
-		if list, err := r.cat.Volumes.place(r.old.Pool, stored[len(stored)-1].Chunk+1, m.ChunkSize); err == nil { // fails in a full pool
-			spare = list
-		}
-	}
-
-	r.next.Ranges = placement.RecoverMap(m, stored, keep, spare)
-	if sizeOf(r.next.raised()) > metastore.BytesMax {
-		return errors.New("the chunk map is too large for etcd")
-	}
-	return r.next.layoutMap().Validate()
-}
-
-// locate returns the copyset of each chunk, and sets ownEnd. Earlier releases left stale chunks behind after a restore,
-// so a chunk may exist in several copysets. The record wins if it is known to be correct or names one of them;
-// otherwise the copyset that hosts used last wins.
-func (r *reconciliation) locate(m *layout.Map, chunks []snapshots.Chunk) (stored []placement.StoredChunk) {
-	rank := func(c snapshots.Chunk) layout.AccessGeneration {
-		if at, _ := m.Copyset(c.Index); at == c.Copyset {
-			return layout.DeletedAccess
-		}
-		return r.states[c.Copyset].Access
-	}
-	slices.SortFunc(chunks, func(a, b snapshots.Chunk) int {
-		return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(rank(b), rank(a)), cmp.Compare(a.Copyset, b.Copyset))
-	})
-
-	for _, c := range slices.CompactFunc(chunks, func(a, b snapshots.Chunk) bool { return a.Index == b.Index }) {
-		at, placed := m.Copyset(c.Index)
-		elsewhere := placed && at != c.Copyset
-		if elsewhere && !r.old.Restore.Unsafe && m.Offset(c.Index, 0) < m.Size { // the record is correct, so the chunk is stale
-			continue
-		}
-		stored = append(stored, placement.StoredChunk{Chunk: c.Index, Copyset: c.Copyset})
-		if c.End > 0 {
-			r.ownEnd = max(r.ownEnd, m.Offset(c.Index, c.End-1)+1)
-		}
-	}
-	return stored
 }
 
 // moved reports whether the placement has changed.

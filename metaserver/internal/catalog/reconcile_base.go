@@ -8,8 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// metadataRestored is the reason given when a rollback or a move in restored metadata is aborted. Below level.Stamps, a
-// metaserver of release 0.5.0 may take over, which needs it to equal legacyRestoreFailure.
+// metadataRestored is the reason given when a rollback or a move in restored metadata is aborted.
 const metadataRestored = "the metadata was restored"
 
 // lastRebase returns the number of a volume's last REBASE, and its base if any copyset still has it.

@@ -11,31 +11,23 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // mayBeFlagged reports whether the copysets of a volume may have an inbound flag that matters. A failback takes a snapshot
-// before it stores its flag. The level of restored metadata does not rule a failback out, because the cluster may have
-// reached a higher one since. That snapshot is then newer than all in the metadata. Chunkservers of all levels can report an
-// epoch. The caller holds the lock.
+// before it stores its flag.
 func (rc *Reconciler) mayBeFlagged(v *VolumeRecord, states snapshots.CopysetStates) bool {
 	if rc.cat.o.Fences == nil {
 		return false
 	}
 
-	var known, last uint64
-	for _, r := range rc.cat.Snapshots.Records(v.ID) {
-		if !r.Recovered && rc.cat.o.Store.Level() < level.Workers {
-			known = max(known, r.Cut, v.Clone.Origin.Number)
-		}
-	}
+	var last uint64
 	for _, in := range states {
 		if in.Access == layout.DeletedAccess {
 			return false
 		}
 		last = max(last, in.Last)
 	}
-	return v.Clone.Inbound.Kind != "" || last > known
+	return v.Clone.Inbound.Kind != "" || last > 0
 }
 
 // failbacks returns the volumes that are ordinary in restored metadata, but inbound according to a copyset. Hosts must not

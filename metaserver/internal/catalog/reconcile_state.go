@@ -102,7 +102,7 @@ func (cat *Catalog) flagUnknownState(v *VolumeRecord, found *Description, enforc
 
 	switch {
 	case v.Trash != nil:
-		// Without descriptions, the metadata may be from a release whose undeletions leave no trace in the copysets.
+		// Without descriptions, an undeletion may have left no trace in the copysets.
 		confirmed := found != nil && !found.Unconfirmed && enforced <= known
 		if confirmed || !v.Trash.Restored || v.Trash.Unconfirmed {
 			return false

@@ -17,7 +17,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 const (
@@ -46,14 +45,14 @@ const (
 type Restore struct {
 	// Pending is set until the volume has been reconciled.
 	Pending ReconcileCause `json:"pending,omitempty"`
-	// Unsafe means that hosts might read wrong data until then. Hold makes them wait, which requires gateways at
-	// level.Clones.
+	// Unsafe means that hosts might read wrong data until then. Hold makes them wait. Only old records have one without the
+	// other.
 	Unsafe bool `json:"unsafe,omitempty"`
 	Hold   bool `json:"hold,omitempty"`
 	// UnixMs is the time of the restore. Above is higher than the number of any earlier cut.
 	UnixMs int64  `json:"unix_ms,omitempty"`
 	Above  uint64 `json:"above,omitempty"`
-	// Grace is the end of the grace period as a metastore.Uptime. Releases up to 0.6.0 omit it.
+	// Grace is the end of the grace period as a metastore.Uptime. The previous release omits it.
 	Grace time.Duration `json:"grace,omitempty"`
 	// Former are the copies that the volume has left since the backup. The end of the reconciliation deletes them.
 	Former []layout.VolumeID `json:"former,omitempty"`
@@ -195,10 +194,7 @@ func (rc *Reconciler) mayRollBack(v *VolumeRecord, states snapshots.CopysetState
 func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout.CopysetID]error) bool {
 	grownOrMoved := len(v.Ranges) > 1 || v.Copy != 0
 	for _, c := range v.copysets() {
-		if err := failed[c]; err != nil {
-			if errors.Is(err, snapshots.ErrOldChunkserver) {
-				continue // waiting would not help
-			}
+		if failed[c] != nil {
 			return false
 		}
 		sealed := states[c].Successor != 0
@@ -213,8 +209,8 @@ func servable(v *VolumeRecord, states snapshots.CopysetStates, failed map[layout
 }
 
 // takesOver reports whether a restored record is the deletion of a copy (Moves.discard) that no copyset is known to have
-// carried out. Another restore may have put that copy into use, so findUnused decides about it again. The level of the
-// backup does not matter: a copy without a description is left to the administrator.
+// carried out. Another restore may have put that copy into use, so findUnused decides about it again. A copy without a
+// description is left to the administrator.
 func (rc *Reconciler) takesOver(v *VolumeRecord) bool {
 	discardsCopy := v.Deleting && v.Size == 0 && v.Copy != 0
 	return discardsCopy && len(v.Pending) >= len(v.copysets()) && rc.cat.o.Replicas != nil
@@ -238,7 +234,7 @@ func (rc *Reconciler) begin(old *VolumeRecord, above uint64, safe bool) *VolumeR
 	if rc.cat.o.Replicas != nil {
 		next.Restore.Pending = Restored
 		next.Restore.Unsafe = !safe
-		next.Restore.Hold = !safe && rc.cat.o.Store.Level() >= level.Clones
+		next.Restore.Hold = !safe
 	}
 	return &next
 }

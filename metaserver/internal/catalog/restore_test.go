@@ -237,21 +237,6 @@ func TestRestoreWaitsForCopysets(t *testing.T) {
 	})
 }
 
-// TestRestoreWithOldChunkservers: hosts do not wait for chunkservers that cannot be inspected, and accept ends the rest.
-func TestRestoreWithOldChunkservers(t *testing.T) {
-	t.Parallel()
-	simnet.Test(t, func(t *testing.T) {
-		r := newRig(t)
-		r.restored(heldData{silent: snapshots.ErrOldChunkserver})
-		r.until(func() bool { return r.View().ReconcileErrors[1] != "" })
-		if r.volume("a").Restore.Hold {
-			t.Error("hosts wait")
-		}
-		_, err := r.Volumes.Accept(t.Context(), "a")
-		r.must(errors.Join(err, r.take("a", "t")))
-	})
-}
-
 // TestRestoredTrashStays: a full disk purges no volume that restored metadata has in the trash, or is about to delete.
 func TestRestoredTrashStays(t *testing.T) {
 	t.Parallel()

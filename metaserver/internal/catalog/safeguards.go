@@ -215,7 +215,7 @@ func checkOpen(old, next *TargetRecord, c Consent) error {
 }
 
 // UnintendedSharing returns the volumes whose writers are more than one host or one group, although no request has said so.
-// Earlier releases, a metadata restore and the removal of a host from a group can cause that.
+// Old records, a metadata restore and the removal of a host from a group can cause that.
 func (v *View) UnintendedSharing() (volumes []string) {
 	mapping := map[layout.VolumeID][]*TargetRecord{}
 	intended := map[layout.VolumeID]bool{}
@@ -235,7 +235,7 @@ func (v *View) UnintendedSharing() (volumes []string) {
 }
 
 // UnintendedlyOpen returns the hosts that need no CHAP secret, although no request has said so, each with its volume or group.
-// Earlier releases used no CHAP by default.
+// Only old records have such entries.
 func (v *View) UnintendedlyOpen() (hosts []string) {
 	volumes := map[string]string{}
 	for _, volume := range v.Volumes {

@@ -5,12 +5,11 @@ import (
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // Stamp orders a change of the metadata and a description, whose fence is a Stamp too. A description includes each change
-// of its history with a Stamp that is not above its own. The zero Stamp is below all others: that of a change by release
-// 0.5.0 or earlier, and of a description from a metadata backup.
+// of its history with a Stamp that is not above its own. The zero Stamp is below all others: that of an old record
+// (stored_old.go), and of a description from a metadata backup.
 type Stamp = layout.Fence
 
 // stampGap keeps the Stamp of a change above the descriptions that are sent while its transaction is in flight.
@@ -33,11 +32,8 @@ func older(a, b Stamp) bool { return a.Compare(b) < 0 }
 func newest(stamps ...Stamp) Stamp { return slices.MaxFunc(stamps, Stamp.Compare) }
 
 // stamp returns the Stamp for a change that is being built. The caller holds the turn, and calls stamped when the change is
-// applied. Metadata without descriptions needs none.
+// applied.
 func (d *Describer) stamp() Stamp {
-	if d.cat.o.Store.Level() < level.Layouts && d.cat.o.RestoredBelow == 0 {
-		return Stamp{}
-	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return Stamp{Epoch: layout.Epoch(d.cat.o.Revision), Generation: d.mu.clock + stampGap}

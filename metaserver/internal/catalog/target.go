@@ -53,8 +53,7 @@ type TargetRecord struct {
 	EarlierUnmaps []LUN `json:"earlier_unmaps,omitempty"`
 	// Grants are the access entries, sorted by name. A shared list is never modified.
 	Grants []SealedGrant `json:"-"`
-	// Listed holds the same entries below feature level level.Grants. From that level on, each entry is a separate
-	// record and Listed is empty.
+	// Listed holds the same entries in old records; see stored_old.go. Otherwise each entry is a grantRecord.
 	Listed []SealedGrant `json:"grants,omitempty"`
 	// Redirects are the target's redirects, sorted by gateway name.
 	Redirects     []Redirect `json:"redirects,omitempty"`
@@ -213,10 +212,10 @@ func (ts *Targets) change(ctx context.Context, iqn string, c Consent, f func(*me
 	return out, nil
 }
 
-// put adds a target's record to x. It skips the write if only separately stored access entries have changed.
+// put adds a target's record to x. It skips the write if only access entries have changed.
 func (ts *Targets) put(x *metastore.Tx, t *TargetRecord) {
 	ts.cat.Describer.stampLUNs(t)
-	if old := ts.mu.targets[t.IQN]; old == nil || !ts.lists.apart() || !sameRecord(old, t) {
+	if old := ts.mu.targets[t.IQN]; old == nil || !sameRecord(old, t) {
 		x.Put(targetTable, t.IQN, t)
 	}
 	x.Apply(func() {

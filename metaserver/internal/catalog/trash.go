@@ -46,7 +46,7 @@ type TrashEntry struct {
 type trashRecord struct {
 	Volume *VolumeRecord `json:"volume,omitempty"`
 	TrashEntry
-	// Clock is a value of the trash clock, and Uptime the cluster's uptime at that time. Releases up to 0.6.0 omit Uptime.
+	// Clock is a value of the trash clock, and Uptime the cluster's uptime at that time. The previous release omits Uptime.
 	Clock  time.Duration `json:"clock,omitempty"`
 	Uptime time.Duration `json:"uptime,omitempty"`
 }
@@ -102,7 +102,7 @@ func (t *Trash) load(ctx context.Context) error {
 		return nil
 	})
 
-	// After a downgrade, release 0.6.0 continues from the stored clock, however far the uptime has advanced since.
+	// After a downgrade, the previous release continues from the stored clock, however far the uptime has advanced since.
 	uptime := &t.cat.o.Store.Uptime
 	uptime.AtLeast(clock.Uptime)
 	t.behind = cmp.Or(clock.Uptime, uptime.Now()) - clock.Clock

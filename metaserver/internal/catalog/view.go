@@ -17,7 +17,7 @@ type View struct {
 	Trash   []*VolumeRecord // in order of expiry
 	Targets []*TargetRecord // sorted by name
 	Mapped  map[layout.VolumeID][]string
-	// Sanitizing holds the SANITIZE operations that an earlier release has left unfinished.
+	// Sanitizing holds the SANITIZE operations that are unfinished; see stored_old.go.
 	Sanitizing map[layout.VolumeID]*reservation.Sanitize
 	// Snapshots is by VolumeRecord.CopyID, and MoveTroubles by Move.ID.
 	Snapshots    map[layout.VolumeID]snapshots.Summary

@@ -25,7 +25,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // Limits on volumes.
@@ -82,10 +81,10 @@ type VolumeRecord struct {
 	// Copy is as in layout.Map.
 	Copy layout.VolumeID `json:"copy,omitempty"`
 	Move Move            `json:"move,omitzero"`
-	// Product is empty for a volume that was created before level.ProductID. It never changes.
+	// Product is empty in old records; see package productid. It never changes.
 	Product string `json:"product,omitempty"`
 	// RangeSnapshots maps the first chunk of each range that a resize has added to the next snapshot number at that time.
-	// Releases up to 0.5.0 have not stored it. It is replaced, never modified.
+	// Old records lack it. It is replaced, never modified.
 	RangeSnapshots map[uint32]uint64 `json:"range_snapshots,omitempty"`
 	Stamps         VolumeStamps      `json:"stamps,omitzero"`
 }
@@ -394,9 +393,7 @@ func (vs *Volumes) add(x *metastore.Tx, rec *VolumeRecord) error {
 	if rec.NAA == [16]byte{} {
 		rec.NAA, rec.Serial = vs.identity()
 	}
-	if vs.cat.o.Store.Level() >= level.ProductID { // a gateway of a lower level would report another one
-		rec.Product = productid.Shared
-	}
+	rec.Product = productid.Shared
 	vs.put(x, rec)
 	return rec.layoutMap().Validate()
 }
@@ -416,9 +413,7 @@ func (vs *Volumes) identity() ([16]byte, string) {
 		_, _ = rand.Read(id[:]) // crypto/rand.Read never fails: it crashes the process instead
 		head := uint32(6)<<28 | companyID<<4 | uint32(id[3]&0x0f)
 		binary.BigEndian.PutUint32(id[:4], head)
-		if large := vs.cat.o.LargeUnmap; large != nil && large() {
-			id = naa.WithLargeUnmap(id)
-		}
+		id = naa.WithLargeUnmap(id)
 		serial := hex.EncodeToString(id[8:])
 		taken := false
 		for v := range vs.all() {

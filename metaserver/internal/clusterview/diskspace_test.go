@@ -9,8 +9,8 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 )
 
-// TestDiskSpace: what a chunkserver tells of its space is what others are told, word by word, over the wire; a chunkserver of
-// an older release tells nothing.
+// TestDiskSpace: what a chunkserver tells of its space is what others are told, word by word, over the wire; one that has not
+// reported tells nothing.
 func TestDiskSpace(t *testing.T) {
 	var s topology.Space
 	v := reflect.ValueOf(&s).Elem()

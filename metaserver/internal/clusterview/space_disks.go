@@ -145,7 +145,7 @@ func (r *spaceReport) addFileSystem(disks []topology.Chunkserver) {
 		reserve = max(reserve, s.Reserved)
 	}
 	empty += spare
-	if size == 0 { // an earlier release
+	if size == 0 { // it has not been reported
 		empty = free + reserve
 	}
 	empty = min(empty, cmp.Or(size-min(files, size), empty)) // the numbers were not sampled at one instant

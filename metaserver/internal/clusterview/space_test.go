@@ -60,7 +60,7 @@ func TestSpaces(t *testing.T) {
 	}
 }
 
-// TestSpaceOfSharedFileSystem: chunkservers on one file system count it once, and an earlier release does without it.
+// TestSpaceOfSharedFileSystem: chunkservers on one file system count it once, and one may not have reported its own.
 func TestSpaceOfSharedFileSystem(t *testing.T) {
 	const k = layout.BlockSize
 	cluster := spaceView([][2]uint64{{700 * k, 101 * k}, {700 * k, 101 * k}, {300 * k, 101 * k}}, []layout.ChunkserverID{1, 2, 3})

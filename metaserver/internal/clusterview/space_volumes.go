@@ -50,7 +50,7 @@ func (r *spaceReport) raw(id layout.VolumeID, bytes uint64) uint64 {
 
 func (r *spaceReport) count(sc *catalog.StoredCopy) *snapshots.SpaceCount {
 	c := r.counter.Count(sc)
-	r.uncounted = r.uncounted || c == nil || c.Partial
+	r.uncounted = r.uncounted || c == nil
 	return c
 }
 

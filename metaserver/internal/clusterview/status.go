@@ -40,7 +40,7 @@ func (p *View) Status(cluster topology.ClusterID, m Metaserver) *metav1.ClusterS
 	for i, c := range m.Candidates {
 		out.Metaservers = append(out.Metaservers, &metav1.Metaserver{
 			Name: c.Name, Address: c.Address, Version: c.Version, Active: i == 0, SinceUnixMs: c.SinceUnixMs,
-			Level: uint32(level.Told(c.Level)),
+			Level: c.Level,
 		})
 	}
 	for _, c := range p.Cluster.Chunkservers {

@@ -16,7 +16,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // UpgradeCluster returns the input of a rolling upgrade, without its Risks. It needs m's Level, Candidates and
@@ -58,7 +57,7 @@ func (p *View) UpgradeCluster(m Metaserver, all []*inventory.Machine) *upgrade.C
 func upgradeMachine(in *inventory.Machine, state *metav1.Machine) *upgrade.Machine {
 	u := &upgrade.Machine{
 		ID: in.ID, Name: in.Name, Zone: in.Zone, Maintenance: state.GetMaintenance() != nil, ConfigError: in.ConfigError,
-		Reporting: in.Processes != nil, TakesOrders: in.Run != "", Installed: in.Installed, Order: in.Order, Running: []string{in.Version},
+		Reporting: in.Processes != nil, Installed: in.Installed, Order: in.Order, Running: []string{in.Version},
 	}
 	for _, process := range in.Processes {
 		u.Running = append(u.Running, cmp.Or(process.Version, in.Version))
@@ -174,7 +173,7 @@ func (p *View) Daemons(m Metaserver) []*metav1.UpgradeDaemon {
 	var out []*metav1.UpgradeDaemon
 	for _, c := range m.Candidates {
 		out = append(out, &metav1.UpgradeDaemon{
-			Kind: "metaserver", Name: c.Name, Address: c.Address, Version: c.Version, Level: uint32(level.Told(c.Level)), Up: true,
+			Kind: "metaserver", Name: c.Name, Address: c.Address, Version: c.Version, Level: c.Level, Up: true,
 		})
 	}
 	for _, c := range p.Cluster.Chunkservers {

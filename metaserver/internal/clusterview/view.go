@@ -123,7 +123,7 @@ func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 		out.State = metav1.VolumeState_VOLUME_STATE_DOUBTED
 	case v.Clone.Preparing():
 		out.State = metav1.VolumeState_VOLUME_STATE_PREPARING
-	case v.Clone.Work.Kind == snapshots.WorkRollback || v.Restore.Hold: // gateways of all releases make hosts wait in this state
+	case v.Clone.Work.Kind == snapshots.WorkRollback || v.Restore.Hold: // gateways make hosts wait in this state
 		out.State = metav1.VolumeState_VOLUME_STATE_ROLLING_BACK
 	}
 	for _, r := range v.Ranges {

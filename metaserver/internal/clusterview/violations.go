@@ -9,7 +9,7 @@ import (
 
 // urgency orders the blockers: first those that need an administrator, then those that pass.
 var urgency = []placement.Blocker{
-	placement.NoZone, placement.NoSpace, placement.LevelTooLow, placement.RecoveryOff, placement.NotExplicit,
+	placement.NoZone, placement.NoSpace, placement.RecoveryOff, placement.NotExplicit,
 	placement.InMaintenance, placement.Waiting, placement.Unblocked, placement.ReplicasBehind, placement.NoQuorum,
 }
 
@@ -27,8 +27,6 @@ func Obstacle(v placement.Violation) string {
 		return "no other disk in a free zone can take the replicas"
 	case placement.NoSpace:
 		return fmt.Sprintf("the disks that could take the replicas would be more than %d %% full", placement.FullShare)
-	case placement.LevelTooLow:
-		return "the upgrade is not finished"
 	case placement.NoQuorum:
 		return "too few replicas of the data are available"
 	case placement.InMaintenance:

@@ -1,7 +1,6 @@
 // Package events keeps the history of a cluster, which "ashlar cluster events" shows, and its past incidents (incident.go).
 //
-// The table event has one record per event, under its id in hexadecimal. Backups omit the table, a restore keeps it,
-// and earlier releases ignore it.
+// The table event has one record per event, under its id in hexadecimal. Backups omit the table, and a restore keeps it.
 //
 // Invariants:
 //

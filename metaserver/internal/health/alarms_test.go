@@ -151,7 +151,7 @@ func TestRemediesHaveTheirOperands(t *testing.T) {
 	})
 }
 
-// TestStoppedUpgrade: the alarm has the stored steps, or the whole text that an earlier release has stored.
+// TestStoppedUpgrade: the alarm has the stored steps, or the whole text of an old record.
 func TestStoppedUpgrade(t *testing.T) {
 	const text = "Start m1. Then continue (ashlar cluster upgrade resume)."
 	steps := apistate.NewSteps(action.Remedy{action.Words("Start m1."), action.Format("Then continue (%s).", action.UpgradeResume)})

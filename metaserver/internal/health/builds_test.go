@@ -25,7 +25,7 @@ func TestMixedBuilds(t *testing.T) {
 	const want = "The daemons run different builds: old (gateway g); new (metaserver a, metaserver b, metaserver c and 2 more). Install"
 	for _, m.Level = range []level.Level{level.Newest - 1, level.Newest} {
 		for _, g.Up = range []bool{false, true} {
-			r := Upgrade(clusterview.New(nodes, &catalog.View{}, 0), m, level.Newest)
+			r := Upgrade(clusterview.New(nodes, &catalog.View{}, 0), m)
 			if strings.HasPrefix(r.GetNext(), want) != g.Up || len(r.GetObstacles()) > 0 {
 				t.Errorf("level %d, gateway up %t: %v", m.Level, g.Up, r)
 			}

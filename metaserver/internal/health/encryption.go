@@ -18,8 +18,7 @@ func (p *cluster) addDiskKey(out *metav1.ClusterStatusReply, c *auth.Credentials
 	}
 }
 
-// encryptionProblems raises an alarm for each pool with both encrypted and plain disks. A chunkserver of another release may
-// not report its encryption, so it does not count as plain.
+// encryptionProblems raises an alarm for each pool with both encrypted and plain disks.
 func (p *problems) encryptionProblems() {
 	encrypted := map[string]bool{}
 	plain := map[string][]layout.ChunkserverID{}
@@ -28,7 +27,7 @@ func (p *problems) encryptionProblems() {
 		case c.Location == nil:
 		case c.Location.Encrypted:
 			encrypted[c.Pool] = true
-		case c.Version == p.m.Version:
+		default:
 			plain[c.Pool] = append(plain[c.Pool], c.ID)
 		}
 	}

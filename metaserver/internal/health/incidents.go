@@ -246,7 +246,7 @@ func (g *grouping) incident(members alarmList) *metav1.Incident {
 		if a.follows == nil || a.follows.advises != nil && a.follows.advises(g, a) {
 			advising = append(advising, a)
 		}
-		if a.follows != nil && !a.critical() { // clients of 0.3.0 omit an alarm with part_of, and its cause may be a warning
+		if a.follows != nil && !a.critical() { // a reader may skip an alarm with part_of, and its cause may be a warning
 			a.PartOf = out.GetId()
 		}
 	}

@@ -77,8 +77,8 @@ func (p *cluster) machineIsFailing() bool {
 	return false
 }
 
-// unmeasuredGateways returns the gateways that may have commands, and do not report whether they wait: those of a release
-// up to 0.4.0, and those without heartbeats on a machine that runs but cannot reach the metaserver.
+// unmeasuredGateways returns the gateways that may have commands, and do not report whether they wait: those without
+// heartbeats on a machine that runs but cannot reach the metaserver.
 func (p *cluster) unmeasuredGateways() (names []string) {
 	silent := map[string]bool{}
 	for id := range p.Cluster.Links.Silent {
@@ -87,7 +87,7 @@ func (p *cluster) unmeasuredGateways() (names []string) {
 		}
 	}
 	for _, g := range p.Cluster.Gateways {
-		if g.Up && !g.ReportsWaits && g.Sessions > 0 || !g.Up && silent[g.Machine] {
+		if !g.Up && silent[g.Machine] {
 			names = append(names, g.Name)
 		}
 	}

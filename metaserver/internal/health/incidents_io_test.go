@@ -29,7 +29,7 @@ func oneVolume() (*topology.View, *catalog.View) {
 	}
 	nodes.Copysets = []topology.Copyset{{CopysetState: state, Quorum: true, Voters: 3, Live: 3, Age: time.Hour}}
 	for _, name := range []string{"g1", "g2"} {
-		g := topology.Gateway{Up: true, GatewayHeartbeat: topology.GatewayHeartbeat{Sessions: 1, ReportsWaits: true}}
+		g := topology.Gateway{Up: true, GatewayHeartbeat: topology.GatewayHeartbeat{Sessions: 1}}
 		g.Name = name
 		nodes.Gateways = append(nodes.Gateways, g)
 	}
@@ -73,9 +73,6 @@ func TestWhatIsSaidAboutIO(t *testing.T) {
 			func(v *topology.View) { waitsAt(&v.Gateways[0], 11*time.Second, 3*time.Second) }, "",
 		},
 		"an aborted command whose retry has succeeded": {func(v *topology.View) { waitsAt(&v.Gateways[0], 36*time.Second, 6*time.Second) }, continues},
-		"a gateway of an older release": {
-			func(v *topology.View) { v.Gateways[1].ReportsWaits = false }, "It is not known whether commands wait at gateway g2.",
-		},
 		"a silent leader": {silenceLeader, "No command is waiting at the gateways, but the state of some data is not known."},
 		"a silent leader that nobody follows": {func(v *topology.View) {
 			silenceLeader(v)

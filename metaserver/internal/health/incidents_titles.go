@@ -172,7 +172,7 @@ func (g *grouping) chunkserversOf(alarms alarmList) (ids []layout.ChunkserverID)
 	return ascending(ids)
 }
 
-// diskTitles names disks as "/dev/sdb on m2". For a chunkserver of an earlier release, only its address is known.
+// diskTitles names disks as "/dev/sdb on m2". Until a chunkserver has reported its disk, only its address is known.
 func (p *cluster) diskTitles(ids []layout.ChunkserverID) (out []string) {
 	for _, id := range ids {
 		c := p.Servers[id]

@@ -242,7 +242,7 @@ func (p *cluster) moving(c topology.Chunkserver) string {
 	return fmt.Sprintf("%d copysets are missing a replica, and %s", c.Copysets, clusterview.Obstacle(clusterview.MostUrgent(vs)))
 }
 
-// diskName says where the disk of a chunkserver is. For a chunkserver of an earlier release, only its address is known.
+// diskName says where the disk of a chunkserver is. Until it has reported that, only its address is known.
 func diskName(c topology.Chunkserver) string {
 	if c.Location == nil {
 		return c.Address

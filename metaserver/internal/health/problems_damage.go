@@ -22,7 +22,7 @@ func (p *problems) damageProblems(storedCopies func() map[layout.VolumeID]*catal
 		}
 		count := fmt.Sprint(scrub.GetUnrepairable())
 		ranges := clusterview.DamagedRanges(scrub, storedCopies())
-		if len(ranges) > 0 { // 0.3.0 reports none
+		if len(ranges) > 0 {
 			count += " (" + listRanges(ranges) + ")"
 		}
 		p.raise(alarm.BlocksDamaged, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": count})

@@ -122,12 +122,12 @@ func describeDrive(model, serial, device, machine string) string {
 	return strings.Join(slices.DeleteFunc([]string{model, serial, device}, func(part string) bool { return part == "" }), ", ")
 }
 
-// agentNotes adds a note about the machines of this release that are up, and whose disk agent does not report.
-func (p *cluster) agentNotes(out *metav1.ClusterStatusReply, version string) {
+// agentNotes adds a note about the machines that are up, and whose disk agent does not report.
+func (p *cluster) agentNotes(out *metav1.ClusterStatusReply) {
 	var silent []string
 	for _, m := range p.Machines() {
 		running := m.GetState() == apistate.MachineUp || m.GetState() == apistate.MachineDegraded
-		expected := m.GetSupervised() && m.GetVersion() == version && slices.Contains(m.GetRoles(), clusterview.RoleChunkserver)
+		expected := m.GetSupervised() && slices.Contains(m.GetRoles(), clusterview.RoleChunkserver)
 		if running && expected && p.DiskReport(m) == nil && p.Cluster.Age >= agentLate {
 			silent = append(silent, m.GetName())
 		}

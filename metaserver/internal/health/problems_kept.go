@@ -57,7 +57,7 @@ func (p *problems) checkProblems(c topology.Chunkserver) {
 
 func keptRemedy(k keptReplica) action.Remedy {
 	if !k.Unreadable {
-		return action.Remedy{action.Format("Bring back the disks with the other replicas, and upgrade those of an older release (%s lists them).",
+		return action.Remedy{action.Format("Bring back the disks with the other replicas (%s lists them).",
 			action.CopysetShow.With(k.copyset))}
 	}
 

@@ -45,8 +45,6 @@ func (p *cluster) remedy(vs []placement.Violation) action.Remedy {
 			}
 		}
 		return action.Remedy{text.Capital()}
-	case placement.LevelTooLow:
-		return action.Remedy{action.Format("Finish the upgrade, which lets the number of replicas change (%s).", action.UpgradeFinish)}
 	case placement.NotExplicit:
 		return p.surplusRemedy(v)
 	case placement.InMaintenance:

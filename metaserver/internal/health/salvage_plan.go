@@ -12,7 +12,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // idsAhead bounds how far the id of a chunkserver that restored metadata lacks can be above the known ids.
@@ -37,7 +36,7 @@ type salvagePlan struct {
 }
 
 // SalvagePlan returns what a salvage would do if the named chunkservers are lost.
-func SalvagePlan(v *clusterview.View, named []layout.ChunkserverID, m clusterview.Metaserver) (*metav1.SalvagePlan, error) {
+func SalvagePlan(v *clusterview.View, named []layout.ChunkserverID) (*metav1.SalvagePlan, error) {
 	p := newCluster(v)
 	b := &salvagePlan{cluster: p, named: ascending(named), loss: p.Cluster.Salvage.Loss}
 	b.out = &metav1.SalvagePlan{Lost: layout.Numbers(b.named)}
@@ -65,8 +64,6 @@ func SalvagePlan(v *clusterview.View, named []layout.ChunkserverID, m clustervie
 	if len(b.absent) > 0 {
 		b.out.Obstacles = append(b.out.Obstacles, fmt.Sprintf("%s may have more recent data than the survivors. %s",
 			capital(chunkserverList(b.absent)), p.bringBackOrSalvage(b.absent, b.named).Plain()))
-	} else if m.Level < level.Salvage {
-		b.upgrade(m)
 	}
 	return b.out, nil
 }
@@ -293,13 +290,5 @@ func (b *salvagePlan) warnings() {
 	}
 	if len(b.needed) > 0 && len(b.absent) == 0 {
 		b.warn("Other copysets have no quorum at the moment, and are not salvaged. %s", b.bringBackOrSalvage(b.needed, b.named).Plain())
-	}
-}
-
-// upgrade adds what raising the feature level means.
-func (b *salvagePlan) upgrade(m clusterview.Metaserver) {
-	b.warn("The cluster's feature level is raised to %d first. After that, no daemon can be downgraded.", level.Salvage)
-	for _, l := range b.lateDaemons(m, level.Salvage, b.named...) {
-		b.out.Obstacles = append(b.out.Obstacles, "A salvage requires the new release on all daemons. "+l.why+" "+l.remedy)
 	}
 }

@@ -67,7 +67,7 @@ func Status(v *clusterview.View, in *Input) *metav1.ClusterStatusReply {
 	p.moveNotes(out)
 	addNotes(out, p.retiredNotes()...)
 	addNotes(out, p.poolNotes()...)
-	p.agentNotes(out, in.Version)
+	p.agentNotes(out)
 	p.loginNotes(out)
 	p.accessNotes(out)
 	p.trashNotes(out, in.Catalog)

@@ -10,16 +10,15 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// late is a daemon whose release is too old for a feature level.
+// late is a daemon whose release is too old for the newest feature level.
 type late struct{ why, remedy string }
 
-// lateDaemons returns the daemons that do not support the feature level to, metaservers first. A chunkserver that
-// is down counts as long as it has replicas, because it would come back with them, unless it is lost.
-func (p *cluster) lateDaemons(m clusterview.Metaserver, to level.Level, lost ...layout.ChunkserverID) []late {
+// lateDaemons returns the daemons that do not support the newest feature level, metaservers first. A chunkserver that is
+// down counts as long as it has replicas, because it would come back with them.
+func (p *cluster) lateDaemons(m clusterview.Metaserver) []late {
 	var out []late
 	quorum := p.lostQuorum()
 	older := func(name, address, version string, knows level.Level) {
@@ -29,16 +28,16 @@ func (p *cluster) lateDaemons(m clusterview.Metaserver, to level.Level, lost ...
 		})
 	}
 	for _, c := range m.Candidates {
-		if level.Told(c.Level) < to {
-			older("Metaserver "+c.Name, c.Address, c.Version, level.Told(c.Level))
+		if level.Level(c.Level) < level.Newest {
+			older("Metaserver "+c.Name, c.Address, c.Version, level.Level(c.Level))
 		}
 	}
 	for _, c := range p.Cluster.Chunkservers {
 		switch {
-		case c.Level >= to:
+		case c.Level >= level.Newest:
 		case c.Up:
 			older(fmt.Sprintf("Chunkserver %d", c.ID), c.Address, c.Version, c.Level)
-		case c.Copysets > 0 && !slices.Contains(lost, c.ID):
+		case c.Copysets > 0:
 			remedy := fmt.Sprintf("Start chunkserver %d (%s) with the new release. If its disk is lost, remove it (ashlar disk remove %d).",
 				c.ID, c.Address, c.ID)
 			if slices.Contains(quorum.missing, c.ID) {
@@ -48,18 +47,18 @@ func (p *cluster) lateDaemons(m clusterview.Metaserver, to level.Level, lost ...
 		}
 	}
 	for _, g := range p.Cluster.Gateways {
-		if g.Up && g.Level < to {
+		if g.Up && g.Level < level.Newest {
 			older("Gateway "+g.Name, strings.Join(g.Addresses(), ", "), g.Version, g.Level)
 		}
 	}
 	return out
 }
 
-// Upgrade returns the progress of the upgrade to this metaserver's release, with the obstacles to the feature level to.
-func Upgrade(v *clusterview.View, m clusterview.Metaserver, to level.Level) *metav1.UpgradeStatusReply {
+// Upgrade returns the progress of the upgrade to this metaserver's release, with the obstacles to finishing it.
+func Upgrade(v *clusterview.View, m clusterview.Metaserver) *metav1.UpgradeStatusReply {
 	p := newCluster(v)
 	out := &metav1.UpgradeStatusReply{Level: uint32(m.Level), Newest: uint32(level.Newest), Daemons: p.Daemons(m)}
-	if m.Level >= to {
+	if m.Level >= level.Newest {
 		out.Next = cmp.Or(mixedBuilds(out.Daemons), "Nothing is left to do.")
 		return out
 	}
@@ -69,7 +68,7 @@ func Upgrade(v *clusterview.View, m clusterview.Metaserver, to level.Level) *met
 		out.Next = fmt.Sprintf("Retry in %v.", wait)
 		return out
 	}
-	all := p.lateDaemons(m, to)
+	all := p.lateDaemons(m)
 	for _, l := range all {
 		out.Obstacles = append(out.Obstacles, l.why)
 	}

@@ -5,7 +5,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
-	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -36,12 +35,4 @@ func (p *cluster) addUpgrade(out *metav1.ClusterStatusReply, u *metav1.UpgradePr
 	done := len(slices.DeleteFunc(slices.Clone(u.GetMachines()), func(m *metav1.UpgradeMachine) bool { return m.GetState() != upgrade.Done }))
 	addNotes(out, action.Format("The upgrade to %s is %s, with %d of %d machines done: see %s.",
 		u.GetVersion(), u.GetState(), done, len(u.GetMachines()), action.UpgradeStatus))
-}
-
-// stoppedRemedy returns the remedy of a stopped upgrade. Releases up to 0.4.0 have stored only its text.
-func stoppedRemedy(u *metav1.UpgradeProgress) apistate.Steps {
-	if len(u.GetRemedySteps()) == 0 {
-		return apistate.Steps{{Text: u.GetRemedy()}}
-	}
-	return u.GetRemedySteps()
 }

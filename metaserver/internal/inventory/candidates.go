@@ -25,8 +25,6 @@ type Candidates struct {
 	Login
 	// Gateways has their ids, ascending. It must not be modified.
 	Gateways []uint64
-	// Legacy has the login's gateways that run release 0.3.0 or earlier.
-	Legacy []uint64
 	// Used has all gateways at which the login has a path, working or lost, ascending. It must not be modified.
 	Used []uint64
 }
@@ -40,22 +38,13 @@ func (p *Paths) Candidates() (out []Candidates) {
 	}
 	for l, c := range p.mu.candidates {
 		if used := p.mu.gateways[l]; len(c.gateways)+len(used) > 0 {
-			out = append(out, Candidates{l, c.gateways, p.legacyLocked(l), used})
+			out = append(out, Candidates{l, c.gateways, used})
 		}
 	}
 	slices.SortFunc(out, func(a, b Candidates) int {
 		return cmp.Or(cmp.Compare(a.Target, b.Target), cmp.Compare(a.Initiator, b.Initiator))
 	})
 	p.mu.listed = out
-	return out
-}
-
-func (p *Paths) legacyLocked(l Login) (out []uint64) {
-	for _, g := range p.mu.gateways[l] {
-		if p.mu.logins[g][l].legacy {
-			out = append(out, g)
-		}
-	}
 	return out
 }
 

@@ -73,19 +73,6 @@ func TestCandidates(t *testing.T) {
 	})
 }
 
-func TestLegacyGateways(t *testing.T) {
-	test(t, func(t *testing.T, v *bench) {
-		v.sessions(1, "host") // without an access state
-		v.loggedIn(2, true)
-		v.during(4, "the candidates", "[none [1 2]]")
-		v.failover()
-		v.is("in the next term", v.Paths.Candidates(), "[{{host db} [1 2] [1] [1 2]}]")
-		v.loggedIn(1, true)
-		v.failover()
-		v.is("after a handover", v.Paths.Candidates(), "[{{host db} [1 2] [] [1 2]}]")
-	})
-}
-
 // A gateway that has sent a host away is no candidate when the host logs in there again, but it still is a path.
 func TestAvoidedPath(t *testing.T) {
 	test(t, func(t *testing.T, v *bench) {

@@ -11,8 +11,8 @@
 // Invariants:
 //
 //   - Reports change memory only, and never wait for etcd. Run stores the changes, and retries while etcd rejects them.
-//   - The records are a cache. Reports replace them, backups omit them, and earlier releases ignore them. Backups
-//     do have the holders, because no report brings back a host without a connection.
+//   - The records are a cache. Reports replace them, and backups omit them. Backups do have the holders, because no
+//     report brings back a host without a connection.
 //   - Only a report removes a daemon or a path from its record; silence does not. The exceptions are an administrator's
 //     removal of the machine, metaserver or gateway, and a host that logs out of another session (see Paths).
 //   - Orders for supervisors are in memory only. Whoever gives one stores its id first, and gives it again in each term.

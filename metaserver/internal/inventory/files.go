@@ -47,8 +47,6 @@ func (v *Inventory) Collect(ctx context.Context, m *auth.Machine, id, daemon str
 		return nil, apierr.New(apierr.Invalid, "the id must have 1 to %d bytes, and the daemon's name at most %d", idMax, wordMax)
 	case s == nil && now.Sub(v.began) > reportLife, s != nil && now.Sub(s.At) > reportLife:
 		return nil, apierr.New(apierr.Precondition, "the service of machine %s does not report: run ashlar cluster report on that machine", m.Name)
-	case s != nil && s.GetRun() == "":
-		return nil, apierr.New(apierr.Precondition, "machine %s runs version %s, which sends no files: see journalctl -u ashlar there", m.Name, s.GetVersion())
 	}
 	key := transferKey{m.ID, id}
 	t, err := v.transfers.open(key, daemon, v.o.Now())

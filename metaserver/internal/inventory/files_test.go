@@ -54,8 +54,6 @@ func TestCollectRefusals(t *testing.T) {
 		time.Sleep(transferLife + time.Second)
 		v.is("the abandoned requests", v.Wanted(v.a.ID), "[]")
 		v.refused(errorOf(v.collect(v.a, "x", 0)), "does not report")
-		v.must(v.Report(v.a, &metav1.ReportMachineRequest{Version: "0.1.0"}))
-		v.refused(errorOf(v.collect(v.a, "x", 0)), "runs version 0.1.0, which sends no files")
 		v.report(v.a)
 		v.must(errorOf(v.collect(v.a, "x", 0)))
 	})

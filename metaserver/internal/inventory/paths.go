@@ -30,9 +30,8 @@ func (l Login) key() string { return l.Target + " " + l.Initiator }
 type pathRecord struct {
 	Login
 	Gateways []uint64 `json:"gateways"`
-	// Excluded are those of Gateways that are no candidates, and Legacy those of release 0.3.0 or earlier.
+	// Excluded are those of Gateways that are no candidates.
 	Excluded []uint64 `json:"excluded,omitempty"`
-	Legacy   []uint64 `json:"legacy,omitempty"`
 }
 
 // path is what a gateway has reported last of a login.
@@ -50,8 +49,6 @@ type path struct {
 	ended bool
 	// worksSince is the time since which the path has worked without a break, or zero.
 	worksSince time.Time
-	// legacy means that the gateway runs release 0.3.0 or earlier, and ignores the candidates.
-	legacy bool
 }
 
 // Stall describes a connection on which data does not get through, as in metav1.LostPath.
@@ -101,7 +98,7 @@ func (p *Paths) load(ctx context.Context) error {
 		c := &candidates{}
 		p.mu.candidates[r.Login] = c
 		for _, g := range r.Gateways {
-			s := path{legacy: slices.Contains(r.Legacy, g)}
+			var s path
 			if !slices.Contains(r.Excluded, g) {
 				s.worksSince = p.o.Now()
 				c.gateways = append(c.gateways, g)
@@ -176,7 +173,6 @@ func (p *Paths) Report(gateway uint64, sessions []*metav1.Session, timedOut []*m
 		return
 	}
 	now := reportedPaths(sessions, timedOut)
-	legacy := slices.ContainsFunc(sessions, func(s *metav1.Session) bool { return s.GetTarget() != "" && s.GetAccessState() == "" })
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for l, old := range p.mu.logins[gateway] {
@@ -199,11 +195,7 @@ func (p *Paths) Report(gateway uint64, sessions []*metav1.Session, timedOut []*m
 		if s.works() && !s.avoided {
 			s.worksSince = cmp.Or(old.worksSince, p.o.Now())
 		}
-		s.legacy = legacy
 		p.addLocked(l, gateway, s)
-		if s.legacy != old.legacy {
-			p.candidatesChangedLocked(l)
-		}
 	}
 }
 
@@ -314,7 +306,7 @@ func (p *Paths) store(ctx context.Context) error {
 		}
 		if gateways := p.mu.gateways[l]; gateways != nil {
 			excluded := slices.DeleteFunc(slices.Clone(gateways), func(g uint64) bool { return slices.Contains(p.mu.candidates[l].gateways, g) })
-			x.Put(pathTable, l.key(), pathRecord{l, gateways, excluded, p.legacyLocked(l)})
+			x.Put(pathTable, l.key(), pathRecord{l, gateways, excluded})
 		} else {
 			x.Delete(pathTable, l.key())
 		}

@@ -13,8 +13,7 @@ import (
 // Damage does not stop a Sliced job. The step counts as finished, and the job fails when all its steps are. Only End can
 // then accept a part of the result, with Revise.
 //
-// A metaserver of release 0.3.0 must not take such a step for a success. The step is therefore stored under a key that the
-// release ignores, so that it repeats the step and fails the job.
+// Such a step is stored under a key of its own, which begins with damagedPrefix.
 
 // Limits of the damage of a part.
 const damagedSlicesMax, lostRangesMax, spansMax = 256, 64, 256

@@ -7,8 +7,8 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// Release 0.3.0 ignores the steps whose keys have fewer than three fields.
-func TestOldReleaseRepeatsDamagedSteps(t *testing.T) {
+// The key of a damaged step is stored, so it never changes.
+func TestKeyOfDamagedStep(t *testing.T) {
 	for _, kind := range []metav1.WorkStep{metav1.WorkStep_WORK_STEP_PLAN, metav1.WorkStep_WORK_STEP_SLICE} {
 		c := &Claim{Job: &Job{ID: 7}, Part: 2, Step: kind, Slice: 11}
 		k := recordKey(c, stoppedStep(c, &metav1.WorkFailure{Text: "damaged"}))

@@ -40,9 +40,9 @@ func (rs *Repositories) checkAccess(a *metav1.RepositoryAccess) error {
 	return names.Printable("the location", a.GetUrl()+a.GetEndpoint()+a.GetRegion())
 }
 
-// CheckAdd returns the error with which Add would reject a request without asking a worker.
-func (rs *Repositories) CheckAdd(q *metav1.AddRepositoryRequest) error {
-	if err := cmp.Or(names.Repository(q.GetName()), rs.checkAccess(q.GetAccess()), rs.e.Workers.checkFormat(q.GetFormat())); err != nil {
+// checkAdd returns the error with which Add would reject a request without asking a worker.
+func (rs *Repositories) checkAdd(q *metav1.AddRepositoryRequest) error {
+	if err := cmp.Or(names.Repository(q.GetName()), rs.checkAccess(q.GetAccess()), checkNewFormat(q.GetFormat())); err != nil {
 		return err
 	}
 	all := rs.records()
@@ -79,7 +79,7 @@ func (rs *Repositories) Add(ctx context.Context, q *metav1.AddRepositoryRequest,
 }
 
 func (rs *Repositories) add(ctx context.Context, q *metav1.AddRepositoryRequest, call string) (*repository, error) {
-	if err := rs.CheckAdd(q); err != nil {
+	if err := rs.checkAdd(q); err != nil {
 		return nil, err
 	}
 	r := withAccess(Repository{Name: q.GetName(), ReadOnly: q.GetReadOnly(), AddedUnixMs: rs.e.o.Now().UnixMilli()}, q.GetAccess())
@@ -88,11 +88,10 @@ func (rs *Repositories) add(ctx context.Context, q *metav1.AddRepositoryRequest,
 	}
 	create := !q.GetExisting() && !q.GetReadOnly()
 	refuse := !q.GetReadOnly() && rs.refusesSystemDisk(q.GetForce())
-	wanted := cmp.Or(q.GetFormat(), rs.e.Workers.defaultFormat())
 	// A directory that only some workers see must not be created again by another one.
-	opened, err := rs.openToWrite(ctx, r, &metav1.OpenWork{Create: create && !isDirectory(r.URL), Format: wanted, RefuseSystemDisk: refuse}, false)
+	opened, err := rs.openToWrite(ctx, r, &metav1.OpenWork{Create: create && !isDirectory(r.URL), Format: repositoryFormat, RefuseSystemDisk: refuse}, false)
 	if create && isDirectory(r.URL) && FailureOf(err) == metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY {
-		opened, err = rs.openToWrite(ctx, r, &metav1.OpenWork{Create: true, Format: wanted, RefuseSystemDisk: refuse}, false)
+		opened, err = rs.openToWrite(ctx, r, &metav1.OpenWork{Create: true, Format: repositoryFormat, RefuseSystemDisk: refuse}, false)
 	}
 	switch kind := FailureOf(err); {
 	case kind == metav1.FailureKind_FAILURE_KIND_NO_REPOSITORY && !create:
@@ -114,7 +113,7 @@ func (rs *Repositories) add(ctx context.Context, q *metav1.AddRepositoryRequest,
 				return alreadyAdded(next.URL, other)
 			}
 		}
-		return rs.CheckAdd(q)
+		return rs.checkAdd(q)
 	})
 }
 
@@ -138,8 +137,6 @@ func (rs *Repositories) open(ctx context.Context, r *repository, work *metav1.Op
 		return nil, apierr.New(apierr.Precondition, "the repository at %s has no valid id", r.URL)
 	case r.ID != "" && id != r.ID:
 		return nil, apierr.New(apierr.Precondition, "%s holds another repository than %s: add it under a new name with ashlar repository add", r.URL, r.Name)
-	case work.GetUpgrade() && max(opened.GetRepositoryFormat(), 1) < work.GetFormat():
-		return nil, apierr.New(apierr.Precondition, "a worker of an older release has started meanwhile: see ashlar worker list, upgrade it, and try again")
 	}
 	return opened, nil
 }
@@ -211,7 +208,7 @@ func (rs *Repositories) Update(ctx context.Context, q *metav1.UpdateRepositoryRe
 		return nil, apierr.New(apierr.Invalid, "a scrub may take at most %d days: to turn it off, specify 0", scrubDaysMax)
 	}
 	r.ScrubDays = cmp.Or(q.ScrubDays, r.ScrubDays)
-	if err := cmp.Or(rs.checkAccess(r.access), rs.checkUpgrade(r, q.GetFormat())); err != nil {
+	if err := cmp.Or(rs.checkAccess(r.access), checkUpgrade(r, q.GetFormat())); err != nil {
 		return nil, err
 	}
 	if err := rs.recoverKey(ctx, r); err != nil {
@@ -227,7 +224,8 @@ func (rs *Repositories) Update(ctx context.Context, q *metav1.UpdateRepositoryRe
 	if !r.ReadOnly || !proto.Equal(r.access, old.access) { // writes can be stopped while the repository is unreachable
 		probe := *r
 		opened, err := rs.openToWrite(ctx, &probe, &metav1.OpenWork{
-			Create: !r.ReadOnly, Format: q.GetFormat(), Upgrade: q.GetFormat() != 0, RefuseSystemDisk: moves && rs.refusesSystemDisk(q.GetForce()),
+			Create: !r.ReadOnly, Format: repositoryFormat, Upgrade: q.GetFormat() == repositoryFormat,
+			RefuseSystemDisk: moves && rs.refusesSystemDisk(q.GetForce()),
 		}, q.GetClaim())
 		if err != nil {
 			return nil, err

@@ -52,7 +52,7 @@ func (rs *Repositories) recoverKey(ctx context.Context, r *repository) error {
 	}
 	r.access = proto.CloneOf(r.access)
 	r.access.RecoverySecrets = nil
-	if key := opened.GetRepositoryKey(); key != nil { // an older worker has used the key beside the secrets
+	if key := opened.GetRepositoryKey(); key != nil { // a worker of the previous release has used the key beside the secrets
 		r.access.Key = key
 	}
 	return nil

@@ -38,7 +38,8 @@ type workerRecord struct {
 	Address string      `json:"address,omitempty"`
 	Version string      `json:"version,omitempty"`
 	Level   level.Level `json:"level"`
-	// Format is the newest repository format that the worker supports. 0 means 1.
+	// Format is the newest repository format that the worker supports. Only the previous release reads it, and creates
+	// repositories in format 1 without it.
 	Format uint32 `json:"format,omitempty"`
 	// Down is the last known state, so that a new term does not wait for a worker that was down before.
 	Down bool `json:"down,omitempty"`

@@ -113,7 +113,7 @@ func Open(ctx context.Context, o Options) (*Controller, error) {
 	return c, err
 }
 
-// forget deletes the windows and the shutdown. An earlier release includes them in its backups, and so do etcd's tools.
+// forget deletes the windows and the shutdown, which etcd's own backups include.
 func (c *Controller) forget(ctx context.Context) error {
 	for len(c.mu.windows) > 0 || c.mu.shutdown != nil {
 		err := c.w.Update(ctx, func(x *metastore.Tx) error {

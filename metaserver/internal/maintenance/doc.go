@@ -17,5 +17,5 @@
 //   - Each step of a shutdown follows from its record and the reports. A phase is stored before its orders are given, and
 //     an order names the run of the supervisor, so it cannot stop a machine that was started since.
 //   - No daemon stays stopped without a record that says so.
-//   - A metadata restore deletes the windows and the shutdown. Earlier releases ignore all these tables.
+//   - A metadata restore deletes the windows and the shutdown.
 package maintenance

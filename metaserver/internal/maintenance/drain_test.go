@@ -183,7 +183,7 @@ func TestDeadDiskIsNamed(t *testing.T) {
 		}
 		report(nil)
 		if l := c.chunkserver(1).GetLocation(); l != nil {
-			t.Errorf("a chunkserver of an earlier release has the location %v", l)
+			t.Errorf("a chunkserver that has reported none has the location %v", l)
 		}
 		for _, device := range []string{"/dev/sdb", "/dev/sdc"} { // renamed by a reboot
 			report(&metav1.DiskLocation{
@@ -191,7 +191,7 @@ func TestDeadDiskIsNamed(t *testing.T) {
 				Drives: []*metav1.Drive{{Device: device, Model: strings.Repeat("x", 5000), Serial: "S1\x1b[2J{since}"}},
 			})
 		}
-		report(nil) // downgraded
+		report(nil)
 		c.failover()
 		const want = "m2:/srv/d1, /dev/sdc1, serial S1?[2J{since}"
 		says(t, c.AwaitAlarm("chunkserver-down", patience).GetText(), "Chunkserver 1 ("+address+", "+want+") is down")

@@ -7,7 +7,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 const (
@@ -34,7 +33,7 @@ func (c *Controller) StepsDown() bool {
 		if i > 0 && !slices.ContainsFunc(avoided, func(m *inventory.Machine) bool {
 			return slices.ContainsFunc(m.Metaservers, func(own inventory.Metaserver) bool { return own.Is(next) })
 		}) {
-			return level.Told(next.Level) >= level.Pools // an earlier release would ignore the records
+			return true
 		}
 	}
 	return false

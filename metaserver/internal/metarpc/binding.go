@@ -13,7 +13,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 func (a *adminServer) BindVolume(ctx context.Context, r *metav1.BindVolumeRequest) (*metav1.BindVolumeReply, error) {
@@ -31,12 +30,6 @@ func (a *adminServer) BindVolume(ctx context.Context, r *metav1.BindVolumeReques
 	}
 	if err := q.Check(); err != nil {
 		return nil, err
-	}
-	if !q.Plain() {
-		exists := func() error { return t.Catalog.Volumes.CheckExists(q.Volume) }
-		if err := a.s.requireLevel(ctx, level.Bindings, "bindings with a host name or generated credentials", exists); err != nil {
-			return nil, err
-		}
 	}
 	q.Idle = t.idleWithExposedSecret(ctx, q.Volume)
 	b, err := t.Catalog.Targets.Bind(ctx, q)

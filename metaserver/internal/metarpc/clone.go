@@ -12,7 +12,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // changedVolume returns the volume that a call has changed. If an earlier attempt made the change, it looks the volume
@@ -36,11 +35,7 @@ func (a *adminServer) changedVolume(ctx context.Context, id layout.VolumeID, nam
 func (a *adminServer) CloneVolume(ctx context.Context, r *metav1.CloneVolumeRequest) (*metav1.Volume, error) {
 	t := termOf(ctx)
 	q := &snapshots.CloneRequest{Volume: r.GetVolume(), Snapshot: r.GetSnapshot(), Name: r.GetName(), Call: requestOf(ctx), Labels: r.GetLabels()}
-	check := func() error { return t.Catalog.Clones.CheckClone(q) }
-	if err := a.s.admitLabels(ctx, q.Labels, check); err != nil {
-		return nil, err
-	}
-	if err := a.s.requireLevel(ctx, level.Clones, "clones", check); err != nil {
+	if err := catalog.CheckLabels(q.Labels); err != nil {
 		return nil, err
 	}
 	id, err := t.Catalog.Clones.Clone(ctx, q)
@@ -64,9 +59,6 @@ func (a *adminServer) RollbackVolume(ctx context.Context, r *metav1.RollbackVolu
 		}
 		return t.checkUnused(ctx, q.Volume, a.s.viewOf(ctx, id).Catalog.Mapped[id])
 	}
-	if err := a.s.requireLevel(ctx, level.Clones, "rollbacks", func() error { return t.Catalog.Clones.CheckRollback(q) }); err != nil {
-		return nil, err
-	}
 	id, err := t.Catalog.Clones.Rollback(ctx, q)
 	out, err := a.changedVolume(ctx, id, q.Volume, err)
 	if err != nil {
@@ -89,10 +81,7 @@ func volumeSpec(r *metav1.CreateVolumeRequest, request string) catalog.VolumeSpe
 func (a *adminServer) BeginImport(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {
 	t := termOf(ctx)
 	q := volumeSpec(r, requestOf(ctx))
-	if err := a.s.admitVolume(ctx, &q); err != nil {
-		return nil, err
-	}
-	if err := a.s.requireLevel(ctx, level.Clones, "imports", q.Check); err != nil {
+	if err := catalog.CheckLabels(q.Labels); err != nil {
 		return nil, err
 	}
 	q.Import = true

@@ -111,39 +111,13 @@ func (a *adminServer) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgrade
 	case err != nil || termOf(ctx).Level >= level.Newest:
 		return r, err
 	}
-	return nil, a.s.raiseLevel(ctx, level.Newest)
-}
 
-// raiseLevel stores a higher feature level and ends the term. It returns the error that makes the caller retry.
-func (s *Server) raiseLevel(ctx context.Context, to level.Level) error {
 	t := termOf(ctx)
-	raise := func() error { return t.RaiseLevel(ctx, to) }
-	if err := t.Upgrades.RaiseLevel(ctx, s.observer(ctx), to, raise); err != nil && !alreadyApplied(ctx, err) {
-		return err
+	raise := func() error { return t.RaiseLevel(ctx, level.Newest) }
+	if err := t.Upgrades.RaiseLevel(ctx, a.s.observer(ctx), raise); err != nil && !alreadyApplied(ctx, err) {
+		return nil, err
 	}
-	s.o.Log.Info("feature level raised", zap.Uint32("level", uint32(to)))
+	a.s.o.Log.Info("feature level raised", zap.Uint32("level", uint32(level.Newest)))
 	t.End()
-	return metastore.ErrFenced
-}
-
-// requireLevel returns nil if the cluster is at the feature level l. Otherwise it raises the level, unless check
-// rejects the call, and returns an error either way. The next term serves the retry.
-func (s *Server) requireLevel(ctx context.Context, l level.Level, feature string, check func() error) error {
-	t := termOf(ctx)
-	if t.Level >= l {
-		return nil
-	}
-	if err := check(); err != nil {
-		return err
-	}
-	to := level.Raised(l)
-	if r := health.Upgrade(s.view(ctx), clusterview.Metaserver{Level: t.Level, Candidates: s.o.Candidates()}, to); len(r.GetObstacles()) > 0 {
-		return apierr.New(apierr.Precondition, "%s require the new release on all daemons. %s\n%s", feature, strings.Join(r.GetObstacles(), " "), r.GetNext())
-	}
-	return s.raiseLevelFirst(ctx, to)
-}
-
-// raiseLevelFirst is raiseLevel for a call that has yet to make its own change.
-func (s *Server) raiseLevelFirst(ctx context.Context, to level.Level) error {
-	return s.raiseLevel(metastore.WithRequest(ctx, ""), to)
+	return nil, metastore.ErrFenced
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // expiringMax bounds the snapshots and the backups in the reply for a default schedule.
@@ -33,11 +32,6 @@ func (a *adminServer) setDefaultSchedule(ctx context.Context, r *metav1.SetSched
 			Keep: r.GetKeep(), Repository: r.GetBackupRepository(), KeepBackups: r.GetKeepBackups(),
 		},
 		NoBackups: r.GetNoBackups(), DeleteSnapshots: r.GetDeleteSnapshots(), DeleteBackups: r.GetDeleteBackups(),
-	}
-	if q.EverySeconds != 0 || q.Months != 0 {
-		if err := a.s.requireLevel(ctx, level.Snapshots, "snapshots", q.Check); err != nil {
-			return nil, err
-		}
 	}
 	b := termOf(ctx).VolumeBackups
 	result, err := b.SetDefault(ctx, q)

@@ -23,28 +23,11 @@ func (ts *trustServer) CreateDiskKey(ctx context.Context, r *metav1.CreateDiskKe
 	if len(r.GetSecret()) > 0 {
 		q.Keys = append(recoverykey.DiskKeys{r.GetSecret()}, r.GetEarlierSecrets()...)
 	}
-	if have, _ := t.Credentials.DiskKeys(); q.Keys == nil && have == nil {
-		if err := ts.checkOneRelease(); err != nil {
-			return nil, err
-		}
-	}
 	stored, err := t.Credentials.CreateDiskKey(ctx, q)
 	if err != nil {
 		return nil, err
 	}
 	return &metav1.CreateDiskKeyReply{Created: stored != nil, Unverified: stored != nil && stored.Unverified}, nil
-}
-
-// checkOneRelease returns an error if a metaserver of another release could take over. It might let machines format plain disks,
-// and leave the disk key out of a recovery key file.
-func (ts *trustServer) checkOneRelease() error {
-	for _, c := range ts.s.o.Candidates() {
-		if c.Version != ts.s.o.Version {
-			return apierr.New(apierr.Precondition, "metaserver %s runs release %s, and the active one %s: "+
-				"upgrade all metaservers before you encrypt the first disk, see ashlar cluster upgrade status", c.Name, c.Version, ts.s.o.Version)
-		}
-	}
-	return nil
 }
 
 // DiskPassphrase implements metav1.TrustServer. The call is audited because its reply has a secret.

@@ -51,8 +51,7 @@ func (ts *trustServer) ReportDisks(ctx context.Context, r *metav1.ReportDisksReq
 	return out, nil
 }
 
-// identifyDevices sets the chunkserver of each device that has a UUID, and returns those that it has found. The agent of release
-// 0.5.0 sends the chunkserver instead.
+// identifyDevices sets the chunkserver of each device that has a UUID, and returns those that it has found.
 func (t *activeTerm) identifyDevices(r *metav1.ReportDisksRequest) map[string]uint64 {
 	known := map[string]uint64{}
 	for _, d := range r.GetDevices() {

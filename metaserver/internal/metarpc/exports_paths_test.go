@@ -10,8 +10,8 @@ import (
 
 func TestHostPaths(t *testing.T) {
 	type ids = []uint64
-	host := func(gateways ids, legacy ...uint64) inventory.Candidates {
-		return inventory.Candidates{Gateways: gateways, Legacy: legacy}
+	host := func(gateways ids) inventory.Candidates {
+		return inventory.Candidates{Gateways: gateways}
 	}
 	// Gateways 1 to 4 are up, and 4 is in maintenance. 5 is down, and 6 is unannounced.
 	for _, c := range []struct {
@@ -19,13 +19,9 @@ func TestHostPaths(t *testing.T) {
 		hosts          []inventory.Candidates
 		paths, avoided string
 	}{
-		{"at all gateways", []inventory.Candidates{host(ids{1, 2, 3, 4}), host(ids{1, 2, 3, 4}, 1)}, "[[1 2 3 4]]", "[4]"},
+		{"at all gateways", []inventory.Candidates{host(ids{1, 2, 3, 4})}, "[[1 2 3 4]]", "[4]"},
 		{"at some", []inventory.Candidates{host(ids{1, 2}), host(ids{4, 5})}, "[[1 2] [4]]", "[4]"},
-		{"at none that is offered", []inventory.Candidates{host(ids{5}), host(ids{6}, 6)}, "[]", "[4]"},
-		{"an old gateway that is down", []inventory.Candidates{host(ids{1, 2}, 5)}, "[[1 2]]", "[4]"},
-		{"old gateways", []inventory.Candidates{host(ids{1, 2, 3}, 1), host(ids{2, 3}, 2), host(ids{1, 4})}, "[[1 4]]", "[1 4]"},
-		{"one old gateway alone", []inventory.Candidates{host(ids{1}, 1)}, "[]", "[4]"},
-		{"only maintenance in common", []inventory.Candidates{host(ids{1, 4}, 1), host(ids{2, 4}, 2)}, "[]", "[4]"},
+		{"at none that is offered", []inventory.Candidates{host(ids{5}), host(ids{6})}, "[]", "[4]"},
 	} {
 		x := &metav1.Exports{}
 		for id := uint64(1); id <= 5; id++ {

@@ -22,8 +22,7 @@ const (
 //
 // A gateway connects to the voters of all exported copysets. Each of its reports lists those without a stream that has
 // just carried a message, except for a link that the report itself has created (chunkclient.Router.Broken). So if two
-// reports in a row, made with exports that have a chunkserver, do not list it, the gateway has reached it. That holds for
-// gateways of all releases that can serve a moved volume.
+// reports in a row, made with exports that have a chunkserver, do not list it, the gateway has reached it.
 type gatewayLinks struct {
 	mu struct {
 		sync.Mutex

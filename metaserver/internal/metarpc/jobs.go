@@ -11,7 +11,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
-	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -88,9 +87,6 @@ func Routes(t *topology.Topology, r *metav1.ShowRoutesRequest) *metav1.ShowRoute
 // AddRepository implements metav1.AdminServer.
 func (a *adminServer) AddRepository(ctx context.Context, r *metav1.AddRepositoryRequest) (*metav1.Repository, error) {
 	t := termOf(ctx)
-	if err := a.s.requireLevel(ctx, level.Workers, "repositories", func() error { return t.Jobs.Repositories.CheckAdd(r) }); err != nil {
-		return nil, err
-	}
 	out, err := t.Jobs.Repositories.Add(ctx, r, requestOf(ctx))
 	if err == nil {
 		t.recordRepository(out.GetName(), "added")

@@ -9,18 +9,10 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 func (a *adminServer) LimitVolume(ctx context.Context, r *metav1.LimitVolumeRequest) (*metav1.Volume, error) {
 	change := qos.Change{IOPS: r.Iops, BytesPerSecond: r.BytesPerSecond, BurstMs: r.BurstMs, Weight: r.Weight}
-	// Below level.Limits no volume has a limit. A request that leaves it at that does not raise the level.
-	if next, err := (qos.Limit{}).With(change); err == nil && next != (qos.Limit{}) {
-		exists := func() error { return termOf(ctx).Catalog.Volumes.CheckExists(r.GetName()) }
-		if err := a.s.requireLevel(ctx, level.Limits, "limits and weights", exists); err != nil {
-			return nil, err
-		}
-	}
 	return a.changeVolume(ctx, r.GetName(), func(cat *catalog.Catalog) (*catalog.VolumeRecord, error) {
 		return cat.Volumes.ChangeLimit(ctx, r.GetName(), func(l qos.Limit) (qos.Limit, error) { return l.With(change) })
 	})

@@ -11,7 +11,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -72,7 +71,7 @@ func (t *activeTerm) initCluster(ctx context.Context, r *metav1.InitRequest) (*a
 		return nil, err
 	}
 	access := auth.AccessMixed
-	if v := t.Topology.View(); len(v.Chunkservers)+len(v.Gateways) == 0 && !r.GetMixed() && t.Level >= level.Closed {
+	if v := t.Topology.View(); len(v.Chunkservers)+len(v.Gateways) == 0 && !r.GetMixed() {
 		access = auth.AccessClosed
 	}
 	return t.Credentials.Init(ctx, certificateRequest(ctx, r.GetMachine()), roles, access)
@@ -156,11 +155,6 @@ func (ts *trustServer) InviteMachine(ctx context.Context, r *metav1.InviteMachin
 	roles, err := rolesOf(r.GetRoles())
 	if err != nil {
 		return nil, err
-	}
-	if slices.Contains(roles, trust.Worker) { // daemons of earlier releases would refuse its calls
-		if err := ts.s.requireLevel(ctx, level.Workers, "machines with the role worker", func() error { return nil }); err != nil {
-			return nil, err
-		}
 	}
 	life := time.Duration(min(r.GetValidSeconds(), validSecondsMax)) * time.Second
 	t := termOf(ctx)

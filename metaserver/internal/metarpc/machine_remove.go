@@ -135,8 +135,7 @@ func (t *activeTerm) checkCopysets(p *clusterview.View, m *auth.Machine) error {
 		"problems in ashlar cluster status or move the replicas away (%s), or add --force", copysets, m.Name, strings.Join(drains, "; "))
 }
 
-// checkHosts rejects the removal of a supervised machine with a gateway that is the last path of a host. Programs written
-// for earlier releases remove other machines without this check.
+// checkHosts rejects the removal of a supervised machine with a gateway that is the last path of a host.
 func checkHosts(p *clusterview.View, m *auth.Machine) error {
 	if !slices.ContainsFunc(p.Machines(), func(o *metav1.Machine) bool { return o.GetId() == m.ID && o.GetSupervised() }) {
 		return nil

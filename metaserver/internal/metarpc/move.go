@@ -9,7 +9,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // inheritedWait bounds how long a call counts the data that a volume inherits.
@@ -36,17 +35,11 @@ func (a *adminServer) moveVolume(ctx context.Context, r *metav1.MoveVolumeReques
 	if r.GetCancel() && !r.GetDryRun() {
 		return moves.Cancel(ctx, r.GetName())
 	}
-	q := &catalog.MoveRequest{Name: r.GetName(), Pool: r.GetPool(), Inherited: countInherited(ctx, r.GetName()), DryRun: true}
+	q := &catalog.MoveRequest{Name: r.GetName(), Pool: r.GetPool(), Inherited: countInherited(ctx, r.GetName()), DryRun: r.GetDryRun()}
 	q.InUse = a.hostsNeedSpace(ctx, r.GetName())
-	plan, err := moves.Start(ctx, q)
-	if r.GetDryRun() {
-		return plan, err
+	if !q.DryRun {
+		q.Request = requestOf(ctx)
 	}
-	if err := a.s.requireLevel(ctx, level.Moves, "moves", func() error { return err }); err != nil {
-		return nil, err
-	}
-	q.DryRun = false
-	q.Request = requestOf(ctx)
 	return moves.Start(ctx, q)
 }
 

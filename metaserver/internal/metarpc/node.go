@@ -45,7 +45,7 @@ func (n *nodeServer) RegisterChunkserver(ctx context.Context, r *metav1.Register
 	reg := topology.Registration{
 		ID: layout.ChunkserverID(r.GetId()), Cluster: cluster, Address: r.GetAddress(), AdminAddress: r.GetAdminAddress(),
 		Pool: r.GetPool(), Zone: r.GetZone(), Server: r.GetServer(), Version: r.GetVersion(), Capacity: r.GetCapacity(),
-		Level: level.Told(r.GetLevel()), Remote: isRemote(ctx), Newest: r.GetNewest(), Location: clusterview.DiskLocation(r.GetLocation()),
+		Level: level.Level(r.GetLevel()), Remote: isRemote(ctx), Newest: r.GetNewest(), Location: clusterview.DiskLocation(r.GetLocation()),
 		DirReport: topology.DirReport{
 			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: max(r.GetLogOrigin(), r.GetLogPosition()), OriginOnly: r.GetLogPosition() == 0,
 			Generation: r.GetGeneration(), From: remoteAddress(ctx),
@@ -89,7 +89,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 	}
 	b := &topology.Heartbeat{
 		ID: layout.ChunkserverID(r.GetId()), Cluster: cluster, Address: r.GetAddress(), AdminAddress: r.GetAdminAddress(),
-		Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Time: wallTime(r.GetTimeUnixMs()), Capacity: r.GetCapacity(), Used: r.GetUsed(),
+		Version: r.GetVersion(), Level: level.Level(r.GetLevel()), Time: wallTime(r.GetTimeUnixMs()), Capacity: r.GetCapacity(), Used: r.GetUsed(),
 		DiskError: r.GetDiskError(), Disk: clusterview.DiskHealth(r.GetDisk()), Space: clusterview.DiskSpace(r.GetSpace()), Revision: r.GetElectionRevision(),
 		Stopping: r.GetStopping(), Leaving: r.GetLeaving(), Lost: clusterview.LostReport(r), Location: clusterview.DiskLocation(r.GetLocation()),
 		DirReport: topology.DirReport{
@@ -172,8 +172,7 @@ func registerGateway(ctx context.Context, r *metav1.RegisterGatewayRequest, unan
 	t := termOf(ctx)
 	g, err := t.Topology.Gateways.Register(ctx, topology.GatewayRegistration{
 		Name: r.GetName(), Portals: r.GetPortals(), AdminAddress: r.GetAdminAddress(), Version: r.GetVersion(),
-		Level: level.Told(r.GetLevel()), From: callerAddress(ctx), Machine: trust.CallerOf(ctx).ID, Unannounced: unannounced,
-		KnowsLargeUnmap: r.GetReadsNaaMark(),
+		Level: level.Level(r.GetLevel()), From: callerAddress(ctx), Machine: trust.CallerOf(ctx).ID, Unannounced: unannounced,
 	})
 	if err != nil {
 		return nil, err
@@ -204,9 +203,9 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 		return &metav1.GatewayHeartbeatReply{}, t.Topology.Gateways.Leave(r.GetId())
 	}
 	interval, err := t.Topology.Gateways.Heartbeat(r.GetId(), wallTime(r.GetTimeUnixMs()), topology.GatewayHeartbeat{
-		Sessions: r.GetSessions(), Version: r.GetVersion(), Level: level.Told(r.GetLevel()), Refusing: r.GetRefusing(), From: callerAddress(ctx),
+		Sessions: r.GetSessions(), Version: r.GetVersion(), Level: level.Level(r.GetLevel()), Refusing: r.GetRefusing(), From: callerAddress(ctx),
 		Conflicts: nameConflicts(r.GetNameConflicts()), DownPortals: downPortals(r.GetDownPortals()), NoLink: r.GetNoLink(),
-		Waits: clusterview.WaitingCommands(r.GetWaits()), ReportsWaits: r.GetWaits() != nil,
+		Waits: clusterview.WaitingCommands(r.GetWaits()),
 	})
 	if err != nil {
 		return nil, err
@@ -222,9 +221,6 @@ func (n *nodeServer) GatewayHeartbeat(ctx context.Context, r *metav1.GatewayHear
 	t.Exports.confirmed(r.GetId(), r.GetExportsRevision())
 	if err := t.Topology.Gateways.Bind(ctx, r.GetId(), trust.CallerOf(ctx).ID); err != nil { // the next heartbeat retries
 		n.s.o.Log.Debug("cannot store the machine of a gateway yet", zap.Error(err))
-	}
-	if err := t.Topology.Gateways.SetKnowsLargeUnmap(ctx, r.GetId(), r.GetReadsNaaMark()); err != nil { // likewise
-		n.s.o.Log.Debug("cannot store what a gateway supports yet", zap.Error(err))
 	}
 	reply := &metav1.GatewayHeartbeatReply{IntervalMs: uint32(interval.Milliseconds()), History: t.History.Mark(), Level: uint32(t.Level)}
 	var ids []layout.VolumeID
@@ -246,9 +242,8 @@ func (n *nodeServer) WatchExports(r *metav1.WatchExportsRequest, stream grpc.Ser
 	if t.Topology.Gateways.Name(r.GetGateway()) == "" {
 		return apierr.New(apierr.NotFound, "gateway %d is not registered: register first", r.GetGateway())
 	}
-	// A gateway that was cut off when the level rose is still running. It would ignore the copy id of a moved volume,
-	// and serve an empty volume from its new copysets.
-	if t.Level >= level.Moves && level.Level(r.GetLevel()) < t.Level {
+	// A gateway that was cut off when the level rose is still running, and would misread the exports.
+	if level.Level(r.GetLevel()) < t.Level {
 		return apierr.New(apierr.Precondition, "gateway %d runs a release that is too old for feature level %d: install the release that the "+
 			"metaservers run, and restart it", r.GetGateway(), t.Level)
 	}
@@ -259,10 +254,8 @@ func (n *nodeServer) WatchExports(r *metav1.WatchExportsRequest, stream grpc.Ser
 			return metastore.ErrFenced
 		}
 		if e != nil {
-			parts := []*metav1.Exports{e}
-			if r.GetDifferences() {
-				parts, sent = t.Exports.parts(sent)
-			}
+			var parts []*metav1.Exports
+			parts, sent = t.Exports.parts(sent)
 			for _, p := range parts {
 				if err := stream.Send(p); err != nil {
 					return err

@@ -12,11 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/health"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
-
-// poolFeature names the feature in the error of requireLevel.
-const poolFeature = "changes to pools"
 
 // heardWait bounds the wait for the first heartbeats of a term, and heardPoll is its interval.
 const heardWait, heardPoll = 1500 * time.Millisecond, 50 * time.Millisecond
@@ -63,15 +59,10 @@ func (a *adminServer) SetPool(ctx context.Context, r *metav1.SetPoolRequest) (*m
 
 func (a *adminServer) changePool(ctx context.Context, q topology.PoolChange) (*metav1.Pool, error) {
 	pools := termOf(ctx).Topology.Pools
-	needed, feature := level.Pools, poolFeature
 	if p, _ := pools.Get(q.Name); q.Replicas != nil && *q.Replicas == 2 && p.Replicas != 2 {
-		needed, feature = level.TwoReplicas, "pools with two replicas"
 		if err := a.s.checkEtcdForTwo(ctx); err != nil {
 			return nil, err
 		}
-	}
-	if err := a.s.requireLevel(ctx, needed, feature, func() error { return pools.Check(q) }); err != nil {
-		return nil, err
 	}
 	if err := pools.Change(ctx, q); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
@@ -105,12 +96,6 @@ func (a *adminServer) DeletePool(ctx context.Context, r *metav1.DeletePoolReques
 	// Most of Delete's transactions do not carry the call's name, so a late retry must not reach them.
 	if c, _ := ctx.Value(namedCallKey{}).(namedCall); t.Applied(c.Request) {
 		return &metav1.DeletePoolReply{}, nil
-	}
-	check := func() error {
-		return t.Catalog.Volumes.WhileEmpty(ctx, name, func() error { return t.Topology.Pools.CheckDelete(name, r.GetForce()) })
-	}
-	if err := a.s.requireLevel(ctx, level.Pools, poolFeature, check); err != nil {
-		return nil, err
 	}
 	err := t.Catalog.Volumes.WhileEmpty(ctx, name, func() error { return t.Topology.Pools.Delete(ctx, name, r.GetForce()) })
 	if err != nil && !alreadyApplied(ctx, err) {

@@ -21,7 +21,7 @@ func (ts *trustServer) ExportRecoveryKey(ctx context.Context, r *metav1.ExportRe
 	if !trust.CallerOf(ctx).Secure {
 		return nil, apierr.New(apierr.Denied, "the recovery key is sent only over TLS: run the command as root on a metaserver's machine")
 	}
-	// Releases up to 0.4.0 cannot confirm. Their export ends the alarms, but is no reason to take a key from a disk.
+	// The export of a caller that will not confirm ends the alarms, but is no reason to take a key from a disk.
 	if !r.GetConfirms() {
 		saved := key.Disk
 		if len(saved) > 1 {

@@ -157,7 +157,7 @@ func nexus(m *metav1.Nexus) (reservation.Nexus, error) {
 	if _, err := names.Initiator(x.Initiator); err != nil {
 		return x, err
 	}
-	if m.GetTarget() != "" { // the previous release sends none
+	if m.GetTarget() != "" {
 		var err error
 		if x.Target, err = names.Target(m.GetTarget()); err != nil {
 			return x, err

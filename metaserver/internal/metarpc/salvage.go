@@ -7,10 +7,8 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/health"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 func chunkserverIDs(numbers []uint64) (out []layout.ChunkserverID) {
@@ -22,7 +20,7 @@ func chunkserverIDs(numbers []uint64) (out []layout.ChunkserverID) {
 
 func (a *adminServer) PlanSalvage(ctx context.Context, r *metav1.PlanSalvageRequest) (*metav1.SalvagePlan, error) {
 	t := termOf(ctx)
-	plan, err := health.SalvagePlan(a.s.view(ctx), chunkserverIDs(r.GetLost()), clusterview.Metaserver{Level: t.Level, Candidates: a.s.o.Candidates()})
+	plan, err := health.SalvagePlan(a.s.view(ctx), chunkserverIDs(r.GetLost()))
 	if err != nil {
 		return nil, err
 	}
@@ -61,11 +59,7 @@ func (s *Server) beginSalvage(ctx context.Context, plan *metav1.SalvagePlan, agr
 		}
 		empty = append(empty, layout.CopysetID(c.GetId()))
 	}
-	t := termOf(ctx)
-	if t.Level < level.Salvage {
-		return s.raiseLevelFirst(ctx, level.Salvage)
-	}
-	return t.Topology.Salvages.Begin(ctx, chunkserverIDs(plan.GetLost()), copysets, empty)
+	return termOf(ctx).Topology.Salvages.Begin(ctx, chunkserverIDs(plan.GetLost()), copysets, empty)
 }
 
 // explainRemoval replaces the advice to drain a chunkserver if copysets without a quorum would block the drain.

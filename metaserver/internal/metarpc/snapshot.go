@@ -14,7 +14,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // countWait bounds how long a call waits for the space of snapshots to be counted.
@@ -24,9 +23,6 @@ const countWait = 3 * time.Second
 func (a *adminServer) CreateSnapshot(ctx context.Context, r *metav1.CreateSnapshotRequest) (*metav1.CreateSnapshotReply, error) {
 	s := termOf(ctx).Catalog.Snapshots
 	q := &snapshots.CreateRequest{Volumes: r.GetVolumes(), Name: r.GetName(), Call: requestOf(ctx)}
-	if err := a.s.requireLevel(ctx, level.Snapshots, "snapshots", func() error { return s.Check(q) }); err != nil {
-		return nil, err
-	}
 	taken, err := s.Create(ctx, q)
 	if err != nil {
 		return nil, err
@@ -145,9 +141,6 @@ func (a *adminServer) deleteUnrecorded(ctx context.Context, r *metav1.DeleteSnap
 	}
 	t := termOf(ctx)
 	all, err := t.Catalog.Snapshots.List(r.GetVolumes()[0])
-	if err == nil {
-		err = a.s.requireLevel(ctx, level.Snapshots, "snapshots", func() error { return nil })
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -180,11 +173,6 @@ func (a *adminServer) SetSchedule(ctx context.Context, r *metav1.SetScheduleRequ
 		Volumes: r.GetVolumes(), Every: time.Duration(min(r.GetEverySeconds(), math.MaxInt32)) * time.Second, Months: int(r.GetEveryMonths()),
 		At: r.GetTimeOfDay(), Zone: r.GetTimeZone(), Keep: r.GetKeep(), Delete: r.GetDeleteSnapshots(),
 		Repository: r.GetBackupRepository(), KeepBackups: r.GetKeepBackups(), NoBackups: r.GetNoBackups(),
-	}
-	if p.Every != 0 || p.Months != 0 {
-		if err := a.s.requireLevel(ctx, level.Snapshots, "snapshots", func() error { return s.Check(p) }); err != nil {
-			return nil, err
-		}
 	}
 	expiring, expiringBackups, err := termOf(ctx).VolumeBackups.SetSchedule(ctx, p, r.GetDeleteBackups())
 	if err != nil && !alreadyApplied(ctx, err) {

@@ -11,9 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 const (
@@ -104,8 +102,7 @@ func (ts *trustServer) setMetricNames(ctx context.Context, r *metav1.SetTrustReq
 	return ts.ShowTrust(ctx, nil)
 }
 
-// mayClose returns an error if closing the cluster would lock out callers, unless force is set. It also raises the
-// feature level, because a metaserver of the first release would accept every caller.
+// mayClose returns an error if closing the cluster would lock out callers, unless force is set.
 func (ts *trustServer) mayClose(ctx context.Context, t *activeTerm, force bool) error {
 	defer awaited.On(ctx, awaited.Named("daemons with certificates"))()
 	for until := time.Now().Add(uncertifiedWait); !force; {
@@ -120,10 +117,6 @@ func (ts *trustServer) mayClose(ctx context.Context, t *activeTerm, force bool) 
 		if err := wait.Sleep(ctx, uncertifiedPoll); err != nil {
 			return err
 		}
-	}
-	if t.Level < level.Closed {
-		_, err := ts.s.admin.FinishUpgrade(metastore.WithRequest(ctx, ""), nil) // the call has yet to make its own change
-		return err
 	}
 	return nil
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/health"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/stopcheck"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // UpgradeObserver returns the function with which a rolling upgrade sees the cluster.
@@ -42,9 +41,9 @@ func (s *Server) observer(ctx context.Context) func() *upgrade.Cluster {
 func (a *adminServer) UpgradeStatus(ctx context.Context, _ *metav1.UpgradeStatusRequest) (*metav1.UpgradeStatusReply, error) {
 	t := termOf(ctx)
 	observe := sync.OnceValue(a.s.observer(ctx))
-	out := health.Upgrade(a.s.view(ctx), clusterview.Metaserver{Level: t.Level, Candidates: a.s.o.Candidates()}, level.Newest)
+	out := health.Upgrade(a.s.view(ctx), clusterview.Metaserver{Level: t.Level, Candidates: a.s.o.Candidates()})
 	out.Progress = t.Upgrades.Progress(observe)
-	if why, remedy := upgrade.Unfinished(t.Upgrades.Record(), observe(), level.Newest); why != "" {
+	if why, remedy := upgrade.Unfinished(t.Upgrades.Record(), observe()); why != "" {
 		out.Obstacles = slices.Insert(out.Obstacles, 0, why)
 		out.Next = remedy
 	} else if next := upgrade.Available(observe()); next != "" {

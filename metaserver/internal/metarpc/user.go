@@ -9,7 +9,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -26,10 +25,6 @@ func (ts *trustServer) CreateUser(ctx context.Context, r *metav1.CreateUserReque
 	}
 	if q.Prefix != "" {
 		q.Volumes = t.Catalog.Volumes.NamesWith(q.Prefix)
-		// An older metaserver would serve the token without its limits.
-		if err := ts.s.requireLevel(ctx, level.Labels, "users with a prefix", func() error { return t.Credentials.Users.Check(q) }); err != nil {
-			return nil, err
-		}
 	}
 	token, u, err := t.Credentials.Users.Create(ctx, q)
 	if alreadyApplied(ctx, err) { // the token of the first attempt is lost

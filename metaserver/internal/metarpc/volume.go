@@ -24,7 +24,7 @@ func (a *adminServer) volumeMessage(ctx context.Context, v *catalog.VolumeRecord
 
 func (a *adminServer) CreateVolume(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {
 	q := volumeSpec(r, requestOf(ctx))
-	if err := a.s.admitVolume(ctx, &q); err != nil {
+	if err := catalog.CheckLabels(q.Labels); err != nil {
 		return nil, err
 	}
 	v, err := termOf(ctx).Catalog.Volumes.Create(ctx, q)
@@ -133,12 +133,12 @@ func (a *adminServer) RenameVolume(ctx context.Context, r *metav1.RenameVolumeRe
 }
 
 func (a *adminServer) AcceptVolume(ctx context.Context, r *metav1.AcceptVolumeRequest) (*metav1.Volume, error) {
-	// An older gateway that has missed the failure of its SANITIZE would take the end of the record for a success.
+	// A gateway of the previous release that has missed the failure of its SANITIZE would take the end of the record for a
+	// success.
 	held, err := termOf(ctx).Catalog.Reservations.Report(r.GetName())
-	if err == nil && held.State.Sanitize != nil {
-		if err := a.s.requireLevel(ctx, level.Safeguards, "volumes with an unfinished SANITIZE", func() error { return nil }); err != nil {
-			return nil, err
-		}
+	if err == nil && held.State.Sanitize != nil && termOf(ctx).Level < level.Safeguards {
+		return nil, apierr.New(apierr.Precondition, "volume %q has an unfinished SANITIZE, which can be accepted only after the upgrade: "+
+			"first run ashlar cluster upgrade finish", r.GetName())
 	}
 	return a.changeVolume(ctx, r.GetName(), func(cat *catalog.Catalog) (*catalog.VolumeRecord, error) {
 		return cat.Volumes.Accept(ctx, r.GetName())

@@ -27,7 +27,7 @@ type Entry struct {
 	Address    string `json:"address"`
 	Call       string `json:"call"`
 	Request    string `json:"request"`
-	// Uptime is the cluster's when the entry was stored. Entries of releases up to 0.6.0 have none.
+	// Uptime is the cluster's when the entry was stored. The previous release omits it.
 	Uptime time.Duration `json:"uptime,omitempty"`
 
 	// Limited means that the call is rejected if its caller has used up its share of the log. Throttled means that the
@@ -182,18 +182,6 @@ func (a *Audit) Each(ctx context.Context, below uint64, f func(*Entry) bool) err
 		last = rest
 	}
 	return nil
-}
-
-// skipGap returns a number n <= last such that no entry is numbered in (n, last], or 0 if there is no entry up to last.
-// The numbers have gaps because earlier releases deleted entry i-100,000 when they stored entry i.
-func (a *Audit) skipGap(ctx context.Context, last uint64) (uint64, error) {
-	switch oldest, err := a.read(ctx, 0, last); {
-	case err != nil || len(oldest) == 0:
-		return 0, err
-	case len(oldest) < pageRecords:
-		return oldest[len(oldest)-1].Number, nil
-	}
-	return last, nil
 }
 
 // count adds the entries of earlier terms to the space in use. The start of a term does not wait for it.

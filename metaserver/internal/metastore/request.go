@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"slices"
 	"sync"
-	"time"
 )
 
 // requestTable holds the names of the last calls that changed something.
@@ -15,10 +14,6 @@ const requestTable = "request"
 
 // requestsMax limits the number of stored names. A call is retried for only a few seconds.
 const requestsMax = 1000
-
-// bareNameLife is the period after the start of a term in which a name without a digest matches any call with that
-// name. Earlier releases stored such names, and a call may be retried after a failover from one of them.
-const bareNameLife = time.Hour
 
 // ErrAlreadyApplied is returned, and nothing is written, if an earlier attempt of the call has already made its change.
 var ErrAlreadyApplied = errors.New("metastore: the call has already made its change")
@@ -55,26 +50,23 @@ var randomName = regexp.MustCompile(`^[0-9a-f]{32}$`)
 // Attempt is like WithRequest for a call that may share its name with other calls. id identifies the call in the
 // records that it writes. Call end when the attempt is over.
 //
-// Earlier releases look for the name in those records. Therefore id is the name if the name is random and no other call
-// is known to use it, or if an earlier release served the first attempt. Otherwise id is the digest.
+// id is the name if that is random and no other call is known to use it, and otherwise the digest. All metaservers must
+// choose the same, because a retry may reach another one.
 func (s *Store) Attempt(ctx context.Context, q Request) (in context.Context, id string, end func()) {
 	a := &attempt{Request: q}
 	r := &s.requests
 	r.Lock()
 	defer r.Unlock()
-	bare, shared := false, false
+	shared := false
 	for i := range r.places {
-		if rec := &r.places[i]; rec.Name == q.Name && rec.Digest != q.Digest {
-			bare = bare || r.matches(rec, q)
-			shared = true
-		}
+		shared = shared || r.places[i].Name == q.Name && r.places[i].Digest != q.Digest
 	}
 	for other := range r.running {
 		shared = shared || other.Name == q.Name && other.Digest != q.Digest
 	}
 	r.running[a] = true
 	id = q.Digest
-	if bare || !shared && randomName.MatchString(q.Name) {
+	if !shared && randomName.MatchString(q.Name) {
 		id = q.Name
 	}
 	return context.WithValue(ctx, requestKey{}, a), id, func() {
@@ -86,7 +78,6 @@ func (s *Store) Attempt(ctx context.Context, q Request) (in context.Context, id 
 
 // requestRecord is one slot of requestTable.
 type requestRecord struct {
-	// Name is all that earlier releases write and compare.
 	Name   string `json:"name"`
 	Digest string `json:"digest,omitempty"`
 	// Txn is the number of the call's transaction.
@@ -98,7 +89,6 @@ type requests struct {
 	sync.Mutex
 	places  [requestsMax]requestRecord
 	running map[*attempt]bool
-	loaded  time.Time
 	next    int // the next slot; the holder of the Store's turn owns it
 }
 
@@ -110,17 +100,11 @@ func (r *requests) set(place int, rec requestRecord) {
 	r.next = (place + 1) % requestsMax
 }
 
-// matches reports whether a record is that of a call.
-func (r *requests) matches(rec *requestRecord, q Request) bool {
-	return rec.Name == q.Name && (rec.Digest == q.Digest || rec.Digest == "" && time.Since(r.loaded) < bareNameLife)
-}
-
 func requestPlace(n int) string { return fmt.Sprintf("%04d", n) }
 
 // loadRequests reads the names.
 func (s *Store) loadRequests(ctx context.Context) error {
 	s.requests.running = map[*attempt]bool{}
-	s.requests.loaded = time.Now()
 	last := -1
 	err := LoadAll(ctx, s, requestTable, func(key string, v *requestRecord) error {
 		var n int
@@ -141,5 +125,5 @@ func (s *Store) loadRequests(ctx context.Context) error {
 func (s *Store) Applied(q Request) bool {
 	s.requests.Lock()
 	defer s.requests.Unlock()
-	return q.Name != "" && slices.ContainsFunc(s.requests.places[:], func(rec requestRecord) bool { return s.requests.matches(&rec, q) })
+	return q.Name != "" && slices.ContainsFunc(s.requests.places[:], func(rec requestRecord) bool { return rec.Name == q.Name && rec.Digest == q.Digest })
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 )
@@ -41,36 +40,13 @@ func TestSharedName(t *testing.T) {
 	})
 }
 
-// TestRetryAcrossReleases: earlier releases store and compare only names. A retry takes effect once after a failover
-// in either direction.
-func TestRetryAcrossReleases(t *testing.T) {
+// TestIDOfRandomName: the previous release must find the same id in the records when it serves a retry.
+func TestIDOfRandomName(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
-		type oldRecord struct {
-			Name string `json:"name"`
-			Txn  uint64 `json:"txn"`
-		}
-		c := connect(t)
 		random := strings.Repeat("5e", 16)
-		var b Batch
-		b.Put(requestTable, requestPlace(0), oldRecord{"served-by-old", 1})
-		if err := elect(t, c, "/releases", "old").Commit(t.Context(), &b); err != nil {
-			t.Fatal(err)
-		}
-		s := elect(t, c, "/releases", "new")
-		if id, err := attemptOnce(t, s, Request{"served-by-old", "digest"}); !errors.Is(err, ErrAlreadyApplied) || id != "served-by-old" {
-			t.Errorf("a retry at the new release has the id %s: %v", id, err)
-		}
-		if id, err := attemptOnce(t, s, Request{random, "digest"}); err != nil || id != random {
+		if id, err := attemptOnce(t, elect(t, connect(t), "/random", "a"), Request{random, "digest"}); err != nil || id != random {
 			t.Errorf("a call of the command line has the id %s: %v", id, err)
-		}
-		known := map[string]bool{}
-		if err := LoadAll(t.Context(), s, requestTable, func(_ string, r *oldRecord) error { known[r.Name] = true; return nil }); err != nil || !known[random] {
-			t.Errorf("an earlier release finds %v: %v", known, err)
-		}
-		s.requests.loaded = time.Now().Add(-bareNameLife)
-		if _, err := attemptOnce(t, s, Request{"served-by-old", "digest"}); err != nil {
-			t.Errorf("long after the failover the name is still taken: %v", err)
 		}
 	})
 }

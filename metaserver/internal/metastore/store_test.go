@@ -494,7 +494,7 @@ func TestRequests(t *testing.T) {
 			t.Errorf("stored: %v", got)
 		}
 		for i := range requestsMax - 2 {
-			s.requests.set(s.requests.next, requestRecord{Name: requestPlace(i)})
+			s.requests.set(s.requests.next, requestRecord{Name: requestPlace(i), Digest: requestPlace(i)})
 		}
 		if did("one") || !did("two") || !did(requestPlace(0)) || !did(requestPlace(requestsMax-3)) {
 			t.Errorf("after %d names the first is known, or a later one is not", requestsMax+1)

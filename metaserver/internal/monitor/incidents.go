@@ -240,7 +240,7 @@ func (m *Monitor) publishIncidents(current map[string]incidentRecord, now time.T
 	for _, id := range slices.Sorted(maps.Keys(m.incidents.now)) {
 		r := m.incidents.now[id]
 		i := r.Incident
-		i.Ended = cmp.Or(i.Ended, r.Changed) // a metaserver of an earlier release may have ended its alarms
+		i.Ended = cmp.Or(i.Ended, r.Changed) // an old record may lack the end
 		switch {
 		case ongoing[id]:
 			i.Ended = time.Time{}

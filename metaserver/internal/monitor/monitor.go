@@ -2,8 +2,7 @@
 // the alarms on for notification.
 //
 // The table observed holds what was last seen, so that a new term reports only what has changed. Its keys begin with
-// alarm/, incident/, task/, daemon/, machine/, exits/ or term/. Backups omit the table, a restore keeps it, and earlier
-// releases ignore the keys that they do not know.
+// alarm/, incident/, task/, daemon/, machine/, exits/ or term/. Backups omit the table, and a restore keeps it.
 //
 // Invariants:
 //

@@ -40,7 +40,7 @@ type cluster struct {
 
 func simulate(t *testing.T, f func(*cluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{t: t, end: func() {}, now: Observation{Status: &metav1.ClusterStatusReply{Level: 4}}}
+		c := &cluster{t: t, end: func() {}, now: Observation{Status: &metav1.ClusterStatusReply{Level: 8}}}
 		c.failOver("a")
 		c.after(time.Minute)
 		c.expect("Metaserver a became active.")
@@ -289,7 +289,7 @@ func TestDaemonsAndMachines(t *testing.T) {
 		report("1", 1, m)
 		c.expect("Machine m2 joined the cluster.", "On machine m2, the chunkserver for /d exited unexpectedly: signal: killed.")
 		c.failOver("b")
-		c.change(0, func(o *Observation) { o.Status.Level = 5 })
+		c.change(0, func(o *Observation) { o.Status.Level = 9 })
 		report("1", 1, inventory.Machine{Machine: m.Machine}) // no report yet
 		m.Version = "2"
 		c.change(0, func(o *Observation) {
@@ -297,7 +297,7 @@ func TestDaemonsAndMachines(t *testing.T) {
 			o.Reports = map[string]inventory.Report{"2": {ReportMachineRequest: &metav1.ReportMachineRequest{Daemons: []*metav1.DaemonStatus{gateway}}}}
 		})
 		report("2", 2, m)
-		c.expect("Metaserver b took over from a.", "The feature level was raised from 4 to 5.", "The service on m2 changed from version 1 to 2.",
+		c.expect("Metaserver b took over from a.", "The feature level was raised from 8 to 9.", "The service on m2 changed from version 1 to 2.",
 			"The gateway on m2 was handed over, with a pause of 40 ms.", "Metaserver b started, version 2.",
 			"Metaserver b changed from version 1 to 2.", "Gateway g changed from version 1 to 2.")
 		c.failOver("a")

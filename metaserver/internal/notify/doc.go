@@ -4,8 +4,6 @@
 //	channel  channel's id  its settings, with the secrets sealed; part of backups
 //	outbox   channel's id  what it was told, its queue, and its last results; not part of backups
 //
-// Earlier releases ignore both tables, so they need no feature level.
-//
 // With each update, the cluster's incidents are compared with those that each channel was told of. An incident has no
 // lasting identity in the status, so a channel follows it by its causes and its critical alarms, as an episode. The start,
 // escalation and end of an episode are queued as changes, which make the text for people. The starts and ends of its alarms

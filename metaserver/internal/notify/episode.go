@@ -2,7 +2,6 @@ package notify
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -28,23 +27,6 @@ func (e *episode) includes(h held) bool {
 	milder, worse := h.otherStages()
 	isKnown := func(key string) bool { return slices.Contains(e.Causes, key) }
 	return isKnown(h.key()) || slices.Contains(e.Critical, h.key()) || slices.ContainsFunc(slices.Concat(milder, worse), isKnown)
-}
-
-// adoptAlarms makes an episode of each alarm that release 0.3.0 has announced, so that it is not announced again.
-func (c comparison) adoptAlarms() {
-	for _, key := range slices.Sorted(maps.Keys(c.Told)) {
-		n := c.Told[key]
-		if n.Episode != "" {
-			continue
-		}
-		e := &episode{ID: n.Incident, Since: n.Since, Cause: n.ID, Title: n.titleWithSubject(), Severity: n.Severity, Causes: []string{key}}
-		if n.Severity == events.Critical {
-			e.Critical = []string{key}
-		}
-		c.Episodes = append(c.Episodes, e)
-		n.Episode = e.ID
-		c.Told[key] = n
-	}
 }
 
 // follow returns the episode of an incident, or nil if it has none. It announces the incident if an alarm of at least a

@@ -27,7 +27,7 @@ type notice struct {
 	State string `json:"state"`
 	// Incident is the same in all notices from the start of an alarm to its end.
 	Incident string `json:"incident"`
-	// Episode is the id of the episode in which the alarm was announced. It is empty if release 0.3.0 has done that.
+	// Episode is the id of the episode in which the alarm was announced. It is empty in old records; see stored_old.go.
 	Episode string `json:"incident_id,omitempty"`
 	Alarm
 	Ended   time.Time `json:"ended,omitzero"`
@@ -48,8 +48,7 @@ type Results struct {
 	Broken bool `json:"broken,omitempty"`
 }
 
-// outbox is the state of a channel. It does no I/O. Release 0.3.0 reads its record too, and omits the episodes and
-// changes when it writes one.
+// outbox is the state of a channel. It does no I/O.
 type outbox struct {
 	// Told has the notice that announced each alarm, by its key, until its end is queued. Ended is set while
 	// that end waits for a message.

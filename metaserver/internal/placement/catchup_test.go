@@ -55,7 +55,7 @@ func TestCatchUp(t *testing.T) {
 			s.Leader.Members[1].LogBytes = 500
 			s.Reports[2].UnappliedBytes = 50
 		}, left: 550},
-		"from the log of release 0.4.0": {at: func(n uint64, s, _ *CopysetState) {
+		"from a log of unknown size": {at: func(n uint64, s, _ *CopysetState) {
 			s.Reports[2].Applied = 100 + n
 		}, left: 800 * layout.BlockSize, estimated: true},
 		"has the log, and applies it": {at: func(n uint64, s, _ *CopysetState) {

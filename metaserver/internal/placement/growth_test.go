@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // growing returns a pool "p" on its way to three replicas, with a disk of 100 GiB in each of the zones, and 100
@@ -13,7 +12,7 @@ import (
 func growing(bytes uint64, zones ...string) *Cluster {
 	c := &Cluster{
 		Servers: map[layout.ChunkserverID]*Server{}, Pools: map[string]Pool{"p": {Replicas: 1, Goal: 3}},
-		Level: level.Newest, Limits: Limits{PerServer: 2, Balance: true},
+		Limits: Limits{PerServer: 2, Balance: true},
 	}
 	for n, zone := range zones {
 		id := layout.ChunkserverID(n + 1)

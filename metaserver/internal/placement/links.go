@@ -20,7 +20,7 @@ import (
 //   3. A replica is behind if it lacks an entry that its leader committed 4 s earlier, or if the two are a broken pair.
 //   4. No copyset has its leader on a chunkserver that a gateway reaches neither directly nor through a relay. If that
 //     would leave a copyset without a leader, the gateway is cut off instead, and hosts are directed to the other
-//     gateways. Gateways and chunkservers up to release 0.4.0 have no relays.
+//     gateways.
 
 const (
 	// gapMax is the longest interval between two reports that does not count as a gap.
@@ -51,7 +51,7 @@ type BrokenLink struct {
 	Relayed bool
 }
 
-// LinkReport is the part of a heartbeat about links. It is empty if the daemon's release does not report links.
+// LinkReport is the part of a heartbeat about links.
 type LinkReport struct {
 	// Run identifies the chunkserver's process.
 	Run     uint64

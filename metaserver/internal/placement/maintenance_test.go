@@ -6,13 +6,12 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // maintained returns n zones with a disk each, and one copyset on the first of them. Chunkserver 1 is in maintenance.
 func maintained(n, replicas, leader int) *Cluster {
 	c := &Cluster{
-		Servers: map[layout.ChunkserverID]*Server{}, Pools: map[string]Pool{"p": {Replicas: replicas}}, Level: level.Newest,
+		Servers: map[layout.ChunkserverID]*Server{}, Pools: map[string]Pool{"p": {Replicas: replicas}},
 		Limits: Limits{PerServer: 2, RecoverAfter: time.Minute},
 	}
 	s := &CopysetState{Record: &Copyset{ID: 1, Pool: "p", Founded: true}, Reports: map[layout.ChunkserverID]*ReplicaReport{}, Bytes: 1 << 30}

@@ -13,7 +13,6 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // TestSchedule runs testdata/*: topology and reports as text, decisions as text.
@@ -168,7 +167,6 @@ func (w *world) line(t *testing.T, f []string) {
 		w.healthy(w.state(id))
 	case "pool":
 		w.c.Pools = map[string]Pool{"p": {Replicas: int(id), Explicit: a["explicit"] != ""}}
-		w.c.Level = level.Level(cmp.Or(number(a["level"]), uint64(level.Pools)))
 	case "missing":
 		s := w.state(id)
 		cs := layout.ChunkserverID(number(a["on"]))

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 const (
@@ -82,8 +81,8 @@ type simReplica struct {
 func newSim(t testing.TB, seed uint64, replicas, perServer int) *sim {
 	s := &sim{t: t, rnd: rand.New(rand.NewPCG(seed, 1)), perServer: perServer, steps: 4, disks: map[layout.ChunkserverID]*simDisk{}}
 	s.c = &Cluster{
-		Servers: map[layout.ChunkserverID]*Server{}, Level: level.Pools,
-		Limits: Limits{RecoverAfter: time.Minute, PerServer: 2, Balance: true},
+		Servers: map[layout.ChunkserverID]*Server{},
+		Limits:  Limits{RecoverAfter: time.Minute, PerServer: 2, Balance: true},
 	}
 	s.setReplicas(replicas)
 	s.resetCounters()

@@ -112,8 +112,7 @@ type snapshotProgress struct {
 	begun bool
 	// sent and total are from the last report.
 	sent, total uint64
-	// least is the fewest bytes that were ever left, and mark the fewest since the last tolerated restart. They can be
-	// negative, because the total of releases up to 0.4.0 omits some bytes.
+	// least is the fewest bytes that were ever left, and mark the fewest since the last tolerated restart.
 	least, mark int64
 	// restarts counts the tolerated restarts since least has fallen.
 	restarts int

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // Role determines whether a member votes in its copyset.
@@ -42,7 +41,7 @@ const (
 	KindBalance = "balance"
 	KindZone    = "zone"
 	KindPool    = "pool"
-	// KindAdd and KindRemove change the number of voters, and need level.Pools.
+	// KindAdd and KindRemove change the number of voters.
 	KindAdd    = "add-replica"
 	KindRemove = "remove-replica"
 )
@@ -105,7 +104,7 @@ type Copyset struct {
 	// Role.
 	Removed []Peer     `json:"removed,omitempty"`
 	Op      *Operation `json:"op,omitempty"`
-	// TwoCopies is set while the copyset follows the rules of package takeover. It needs level.TwoReplicas.
+	// TwoCopies is set while the copyset follows the rules of package takeover.
 	TwoCopies *TwoCopies `json:"two_copies,omitempty"`
 }
 
@@ -160,7 +159,7 @@ type Member struct {
 	Match uint64
 	// NeedsSnapshot is true if the leader's log does not continue at Match. On full disks, that can be after a few entries.
 	NeedsSnapshot bool
-	// LogBytes is the size of the leader's entries after Match. Releases up to 0.4.0 leave it 0.
+	// LogBytes is the size of the leader's entries after Match.
 	LogBytes uint64
 }
 
@@ -176,7 +175,7 @@ type ReplicaReport struct {
 	// ConfKept is true if the replica has durably stored the membership of ConfVersion.
 	ConfKept bool
 	Members  []Member
-	// UnappliedBytes is the size of the replica's entries after Applied. Releases up to 0.4.0 leave it 0.
+	// UnappliedBytes is the size of the replica's entries after Applied.
 	UnappliedBytes uint64
 	// SnapshotPeer is the peer to which a raft snapshot is being sent, or 0.
 	SnapshotPeer                layout.PeerID
@@ -322,9 +321,7 @@ type Cluster struct {
 	Servers  map[layout.ChunkserverID]*Server
 	Copysets []*CopysetState // sorted by id
 	// Pools are the desired states of the pools. The copysets of a pool that is missing keep their number of replicas.
-	Pools map[string]Pool
-	// Level is the cluster's feature level.
-	Level  level.Level
+	Pools  map[string]Pool
 	Limits Limits
 	// Balancing has the pools in which rebalancing by bytes has started and not reached its goal yet.
 	Balancing map[string]bool

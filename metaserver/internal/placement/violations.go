@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // Rule is a placement rule of a pool.
@@ -42,8 +41,6 @@ const (
 	NoZone
 	// NoSpace: it has one, but the replica would take it above FullShare after the repairs that come first.
 	NoSpace
-	// LevelTooLow: adding or removing a replica needs level.Pools.
-	LevelTooLow
 	// NotExplicit: no administrator has chosen the pool's number of replicas, so none is removed.
 	NotExplicit
 	// Waiting: the replica is unavailable, but does not count as lost yet. It could be rebuilt.
@@ -58,7 +55,7 @@ const (
 
 func (b Blocker) String() string {
 	return [...]string{
-		"unblocked", "no-quorum", "no-zone", "no-space", "level-too-low", "not-explicit", "waiting", "recovery-off", "replicas-behind", "in-maintenance",
+		"unblocked", "no-quorum", "no-zone", "no-space", "not-explicit", "waiting", "recovery-off", "replicas-behind", "in-maintenance",
 	}[b]
 }
 
@@ -243,7 +240,7 @@ func (a *audit) examine(s *setLoad) []*repair {
 	for ; have > want && len(voters) > 1; have-- {
 		v := a.order(s, voters)[0]
 		add(RuleSurplus, KindRemove, v.Peer, ranksPerRule*int(RuleSurplus))
-		if !pool.Explicit || a.c.Level < level.Pools {
+		if !pool.Explicit {
 			break // the replica stays, so the other rules apply to it
 		}
 		voters = voters[1:]
@@ -345,8 +342,6 @@ func (a *audit) blocker(r *repair) Blocker {
 		return NoQuorum
 	case r.Running:
 		return Unblocked
-	case (r.kind == KindAdd || r.kind == KindRemove) && a.c.Level < level.Pools:
-		return LevelTooLow
 	case r.kind == KindRemove && !s.busy && !s.expendable(r.Peer) && len(*r.zones) == len(s.voters):
 		return ReplicasBehind
 	case r.kind == KindRemove:

@@ -24,7 +24,7 @@ const (
 )
 
 const (
-	// descriptionFormat increases only when an older release must not read the description. Unknown fields are ignored.
+	// descriptionFormat increases only when the previous release must not read the description. Unknown fields are ignored.
 	descriptionFormat = 1
 	// descriptionMax limits a description after decompression, in bytes.
 	descriptionMax = 256 << 20

@@ -44,7 +44,7 @@ func (r *Recoverer) Revival(ctx context.Context, volumes []*metav1.VolumeBackup,
 }
 
 // descriptionsFor returns the questions for the descriptions that may have the volumes of a backup, best first. Those from
-// the time of the backup are for release 0.3.0, whose descriptions omit deleted volumes.
+// the time of the backup are needed because old descriptions omit deleted volumes.
 func descriptionsFor(b *metav1.VolumeBackup, asOfUnixMs int64) []*metav1.WorkSpec {
 	newest := getDescriptions(b.GetRef().GetCluster())
 	before := func(unixMs int64) *metav1.WorkSpec {

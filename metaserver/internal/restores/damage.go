@@ -135,5 +135,5 @@ func remedyFor(d *metav1.BackupDamage) string {
 	case len(d.GetSlices()) == 0 && !d.GetAllSlices(): // the plan has failed
 		return "No other backup needs this manifest: restore another one (see ashlar backup list)"
 	}
-	return "Workers of release 0.3.0 stop at damage. To get the rest, upgrade them and restore with --zero-lost, or use ashlar backup extract --zero-lost"
+	return "The restore has stopped at the damage. To get the rest, use ashlar backup extract --zero-lost"
 }

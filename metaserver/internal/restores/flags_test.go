@@ -3,7 +3,6 @@ package restores
 import (
 	"context"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,19 +15,15 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
-// dumpOfLevel returns the volumes and snapshots of the metadata, as a cluster at an earlier feature level has them.
-func (s *site) dumpOfLevel(l level.Level) *clientv3.GetResponse {
+// dumpWithoutBackups returns the metadata without its repositories, backups and jobs.
+func (s *site) dumpWithoutBackups() *clientv3.GetResponse {
 	dump := s.dump()
 	all := dump.Kvs
 	dump.Kvs = nil
 	for _, kv := range all {
 		table, _, _ := strings.Cut(strings.TrimPrefix(string(kv.Key), s.prefix+"/"), "/")
-		if table == "format" {
-			kv.Value = strconv.AppendInt(nil, int64(l), 10)
-		}
 		if !strings.HasPrefix(table, "repositor") && !strings.HasPrefix(table, "backup") && !strings.HasPrefix(table, "job") {
 			dump.Kvs = append(dump.Kvs, kv)
 		}
@@ -36,14 +31,14 @@ func (s *site) dumpOfLevel(l level.Level) *clientv3.GetResponse {
 	return dump
 }
 
-// The metadata is from before the level at which a failback is possible. The half-written volume is never usable, whether or not
-// its copysets respond at the start of the term, and even if it has no snapshot left.
-func TestMetadataOfEarlierLevelDuringFailback(t *testing.T) {
+// The metadata is from before the first repository was added. The half-written volume is never usable, whether or not its
+// copysets respond at the start of the term, and even if it has no snapshot left.
+func TestMetadataWithoutRepositoryDuringFailback(t *testing.T) {
 	slow(t)
-	variants(t, 4, func(t *testing.T, i int) {
+	variants(t, 3, func(t *testing.T, i int) {
 		a, b := following(t)
-		old := a.dumpOfLevel([]level.Level{level.Snapshots, level.Clones}[i%2])
-		silent := i >= 2
+		old := a.dumpWithoutBackups()
+		silent := i >= 1
 		b.must(last(b.promote("db", "log")))
 		b.write("db", content{0: "at b", 1: "at b"})
 		id, want := b.backup("db", "log")
@@ -52,7 +47,7 @@ func TestMetadataOfEarlierLevelDuringFailback(t *testing.T) {
 		stalled()
 		v := a.volume("db")
 		a.active().stop()
-		if i == 3 {
+		if i == 2 {
 			for _, c := range v.Content().Map.Copysets() {
 				a.must(a.data.in(c, v.ID, func(s *stored) error { clear(s.Versions); return nil }))
 			}
@@ -77,7 +72,6 @@ func TestMetadataOfEarlierLevelDuringFailback(t *testing.T) {
 		}
 
 		a.hook.Store(nil)
-		a.must(last(a.etcd.Put(t.Context(), a.prefix+"/format", strconv.Itoa(int(level.Newest))))) // as repository add does
 		a.failover()
 		a.addRepository(true, false)
 		a.must(a.create(CreateRequest{}))
@@ -86,8 +80,8 @@ func TestMetadataOfEarlierLevelDuringFailback(t *testing.T) {
 	})
 }
 
-// A cluster that has never left an earlier level gets its volumes back. Without new snapshots, no flags are read.
-func TestMetadataOfEarlierLevel(t *testing.T) {
+// Metadata without repositories gets its volumes back, whether or not they have later snapshots.
+func TestMetadataWithoutRepository(t *testing.T) {
 	slow(t)
 	simnet.Test(t, func(t *testing.T) {
 		a, _ := twoSites(t)
@@ -95,11 +89,9 @@ func TestMetadataOfEarlierLevel(t *testing.T) {
 			a.must(last(a.active().cat.Snapshots.Create(t.Context(), &snapshots.CreateRequest{Volumes: volumes, Name: name})))
 		}
 		take("known", "db", "log")
-		old := a.dumpOfLevel(level.Clones)
+		old := a.dumpWithoutBackups()
 		want := a.images("db", "log")
-		db := a.volume("db").ID
 		take("later", "log")
-		a.data.unmarked.Store(new(func(v layout.VolumeID, _ snapshots.Grant) bool { return v == db }))
 		a.restoreMetadata(old)
 		a.expect(want, "db", "log")
 	})

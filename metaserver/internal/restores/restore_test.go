@@ -47,7 +47,7 @@ func (s *site) untouchable(name, why string) {
 		s.refused(err, why)
 	}
 	s.must(last(cat.Volumes.Accept(ctx, name)))
-	// An older metaserver knows only these fields.
+	// This is hidden state: see metaserver/DESIGN.md.
 	if state := s.volume(name).Clone; state.Work.Kind != snapshots.WorkImport || state.Failure == "" || state.Inbound.Kind == "" {
 		s.t.Fatalf("%s is not stored as a failed import: %+v", name, state)
 	}

@@ -18,8 +18,8 @@ import (
 //
 //	fence ─► find the newest backup ─► resize ─► snapshot ─► compare the snapshot with that backup, and write what differs
 //
-// The job names the new backup and the snapshot in one transaction. So no worker, and no metaserver of an earlier release,
-// takes a volume with data of the old backup for an empty one.
+// The job names the new backup and the snapshot in one transaction. So no worker takes a volume with data of the old
+// backup for an empty one.
 
 // restartRestore is the Kind.Restart of restores.
 func restartRestore(j *jobs.Job, failure metav1.FailureKind) json.RawMessage {

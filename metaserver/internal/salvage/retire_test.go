@@ -166,8 +166,8 @@ func (c *cluster) openSalvages() *topology.Salvages {
 	return top.Salvages
 }
 
-// An earlier release ignores the tombstone, and stores the copyset again if its replicas return. Volumes may then be
-// placed there, so it is no longer retired.
+// A copyset is stored again if its replicas return after a restore. Volumes may then be placed there, so it is no longer
+// retired.
 func TestRetiredCopysetTakenBack(t *testing.T) {
 	test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)

@@ -12,7 +12,6 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/storetest"
-	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
@@ -363,42 +362,6 @@ func TestSalvageKeepsQuorums(t *testing.T) {
 		}
 		c.acceptAll("db")
 		c.reads(c.db, "first")
-	})
-}
-
-// The lost chunkservers have not reported in this term, and do not block the upgrade.
-func TestSalvageRaisesLevel(t *testing.T) {
-	testenv.Slow(t)
-	test(t, func(t *testing.T) {
-		c := startCluster(t, 0, 3)
-		c.Metaservers[0].Stop()
-		c.must(errorOf(c.etcd.Put(c.ctx, storetest.Prefix+"/format", fmt.Sprint(int(level.Clones)))))
-		c.failover()
-		for range 4 {
-			c.AddChunkserver(c.AddMachine())
-		}
-		c.awaitCopysets()
-		c.createEmpty("db") // a binding would raise the level
-		current := func() level.Level {
-			s, err := c.Status()
-			c.must(err)
-			return level.Level(s.GetLevel())
-		}
-		c.kill(1, 2, 4)
-		c.failover()
-		c.plan()
-		c.refuses("4", 1, 2)
-		c.start(4)
-		c.says(c.plan(1, 2).GetWarnings(), "feature level is raised")
-		if current() != level.Clones {
-			t.Error("a plan or a rejected salvage raised the level")
-		}
-		c.Await("the salvage", patience, func() error { return errorOf(c.Admin.Salvage(c.ctx, &metav1.SalvageRequest{Lost: []uint64{1, 2}})) })
-		c.awaitEnd()
-		if got := current(); got < level.Salvage {
-			t.Errorf("the level is %d", got)
-		}
-		c.acceptAll("db")
 	})
 }
 

@@ -312,7 +312,7 @@ func (k *Keys) reseal(ctx context.Context) error {
 		if b.Len() == 0 {
 			continue
 		}
-		if len(b.exposed) > 0 { // release 0.4.0 cannot read a backup with an empty list
+		if len(b.exposed) > 0 {
 			b.Put(exposedTable, trust.NewID(), b.exposed)
 		}
 		if err := k.o.Store.Commit(ctx, &b.Batch); err != nil {

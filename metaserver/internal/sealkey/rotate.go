@@ -55,12 +55,6 @@ func (k *Keys) Rotate(ctx context.Context, force bool) error {
 	if _, err := k.cluster.Credentials.ClusterKey(); err != nil {
 		return err
 	}
-	for _, c := range k.cluster.Candidates() {
-		if !c.RotatesSealKey {
-			return apierr.New(apierr.Precondition, "metaserver %s runs release %s, which cannot get a new seal key: upgrade it first, "+
-				"see ashlar cluster upgrade status", c.Name, c.Version)
-		}
-	}
 	return k.change(ctx, func(x *metastore.Tx, r *Record) error {
 		r.Forced = r.Forced || force
 		if r.inProgress() {
@@ -127,10 +121,7 @@ func (k *Keys) awaited(r *Record) (names []string) {
 		return k.mu.confirmed["metaserver "+address] != r.Next
 	}
 	for _, c := range k.cluster.Candidates() {
-		switch {
-		case !c.RotatesSealKey:
-			names = append(names, c.Name+" (needs an upgrade)")
-		case lacks(c.Address):
+		if lacks(c.Address) {
 			names = append(names, c.Name)
 		}
 	}

@@ -11,8 +11,7 @@ import (
 
 const (
 	day = 24 * time.Hour
-	// month is what each month of a Calendar contributes to Schedule.Every. An older metaserver runs the schedule at
-	// that interval.
+	// month is what each month of a Calendar contributes to Schedule.Every.
 	month     = 30 * day
 	monthsMax = 12
 	// clockLayout is the format of a time of day.
@@ -22,8 +21,7 @@ const (
 	daysBefore1970 = 719_162
 )
 
-// Calendar holds the times of a schedule that runs at a local time of day. It is a separate record, because an older
-// metaserver drops unknown fields when it rewrites a schedule's record.
+// Calendar holds the times of a schedule that runs at a local time of day. It is a record of its own.
 type Calendar struct {
 	// Months is the interval in months. If it is 0, the interval is Schedule.Every, which is then a whole number of
 	// days.

@@ -4,10 +4,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // TestCalendarTimes follows a schedule from its first snapshot on. Each day has one snapshot, also when its time is skipped or repeated.
@@ -81,41 +77,4 @@ func TestRulesUseTheLocalDay(t *testing.T) {
 	if gone := c.unkept([]*Record{{Scheduled: true, CreatedUnixMs: first.UnixMilli()}}, first.Add(23*time.Hour)); len(gone) != 0 {
 		t.Error("the snapshot of the day before is deleted")
 	}
-}
-
-// TestCalendarOutlastsAnOlderMetaserver: one that knows no calendars finds an interval, and does not lose the calendar when it runs the schedule.
-func TestCalendarOutlastsAnOlderMetaserver(t *testing.T) {
-	t.Parallel()
-	simnet.Test(t, func(t *testing.T) {
-		type older struct {
-			ID         uint64            `json:"id"`
-			Volumes    []layout.VolumeID `json:"volumes"`
-			Every      time.Duration     `json:"every"`
-			Keep       Retention         `json:"keep"`
-			LastUnixMs int64             `json:"last_unix_ms,omitempty"`
-		}
-		r := newRig(t)
-		_, err := r.Schedules.Set(t.Context(), &ScheduleRequest{Volumes: []string{"a"}, Months: 1, At: "02:00", Zone: "Europe/Berlin", Keep: "12mo"})
-		r.must(err)
-		r.runAt(0)
-		rewrite := func(f func(x *metastore.Tx, key string, c *older)) {
-			r.must(metastore.LoadAll(t.Context(), r.o.Store, scheduleTable, func(key string, c *older) error {
-				if c.Every != 30*day {
-					t.Errorf("an older metaserver runs the schedule every %v", c.Every)
-				}
-				return r.update(t.Context(), func(x *metastore.Tx) error { f(x, key, c); return nil })
-			}))
-			r.term()
-		}
-		rewrite(func(x *metastore.Tx, key string, c *older) { x.Put(scheduleTable, key, c) })
-		if next := r.Schedules.List()[0].Next(r.o.Now()); !next.Equal(r.o.Now().Add(time.Hour)) {
-			t.Errorf("the next snapshot is due at %v", next)
-		}
-		rewrite(func(x *metastore.Tx, key string, _ *older) { x.Delete(scheduleTable, key) })
-		r.must(r.schedule(0, "", "a"))
-		r.must(metastore.LoadAll(t.Context(), r.o.Store, calendarTable, func(key string, _ *Calendar) error {
-			t.Errorf("the calendar %s outlasts its schedule", key)
-			return nil
-		}))
-	})
 }

@@ -79,12 +79,6 @@ func (c *Clones) reach(ctx context.Context, m *layout.Map, o *Origin) error {
 	return err
 }
 
-// CheckClone returns the error that Clone would return immediately, if any.
-func (c *Clones) CheckClone(q *CloneRequest) error {
-	_, _, err := c.source(q)
-	return err
-}
-
 // source returns the volume and snapshot to clone.
 func (c *Clones) source(q *CloneRequest) (*CloneVolume, Origin, error) {
 	if err := names.Volume(q.Name); err != nil {

@@ -104,5 +104,6 @@ func (c *Imports) MoveGrant(id layout.VolumeID, access layout.AccessGeneration) 
 	return g
 }
 
-// Mover is the initiator id with which a move writes its copy. Release 0.4.0 also used the next lower id.
+// Mover is the initiator id with which a move writes its copy. Copysets may have stored the next lower id too, so it
+// stays unused.
 const Mover = flagInitiator - 1 - grantInitiators

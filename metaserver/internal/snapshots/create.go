@@ -78,14 +78,7 @@ func (c *creator) run(ctx context.Context) error {
 	}
 }
 
-// Check returns the error that Create would return immediately, if any.
-func (s *Snapshots) Check(q *CreateRequest) error {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.admit(q)
-}
-
-// admit is Check for a caller that holds the turn or the lock.
+// admit returns the error for which a request is rejected, if any. The caller holds the turn or the lock.
 func (s *Snapshots) admit(q *CreateRequest) error {
 	_, err := s.creator.admit(q)
 	return err

@@ -56,8 +56,8 @@ func (in Inbound) Refusal(name string) error {
 }
 
 // DisguiseAsImport makes an inbound volume look like an import that has failed, unless it is being rolled back. Code that
-// does not know Inbound, also in an older metaserver, then neither writes to the volume nor makes it usable.
-// This is hidden state: see metaserver/DESIGN.md.
+// does not know Inbound then neither writes to the volume nor makes it usable. This is hidden state: see
+// metaserver/DESIGN.md.
 func (s *CloneState) DisguiseAsImport() {
 	if s.Inbound.Kind != "" && s.Work.Kind != WorkRollback {
 		s.Work = Work{Kind: WorkImport, StartedUnixMs: s.Work.StartedUnixMs}

@@ -3,7 +3,6 @@ package snapshots
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -12,9 +11,6 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/replicas"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
-
-// ErrOldChunkserver means that the leader of a copyset runs a release that cannot be inspected.
-var ErrOldChunkserver = errors.New("its leader runs an older release, see ashlar cluster upgrade status")
 
 // CopysetState is the state of a volume in one copyset. chunkv1.VolumeInCopyset explains the fields.
 type CopysetState struct {

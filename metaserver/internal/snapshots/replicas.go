@@ -97,11 +97,8 @@ func (r *Replicas) ask(ctx context.Context, c layout.CopysetID, f replicas.Call)
 
 // askLeader calls f with each replica of a copyset in turn, until the leader has responded.
 func (r *Replicas) askLeader(ctx context.Context, c layout.CopysetID, f replicas.Call) error {
-	switch ok, old := r.client.AskLeader(ctx, c, f); {
-	case ok:
+	if ok, _ := r.client.AskLeader(ctx, c, f); ok {
 		return nil
-	case old:
-		return fmt.Errorf("copyset %d cannot be inspected: %w", c, ErrOldChunkserver)
 	}
 	return fmt.Errorf("copyset %d is not responding, see ashlar copyset show %d", c, c)
 }

@@ -26,12 +26,6 @@ type RollbackRequest struct {
 	Unused func(context.Context, layout.VolumeID) error
 }
 
-// CheckRollback returns the error that Rollback would return immediately, if any.
-func (c *Clones) CheckRollback(q *RollbackRequest) error {
-	_, _, err := c.planned(q)
-	return err
-}
-
 func (c *Clones) planned(q *RollbackRequest) (*CloneVolume, Work, error) {
 	c.o.Writer.RLock()
 	defer c.o.Writer.RUnlock()

@@ -151,7 +151,7 @@ func (s *salvager) replaced(v *CloneVolume) uint64 {
 	case r.Number >= o.Number && inRanges(v.Map, r.Ranges, s.Copyset):
 		return r.Number
 	case r.Number < o.Number && inRanges(v.Map, o.Ranges, s.Copyset) && !slices.Contains(o.Absent, s.Copyset):
-		return o.Number // an earlier release, or a metadata restore, has set the origin
+		return o.Number // the origin is from an old record, or from a metadata restore
 	}
 	return 0
 }

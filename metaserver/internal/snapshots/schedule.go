@@ -140,7 +140,7 @@ func (cs *Schedules) load(ctx context.Context) error {
 	byKey := map[string]*Schedule{}
 	err := metastore.LoadAll(ctx, cs.s.o.Store, scheduleTable, func(key string, c *Schedule) error {
 		if c.Uptime == 0 && c.LastUnixMs != 0 {
-			// An earlier release has taken the last snapshot. Up to one interval has passed since then in a running cluster.
+			// The previous release has taken the last snapshot. Up to one interval has passed since then in a running cluster.
 			c.Uptime = cs.s.o.Store.Uptime.Now() - min(cs.s.o.Now().Sub(time.UnixMilli(c.LastUnixMs)), c.Every)
 		}
 		cs.setLocked(c)
@@ -151,7 +151,7 @@ func (cs *Schedules) load(ctx context.Context) error {
 		return err
 	}
 	return metastore.LoadAll(ctx, cs.s.o.Store, calendarTable, func(key string, k *Calendar) error {
-		if byKey[key] == nil { // an older metaserver has removed the schedule
+		if byKey[key] == nil { // its schedule was removed
 			cs.orphans = append(cs.orphans, key)
 			return nil
 		}
@@ -195,17 +195,6 @@ func (cs *Schedules) setLocked(c *Schedule) {
 		cs.mu.all[c.ID] = c
 		cs.mu.byVolume[id] = c
 	}
-}
-
-// Check validates a request.
-func (cs *Schedules) Check(p *ScheduleRequest) error {
-	c, err := p.schedule()
-	if err != nil {
-		return err
-	}
-	cs.mu.RLock()
-	defer cs.mu.RUnlock()
-	return cs.resolve(c, p)
 }
 
 // schedule returns the requested schedule, without id and volumes.

@@ -11,9 +11,8 @@ import (
 )
 
 const (
-	// followerBit is set in the id of a schedule that is a volume's copy of a default schedule. The other bits are the id
-	// of the volume. An older metaserver keeps an id when it rewrites a record, but would drop a field.
-	// This is hidden state: see metaserver/DESIGN.md.
+	// followerBit is set in the id of a schedule that is a volume's copy of a default schedule. The other bits are the id of
+	// the volume. This is hidden state: see metaserver/DESIGN.md.
 	followerBit = 1 << 63
 	// spreadMax bounds the time over which the followers of a default schedule are spread.
 	spreadMax = 15 * time.Minute

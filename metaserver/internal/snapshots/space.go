@@ -67,10 +67,6 @@ func (r *Replicas) count(ctx context.Context, m *layout.Map, known []Version, su
 				for _, c := range a.GetCounts() {
 					s := sum.Space[c.GetVersion()]
 					sum.Space[c.GetVersion()] = Space{s.Used + c.GetUsed(), s.Unique + c.GetUnique()}
-					if len(a.GetLifetimes()) == 0 { // an earlier release
-						sum.Lifetimes[Lifetime{c.GetVersion(), c.GetVersion()}] += c.GetUnique()
-						sum.Partial = sum.Partial || c.GetUnique() < c.GetUsed()
-					}
 				}
 				for _, l := range a.GetLifetimes() {
 					sum.Lifetimes[Lifetime{l.GetFirst(), l.GetLast()}] += l.GetBytes()
@@ -89,10 +85,8 @@ func (r *Replicas) count(ctx context.Context, m *layout.Map, known []Version, su
 // SpaceCount is the result of a count.
 type SpaceCount struct {
 	Space map[uint64]Space
-	// Lifetimes divides up the bytes of all versions. Partial means that shared blocks are missing from it, because a
-	// chunkserver of an earlier release has not reported them.
+	// Lifetimes divides up the bytes of all versions.
 	Lifetimes map[Lifetime]uint64
-	Partial   bool
 	Err       error
 	// At is when the count finished, or zero if none has.
 	At   time.Time
@@ -112,7 +106,7 @@ func (c *SpaceCount) Freed(deleted func(version uint64) bool, content uint64) (b
 			bytes += n
 		}
 	}
-	if deleted(Content) && !c.Partial {
+	if deleted(Content) {
 		bytes += content // what no version has
 	}
 	return bytes

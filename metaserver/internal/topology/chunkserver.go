@@ -56,10 +56,9 @@ type ChunkserverRecord struct {
 	Erase bool `json:"erase,omitempty"`
 	// Orphaned means that the chunkserver is Removing because its machine was removed.
 	Orphaned bool `json:"orphaned,omitempty"`
-	// Location is nil until the chunkserver has reported it. Earlier releases ignore it.
+	// Location is nil until the chunkserver has reported it.
 	Location *blockdev.Location `json:"location,omitempty"`
 	// DiskUUID is that in the superblock or LUKS header of a disk that ashlar mounts, or empty until a disk agent has reported it.
-	// Below level.DiskUUIDs a metaserver may drop it, and the next report restores it.
 	DiskUUID string `json:"disk_uuid,omitempty"`
 }
 
@@ -244,7 +243,7 @@ func (r *Registration) check(cluster ClusterID) error {
 		if len(f) > nameMax {
 			return apierr.New(apierr.Invalid, "%.40q… is longer than %d bytes: shorten it in the chunkserver's configuration", f, nameMax)
 		}
-		// A chunkserver that has data may keep the names that an earlier release accepted.
+		// A chunkserver that has data keeps its stored names, even if they are not printable.
 		if err := names.Printable("the chunkserver's setting", f); err != nil && r.ID == 0 {
 			return err
 		}
@@ -521,8 +520,8 @@ func (ss *Chunkservers) interval(s *server, orders []placement.Order) time.Durat
 	return calm
 }
 
-// moved rejects a heartbeat from a process that must not use the directory. Otherwise it stores the chunkserver's
-// address if that has changed, and its generation, which is all that metaservers of earlier releases check.
+// moved rejects a heartbeat from a process that must not use the directory. Otherwise it stores the chunkserver's address
+// if that has changed, and its generation.
 func (ss *Chunkservers) moved(ctx context.Context, b *Heartbeat) error {
 	ss.mu.Lock()
 	s := ss.mu.servers[b.ID]

@@ -9,14 +9,13 @@ import (
 
 // DirReport is the progress of a chunkserver's data directory, as its process reports it.
 type DirReport struct {
-	// Run is a random number that identifies the process. It is 0 for releases that report neither Run nor the
-	// positions.
+	// Run is a random number that identifies the process. It is 0 if neither Run nor the positions are reported.
 	Run uint64
 	// Origin is the position of the raft log when the process started, or at an earlier start if no metaserver has
 	// accepted the directory since. Position is the current position.
 	Origin, Position uint64
-	// OriginOnly is true if the current position is not reported, and Position equals Origin. Earlier releases register
-	// this way, even if the process has written since it started. Its next heartbeat has the position.
+	// OriginOnly is true if the current position is not reported, and Position equals Origin. That is so in a process's
+	// first registration. Its next heartbeat has the position.
 	OriginOnly bool
 	// Generation increases with each start and every minute. It is 0 if not reported.
 	Generation uint64

@@ -81,7 +81,7 @@ func TestOlderLog(t *testing.T) {
 		expect(t, "the newest one, without a registration", next.tell(170), 0, "")
 		expect(t, "what the process before had on its way", first.tell(170), apierr.Denied, "older copy")
 		expect(t, "the newest one goes on", next.tell(180), 0, "")
-		expect(t, "an earlier release", (&tenant{l, at, topology.DirReport{}}).tell(0), 0, "")
+		expect(t, "a report without positions", (&tenant{l, at, topology.DirReport{}}).tell(0), 0, "")
 		expect(t, "a later one again", (&tenant{l, at, topology.DirReport{Run: 16, Origin: 180}}).register(), 0, "")
 	})
 }
@@ -91,14 +91,14 @@ func TestCopyBesideTheOriginal(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		what          string
-		run           uint64 // of the original; 0: it is of an earlier release, as is the copy
+		run           uint64 // of the original; 0: neither it nor the copy reports one
 		address, from string // of the copy
 		young         bool   // the metaserver has just become active, and hears of the copy first
 	}{
 		{"another port", 11, "127.0.0.1:2", "10.0.0.1", false},
 		{"another machine that tells the address of the first", 11, "127.0.0.1:1", "10.0.0.2", false},
 		{"another metaserver hears of the copy first", 11, "127.0.0.1:1", "10.0.0.2", true},
-		{"an earlier release", 0, "127.0.0.1:2", "10.0.0.1", true},
+		{"no run is reported", 0, "127.0.0.1:2", "10.0.0.1", true},
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			t.Parallel()

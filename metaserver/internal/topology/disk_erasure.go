@@ -12,7 +12,7 @@ import (
 //     had stored that, and had all its blocks elsewhere. So a disk that failed, was missing or was given up is never erased.
 //  3. Its id can never register again, so no cancellation or salvage can come back to it.
 //
-// Anything else, such as an older metaserver that drops the field, leaves the drive as it is.
+// Anything else, such as a metaserver of the previous release that drops the field, leaves the drive as it is.
 
 // chooseErasure sets rec.Erase for a request to remove s. Only the first request can turn it on. The caller holds the lock.
 func (ss *Chunkservers) chooseErasure(s *server, rec *ChunkserverRecord, keepData bool) {

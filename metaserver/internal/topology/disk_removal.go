@@ -10,7 +10,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // A disk is removed in these steps, each of which the next term continues:
@@ -120,7 +119,7 @@ func (ss *Chunkservers) beginRemoval(s *server, intact bool) (ChunkserverRecord,
 // drainedForRemoval returns the record of a chunkserver after step 1. The caller holds the lock.
 func (ss *Chunkservers) drainedForRemoval(s *server) ChunkserverRecord {
 	rec := ss.drained(s, DrainOptions{})
-	rec.RemoveAfterDrain = ss.t.o.Level >= level.DiskRemovals
+	rec.RemoveAfterDrain = true
 	return rec
 }
 

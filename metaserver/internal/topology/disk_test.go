@@ -148,7 +148,7 @@ func TestFailedDiskOnlyMoves(t *testing.T) {
 }
 
 // TestOlderDirectory: a directory that has not come as far as it was told to have is refused, at registration and while it
-// serves, also by the metaserver that becomes active next. One that tells nothing is of an older release.
+// serves, also by the metaserver that becomes active next.
 func TestOlderDirectory(t *testing.T) {
 	t.Parallel()
 	simnet.Test(t, func(t *testing.T) {
@@ -185,8 +185,8 @@ func TestOlderDirectory(t *testing.T) {
 		refused("a copy", register(l.Topology, 7))
 		refused("a copy that started without a metaserver", beat(l.Topology, 7))
 		taken("the real one", beat(l.Topology, 9))
-		taken("an older release", beat(l.Topology, 0))
-		taken("an older release", register(l.Topology, 0))
+		taken("no generation is reported", beat(l.Topology, 0))
+		taken("no generation is reported", register(l.Topology, 0))
 		taken("a long run", beat(l.Topology, 30))
 		next := must(topology.Open(ctx, l.options))(t)
 		refused("a copy, at the next metaserver", register(next, 20))

@@ -28,7 +28,8 @@ func (ss *Chunkservers) SetDiskUUID(ctx context.Context, id layout.ChunkserverID
 // WithDisk returns the chunkserver, which may be a removed one, whose disk has a UUID and is on a drive. It returns 0 if there
 // is none. A file system that was emptied and added again belongs to the newest of its chunkservers.
 //
-// Release 0.5.0 stored no UUIDs. If a machine has failed before its upgrade, its disks are known by their drives.
+// Old records have no UUID until their disk has reported it. The disks of a machine that failed before that are known by
+// their drives.
 func (ss *Chunkservers) WithDisk(uuid string, drive blockdev.Drive) layout.ChunkserverID {
 	ss.mu.RLock()
 	defer ss.mu.RUnlock()

@@ -41,9 +41,10 @@ type GatewayRecord struct {
 	// Removing means that Machine was removed, and the gateway is removed once it is down.
 	Removing bool `json:"removing,omitempty"`
 	// UnannouncedPortals replaces Portals if the gateway serves only its own machine, so that code which offers Portals to
-	// hosts cannot offer these. It needs level.Unannounced.
+	// hosts cannot offer these.
 	UnannouncedPortals []string `json:"unannounced_portals,omitempty"`
-	// KnowsLargeUnmap is false for releases up to 0.3.0; see package naa. If it is lost, the next heartbeat restores it.
+	// KnowsLargeUnmap is set with each registration. Only the previous release reads it, and gives new volumes the smaller
+	// UNMAP limits without it.
 	KnowsLargeUnmap bool `json:"reads_naa_mark,omitempty"`
 }
 
@@ -115,8 +116,6 @@ type GatewayRegistration struct {
 	From, Machine string
 	// Unannounced means that the gateway serves only its own machine.
 	Unannounced bool
-	// KnowsLargeUnmap is as in GatewayRecord.
-	KnowsLargeUnmap bool
 }
 
 // taken rejects the name of another gateway that is up, because hosts would lose their reservations there. A gateway
@@ -158,10 +157,6 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 	if err := gs.t.outdated(apierr.Invalid, "gateway "+r.Name, r.Version, r.Level); err != nil {
 		return GatewayRecord{}, err
 	}
-	if r.Unannounced && gs.t.o.Level < level.Unannounced {
-		return GatewayRecord{}, apierr.New(apierr.Precondition, "gateway %s has announce: false, which needs feature level %d, and the cluster "+
-			"is at level %d: run \"ashlar cluster upgrade finish\"", r.Name, level.Unannounced, gs.t.o.Level)
-	}
 	var rec GatewayRecord
 	err := gs.t.w.Update(ctx, func(x *metastore.Tx) error {
 		old, err := gs.named(&r)
@@ -187,7 +182,7 @@ func (gs *Gateways) Register(ctx context.Context, r GatewayRegistration) (Gatewa
 		rec.Portals = slices.Clone(r.Portals)
 		rec.AdminAddress = r.AdminAddress
 		rec.Machine = r.Machine
-		rec.KnowsLargeUnmap = r.KnowsLargeUnmap
+		rec.KnowsLargeUnmap = true
 		rec.UnannouncedPortals = nil
 		if r.Unannounced {
 			rec.UnannouncedPortals = rec.Portals
@@ -251,9 +246,8 @@ type GatewayHeartbeat struct {
 	// DownPortals are the portals without a link, and are never modified. NoLink means that the gateway has no others.
 	DownPortals []DownPortal
 	NoLink      bool
-	// Waits are the commands that make no progress, and are never modified. ReportsWaits is false for releases up to 0.4.0.
-	Waits        []WaitingCommand
-	ReportsWaits bool
+	// Waits are the commands that make no progress, and are never modified.
+	Waits []WaitingCommand
 }
 
 // WaitingCommand is a command that makes no progress. See metav1.WaitingCommand for the fields.
@@ -427,31 +421,26 @@ func (gs *Gateways) States() map[uint64]bool {
 	return out
 }
 
-// Bind records the machine on which a gateway runs. machine is empty if it has no certificate.
+// Bind records the machine on which a gateway runs. machine is empty if it has no certificate. If the record has it
+// already, Bind waits for no other change.
 func (gs *Gateways) Bind(ctx context.Context, id uint64, machine string) error {
-	return gs.amend(ctx, id, func(r *GatewayRecord) bool { return r.Machine != machine }, func(r *GatewayRecord) {
-		r.Machine = machine
-		r.Removing = false
-	})
-}
-
-// amend changes the record of a gateway if it is outdated. Otherwise it waits for no other change.
-func (gs *Gateways) amend(ctx context.Context, id uint64, outdated func(*GatewayRecord) bool, change func(*GatewayRecord)) error {
-	find := func() *gateway {
+	outdated := func() *gateway {
 		gs.mu.RLock()
 		defer gs.mu.RUnlock()
-		if g := gs.mu.gateways[id]; g != nil && outdated(g.rec) {
+		if g := gs.mu.gateways[id]; g != nil && g.rec.Machine != machine {
 			return g
 		}
 		return nil
 	}
-	if find() == nil {
+	if outdated() == nil {
 		return nil
 	}
+
 	return gs.t.w.Update(ctx, func(x *metastore.Tx) error {
-		if g := find(); g != nil {
+		if g := outdated(); g != nil {
 			rec := *g.rec
-			change(&rec)
+			rec.Machine = machine
+			rec.Removing = false
 			x.Put(gatewayTable, key(id), &rec)
 			x.Apply(func() { g.rec = &rec })
 		}

@@ -11,7 +11,7 @@ import (
 // state returns the cluster as package placement sees it.
 func (t *Topology) state() *placement.Cluster {
 	c := &placement.Cluster{
-		Servers: t.Chunkservers.states(), Pools: t.Pools.states(), Level: t.o.Level, Limits: t.o.Limits, Balancing: t.planner.mu.balancing,
+		Servers: t.Chunkservers.states(), Pools: t.Pools.states(), Limits: t.o.Limits, Balancing: t.planner.mu.balancing,
 	}
 	placement.SetSuccessors(c.Servers, t.o.DownAfter)
 	t.Chunkservers.clearSuccessors(c.Servers)

@@ -12,7 +12,7 @@ import (
 )
 
 // balanceTable has one record: placement.Cluster.Balancing. Without it, a failover would end rebalancing anywhere below
-// the spread at which it starts. It needs no feature level, because a release that ignores it misreads nothing.
+// the spread at which it starts.
 const balanceTable = "balance"
 
 // provisionEvery is how long the provisioned sizes of the copysets are cached. They only break ties.

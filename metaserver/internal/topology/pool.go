@@ -10,7 +10,6 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // Pool is the record of a pool: its desired state.
@@ -47,7 +46,6 @@ func (p Pool) HasTwoReplicas() bool { return p.Replicas == 2 }
 //  2. After that, only an administrator lowers the count, and only a pool with a Goal raises it by itself. The record is
 //     written with the pool's first copysets. For copysets that precede their pool's record, it is derived at the start
 //     of the term, before any can change.
-//  3. Below level.Pools, records are kept in memory only.
 type Pools struct {
 	t *Topology
 
@@ -107,9 +105,7 @@ func (ps *Pools) derive() {
 			}
 		}
 		ps.mu.records[name] = p
-		if ps.t.o.Level >= level.Pools {
-			ps.mu.derived[name] = struct{}{}
-		}
+		ps.mu.derived[name] = struct{}{}
 	}
 }
 
@@ -164,9 +160,7 @@ func (ps *Pools) rewrite(ctx context.Context, names []string, change func(*Pool)
 
 // put adds a pool's record to x.
 func (ps *Pools) put(x *metastore.Tx, p Pool) {
-	if ps.t.o.Level >= level.Pools {
-		x.Put(poolTable, p.Name, p)
-	}
+	x.Put(poolTable, p.Name, p)
 	x.Apply(func() {
 		ps.mu.records[p.Name] = p
 		delete(ps.mu.derived, p.Name)

@@ -54,12 +54,6 @@ func (q *PoolChange) check() error {
 	return nil
 }
 
-// Check returns the error with which Change would reject q now.
-func (ps *Pools) Check(q PoolChange) error {
-	_, err := ps.changed(q)
-	return err
-}
-
 // Change creates or changes a pool. The planner then adds or removes replicas.
 func (ps *Pools) Change(ctx context.Context, q PoolChange) error {
 	var p Pool
@@ -148,8 +142,8 @@ func (ps *Pools) confirmed(p Pool, n int) error {
 		copysets, p.Name, effect, action.ForceSetPool.Say("pass --force"))
 }
 
-// CheckDelete returns the error with which Delete would reject the call now.
-func (ps *Pools) CheckDelete(name string, force bool) error {
+// checkDelete returns an error if the pool cannot be deleted now.
+func (ps *Pools) checkDelete(name string, force bool) error {
 	ps.mu.RLock()
 	defer ps.mu.RUnlock()
 	if _, ok := ps.all()[name]; !ok {
@@ -202,7 +196,7 @@ func (ps *Pools) Delete(ctx context.Context, name string, force bool) error {
 	defer ps.t.ticking.Unlock()
 	for more := true; more; {
 		err := ps.t.w.Update(metastore.WithRequest(ctx, ""), func(x *metastore.Tx) error {
-			if err := ps.CheckDelete(name, force); err != nil {
+			if err := ps.checkDelete(name, force); err != nil {
 				return err
 			}
 			ps.pin(x, name) // the pool must outlast its members

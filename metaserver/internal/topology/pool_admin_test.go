@@ -25,7 +25,7 @@ func TestDeleteKeepsFormerVoter(t *testing.T) {
 	})
 	for _, kept := range []bool{false, true} {
 		top.Copysets.report(voter, &CopysetReport{Copyset: 1, ReplicaReport: placement.ReplicaReport{Peer: 1, ConfVersion: 5, ConfKept: kept}})
-		err := top.Pools.CheckDelete("other", true)
+		err := top.Pools.checkDelete("other", true)
 		if kept && err != nil || !kept && !strings.Contains(fmt.Sprint(err), "may still need the replica on chunkserver 2") {
 			t.Errorf("the membership is stored: %v; error: %v", kept, err)
 		}

@@ -7,12 +7,11 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // goal returns the Goal of a pool whose count no administrator has chosen.
 func (ps *Pools) goal() int {
-	if !ps.t.o.GrowReplicas || ps.t.o.Level < level.Pools {
+	if !ps.t.o.GrowReplicas {
 		return 0
 	}
 	return ps.t.o.Arrange.Replicas

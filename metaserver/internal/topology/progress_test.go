@@ -6,13 +6,12 @@ import (
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // drainedCluster has two copysets of 1,000 bytes with one replica each on chunkserver 1, which is being drained.
 func drainedCluster() *placement.Cluster {
 	c := &placement.Cluster{
-		Level: level.Newest, Pools: map[string]placement.Pool{"p": {Replicas: 1}},
+		Pools: map[string]placement.Pool{"p": {Replicas: 1}},
 		Servers: map[layout.ChunkserverID]*placement.Server{
 			1: {ID: 1, Pool: "p", Zone: "a", Up: true, Capacity: 1 << 30, Draining: true},
 			2: {ID: 2, Pool: "p", Zone: "b", Up: true, Capacity: 1 << 30},

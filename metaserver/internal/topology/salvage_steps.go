@@ -167,8 +167,8 @@ func (ss *Salvages) Retired(id layout.CopysetID) bool {
 	return ss.retired(id)
 }
 
-// retired is Retired for a caller that holds the lock. A copyset whose leader returns after a restore, or under an
-// earlier release, gets a record again and keeps its tombstone.
+// retired is Retired for a caller that holds the lock. A copyset whose leader returns after a restore gets a record again
+// and keeps its tombstone.
 func (ss *Salvages) retired(id layout.CopysetID) bool {
 	return ss.mu.retired[id] && ss.t.Copysets.get(id) == nil
 }

@@ -6,11 +6,11 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
-// settingTable has one record for each setting of the cluster that was ever stored. Releases up to 0.3.0 ignore it.
+// settingTable has one record for each setting of the cluster that was ever stored.
 const settingTable = "setting"
 
-// hideMetricNamesKey is stored together with the id of a new cluster. The clusters of earlier releases lack it, and so
-// keep the names in their metrics.
+// hideMetricNamesKey is stored together with the id of a new cluster. Clusters with old metadata lack it, and so keep the
+// names in their metrics.
 const hideMetricNamesKey = "hide-metric-names"
 
 func (t *Topology) loadSettings(ctx context.Context) error {

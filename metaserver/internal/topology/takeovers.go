@@ -12,7 +12,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // This file gives package placement the evidence for takeovers in copysets with two replicas, and sends their orders. Each
@@ -60,7 +59,7 @@ func (cs *Copysets) twoCopyState(c *copyset, st *placement.CopysetState) *placem
 	t := cs.t
 	rec := st.Record
 	want := t.Pools.mu.records[rec.Pool].Replicas
-	possible := cs.mu.twoCopies || want == 2 && t.o.Level >= level.TwoReplicas
+	possible := cs.mu.twoCopies || want == 2
 	if !possible || !st.FollowsTwoCopies(want) {
 		return nil
 	}

@@ -104,7 +104,7 @@ func newSite(t *testing.T, zones string, copysetsPerDisk int) *site {
 	s.zones, s.heard = map[string]*modelZone{}, map[modelLink]time.Time{}
 	s.etcd = testetcd.New(t, "10.0.0.250:2379").Client()
 	s.options = topology.Options{
-		Store: storetest.NewTerm(t, s.etcd), Log: zap.NewNop(), Level: level.TwoReplicas, DownAfter: 5 * time.Second,
+		Store: storetest.NewTerm(t, s.etcd), Log: zap.NewNop(), Level: level.Oldest, DownAfter: 5 * time.Second,
 		Arrange: placement.CopysetTargets{Replicas: 2, PerServer: copysetsPerDisk}, Now: func() time.Time { return s.now },
 		Limits: placement.Limits{Operations: 10, PerServer: 10, RecoverAfter: siteRecoverAfter},
 	}
@@ -158,7 +158,7 @@ func (s *site) check(err error) {
 }
 
 func (s *site) registration(n int, zone string) topology.Registration {
-	return topology.Registration{UUID: [16]byte{byte(n)}, Address: fmt.Sprintf("10.0.0.%d:1", n), Zone: zone, Capacity: 1 << 40, Level: level.TwoReplicas}
+	return topology.Registration{UUID: [16]byte{byte(n)}, Address: fmt.Sprintf("10.0.0.%d:1", n), Zone: zone, Capacity: 1 << 40, Level: level.Oldest}
 }
 
 // add adds a chunkserver.
@@ -355,7 +355,7 @@ func (s *site) write(id layout.CopysetID, leader *modelReplica, members []*model
 func (s *site) beat(d *modelDisk, stopping bool) {
 	s.t.Helper()
 	b := &topology.Heartbeat{
-		ID: d.id, Level: level.TwoReplicas, Capacity: 1 << 40, Revision: d.revision, Disk: d.disk, DiskError: d.diskError,
+		ID: d.id, Level: level.Oldest, Capacity: 1 << 40, Revision: d.revision, Disk: d.disk, DiskError: d.diskError,
 		Leaving: d.leaving, Stopping: stopping, DirReport: topology.DirReport{Run: d.run}, Lost: topology.LostReport{Known: len(d.lost)},
 	}
 	for _, id := range d.lost {

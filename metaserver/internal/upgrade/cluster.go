@@ -31,10 +31,10 @@ type Machine struct {
 	Active bool
 	// Maintenance is true while the administrator may have stopped it on purpose.
 	Maintenance bool
-	// Reporting is true if its supervisor has reported recently. TakesOrders, Installed and Order are from that report.
-	Reporting, TakesOrders bool
-	Installed              *metav1.InstalledBinary
-	Order                  *metav1.OrderStatus
+	// Reporting is true if its supervisor has reported recently. Installed and Order are from that report.
+	Reporting bool
+	Installed *metav1.InstalledBinary
+	Order     *metav1.OrderStatus
 	// ConfigError says why its configuration file is invalid, or is empty.
 	ConfigError string
 	// Running lists the versions of the supervisor and its daemons, each once.

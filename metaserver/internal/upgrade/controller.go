@@ -11,7 +11,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 const table, key = "upgrade", "current"
@@ -212,16 +211,15 @@ func (c *Controller) Cancel(ctx context.Context, observe func() *Cluster) error 
 	return c.change(ctx, observe, func(r *Record, cluster *Cluster) (*Record, error) { return cancel(r, cluster.Now.UnixMilli()) })
 }
 
-// RaiseLevel calls raise unless an upgrade is in progress, or a machine could not start at the level to. No upgrade
+// RaiseLevel calls raise unless an upgrade is in progress, or a machine could not start at the newest level. No upgrade
 // starts in this term after it has succeeded.
-func (c *Controller) RaiseLevel(ctx context.Context, observe func() *Cluster, to level.Level, raise func() error) error {
+func (c *Controller) RaiseLevel(ctx context.Context, observe func() *Cluster, raise func() error) error {
 	if c == nil {
 		return raise()
 	}
 	return c.w.Update(ctx, func(*metastore.Tx) error {
-		if why, remedy := Unfinished(c.record, observe(), to); why != "" {
-			return apierr.New(apierr.Precondition, "this command needs a higher feature level, after which there is no way back to the "+
-				"previous release. %s\n%s", why, remedy)
+		if why, remedy := Unfinished(c.record, observe()); why != "" {
+			return apierr.New(apierr.Precondition, "the upgrade cannot be finished yet. %s\n%s", why, remedy)
 		}
 		err := raise()
 		c.raised = c.raised || err == nil
@@ -229,7 +227,7 @@ func (c *Controller) RaiseLevel(ctx context.Context, observe func() *Cluster, to
 	})
 }
 
-// forget deletes the record. An earlier release includes it in its backups, and so do etcd's tools.
+// forget deletes the record, which etcd's own backups include.
 func (c *Controller) forget(ctx context.Context) error {
 	return c.w.Update(ctx, func(x *metastore.Tx) error {
 		old := c.record

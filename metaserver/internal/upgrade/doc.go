@@ -4,7 +4,7 @@
 //
 //	upgrade/current    Record: the current or last upgrade
 //
-// Backups omit the table, and releases without this package ignore it.
+// Backups omit the table.
 //
 // Invariants:
 //

@@ -18,8 +18,7 @@ const namesMax = 5
 
 // byHandSteps says how to upgrade daemons without a supervisor.
 const byHandSteps = "Install the new binary, restart the metaservers (standbys first) and then the chunkservers, one at a time while " +
-	"ashlar cluster status is healthy, and send SIGHUP to each gateway (restart one of release 0.2.0 instead). " +
-	"On a machine without a certificate, first add open: true to the configuration of each daemon but the gateway."
+	"ashlar cluster status is healthy, and send SIGHUP to each gateway."
 
 // Plan returns what Start would do. r is the current or last upgrade.
 func Plan(r *Record, c *Cluster) *metav1.UpgradePlan {
@@ -112,11 +111,7 @@ func planRisks(p *metav1.UpgradePlan, r *Record, c *Cluster) {
 func planByHand(p *metav1.UpgradePlan, c *Cluster) {
 	var others []string
 	for _, d := range c.ByHand {
-		switch {
-		case d.GetKind() == "metaserver" && level.Level(d.GetLevel()) < level.Orders:
-			p.Obstacles = append(p.Obstacles, fmt.Sprintf("Metaserver %s (%s) was started by hand, and its release could not continue the upgrade. "+
-				"Restart it with the new release first.", d.GetName(), d.GetAddress()))
-		case d.GetVersion() != p.GetVersion() && p.GetVersion() != "":
+		if d.GetVersion() != p.GetVersion() && p.GetVersion() != "" {
 			others = append(others, d.GetKind()+" "+d.GetName())
 		}
 	}
@@ -161,7 +156,7 @@ func progress(r *Record, c *Cluster, step string) *metav1.UpgradeProgress {
 }
 
 // Unfinished says why the feature level must not rise to the given one now, and what to do. It returns "" if it may.
-func Unfinished(r *Record, c *Cluster, to level.Level) (why, remedy string) {
+func Unfinished(r *Record, c *Cluster) (why, remedy string) {
 	switch {
 	case r.State == Running || r.Busy():
 		return fmt.Sprintf("The upgrade to %s is in progress.", r.Version), "Wait until it is done (ashlar cluster upgrade status)."
@@ -170,8 +165,9 @@ func Unfinished(r *Record, c *Cluster, to level.Level) (why, remedy string) {
 			"Continue it (ashlar cluster upgrade resume), or cancel it (ashlar cluster upgrade cancel)."
 	}
 	for _, m := range c.Machines {
-		if l := level.Level(m.Installed.GetLevel()); l != 0 && l < to && c.Level < to {
-			return fmt.Sprintf("Machine %s has version %s installed, which could not start at feature level %d.", m.Name, m.Installed.GetVersion(), to),
+		if l := level.Level(m.Installed.GetLevel()); l != 0 && l < level.Newest && c.Level < level.Newest {
+			return fmt.Sprintf("Machine %s has version %s installed, which could not start at feature level %d.",
+					m.Name, m.Installed.GetVersion(), level.Newest),
 				"Install the new package there, or go back (ashlar cluster upgrade start)."
 		}
 	}

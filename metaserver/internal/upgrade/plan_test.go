@@ -19,7 +19,7 @@ func installed(version string) *Cluster {
 	c := &Cluster{Level: level.Newest - 1, Risks: risks()}
 	for _, name := range []string{"m1", "m2", "m3"} {
 		c.Machines = append(c.Machines, &Machine{
-			ID: name, Name: name, Active: name == "m1", Reporting: true, TakesOrders: true, Running: []string{v1},
+			ID: name, Name: name, Active: name == "m1", Reporting: true, Running: []string{v1},
 			Installed: &metav1.InstalledBinary{Version: version, Level: uint32(level.Newest), Pending: true},
 		})
 	}
@@ -27,9 +27,9 @@ func installed(version string) *Cluster {
 }
 
 func TestPlan(t *testing.T) {
-	byHand := func(kind string, l level.Level) func(*Cluster) {
+	byHand := func(kind string) func(*Cluster) {
 		return func(c *Cluster) {
-			c.ByHand = []*metav1.UpgradeDaemon{{Kind: kind, Name: "x", Version: v1, Level: uint32(l)}}
+			c.ByHand = []*metav1.UpgradeDaemon{{Kind: kind, Name: "x", Version: v1, Level: uint32(level.Oldest)}}
 		}
 	}
 	for name, c := range map[string]struct {
@@ -40,21 +40,16 @@ func TestPlan(t *testing.T) {
 		"forgotten":     {func(c *Cluster) { c.Machines[1].Installed.Version = v1 }, "1 on m2; 2 on m1, m3", ""},
 		"broken binary": {func(c *Cluster) { c.Machines[1].Installed = &metav1.InstalledBinary{Error: "bad ELF"} }, "m2 cannot switch to its installed binary: bad ELF.", ""},
 		"after finish":  {func(c *Cluster) { c.Level = level.Newest + 1 }, "cannot go back. Install version 1 there again", ""},
-		"old supervisor": {func(c *Cluster) {
-			c.Machines[1].TakesOrders = false
-			c.Machines[1].Installed = nil
-		}, "systemctl restart ashlar", ""},
-		"invalid file": {func(c *Cluster) { c.Machines[1].ConfigError = "line 3" }, "m2 is invalid: line 3.", ""},
-		"down":         {func(c *Cluster) { c.Machines[1].Reporting = false }, "m2 is not reporting", ""},
+		"invalid file":  {func(c *Cluster) { c.Machines[1].ConfigError = "line 3" }, "m2 is invalid: line 3.", ""},
+		"down":          {func(c *Cluster) { c.Machines[1].Reporting = false }, "m2 is not reporting", ""},
 		"degraded": {func(c *Cluster) {
 			c.Risks = risks(Risk{Text: "No quorum.", Remedy: action.Remedy{action.Words("Repair.")}})
 		}, "No quorum. Repair.", ""},
 		"rebuild":          {func(c *Cluster) { c.Risks = risks(Risk{Text: "A rebuild.", Temporary: true}) }, "", "wait before it restarts m2. A rebuild."},
 		"crashing":         {func(c *Cluster) { c.Machines[0].Crashing = "etcd keeps failing" }, "", "Machine m1 goes first"},
 		"all by hand":      {func(c *Cluster) { c.Machines = nil }, "SIGHUP", ""},
-		"one by hand":      {byHand("gateway", level.Clones), "", "started by hand: gateway x."},
-		"old metaserver":   {byHand("metaserver", level.Clones), "Restart it with the new release first.", ""},
-		"other metaserver": {byHand("metaserver", level.Orders), "", "metaserver x"},
+		"one by hand":      {byHand("gateway"), "", "started by hand: gateway x."},
+		"other metaserver": {byHand("metaserver"), "", "metaserver x"},
 	} {
 		cluster := installed(v2)
 		c.change(cluster)
@@ -76,16 +71,12 @@ func TestPlan(t *testing.T) {
 func TestUnfinished(t *testing.T) {
 	c := installed(v2)
 	for state, blocks := range map[string]bool{"": false, Running: true, Paused: true, Stopped: true, "future": true, Canceled: false, Done: false} {
-		if why, _ := Unfinished(&Record{State: state}, c, level.Newest); (why != "") != blocks {
+		if why, _ := Unfinished(&Record{State: state}, c); (why != "") != blocks {
 			t.Errorf("state %q: %q", state, why)
 		}
 	}
 	c.Machines[2].Installed.Level--
-	if why, _ := Unfinished(&Record{}, c, level.Newest); !strings.Contains(why, "m3") {
+	if why, _ := Unfinished(&Record{}, c); !strings.Contains(why, "m3") {
 		t.Errorf("with an older package on m3: %q", why)
-	}
-	c.Level--
-	if why, _ := Unfinished(&Record{}, c, level.Newest-1); why != "" {
-		t.Errorf("for a level that the older package supports: %q", why)
 	}
 }

@@ -82,12 +82,6 @@ func risky(m *Machine, k Risk) problem {
 // unfit returns what a machine's report says against an upgrade to a version. An empty version matches any.
 func unfit(m *Machine, version string, cluster level.Level) (_ problem, found bool) {
 	switch b := m.Installed; {
-	case m.Reporting && !m.TakesOrders:
-		return problem{
-			fmt.Sprintf("The service on %s is too old for a rolling upgrade.", m.Name),
-			action.Remedy{action.Format("Install the new package there, check that it may stop (%s), and restart it (%s).",
-				action.MachineOKToStop.With(m.Name), action.RestartService)},
-		}, true
 	case !m.known():
 	case b.GetError() != "":
 		return problem{

@@ -33,8 +33,8 @@ const timeoutDefault = 10 * time.Minute
 
 // Record is an upgrade. The zero value means that there has been none. A stored Record is replaced, never modified.
 //
-// New fields go at the top level, where an older release keeps them, even when it starts the next upgrade. No field may
-// be omitted when it is empty, because its stored value would then stay.
+// New fields go at the top level, where the previous release keeps them, even when it starts the next upgrade. No field
+// may be omitted when it is empty, because its stored value would then stay.
 type Record struct {
 	// ID is random. With Attempts, which counts orders and resumptions, it makes the ids of orders unique.
 	ID       string `json:"id"`
@@ -103,14 +103,6 @@ func (r *Record) timeout() time.Duration {
 func (r *Record) setRemedy(remedy action.Remedy) {
 	r.RemedySteps = apistate.NewSteps(remedy)
 	r.Remedy = r.RemedySteps.Plain()
-}
-
-// remedySteps returns the steps of Remedy, or nil. Releases up to 0.4.0 change only Remedy, and keep any earlier steps.
-func (r *Record) remedySteps() apistate.Steps {
-	if r.RemedySteps.Plain() != r.Remedy {
-		return nil
-	}
-	return r.RemedySteps
 }
 
 // with returns a modified copy.

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestStoredRemedy: the steps survive storage, and do not outlast a remedy that an earlier release has replaced.
+// TestStoredRemedy: the steps survive storage, and do not outlast a remedy that was replaced without them.
 func TestStoredRemedy(t *testing.T) {
 	stopped := &Record{State: Stopped}
 	stopped.setRemedy(proceed)
@@ -24,6 +24,6 @@ func TestStoredRemedy(t *testing.T) {
 
 	read.Remedy = "Start m2."
 	if got := progress(read, &Cluster{}, ""); got.GetRemedy() != read.Remedy || len(got.GetRemedySteps()) > 0 {
-		t.Errorf("after an earlier release has stopped the upgrade: %v", got)
+		t.Errorf("with another remedy: %v", got)
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // TestModel mixes failures with commands. The world checks the invariants, and the same command must finish in the end.
@@ -182,7 +181,7 @@ func TestPauseAndCancel(t *testing.T) {
 	_ = w.command(resume(w.record))
 	w.reaches(w.boxes[2])
 	_ = w.command(cancel(w.record, 1))
-	if why, _ := Unfinished(w.record, w.cluster(), level.Newest); why == "" {
+	if why, _ := Unfinished(w.record, w.cluster()); why == "" {
 		t.Error("the feature level may rise while m3 restarts")
 	}
 	w.ends(Canceled, "")

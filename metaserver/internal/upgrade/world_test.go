@@ -221,7 +221,7 @@ func (w *world) supervise(b *box) {
 	}
 	b.reportedAt = w.tick
 	b.report = &Machine{
-		ID: b.name, Name: b.name, Reporting: true, TakesOrders: true, Order: b.order, Running: []string{b.running}, Restarts: b.restarts,
+		ID: b.name, Name: b.name, Reporting: true, Order: b.order, Running: []string{b.running}, Restarts: b.restarts,
 		Installed: &metav1.InstalledBinary{Version: b.installed, Level: uint32(level.Newest), Pending: b.installed != b.running},
 	}
 	if !w.serving(b) {

@@ -11,7 +11,7 @@ import (
 )
 
 // supplement gives a cluster that is in use the volumes and moves in a backup that an earlier restore has lost. Only those
-// from before level.Layouts need that. It returns refusal if the backup has none.
+// from before feature level 7 need that, because they have no descriptions. It returns refusal if the backup has none.
 func (re *metadataRestorer) supplement(ctx context.Context, r io.Reader, refusal error, progress func(metarpc.RestoreProgress)) error {
 	re.s.mu.Lock()
 	t := re.s.mu.term
