@@ -83,6 +83,7 @@ type Server struct {
 	// fatal ends Run with an error.
 	fatal            func(error)
 	metadataRestorer metadataRestorer
+	offlineUpgrade   offlineUpgrade
 	copies           copies
 	// hardwareIDs tell this machine from a copy of it.
 	hardwareIDs []string
@@ -106,6 +107,7 @@ func New(cfg Config, o Options) (*Server, error) {
 	}
 	s := &Server{cfg: cfg, o: o, log: o.Log, copies: copies{root: cfg.Dir}, hardwareIDs: hardwareIDs(os.DirFS("/sys/class/net"), cfg.Dir)}
 	s.metadataRestorer = metadataRestorer{s: s, jobs: make(chan restoration)}
+	s.offlineUpgrade.s = s
 	if s.log == nil {
 		s.log = zap.NewNop()
 	}
@@ -116,7 +118,7 @@ func New(cfg Config, o Options) (*Server, error) {
 	s.etcd = etcd
 	s.maintainer = etcdclient.NewMaintainer(etcd.Balanced(), etcd.Endpoints, s.prefix()+"/format", s.log)
 	s.election = election.New(election.Options{
-		Etcd: etcd, Prefix: s.prefix() + "/election", TTL: cfg.Lease, Log: s.log,
+		Etcd: etcd, Prefix: s.electionPrefix(), TTL: cfg.Lease, Log: s.log, Eligible: s.offlineUpgrade.eligible,
 		Self: election.Candidate{
 			Name: cfg.name(), Address: cfg.advertised(), Version: o.Version, Level: uint32(level.Newest), SinceUnixMs: time.Now().UnixMilli(),
 			RotatesSealKey: true, AcceptsLostSecrets: cfg.AcceptLostSecrets, Hardware: strings.Join(s.hardwareIDs, " "),
@@ -125,8 +127,8 @@ func New(cfg Config, o Options) (*Server, error) {
 	s.outage = s.newOutageWatcher()
 	s.rpc = metarpc.New(metarpc.Options{
 		Log: s.log, Version: o.Version, Address: cfg.advertised(), Candidates: s.election.Candidates, StartGrace: cfg.DownAfter,
-		MetadataLost: s.metadataLost,
-		Blocker:      s.why, Blocked: s.blockedOthers, Etcd: s.maintainer.Members, ExternalEtcd: s.externalEtcd, LoopbackCalls: cfg.LoopbackCalls(),
+		MetadataLost: s.metadataLost, OfflineUpgrade: &s.offlineUpgrade,
+		Blocker: s.why, Blocked: s.blockedOthers, Etcd: s.maintainer.Members, ExternalEtcd: s.externalEtcd, LoopbackCalls: cfg.LoopbackCalls(),
 		Restore: s.metadataRestorer.restore, LatestBackup: s.copies.last, Identity: o.Identity, ClearEtcd: func() []string { return etcd.On("") },
 		EtcdWriteTime: etcd.WriteTime, Outage: s.outage, IndependentEtcd: o.IndependentEtcd || cfg.ListensOnLoopback(),
 	})
@@ -140,8 +142,13 @@ func New(cfg Config, o Options) (*Server, error) {
 
 func (s *Server) prefix() string { return s.cfg.Prefix() }
 
-// Ready returns nil if this metaserver is active or knows of another one that is.
+func (s *Server) electionPrefix() string { return s.prefix() + "/election" }
+
+// Ready returns nil if this metaserver is active, or knows of another one that is and could take over from it.
 func (s *Server) Ready() error {
+	if s.offlineUpgrade.Needed() {
+		return level.ErrTooOld
+	}
 	if s.rpc.Active() {
 		return nil
 	}

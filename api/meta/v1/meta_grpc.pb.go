@@ -127,6 +127,7 @@ const (
 	Admin_ShowAwaited_FullMethodName            = "/ashlar.meta.v1.Admin/ShowAwaited"
 	Admin_UpgradeStatus_FullMethodName          = "/ashlar.meta.v1.Admin/UpgradeStatus"
 	Admin_FinishUpgrade_FullMethodName          = "/ashlar.meta.v1.Admin/FinishUpgrade"
+	Admin_FinishOfflineUpgrade_FullMethodName   = "/ashlar.meta.v1.Admin/FinishOfflineUpgrade"
 	Admin_PlanUpgrade_FullMethodName            = "/ashlar.meta.v1.Admin/PlanUpgrade"
 	Admin_StartUpgrade_FullMethodName           = "/ashlar.meta.v1.Admin/StartUpgrade"
 	Admin_PauseUpgrade_FullMethodName           = "/ashlar.meta.v1.Admin/PauseUpgrade"
@@ -647,6 +648,12 @@ type AdminClient interface {
 	//
 	// Errors: FAILED_PRECONDITION while UpgradeStatus reports obstacles, or a rolling upgrade is in progress.
 	FinishUpgrade(ctx context.Context, in *FinishUpgradeRequest, opts ...grpc.CallOption) (*UpgradeStatusReply, error)
+	// FinishOfflineUpgrade raises a cluster that is below the lowest feature level of this release to that level. No metaserver
+	// is active until then, so in a closed cluster it needs the certificate of a metaserver's machine. It changes nothing in
+	// any other cluster.
+	//
+	// Errors: FAILED_PRECONDITION while a daemon that does not support that level is running.
+	FinishOfflineUpgrade(ctx context.Context, in *FinishUpgradeRequest, opts ...grpc.CallOption) (*UpgradeStatusReply, error)
 	// PlanUpgrade checks whether the machines can be restarted with the version that is installed on them, and returns
 	// the order. It changes nothing.
 	PlanUpgrade(ctx context.Context, in *PlanUpgradeRequest, opts ...grpc.CallOption) (*UpgradePlan, error)
@@ -1707,6 +1714,16 @@ func (c *adminClient) FinishUpgrade(ctx context.Context, in *FinishUpgradeReques
 	return out, nil
 }
 
+func (c *adminClient) FinishOfflineUpgrade(ctx context.Context, in *FinishUpgradeRequest, opts ...grpc.CallOption) (*UpgradeStatusReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpgradeStatusReply)
+	err := c.cc.Invoke(ctx, Admin_FinishOfflineUpgrade_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) PlanUpgrade(ctx context.Context, in *PlanUpgradeRequest, opts ...grpc.CallOption) (*UpgradePlan, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(UpgradePlan)
@@ -2309,6 +2326,12 @@ type AdminServer interface {
 	//
 	// Errors: FAILED_PRECONDITION while UpgradeStatus reports obstacles, or a rolling upgrade is in progress.
 	FinishUpgrade(context.Context, *FinishUpgradeRequest) (*UpgradeStatusReply, error)
+	// FinishOfflineUpgrade raises a cluster that is below the lowest feature level of this release to that level. No metaserver
+	// is active until then, so in a closed cluster it needs the certificate of a metaserver's machine. It changes nothing in
+	// any other cluster.
+	//
+	// Errors: FAILED_PRECONDITION while a daemon that does not support that level is running.
+	FinishOfflineUpgrade(context.Context, *FinishUpgradeRequest) (*UpgradeStatusReply, error)
 	// PlanUpgrade checks whether the machines can be restarted with the version that is installed on them, and returns
 	// the order. It changes nothing.
 	PlanUpgrade(context.Context, *PlanUpgradeRequest) (*UpgradePlan, error)
@@ -2661,6 +2684,9 @@ func (UnimplementedAdminServer) UpgradeStatus(context.Context, *UpgradeStatusReq
 }
 func (UnimplementedAdminServer) FinishUpgrade(context.Context, *FinishUpgradeRequest) (*UpgradeStatusReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method FinishUpgrade not implemented")
+}
+func (UnimplementedAdminServer) FinishOfflineUpgrade(context.Context, *FinishUpgradeRequest) (*UpgradeStatusReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method FinishOfflineUpgrade not implemented")
 }
 func (UnimplementedAdminServer) PlanUpgrade(context.Context, *PlanUpgradeRequest) (*UpgradePlan, error) {
 	return nil, status.Error(codes.Unimplemented, "method PlanUpgrade not implemented")
@@ -4525,6 +4551,24 @@ func _Admin_FinishUpgrade_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_FinishOfflineUpgrade_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FinishUpgradeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).FinishOfflineUpgrade(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_FinishOfflineUpgrade_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).FinishOfflineUpgrade(ctx, req.(*FinishUpgradeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_PlanUpgrade_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PlanUpgradeRequest)
 	if err := dec(in); err != nil {
@@ -5061,6 +5105,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "FinishUpgrade",
 			Handler:    _Admin_FinishUpgrade_Handler,
+		},
+		{
+			MethodName: "FinishOfflineUpgrade",
+			Handler:    _Admin_FinishOfflineUpgrade_Handler,
 		},
 		{
 			MethodName: "PlanUpgrade",

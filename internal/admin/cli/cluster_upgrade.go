@@ -86,8 +86,12 @@ func upgradeStatus() *cobra.Command {
 }
 
 func upgradeFinish() *cobra.Command {
+	offline := false
 	c := newCommand("finish", "Finish an upgrade and enable the features of the new release", cobra.NoArgs,
 		func(ctx context.Context, inv *invocation, _ []string) error {
+			if offline {
+				return inv.printUpgrade(inv.finishOfflineUpgrade(ctx))
+			}
 			r, err := inv.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
 			return inv.printUpgrade(r, err)
 		})
@@ -95,8 +99,15 @@ func upgradeFinish() *cobra.Command {
 
 This raises the cluster's feature level. Afterwards, no daemon can be downgraded
 to the previous release. The command is refused while a rolling upgrade is
-running, paused or stopped.`
-	c.Example = "  ashlar cluster upgrade finish"
+running, paused or stopped.
+
+--offline is for a cluster whose feature level is too low for this release to
+start. Stop all daemons, install this release on every machine, start them, and
+run the command as root on a machine with a metaserver. It raises the cluster to
+the lowest level of this release, converts no data, and can be repeated.`
+	c.Example = "  ashlar cluster upgrade finish\n  ashlar cluster upgrade finish --offline"
+	c.Flags().BoolVar(&offline, "offline", false, "raise a cluster that is too old to start with this release")
+	setDefaultTimeout(c, activeMax)
 	return c
 }
 

@@ -219,9 +219,15 @@ func awaitReady(ctx context.Context, o *options, r runner, inst *instance, repor
 	last := errors.New("not responding")
 	began := time.Now()
 	for {
-		if answers, why := inst.ready(ctx); answers && why == nil {
+		switch answers, why := inst.ready(ctx); {
+		case answers && why == nil:
 			return nil
-		} else if answers {
+		case inst.tooOld(why):
+			if err := finishOfflineUpgrade(ctx, o, inst, reporter.to); err != nil {
+				return err
+			}
+			began = time.Now()
+		case answers:
 			last = why
 		}
 		if time.Since(began) > reportAfter {

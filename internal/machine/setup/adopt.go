@@ -345,7 +345,7 @@ func adoptionAdvice(cfg *machine.Config, service *Service) []string {
 	}
 	next = append(next, "Adopt the other machines, one at a time. After the last one, finish the upgrade:", "  ashlar cluster upgrade finish")
 	if cfg.StandaloneEtcd && cfg.Has(trust.Metaserver) {
-		next = append(next, "Etcd has a single member. Once the upgrade is finished and the cluster is closed, let it grow to three:", "  ashlar setup --builtin-etcd")
+		next = append(next, "Etcd has a single member. Once all machines are adopted and the cluster is closed, let it grow to three:", "  ashlar setup --builtin-etcd")
 	}
 	if cfg.Open {
 		next = append(next, "This machine has no certificate with its roles. The status shows it as a machine, and it runs a console, once it has one: "+

@@ -9,8 +9,6 @@ import (
 	"github.com/ashlar-storage/ashlar/configs"
 	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/internal/machine"
-	"github.com/ashlar-storage/ashlar/storage/level"
-	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -57,18 +55,6 @@ func checkBuiltinEtcd(ctx context.Context, cfg *machine.Config) error {
 	id := identity(cfg)
 	if m := id.Machine(); !m.Has(trust.Metaserver) || id.State().GetAccess() != metav1.Access_ACCESS_CLOSED {
 		return errors.New(`the members of the built-in etcd authenticate with certificates: close the cluster first (see "Close a cluster" in docs/security.md)`)
-	}
-	client, err := metaclient.Dial(cfg.Metaservers(), metaclient.Options{Identity: id, Stored: true})
-	if err != nil {
-		return err
-	}
-	defer client.Close() //nolint:errcheck // nothing to flush
-	s, err := client.Admin().ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
-	if err != nil {
-		return callError(err)
-	}
-	if level.Told(s.GetLevel()) < level.BuiltinEtcd {
-		return errors.New(`the upgrade is not finished: adopt all machines, run "ashlar cluster upgrade finish", and then this command again`)
 	}
 	if cfg.StandaloneEtcd {
 		return nil

@@ -20,6 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
+	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -83,12 +84,17 @@ func (w *clusterWatch) status(ctx context.Context) (*metav1.ClusterStatusReply, 
 	return nil, fmt.Errorf("no metaserver responds (%s): start them, or add --force to restart the daemons without checks", status.Convert(err).Message())
 }
 
-// checkComplete returns an error if the cluster knows a daemon of this machine that was not found. The service would never start it.
+// checkComplete returns an error if the service would never start a daemon of this machine: one that the cluster knows and that
+// was not found, or any in a cluster that is too old for this release.
 func (w *clusterWatch) checkComplete(ctx context.Context, found []*handStarted) error {
 	s, err := w.status(ctx)
 	if err != nil {
 		return err
 	}
+	if level.Level(s.GetLevel()) < level.Oldest {
+		return level.ErrTooOld
+	}
+
 	here := func(address string) bool {
 		host, _, _ := net.SplitHostPort(address)
 		return isLocal(host)

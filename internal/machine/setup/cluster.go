@@ -269,6 +269,8 @@ func checkRelease(c *metav1.CheckJoinReply) (warning string, err error) {
 	case level.Level(c.GetLevel()) > level.Newest:
 		return "", fmt.Errorf("the cluster is at feature level %d, and ashlar %s supports only %d: install the cluster's version, %s, on this machine",
 			c.GetLevel(), daemon.Version, level.Newest, c.GetVersion())
+	case level.Level(c.GetLevel()) < level.Oldest:
+		return "", level.ErrTooOld
 	case c.GetVersion() != daemon.Version:
 		return fmt.Sprintf("this machine has ashlar %s and the cluster has %s: bring all machines to one version", daemon.Version, c.GetVersion()), nil
 	}

@@ -41,15 +41,15 @@ type Candidate struct {
 	Name    string `json:"name"`
 	Address string `json:"address"`
 	Version string `json:"version"`
-	// Level is the newest feature level that the candidate supports. Releases of level 1 omit it.
+	// Level is the newest feature level that the candidate supports.
 	Level uint32 `json:"level,omitempty"`
 	// SinceUnixMs is when the candidate joined the election, for display.
 	SinceUnixMs int64 `json:"since_unix_ms"`
-	// RotatesSealKey means that the candidate can follow a replacement of the seal key. Releases up to 0.3.0 omit it.
+	// RotatesSealKey is always set. A metaserver of level 8 replaces the seal key only if all candidates have it.
 	RotatesSealKey bool `json:"rotates_seal_key,omitempty"`
 	// AcceptsLostSecrets is the setting accept-lost-secrets.
 	AcceptsLostSecrets bool `json:"accepts_lost_secrets,omitempty"`
-	// Hardware has the ids of the candidate's machine, separated by spaces. Releases up to 0.6.0 omit it.
+	// Hardware has the ids of the candidate's machine, separated by spaces. Metaservers of level 8 omit it.
 	Hardware string `json:"hardware,omitempty"`
 	// Instance identifies the process, in hexadecimal digits; New sets it.
 	Instance string `json:"instance,omitempty"`
@@ -77,6 +77,8 @@ type Options struct {
 	Self Candidate
 	// TTL is the time to live of the short lease, in whole seconds and at least 1 s; 0 means 5 s.
 	TTL time.Duration
+	// Eligible is called before each campaign, and keeps the candidate out of the election while it fails. It may be nil.
+	Eligible func(context.Context) error
 	// Log must not be nil.
 	Log *zap.Logger
 }
@@ -203,6 +205,12 @@ func (e *Election) round(ctx context.Context, m *TermFile, lead func(context.Con
 			e.o.Log.Debug("cannot revoke the previous process's lease yet", zap.Error(err))
 		}
 	}
+	if e.o.Eligible != nil {
+		if err := e.o.Eligible(ctx); err != nil {
+			return err
+		}
+	}
+
 	t, err := e.newTerm(ctx, cluster)
 	if err != nil {
 		return fmt.Errorf("granting a lease: %w", err)

@@ -8,6 +8,7 @@ import (
 	"io"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // A restore fills the tables in the following order. No metaserver serves a cluster without an id, so an interrupted
@@ -73,9 +74,11 @@ func BeginRestore(ctx context.Context, s *metastore.Store, h Header) error {
 		return err
 	}
 
-	// The records that an interrupted restore has left are no sign of use.
+	// Records of any level can be read at level.Oldest, and no term begins below it.
 	var b metastore.Batch
-	b.SetFormat(h.Level)
+	b.SetFormat(max(h.Level, int(level.Oldest)))
+
+	// The records that an interrupted restore has left are no sign of use.
 	for _, t := range tables {
 		if inUseTables[t] && !interrupted {
 			return &InUseError{Table: t}

@@ -51,7 +51,7 @@ func checkClaim(
 	}
 	if token := tokenOf(ctx); token != "" {
 		if c == nil {
-			return "", nil, id.Refuse(&claim.Caller, claim.Subject, trust.Unknown("a metaserver without metadata cannot check a token: run ashlar as root on its machine"))
+			return "", nil, id.Refuse(&claim.Caller, claim.Subject, trust.Unknown("a metaserver that is not active cannot check a token: run ashlar as root on its machine"))
 		}
 		u, rank, err := c.Users.Authenticate(token)
 		if err != nil {

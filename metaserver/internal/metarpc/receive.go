@@ -71,6 +71,9 @@ func (s *Server) screen(ctx context.Context, method string, empty any) error {
 		return err
 	}
 	t := s.enterFor(method)
+	if t == nil && s.readsWhileTooOld(ctx, method, empty) {
+		return nil
+	}
 	if t == nil {
 		return s.standbyError(ctx, method, empty)
 	}

@@ -22,7 +22,7 @@ var refusedCalls = strings.Fields(`
 	ClusterStatus ClusterSpace ListTasks ListEvents ListIncidents ListChannels AddChannel RemoveChannel TestChannel CollectFiles
 	CreatePool SetPool DeletePool ListChunkservers ShowChunkserver DrainChunkserver RemoveChunkserver RemoveGateway RemoveMetaserver
 	MoveVolume ShowCopyset ReplacePeer PlanSalvage Salvage Scrub Digest CheckStop DrainMachine SetMaintenance ShutdownCluster
-	UpgradeStatus PlanUpgrade StartUpgrade PauseUpgrade ResumeUpgrade CancelUpgrade FinishUpgrade Backup Restore
+	UpgradeStatus PlanUpgrade StartUpgrade PauseUpgrade ResumeUpgrade CancelUpgrade FinishUpgrade FinishOfflineUpgrade Backup Restore
 	AddRepository UpdateRepository ListRepositories RemoveRepository PruneRepository ListWorkers ListJobs ShowJob CancelJob
 	CreateBackup ListBackups ShowBackup VerifyBackup DeleteBackup RestoreBackup RecoverCluster
 	ConfirmRecoveryKey CreateDiskKey DiskPassphrase ListDisks AddDisk RemoveDisk

@@ -157,6 +157,8 @@ type Options struct {
 	ExternalEtcd func() []string
 	// IndependentEtcd allows pools with two replicas with an etcd other than the built-in one.
 	IndependentEtcd bool
+	// OfflineUpgrade serves Admin.FinishOfflineUpgrade outside a term. It may be nil.
+	OfflineUpgrade OfflineUpgrade
 	// Restore serves Admin.Restore.
 	Restore RestoreFunc
 	// LatestBackup returns the newest backup file and its path, or false if there is none. It may be nil.
@@ -290,6 +292,9 @@ func (s *Server) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	}
 	t := s.enterFor(info.FullMethod)
 	if t == nil {
+		if err := s.serveTooOld(ctx, info.FullMethod, req); err != nil {
+			return nil, err
+		}
 		return nil, s.standbyError(ctx, info.FullMethod, req)
 	}
 	defer t.calls.Done()

@@ -144,6 +144,9 @@ func Open(ctx context.Context, o Options) (*Store, error) {
 	if err != nil || v > Format || v < 1 {
 		return nil, &FormatError{Found: found}
 	}
+	if tooOld(found) {
+		return nil, level.ErrTooOld
+	}
 	s.level = level.Level(v)
 	last, err := strconv.ParseUint(value(r, 1), 10, 64)
 	if err != nil {
