@@ -23,9 +23,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
-// TestKeptClusters: this release opens the clusters that earlier ones wrote, finds everything in them again, finishes the upgrade, and finds it
-// once more. scripts/kept.sh has written them: level-1 with 8d75519, level-4 with 95d1281, level-6 with d12c12e8, level-7 with 401a3d5d,
-// level-8 with a51288fb.
+// TestKeptClusters: this release opens the clusters that earlier ones wrote, for which "ashlar dev" takes the offline step. It finds
+// everything in them again, finishes the upgrade, and finds it once more. scripts/kept.sh has written them:
+// level-1 with 8d75519, level-4 with 95d1281, level-6 with d12c12e8, level-7 with 401a3d5d, level-8 with a51288fb.
 func TestKeptClusters(t *testing.T) {
 	testenv.Slow(t)
 	t.Parallel()
@@ -39,10 +39,10 @@ func TestKeptClusters(t *testing.T) {
 		{"level-6", "", keptClosed},
 		{"level-6", "-backup", keptBackup},
 		{"level-6", "-before-moves", keptBeforeMoves},
-		{"level-7", "", keptUpgraded(level.Layouts)},
+		{"level-7", "", keptUpgraded},
 		{"level-7", "-backup", keptBackup},
 		{"level-7", "-descriptions", keptDescriptions},
-		{"level-8", "", keptUpgraded(level.TwoReplicas)},
+		{"level-8", "", keptUpgraded},
 		{"level-8", "-unencrypted", keptUnencrypted},
 		{"level-8", "-backup", keptBackup},
 		{"level-8", "-descriptions", keptDescriptions},
@@ -149,18 +149,14 @@ func keptClosed(t *testing.T, dir, want string) {
 	checkClosed(ctx, t, c, want, false)
 }
 
-// keptUpgraded checks a closed cluster at a feature level from 7 on, before and after the end of the upgrade.
-func keptUpgraded(at level.Level) func(t *testing.T, dir, want string) {
-	return func(t *testing.T, dir, want string) { checkUpgrade(t, dir, want, at) }
-}
-
-func checkUpgrade(t *testing.T, dir, want string, at level.Level) {
+// keptUpgraded checks a closed cluster that was written at level 7 or later, before and after the end of the upgrade.
+func keptUpgraded(t *testing.T, dir, want string) {
 	ctx, cancel := context.WithTimeout(t.Context(), keptTimeout)
 	defer cancel()
 	c := startKept(ctx, t, dir, nil)
 	s, err := c.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
-	if err != nil || s.GetLevel() != uint32(at) {
-		t.Fatalf("%v, %v, want level %d", s, err, at)
+	if err != nil || s.GetLevel() != uint32(level.Oldest) {
+		t.Fatalf("%v, %v, want level %d", s, err, level.Oldest)
 	}
 	if err := errors.Join(c.AwaitSchedule(ctx), c.Check(ctx), c.CheckLateVolume(ctx)); err != nil {
 		t.Error(err)
@@ -248,17 +244,17 @@ func restoreKept(ctx context.Context, t *testing.T, dir, backup string, later ..
 		t.Fatal(err)
 	}
 	c := startKept(ctx, t, dir, func(c kept.Closed) {
-		if _, err := c.Run(ctx, "cluster", "restore", filepath.Join(dir, backup), "--older"); err != nil {
+		if _, err := c.Run(ctx, "recover", "--yes", "--metadata-file", filepath.Join(dir, backup), "--older"); err != nil {
 			t.Fatal(err)
 		}
 	})
 	for _, file := range later {
 		await(t, "the cluster takes the later backup", func() bool {
-			_, err := c.Run(ctx, "metadata", "restore", filepath.Join(dir, file))
+			_, err := c.Run(ctx, "recover", "--yes", "--metadata-file", filepath.Join(dir, file))
 			return err == nil
 		})
 	}
-	// "cluster restore" stops waiting if the chunkservers start so slowly that the alarm volume-unreconciled is raised.
+	// "recover" stops waiting if the chunkservers start so slowly that the alarm volume-unreconciled is raised.
 	await(t, "all volumes are reconciled", func() bool {
 		r, err := c.Admin.ListVolumes(ctx, &metav1.ListVolumesRequest{})
 		return err == nil && !slices.ContainsFunc(r.GetVolumes(), (*metav1.Volume).GetReconciling)
@@ -288,7 +284,7 @@ func keptFirst(t *testing.T, dir, want string) {
 			t.Errorf("%s: %v", when, err)
 		}
 	}
-	look("before the upgrade is finished", level.First)
+	look("before the upgrade is finished", level.Oldest)
 	await(t, "all daemons are heard of", func() bool {
 		s, err := c.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
 		return err == nil && len(s.GetObstacles()) == 0
@@ -297,14 +293,14 @@ func keptFirst(t *testing.T, dir, want string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := &metav1.CreateSnapshotRequest{Name: "first"} // it raises the level
+	first := &metav1.CreateSnapshotRequest{Name: "first"}
 	for _, v := range volumes.GetVolumes() {
 		first.Volumes = append(first.Volumes, v.GetName())
 	}
 	if _, err := c.Admin.CreateSnapshot(ctx, first); err != nil {
 		t.Fatal(err)
 	}
-	look("after that", level.Raised(level.Snapshots))
+	look("after that", level.Oldest)
 	await(t, "the upgrade is finished", func() bool {
 		_, err := c.Admin.FinishUpgrade(ctx, &metav1.FinishUpgradeRequest{})
 		return err == nil

@@ -80,7 +80,11 @@ func readState(from io.Reader) (*savedState, *Config, error) {
 
 // checkExec implements checkFlag.
 func checkExec(stdin io.Reader, stdout io.Writer) error {
-	if _, _, err := readState(stdin); err != nil && !errors.Is(err, io.EOF) {
+	_, c, err := readState(stdin)
+	if err == nil {
+		err = checkDiskFormats(c)
+	}
+	if err != nil && !errors.Is(err, io.EOF) { // a supervisor that only asks for the abilities sends no state
 		return err
 	}
 	return json.NewEncoder(stdout).Encode(ownAbilities())

@@ -52,7 +52,7 @@ func dropThirdReplica(ctx context.Context, c *cluster.Cluster, disks int) error 
 	ctx, cancel := context.WithTimeout(ctx, drainMax)
 	defer cancel()
 	if disks < fewDisks { // first, or the pool would get more copysets
-		if _, err := c.Admin(ctx, "chunkserver", "drain", fmt.Sprint(fewDisks)); err != nil {
+		if _, err := c.Admin(ctx, "disk", "remove", fmt.Sprint(fewDisks), "--anyway"); err != nil {
 			return err
 		}
 	}

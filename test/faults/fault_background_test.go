@@ -121,11 +121,11 @@ func TestFaultBackground(t *testing.T) {
 	b.beside("nothing", 3*least, func() {})
 	id := busiest(t, cl)
 	b.beside("a chunkserver is drained", 0, func() {
-		e2e.Admin(t, cl, "chunkserver", "drain", fmt.Sprint(id))
+		e2e.Admin(t, cl, "disk", "remove", fmt.Sprint(id), "--no-wait")
 		b.moved(3*time.Minute, func(n int) bool { return n == 0 }, id)
 	})
 	b.beside("replicas move back", 0, func() {
-		e2e.Admin(t, cl, "chunkserver", "drain", fmt.Sprint(id), "--cancel")
+		e2e.Admin(t, cl, "disk", "remove", fmt.Sprint(id), "--cancel")
 		b.moved(3*time.Minute, func(n int) bool { return n > 0 }, id)
 	})
 	const unmeasured = 0.1 // the share while a gateway reports no latencies

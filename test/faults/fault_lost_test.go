@@ -53,7 +53,7 @@ func TestFaultRecordsLost(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	start := time.Now()
-	out, err := cl.AdminUntil(ctx, "metadata", "restore", file)
+	out, err := cl.AdminUntil(ctx, "recover", "--yes", "--metadata-file", file)
 	e2e.Must(t, err)
 	t.Logf("restored in %v:\n%s", time.Since(start).Round(100*time.Millisecond), out)
 	if now := strings.Join(e2e.Problems(t, cl), "\n"); strings.Contains(now, "cannot take over") {

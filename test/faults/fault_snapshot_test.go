@@ -137,7 +137,7 @@ func (c *cutting) loseQuorumAndDrain() {
 		return !strings.Contains(e2e.Admin(t, cl, "volume", "snapshot", "list"), "deleting")
 	})
 
-	e2e.Admin(t, cl, "chunkserver", "drain", "4")
+	e2e.Admin(t, cl, "disk", "remove", "4", "--no-wait")
 	e2e.Eventually(t, "chunkserver 4 is empty", func() bool {
 		var all []struct{ ID, Copysets int }
 		e2e.Must(t, json.Unmarshal([]byte(e2e.Admin(t, cl, "chunkserver", "list", "-o", "json")), &all))

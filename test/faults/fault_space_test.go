@@ -117,7 +117,7 @@ func TestFaultVanishedDisk(t *testing.T) {
 	e2e.MountDisk(t, dir)
 	began := time.Now()
 	e2e.Must(t, cl.StartRole(t.Context(), before[id].role))
-	e2e.Admin(t, cl, "chunkserver", "drain", fmt.Sprint(id))
+	e2e.Admin(t, cl, "disk", "remove", fmt.Sprint(id), "--anyway")
 	for moved := false; !moved; time.Sleep(200 * time.Millisecond) {
 		moved = true
 		for _, c := range copysets(t, cl) {

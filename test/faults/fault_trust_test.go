@@ -199,8 +199,8 @@ func TestFaultTrustInterrupted(t *testing.T) {
 	for _, name := range control {
 		f.launch(name)
 	}
-	f.refused("script", "metadata restore "+f.path("backup.gz"), "needs a certificate or token")
-	f.on("m1", "metadata restore --older "+f.path("backup.gz"))
+	f.refused("script", "recover --yes --metadata-file "+f.path("backup.gz"), "needs a certificate or token")
+	f.on("m1", "recover --yes --older --metadata-file "+f.path("backup.gz"))
 	f.refused("thief", "volume list", "ashlar machine join")
 	f.on("m1", "machine remove --yes thief") // its record is back, and the new rotation waits for it
 	f.await("the authority whose key was lost is replaced", rotated)

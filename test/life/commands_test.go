@@ -41,33 +41,32 @@ func (c *command) flag(name string) string {
 
 // effects tell the model what a command may do. They run before it, since even a command that fails may take effect.
 var effects = map[string]func(*life, *command){
-	"volume create":          (*life).planVolume,
-	"volume clone":           (*life).planClone,
-	"volume rename":          (*life).renameVolume,
-	"volume rollback":        (*life).rollBack,
-	"volume flatten":         func(l *life, c *command) { l.named(c.args[0]).reshaped = time.Now() },
-	"volume unbind":          (*life).unbindHosts,
-	"volume delete":          (*life).deleteVolume,
-	"volume undelete":        (*life).undeleteVolume,
-	"volume purge":           (*life).purgeVolume,
-	"volume move":            func(l *life, c *command) { l.named(c.args[0]).moving = time.Now() },
-	"volume snapshot create": (*life).takeSnapshot,
-	"backup create":          (*life).takeSnapshot,
-	"volume accept":          (*life).accept,
-	"volume snapshot delete": (*life).deleteSnapshot,
-	"target create":          func(l *life, _ *command) { l.group.created = true },
-	"target map":             (*life).mapVolume,
-	"target unmap":           (*life).unmapVolume,
-	"target allow":           func(l *life, c *command) { l.setAllowed(c, true) },
-	"target deny":            func(l *life, c *command) { l.setAllowed(c, false) },
-	"backup restore":         (*life).planRestore,
-	"backup delete":          (*life).deleteBackup,
-	"cluster salvage":        (*life).salvage,
-	"metadata restore":       (*life).restoreMetadata,
-	"metadata backup":        func(l *life, c *command) { l.saved[c.args[0]] = time.Now() },
-	"pool set":               func(l *life, c *command) { l.setReplicas(number(c.flag("--replicas"))) },
-	"disk remove":            func(l *life, _ *command) { l.setDrained() },
-	"chunkserver drain":      func(l *life, _ *command) { l.setDrained() },
+	"volume create":                 (*life).planVolume,
+	"volume clone":                  (*life).planClone,
+	"volume rename":                 (*life).renameVolume,
+	"volume rollback":               (*life).rollBack,
+	"volume flatten":                func(l *life, c *command) { l.named(c.args[0]).reshaped = time.Now() },
+	"volume unbind":                 (*life).unbindHosts,
+	"volume delete":                 (*life).deleteVolume,
+	"volume undelete":               (*life).undeleteVolume,
+	"volume purge":                  (*life).purgeVolume,
+	"volume move":                   func(l *life, c *command) { l.named(c.args[0]).moving = time.Now() },
+	"volume snapshot create":        (*life).takeSnapshot,
+	"backup create":                 (*life).takeSnapshot,
+	"volume accept":                 (*life).accept,
+	"volume snapshot delete":        (*life).deleteSnapshot,
+	"target create":                 func(l *life, _ *command) { l.group.created = true },
+	"target map":                    (*life).mapVolume,
+	"target unmap":                  (*life).unmapVolume,
+	"target allow":                  func(l *life, c *command) { l.setAllowed(c, true) },
+	"target deny":                   func(l *life, c *command) { l.setAllowed(c, false) },
+	"backup restore":                (*life).planRestore,
+	"backup delete":                 (*life).deleteBackup,
+	"cluster salvage":               (*life).salvage,
+	"recover --yes --metadata-file": (*life).restoreMetadata,
+	"metadata backup":               func(l *life, c *command) { l.saved[c.args[0]] = time.Now() },
+	"pool set":                      func(l *life, c *command) { l.setReplicas(number(c.flag("--replicas"))) },
+	"disk remove":                   func(l *life, _ *command) { l.setDrained() },
 }
 
 var backupWord = regexp.MustCompile(`backup~\d+`)
@@ -79,6 +78,9 @@ func (l *life) do(line string) transcript.Result {
 		l.correctClocks("a new machine has the right time")
 	}
 	l.recordIO()
+	if strings.HasPrefix(line, "drain ") || strings.HasPrefix(line, "undrain ") {
+		l.setDrained()
+	}
 	var c command
 	for name, effect := range effects {
 		if args, ok := strings.CutPrefix(line, "ashlar "+name+" "); ok {

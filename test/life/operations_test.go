@@ -268,6 +268,6 @@ func (g *generator) addDisk() {
 
 func (g *generator) drain() {
 	if s := pick(g, g.seen.status.GetChunkservers()...); s != nil {
-		g.ashlar("chunkserver drain %d%s", s.GetId(), pick(g, "", "", " --cancel"))
+		g.step("do %s %d", pick(g, "drain", "drain", "undrain"), s.GetId())
 	}
 }

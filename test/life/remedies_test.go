@@ -116,7 +116,7 @@ func (l *life) restoreAsTold(why string) bool {
 		l.saved[file] = time.UnixMilli(l.trueTime(shown.UnixMilli()))
 	}
 	l.note("%s: restoring %s", why, file)
-	l.metadataLost = l.do("ashlar metadata restore "+file+" --older").Err != nil
+	l.metadataLost = l.do("ashlar recover --yes --metadata-file "+file+" --older").Err != nil
 	l.restoreFrom = ""
 	l.changed = time.Now()
 	return true

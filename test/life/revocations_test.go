@@ -146,7 +146,7 @@ func (r *revoking) run(rng *rand.Rand, dataDisksKnow bool) {
 	}
 	r.Must("wipe etcd")
 	r.Must("start etcd meta-1 chunkserver-1")
-	r.Must("wait 1m ashlar metadata restore $DIR/old --older")
+	r.Must("wait 1m ashlar recover --yes --metadata-file $DIR/old --older")
 
 	// One disk of three proves nothing, however long the others take. Root and new users do not wait for them.
 	r.Must("wait 1m ashlar user list | grep removed")
@@ -198,7 +198,7 @@ func TestTokensAfterLostDisks(t *testing.T) {
 				r.Must("kill meta-1 chunkserver-2")
 				r.Must("wipe etcd")
 				r.Must("start etcd meta-1")
-				r.Must("wait 1m ashlar metadata restore $DIR/old --older")
+				r.Must("wait 1m ashlar recover --yes --metadata-file $DIR/old --older")
 
 				r.Must("ashlar status | grep 'a salvage ends the wait.*new tokens'")
 				r.addUser("new")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/e2e"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 const (
@@ -231,11 +232,11 @@ func (c *previousCluster) finish(t *testing.T) {
 	m1 := c.machines[0]
 	s := c.images
 	s.program = "ashlar"
-	c.wantLevel(4, 2)
+	c.wantLevel(level.Oldest)
 	s.verify("before the finish")
 	before := c.scheduled("orphan")
 	m1.retry("ashlar cluster upgrade finish" + m1.meta())
-	c.wantLevel(9, 6)
+	c.wantLevel(level.Newest)
 	c.work("finished")
 	s.rollback("child", "undone", "redone")
 	s.run("volume flatten grandchild --wait")
@@ -261,17 +262,13 @@ func (c *previousCluster) finish(t *testing.T) {
 	m1.retry("ashlar cluster status --check" + m1.meta())
 }
 
-// wantLevel checks the feature level, and waits for the format of the disks.
-func (c *previousCluster) wantLevel(want, format int) {
+func (c *previousCluster) wantLevel(want level.Level) {
 	m := c.machines[0]
 	m.t.Helper()
-	var status struct{ Level int }
+	var status struct{ Level level.Level }
 	m.runJSON("ashlar cluster upgrade status"+m.meta(), &status)
 	if status.Level != want {
 		m.t.Fatalf("the feature level is %d, want %d", status.Level, want)
-	}
-	for _, m := range c.machines {
-		m.retry(fmt.Sprint("od -An -tu2 -j8 -N2 /srv/d1/data/store/IDENTITY | grep -w ", format))
 	}
 }
 

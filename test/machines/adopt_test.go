@@ -18,9 +18,9 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 )
 
-// previousRelease returns the program of the last release that had no setup. E2E_PREVIOUS_BINARY saves building it.
+// previousRelease returns the program of the previous release. E2E_PREVIOUS_BINARY saves building it.
 func previousRelease(t *testing.T) string {
-	return releaseProgram(t, commit020, "E2E_PREVIOUS_BINARY")
+	return releaseProgram(t, previousCommit, "E2E_PREVIOUS_BINARY")
 }
 
 // startByHand writes the file of a daemon, and starts it in the background with the given command.
@@ -192,7 +192,7 @@ func TestAdoptOneMachine(t *testing.T) {
 	if n := strings.Count(got, "4711 "+sysNice); n != 5 {
 		t.Errorf("want the user 4711 with only CAP_SYS_NICE for the supervisor and four daemons, got: %s", got)
 	}
-	m.run("mkdir /srv/d1/second; ashlar machine disk add /srv/d1/second")
+	m.run("mkdir /srv/d1/second; ashlar disk add /srv/d1/second")
 	m.run("test -z \"$(find /var/lib/ashlar /srv/etcd /srv/d1/data /srv/d1/second ! -user 4711)\"")
 	var again struct{ Changed bool }
 	m.runJSON("ashlar setup --adopt", &again)
@@ -230,7 +230,6 @@ func TestFaultAdoptClosedCluster(t *testing.T) {
 	}
 	release()
 
-	m1.refuses("ashlar setup --builtin-etcd", "ashlar cluster upgrade finish")
 	m1.retry("ashlar cluster upgrade finish")
 	m2.refuses("ashlar setup --builtin-etcd", "run this command first on the machine")
 	for _, m := range []*machine{m1, m2, m3} {

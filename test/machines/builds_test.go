@@ -32,14 +32,14 @@ func (s *site) program() string { return filepath.Join(s.dir, "ashlar") }
 
 func (s *site) current() build { return buildAt(s.t, s.program()) }
 
-// The commits of the earlier releases that the tests build.
-const commit020, commit030, commit040, commit050, commit060 = "95d1281", "152eb2d8", "d12c12e8", "401a3d5d", "a51288fb"
+// previousCommit is that of the previous release, from which a cluster upgrades while it runs.
+const previousCommit = "a51288fb"
 
-// downloadReleaseModules fetches the Go modules of those releases, because the tests have no network. If it fails, the
+// downloadReleaseModules fetches the Go modules of the releases that the tests build, because the tests have no network. If it fails, the
 // build of the release says what is missing.
 func downloadReleaseModules() {
 	const script = `cd "$(mktemp -d)" && trap 'rm -r "$PWD"' EXIT && git -C "$OLDPWD/../.." archive "$0" go.mod go.sum | tar -x && go mod download`
-	for _, commit := range []string{commit020, commit030, commit040, commit050, commit060} {
+	for _, commit := range []string{previousCommit, tooOldCommit} {
 		if out, err := exec.Command("bash", "-o", "pipefail", "-c", script, commit).CombinedOutput(); err != nil {
 			fmt.Fprintf(os.Stderr, "machines: cannot download the modules of commit %s: %v\n%s", commit, err, out)
 		}

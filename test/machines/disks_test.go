@@ -104,20 +104,20 @@ func TestFaultReplacedDisks(t *testing.T) {
 	m1.runJSON("ashlar volume bind db --no-chap --to "+name, &binding)
 	h := attach(t, name, binding.Target, m1.address+":3260")
 	m1.awaitDisks("m1:/srv/d1 m2:" + disk1 + " m3:/srv/d1")
-	m2.diskCommandFails("ashlar machine disk remove "+a, "nowhere to go")
+	m2.diskCommandFails("ashlar disk remove "+a, "nowhere to go")
 
 	m2.breakDiskForGood(disk1)
 	m1.awaitOutput("ashlar status", `(?s)Disk 2 of m2.*(ashlar\s+disk\s+replace\s+2)`)
 	// /proc/mounts also lists what the test's own host has mounted.
 	unmounted := "! grep disk-1 /etc/ashlar/disks.json && ! grep -e '^" + a + " ' -e ' /srv/ashlar' /proc/mounts"
-	m2.run("ashlar machine disk remove " + disk1 + " && " + unmounted)
+	m2.run("ashlar disk remove " + disk1 + " && " + unmounted)
 	// A chunkserver that runs as root may have saved its scrub in the bare mount point, whose number would then stay unused.
-	m2.run("rm -f " + disk1 + "/SCRUB && ashlar machine disk add " + b + " --format")
+	m2.run("rm -f " + disk1 + "/SCRUB && ashlar disk add " + b + " --format")
 	m1.awaitDisks("m1:/srv/d1 m3:/srv/d1 m2:" + disk1)
 	h.verify("a failed disk was removed, and then a new one added")
 	// If the disk failed soon after its first use, the chunkserver's identity is only in the log of its file system. The
 	// first attempt then learns of it too late to offer --erase, and replays the log.
-	again := "ashlar machine disk add " + a + " --format"
+	again := "ashlar disk add " + a + " --format"
 	_, stderr, err := m2.try(again)
 	if err == nil || !strings.Contains(stderr, "add --erase") && !strings.Contains(stderr, "wipefs --all "+a) {
 		t.Fatalf("%s: want an error that says how to erase the disk, got %v", again, err)
@@ -135,8 +135,8 @@ func TestFaultReplacedDisks(t *testing.T) {
 
 	m2.unplug(a)
 	m1.plug(a)
-	m1.run("ashlar machine disk add " + a + " --format --erase")
-	m1.run("ashlar machine disk remove /srv/d1")
+	m1.run("ashlar disk add " + a + " --format --erase")
+	m1.run("ashlar disk remove /srv/d1")
 	m1.awaitDisks("m2:" + disk1 + " m3:" + disk2 + " m1:" + disk2)
 	h.verify("a working disk was drained")
 
@@ -145,11 +145,11 @@ func TestFaultReplacedDisks(t *testing.T) {
 		m.boot()
 	}
 	m1.awaitHealthy()
-	m3.run("ashlar machine disk remove --force " + c)
+	m3.run("ashlar disk remove --force " + c)
 	m3.unplug(c)
 	m2.plug(c)
-	m2.run("ashlar machine disk add " + c)
-	m3.run("mkdir /srv/d2 && ashlar machine disk add /srv/d2")
+	m2.run("ashlar disk add " + c)
+	m3.run("mkdir /srv/d2 && ashlar disk add /srv/d2")
 	m1.awaitDisks("m2:" + disk1 + " m2:" + disk2 + " m1:" + disk2 + " m3:/srv/d2")
 	h.verify("a disk has moved to another machine")
 }
@@ -160,14 +160,14 @@ func TestDiskAddErase(t *testing.T) {
 	m1 := s.add("m1")
 	device := m1.blankDevice("a")
 	m1.run("ashlar setup --disk /srv/d1")
-	m1.run("ashlar machine disk add " + device + " --format")
-	m1.run("ashlar machine disk remove --keep-data " + device)
+	m1.run("ashlar disk add " + device + " --format")
+	m1.run("ashlar disk remove --keep-data " + device)
 	m1.diskCommandFails("ashlar chunkserver show 2", "there is no chunkserver 2")
-	m1.diskCommandFails("ashlar machine disk add "+device, "add --erase")
-	m1.run("ashlar machine disk add " + device + " --erase")
+	m1.diskCommandFails("ashlar disk add "+device, "add --erase")
+	m1.run("ashlar disk add " + device + " --erase")
 	m1.run("ashlar chunkserver show 3")
 
-	m1.run("ashlar machine disk remove --force " + device)
-	m1.run("ashlar machine disk add " + device + " --erase")
+	m1.run("ashlar disk remove --force " + device)
+	m1.run("ashlar disk add " + device + " --erase")
 	m1.run("ashlar chunkserver show 3 && ! ashlar chunkserver show 4")
 }

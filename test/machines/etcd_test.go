@@ -110,7 +110,6 @@ func TestFaultEtcdRecovery(t *testing.T) {
 	m1.runJSON("ashlar volume bind kept --no-chap --to "+initiator, &binding)
 	h := attach(t, initiator, binding.Target, m1.address+":3260", m3.address+":3260")
 	m1.awaitHealthy()
-	m1.awaitOutput("ashlar metadata recover --yes", "needs no recovery")
 	m1.awaitOutput("ashlar recover --yes", "Nothing needs a recovery")
 
 	cutPower(m3)
@@ -119,7 +118,6 @@ func TestFaultEtcdRecovery(t *testing.T) {
 	cutPower(m1, m2)
 	m3.boot()
 	m3.awaitOutput("ashlar cluster status --timeout 5s", `(?s)no quorum: m1 and m2 do not respond.*I/O has stopped.*run ashlar recover as root on m3`)
-	m3.awaitOutput("ashlar metadata recover", "are lost(.|\n)*nothing was changed")
 	t.Log(m3.awaitOutput("ashlar recover", "(?s).*Start m1 and m2.*It gives up.*add --yes"))
 	m3.onTerminal("ashlar recover", "recover")
 	m3.awaitEtcd("m3")

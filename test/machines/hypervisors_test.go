@@ -35,18 +35,10 @@ func (s *site) setUpWithTwoPortals(b build) (machines []*machine, portals []stri
 }
 
 // TestFaultHypervisors attaches 16 hosts to 20 volumes with two commands. They keep their locks and their data through a rolling
-// downgrade to an earlier release, the upgrade from there, and the loss of the active metaserver's machine.
-// E2E_030_BINARY, E2E_040_BINARY, E2E_050_BINARY and E2E_060_BINARY save building the releases.
+// downgrade to the previous release, the upgrade from there, and the loss of the active metaserver's machine.
 func TestFaultHypervisors(t *testing.T) {
-	t.Run("0.3.0", func(t *testing.T) { testHypervisors(t, commit030, "E2E_030_BINARY") })
-	t.Run("0.4.0", func(t *testing.T) { testHypervisors(t, commit040, "E2E_040_BINARY") })
-	t.Run("0.5.0", func(t *testing.T) { testHypervisors(t, commit050, "E2E_050_BINARY") })
-	t.Run("0.6.0", func(t *testing.T) { testHypervisors(t, commit060, "E2E_060_BINARY") })
-}
-
-func testHypervisors(t *testing.T, commit, variable string) {
 	s := newSite(t)
-	release := s.release(commit, variable)
+	release := s.release(previousCommit, "E2E_PREVIOUS_BINARY")
 	machines, portals := s.setUpWithTwoPortals(release) // a new cluster of this build would be at a level that excludes the release
 	c := &installed{t: t, machines: machines}
 	c.upgrade("the first upgrade", s.current(), "", func() {})

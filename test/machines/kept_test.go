@@ -63,6 +63,9 @@ type keptManifest struct {
 	RepositoryKey string
 }
 
+// hasLevel7 reports whether the archive has what release 0.5.0 has added.
+func (m keptManifest) hasLevel7() bool { return m.Level >= 7 }
+
 // keptSnapshot has the arguments of keptContent for a snapshot.
 type keptSnapshot struct {
 	Volume string
@@ -250,7 +253,7 @@ func unpackInstallations(t *testing.T, archive, files string) (*installations, k
 	in.luns = manifest.LUNs
 	for _, m := range in.machines {
 		m.run("cd " + filepath.Join(dir, m.name) + " && cp -a --parents " + files + " /")
-		if m == in.standby && manifest.Level >= level.Changes {
+		if m == in.standby && manifest.hasLevel7() {
 			in.plugLabeledDisk()
 		} else {
 			m.run("ashlar fsck /srv/d1")
@@ -272,14 +275,17 @@ func TestKeptInstallations(t *testing.T) {
 
 func testKeptInstallations(t *testing.T, archive string) {
 	in, want := unpackInstallations(t, archive, keptFiles)
-	hasLevel7 := want.Level >= level.Changes
 	var lagging []layout.CopysetID
-	if hasLevel7 {
+	if want.hasLevel7() {
 		lagging = in.laggingCopysets()
 		in.checkRepositoryCopies(want)
 	}
 	for _, m := range in.machines {
 		m.startService()
+	}
+	if want.Level < level.Oldest {
+		in.primary.finishOffline()
+		in.standby.finishOffline()
 	}
 	in.primary.awaitCluster(in.machines[:3]...)
 	in.standby.awaitWorkers("standby")
@@ -290,8 +296,8 @@ func testKeptInstallations(t *testing.T, archive string) {
 		}
 	}
 
-	if hasLevel7 {
-		in.checkLevel(want.Level)
+	in.checkLevel(level.Oldest)
+	if want.hasLevel7() {
 		in.standby.retry("mountpoint " + disk1)
 		in.checkCatchUp(want, lagging)
 		in.checkRepositoryHashes(want)
@@ -308,6 +314,12 @@ func testKeptInstallations(t *testing.T, archive string) {
 	in.primary.retry("ashlar cluster upgrade finish")
 	in.write(want.Logins, 5)
 	in.checkSnapshots(want)
+}
+
+// finishOffline waits until a command on the machine names the offline step, and takes that.
+func (m *machine) finishOffline() {
+	m.t.Helper()
+	m.run(m.awaitOutput("ashlar volume list --timeout 2s", "ashlar cluster upgrade finish --offline"))
 }
 
 // checkLevel checks the feature level of the primary cluster.
@@ -341,14 +353,14 @@ func TestKeptRecovery(t *testing.T) {
 
 func testKeptRecovery(t *testing.T, archive string) {
 	in, want := unpackInstallations(t, archive, "srv/d1")
-	flags := "--recover --disk /srv/d1 --recovery-key-file " + filepath.Join(in.dir, keptKeyFile)
-	for i, command := range in.primary.setup(flags, "recovered").Commands {
+	line := "ashlar recover --disk /srv/d1 --recovery-key-file " + filepath.Join(in.dir, keptKeyFile)
+	for i, command := range in.primary.recoverFromDisks(line).Commands {
 		in.machines[1+i].run(command + " --disk /srv/d1")
 	}
 	in.primary.retry("ashlar volume accept db") // it has a numbered binding
 	in.primary.awaitCluster(in.machines[:3]...)
 	in.checkPrimary(want)
-	if want.Level >= level.Changes {
+	if want.hasLevel7() {
 		in.checkMissedWrites(want)
 	}
 }

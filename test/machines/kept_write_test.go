@@ -37,7 +37,7 @@ func TestKeptWrite(t *testing.T) {
 		"volume create db --size 2M --chunk-size 1M --label tier=gold --label example.com/owner=shop",
 		"volume create log --size 2M --chunk-size 1M",
 		"volume limit db --iops 5000 --bandwidth 200MiB --burst 10s --weight 300",
-		"repository add offsite /srv/backup --key-file /srv/backup.key --force --format 2",
+		"repository add offsite /srv/backup --key-file /srv/backup.key --force",
 	} {
 		a.run("ashlar " + command)
 	}

@@ -100,10 +100,10 @@ func newRebootCluster(t *testing.T) *rebootCluster {
 	setting := fmt.Sprint("copysets-per-chunkserver: ", e2e.Number(t, "E2E_COPYSETS", 20))
 	m1 := s.add("m1")
 	m1.run("mkdir /srv/temporary && ashlar setup --disk /srv/temporary --pool temporary")
-	m1.run("ashlar machine disk remove /srv/temporary --force")
+	m1.run("ashlar disk remove /srv/temporary --force")
 	m1.retry("ashlar pool delete temporary --force")
 	m1.override("metaserver", setting)
-	m1.retry("ashlar machine disk add /srv/d1")
+	m1.retry("ashlar disk add /srv/d1")
 	c := &rebootCluster{
 		t:        t,
 		machines: []*machine{m1, s.add("m2").setUp(m1), s.add("m3").setUp(m1)},

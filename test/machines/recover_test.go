@@ -272,7 +272,6 @@ func TestRecoverMistakes(t *testing.T) {
 	c.loseSystemDisks()
 	m.setAddress(m.site.address(9))
 	line := m.namedRecovery("--disk /srv/d1")
-	m.refusesSetup("--recover", "--disk /srv/d1")
 	m.refusesCommand(line+" --name other", "leave out --name")
 	m.refusesCommand(line+" --recovery-key-file /run/missing", "no such file")
 	m.refusesCommand(line+" --recovery-key-file "+c.secretFile, "neither a recovery key file nor a seal key")
@@ -313,10 +312,10 @@ func TestRecoverFromStaleCopy(t *testing.T) {
 	c.change("later", m2, m3)
 	m1.reinstall()
 	key := " --recovery-key-file " + c.keyFile
-	m1.refusesSetup("--recover --disk /srv/d1"+key, "still running", "ashlar setup --join")
+	m1.refusesCommand("ashlar recover --yes --disk /srv/d1"+key, "still running", "ashlar setup --join")
 	c.loseSystemDisks()
 	m1.run("cd /srv/d1/records; echo damaged >records-20990101T000000Z-999999-1-0123456789abcdef.gz")
-	r := m1.setup("--recover --disk /srv/d1"+key, "recovered")
+	r := m1.recoverFromDisks("ashlar recover --disk /srv/d1" + key)
 	c.joinAll(r)
 	eventually(t, "the later volume", func() error { _, _, err := m2.try("ashlar volume show later"); return err })
 	m1.refusesSetup("--reset", "other machines")
@@ -351,11 +350,10 @@ func TestRecoverQuestions(t *testing.T) {
 	c.change("later", m2)
 	c.loseSystemDisks()
 	m1.run("rm -r /srv/d1/records && mv /srv/d1/records{.old,}")
-	m1.onTerminal("! ashlar setup --recover --disk /srv/d1 && test ! -e /etc/ashlar/setup.json", "none", "no")
 	m1.onTerminal("! ashlar recover && test ! -e /etc/ashlar/setup.json", "none", "no")
 	shown := m1.onTerminal("ashlar recover", c.keyFile, "recover")
 	join := "--name m2 --join " + joinTokens(t, shown, 1)[0]
-	m2.setup(join+" --older", "joined") // as release 0.4.0 required
+	m2.setup(join, "joined")
 	eventually(t, "the later volume", func() error { _, _, err := m2.try("ashlar volume show later"); return err })
 	eventually(t, "the data", func() error { return c.transfer(2, false) })
 	e2e.Must(t, c.loginWithCHAP())
@@ -377,7 +375,7 @@ func TestRecoverWithExternalEtcd(t *testing.T) {
 	m.run("mv /srv/d1/records{,.old} && touch /srv/d1/records && ashlar volume create uncopied --size 16M && sync /srv/d1")
 	c.loseSystemDisks()
 	m.run("rm /srv/d1/records && mv /srv/d1/records{.old,}")
-	eventually(t, "the end of the old metaserver's lease", func() error { _, _, err := m.try("ashlar setup --recover " + flags); return err })
+	eventually(t, "the end of the old metaserver's lease", func() error { _, _, err := m.try("ashlar recover --yes " + flags); return err })
 	m.run("ashlar volume show uncopied")
 	c.change("last", m)
 

@@ -410,9 +410,7 @@ func TestFaultUpgradeFullCluster(t *testing.T) {
 		m.run("mv /var/lib/ashlar/etcd /var/lib/lost-etcd")
 	}
 	m1.awaitOutput("ashlar cluster status --timeout 5s", "(?s)no quorum.*ashlar recover")
-	m1.run("ashlar metadata recover --empty --yes")
-	m1.awaitOutput("ashlar cluster status --timeout 5s", "etcd has no metadata")
-	m1.run("ashlar metadata restore --older /var/lib/backup.gz")
+	m1.run("ashlar recover --yes --older --metadata-file /var/lib/backup.gz")
 	m1.awaitEtcd("m1 m2 m3")
 	m1.awaitHealthy()
 	if p, err := m1.progress(); err != nil || p.State != "" {

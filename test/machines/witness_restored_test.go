@@ -158,7 +158,7 @@ func TestFaultWitnessRestoredUnnoticed(t *testing.T) {
 // E2E_060_BINARY saves building the release.
 func TestFaultRestoredFromBeforeUpgrade(t *testing.T) {
 	s := newSite(t)
-	release := s.release(commit060, "E2E_060_BINARY")
+	release := s.release(previousCommit, "E2E_PREVIOUS_BINARY")
 	machines, _ := s.setUpWithTwoPortals(release)
 	m1, m3 := machines[0], machines[2]
 	restore := m3.backUp()

@@ -21,14 +21,14 @@ import (
 )
 
 const (
-	// oldRelease is the commit of release 0.5.0, which identified disks by their content.
-	oldRelease = "401a3d5d"
+	// oldRelease is the commit of the previous release.
+	oldRelease = "a51288fb"
 	iscsiPort  = "3260"
 	// verifyMax only guards against a hang.
 	verifyMax = 10 * time.Minute
 )
 
-// TestAccidentsAfterUpgrade upgrades a cluster with encrypted disks from release 0.5.0. It then has to recover without a command from
+// TestAccidentsAfterUpgrade upgrades a cluster with encrypted disks from the previous release. It then has to recover without a command from
 // a power cut after which one portal network stays down, from the shutdown of two file systems, and from two disks that swap machines.
 // A host outside the VM writes and verifies throughout. guest/accidents.sh has the steps.
 func TestAccidentsAfterUpgrade(t *testing.T) {

@@ -210,7 +210,7 @@ func TestDrainWaitsWhileBytesMove(t *testing.T) {
 		r.overwrite()
 		slowDown(r.addDisk("zone-4"), r.size)
 		began := time.Now()
-		result := r.try("chunkserver drain 1 --wait")
+		result := r.try("disk remove 1")
 		must(t, result.Err)
 		says(t, result.Stderr, "of 24MiB copied, about")
 		if strings.Contains(result.Stderr, "no progress") || time.Since(began) < slowCopy/2 {

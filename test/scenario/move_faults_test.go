@@ -20,7 +20,7 @@ func (r *rack) restoreMetadata(file, volume string) {
 	r.Etcd.SetWriteDelay(0)
 	r.Etcd.Start()
 	r.await("the metaservers notice", func() bool { return strings.Contains(r.try("cluster status --timeout 3s").Output, "ashlar recover") })
-	r.run("metadata restore $DIR/%s --older", file)
+	r.run("recover --yes --metadata-file $DIR/%s --older", file)
 	r.await("the reconciliation", func() bool { return !r.shown(volume).GetReconciling() })
 }
 

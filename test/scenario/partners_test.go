@@ -47,7 +47,7 @@ func TestNewPartnerWithoutMetaserver(t *testing.T) {
 		before := r.partnersOf(absent)
 
 		absent.Stop()
-		r.run("chunkserver drain %d", r.id(leaving))
+		r.script.Must("drain %d", r.id(leaving))
 		r.await("the replica has moved", func() bool { return !slices.Contains(r.partnersOf(absent), leaving) })
 		isNew := func(s *testcluster.Chunkserver) bool { return !slices.Contains(before, s) }
 		if !slices.ContainsFunc(r.membersOf(r.copysets()[0]), isNew) {

@@ -74,7 +74,7 @@ func TestDrainOneReplica(t *testing.T) {
 		old := r.addDisk("a")
 		host := startLoad(t, r.volume("load", loadVolume))
 		id := r.id(old)
-		r.run("chunkserver drain %d", id)
+		r.script.Must("drain %d", id)
 		r.addDisk("a")
 		r.awaitCopysets("the end of the drain", func(peers []*metav1.Peer) bool { return len(peers) == 1 && peers[0].GetChunkserver() != id })
 		old.Kill()
@@ -175,12 +175,12 @@ func TestPoolGrows(t *testing.T) {
 		r.AwaitStatus("the advice to remove the disk", time.Minute, func(s clusterStatus) bool {
 			return strings.Contains(strings.Join(s.GetNotes(), " "), "ashlar disk remove")
 		})
-		r.run("chunkserver remove %d", old)
+		r.script.Must("forget %d", old)
 
 		r.refused("pool set default --replicas 1", "loses data permanently", "--force")
 		r.run("pool set default --replicas 1 --force")
 		r.followTask("replicas", 1)
-		r.run("chunkserver drain %d", r.id(second))
+		r.script.Must("drain %d", r.id(second))
 		r.followTask("drain", 1)
 		second.Kill()
 		host.flow(200)
@@ -200,7 +200,8 @@ func TestDrainWaitsForNoTick(t *testing.T) {
 		time.Sleep(15 * time.Second) // the copysets quiesce
 		r.addDisk("zone-4")
 		began := time.Now()
-		r.run("chunkserver drain 3 --wait")
+		r.script.Must("drain 3")
+		r.script.Must("wait 1h drained 3")
 		took := time.Since(began)
 		if took > copysets*replacementMax {
 			t.Errorf("the drain took %v, want at most %v", took, copysets*replacementMax)

@@ -23,7 +23,7 @@ func (r *rack) loseMetadata(file string) string {
 	r.Etcd.Wipe()
 	r.Etcd.Start()
 	r.await("the metaservers notice", func() bool { return strings.Contains(r.try("cluster status --timeout 3s").Output, "ashlar recover") })
-	return r.run("metadata restore $DIR/%s --older", file)
+	return r.run("recover --yes --metadata-file $DIR/%s --older", file)
 }
 
 // awaitBack waits until a volume is listed and reconciled.
@@ -211,7 +211,7 @@ func TestRestoreWithoutDescriptions(t *testing.T) {
 
 		says(t, r.loseUndescribed("before"), "it has moved", "ashlar recover --metadata-file")
 		r.refused("volume purge 2", "may hold the data of a volume that has moved")
-		r.refused("metadata restore $DIR/before", "still has its metadata")
+		says(t, r.run("recover --yes --metadata-file $DIR/before"), "Nothing needs a recovery")
 		r.run("recover --metadata-file $DIR/moved --yes")
 		r.awaitBack("golden")
 		v.whole("with a later backup")

@@ -144,7 +144,7 @@ func TestRestoreCanceledSwitchWithoutDescriptions(t *testing.T) {
 				r.loseUndescribed("canceled")
 				time.Sleep(20 * time.Second)
 				if when == "before" {
-					r.run("metadata restore $DIR/later")
+					r.run("recover --yes --metadata-file $DIR/later")
 				}
 				r.awaitBack("golden")
 				if when == "before" { // nothing describes what has happened since the first restore

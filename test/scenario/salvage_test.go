@@ -156,7 +156,7 @@ func TestSalvageFromStaleSurvivor(t *testing.T) {
 		r.Etcd.Wipe()
 		r.Etcd.Start()
 		r.await("the metaservers notice", func() bool { return strings.Contains(r.try("cluster status --timeout 3s").Output, "ashlar recover") })
-		r.run("metadata restore $DIR/backup.gz --older")
+		r.run("recover --yes --metadata-file $DIR/backup.gz --older")
 		r.expectDeclaredLost(lost)
 		expectChunks(t, db, 4)
 

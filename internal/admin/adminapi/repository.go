@@ -78,12 +78,3 @@ func OutcomeUnknown(err error) bool {
 	code := status.Code(err)
 	return code == codes.DeadlineExceeded || code == codes.Canceled || code == codes.Unavailable
 }
-
-// UpgradeRepository raises a repository to the newest format.
-func UpgradeRepository(ctx context.Context, admin metav1.AdminClient, name string) (*metav1.Repository, error) {
-	r, err := admin.UpdateRepository(ctx, &metav1.UpdateRepositoryRequest{Name: name, Format: repository.FormatNewest})
-	if err == nil && r.GetFormat() < repository.FormatNewest {
-		return nil, errors.New("the metaserver runs a release that knows only repository format 1: upgrade the cluster first")
-	}
-	return r, err
-}

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -180,8 +179,8 @@ func newChunkserverOut(c *metav1.Chunkserver) chunkserverOut {
 }
 
 func chunkserverCommand() *cobra.Command {
-	return newGroup("chunkserver", "Manage chunkservers", chunkserverList(), chunkserverShow(), chunkserverDrain(),
-		chunkserverRemove(), chunkserverScrub(), chunkserverInit())
+	return newGroup("chunkserver", "Manage chunkservers", chunkserverList(), chunkserverShow(),
+		chunkserverScrub(), chunkserverInit())
 }
 
 func chunkserverList() *cobra.Command {
@@ -315,51 +314,6 @@ func chunkserverShow() *cobra.Command {
 	})
 }
 
-func chunkserverDrain() *cobra.Command {
-	q := &metav1.DrainChunkserverRequest{}
-	var wait bool
-	c := newCommand("drain ID", "Move all replicas off a chunkserver", cobra.ExactArgs(1),
-		func(ctx context.Context, inv *invocation, args []string) error {
-			var err error
-			if q.Id, err = parseID("chunkserver", args[0]); err != nil {
-				return err
-			}
-			if wait && q.GetCancel() {
-				return errors.New("--cancel takes effect immediately and cannot be combined with --wait")
-			}
-			ask, cancel := context.WithTimeout(ctx, callTimeout)
-			defer cancel()
-			r, err := inv.Admin.DrainChunkserver(ask, q)
-			if err != nil {
-				return err
-			}
-			switch {
-			case q.GetCancel():
-			case wait:
-				if r, err = inv.awaitDrain(ctx, r); err != nil {
-					return err
-				}
-			case !drained(r):
-				inv.Err.Note("%s: see ashlar cluster status, or wait with --wait", drainText(r))
-			}
-			o := newChunkserverOut(r)
-			return inv.Print(o, o.table)
-		})
-	c.Long = c.Short + `.
-
-The replicas are moved in the background, while I/O continues. "ashlar disk
-remove" has replaced this command: it also removes the drained chunkserver.`
-	c.Hidden = true
-	c.Example = "  ashlar chunkserver drain 3\n  ashlar chunkserver drain 3 --cancel"
-	c.Flags().BoolVar(&q.Cancel, "cancel", false, "cancel the drain")
-	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show progress (by default, give up after 6h without progress)")
-	waitWhileProgressing(c, &wait, waitDefault)
-	return c
-}
-
-// drained reports whether a chunkserver can be stopped for good.
-func drained(c *metav1.Chunkserver) bool { return c.GetCopysets() == 0 && c.GetFormerCopysets() == 0 }
-
 // storingChange describes the last step of a drain.
 const storingChange = "waiting until the other replicas have stored the change and have all blocks; " +
 	"if this takes more than a minute, see ashlar cluster status"
@@ -382,53 +336,6 @@ func drainProgress(c *metav1.Chunkserver, tasks []*metav1.Task) progress {
 	}
 	position := fmt.Sprint(c.GetCopysets(), task.GetTransfer().GetDoneBytes())
 	return withTask(progress{Text: drainText(c), Stage: "moving", Position: position}, task)
-}
-
-// awaitDrain waits for a drain to finish and prints its progress on stderr.
-func (inv *invocation) awaitDrain(ctx context.Context, c *metav1.Chunkserver) (*metav1.Chunkserver, error) {
-	w := work{
-		Name:   fmt.Sprintf("the drain of chunkserver %d", c.GetId()),
-		Resume: inv.sameCommand(),
-		Cancel: fmt.Sprintf("ashlar chunkserver drain %d --cancel", c.GetId()),
-		Start:  progress{Text: drainText(c), Stage: "moving", Done: drained(c)},
-	}
-	err := inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
-		r, err := inv.Admin.ShowChunkserver(ctx, &metav1.ShowChunkserverRequest{Id: c.GetId()})
-		if err != nil {
-			return progress{}, err
-		}
-		c = r.GetChunkserver()
-		switch {
-		case c.GetCopysets() == 0:
-			return progress{Text: drainText(c), Stage: "storing", Position: fmt.Sprint(c.GetFormerCopysets()), Done: drained(c)}, nil
-		case c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_UP:
-			return progress{}, fmt.Errorf("%s was canceled: see ashlar cluster events", w.Name)
-		}
-		tasks, err := inv.Admin.ListTasks(ctx, &metav1.ListTasksRequest{})
-		return drainProgress(c, tasks.GetTasks()), err
-	})
-	return c, err
-}
-
-func chunkserverRemove() *cobra.Command {
-	c := newCommand("remove ID", "Remove a drained and stopped chunkserver from the cluster", cobra.ExactArgs(1),
-		func(ctx context.Context, inv *invocation, args []string) error {
-			id, err := parseID("chunkserver", args[0])
-			if err != nil {
-				return err
-			}
-			if _, err := inv.Admin.RemoveChunkserver(ctx, &metav1.RemoveChunkserverRequest{Id: id}); err != nil {
-				return err
-			}
-			return inv.printRemoved("chunkserver", args[0])
-		})
-	c.Long = c.Short + `.
-
-Its ID is never reused, and its data directory cannot be used again. "ashlar disk
-remove" has replaced this command.`
-	c.Hidden = true
-	c.Example = "  ashlar chunkserver remove 3"
-	return c
 }
 
 // diskSpaceOut is a chunkserver's disk usage in JSON. See metav1.DiskSpace for the fields.

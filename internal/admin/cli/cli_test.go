@@ -25,7 +25,7 @@ func TestLeaves(t *testing.T) {
 	for _, c := range Commands() {
 		for _, leaf := range leaves(c) {
 			// These need no cluster, or their token names it.
-			if c.Name() == "context" || slices.Contains([]string{"machine join", "machine upgrade", "chunkserver init", "metadata recover", "cluster recover-etcd", "backup extract", "backup extract-metadata", "host list"}, leaf.CommandPath()) {
+			if c.Name() == "context" || slices.Contains([]string{"machine join", "machine upgrade", "chunkserver init", "backup extract", "backup extract-metadata", "host list"}, leaf.CommandPath()) {
 				continue
 			}
 			for _, flag := range []string{"meta", "output", "timeout"} {

@@ -107,8 +107,7 @@ func clusterCommand() *cobra.Command {
 	return newGroup("cluster", "Manage cluster health, security and upgrades",
 		clusterInit(), clusterSettings(), clusterSet(), clusterRotateCA(), clusterRotateSealKey(), clusterAudit(),
 		withAddressWarning(clusterStatus()), clusterRemoveMetaserver(), clusterSpace(), clusterTasks(), clusterEvents(), clusterNotify(),
-		clusterReport(), clusterSalvage(), clusterRecover(), clusterShutdown(), clusterUpgrade(),
-		earlierName("backup", metadataBackup()), earlierName("restore", metadataRestore()), earlierName("recover-etcd", metadataRecover()))
+		clusterReport(), clusterSalvage(), clusterRecover(), clusterShutdown(), clusterUpgrade())
 }
 
 func clusterStatus() *cobra.Command {

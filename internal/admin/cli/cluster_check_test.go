@@ -16,10 +16,10 @@ func TestAlarmActionsInJSON(t *testing.T) {
 		{Id: "of an older metaserver", Remedy: "See ashlar cluster tasks."},
 		{
 			Id: alarm.IndexDamaged.ID, Chunkserver: 3, Objects: []*metav1.AlarmObject{{Kind: "machine", Name: "m1"}},
-			Actions: []*metav1.Action{{Command: "machine disk add", Incomplete: true, Changes: true, Condition: "lost", Machine: "m1"}},
+			Actions: []*metav1.Action{{Command: "disk add", Incomplete: true, Changes: true, Condition: "lost", Machine: "m1"}},
 		},
 	})
-	const fromMetaserver = `"actions":[{"command":"machine disk add","arguments":[],"incomplete":true,"changes":true,"condition":"lost","machine":"m1"}],` +
+	const fromMetaserver = `"actions":[{"command":"disk add","arguments":[],"incomplete":true,"changes":true,"condition":"lost","machine":"m1"}],` +
 		`"objects":[{"kind":"machine","name":"m1"}]}`
 	for _, c := range []struct {
 		alarm alarmOut

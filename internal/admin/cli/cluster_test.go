@@ -1,8 +1,6 @@
 package cli_test
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -122,37 +120,10 @@ func TestRestoreAtStoredAddressNeedsTLS(t *testing.T) {
 		if err := trust.AddMetaservers(dir, other); err != nil {
 			t.Fatal(err)
 		}
-		if r := s.Do("ashlar metadata restore $DIR/records --timeout 3s"); !strings.Contains(r.Stderr, "no metaserver accepted the backup") {
+		if r := s.Do("ashlar recover --yes --metadata-file $DIR/records --timeout 3s"); !strings.Contains(r.Stderr, "nothing was changed") {
 			t.Errorf("at the stored addresses: %s", r.Output)
 		}
 		s.Must("on other ashlar cluster status | grep $OTHER")
-		s.Must("ashlar metadata restore $DIR/records --meta %s", other[0])
-	})
-}
-
-// TestRestoreOfLargeFile has a canned reply, because the metadata of a test cluster fits into one message.
-func TestRestoreOfLargeFile(t *testing.T) {
-	t.Parallel()
-	transcript.Test(t, "reply Restore 'file { records: 7 } done: 7'", func(t *testing.T, s *transcript.Script) {
-		want := transcript.Pattern("records", 0, 1<<20+512)
-		writeFile(t, filepath.Join(s.Dir, "records"), want)
-		s.Must("reply ListGateways ''")
-		s.Must("ashlar metadata restore $DIR/records --older")
-		var got []byte
-		older := false
-		for line := range strings.Lines(s.Must("requests Restore")) {
-			var request struct {
-				Data  []byte `json:"data"`
-				Older bool   `json:"older"`
-			}
-			if err := json.Unmarshal([]byte(line), &request); err != nil {
-				t.Fatal(err)
-			}
-			got = append(got, request.Data...)
-			older = request.Older
-		}
-		if !bytes.Equal(got, want) || !older {
-			t.Errorf("sent %d of %d bytes, and older is %v", len(got), len(want), older)
-		}
+		s.Must("ashlar recover --yes --metadata-file $DIR/records --meta %s", other[0])
 	})
 }

@@ -253,7 +253,7 @@ func (r *removal) result() removalOut {
 		o.Erased = r.erasure.done()
 	case r.running:
 		o.Text = "The data has left " + name + ". No disk agent manages it, so stop its chunkserver, and it leaves the cluster. " +
-			"On a machine with ashlar setup, start the agent instead (systemctl start ashlar-disks), which release 0.4.0 lacks."
+			"On a machine with ashlar setup, start the agent instead (systemctl start ashlar-disks)."
 	case r.disk.GetState() != apistate.DiskRemoving:
 		o.Text = fmt.Sprintf("The data is moving off %s. The cluster's upgrade is not finished, so run ashlar disk remove %d again to complete the removal.",
 			name, o.ID)

@@ -83,7 +83,7 @@ func TestHelpHasUsualTerms(t *testing.T) {
 
 // TestHelpSeparatesConnectionFlags: the help lists each connection flag once, after the command's own flags.
 func TestHelpSeparatesConnectionFlags(t *testing.T) {
-	out, err := runLine(t, "chunkserver", "drain", "--help")
+	out, err := runLine(t, "disk", "remove", "--help")
 	own, connection, found := strings.Cut(out, "\nConnection flags:\n")
 	if err != nil || !found || !strings.Contains(own, "  --cancel ") || !strings.Contains(own, "  --timeout ") {
 		t.Fatalf("%v:\n%s", err, out)

@@ -81,9 +81,6 @@ func repositoryAdd() *cobra.Command {
 			out.repositoryOut = newRepositoryOut(r)
 			out.Created = r.GetCreated() || out.KeyGenerated
 			err = inv.printAddedRepository(out, r.GetRecoveryKeyOpens())
-			if out.Format < cmp.Or(q.GetFormat(), repository.FormatNewest) && !q.GetReadOnly() {
-				inv.Err.Note("It has format 1. If no cluster of release 0.3.0 will use it, make backups after small writes smaller with: ashlar repository upgrade %s", out.Name)
-			}
 			inv.noteScrubCost(r)
 			return err
 		})
@@ -96,8 +93,6 @@ func repositoryAdd() *cobra.Command {
 	c.Flags().BoolVar(&q.ReadOnly, "read-only", false, "never write to the repository; implies --existing")
 	c.Flags().BoolVar(&q.Existing, "existing", false, "fail if the location has no repository, instead of creating one")
 	c.Flags().BoolVar(&q.Force, "force", false, "accept a directory on the system disk of a machine")
-	c.Flags().Uint32Var(&q.Format, "format", 0, "format `N` of a new repository: 1 for clusters of release 0.3.0")
-	c.Flag("format").Hidden = true
 	setDefaultTimeout(c, repositoryTimeout)
 	return c
 }

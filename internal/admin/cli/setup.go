@@ -72,8 +72,6 @@ type setupFlags struct {
 	reset, adopt, builtinEtcd bool
 	announce, encrypt         bool
 	configs                   []string
-	recover                   bool
-	recovery                  setup.RecoverOptions
 }
 
 // SetupCommand returns the command "setup".
@@ -90,9 +88,6 @@ func SetupCommand() *cobra.Command {
 		}
 		if c.Flags().Changed("encrypt") {
 			o.Encrypt = &f.encrypt
-		}
-		if f.recover {
-			o.Recover = &f.recovery
 		}
 		o.Timeout = inv.Timeout
 		o.Note = inv.Err.Note
@@ -126,7 +121,7 @@ func SetupCommand() *cobra.Command {
 	setDefaultTimeout(c, 2*time.Minute)
 	f.add(c.Flags(), &o)
 	addYesFlag(c)
-	completeFlags(c, withFiles, "disk", "recovery-key-file", "metadata-file", "config", "etcd-ca", "etcd-cert", "etcd-key")
+	completeFlags(c, withFiles, "disk", "config", "etcd-ca", "etcd-cert", "etcd-key")
 	completeFlags(c, withNothing, "pool") // there is no cluster to ask yet
 	addCompletion(c)
 	return c
@@ -147,14 +142,6 @@ func (f *setupFlags) add(flags *pflag.FlagSet, o *setup.Options) {
 	flags.StringSliceVar(&o.Peers, "peer", nil, "record that another machine has moved, as `NAME=IP` (repeatable)")
 	flags.StringSliceVar(&o.Meta, "meta", nil, "look for the cluster's metaservers at `HOST:PORT[,...]` (default: those in the token)")
 	flags.BoolVar(&o.Force, "force", false, "change the address without checking it, for example before the machine has it; accept metadata on an ashlar volume; with --adopt, do not wait until a restart is safe")
-	flags.BoolVar(&f.recover, "recover", false, "bring back the cluster on the disks, after all its system disks were lost")
-	flags.StringVar(&f.recovery.KeyFile, "recovery-key-file", "", "with --recover, read the recovery key, or the seal key, from `FILE`")
-	flags.StringVar(&f.recovery.KeyFile, "seal-key-file", "", "the same as --recovery-key-file `FILE`")
-	flags.StringVar(&f.recovery.MetadataFile, "metadata-file", "", "with --recover, use the metadata backup in `FILE` if the disks have no newer copy")
-	flags.Bool("older", false, "has no effect; scripts for release 0.4.0 pass it")
-	for _, name := range []string{"recover", "recovery-key-file", "seal-key-file", "metadata-file", "older"} { // "ashlar recover" has replaced them
-		_ = flags.MarkHidden(name) // the flag exists
-	}
 	flags.BoolVar(&f.adopt, "adopt", false, "let the service take over the daemons that were started by hand")
 	flags.StringArrayVar(&f.configs, "config", nil, "with --adopt, include the stopped daemon that `[ROLE=]FILE` configures (repeatable)")
 	flags.BoolVar(&f.builtinEtcd, "builtin-etcd", false, "switch an adopted machine from \"ashlar etcd\" to the built-in etcd")
@@ -186,10 +173,6 @@ func checkSetupFlags(flags *pflag.FlagSet, o *setup.Options) (err error) {
 			err = fmt.Errorf("--adopt cannot be combined with --%s: the daemons keep their settings", f.Name)
 		case set("builtin-etcd") && !slices.Contains([]string{"builtin-etcd", "output", "timeout", "yes"}, f.Name):
 			err = fmt.Errorf("--builtin-etcd cannot be combined with --%s: run it on its own", f.Name)
-		case set("recover") && slices.Contains([]string{"join", "older", "peer"}, f.Name):
-			err = fmt.Errorf("--recover cannot be combined with --%s: run it on one machine, and the join commands that it prints on the others", f.Name)
-		case !set("recover") && slices.Contains([]string{"recovery-key-file", "seal-key-file", "metadata-file"}, f.Name):
-			err = fmt.Errorf("--%s is for the machine that recovers a cluster: run ashlar recover, or leave it out", f.Name)
 		case f.Name == "config" && !set("adopt"):
 			err = errors.New("--config names a daemon to adopt: add --adopt")
 		}

@@ -15,18 +15,15 @@ import (
 // package setup, which would change this machine.
 func TestSetupFlags(t *testing.T) {
 	for line, want := range map[string]string{
-		"--recover --join TOKEN":         "cannot be combined with --join",
-		"--recovery-key-file key":        "run ashlar recover",
-		"--recover --recovery-key-file=": "is empty",
-		"--join= --disk /srv/d1":         "--join is empty",
-		"--join --disk /srv/d1":          "--join lacks its token",
-		"--join - --disk /srv/d1":        `a token begins with "ashlar1."`,
-		"--join ashlar1.YWJj":            "the token is incomplete",
-		"--disk /srv/d1 --disk=":         "--disk is empty",
-		"--etcd= --disk /srv/d1":         "--etcd is empty",
-		"--etcd https://u:p@h:2379":      "use --etcd-user and --etcd-password-file",
-		"--reset --disk /srv/d1":         "--reset cannot be combined with --disk",
-		"--meta 10.0.0.1 --join text":    "expected HOST:PORT",
+		"--join= --disk /srv/d1":      "--join is empty",
+		"--join --disk /srv/d1":       "--join lacks its token",
+		"--join - --disk /srv/d1":     `a token begins with "ashlar1."`,
+		"--join ashlar1.YWJj":         "the token is incomplete",
+		"--disk /srv/d1 --disk=":      "--disk is empty",
+		"--etcd= --disk /srv/d1":      "--etcd is empty",
+		"--etcd https://u:p@h:2379":   "use --etcd-user and --etcd-password-file",
+		"--reset --disk /srv/d1":      "--reset cannot be combined with --disk",
+		"--meta 10.0.0.1 --join text": "expected HOST:PORT",
 	} {
 		var o setup.Options
 		var f setupFlags

@@ -184,14 +184,3 @@ func TestStandbyPages(t *testing.T) {
 	f.as("viewer")
 	f.see("/standby", "", "db, log", "!Promote", "!Create standby")
 }
-
-func TestUpgradeRepository(t *testing.T) {
-	f := newFake(t)
-	f.reply("ListRepositories", `repositories { name: "far" url: "s3://b/p" format: 1 }`)
-	f.see("/repository?name=far", "do=upgrade", "Upgrade to format 2", "confirm that in the form")
-	f.called("UpdateRepository", "none")
-	f.see("/repository?name=far", "do=upgrade&upgraded=on", "knows only repository format 1")
-	f.reply("UpdateRepository", `name: "far" format: 2`)
-	f.see("/repository?name=far", "do=upgrade&upgraded=on", "settings saved")
-	f.called("UpdateRepository", `name: "far" format: 2`)
-}

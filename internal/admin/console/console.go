@@ -303,7 +303,7 @@ var allPages = map[string]page{
 	"/jobs":           {name: "jobs", show: jobsPage},
 	"/cancel-job":     {name: "cancel-job", show: cancelJobPage, actions: actions{"cancel": cancelJob}},
 	"/add-repository": {name: "add-repository", show: addRepositoryPage, actions: actions{"add": addRepository}},
-	"/repository":     {name: "repository", show: repositoryPage, actions: actions{"update": updateRepository, "upgrade": upgradeRepository, "prune": pruneRepository}},
+	"/repository":     {name: "repository", show: repositoryPage, actions: actions{"update": updateRepository, "prune": pruneRepository}},
 	"/standby":        {name: "standby", show: standbyPage, actions: actions{"create": createStandby}},
 	"/test-standby":   {name: "test-standby", show: standbyStepPage, actions: actions{"test": testStandby}},
 	"/promote":        {name: "promote", show: standbyStepPage, actions: actions{"promote": promoteStandby}},

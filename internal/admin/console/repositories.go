@@ -136,14 +136,6 @@ func updateRepository(ctx context.Context, v *visit) (string, error) {
 	return "/backups?done=repository-updated", err
 }
 
-func upgradeRepository(ctx context.Context, v *visit) (string, error) {
-	if v.r.PostForm.Get("upgraded") == "" {
-		return "", errors.New("upgrade every cluster that uses the repository first, and confirm that in the form")
-	}
-	_, err := adminapi.UpgradeRepository(ctx, v.admin, v.Field("name"))
-	return "/backups?done=repository-updated", err
-}
-
 func pruneRepository(ctx context.Context, v *visit) (string, error) {
 	_, err := v.admin.PruneRepository(ctx, &metav1.PruneRepositoryRequest{Name: v.Field("name")})
 	return "/backups?done=prune", err

@@ -8,7 +8,7 @@ import (
 func TestInternal(t *testing.T) {
 	for text, want := range map[string]string{
 		"Disk 3 on m2 is offline.":                                  "",
-		"Drain it (ashlar chunkserver drain 3).":                    "",
+		"Drain it (ashlar chunkserver scrub 3).":                    "",
 		"Remove it (ashlar cluster remove-metaserver m2).":          "",
 		`Correct the setting "etcd-user".`:                          "",
 		"Run ashlar cluster status, and restart chunkserver 3.":     "chunkserver",

@@ -55,14 +55,11 @@ type Options struct {
 // command returns the command line that is equivalent to the options, with a placeholder for the token.
 func (o *Options) command() string {
 	line := commandLine{"ashlar", "setup"}
-	guided := o.Recover != nil && o.Recover.Confirm != nil
 	switch {
 	case o.Token != nil:
 		line.add("join", "TOKEN")
-	case guided:
-		line = commandLine{"ashlar", "recover"}
 	case o.Recover != nil:
-		line = append(line, "--recover")
+		line = commandLine{"ashlar", "recover"}
 	}
 	if o.Recover != nil {
 		line.add("recovery-key-file", o.Recover.KeyFile)
@@ -73,12 +70,12 @@ func (o *Options) command() string {
 	}
 	line.add("meta", strings.Join(o.Meta, ","))
 	line.add("name", o.Name)
-	if !guided { // a recovery finds the zone and the gateway's settings in the metadata
+	if o.Recover == nil { // a recovery finds the zone and the gateway's settings in the metadata
 		line.add("zone", o.Zone)
 	}
 	line.add("address", o.Address)
 	line.add("portal", o.Portals...)
-	if o.Announce != nil && !guided {
+	if o.Announce != nil && o.Recover == nil {
 		line = append(line, "--announce="+strconv.FormatBool(*o.Announce))
 	}
 	line.add("disk", o.Disks...)

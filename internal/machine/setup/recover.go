@@ -35,12 +35,11 @@ import (
 //  2. Nothing is deleted from a disk that has data, not even by a reset.
 //  3. A key that does not fit is an error. Secrets are given up only if there is no key, or with Options.Force.
 
-// RecoverOptions are the options of a recovery. All are optional.
+// RecoverOptions are the options of a recovery.
 type RecoverOptions struct {
-	// KeyFile is a recovery key file or a seal key. MetadataFile is a metadata backup.
+	// KeyFile is a recovery key file or a seal key. MetadataFile is a metadata backup. Both are optional.
 	KeyFile, MetadataFile string
-	// Confirm is called after all checks, and before the first change. An error ends the command. It is nil for
-	// "ashlar setup --recover".
+	// Confirm is called after all checks, and before the first change. An error ends the command.
 	Confirm func(*RecoverySummary) error
 }
 
@@ -122,12 +121,10 @@ func (r *run) recoverCluster(ctx context.Context) error {
 
 // continueRecovery takes the last steps on a machine that has its certificate.
 func (r *run) continueRecovery(ctx context.Context) error {
-	if confirm := r.Recover.Confirm; confirm != nil {
-		summary := r.summarize(r.current.Name, r.journal.Recovery)
-		summary.Restored = true
-		if err := confirm(summary); err != nil {
-			return err
-		}
+	summary := r.summarize(r.current.Name, r.journal.Recovery)
+	summary.Restored = true
+	if err := r.Recover.Confirm(summary); err != nil {
+		return err
 	}
 	r.Note("Continuing the unfinished recovery: %s", r.journal.Command)
 	return r.unfinished(r.finishRecovery(ctx, r.current))

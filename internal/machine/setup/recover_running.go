@@ -106,34 +106,10 @@ func sight(ctx context.Context, address string, cluster [16]byte) sighting {
 
 // confirmRecovery has the administrator confirm a recovery, who may start the other machines before answering.
 func (r *run) confirmRecovery(ctx context.Context, p *recoveryPlan) error {
-	if err := r.askToRecover(ctx, p); err != nil {
+	if err := r.Recover.Confirm(r.summarize(p.name, &p.recovery)); err != nil {
 		return err
 	}
 	return r.checkClusterGone(ctx, p.source.BackupInfo)
-}
-
-// askToRecover calls RecoverOptions.Confirm. Without that, it only asks about the other metaservers, which may be merely off,
-// or at new addresses.
-func (r *run) askToRecover(ctx context.Context, p *recoveryPlan) error {
-	summary := r.summarize(p.name, &p.recovery)
-	if r.Recover.Confirm != nil {
-		return r.Recover.Confirm(summary)
-	}
-	names := summary.Metaservers
-	if len(names) == 0 {
-		return nil
-	}
-	list := strings.Join(names, ", ")
-	r.warn("no metaserver responds at the last address of " + list + ". A machine that still has its system disk has the latest metadata, " +
-		"and makes this recovery unnecessary")
-	if r.Ask == nil {
-		return nil
-	}
-	answer, err := r.Ask(ctx, "Are the system disks of all these machines lost? Type yes or no", "no")
-	if err != nil || answer == "yes" {
-		return err
-	}
-	return errors.New(`nothing was changed: start a machine that has its system disk, and follow "ashlar status" there`)
 }
 
 // checkLostCluster keeps a machine from creating a new cluster, unnoticed, with or beside the disks of an existing one.

@@ -14,7 +14,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/initiator/wire"
-	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 const (
@@ -117,13 +116,9 @@ func (c Closed) fillVolumes(ctx context.Context) error {
 	return c.write(ctx, "log", logLast)
 }
 
-// moveVolumes moves a volume with snapshots, one that is also the base of clones, and a clone, if the cluster can.
+// moveVolumes moves a volume with snapshots, one that is also the base of clones, and a clone.
 func (c Closed) moveVolumes(ctx context.Context) error {
-	status, err := c.Admin.UpgradeStatus(ctx, &metav1.UpgradeStatusRequest{})
-	if err != nil || level.Level(status.GetLevel()) < level.Moves {
-		return err
-	}
-	if _, err := c.Run(ctx, "cluster", "backup", filepath.Join(c.Dir, EarlyBackupFile)); err != nil {
+	if _, err := c.Run(ctx, "metadata", "backup", filepath.Join(c.Dir, EarlyBackupFile)); err != nil {
 		return err
 	}
 
@@ -131,9 +126,6 @@ func (c Closed) moveVolumes(ctx context.Context) error {
 		if _, err := c.Run(ctx, "volume", "move", volume, "--wait"); err != nil {
 			return err
 		}
-	}
-	if level.Level(status.GetLevel()) < level.Layouts {
-		return nil
 	}
 	return c.addLateVolume(ctx)
 }

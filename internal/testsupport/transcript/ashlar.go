@@ -22,7 +22,7 @@ import (
 const commandMax = time.Hour
 
 // machineCommands change the machine on which they run.
-var machineCommands = []string{"ashlar machine disk add", "ashlar machine disk remove", "ashlar host attach", "ashlar host detach", "ashlar host repair"}
+var machineCommands = []string{"ashlar host attach", "ashlar host detach", "ashlar host repair"}
 
 // diskCommands do so if they are given a path.
 var diskCommands = []string{"ashlar disk add", "ashlar disk remove"}

@@ -51,6 +51,8 @@
 //	agent MACHINE...                       starts a disk agent; the disk with the id N gets the serial number DISK-N
 //	drive MACHINE SERIAL CHANGE            plug [SIZE] (a blank one), plug-used, plug-disk ID (with the data of that disk), pull,
 //	                                       plug-raw (with unknown data), worn, failing, or no-smart
+//	drain|undrain|forget ID                calls the API to drain a chunkserver, to cancel that, or to remove one that is drained
+//	drained ID                             a condition for wait
 //	add machine [metaserver]
 //	add gateway|worker|metaserver MACHINE
 //	add disk MACHINE [KEY=VALUE...]        starts another chunkserver

@@ -62,6 +62,11 @@ var verbs = map[string]Verb{
 	"agent":     {1, startAgents},
 	"drive":     {3, driveFault},
 
+	"drain":   {1, drain},
+	"undrain": {1, undrain},
+	"drained": {1, drained},
+	"forget":  {1, forget},
+
 	"unplug":      {1, unplug},
 	"cut-hosts":   {1, cutHosts},
 	"system-disk": {2, systemDisk},

@@ -121,7 +121,7 @@ step_format() {
   [ "$(stat -c '%n %U %a' /etc/ashlar/keys/*)" = "/etc/ashlar/keys/${name#ashlar-} root 400" ]
   [ "$(grep -c "${name#ashlar-}" /etc/ashlar/disks.json)" = 1 ]
   "${setup[@]}" -o json | jq -e '.outcome == "unchanged"'
-  ashlar machine disk list -o json | jq -e '.disks[0].encrypted and (.devices | all(.formatted | not))'
+  ashlar disk list --local -o json | jq -e '.disks[0].encrypted and (.devices | all(.formatted | not))'
   ashlar chunkserver list | has encrypted
 
   say write
@@ -159,11 +159,11 @@ step_reboot() {
   [ -s "/etc/ashlar/keys/${name#ashlar-}" ]
 
   say the disk is taken out, and added again
-  ashlar machine disk remove $one --force
+  ashlar disk remove $one --force
   forgotten
   await serving 0
-  ashlar machine disk list
-  await ashlar machine disk add $one --timeout 5m
+  ashlar disk list --local
+  await ashlar disk add $one --timeout 5m
   read_back
 
   say the disk key is replaced
@@ -217,15 +217,15 @@ step_recover() {
   refused 'is an encrypted disk of an existing cluster' ashlar setup
   command=$(grep -o 'ashlar recover [^"]*' refusal)
   refused 'is an encrypted disk of an existing cluster' ashlar setup --disk $one --format --encrypt
-  refused 'add --recovery-key-file' ashlar setup --recover --disk $one --format
+  refused 'add --recovery-key-file' ashlar recover --yes --disk $one
   sed '/^check/d; /disk-key/d' recovery.key >old.key
-  refused 'has no disk key' ashlar setup --recover --disk $one --format --recovery-key-file old.key
+  refused 'has no disk key' ashlar recover --yes --disk $one --recovery-key-file old.key
   sed "s/^disk-key.*/disk-key: $(printf '%064d' 1)/" recovery.key >wrong.key
-  refused 'a digit is wrong' ashlar setup --recover --disk $one --format --recovery-key-file wrong.key
-  refused 'the key does not open it' ashlar setup --recover --disk $one --format --recovery-key-file stolen.key
+  refused 'a digit is wrong' ashlar recover --yes --disk $one --recovery-key-file wrong.key
+  refused 'the key does not open it' ashlar recover --yes --disk $one --recovery-key-file stolen.key
   [ "$(head -c 32M $one | sha256sum)" = "$header" ]
   sed "/^check/d; /^earlier/d; s/^seal-key.*/seal-key: $(printf '%064d' 1)/" recovery.key >outdated.key
-  refused 'add --force' ashlar setup --recover --disk $one --recovery-key-file outdated.key
+  refused 'add --force' ashlar recover --yes --disk $one --recovery-key-file outdated.key
   dmsetup ls | not has ashlar
 
   say "$command"

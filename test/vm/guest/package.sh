@@ -196,12 +196,12 @@ step_grow() {
 
   say add disks
   before=$(pids)
-  ashlar machine disk add /dev/disk/by-id/virtio-two --format
+  ashlar disk add /dev/disk/by-id/virtio-two --format
   mkdir -p /data/three # the service sees it read-only so far
-  ashlar machine disk add /data/three
+  ashlar disk add /data/three
   await serving 3
   still_running "$before"
-  ashlar machine disk list | tee /dev/stderr | has -w two # the serial number
+  ashlar disk list --local | tee /dev/stderr | has -w two # the serial number
 
   say upgrade
   before=$(pids) old=$(ashlar version -o json | jq -r .version)
@@ -237,7 +237,7 @@ step_missing() {
   names_disk() { ashlar cluster status | has 'is missing'; }
   await names_disk
   ashlar cluster status || true
-  ashlar machine disk list
+  ashlar disk list --local
   [ -z "$(ls -A /srv/ashlar/disk-2)" ]
 }
 

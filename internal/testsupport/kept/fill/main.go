@@ -55,7 +55,7 @@ func fillClosed(ctx context.Context, c kept.Closed) error {
 	if err := c.Check(ctx); err != nil {
 		return err
 	}
-	if _, err := c.Run(ctx, "cluster", "backup", filepath.Join(c.Dir, kept.BackupFile)); err != nil {
+	if _, err := c.Run(ctx, "metadata", "backup", filepath.Join(c.Dir, kept.BackupFile)); err != nil {
 		return err
 	}
 	text, err := c.Describe(ctx)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/spf13/cobra"
 	"google.golang.org/grpc/status"
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
@@ -26,21 +25,6 @@ type diskRemoveOut struct {
 	Erased bool `json:"erased"`
 	// Next says what is left to do, or is empty.
 	Next string `json:"next"`
-}
-
-func machineDiskRemove() *cobra.Command {
-	var force, keepData bool
-	c := newCommand("remove DISK", "Move the data off a disk of this machine, and remove the disk", cobra.ExactArgs(1),
-		func(ctx context.Context, inv *invocation, args []string) error {
-			return inv.removeLocalDisk(ctx, args[0], force, keepData)
-		})
-	c.Long = c.Short + `.
-
-This is the earlier name of "ashlar disk remove PATH".`
-	c.Example = "  ashlar machine disk remove /srv/ashlar/disk-1"
-	c.Flags().BoolVar(&force, "force", false, "do not drain the disk, and do not ask the cluster whether its data is needed")
-	c.Flags().BoolVar(&keepData, "keep-data", false, keepDataUsage)
-	return c
 }
 
 // removeLocalDisk removes the disk of this machine that has a device or directory, and prints the result.

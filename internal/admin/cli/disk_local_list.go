@@ -24,20 +24,6 @@ import (
 // listClusterTimeout limits how long a list of disks waits for the cluster, which it can do without.
 const listClusterTimeout = 3 * time.Second
 
-func machineDiskCommand() *cobra.Command {
-	add := machineDiskAdd()
-	remove := machineDiskRemove()
-	c := newGroup("disk", "Manage the disks of this machine", machineDiskList(), add, remove)
-	for _, leaf := range c.Commands() {
-		markLongRunning(leaf)
-		leaf.Annotations[credentialsOptional] = "yes" // root is an administrator only on a machine with a metaserver
-	}
-	c.Hidden = true // "ashlar disk" has replaced it
-	add.ValidArgsFunction = nil
-	remove.ValidArgsFunction = completeDiskDirs
-	return c
-}
-
 func completeDiskDirs(_ *cobra.Command, args []string, _ string) (dirs []string, _ cobra.ShellCompDirective) {
 	if cfg, err := machine.Load(machine.DefaultFile); err == nil && len(args) == 0 {
 		dirs = slices.DeleteFunc(setup.DiskDirs(cfg), func(dir string) bool { return !completableName.MatchString(dir) })
@@ -139,7 +125,7 @@ type otherDeviceOut struct {
 	UnknownData bool `json:"unknown_data"`
 }
 
-// diskListOut is the result of "machine disk list" in JSON.
+// diskListOut is the result of "disk list --local" in JSON.
 type diskListOut struct {
 	Disks   []localDiskOut   `json:"disks"`
 	Devices []otherDeviceOut `json:"devices"`
@@ -173,20 +159,6 @@ func (o diskListOut) table(w io.Writer) {
 		}
 		writeRow(w, d.Device, format.Size(uint64(d.SizeBytes)), format.OrDash(d.Model), format.OrDash(d.Serial), usable)
 	}
-}
-
-func machineDiskList() *cobra.Command {
-	c := newCommand("list", "List the disks of this machine, and the devices that can be added", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
-		o, err := inv.localDisks(ctx, true)
-		if err != nil {
-			return err
-		}
-		return inv.Print(o, o.table)
-	})
-	c.Long = c.Short + `.
-
-This is the earlier name of "ashlar disk list --local".`
-	return c
 }
 
 // localDisks returns the disks and devices of this machine. ask adds what the cluster knows about the disks.

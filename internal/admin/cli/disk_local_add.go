@@ -21,17 +21,6 @@ const eraseUsage = "destroy unknown data on the drives, and the outdated data of
 
 const encryptUsage = "encrypt the devices that are formatted, and refuse disks that are not encrypted (default: encrypt if the cluster does)"
 
-func machineDiskAdd() *cobra.Command {
-	var a localAddition
-	c := newCommand("add DISK...", "Add disks to this machine", cobra.MinimumNArgs(1), a.run)
-	c.Long = c.Short + `.
-
-This is the earlier name of "ashlar disk add PATH".`
-	c.Example = "  ashlar machine disk add /dev/sdb --format"
-	a.addFlags(c)
-	return c
-}
-
 // localAddition holds the flags with which devices and directories of this machine are added.
 type localAddition struct {
 	request disks.Request

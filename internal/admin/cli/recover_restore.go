@@ -5,12 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"slices"
 	"time"
 
-	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -30,30 +28,6 @@ const (
 	// activeMax bounds the wait for a metaserver to serve the restored metadata.
 	activeMax = time.Minute
 )
-
-func metadataRestore() *cobra.Command {
-	older := false
-	c := newCommand("restore FILE", "Restore the cluster's metadata from a backup", cobra.ExactArgs(1),
-		func(ctx context.Context, inv *invocation, args []string) error {
-			o, err := inv.restore(ctx, args[0], older)
-			if err != nil {
-				return err
-			}
-			return inv.Print(o, o.table)
-		})
-	c.Long = c.Short + `.
-
-Use this command for disaster recovery, after etcd has lost the metadata. FILE
-is a file written by "ashlar metadata backup", or a copy from DIR/records of a
-chunkserver. If the volumes' data is lost too, use "ashlar cluster recover".
-
-A cluster that has its metadata takes from FILE only the volumes and moves that
-an earlier restore has lost.`
-	c.Example = "  ashlar metadata restore records-2026-12-22.gz"
-	c.Flags().BoolVar(&older, "older", false, "restore FILE even if the metaserver has a newer backup")
-	setDefaultTimeout(c, backupWait)
-	return c
-}
 
 // restoreOut describes a restore in JSON.
 type restoreOut struct {
@@ -77,9 +51,6 @@ func (o *restoreOut) table(w io.Writer) {
 // restore sends the backup to a metaserver that has stepped down, and waits for the cluster to recover.
 func (inv *invocation) restore(ctx context.Context, name string, older bool) (*restoreOut, error) {
 	f, err := os.Open(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, &callError{Text: name + " does not exist: specify a file written by ashlar metadata backup, or a copy in DIR/records of a chunkserver", Cause: err}
-	}
 	if err != nil {
 		return nil, err
 	}

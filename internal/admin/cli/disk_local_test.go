@@ -28,7 +28,7 @@ func chunkserverAt(id uint64, address, name, dir string) *metav1.Chunkserver {
 	}}
 }
 
-// TestChunkserverOfDisk: "machine disk remove" drains the chunkserver that this function returns.
+// TestChunkserverOfDisk: "disk remove PATH" drains the chunkserver that this function returns.
 func TestChunkserverOfDisk(t *testing.T) {
 	cfg, d := machineWithDisk()
 	here := chunkserverAt(1, "192.0.2.1:7500", "m1", "/srv/d1")
