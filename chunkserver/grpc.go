@@ -19,7 +19,7 @@ const (
 	window = 16 << 20
 	// bufferSize is the size of each connection's read and write buffers, in bytes.
 	bufferSize = 128 << 10
-	// requestBytesMax limits a received message. The largest is a part of a raft snapshot, with 256 KiB of blocks.
+	// requestBytesMax limits a received message.
 	requestBytesMax = 1 << 20
 	// headerBytesMax bounds the headers of a call.
 	headerBytesMax = 16 << 10
@@ -32,8 +32,8 @@ func newGRPCServer(id *trust.Identity) *grpc.Server {
 	admit := func(ctx context.Context, call *tap.Info) (context.Context, error) {
 		right := trust.Method(call.FullMethodName, nil)
 		if right == nil {
-			// gRPC responds with "unimplemented", which is how a newer release recognizes an older one. The
-			// interceptors reject any method that is implemented but has no permission entry.
+			// gRPC responds with "unimplemented". The interceptors reject any method that is implemented but has no
+			// permission entry.
 			return ctx, nil
 		}
 		return ctx, id.Check(&trust.Claim{Caller: trust.CallerOf(ctx), Subject: path.Base(call.FullMethodName), Right: right})

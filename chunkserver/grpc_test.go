@@ -58,7 +58,7 @@ func callWithoutBody(t *testing.T, conn *grpc.ClientConn, method string) codes.C
 	defer cancel()
 	call, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, method)
 	if err == nil {
-		err = call.RecvMsg(&raftv1.InstallReply{})
+		err = call.RecvMsg(&raftv1.ReadBlocksReply{})
 	}
 	return status.Code(err)
 }
@@ -68,7 +68,7 @@ func TestRefusesBeforeTheBody(t *testing.T) {
 	cluster, dial := serveClosed(t)
 	stranger := dial(grpc.WithTransportCredentials(insecure.NewCredentials()))
 	gateway := dial(cluster.Machine(t, trust.Gateway).DialOptions(trust.Chunkserver)...)
-	methods := []string{raftv1.Raft_Install_FullMethodName}
+	var methods []string
 	for _, service := range []grpc.ServiceDesc{
 		raftv1.Raft_ServiceDesc, chunkv1.Versions_ServiceDesc, chunkv1.Presence_ServiceDesc, chunkv1.Scrub_ServiceDesc,
 	} {
@@ -125,20 +125,25 @@ func TestSilentCallerIsDropped(t *testing.T) {
 // TestCallsAreBounded: a caller with the right cannot send large messages, or make any number of calls at a time.
 func TestCallsAreBounded(t *testing.T) {
 	cluster, dial := serveClosed(t)
-	peer := raftv1.NewRaftClient(dial(cluster.Machine(t, trust.Chunkserver).DialOptions(trust.Chunkserver)...))
+	conn := dial(cluster.Machine(t, trust.Chunkserver).DialOptions(trust.Chunkserver)...)
+	peer := raftv1.NewRaftClient(conn)
+	begin := func(ctx context.Context) error { // a call whose request never follows
+		_, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, raftv1.Raft_ReadBlocks_FullMethodName)
+		return err
+	}
 	for size, want := range map[int]codes.Code{512 << 10: codes.FailedPrecondition, 2 << 20: codes.ResourceExhausted} {
 		if _, err := peer.ReadBlocks(t.Context(), &raftv1.ReadBlocksRequest{Cluster: make([]byte, size)}); status.Code(err) != want {
 			t.Errorf("a request of %d bytes: %v, want %v", size, status.Code(err), want)
 		}
 	}
 	for range 128 {
-		if _, err := peer.Install(t.Context()); err != nil {
+		if err := begin(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	if _, err := peer.Install(ctx); status.Code(err) != codes.DeadlineExceeded {
+	if err := begin(ctx); status.Code(err) != codes.DeadlineExceeded {
 		t.Errorf("a call above the limit does not wait: %v", err)
 	}
 }

@@ -45,9 +45,6 @@ func (i *imagePace) RateMin(lacking bool) uint64 {
 func (i *imagePace) Begin() peernet.Pause {
 	var transfer throttle.Transfer
 	return func(ctx context.Context, bytes int, took time.Duration, rateMin uint64) bool {
-		if rateMin == 0 { // the sender runs an older release
-			rateMin = uint64(i.cfg.Images.RateMin)
-		}
 		rest, short := i.control.Pause(&transfer, time.Now(), took, throttle.TransferTime(int64(bytes), int64(min(rateMin, math.MaxInt64))))
 		if rest > 0 {
 			_ = wait.Sleep(ctx, rest)

@@ -234,9 +234,6 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	if p.store, err = blockstore.Open(data, s.cfg.Dir+"/store", blockstore.Identity{Cluster: cluster, Chunkserver: id}, bopts); err != nil {
 		return err
 	}
-	if err := p.store.DateBlocks(); err != nil {
-		return err
-	}
 	p.pace = &imagePace{p: p, cfg: &s.cfg}
 	p.net = peernet.New(peernet.Config{Cluster: cluster, Self: id, Identity: s.opts.Identity, Pace: p.pace, Transferred: p.stepped, Logger: s.log})
 	p.net.Refuse(p.id.Lost())

@@ -2,7 +2,6 @@ package chunkserver
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"hash/crc32"
 	"io/fs"
@@ -14,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
@@ -21,8 +21,10 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/blockstoretest"
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // levelMeta is a metaserver whose level can be raised. It counts the registrations.
@@ -36,20 +38,6 @@ func (m *levelMeta) ClusterLevel() level.Level { return level.Level(m.level.Load
 func (m *levelMeta) RegisterChunkserver(context.Context, *metav1.RegisterChunkserverRequest) (*metav1.RegisterChunkserverReply, error) {
 	m.registrations.Add(1)
 	return &metav1.RegisterChunkserverReply{Id: 1, ClusterId: testCluster[:]}, nil
-}
-
-// setFormat changes the format number in a store's IDENTITY.
-func setFormat(t *testing.T, dir string, format byte) {
-	name := filepath.Join(dir, "store", "IDENTITY")
-	b, err := os.ReadFile(name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b[8] = format
-	binary.LittleEndian.PutUint32(b[56:], crc32.Checksum(b[:56], crc32.MakeTable(crc32.Castagnoli)))
-	if err := os.WriteFile(name, b, 0o600); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // fileSums returns the checksums of all files under dir, except for the lock.
@@ -86,7 +74,9 @@ func testWaitsForOldestLevel(t *testing.T, old bool) {
 	cfg.Dir, cfg.Listen, cfg.Capacity, cfg.Reserve = t.TempDir(), b.addr[1], 4<<30, 64<<20
 	if old {
 		cfg.Dir = b.nodes[1].dir
-		setFormat(t, cfg.Dir, 5)
+		if err := blockstoretest.Downgrade(vfs.OS(), pebblevfs.Default, cfg.Dir+"/store", blockstoretest.Undated); err != nil {
+			t.Fatal(err)
+		}
 	}
 	if got, err := HasOldFormat(cfg.Dir); got != old || err != nil {
 		t.Fatalf("HasOldFormat returns %v, %v", got, err)

@@ -62,8 +62,7 @@ func (v *versionService) ReadVersion(ctx context.Context, q *chunkv1.ReadVersion
 
 // Pace implements chunkv1.VersionsServer.
 func (v *versionService) Pace(context.Context, *chunkv1.PaceRequest) (*chunkv1.PaceReply, error) {
-	load := v.p.pace.load.percent(time.Now())
-	return &chunkv1.PaceReply{Hosts: load == 100, LoadPercent: load}, nil
+	return &chunkv1.PaceReply{LoadPercent: v.p.pace.load.percent(time.Now())}, nil
 }
 
 // DiffVersions implements chunkv1.VersionsServer.

@@ -24,7 +24,7 @@ func TestPaceReportsLoadOfHosts(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 			a, err := v.Pace(t.Context(), &chunkv1.PaceRequest{})
-			if err != nil || a.GetLoadPercent() != c.load || a.GetHosts() != (c.load == 100) {
+			if err != nil || a.GetLoadPercent() != c.load {
 				t.Errorf("%d IOPS: %v, %v, want a load of %d", c.iops, a, err, c.load)
 			}
 		}

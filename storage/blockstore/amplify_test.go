@@ -106,7 +106,6 @@ func newReplica(b *testing.B) *replica {
 	if r.store, err = Open(fs, dir+"/store", testID, opts); err != nil {
 		b.Fatal(err)
 	}
-	check(b, r.store.Upgrade())
 	if r.log, err = raftlog.Open(fs, dir+"/log", raftlog.Options{Identity: [16]byte{1}}); err != nil {
 		b.Fatal(err)
 	}

@@ -89,7 +89,7 @@ func (s *Store) addToIndex(parts []*content.Frozen) error {
 		if f.InIndex {
 			continue
 		}
-		if err := f.AddTo(b, s.journal, s.header); err != nil {
+		if err := f.AddTo(b, s.journal); err != nil {
 			return s.poison.Set(&IOError{Op: "index", Err: err})
 		}
 	}

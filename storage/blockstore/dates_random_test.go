@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/storage/blockstore/blockstoretest"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -23,7 +24,8 @@ func TestDatesAreNeverEarly(t *testing.T) {
 		var written, saved [blocks]uint64
 		versions := map[uint64][blocks]uint64{}
 		var index, savedIndex uint64
-		format := 0
+		// The store has each of these formats until its next restart.
+		formats := []uint16{blockstoretest.Untracked, blockstoretest.Untracked, blockstoretest.Undated, blockstoretest.Undated}
 
 		for range 400 {
 			b := rng.Uint32N(blocks)
@@ -48,11 +50,12 @@ func TestDatesAreNeverEarly(t *testing.T) {
 			case op < 90:
 				mustCommit(t, s, c.Freeze(nil))
 				saved, savedIndex = written, index
-			case op < 92 && format < 3:
-				check(t, []func() error{s.Upgrade, s.TrackChanges, s.DateBlocks}[format]())
-				format++
 			case op >= 96:
 				check(t, s.Close())
+				if len(formats) > 0 {
+					d.downgrade(t, formats[0])
+					formats = formats[1:]
+				}
 				s, err = d.tryOpen(d.fs)
 				check(t, err)
 				c, err = s.Copyset(1)

@@ -52,12 +52,11 @@
 //	index/    a Pebble store without a write-ahead log
 //
 // Packages internal/disk and internal/extent describe the formats. IDENTITY holds the format version of the whole
-// directory. A new store has format 2, Store.Upgrade changes it to 3, Store.AllowSeals to 4,
-// Store.TrackChanges to 5, and Store.DateBlocks to 6. Any other version is rejected.
+// directory. A store that is open has format 6. Open raises formats 2 to 5, and rejects any other.
 //
 // # Deltas
 //
-// From format 3 on, a checkpoint stores a leaf with few changes as a delta: the new state of the changed blocks. Deltas are
+// A checkpoint stores a leaf with few changes as a delta: the new state of the changed blocks. Deltas are
 // Pebble merge operands. Compactions combine those of a leaf, and fold them into it when they reach its level. Lookups
 // and scans fold the rest, so every reader sees whole leaves. Invariants:
 //
@@ -65,7 +64,6 @@
 //     even if they are repeated for lack of space.
 //  2. A delta is used only for a head's leaf that existed before and was changed by Leaf.Set alone (Leaf.Clean). A
 //     leaf that is new, set aside for a version, swept, defragmented or installed is stored whole.
-//  3. IDENTITY has format 3 or 4, durably, before the index has a delta. Releases that cannot fold deltas refuse that format.
 //
 // A write still needs its leaf in memory, to free the old block. If the leaf is not cached, the lookup costs several
 // times as much CPU time as the rest of the write in the store.
@@ -95,8 +93,8 @@
 // version is swept in short steps. Versions are compared and measured by their maps (compare.go, count.go).
 //
 // Each version lists the places at which a leaf ends with it or begins after it, so sweeps and comparisons visit only
-// what has changed (internal/extent/lists.go has the keys and the invariants). For versions that an earlier release has
-// taken, History.ListChanges builds the lists in short steps.
+// what has changed (internal/extent/lists.go has the keys and the invariants). For versions that were stored
+// without lists, History.ListChanges builds them in short steps.
 //
 // # Bases
 //
@@ -117,8 +115,7 @@
 // Deleting a volume (Copyset.DeleteVolume) costs the same for any size. The volume disappears immediately, and the next
 // checkpoint deletes its leaves from the index as one range. Its blocks are found in batches from a snapshot of the
 // index (content.Trash). This needs no durable record of its own: the index has either the whole volume or none of it,
-// and Open finds the blocks of a deleted volume free. Every release that supports this version of the directory can
-// read it.
+// and Open finds the blocks of a deleted volume free.
 //
 // # Holes
 //

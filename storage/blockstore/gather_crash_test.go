@@ -43,7 +43,6 @@ func newAgedDisk(t *testing.T, seed uint64, areas, percent int) *agedDisk {
 	a.target = (a.capacity*percent + 99) / 100
 	a.d.opts.Capacity = int64(a.capacity) * layout.BlockSize
 	a.reopen()
-	a.fail(a.s.TrackChanges())
 	a.s.file.Unallocate(a.keep(a.capacity - a.used())) // so that the file has its full size
 	return a
 }

@@ -73,10 +73,6 @@ func (r *replicas) maintain(h *harness) {
 		h.commit()
 	case k < 6:
 		h.gather(1)
-	case k < 7:
-		h.fail(h.s.TrackChanges())
-	case k < 8 && h.s.tracked.Load():
-		h.fail(h.s.DateBlocks())
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/ashlar-storage/ashlar/internal/base/iolock"
-	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/content"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/image"
@@ -152,7 +151,7 @@ func (in *Installer) Sync() error {
 // merge sets in.merged, unless that is still valid.
 func (in *Installer) merge() error {
 	old, _ := in.s.Copyset(in.id) // nil if it does not exist
-	independent := !in.Borrows() || mistake.MergeNotRepeated.Made()
+	independent := !in.Borrows()
 	if in.merged != nil && (independent || old != nil && old.content.Edits() == in.edits && in.sameBase()) {
 		return nil
 	}
@@ -258,15 +257,12 @@ func (in *Installer) leftover(old *Copyset) (content.Leftover, error) {
 	if old == nil {
 		return content.Leftover{}, nil
 	}
-	if !in.Borrows() || mistake.KeptFreed.Made() {
+	if !in.Borrows() {
 		all, err := old.content.Trash(nil)
 		return content.Leftover{All: all}, err
 	}
 
 	added, deferred := old.content.Undurable()
-	if mistake.KeptNotDurable.Made() {
-		added, deferred = nil, nil
-	}
 	if err := in.s.writeDeferred(deferred); err != nil {
 		return content.Leftover{}, err
 	}

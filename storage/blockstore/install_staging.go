@@ -18,8 +18,6 @@ type incoming struct{ s *Store }
 
 func (i incoming) Ready() error { return i.s.ready() }
 
-func (i incoming) Tracked() bool { return i.s.tracked.Load() }
-
 func (i incoming) Take(n uint32, runs []extent.Run) ([]extent.Run, error) {
 	runs, err := i.s.allocate(n, runs)
 	if err == nil {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ashlar-storage/ashlar/storage/blockstore/blockstoretest"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -15,7 +16,6 @@ func TestDatesSurvive(t *testing.T) {
 	d := newDisk(t)
 	s, err := d.tryOpen(d.fs)
 	check(t, err)
-	check(t, s.TrackChanges())
 	c := create(t, s, 1)
 
 	index := uint64(0)
@@ -25,9 +25,13 @@ func TestDatesSurvive(t *testing.T) {
 		index++
 		c.SetApplied(index, 1)
 	}
+	undated := true
 	restart := func() {
 		mustCommit(t, s, c.Freeze(nil))
 		check(t, s.Close())
+		if undated {
+			d.downgrade(t, blockstoretest.Undated)
+		}
 		s, err = d.tryOpen(d.fs)
 		check(t, err)
 		c, err = s.Copyset(1)
@@ -50,7 +54,7 @@ func TestDatesSurvive(t *testing.T) {
 	expect(0, Instance{Written: 2})
 	expect(extent.LeafBlocks - 1)
 
-	check(t, s.DateBlocks())
+	undated = false
 	for b := range uint32(3) {
 		write(2+b, 1)
 		restart()

@@ -33,8 +33,8 @@ var (
 	largeSync    = flag.Duration("large-sync", 500*time.Microsecond, "duration of a sync of the raft log in BenchmarkLarge")
 	largePreload = flag.Bool("large-preload", true, "BenchmarkLarge preloads the maps during the sync")
 	restartGiB   = flag.Int("restart-gib", 256, "size of the disk of BenchmarkRestart, in GiB")
-	largeDeltas  = flag.Bool("large-deltas", true, "whether BenchmarkLarge upgrades its stores, so that checkpoints write deltas")
-	largeDir     = flag.String("large-dir", "", "directory in which BenchmarkLarge and BenchmarkRestart keep their stores for the next run; empty: a temporary one")
+
+	largeDir = flag.String("large-dir", "", "directory in which BenchmarkLarge and BenchmarkRestart keep their stores for the next run; empty: a temporary one")
 )
 
 const (
@@ -58,9 +58,6 @@ func BenchmarkLarge(b *testing.B) {
 			d := newLargeDisk(b, "leaves", gib, (*largeDisk).fill)
 			for b.Loop() {
 				d.open(b, "open")
-				if *largeDeltas {
-					check(b, d.s.Upgrade())
-				}
 				d.write(b, *largeWrites/2)
 				d.measureWrites(b, *largeWrites)
 				d.close(b)

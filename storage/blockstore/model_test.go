@@ -519,7 +519,6 @@ func (h *harness) operate() {
 	case k < 88:
 		h.commitWhileFull(id, m)
 	case k < 90:
-		h.fail([]func() error{h.s.Upgrade, h.s.TrackChanges, h.s.DateBlocks}[h.nextIndex%3]())
 		h.commit()
 	case k < 94:
 		h.snapshot(id, m)
@@ -722,11 +721,8 @@ func (h *harness) commitWith(n int, commit func([]*Frozen) error) {
 	}
 	h.transition(next, func() error { return commit(fs) })
 	h.frozen = h.frozen[n:]
-	if !h.s.header.Deltas || h.deltas == 0 {
+	if h.deltas == 0 {
 		h.deltas = countDeltas(h.t, h.s)
-	}
-	if !h.s.header.Deltas && h.deltas > 0 {
-		h.t.Fatal("a store in the old format has deltas")
 	}
 }
 

@@ -20,8 +20,9 @@ import (
 
 // Open opens the store in dir, or creates one if dir is missing or empty. It rejects a directory that belongs to
 // another cluster or chunkserver (*ForeignError), has an unsupported format (*VersionError), is in use (*LockedError)
-// or is damaged (*CorruptError), and does not modify it. Open reads only the summary of the index, unless it has to
-// rebuild that from the leaves. All files are in fs, except for the index, which is under dir/index in Options.IndexFS.
+// or is damaged (*CorruptError), and does not modify it. Open raises an old format (stored_old.go). It reads only the
+// summary of the index, unless it has to rebuild that from the leaves.
+// All files are in fs, except for the index, which is under dir/index in Options.IndexFS.
 func Open(fs vfs.FS, dir string, id Identity, opts Options) (*Store, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
@@ -107,13 +108,8 @@ func (s *Store) open(fs vfs.FS, dir string, id Identity) error {
 	} else if err := s.openFiles(dir, i.Store); err != nil {
 		return err
 	}
-	s.header = i
-	s.upgraded.Store(i.Deltas)
-	s.tracked.Store(i.Changes)
-	if i.Deltas { // the last process may have ended in the middle of Upgrade
-		if err := vfs.SyncDir(fs, dir); err != nil {
-			return disk.WrapIO("identity", err)
-		}
+	if err := s.raiseFormat(i); err != nil {
+		return err
 	}
 	s.file.ProbeMaxSize()
 	s.target.Maps = s.index

@@ -1,7 +1,6 @@
 package blockstore
 
 import (
-	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -46,9 +45,6 @@ func (c *Copyset) Locate(ch layout.ChunkID, off, length uint32, wait bool, at *L
 		c.content.Unpin(at.slot)
 		return false
 	}
-	if mistake.ReadUnpinned.Made() {
-		c.content.Unpin(at.slot)
-	}
 	at.Offset, at.c, at.n = int64(ents[0].Addr)*layout.BlockSize, c, sp.N
 	return true
 }
@@ -56,9 +52,7 @@ func (c *Copyset) Locate(ch layout.ChunkID, off, length uint32, wait bool, at *L
 // Finish unpins the blocks. If r has read them, and they match their checksums, it appends those to crcs. Otherwise it returns
 // false, and Read finds the block to repair.
 func (l *Located) Finish(r *vfs.Range, crcs []uint32) ([]uint32, bool) {
-	if !mistake.ReadUnpinned.Made() {
-		l.c.content.Unpin(l.slot)
-	}
+	l.c.content.Unpin(l.slot)
 	l.c = nil
 	all := appendCRCs(crcs, l.ents[:l.n])
 	if r.Err != nil || layout.VerifyBlocks(r.Data, all[len(crcs):]) >= 0 {

@@ -55,8 +55,6 @@ func (f dropFile) Preallocate(off, length int64, keepSize bool) error {
 func (f dropFile) PunchHole(int64, int64) error { return nil }
 func (f dropFile) Sync() error                  { return nil }
 
-var scaleDates = flag.Bool("scale-dates", true, "whether BenchmarkScale uses directory format 6, which has dates, or format 5")
-
 // BenchmarkScale fills a volume in order, writes it over at random in 4 KiB pieces, and reports the memory that the store holds
 // then for each TiB, the process' too, and the bytes of the index that are written for each byte of a random write. The data
 // itself goes nowhere.
@@ -67,10 +65,6 @@ func BenchmarkScale(b *testing.B) {
 		s, err := Open(dropFS{vfs.OS()}, path.Join(b.TempDir(), "store"), testID, DefaultOptions())
 		if err != nil {
 			b.Fatal(err)
-		}
-		check(b, s.TrackChanges())
-		if *scaleDates {
-			check(b, s.DateBlocks())
 		}
 		c := create(b, s, 1)
 		index := uint64(0)

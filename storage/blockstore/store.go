@@ -48,10 +48,6 @@ type Store struct {
 
 	// commitMu serializes the index changes of checkpoints, creations, removals and installations.
 	commitMu iolock.Mutex
-	// header is the content of IDENTITY. It is guarded by commitMu.
-	header disk.Header
-	// upgraded is header.Deltas, and tracked is header.Changes, for those who do not hold commitMu.
-	upgraded, tracked atomic.Bool
 	// target receives images.
 	target *image.Target
 

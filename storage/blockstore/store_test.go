@@ -35,13 +35,10 @@ func newDisk(t testing.TB) *testDisk {
 	return d
 }
 
-// open opens the store on the disk, in the newest format.
+// open opens the store on the disk.
 func (d *testDisk) open(t testing.TB) *Store {
 	t.Helper()
 	s, err := d.tryOpen(d.fs)
-	if err == nil {
-		err = s.DateBlocks()
-	}
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,5 +12,18 @@ func HasOldFormat(fs vfs.FS, dir string) (bool, error) {
 		return false, nil
 	}
 	h, err := disk.LoadHeader(fs, dir)
-	return err == nil && !h.Dates, err
+	return err == nil && h.Old, err
+}
+
+// raiseFormat durably gives the directory format 6, which releases before 0.6.0 refuse. Those could not read what a
+// checkpoint writes, so it must precede the first one. It converts no data: leaves without dates stay valid.
+func (s *Store) raiseFormat(h disk.Header) error {
+	if h.Old {
+		return disk.WriteHeader(s.fs, s.dir, h)
+	}
+	// The last process may have ended between the rename and its sync.
+	if err := vfs.SyncDir(s.fs, s.dir); err != nil {
+		return disk.WrapIO("identity", err)
+	}
+	return nil
 }

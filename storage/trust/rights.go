@@ -272,7 +272,6 @@ var methods = map[string]Right{
 	metav1.Trust_CreateDiskKey_FullMethodName:  {Machines: []Role{Chunkserver}, Least: Admin, Always: true}, // with a key: see Method
 	metav1.Trust_DiskPassphrase_FullMethodName: bySecret,                                                    // like CheckJoin, with the role chunkserver
 
-	raftv1.Raft_Install_FullMethodName:      chunkservers,
 	raftv1.Raft_ReadBlocks_FullMethodName:   chunkservers,
 	raftv1.Raft_CheckRemoval_FullMethodName: chunkservers,
 

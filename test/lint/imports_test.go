@@ -65,7 +65,6 @@ var table = []rule{
 	{from: "internal/base/format", inside: none, why: "text, for daemons and commands alike"},
 	{from: "internal/base/wait", inside: none, only: "std", ban: noIO, why: "timers"},
 	{from: "internal/base/iolock", inside: none, only: "std", ban: noIO, why: "a mutex"},
-	{from: "internal/base/mistake", inside: none, only: "std", ban: noIO, why: "a switch"},
 	{from: "internal/base/payload", inside: none, only: "std", ban: noIO, why: "memory knows no holder"},
 	{
 		from: "storage/stream",
@@ -149,7 +148,7 @@ var table = []rule{
 		inside: []string{
 			"chunkserver/internal/copyset", "chunkserver/internal/groupcommit", "chunkserver/internal/raftsnap", "chunkserver/internal/lease",
 			"chunkserver/internal/quiesce", "chunkserver/internal/sched", "chunkserver/internal/sideload", "storage/layout", "storage/raftlog",
-			"chunkserver/internal/diskspace", "internal/base/payload", "internal/base/linkquality", "internal/base/mistake",
+			"chunkserver/internal/diskspace", "internal/base/payload", "internal/base/linkquality",
 		},
 		ban: noIO, why: "a raft node reaches the data through its Replica",
 	},
@@ -157,7 +156,7 @@ var table = []rule{
 		from: "chunkserver/internal/apply",
 		inside: []string{
 			"chunkserver/internal/copyset", "chunkserver/internal/raftsnap", "chunkserver/internal/sched", "chunkserver/internal/sideload",
-			"internal/base/mistake", "storage/blockstore", "storage/layout", "storage/raftlog",
+			"storage/blockstore", "storage/layout", "storage/raftlog",
 		},
 		ban: noIO, why: "a replica reaches raft through its Node",
 	},

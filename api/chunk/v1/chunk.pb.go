@@ -72,7 +72,7 @@ const (
 	Op_OP_DETACH Op = 16
 	// OP_FILL copies the inherited blocks of the range into the volume: whole blocks, 1 MiB at most.
 	Op_OP_FILL Op = 17
-	// OP_LOSE and OP_OPEN complete a salvage, on behalf of the metaserver. They need feature level 5.
+	// OP_LOSE and OP_OPEN complete a salvage, on behalf of the metaserver.
 	//
 	// OP_LOSE is like OP_REBASE, with a base in which every block is lost (LostBase in package storage/layout). Reading a
 	// lost block, or changing part of it, fails with STATUS_CHECKSUM until the whole block is written, zeroed or
@@ -84,12 +84,12 @@ const (
 	Op_OP_OPEN Op = 19
 	// OP_CONFIRM_LEADER asks whether the chunkserver still leads the copyset, so that a client keeps waiting for its slow
 	// requests and does not send them again. It changes nothing and needs no disk. A leader responds with STATUS_BUSY if
-	// entries are waiting to be committed, and otherwise with STATUS_OK. Releases up to 0.3.0 respond with STATUS_INVALID.
+	// entries are waiting to be committed, and otherwise with STATUS_OK.
 	Op_OP_CONFIRM_LEADER Op = 20
 	// OP_FIND_CHUNKS asks which chunks of a volume may have allocated, inherited or lost blocks in this copyset, so that a
 	// client need not discard the others. It covers length chunks from chunk on, at most 1024. Each run of the response is
 	// one such chunk, with its index as the offset, in ascending order. The request is fenced like a read, and follows all
-	// mutations that the copyset has accepted before it. Releases up to 0.3.0 respond with STATUS_INVALID.
+	// mutations that the copyset has accepted before it.
 	Op_OP_FIND_CHUNKS Op = 21
 	// OP_PAUSE and OP_SEAL are the steps of a move, on behalf of the metaserver (package storage/cut). They need feature
 	// level 6. OP_KEEP and OP_DROP undo both.
@@ -100,7 +100,7 @@ const (
 	// even after its deletion. data holds the id of the copy that replaces it, 8 bytes, little endian.
 	Op_OP_SEAL Op = 23
 	// OP_DESCRIBE stores data as the description of the volume, on behalf of the metaserver, unless the copyset has one with a
-	// higher fence. InspectCopyset returns it until the volume is deleted. It needs feature level 7.
+	// higher fence. InspectCopyset returns it until the volume is deleted.
 	Op_OP_DESCRIBE Op = 24
 )
 

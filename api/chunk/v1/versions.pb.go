@@ -119,10 +119,7 @@ func (x *ReadVersionRequest) GetPaced() bool {
 }
 
 type PaceRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// bytes and took_us are the size and the duration of the last step. Only releases up to 0.3.0 use them.
-	Bytes         uint32 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	TookUs        uint64 `protobuf:"varint,2,opt,name=took_us,json=tookUs,proto3" json:"took_us,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -157,28 +154,9 @@ func (*PaceRequest) Descriptor() ([]byte, []int) {
 	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{1}
 }
 
-func (x *PaceRequest) GetBytes() uint32 {
-	if x != nil {
-		return x.Bytes
-	}
-	return 0
-}
-
-func (x *PaceRequest) GetTookUs() uint64 {
-	if x != nil {
-		return x.TookUs
-	}
-	return 0
-}
-
 type PaceReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// hosts reports whether hosts are busy. A worker of release 0.3.0 then takes one step at a time.
-	Hosts bool `protobuf:"varint,1,opt,name=hosts,proto3" json:"hosts,omitempty"`
-	// pause_us is the time until the next step, and short asks for a small one. Only releases up to 0.3.0 use them.
-	PauseUs uint64 `protobuf:"varint,2,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"`
-	Short   bool   `protobuf:"varint,3,opt,name=short,proto3" json:"short,omitempty"`
-	// load_percent is from 0 without hosts to 100 for busy ones. Releases up to 0.3.0 set only hosts.
+	// load_percent is from 0 without hosts to 100 for busy ones.
 	LoadPercent   uint32 `protobuf:"varint,360,opt,name=load_percent,json=loadPercent,proto3" json:"load_percent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -212,27 +190,6 @@ func (x *PaceReply) ProtoReflect() protoreflect.Message {
 // Deprecated: Use PaceReply.ProtoReflect.Descriptor instead.
 func (*PaceReply) Descriptor() ([]byte, []int) {
 	return file_api_chunk_v1_versions_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *PaceReply) GetHosts() bool {
-	if x != nil {
-		return x.Hosts
-	}
-	return false
-}
-
-func (x *PaceReply) GetPauseUs() uint64 {
-	if x != nil {
-		return x.PauseUs
-	}
-	return 0
-}
-
-func (x *PaceReply) GetShort() bool {
-	if x != nil {
-		return x.Short
-	}
-	return false
 }
 
 func (x *PaceReply) GetLoadPercent() uint32 {
@@ -305,10 +262,10 @@ type DiffVersionsRequest struct {
 	// The reply starts at the chunk first, and does not end before the chunk least.
 	First uint32 `protobuf:"varint,5,opt,name=first,proto3" json:"first,omitempty"`
 	Least uint32 `protobuf:"varint,6,opt,name=least,proto3" json:"least,omitempty"`
-	// end, if not 0, is the first chunk whose changes are not needed. The reply may end there. Earlier releases ignore it.
+	// end, if not 0, is the first chunk whose changes are not needed. The reply may end there.
 	End uint32 `protobuf:"varint,7,opt,name=end,proto3" json:"end,omitempty"`
 	// inheritor is a volume whose base is the version "to", since the OP_REBASE with the number rebased. If it is set, from
-	// must be 0, and the replica may omit the blocks that this volume no longer inherits. Earlier releases omit none.
+	// must be 0, and the replica may omit the blocks that this volume no longer inherits.
 	Inheritor uint64 `protobuf:"varint,75,opt,name=inheritor,proto3" json:"inheritor,omitempty"`
 	Rebased   uint64 `protobuf:"varint,76,opt,name=rebased,proto3" json:"rebased,omitempty"`
 	// paced is as in ReadVersionRequest.
@@ -613,7 +570,7 @@ type CountVersionsReply struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Counts []*VersionCount        `protobuf:"bytes,1,rep,name=counts,proto3" json:"counts,omitempty"`
 	Next   uint32                 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"` // as in DiffVersionsReply
-	// lifetimes divide up the blocks of all versions. Earlier releases send none.
+	// lifetimes divide up the blocks of all versions.
 	Lifetimes     []*BlockLifetime `protobuf:"bytes,75,rep,name=lifetimes,proto3" json:"lifetimes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1461,15 +1418,10 @@ const file_api_chunk_v1_versions_proto_rawDesc = "" +
 	"\x05chunk\x18\x04 \x01(\rR\x05chunk\x12\x16\n" +
 	"\x06offset\x18\x05 \x01(\rR\x06offset\x12\x16\n" +
 	"\x06length\x18\x06 \x01(\rR\x06length\x12\x15\n" +
-	"\x05paced\x18\xb6\x02 \x01(\bR\x05paced\"<\n" +
-	"\vPaceRequest\x12\x14\n" +
-	"\x05bytes\x18\x01 \x01(\rR\x05bytes\x12\x17\n" +
-	"\atook_us\x18\x02 \x01(\x04R\x06tookUs\"v\n" +
-	"\tPaceReply\x12\x14\n" +
-	"\x05hosts\x18\x01 \x01(\bR\x05hosts\x12\x19\n" +
-	"\bpause_us\x18\x02 \x01(\x04R\apauseUs\x12\x14\n" +
-	"\x05short\x18\x03 \x01(\bR\x05short\x12\"\n" +
-	"\fload_percent\x18\xe8\x02 \x01(\rR\vloadPercent\":\n" +
+	"\x05paced\x18\xb6\x02 \x01(\bR\x05paced\")\n" +
+	"\vPaceRequestJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03R\x05bytesR\atook_us\"Y\n" +
+	"\tPaceReply\x12\"\n" +
+	"\fload_percent\x18\xe8\x02 \x01(\rR\vloadPercentJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03J\x04\b\x03\x10\x04R\x05hostsR\bpause_usR\x05short\":\n" +
 	"\x10ReadVersionReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
 	"\x04crcs\x18\x02 \x03(\aR\x04crcs\"\xf8\x01\n" +

@@ -236,27 +236,22 @@ func (x *Message) GetNeededFrom() uint64 {
 	return 0
 }
 
+// ImagePart is the first batch on the stream of a raft snapshot.
 type ImagePart struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Version uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	// The first part has these, and no data.
-	Cluster  []byte `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Copyset  uint64 `protobuf:"varint,3,opt,name=copyset,proto3" json:"copyset,omitempty"`
-	FromPeer uint64 `protobuf:"varint,4,opt,name=from_peer,json=fromPeer,proto3" json:"from_peer,omitempty"`
-	ToPeer   uint64 `protobuf:"varint,5,opt,name=to_peer,json=toPeer,proto3" json:"to_peer,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Version  uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	Cluster  []byte                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Copyset  uint64                 `protobuf:"varint,3,opt,name=copyset,proto3" json:"copyset,omitempty"`
+	FromPeer uint64                 `protobuf:"varint,4,opt,name=from_peer,json=fromPeer,proto3" json:"from_peer,omitempty"`
+	ToPeer   uint64                 `protobuf:"varint,5,opt,name=to_peer,json=toPeer,proto3" json:"to_peer,omitempty"`
 	// message is the marshalled raftpb.Message of type MsgSnap that the raft snapshot belongs to.
 	Message []byte `protobuf:"bytes,6,opt,name=message,proto3" json:"message,omitempty"`
 	// total_bytes is about the space that the raft snapshot needs, or 0 if it is unknown. A receiver that does not have
-	// it rejects the call.
+	// it ends the stream.
 	TotalBytes uint64 `protobuf:"varint,7,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
-	// data is the next piece of the raft snapshot, in the format that storage/blockstore documents.
-	Data []byte `protobuf:"bytes,8,opt,name=data,proto3" json:"data,omitempty"`
-	// rate_min is the rate in bytes per second below which the receiver must not throttle, whatever its load. 0 leaves it
-	// to the receiver.
-	RateMin uint64 `protobuf:"varint,9,opt,name=rate_min,json=rateMin,proto3" json:"rate_min,omitempty"`
-	// difference, in the first part on a stream, means that the sender can omit the blocks that the receiver has.
+	// difference is always set: the sender can omit the blocks that the receiver has. The previous release reads it.
 	Difference bool `protobuf:"varint,10,opt,name=difference,proto3" json:"difference,omitempty"`
-	// chunkserver is the sender, in the first part. Releases below feature level 5 leave it 0.
+	// chunkserver is the sender.
 	Chunkserver   uint64 `protobuf:"varint,90,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -341,20 +336,6 @@ func (x *ImagePart) GetTotalBytes() uint64 {
 	return 0
 }
 
-func (x *ImagePart) GetData() []byte {
-	if x != nil {
-		return x.Data
-	}
-	return nil
-}
-
-func (x *ImagePart) GetRateMin() uint64 {
-	if x != nil {
-		return x.RateMin
-	}
-	return 0
-}
-
 func (x *ImagePart) GetDifference() bool {
 	if x != nil {
 		return x.Difference
@@ -369,42 +350,6 @@ func (x *ImagePart) GetChunkserver() uint64 {
 	return 0
 }
 
-type InstallReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *InstallReply) Reset() {
-	*x = InstallReply{}
-	mi := &file_api_raft_v1_raft_proto_msgTypes[3]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *InstallReply) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*InstallReply) ProtoMessage() {}
-
-func (x *InstallReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_raft_v1_raft_proto_msgTypes[3]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use InstallReply.ProtoReflect.Descriptor instead.
-func (*InstallReply) Descriptor() ([]byte, []int) {
-	return file_api_raft_v1_raft_proto_rawDescGZIP(), []int{3}
-}
-
 type ReadBlocksRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Version uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
@@ -416,13 +361,12 @@ type ReadBlocksRequest struct {
 	Length  uint32                 `protobuf:"varint,7,opt,name=length,proto3" json:"length,omitempty"`
 	// min_applied is the index that the replica must have applied.
 	MinApplied uint64 `protobuf:"varint,8,opt,name=min_applied,json=minApplied,proto3" json:"min_applied,omitempty"`
-	// content_version is the version of the volume to read, or 0 for the current content. A replica that predates the
-	// field has no versions, and is never asked for one.
+	// content_version is the version of the volume to read, or 0 for the current content.
 	ContentVersion uint64 `protobuf:"varint,9,opt,name=content_version,json=contentVersion,proto3" json:"content_version,omitempty"`
 	// salvage is the number of the last salvage that the sender's replica has applied, or 0. If min_applied is set, the
 	// replica must have the same number: after a salvage, the same index is a different entry on the old members.
 	Salvage uint64 `protobuf:"varint,91,opt,name=salvage,proto3" json:"salvage,omitempty"`
-	// chunkserver is the sender. Releases below feature level 5 leave it 0.
+	// chunkserver is the sender.
 	Chunkserver   uint64 `protobuf:"varint,90,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -430,7 +374,7 @@ type ReadBlocksRequest struct {
 
 func (x *ReadBlocksRequest) Reset() {
 	*x = ReadBlocksRequest{}
-	mi := &file_api_raft_v1_raft_proto_msgTypes[4]
+	mi := &file_api_raft_v1_raft_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -442,7 +386,7 @@ func (x *ReadBlocksRequest) String() string {
 func (*ReadBlocksRequest) ProtoMessage() {}
 
 func (x *ReadBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_raft_v1_raft_proto_msgTypes[4]
+	mi := &file_api_raft_v1_raft_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -455,7 +399,7 @@ func (x *ReadBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlocksRequest.ProtoReflect.Descriptor instead.
 func (*ReadBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_api_raft_v1_raft_proto_rawDescGZIP(), []int{4}
+	return file_api_raft_v1_raft_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ReadBlocksRequest) GetVersion() uint32 {
@@ -544,7 +488,7 @@ type ReadBlocksReply struct {
 	// found holds the results of the compare and writes after min_applied, as far as the replica remembers them.
 	Found []*Comparison `protobuf:"bytes,4,rep,name=found,proto3" json:"found,omitempty"`
 	// The replica fields name the last entry that the replica had applied before the read, and its last salvage. They are 0
-	// with content_version, and in releases up to 0.5.0.
+	// with content_version.
 	ReplicaIndex   uint64 `protobuf:"varint,5,opt,name=replica_index,json=replicaIndex,proto3" json:"replica_index,omitempty"`
 	ReplicaTerm    uint64 `protobuf:"varint,6,opt,name=replica_term,json=replicaTerm,proto3" json:"replica_term,omitempty"`
 	ReplicaSalvage uint64 `protobuf:"varint,7,opt,name=replica_salvage,json=replicaSalvage,proto3" json:"replica_salvage,omitempty"`
@@ -552,7 +496,7 @@ type ReadBlocksReply struct {
 	// identifies its version, which a checksum cannot. Both are 0 if it is unknown.
 	UnchangedFrom    uint64 `protobuf:"varint,8,opt,name=unchanged_from,json=unchangedFrom,proto3" json:"unchanged_from,omitempty"`
 	UnchangedThrough uint64 `protobuf:"varint,9,opt,name=unchanged_through,json=unchangedThrough,proto3" json:"unchanged_through,omitempty"`
-	// chunkserver is the sender. Releases below feature level 5 leave it 0.
+	// chunkserver is the sender.
 	Chunkserver   uint64 `protobuf:"varint,90,opt,name=chunkserver,proto3" json:"chunkserver,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -560,7 +504,7 @@ type ReadBlocksReply struct {
 
 func (x *ReadBlocksReply) Reset() {
 	*x = ReadBlocksReply{}
-	mi := &file_api_raft_v1_raft_proto_msgTypes[5]
+	mi := &file_api_raft_v1_raft_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -572,7 +516,7 @@ func (x *ReadBlocksReply) String() string {
 func (*ReadBlocksReply) ProtoMessage() {}
 
 func (x *ReadBlocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_raft_v1_raft_proto_msgTypes[5]
+	mi := &file_api_raft_v1_raft_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -585,7 +529,7 @@ func (x *ReadBlocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlocksReply.ProtoReflect.Descriptor instead.
 func (*ReadBlocksReply) Descriptor() ([]byte, []int) {
-	return file_api_raft_v1_raft_proto_rawDescGZIP(), []int{5}
+	return file_api_raft_v1_raft_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ReadBlocksReply) GetData() []byte {
@@ -672,7 +616,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_api_raft_v1_raft_proto_msgTypes[6]
+	mi := &file_api_raft_v1_raft_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -684,7 +628,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_api_raft_v1_raft_proto_msgTypes[6]
+	mi := &file_api_raft_v1_raft_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -697,7 +641,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_api_raft_v1_raft_proto_rawDescGZIP(), []int{6}
+	return file_api_raft_v1_raft_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Comparison) GetIndex() uint64 {
@@ -740,7 +684,7 @@ type CheckRemovalRequest struct {
 
 func (x *CheckRemovalRequest) Reset() {
 	*x = CheckRemovalRequest{}
-	mi := &file_api_raft_v1_raft_proto_msgTypes[7]
+	mi := &file_api_raft_v1_raft_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -752,7 +696,7 @@ func (x *CheckRemovalRequest) String() string {
 func (*CheckRemovalRequest) ProtoMessage() {}
 
 func (x *CheckRemovalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_raft_v1_raft_proto_msgTypes[7]
+	mi := &file_api_raft_v1_raft_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -765,7 +709,7 @@ func (x *CheckRemovalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemovalRequest.ProtoReflect.Descriptor instead.
 func (*CheckRemovalRequest) Descriptor() ([]byte, []int) {
-	return file_api_raft_v1_raft_proto_rawDescGZIP(), []int{7}
+	return file_api_raft_v1_raft_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CheckRemovalRequest) GetVersion() uint32 {
@@ -840,7 +784,7 @@ type CheckRemovalReply struct {
 
 func (x *CheckRemovalReply) Reset() {
 	*x = CheckRemovalReply{}
-	mi := &file_api_raft_v1_raft_proto_msgTypes[8]
+	mi := &file_api_raft_v1_raft_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -852,7 +796,7 @@ func (x *CheckRemovalReply) String() string {
 func (*CheckRemovalReply) ProtoMessage() {}
 
 func (x *CheckRemovalReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_raft_v1_raft_proto_msgTypes[8]
+	mi := &file_api_raft_v1_raft_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -865,7 +809,7 @@ func (x *CheckRemovalReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemovalReply.ProtoReflect.Descriptor instead.
 func (*CheckRemovalReply) Descriptor() ([]byte, []int) {
-	return file_api_raft_v1_raft_proto_rawDescGZIP(), []int{8}
+	return file_api_raft_v1_raft_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CheckRemovalReply) GetAllowed() bool {
@@ -919,7 +863,7 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	" \x01(\x03R\fmarginGrowth\x120\n" +
 	"\x14margin_volume_growth\x18\v \x01(\x03R\x12marginVolumeGrowth\x12\x1f\n" +
 	"\vneeded_from\x18\f \x01(\x04R\n" +
-	"neededFrom\"\xbb\x02\n" +
+	"neededFrom\"\xa8\x02\n" +
 	"\tImagePart\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x18\n" +
@@ -928,15 +872,13 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\ato_peer\x18\x05 \x01(\x04R\x06toPeer\x12\x18\n" +
 	"\amessage\x18\x06 \x01(\fR\amessage\x12\x1f\n" +
 	"\vtotal_bytes\x18\a \x01(\x04R\n" +
-	"totalBytes\x12\x12\n" +
-	"\x04data\x18\b \x01(\fR\x04data\x12\x19\n" +
-	"\brate_min\x18\t \x01(\x04R\arateMin\x12\x1e\n" +
+	"totalBytes\x12\x1e\n" +
 	"\n" +
 	"difference\x18\n" +
 	" \x01(\bR\n" +
 	"difference\x12 \n" +
-	"\vchunkserver\x18Z \x01(\x04R\vchunkserver\"\x0e\n" +
-	"\fInstallReply\"\xc5\x02\n" +
+	"\vchunkserver\x18Z \x01(\x04R\vchunkserverJ\x04\b\b\x10\tJ\x04\b\t\x10\n" +
+	"R\x04dataR\brate_min\"\xc5\x02\n" +
 	"\x11ReadBlocksRequest\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x18\n" +
@@ -981,9 +923,8 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\n" +
 	"unreadable\x18\x03 \x01(\bR\n" +
 	"unreadable\x12 \n" +
-	"\vchunkserver\x18\x04 \x01(\x04R\vchunkserver2\xf6\x01\n" +
-	"\x04Raft\x12D\n" +
-	"\aInstall\x12\x19.ashlar.raft.v1.ImagePart\x1a\x1c.ashlar.raft.v1.InstallReply(\x01\x12P\n" +
+	"\vchunkserver\x18\x04 \x01(\x04R\vchunkserver2\xb0\x01\n" +
+	"\x04Raft\x12P\n" +
 	"\n" +
 	"ReadBlocks\x12!.ashlar.raft.v1.ReadBlocksRequest\x1a\x1f.ashlar.raft.v1.ReadBlocksReply\x12V\n" +
 	"\fCheckRemoval\x12#.ashlar.raft.v1.CheckRemovalRequest\x1a!.ashlar.raft.v1.CheckRemovalReplyB5Z3github.com/ashlar-storage/ashlar/api/raft/v1;raftv1b\x06proto3"
@@ -1000,29 +941,26 @@ func file_api_raft_v1_raft_proto_rawDescGZIP() []byte {
 	return file_api_raft_v1_raft_proto_rawDescData
 }
 
-var file_api_raft_v1_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_api_raft_v1_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_api_raft_v1_raft_proto_goTypes = []any{
 	(*Batch)(nil),               // 0: ashlar.raft.v1.Batch
 	(*Message)(nil),             // 1: ashlar.raft.v1.Message
 	(*ImagePart)(nil),           // 2: ashlar.raft.v1.ImagePart
-	(*InstallReply)(nil),        // 3: ashlar.raft.v1.InstallReply
-	(*ReadBlocksRequest)(nil),   // 4: ashlar.raft.v1.ReadBlocksRequest
-	(*ReadBlocksReply)(nil),     // 5: ashlar.raft.v1.ReadBlocksReply
-	(*Comparison)(nil),          // 6: ashlar.raft.v1.Comparison
-	(*CheckRemovalRequest)(nil), // 7: ashlar.raft.v1.CheckRemovalRequest
-	(*CheckRemovalReply)(nil),   // 8: ashlar.raft.v1.CheckRemovalReply
+	(*ReadBlocksRequest)(nil),   // 3: ashlar.raft.v1.ReadBlocksRequest
+	(*ReadBlocksReply)(nil),     // 4: ashlar.raft.v1.ReadBlocksReply
+	(*Comparison)(nil),          // 5: ashlar.raft.v1.Comparison
+	(*CheckRemovalRequest)(nil), // 6: ashlar.raft.v1.CheckRemovalRequest
+	(*CheckRemovalReply)(nil),   // 7: ashlar.raft.v1.CheckRemovalReply
 }
 var file_api_raft_v1_raft_proto_depIdxs = []int32{
 	1, // 0: ashlar.raft.v1.Batch.messages:type_name -> ashlar.raft.v1.Message
-	6, // 1: ashlar.raft.v1.ReadBlocksReply.found:type_name -> ashlar.raft.v1.Comparison
-	2, // 2: ashlar.raft.v1.Raft.Install:input_type -> ashlar.raft.v1.ImagePart
-	4, // 3: ashlar.raft.v1.Raft.ReadBlocks:input_type -> ashlar.raft.v1.ReadBlocksRequest
-	7, // 4: ashlar.raft.v1.Raft.CheckRemoval:input_type -> ashlar.raft.v1.CheckRemovalRequest
-	3, // 5: ashlar.raft.v1.Raft.Install:output_type -> ashlar.raft.v1.InstallReply
-	5, // 6: ashlar.raft.v1.Raft.ReadBlocks:output_type -> ashlar.raft.v1.ReadBlocksReply
-	8, // 7: ashlar.raft.v1.Raft.CheckRemoval:output_type -> ashlar.raft.v1.CheckRemovalReply
-	5, // [5:8] is the sub-list for method output_type
-	2, // [2:5] is the sub-list for method input_type
+	5, // 1: ashlar.raft.v1.ReadBlocksReply.found:type_name -> ashlar.raft.v1.Comparison
+	3, // 2: ashlar.raft.v1.Raft.ReadBlocks:input_type -> ashlar.raft.v1.ReadBlocksRequest
+	6, // 3: ashlar.raft.v1.Raft.CheckRemoval:input_type -> ashlar.raft.v1.CheckRemovalRequest
+	4, // 4: ashlar.raft.v1.Raft.ReadBlocks:output_type -> ashlar.raft.v1.ReadBlocksReply
+	7, // 5: ashlar.raft.v1.Raft.CheckRemoval:output_type -> ashlar.raft.v1.CheckRemovalReply
+	4, // [4:6] is the sub-list for method output_type
+	2, // [2:4] is the sub-list for method input_type
 	2, // [2:2] is the sub-list for extension type_name
 	2, // [2:2] is the sub-list for extension extendee
 	0, // [0:2] is the sub-list for field type_name
@@ -1039,7 +977,7 @@ func file_api_raft_v1_raft_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_raft_v1_raft_proto_rawDesc), len(file_api_raft_v1_raft_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,7 +24,6 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Raft_Install_FullMethodName      = "/ashlar.raft.v1.Raft/Install"
 	Raft_ReadBlocks_FullMethodName   = "/ashlar.raft.v1.Raft/ReadBlocks"
 	Raft_CheckRemoval_FullMethodName = "/ashlar.raft.v1.Raft/CheckRemoval"
 )
@@ -33,15 +32,13 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type RaftClient interface {
-	// Install sends a raft snapshot of a copyset to a peer that has fallen behind.
-	Install(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImagePart, InstallReply], error)
 	// ReadBlocks reads blocks of a peer's replica, to repair a damaged one.
 	//
 	// Errors: DATA_LOSS or NOT_FOUND if the replica has no good copy. ABORTED if its disk fails to read a block, which may
-	// still be intact; releases up to 0.4.0 return DATA_LOSS for that too.
+	// still be intact.
 	ReadBlocks(ctx context.Context, in *ReadBlocksRequest, opts ...grpc.CallOption) (*ReadBlocksReply, error)
 	// CheckRemoval asks a voter whether a former peer's replica may be deleted, because the voter has every block that
-	// this replica could supply. It responds immediately. Releases up to 0.4.0 lack the call.
+	// this replica could supply. It responds immediately.
 	CheckRemoval(ctx context.Context, in *CheckRemovalRequest, opts ...grpc.CallOption) (*CheckRemovalReply, error)
 }
 
@@ -52,19 +49,6 @@ type raftClient struct {
 func NewRaftClient(cc grpc.ClientConnInterface) RaftClient {
 	return &raftClient{cc}
 }
-
-func (c *raftClient) Install(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImagePart, InstallReply], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Raft_ServiceDesc.Streams[0], Raft_Install_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[ImagePart, InstallReply]{ClientStream: stream}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Raft_InstallClient = grpc.ClientStreamingClient[ImagePart, InstallReply]
 
 func (c *raftClient) ReadBlocks(ctx context.Context, in *ReadBlocksRequest, opts ...grpc.CallOption) (*ReadBlocksReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -90,15 +74,13 @@ func (c *raftClient) CheckRemoval(ctx context.Context, in *CheckRemovalRequest, 
 // All implementations must embed UnimplementedRaftServer
 // for forward compatibility.
 type RaftServer interface {
-	// Install sends a raft snapshot of a copyset to a peer that has fallen behind.
-	Install(grpc.ClientStreamingServer[ImagePart, InstallReply]) error
 	// ReadBlocks reads blocks of a peer's replica, to repair a damaged one.
 	//
 	// Errors: DATA_LOSS or NOT_FOUND if the replica has no good copy. ABORTED if its disk fails to read a block, which may
-	// still be intact; releases up to 0.4.0 return DATA_LOSS for that too.
+	// still be intact.
 	ReadBlocks(context.Context, *ReadBlocksRequest) (*ReadBlocksReply, error)
 	// CheckRemoval asks a voter whether a former peer's replica may be deleted, because the voter has every block that
-	// this replica could supply. It responds immediately. Releases up to 0.4.0 lack the call.
+	// this replica could supply. It responds immediately.
 	CheckRemoval(context.Context, *CheckRemovalRequest) (*CheckRemovalReply, error)
 	mustEmbedUnimplementedRaftServer()
 }
@@ -110,9 +92,6 @@ type RaftServer interface {
 // pointer dereference when methods are called.
 type UnimplementedRaftServer struct{}
 
-func (UnimplementedRaftServer) Install(grpc.ClientStreamingServer[ImagePart, InstallReply]) error {
-	return status.Error(codes.Unimplemented, "method Install not implemented")
-}
 func (UnimplementedRaftServer) ReadBlocks(context.Context, *ReadBlocksRequest) (*ReadBlocksReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReadBlocks not implemented")
 }
@@ -139,13 +118,6 @@ func RegisterRaftServer(s grpc.ServiceRegistrar, srv RaftServer) {
 	}
 	s.RegisterService(&Raft_ServiceDesc, srv)
 }
-
-func _Raft_Install_Handler(srv interface{}, stream grpc.ServerStream) error {
-	return srv.(RaftServer).Install(&grpc.GenericServerStream[ImagePart, InstallReply]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Raft_InstallServer = grpc.ClientStreamingServer[ImagePart, InstallReply]
 
 func _Raft_ReadBlocks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ReadBlocksRequest)
@@ -199,12 +171,6 @@ var Raft_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Raft_CheckRemoval_Handler,
 		},
 	},
-	Streams: []grpc.StreamDesc{
-		{
-			StreamName:    "Install",
-			Handler:       _Raft_Install_Handler,
-			ClientStreams: true,
-		},
-	},
+	Streams:  []grpc.StreamDesc{},
 	Metadata: "api/raft/v1/raft.proto",
 }

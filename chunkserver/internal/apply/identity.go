@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -131,7 +130,7 @@ func (c *Content) holders(d Damage, all []blockstore.Instance) (holding, error) 
 	same := map[blockstore.Addr]bool{}
 	for _, in := range all {
 		named := in.Version != 0 && in.Version == d.Version
-		if in.CRC == d.crc && (named || c.spanOf(d.Chunk.Volume, in).overlaps(d.span) || mistake.ChecksumProves.Made()) {
+		if in.CRC == d.crc && (named || c.spanOf(d.Chunk.Volume, in).overlaps(d.span)) {
 			same[in.Addr] = true
 		}
 	}
@@ -199,7 +198,7 @@ func (c *Content) judge(d Damage, q copyRequest, got *Copy) verdict {
 	switch {
 	case layout.CRC(got.Data) != d.crc:
 		return otherVersion
-	case q.version != 0, mistake.ChecksumProves.Made():
+	case q.version != 0:
 		return sameVersion
 	case d.span.empty(), got.At.Index != 0 && !c.sharesHistory(got.At):
 		return unproven

@@ -45,7 +45,7 @@ type need struct {
 // capture records the blocks that are ahead in a new version of a volume.
 func (d *replicaData) capture(version layout.Base) {
 	for p, through := range d.ahead {
-		if p.chunk.Volume != version.Volume || d.index > through || inheritsAhead {
+		if p.chunk.Volume != version.Volume || d.index > through {
 			continue
 		}
 		if d.captured == nil {

@@ -144,7 +144,6 @@ func newAgedDisk(t testing.TB, size int64, w workload) *agedDisk {
 	a.store, err = blockstore.Open(a.files, "/store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: 1}, opts)
 	a.must(err)
 	t.Cleanup(func() { a.must(a.store.Close()) })
-	a.must(a.store.Upgrade())
 	a.defragmenter = New(Config{RateMax: 64 * mib, CheckpointEvery: time.Hour, Logger: zap.NewNop()}, a.store, a)
 
 	for id := range layout.CopysetID(10) {

@@ -98,14 +98,3 @@ func TestEcho(t *testing.T) {
 		t.Error("the new leader's stamp is not answered")
 	}
 }
-
-func TestMistakes(t *testing.T) {
-	if TicksMadeUp.Made() {
-		t.Error("a mistake is made without an order")
-	}
-	Make(TicksMadeUp)
-	defer Make(0)
-	if TicksMadeUp.Made() != Mistakes || KeptInTransfer.Made() {
-		t.Errorf("made: %v, another: %v; this build can: %v", TicksMadeUp.Made(), KeptInTransfer.Made(), Mistakes)
-	}
-}

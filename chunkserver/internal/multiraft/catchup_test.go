@@ -318,7 +318,7 @@ func TestFlattenedHistory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const clones = 10
-		c, _ := unevenCluster(t, func(cfg *Config) { require(t, cfg.Store.DateBlocks()) })
+		c, _ := unevenCluster(t, func(*Config) {})
 		c.missFlattenedClones(clones)
 		for i := range layout.VolumeID(clones) {
 			c.retry(copyset.Command{Op: copyset.OpDeleteVolume, Chunk: layout.ChunkID{Volume: 10 + i}})

@@ -20,6 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
+	"github.com/ashlar-storage/ashlar/storage/blockstore/blockstoretest"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -161,7 +162,7 @@ func (p *port) Install(ctx context.Context, to layout.ChunkserverID, m Message, 
 	if h == nil {
 		return errors.New("cut off")
 	}
-	in, err := h.ResumeImage(Message{Copyset: m.Copyset, Raft: proto.Clone(m.Raft).(*raftpb.Message), ImageBytes: m.ImageBytes})
+	in, err := h.ReceiveImage(Message{Copyset: m.Copyset, Raft: proto.Clone(m.Raft).(*raftpb.Message), ImageBytes: m.ImageBytes})
 	if err != nil {
 		return err
 	}
@@ -226,6 +227,8 @@ type server struct {
 }
 
 type cluster struct {
+	// undated makes each restart remove the dates of blocks, which old stored data lacks.
+	undated bool
 	t       *testing.T
 	net     *network
 	servers map[layout.ChunkserverID]*server
@@ -269,6 +272,9 @@ func (c *cluster) start(id layout.ChunkserverID) {
 	}
 	if s.log, err = raftlog.Open(logFS, s.dir, logOpts); err != nil {
 		c.t.Fatal(err)
+	}
+	if c.undated {
+		require(c.t, blockstoretest.Downgrade(s.fs, s.index, "store", blockstoretest.Undated))
 	}
 	s.store = s.openStore(c.t)
 	cfg := Default()

@@ -25,7 +25,7 @@ type Transport interface {
 	// Install sends a raft snapshot with its MsgSnap, and returns once the receiver has installed or rejected it. It
 	// adds the transmitted bytes to sent.
 	Install(ctx context.Context, to layout.ChunkserverID, m Message, im *blockstore.Image, sent *atomic.Int64) error
-	// CheckRemoval calls Group.CheckRemoval on another chunkserver, or returns ErrNoRemovalCheck.
+	// CheckRemoval calls Group.CheckRemoval on another chunkserver.
 	CheckRemoval(ctx context.Context, to layout.ChunkserverID, q Removal) error
 }
 
@@ -37,9 +37,6 @@ type Config struct {
 	Log       *raftlog.Log
 	Store     *blockstore.Store
 	Transport Transport
-	// Exact reports whether another chunkserver supports exact compare and writes (copyset.Command.Exact), which older
-	// releases do not. Nil means that all do.
-	Exact func(layout.ChunkserverID) bool
 	// FS and Dir hold the list of peers. Required.
 	FS  vfs.FS
 	Dir string

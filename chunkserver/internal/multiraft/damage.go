@@ -46,7 +46,6 @@ func (g *Group) Repair(ctx context.Context, e *blockstore.ChecksumError) error {
 
 // setIntact records that all blocks of the replica are good, or that one is damaged.
 func (g *Group) setIntact(intact bool) {
-	g.damaged.Store(!intact)
 	if intact {
 		g.intact.Store(int64(g.host.now()))
 	} else {

@@ -102,7 +102,6 @@ func TestImageKeepsOnlyGoodCopy(t *testing.T) {
 		c := newCluster(t, 3, func(cfg *Config) {
 			cfg.TailEntries = 1
 			cfg.CheckpointEvery = testTick
-			require(t, cfg.Store.TrackChanges())
 			cfg.Transport = mutePort{cfg.Transport, &mute}
 		})
 		c.found(1, 2, 3)

@@ -38,18 +38,14 @@ type Group struct {
 	shortfall, overdrawn, dropped atomic.Pointer[shortfall]
 	fills                         missedFills
 	tail                          checkpoint.LogTail
-	// intact is when the replica was last known to have no damaged block, on the host's clock, or 0. damaged is set if
-	// one has been found since.
-	intact  atomic.Int64
-	damaged atomic.Bool
+	// intact is when the replica was last known to have no damaged block, on the host's clock, or 0.
+	intact atomic.Int64
 	// leftAfter is set once the replica is to be deleted, to the number of its last salvage; see leaving.
 	leftAfter   atomic.Pointer[uint64]
 	removalWait atomic.Pointer[removalWait]
-	// oldVoters are the voters without a removal check that have responded to the last order; see readThrough.
-	oldVoters atomic.Pointer[[]layout.ChunkserverID]
 	// obstacle is the damaged block at which the last raft snapshot has failed, or nil.
 	obstacle atomic.Pointer[snapshotObstacle]
-	// resuming is set while a raft snapshot from Host.ResumeImage is being received.
+	// resuming is set while a raft snapshot is being received.
 	resuming atomic.Bool
 	// truncation orders log truncations before the log's removal. A truncation names only the copyset, which may have
 	// another peer here afterwards.
@@ -90,22 +86,8 @@ func (g *Group) propose(c *copyset.Command, w Waiter, cached bool) bool {
 	if p == nil {
 		return true
 	}
-	c.Exact = (c.Op == copyset.OpCompareAndWrite || c.Op == copyset.OpRaise && c.Seq != 0) && g.exact()
-	if !c.Exact && c.Op == copyset.OpRaise {
-		c.Seq = 0 // older releases have no exchange to forget
-	}
+	c.Exact = c.Op == copyset.OpCompareAndWrite || c.Op == copyset.OpRaise && c.Seq != 0
 	g.node.Propose(p, c)
-	return true
-}
-
-// exact reports whether all members support exact compare and writes.
-func (g *Group) exact() bool {
-	cfg := &g.host.cfg
-	for _, cs := range g.Members().Chunkservers {
-		if cfg.Exact != nil && cs != cfg.Self && !cfg.Exact(cs) {
-			return false
-		}
-	}
 	return true
 }
 
@@ -283,7 +265,7 @@ func (g *Group) Probe(ch layout.ChunkID, off, length uint32, all bool) error {
 // ChangeMembers proposes a membership change without waiting for it to take effect. It returns ErrNotLeader,
 // ErrRemovalWaits, or the reason why the change is invalid.
 func (g *Group) ChangeMembers(ctx context.Context, c *copyset.Change) error {
-	if err := g.checkChange(ctx, c); err != nil {
+	if err := g.checkChange(c); err != nil {
 		return err
 	}
 	return g.node.ChangeMembers(ctx, c)

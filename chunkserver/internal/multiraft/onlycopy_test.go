@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -49,7 +48,7 @@ func (c *twinTest) missFlatten() []byte {
 
 // TestRescueOfFlattenedBlock: that copy repairs the leader, so that the replica catches up.
 func TestRescueOfFlattenedBlock(t *testing.T) {
-	testTwins(t, (*blockstore.Store).DateBlocks, func(t *testing.T, c *twinTest) {
+	testTwins(t, dated, func(t *testing.T, c *twinTest) {
 		data := c.missFlatten()
 		if !c.catchesUp() {
 			t.Errorf("the replica stays behind: %v", c.group(c.lead).Report().SendErr)
@@ -93,7 +92,7 @@ func (c *twinTest) outdateUndatedCopy() []byte {
 // TestWritesResumeBesideUndatedDamage: one chunkserver is dead, and another returns and needs a raft snapshot. The leader has one
 // damaged block without a date, so the receiver's copy cannot be proved. That is kept until writes wait, and then set aside.
 func TestWritesResumeBesideUndatedDamage(t *testing.T) {
-	testTwins(t, (*blockstore.Store).TrackChanges, func(t *testing.T, c *twinTest) {
+	testTwins(t, undated, func(t *testing.T, c *twinTest) {
 		data := c.outdateUndatedCopy()
 		c.spoilCurrent(c.lead)
 		c.halt(c.other)
@@ -115,7 +114,7 @@ func TestWritesResumeBesideUndatedDamage(t *testing.T) {
 
 // TestUnprovenCopyStaysBesideQuorum: while the other replicas commit writes, nothing is set aside.
 func TestUnprovenCopyStaysBesideQuorum(t *testing.T) {
-	testTwins(t, (*blockstore.Store).TrackChanges, func(t *testing.T, c *twinTest) {
+	testTwins(t, undated, func(t *testing.T, c *twinTest) {
 		data := c.outdateUndatedCopy()
 		c.spoilCurrent(c.lead, c.other)
 		c.start(c.behind)

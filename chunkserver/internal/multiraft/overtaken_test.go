@@ -36,7 +36,6 @@ func TestRepairOvertakenByWrite(t *testing.T) {
 				before := func() {}
 				c := newCluster(t, 3, func(cfg *Config) {
 					cfg.Transport = delayedPort{cfg.Transport, &before}
-					require(t, cfg.Store.DateBlocks())
 				})
 				c.found(1, 2, 3)
 				c.retry(c.command(0, 7))
@@ -84,9 +83,9 @@ func TestRepairDoesNotWaitForLogSearch(t *testing.T) {
 		c := &twinTest{}
 		c.cluster = newCluster(t, 3, func(cfg *Config) {
 			cfg.RetainBytes = 1 << 30
-			cfg.Transport = twinPort{cfg.Transport, false, &slow}
-			require(t, cfg.Store.TrackChanges())
+			cfg.Transport = twinPort{cfg.Transport, &slow}
 		})
+		c.undated = true
 		c.found(1, 2, 3)
 		c.chunk = c.command(0, 0).Chunk
 		c.lead = c.leader()

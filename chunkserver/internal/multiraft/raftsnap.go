@@ -3,7 +3,6 @@ package multiraft
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -65,7 +64,6 @@ func (g snapSource) Send(ctx context.Context, to layout.ChunkserverID, m *raftpb
 		g.obstacle.Store(nil)
 	}
 
-	carried := false
 	im.OnDamagedBlock(func(b blockstore.DamagedBlock) ([]byte, error) {
 		d := apply.DamageIn(index, b)
 		good, err := rescuer.Find(ctx, d)
@@ -73,17 +71,12 @@ func (g snapSource) Send(ctx context.Context, to layout.ChunkserverID, m *raftpb
 			g.noteObstacle(d)
 		}
 		if good == nil {
-			carried = carried || err == nil
 			g.reportDamage(b.ChecksumError)
 		}
 		sent.Add(1) // a part with many bad sectors takes long, but has not stalled
 		return good, err
 	})
-	err := g.host.cfg.Transport.Install(ctx, to, Message{Copyset: g.id, Raft: m, ImageBytes: g.Size()}, im, sent)
-	if err != nil && carried && !errors.Is(err, apply.ErrUnreadable) {
-		return fmt.Errorf("the replica has damaged blocks, which chunkserver %d accepts only if its release is newer than 0.3.0: %w", to, err)
-	}
-	return err
+	return g.host.cfg.Transport.Install(ctx, to, Message{Copyset: g.id, Raft: m, ImageBytes: g.Size()}, im, sent)
 }
 
 // snapshotObstacle is a damaged block at which a raft snapshot has failed, and the leader's last log index at that time.

@@ -10,8 +10,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
-	"github.com/ashlar-storage/ashlar/storage/blockstore"
-	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // Incoming receives a raft snapshot from another chunkserver. It is not safe for concurrent use.
@@ -19,30 +17,13 @@ type Incoming struct {
 	g     *Group
 	in    *raftsnap.Arrival
 	space *imageSpace
-	// resumable means that the sender omits what this replica has. unsized is set until its stream has said how much remains.
-	resumable, unsized bool
+	// unsized is set until the stream has said how much remains.
+	unsized bool
 }
 
-// ReceiveImage starts receiving the whole raft snapshot announced by m, a MsgSnap.
+// ReceiveImage starts receiving the raft snapshot announced by m, a MsgSnap. The sender passes the result of Incoming.Have to
+// blockstore.Image.Omit. It continues an interrupted raft snapshot, whichever leader has sent that.
 func (h *Host) ReceiveImage(m Message) (*Incoming, error) {
-	g, err := h.imageGroup(&m)
-	if err != nil {
-		return nil, err
-	}
-	r, err := g.receive(&m, h.cfg.Store.NewInstaller)
-	if err != nil {
-		return nil, err
-	}
-	if err := r.space.reserve(m.ImageBytes); err != nil {
-		r.Close()
-		return nil, err
-	}
-	return r, nil
-}
-
-// ResumeImage is like ReceiveImage, for a sender that passes the result of Incoming.Have to blockstore.Image.Omit. It
-// continues an interrupted raft snapshot, whichever leader has sent that.
-func (h *Host) ResumeImage(m Message) (*Incoming, error) {
 	g, err := h.imageGroup(&m)
 	if err != nil {
 		return nil, err
@@ -50,13 +31,11 @@ func (h *Host) ResumeImage(m Message) (*Incoming, error) {
 	if !g.resuming.CompareAndSwap(false, true) { // this one would start from zero
 		return nil, errors.New("multiraft: the previous raft snapshot of the copyset has not ended yet")
 	}
-	r, err := g.receive(&m, h.cfg.Store.ResumeInstaller)
+	r, err := g.receive(&m)
 	if err != nil {
 		g.resuming.Store(false)
 		return nil, err
 	}
-	r.resumable = true
-	r.unsized = true
 	return r, nil
 }
 
@@ -77,18 +56,18 @@ func (h *Host) imageGroup(m *Message) (*Group, error) {
 }
 
 // receive returns an Incoming that has no space yet.
-func (g *Group) receive(m *Message, installer func(layout.CopysetID) (*blockstore.Installer, error)) (*Incoming, error) {
+func (g *Group) receive(m *Message) (*Incoming, error) {
 	h := g.host
 	if h.receiving.Add(1) > int64(2*h.cfg.ImagesMax) {
 		h.receiving.Add(-1)
 		return nil, errors.New("multiraft: too many incoming raft snapshots")
 	}
-	inst, err := installer(g.id)
+	inst, err := h.cfg.Store.ResumeInstaller(g.id)
 	if err != nil {
 		h.receiving.Add(-1)
 		return nil, err
 	}
-	return &Incoming{g: g, in: raftsnap.NewArrival(m.Raft, inst), space: g.newImageSpace(m)}, nil
+	return &Incoming{g: g, in: raftsnap.NewArrival(m.Raft, inst), space: g.newImageSpace(m), unsized: true}, nil
 }
 
 // Have describes what the replica has; see blockstore.Installer.Have.
@@ -157,22 +136,16 @@ func (r *Incoming) Finish() error {
 	return nil
 }
 
-// Close ends the transfer. If the raft snapshot was not installed, what has arrived is kept for the next ResumeImage.
+// Close ends the transfer. If the raft snapshot was not installed, what has arrived is kept for the next ReceiveImage.
 // A disk without space for the rest keeps nothing, because its other copysets need the space.
 func (r *Incoming) Close() {
-	store := r.g.host.cfg.Store
-	switch {
-	case r.space.lacking:
+	if r.space.lacking {
 		r.in.Abort()
-		store.DropSuspended(r.g.id)
-	case r.resumable:
+		r.g.host.cfg.Store.DropSuspended(r.g.id)
+	} else {
 		r.in.Suspend()
-	default:
-		r.in.Abort()
 	}
-	if r.resumable {
-		r.g.resuming.Store(false)
-	}
+	r.g.resuming.Store(false)
 	r.space.release()
 	r.g.host.receiving.Add(-1)
 }

@@ -36,8 +36,6 @@ var (
 	ErrRemovalWaits = errors.New("multiraft: the removal waits")
 	// ErrChecking means that a voter has yet to read its replica.
 	ErrChecking = errors.New("a voter is reading its replica")
-	// ErrNoRemovalCheck means that a chunkserver runs release 0.4.0 or earlier, which deletes a replica without asking.
-	ErrNoRemovalCheck = errors.New("multiraft: the chunkserver's release has no check before removals")
 	// errStillMember means that the voter has yet to apply the peer's removal, or that the order is stale.
 	errStillMember = errors.New("the peer is still a member")
 	// errOnlyVoter means that a replica has continued alone, so the membership that lacks it is another history.
@@ -116,17 +114,6 @@ func (g *Group) askVoters(ctx context.Context, voters []layout.ChunkserverID, q 
 		return responses[i]
 	}
 
-	var old []layout.ChunkserverID
-	for i, err := range responses {
-		if errors.Is(err, ErrNoRemovalCheck) {
-			old = append(old, voters[i])
-		}
-	}
-	if len(old) > 0 {
-		g.oldVoters.Store(&old)
-		return g.host.checks.result(checkKey{g, g.peer, q.Salvage}, true, g.readThrough)
-	}
-
 	if len(responses) == 0 {
 		return errors.New("no voter is known")
 	}
@@ -184,14 +171,12 @@ func (g *Group) checkBlocks(q Removal) error {
 	return g.host.checks.result(checkKey{g, q.Peer, g.Salvage()}, q.Start, func() checkFunc { return g.restoreFrom(q.Chunkserver) })
 }
 
-// checkChange delays the removal of a voter in the two cases in which PrepareRemoval would come too late:
+// checkChange delays the removal of a voter if this replica would be the only one. PrepareRemoval would come too late: until
+// this replica has been checked, reads may need the other's blocks. That includes the last learner after a takeover, if it is
+// there to supply them.
 //
-//   - This replica would be the only one. Until it has been checked, reads may need the other's blocks. That includes the
-//     last learner after a takeover, if it is there to supply them.
-//   - This replica has damaged blocks, and the voter's chunkserver would delete its own without asking.
-//
-// A voter that cannot read a block may leave if it asks, so that the quorum does not depend on its disk.
-func (g *Group) checkChange(ctx context.Context, c *copyset.Change) error {
+// A voter that cannot read a block may leave, so that the quorum does not depend on its disk.
+func (g *Group) checkChange(c *copyset.Change) error {
 	m := g.Members()
 	lastLearner := m.TwoCopies.AloneSince != 0 && len(m.Chunkservers) == 2
 	i := slices.IndexFunc(c.Changes, func(ch copyset.MemberChange) bool {
@@ -204,22 +189,15 @@ func (g *Group) checkChange(ctx context.Context, c *copyset.Change) error {
 	peer := c.Changes[i].Peer
 	q := Removal{Copyset: g.id, Peer: peer, Chunkserver: m.Chunkservers[peer], Start: true}
 	alone := len(c.Changes) == 1 && (len(m.Conf.GetVoters()) == 2 || lastLearner)
-	unprotected := (alone || g.damaged.Load()) && g.deletesUnasked(ctx, q.Chunkserver)
-	if !alone && !unprotected {
+	if !alone {
 		return g.noteRemoval(nil)
 	}
 
 	err := g.checkBlocks(q)
-	if errors.Is(err, apply.ErrUnreadable) && !unprotected {
+	if errors.Is(err, apply.ErrUnreadable) {
 		err = nil
 	}
 	return g.noteRemoval(err)
-}
-
-// deletesUnasked reports whether a chunkserver is known to delete replicas without PrepareRemoval.
-func (g *Group) deletesUnasked(ctx context.Context, cs layout.ChunkserverID) bool {
-	probe := Removal{Copyset: g.id, Peer: g.peer, Chunkserver: g.host.cfg.Self}
-	return errors.Is(g.host.cfg.Transport.CheckRemoval(ctx, cs, probe), ErrNoRemovalCheck)
 }
 
 // noteRemoval keeps the reason why a removal waits for the report, and returns it as ErrRemovalWaits. err may be nil.

@@ -11,8 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
@@ -30,38 +28,21 @@ type removalTest struct {
 	chunk layout.ChunkID
 	// failing is the file system whose blocks cannot be read, or nil.
 	failing atomic.Pointer[vfs.Mem]
-	// served counts the blocks that were read from other chunkservers.
-	served atomic.Int64
 }
 
-// oldPort makes some chunkservers respond to CheckRemoval like release 0.4.0.
-type oldPort struct {
-	Transport
-	old    []layout.ChunkserverID
-	served *atomic.Int64
-}
+// timeoutPort ends a read of blocks like the real transport, if the replica does not catch up.
+type timeoutPort struct{ Transport }
 
-func (p oldPort) ReadBlocks(
+func (p timeoutPort) ReadBlocks(
 	ctx context.Context, to layout.ChunkserverID, id layout.CopysetID, ch layout.ChunkID, off, length uint32, from uint64,
 ) (apply.Copy, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // like the real transport, if the replica does not catch up
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	c, err := p.Transport.ReadBlocks(ctx, to, id, ch, off, length, from)
-	if err == nil {
-		p.served.Add(int64(length / layout.BlockSize))
-	}
-	return c, err
+	return p.Transport.ReadBlocks(ctx, to, id, ch, off, length, from)
 }
 
-func (p oldPort) CheckRemoval(ctx context.Context, to layout.ChunkserverID, q Removal) error {
-	if slices.Contains(p.old, to) {
-		return ErrNoRemovalCheck
-	}
-	return p.Transport.CheckRemoval(ctx, to, q)
-}
-
-// testRemoval runs f on four chunkservers, with a copyset on the founders. The old ones have no removal check.
-func testRemoval(t *testing.T, founders, old []layout.ChunkserverID, f func(*testing.T, *removalTest)) {
+// testRemoval runs f on four chunkservers, with a copyset on the founders.
+func testRemoval(t *testing.T, founders []layout.ChunkserverID, f func(*testing.T, *removalTest)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := &removalTest{}
@@ -78,7 +59,7 @@ func testRemoval(t *testing.T, founders, old []layout.ChunkserverID, f func(*tes
 		c.cluster = newCluster(t, 4, func(cfg *Config) {
 			cfg.Tick = 5 * testTick
 			cfg.TailEntries = 1
-			cfg.Transport = oldPort{cfg.Transport, old, &c.served}
+			cfg.Transport = timeoutPort{cfg.Transport}
 		})
 
 		c.found(founders...)
@@ -161,7 +142,7 @@ func (c *removalTest) mustSucceed(order func() error) {
 // TestRemovalWaitsForReadErrors: read errors do not stop the growth to three replicas. The first one is then kept, also
 // across restarts, until its blocks are durable on another one.
 func TestRemovalWaitsForReadErrors(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1}, nil, func(t *testing.T, c *removalTest) {
+	testRemoval(t, []layout.ChunkserverID{1}, func(t *testing.T, c *removalTest) {
 		c.growWithReadErrors(2, 3)
 		c.change(removePeer(1))
 		order := c.prepare(1, 2, 3)
@@ -189,7 +170,7 @@ func TestRemovalWaitsForReadErrors(t *testing.T) {
 
 // TestRemovalRestoresEqualBlocks: a host has written the same data twice, so two versions have it at different addresses.
 func TestRemovalRestoresEqualBlocks(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1}, nil, func(t *testing.T, c *removalTest) {
+	testRemoval(t, []layout.ChunkserverID{1}, func(t *testing.T, c *removalTest) {
 		c.keepAgain()
 		c.checkpointed(1)
 		c.until("the blocks are in the file", func() bool { return c.servers[1].store.Usage().Deferred == 0 })
@@ -209,7 +190,7 @@ func TestRemovalRestoresEqualBlocks(t *testing.T) {
 
 // TestRemovalAsksForOlderVersion: the former peer has missed the newest version with a block, and has it in an older one.
 func TestRemovalAsksForOlderVersion(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, nil, func(t *testing.T, c *removalTest) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, func(t *testing.T, c *removalTest) {
 		c.halt(3)
 		c.leader(3)
 		c.damage(1, onlyInVersion)
@@ -236,7 +217,7 @@ func (c *removalTest) keepAgain() {
 
 // TestSalvagedPeerConfirms: a former peer that was waiting for its removal becomes the only voter.
 func TestSalvagedPeerConfirms(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, nil, func(_ *testing.T, c *removalTest) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, func(_ *testing.T, c *removalTest) {
 		c.halt(3)
 		c.leader(3)
 		c.change(removePeer(3))
@@ -254,7 +235,7 @@ func TestSalvagedPeerConfirms(t *testing.T) {
 
 // TestSalvagedPeerIsKept: a stale order names voters from before a salvage. They lack the writes that have followed it.
 func TestSalvagedPeerIsKept(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, nil, func(_ *testing.T, c *removalTest) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, func(_ *testing.T, c *removalTest) {
 		c.halt(3)
 		c.leader(3)
 		c.change(removePeer(3))
@@ -274,7 +255,7 @@ func TestSalvagedPeerIsKept(t *testing.T) {
 
 // TestRemovalOfLostBlocks: a block that is damaged on the former peer too delays nothing.
 func TestRemovalOfLostBlocks(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, nil, func(_ *testing.T, c *removalTest) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, func(_ *testing.T, c *removalTest) {
 		c.damageBlocks(1, 2, 3)
 		c.halt(3)
 		c.leader(3)
@@ -287,7 +268,7 @@ func TestRemovalOfLostBlocks(t *testing.T) {
 // TestRemovalOfSilentMember: the only good copies are on a member that is down. It is rebuilt elsewhere, and supplies
 // them when it returns, even if it has stopped.
 func TestRemovalOfSilentMember(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, nil, func(t *testing.T, c *removalTest) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, func(t *testing.T, c *removalTest) {
 		c.damageBlocks(1, 2)
 		if err := c.servers[3].host.Distrust(testCopyset, 30); err != nil {
 			t.Fatal(err)
@@ -307,7 +288,7 @@ func TestRemovalOfSilentMember(t *testing.T) {
 // TestRemovalNeedsEvidence: no voter allows the removal of a member, which a stale order may ask for. Voters that are
 // silent, lag or are to be removed themselves allow nothing.
 func TestRemovalNeedsEvidence(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1}, nil, func(t *testing.T, c *removalTest) {
+	testRemoval(t, []layout.ChunkserverID{1}, func(t *testing.T, c *removalTest) {
 		c.grow(1, 2, 20, true)
 		c.grow(1, 3, 30, true)
 		c.mustWait(errStillMember, c.prepare(3, 1, 2))
@@ -336,7 +317,7 @@ func TestRemovalNeedsEvidence(t *testing.T) {
 // TestLastReplicaIsChecked: before the replica count falls to one, the remaining replica finds and repairs damage that
 // nobody knew of.
 func TestLastReplicaIsChecked(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2}, nil, func(t *testing.T, c *removalTest) {
+	testRemoval(t, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
 		stays := c.leader()
 		c.damageBlocks(stays)
 		c.change(removePeer(3 - stays))
@@ -346,140 +327,9 @@ func TestLastReplicaIsChecked(t *testing.T) {
 	})
 }
 
-// TestOldReleaseStaysMember: a chunkserver that would delete its replica without asking keeps its peer while it may
-// have the only copy.
-func TestOldReleaseStaysMember(t *testing.T) {
-	for _, others := range [][]layout.ChunkserverID{{2}, {2, 3}} {
-		testRemoval(t, []layout.ChunkserverID{1}, []layout.ChunkserverID{1}, func(t *testing.T, c *removalTest) {
-			c.growWithReadErrors(others...)
-			lead := c.leader(1)
-			change := &copyset.Change{Replaces: c.group(lead).Members().Version, Changes: []copyset.MemberChange{removePeer(1)}}
-			order := func() error { return c.group(lead).ChangeMembers(c.ctx(), change) }
-			c.mustWait(apply.ErrUnreadable, order)
-
-			c.failing.Store(nil)
-			c.mustSucceed(order)
-			if !c.hasBlocks(lead) {
-				t.Error("the blocks are lost")
-			}
-		})
-	}
-}
-
-// TestRemovalBesideOldRelease: if no voter can check itself, the former peer reads a voter's copies.
-func TestRemovalBesideOldRelease(t *testing.T) {
-	for _, value := range []byte{onlyInVersion, inCurrent} {
-		testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(_ *testing.T, c *removalTest) {
-			c.halt(3)
-			c.leader(3)
-			c.change(removePeer(3))
-			c.start(3)
-			c.damage(1, value)
-			c.mustWait(errOldVoter, c.prepare(3, 1))
-
-			for _, version := range []uint64{0, 1} {
-				_ = c.group(1).Repair(c.ctx(), &blockstore.ChecksumError{Copyset: testCopyset, Chunk: c.chunk, Version: version})
-			}
-			c.mustSucceed(c.prepare(3, 1))
-		})
-	}
-}
-
-// TestDamageBesideOldRelease: a block delays nothing if another voter has it, or if the former peer's copy is damaged too.
-func TestDamageBesideOldRelease(t *testing.T) {
-	for name, damaged := range map[string][]layout.ChunkserverID{"one voter": {1}, "all replicas": {1, 2, 3}} {
-		t.Run(name, func(t *testing.T) {
-			testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
-				if err := c.servers[3].host.Distrust(testCopyset, 30); err != nil {
-					t.Fatal(err)
-				}
-				c.halt(3)
-				c.leader(3)
-				c.change(removePeer(3))
-				c.start(3)
-				c.damageBlocks(damaged...)
-				c.mustSucceed(c.prepare(3, 1, 2))
-			})
-		})
-	}
-}
-
-// TestLaggingOldVoter: a voter that has yet to take a version does not show that the version was dropped.
-func TestLaggingOldVoter(t *testing.T) {
-	const inNewVersion = 9
-	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
-		version := func(op copyset.Op) {
-			c.retry(copyset.Command{Op: op, Seq: 2, Payload: cut.Volumes([]layout.VolumeID{c.chunk.Volume})})
-		}
-		c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool { return to == 2 || m.GetFrom() == 20 })
-		c.until("a leader that stays", func() bool {
-			_ = c.group(3).Yield(c.ctx()) // retried
-			return leased(c.group(1))
-		})
-		c.retry(c.command(0, inNewVersion))
-		version(copyset.OpHold)
-		version(copyset.OpKeep)
-		c.retry(c.command(0, inCurrent))
-		c.equal(1, 3)
-		c.checkpointed(1)
-		c.until("the blocks are in the file", func() bool { return c.servers[1].store.Usage().Deferred == 0 })
-		change := &copyset.Change{Replaces: c.group(1).Members().Version, Changes: []copyset.MemberChange{removePeer(3)}}
-		if err := c.group(1).ChangeMembers(c.ctx(), change); err != nil {
-			t.Fatal(err)
-		}
-		c.until("the removal", func() bool { return !c.group(1).Members().Has(30) })
-
-		c.damage(1, inNewVersion)
-		c.mustWait(errOldVoter, c.prepare(3, 1, 2))
-	})
-}
-
-// TestOldVotersDropVersion: a version that the voters have dropped delays nothing, also if there is no current block.
-func TestOldVotersDropVersion(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
-		discard := c.command(0, 0)
-		discard.Op, discard.Payload, discard.CRCs = copyset.OpDiscard, nil, nil
-		c.retry(discard)
-		c.equal(1, 2, 3)
-		c.checkpointed(3)
-		c.halt(3)
-		c.leader(3)
-		c.change(removePeer(3))
-		c.retry(copyset.Command{Op: copyset.OpDrop, Seq: 1, Payload: cut.Volumes([]layout.VolumeID{c.chunk.Volume})})
-		c.equal(1, 2)
-		if _, err := c.group(1).ReadVersion(1, c.chunk, 0, layout.BlockSize); !errors.Is(err, blockstore.ErrNoVersion) {
-			t.Fatalf("the version is not dropped: %v", err)
-		}
-
-		c.start(3)
-		c.mustSucceed(c.prepare(3, 1, 2))
-	})
-}
-
-// TestOldVoterIsReplacedInPlace: a new replica that is still empty does not show that a version was dropped.
-func TestOldVoterIsReplacedInPlace(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
-		c.halt(3)
-		c.leader(3)
-		c.change(removePeer(3))
-		c.start(3)
-		c.damage(1, onlyInVersion)
-		c.damage(2, onlyInVersion)
-		c.mustWait(errOldVoter, c.prepare(3, 1, 2))
-
-		if err := c.servers[1].host.Remove(c.ctx(), testCopyset, 10); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.servers[1].host.Join(c.ctx(), testCopyset, 11); err != nil {
-			t.Fatal(err)
-		}
-		c.mustWait(errOldVoter, c.prepare(3, 1, 2))
-	})
-}
-
 // TestDroppedVersionOfLostBlock: a dropped version delays nothing, also if no replica has the block's current data.
 func TestDroppedVersionOfLostBlock(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(_ *testing.T, c *removalTest) {
+	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, func(_ *testing.T, c *removalTest) {
 		c.halt(3)
 		c.leader(3)
 		c.change(removePeer(3))
@@ -494,71 +344,9 @@ func TestDroppedVersionOfLostBlock(t *testing.T) {
 	})
 }
 
-// TestSalvageVoidsCheck: what the voters have served before a salvage says nothing about the writes that follow it.
-func TestSalvageVoidsCheck(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2, 4}, func(_ *testing.T, c *removalTest) {
-		c.halt(3)
-		c.leader(3)
-		c.change(removePeer(3))
-		c.start(3)
-		c.mustSucceed(c.prepare(3, 1, 2))
-
-		c.halt(1)
-		c.halt(2)
-		c.salvage(3, salvageOrder(2, 30))
-		c.open(3, 2)
-		c.retry(c.command(1, 9))
-		c.mustWait(errOldVoter, c.prepare(3, 1, 2))
-	})
-}
-
-// TestOldVotersAreReplaced: the check continues with the voters of the last order.
-func TestOldVotersAreReplaced(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2, 4}, func(_ *testing.T, c *removalTest) {
-		c.halt(3)
-		c.leader(3)
-		c.change(removePeer(3))
-		c.start(3)
-		c.net.isolate(3, true)
-		c.mustWait(errOldVoter, c.prepare(3, 1, 2))
-
-		c.grow(c.leader(3), 4, 40, true)
-		c.until("the new peer leads", func() bool {
-			_ = c.group(c.leader(3)).TransferLeader(c.ctx(), 40) // retried
-			return leased(c.group(4))
-		})
-		for _, id := range []layout.ChunkserverID{1, 2} {
-			c.change(removePeer(id))
-			c.halt(id)
-		}
-		c.net.isolate(3, false)
-		c.mustSucceed(c.prepare(3, 4))
-	})
-}
-
-// TestOldReleaseIsReadOnce: while the voters lack a block, the former peer does not read their other blocks again.
-func TestOldReleaseIsReadOnce(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2, 3}, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
-		c.halt(3)
-		c.leader(3)
-		c.change(removePeer(3))
-		c.start(3)
-		c.damage(1, onlyInVersion)
-		c.damage(2, onlyInVersion)
-
-		c.mustWait(errOldVoter, c.prepare(3, 1, 2))
-		if n := c.served.Load(); n != 1 {
-			t.Errorf("the current block was read %d times", n)
-		}
-	})
-}
-
 // TestImageWaitsForReadErrors: a raft snapshot does not replace blocks that only its receiver may have with placeholders.
 func TestImageWaitsForReadErrors(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1}, nil, func(t *testing.T, c *removalTest) {
-		for _, s := range c.servers {
-			require(t, s.store.DateBlocks())
-		}
+	testRemoval(t, []layout.ChunkserverID{1}, func(t *testing.T, c *removalTest) {
 		c.growWithReadErrors(2, 3)
 		c.net.isolate(1, true)
 		behind := c.group(1).Applied()
@@ -584,7 +372,7 @@ func TestImageWaitsForReadErrors(t *testing.T) {
 
 // TestImageOutlastsReadErrors: a short fault of the sender's disk puts no placeholders into a raft snapshot.
 func TestImageOutlastsReadErrors(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1}, nil, func(t *testing.T, c *removalTest) {
+	testRemoval(t, []layout.ChunkserverID{1}, func(t *testing.T, c *removalTest) {
 		c.failing.Store(c.servers[1].fs)
 		time.AfterFunc(3*time.Second, func() { c.failing.Store(nil) })
 		c.grow(1, 2, 20, true)

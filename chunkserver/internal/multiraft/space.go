@@ -364,7 +364,7 @@ func (g *Group) newImageSpace(m *Message) *imageSpace {
 // reserve promises space for the blocks that will be sent, unless they do not fit beside the old content.
 func (s *imageSpace) reserve(size int64) error {
 	h := s.g.host
-	if size <= 0 { // nothing to send, or from a release that does not send the size
+	if size <= 0 { // nothing to send
 		return nil
 	}
 	others := h.promised.Add(size) - size

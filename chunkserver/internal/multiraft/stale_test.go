@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -27,10 +26,9 @@ func twin(v byte) []byte {
 	return b
 }
 
-// twinPort gives reads of blocks the real transport's timeout, and can make them those of release 0.5.0.
+// twinPort gives reads of blocks the real transport's timeout.
 type twinPort struct {
 	Transport
-	old bool
 	// slow is a chunkserver that responds after the others.
 	slow *atomic.Uint64
 }
@@ -43,48 +41,41 @@ func (p twinPort) ReadBlocks(
 	if uint64(to) == p.slow.Load() {
 		time.Sleep(time.Millisecond)
 	}
-	c, err := p.Transport.ReadBlocks(ctx, to, id, ch, off, length, from)
-	if p.old {
-		c.At, c.Span = apply.Position{}, apply.Span{}
-	}
-	return c, err
+	return p.Transport.ReadBlocks(ctx, to, id, ch, off, length, from)
 }
 
 // twinTest is a copyset whose block 0 is twin(1) on all replicas. Then the replica behind is cut off from the leader.
 type twinTest struct {
 	*cluster
-	old                 bool
 	chunk               layout.ChunkID
 	lead, other, behind layout.ChunkserverID
 }
 
-// testTwins runs a test beside peers of this release, and beside those of 0.5.0.
-func testTwins(t *testing.T, upgrade func(*blockstore.Store) error, test func(*testing.T, *twinTest)) {
-	t.Parallel()
-	for _, old := range []bool{false, true} {
-		t.Run(fmt.Sprintf("old=%v", old), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				var slow atomic.Uint64
-				c := &twinTest{old: old}
-				c.cluster = newCluster(t, 3, func(cfg *Config) {
-					cfg.CheckpointEvery = time.Hour
-					cfg.TailEntries = 8
-					cfg.Transport = twinPort{cfg.Transport, old, &slow}
-					require(t, upgrade(cfg.Store))
-				})
-				c.found(1, 2, 3)
-				c.chunk = c.command(0, 0).Chunk
-				c.lead = c.leader()
-				c.behind, c.other = c.lead%3+1, (c.lead+1)%3+1
-				slow.Store(uint64(c.lead))
+// Whether the blocks of a twinTest keep their dates when a server restarts.
+const dated, undated = true, false
 
-				c.write(0, twin(1))
-				c.equal(1, 2, 3)
-				c.cutOff(true)
-				test(t, c)
-			})
+func testTwins(t *testing.T, keepDates bool, test func(*testing.T, *twinTest)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var slow atomic.Uint64
+		c := &twinTest{}
+		c.cluster = newCluster(t, 3, func(cfg *Config) {
+			cfg.CheckpointEvery = time.Hour
+			cfg.TailEntries = 8
+			cfg.Transport = twinPort{cfg.Transport, &slow}
 		})
-	}
+		c.undated = !keepDates
+		c.found(1, 2, 3)
+		c.chunk = c.command(0, 0).Chunk
+		c.lead = c.leader()
+		c.behind, c.other = c.lead%3+1, (c.lead+1)%3+1
+		slow.Store(uint64(c.lead))
+
+		c.write(0, twin(1))
+		c.equal(1, 2, 3)
+		c.cutOff(true)
+		test(t, c)
+	})
 }
 
 func require(t *testing.T, err error) {
@@ -139,7 +130,7 @@ func (c *twinTest) outrun() {
 	}
 }
 
-// forgetDates restarts the other follower, which then has only the dates that its directory's format stores.
+// forgetDates restarts the other follower, which loses the dates of its blocks if the cluster is undated.
 func (c *twinTest) forgetDates() {
 	c.halt(c.other)
 	c.start(c.other)
@@ -181,7 +172,7 @@ func (c *twinTest) mustBeDamaged(id layout.ChunkserverID) {
 
 // TestRepairRefusesOverwrittenTwin: the replica that responds first has missed an overwrite that kept the checksum.
 func TestRepairRefusesOverwrittenTwin(t *testing.T) {
-	testTwins(t, (*blockstore.Store).TrackChanges, func(t *testing.T, c *twinTest) {
+	testTwins(t, undated, func(t *testing.T, c *twinTest) {
 		c.write(0, twin(2))
 		c.spoil(twin(2), c.other)
 		require(t, c.repair(c.other, 0))
@@ -199,7 +190,7 @@ func TestRepairRefusesOverwrittenTwin(t *testing.T) {
 
 // TestRepairRefusesNewerTwin: a lagging replica does not take a block that the others have overwritten since.
 func TestRepairRefusesNewerTwin(t *testing.T) {
-	testTwins(t, (*blockstore.Store).DateBlocks, func(t *testing.T, c *twinTest) {
+	testTwins(t, dated, func(t *testing.T, c *twinTest) {
 		c.write(0, twin(2))
 		c.spoil(twin(1), c.behind)
 		if c.repair(c.behind, 0) == nil {
@@ -211,7 +202,7 @@ func TestRepairRefusesNewerTwin(t *testing.T) {
 
 // TestRepairFromBehindByLog: without stored dates, the log shows that only a neighbour of the block has changed.
 func TestRepairFromBehindByLog(t *testing.T) {
-	testTwins(t, (*blockstore.Store).TrackChanges, func(t *testing.T, c *twinTest) {
+	testTwins(t, undated, func(t *testing.T, c *twinTest) {
 		c.write(1, twin(2))
 		c.spoil(twin(1), c.other, c.lead)
 		c.forgetDates()
@@ -222,7 +213,7 @@ func TestRepairFromBehindByLog(t *testing.T) {
 
 // TestRepairFromBehindByDate: the block's date shows the same, after the log is gone.
 func TestRepairFromBehindByDate(t *testing.T) {
-	testTwins(t, (*blockstore.Store).DateBlocks, func(t *testing.T, c *twinTest) {
+	testTwins(t, dated, func(t *testing.T, c *twinTest) {
 		c.outrun()
 		c.spoil(twin(1), c.other, c.lead)
 		c.forgetDates()
@@ -233,18 +224,13 @@ func TestRepairFromBehindByDate(t *testing.T) {
 
 // TestRescueRefusesOverwrittenTwin: a raft snapshot does not take its receiver's outdated block for a good copy.
 func TestRescueRefusesOverwrittenTwin(t *testing.T) {
-	testTwins(t, (*blockstore.Store).DateBlocks, func(_ *testing.T, c *twinTest) {
+	testTwins(t, dated, func(_ *testing.T, c *twinTest) {
 		c.write(0, twin(2))
 		c.outrun()
 		c.spoil(twin(2), c.other, c.lead)
 		c.cutOff(false)
-		if c.old { // it does not say how far it is, so its copy is kept
-			c.until("the refusal", func() bool { return errors.Is(c.group(c.lead).Report().SendErr, apply.ErrUnreadable) })
-			c.mustHave(c.behind, 0, twin(1))
-		} else {
-			c.until("the raft snapshot", func() bool { return c.group(c.behind).Applied() == c.group(c.lead).Applied() })
-			c.mustBeDamaged(c.behind)
-		}
+		c.until("the raft snapshot", func() bool { return c.group(c.behind).Applied() == c.group(c.lead).Applied() })
+		c.mustBeDamaged(c.behind)
 		c.mustBeDamaged(c.lead)
 
 		c.write(0, twin(3))
@@ -255,7 +241,7 @@ func TestRescueRefusesOverwrittenTwin(t *testing.T) {
 // TestRescueTellsTwinsApart: a snapshot's block and the current one have the same checksum, and are both damaged on the sender of
 // a raft snapshot. The receiver has the only good copy of the first, and the third replica that of the second.
 func TestRescueTellsTwinsApart(t *testing.T) {
-	testTwins(t, (*blockstore.Store).DateBlocks, func(_ *testing.T, c *twinTest) {
+	testTwins(t, dated, func(_ *testing.T, c *twinTest) {
 		c.write(1, twin(5))
 		c.snapshot(1)
 		c.write(0, twin(2))
@@ -274,7 +260,7 @@ func TestRescueTellsTwinsApart(t *testing.T) {
 // TestEntryTakesNewerTwinAsAhead: a partial write hits a damaged block on a lagging replica. The copy has later entries and the
 // same checksum, so the compare and write that follows must not be replayed on it.
 func TestEntryTakesNewerTwinAsAhead(t *testing.T) {
-	testTwins(t, (*blockstore.Store).DateBlocks, func(t *testing.T, c *twinTest) {
+	testTwins(t, dated, func(t *testing.T, c *twinTest) {
 		sector := func(op copyset.Op, off uint32, payload []byte) {
 			cmd := c.command(0, 0)
 			cmd.Op, cmd.Offset, cmd.Length, cmd.Payload, cmd.CRCs = op, off, 512, payload, nil
@@ -310,7 +296,7 @@ func TestEntryTakesNewerTwinAsAhead(t *testing.T) {
 // TestMiscompareKeepsTwinInherited: a lagging replica needs a damaged, inherited block for a compare and write that fails. It must
 // not give the volume a block of its own, as it would for a write.
 func TestMiscompareKeepsTwinInherited(t *testing.T) {
-	testTwins(t, (*blockstore.Store).DateBlocks, func(t *testing.T, c *twinTest) {
+	testTwins(t, dated, func(t *testing.T, c *twinTest) {
 		c.snapshot(1)
 		c.retry(copyset.Command{Op: copyset.OpRebase, Chunk: c.chunk, Seq: 2, Payload: cut.Base(layout.Base{Volume: c.chunk.Volume, Version: 1})})
 		cmd := c.command(0, 0)

@@ -327,9 +327,6 @@ func TestReturnCopiesChanges(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				c, absent, at := newPair(t, func(cfg *Config) { cfg.RetainBytes, cfg.TailEntries = retain, 4 })
-				if err := errors.Join(c.servers[1].store.TrackChanges(), c.servers[2].store.TrackChanges()); err != nil {
-					t.Fatal(err)
-				}
 				checkpoint := func(id layout.ChunkserverID) {
 					time.Sleep(electionTimeout)
 					g := c.group(id)
@@ -407,7 +404,7 @@ func TestIdlePairNoticesLoss(t *testing.T) {
 // TestRepairFromFormerVoter: the only voter repairs a block from the learner if that has missed no write to it. It does so before
 // it gives up that learner.
 func TestRepairFromFormerVoter(t *testing.T) {
-	testRemoval(t, []layout.ChunkserverID{1, 2}, nil, func(t *testing.T, c *removalTest) {
+	testRemoval(t, []layout.ChunkserverID{1, 2}, func(t *testing.T, c *removalTest) {
 		c.net.lose(func(to layout.ChunkserverID, m *raftpb.Message) bool { return to == 2 && m != nil })
 		c.takeOver(1, 1)
 		c.retry(c.command(1, 9))

@@ -4,7 +4,7 @@
 //	                     ┌─ control ═ stream ══► heartbeats, votes, responses, beats ┐
 //	multiraft ─► Send ──►├─ small ═══ streams ═► MsgApp, and MsgTimeoutNow           ├─► Deliver ─► multiraft
 //	                     ├─ large ═══ streams ═► behind them (route.go)              ┘
-//	                     ├─ bulk ════ calls ═══► ReadBlocks (repair), Install (raft snapshots to older releases)
+//	                     ├─ bulk ════ calls ═══► ReadBlocks (repair), CheckRemoval
 //	                     └─ a stream for each raft snapshot (raftsnap.go)
 //
 // Connections stay open only to the chunkservers with which this one shares a copyset (partners.go).

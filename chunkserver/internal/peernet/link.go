@@ -27,8 +27,8 @@ type link struct {
 	// contact is shared by all links to the chunkserver. Only the main one tells it when a stream opens or ends.
 	contact *stream.Contact
 	main    bool
-	// version is the protocol version of the last stream, or 0 before the first.
-	version atomic.Uint32
+	// opened is set once a stream has been opened.
+	opened atomic.Bool
 	// ended is set when runOnce has returned.
 	ended atomic.Bool
 	mu    struct {
@@ -168,7 +168,7 @@ func (l *link) runOnce(ctx context.Context) {
 	defer l.ended.Store(true)
 	defer l.cancel()
 	_, err := l.session(ctx)
-	if l.version.Load() != 0 && ctx.Err() == nil {
+	if l.opened.Load() && ctx.Err() == nil {
 		l.net.log.Debug("additional stream to chunkserver ended", zap.Uint64("to", uint64(l.to)), zap.Error(err))
 		l.drop()
 		l.unreachable()
@@ -184,7 +184,7 @@ func (l *link) session(ctx context.Context) (opened bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	l.version.Store(uint32(conn.Version))
+	l.opened.Store(true)
 	l.conn.Store(conn)
 	if l.main {
 		l.contact.Made(conn)

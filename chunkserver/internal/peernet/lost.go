@@ -30,8 +30,7 @@ func (s *lostSet) has(id layout.ChunkserverID) bool {
 	return ids != nil && (*ids)[id]
 }
 
-// refuses reports whether the sender of a call or of its response may be lost. Releases that predate salvages send 0.
-// After a salvage, only a lost chunkserver can run such a release.
+// refuses reports whether the sender of a call may be lost. After a salvage, that includes one that does not name itself.
 func (s *lostSet) refuses(id layout.ChunkserverID) bool {
 	return s.has(id) || id == 0 && s.ids.Load() != nil
 }

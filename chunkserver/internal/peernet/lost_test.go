@@ -54,12 +54,7 @@ func TestLost(t *testing.T) {
 	cluster := lost.cfg.Cluster[:]
 	for from, refused := range map[uint64]bool{0: true, 1: true, 3: false} {
 		_, read := client.ReadBlocks(t.Context(), &raftv1.ReadBlocksRequest{Version: Version, Cluster: cluster, Chunkserver: from})
-		s, err := client.Install(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		_ = s.Send(&raftv1.ImagePart{Version: Version, Cluster: cluster, Chunkserver: from, Message: snap}) // the reply says why
-		_, install := s.CloseAndRecv()
+		_, install := b.accept(&raftv1.ImagePart{Version: Version, Cluster: cluster, Chunkserver: from, Message: snap})
 		for _, err := range []error{read, install} {
 			if (status.Code(err) == codes.PermissionDenied) != refused {
 				t.Errorf("a call from %d: %v", from, err)
@@ -85,8 +80,7 @@ func (s *blockServer) ReadBlocks(context.Context, *raftv1.ReadBlocksRequest) (*r
 	}, nil
 }
 
-// TestLostAtSameAddress: blocks from a lost chunkserver at its replacement's address are not used. An older release,
-// which does not name itself, is accepted until there is a lost chunkserver.
+// TestLostAtSameAddress: blocks from a lost chunkserver at its replacement's address are not used.
 func TestLostAtSameAddress(t *testing.T) {
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -112,7 +106,7 @@ func TestLostAtSameAddress(t *testing.T) {
 			t.Errorf("a copy at %+v with the span %+v", got.At, got.Span)
 		}
 	}
-	check(0, true)
+	check(0, false)
 	check(1, false)
 	a.Refuse([]layout.ChunkserverID{1})
 	check(0, false)

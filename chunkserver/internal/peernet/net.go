@@ -2,9 +2,7 @@ package peernet
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,7 +19,6 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/stream"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -55,7 +52,6 @@ type Host interface {
 	Unreachable(cs layout.ChunkserverID)
 	Rouse(cs layout.ChunkserverID)
 	ReceiveImage(m multiraft.Message) (*multiraft.Incoming, error)
-	ResumeImage(m multiraft.Message) (*multiraft.Incoming, error)
 	Group(id layout.CopysetID) *multiraft.Group
 	Partners() []layout.ChunkserverID
 }
@@ -173,12 +169,6 @@ func (n *Net) received(from layout.ChunkserverID, msgs []multiraft.Message) {
 // Rejections returns how many MsgApp followers have rejected because they lacked the preceding entry.
 func (n *Net) Rejections() uint64 { return n.rejections.Load() }
 
-// Exact reports whether a chunkserver supports exact compare and writes; see multiraft.Config.
-func (n *Net) Exact(cs layout.ChunkserverID) bool {
-	p := (*n.peers.Load())[cs]
-	return p != nil && p.control.version.Load() >= stream.VersionExact
-}
-
 // Install sends a raft snapshot; see multiraft.Transport.
 func (n *Net) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.Message, im *blockstore.Image, sent *atomic.Int64) error {
 	p := n.reach(to)
@@ -194,44 +184,11 @@ func (n *Net) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.
 		FromPeer: m.Raft.GetFrom(), ToPeer: m.Raft.GetTo(), Message: raw, Chunkserver: uint64(n.cfg.Self),
 		TotalBytes: uint64(m.ImageBytes),
 	}
-	if err = n.sendSnapshot(ctx, to, p.address, part, im, sent); errors.Is(err, errNoStream) {
-		err = n.callInstall(ctx, p, part, im, sent)
-	}
+	err = n.sendSnapshot(ctx, to, p.address, part, im, sent)
 	if err == nil {
 		n.transferred()
 	}
 	return err
-}
-
-// callInstall sends a raft snapshot by gRPC, for a receiver of an older release. part is the first one.
-func (n *Net) callInstall(ctx context.Context, p *peer, part *raftv1.ImagePart, im *blockstore.Image, sent *atomic.Int64) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := raftv1.NewRaftClient(p.bulk).Install(ctx)
-	if err != nil {
-		return fmt.Errorf("peernet: %w", err)
-	}
-	var buf []byte
-	for pause := n.begin(); ; {
-		if err := stream.Send(part); err != nil {
-			break // the reply says why
-		}
-		began := time.Now()
-		buf, err = im.Next(buf)
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return fmt.Errorf("peernet: %w", err)
-		}
-		sent.Add(int64(len(buf)))
-		part = &raftv1.ImagePart{Version: Version, Data: buf, RateMin: n.rateMin(im.Copyset())}
-		pause(ctx, len(buf), time.Since(began), part.GetRateMin())
-	}
-	if _, err := stream.CloseAndRecv(); err != nil {
-		return fmt.Errorf("peernet: %w", err)
-	}
-	return nil
 }
 
 // rateMin returns the minimum rate, in bytes per second, for a raft snapshot of a copyset led here.
@@ -275,8 +232,7 @@ func (n *Net) ReadBlocks(ctx context.Context, to layout.ChunkserverID, id layout
 	return c, err
 }
 
-// ReadVersion reads blocks of a volume's version from another peer's replica. A peer of an older release returns the
-// current content instead.
+// ReadVersion reads blocks of a volume's version from another peer's replica.
 func (n *Net) ReadVersion(ctx context.Context, to layout.ChunkserverID, id layout.CopysetID, version uint64, ch layout.ChunkID, off, length uint32) ([]byte, error) {
 	r, err := n.ask(ctx, to, &raftv1.ReadBlocksRequest{
 		Copyset: uint64(id), Volume: uint64(ch.Volume), Chunk: ch.Index, Offset: off, Length: length, ContentVersion: version,
@@ -300,7 +256,7 @@ func (n *Net) ask(ctx context.Context, to layout.ChunkserverID, q *raftv1.ReadBl
 	if err != nil {
 		return nil, readError(err)
 	}
-	if from := layout.ChunkserverID(r.GetChunkserver()); from != 0 && from != to || n.lost.refuses(from) {
+	if layout.ChunkserverID(r.GetChunkserver()) != to || n.lost.has(to) {
 		return nil, fmt.Errorf("peernet: a lost or different chunkserver responded at the address of chunkserver %d", to)
 	}
 	if len(r.GetData()) != int(q.GetLength()) {

@@ -54,10 +54,6 @@ func (s *sink) ReceiveImage(multiraft.Message) (*multiraft.Incoming, error) {
 	return nil, multiraft.ErrNoGroup
 }
 
-func (s *sink) ResumeImage(multiraft.Message) (*multiraft.Incoming, error) {
-	return nil, multiraft.ErrNoGroup
-}
-
 func (s *sink) Group(layout.CopysetID) *multiraft.Group { return nil }
 
 // Partners returns the chunkservers that the tests start, unless a test has set others.
@@ -128,10 +124,6 @@ func entries(i uint64, size int) multiraft.Message {
 func TestSend(t *testing.T) {
 	a, b := start(t, 1, 9, "127.0.0.1:0"), start(t, 2, 9, "127.0.0.1:0")
 	a.SetAddresses(map[layout.ChunkserverID]string{2: b.addr, 1: a.addr})
-	if a.Exact(3) {
-		t.Error("knows what a chunkserver speaks that was never reached")
-	}
-	testenv.Eventually(t, "what the other one speaks", func() bool { return a.Exact(2) })
 	a.awaitStreams(t, 2)
 	before, _ := b.sink.count()
 	for i := range uint64(100) {

@@ -24,8 +24,8 @@ import (
 // A stream with the purpose RaftSnapshot carries one raft snapshot. The receiver reports an error by ending the stream.
 //
 //	sender                                                         receiver
-//	the first ImagePart, as in the call Install  ────────────────►
-//	                                             ◄──────────────── accepted, or have and blockstore.Installer.Have
+//	the first ImagePart  ─────────────────────────────────────────►
+//	                                             ◄──────────────── have and blockstore.Installer.Have
 //	for each blockstore.ImagePart:
 //	0 rate_min u64  8 length of Frames u32  12 Frames, Data  ────►
 //	                                             ◄──────────────── short or long, whenever its wish changes
@@ -33,16 +33,13 @@ import (
 //	                                             ◄──────────────── installed
 const (
 	partHeader = 12
-	// The first byte of each response. Only a sender that has offered a difference gets have.
-	accepted, installed, short, long, have = 1, 2, 3, 4, 5
+	// The first byte of each response. 1 is reserved.
+	installed, short, long, have = 2, 3, 4, 5
 	// responseMax is the maximum length of a response.
 	responseMax = 1 + blockstore.HaveMax
 	// partsAhead is the number of a transfer's buffers: one part is read while the other is sent.
 	partsAhead = 2
 )
-
-// errNoStream means that the receiver runs a release that takes raft snapshots only by gRPC.
-var errNoStream = errors.New("peernet: the receiver has no streams for raft snapshots")
 
 // outPart is a buffer of a sender.
 type outPart struct {
@@ -80,14 +77,11 @@ type snapSender struct {
 	short atomic.Bool
 }
 
-// sendSnapshot sends a raft snapshot on a stream of its own, or returns errNoStream before it has read any of it.
+// sendSnapshot sends a raft snapshot on a stream of its own.
 func (n *Net) sendSnapshot(ctx context.Context, to layout.ChunkserverID, address string, first *raftv1.ImagePart, im *blockstore.Image, sent *atomic.Int64) error {
 	ctx, done := n.lost.watch(ctx, to)
 	defer done()
 	conn, err := stream.Dial(ctx, n.cfg.Identity, address, stream.Hello{Purpose: stream.RaftSnapshot, Cluster: n.cfg.Cluster, From: n.cfg.Self, To: to}, responseMax)
-	if r := (*stream.RefusedError)(nil); errors.As(err, &r) && r.Code == stream.BadPurpose {
-		return errNoStream
-	}
 	if err != nil {
 		return fmt.Errorf("peernet: %w", err)
 	}
@@ -128,8 +122,8 @@ func (s *snapSender) response(b []byte) error {
 	return nil
 }
 
-// await waits for a response of one of the given kinds.
-func (s *snapSender) await(ctx context.Context, want ...byte) ([]byte, error) {
+// await waits for a response of the given kind.
+func (s *snapSender) await(ctx context.Context, want byte) ([]byte, error) {
 	var got []byte
 	select {
 	case got = <-s.responses:
@@ -139,8 +133,8 @@ func (s *snapSender) await(ctx context.Context, want ...byte) ([]byte, error) {
 		}
 		got = <-s.responses
 	}
-	if !slices.Contains(want, got[0]) {
-		return nil, fmt.Errorf("response %d to a raft snapshot, not one of %d", got[0], want)
+	if got[0] != want {
+		return nil, fmt.Errorf("response %d to a raft snapshot, not %d", got[0], want)
 	}
 	return got, nil
 }
@@ -153,8 +147,8 @@ func (s *snapSender) offer(ctx context.Context, first *raftv1.ImagePart, im *blo
 		return err
 	}
 	s.post(p)
-	response, err := s.await(ctx, accepted, have)
-	if err != nil || response[0] == accepted { // by a release that takes only whole raft snapshots
+	response, err := s.await(ctx, have)
+	if err != nil {
 		return err
 	}
 	return im.Omit(response[1:])
@@ -282,11 +276,7 @@ func (r *snapReceiver) begin(b []byte) (err error) {
 	if r.in, err = r.n.accept(first); err != nil {
 		return err
 	}
-	if first.GetDifference() {
-		r.respond(append([]byte{have}, r.in.Have()...)...)
-	} else {
-		r.respond(accepted)
-	}
+	r.respond(append([]byte{have}, r.in.Have()...)...)
 	return nil
 }
 

@@ -27,10 +27,10 @@ import (
 // server is a Net with real replicas. It is its own Pace.
 type server struct {
 	*Net
-	host                                         *multiraft.Host
-	store                                        *blockstore.Store
-	address                                      string
-	calls, transfers, installed, paced, appended atomic.Int64
+	host                                  *multiraft.Host
+	store                                 *blockstore.Store
+	address                               string
+	transfers, installed, paced, appended atomic.Int64
 	// failWrites and failReads are the numbers of large operations on the data file that are yet to fail.
 	failWrites, failReads atomic.Int64
 	// failSends is the number of raft snapshots that are yet to end at a failed read.
@@ -79,8 +79,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// startServer starts a server. An older one has no streams for raft snapshots.
-func startServer(t *testing.T, id layout.ChunkserverID, older bool) *server {
+// startServer starts a server.
+func startServer(t *testing.T, id layout.ChunkserverID) *server {
 	t.Helper()
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -103,15 +103,8 @@ func startServer(t *testing.T, id layout.ChunkserverID, older bool) *server {
 	s.host, err = multiraft.New(cfg)
 	must(t, err)
 	s.Bind(s.host)
-	services := s.Streams()
-	if older {
-		delete(services, stream.RaftSnapshot)
-	}
-	streams := stream.NewServer(lis, stream.Config{Cluster: cluster, Self: id, Services: services})
-	g := grpc.NewServer(grpc.WaitForHandlers(true), grpc.StreamInterceptor(func(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, h grpc.StreamHandler) error {
-		s.calls.Add(1)
-		return h(srv, ss)
-	}))
+	streams := stream.NewServer(lis, stream.Config{Cluster: cluster, Self: id, Services: s.Streams()})
+	g := grpc.NewServer(grpc.WaitForHandlers(true))
 	raftv1.RegisterRaftServer(g, s.Service())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = s.host.Run(t.Context()) })
@@ -146,7 +139,7 @@ func write(t *testing.T, g *multiraft.Group, seq layout.Seq, data []byte) {
 	})
 }
 
-// TestRaftSnapshot: a new peer gets its content on a stream, or by gRPC from and to an older release, also after a
+// TestRaftSnapshot: a new peer gets its content on a stream, also after a
 // transfer has failed at either end. Both ends pace it, and a failure leaves nothing behind.
 func TestRaftSnapshot(t *testing.T) {
 	data := make([]byte, 2<<20+3*layout.BlockSize)
@@ -154,15 +147,14 @@ func TestRaftSnapshot(t *testing.T) {
 		data[at] = byte(at / 1000)
 	}
 	for name, x := range map[string]struct {
-		older                            bool
 		failReads, failSends, failWrites int64
 	}{
-		"stream": {}, "gRPC": {older: true}, "the sender fails": {failReads: 1, failSends: 1}, "the receiver fails": {failWrites: 1},
+		"stream": {}, "the sender fails": {failReads: 1, failSends: 1}, "the receiver fails": {failWrites: 1},
 		"one read is wrong": {failReads: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			a, b := startServer(t, 1, false), startServer(t, 2, x.older)
+			a, b := startServer(t, 1), startServer(t, 2)
 			a.SetAddresses(map[layout.ChunkserverID]string{2: b.address})
 			b.SetAddresses(map[layout.ChunkserverID]string{1: a.address})
 			must(t, a.host.Found(t.Context(), 5, 51, map[layout.PeerID]layout.ChunkserverID{51: 1}))
@@ -183,9 +175,9 @@ func TestRaftSnapshot(t *testing.T) {
 			if _, err = c.Read(chunk, 0, got, nil); err != nil || !bytes.Equal(got, data) || b.store.Space().Incoming != 0 {
 				t.Errorf("wrong content: %v, %+v", err, b.store.Space())
 			}
-			if (b.calls.Load() > 0) != x.older || b.transfers.Load() < 1+x.failSends+x.failWrites || b.installed.Load() == 0 ||
+			if b.transfers.Load() < 1+x.failSends+x.failWrites || b.installed.Load() == 0 ||
 				min(a.paced.Load(), b.paced.Load()) < int64(len(data)) {
-				t.Errorf("%d calls, %d transfers, %d installed; paced %d and %d bytes", b.calls.Load(), b.transfers.Load(), b.installed.Load(), a.paced.Load(), b.paced.Load())
+				t.Errorf("%d transfers, %d installed; paced %d and %d bytes", b.transfers.Load(), b.installed.Load(), a.paced.Load(), b.paced.Load())
 			}
 			change(copyset.MemberChange{Kind: copyset.Promote, Peer: 52, Chunkserver: 2}, func() bool { return len(b.host.Group(5).Members().Conf.GetVoters()) == 2 })
 			if n := b.appended.Load(); n != 0 {

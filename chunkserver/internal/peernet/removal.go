@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -13,7 +12,6 @@ import (
 	raftv1 "github.com/ashlar-storage/ashlar/api/raft/v1"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
-	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -32,11 +30,9 @@ func (n *Net) CheckRemoval(ctx context.Context, to layout.ChunkserverID, q multi
 	})
 
 	switch {
-	case status.Code(err) == codes.Unimplemented:
-		return multiraft.ErrNoRemovalCheck
 	case err != nil:
 		return fmt.Errorf("peernet: %w", err)
-	case layout.ChunkserverID(r.GetChunkserver()) != to || n.lost.refuses(to):
+	case layout.ChunkserverID(r.GetChunkserver()) != to || n.lost.has(to):
 		return fmt.Errorf("peernet: a lost or different chunkserver responded at the address of chunkserver %d", to)
 	case r.GetAllowed():
 		return nil
@@ -77,26 +73,12 @@ func (s *Service) CheckRemoval(_ context.Context, r *raftv1.CheckRemovalRequest)
 	return reply, nil
 }
 
-// Release 0.4.0 returns DATA_LOSS for a read error too. Only its text, which no longer changes, tells the causes apart.
-var oldBlockError = regexp.MustCompile(`blockstore: copyset \d+ chunk .* block \d+( of version \d+)?: `)
-
-const (
-	oldMismatch  = "checksum mismatch"
-	oldNoVersion = "the volume has no such version"
-)
-
 // readError converts the error of the call ReadBlocks.
 func readError(err error) error {
-	s := status.Convert(err)
-	dataLoss := s.Code() == codes.DataLoss
-	oldReadError := dataLoss && oldBlockError.MatchString(s.Message()) && !strings.HasSuffix(s.Message(), oldMismatch)
-
-	switch {
-	case s.Code() == codes.Aborted || oldReadError:
+	switch s := status.Convert(err); s.Code() {
+	case codes.Aborted:
 		return unreadableError(s.Message())
-	case dataLoss && strings.Contains(s.Message(), oldNoVersion):
-		return fmt.Errorf("%w: %w", blockstore.ErrNoVersion, err)
-	case dataLoss || s.Code() == codes.NotFound:
+	case codes.DataLoss, codes.NotFound:
 		return fmt.Errorf("%w: %w", apply.ErrNoCopy, err)
 	}
 	return fmt.Errorf("peernet: %w", err)

@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 )
 
-// TestReadErrorIsNoEvidence: a read error does not count as the lack of a copy, also from release 0.4.0.
+// TestReadErrorIsNoEvidence: a read error does not count as the lack of a copy.
 func TestReadErrorIsNoEvidence(t *testing.T) {
 	const block = "peernet: blockstore: copyset 7 chunk 3/1 block 2"
 	for _, c := range []struct {
@@ -20,11 +20,9 @@ func TestReadErrorIsNoEvidence(t *testing.T) {
 		want error
 	}{
 		{codes.Aborted, block + ": input/output error", apply.ErrUnreadable},
-		{codes.DataLoss, block + ": read blocks: input/output error", apply.ErrUnreadable},
-		{codes.DataLoss, block + " of version 4: read blocks: input/output error", apply.ErrUnreadable},
 		{codes.DataLoss, block + ": checksum mismatch", apply.ErrNoCopy},
 		{codes.DataLoss, block + " of version 4: checksum mismatch", apply.ErrNoCopy},
-		{codes.DataLoss, "peernet: " + blockstore.ErrNoVersion.Error(), blockstore.ErrNoVersion},
+		{codes.DataLoss, "peernet: " + blockstore.ErrNoVersion.Error(), apply.ErrNoCopy},
 		{codes.NotFound, "peernet: no peer of copyset 7", apply.ErrNoCopy},
 	} {
 		err := readError(status.Error(c.code, c.text))

@@ -26,7 +26,7 @@ import (
 //	small ones on a large stream small          is held, or a busy copyset would never leave that stream
 //
 // Holding is only an optimization. A message may always follow its predecessors, and does so when the acknowledgement is
-// overdue. The receiver takes no part, so it may be of an older release.
+// overdue. The receiver takes no part.
 
 const (
 	// largeEntry and largeMessage are the sizes, in bytes, of one entry and of all entries that make a MsgApp large.

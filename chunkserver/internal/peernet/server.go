@@ -3,12 +3,9 @@ package peernet
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -97,11 +94,6 @@ type Service struct {
 // Service returns the server to register as raftv1.RaftServer.
 func (n *Net) Service() *Service { return &Service{n: n} }
 
-// Install receives a raft snapshot and responds once it is installed.
-func (s *Service) Install(stream grpc.ClientStreamingServer[raftv1.ImagePart, raftv1.InstallReply]) error {
-	return s.n.install(stream)
-}
-
 // ReadBlocks reads blocks of the local replica.
 func (s *Service) ReadBlocks(ctx context.Context, r *raftv1.ReadBlocksRequest) (*raftv1.ReadBlocksReply, error) {
 	return s.n.readBlocks(ctx, r)
@@ -118,51 +110,11 @@ func (n *Net) accept(part *raftv1.ImagePart) (*multiraft.Incoming, error) {
 	if m.Raft, err = own.decode(part.GetMessage()); err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, "peernet: %v", err)
 	}
-	receive := h.ReceiveImage
-	if part.GetDifference() {
-		receive = h.ResumeImage
-	}
-	in, err := receive(m)
+	in, err := h.ReceiveImage(m)
 	if err != nil {
 		return nil, status.Errorf(codes.FailedPrecondition, "peernet: %v", err)
 	}
 	return in, nil
-}
-
-// install receives a raft snapshot from a sender of an older release, and responds once it is installed.
-func (n *Net) install(stream grpc.ClientStreamingServer[raftv1.ImagePart, raftv1.InstallReply]) error {
-	part, err := stream.Recv()
-	if err != nil {
-		return err
-	}
-	in, err := n.accept(part)
-	if err != nil {
-		return err
-	}
-	pause := n.begin()
-	defer in.Close()
-	for from := layout.ChunkserverID(part.GetChunkserver()); ; {
-		part, err := stream.Recv()
-		if n.lost.refuses(from) {
-			return status.Errorf(codes.PermissionDenied, "peernet: %v", errLost)
-		}
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return err
-		}
-		began := time.Now()
-		if _, err := in.Write(part.GetData()); err != nil {
-			return status.Errorf(codes.Aborted, "peernet: %v", err)
-		}
-		pause(stream.Context(), len(part.GetData()), time.Since(began), part.GetRateMin())
-	}
-	if err := in.Finish(); err != nil {
-		return status.Errorf(codes.Aborted, "peernet: %v", err)
-	}
-	n.transferred()
-	return stream.SendAndClose(&raftv1.InstallReply{})
 }
 
 // readBlocks reads blocks of the local replica.

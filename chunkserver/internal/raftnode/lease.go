@@ -102,7 +102,7 @@ func (l *readLease) acknowledge(m *raftpb.Message, at lease.Stamp) {
 func (l *readLease) publishLease() {
 	n := l.n
 	w := l.n.w
-	handsOver := n.transferTicks > 0 && !lease.KeptInTransfer.Made()
+	handsOver := n.transferTicks > 0
 	if n.dead || n.state != raft.StateLeader || n.quiet || handsOver || n.appliedTerm != n.term {
 		n.endLease()
 		return

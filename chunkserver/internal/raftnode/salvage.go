@@ -64,7 +64,7 @@ func (w *worker) beginSalvage(n *Node, c *copyset.Salvage, term uint64) error {
 
 // outdated reports whether a message was sent before the last salvage, or by a peer that the salvage has removed.
 func (s *salvaging) outdated(m *raftpb.Message) bool {
-	return m.GetTerm() < s.salvage.Term && !answersOldMembers
+	return m.GetTerm() < s.salvage.Term
 }
 
 // salvaged follows a salvage that was applied.

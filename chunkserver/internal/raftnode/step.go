@@ -4,7 +4,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/quiesce"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -20,7 +19,7 @@ func (w *worker) step(n *Node, ev *event) {
 	if w.handleDirCheck(n, m) || n.outdated(m) || n.fromOtherHistory(m) {
 		return
 	}
-	if n.state == raft.StateFollower && n.lead != 0 && raft.IsResponseMsg(m.GetType()) && !lease.PromiseForgotten.Made() {
+	if n.state == raft.StateFollower && n.lead != 0 && raft.IsResponseMsg(m.GetType()) {
 		return // a follower needs no responses, and one with a higher term would make raft forget its promise to the leader
 	}
 	switch m.GetType() {

@@ -11,7 +11,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 )
 
 // One of two voters takes over with a forced entry in its next term; package takeover has the invariants.
@@ -54,7 +53,7 @@ func (w *worker) beginTakeover(n *Node, cc *raftpb.ConfChangeV2) error {
 	w.drain(n) // so that n.end and n.takeover are those of raft's log
 	late := copyset.TakeoverOf(cc).Number <= n.takeover
 	switch {
-	case late && (!mistake.LateOrderObeyed.Made() || n.aloneSince != 0):
+	case late:
 		return nil
 	case n.image != nil:
 		return errInstalling
@@ -122,7 +121,7 @@ func (w *worker) campaignAlone(n *Node) {
 	if n.aloneSince == 0 || n.state != raft.StateFollower || n.RaftApplied() < n.commit || n.awaitsMetaserver() {
 		return
 	}
-	if w.now < n.leaseUntil && !mistake.CampaignAtOnce.Made() {
+	if w.now < n.leaseUntil {
 		return
 	}
 	if status := n.raw.BasicStatus(); status.RaftState == raft.StateFollower && status.Lead == raft.None {

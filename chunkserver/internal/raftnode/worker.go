@@ -11,7 +11,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -134,11 +133,7 @@ func (w *worker) round(events []event) {
 	}
 	w.ticked = w.now-w.lastTick >= w.all.cfg.Tick
 	if w.ticked {
-		before := w.lastTick
 		w.lastTick = w.now
-		if lease.TicksMadeUp.Made() {
-			w.lastTick = before + w.all.cfg.Tick
-		}
 		for _, n := range w.awake {
 			w.guard(n, w.tick)
 		}

@@ -7,16 +7,12 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/peerlist"
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/nemesis"
-	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
@@ -24,9 +20,8 @@ import (
 )
 
 // Bug is a deliberate bug, which the simulation must find. Most are injected at the chunkserver's boundary with its
-// disk, the network and its clients. A few are inside the lease, the applier, the raft node or the block store, and need
-// the invariants build tag (lease.Mistake, apply.InheritAhead, raftnode.AnswerOldMembers, package mistake). Those of takeovers
-// are mostly in the metaserver.
+// disk, the network and its clients. A few are inside the lease, the applier, the raft node or the block store, and are
+// patches of their source (patches_test.go). Those of takeovers are mostly in the metaserver.
 type Bug uint8
 
 // The bugs.
@@ -267,10 +262,6 @@ func (b *bugHooks) added(n *cluster.Node) {
 
 // configure builds the bug into a chunkserver that starts.
 func (b *bugHooks) configure(p *cluster.Process, cfg *multiraft.Config) {
-	lease.Make(mistakes[b.Bug])
-	mistake.Make(storeMistakes[b.Bug])
-	apply.InheritAhead(b.Bug == AheadInherited)
-	raftnode.AnswerOldMembers(b.Bug == OldMembersAnswered)
 	switch {
 	case b.Bug == LeaseTooLong && p.Node.ID%2 == 1:
 		cfg.ElectionTicks += cfg.ElectionTicks / 2
@@ -287,11 +278,6 @@ func (b *bugHooks) configure(p *cluster.Process, cfg *multiraft.Config) {
 	case b.Bug == OlderServes, b.Bug == LostUnchecked, b.Bug == StaleCopyServes:
 		cfg.DirUnconfirmed = false
 	}
-}
-
-// mistakes are the bugs that are mistakes of the lease.
-var mistakes = map[Bug]lease.Mistake{
-	TicksMadeUp: lease.TicksMadeUp, LeaseInTransfer: lease.KeptInTransfer, PromiseForgotten: lease.PromiseForgotten,
 }
 
 // pretend tells a chunkserver that a peer has stored the entries of a message. The peer itself never said so.
@@ -319,7 +305,7 @@ func (b *bugHooks) received(p *cluster.Process, from layout.ChunkserverID, msgs 
 }
 
 // ignoreTerm gives each response to a query the term of its receiver. The voters respond in any term, because the runs with
-// a bug have Plan.OldRelease.
+// a bug have Plan.PreviousRelease.
 func (b *bugHooks) ignoreTerm(p *cluster.Process, m *multiraft.Message) {
 	if b.Bug != TermUnchecked || m.Raft.GetType() != raftpb.MsgReadIndexResp {
 		return

@@ -4,20 +4,10 @@ import (
 	"encoding/binary"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
-	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 )
 
 // catchUps reports whether the bug is one of raft snapshots that are differences.
 func (b Bug) catchUps() bool { return b >= WriteUnrecorded && b <= StagingNotSynced }
-
-// storeMistakes are the bugs that package mistake switches on.
-var storeMistakes = map[Bug]mistake.Mistake{
-	WriteUnrecorded: mistake.WriteUnrecorded, EqualChecksumKept: mistake.EqualChecksumKept, KeptFreed: mistake.KeptFreed,
-	KeptNotDurable: mistake.KeptNotDurable, MergeNotRepeated: mistake.MergeNotRepeated,
-	VersionsNotRelocated: mistake.VersionsNotRelocated, FreedBeforeDurable: mistake.FreedBeforeDurable,
-	OverwrittenExchanged: mistake.OverwrittenExchanged, ChecksumProves: mistake.ChecksumProves, ReadUnpinned: mistake.ReadUnpinned,
-	LateOrderObeyed: mistake.LateOrderObeyed, CampaignAtOnce: mistake.CampaignAtOnce,
-}
 
 // rangeIndexAt is the offset of the log index in an encoded range of a receiver.
 const rangeIndexAt = 16

@@ -31,10 +31,9 @@
 //
 // # Deliberate bugs
 //
-// Most bugs change how a chunkserver uses its disk, clock, network or clients. TicksMadeUp, LeaseInTransfer,
-// PromiseForgotten, AheadInherited and OldMembersAnswered are in the chunkserver's own code, and those of package
-// internal/base/mistake are in the block store, its repair and takeovers. These exist only in builds with the tag
-// invariants. Each bug from ListedUnconfirmed on omits one rule of pools with two replicas (internal/control/takeover),
+// Most bugs change how a chunkserver uses its disk, clock, network or clients. Those inside the lease, the applier,
+// the raft node and the block store are patches of the source text (patches_test.go), for which TestSimBugs builds a binary
+// each. Each bug from ListedUnconfirmed on omits one rule of pools with two replicas (internal/control/takeover),
 // mostly in the metaserver.
 //
 // Some bugs need rare situations, which the simulation creates on purpose:

@@ -91,7 +91,7 @@ func (o *Options) choose() *cluster.Plan {
 	case o.Bug != NoBug:
 		p.Cure()
 		p.Copies = o.Bug == OlderServes
-		p.OldRelease = true // a whole raft snapshot takes fewer random choices, so that the seeds of the bugs last longer
+		p.PreviousRelease = true // TermUnchecked needs voters that respond in any term
 	}
 	p.Clones = o.Clones || lags
 	if o.Cuts || p.Clones || o.Bug.cuts() {

@@ -11,7 +11,6 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/ashlar-storage/ashlar/chunkserver/internal/lease"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/loop"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 )
@@ -272,11 +271,11 @@ func TestSimBugs(t *testing.T) {
 		if testenv.Race && bug > LogNotSynced {
 			break
 		}
-		if (mistakes[bug] != 0 || storeMistakes[bug] != 0 || bug == AheadInherited || bug == OldMembersAnswered) && !lease.Mistakes {
-			t.Logf("%v: only a build with the tag invariants can have it", bug)
-			continue
-		}
 		t.Run(bug.String(), func(t *testing.T) {
+			if patches[bug] != nil && os.Getenv(patchedEnv) == "" {
+				runPatched(t, bug)
+				return
+			}
 			for seed := seeds[bug]; seed < seeds[bug]+tries; seed++ {
 				if found := run(t, Options{Seed: seed, Bug: bug}).Err; found != nil {
 					t.Logf("seed %d: %v", seed, found)

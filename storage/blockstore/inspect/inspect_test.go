@@ -76,7 +76,7 @@ func TestDeltas(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = errors.Join(st.Upgrade(), c.Write(chunk, 0, bytes.Repeat([]byte{1}, layout.BlockSize), nil),
+	err = errors.Join(c.Write(chunk, 0, bytes.Repeat([]byte{1}, layout.BlockSize), nil),
 		c.Discard(chunk, layout.BlockSize, layout.BlockSize), st.Commit([]*blockstore.Frozen{c.Freeze(nil)}), st.Close())
 	if err != nil {
 		t.Fatal(err)

@@ -114,7 +114,7 @@ func (n *Network) Deliver(from, to layout.ChunkserverID, msgs []multiraft.Messag
 			in[i].Raft = clone(m.Raft)
 			in[i].Buffer = pool(in[i].Raft.GetEntries())
 			n.cl.hooks.Arriving(p, &in[i])
-			p.answerLikeOldRelease(&in[i])
+			p.answerLikePreviousRelease(&in[i])
 		}
 		p.deliver(from, in)
 		n.cl.hooks.Received(p, from, msgs)

@@ -172,7 +172,6 @@ func (p *Process) run() (err error) {
 	if err != nil {
 		return fmt.Errorf("store: %w", err)
 	}
-	p.upgrade()
 	if err = n.Cluster.hooks.Opened(p); err != nil {
 		return err
 	}
@@ -214,34 +213,6 @@ func (p *Process) run() (err error) {
 		n.Cluster.Spawn(p, "heartbeats", p.sendHeartbeats)
 	}
 	return host.Run(ctx)
-}
-
-// trackAfterMax is the latest time after a start at which a serving store gets directory format 5.
-const trackAfterMax = 5 * time.Second
-
-// upgrade changes the format of the store. Of three disks, one gets the newest at once, one gets format 5 while it serves, and one
-// keeps the oldest. All get the newest with their first restart. After a fault, a store keeps its format.
-func (p *Process) upgrade() {
-	n, cl := p.Node, p.Node.Cluster
-	first := n.starts == 1 && !cl.Plan.Ballast // such a disk has no space for a whole raft snapshot
-	switch {
-	case cl.Plan.Damaged: // without dates, a former peer's copy may be of no use, and the run requires its repair
-		_ = p.Store.DateBlocks()
-	case cl.Plan.TwoCopies: // they need the newest feature level
-		_ = p.Store.DateBlocks()
-	case first && n.ID%3 == 0:
-	case n.oldRelease():
-		_ = p.Store.Upgrade()
-	case first && n.ID%3 == 2:
-		_ = p.Store.Upgrade()
-		cl.Spawn(p, "upgrade", func() {
-			cl.Sleep(cl.Within(trackAfterMax))
-			cl.Park(func() bool { return p.Host != nil && p.syncing == 0 }, 0)
-			_ = p.Store.TrackChanges()
-		})
-	default:
-		_ = p.Store.DateBlocks()
-	}
 }
 
 // logger returns the logger of the host, or nil if the run has no log.

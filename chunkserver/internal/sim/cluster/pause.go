@@ -77,11 +77,12 @@ func (p *Process) deliver(from layout.ChunkserverID, msgs []multiraft.Message) {
 	p.Node.Cluster.Spawn(p, "deliver", func() { p.Host.Deliver(from, msgs) })
 }
 
-// answerLikeOldRelease makes a query for the confirmation of reads that of a directory check, which is how releases up to
-// 0.6.0 take it. They respond even with a stale directory, so the runs that have one are spared.
-func (p *Process) answerLikeOldRelease(m *multiraft.Message) {
-	plan := p.Node.Cluster.Plan
-	if m.Raft.GetType() == raftpb.MsgReadIndex && p.Node.oldRelease() && !plan.Copies && !plan.Salvage {
+// answerLikePreviousRelease makes a query for the confirmation of reads that of a directory check, which is how the previous
+// release takes it. That responds even with a stale directory, so the runs that have one are spared.
+func (p *Process) answerLikePreviousRelease(m *multiraft.Message) {
+	n, plan := p.Node, p.Node.Cluster.Plan
+	previous := plan.PreviousRelease || plan.Upgrading && n.ID == 2 && n.starts <= 1
+	if m.Raft.GetType() == raftpb.MsgReadIndex && previous && !plan.Copies && !plan.Salvage {
 		m.Raft.Term = nil
 	}
 }

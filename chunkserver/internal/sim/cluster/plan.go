@@ -87,8 +87,8 @@ type Plan struct {
 	Salvage bool
 	// Damaged: a Damage alters blocks at rest.
 	Damaged bool
-	// OldRelease: all chunkservers behave like release 0.4.0. Upgrading: the second one does, until its first restart.
-	OldRelease, Upgrading bool
+	// PreviousRelease: all chunkservers confirm reads like the previous release. Upgrading: the second one does, until its first restart.
+	PreviousRelease, Upgrading bool
 	// CatchUps: followers are often absent while a Scatterer writes, and their raft snapshots are often interrupted.
 	CatchUps bool
 	// Aging: an Ager overwrites a volume that is defragmented. Ballast: another volume makes the disks 95 % full.
@@ -138,7 +138,7 @@ func NewPlan(seed uint64) *Plan {
 	p.Versions = r.IntN(3) == 0 && p.Ill == Healthy
 	p.Copies = r.IntN(6) == 0 && p.Ill == Healthy
 	release := random(seed, planStream, releaseDraw).IntN(8)
-	p.OldRelease, p.Upgrading = release == 0, release == 1
+	p.PreviousRelease, p.Upgrading = release == 0, release == 1
 	p.RetainBytes = []int64{0, 0, 0, 0, 512 << 10, 16 << 20}[r.IntN(6)] // most runs need their raft snapshots
 	return p
 }

@@ -28,19 +28,9 @@ var errReset = errors.New("sim: the stream was reset")
 
 // Install implements multiraft.Transport.
 func (t *port) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.Message, im *blockstore.Image, sent *atomic.Int64) error {
-	if t.process.Node.oldRelease() || t.cl.Nodes[to-1].oldRelease() {
-		return t.sendWhole(ctx, to, m, im, sent)
-	}
 	s := &Stream{cl: t.cl, From: t.process, To: t.cl.Nodes[to-1], Message: m}
 	defer s.Reset()
 	return s.send(ctx, im, sent)
-}
-
-// oldRelease reports whether the chunkserver behaves like release 0.4.0: it has no directory format 5, and sends and
-// receives only whole raft snapshots.
-func (n *Node) oldRelease() bool {
-	plan := n.Cluster.Plan
-	return plan.OldRelease || plan.Upgrading && n.ID == 2 && n.starts <= 1
 }
 
 // pauseAfterPart sometimes lets other tasks run.
@@ -48,62 +38,6 @@ func (cl *Cluster) pauseAfterPart() {
 	if cl.Dice.IntN(4) == 0 {
 		cl.Sleep(time.Duration(cl.Dice.Int64N(int64(partPauseMax))))
 	}
-}
-
-// sendWhole sends a whole raft snapshot, in one packet.
-func (t *port) sendWhole(ctx context.Context, to layout.ChunkserverID, m multiraft.Message, im *blockstore.Image, sent *atomic.Int64) error {
-	var frames [][]byte
-	for {
-		b, err := im.Next(nil)
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return err
-		}
-		frames = append(frames, b)
-		sent.Add(int64(len(b)))
-		t.cl.pauseAfterPart()
-	}
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	t.cl.Stats.Images++
-	var result error
-	ok := t.cl.call(int(t.process.Node.ID), int(to), "install", installTimeout, true, func(p *Process) {
-		result = p.takeWhole(m, frames)
-	})
-	if !ok {
-		return errNoAnswer
-	}
-	return result
-}
-
-// takeWhole receives a whole raft snapshot.
-func (p *Process) takeWhole(m multiraft.Message, frames [][]byte) error {
-	cl := p.Node.Cluster
-	p.Taking++
-	defer func() { p.Taking-- }()
-	cl.Park(func() bool { return p.syncing == 0 }, 0)
-	in, err := p.Host.ReceiveImage(arrived(m))
-	if err != nil {
-		return err
-	}
-	defer in.Close()
-	for _, b := range frames {
-		if _, err := in.Write(b); err != nil {
-			return err
-		}
-		cl.pauseAfterPart()
-	}
-	p.replacing++
-	err = in.Finish()
-	p.replacing--
-	p.replacedAt = cl.Steps
-	if err == nil {
-		cl.Stats.Installed++
-	}
-	return err
 }
 
 // arrived returns the receiver's copy of the message that announces a raft snapshot.
@@ -223,7 +157,7 @@ func (s *Stream) respond(arrived *bool) {
 func (s *Stream) receive() error {
 	cl, p, id := s.cl, s.receiver, s.Message.Copyset
 	g, began := p.Host.Group(id), cl.Steps
-	in, err := p.Host.ResumeImage(arrived(s.Message))
+	in, err := p.Host.ReceiveImage(arrived(s.Message))
 	if err != nil {
 		return err
 	}

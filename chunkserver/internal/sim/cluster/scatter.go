@@ -31,7 +31,7 @@ const (
 // WithCatchUps makes the plan that of a Scatterer, whose absent replicas need raft snapshots.
 func (p *Plan) WithCatchUps() {
 	p.CatchUps = true
-	p.OldRelease = false
+	p.PreviousRelease = false
 	p.Versions = false
 	p.TailEntries = 1
 	p.RetainBytes = 0

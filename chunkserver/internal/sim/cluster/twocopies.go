@@ -24,7 +24,7 @@ func (p *Plan) WithTwoCopies(seed uint64) {
 	p.Sick = min(p.Sick, 1)
 	p.Hopeless = false
 	p.Versions = false
-	p.OldRelease, p.Upgrading = false, false
+	p.PreviousRelease, p.Upgrading = false, false
 
 	// A return takes several heartbeats and a checkpoint, and needs both chunkservers meanwhile.
 	p.CheckpointEvery = min(p.CheckpointEvery, 400*time.Millisecond)

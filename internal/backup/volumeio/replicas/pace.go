@@ -114,8 +114,5 @@ func (r *Client) loadOf(ctx context.Context, s *server) int64 {
 		a, err = s.Pace(ctx, &chunkv1.PaceRequest{})
 		return err
 	})
-	if a.GetHosts() { // also from release 0.3.0, which reports no load
-		return 100
-	}
 	return int64(min(a.GetLoadPercent(), 100))
 }

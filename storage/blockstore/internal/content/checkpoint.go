@@ -55,19 +55,13 @@ func (f *Frozen) Pending(last uint64) (parts []*Frozen) {
 // Deferred returns the blocks that must be written to the data file before AddTo.
 func (f *Frozen) Deferred() []extent.Run { return f.overlay.Deferred }
 
-// AddTo adds the changes to an index batch, in the format of h. The content must not be replaced or removed
-// concurrently.
-func (f *Frozen) AddTo(b *pebble.Batch, j *summary.Journal, h disk.Header) error {
-	if !h.Changes {
-		f.c.mu.Lock()
-		f.c.mu.record.Horizon = f.Index
-		f.c.mu.Unlock()
-	}
+// AddTo adds the changes to an index batch. The content must not be replaced or removed concurrently.
+func (f *Frozen) AddTo(b *pebble.Batch, j *summary.Journal) error {
 	r, _, _ := f.c.State()
 	r.Index = f.Index
 	r.Term = f.Term
 	r.State = f.State
-	if err := disk.AddOverlay(b, r.Incarnation, &f.overlay, h); err != nil {
+	if err := disk.AddOverlay(b, r.Incarnation, &f.overlay); err != nil {
 		return err
 	}
 	if err := disk.AddLists(b, r.Incarnation, &f.overlay); err != nil {

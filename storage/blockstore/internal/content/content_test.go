@@ -62,7 +62,7 @@ func settle(t *testing.T, c *Content) {
 	f := c.Freeze(nil)
 	b := c.Index.DB.NewBatch()
 	defer b.Close() //nolint:errcheck // Close cannot fail here
-	if err := errors.Join(f.AddTo(b, new(summary.Journal), disk.Header{Deltas: true}), c.Index.Write(b)); err != nil {
+	if err := errors.Join(f.AddTo(b, new(summary.Journal)), c.Index.Write(b)); err != nil {
 		t.Fatal(err)
 	}
 	f.Done()

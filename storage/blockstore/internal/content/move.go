@@ -1,7 +1,6 @@
 package content
 
 import (
-	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -47,9 +46,6 @@ func (c *Content) Relocate(ch layout.ChunkID, moves []extent.Move) (moved []bool
 	for _, k := range chains {
 		for _, m := range c.mu.Relocate(k, byLeaf[k.Place().Index]) {
 			used[m.To] = true
-			if mistake.FreedBeforeDurable.Made() {
-				c.Freed.add(Freed{owner: c, seq: c.mu.Seq, epoch: c.epoch, Replaced: true, Overwritten: []extent.Run{{Start: m.From.Addr, N: 1}}})
-			}
 		}
 	}
 	c.File.Retire(uint64(len(used)))

@@ -7,9 +7,9 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 )
 
-// AddOverlay adds the changes of an incarnation to a batch. The index or the batch must have all earlier overlays. If
-// the directory's format h has deltas, a leaf with few changes is added as one.
-func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay, h Header) error {
+// AddOverlay adds the changes of an incarnation to a batch. The index or the batch must have all earlier overlays. A
+// leaf with few changes is added as one.
+func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay) error {
 	for v := range o.Void { // before any leaves that the volume got after its deletion
 		from, to := extent.VolumeRange(incarnation, v)
 		if err := b.DeleteRange(from, to, nil); err != nil {
@@ -23,11 +23,11 @@ func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay, h Hea
 		switch {
 		case l.Empty():
 			err = b.Delete(key, nil)
-		case h.Deltas && id.Version == 0 && l.FewChanges():
-			value = l.AppendDelta(value[:0], h.Detail())
+		case id.Version == 0 && l.FewChanges():
+			value = l.AppendDelta(value[:0])
 			err = b.Merge(key, value, nil)
 		default:
-			value = l.Append(value[:0], h.Detail())
+			value = l.AppendTo(value[:0])
 			err = b.Set(key, value, nil)
 		}
 		if err != nil {

@@ -10,7 +10,7 @@
 // IDENTITY is written to IDENTITY.tmp, synced and renamed (integers are little endian):
 //
 //	 0  8  magic "ashlarbs"
-//	 8  2  format version: 2; 3 if the index may have deltas; 4 if volumes may also be sealed; 1 had no versions of volumes
+//	 8  2  format version: 6; stored_old.go has the lower ones
 //	10  1  state: 1 formatting (the other files may be missing or incomplete), 2 formatted
 //	11  5  zero
 //	16 16  cluster

@@ -23,14 +23,8 @@ const (
 
 	identityMagic = "ashlarbs"
 	identityLen   = 60
-	// The format versions of the directory: the oldest that can be read, the one whose index may have deltas, the
-	// one in which volumes may also be sealed, the one whose index also records what has changed, and the one in which
-	// blocks also have dates.
-	formatOldest  = 2
-	formatDeltas  = 3
-	formatSeals   = 4
-	formatChanges = 5
-	formatDates   = 6
+	// format is the format version of the directory.
+	format = 6
 
 	StateFormatting = 1
 	StateFormatted  = 2
@@ -49,42 +43,14 @@ type Header struct {
 	Owner Identity
 	State uint8
 	Store [16]byte
-	// Deltas means that the index may have deltas.
-	Deltas bool
-	// Seals means that the states of groups may have sealed volumes. It implies Deltas.
-	Seals bool
-	// Changes means that the index records what has changed. It implies Seals.
-	Changes bool
-	// Dates means that the index records the last write of each block. It implies Changes.
-	Dates bool
-}
-
-// Detail returns how much the index records about writes.
-func (i *Header) Detail() extent.Detail {
-	switch {
-	case i.Dates:
-		return extent.BlockWrites
-	case i.Changes:
-		return extent.LeafWrites
-	}
-	return extent.NoWrites
+	// Old means that the directory has a lower format (stored_old.go). WriteHeader ignores it.
+	Old bool
 }
 
 // appendTo appends the encoding to b.
 func (i *Header) appendTo(b []byte) []byte {
 	start := len(b)
 	b = append(b, identityMagic...)
-	format := uint16(formatOldest)
-	switch {
-	case i.Dates:
-		format = formatDates
-	case i.Changes:
-		format = formatChanges
-	case i.Seals:
-		format = formatSeals
-	case i.Deltas:
-		format = formatDeltas
-	}
 	b = binary.LittleEndian.AppendUint16(b, format)
 	b = append(b, i.State, 0, 0, 0, 0, 0)
 	b = append(b, i.Owner.Cluster[:]...)
@@ -99,18 +65,14 @@ func parseIdentity(b []byte) (Header, error) {
 		return Header{}, &extent.CorruptError{What: "IDENTITY: not a block store identity file"}
 	}
 	// A newer format may have another length or checksum, so check the version first.
-	format := uint32(binary.LittleEndian.Uint16(b[8:]))
-	if format < formatOldest || format > formatDates {
-		return Header{}, &extent.VersionError{What: "IDENTITY", Have: format, Knows: formatDates}
+	have := uint32(binary.LittleEndian.Uint16(b[8:]))
+	if have < formatOldest || have > format {
+		return Header{}, &extent.VersionError{What: "IDENTITY", Have: have, Knows: format}
 	}
 	if len(b) != identityLen || binary.LittleEndian.Uint32(b[56:]) != extent.Checksum(b[:56]) {
 		return Header{}, &extent.CorruptError{What: "IDENTITY: the checksum does not match"}
 	}
-	i := Header{
-		State: b[10], Store: [16]byte(b[40:56]),
-		Deltas: format >= formatDeltas, Seals: format >= formatSeals, Changes: format >= formatChanges,
-		Dates: format >= formatDates,
-	}
+	i := Header{State: b[10], Store: [16]byte(b[40:56]), Old: have < format}
 	i.Owner.Cluster = [16]byte(b[16:32])
 	i.Owner.Chunkserver = layout.ChunkserverID(binary.LittleEndian.Uint64(b[32:]))
 	if i.State != StateFormatting && i.State != StateFormatted {

@@ -26,17 +26,12 @@ func (l *Leaf) FewChanges() bool {
 	return 2*bits.OnesCount64(^l.Clean) < bits.OnesCount64(l.Allocated)
 }
 
-// AppendDelta appends the encoding of the blocks that are not Clean to b; see the package comment. It omits what
-// the Detail excludes.
-func (l *Leaf) AppendDelta(b []byte, detail Detail) []byte {
-	written := uint64(0)
-	if detail >= LeafWrites {
-		written = l.Written
-	}
-	b = appendDeltaHeader(b, written)
+// AppendDelta appends the encoding of the blocks that are not Clean to b; see the package comment.
+func (l *Leaf) AppendDelta(b []byte) []byte {
+	b = appendDeltaHeader(b, l.Written)
 	for m := ^l.Clean; m != 0; m &= m - 1 {
 		switch i := bits.TrailingZeros64(m); {
-		case detail >= BlockWrites && l.Dated>>i&1 != 0:
+		case l.Dated>>i&1 != 0:
 			b = binary.AppendUvarint(append(b, byte(deltaDated+i)), uint64(l.Addr[i]))
 			b = binary.LittleEndian.AppendUint32(b, l.CRC[i])
 			b = binary.LittleEndian.AppendUint32(b, l.Dates[i])

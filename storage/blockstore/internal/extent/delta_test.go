@@ -37,7 +37,7 @@ func history(rng *rand.Rand, n int) (values [][]byte, want []byte) {
 	for range n {
 		l.Clean = ^uint64(0)
 		scramble(rng.IntN(20))
-		values = append(values, l.AppendDelta(nil, BlockWrites))
+		values = append(values, l.AppendDelta(nil))
 	}
 	return values, l.AppendTo(nil)
 }
@@ -78,7 +78,7 @@ func TestFoldKeepsDamage(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 3))
 	l := Leaf{Clean: ^uint64(0)}
 	l.Set(5, Entry{Addr: 1 << 30, CRC: 7})
-	delta := l.AppendDelta(nil, BlockWrites)
+	delta := l.AppendDelta(nil)
 	leaf := l.AppendTo(nil)
 	cases := [][][]byte{
 		{delta, delta},
@@ -107,7 +107,7 @@ func TestDeltaEncoding(t *testing.T) {
 	l.Set(2, Entry{})
 	l.Zeroed = 1 << 2
 	l.Set(63, Entry{Addr: 300, CRC: 0x04030201})
-	if got, want := l.AppendDelta(nil, BlockWrites), []byte{0x81, 0x01, 0x42, 0xbf, 0xac, 0x02, 1, 2, 3, 4}; !bytes.Equal(got, want) {
+	if got, want := l.AppendDelta(nil), []byte{0x81, 0x01, 0x42, 0xbf, 0xac, 0x02, 1, 2, 3, 4}; !bytes.Equal(got, want) {
 		t.Errorf("got %x, want %x", got, want)
 	}
 }

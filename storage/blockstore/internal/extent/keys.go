@@ -105,7 +105,7 @@ func ParseLeafKey(k []byte) (incarnation uint64, id LeafID, err error) {
 // Record is the durable state of a copyset.
 type Record struct {
 	Incarnation, Index, Term uint64
-	// Horizon is the last index whose writes may be missing from Leaf.Written. Below directory format 5 it equals Index.
+	// Horizon is the last index whose writes may be missing from Leaf.Written.
 	Horizon uint64
 	State   []byte
 }

@@ -224,21 +224,13 @@ func (l *Leaf) AppendRuns(runs []Run, mask uint64) []Run {
 	return runs
 }
 
-// Detail says how much the index records about the writes to a leaf. It depends on the directory's format.
-type Detail uint8
-
-// Each Detail includes the previous ones.
-const (
-	NoWrites    Detail = iota
-	LeafWrites         // Leaf.Written, from format 5 on
-	BlockWrites        // the dates of blocks, from format 6 on
-)
-
 // AppendTo appends the leaf's encoding to b; see the package comment.
-func (l *Leaf) AppendTo(b []byte) []byte { return l.Append(b, BlockWrites) }
+func (l *Leaf) AppendTo(b []byte) []byte { return l.encode(b, l.Dated != 0) }
 
-// Append is like AppendTo, but omits what the Detail excludes.
-func (l *Leaf) Append(b []byte, detail Detail) []byte {
+// AppendUndated is like AppendTo, but omits the dates of blocks.
+func (l *Leaf) AppendUndated(b []byte) []byte { return l.encode(b, false) }
+
+func (l *Leaf) encode(b []byte, dates bool) []byte {
 	flags := byte(0)
 	if l.Born != 0 || l.Shared != 0 {
 		flags = flagHistory
@@ -246,10 +238,10 @@ func (l *Leaf) Append(b []byte, detail Detail) []byte {
 	if l.Zeroed != 0 {
 		flags |= flagZeroed
 	}
-	if detail >= LeafWrites && l.Written != 0 {
+	if l.Written != 0 {
 		flags |= flagWritten
 	}
-	if detail >= BlockWrites && l.Dated != 0 {
+	if dates {
 		flags |= flagDates
 	}
 	b = append(b, leafVersion, flags)

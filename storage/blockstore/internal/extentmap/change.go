@@ -3,7 +3,6 @@ package extentmap
 import (
 	"cmp"
 
-	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -189,7 +188,7 @@ func (m *Map) Switch(c *Change) (freed uint64) {
 // set is Leaf.Set, and records the write.
 func (c *Change) set(l *extent.Leaf, b uint32, e extent.Entry) (old extent.Addr, shared bool) {
 	dated := l.Dated & (1 << b)
-	written := e.Addr != 0 && !unrecorded(l, b, e)
+	written := e.Addr != 0
 	old, shared = l.Set(b, e)
 	switch {
 	case c.Repair && dated != 0:
@@ -201,11 +200,6 @@ func (c *Change) set(l *extent.Leaf, b uint32, e extent.Entry) (old extent.Addr,
 		l.SetDate(b, cmp.Or(c.Since, c.Index))
 	}
 	return old, shared
-}
-
-// unrecorded reports whether a deliberate bug keeps the write of block b out of l.Written.
-func unrecorded(l *extent.Leaf, b uint32, e extent.Entry) bool {
-	return mistake.WriteUnrecorded.Made() || mistake.EqualChecksumKept.Made() && l.Addr[b] != 0 && l.CRC[b] == e.CRC
 }
 
 // DropVolume removes all blocks and versions of the volume. Its cost grows with the number of chunks and of changes

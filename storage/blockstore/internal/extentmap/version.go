@@ -4,7 +4,6 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/ashlar-storage/ashlar/internal/base/mistake"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -153,7 +152,7 @@ func (m *Map) Relocate(c extent.Chain, moves []extent.Move) []extent.Move {
 	for _, k := range c {
 		var changed *extent.Leaf
 		for _, x := range moves {
-			if !has(k.Leaf, x) && !exchangedByMistake(k, x) || k.ID.Version != 0 && mistake.VersionsNotRelocated.Made() {
+			if !has(k.Leaf, x) {
 				continue
 			}
 			if changed == nil {
@@ -164,14 +163,7 @@ func (m *Map) Relocate(c extent.Chain, moves []extent.Move) []extent.Move {
 	}
 	for _, x := range moves {
 		m.Active.Added = extent.AppendRun(m.Active.Added, x.To, 1)
-		if !mistake.FreedBeforeDurable.Made() {
-			m.Active.Overwritten = extent.AppendRun(m.Active.Overwritten, x.From.Addr, 1)
-		}
+		m.Active.Overwritten = extent.AppendRun(m.Active.Overwritten, x.From.Addr, 1)
 	}
 	return moves
-}
-
-// exchangedByMistake reports whether a deliberate bug lets a copy replace a block that was overwritten meanwhile.
-func exchangedByMistake(k extent.Link, x extent.Move) bool {
-	return mistake.OverwrittenExchanged.Made() && k.ID.Version == 0 && k.Leaf.Addr[x.Block%extent.LeafBlocks] != 0
 }

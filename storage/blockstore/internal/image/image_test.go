@@ -134,7 +134,6 @@ type space struct{ *disk.File }
 
 func (space) Ready() error                                             { return nil }
 func (s space) Take(n uint32, runs []extent.Run) ([]extent.Run, error) { return s.Allocate(n, runs) }
-func (space) Tracked() bool                                            { return true }
 func (s space) Reserve(r extent.Run) bool                              { return s.ReserveRun(r) }
 func (s space) Free(runs []extent.Run)                                 { s.Unallocate(runs) }
 

@@ -28,7 +28,6 @@ type merger struct {
 	target *Target
 	// old reads the old content.
 	old        follower
-	detail     extent.Detail
 	batch      *pebble.Batch
 	batches    int
 	key, value []byte
@@ -42,9 +41,6 @@ func (in *Receiver) Merge(incarnation uint64, m extentmap.Map, old *Reader) (*Me
 	t := in.staging.target
 	g := &merger{Merged: &Merged{Record: in.record, Map: m}, target: t, batch: t.Maps.DB.NewBatch()}
 	defer g.batch.Close() //nolint:errcheck // Close cannot fail here
-	if t.Space.Tracked() {
-		g.detail = extent.LeafWrites // a stream has no dates
-	}
 	g.Record.Incarnation = incarnation
 	g.Record.Horizon = g.Record.Index
 	g.old.ended = old == nil
@@ -119,8 +115,8 @@ func (g *merger) drop(was extent.Chain) (err error) {
 func (g *merger) write(c extent.Chain) error {
 	for _, k := range c {
 		g.key = extent.AppendLeafKey(g.key[:0], g.Record.Incarnation, k.ID)
-		g.value = k.Leaf.Append(g.value[:0], g.detail)
-		_ = g.batch.Set(g.key, g.value, nil) // cannot fail on an in-memory batch
+		g.value = k.Leaf.AppendUndated(g.value[:0]) // a stream has no dates
+		_ = g.batch.Set(g.key, g.value, nil)        // cannot fail on an in-memory batch
 		g.Map.Note(k.ID, k.Leaf)
 		g.list(k)
 	}

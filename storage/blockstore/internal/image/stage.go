@@ -146,10 +146,10 @@ func (g *stager) saveIfFull() error {
 	return g.save(true)
 }
 
-// save commits the batch. From format 5 on, a staging that is saved with lasting set also outlasts a crash.
+// save commits the batch. A staging that is saved with lasting set also outlasts a crash.
 func (g *stager) save(lasting bool) error {
 	s, t := g.s, g.s.target
-	record := s.recorded || lasting && t.Space.Tracked()
+	record := s.recorded || lasting
 	if !g.unsaved && (record == s.recorded || len(s.Have) == 0) {
 		return nil
 	}

@@ -11,8 +11,6 @@ import (
 type Space interface {
 	// Ready returns an error if the store cannot be modified.
 	Ready() error
-	// Tracked reports whether the directory has format 5.
-	Tracked() bool
 	// Take allocates n blocks and appends them to runs.
 	Take(n uint32, runs []extent.Run) ([]extent.Run, error)
 	// Reserve is like Take for given blocks, when the store is opened. It returns false if one of them is not free.

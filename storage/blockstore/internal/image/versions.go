@@ -26,32 +26,19 @@ type Difference struct {
 // (newest first) and block. Other versions are ignored, so replicas report the same differences however far each has
 // swept. The Reader cannot be used afterwards.
 func (r *Reader) Differences(versions map[layout.VolumeID][]uint64, fn func(Difference) bool) error {
-	return r.compare(versions, extent.Differing, fn)
-}
-
-// Unshared is like Differences, but reports each block that a version does not share with the next newer one, even if their
-// checksums are equal. The result differs between replicas.
-func (r *Reader) Unshared(versions map[layout.VolumeID][]uint64, fn func(Difference) bool) error {
-	return r.compare(versions, extent.Moved, fn)
-}
-
-// differ returns a mask of the blocks that differ between two leaves.
-type differ func(a, b *extent.Leaf) uint64
-
-func (r *Reader) compare(versions map[layout.VolumeID][]uint64, differing differ, fn func(Difference) bool) error {
 	r.mu.Lock()
 	r.rewindLocked()
 	r.mu.Unlock()
 	for {
 		c, err := r.nextChain()
-		if c == nil || !differences(c, versions[c.Place().Chunk.Volume], differing, fn) {
+		if c == nil || !differences(c, versions[c.Place().Chunk.Volume], fn) {
 			return err
 		}
 	}
 }
 
 // differences passes the differences at one place to fn.
-func differences(c extent.Chain, versions []uint64, differing differ, fn func(Difference) bool) bool {
+func differences(c extent.Chain, versions []uint64, fn func(Difference) bool) bool {
 	newer := c.At(extent.Now)
 	place := c.Place()
 	for m := newer.Zeroed; m != 0; m &= m - 1 {
@@ -61,7 +48,7 @@ func differences(c extent.Chain, versions []uint64, differing differ, fn func(Di
 	}
 	for _, n := range slices.Backward(versions) {
 		l := c.At(n)
-		for m := differing(l, newer); m != 0; m &= m - 1 {
+		for m := extent.Differing(l, newer); m != 0; m &= m - 1 {
 			i := uint32(bits.TrailingZeros64(m))
 			d := Difference{Chunk: place.Chunk, Block: place.Index*extent.LeafBlocks + i, Version: n, Allocated: l.Addr[i] != 0}
 			d.Zeroed = l.Zeroed>>i&1 != 0

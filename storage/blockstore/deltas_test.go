@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"math/rand/v2"
-	"path"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -16,7 +15,6 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // countDeltas returns the number of deltas in the tables of the index.
@@ -79,88 +77,24 @@ func (w *overwriter) verify(d *testDisk) *Copyset {
 	return c
 }
 
-// TestUpgrade checks that a store stays in format 2 and writes whole leaves until Upgrade succeeds, and that it then
-// writes only a few bytes per changed block, also after a restart.
-func TestUpgrade(t *testing.T) {
+// A checkpoint writes only a few bytes of index for each changed block.
+func TestDeltasAreSmall(t *testing.T) {
 	const leaves = 64
 	d := newDisk(t)
-	var full atomic.Bool
-	fs := vfs.NewFault(d.fs, func(op vfs.Op) vfs.Fault {
-		if full.Load() && op.Kind == vfs.OpWriteAt {
-			return vfs.Fault{Err: syscall.ENOSPC}
-		}
-		return vfs.Fault{}
-	})
-	s, err := d.tryOpen(fs)
-	check(t, err)
+	s := d.open(t)
 	c := create(t, s, 1)
 	w := newOverwriter(t, c, leaves)
 	mustCommit(t, s, c.Freeze(nil))
-	expect := func(when string, format byte, bytesMin, bytesMax int64) {
-		t.Helper()
-		before, _ := indexWrites(s)
-		w.write(c)
-		mustCommit(t, s, c.Freeze(nil))
-		after, _ := indexWrites(s)
-		got := readFile(t, d.fs, path.Join(testDir, "IDENTITY"))[8]
-		n := (after - before) / leaves
-		if got != format || n < bytesMin || n > bytesMax {
-			t.Errorf("%s: format %d, %d bytes of index per write; want %d, and %d to %d", when, got, n, format, bytesMin, bytesMax)
-		}
-		if s.Upgraded() != (format >= 3) {
-			t.Errorf("%s: Upgraded is %v in format %d", when, s.Upgraded(), format)
-		}
+
+	before, _ := indexWrites(s)
+	w.write(c)
+	mustCommit(t, s, c.Freeze(nil))
+	after, _ := indexWrites(s)
+	if n := (after - before) / leaves; n < 1 || n > 64 {
+		t.Errorf("%d bytes of index per write", n)
 	}
-	expect("new", 2, 256, 512)
-	full.Store(true)
-	if err := s.Upgrade(); !errors.Is(err, ErrNoSpace) {
-		t.Errorf("an upgrade on a full disk: %v", err)
-	}
-	full.Store(false)
-	expect("after a failed upgrade", 2, 256, 512)
-	check(t, s.Upgrade())
-	expect("upgraded", 3, 1, 64)
-	check(t, s.Close())
-	s, err = d.tryOpen(d.fs)
-	check(t, err)
-	c, err = s.Copyset(1)
-	check(t, err)
-	expect("restarted", 3, 1, 64)
 	check(t, s.Close())
 	w.verify(d)
-}
-
-// TestCrashWhileUpgrading crashes at every operation of an upgrade and of the checkpoint after it. The store must have
-// the content of one of the checkpoints, and deltas only in format 3.
-func TestCrashWhileUpgrading(t *testing.T) {
-	for n := 1; ; n++ {
-		h := &harness{t: t, d: newDisk(t), crashRNG: newRNG(uint64(n))}
-		h.open()
-		c := create(t, h.s, 1)
-		w := newOverwriter(t, c, 1)
-		mustCommit(t, h.s, c.Freeze(nil))
-		contents := map[string][]byte{"": bytes.Clone(w.want), "new": w.want}
-		w.write(c)
-		h.arm(n)
-		check(t, h.s.Upgrade())
-		mustCommit(t, h.s, c.Freeze([]byte("new")))
-		if countDeltas(t, h.s) != 1 {
-			t.Fatal("the checkpoint wrote no delta")
-		}
-		check(t, h.s.Close())
-		if !h.hasCrashed() {
-			return
-		}
-		s, err := h.crashes[0].disk.tryOpen(h.crashes[0].disk.fs)
-		check(t, err)
-		c, err = s.Copyset(1)
-		check(t, err)
-		mustRead(t, c, chunk0, 0, contents[string(c.State())])
-		if countDeltas(t, s) > 0 && !s.header.Deltas {
-			t.Fatalf("crash %d: deltas in format 2", n)
-		}
-		check(t, s.Close())
-	}
 }
 
 // TestCheckpointRepeatedInPart: two checkpoints reach the index but find no space, and then only the older one is
@@ -177,7 +111,6 @@ func TestCheckpointRepeatedInPart(t *testing.T) {
 	}))
 	s, err := Open(d.fs, testDir, testID, opts)
 	check(t, err)
-	check(t, s.Upgrade())
 	c := create(t, s, 1)
 	w := newOverwriter(t, c, 2)
 	mustCommit(t, s, c.Freeze(nil))
