@@ -112,7 +112,7 @@ type Options struct {
 	SegmentSize, GrowStep int64
 	// Clock, if set, replaces the monotonic clock of leases and raft timers. It is meant for tests.
 	Clock func() time.Duration
-	// NoRelay makes the chunkserver refuse to relay streams, as releases up to 0.4.0 do. It is meant for tests.
+	// NoRelay makes the chunkserver refuse to relay streams. It is meant for tests.
 	NoRelay bool
 	// Static, if set, replaces the metaservers. It is meant for tests and benchmarks.
 	Static *Static

@@ -77,13 +77,6 @@ func (i *imagePace) Timings(timings []chunkwire.Timing) {
 	i.load.add(now, len(timings))
 }
 
-// Unmeasured implements chunkrpc.Observer.
-func (i *imagePace) Unmeasured() {
-	now := time.Now()
-	i.control.Unmeasured(now)
-	i.load.add(now, 1)
-}
-
 // appended records the latency of a follower's append.
 func (i *imagePace) appended(bytes int64, took time.Duration) {
 	now := time.Now()

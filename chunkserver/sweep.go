@@ -18,8 +18,8 @@ const (
 	sweepPauseFactor = 9
 )
 
-// sweep frees the blocks of dropped versions, and completes the change lists of versions that an earlier release has
-// taken, until ctx is done.
+// sweep frees the blocks of dropped versions, and completes the change lists of versions that were stored
+// without them, until ctx is done.
 func (s *Server) sweep(ctx context.Context, p *parts) {
 	yield := throttle.New(sweepPauseFactor)
 	for rest := sweepEvery; wait.Sleep(ctx, rest) == nil; {

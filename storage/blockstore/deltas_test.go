@@ -90,7 +90,7 @@ func TestDeltasAreSmall(t *testing.T) {
 	w.write(c)
 	mustCommit(t, s, c.Freeze(nil))
 	after, _ := indexWrites(s)
-	if n := (after - before) / leaves; n < 1 || n > 64 {
+	if n := (after - before) / leaves; n < 1 || n > 80 { // a whole leaf has more than 256
 		t.Errorf("%d bytes of index per write", n)
 	}
 	check(t, s.Close())

@@ -131,7 +131,7 @@
 //
 // Open reads no leaves. Each checkpoint also updates a summary in the index: the blocks in use, the leaves that each
 // chunk has, and the blocks of each volume (internal/summary has the format and the invariants). Open rebuilds the
-// summary from the leaves, on all cores, if a release without summaries has used the store, or if it is not valid. If
+// summary from the leaves, on all cores, if it is missing or not valid. If
 // the store was closed before deleted content was swept, the summary has blocks that no leaf has. A large store then
 // finds them in the background, and counts them as pending until then. The scan of the leaves, and package inspect,
 // check that no block is in use twice. A rebuilt summary that would take much of the file system's free space is not

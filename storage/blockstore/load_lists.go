@@ -1,6 +1,6 @@
 package blockstore
 
-// lists finds the volumes whose change lists are complete. If another release has used the store, none are.
+// lists finds the volumes whose change lists are complete. Without the marker, none are.
 func (l *loader) lists() error {
 	x := l.s.index
 	valid, err := x.HasLists()

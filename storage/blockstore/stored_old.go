@@ -5,6 +5,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
+// The summary and the change lists in the index are valid only with their markers. A release that did not maintain them took
+// a marker for a leftover of a crash, and durably deleted it before it changed anything. So Open rebuilds the summary of a
+// store that such a release has used, and History.ListChanges its lists.
+
 // HasOldFormat reports whether dir has a store in a format below 6, which releases before 0.6.0 can still open. It is
 // false if there is no store. It reads one small file and writes nothing, so the store may be open.
 func HasOldFormat(fs vfs.FS, dir string) (bool, error) {

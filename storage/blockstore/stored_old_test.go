@@ -63,11 +63,12 @@ func TestCrashWhileRaisingFormat(t *testing.T) {
 		contents := map[string][]byte{"": bytes.Clone(w.want), "new": w.want}
 		h.arm(n)
 		h.open()
+		check(t, h.s.index.DB.Compact(t.Context(), []byte{0}, []byte{0xff}, false)) // or one may follow, and fold the delta
 		c := mustCopyset(t, h.s, 1)
 		w.write(c)
 		mustCommit(t, h.s, c.Freeze([]byte("new")))
-		if countDeltas(t, h.s) != 1 {
-			t.Fatal("the checkpoint wrote no delta")
+		if n := countDeltas(t, h.s); n != 1 {
+			t.Fatalf("the checkpoint wrote %d deltas", n)
 		}
 		check(t, h.s.Close())
 		if !h.hasCrashed() {

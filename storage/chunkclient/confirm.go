@@ -12,7 +12,7 @@ import (
 // expires, the flow asks its chunkserver whether it still leads the copyset. The response needs no disk.
 //
 // Invariant: a call is not sent again while its chunkserver keeps confirming, up to confirmedAttempts. A chunkserver
-// that is dead, hung, deposed or of an older release confirms nothing, so its calls expire as if it had not been asked.
+// that is dead, hung or deposed confirms nothing, so its calls expire as if it had not been asked.
 
 const (
 	// asksPerAttempt is how often a leader is asked within Options.Attempt. The interval must be well below a sync of

@@ -99,7 +99,7 @@ func TestParts(t *testing.T) {
 		if again := Parts(now, now); len(again) != 0 {
 			t.Errorf("%d messages without a change", len(again))
 		}
-		shuffled := proto.CloneOf(now) // earlier releases send volumes by name
+		shuffled := proto.CloneOf(now) // the order of the volumes does not matter
 		r.Shuffle(len(shuffled.Volumes), func(i, j int) { shuffled.Volumes[i], shuffled.Volumes[j] = shuffled.Volumes[j], shuffled.Volumes[i] })
 		if !proto.Equal(Apply(old, Changes(old, shuffled)), now) || len(Parts(shuffled, now)) != 0 {
 			t.Errorf("round %d: the order of a list matters", round)

@@ -56,7 +56,7 @@ const numberBits = 36
 const numberMask Epoch = 1<<numberBits - 1
 
 // early is set in the numbers that users get before they own the path. Early numbers have their own counter. The
-// metaserver issues epochs with the next regular number, which also works on a release that predates early numbers.
+// metaserver issues epochs with the next regular number.
 const early Epoch = 1 << (numberBits - 1)
 
 // EarlyNumbers is how many early numbers there are.

@@ -40,11 +40,6 @@ func (p pager) Invoke(ctx context.Context, method string, args, reply any, opts 
 		if err := p.ClientConnInterface.Invoke(ctx, method, request, page, opts...); err != nil {
 			return err
 		}
-		if !field(page, "after").Equal(field(request, "after")) { // a metaserver of an earlier release has returned the whole list
-			proto.Reset(whole)
-			proto.Merge(whole, page)
-			return nil
-		}
 		proto.Merge(whole, page)
 		next := field(page, "next").String()
 		if next == "" {

@@ -13,22 +13,18 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
-// volumeLister lists the volumes 0 to count-1. After pagedCalls calls, it ignores limit and after, like an earlier release.
+// volumeLister lists the volumes 0 to count-1.
 type volumeLister struct {
 	grpc.ClientConnInterface
-	count, pagedCalls, calls int
+	count, calls int
 }
 
 func (l *volumeLister) Invoke(_ context.Context, _ string, args, reply any, _ ...grpc.CallOption) error {
 	l.calls++
 	out := reply.(*metav1.ListVolumesReply)
-	first := 0
-	end := l.count
-	if l.calls <= l.pagedCalls {
-		out.After = field(args, "after").String()
-		first, _ = strconv.Atoi(out.GetAfter()) // 0 if it is empty
-		end = min(end, first+int(field(args, "limit").Uint()))
-	}
+	out.After = field(args, "after").String()
+	first, _ := strconv.Atoi(out.GetAfter()) // 0 if it is empty
+	end := min(l.count, first+int(field(args, "limit").Uint()))
 	if end < l.count {
 		out.Next = strconv.Itoa(end)
 	}
@@ -38,23 +34,21 @@ func (l *volumeLister) Invoke(_ context.Context, _ string, args, reply any, _ ..
 	return nil
 }
 
-// TestPager: a caller without a limit gets each entry once, also if an earlier release takes over between two pages.
+// TestPager: a caller without a limit gets each entry once.
 func TestPager(t *testing.T) {
 	const count = 2*pageSize + 1
 	dynamic := dynamicpb.NewMessage((&metav1.ListVolumesRequest{}).ProtoReflect().Descriptor())
 	for name, c := range map[string]struct {
-		request                    proto.Message
-		pagedCalls, calls, entries int
-		next                       string
+		request        proto.Message
+		calls, entries int
+		next           string
 	}{
-		"all":             {&metav1.ListVolumesRequest{}, 9, 3, count, ""},
-		"nil":             {(*metav1.ListVolumesRequest)(nil), 9, 3, count, ""},
-		"through a proxy": {dynamic, 9, 3, count, ""},
-		"one page":        {&metav1.ListVolumesRequest{Limit: 5}, 9, 1, 5, "5"},
-		"earlier release": {&metav1.ListVolumesRequest{}, 0, 1, count, ""},
-		"failover":        {&metav1.ListVolumesRequest{}, 1, 2, count, ""},
+		"all":             {&metav1.ListVolumesRequest{}, 3, count, ""},
+		"nil":             {(*metav1.ListVolumesRequest)(nil), 3, count, ""},
+		"through a proxy": {dynamic, 3, count, ""},
+		"one page":        {&metav1.ListVolumesRequest{Limit: 5}, 1, 5, "5"},
 	} {
-		lister := &volumeLister{count: count, pagedCalls: c.pagedCalls}
+		lister := &volumeLister{count: count}
 		reply := &metav1.ListVolumesReply{}
 		if err := (pager{lister}).Invoke(t.Context(), metav1.Admin_ListVolumes_FullMethodName, c.request, reply); err != nil {
 			t.Fatal(err)

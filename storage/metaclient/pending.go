@@ -51,7 +51,7 @@ func (a *pendingCall) text(ctx context.Context) string {
 	switch {
 	case err == nil && r.GetAwaited() != "":
 		return r.GetAwaited() + " to answer"
-	case err == nil || status.Code(err) == codes.Unimplemented: // an older release
+	case err == nil:
 		return "the metaserver at " + addr + " to answer"
 	}
 	a.mu.Lock()

@@ -57,8 +57,8 @@
 // they continue the chain and the chain then reaches the last durable batch, which copies in a dropped batch never do.
 // An entry whose header was restored cannot be read back.
 //
-// Without such a copy the log has a gap. That happens when two consecutive pages are lost, or when an earlier release
-// wrote that part. A gap may have held a vote of any copyset, so Open fails with a CorruptError that gives the location,
+// Without such a copy the log has a gap. That happens when two consecutive pages are lost, or when that part
+// was stored without copies. A gap may have held a vote of any copyset, so Open fails with a CorruptError that gives the location,
 // and no peer in the log may vote again. The same applies to a missing segment, and when the disk cannot read the page
 // in which the log ends.
 //

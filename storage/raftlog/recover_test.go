@@ -55,7 +55,7 @@ func FuzzWalk(f *testing.F) {
 	})
 }
 
-// TestFormatStays: a log is byte for byte what it was. Earlier releases open it, and take copies of headers for the removal of copyset 0.
+// TestFormatStays: a log is byte for byte what it was.
 func TestFormatStays(t *testing.T) {
 	fs := vfs.NewMem()
 	l, _ := openSide(t, fs)

@@ -245,7 +245,7 @@ const sealBytes = codec.BatchHeader
 // seal appends a batch that declares all earlier batches durable, so that damage to them is not mistaken for a torn
 // tail. It goes in a page of its own, with copies of the preceding headers, so that one bad sector cannot destroy both.
 // If that does not fit in the segment, seal starts another one or, on a full disk, writes the batch directly after the
-// last one. Only an earlier release may have left no space even for that.
+// last one. Only a segment that was stored without that reserve may lack the space even for that.
 func (w *writer) seal() error {
 	if f := w.failed.Load(); f != nil {
 		return f

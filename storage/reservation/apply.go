@@ -27,7 +27,7 @@ const (
 	UnitReset Action = 0x43
 	// ModeSelect changes the settings of the Control mode page, and saves them with Save.
 	ModeSelect Action = 0x44
-	// 0x45 to 0x48 are taken: gateways up to release 0.6.0 send them for SANITIZE, and get a conflict.
+	// 0x45 to 0x48 are taken: gateways of the previous release send them for SANITIZE, and get a conflict.
 
 	// Withdraw cancels the request of an aborted command, if it has not been applied yet. It does not change a State.
 	Withdraw Action = 0x49

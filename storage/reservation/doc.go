@@ -11,15 +11,12 @@
 // # Targets
 //
 // A volume can be in several targets, and an initiator port may be logged in to two of them at one gateway, which makes
-// two nexuses. Older releases did not record the target of a nexus, so their stored registrations and their gateways'
-// requests have none. As in those releases, a nexus without a target matches all targets:
+// two nexuses. A stored registration may lack its target, and a nexus without a target matches all targets:
 //
 //   - A registration or RESERVE without a target applies to every nexus that matches otherwise, so the same hosts stay
 //     protected.
 //   - Such a registration takes the target of the next nexus that re-registers, and then belongs to that nexus alone.
-//   - A request from an older gateway applies to the matching registration, whatever its target.
-//   - Older releases treat two registrations that differ only in their target as duplicates, and reject the whole
-//     state. The additional ones are therefore stored and sent separately (State.Apart).
+//   - A request without a target applies to the matching registration, whatever its target.
 //
 // # Other state
 //
@@ -27,7 +24,7 @@
 // are mutually exclusive, as SPC-2 5.5.1 and SPC-3 5.6.3 require, without the CRH exceptions.
 //
 // It also holds what else all gateways of the logical unit must know: the settings of the Control mode page (Modes),
-// and a SANITIZE that an earlier release has left unfinished.
+// and a SANITIZE that the previous release has left unfinished.
 //
 // # Fencing
 //

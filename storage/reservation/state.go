@@ -120,7 +120,7 @@ type State struct {
 	IgnoreISID bool    `json:"ignore_isid,omitempty"`
 	Legacy     *Legacy `json:"legacy,omitempty"`
 	Modes      Modes   `json:"modes,omitzero"`
-	// Sanitize is nil unless an earlier release has left a SANITIZE unfinished. It is immutable.
+	// Sanitize is nil unless the previous release has left a SANITIZE unfinished. It is immutable.
 	Sanitize *Sanitize `json:"sanitize,omitempty"`
 	// Events are the most recent events, oldest first.
 	Events []Event `json:"events,omitempty"`

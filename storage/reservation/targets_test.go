@@ -46,7 +46,7 @@ const before = `{"version":5,"generation":4,"registrations":[` +
 	`"type":1,"holder":{"initiator":"iqn.a","isid":[1,0,0,0,0,0],"port":1},` +
 	`"events":[{"version":4,"attention":3,"nexuses":[{"initiator":"iqn.b","isid":[1,0,0,0,0,0],"port":1}]}]}`
 
-// TestWithoutTargets: what the release before has stored protects the same hosts. A registration becomes that of the target through
+// TestWithoutTargets: what was stored without targets protects the same hosts. A registration becomes that of the target through
 // which its host registers anew.
 func TestWithoutTargets(t *testing.T) {
 	var s *State
@@ -78,34 +78,14 @@ func TestWithoutTargets(t *testing.T) {
 	if !res.Narrowed {
 		t.Error("what the other nexus has under way is let go on")
 	}
-	// A gateway of the release before asks for the same registration.
+	// A request without a target means the same registration.
 	old := nexusA
 	next = steps(t, next, Request{Nexus: old, Key: 9, ServiceKey: 10})
 	if next.KeyOf(one) != 10 || !next.Allows(old, Write) || next.Holder != one {
-		t.Errorf("through a gateway of the release before: %+v", next)
+		t.Errorf("without a target: %+v", next)
 	}
 	next = steps(t, next, Request{Nexus: old, Key: 10})
 	if next.KeyOf(one) != 0 || next.Type != 0 {
 		t.Errorf("unregistered there: %+v", next)
-	}
-}
-
-// TestApart: the release before finds no nexus twice, and the holder of the reservation. Nothing is lost with it.
-func TestApart(t *testing.T) {
-	for _, holder := range targets {
-		s := steps(t, &State{}, reg(targets[0], 1), reg(targets[1], 2), reg(nexusB, 3))
-		s = steps(t, s, hold(holder, s.KeyOf(holder), WriteExclusive))
-		first, others := s.Apart()
-		if len(first) != 2 || first[0].Nexus != holder || first[1].Nexus != nexusB || len(others) != 1 {
-			t.Errorf("apart: %+v, %+v", first, others)
-		}
-		j, err := json.Marshal(s)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var back State
-		if err := json.Unmarshal(j, &back); err != nil || !reflect.DeepEqual(&back, s) {
-			t.Errorf("stored as %s, read as %+v, %v", j, back, err)
-		}
 	}
 }

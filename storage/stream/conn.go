@@ -184,9 +184,6 @@ func (c *Conn) recv() ([]byte, error) {
 			}
 			return b, nil
 		case kindAlive:
-			if c.Version < VersionEcho {
-				continue
-			}
 			if err := c.echoes.receive(b); err != nil {
 				return nil, err
 			}
@@ -211,7 +208,7 @@ func (c *Conn) next() (kind byte, b []byte, err error) {
 		return 0, nil, err
 	}
 	in.header = header(in.buf[in.start:])
-	n, err := in.header.check(c.max, c.Version)
+	n, err := in.header.check(c.max)
 	if err != nil {
 		return 0, nil, err
 	}

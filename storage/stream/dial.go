@@ -50,17 +50,15 @@ func greet(ctx context.Context, nc *trust.Conn, h *Hello, limit int) (*Conn, err
 	if err != nil {
 		return nil, err
 	}
-	if a.version >= VersionEcho {
-		_ = nc.SetDeadline(time.Now().Add(answerMax))
-		if ctx.Err() != nil {
-			return nil, context.Cause(ctx)
-		}
-		if err := writeLarge(nc); err != nil {
-			return nil, err
-		}
-		if err := readLarge(nc); err != nil {
-			return nil, err
-		}
+	_ = nc.SetDeadline(time.Now().Add(answerMax))
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	if err := writeLarge(nc); err != nil {
+		return nil, err
+	}
+	if err := readLarge(nc); err != nil {
+		return nil, err
 	}
 	return afterHello(nc, a, limit)
 }

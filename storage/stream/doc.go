@@ -14,9 +14,9 @@
 // fields are ignored. A newer peer can therefore connect, and uses a flag to mark any field that must not be ignored.
 // Streams and gRPC share one server address: HTTP/2 starts with "PRI * HT" instead of the magic.
 //
-// From version 3 on, the dialing end sends 16 KiB after the answer, and the server then does the same. A stream thus
+// The dialing end sends 16 KiB after the answer, and the server then does the same. A stream thus
 // never opens on a link that drops large packets. Keepalives show a stalled direction (keepalive.go), and a
-// Contact rates the link from that. In earlier versions, keepalives are empty, and only idle streams send them.
+// Contact rates the link from that.
 //
 // A frame holds a protobuf batch, as documented in api/, or a keepalive. A final frame carries the
 // sender's reason for closing the stream. The frame's checksum skips only blocks that have their own end-to-end

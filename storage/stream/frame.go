@@ -187,15 +187,12 @@ func (c *checksum) add(p []byte) {
 type header [headerSize]byte
 
 // check returns the length of the payload, which is at most limit in a batch.
-func (h *header) check(limit int, version uint8) (int, error) {
+func (h *header) check(limit int) (int, error) {
 	n, kind := le.Uint32(h[:]), le.Uint32(h[4:])
 	switch kind &^ (apartMax << 8) {
 	case kindBatch:
 	case kindAlive:
-		limit = 0
-		if version >= VersionEcho {
-			limit = keepaliveSize + PaddingMax
-		}
+		limit = keepaliveSize + PaddingMax
 	case kindEnd:
 		limit = helloMax
 	default:

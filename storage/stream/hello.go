@@ -12,13 +12,10 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// The protocol versions. A chunkserver with VersionExact supports exactly-once compare and writes (package copyset).
-// VersionEcho adds the large message after the answer, and the payload of keepalives.
+// The lowest and the highest protocol version that this release supports.
 const (
-	VersionMin   = 3
-	VersionExact = 2
-	VersionEcho  = 3
-	VersionMax   = VersionEcho
+	VersionMin = 3
+	VersionMax = 3
 )
 
 // Purpose selects the messages that a stream carries.

@@ -8,14 +8,13 @@ import (
 // A stream is late when its round trip is long, and one of its directions makes no progress. A long round trip alone depends on
 // the load, because keepalives queue behind batches. An end that is not reading, because its disk is slow, needs no progress.
 //
-// From VersionEcho on, each end sends a keepalive on every tick. It carries the number of that tick, echoes the last number
-// that has arrived, and reports the progress of the incoming direction. Release 0.5.0 does not report that, so a stream to it
-// is also late while a single frame takes long.
+// Each end sends a keepalive on every tick. It carries the number of that tick, echoes the last number
+// that has arrived, and reports the progress of the incoming direction.
 
 const (
 	// keepaliveSize is the length of a keepalive without padding, in bytes.
 	keepaliveSize = 9
-	// PaddingMax limits the padding of a keepalive, in bytes. Only release 0.5.0 sends more than a few packets.
+	// PaddingMax limits the padding of a keepalive, in bytes.
 	PaddingMax = 1 << 20
 	// lateTicks is the age of the echo at which a round trip is long. That takes 1 to 1.5 s, because an echo waits for the
 	// peer's next tick. stalledTicks is the number of ticks without progress that must come with it.
@@ -51,8 +50,8 @@ type echoes struct {
 	test, reply atomic.Bool
 }
 
-// Test sends a few large packets to the peer and back. If the network loses them, the stream becomes late. It does nothing
-// if the peer is of an older version. The size is ignored, because a test must not load the network.
+// Test sends a few large packets to the peer and back. If the network loses them, the stream becomes late.
+// The size is ignored, because a test must not load the network.
 func (c *Conn) Test(int) { c.echoes.test.Store(true) }
 
 // tick counts a tick, and reports whether the stream is late. busy is set if this end is not reading.
@@ -107,13 +106,9 @@ func (e *echoes) receive(b []byte) error {
 	return nil
 }
 
-// measure runs on each tick, and reports a late stream. silent is the number of ticks for which nothing has arrived.
-func (c *Conn) measure(silent int) {
-	late := silent+1 >= lateTicks // the best guess without echoes
-	if c.Version >= VersionEcho {
-		late = c.echoes.tick(c.taking.Load())
-	}
-	if !late {
+// measure runs on each tick, and reports a late stream.
+func (c *Conn) measure() {
+	if !c.echoes.tick(c.taking.Load()) {
 		return
 	}
 	if c.suspect != nil {

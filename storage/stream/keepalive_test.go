@@ -163,7 +163,7 @@ func TestKeepalivesOfPeer(t *testing.T) {
 		"the peer receives nothing":    {[][][]byte{{silence}, {silence}, {silence}, {silence}}, true},
 		"this end was paused":          {[][][]byte{nil, nil, nil, {silence, silence, silence}, {keepalive(0, flagProgress)}}, false},
 		"keepalives wait behind reads": {[][][]byte{{silence}, nil, nil, nil}, false},
-		"release 0.5.0 only echoes":    {[][][]byte{{keepalive(1, 0)}, {keepalive(2, 0)}, {keepalive(3, 0)}, {keepalive(4, 0)}}, false},
+		"the peer only echoes":         {[][][]byte{{keepalive(1, 0)}, {keepalive(2, 0)}, {keepalive(3, 0)}, {keepalive(4, 0)}}, false},
 	} {
 		var e echoes
 		late := false
@@ -182,7 +182,7 @@ func TestKeepalivesOfPeer(t *testing.T) {
 	}
 }
 
-// TestPaddingIsSmall: neither a caller nor a peer of release 0.5.0 gets more than a few packets.
+// TestPaddingIsSmall: neither a caller nor a peer gets more than a few packets.
 func TestPaddingIsSmall(t *testing.T) {
 	var c Conn
 	c.Test(PaddingMax)

@@ -20,8 +20,7 @@ import (
 //	       ◄─ answer ─────────────────────────────
 //	       ══ TLS, hello, answer and frames, as on a direct connection ═════
 //
-// The hello has the purpose Chunk, so the client is authorized as for any request stream. A server of an older release
-// refuses the flag. An unknown purpose would make it report an unauthorized caller instead.
+// The hello has the purpose Chunk, so the client is authorized as for any request stream.
 //
 // Invariants:
 //

@@ -53,8 +53,8 @@ type sender struct {
 	c     *Conn
 	state atomic.Uint32
 	bell  chan struct{}
-	// due requests a keepalive. wrote records that the stream was written to since the last tick.
-	due, wrote atomic.Bool
+	// due requests a keepalive.
+	due atomic.Bool
 
 	// Owned by the goroutine that made state busy.
 	source Source
@@ -143,9 +143,7 @@ func (s *sender) load() bool {
 	}
 	clear(s.pieces)
 	if s.due.CompareAndSwap(true, false) {
-		if s.c.Version >= VersionEcho {
-			s.c.echoes.encode(s.alive)
-		}
+		s.c.echoes.encode(s.alive)
 		s.rest = s.alive.finish(kindAlive, s.pieces[:0])
 	} else if f := s.source.Next(); f != nil {
 		s.rest = f.finish(kindBatch, s.pieces[:0])
@@ -166,7 +164,6 @@ func (s *sender) send() bool {
 		s.c.fail(fmt.Errorf("stream: %w", s.err))
 		return false
 	}
-	s.wrote.Store(true)
 	return len(s.rest) == 0
 }
 
@@ -256,11 +253,9 @@ func (c *Conn) send(ctx context.Context, source Source) {
 		timer.Reset(toTick())
 		alive := heard.tick(c.reads.Load())
 		c.silent.Store(int32(heard.silent))
-		c.measure(heard.silent)
-		if !s.wrote.Swap(false) || c.Version >= VersionEcho {
-			s.due.Store(true)
-			c.Flush()
-		}
+		c.measure()
+		s.due.Store(true)
+		c.Flush()
 		if !alive {
 			c.fail(errSilent)
 		}

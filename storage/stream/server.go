@@ -184,13 +184,11 @@ func (s *Server) hello(ctx context.Context, nc *trust.Conn) (*Conn, func(context
 	if _, werr := nc.Write(a.append(nil)); err != nil || werr != nil {
 		return nil, nil, errors.Join(err, werr)
 	}
-	if a.version >= VersionEcho {
-		if err := readLarge(nc); err != nil {
-			return nil, nil, err
-		}
-		if err := writeLarge(nc); err != nil {
-			return nil, nil, err
-		}
+	if err := readLarge(nc); err != nil {
+		return nil, nil, err
+	}
+	if err := writeLarge(nc); err != nil {
+		return nil, nil, err
 	}
 	c, err := afterHello(nc, &a, service.Max)
 	if err != nil {

@@ -10,7 +10,6 @@ import (
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
@@ -84,9 +83,7 @@ func (f *follower) turn(ctx context.Context) (removed bool) {
 	if r.GetLeave() || ctx.Err() != nil {
 		return r.GetLeave()
 	}
-	if status.Code(err) != codes.Unimplemented { // a metaserver of the first release
-		f.warn("cannot fetch the trust state from a metaserver: continuing with the previous state", err)
-	}
+	f.warn("cannot fetch the trust state from a metaserver: continuing with the previous state", err)
 	f.warn("cannot save the trust state to disk", f.id.Learn(r.GetTrust()))
 	if err == nil { // also without a change, which repairs a file that was lost or edited
 		f.addresses = cmp.Or(r.GetAddresses(), f.addresses)

@@ -85,11 +85,7 @@ func (r *Request) Save(dir string, reply *metav1.JoinReply) error {
 		if err := dir.write(machineFile, text, 0o600); err != nil {
 			return err
 		}
-		addresses := reply.GetAddresses()
-		if addresses == nil { // a metaserver of an earlier release
-			addresses = &metav1.ClusterAddresses{ClusterId: reply.GetTrust().GetClusterId(), Metaservers: reply.GetMetaservers()}
-		}
-		if err := saveAddresses(dir, addresses, reply.GetTrust()); err != nil {
+		if err := saveAddresses(dir, reply.GetAddresses(), reply.GetTrust()); err != nil {
 			return err
 		}
 		return saveState(dir, reply.GetTrust()) // last, because the other files are ignored without it

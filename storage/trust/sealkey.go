@@ -53,7 +53,7 @@ func ReplyProof(sealKey []byte, r *metav1.JoinReply) []byte {
 	return proof(sealKey, fmt.Appendf(nil, "reply %x %x %d %d %q", r.GetCertificate(), s.GetAuthorities(), s.GetRevision(), s.GetAccess(), s.GetRemoved()))
 }
 
-// AddressesProof is like ReplyProof for the addresses in the reply, which earlier releases do not know.
+// AddressesProof is like ReplyProof for the addresses in the reply.
 func AddressesProof(sealKey []byte, r *metav1.JoinReply) []byte {
 	text := fmt.Appendf(nil, "addresses %x %q", r.GetCertificate(), r.GetAddresses().GetMetaservers())
 	for _, m := range r.GetAddresses().GetMachines() {

@@ -88,8 +88,8 @@ func distinctKeys(keys [][]byte, omit []byte) (out [][]byte) {
 	return out
 }
 
-// SaveSealKeys durably merges keys into those in the directory of an Identity. It also brings seal.key up to date, which is
-// all that earlier releases read, unless an administrator has put an unknown key there.
+// SaveSealKeys durably merges keys into those in the directory of an Identity. It also brings seal.key up to date,
+// unless an administrator has put an unknown key there.
 func SaveSealKeys(dir string, keys *metav1.SealKeys) error {
 	return locked(dir, func(dir *node) error {
 		text, err := dir.read(sealKeysFile)

@@ -91,7 +91,7 @@ func (o *operation) findChunks(ctx context.Context, extents []layout.Extent) ([]
 		o.finishAll(ctx, o.pieces[:started])
 		for i := range started {
 			p := &o.pieces[i]
-			if p.result.Status != chunkwire.Invalid { // the response of releases up to 0.3.0
+			if p.result.Status != chunkwire.Invalid { // with that response, none of the copyset's extents is removed
 				failure = cmp.Or(failure, p.err)
 			}
 			results = append(results, p.result)

@@ -36,7 +36,7 @@ type fakeCluster struct {
 	known    []exchanged // compare and writes that were acknowledged
 	epoch    layout.Epoch
 	numbers  uint64 // that were given
-	// old holds the copysets whose leaders do not know FindChunks.
+	// old holds the copysets whose leaders refuse FindChunks.
 	old map[layout.CopysetID]bool
 	// sealed rejects reads, and mutations without a stored outcome.
 	sealed bool

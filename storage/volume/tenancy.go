@@ -227,7 +227,7 @@ func (h *Handle) attached(a Attachment, plan attachPlan) (move *Move) {
 		h.mu.sure = doubts
 		return nil
 	}
-	if a.Initiator == h.mu.id && a.Epoch <= h.mu.seen { // another epoch was seen meanwhile, or the metaserver is an older release
+	if a.Initiator == h.mu.id && a.Epoch <= h.mu.seen { // another epoch was seen meanwhile
 		a.Epoch = a.Epoch.Above(h.mu.seen)
 	}
 	if h.mu.overtaken {

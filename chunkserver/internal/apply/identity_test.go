@@ -43,9 +43,9 @@ func TestCopyVerdicts(t *testing.T) {
 		"without the write":           {at(10, 19), true, otherVersion},
 		"before an upper bound":       {at(10, 19), false, unproven},
 		"written later":               {at(41, 45), true, unproven},
-		"old release, no index":       {Copy{}, true, unproven},
-		"old release, in the span":    {Copy{From: 20, Through: 40}, true, sameVersion},
-		"old release, ahead":          {Copy{From: 40, Through: 41}, true, unproven},
+		"no position, no index":       {Copy{}, true, unproven},
+		"no position, in the span":    {Copy{From: 20, Through: 40}, true, sameVersion},
+		"no position, ahead":          {Copy{From: 40, Through: 41}, true, unproven},
 		"another entry at that index": {Copy{At: Position{Index: 30, Term: 2}, Span: Span{20, 30}}, true, unproven},
 		"another salvage":             {Copy{At: Position{Index: 60, Term: 1, Salvage: 1}, Span: Span{20, 60}}, true, unproven},
 	} {

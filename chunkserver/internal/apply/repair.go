@@ -287,8 +287,7 @@ func (r *Repairer) examine(ctx context.Context, c *Content, h holding, q copyReq
 		v = c.judge(h.Damage, q, &got)
 	}
 
-	// An inherited block has no span, and a release up to 0.5.0 does not even say how far it is. But a replica responds to
-	// this request only if it has applied the block's date.
+	// An inherited block has no span. But a replica responds to this request only if it has applied the block's date.
 	mayHaveApplied := got.At.Index == 0 || got.At.Index >= h.span.First
 	if v == unproven && q.from == 0 && got.Span.empty() && mayHaveApplied && !h.span.empty() {
 		since := copyRequest{of: q.of, chunk: q.chunk, from: h.span.First}

@@ -36,8 +36,7 @@ type Copy struct {
 	From, Through uint64
 	// Found has the results of the compare and writes after From that the peer still remembers.
 	Found []CompareResult
-	// At is how far the replica was before the read. Span is set for a single block, if it is known. Releases up to 0.5.0
-	// send neither.
+	// At is how far the replica was before the read. Span is set for a single block, if it is known.
 	At   Position
 	Span Span
 }

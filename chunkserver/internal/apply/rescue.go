@@ -87,8 +87,8 @@ type unprovenError struct {
 }
 
 func (e unprovenError) Error() string {
-	return fmt.Sprintf("chunkserver %d has the only intact copy of chunk %v block %d, which may be outdated; overwrite the block, "+
-		"or upgrade the chunkserver if it runs 0.5.0 or earlier", e.target, e.block.Chunk, e.block.Block)
+	return fmt.Sprintf("chunkserver %d has the only intact copy of chunk %v block %d, which may be outdated; overwrite the block",
+		e.target, e.block.Chunk, e.block.Block)
 }
 
 func (unprovenError) Unwrap() error { return ErrUnreadable }
@@ -221,8 +221,7 @@ func (x *Rescuer) search(ctx context.Context, h holding) ([]byte, error) {
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
 		case targetSilent && clock.Now() >= deadline:
-			return nil, fmt.Errorf("chunkserver %d does not say whether it has a good copy of a damaged block "+
-				"(upgrade it if it runs 0.3.0 or earlier)", x.target)
+			return nil, fmt.Errorf("chunkserver %d does not say whether it has a good copy of a damaged block", x.target)
 		case !targetSilent && round >= rescueRounds:
 			x.leaveOut(open)
 			return nil, unreadable

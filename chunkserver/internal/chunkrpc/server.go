@@ -171,9 +171,6 @@ type session struct {
 	short      []*read
 	shortBytes int
 	served     []*chunkwire.Response
-	// measured is set once the client has reported timings. unmeasured counts its batches of reads or writes before that.
-	measured   bool
-	unmeasured int
 	// Owned by the caller of Next.
 	frame *stream.Frame
 	sent  []*chunkwire.Response // in the last frame

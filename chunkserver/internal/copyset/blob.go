@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Versions of the encoding. blobVersion, which older releases can read too, is for a state without exchanges.
+// Versions of the encoding. blobVersion is for a state without exchanges.
 // blobExchanges adds exchanges, blobCuts volumes that were in a cut, blobBases volumes that got a base, blobMoves
 // temporary versions and seals, and blobDescriptions the descriptions of volumes.
 const (

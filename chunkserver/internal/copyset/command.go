@@ -22,8 +22,7 @@ const (
 	OpRaiseAccess     Op = 8
 	OpDeleteVolume    Op = 9
 	// OpDigest is internal to chunkservers: every replica that applies it computes a digest for comparison. It is
-	// encoded as an OpRaise without a volume, which has no effect in releases without digests. Old logs may contain its
-	// own number.
+	// encoded as an OpRaise without a volume. Old logs may contain its own number.
 	OpDigest Op = 10
 	// The steps of a cut (cut.go). Only leaders originate OpAbandon.
 	OpHold    Op = 11

@@ -48,9 +48,7 @@
 // fence and the access generation from the response.
 //
 // A digest (op 7 with volume 0; op 10 in old logs) changes nothing but the applied index. At that index all replicas
-// must have the same state and the same block checksums, so the state's encoding is canonical. Releases without digests
-// treat a raise of volume 0 as an INVALID command, which any replica may encounter. They therefore keep running next to
-// newer releases, whereas an unknown op would stop them.
+// must have the same state and the same block checksums, so the state's encoding is canonical.
 //
 // The steps of a cut, the write barrier of a snapshot (ops 11 to 14), name all its volumes in this copyset and have no
 // fences; see cut.go. The ops of clones and rollbacks (15 to 17) have none either; see base.go.

@@ -44,8 +44,7 @@ const salvageVersion = 2
 //
 //	version:1 (2)  number:8 peer:8 chunkserver:8 configuration version:8
 //
-// The change itself only distinguishes the entry from the end of a joint configuration. A release without salvages
-// therefore reads the context, and stops.
+// The change itself only distinguishes the entry from the end of a joint configuration.
 func (c *Salvage) Raft() *raftpb.ConfChangeV2 {
 	return changeWith(raftpb.ConfChangeAddNode, c.Peer, salvageVersion, c.Number, uint64(c.Peer), uint64(c.Chunkserver), c.Version)
 }

@@ -1,7 +1,7 @@
 package copyset
 
 // A checkpoint can hold a state of up to blockstore.StateMax bytes, and a copyset with a larger state stops on all
-// replicas. Commands cannot be rejected for this at apply time, because replicas of older releases would accept them
+// replicas. Commands cannot be rejected for this at apply time, because replicas of the previous release would accept them
 // and diverge. So the leader checks before it proposes. It compares State.Size with a limit that leaves headroom for
 // commands in flight. Above the limit it accepts only commands for which View.Grows returns false.
 

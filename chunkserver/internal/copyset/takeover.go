@@ -46,7 +46,7 @@ type Takeover struct {
 // Confirmation is the change that stores a token, if the membership still has the version.
 type Confirmation struct{ Version, Token uint64 }
 
-// These start the contexts, in place of changeVersion. A release without them reads the context, and stops.
+// These start the contexts, in place of changeVersion.
 const (
 	takeoverVersion     = 3
 	confirmationVersion = 4

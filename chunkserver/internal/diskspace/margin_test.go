@@ -224,7 +224,7 @@ func TestWaitOfOneWrite(t *testing.T) {
 	}
 }
 
-// TestVoterWithoutMargin: a full voter of a release that reports no margin gets no overwrites, because it would not
+// TestVoterWithoutMargin: a full voter that reports no margin gets no overwrites, because it would not
 // reclaim their space.
 func TestVoterWithoutMargin(t *testing.T) {
 	d := newFullDisk(t, testMargin-1)

@@ -12,7 +12,7 @@ import (
 )
 
 // Report is what a chunkserver lets one leader write to its disk. The zero value sets no limit. It comes from a disk
-// with plenty of space, from a stalled or failed one, and from a release without reports.
+// with plenty of space, and from a stalled or failed one.
 type Report struct {
 	Verdict Verdict
 	// Share is how many bytes the leader may write until the next report, if Verdict is Open. 0 means any amount.

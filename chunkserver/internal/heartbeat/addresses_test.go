@@ -70,7 +70,7 @@ func TestAddressChanges(t *testing.T) {
 	r.respond(12, nil)
 	r.expect(12, addressMap{1: "a:1", 2: "moved:1", 3: "c:1"})
 
-	r.respond(0, addressMap{1: "a:1", 2: "b:1"}) // release 0.5.0, with restored metadata that lacks a chunkserver
+	r.respond(0, addressMap{1: "a:1", 2: "b:1"}) // no sum, with restored metadata that lacks a chunkserver
 	r.expect(0, addressMap{1: "a:1", 2: "b:1", 3: "c:1"})
 }
 

@@ -27,8 +27,7 @@ func (b *Beat) Leave() {
 }
 
 // ReportStop sends a final heartbeat after Run has returned, so that the metaserver marks the chunkserver down
-// immediately. It carries a full report, because older releases treat it as an ordinary heartbeat. Orders in the
-// response are ignored.
+// immediately. Orders in the response are ignored.
 func (b *Beat) ReportStop() {
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()

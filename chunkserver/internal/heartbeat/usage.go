@@ -18,7 +18,7 @@ const usageMax = 50_000
 type usages struct {
 	// by is the election revision of the metaserver that has the reports, or 0 before the first response.
 	by int64
-	// forgets is set if the metaserver's release does not retain usage, so that every heartbeat must carry all of it.
+	// forgets is set if the metaserver has dropped the usage of the last heartbeat, so that the next must carry all of it.
 	forgets  bool
 	reported map[layout.CopysetID]reportedUsage
 	inFlight map[layout.CopysetID]reportedUsage // in the current heartbeat

@@ -357,7 +357,7 @@ func TestAppliedFillsCountOnce(t *testing.T) {
 	})
 }
 
-// TestDroppedEntryIsReported: a leader of release 0.5.0 keeps resending missed entries, and sends no raft snapshot. The
+// TestDroppedEntryIsReported: a leader keeps resending missed entries, and sends no raft snapshot. The
 // follower reports that it is out of space after a while, so that it is replaced.
 func TestDroppedEntryIsReported(t *testing.T) {
 	t.Parallel()

@@ -115,9 +115,9 @@ func TestOverwritesBesideStuckVoter(t *testing.T) {
 		}
 		c.found(1, 2, 3)
 		c.fill()
-		overwrite := func(v byte) {
+		overwrite := func(v byte) { // different blocks, so that the difference exceeds the margin
 			for i := range 2 * smallMargin / largeBytes {
-				if r := c.decide(c.large(0, v)); r.Status != Done {
+				if r := c.decide(c.large(i*largeBlocks, v)); r.Status != Done {
 					t.Fatalf("overwrite %d: %+v", i, r)
 				}
 			}

@@ -7,7 +7,7 @@
 //	4     n × copyset:8 peer:8 state:1, sorted by copyset
 //
 // A copyset has two items if an earlier peer of it was removed from this disk. The first has the highest removed id,
-// and the second is the current peer. Older releases, which expect one item, also use the last.
+// and the second is the current peer.
 package peerlist
 
 import (

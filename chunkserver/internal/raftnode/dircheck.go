@@ -33,7 +33,7 @@ func (p position) behind(q position) bool {
 // confirms the directory. These rules do not suffice if the directories of two voters were restored at the same time, or
 // if one voter may have committed alone (awaitsMetaserver).
 //
-// Raft never gets the two message types, and peers of an older release drop them. readquorum.go uses them too.
+// Raft never gets the two message types. readquorum.go uses them too.
 type dirCheck struct {
 	nonce    uint64
 	answered map[layout.PeerID]bool

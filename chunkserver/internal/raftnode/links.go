@@ -50,7 +50,7 @@ func (n *Node) leadsOverBadLinks() bool {
 }
 
 // reportLinks adds the quality of a voter's links to its response to a heartbeat. It uses the index, which raft does not
-// read there. 0 is no report, as from releases up to 0.5.0.
+// read there. 0 is no report.
 func (n *Node) reportLinks(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgHeartbeatResp && n.members.Voter(n.peer) {
 		m.Index = new(1 + uint64(n.quorumLinks(layout.PeerID(m.GetTo()))))

@@ -64,9 +64,7 @@ func (o *owned) neededFor(m *raftpb.Message) uint64 {
 // learnNeeded takes the index from a leader's message.
 func (n *Node) learnNeeded(ev *event) {
 	switch ev.neededFrom {
-	case neededUnknown:
-	case 0: // a leader of an older release retains nothing, but may be absent next
-		n.neededAfter.Store(ev.msg.GetCommit())
+	case 0, neededUnknown:
 	default:
 		n.neededAfter.Store(ev.neededFrom - 1)
 	}

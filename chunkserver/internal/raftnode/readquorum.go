@@ -26,7 +26,7 @@ import (
 // write that was acknowledged before the read arrived. A counter shows that a query is later than a read, so the
 // argument needs no clock.
 //
-// A query is that of dircheck.go with a term added, so releases that know no confirmations respond to it too. Neither
+// A query is that of dircheck.go with a term added, so the previous release responds to it too. Neither
 // the query nor its response waits for a worker, a disk or entries.
 
 // queryNumbers numbers the queries of a process. They begin at a random number, because a late response may be meant

@@ -18,7 +18,7 @@ import (
 // A candidate that has this entry commits it, applies the removal, and campaigns among the new members.
 // chunkserver/DESIGN.md ("Membership changes") shows that this is safe, and that it ends the stall.
 
-// msgCommitNotice is the type of a commit notice. Raft never sends this type, and peers of older releases drop it.
+// msgCommitNotice is the type of a commit notice. Raft never sends this type.
 const msgCommitNotice = raftpb.MsgForgetLeader
 
 // sendCommitNotice responds to a request for a vote, if this peer is removed and its log makes raft refuse the vote.

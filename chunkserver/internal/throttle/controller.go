@@ -17,8 +17,6 @@ const (
 	levelMin, levelMax = -12, 0.5
 	// levelStart is the level at which transfers begin under load.
 	levelStart = -3
-	// blindShare is the highest share while there are requests whose latency is unknown.
-	blindShare = 0.1
 	// hostsLinger is how long hosts count as active after an operation. transfersLinger is the same for transfers: a gap
 	// between two replicas of one rebuild is not a time without transfers, because other chunkservers continue.
 	hostsLinger, transfersLinger = 2 * time.Second, 10 * time.Second
@@ -69,8 +67,8 @@ type Controller struct {
 		// pause in it.
 		adjusted time.Time
 		limited  bool
-		// These are the times of the last operation, the last unmeasured request, and the end of the last step.
-		observed, blind, stepped time.Time
+		// These are the times of the last operation and of the end of the last step.
+		observed, stepped time.Time
 		// spoiled is the start of the last hold in which a step ran nevertheless.
 		spoiled time.Time
 		// free is when all current pauses end.
@@ -99,13 +97,6 @@ func (c *Controller) Observe(now time.Time, of Class, began time.Time, took time
 	}
 }
 
-// Unmeasured records a request from a gateway of an older release, which reports no latencies.
-func (c *Controller) Unmeasured(now time.Time) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.mu.blind = now
-}
-
 // Share returns the share of time that transfers may take, at most 1.
 func (c *Controller) Share(now time.Time) float64 {
 	c.mu.Lock()
@@ -113,16 +104,10 @@ func (c *Controller) Share(now time.Time) float64 {
 	if now.Sub(c.mu.stepped) > transfersLinger {
 		return 1
 	}
-	return c.shareLocked(now)
+	return c.shareLocked()
 }
 
-func (c *Controller) shareLocked(now time.Time) float64 {
-	share := math.Exp2(min(c.mu.level, 0))
-	if now.Sub(c.mu.blind) < hostsLinger {
-		return min(share, blindShare)
-	}
-	return share
-}
+func (c *Controller) shareLocked() float64 { return math.Exp2(min(c.mu.level, 0)) }
 
 // Pause returns how long t must pause after a step that ended at now and lasted took. most is the time that the step's
 // bytes take at the minimum rate. All transfers together get the share, so their number does not matter. short
@@ -142,7 +127,7 @@ func (c *Controller) Pause(t *Transfer, now time.Time, took, most time.Duration)
 	}
 	t.due = later(t.due.Add(most), now.Add(-debtMax))
 	until := now
-	share := c.shareLocked(now)
+	share := c.shareLocked()
 	if share < 1 {
 		until = later(c.mu.free, began).Add(time.Duration(float64(took) / share))
 	}

@@ -116,22 +116,3 @@ func TestControllerRateMin(t *testing.T) {
 		t.Errorf("with the throttle lifted: %+v", got)
 	}
 }
-
-// TestControllerUnmeasured: requests of unknown latency get nine tenths of the time.
-func TestControllerUnmeasured(t *testing.T) {
-	m := newModel(1, fast, 1)
-	m.rebuild()
-	for i := range 10 {
-		m.servers[0].Unmeasured(epoch.Add(m.now))
-		if got := m.run(time.Second, idle); got.share < 0.09 || got.share > 0.11 {
-			t.Errorf("second %d: %+v", i, got)
-		}
-	}
-	if got := m.servers[0].Share(epoch.Add(m.now)); got != blindShare {
-		t.Errorf("share %v", got)
-	}
-	m.run(hostsLinger, idle)
-	if got := m.run(time.Second, idle); got.share < 0.99 {
-		t.Errorf("afterwards: %+v", got)
-	}
-}

@@ -73,7 +73,7 @@ var (
 	// ErrGone: the volume was deleted. ILLEGAL REQUEST, LOGICAL UNIT NOT SUPPORTED (05/25/00).
 	ErrGone = errors.New("scsi: volume is gone")
 
-	// ErrSanitize: an earlier release has left a SANITIZE unfinished. MEDIUM ERROR, SANITIZE COMMAND FAILED (03/31/03).
+	// ErrSanitize: the previous release has left a SANITIZE unfinished. MEDIUM ERROR, SANITIZE COMMAND FAILED (03/31/03).
 	ErrSanitize = errors.New("scsi: a SANITIZE of the volume is unfinished")
 
 	// ErrRollback: the volume is being rolled back, or was since a copy began. NOT READY, BECOMING READY (02/04/01).

@@ -82,8 +82,8 @@ func (r *Reservations) RestoredSince(old *Reservations) bool {
 	return r.Access>>eraShift > old.Access>>eraShift
 }
 
-// Supersedes reports whether r is newer than old. Versions are comparable only within an era: if a metaserver of release 0.4.0
-// restores metadata without a volume's reservations, their versions start again.
+// Supersedes reports whether r is newer than old. Versions are comparable only within an era: if metadata is
+// restored without a volume's reservations, their versions start again.
 func (r *Reservations) Supersedes(old *Reservations) bool {
 	if r.RestoredSince(old) {
 		return true

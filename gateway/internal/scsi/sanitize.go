@@ -2,7 +2,7 @@ package scsi
 
 import "github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 
-// unfinishedSanitize returns the sense code of a SANITIZE that an earlier release has begun, or NoSense. The command is not
+// unfinishedSanitize returns the sense code of a SANITIZE that the previous release has begun, or NoSense. The command is not
 // offered, because the store writes to new blocks, so the old data would stay on the disks.
 func (a *attachment) unfinishedSanitize() sense.Code {
 	r := a.unit.Reservations()

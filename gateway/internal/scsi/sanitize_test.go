@@ -16,7 +16,7 @@ func TestSanitizeIsNotOffered(t *testing.T) {
 	}
 }
 
-// TestUnfinishedSanitize: a host that polls for the end of an earlier release's SANITIZE learns that it has failed.
+// TestUnfinishedSanitize: a host that polls for the end of the previous release's SANITIZE learns that it has failed.
 func TestUnfinishedSanitize(t *testing.T) {
 	const requestSense, read = "03 00 0000 FF 00", "28 00 00000000 00 0001 00"
 	r := newRig(t, testConfig(64, 512))

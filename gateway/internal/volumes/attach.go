@@ -45,7 +45,7 @@ func (a *attacher) Attach(ctx context.Context, id layout.VolumeID, name string, 
 	return volume.Attachment{}, err
 }
 
-// Number implements volume.Attacher. Metaservers of earlier releases do not implement the call and reject it.
+// Number implements volume.Attacher.
 func (a *attacher) Number(ctx context.Context, id layout.VolumeID, name string) (volume.Attachment, error) {
 	initiator, binding := backend.SplitBoundName(name)
 	reply, err := a.node.Number(ctx, &metav1.NumberRequest{Gateway: a.gateway(), Volume: uint64(id), Initiator: initiator, Binding: binding})

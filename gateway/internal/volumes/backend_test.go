@@ -130,7 +130,7 @@ func (f *fakeStore) Start(c *chunkclient.Call) {
 		c.Finish(nil, chunkwire.Result{Status: chunkwire.Invalid}, nil)
 		return
 	}
-	if c.Request.Op == chunkwire.FindChunks { // like release 0.3.0
+	if c.Request.Op == chunkwire.FindChunks { // refused, so that no chunk is skipped
 		c.Finish(nil, chunkwire.Result{Status: chunkwire.Invalid}, nil)
 		return
 	}

@@ -254,7 +254,7 @@ func (r *reserver) changeWith(ctx context.Context, id layout.VolumeID, q *reserv
 }
 
 // withdraw asks the metaserver not to execute m, and calls then when m has taken effect or never will. It does not
-// block. A metaserver of the previous release does not support withdrawals; then is called as soon as it responds.
+// block.
 func (r *reserver) withdraw(m *metav1.ReserveRequest, then func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -83,7 +83,7 @@ func newReservations(m *metav1.VolumeReservations) (*backend.Reservations, error
 		return nil, fmt.Errorf("volumes: the reservations of volume %d are inconsistent", m.GetVolume())
 	}
 	rights := m.GetRightsGeneration()
-	if rights == 0 { // a metaserver of the previous release does not send it
+	if rights == 0 { // the stored record may have none
 		rights = m.GetAccessGeneration()
 	}
 	return &backend.Reservations{Access: m.GetAccessGeneration(), Rights: rights, State: s}, nil

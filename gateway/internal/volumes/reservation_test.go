@@ -258,7 +258,7 @@ func TestChangeEndsBusy(t *testing.T) {
 // TestMappingsComeFirst: an access generation that a mapping change raised is used only after the exports with that change have
 // arrived. The reservations take effect immediately.
 func TestMappingsComeFirst(t *testing.T) {
-	for name, rights := range map[string]uint64{"told": 3, "by a metaserver of the release before": 0} {
+	for name, rights := range map[string]uint64{"told": 3, "not told": 0} {
 		t.Run(name, func(t *testing.T) {
 			f, r := newFakeMeta(4)
 			f.reply.RightsGeneration = rights

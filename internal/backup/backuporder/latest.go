@@ -12,7 +12,7 @@
 // The mark lets a reader stop at the newest manifest. It also keeps the order if all machines of a cluster were reset
 // together, so that none remembers the highest number.
 //
-// Backups by releases up to 0.6.0 have neither. They keep the order that those releases gave them, by their times.
+// Backups that were stored without them are ordered by their times.
 package backuporder
 
 import (

@@ -9,23 +9,18 @@
 //	──► 16 KiB
 //	◄── the same 16 KiB
 //
-// A daemon of release 0.4.0 closes the connection after the first message. The large messages are then those of a TLS
-// handshake. Its response is only about 2 KB.
-//
 // A result says nothing about who has responded. It may explain a failure or refuse an action, but never grants anything.
 package probe
 
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"io"
 	"net"
 	"os"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -112,9 +107,7 @@ func Run(ctx context.Context, dial Dial, address string) Outcome {
 			out.Result = Slow
 		}
 		return out
-	case err != nil:
-		out.Result = exchangeTLS(ctx, dial, address)
-	default:
+	case err == nil:
 		out.Result = exchangeLarge(c)
 	}
 	late := out.Result == SmallOnly && slowStart || out.Result == Works && time.Since(began) >= slowAfter
@@ -191,25 +184,6 @@ func exchangeLarge(c net.Conn) Result {
 		return Slow
 	}
 	return SmallOnly
-}
-
-// exchangeTLS sends a large hello to a daemon that does not know probes.
-func exchangeTLS(ctx context.Context, dial Dial, address string) Result {
-	c, _ := connect(ctx, dial, address)
-	if c == nil {
-		return Accepted
-	}
-	defer c.Close() //nolint:errcheck // a reset could overtake the end of the handshake
-	const nameMax = 255
-	padding := slices.Repeat([]string{strings.Repeat("x", nameMax)}, largeSize/nameMax)
-	config := &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true, NextProtos: append(padding, "h2")}
-	switch err := tls.Client(c, config).HandshakeContext(ctx); {
-	case err == nil:
-		return Works
-	case ctx.Err() != nil:
-		return SmallOnly
-	}
-	return Accepted
 }
 
 // Respond serves a probe whose FirstByte has been read from c. c needs a deadline.

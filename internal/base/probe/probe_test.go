@@ -1,11 +1,8 @@
 package probe
 
 import (
-	"crypto/tls"
 	"io"
 	"net"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -41,17 +38,7 @@ func daemon(c net.Conn) {
 	Respond(c)
 }
 
-// earlierDaemon knows only TLS.
-func earlierDaemon(config *tls.Config) func(net.Conn) {
-	return func(c net.Conn) { tls.Server(c, config).Handshake() }
-}
-
 func TestResults(t *testing.T) {
-	certified := httptest.NewUnstartedServer(http.NotFoundHandler())
-	certified.EnableHTTP2 = true
-	certified.StartTLS()
-	certified.Close()
-	earlier := earlierDaemon(certified.TLS)
 	hangs := func(c net.Conn) { io.Copy(io.Discard, c) }
 	for name, c := range map[string]struct {
 		handle func(net.Conn)
@@ -59,16 +46,14 @@ func TestResults(t *testing.T) {
 		delay  time.Duration
 		want   Result
 	}{
-		"healthy":              {handle: daemon, want: Works},
-		"not running":          {want: Refused},
-		"hangs":                {handle: hangs, want: Accepted},
-		"closes":               {handle: func(net.Conn) {}, want: Accepted},
-		"large packets":        {handle: daemon, fault: simnet.LargePackets, want: SmallOnly},
-		"cannot send":          {handle: daemon, fault: simnet.NoSend, want: Silent},
-		"cannot receive":       {handle: daemon, fault: simnet.NoReceive, want: Silent},
-		"late":                 {handle: daemon, delay: 300 * time.Millisecond, want: Slow},
-		"0.4.0":                {handle: earlier, want: Works},
-		"0.4.0, large packets": {handle: earlier, fault: simnet.LargePackets, want: SmallOnly},
+		"healthy":        {handle: daemon, want: Works},
+		"not running":    {want: Refused},
+		"hangs":          {handle: hangs, want: Accepted},
+		"closes":         {handle: func(net.Conn) {}, want: Accepted},
+		"large packets":  {handle: daemon, fault: simnet.LargePackets, want: SmallOnly},
+		"cannot send":    {handle: daemon, fault: simnet.NoSend, want: Silent},
+		"cannot receive": {handle: daemon, fault: simnet.NoReceive, want: Silent},
+		"late":           {handle: daemon, delay: 300 * time.Millisecond, want: Slow},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simnet.Test(t, func(t *testing.T) {

@@ -180,8 +180,7 @@ func reservations(r catalog.ReservationState) *metav1.VolumeReservations {
 		RightsGeneration: uint64(r.Rights), Type: uint32(s.Type), Aptpl: s.APTPL, IgnoreIsid: s.IgnoreISID,
 		Settings: uint32(s.Modes.Now), SavedSettings: uint32(s.Modes.Saved), Sanitize: clusterview.Sanitize(s.Sanitize),
 	}
-	first, others := s.Apart()
-	out.Registrations, out.OtherRegistrations = registrationMessages(first), registrationMessages(others)
+	out.Registrations = registrationMessages(s.Registrations)
 	if s.Holder.Initiator != "" {
 		out.Holder = nexusMessage(s.Holder)
 	}

@@ -97,7 +97,7 @@ func (r *Replicas) ask(ctx context.Context, c layout.CopysetID, f replicas.Call)
 
 // askLeader calls f with each replica of a copyset in turn, until the leader has responded.
 func (r *Replicas) askLeader(ctx context.Context, c layout.CopysetID, f replicas.Call) error {
-	if ok, _ := r.client.AskLeader(ctx, c, f); ok {
+	if r.client.AskLeader(ctx, c, f) {
 		return nil
 	}
 	return fmt.Errorf("copyset %d is not responding, see ashlar copyset show %d", c, c)

@@ -238,17 +238,14 @@ func (r *Client) ask(ctx context.Context, c layout.CopysetID, f serverCall) erro
 	return failure
 }
 
-// AskLeader calls f with each replica of a copyset in turn, until the leader has responded. If none has, old reports
-// whether one of them does not know the call.
-func (r *Client) AskLeader(ctx context.Context, c layout.CopysetID, f Call) (ok, old bool) {
+// AskLeader calls f with each replica of a copyset in turn, and reports whether the leader has responded.
+func (r *Client) AskLeader(ctx context.Context, c layout.CopysetID, f Call) bool {
 	for _, address := range slices.Backward(r.o.Where(c)) {
-		err := r.call(ctx, address, f.on)
-		if err == nil {
-			return true, false
+		if r.call(ctx, address, f.on) == nil {
+			return true
 		}
-		old = old || status.Code(err) == codes.Unimplemented
 	}
-	return false, old
+	return false
 }
 
 // Parallel calls f concurrently for 0 to n-1. The first error cancels the other calls.

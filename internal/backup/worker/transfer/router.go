@@ -11,12 +11,10 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/experimental"
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/bulkcodec"
@@ -147,10 +145,7 @@ func (r *router) choose(ctx context.Context, same *worker) (next route, reason s
 		return route{final: true}, r.o.NoWorkers, nil
 	}
 	a, err := r.open(ctx)
-	switch {
-	case status.Code(err) == codes.Unimplemented:
-		return route{final: true}, "this cluster's release has no workers", nil
-	case err != nil:
+	if err != nil {
 		return route{}, "", err
 	}
 	next.ticket = string(a.GetTicket())

@@ -43,8 +43,8 @@ type cluster struct {
 	workers []string
 	// tickets has the cut of each valid ticket.
 	tickets map[string]uint64
-	// denied and noWorkers are the errors of calls with data and of OpenTransfer, and chunkservers that of the workers' I/O.
-	denied, noWorkers, chunkservers error
+	// denied is the error of calls with data, and chunkservers that of the workers' I/O.
+	denied, chunkservers error
 	// grants is the last epoch. Those up to fenced are revoked.
 	grants, fenced uint64
 	// relayed counts the calls whose data has passed through the metaserver.
@@ -71,7 +71,7 @@ func (c *cluster) OpenTransfer(_ context.Context, q *metav1.OpenTransferRequest,
 	defer c.Unlock()
 	ticket := rand.Text()
 	c.tickets[ticket] = q.GetCut()
-	return &metav1.OpenTransferReply{Workers: slices.Clone(c.workers), Ticket: []byte(ticket)}, c.noWorkers
+	return &metav1.OpenTransferReply{Workers: slices.Clone(c.workers), Ticket: []byte(ticket)}, nil
 }
 
 func (c *cluster) ReadSnapshot(_ context.Context, q *metav1.ReadSnapshotRequest, _ ...grpc.CallOption) (*metav1.ReadSnapshotReply, error) {
@@ -282,7 +282,6 @@ func TestSurvivesFaults(t *testing.T) {
 func TestFallback(t *testing.T) {
 	for reason, prepare := range map[string]func(*cluster, *ClientOptions){
 		"no worker is available": func(*cluster, *ClientOptions) {},
-		"has no workers":         func(c *cluster, _ *ClientOptions) { c.noWorkers = status.Error(codes.Unimplemented, "") },
 		"a console":              func(c *cluster, o *ClientOptions) { c.addWorker(t, nil); o.NoWorkers = "a console" },
 		"connection refused":     func(c *cluster, _ *ClientOptions) { c.addWorker(t, nil).grpc.Stop() },
 		"unknown ticket":         func(c *cluster, _ *ClientOptions) { c.workers = []string{newCluster().addWorker(t, nil).address} },

@@ -18,7 +18,7 @@ import (
 
 const (
 	indexName = "index"
-	// indexFormat is the format of Pebble's files. Raising it is a migration that an older release cannot undo.
+	// indexFormat is the format of Pebble's files. Raising it is a migration that a downgrade cannot undo.
 	indexFormat = pebble.FormatTableFormatV6
 	// indexMemtable is the maximum size of Pebble's memtable, in bytes; it is also limited to the cache size. A larger
 	// batch is flushed on its own.

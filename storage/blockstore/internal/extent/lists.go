@@ -23,8 +23,7 @@ import (
 //     one. Dropped versions count until they are swept.
 //  3. A list may have other places too. Entries are only added, and the lists of a version are deleted with its number.
 //     So a version never has more than two keys for each place.
-//  4. The lists are valid only with the marker. Releases that do not maintain them take it for a leftover of a crash,
-//     and durably delete it before they change anything. They never read the other keys.
+//  4. The lists are valid only with the marker. See stored_old.go in package blockstore for stores without it.
 //
 // The lists of a volume are complete from the moment that it takes a version while it has none. Otherwise a pass over its
 // leaves completes them. Until then, all places have to be visited.
@@ -34,8 +33,7 @@ const (
 	KeyList = 0x08
 	// KeyListed is the kind of the keys that declare a volume's lists complete.
 	KeyListed = 0x09
-	// ListsMarker is the incarnation in the marker's key. No copyset has it: a release that does not know the marker
-	// continues with higher incarnations.
+	// ListsMarker is the incarnation in the marker's key. No copyset has it.
 	ListsMarker = 1 << 62
 
 	listsFormat  = 1

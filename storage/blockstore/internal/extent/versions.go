@@ -17,7 +17,7 @@ const (
 	versionsPlain  = 1
 	versionsBased  = 2
 	versionsHeader = 2 + 8
-	// flagLost means that a base is lost. Releases that would misread such a base reject the flag.
+	// flagLost means that a base is lost.
 	flagLost = 1
 	// baseLen is the length of a base in the encoding, and basedLen that of a version with its base, in bytes.
 	baseLen  = 16
@@ -147,7 +147,7 @@ func (v Versions) Drop(n uint64) Versions {
 	return v
 }
 
-// Plain reports whether releases without clone support can read the encoding.
+// Plain reports whether the volume has no bases and no ends, which allows a shorter encoding.
 func (v Versions) Plain() bool { return !v.Base.Is() && len(v.Bases)+len(v.Ends) == 0 }
 
 // AppendTo appends the encoding to b; see the package comment.

@@ -76,7 +76,6 @@
 //	"ashlar: damaged block\n"  crc:4  zeroes; the last byte is 1 if the placeholder would otherwise have that checksum
 //
 // The receiver accepts no other mismatch. It stores the placeholder, so the block is damaged there like any other.
-// Releases up to 0.3.0 reject such a stream.
 //
 // A Part holds consecutive frames of this stream, with the block data of all of them moved to a buffer of its own.
 package image

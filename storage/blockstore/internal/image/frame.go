@@ -56,7 +56,7 @@ const (
 
 	imageMagic   = "ashlarim"
 	imageVersion = 2
-	plainVersion = 1 // for an image without versions, which earlier releases also accept
+	plainVersion = 1 // for an image without versions
 	imageHeader  = 48
 	// The stream of a difference has a longer header.
 	differenceVersion = 3

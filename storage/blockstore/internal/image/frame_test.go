@@ -112,7 +112,7 @@ func TestFrameSplitter(t *testing.T) {
 	}
 }
 
-// TestHeaderFrame: an image without versions has the format that earlier releases take; others have one that they refuse.
+// TestHeaderFrame: an image without versions has another format than one with versions.
 func TestHeaderFrame(t *testing.T) {
 	for plain, version := range map[bool]byte{true: plainVersion, false: imageVersion} {
 		_, p, err := parseFrame(AppendHeader(nil, 1, 2, 3, 4, plain))

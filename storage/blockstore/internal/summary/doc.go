@@ -28,6 +28,5 @@
 //     removed no earlier than its last leaf. Its removal is recorded before the block can be allocated again.
 //  3. The bitmap has other blocks only while deleted content has yet to be swept, or if an image was not installed. It
 //     then has more blocks than the counts, and only the leaves can tell which.
-//  4. A summary is valid only with the marker. Releases that do not maintain the summary take the marker for a
-//     leftover of a crash, and durably delete it before they change anything. They never read the other keys.
+//  4. A summary is valid only with the marker. See stored_old.go in package blockstore for stores without it.
 package summary

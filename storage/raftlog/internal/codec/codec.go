@@ -25,7 +25,7 @@
 //	type 3 reset     like state, and drops all entries before this record
 //	type 4 remove    removes the copyset. For copyset 0, which does not exist: copies of headers of segment index, or padding (index 0).
 //	                 Payload: a sequence of items, each the first 64 bytes of the segment, or a batch header followed by its record headers.
-//	                 With index 0 and term 1 it is a summary, which earlier releases take for padding. Payload, for each copyset:
+//	                 With index 0 and term 1 it is a summary. Payload, for each copyset:
 //	                 0 copyset u64   8 term, vote, commit u64   32 index, term u64 of its checkpoint   48 last index u64
 //	                 56 crc u32 of the places (segment u64, offset u32) of the entries after the checkpoint
 //	type 5 side      index and term as in type 1; the sidecar stores the end of the data, its tail. Payload:
