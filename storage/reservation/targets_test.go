@@ -2,7 +2,6 @@ package reservation
 
 import (
 	"encoding/json"
-	"reflect"
 	"slices"
 	"testing"
 )

@@ -704,7 +704,7 @@ func TestWatch(t *testing.T) {
 
 // FuzzRecv compares recv with a simple reference parser: both must yield the same frames and the same error.
 func FuzzRecv(f *testing.F) {
-	f.Add(slices.Concat(framed(kindBatch, []byte("a")), framed(kindAlive, nil), framed(kindBatch, patterned(300)), framed(kindEnd, []byte("why"))))
+	f.Add(slices.Concat(framed(kindBatch, []byte("a")), framed(kindAlive, make([]byte, keepaliveSize)), framed(kindBatch, patterned(300)), framed(kindEnd, []byte("why"))))
 	f.Add(framed(kindBatch, patterned(2000)))
 	apart := NewFrame(0)
 	for range 3 {
@@ -725,7 +725,7 @@ func FuzzRecv(f *testing.F) {
 			h = header(rest)
 			rest = rest[headerSize:]
 			n := le.Uint32(h[:])
-			most, known := map[byte]uint32{kindBatch: limit, kindAlive: 0, kindEnd: helloMax}[h[4]]
+			most, known := map[byte]uint32{kindBatch: limit, kindAlive: keepaliveSize + PaddingMax, kindEnd: helloMax}[h[4]]
 			if !known || h[6]|h[7] != 0 || n > most+spanSize*uint32(h[5]) || h[4] != kindBatch && h[5] > 0 {
 				end = ErrFrame
 				break
@@ -745,7 +745,7 @@ func FuzzRecv(f *testing.F) {
 				end = io.ErrUnexpectedEOF
 				break
 			}
-			if !ok || crc32.Checksum(covered, castagnoli) != le.Uint32(h[8:]) {
+			if !ok || crc32.Checksum(covered, castagnoli) != le.Uint32(h[8:]) || h[4] == kindAlive && n < keepaliveSize {
 				end = ErrFrame
 				break
 			}
