@@ -91,7 +91,6 @@ func run(ctx context.Context, file string, stopMax time.Duration, stderr io.Writ
 		sv.installed = &installation{path: saved.Installed}
 		sv.runID = saved.Run
 		tails = saved.Logs
-		go startAgent(file, stderr) // an earlier release has started none
 	} else {
 		if c, err = sv.source.first(); err != nil {
 			return err

@@ -70,7 +70,7 @@ func (c *Config) markedAsCopy(id string) bool {
 
 // formerAddress returns the address at which the machine has run last.
 func (c *Config) formerAddress() string {
-	text, _ := trust.ReadFile(c.runFile(addressFile)) // earlier releases do not write it
+	text, _ := trust.ReadFile(c.runFile(addressFile)) // the previous release does not write it
 	if _, err := netip.ParseAddr(string(text)); err != nil {
 		return c.Address
 	}

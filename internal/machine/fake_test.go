@@ -37,8 +37,6 @@ func TestMain(m *testing.M) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	var err error
 	switch {
-	case os.Args[1] == "--version":
-		fmt.Println("ashlar version", daemon.Version)
 	case os.Args[len(os.Args)-1] == "--"+checkFlag:
 		err = checkExec(os.Stdin, os.Stdout)
 	case os.Args[1] == "machine":

@@ -155,16 +155,11 @@ func (in *installation) examine(ctx context.Context) *binary {
 // restartRemedy is the way to a binary that the supervisor cannot re-execute itself into.
 const restartRemedy = "run systemctl restart ashlar on one machine at a time"
 
-// ask runs the binary for its abilities. The result has the version of a release that is too old for that.
+// ask runs the binary for its abilities.
 func (in *installation) ask(ctx context.Context) (a abilities, err error) {
 	out, err := in.run(ctx, nil, "machine", "run", "--"+checkFlag)
 	if err == nil && json.Unmarshal(out, &a) == nil && a.Build.Version != "" {
 		return a, nil
-	}
-	out, _ = in.run(ctx, nil, "--version") // the first error says more
-	if version, ok := strings.CutPrefix(strings.TrimSpace(string(out)), "ashlar version "); ok {
-		return abilities{Build: build{Version: version}},
-			fmt.Errorf("%s has version %s, which is too old to take over running daemons: install a later one, or follow the upgrade guide of that release", in.path, version)
 	}
 	return abilities{}, fmt.Errorf("%s cannot be run (%w): install the package again", in.path, cmp.Or(err, errNotAshlar))
 }

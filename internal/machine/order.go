@@ -152,7 +152,7 @@ func (s *supervisor) stopRoles(ctx context.Context, o *order) error {
 	if i := slices.IndexFunc(roles, func(r string) bool { _, known := stopOrder[r]; return !known }); i >= 0 {
 		return fmt.Errorf("version %s does not know the role %q: upgrade the machine", ownBuild().Version, roles[i])
 	}
-	if slices.Contains(roles, roleGateway) { // orders do not name the worker, because earlier releases would refuse them
+	if slices.Contains(roles, roleGateway) { // orders do not name the worker
 		roles = append(slices.Clone(roles), roleWorker)
 	}
 	if err := s.until(ctx, func() (bool, error) {

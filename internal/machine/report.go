@@ -11,7 +11,6 @@ import (
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -174,7 +173,7 @@ func (s *supervisor) sendReports(ctx context.Context, cluster metav1.TrustClient
 				files.send(ctx, reply.GetWanted())
 				probes.Start(ctx, reply.GetProbes())
 			}
-		case ctx.Err() != nil || status.Code(err) == codes.Unimplemented: // a metaserver of an earlier release
+		case ctx.Err() != nil:
 		case time.Since(warned) > warnEvery:
 			warned = time.Now()
 			s.log.Warn("cannot report to the active metaserver", zap.String("why", status.Convert(err).Message()))

@@ -108,7 +108,6 @@ func TestUnusableBinaryChangesNothing(t *testing.T) {
 		{func() { r.install("/nowhere") }, v2, "is missing"},
 		{func() { r.install(r.path("machine.yaml")) }, v2, "cannot be run"},
 		{script("kill -SEGV $$"), v2, "cannot be run"},
-		{script(`test "$1" = --version && echo ashlar version 0.1.0`), "0.1.0", "0.1.0, which is too old"},
 		{fault("format"), v2, "shares no state format"},
 		{fault("state"), v2, "cannot take over: unknown key"},
 		{fault(""), "v3", "has version v2, not v3"},

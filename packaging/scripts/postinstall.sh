@@ -29,7 +29,7 @@ if [ -e "$root/etc/ashlar/enable-on-install" ] && [ -e "$root/etc/ashlar/machine
     echo "ashlar: the service did not start. See: journalctl -u ashlar" >&2
   fi
 elif booted && systemctl --quiet is-active ashlar.service; then
-  # The disk agent is not needed for I/O, and an earlier release may have had none.
+  # The disk agent is not needed for I/O.
   systemctl restart ashlar-disks.service || echo "ashlar: ashlar-disks.service did not restart. See: journalctl -u ashlar-disks" >&2
   echo "ashlar: the daemons were not restarted. To run this version, install it on all machines, and then run on one of them:"
   echo "  ashlar cluster upgrade start"

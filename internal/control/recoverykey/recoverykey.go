@@ -9,7 +9,7 @@
 //	earlier-seal-key: 64 hexadecimal digits, once for each key that was replaced
 //	seal-key: 64 hexadecimal digits
 //
-// Releases up to 0.4.0 write neither check nor earlier-disk-key, and skip them when they read. Parse refuses a name that it does
+// The lines check and earlier-disk-key are optional, because old files lack them. Parse refuses a name that it does
 // not know, because the line may be a mistyped one with a key.
 //
 // The package also derives the passphrases of encrypted disks from the disk key, and seals the keys of repositories.

@@ -57,7 +57,7 @@ func withKeywordsOf(config, text string) string {
 }
 
 // outdatedConfig reports whether a file differs from text in new keywords, and otherwise only in white space. So it is
-// unchanged since it was written for another multipathd, or by an earlier release.
+// unchanged since it was written for another multipathd, or with other settings.
 func outdatedConfig(file, text string) bool {
 	same := func(a, b string) bool { return slices.Equal(strings.Fields(a), strings.Fields(b)) }
 	return !same(file, text) && same(withKeywordsOf("", file), withKeywordsOf("", text))

@@ -23,7 +23,7 @@ import (
 // we create from them get tcp by default. We cannot do without the record: iscsiadm refuses to log out of a session by its
 // number, or to rescan it, if its iface has none.
 //
-// Release 0.3.0 did name the transport. So the sessions and node records of other targets may be bound to our iface. They
+// An old record may name the transport (stored_old.go), so the sessions and node records of other targets may be bound to our iface. They
 // stay as they are, and the iface record stays for as long as they need it.
 const transportKey = "iface.transport_name"
 
@@ -49,9 +49,6 @@ func isTargetOf(target, naa string) bool { return strings.HasSuffix(target, "."+
 func hasSetting(text, key, value string) bool {
 	return slices.Contains(strings.Split(text, "\n"), key+" = "+value)
 }
-
-// usedByDiscovery reports whether discoveries bind their targets to an iface record.
-func usedByDiscovery(file string) bool { return hasSetting(readText(file), transportKey, "tcp") }
 
 // writeRecord replaces a file in a database. The temporary file is outside the directories that iscsiadm reads.
 func (v *volume) writeRecord(database, file, text string) error {
@@ -80,26 +77,6 @@ func (v *volume) createIface(ctx context.Context) error {
 	for _, database := range databases {
 		if err := v.writeRecord(database, filepath.Join(database, "ifaces", v.iface()), text); err != nil {
 			return err
-		}
-	}
-	return nil
-}
-
-// upgradeIface removes the transport from an iface record of release 0.3.0. Its sessions are not affected.
-func (v *volume) upgradeIface() error {
-	databases := v.databases()
-	for _, database := range databases {
-		file := filepath.Join(database, "ifaces", v.iface())
-		if !usedByDiscovery(file) {
-			continue
-		}
-		if err := v.writeRecord(database, file, withSettings(readText(file), [][2]string{{transportKey, ""}})); err != nil {
-			return err
-		}
-		v.did("hid its iface record from the discovery of other targets")
-		for _, target := range v.otherTargets(databases, v.NAA) {
-			v.log.Warn("the target " + target + " has the iface " + v.iface() + " of volume " + v.Name + ", and so that volume's initiator " +
-				"name. Ashlar leaves it alone. To give it the host's name, stop using it, log out of it, and repeat its discovery and login")
 		}
 	}
 	return nil

@@ -43,8 +43,8 @@ func (m *Manager) Repair(ctx context.Context, naa string) Report { return m.repa
 //   - After a reboot it restores the persistent attachments, and removes what is left of the others.
 //   - It completes an interrupted detach, and undoes an interrupted first attach, unless the device is in use.
 //   - It logs out of our sessions that have no state file, unless the device is in use, and deletes their records.
-//   - It makes the mount points of persistent attachments immutable, if an earlier release has not.
-//   - It upgrades the iface records of release 0.3.0.
+//   - It makes the mount points of persistent attachments immutable, unless they are.
+//   - It upgrades old iface records: see stored_old.go.
 //
 // It never formats a volume, and never mounts one that was unmounted since the boot.
 func (m *Manager) Reconcile(ctx context.Context) ([]Report, error) {

@@ -62,7 +62,7 @@ func FindSystem(key string) *System {
 }
 
 // printable reports whether the names in the commands have only visible characters. Quotation marks do not stop a control
-// character, because the terminal acts on it before the shell does. Earlier releases have stored such names.
+// character, because the terminal acts on it before the shell does. Old metadata may have such names.
 func (b *Binding) printable() bool {
 	names := b.Initiator + b.ChapUser + b.mutualUser
 	return format.Escape(names) == names
@@ -207,7 +207,7 @@ func (b *Binding) usablePortals() (portals []portal, remarks []string) {
 		if i < len(b.gateways) {
 			gateway = "gateway " + format.Escape(b.gateways[i])
 		}
-		if configs.Listen("portal", address) != nil { // earlier releases have stored any text
+		if configs.Listen("portal", address) != nil { // old metadata may have any text
 			remarks = append(remarks, fmt.Sprintf("The portal %q is left out, because it is not an address: correct the configuration of %s.", address, gateway))
 			continue
 		}

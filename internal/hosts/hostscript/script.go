@@ -185,7 +185,7 @@ func (w *targetWriter) script(ctx context.Context, host string) (*Script, error)
 }
 
 // printableHosts omits the hosts whose names have invisible characters, with a note for each. A terminal acts on a control
-// character before the shell does. Earlier releases have stored such names.
+// character before the shell does. Old metadata may have such names.
 func printableHosts(all []*metav1.Initiator) (hosts []*metav1.Initiator, notes []string) {
 	for _, i := range all {
 		if names := i.GetName() + i.GetChapUser() + i.GetMutualUser(); format.Escape(names) == names {

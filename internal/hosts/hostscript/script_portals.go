@@ -66,7 +66,7 @@ func clusterPortals(gateways []*metav1.Gateway) (portals []portal) {
 	return portals
 }
 
-// unusablePortal reports whether a host cannot connect to an address. Earlier releases have stored any text.
+// unusablePortal reports whether a host cannot connect to an address. Old metadata may have any text.
 func unusablePortal(address string) bool {
 	return configs.Listen("portal", address) != nil || configs.Wildcard(address)
 }

@@ -9,7 +9,6 @@ import (
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -174,8 +173,6 @@ func (l *link) send(ctx context.Context, client *metaclient.Client, report *meta
 	var from peer.Peer
 	reply, err := client.Trust().ReportDisks(ctx, report, grpc.Peer(&from))
 	switch {
-	case status.Code(err) == codes.Unimplemented: // a metaserver of an earlier release
-		return nil
 	case err != nil:
 		return err
 	case !trust.CallerOf(peer.NewContext(ctx, &from)).Secure:

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -358,25 +357,6 @@ func (h Host) attach(ctx context.Context, d blockdev.Device, uuid string) (strin
 		return "", fmt.Errorf("cannot label %s: %w. Check the device, and run the command again", d.Path, err)
 	}
 	return mapping.Path, nil
-}
-
-// dropFromCrypttab removes the line that a release up to 0.4.0 has written for a disk, if there is one.
-func (h Host) dropFromCrypttab(uuid string) error {
-	file := blockdev.Resolve(h.crypttab)
-	text, err := os.ReadFile(file)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	own := func(line string) bool { return slices.Index(strings.Fields(line), mappingName(uuid)) == 0 }
-	lines := slices.Collect(strings.Lines(string(text)))
-	if !slices.ContainsFunc(lines, own) {
-		return nil
-	}
-	next := strings.Join(slices.DeleteFunc(lines, own), "")
-	if err := atomicfile.Rewrite(file, []byte(next), 0o644); err != nil {
-		return fmt.Errorf("cannot update %s: %w. Correct that, and run the command again", h.crypttab, err)
-	}
-	return nil
 }
 
 // detach closes an encrypted disk that is not mounted, and removes its key file.

@@ -23,7 +23,7 @@ type Table struct {
 	Disks   []Entry `json:"disks"`
 	// Ignored has the UUIDs of the disks that only an administrator may add.
 	Ignored []string `json:"ignored,omitempty"`
-	// Erasures has the devices that have left the machine and are to be erased. An earlier release drops them, which keeps their data.
+	// Erasures has the devices that have left the machine and are to be erased. The previous release drops them, which keeps their data.
 	Erasures []Erasure `json:"erasures,omitempty"`
 }
 
@@ -50,7 +50,7 @@ func (t *Table) find(match func(Entry) bool) (Entry, bool) {
 	return Entry{}, false
 }
 
-// ReadTable returns the machine's table. It includes the disks that releases up to 0.4.0 have listed in fstab.
+// ReadTable returns the machine's table. It includes the disks that only fstab lists: see stored_old.go.
 func (h Host) ReadTable() (*Table, error) {
 	t := &Table{Version: tableVersion}
 	text, err := os.ReadFile(h.table)

@@ -198,7 +198,7 @@ func (r *run) checkAdoption(ctx context.Context, cluster *clusterWatch, found, o
 		if err := daemon.Check(d.cfg); err != nil {
 			return fmt.Errorf("%s would not start again (%w): correct its configuration", d, err)
 		}
-		// A chunkserver of an earlier release has left no record of its mount, so it would take an empty directory for a new disk.
+		// A chunkserver may have left no record of its mount, so it would take an empty directory for a new disk.
 		if c, ok := d.cfg.(*daemon.ChunkserverConfig); ok && d.process == nil && !holdsData(c.Dir) {
 			return fmt.Errorf("%s has no data in %s: mount its disk, or add a new disk later with ashlar disk add", d, c.Dir)
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 // UseBuiltinEtcd switches an adopted machine from the single member of "ashlar etcd" to the built-in etcd, which grows to three
-// members. It is a step of its own, because earlier releases cannot run the converted member.
+// members. It is a step of its own, because it cannot be undone.
 func UseBuiltinEtcd(ctx context.Context, o *Options) error {
 	unlock, err := Lock()
 	if err != nil {

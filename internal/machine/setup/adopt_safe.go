@@ -28,7 +28,7 @@ import (
 // askEvery is the interval between two questions to the cluster.
 const askEvery = 500 * time.Millisecond
 
-// clusterWatch tells when a daemon can be restarted. It uses only calls that every release has.
+// clusterWatch tells when a daemon can be restarted.
 type clusterWatch struct {
 	client *metaclient.Client
 	note   func(format string, args ...any)

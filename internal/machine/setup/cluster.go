@@ -107,8 +107,6 @@ func callError(err error) error {
 	switch code := s.Code(); {
 	case err == nil || !ok:
 		return err
-	case code == codes.Unimplemented:
-		return errors.New("the cluster's active metaserver runs an older release, which ashlar setup cannot join: upgrade the cluster first")
 	case code == codes.Unavailable || code == codes.DeadlineExceeded:
 		return fmt.Errorf(`%s: see "ashlar status" on a machine of the cluster`, s.Message())
 	}

@@ -9,9 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
@@ -150,7 +147,7 @@ func (a *diskAddition) planDisks(ctx context.Context, request disks.Request) (er
 		return err
 	}
 	// Only a cluster that knows the machine by its certificate can have a disk key.
-	unknown := a.membershipErr != nil && status.Code(a.membershipErr) != codes.Unimplemented && identity(a.cfg).Machine().ID != ""
+	unknown := a.membershipErr != nil && identity(a.cfg).Machine().ID != ""
 	if unknown && request.Encrypt == nil && slices.ContainsFunc(a.plan.Disks, func(d disks.Planned) bool { return d.Format }) {
 		return fmt.Errorf("nothing was formatted, because the cluster has not said whether it encrypts its disks: %w", callError(a.membershipErr))
 	}

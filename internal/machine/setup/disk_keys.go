@@ -2,11 +2,7 @@ package setup
 
 import (
 	"context"
-	"errors"
 	"slices"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
@@ -24,7 +20,7 @@ func fromCluster(call func(context.Context, *metav1.DiskPassphraseRequest) (*met
 		if known[uuid] == nil {
 			reply, err := call(ctx, &metav1.DiskPassphraseRequest{Uuid: uuid})
 			if err != nil {
-				return disks.Passphrases{}, diskKeyError(err)
+				return disks.Passphrases{}, callError(err)
 			}
 			known[uuid] = reply
 		}
@@ -33,17 +29,10 @@ func fromCluster(call func(context.Context, *metav1.DiskPassphraseRequest) (*met
 	}
 }
 
-func diskKeyError(err error) error {
-	if status.Code(err) == codes.Unimplemented {
-		return errors.New("the cluster's active metaserver runs a release without encrypted disks: upgrade the cluster first")
-	}
-	return callError(err)
-}
-
 // createDiskKey makes a running cluster encrypt its new disks.
 func createDiskKey(ctx context.Context, cluster metav1.TrustClient) error {
 	_, err := cluster.CreateDiskKey(ctx, &metav1.CreateDiskKeyRequest{})
-	return diskKeyError(err)
+	return callError(err)
 }
 
 const saveRecoveryKey = `This is the cluster's first encrypted disk, and the recovery key files that you have saved do not open it. ` +
@@ -63,7 +52,7 @@ func (r *run) handOverKey(ctx context.Context, cluster metav1.TrustClient) error
 	request := &metav1.CreateDiskKeyRequest{Secret: keys[0], EarlierSecrets: keys.Earlier(), Unsaved: r.journal.Recovery == nil}
 	request.Verified = slices.ContainsFunc(table.Disks, func(e disks.Entry) bool { return e.Encrypted })
 	if _, err := cluster.CreateDiskKey(ctx, request); err != nil {
-		return diskKeyError(err)
+		return callError(err)
 	}
 	return r.host.SetPendingKey(nil)
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -13,9 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/probe"
@@ -31,7 +27,7 @@ import (
 // returnedDisk is a disk of this machine with data that the cluster can use.
 type returnedDisk struct {
 	disks.Found
-	// known is nil if restored metadata lacks the chunkserver, or if the metaserver is of an older release.
+	// known is nil if restored metadata lacks the chunkserver.
 	known *metav1.KnownDisk
 }
 
@@ -184,11 +180,6 @@ func (r *run) askOwners(ctx context.Context, p *plan, name string, found []disks
 		request.Disks = append(request.Disks, present(d))
 	}
 	reply, _, err := r.callCheckJoin(ctx, p, "", request)
-	if status.Code(err) == codes.AlreadyExists { // only a metaserver that ignores Identify checks the name
-		return nil, errors.New("the active metaserver runs an older release, in which a machine cannot take its former place. Keep the disks " +
-			"as they are, and do not salvage. On another machine, find this one's former name and zone with ashlar machine list, where it is down, " +
-			"and run ashlar machine remove NAME --force, which deletes no data. Then run this command again with --name, --zone and --disk")
-	}
 	if err != nil {
 		return nil, callError(err)
 	}

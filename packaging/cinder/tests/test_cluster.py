@@ -16,11 +16,6 @@ class FlattenTest(unittest.TestCase):
             base = {"depth": depth, "flatten": f"FLATTEN_ADVICE_{advice}"}
             self.assertEqual(cluster.flatten_advised({"base": base}), want, base)
 
-    def test_older_metaserver(self):
-        for more in ({}, {"flatten": "FLATTEN_ADVICE_UNSPECIFIED"}):
-            self.assertFalse(cluster.flatten_advised({"base": {"depth": 5, **more}}))
-            self.assertTrue(cluster.flatten_advised({"base": {"depth": 6, **more}}))
-
     def test_no_base(self):
         self.assertFalse(cluster.flatten_advised({}))
 

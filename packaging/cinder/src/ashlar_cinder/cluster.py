@@ -52,11 +52,7 @@ def owner(volume: Message) -> str | None:
 
 def flatten_advised(volume: Message) -> bool:
     """Report whether the chain of bases is so long that it should be flattened."""
-    base = volume.get("base", {})
-    advice = base.get("flatten", "FLATTEN_ADVICE_UNSPECIFIED")
-    if advice == "FLATTEN_ADVICE_UNSPECIFIED":
-        # Fallback for releases up to 0.3.0, which report only the depth.
-        return int(base.get("depth", 0)) >= 6
+    advice = volume.get("base", {}).get("flatten")
     return advice in ("FLATTEN_ADVICE_ADVISED", "FLATTEN_ADVICE_REQUIRED")
 
 
