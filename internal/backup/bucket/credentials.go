@@ -12,8 +12,7 @@ import (
 	"strings"
 	"unicode"
 
-	textunicode "golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
 // CredentialsFileMax is the largest credentials file, in bytes.
@@ -41,12 +40,7 @@ func ParseCredentials(data []byte, profile string) (Credentials, error) {
 	if len(data) > CredentialsFileMax {
 		return Credentials{}, errors.New("the file is too large for a credentials file")
 	}
-	// Windows programs write a byte order mark, and PowerShell writes UTF-16.
-	data, _, err := transform.Bytes(textunicode.BOMOverride(transform.Nop), data)
-	if err != nil {
-		return Credentials{}, fmt.Errorf("decode the file: %w", err)
-	}
-	text := strings.TrimSpace(strings.ReplaceAll(string(data), "\r", "\n"))
+	text := strings.TrimSpace(strings.ReplaceAll(string(format.ToUTF8(data)), "\r", "\n"))
 	found := profiles{}
 	if strings.HasPrefix(text, "{") || json.Valid([]byte(text)) {
 		var v any

@@ -124,10 +124,7 @@ func (o *ova) read(m member) error {
 	if err != nil {
 		return err
 	}
-	text, err := format.DecodeText(b)
-	if err != nil { // a name in a legacy encoding has the same bytes in the archive
-		text = string(b)
-	}
+	text := string(format.ToUTF8(b)) // a name in a legacy encoding has the same bytes in the archive
 	if ext == ".ovf" {
 		o.readSizes(text)
 		return nil

@@ -14,6 +14,7 @@ import (
 	"unicode"
 
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
 const (
@@ -55,10 +56,8 @@ func (k Key) FileText() []byte {
 // ParseKey reads the content of a key file. It accepts what editors, mail and typing do to such a file: other line
 // endings and encodings, capital letters, spaces, and a wrapped line. Its errors do not quote the text.
 func ParseKey(text []byte) (Key, error) {
-	// Without its zero bytes and its byte order mark, ASCII text in UTF-16 is the same as in UTF-8.
-	text = bytes.ToValidUTF8(bytes.ReplaceAll(text, []byte{0}, nil), nil)
 	var compact strings.Builder
-	for line := range strings.FieldsFuncSeq(string(text), func(r rune) bool { return r == '\n' || r == '\r' }) {
+	for line := range strings.FieldsFuncSeq(string(format.ToUTF8(text)), func(r rune) bool { return r == '\n' || r == '\r' }) {
 		line, _, _ = strings.Cut(line, "#")
 		for _, r := range line {
 			if !unicode.IsSpace(r) && !unicode.In(r, unicode.Pd, unicode.Cf, unicode.Cc) {

@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"strings"
-	"unicode/utf16"
 
 	"go.uber.org/zap"
 
@@ -130,18 +129,5 @@ func readText(key, path string) ([]byte, error) {
 	if err != nil {
 		return nil, configs.Errorf(key, "%v", err)
 	}
-	little := bytes.HasPrefix(b, []byte{0xff, 0xfe})
-	big := bytes.HasPrefix(b, []byte{0xfe, 0xff})
-	if !little && !big {
-		return bytes.TrimPrefix(b, []byte("\ufeff")), nil
-	}
-	var units []uint16
-	for b = b[2:]; len(b) >= 2; b = b[2:] {
-		if big {
-			units = append(units, uint16(b[0])<<8|uint16(b[1]))
-		} else {
-			units = append(units, uint16(b[1])<<8|uint16(b[0]))
-		}
-	}
-	return []byte(string(utf16.Decode(units))), nil
+	return format.ToUTF8(b), nil
 }
