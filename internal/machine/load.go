@@ -3,9 +3,7 @@ package machine
 import (
 	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"os"
 	"slices"
 	"strconv"
 
@@ -14,9 +12,6 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 )
-
-// fileMax is the maximum size of machine.yaml, in bytes.
-const fileMax = 1 << 20
 
 // Load reads and validates a configuration file. An error names the file, the line and the key.
 func Load(file string) (*Config, error) {
@@ -27,18 +22,7 @@ func Load(file string) (*Config, error) {
 	return parse(file, text, false)
 }
 
-func readFile(file string) ([]byte, error) {
-	f, err := os.Open(file)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close() //nolint:errcheck // only read from
-	text, err := io.ReadAll(io.LimitReader(f, fileMax+1))
-	if len(text) > fileMax {
-		return nil, fmt.Errorf("%s is larger than 1 MiB: expected a YAML configuration file", file)
-	}
-	return text, err
-}
+func readFile(file string) ([]byte, error) { return format.ReadFile(file, format.SmallFileMax) }
 
 // parse decodes and validates the content of a file. With withFiles, it also checks the files that overrides name.
 func parse(file string, text []byte, withFiles bool) (*Config, error) {

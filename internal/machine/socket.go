@@ -13,6 +13,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
@@ -104,7 +105,7 @@ func (s *supervisor) serveRequest(ctx context.Context, conn *net.UnixConn) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	_ = conn.SetDeadline(time.Now().Add(statusMax))
 	var r request
-	if uid := peerOf(conn).Uid; uid != 0 && int(uid) != os.Geteuid() || json.NewDecoder(io.LimitReader(conn, fileMax)).Decode(&r) != nil {
+	if uid := peerOf(conn).Uid; uid != 0 && int(uid) != os.Geteuid() || json.NewDecoder(io.LimitReader(conn, format.SmallFileMax)).Decode(&r) != nil {
 		return
 	}
 	if r.Files != "" {

@@ -10,6 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -18,7 +20,7 @@ import (
 // Init creates the cluster's certificate authority if there is none, and obtains a certificate with all roles for this
 // machine. cluster is a plaintext connection. If mixed is set, a new cluster is left mixed instead of closed.
 func (j *Joiner) Init(ctx context.Context, cluster metav1.TrustClient, sealKeyFile string, mixed bool) (*metav1.JoinReply, error) {
-	read := os.ReadFile
+	read := func(name string) ([]byte, error) { return format.ReadFile(name, recoverykey.SizeMax) }
 	if sealKeyFile == trust.SealKeyFile(j.Dir) {
 		read = trust.ReadFile
 	}

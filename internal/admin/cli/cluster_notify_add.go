@@ -19,9 +19,6 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
-// caFileMax is the maximum number of bytes read from a file with certificates.
-const caFileMax = 1 << 20
-
 // The flags that apply to only one kind of channel.
 var (
 	webhookFlags = []string{"webhook", "webhook-file", "authorization-file", "heartbeat"}
@@ -161,7 +158,7 @@ func readCertificates(flag, name string) (string, error) {
 	if name == "" {
 		return "", nil
 	}
-	content, err := readInput(name, os.Stdin, caFileMax)
+	content, err := readInput(name, os.Stdin, format.SmallFileMax)
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", flag, err)
 	}

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
-	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/contexts"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -229,13 +228,9 @@ func dialAPI(c *cobra.Command) (*metaclient.Client, error) {
 	}
 	token := ""
 	if name := file.Value.String(); name != "" {
-		content, err := format.ReadFile(name, tokenMax)
+		text, err := readText(name, c.InOrStdin())
 		if err != nil {
 			return nil, fmt.Errorf("--token-file: %w", err)
-		}
-		text, err := format.DecodeText(content)
-		if err != nil {
-			return nil, fmt.Errorf("--token-file: %s %w", name, err)
 		}
 		v, err := trust.ParseInvitation(text)
 		if err != nil {

@@ -72,17 +72,10 @@ func (inv *invocation) restoreDiskKey(ctx context.Context, name string) error {
 
 // readRecoveryKey reads the named file, or stdin for "-".
 func readRecoveryKey(ctx context.Context, name string) (key recoverykey.Key, err error) {
-	from := os.Stdin
 	if name == "-" {
 		defer awaited.On(ctx, awaited.Named("the recovery key file on stdin"))()
-	} else {
-		from, err = os.Open(name)
-		if err != nil {
-			return key, err
-		}
-		defer from.Close() //nolint:errcheck // only read
 	}
-	text, err := io.ReadAll(io.LimitReader(from, recoverykey.SizeMax+1))
+	text, err := readInput(name, os.Stdin, recoverykey.SizeMax)
 	if err != nil {
 		return key, err
 	}

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/hosts/host"
 	"github.com/ashlar-storage/ashlar/internal/hosts/hostcmd"
 	"github.com/ashlar-storage/ashlar/internal/hosts/proxmox"
@@ -72,11 +71,10 @@ func ProxmoxCommand() *cobra.Command {
 func (p *proxmoxCall) connect(ctx context.Context, operation string) error {
 	text := "-"
 	if p.tokenFile != "-" {
-		content, err := format.ReadFile(p.tokenFile, tokenMax)
-		if err != nil {
+		var err error
+		if text, err = readText(p.tokenFile, p.stdin); err != nil {
 			return fmt.Errorf("%w\nTo set the token: pvesm set %s --keyring FILE", err, p.ID)
 		}
-		text = string(content)
 	}
 	token, err := readToken(ctx, text, p.stdin)
 	if err != nil {

@@ -15,11 +15,9 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/backup/bucket"
 	"github.com/ashlar-storage/ashlar/internal/backup/repository"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 )
-
-// accessFileMax is the maximum size of a file with credentials, certificates or a key.
-const accessFileMax = bucket.CredentialsFileMax
 
 // credentialsHelp describes where S3 credentials come from.
 const credentialsHelp = `S3 credentials are read from --credentials-file, which may be in the format of
@@ -76,6 +74,7 @@ func (a *accessFlags) settings(ctx context.Context) (_ *metav1.RepositoryAccess,
 		if out.CaPem, err = a.readFile(ctx, "--ca-file", a.caFile); err != nil {
 			return nil, err
 		}
+		out.CaPem = format.ToUTF8(out.GetCaPem())
 	}
 	if out.ProxySecret, err = readSecret(ctx, "--proxy-file", a.proxyFile); err != nil {
 		return nil, err
@@ -180,7 +179,7 @@ func (a *accessFlags) readFile(ctx context.Context, flag, name string) ([]byte, 
 	if name == "-" {
 		defer awaited.On(ctx, awaited.Named("input on stdin ("+flag+" -)"))()
 	}
-	text, err := readInput(name, a.c.InOrStdin(), accessFileMax)
+	text, err := readInput(name, a.c.InOrStdin(), format.SmallFileMax)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", flag, err)
 	}

@@ -53,7 +53,7 @@ The exit status is 1 if a check failed.`,
 				if err != nil {
 					return fmt.Errorf("--secret-file: %w", err)
 				}
-				o.URL.Secret = strings.TrimRight(string(b), "\r\n")
+				o.URL.Secret = strings.TrimRight(string(format.ToUTF8(b)), "\r\n")
 			}
 			if (o.URL.User == "") != (o.URL.Secret == "") {
 				return errors.New("CHAP requires both a user and a secret: specify USER@ in the URL and --secret-file")

@@ -16,9 +16,6 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
-// hostsFileMax bounds the file of --hosts-file, in bytes.
-const hostsFileMax = 1 << 20
-
 // hostsHelp describes the flags that groupFlags.register adds.
 const hostsHelp = `A host is its initiator name (IQN), optionally with a readable name as NAME=IQN.
 Sessions and alarms show that name, and commands accept it in place of the IQN.
@@ -86,13 +83,9 @@ func (inv *invocation) readHosts(name string, t *metav1.Target) ([]*metav1.Host,
 	if name == "" {
 		return nil, nil
 	}
-	b, err := readInput(name, inv.command.InOrStdin(), hostsFileMax)
+	text, err := readText(name, inv.command.InOrStdin())
 	if err != nil {
 		return nil, err
-	}
-	text, err := format.DecodeText(b)
-	if err != nil {
-		return nil, fmt.Errorf("%s %w", name, err)
 	}
 	for _, line := range adminapi.CommentedHosts(text) {
 		inv.Err.Note("The host in line %d of the hosts file is skipped, because # begins a comment.", line)

@@ -2,17 +2,12 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"io"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
-
-// tokenMax is the maximum size of a token in a file or on standard input, in bytes.
-const tokenMax = 64 << 10
 
 // readToken parses the token in arg, or reads it from standard input if arg is "-".
 func readToken(ctx context.Context, arg string, stdin io.Reader) (*trust.Invitation, error) {
@@ -28,15 +23,7 @@ func readToken(ctx context.Context, arg string, stdin io.Reader) (*trust.Invitat
 // readStdin returns the text on standard input, which should be a token.
 func readStdin(ctx context.Context, stdin io.Reader) (string, error) {
 	defer awaited.On(ctx, awaited.Named("the token on standard input"))()
-	content, err := readInput("-", stdin, tokenMax)
-	if err != nil {
-		return "", err
-	}
-	text, err := format.DecodeText(content)
-	if err != nil {
-		return "", fmt.Errorf("standard input %w", err)
-	}
-	return text, nil
+	return readText("-", stdin)
 }
 
 // tokenOut is a new token in JSON.

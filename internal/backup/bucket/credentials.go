@@ -15,9 +15,6 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
-// CredentialsFileMax is the largest credentials file, in bytes.
-const CredentialsFileMax = 1 << 20
-
 // Credentials are an S3 access key and its secret, with the server that their file names.
 type Credentials struct {
 	AccessKeyID     string
@@ -37,9 +34,6 @@ type Credentials struct {
 //
 // An empty profile selects the only one, or else "default". Errors quote no value from the file.
 func ParseCredentials(data []byte, profile string) (Credentials, error) {
-	if len(data) > CredentialsFileMax {
-		return Credentials{}, errors.New("the file is too large for a credentials file")
-	}
 	text := strings.TrimSpace(strings.ReplaceAll(string(format.ToUTF8(data)), "\r", "\n"))
 	found := profiles{}
 	if strings.HasPrefix(text, "{") || json.Valid([]byte(text)) {

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"unicode"
@@ -20,7 +19,6 @@ import (
 const (
 	keyPrefix    = "ashlar-key-1"
 	keyCheckSize = 4
-	keyFileMax   = 64 << 10
 	keyComment   = `# This is the encryption key of an Ashlar backup repository.
 # Without it, the backups cannot be restored. Keep a copy outside the cluster, and keep it secret.
 `
@@ -86,12 +84,8 @@ func ParseKey(text []byte) (Key, error) {
 
 // ReadKeyFile reads a key file.
 func ReadKeyFile(path string) (Key, error) {
-	f, err := os.Open(path)
+	text, err := format.ReadFile(path, format.SmallFileMax)
 	if err != nil {
-		return Key{}, fmt.Errorf("read the key file: %w", err)
-	}
-	text, err := io.ReadAll(io.LimitReader(f, keyFileMax))
-	if err := errors.Join(err, f.Close()); err != nil {
 		return Key{}, fmt.Errorf("read the key file: %w", err)
 	}
 	key, err := ParseKey(text)

@@ -6,7 +6,7 @@ import (
 	"os"
 )
 
-// SmallFileMax is the limit for a file with keys, certificates or settings, in bytes.
+// SmallFileMax is the limit for a file with settings, hosts, credentials, a token, keys or certificates, in bytes.
 const SmallFileMax = 1 << 20
 
 // ReadFile reads a file that a user has named, and refuses one of more than limit bytes. By mistake, the name may be that

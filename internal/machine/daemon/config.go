@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"strings"
 	"time"
@@ -126,21 +125,11 @@ type configFile struct {
 	warnings []error
 }
 
-// configFileMax is the maximum size of a configuration file, in bytes.
-const configFileMax = 1 << 20
-
 func (f *configFile) read(known map[string]any) error {
-	in, err := os.Open(f.path)
-	if err != nil {
-		return fmt.Errorf("configuration: %w", err)
-	}
-	defer in.Close() //nolint:errcheck // only read from
-	text, err := io.ReadAll(io.LimitReader(in, configFileMax+1))
+	text, err := format.ReadFile(f.path, format.SmallFileMax)
 	switch {
 	case err != nil:
 		return fmt.Errorf("configuration: %w", err)
-	case len(text) > configFileMax:
-		return fmt.Errorf("%s is larger than 1 MiB: expected a YAML configuration file", f.path)
 	case len(bytes.Trim(text, "\ufeff \t\r\n")) == 0 && f.path != os.DevNull:
 		f.warnings = append(f.warnings, fmt.Errorf("%s is empty: add settings to it, or omit --config to use the defaults", f.path))
 	}

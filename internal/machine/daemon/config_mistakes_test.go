@@ -44,7 +44,7 @@ func TestCauseAndLine(t *testing.T) {
 			t.Errorf("%q: %v, want %s", text, err, want)
 		}
 	}
-	if _, err := loadConfig(testDefaults(), "/dev/zero", nil); err == nil || !strings.Contains(err.Error(), "larger than 1 MiB") {
+	if _, err := loadConfig(testDefaults(), "/dev/zero", nil); err == nil || !strings.Contains(err.Error(), "larger than 1MiB") {
 		t.Errorf("a device as the file: %v", err)
 	}
 }

@@ -50,32 +50,25 @@ func newestOf(newest *metadataCopy, files []string, cluster [16]byte) *metadataC
 
 // readCopy reads and verifies a metadata backup of a cluster, or of any if that is zero.
 func readCopy(file string, cluster [16]byte) (*metadataCopy, error) {
-	content, err := readLimited(file, copyMax)
+	f, err := os.Open(file)
 	if err != nil {
 		return nil, err
 	}
-	info, err := metaserver.ReadBackup(bytes.NewReader(content))
+	defer f.Close() //nolint:errcheck // only read
+
+	// The file is verified while it is read, so that a disk image or a device is refused at its first bytes.
+	var content bytes.Buffer
+	info, err := metaserver.ReadBackup(io.TeeReader(io.LimitReader(f, copyMax+1), &content))
+	if content.Len() > copyMax {
+		return nil, unix.EFBIG
+	}
 	if err != nil {
 		return nil, err
 	}
 	if info.Cluster != cluster && cluster != [16]byte{} {
 		return nil, fmt.Errorf("it is a backup of cluster %x, but the disks are of cluster %x", info.Cluster, cluster)
 	}
-	return &metadataCopy{info, file, content}, nil
-}
-
-// readLimited reads a file or a pipe of at most limit bytes.
-func readLimited(file string, limit int64) ([]byte, error) {
-	f, err := os.Open(file)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close() //nolint:errcheck // only read
-	content, err := io.ReadAll(io.LimitReader(f, limit+1))
-	if int64(len(content)) > limit {
-		return nil, unix.EFBIG
-	}
-	return content, err
+	return &metadataCopy{info, file, content.Bytes()}, nil
 }
 
 // copiesIn returns the files in a directory of automatic backups, which need not exist.

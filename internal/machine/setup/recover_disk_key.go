@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
 	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 )
@@ -14,7 +15,7 @@ func (r *run) parseKeyFile(file string) (recoverykey.Key, error) {
 	if key, known := r.keyFiles[file]; known {
 		return key, nil
 	}
-	text, err := readLimited(file, recoverykey.SizeMax)
+	text, err := format.ReadFile(file, recoverykey.SizeMax)
 	if err != nil {
 		return recoverykey.Key{}, fmt.Errorf("cannot read the recovery key: %w", err)
 	}

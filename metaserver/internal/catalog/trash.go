@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
@@ -382,8 +383,8 @@ func (t *Trash) find(which string) (*VolumeRecord, error) {
 	for _, v := range found {
 		ids = append(ids, strconv.FormatUint(uint64(v.ID), 10))
 	}
-	return nil, apierr.New(apierr.Precondition, "%q matches %d deleted volumes: choose one by its id, %s (see ashlar volume list --deleted)",
-		which, len(found), strings.Join(ids, " or "))
+	return nil, apierr.New(apierr.Precondition, "%q matches %d deleted volumes: choose one of the ids %s (see ashlar volume list --deleted)",
+		which, len(found), format.Few(ids, 10))
 }
 
 // oldest returns the volumes in the trash in order of expiry. The caller holds the turn or the lock.
