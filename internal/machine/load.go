@@ -26,16 +26,16 @@ func readFile(file string) ([]byte, error) { return format.ReadFile(file, format
 
 // parse decodes and validates the content of a file. With withFiles, it also checks the files that overrides name.
 func parse(file string, text []byte, withFiles bool) (*Config, error) {
-	doc, err := format.ParseYAML(file, text)
+	root, err := format.ParseYAML(file, text)
 	if err != nil {
 		return nil, err
 	}
-	if doc.Root == nil {
+	if root == nil {
 		return nil, fmt.Errorf("%s is empty: restore it, or remove it and run ashlar setup", file)
 	}
 	dec := daemon.NewDecoder(file)
-	c, err := decode(dec, doc.Root)
-	if err = errors.Join(doc.CheckInvisible(), err); err != nil {
+	c, err := decode(dec, root)
+	if err = errors.Join(format.CheckInvisible(file, root), err); err != nil {
 		return nil, err
 	}
 	if err := c.validate(withFiles); err != nil {

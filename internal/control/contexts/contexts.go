@@ -78,16 +78,16 @@ func Load() (*File, error) {
 // yamlTypeError matches an error of the YAML decoder, whose text may quote a token.
 var yamlTypeError = regexp.MustCompile(`line (\d+): (?:.* (already) defined|.* into (\[\]string|string)$)?`)
 
-// parse fills f. Its errors name the line, and never quote the file.
+// parse fills f. Its errors never quote the file.
 func (f *File) parse(text []byte) error {
-	doc, err := format.ParseYAML(Path(), text)
-	if err != nil || doc.Root == nil {
+	root, err := format.ParseYAML(Path(), text)
+	if err != nil || root == nil {
 		return err
 	}
-	if err := doc.CheckInvisible(); err != nil {
+	if err := format.CheckInvisible(Path(), root); err != nil {
 		return err
 	}
-	if err = doc.Root.Decode(f); err == nil {
+	if err = root.Decode(f); err == nil {
 		return nil
 	}
 	message := err.Error()

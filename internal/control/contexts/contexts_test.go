@@ -23,10 +23,10 @@ func writeContexts(t *testing.T, text string) {
 // TestErrorsNameTheLine: an error has the line and the cause, and never the token.
 func TestErrorsNameTheLine(t *testing.T) {
 	for _, c := range []struct{ old, now, want string }{
-		{"    token", "\ttoken", ":6: the line is indented with a tab"},
-		{"    token", "\u00a0\u00a0\u00a0\u00a0token", ":6: the line has a no-break space"},
-		{"token: ", "token:", ":6: a line needs the form KEY: VALUE"},
-		{"secret", "*secret", ":6: a value that begins with *"},
+		{"    token", "\ttoken", ": yaml: line 5: found a tab character"},
+		{"    token", "\u00a0\u00a0\u00a0\u00a0token", ":6: the line has an invisible character (U+00A0)"},
+		{"token: ", "token:", ": yaml: line 6: could not find expected ':'"},
+		{"secret", "*secret", ": a value that begins with *"},
 		{"secret", "[secret]", ":6: expected a single value"},
 		{"    token", "  token", ":6: expected KEY: VALUE"},
 		{"[127.0.0.1:7400]", "secret", ":4: metaservers is a list"},

@@ -23,7 +23,7 @@ func TestCheckConfig(t *testing.T) {
 		{Chunkserver, "dir: /dev/shm/new/disk\n", "<nil>", true},
 		{Chunkserver, "\n", "c.yaml is empty", true},
 		{Chunkserver, "dir: ~\n", `c.yaml:1: key "dir": ~ is not a home directory`, true},
-		{Chunkserver, "dir: /srv/disk\u00a0\n", "c.yaml:1: the line has a no-break space", true},
+		{Chunkserver, "dir: /srv/disk\u00a0\n", "c.yaml:1: the line has an invisible character (U+00A0)", true},
 		{Chunkserver, "dir: ~/disk\n", `c.yaml:1: key "dir": "~/disk" begins with ~`, false},
 		{Metaserver, "seal-key-file: $HOME/key\n", "only a shell expands", false},
 		{Chunkserver, "dir: /dev/null\n", "a directory on a mounted disk", false},

@@ -133,14 +133,14 @@ func (f *configFile) read(known map[string]any) error {
 	case len(bytes.Trim(text, "\ufeff \t\r\n")) == 0 && f.path != os.DevNull:
 		f.warnings = append(f.warnings, fmt.Errorf("%s is empty: add settings to it, or omit --config to use the defaults", f.path))
 	}
-	doc, err := format.ParseYAML(f.path, text)
-	if err != nil || doc.Root == nil {
+	root, err := format.ParseYAML(f.path, text)
+	if err != nil || root == nil {
 		return err
 	}
-	if err := f.mapping("", doc.Root, known, f.values); err != nil {
-		return errors.Join(doc.CheckInvisible(), err)
+	if err := f.mapping("", root, known, f.values); err != nil {
+		return errors.Join(format.CheckInvisible(f.path, root), err)
 	}
-	if err := doc.CheckInvisible(); err != nil { // the character is part of a value
+	if err := format.CheckInvisible(f.path, root); err != nil { // the character is part of a value
 		f.warnings = append(f.warnings, err)
 	}
 	return nil

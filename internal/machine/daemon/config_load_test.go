@@ -125,10 +125,10 @@ func TestRefused(t *testing.T) {
 		{"zone: a\n\nzone: b\n", `c.yaml:3: key "zone" is already set on line 1`},
 		{"isns: x\n", `c.yaml:1: key "isns" must be a mapping`},
 		{"- a\n", `c.yaml:1: the file must be a mapping`},
-		{"zone: a\n  b: c\n", "c.yaml:2: a value that contains a colon needs quotes"},
-		{"zone: rack\xe4\n", "c.yaml:1: the file is neither UTF-8 nor UTF-16"},
-		{"zone: @home\n", "c.yaml:1: a value that begins with"},
-		{"metaservers: [a\nzone: b\n", "c.yaml:1: a quote or bracket is not closed"},
+		{"zone: a\n  b: c\n", "c.yaml: yaml: line 2: mapping values are not allowed"},
+		{"zone: rack\xe4\n", "c.yaml is neither UTF-8 nor UTF-16"},
+		{"zone: @home\n", "c.yaml: yaml: found character that cannot start any token"},
+		{"metaservers: [a\nzone: b\n", "c.yaml: yaml: line 1: did not find expected ',' or ']'"},
 		{"zone: a\n---\nzone: b\n", "c.yaml:2: a second YAML document begins here"},
 	} {
 		if _, err := loadConfig(testDefaults(), writeConfig(t, c.text), nil); err == nil || !strings.Contains(err.Error(), c.want) {

@@ -25,20 +25,20 @@ func TestUnits(t *testing.T) {
 func TestCauseAndLine(t *testing.T) {
 	for text, want := range map[string]string{
 		"log-bytes: 2TT\n":                          `:1: key "log-bytes": "2TT" is not a size`,
-		"```yaml\nzone: a\n```\n":                   ":1: ``` marks a code block",
+		"```yaml\nzone: a\n```\n":                   "cannot start any token",
 		"log-bytes: 010\n":                          "has a leading zero",
 		"readers: 2K\n":                             "is not a whole number",
-		"# a\u00a0b\nzone:\u00a0a\ntick: 1s\n":      ":2: the line has a no-break space",
-		"tick: 1s\nzone:\u00a0a\n":                  ":2: the line has a no-break space",
-		"isns:\n\u00a0\u00a0server: a\n":            ":2: the line has a no-break space",
+		"# a\u00a0b\nzone:\u00a0a\ntick: 1s\n":      "line 3: mapping values are not allowed",
+		"tick: 1s\nzone:\u00a0a\n":                  "line 2: could not find expected ':'",
+		"isns:\n\u00a0\u00a0server: a\n":            ":2: the line has an invisible character (U+00A0)",
 		"tick: 1s\n\u200bzone: a\n":                 ":2: the line has an invisible character (U+200B)",
-		"tick: 1s\n\nzone: a\x01\n":                 ":3: the line has an invisible character (U+0001)",
-		"tick: 1s\r\nisns:\r\n\tserver: a\r\n":      ":3: the line is indented with a tab",
-		"zone:a\ntick: 1s\n":                        ":1: a line needs the form KEY: VALUE",
-		"tick: 1s\nzone = a\nreaders: 1\n":          ":2: a line needs the form KEY: VALUE",
-		"tick: 1s\nzone: \xe4\n":                    ":2: the file is neither UTF-8",
-		"tick: 1s\nzone: *a\n":                      ":2: a value that begins with *",
-		"tick: 1s\nisns:\n   server: a\n zone: b\n": ":4: a quote or bracket is not closed, or the line is indented",
+		"tick: 1s\n\nzone: a\x01\n":                 "control characters are not allowed",
+		"tick: 1s\r\nisns:\r\n\tserver: a\r\n":      "line 3: found character that cannot start any token",
+		"zone:a\ntick: 1s\n":                        "line 2: mapping values are not allowed",
+		"tick: 1s\nzone = a\nreaders: 1\n":          "line 2: could not find expected ':'",
+		"tick: 1s\nzone: \xe4\n":                    "with a byte-order mark, in line 2",
+		"tick: 1s\nzone: *a\n":                      ": a value that begins with *",
+		"tick: 1s\nisns:\n   server: a\n zone: b\n": "line 3: did not find expected key",
 	} {
 		if _, err := loadConfig(testDefaults(), writeConfig(t, text), nil); err == nil || !strings.Contains(strings.Split(err.Error(), "\n")[0], want) {
 			t.Errorf("%q: %v, want %s", text, err, want)
@@ -59,7 +59,7 @@ func TestNoFalseAlarm(t *testing.T) {
 	}
 }
 
-// TestTildeWithData: an earlier release has created a directory named ~, and its data must still open.
+// TestTildeWithData: a directory named ~ that exists may hold data, which must open.
 func TestTildeWithData(t *testing.T) {
 	t.Chdir(t.TempDir())
 	if checkPath(dirKey, "~/disk") == nil {
