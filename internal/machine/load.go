@@ -53,64 +53,35 @@ func value[T any](values map[string]any, key string, otherwise T) T {
 }
 
 func decode(dec *daemon.Decoder, root *yaml.Node) (*Config, error) {
-	list := []string{}
-	v, err := dec.Values("", root, map[string]any{
-		"name": "", "zone": "", "address": "", "portals": list, "roles": list, "dir": "", "identity-dir": "", "etcd": list,
-		"open": false, "standalone-etcd": false, "disks": nil, "overrides": nil,
-	})
 	c := Default()
-	c.Name = value(v, "name", "")
-	c.Zone = value(v, "zone", "")
-	c.Address = value(v, "address", "")
-	c.Portals = value(v, "portals", c.Portals)
-	c.Roles = value(v, "roles", c.Roles)
-	c.Etcd = value(v, "etcd", c.Etcd)
-	c.Dir, c.IdentityDir = value(v, "dir", c.Dir), value(v, "identity-dir", c.IdentityDir)
-	c.Open, c.StandaloneEtcd = value(v, "open", false), value(v, "standalone-etcd", false)
-	if node, ok := v["disks"].(*yaml.Node); ok {
-		err = errors.Join(err, c.decodeDisks(dec, node))
+	err := dec.Into("", root, c)
+
+	// Overrides are stored as they are written, and checked against the configuration of their role.
+	overrides := func(key, role string) map[string]any {
+		node := dec.Section(key)
+		if node == nil || err != nil {
+			return nil
+		}
+		if _, known := stopOrder[role]; !known {
+			err = dec.Explain(keyError(key, "there is no such daemon"))
+			return nil
+		}
+		err = dec.Into(key, node, defaults(role))
+		return plainMap(node)
 	}
-	if node, ok := v["overrides"].(*yaml.Node); ok {
-		err = errors.Join(err, c.decodeOverrides(dec, node))
+	for i := range c.Disks {
+		c.Disks[i].Overrides = overrides(diskKey(i)+".overrides", roleChunkserver)
+	}
+	for _, role := range slices.Sorted(maps.Keys(c.Overrides)) {
+		if c.Overrides[role] = overrides("overrides."+role, role); c.Overrides[role] == nil {
+			delete(c.Overrides, role)
+		}
 	}
 	return c, err
 }
 
 // diskKey returns the key of the disk at an index of the list.
 func diskKey(index int) string { return fmt.Sprintf("disks[%d]", index) }
-
-func (c *Config) decodeDisks(dec *daemon.Decoder, list *yaml.Node) (err error) {
-	if list.Kind != yaml.SequenceNode {
-		return dec.Explain(keyError("disks", "must be a list with one entry for each disk, such as: - {number: 1, dir: /srv/d1}"))
-	}
-	for i, node := range list.Content {
-		key := diskKey(i)
-		dec.Note(key+".number", node) // for a key that is missing
-		dec.Note(key+".dir", node)
-		v, bad := dec.Values(key, node, map[string]any{"number": 0, "dir": "", "pool": "", "overrides": nil})
-		d := Disk{Number: value(v, "number", 0), Dir: value(v, "dir", ""), Pool: value(v, "pool", "")}
-		if node, ok := v["overrides"].(*yaml.Node); ok {
-			d.Overrides, bad = plainMap(node), errors.Join(bad, dec.Into(key+".overrides", node, defaults(roleChunkserver)))
-		}
-		c.Disks = append(c.Disks, d)
-		err = errors.Join(err, bad)
-	}
-	return err
-}
-
-func (c *Config) decodeOverrides(dec *daemon.Decoder, node *yaml.Node) error {
-	known := map[string]any{}
-	for role := range stopOrder {
-		known[role] = nil
-	}
-	v, err := dec.Values("overrides", node, known)
-	c.Overrides = map[string]map[string]any{}
-	for _, role := range slices.Sorted(maps.Keys(v)) {
-		node := value[*yaml.Node](v, role, nil)
-		c.Overrides[role], err = plainMap(node), errors.Join(err, dec.Into("overrides."+role, node, defaults(role)))
-	}
-	return err
-}
 
 // plainMap converts a mapping, and omits keys without a value.
 func plainMap(node *yaml.Node) map[string]any {

@@ -35,6 +35,12 @@ func testDefaults() *testConfig {
 	return c
 }
 
+// loadConfig loads a configuration as a daemon does.
+func loadConfig(cfg any, path string, flags *pflag.FlagSet) (*Decoder, error) {
+	d := NewDecoder(path)
+	return d, d.load(cfg, os.LookupEnv, flags)
+}
+
 func writeConfig(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "c.yaml")
@@ -97,7 +103,7 @@ func TestOrderOfSources(t *testing.T) {
 	}
 	for key, want := range map[string]string{
 		"readers": path + `:5: key "readers": bad`, "tick": `environment variable ASHLAR_TICK: key "tick": bad`,
-		"log-level": `--log-level: key "log-level": bad`, "share": `configuration: key "share", which is not set: bad`,
+		"log-level": `--log-level: key "log-level": bad`, "share": path + `: key "share", which is not set: bad`,
 	} {
 		if text := places.Explain(configs.Errorf(key, "bad")).Error(); text != want {
 			t.Errorf("got %s, want %s", text, want)
@@ -108,7 +114,11 @@ func TestOrderOfSources(t *testing.T) {
 func TestRefused(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
 		{"zone: a\nlisten-on: x\n", `c.yaml:2: unknown key "listen-on"`},
-		{"log_level: x\n", `c.yaml:1: unknown key "log_level": did you mean "log-level"?`},
+		{"log_level: x\n", `c.yaml:1: unknown key "log_level"`},
+		{"Zone: a\n", `c.yaml:1: unknown key "Zone"`},
+		{"zone: a\nzome:\n", `c.yaml:2: unknown key "zome"`},
+		{"isns.server: a\n", `c.yaml:1: unknown key "isns.server"`},
+		{"zone: {}\n", `c.yaml:1: key "zone": must be a single value`},
 		{"isns: {host: x}\n", `c.yaml:1: unknown key "isns.host"`},
 		{"# comment\n\ntick: soon\n", `c.yaml:3: key "tick": "soon" is not a duration`},
 		{"tick: 5\n", `c.yaml:1: key "tick": "5" is not a duration`},

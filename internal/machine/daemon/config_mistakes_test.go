@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -53,8 +54,8 @@ func TestCauseAndLine(t *testing.T) {
 func TestNoFalseAlarm(t *testing.T) {
 	for _, text := range []string{"isns:\n  # server: a\n", "zone: \u0645\u06cc\u200c\u0634\n", "zone: 'a\u00a0b' # c\u00a0d\n"} {
 		c := testDefaults()
-		if _, warnings, err := checkConfig(c, writeConfig(t, text), nil); err != nil || len(warnings) > 0 || c.Nested.Server != "s" {
-			t.Errorf("%q: %v, %v", text, warnings, err)
+		if d, err := loadConfig(c, writeConfig(t, text), nil); err != nil || len(d.warnings) > 0 || c.Nested.Server != "s" {
+			t.Errorf("%q: %v, %v", text, d.warnings, err)
 		}
 	}
 }
@@ -70,5 +71,18 @@ func TestTildeWithData(t *testing.T) {
 	}
 	if err := checkPath(dirKey, "~/disk"); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestAnotherProgramsFile: the error lists the first mistakes, and counts the others.
+func TestAnotherProgramsFile(t *testing.T) {
+	var text strings.Builder
+	for n := range 10_000 {
+		fmt.Fprintf(&text, "k%d: 1\n", n)
+	}
+	_, err := loadConfig(testDefaults(), writeConfig(t, text.String()), nil)
+	lines := strings.Split(fmt.Sprint(err), "\n")
+	if len(lines) != 11 || !strings.HasSuffix(lines[9], `:10: unknown key "k9"`) || !strings.HasPrefix(lines[10], "and 9990 more") {
+		t.Errorf("%.2000v", err)
 	}
 }

@@ -32,8 +32,7 @@ func (r Role) ConfigOf(args, environ []string, cwd string) (Config, error) {
 		return "", false
 	}
 	cfg := r.Config()
-	f := &configFile{path: absolute(flags.Lookup("config").Value.String()), origins: valueOrigins{}, values: map[string]any{}}
-	if err := f.load(cfg, env, flags); err != nil {
+	if err := NewDecoder(absolute(flags.Lookup("config").Value.String())).load(cfg, env, flags); err != nil {
 		return nil, err
 	}
 	values, err := toMap(cfg)

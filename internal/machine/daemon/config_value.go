@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -17,9 +16,28 @@ import (
 	"time"
 
 	"github.com/go-viper/mapstructure/v2"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
+
+// parseNode converts the value of a key to the type of want.
+func parseNode(key string, node *yaml.Node, want any) (any, error) {
+	if node.Kind == yaml.ScalarNode {
+		return parseValue(key, node.Value, want)
+	}
+	if _, isList := want.([]string); !isList {
+		return nil, errors.New("must be a single value")
+	}
+	if node.Kind != yaml.SequenceNode || slices.ContainsFunc(node.Content, func(n *yaml.Node) bool { return n.Kind != yaml.ScalarNode }) {
+		return nil, errors.New("must be a list of strings")
+	}
+	list := []string{}
+	for _, item := range node.Content {
+		list = append(list, strings.TrimSpace(item.Value))
+	}
+	return list, nil
+}
 
 // parseValue converts the text of a key to the type of want. Durations and sizes have the units of the command line.
 func parseValue(key, text string, want any) (any, error) {
@@ -91,20 +109,6 @@ func whole(text string) (int64, error) {
 	return 0, fmt.Errorf("%q is not a whole number", text)
 }
 
-// keyList lists the keys of m.
-func keyList(m map[string]any) string { return strings.Join(slices.Sorted(maps.Keys(m)), ", ") }
-
-// suggestKey proposes the known key that is closest to an unknown one, if there is a close one.
-func suggestKey(key string, known map[string]any) string {
-	plain := func(s string) string { return strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(s)) }
-	for _, k := range slices.Sorted(maps.Keys(known)) {
-		if plain(k) == plain(key) || len(key) > 3 && (strings.HasPrefix(k, key) || strings.HasPrefix(key, k)) {
-			return fmt.Sprintf(": did you mean %q?", k)
-		}
-	}
-	return ""
-}
-
 // toMap returns the keys and values of a configuration, nested as in its file.
 func toMap(cfg any) (map[string]any, error) {
 	out := map[string]any{}
@@ -121,24 +125,14 @@ func toMap(cfg any) (map[string]any, error) {
 	return out, err
 }
 
-// flatten returns the leaves of m by dotted key.
-func flatten(prefix string, m map[string]any) map[string]any {
-	out := map[string]any{}
-	for k, v := range m {
-		if sub, ok := v.(map[string]any); ok {
-			maps.Copy(out, flatten(prefix+k+".", sub))
-			continue
-		}
-		out[prefix+k] = v
-	}
-	return out
-}
-
 // dirKey is the key of a daemon's data directory.
 const dirKey = "dir"
 
 // pathKey matches the keys whose value is a path.
 var pathKey = regexp.MustCompile(`(^|[-.])(dir|file|ca|cert|key)$`)
+
+// IsPathKey reports whether the value of a key is the path of a file or directory.
+func IsPathKey(key string) bool { return pathKey.MatchString(key) }
 
 // checkPath rejects a path that needs shell expansion, and a data directory that cannot be a directory.
 func checkPath(key, path string) error {

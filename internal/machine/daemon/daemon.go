@@ -89,11 +89,11 @@ func (r Role) Load(file string, flags *pflag.FlagSet) (Config, error) {
 // check is like Load, but also returns warnings about likely mistakes that do not prevent the daemon from running.
 func (r Role) check(file string, flags *pflag.FlagSet) (cfg Config, warnings []error, err error) {
 	cfg = r.Config()
-	places, warnings, err := checkConfig(cfg, file, flags)
-	if err != nil {
+	d := NewDecoder(file)
+	if err := d.load(cfg, os.LookupEnv, flags); err != nil {
 		return nil, nil, err
 	}
-	return cfg, warnings, places.Explain(errors.Join(cfg.Base().validate(), cfg.Validate()))
+	return cfg, d.warnings, d.Explain(errors.Join(cfg.Base().validate(), cfg.Validate()))
 }
 
 // invocation holds the flags of a role's command that are not configuration keys.

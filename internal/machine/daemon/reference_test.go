@@ -389,3 +389,16 @@ func checkComplete(r *prometheus.Registry, rows map[string]metricRow) (err error
 	}
 	return err
 }
+
+// flatten returns the leaves of m by dotted key.
+func flatten(prefix string, m map[string]any) map[string]any {
+	out := map[string]any{}
+	for k, v := range m {
+		if sub, ok := v.(map[string]any); ok {
+			maps.Copy(out, flatten(prefix+k+".", sub))
+			continue
+		}
+		out[prefix+k] = v
+	}
+	return out
+}
