@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/storage/iscsiname"
@@ -48,6 +49,9 @@ var laterIQN = regexp.MustCompile(`(?i).iqn\.\d{4}-\d\d\.`)
 func CheckInitiator(name string, t *metav1.Target) error {
 	if !initiatorCell.MatchString(name) || FindHost(t, name) != nil {
 		return nil
+	}
+	if utf8.RuneCountInString(name) > 2*iscsiname.Max { // too long to quote
+		return fmt.Errorf("%.40q... is not an iSCSI name, which has at most %d bytes", name, iscsiname.Max)
 	}
 	for _, r := range name {
 		switch {

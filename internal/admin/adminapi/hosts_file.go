@@ -1,10 +1,10 @@
 package adminapi
 
 import (
-	"cmp"
 	"encoding/csv"
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
 	"slices"
 	"strings"
@@ -22,19 +22,18 @@ type hostRow struct {
 var (
 	// initiatorCell matches a cell with [NAME=]IQN, also if that has a mistake.
 	initiatorCell = regexp.MustCompile(`(?i)^([^=]*=)?[^\pL\pN]*(iqn|eui|naa)\pC*\.`)
-	// initiatorTitle matches the title of a column of initiator names.
-	initiatorTitle = regexp.MustCompile(`^(host|iscsi|initiator)*(iqn|initiator|initiatorname|iscsiname|qualifiedname|nodeaddress)+s?$`)
 	// readableCell matches a cell that can be a host's name. It needs a letter, unlike a row number or an IP address.
-	readableCell = regexp.MustCompile(`^[\w.\-]*[a-zA-Z][\w.\-]*$`)
-	// separatorLine matches the line that tells Excel the separator.
-	separatorLine = regexp.MustCompile(`^"?sep=[,;]?"?$`)
-	equalsSign    = regexp.MustCompile(`[\pZ\t]*=[\pZ\t]*`)
-	// errorCell matches a row of a table that begins with a spreadsheet's error value, such as #N/A, #NV or #REF!.
-	errorCell = regexp.MustCompile(`^\s*#(N/[AD]|N[VB]|[A-ZÄÖÜ/0]{2,}[!?])\s*[\t;,]`)
-	// numberTitle matches a row of a table whose first cell is #, the usual title of row numbers.
-	numberTitle = regexp.MustCompile(`^\s*#\s*[\t;,]`)
-	// initiatorName finds an initiator name anywhere in a line.
-	initiatorName = regexp.MustCompile(`(?i)\b(iqn\.\d{4}-|eui\.[0-9a-f]{16}|naa\.[0-9a-f]{16})`)
+	readableCell = regexp.MustCompile(`^[\w.\-]{0,63}[a-zA-Z][\w.\-]{0,63}$`)
+	// initiatorKey matches the word that other programs write before an initiator name. It is not the name of a host.
+	initiatorKey = regexp.MustCompile(`(?i)^((\w+\.)?(iqn|name|(initiator|iscsi)[-_]?name|nodeaddress):?|initiator:|:)$`)
+	// initiatorTitle matches the title of a column of initiator names.
+	initiatorTitle = regexp.MustCompile(`^(host|iscsi|initiator)*(iqn|initiator|initiatorname|iscsiname|qualifiedname|nodeaddress)s?$`)
+	// innerSpace matches the spaces that separate no cells: those around =, and those in a title such as "Host name".
+	innerSpace = regexp.MustCompile(`(?i)[\pZ\t]*(=)[\pZ\t]*|\b(host|computer|server|initiator|iscsi) (name)\b`)
+	// hashCell matches a row whose first cell begins with #: a spreadsheet's error value, or the title of the row numbers.
+	hashCell = regexp.MustCompile(`^#(N/A|\p{Lu}+[!?])[\t;,]|^#[\t;,][^.]*(?i:iqn|initiator)[^.]*$`)
+	// commentedInitiator matches a line that is a comment with an initiator name.
+	commentedInitiator = regexp.MustCompile(`(?i)^\s*#.*\b(iqn\.\d{4}-|eui\.[0-9a-f]{16}|naa\.[0-9a-f]{16})`)
 )
 
 // nameTitles are the titles of a column of host names, best first. PowerCLI has the adapter's name under "Name".
@@ -44,15 +43,20 @@ var nameTitles = []string{"vmhost", "hostname", "host", "computername", "compute
 // and comments that begin with #. t is as for CheckInitiator.
 //
 // A table has commas, semicolons, tabs or spaces between its cells, and any columns in any order. A row is skipped only if it
-// is recognized as a header, or precedes one, so a host with a mistyped name is never lost silently.
+// is recognized as a header, or precedes one, so a host with a mistyped name is never lost silently. Errors quote only
+// initiator names, because other columns may have secrets.
 func ParseHosts(text string, t *metav1.Target) ([]*metav1.Host, error) {
-	rows := splitHostRows(text)
-	if first := slices.IndexFunc(rows, func(r hostRow) bool { return r.isHeader() || r.hasInitiator() }); first > 0 && rows[first].isHeader() {
+	rows, err := splitHostRows(text)
+	if err != nil {
+		return nil, err
+	}
+	if first := slices.IndexFunc(rows, func(r hostRow) bool { return r.isHeader() || r.initiatorColumn() >= 0 }); first > 0 && rows[first].isHeader() {
 		rows = rows[first:] // the rows above the header are a title
 	}
 
 	var hosts []*metav1.Host
 	var header hostRow
+	var nameOnlyLine, initiatorOnlyLine int
 	for _, r := range rows {
 		if r.isHeader() {
 			header = r
@@ -63,6 +67,16 @@ func ParseHosts(text string, t *metav1.Target) ([]*metav1.Host, error) {
 			return nil, fmt.Errorf("line %d: %w", r.line, err)
 		}
 		hosts = append(hosts, h)
+
+		if r.initiatorColumn() < 0 {
+			nameOnlyLine = r.line
+		} else if h.GetName() == "" {
+			initiatorOnlyLine = r.line
+		}
+		if nameOnlyLine > 0 && initiatorOnlyLine > 0 {
+			return nil, fmt.Errorf("line %d: it has no initiator name, and may be a title or belong to line %d: write NAME=IQN in one line",
+				nameOnlyLine, initiatorOnlyLine)
+		}
 	}
 	if len(hosts) == 0 {
 		return nil, errors.New("the list has no host: write IQN or NAME=IQN in each line")
@@ -71,128 +85,90 @@ func ParseHosts(text string, t *metav1.Target) ([]*metav1.Host, error) {
 }
 
 // CommentedHosts returns the numbers of the lines that ParseHosts skips as comments although they have an initiator name. A
-// cell of a table that begins with # looks the same as a host that is commented out.
+// row of a table that begins with # looks the same as a host that is commented out.
 func CommentedHosts(text string) (numbers []int) {
-	parsed := map[int]bool{}
-	for _, r := range splitHostRows(text) {
-		parsed[r.line] = r.hasInitiator()
-	}
 	for i, line := range splitLines(text) {
-		_, comment, _ := strings.Cut(line, "#")
-		if initiatorName.MatchString(comment) && !parsed[i+1] {
+		if commentedInitiator.MatchString(line) && !hashCell.MatchString(line) {
 			numbers = append(numbers, i+1)
 		}
 	}
 	return numbers
 }
 
+// splitLines also removes the byte-order marks of files that were joined.
 func splitLines(text string) []string {
-	return strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n")
+	return strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n", "\uFEFF", "").Replace(text), "\n")
 }
 
-// splitHostRows returns the rows of a text, except for comments, empty rows and underlines.
-func splitHostRows(text string) []hostRow {
-	// A comment in a table ends with its cell, and otherwise with its line. So bare has no comments, and lines only those in cells.
-	lines := splitLines(text)
-	bare := make([]string, len(lines))
+// splitHostRows returns the rows of a text, except for comments, empty rows, underlines and aliases.
+func splitHostRows(text string) (rows []hostRow, err error) {
+	lines := splitLines(innerSpace.ReplaceAllString(text, "$1$2$3"))
 	for i, line := range lines {
-		lines[i] = equalsSign.ReplaceAllString(strings.TrimPrefix(line, "\uFEFF"), "=")
-		bare[i], _, _ = strings.Cut(lines[i], "#")
-		if separatorLine.MatchString(lines[i]) || strings.TrimSpace(bare[i]) == "" && !beginsWithCell(lines[i]) {
-			bare[i] = ""
+		isComment := strings.HasPrefix(strings.TrimSpace(line), "#") && !hashCell.MatchString(line)
+		// /etc/iscsi/initiatorname.iscsi may have an alias, which is free text. Excel reads the separator from sep=.
+		if isComment || strings.Contains(line, "InitiatorAlias=") || len(line) < 8 && strings.Contains(line, "sep=") {
 			lines[i] = ""
 		}
 	}
 
-	var rows []hostRow
-	if separator := cmp.Or(separatorOf(bare), separatorBelowHeader(lines)); separator != 0 {
-		rows = splitTable(lines, separator)
+	if separator := separatorOf(lines); separator != 0 {
+		rows, err = readTable(strings.Join(lines, "\n"), separator)
 	} else {
-		for i, line := range bare {
-			rows = append(rows, newHostRow(i+1, strings.Fields(line)))
+		for i, line := range lines {
+			rows = append(rows, newHostRow(i+1, strings.Fields(withoutComment(line))))
 		}
 	}
-	return slices.DeleteFunc(rows, func(r hostRow) bool { return strings.Trim(strings.Join(r.cells, ""), "-") == "" })
+	return slices.DeleteFunc(rows, func(r hostRow) bool { return strings.Trim(strings.Join(r.cells, ""), "-") == "" }), err
 }
 
-// beginsWithCell reports whether the # at the beginning of a line is part of a table's first cell, and not a comment.
-func beginsWithCell(line string) bool {
-	if errorCell.MatchString(line) {
-		return true
+func withoutComment(text string) string {
+	text, _, _ = strings.Cut(text, "#")
+	return strings.TrimSpace(text)
+}
+
+// separatorOf returns the separator of the last line that is a header or a host with several cells, or 0 for spaces. The
+// first lines may be a title.
+func separatorOf(lines []string) rune {
+	const separators = "\t;,"
+	isInitiator := func(cell string) bool {
+		return initiatorCell.MatchString(cell) && !strings.ContainsAny(cell, separators)
 	}
-	titles := newHostRow(0, strings.FieldsFunc(line, func(c rune) bool { return strings.ContainsRune("\t;,", c) }))
-	return numberTitle.MatchString(line) && !initiatorName.MatchString(line) && titles.isHeader()
-}
-
-// separatorBelowHeader is separatorOf for a table in which each row has a # before its initiator name. Only a header shows that
-// these are not comments.
-func separatorBelowHeader(lines []string) rune {
-	separator := separatorOf(lines)
-	isTitles := func(r hostRow) bool { return len(r.cells) > 1 && r.isHeader() }
-	if separator == 0 || !slices.ContainsFunc(splitTable(lines, separator), isTitles) {
-		return 0
-	}
-	return separator
-}
-
-// separatorOf returns the separator with which the most rows have an initiator name in a cell of its own, or 0 for spaces.
-func separatorOf(lines []string) (best rune) {
-	most := 0
-	for _, separator := range "\t;," {
-		n := 0
-		for _, r := range splitTable(lines, separator) {
-			alone := func(cell string) bool { return initiatorCell.MatchString(cell) && !strings.ContainsAny(cell, "\t;,") }
-			if len(r.cells) > 1 && slices.ContainsFunc(r.cells, alone) {
-				n++
+	for _, line := range slices.Backward(lines) {
+		line = withoutComment(strings.TrimPrefix(line, "#"))
+		for _, separator := range separators {
+			r := newHostRow(0, strings.Split(line, string(separator)))
+			if len(r.cells) > 1 && (slices.ContainsFunc(r.cells, isInitiator) || r.isHeader()) {
+				return separator
 			}
 		}
-		if n > most {
-			best = separator
-			most = n
-		}
 	}
-	return best
+	return 0
 }
 
-// splitTable parses lines as CSV. It parses each one by itself if a quotation mark is misplaced, because that could join rows.
-func splitTable(lines []string, separator rune) []hostRow {
-	if rows, ok := readCSV(strings.Join(lines, "\n"), separator); ok {
-		return rows
-	}
-	var rows []hostRow
-	for i, line := range lines {
-		cells := strings.Split(line, string(separator))
-		if one, ok := readCSV(line, separator); ok && len(one) == 1 {
-			cells = one[0].cells
-		}
-		rows = append(rows, newHostRow(i+1, cells))
-	}
-	return rows
-}
-
-// readCSV returns the records of a text, and whether it is valid CSV.
-func readCSV(text string, separator rune) (rows []hostRow, ok bool) {
-	r := csv.NewReader(strings.NewReader(text))
-	r.Comma = separator
-	r.FieldsPerRecord = -1
-	r.TrimLeadingSpace = separator != '\t'
+// readTable parses a text as CSV.
+func readTable(text string, separator rune) (rows []hostRow, err error) {
+	table := csv.NewReader(strings.NewReader(text))
+	table.Comma = separator
+	table.FieldsPerRecord = -1
+	table.TrimLeadingSpace = separator != '\t'
 	for {
-		cells, err := r.Read()
-		if err != nil {
-			return rows, !errors.As(err, new(*csv.ParseError))
+		cells, err := table.Read()
+		if bad, ok := errors.AsType[*csv.ParseError](err); ok {
+			return nil, fmt.Errorf("line %d: a quotation mark is misplaced or not closed", bad.StartLine)
+		} else if errors.Is(err, io.EOF) {
+			return rows, nil
 		}
-		line, _ := r.FieldPos(0)
+		line, _ := table.FieldPos(0)
 		rows = append(rows, newHostRow(line, cells))
 	}
 }
 
+// newHostRow cleans the cells of a row. In a table, a comment ends with its cell.
 func newHostRow(line int, cells []string) hostRow {
-	r := hostRow{line: line}
-	for _, cell := range cells {
-		cell, _, _ = strings.Cut(cell, "#")
-		r.cells = append(r.cells, strings.TrimFunc(cell, func(c rune) bool { return unicode.IsSpace(c) || unicode.Is(unicode.Quotation_Mark, c) }))
+	for i, cell := range cells {
+		cells[i] = strings.TrimFunc(withoutComment(cell), func(c rune) bool { return unicode.In(c, unicode.White_Space, unicode.Quotation_Mark) })
 	}
-	return r
+	return hostRow{line, cells}
 }
 
 // titles returns the cells in lower case, with only their letters and digits.
@@ -209,65 +185,76 @@ func (r hostRow) filled() []string {
 	return slices.DeleteFunc(slices.Clone(r.cells), func(cell string) bool { return cell == "" })
 }
 
-func (r hostRow) hasInitiator() bool { return slices.ContainsFunc(r.cells, initiatorCell.MatchString) }
+// initiatorColumn returns the index of the first cell with an initiator name, or -1.
+func (r hostRow) initiatorColumn() int { return slices.IndexFunc(r.cells, initiatorCell.MatchString) }
 
-// nameColumns returns the columns of a header that have host names, best first.
-func (r hostRow) nameColumns() (columns []int) {
+// titleColumns returns the columns of a header that have the hosts' names and their initiator names, or -1.
+func (r hostRow) titleColumns() (name, initiator int) {
 	titles := r.titles()
+	name = -1
 	for _, title := range nameTitles {
-		if i := slices.Index(titles, title); i >= 0 {
-			columns = append(columns, i)
+		if name < 0 {
+			name = slices.Index(titles, title)
 		}
 	}
-	return columns
+	return name, slices.IndexFunc(titles, initiatorTitle.MatchString)
 }
 
 func (r hostRow) isHeader() bool {
-	if r.hasInitiator() {
-		return false
-	}
-	hasDigits := strings.ContainsFunc(strings.Join(r.cells, ""), unicode.IsDigit)
-	return slices.ContainsFunc(r.titles(), initiatorTitle.MatchString) || len(r.filled()) > 1 && len(r.nameColumns()) > 0 && !hasDigits
+	name, initiator := r.titleColumns()
+	onlyWords := len(r.filled()) > 1 && !strings.ContainsFunc(strings.Join(r.cells, ""), unicode.IsDigit)
+	return r.initiatorColumn() < 0 && (initiator >= 0 || name >= 0 && onlyWords)
 }
 
 // host returns the host in a row. header is the last header, if there is one.
 func (r hostRow) host(header hostRow, t *metav1.Target) (*metav1.Host, error) {
-	filled := r.filled()
-	others := slices.DeleteFunc(slices.Clone(filled), initiatorCell.MatchString)
-	initiators := slices.Compact(slices.DeleteFunc(slices.Clone(filled), func(cell string) bool { return slices.Contains(others, cell) }))
-	switch {
-	case len(initiators) > 1:
-		return nil, fmt.Errorf("it has two iSCSI names, %q and %q: keep only the host's initiator name", initiators[0], initiators[1])
-	case len(initiators) == 0:
-		known := ParseHost(filled[0]) // the metaserver resolves a readable name
-		if len(filled) > 1 || len(header.cells) > 1 || known.GetInitiator() == "" || strings.ContainsAny(filled[0], ",;") {
+	column := r.initiatorColumn()
+	if column < 0 {
+		known := ParseHost(r.filled()[0]) // the metaserver resolves a readable name
+		if len(r.filled()) > 1 || len(header.cells) > 1 || !readableCell.MatchString(known.GetInitiator()) {
 			return nil, errors.New("it has no initiator name, such as iqn.1998-01.com.vmware:esx01: write IQN or NAME=IQN")
 		}
 		return known, nil
 	}
 
-	h := ParseHost(initiators[0])
+	var others []string
+	for _, cell := range r.filled() {
+		switch {
+		case cell == r.cells[column] || initiatorKey.MatchString(cell):
+		case initiatorCell.MatchString(cell):
+			return nil, fmt.Errorf("it has two iSCSI names, %.223q and %.223q: keep only the host's initiator name", r.cells[column], cell)
+		default:
+			others = append(others, strings.TrimSuffix(cell, ":")) // pdsh writes "HOST: OUTPUT"
+		}
+	}
+
+	h := ParseHost(r.cells[column])
 	if err := CheckInitiator(h.GetInitiator(), t); err != nil {
 		return nil, err
 	}
-	name, err := r.hostName(header, others)
-	h.Name = cmp.Or(h.GetName(), name)
+	var err error
+	if h.GetName() == "" || initiatorKey.MatchString(h.GetName()) {
+		h.Name, err = r.hostName(header, others)
+	}
 	return h, err
 }
 
-// hostName returns the readable name in a row, or "". others are its filled cells, except for the initiator name.
+// hostName returns the readable name in a row, or "". others are the cells that may be that name.
 func (r hostRow) hostName(header hostRow, others []string) (string, error) {
-	if columns := header.nameColumns(); len(columns) > 0 && len(r.cells) == len(header.cells) {
-		if name := r.cells[columns[0]]; !initiatorCell.MatchString(name) {
-			return name, nil
-		}
-	}
+	name, initiator := header.titleColumns()
+	inTable := len(header.filled()) > 1
+	// A row may lack cells at its end, or have more, as long as those up to the initiator name are below their titles.
+	aligned := len(r.cells) == len(header.cells) || name < initiator && initiator == r.initiatorColumn()
 	switch {
-	case len(others) == 0:
+	case len(others) == 0 || inTable && name < 0:
 		return "", nil
-	case len(others) == 1 && readableCell.MatchString(others[0]):
+	case inTable && aligned && name == r.initiatorColumn():
+		return "", nil // such as "Name" above the initiator names
+	case inTable && aligned:
+		return r.cells[name], nil
+	case !inTable && len(others) == 1 && readableCell.MatchString(others[0]):
 		return others[0], nil
 	}
-	return "", fmt.Errorf(`it is not clear what the host's name is in %q: write NAME=IQN, or give the table a header with the columns `+
-		`"Host" and "IQN"`, strings.Join(others, " "))
+	return "", errors.New(`it is not clear what the host's name is: write NAME=IQN, or give the table a header with the columns ` +
+		`"Host" and "IQN", and each row a cell for each column`)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -87,8 +88,8 @@ func (inv *invocation) readHosts(name string, t *metav1.Target) ([]*metav1.Host,
 	if err != nil {
 		return nil, err
 	}
-	for _, line := range adminapi.CommentedHosts(text) {
-		inv.Err.Note("The host in line %d of the hosts file is skipped, because # begins a comment.", line)
+	if lines := adminapi.CommentedHosts(text); len(lines) > 0 {
+		inv.Err.Note("The host in line %s of the hosts file is skipped, because # begins a comment.", format.Few(collect(lines, strconv.Itoa), 10))
 	}
 	return adminapi.ParseHosts(text, t)
 }
