@@ -3,14 +3,14 @@ package bucket
 import (
 	"cmp"
 	"encoding/csv"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"regexp"
 	"slices"
 	"strings"
-	"unicode"
+
+	"gopkg.in/ini.v1"
 
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
@@ -29,113 +29,76 @@ type Credentials struct {
 //
 //   - profiles, as in ~/.aws/credentials, rclone.conf and .s3cfg
 //   - AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=…, with or without export
-//   - the CSV or JSON file from the AWS or MinIO console, or from "aws iam create-access-key"
-//   - one line KEY:SECRET
+//   - the CSV file from the AWS console
 //
 // An empty profile selects the only one, or else "default". Errors quote no value from the file.
 func ParseCredentials(data []byte, profile string) (Credentials, error) {
-	text := strings.TrimSpace(strings.ReplaceAll(string(format.ToUTF8(data)), "\r", "\n"))
+	text := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(format.ToUTF8(data)))
 	found := profiles{}
-	if strings.HasPrefix(text, "{") || json.Valid([]byte(text)) {
-		var v any
-		if json.Unmarshal([]byte(text), &v) != nil {
-			return Credentials{}, errors.New("the file is not valid JSON")
-		}
-		found.addJSON("", v)
-		return found.choose(profile)
+	var err error
+	if header := csvHeader.FindStringSubmatch(text); header != nil {
+		err = found.addCSV(text, rune((header[1] + header[2])[0]))
+	} else {
+		err = found.addINI(text)
 	}
-	var lines []string
-	for line := range strings.Lines(text) {
-		line = strings.TrimSpace(line)
-		if line != "" && line[0] != '#' && line[0] != ';' {
-			lines = append(lines, line)
-		}
-	}
-	if !found.addCSV(lines) {
-		found.addAssignments(lines)
-	}
-	if len(found) == 0 && len(lines) == 1 {
-		if id, secret, ok := strings.Cut(unquote(lines[0]), ":"); ok && !strings.HasPrefix(secret, "//") {
-			found.add("", fieldID, id)
-			found.add("", fieldSecret, secret)
-		}
+	if err != nil {
+		return Credentials{}, err
 	}
 	return found.choose(profile)
 }
 
-type field int
-
-const (
-	fieldOther field = iota
-	fieldID
-	fieldSecret
-	fieldToken
-	// The other fields describe the server. The first of each pair takes precedence, as in the AWS tools.
-	fieldS3Endpoint
-	fieldEndpoint
-	fieldRegion
-	fieldDefaultRegion
-	fieldHTTPS
-	// fieldLocation is s3cmd's name for the region.
-	fieldLocation
-	// fieldServices names the section of an AWS configuration that has the endpoints of a profile.
-	fieldServices
-	// fieldUnknownEndpoint looks like the address of the server, but no known tool uses its name.
-	fieldUnknownEndpoint
+var (
+	// csvHeader matches the title of the access keys in a table, and the separator before or after it.
+	csvHeader = regexp.MustCompile(`(?im)^[^#=\n]*?(?:([,;\t]) *"?access key id *"?$|access key id *"?([,;\t]))`)
+	// shellSyntax matches a line that only a shell reads correctly: it ends with a semicolon, or sets a second variable.
+	shellSyntax = regexp.MustCompile(`^[^#;]*(AWS|S3)_\w+=[^#]*;\s*$|^[^#;]*=[^#]*\s(AWS|S3)_\w+=`)
+	// strayText matches a value of which the parser has not removed a quotation mark or a comment.
+	strayText = regexp.MustCompile(`^["'\p{Pi}„]|\pC| [#;] `)
+	// namePadding matches what differs between the spellings of a name, once that is in lower case.
+	namePadding = regexp.MustCompile(`^\s*(export |set )?(aws|s3)?|[-_\s]`)
 )
 
-// fieldOf recognizes the names that tools use, in any case and with any punctuation.
-func fieldOf(name string) field {
-	name = strings.Map(func(r rune) rune {
-		if unicode.IsLetter(r) || unicode.IsDigit(r) {
-			return unicode.ToLower(r)
-		}
-		return -1
-	}, name)
-	for _, prefix := range []string{"export", "set", "aws", "minio", "s3"} {
-		name = strings.TrimPrefix(name, prefix)
-	}
-	switch name {
-	case "accesskeyid", "accesskey", "rootuser":
-		return fieldID
-	case "secretaccesskey", "secretkey", "accesskeysecret", "rootpassword":
-		return fieldSecret
-	case "sessiontoken", "securitytoken":
-		return fieldToken
-	case "endpointurls3":
-		return fieldS3Endpoint
-	case "endpointurl", "endpoint", "endpoints", "hostbase":
-		return fieldEndpoint
-	case "region", "regionname":
-		return fieldRegion
-	case "defaultregion":
-		return fieldDefaultRegion
-	case "usehttps":
-		return fieldHTTPS
-	case "bucketlocation":
-		return fieldLocation
-	case "services":
-		return fieldServices
-	case "websiteendpoint", "stsendpoint": // of s3cmd and rclone, for other purposes
-		return fieldOther
-	case "url", "host", "hostname", "server", "serverurl":
-		return fieldUnknownEndpoint
-	}
-	if strings.HasSuffix(name, "endpoint") || strings.HasSuffix(name, "endpointurl") {
-		return fieldUnknownEndpoint
-	}
-	return fieldOther
+// A field is a setting that ashlar uses. Its value is the usual name, without namePadding.
+type field string
+
+const (
+	fieldID     field = "accesskeyid"
+	fieldSecret field = "secretaccesskey"
+	fieldToken  field = "sessiontoken"
+	// The other fields describe the server. The first of each pair takes precedence, as in the AWS tools.
+	fieldS3Endpoint    field = "endpointurls3"
+	fieldEndpoint      field = "endpointurl"
+	fieldRegion        field = "region"
+	fieldDefaultRegion field = "defaultregion"
+	// fieldHTTPS and fieldLocation are s3cmd's scheme and region.
+	fieldHTTPS    field = "usehttps"
+	fieldLocation field = "bucketlocation"
+	// fieldServices names the section of an AWS configuration that has the endpoints of a profile.
+	fieldServices field = "services"
+	// fieldUnknownEndpoint looks like the address of the server, but no known tool uses its name.
+	fieldUnknownEndpoint field = "url"
+)
+
+// otherNames has the names that rclone, s3cmd and the AWS tools also use.
+var otherNames = map[field]field{
+	"accesskey": fieldID, "secretkey": fieldSecret, "securitytoken": fieldToken, "accesstoken": fieldToken,
+	"endpoint": fieldEndpoint, "hostbase": fieldEndpoint,
 }
 
-// profiles has the distinct values of each field of each profile. Values outside a profile are under "".
+// profiles has the first two distinct values of each field of each profile. Values outside a profile are under "".
 type profiles map[string]map[field][]string
 
-func (p profiles) add(profile string, f field, value string) {
+func (p profiles) add(profile, name, value string) {
+	f := field(namePadding.ReplaceAllString(strings.ToLower(name), ""))
+	f = cmp.Or(otherNames[f], f)
 	value = strings.TrimSpace(value)
-	isSwitch := f == fieldUnknownEndpoint && (isFalse(value) || strings.EqualFold(value, "true")) // such as use_fips_endpoint
-	if f == fieldOther || value == "" || isSwitch {
+	if value == "" {
 		return
 	}
+	if isUnknownEndpoint(f, value) {
+		f = fieldUnknownEndpoint
+	}
+
 	if p[profile] == nil {
 		p[profile] = map[field][]string{}
 	}
@@ -144,110 +107,65 @@ func (p profiles) add(profile string, f field, value string) {
 	}
 }
 
-// addJSON treats each object as a profile, named by its key.
-func (p profiles) addJSON(name string, v any) {
-	switch v := v.(type) {
-	case []any:
-		for _, element := range v {
-			p.addJSON(name, element)
-		}
-	case map[string]any:
-		for key, value := range v {
-			switch s, ok := value.(string); {
-			case !ok:
-				p.addJSON(key, value)
-			case key == "url": // MinIO
-				p.add(name, fieldEndpoint, s)
-			default:
-				p.add(name, fieldOf(key), s)
+// addCSV adds the rows below the header of a table.
+func (p profiles) addCSV(text string, separator rune) error {
+	table := csv.NewReader(strings.NewReader(text))
+	table.Comma = separator
+	table.Comment = '#'
+	table.FieldsPerRecord = -1
+	table.TrimLeadingSpace = separator != '\t'
+	rows, err := table.ReadAll()
+	if err != nil {
+		return err // it has the line, and quotes nothing
+	}
+
+	var header []string
+	for _, row := range rows {
+		isNote := len(strings.Fields(strings.Join(row[1:], " "))) == 0
+		if csvHeader.MatchString(strings.Join(row, ",")) {
+			header = row
+		} else if !isNote {
+			for i := range min(len(header), len(row)) {
+				p.add("", header[i], row[i])
 			}
 		}
 	}
+	return nil
 }
 
-// addCSV reports whether the lines have a header with both columns.
-func (p profiles) addCSV(lines []string) bool {
-	for _, comma := range ",;\t|" {
-		var header []field
-		for _, line := range lines {
-			r := csv.NewReader(strings.NewReader(line))
-			r.Comma = comma
-			r.LazyQuotes = true
-			row, err := r.Read()
-			if err != nil {
+// addINI adds the sections of a text. A list of variables is a text without sections.
+func (p profiles) addINI(text string) error {
+	if i := slices.IndexFunc(strings.Split(text, "\n"), shellSyntax.MatchString); i >= 0 {
+		return fmt.Errorf("line %d has a semicolon or a second variable: write one NAME=VALUE in each line", i+1)
+	}
+	file, err := ini.LoadSources(ini.LoadOptions{
+		AllowShadows: true, AllowDuplicateShadowValues: true, AllowNestedValues: true,
+		SkipUnrecognizableLines: true, SpaceBeforeInlineComment: true, IgnoreContinuation: true,
+	}, []byte(text))
+	if err != nil { // it quotes a line
+		return errors.New("the file is not a list of NAME=VALUE and [PROFILE]: a bracket or a quotation mark is not closed")
+	}
+
+	for _, section := range file.Sections() {
+		profile := strings.TrimPrefix(strings.Join(strings.Fields(section.Name()), " "), "profile ")
+		if profile == ini.DefaultSection {
+			profile = ""
+		}
+		for _, key := range section.Keys() {
+			for _, value := range key.ValueWithShadows() {
+				p.add(profile, key.Name(), value)
+			}
+			// In an AWS configuration, the indented lines below "SERVICE =" are the settings of that service.
+			if strings.HasPrefix(profile, servicesSection) && !strings.EqualFold(key.Name(), "s3") {
 				continue
 			}
-			fields := make([]field, len(row))
-			for i, cell := range row {
-				fields[i] = fieldOf(cell)
-			}
-			if slices.Contains(fields, fieldID) && slices.Contains(fields, fieldSecret) {
-				header = fields
-				continue
-			}
-			// A row without a secret is a note.
-			if i := slices.Index(header, fieldSecret); i >= 0 && i < len(row) && strings.TrimSpace(row[i]) != "" {
-				for i := range min(len(header), len(row)) {
-					p.add("", header[i], unquote(row[i]))
-				}
-			}
-		}
-		if header != nil {
-			return true
-		}
-	}
-	return false
-}
-
-func (p profiles) addAssignments(lines []string) {
-	profile := ""
-	// In a section [services NAME], a line "SERVICE =" starts the settings of a service.
-	otherService := false
-	for _, line := range lines {
-		if section, _, ok := strings.Cut(line, "]"); ok && line[0] == '[' {
-			profile = strings.TrimSpace(strings.TrimPrefix(section[1:], "profile "))
-			if words := strings.Fields(profile); len(words) > 1 && words[0] == "services" {
-				profile = servicesSection + unquote(strings.TrimPrefix(profile, "services"))
-			}
-			otherService = false
-			continue
-		}
-		line, _, _ = strings.Cut(line, " # ")
-		service, value, ok := strings.Cut(line, "=")
-		if ok && strings.HasPrefix(profile, servicesSection) && unquote(value) == "" {
-			otherService = !strings.EqualFold(strings.TrimSpace(service), "s3")
-		}
-		if otherService {
-			continue
-		}
-		for assignment := range strings.Lines(nextAssignment.ReplaceAllString(powerShell.ReplaceAllString(line, ""), "\n$1")) {
-			if i := strings.IndexAny(assignment, "=:"); i >= 0 {
-				p.add(profile, fieldOf(assignment[:i]), unquote(strings.TrimSuffix(assignment[i+1:], ";")))
+			for _, nested := range key.NestedValues() {
+				name, value, _ := strings.Cut(nested, "=")
+				p.add(profile, name, value)
 			}
 		}
 	}
-}
-
-var (
-	powerShell = regexp.MustCompile(`(?i)^\$env:`)
-	// nextAssignment finds a further variable on the same line of a shell script.
-	nextAssignment = regexp.MustCompile(`;?\s+(?:export\s+)?((?:AWS|S3)_\w+=)`)
-)
-
-// unquote removes quotes and a trailing comment.
-func unquote(s string) string {
-	s = strings.TrimSpace(s)
-	for _, quotes := range [][2]string{{`"`, `"`}, {"'", "'"}, {"“", "”"}, {"‘", "’"}} {
-		if rest, ok := strings.CutPrefix(s, quotes[0]); ok {
-			if value, _, ok := strings.Cut(rest, quotes[1]); ok {
-				return value
-			}
-		}
-	}
-	for _, comment := range []string{" #", "\t#", " ;", "\t;"} {
-		s, _, _ = strings.Cut(s, comment)
-	}
-	return s
+	return nil
 }
 
 func (p profiles) hasCredentials(name string) bool {
@@ -269,7 +187,7 @@ func (p profiles) choose(profile string) (Credentials, error) {
 	case values == nil && len(names) == 1 && names[0] == "":
 		return Credentials{}, fmt.Errorf("the file has no profiles, so %q cannot be selected", profile)
 	case values == nil:
-		return Credentials{}, fmt.Errorf("the file has no credentials for the profile %q; its profiles are %s", cmp.Or(profile, "default"), strings.Join(names, ", "))
+		return Credentials{}, fmt.Errorf("the file has no credentials for the profile %q; its profiles are %.500s", cmp.Or(profile, "default"), format.Few(names, 10))
 	case len(values[fieldToken]) > 0:
 		return Credentials{}, errors.New("the file has temporary credentials with a session token, which expire; use a permanent access key")
 	case len(values[fieldID]) == 0:
@@ -278,8 +196,10 @@ func (p profiles) choose(profile string) (Credentials, error) {
 		return Credentials{}, errors.New("the file has an access key, but no secret (AWS_SECRET_ACCESS_KEY)")
 	case len(values[fieldID]) > 1 || len(values[fieldSecret]) > 1:
 		return Credentials{}, errors.New("the file has several access keys or secrets; keep only one of each")
-	case strings.ContainsFunc(values[fieldID][0], func(r rune) bool { return r <= ' ' || r == '"' }):
+	case strayText.MatchString(values[fieldID][0]) || strings.Contains(values[fieldID][0], " "):
 		return Credentials{}, errors.New("the access key in the file contains a space, a quote or a control character")
+	case strayText.MatchString(values[fieldSecret][0]):
+		return Credentials{}, errors.New("the secret in the file has a stray quote, a comment or a control character: remove it")
 	case strings.HasPrefix(values[fieldSecret][0], "${") || strings.HasPrefix(values[fieldSecret][0], "$("):
 		return Credentials{}, errors.New("the secret in the file is a shell variable or command; write its value there")
 	}

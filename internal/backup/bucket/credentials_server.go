@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -66,16 +66,23 @@ func (p profiles) endpoint(profile map[field][]string) (string, error) {
 		}
 		endpoint = scheme + endpoint
 	}
-	u, err := url.Parse(endpoint)
 	switch {
-	case err != nil || strings.ContainsAny(endpoint, `$"'`) || (Config{Endpoint: endpoint}).validateEndpoint() != nil:
+	case strings.ContainsAny(endpoint, `$"'`) || (Config{Endpoint: endpoint}).validateEndpoint() != nil:
 		return "", errors.New("the endpoint in the file is not a URL such as https://s3.example.com")
-	case strings.Contains(u.Path, "/api/v1/"): // in the file that MinIO's console saves
-		return "", errors.New("the file has the address of the server's console, not of its S3 API")
 	case endpoint == amazonEndpoint:
 		return "", nil
 	}
 	return endpoint, nil
+}
+
+// endpointName matches the names under which a file may have the address of a server.
+var endpointName = regexp.MustCompile(`^(url|host|hostname|server|serverurl|.+endpoint(url)?s?|endpoints)$`)
+
+// isUnknownEndpoint reports whether a setting looks like the address of the server, but has a name that no known tool uses.
+func isUnknownEndpoint(f field, value string) bool {
+	otherPurpose := f == "websiteendpoint" || f == "stsendpoint"   // of s3cmd and rclone
+	isSwitch := isFalse(value) || strings.EqualFold(value, "true") // such as use_fips_endpoint
+	return endpointName.MatchString(string(f)) && !otherPurpose && !isSwitch
 }
 
 // checkNoEndpoint returns an error if the file has an endpoint that may be meant for a profile without one. Its access
