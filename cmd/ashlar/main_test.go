@@ -35,10 +35,10 @@ func TestRoot(t *testing.T) {
 		t.Errorf("%q, %v", out, err)
 	}
 	for line, want := range map[string]string{
-		"create volume v": "did you mean ashlar volume create?",
-		"gateway lst":     "did you mean ashlar gateway list?",
-		"dev --portl x":   "did you mean --portal?",
-		"fsck":            "DIR is missing: ashlar fsck DIR",
+		"volume add v":  "did you mean ashlar volume create?",
+		"gateway lst":   "did you mean ashlar gateway list?",
+		"dev --portl x": "unknown flag: --portl: see ashlar dev --help",
+		"fsck":          "DIR is missing: ashlar fsck DIR",
 	} {
 		if _, err := enter(t, strings.Fields(line)...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", line, err, want)
