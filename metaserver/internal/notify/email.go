@@ -1,7 +1,6 @@
 package notify
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -9,44 +8,32 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"mime"
-	"mime/quotedprintable"
 	"net"
-	"net/smtp"
 	"net/textproto"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/wneessen/go-mail"
+	"github.com/wneessen/go-mail/smtp"
+
 	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 )
 
-// subjectMax keeps the subject within the 998 bytes of a header line, even if it is encoded.
+// subjectMax bounds the subject, in bytes.
 const subjectMax = 200
 
-// mailText returns a message in the format of RFC 5322.
-func mailText(e *Email, m *message) []byte {
-	var b bytes.Buffer
-	for _, header := range [][2]string{
-		{"From", "ashlar <" + e.From + ">"},
-		{"To", strings.Join(e.To, ",\r\n ")},
-		{"Subject", mime.QEncoding.Encode("utf-8", events.Shorten(m.summary(), subjectMax))},
-		{"Date", m.Time.Format(time.RFC1123Z)},
-		{"Message-ID", "<" + m.ID + e.From[strings.LastIndex(e.From, "@"):] + ">"},
-		{"Auto-Submitted", "auto-generated"},
-		{"MIME-Version", "1.0"},
-		{"Content-Type", "text/plain; charset=utf-8"},
-		{"Content-Transfer-Encoding", "quoted-printable"},
-	} {
-		b.WriteString(header[0] + ": " + header[1] + "\r\n")
-	}
-	b.WriteString("\r\n")
-	w := quotedprintable.NewWriter(&b)
-	_, _ = io.WriteString(w, m.text(math.MaxInt, plain)) // writes to memory
-	_ = w.Close()
-	return b.Bytes()
+// newMail returns the email for a message.
+func newMail(e *Email, m *message) (*mail.Msg, error) {
+	msg := mail.NewMsg(mail.WithNoDefaultUserAgent())
+	msg.Subject(events.Shorten(m.summary(), subjectMax))
+	msg.SetDateWithValue(m.Time)
+	msg.SetMessageIDWithValue(m.ID + e.From[strings.LastIndex(e.From, "@"):])
+	msg.SetGenHeader("Auto-Submitted", "auto-generated")
+	msg.SetBodyString(mail.TypeTextPlain, m.text(math.MaxInt, plain))
+	return msg, errors.Join(msg.FromFormat("ashlar", e.From), msg.To(e.To...))
 }
 
 // partialError reports a message that was delivered, but not to all recipients.
@@ -86,8 +73,14 @@ func (d mailDialog) refusal(ctx context.Context, step string, err error) error {
 	return errors.New(status + quoteReason(enhancedStatus.ReplaceAllString(reply.Msg, ""), mailSecrets(d.User, d.password)))
 }
 
-// sendMail delivers a message to a mail server.
+// sendMail delivers a message to a mail server. It does not use mail.Client, which sends nothing if one recipient is refused,
+// and whose errors do not give access to the server's reply.
 func sendMail(ctx context.Context, e *Email, password, ca string, m *message) error {
+	msg, err := newMail(e, m)
+	if err != nil {
+		return err
+	}
+
 	d := mailDialog{e, password, ca}
 	tcp, err := network.Dial(ctx, &net.Dialer{}, e.Server)
 	if err != nil {
@@ -104,13 +97,14 @@ func sendMail(ctx context.Context, e *Email, password, ca string, m *message) er
 			return err
 		}
 	}
-	if err := d.refusal(ctx, "the sender "+e.From, c.Mail(e.From)); err != nil {
+
+	if err := d.refusal(ctx, "the sender "+e.From, c.Mail("<"+e.From+">")); err != nil {
 		return err
 	}
 	var refused []error
 	for _, to := range e.To {
 		var reply *textproto.Error
-		switch err := c.Rcpt(to); {
+		switch err := c.Rcpt("<" + to + ">"); {
 		case errors.As(err, &reply) && reply.Code >= 500: // a closed mailbox must not silence the others
 			refused = append(refused, d.refusal(ctx, "the recipient "+to, err))
 		case err != nil:
@@ -120,9 +114,10 @@ func sendMail(ctx context.Context, e *Email, password, ca string, m *message) er
 	if len(refused) == len(e.To) {
 		return refused[0]
 	}
+
 	w, err := c.Data()
 	if err == nil {
-		_, err = w.Write(mailText(e, m))
+		_, err = msg.WriteTo(w)
 		err = cmp.Or(err, w.Close())
 	}
 	if err != nil {
@@ -167,31 +162,14 @@ func (d mailDialog) authenticate(ctx context.Context, c *smtp.Client) error {
 	_, secure := c.TLSConnectionState()
 	var auth smtp.Auth
 	switch offered := strings.Fields(strings.ToUpper(list)); {
-	case !secure:
+	case !secure: // the library makes an exception for localhost
 		return errors.New("the password is sent only over TLS")
 	case slices.Contains(offered, "PLAIN"):
-		auth = smtp.PlainAuth("", d.User, d.password, host)
+		auth = smtp.PlainAuth("", d.User, d.password, host, false)
 	case slices.Contains(offered, "LOGIN"):
-		auth = &loginAuth{answers: []string{d.User, d.password}}
+		auth = smtp.LoginAuth(d.User, d.password, host, false)
 	default:
 		return errors.New("the mail server offers neither AUTH PLAIN nor AUTH LOGIN: use its submission port, or add the channel without a user")
 	}
 	return d.refusal(ctx, "the user or password", c.Auth(auth))
-}
-
-// loginAuth is the mechanism LOGIN, in which the server asks for the user and then for the password.
-type loginAuth struct{ answers []string }
-
-func (*loginAuth) Start(*smtp.ServerInfo) (string, []byte, error) { return "LOGIN", nil, nil }
-
-func (a *loginAuth) Next(_ []byte, more bool) (answer []byte, err error) {
-	if !more {
-		return nil, nil
-	}
-	if len(a.answers) == 0 {
-		return nil, errors.New("too many challenges")
-	}
-	answer = []byte(a.answers[0])
-	a.answers = a.answers[1:]
-	return answer, nil
 }

@@ -166,7 +166,7 @@ func TestEmailFaults(t *testing.T) {
 		{command: "AUTH", reply: "535 hush", want: "the user or password with SMTP status 535"},
 		{command: "AUTH", reply: "535 5.7.8 bad AHUAaHVzaA== or aHVzaA==", want: `535 5.7.8: "bad [hidden] or [hidden]"`},
 		{command: "RCPT", reply: "550-5.7.54 You may\r\n550 5.7.54 not \x1brelay", want: `550 5.7.54: "You may not relay"`},
-		{command: "MAIL", reply: "550 hush", want: "the sender c@example.com with SMTP status 550"},
+		{command: "MAIL FROM:<c@example.com>", reply: "550 hush", want: "the sender c@example.com with SMTP status 550"},
 		{command: "RCPT", reply: "550 hush", want: "the recipient a@example.com with SMTP status 550"},
 		{command: "RCPT TO:<b", reply: "450 hush", want: "the recipient b@example.com with SMTP status 450"},
 		{command: "RCPT TO:<a", reply: "550 hush", want: "but accepted others"},
