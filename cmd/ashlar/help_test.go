@@ -46,13 +46,12 @@ func TestManualOnlyCommands(t *testing.T) {
 			t.Errorf("%s: %v\n%s", path, err, help)
 		}
 		page, err := os.ReadFile(filepath.Join(dir, "ashlar-"+words[1]+".1"))
-		if name := strings.ReplaceAll(strings.Join(words, "-"), "-", `\-`); err != nil || !strings.Contains(string(page), ".BR "+name+" (1)") {
+		if err != nil || !strings.Contains(string(page), strings.Join(words, "-")+"(1)") {
 			t.Errorf("%s: %v\n%s", path, err, page)
 		}
 	}
 	page, err := os.ReadFile(filepath.Join(dir, "ashlar.1"))
-	if err != nil || !strings.Contains(string(page), ".SH COMMANDS\n.SS Start\n.TP\n.BR ashlar\\-dev (1)") ||
-		!strings.Contains(string(page), ".BR ashlar\\-copyset (1)") {
+	if err != nil || !strings.Contains(string(page), ".SH COMMANDS\n") || !strings.Contains(string(page), ".TP\n\\fBcopyset\\fP\n") {
 		t.Errorf("%v\n%s", err, page)
 	}
 }

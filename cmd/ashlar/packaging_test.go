@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
 	"go.yaml.in/yaml/v3"
 
 	"github.com/ashlar-storage/ashlar/internal/machine"
@@ -157,28 +160,42 @@ func TestPackagingScripts(t *testing.T) {
 	}
 }
 
-// TestManPages: a page has the help of its command, and nothing that troff would take for a request or an escape.
+// TestManPages: a page has the whole help of its command, although the help passes through Markdown.
 func TestManPages(t *testing.T) {
 	dir := t.TempDir()
 	if out, err := enter(t, "man", dir); err != nil {
 		t.Fatal(err, out)
 	}
-	for page, want := range map[string]string{
-		"ashlar.1":               `.BR ashlar\-volume (1)`,
-		"ashlar-volume-create.1": `\fB\-\-size\fR \fISIZE\fR`,
-		"ashlar-version.1":       ".nf\n  ashlar version \\-o json\n.fi",
-	} {
-		if text := readText(t, dir, page); !strings.Contains(text, want) {
-			t.Errorf("%s lacks %q:\n%s", page, want, text)
+	request := regexp.MustCompile(`(?m)^[.']\w*`)
+	withoutEscapes := strings.NewReplacer(`\\`, `\`, `\&`, "", `\fB`, "", `\fP`, "")
+	oneLine := func(text string) string { return strings.Join(strings.Fields(text), " ") }
+	var check func(c *cobra.Command)
+	check = func(c *cobra.Command) {
+		page := readText(t, dir, strings.ReplaceAll(c.CommandPath(), " ", "-")+".1")
+		for _, found := range request.FindAllString(page, -1) {
+			if !strings.Contains(" .TH .SH .TP .PP .EX .EE .nh ", " "+found+" ") {
+				t.Errorf("the page of %s has %s", c.CommandPath(), found)
+			}
 		}
-	}
-	request, escape := regexp.MustCompile(`(?m)^[.']\w*`), regexp.MustCompile(`\\.`)
-	for _, c := range describeCommands(newRoot()) {
-		text := readText(t, dir, strings.ReplaceAll(c.Path, " ", "-")+".1")
-		for _, found := range append(request.FindAllString(text, -1), escape.FindAllString(text, -1)...) {
-			if !strings.Contains(` .TH .SH .SS .TP .PP .BR .nf .fi .br .nh .ad \- \e \( \f \& `, " "+found+" ") {
-				t.Errorf("the page of %s has %s", c.Path, found)
+
+		texts := []string{c.Use, c.Short, c.Long, c.Example}
+		c.Flags().VisitAll(func(f *pflag.Flag) {
+			if _, usage := pflag.UnquoteUsage(f); !f.Hidden {
+				texts = append(texts, "--"+f.Name, usage)
+			}
+		})
+		for _, sub := range c.Commands() {
+			if sub.IsAvailableCommand() {
+				texts = append(texts, sub.Short)
+				check(sub)
+			}
+		}
+		page = oneLine(withoutEscapes.Replace(page))
+		for _, text := range texts {
+			if !strings.Contains(page, oneLine(text)) {
+				t.Errorf("the page of %s lacks %q", c.CommandPath(), text)
 			}
 		}
 	}
+	check(newRoot())
 }
