@@ -146,10 +146,8 @@ func (x *extractor) copy(ctx context.Context, to exportSink) error {
 }
 
 func (x *extractor) toStream(ctx context.Context) error {
-	if f, ok := x.inv.Out.(*os.File); ok {
-		if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err == nil {
-			return errors.New("standard output is a terminal: extract to a file or a pipe")
-		}
+	if isTerminal(x.inv.Out) {
+		return errors.New("standard output is a terminal: extract to a file or a pipe")
 	}
 	return x.copy(ctx, &streamSink{w: x.inv.Out, size: x.backup.Size})
 }

@@ -8,14 +8,12 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/sys/unix"
 
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
@@ -217,16 +215,6 @@ func (f *setupFlags) readToken(ctx context.Context, o *setup.Options, stdin io.R
 		o.Token, err = setup.ParseToken(text)
 	}
 	return err
-}
-
-// isTerminal reports whether a standard stream is a terminal.
-func isTerminal(stream any) bool {
-	f, ok := stream.(*os.File)
-	if !ok {
-		return false
-	}
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-	return err == nil
 }
 
 // asker returns a function for setup.Options.Ask. It repeats a question that has neither an answer nor a proposal.

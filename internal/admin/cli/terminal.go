@@ -10,7 +10,14 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 )
+
+// isTerminal reports whether a standard stream is a terminal.
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}
 
 // onTerminal reports whether a standard stream is a terminal, or stands for one in a transcript.
 func onTerminal(stream any) bool {
@@ -39,11 +46,17 @@ func inBackground(in io.Reader) bool {
 
 // readLine reads a line from a terminal, without its ending.
 func readLine(ctx context.Context, in io.Reader) (string, error) {
-	typed := make(chan string, 1)
-	go func() { // a read from a terminal cannot be canceled, and ends with the process
+	return awaitTyped(ctx, func() string {
 		line, _ := bufio.NewReader(in).ReadString('\n') // without input, the line is empty
-		typed <- strings.TrimRight(line, "\r\n")
-	}()
+		return strings.TrimRight(line, "\r\n")
+	})
+}
+
+// awaitTyped returns the result of read, unless ctx is done first. A read from a terminal cannot be canceled, and ends with
+// the process.
+func awaitTyped(ctx context.Context, read func() string) (string, error) {
+	typed := make(chan string, 1)
+	go func() { typed <- read() }()
 	select {
 	case <-ctx.Done():
 		return "", ctx.Err()
@@ -63,30 +76,28 @@ func expectLine(ctx context.Context, in io.Reader, want string) error {
 
 // askSecret reads a line from the terminal without showing it.
 func (inv *invocation) askSecret(prompt string) (string, error) {
-	in := inv.command.InOrStdin()
-	if f, ok := in.(*os.File); ok {
-		restore, err := stopEcho(int(f.Fd()))
-		if err != nil {
-			return "", fmt.Errorf("cannot hide the input: %w", err)
-		}
-		defer restore()
-	}
 	_, _ = fmt.Fprintf(inv.Err, "%s: ", prompt)
-	secret, err := readLine(inv.command.Context(), in)
-	_, _ = fmt.Fprintln(inv.Err)
+	defer fmt.Fprintln(inv.Err) //nolint:errcheck // as the prompt
+	secret, err := readHidden(inv.command.Context(), inv.command.InOrStdin())
 	return secret, asCallError(err)
 }
 
-// stopEcho keeps a terminal from showing what is typed, until restore is called.
-func stopEcho(fd int) (restore func(), err error) {
-	before, err := unix.IoctlGetTermios(fd, unix.TCGETS)
-	if err != nil {
-		return nil, err
+// readHidden is readLine without an echo.
+func readHidden(ctx context.Context, in io.Reader) (string, error) {
+	f, ok := in.(*os.File)
+	if !ok { // in a transcript
+		return readLine(ctx, in)
 	}
-	restore = func() { _ = unix.IoctlSetTermios(fd, unix.TCSETS, before) } // it fails only if the terminal is gone
-	hidden := *before
-	hidden.Lflag &^= unix.ECHO
-	return restore, unix.IoctlSetTermios(fd, unix.TCSETS, &hidden)
+	fd := int(f.Fd())
+	before, err := term.GetState(fd)
+	if err != nil {
+		return "", fmt.Errorf("cannot hide the input: %w", err)
+	}
+	defer term.Restore(fd, before) //nolint:errcheck // after Ctrl-C, ReadPassword does not return to do that
+	return awaitTyped(ctx, func() string {
+		line, _ := term.ReadPassword(fd) // without input, the line is empty
+		return string(line)
+	})
 }
 
 // restartTimeout replaces the context of a command after a question, so that the user's time does not count towards

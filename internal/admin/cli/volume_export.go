@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/imagefile"
@@ -125,10 +123,8 @@ type exporter struct {
 }
 
 func (x *exporter) toStream(ctx context.Context) error {
-	if f, ok := x.inv.Out.(*os.File); ok {
-		if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err == nil {
-			return errors.New("standard output is a terminal: export to a file or a pipe")
-		}
+	if isTerminal(x.inv.Out) {
+		return errors.New("standard output is a terminal: export to a file or a pipe")
 	}
 	return x.copy(ctx, &streamSink{w: x.inv.Out, size: int64(x.m.GetSize())})
 }
