@@ -10,9 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cenkalti/backoff/v7"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
+	grpcbackoff "google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
@@ -124,7 +125,7 @@ func Dial(addresses []string, o Options) (*Client, error) {
 	c.dial = slices.Concat(o.Identity.DialOptions(trust.Metaserver), []grpc.DialOption{
 		grpc.WithContextDialer(c.connect),
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: pauseMin, Multiplier: 1.6, Jitter: 0.2, MaxDelay: pauseMax},
+			Backoff:           grpcbackoff.Config{BaseDelay: pauseMin, Multiplier: 1.6, Jitter: 0.2, MaxDelay: pauseMax},
 			MinConnectTimeout: 2 * time.Second,
 		}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 4 * time.Second}),
@@ -234,7 +235,7 @@ func (c *Client) connToLocked(addr string) (*grpc.ClientConn, error) {
 // Calls to f do not overlap, and their revisions never decrease. f must not modify its argument.
 func (c *Client) WatchExports(ctx context.Context, gateway uint64, f func(*metav1.Exports) error) error {
 	var seen int64
-	pause := pauseMin
+	pauses := backoff.ExponentialBackOff{InitialInterval: pauseMin, MaxInterval: pauseMax, Multiplier: 2}
 	for {
 		got, err := c.watchOnce(ctx, gateway, &seen, f)
 		var stop *stopError
@@ -245,13 +246,12 @@ func (c *Client) WatchExports(ctx context.Context, gateway uint64, f func(*metav
 			return ctx.Err()
 		}
 		if got {
-			pause = pauseMin
+			pauses.Reset()
 		}
 		c.log.Debug("exports: the stream ended, connecting again", zap.Error(err))
-		if err := sleep(ctx, pause); err != nil {
+		if err := sleep(ctx, pauses.NextBackOff()); err != nil {
 			return err
 		}
-		pause = min(2*pause, pauseMax)
 	}
 }
 

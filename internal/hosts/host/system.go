@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cenkalti/backoff/v7"
 	"golang.org/x/sys/unix"
 
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
@@ -348,14 +349,15 @@ func (l *linux) openDisk(path string, flag int) (*os.File, error) {
 // await polls until done reports true. It fails when ctx is done, or if a poll that began after the timeout is in vain.
 func await(ctx context.Context, timeout time.Duration, what string, done func() bool) error {
 	end := time.Now().Add(timeout)
-	for pause := 20 * time.Millisecond; ; pause = min(2*pause, pollMax) {
+	pauses := backoff.ExponentialBackOff{InitialInterval: 20 * time.Millisecond, MaxInterval: pollMax, Multiplier: 2}
+	for {
 		began := time.Now()
 		if done() {
 			return nil
 		}
 		err := context.DeadlineExceeded
 		if began.Before(end) {
-			err = wait.Sleep(ctx, max(pause, min(time.Since(began), time.Second))) // a poll that runs a tool must not occupy a CPU
+			err = wait.Sleep(ctx, max(pauses.NextBackOff(), min(time.Since(began), time.Second))) // a poll that runs a tool must not occupy a CPU
 		}
 		if err != nil {
 			return fmt.Errorf("waiting for %s: %w", what, err)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cenkalti/backoff/v7"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/replicas"
@@ -132,7 +134,8 @@ func (s *Snapshot) diff(ctx context.Context, base *Snapshot, offset, end int64, 
 // retry calls read until the replicas serve it, with fresh routes after each failure.
 func (c *Cluster) retry(ctx context.Context, copysets []layout.CopysetID, read func() error) error {
 	var failing, missing time.Time
-	for age, pause := routesStale, backoffMin; ; age, pause = routesFresh, min(2*pause, backoffMax) {
+	pauses := backoff.ExponentialBackOff{InitialInterval: backoffMin, MaxInterval: backoffMax, Multiplier: 2}
+	for age := routesStale; ; age = routesFresh {
 		if err := c.locate(ctx, copysets, age); err != nil {
 			return err
 		}
@@ -155,7 +158,7 @@ func (c *Cluster) retry(ctx context.Context, copysets []layout.CopysetID, read f
 		if time.Since(failing) >= retryFor {
 			return err
 		}
-		if wait.Sleep(ctx, pause) != nil {
+		if wait.Sleep(ctx, pauses.NextBackOff()) != nil {
 			return fmt.Errorf("%w (%w)", ctx.Err(), err)
 		}
 	}
