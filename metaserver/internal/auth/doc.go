@@ -17,7 +17,7 @@
 //   - An invitation admits one machine. A retried request gets another certificate for the same key.
 //   - A machine's id is never reused. A machine that joins again gets a new id.
 //   - A machine that takes the place of another one gets its chunkservers in the transaction that revokes the former
-//     certificate (takeOver). No chunkserver is given up.
+//     certificate (replaceMachine). No chunkserver is given up.
 //   - An authority starts signing only when all machines trust it, and is dropped only when no machine uses it
 //     (Rotation).
 //   - A removal stays in the State as long as any authority that may have signed for the machine. It never expires by

@@ -140,7 +140,7 @@ func (c *Credentials) Join(ctx context.Context, r *CertificateRequest, secret st
 	return out, err
 }
 
-// admit signs for a machine with a valid invitation. It takes the place of one with the same name if checkTakeover allows
+// admit signs for a machine with a valid invitation. It takes the place of one with the same name if checkReinstall allows
 // it. Otherwise it still replaces one with the same address that is no metaserver, but does not get its chunkservers.
 func (c *Credentials) admit(x *metastore.Tx, r *CertificateRequest, v *invitation) (*Signed, error) {
 	if v.Machine != "" { // a retry
@@ -155,9 +155,9 @@ func (c *Credentials) admit(x *metastore.Tx, r *CertificateRequest, v *invitatio
 		c.put(x, c.State().next(c.o.Now())) // a later revision on the disks shows that restored metadata has this invitation as unused
 		return c.sign(x, c.State(), m, r.CSR)
 	}
-	switch refusal := checkTakeover(r, v.Roles, old); {
+	switch refusal := checkReinstall(r, v.Roles, old); {
 	case refusal == nil:
-		return c.takeOver(x, old, m, r.CSR)
+		return c.replaceMachine(x, old, m, r.CSR)
 	case old.From != r.From || slices.Contains(old.Roles, trust.Metaserver): // it may be the one serving this call
 		return nil, refusal
 	}

@@ -25,7 +25,7 @@ func (c *Credentials) findInvitation(secret string, csr []byte) (*invitation, er
 }
 
 // CheckJoin returns nil if a machine could join now. It changes nothing. Unlike Join, it lets a machine have the name or
-// the address of another one only if checkTakeover allows it.
+// the address of another one only if checkReinstall allows it.
 func (c *Credentials) CheckJoin(r *CertificateRequest, secret string) error {
 	v, err := c.findInvitation(secret, r.CSR)
 	if err != nil {
@@ -39,7 +39,7 @@ func (c *Credentials) CheckJoin(r *CertificateRequest, secret string) error {
 		if own != "" {
 			return taken(old)
 		}
-		if err := checkTakeover(r, v.Roles, old); err != nil {
+		if err := checkReinstall(r, v.Roles, old); err != nil {
 			return err
 		}
 		own = old.ID

@@ -20,7 +20,7 @@ func (c *Credentials) Reclaim(ctx context.Context, r *CertificateRequest) (out *
 	err = c.update(ctx, func(x *metastore.Tx) error {
 		next := Machine{ID: trust.NewID(), Name: r.Name, Roles: trust.Roles, From: r.From}
 		if old := c.Find(r.Name); old != nil {
-			out, err = c.takeOver(x, old, next, r.CSR)
+			out, err = c.replaceMachine(x, old, next, r.CSR)
 			return err
 		}
 		out, err = c.sign(x, c.State(), next, r.CSR)

@@ -227,7 +227,7 @@ func Chunkserver(c topology.Chunkserver) *metav1.Chunkserver {
 func (p *View) Copyset(c topology.Copyset) *metav1.Copyset {
 	out := &metav1.Copyset{
 		Id: uint64(c.Record.ID), Pool: c.Record.Pool, ConfVersion: c.Record.ConfVersion, Leader: uint64(c.LeaderOn),
-		Quorum: c.Quorum && !p.cannotCommit(c), Allocated: c.Allocated, AllocatedUnknown: c.Usage == nil, TwoCopies: twoCopiesMessage(c),
+		Quorum: c.Quorum && !p.cannotCommit(c), Allocated: c.Allocated, AllocatedUnknown: c.Usage == nil, TwoCopies: pairMessage(c),
 	}
 	if c.Leader != nil {
 		out.Term, out.Commit = c.Leader.Term, c.Leader.Commit

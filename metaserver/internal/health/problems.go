@@ -51,7 +51,7 @@ func (p *cluster) problems(cat *catalog.Catalog, m *Input) []alarm.Alarm {
 		out.chunkserverProblems()
 		out.gatewayProblems(out.silenceProblems())
 		out.copysetProblems()
-		out.twoCopyProblems()
+		out.pairProblems()
 		out.poolProblems()
 		out.oversizeProblems()
 		out.volumeProblems()

@@ -122,7 +122,7 @@ func (p *cluster) zoneRemedy(v placement.Violation) action.Remedy {
 	switch {
 	case !known && v.Peer == 0:
 		pool, n := p.Cluster.Placement.Pools[v.Pool], max(p.copysets[v.Copyset].Voters, len(p.Zones(v.Pool)))
-		if n != 2 || p.copysets[v.Copyset].Record.TwoCopies == nil || p.mostVoters(v.Pool) != 2 { // two are advised only to a pool that had them
+		if n != 2 || p.copysets[v.Copyset].Record.Pair == nil || p.mostVoters(v.Pool) != 2 { // two are advised only to a pool that had them
 			n -= 1 - n%2
 		}
 		if n < pool.Replicas && pool.Explicit && n >= p.mostVoters(v.Pool) {

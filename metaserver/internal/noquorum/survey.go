@@ -52,8 +52,8 @@ func survey(ctx context.Context, id *trust.Identity, m *metadata) ([]*outage.Mac
 	running := maps.Clone(addresses)
 	maps.DeleteFunc(running, func(_ layout.ChunkserverID, address string) bool { return !usable(reach[address]) })
 	// One of two replicas may have taken over since the backup.
-	twoCopies := slices.DeleteFunc(usedCopysets(m), func(c placement.Copyset) bool { return c.TwoCopies == nil })
-	data := judge(m, func(c layout.ChunkserverID) probe.Result { return reach[addresses[c]] }, led(ctx, id, twoCopies, running))
+	pairs := slices.DeleteFunc(usedCopysets(m), func(c placement.Copyset) bool { return c.Pair == nil })
+	data := judge(m, func(c layout.ChunkserverID) probe.Result { return reach[addresses[c]] }, led(ctx, id, pairs, running))
 	data.Gateway = slices.ContainsFunc(portals, func(portal string) bool { return reach[portal].Listens() })
 	if !data.All && len(data.Stopped) == 0 {
 		used := usedCopysets(m)
@@ -186,7 +186,7 @@ func led(ctx context.Context, id *trust.Identity, copysets []placement.Copyset, 
 func hasLeader(ctx context.Context, c *placement.Copyset, clients map[layout.ChunkserverID]chunkv1.VersionsClient) bool {
 	for _, p := range c.Peers {
 		client := clients[p.Chunkserver]
-		if client == nil || p.Role != placement.Voter && c.TwoCopies == nil { // one of two may have been promoted since
+		if client == nil || p.Role != placement.Voter && c.Pair == nil { // one of two may have been promoted since
 			continue
 		}
 		_, err := client.InspectCopyset(ctx, &chunkv1.InspectCopysetRequest{Copyset: uint64(c.ID), FirstVolume: math.MaxUint64})

@@ -38,7 +38,7 @@ func Advance(s *CopysetState) (*Copyset, bool) {
 	changed := s.see(r)
 	changed = adopt(r, s.membership()) || s.revertMembership(r) || changed
 	changed = s.progress(r) || changed
-	changed = s.advanceTwoCopies(r) || changed
+	changed = s.advancePair(r) || changed
 	changed = s.forget(r) || changed
 	changed = s.release(r) || changed
 	if !changed {
@@ -93,17 +93,17 @@ func adopt(r *Copyset, l *ReplicaReport) bool {
 }
 
 // FromLeader returns the record of a copyset whose membership only its leader knows, as after a restore of etcd. rec is
-// the existing record, or nil. token is as in TwoCopyState.
+// the existing record, or nil. token is as in PairState.
 func FromLeader(rec *Copyset, id layout.CopysetID, pool string, leader *ReplicaReport, token uint64) *Copyset {
 	next := &Copyset{ID: id, Pool: pool, Founded: true}
 	if rec != nil {
 		next = rec.clone()
 	}
 	adopt(next, leader)
-	if next.TwoCopies == nil && leader.showsTwoCopies() {
-		next.TwoCopies = &TwoCopies{}
+	if next.Pair == nil && leader.showsPair() {
+		next.Pair = &PairRecord{}
 	}
-	next.TwoCopies = next.TwoCopies.Forget(token)
+	next.Pair = next.Pair.Forget(token)
 	return next
 }
 

@@ -27,7 +27,7 @@ func TestNoLeadersForReturningDisk(t *testing.T) {
 			c.Copysets = append(c.Copysets, s)
 		}
 		last := c.Copysets[2]
-		last.Record.TwoCopies = &TwoCopies{}
+		last.Record.Pair = &PairRecord{}
 		last.Record.Op = tc.op
 		last.Record.Peers[0].Role = Learner
 		last.Leader.Members[0].Role = Learner

@@ -116,8 +116,8 @@ const (
 // Step returns the name of the operation's current step, or "" if there is no operation. It also returns the step's
 // order and the chunkserver to send it to, which is 0 if the step only waits.
 func Step(s *CopysetState) (string, layout.ChunkserverID, Order) {
-	if s.Two != nil {
-		return s.stepTwoCopies()
+	if s.Pair != nil {
+		return s.stepPair()
 	}
 	l := s.Leader
 	change := func(changes ...MemberChange) Order {

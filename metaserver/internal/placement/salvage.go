@@ -138,7 +138,7 @@ func (l *Loss) Remains(c *Cluster, s *CopysetState) Remains {
 		}
 	}
 	r.Absent = l.absent(c, s, stale || len(r.Survivors) == 0)
-	l.judgeTwoCopies(c, s, &r)
+	l.judgePair(c, s, &r)
 	if r.Hopeless || s.Quorum(c) {
 		return r
 	}
@@ -271,7 +271,7 @@ func (l *Loss) Salvage(s *CopysetState, peer layout.PeerID, on Survivor, last *S
 	}
 	next := s.Record.clone()
 	next.Op = nil
-	next.TwoCopies = next.TwoCopies.salvaged(s.Two)
+	next.Pair = next.Pair.salvaged(s.Pair)
 	next.Peers = slices.DeleteFunc(next.Peers, func(p Peer) bool { return p.Chunkserver == on.Chunkserver && p.ID != peer })
 	next.Removed = slices.DeleteFunc(next.Removed, func(p Peer) bool { return p.ID == peer })
 	if _, member := next.Peer(peer); !member {

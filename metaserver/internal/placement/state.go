@@ -104,8 +104,8 @@ type Copyset struct {
 	// Role.
 	Removed []Peer     `json:"removed,omitempty"`
 	Op      *Operation `json:"op,omitempty"`
-	// TwoCopies is set while the copyset follows the rules of package takeover.
-	TwoCopies *TwoCopies `json:"two_copies,omitempty"`
+	// Pair is set while the copyset follows the rules of package takeover.
+	Pair *PairRecord `json:"two_copies,omitempty"`
 }
 
 // removedMax bounds Copyset.Removed. A chunkserver that never comes back keeps its entry until others push it out.
@@ -193,8 +193,8 @@ type ReplicaReport struct {
 	// Takeover, Confirmed and Settled are those of takeover.Report. OtherHistory is true if a sole voter has heard another leader.
 	Takeover, Confirmed   uint64
 	Settled, OtherHistory bool
-	// TwoCopies is true if the membership follows a confirmation or a takeover, with no third voter since.
-	TwoCopies bool
+	// Pair is true if the membership follows a confirmation or a takeover, with no third voter since.
+	Pair bool
 	// Error is the reason why the replica is unhealthy, or empty.
 	Error string
 	// OutOfSpace is true if that reason is a full disk. Bytes is then the space that removing the replica would free.
@@ -312,8 +312,8 @@ type CopysetState struct {
 	Bytes, Provisioned uint64
 	// Estimated is true while no leader has reported Bytes to this metaserver.
 	Estimated bool
-	// Two is nil unless FollowsTwoCopies.
-	Two *TwoCopyState
+	// Pair is nil unless IsPair.
+	Pair *PairState
 }
 
 // Cluster is the input to decisions that involve more than one copyset.

@@ -92,7 +92,7 @@ func (c *Cluster) machinesOf(s *placement.CopysetState) []string {
 // returns the faults of those voters.
 func (k *check) copyset(s *placement.CopysetState) (few bool, faults []fault) {
 	if k.needsTakeover(s) {
-		return k.twoCopies(s)
+		return k.pair(s)
 	}
 	voters := 0
 	var staying []placement.Peer

@@ -58,8 +58,8 @@ type Copysets struct {
 		dirty map[layout.CopysetID]struct{}
 		// differences counts the differences between replicas that were found.
 		differences uint64
-		// twoCopies is true once a record or a report has shown a copyset with two copies. Other clusters skip their rules.
-		twoCopies bool
+		// anyPair is true once a record or a report has shown a copyset with two copies. Other clusters skip their rules.
+		anyPair bool
 	}
 }
 
@@ -123,7 +123,7 @@ func (cs *Copysets) set(rec *placement.Copyset) {
 	c.rec = rec
 	c.transferBegan = time.Time{}
 	c.noteReturns()
-	cs.mu.twoCopies = cs.mu.twoCopies || rec.TwoCopies != nil
+	cs.mu.anyPair = cs.mu.anyPair || rec.Pair != nil
 	for _, id := range rec.Involved() {
 		if s := cs.t.Chunkservers.get(id); s != nil {
 			s.copysets[rec.ID] = struct{}{}
@@ -155,7 +155,7 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 		}
 		return false
 	}
-	cs.mu.twoCopies = cs.mu.twoCopies || r.TwoCopies
+	cs.mu.anyPair = cs.mu.anyPair || r.Pair
 	rep := r.ReplicaReport
 	rep.Error = rep.Error[:min(len(rep.Error), errorMax)]
 	if old := c.reports[s.rec.ID]; rep.Error == "" || old != nil && old.Peer != rep.Peer {
@@ -179,7 +179,7 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 		cs.compare(c)
 	}
 	changed := cs.lead(c)
-	if c.rec.TwoCopies != nil && c.leader == s.rec.ID {
+	if c.rec.Pair != nil && c.leader == s.rec.ID {
 		c.commits.add(rep.Commit, cs.t.o.Now())
 	}
 	if c.rec.Op != nil {
@@ -244,7 +244,7 @@ func (cs *Copysets) state(c *copyset) *placement.CopysetState {
 		st.Leader = st.Reports[c.leader]
 		st.LeaderOn = c.leader
 	}
-	st.Two = cs.twoCopyState(c, st)
+	st.Pair = cs.pairState(c, st)
 	return st
 }
 

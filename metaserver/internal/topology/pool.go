@@ -89,7 +89,7 @@ func (ps *Pools) derive() {
 			votes[c.rec.Pool] = map[int]int{}
 		}
 		// Another even count is left by a replacement whose record a restore has dropped.
-		if n := SettledVoters(c.rec); c.rec.TwoCopies != nil {
+		if n := SettledVoters(c.rec); c.rec.Pair != nil {
 			votes[c.rec.Pool][2]++
 		} else if n%2 == 1 {
 			votes[c.rec.Pool][n]++

@@ -63,12 +63,12 @@ func (cs *Copysets) recoverAfterRestore(x *metastore.Tx, rec *placement.Copyset)
 		})
 		return
 	}
-	if rec.Op == nil && rec.TwoCopies == nil && !slices.ContainsFunc(rec.Peers, func(p placement.Peer) bool { return !p.Seen }) {
+	if rec.Op == nil && rec.Pair == nil && !slices.ContainsFunc(rec.Peers, func(p placement.Peer) bool { return !p.Seen }) {
 		return
 	}
 	next := *rec
 	next.Op = nil
-	next.TwoCopies = rec.TwoCopies.Forget(newToken())
+	next.Pair = rec.Pair.Forget(newToken())
 	next.Peers = slices.Clone(rec.Peers)
 	for i := range next.Peers {
 		next.Peers[i].Seen = true

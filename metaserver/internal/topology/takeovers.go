@@ -54,17 +54,17 @@ func (s *server) observe(b *Heartbeat, now time.Time, downAfter time.Duration) {
 // newToken returns a random takeover.Record.Token. Options.Rand would repeat its tokens after a restore if it has a fixed seed.
 func newToken() uint64 { return rand.Uint64() | 1 }
 
-// twoCopyState returns placement.CopysetState.Two. The caller holds the lock.
-func (cs *Copysets) twoCopyState(c *copyset, st *placement.CopysetState) *placement.TwoCopyState {
+// pairState returns placement.CopysetState.Pair. The caller holds the lock.
+func (cs *Copysets) pairState(c *copyset, st *placement.CopysetState) *placement.PairState {
 	t := cs.t
 	rec := st.Record
 	want := t.Pools.mu.records[rec.Pool].Replicas
-	possible := cs.mu.twoCopies || want == 2
-	if !possible || !st.FollowsTwoCopies(want) {
+	possible := cs.mu.anyPair || want == 2
+	if !possible || !st.IsPair(want) {
 		return nil
 	}
 
-	out := &placement.TwoCopyState{
+	out := &placement.PairState{
 		Want: want, Undisturbed: cs.undisturbed(c), Shutdown: t.planned.Shutdown, Salvaging: t.Salvages.mu.rec.Run.Has(rec.ID), Token: newToken(),
 	}
 	if out.Undisturbed {
@@ -164,14 +164,14 @@ func latest(a, b time.Time) time.Time {
 // addTakeovers completes the reply to a heartbeat. Hosts wait for these orders, so they come first and have no limit. The caller
 // holds the lock.
 func (cs *Copysets) addTakeovers(s *server, a *HeartbeatReply) {
-	if !cs.mu.twoCopies {
+	if !cs.mu.anyPair {
 		return
 	}
 	var first, rest []placement.Order
 	busy := false
 	for id := range s.copysets {
 		c := cs.get(id)
-		if c.rec.TwoCopies == nil || cs.undisturbed(c) {
+		if c.rec.Pair == nil || cs.undisturbed(c) {
 			c.transferBegan = time.Time{}
 			continue
 		}
@@ -181,7 +181,7 @@ func (cs *Copysets) addTakeovers(s *server, a *HeartbeatReply) {
 
 		to, o := placement.TakeoverOrder(st)
 		if o.Action == placement.ActionTransfer && c.transferBegan.IsZero() {
-			c.transferBegan = st.Two.Now
+			c.transferBegan = st.Pair.Now
 		}
 		switch {
 		case to == 0:
@@ -202,10 +202,10 @@ func (cs *Copysets) addTakeovers(s *server, a *HeartbeatReply) {
 	}
 }
 
-// undisturbed returns placement.TwoCopyState.Undisturbed, which is the fast path. The caller holds the lock.
+// undisturbed returns placement.PairState.Undisturbed, which is the fast path. The caller holds the lock.
 func (cs *Copysets) undisturbed(c *copyset) bool {
 	r := c.rec
-	if r.TwoCopies == nil || len(r.TwoCopies.Current) != 2 || len(r.Peers) != 2 || len(r.Removed) > 0 || r.Op != nil {
+	if r.Pair == nil || len(r.Pair.Current) != 2 || len(r.Peers) != 2 || len(r.Removed) > 0 || r.Op != nil {
 		return false
 	}
 	for _, p := range r.Peers {
@@ -219,9 +219,9 @@ func (cs *Copysets) undisturbed(c *copyset) bool {
 	return !cs.t.links.Trouble(r.Peers[0].Chunkserver, r.Peers[1].Chunkserver, cs.t.o.Now()).Present
 }
 
-// logTakeover logs a change of a copyset's TwoCopies.
+// logTakeover logs a change of a copyset's Pair.
 func (cs *Copysets) logTakeover(before, after *placement.Copyset) {
-	old, t := before.TwoCopies, after.TwoCopies
+	old, t := before.Pair, after.Pair
 	if old == t || old == nil || t == nil {
 		return
 	}
@@ -269,7 +269,7 @@ func (ss *Salvages) Diverged() (out []layout.CopysetID) {
 	ss.mu.RLock()
 	defer ss.mu.RUnlock()
 	for id, c := range ss.t.Copysets.all() {
-		if t := c.rec.TwoCopies; t != nil && t.TwoHistories && !ss.mu.rec.Run.Has(id) {
+		if t := c.rec.Pair; t != nil && t.TwoHistories && !ss.mu.rec.Run.Has(id) {
 			out = append(out, id)
 		}
 	}

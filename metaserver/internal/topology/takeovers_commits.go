@@ -21,7 +21,7 @@ func (r *recentCommits) add(index uint64, now time.Time) {
 	*r = append(*r, reportedCommit{index, now})
 }
 
-// rise returns placement.TwoCopyState.JustCommitted.
+// rise returns placement.PairState.JustCommitted.
 func (r *recentCommits) rise(now time.Time) uint64 {
 	for _, c := range *r {
 		if now.Sub(c.at) <= inFlightFor {

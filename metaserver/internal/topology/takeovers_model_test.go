@@ -210,7 +210,7 @@ func (s *site) await(what string, limit time.Duration, holds func() bool) {
 
 func (s *site) describe() (text string) {
 	for _, c := range s.View().Copysets {
-		text += fmt.Sprintf("%+v %+v %+v step %q, leader on %d\n", *c.Record, c.Record.TwoCopies, c.Record.Op, c.Step, c.LeaderOn)
+		text += fmt.Sprintf("%+v %+v %+v step %q, leader on %d\n", *c.Record, c.Record.Pair, c.Record.Op, c.Step, c.LeaderOn)
 	}
 	return text
 }
@@ -227,7 +227,7 @@ func (s *site) awaitWhole(n int) {
 	s.await(fmt.Sprint(n, " replicas"), 2*time.Minute, func() bool {
 		return s.commits() && s.all(func(r *placement.Copyset) bool {
 			learns := slices.ContainsFunc(r.Peers, func(p placement.Peer) bool { return p.Role == placement.Learner })
-			listed := n == 2 && len(r.Current()) == 2 && r.TwoCopies.OneCopyUnixMs == 0 || n != 2 && r.TwoCopies == nil
+			listed := n == 2 && len(r.Current()) == 2 && r.Pair.OneCopyUnixMs == 0 || n != 2 && r.Pair == nil
 			return len(r.Peers) == n && !learns && listed && r.Op == nil
 		})
 	})
@@ -255,7 +255,7 @@ func (s *site) commits() bool {
 // wantQuiet checks that no takeover was ever stored.
 func (s *site) wantQuiet() {
 	s.t.Helper()
-	if !s.all(func(r *placement.Copyset) bool { return r.TwoCopies.Number == 0 }) {
+	if !s.all(func(r *placement.Copyset) bool { return r.Pair.Number == 0 }) {
 		s.t.Fatalf("a takeover was stored:\n%s", s.describe())
 	}
 }
@@ -427,7 +427,7 @@ func (s *site) obey(d *modelDisk, o placement.Order) {
 	case placement.ActionConfirm:
 		if r.Leader && r.ConfVersion == o.Replaces {
 			r.Confirmed = o.Number
-			r.TwoCopies = true
+			r.Pair = true
 		}
 	case placement.ActionChange:
 		if r.Leader && r.ConfVersion == o.Replaces {
@@ -446,7 +446,7 @@ func (r *modelReplica) takeOver(number uint64) {
 	r.ConfVersion++
 	r.Takeover = number
 	r.Confirmed = 0
-	r.TwoCopies = true
+	r.Pair = true
 }
 
 // change changes a leader's membership.
@@ -461,7 +461,7 @@ func (s *site) change(r *modelReplica, changes []placement.MemberChange) {
 		case placement.Promote:
 			r.Members[i].Role = placement.Voter
 		case placement.RemoveMember:
-			if r.TwoCopies && r.Confirmed != 0 && r.Members[i].Role == placement.Voter {
+			if r.Pair && r.Confirmed != 0 && r.Members[i].Role == placement.Voter {
 				s.t.Fatalf("voter %d is removed without a takeover:\n%s", c.Peer, s.describe())
 			}
 			r.Members = slices.Delete(r.Members, i, i+1)
@@ -469,5 +469,5 @@ func (s *site) change(r *modelReplica, changes []placement.MemberChange) {
 	}
 	r.ConfVersion++
 	r.Confirmed = 0
-	r.TwoCopies = r.TwoCopies && len(r.voters()) <= 2
+	r.Pair = r.Pair && len(r.voters()) <= 2
 }

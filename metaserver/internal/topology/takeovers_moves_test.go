@@ -68,8 +68,8 @@ func TestLearnerCatchesUp(t *testing.T) {
 	})
 }
 
-// TestMoveWithTwoCopies: writes continue, and one copy is current for only a few heartbeats.
-func TestMoveWithTwoCopies(t *testing.T) {
+// TestMoveWithTwoReplicas: writes continue, and one copy is current for only a few heartbeats.
+func TestMoveWithTwoReplicas(t *testing.T) {
 	t.Parallel()
 	for name, begin := range map[string]func(*site, *modelDisk){
 		"drain": func(s *site, d *modelDisk) { s.drain(d, false) },
@@ -222,8 +222,8 @@ func TestOneReplicaWhileAway(t *testing.T) {
 	})
 }
 
-// TestRandomFaultsWithTwoCopies: no acknowledged write is lost, and the pool is whole after the faults have ended.
-func TestRandomFaultsWithTwoCopies(t *testing.T) {
+// TestRandomFaultsWithTwoReplicas: no acknowledged write is lost, and the pool is whole after the faults have ended.
+func TestRandomFaultsWithTwoReplicas(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

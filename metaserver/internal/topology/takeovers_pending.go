@@ -9,19 +9,19 @@ import (
 // This file tells when a change of the active metaserver would delay a takeover.
 
 // TakeoverOrdered reports whether a chunkserver that is up has yet to carry out a takeover.
-func (cs *Copysets) TakeoverOrdered() bool { return cs.anyWithTwoCopies(cs.takeoverOrdered) }
+func (cs *Copysets) TakeoverOrdered() bool { return cs.anyPair(cs.takeoverOrdered) }
 
 // TakeoverPending reports whether a takeover has been ordered, or a fault of one of two voters may lead to one.
 func (cs *Copysets) TakeoverPending() bool {
-	return cs.anyWithTwoCopies(func(c *copyset) bool { return cs.takeoverOrdered(c) || cs.voterFails(c) })
+	return cs.anyPair(func(c *copyset) bool { return cs.takeoverOrdered(c) || cs.voterFails(c) })
 }
 
-// anyWithTwoCopies calls f with the lock held.
-func (cs *Copysets) anyWithTwoCopies(f func(*copyset) bool) bool {
+// anyPair calls f with the lock held.
+func (cs *Copysets) anyPair(f func(*copyset) bool) bool {
 	cs.mu.RLock()
 	defer cs.mu.RUnlock()
 	for _, c := range cs.all() {
-		if c.rec.TwoCopies != nil && f(c) {
+		if c.rec.Pair != nil && f(c) {
 			return true
 		}
 	}
@@ -29,7 +29,7 @@ func (cs *Copysets) anyWithTwoCopies(f func(*copyset) bool) bool {
 }
 
 func (cs *Copysets) takeoverOrdered(c *copyset) bool {
-	return c.rec.TwoCopies.Ordered && slices.ContainsFunc(c.rec.Current(), func(p placement.Peer) bool {
+	return c.rec.Pair.Ordered && slices.ContainsFunc(c.rec.Current(), func(p placement.Peer) bool {
 		s := cs.t.Chunkservers.get(p.Chunkserver)
 		return s != nil && s.up
 	})

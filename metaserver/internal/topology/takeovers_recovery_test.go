@@ -60,7 +60,7 @@ func TestOnlyOutdatedReplicaIsLeft(t *testing.T) {
 			t.Error("a current replica needs a salvage")
 		}
 		s.awaitAlone(a, 2*time.Second)
-		since := s.View().Copysets[0].Record.TwoCopies.OneCopyUnixMs
+		since := s.View().Copysets[0].Record.Pair.OneCopyUnixMs
 		a.off, b.off = true, false
 		s.add("a")
 		s.wantWaiting()

@@ -56,7 +56,7 @@ func TestTakeover(t *testing.T) {
 					began := s.now
 					s.awaitAlone(s.disks[1-i], c.limit)
 					s.run(5 * time.Second)
-					since := time.UnixMilli(s.Copysets.Members()[0].TwoCopies.OneCopyUnixMs)
+					since := time.UnixMilli(s.Copysets.Members()[0].Pair.OneCopyUnixMs)
 					if !s.alone(s.disks[1-i]) || since.Before(began) || since.After(began.Add(c.limit)) {
 						t.Fatalf("one copy since %v, after a fault at %v:\n%s", since, began, s.describe())
 					}

@@ -15,19 +15,19 @@ import (
 
 // Pools with two replicas raise the same alarms as others when a disk is away. This file has the words and remedies that differ.
 
-// twoCopyProblems raises the alarms that only such pools have.
-func (p *problems) twoCopyProblems() {
+// pairProblems raises the alarms that only such pools have.
+func (p *problems) pairProblems() {
 	p.divergedProblem()
 	if e := p.m.EtcdMembers.Exposure(); e.Cause != "" && !e.Unknown {
-		for _, pool := range p.twoCopyPools() {
+		for _, pool := range p.pairPools() {
 			p.raise(alarm.NoTakeover, alarm.With{"pool": pool, "cause": e.Cause})
 			p.advise(e.Remedy)
 		}
 	}
 }
 
-// twoCopyPools returns the names of the pools with two replicas.
-func (p *cluster) twoCopyPools() (names []string) {
+// pairPools returns the names of the pools with two replicas.
+func (p *cluster) pairPools() (names []string) {
 	for _, pool := range p.Cluster.Pools {
 		if pool.Replicas == 2 {
 			names = append(names, pool.Name)
@@ -176,7 +176,7 @@ func (p *cluster) cutRemedy() action.Remedy {
 
 // differRemedy returns the remedy for the two replicas of a copyset, of which neither can outvote the other.
 func (p *cluster) differRemedy(c topology.Copyset) action.Remedy {
-	if c.Record.TwoCopies == nil || len(c.Record.Current()) != 2 {
+	if c.Record.Pair == nil || len(c.Record.Current()) != 2 {
 		return nil
 	}
 	steps := action.Remedy{action.Format("List the chunks that differ (%s), and check both machines for faulty memory or disks (dmesg).",
@@ -199,7 +199,7 @@ func (x *impact) addOneCopy(weak []topology.Copyset, disks []layout.ChunkserverI
 		x.describe(x.volumesIn(alone), "%s has"+rest, "%s have"+rest, clockTime(x.OneCopySince(alone...)))
 		return
 	}
-	if pools := x.twoCopyPools(); len(pools) > 0 && x.alarms.has(alarm.EtcdSilent, alarm.NoTakeover) {
+	if pools := x.pairPools(); len(pools) > 0 && x.alarms.has(alarm.EtcdSilent, alarm.NoTakeover) {
 		x.say(fmt.Sprintf("If another machine fails, I/O in %s may stop.", phrase("pool", pools)))
 	}
 }

@@ -16,7 +16,7 @@ func pair() *Cluster {
 	m := &model{away: map[string]string{}, chunkservers: both, copysets: []modelCopyset{{voters: both, leader: 1}, {voters: both, leader: 1}}}
 	c := m.cluster()
 	for _, s := range c.Copysets {
-		s.Record.TwoCopies = &placement.TwoCopies{Record: takeover.Record{Current: []layout.PeerID{1, 2}}}
+		s.Record.Pair = &placement.PairRecord{Record: takeover.Record{Current: []layout.PeerID{1, 2}}}
 	}
 	return c
 }
@@ -24,13 +24,13 @@ func pair() *Cluster {
 // takeOver lets m1 continue alone, a second later for each further copyset. role is that of the replicas on m2.
 func takeOver(c *Cluster, role placement.Role) {
 	for i, s := range c.Copysets {
-		s.Record.TwoCopies = &placement.TwoCopies{Record: takeover.Record{Current: []layout.PeerID{1}}, OneCopyUnixMs: now.UnixMilli() + int64(i)*1000}
+		s.Record.Pair = &placement.PairRecord{Record: takeover.Record{Current: []layout.PeerID{1}}, OneCopyUnixMs: now.UnixMilli() + int64(i)*1000}
 		s.Record.Peers[1].Role = role
 		s.Leader.Members[1].Role = role
 	}
 }
 
-func TestTwoCopies(t *testing.T) {
+func TestPair(t *testing.T) {
 	const since = "2 copysets (1, 2) would stop serving I/O, because there has been one copy since 1970-01-12T13:46:40Z, and "
 	for name, tc := range map[string]struct {
 		change func(*Cluster)
@@ -51,7 +51,7 @@ func TestTwoCopies(t *testing.T) {
 		"m2 is not confirmed": {func(c *Cluster) { takeOver(c, placement.Voter) }, since + "the replica on chunkserver 2 is catching up", "", true},
 		"m2 is silent":        {change: func(c *Cluster) { c.Chunkservers[2] = daemon("chunkserver", 2, stale) }, m1: "has not reported just now"},
 		"after a restore": {func(c *Cluster) {
-			c.Copysets[0].Record.TwoCopies = &placement.TwoCopies{}
+			c.Copysets[0].Record.Pair = &placement.PairRecord{}
 		}, "chunkserver 2 is catching up", "chunkserver 1 is catching up", true},
 		"m2 was removed": {change: func(c *Cluster) {
 			takeOver(c, placement.Learner)

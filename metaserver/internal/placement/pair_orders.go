@@ -23,21 +23,21 @@ const (
 // none. Orders does not include it.
 func TakeoverOrder(s *CopysetState) (layout.ChunkserverID, Order) {
 	r := s.Record
-	if s.Two == nil || r.TwoCopies == nil || s.Diverged() {
+	if s.Pair == nil || r.Pair == nil || s.Diverged() {
 		return 0, Order{}
 	}
-	step := takeover.Next(r.TwoCopies.Record, s.takeoverState())
+	step := takeover.Next(r.Pair.Record, s.takeoverState())
 	p, _ := r.Peer(step.Peer)
 	switch {
 	case step.Action == takeover.TakeOver:
-		return p.Chunkserver, Order{Copyset: r.ID, Action: ActionTakeOver, Peer: p.ID, Number: r.TwoCopies.Number}
+		return p.Chunkserver, Order{Copyset: r.ID, Action: ActionTakeOver, Peer: p.ID, Number: r.Pair.Number}
 	case !s.ledInRecord():
 	case step.Action == takeover.Transfer:
 		return s.LeaderOn, Order{Copyset: r.ID, Action: ActionTransfer, Peer: p.ID}
 	case step.Action == takeover.Promote:
 		return s.LeaderOn, s.change(p.ID, p.Chunkserver, Promote)
-	case step.Action == takeover.Confirm && s.Leader.Confirmed != r.TwoCopies.Token:
-		return s.LeaderOn, Order{Copyset: r.ID, Action: ActionConfirm, Replaces: r.ConfVersion, Number: r.TwoCopies.Token}
+	case step.Action == takeover.Confirm && s.Leader.Confirmed != r.Pair.Token:
+		return s.LeaderOn, Order{Copyset: r.ID, Action: ActionConfirm, Replaces: r.ConfVersion, Number: r.Pair.Token}
 	}
 	return 0, Order{}
 }
@@ -47,10 +47,10 @@ func (s *CopysetState) change(p layout.PeerID, on layout.ChunkserverID, a Member
 	return Order{Copyset: s.Record.ID, Action: ActionChange, Replaces: s.Record.ConfVersion, Changes: []MemberChange{{p, on, a}}}
 }
 
-// stepTwoCopies is Step for a copyset with two copies.
-func (s *CopysetState) stepTwoCopies() (string, layout.ChunkserverID, Order) {
+// stepPair is Step for a copyset with two copies.
+func (s *CopysetState) stepPair() (string, layout.ChunkserverID, Order) {
 	r := s.Record
-	if r.TwoCopies == nil || r.TakeoverOrdered() || !s.ledInRecord() || s.Diverged() {
+	if r.Pair == nil || r.TakeoverOrdered() || !s.ledInRecord() || s.Diverged() {
 		switch {
 		case r.Op == nil:
 			return "", 0, Order{}
@@ -98,7 +98,7 @@ func (s *CopysetState) stepTwoCopies() (string, layout.ChunkserverID, Order) {
 // removeOld returns the step that removes the old peer of an operation. It has to be a learner, and all voters must be current
 // and working.
 func (s *CopysetState) removeOld(old Peer) (string, layout.ChunkserverID, Order) {
-	unsure := func(p Peer) bool { return !s.Record.TwoCopies.Has(p.ID) || s.takeoverReport(p) == nil }
+	unsure := func(p Peer) bool { return !s.Record.Pair.Has(p.ID) || s.takeoverReport(p) == nil }
 	switch {
 	case old.Role == Voter:
 		return StepTakeOver, 0, Order{}
@@ -111,7 +111,7 @@ func (s *CopysetState) removeOld(old Peer) (string, layout.ChunkserverID, Order)
 // mayLead reports whether the rules for two copies let a peer become the leader.
 func (s *CopysetState) mayLead(id layout.PeerID) bool {
 	p, _ := s.Record.Peer(id)
-	return s.Two == nil || !s.Record.TakeoverOrdered() && s.urgency(p) == stays
+	return s.Pair == nil || !s.Record.TakeoverOrdered() && s.urgency(p) == stays
 }
 
 // HandsOver reports whether the replica on a chunkserver that is about to stop still votes, and the other voter is going to take
@@ -119,10 +119,10 @@ func (s *CopysetState) mayLead(id layout.PeerID) bool {
 func (s *CopysetState) HandsOver(cs layout.ChunkserverID) bool {
 	r := s.Record
 	p, _ := r.On(cs)
-	if s.Two == nil || s.Two.Shutdown || s.Two.Salvaging || !r.votes(p.ID) || s.Diverged() {
+	if s.Pair == nil || s.Pair.Shutdown || s.Pair.Salvaging || !r.votes(p.ID) || s.Diverged() {
 		return false
 	}
-	if r.TakeoverOrdered() && r.TwoCopies.Has(p.ID) {
+	if r.TakeoverOrdered() && r.Pair.Has(p.ID) {
 		return false
 	}
 	return s.otherVoter(p, func(q Peer) bool { return s.takeoverReport(q) != nil && s.urgency(q) != isStopping })
@@ -133,13 +133,13 @@ func (s *CopysetState) HandsOver(cs layout.ChunkserverID) bool {
 func (s *CopysetState) ChangesVoters() bool {
 	r := s.Record
 	switch {
-	case s.Two == nil || s.Diverged():
+	case s.Pair == nil || s.Diverged():
 		return false
-	case r.TwoCopies == nil || r.TwoCopies.Ordered:
+	case r.Pair == nil || r.Pair.Ordered:
 		return true
-	case r.voters() == 2 && len(r.TwoCopies.Current) > 0:
+	case r.voters() == 2 && len(r.Pair.Current) > 0:
 		troubled := func(p Peer) bool {
-			host := s.Two.Hosts[p.Chunkserver]
+			host := s.Pair.Hosts[p.Chunkserver]
 			planned := s.leaves(p) && !s.otherVoter(p, s.leaves)
 			return p.Role == Voter && (host.Unreached || !host.Silent && (planned || s.takeoverReport(p) == nil))
 		}
@@ -150,5 +150,5 @@ func (s *CopysetState) ChangesVoters() bool {
 	returns := func(p Peer) bool {
 		return s.awaits(p) && s.takeoverReport(p) != nil && !s.leaves(p) && s.RestsUntil(p).IsZero()
 	}
-	return s.Leader != nil && (len(r.TwoCopies.Current) < r.voters() || slices.ContainsFunc(r.Peers, returns))
+	return s.Leader != nil && (len(r.Pair.Current) < r.voters() || slices.ContainsFunc(r.Peers, returns))
 }

@@ -10,14 +10,14 @@ import (
 
 // A copyset with two replicas follows the rules of package takeover. These files connect them with the rest of placement:
 //
-//	twocopies.go           the record, and when a copyset follows the rules
-//	twocopies_state.go     which replicas have failed, should leave, or may vote again
-//	twocopies_sides.go     which zone continues if the voters cannot reach each other
-//	twocopies_orders.go    the orders, and the steps of an operation
-//	twocopies_recovery.go  restores, stale directories, two histories, and salvages
+//	pair.go           the record, and when a copyset follows the rules
+//	pair_state.go     which replicas have failed, should leave, or may vote again
+//	pair_sides.go     which zone continues if the voters cannot reach each other
+//	pair_orders.go    the orders, and the steps of an operation
+//	pair_recovery.go  restores, stale directories, two histories, and salvages
 
-// TwoCopies is the stored state of a copyset that follows the rules for two replicas. It is immutable.
-type TwoCopies struct {
+// PairRecord is the stored state of a copyset that follows the rules for two replicas. It is immutable.
+type PairRecord struct {
 	takeover.Record
 	// OneCopyUnixMs is the time of the takeover since which only one replica has been current. It is 0 if there was none, or
 	// if a restore has lost it. It is for display only.
@@ -26,8 +26,8 @@ type TwoCopies struct {
 	TwoHistories bool `json:"two_histories,omitempty"`
 }
 
-// TwoCopyState is what the rules need besides a copyset's record and reports.
-type TwoCopyState struct {
+// PairState is what the rules need besides a copyset's record and reports.
+type PairState struct {
 	// Want is the pool's number of replicas.
 	Want int
 	// Undisturbed is true if both members are current and working, and nothing suggests a change. Hosts has the chunkservers of
@@ -45,24 +45,24 @@ type TwoCopyState struct {
 	Now   time.Time
 }
 
-// FollowsTwoCopies reports whether a copyset needs a TwoCopyState, because it has TwoCopies or may be about to. want is its pool's
+// IsPair reports whether a copyset needs a PairState, because it has Pair or may be about to. want is its pool's
 // number of replicas. After a restore of the metadata, only the reports may show it.
-func (s *CopysetState) FollowsTwoCopies(want int) bool {
-	return s.Record.TwoCopies != nil || want == 2 && s.Record.voters() <= 2 || s.reportsTwoCopies()
+func (s *CopysetState) IsPair(want int) bool {
+	return s.Record.Pair != nil || want == 2 && s.Record.voters() <= 2 || s.reportsPair()
 }
 
-// reportsTwoCopies reports whether the stored membership, or a later one, follows a confirmation or a takeover.
-func (s *CopysetState) reportsTwoCopies() bool {
+// reportsPair reports whether the stored membership, or a later one, follows a confirmation or a takeover.
+func (s *CopysetState) reportsPair() bool {
 	for _, rep := range s.Reports {
-		if rep.ConfVersion >= s.Record.ConfVersion && rep.showsTwoCopies() {
+		if rep.ConfVersion >= s.Record.ConfVersion && rep.showsPair() {
 			return true
 		}
 	}
 	return false
 }
 
-// showsTwoCopies reports whether a takeover may have been ordered for the reported membership, or may have left a learner in it.
-func (r *ReplicaReport) showsTwoCopies() bool { return r.TwoCopies && len(r.Members) >= 2 }
+// showsPair reports whether a takeover may have been ordered for the reported membership, or may have left a learner in it.
+func (r *ReplicaReport) showsPair() bool { return r.Pair && len(r.Members) >= 2 }
 
 // voters returns the number of voters.
 func (r *Copyset) voters() (n int) {
@@ -76,7 +76,7 @@ func (r *Copyset) voters() (n int) {
 
 // TwoVoters returns the voters of a copyset with two copies, if both replicas vote.
 func (r *Copyset) TwoVoters() (voters [2]Peer, ok bool) {
-	if r.TwoCopies == nil || r.voters() != len(voters) {
+	if r.Pair == nil || r.voters() != len(voters) {
 		return voters, false
 	}
 	n := 0
@@ -90,16 +90,16 @@ func (r *Copyset) TwoVoters() (voters [2]Peer, ok bool) {
 }
 
 // Current returns the members that have every acknowledged write. It is empty if that is unknown, and for a copyset without
-// TwoCopies.
+// Pair.
 func (r *Copyset) Current() []Peer {
-	return slices.DeleteFunc(slices.Clone(r.Peers), func(p Peer) bool { return r.TwoCopies == nil || !r.TwoCopies.Has(p.ID) })
+	return slices.DeleteFunc(slices.Clone(r.Peers), func(p Peer) bool { return r.Pair == nil || !r.Pair.Has(p.ID) })
 }
 
 // Returning returns the learner that a takeover has left behind, while the copyset has one voter. An operation may be
 // replacing it.
 func (r *Copyset) Returning() (Peer, bool) {
 	i := slices.IndexFunc(r.Peers, r.formerVoter)
-	if r.TwoCopies == nil || i < 0 || r.voters() != 1 {
+	if r.Pair == nil || i < 0 || r.voters() != 1 {
 		return Peer{}, false
 	}
 	return r.Peers[i], true
@@ -117,7 +117,7 @@ func (r *Copyset) formerVoter(p Peer) bool {
 // votes again, or an operation has replaced it.
 func (s *CopysetState) awaits(p Peer) bool {
 	r := s.Record
-	if s.Two == nil || !r.formerVoter(p) {
+	if s.Pair == nil || !r.formerVoter(p) {
 		return false
 	}
 	var replaced layout.PeerID
@@ -131,7 +131,7 @@ func (s *CopysetState) awaits(p Peer) bool {
 		return false
 	}
 
-	places := max(s.Two.Want, 2) - r.voters()
+	places := max(s.Pair.Want, 2) - r.voters()
 	if r.votes(replaced) && r.votes(r.Op.NewPeer) {
 		places++
 	}
@@ -146,19 +146,19 @@ func (s *CopysetState) awaits(p Peer) bool {
 // growing reports whether a third voter may be promoted at any moment. No takeover is possible until the membership changes, so
 // a learner that fails meanwhile is removed immediately.
 func (s *CopysetState) growing() bool {
-	t := s.Record.TwoCopies
-	return s.Two != nil && t != nil && t.Growing != 0 && t.Growing == s.Record.ConfVersion
+	t := s.Record.Pair
+	return s.Pair != nil && t != nil && t.Growing != 0 && t.Growing == s.Record.ConfVersion
 }
 
 // Deposed reports whether a replica that claims to lead has yet to learn of a takeover.
 func (r *Copyset) Deposed(rep *ReplicaReport) bool {
-	return r.TwoCopies != nil && rep.ConfVersion < r.ConfVersion && !r.votes(rep.Peer)
+	return r.Pair != nil && rep.ConfVersion < r.ConfVersion && !r.votes(rep.Peer)
 }
 
 // membership returns the report from which the record takes its members, or nil. With two copies it need not be a leader's: a
 // voter that fails just after its promotion leaves none.
 func (s *CopysetState) membership() *ReplicaReport {
-	t := s.Record.TwoCopies
+	t := s.Record.Pair
 	if t == nil || !s.Record.Founded {
 		return s.Leader
 	}
@@ -172,21 +172,21 @@ func (s *CopysetState) membership() *ReplicaReport {
 	return best
 }
 
-// advanceTwoCopies updates the TwoCopies of r, which has the latest membership, and reports whether they have changed.
-func (s *CopysetState) advanceTwoCopies(r *Copyset) bool {
-	if s.Two == nil || s.Two.Undisturbed || s.Two.Salvaging {
+// advancePair updates the Pair of r, which has the latest membership, and reports whether they have changed.
+func (s *CopysetState) advancePair(r *Copyset) bool {
+	if s.Pair == nil || s.Pair.Undisturbed || s.Pair.Salvaging {
 		return false
 	}
-	before := r.TwoCopies
+	before := r.Pair
 	latest := *s
 	latest.Record = r
 	state := latest.takeoverState()
 	if !takeover.Applies(before != nil || state.Active, state) {
-		r.TwoCopies = nil
+		r.Pair = nil
 		return before != nil
 	}
 
-	next := TwoCopies{Record: takeover.Record{Token: s.Two.Token}}
+	next := PairRecord{Record: takeover.Record{Token: s.Pair.Token}}
 	if before != nil {
 		next = *before
 	}
@@ -197,18 +197,18 @@ func (s *CopysetState) advanceTwoCopies(r *Copyset) bool {
 	case len(next.Current) == 2:
 		next.OneCopyUnixMs = 0
 	case next.Ordered && next.OneCopyUnixMs == 0:
-		next.OneCopyUnixMs = s.Two.Now.UnixMilli()
+		next.OneCopyUnixMs = s.Pair.Now.UnixMilli()
 	}
 	if before != nil && before.Equal(next.Record) && before.OneCopyUnixMs == next.OneCopyUnixMs {
 		return false
 	}
-	r.TwoCopies = &next
+	r.Pair = &next
 	return true
 }
 
 // TakeoverOrdered reports whether a takeover is stored, and its survivor has yet to apply it.
-func (r *Copyset) TakeoverOrdered() bool { return r.TwoCopies != nil && r.TwoCopies.Ordered }
+func (r *Copyset) TakeoverOrdered() bool { return r.Pair != nil && r.Pair.Ordered }
 
 // LacksMajority reports whether the only voter of a copyset with two copies would outvote the other replica in a comparison of
 // their digests, although either may be wrong.
-func (r *Copyset) LacksMajority() bool { return r.TwoCopies != nil && r.voters() == 1 }
+func (r *Copyset) LacksMajority() bool { return r.Pair != nil && r.voters() == 1 }

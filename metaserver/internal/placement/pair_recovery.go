@@ -9,7 +9,7 @@ import (
 
 // Forget returns the state after a restore of the metadata, in which no replica is known to be current. t may be nil. token is
 // a random number other than 0.
-func (t *TwoCopies) Forget(token uint64) *TwoCopies {
+func (t *PairRecord) Forget(token uint64) *PairRecord {
 	if t == nil {
 		return nil
 	}
@@ -19,7 +19,7 @@ func (t *TwoCopies) Forget(token uint64) *TwoCopies {
 }
 
 // salvaged returns the state after a salvage has chosen its survivor. t may be nil.
-func (t *TwoCopies) salvaged(input *TwoCopyState) *TwoCopies {
+func (t *PairRecord) salvaged(input *PairState) *PairRecord {
 	if t == nil {
 		return nil
 	}
@@ -35,13 +35,13 @@ func (t *TwoCopies) salvaged(input *TwoCopyState) *TwoCopies {
 // then differ from it unnoticed.
 func (r *Copyset) Doubt(cs layout.ChunkserverID, token uint64) *Copyset {
 	doubted, member := r.On(cs)
-	if r.TwoCopies == nil || !member {
+	if r.Pair == nil || !member {
 		return r
 	}
 	next := r.clone()
-	t := *r.TwoCopies
+	t := *r.Pair
 	t.Record = t.Doubt(doubted.ID, token)
-	next.TwoCopies = &t
+	next.Pair = &t
 	if doubted.Role != Voter || r.voters() > 1 {
 		return next
 	}
@@ -61,7 +61,7 @@ func (r *Copyset) Doubt(cs layout.ChunkserverID, token uint64) *Copyset {
 // revertMembership gives r the earlier membership of its voters, if their accepted directories lack the stored one, and reports
 // whether it has. They could never reach that version, because a copyset gets no orders until its leader has it.
 func (s *CopysetState) revertMembership(r *Copyset) bool {
-	if s.Two == nil || s.Two.Salvaging || r.TwoCopies == nil || len(r.TwoCopies.Current) > 0 {
+	if s.Pair == nil || s.Pair.Salvaging || r.Pair == nil || len(r.Pair.Current) > 0 {
 		return false
 	}
 	var newest *ReplicaReport
@@ -84,18 +84,18 @@ func (s *CopysetState) revertMembership(r *Copyset) bool {
 	r.ConfVersion = 0
 	adopt(r, newest)
 	r.Removed = slices.DeleteFunc(r.Removed, func(p Peer) bool { return r.votes(p.ID) })
-	r.TwoCopies = r.TwoCopies.Forget(s.Two.Token)
+	r.Pair = r.Pair.Forget(s.Pair.Token)
 	return true
 }
 
 // Diverged reports whether two replicas have each continued alone. The record then stays as it is, and the copyset gets no
 // orders, until a salvage has chosen between them.
 func (s *CopysetState) Diverged() bool {
-	t := s.Record.TwoCopies
+	t := s.Record.Pair
 	switch {
 	case t != nil && t.TwoHistories:
 		return true
-	case s.Two == nil && t == nil, s.Two != nil && (s.Two.Undisturbed || s.Two.Salvaging):
+	case s.Pair == nil && t == nil, s.Pair != nil && (s.Pair.Undisturbed || s.Pair.Salvaging):
 		return false
 	}
 
@@ -117,10 +117,10 @@ func (s *CopysetState) Diverged() bool {
 // withTwoHistories is Advance for a copyset that has diverged. That is stored, because it must not end when one of the
 // chunkservers stops.
 func (s *CopysetState) withTwoHistories() (*Copyset, bool) {
-	var t TwoCopies
-	switch before := s.Record.TwoCopies; {
+	var t PairRecord
+	switch before := s.Record.Pair; {
 	case before == nil:
-		t.Record = takeover.Record{Token: s.Two.Token}
+		t.Record = takeover.Record{Token: s.Pair.Token}
 	case before.TwoHistories:
 		return s.Record, false
 	default:
@@ -131,13 +131,13 @@ func (s *CopysetState) withTwoHistories() (*Copyset, bool) {
 	t.Ordered = false
 
 	next := s.Record.clone()
-	next.TwoCopies = &t
+	next.Pair = &t
 	return next, true
 }
 
-// judgeTwoCopies completes what Remains has found.
-func (l *Loss) judgeTwoCopies(c *Cluster, s *CopysetState, r *Remains) {
-	t := s.Record.TwoCopies
+// judgePair completes what Remains has found.
+func (l *Loss) judgePair(c *Cluster, s *CopysetState, r *Remains) {
+	t := s.Record.Pair
 	if t == nil {
 		return
 	}
@@ -161,6 +161,6 @@ func (l *Loss) judgeTwoCopies(c *Cluster, s *CopysetState, r *Remains) {
 
 // canTakeOver reports whether a voter is current, and so needs no other. There is no takeover once a salvage has begun.
 func (s *CopysetState) canTakeOver(p Peer) bool {
-	t := s.Record.TwoCopies
-	return t != nil && t.Has(p.ID) && (s.Two == nil || !s.Two.Salvaging)
+	t := s.Record.Pair
+	return t != nil && t.Has(p.ID) && (s.Pair == nil || !s.Pair.Salvaging)
 }

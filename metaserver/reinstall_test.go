@@ -103,8 +103,8 @@ func (c *cluster) turnOff(machines ...*testcluster.Machine) {
 	}
 }
 
-// TestTakeover: two of three machines get new keys. They keep their chunkservers and gateways, and all data returns.
-func TestTakeover(t *testing.T) {
+// TestReinstall: two of three machines get new keys. They keep their chunkservers and gateways, and all data returns.
+func TestReinstall(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Config{Chunkservers: 3, Gateways: 2})
 		c.CreateVolume("v", 64<<20)
@@ -160,8 +160,8 @@ func TestTakeover(t *testing.T) {
 	})
 }
 
-// TestTakeoverRules: a token alone takes no machine's place, and neither do the disks of a machine that is running.
-func TestTakeoverRules(t *testing.T) {
+// TestReinstallRules: a token alone takes no machine's place, and neither do the disks of a machine that is running.
+func TestReinstallRules(t *testing.T) {
 	testenv.Slow(t)
 	simulate(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Config{Chunkservers: 3, Gateways: 2})
@@ -219,8 +219,8 @@ func TestTakeoverRules(t *testing.T) {
 	})
 }
 
-// TestTakeoverUnderNewAuthority: a machine returns whose certificate is from an authority that the cluster has dropped.
-func TestTakeoverUnderNewAuthority(t *testing.T) {
+// TestReinstallUnderNewAuthority: a machine returns whose certificate is from an authority that the cluster has dropped.
+func TestReinstallUnderNewAuthority(t *testing.T) {
 	testenv.Slow(t)
 	simulate(t, func(t *testing.T) {
 		c := newCluster(t, testcluster.Config{Chunkservers: 3})

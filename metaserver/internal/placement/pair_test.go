@@ -8,14 +8,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// twoCopies returns a copyset whose peer n is on chunkserver n, with these roles. Peer 1 leads, all are up to date, and the
+// newPair returns a copyset whose peer n is on chunkserver n, with these roles. Peer 1 leads, all are up to date, and the
 // voters are current.
-func twoCopies(roles ...Role) *CopysetState {
+func newPair(roles ...Role) *CopysetState {
 	const version, commit, token = 5, 1000, 77
 	s := &CopysetState{
-		Record:  &Copyset{ID: 1, Founded: true, ConfVersion: version, TwoCopies: &TwoCopies{Record: takeover.Record{Token: token}}},
+		Record:  &Copyset{ID: 1, Founded: true, ConfVersion: version, Pair: &PairRecord{Record: takeover.Record{Token: token}}},
 		Reports: map[layout.ChunkserverID]*ReplicaReport{},
-		Two:     &TwoCopyState{Want: 2, Hosts: map[layout.ChunkserverID]Host{}, Token: token + 1},
+		Pair:    &PairState{Want: 2, Hosts: map[layout.ChunkserverID]Host{}, Token: token + 1},
 	}
 	var members []Member
 	for i, role := range roles {
@@ -23,14 +23,14 @@ func twoCopies(roles ...Role) *CopysetState {
 		s.Record.Peers = append(s.Record.Peers, p)
 		members = append(members, Member{ID: p.ID, Chunkserver: p.Chunkserver, Role: role, Match: commit})
 		if role == Voter {
-			s.Record.TwoCopies.Current = append(s.Record.TwoCopies.Current, p.ID)
+			s.Record.Pair.Current = append(s.Record.Pair.Current, p.ID)
 		}
 	}
 	for _, p := range s.Record.Peers {
-		s.Two.Hosts[p.Chunkserver] = Host{Fenced: true}
+		s.Pair.Hosts[p.Chunkserver] = Host{Fenced: true}
 		s.Reports[p.Chunkserver] = &ReplicaReport{
 			Peer: p.ID, Leader: p.ID == 1, ConfVersion: version, Members: slices.Clone(members), Commit: commit, Applied: commit,
-			Confirmed: token, Settled: true, TwoCopies: true,
+			Confirmed: token, Settled: true, Pair: true,
 		}
 	}
 	s.Leader = s.Reports[1]
@@ -42,16 +42,16 @@ func TestPromotionOfReturningLearner(t *testing.T) {
 	for name, hinder := range map[string]func(*CopysetState){
 		"":               func(*CopysetState) {},
 		"behind":         func(s *CopysetState) { s.Leader.Members[1].Match -= catchUpMax + 1 },
-		"missed write":   func(s *CopysetState) { s.Leader.Members[1].Match, s.Two.JustCommitted = s.Leader.Commit-3, 2 },
+		"missed write":   func(s *CopysetState) { s.Leader.Members[1].Match, s.Pair.JustCommitted = s.Leader.Commit-3, 2 },
 		"out of space":   func(s *CopysetState) { s.Reports[2].Error = "no space" },
-		"broken link":    func(s *CopysetState) { s.Two.Hosts[2] = Host{Unreached: true} },
-		"recent fault":   func(s *CopysetState) { s.Two.Hosts[2] = Host{RestsUntil: s.Two.Now.Add(1)} },
-		"maintenance":    func(s *CopysetState) { s.Two.Hosts[2] = Host{Maintenance: true} },
-		"stopping":       func(s *CopysetState) { s.Two.Hosts[2] = Host{Stopping: true} },
-		"voter unlisted": func(s *CopysetState) { s.Record.TwoCopies.Current = nil },
+		"broken link":    func(s *CopysetState) { s.Pair.Hosts[2] = Host{Unreached: true} },
+		"recent fault":   func(s *CopysetState) { s.Pair.Hosts[2] = Host{RestsUntil: s.Pair.Now.Add(1)} },
+		"maintenance":    func(s *CopysetState) { s.Pair.Hosts[2] = Host{Maintenance: true} },
+		"stopping":       func(s *CopysetState) { s.Pair.Hosts[2] = Host{Stopping: true} },
+		"voter unlisted": func(s *CopysetState) { s.Record.Pair.Current = nil },
 		"being removed":  func(s *CopysetState) { s.Record.Op = &Operation{Kind: KindRemove, OldPeer: 2, OldChunkserver: 2} },
 	} {
-		s := twoCopies(Voter, Learner)
+		s := newPair(Voter, Learner)
 		hinder(s)
 		if to, o := TakeoverOrder(s); (to == 1 && o.Action == ActionChange && o.Changes[0].Action == Promote) != (name == "") {
 			t.Errorf("%q: %+v to chunkserver %d", name, o, to)
@@ -73,33 +73,33 @@ func TestSurvivorOfTakeover(t *testing.T) {
 		"both maintained":                 {first: Host{Maintenance: true}, second: Host{Maintenance: true}},
 		"stops, and the other maintained": {first: Host{Maintenance: true}, second: Host{Stopping: true}, survivor: 1},
 	} {
-		s := twoCopies(Voter, Voter)
-		s.Two.Hosts[1], s.Two.Hosts[2] = c.first, c.second
+		s := newPair(Voter, Voter)
+		s.Pair.Hosts[1], s.Pair.Hosts[2] = c.first, c.second
 		next, _ := Advance(s)
-		if next.TakeoverOrdered() != (c.survivor != 0) || c.survivor != 0 && !next.TwoCopies.Has(c.survivor) {
-			t.Errorf("%s: %+v", name, next.TwoCopies)
+		if next.TakeoverOrdered() != (c.survivor != 0) || c.survivor != 0 && !next.Pair.Has(c.survivor) {
+			t.Errorf("%s: %+v", name, next.Pair)
 		}
 	}
 }
 
 // TestMembershipWithoutLeader: the voter takes over again if the other fails just after its promotion.
 func TestMembershipWithoutLeader(t *testing.T) {
-	s := twoCopies(Voter, Learner)
+	s := newPair(Voter, Learner)
 	s.Reports[1].ConfVersion++
 	s.Reports[1].Members[1].Role = Voter
 	s.Reports[1].Leader = false
 	s.Leader, s.LeaderOn = nil, 0
-	s.Two.Hosts[2] = Host{Dead: true}
+	s.Pair.Hosts[2] = Host{Dead: true}
 	delete(s.Reports, 2)
-	if next, _ := Advance(s); next.voters() != 2 || !next.TakeoverOrdered() || !next.TwoCopies.Has(1) {
-		t.Errorf("%+v, %+v", next, next.TwoCopies)
+	if next, _ := Advance(s); next.voters() != 2 || !next.TakeoverOrdered() || !next.Pair.Has(1) {
+		t.Errorf("%+v, %+v", next, next.Pair)
 	}
 }
 
 // TestMembershipBeforeTakeover: a change that the takeover is about to undo is not adopted.
 func TestMembershipBeforeTakeover(t *testing.T) {
-	s := twoCopies(Voter, Voter)
-	s.Record.TwoCopies.Record = takeover.Record{Current: []layout.PeerID{2}, Number: 1, Ordered: true, Token: 1}
+	s := newPair(Voter, Voter)
+	s.Record.Pair.Record = takeover.Record{Current: []layout.PeerID{2}, Number: 1, Ordered: true, Token: 1}
 	s.Leader.ConfVersion++
 	if next, _ := Advance(s); next.ConfVersion != s.Record.ConfVersion {
 		t.Errorf("%+v", next)
@@ -108,10 +108,10 @@ func TestMembershipBeforeTakeover(t *testing.T) {
 
 // TestThirdVoterFails: no replica is current until the membership changes, so the learner is not waited for.
 func TestThirdVoterFails(t *testing.T) {
-	s := twoCopies(Voter, Voter, Learner)
-	s.Two.Want = 3
+	s := newPair(Voter, Voter, Learner)
+	s.Pair.Want = 3
 	growing, _ := Advance(s)
-	s.Two.Hosts[3] = Host{Dead: true}
+	s.Pair.Hosts[3] = Host{Dead: true}
 	if _, to, o := Step(s); to != 0 {
 		t.Errorf("while both voters are current: %+v", o)
 	}
@@ -123,12 +123,12 @@ func TestThirdVoterFails(t *testing.T) {
 
 // TestOldPeerStaysUntilConfirmed: a move removes the old peer only when both voters are current.
 func TestOldPeerStaysUntilConfirmed(t *testing.T) {
-	s := twoCopies(Voter, Learner, Voter)
+	s := newPair(Voter, Learner, Voter)
 	s.Record.Op = &Operation{Kind: KindDrain, OldPeer: 2, OldChunkserver: 2, NewPeer: 3, NewChunkserver: 3}
 	if step, to, _ := Step(s); step != StepRemove || to != 1 {
 		t.Errorf("both are current: %q to chunkserver %d", step, to)
 	}
-	s.Record.TwoCopies.Current = []layout.PeerID{1}
+	s.Record.Pair.Current = []layout.PeerID{1}
 	if step, to, _ := Step(s); step != StepConfirm || to != 0 {
 		t.Errorf("one is current: %q to chunkserver %d", step, to)
 	}
@@ -148,21 +148,21 @@ func TestDiverged(t *testing.T) {
 		"a promotion is in one's log": {func(s *CopysetState) { alone(s); s.Leader.Settled = false }, false},
 		"a salvage has chosen":        {func(s *CopysetState) { alone(s); s.Leader.Salvage = 2 }, false},
 	} {
-		s := twoCopies(Voter, Learner)
+		s := newPair(Voter, Learner)
 		s.Record.Removed = []Peer{{ID: 3, Chunkserver: 3, Role: Learner}}
 		s.Reports[3] = &ReplicaReport{Peer: 3}
 		c.change(s)
 		next, _ := Advance(s)
 		removes := len(Orders(nil, s, 3, 0)) > 0
-		if next.TwoCopies.TwoHistories != c.diverged || removes == c.diverged {
-			t.Errorf("%s: %+v, and a replica is deleted: %v", name, next.TwoCopies, removes)
+		if next.Pair.TwoHistories != c.diverged || removes == c.diverged {
+			t.Errorf("%s: %+v, and a replica is deleted: %v", name, next.Pair, removes)
 		}
 	}
 }
 
 // TestLaterTakeoverIsNotSuperseded: restored metadata does not delete an unknown replica that may have the newest data.
 func TestLaterTakeoverIsNotSuperseded(t *testing.T) {
-	s := twoCopies(Voter, Learner)
+	s := newPair(Voter, Learner)
 	unknown := &ReplicaReport{Peer: 9, ConfVersion: 4}
 	if !s.Record.Supersedes(s.Leader, unknown) {
 		t.Error("an earlier state is kept")

@@ -10,13 +10,13 @@ import (
 
 // needsTakeover reports whether a copyset with two replicas has a voter on the machines.
 func (k *check) needsTakeover(s *placement.CopysetState) bool {
-	return s.Record.TwoCopies != nil && slices.ContainsFunc(s.Record.Peers, func(p placement.Peer) bool {
+	return s.Record.Pair != nil && slices.ContainsFunc(s.Record.Peers, func(p placement.Peer) bool {
 		return p.Role == placement.Voter && k.stops(k.Chunkservers[p.Chunkserver])
 	})
 }
 
-// twoCopies is copyset for one that needs a takeover. That takes a current replica on another machine.
-func (k *check) twoCopies(s *placement.CopysetState) (few bool, faults []fault) {
+// pair is copyset for one that needs a takeover. That takes a current replica on another machine.
+func (k *check) pair(s *placement.CopysetState) (few bool, faults []fault) {
 	staying := slices.DeleteFunc(slices.Clone(s.Record.Peers), func(p placement.Peer) bool { return k.stops(k.Chunkservers[p.Chunkserver]) })
 	switch {
 	case len(staying) == 0 && len(s.Record.Peers) > 1:
@@ -29,7 +29,7 @@ func (k *check) twoCopies(s *placement.CopysetState) (few bool, faults []fault) 
 	for _, p := range staying {
 		f := k.replicaFault(s, p)
 		switch {
-		case !s.Record.TwoCopies.Has(p.ID):
+		case !s.Record.Pair.Has(p.ID):
 			if f == (fault{}) {
 				f = catchUpFault(s, p)
 			}
@@ -56,7 +56,7 @@ func (k *check) withOneCopy(f fault) fault {
 // findOneCopySince returns that time in Unix milliseconds, or 0. All faults name the same one, so that they form one reason.
 func (k *check) findOneCopySince() (since int64) {
 	for _, s := range k.Copysets {
-		if two := s.Record.TwoCopies; k.needsTakeover(s) && two.OneCopyUnixMs != 0 && (since == 0 || two.OneCopyUnixMs < since) {
+		if two := s.Record.Pair; k.needsTakeover(s) && two.OneCopyUnixMs != 0 && (since == 0 || two.OneCopyUnixMs < since) {
 			since = two.OneCopyUnixMs
 		}
 	}

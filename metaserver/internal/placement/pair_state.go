@@ -51,14 +51,14 @@ type Host struct {
 // takeoverState returns the copyset as package takeover sees it.
 func (s *CopysetState) takeoverState() *takeover.State {
 	r := s.Record
-	out := &takeover.State{Version: r.ConfVersion, Want: s.Two.Want, Active: s.reportsTwoCopies()}
+	out := &takeover.State{Version: r.ConfVersion, Want: s.Pair.Want, Active: s.reportsPair()}
 	out.Replicas = make([]takeover.Replica, 0, len(r.Peers))
 	for _, p := range r.Peers {
 		replica := takeover.Replica{Peer: p.ID, Voter: p.Role == Voter, Report: s.takeoverReport(p), Ready: s.mayVote(p)}
-		replica.Stale = s.Two.Hosts[p.Chunkserver].Stale
-		if !s.Two.Shutdown {
+		replica.Stale = s.Pair.Hosts[p.Chunkserver].Stale
+		if !s.Pair.Shutdown {
 			// A survivor that is about to stop might not apply the order, and the other could then not continue either.
-			replica.Failed = s.fails(p) && !s.otherVoter(p, func(q Peer) bool { return s.Two.Hosts[q.Chunkserver].Stopping })
+			replica.Failed = s.fails(p) && !s.otherVoter(p, func(q Peer) bool { return s.Pair.Hosts[q.Chunkserver].Stopping })
 			replica.Leaving = s.leaves(p)
 		}
 		out.Replicas = append(out.Replicas, replica)
@@ -68,13 +68,13 @@ func (s *CopysetState) takeoverState() *takeover.State {
 
 // takeoverReport returns the report of a member, or nil if it must not be relied on.
 func (s *CopysetState) takeoverReport(p Peer) *takeover.Report {
-	host := s.Two.Hosts[p.Chunkserver]
+	host := s.Pair.Hosts[p.Chunkserver]
 	if !s.works(p.Chunkserver, p.ID) || host.Stalled || host.DiskFailed {
 		return nil
 	}
 	rep := s.Reports[p.Chunkserver]
 	return &takeover.Report{
-		Leader: p.Chunkserver == s.LeaderOn && !s.Two.TransferOverdue, Version: rep.ConfVersion, SoleVoter: rep.soleVoter(),
+		Leader: p.Chunkserver == s.LeaderOn && !s.Pair.TransferOverdue, Version: rep.ConfVersion, SoleVoter: rep.soleVoter(),
 		Takeover: rep.Takeover, Confirmed: rep.Confirmed, Settled: rep.Settled, Fenced: host.Fenced,
 	}
 }
@@ -99,14 +99,14 @@ func (s *CopysetState) fails(p Peer) bool { return s.failsItself(p) || s.losesPa
 // losesPartition reports whether a voter has to give way because its link with the other one has failed. That is the one in the
 // losing zone, unless the other could not take over.
 func (s *CopysetState) losesPartition(p Peer) bool {
-	t := s.Record.TwoCopies
+	t := s.Record.Pair
 	if t == nil || p.Role != Voter {
 		return false
 	}
-	if s.Two.Hosts[p.Chunkserver].Outvoted {
+	if s.Pair.Hosts[p.Chunkserver].Outvoted {
 		return s.otherVoter(p, func(q Peer) bool { return t.Has(q.ID) && !s.failsItself(q) })
 	}
-	return !t.Has(p.ID) && s.otherVoter(p, func(q Peer) bool { return s.Two.Hosts[q.Chunkserver].Outvoted })
+	return !t.Has(p.ID) && s.otherVoter(p, func(q Peer) bool { return s.Pair.Hosts[q.Chunkserver].Outvoted })
 }
 
 // FaultyVoter returns the voter that the takeover in next removes for a fault. ok is false if next has no new takeover, or a planned one.
@@ -116,7 +116,7 @@ func (s *CopysetState) FaultyVoter(next *Copyset) (p Peer, ok bool) {
 		return p, false
 	}
 	p = voters[0]
-	if next.TwoCopies.Has(p.ID) {
+	if next.Pair.Has(p.ID) {
 		p = voters[1]
 	}
 	latest := *s
@@ -127,7 +127,7 @@ func (s *CopysetState) FaultyVoter(next *Copyset) (p Peer, ok bool) {
 // failsItself is fails without regard to the link between the voters.
 func (s *CopysetState) failsItself(p Peer) bool {
 	on := p.Chunkserver
-	host := s.Two.Hosts[on]
+	host := s.Pair.Hosts[on]
 	switch {
 	case host.Dead || host.DiskFailed || s.hasOther(on, p.ID):
 		return true
@@ -150,7 +150,7 @@ const (
 )
 
 func (s *CopysetState) urgency(p Peer) urgency {
-	switch host := s.Two.Hosts[p.Chunkserver]; {
+	switch host := s.Pair.Hosts[p.Chunkserver]; {
 	case host.Stopping:
 		return isStopping
 	case host.Maintenance:
@@ -203,24 +203,24 @@ func (s *CopysetState) mayVote(p Peer) bool {
 	if p.Role != Learner || !added && !s.awaits(p) || !s.ledInRecord() {
 		return false
 	}
-	return s.takeoverReport(p) != nil && s.RestsUntil(p).IsZero() && !s.Two.Hosts[p.Chunkserver].Unreached && s.keepsUp(p)
+	return s.takeoverReport(p) != nil && s.RestsUntil(p).IsZero() && !s.Pair.Hosts[p.Chunkserver].Unreached && s.keepsUp(p)
 }
 
 // keepsUp reports whether writes would not wait for a learner if it voted. A busy copyset always has entries in flight, so it may
 // lack the latest ones. Their age is limited, not their size: the lags of all copysets of a disk then add up to a moment's writes.
 func (s *CopysetState) keepsUp(p Peer) bool {
 	m, _ := s.Leader.Member(p.ID)
-	return caughtUp(s.Leader, m) && m.Match+s.Two.JustCommitted >= s.Leader.Commit
+	return caughtUp(s.Leader, m) && m.Match+s.Pair.JustCommitted >= s.Leader.Commit
 }
 
 // RestsUntil returns the time before which a learner does not vote because of its earlier faults, or zero. It does not wait if
 // the voter has to leave.
 func (s *CopysetState) RestsUntil(p Peer) time.Time {
-	if s.Two == nil {
+	if s.Pair == nil {
 		return time.Time{}
 	}
-	until := s.Two.Hosts[p.Chunkserver].RestsUntil
-	if !until.After(s.Two.Now) || s.otherVoter(p, func(q Peer) bool { return s.urgency(q) != stays }) {
+	until := s.Pair.Hosts[p.Chunkserver].RestsUntil
+	if !until.After(s.Pair.Now) || s.otherVoter(p, func(q Peer) bool { return s.urgency(q) != stays }) {
 		return time.Time{}
 	}
 	return until

@@ -157,7 +157,7 @@ func (c *Cluster) onlyCurrentIn(zone, other string) (n int) {
 	}
 	for _, s := range c.Copysets {
 		r := s.Record
-		if r.TwoCopies != nil && len(r.TwoCopies.Current) == 1 && slices.ContainsFunc(r.Current(), in(zone)) && slices.ContainsFunc(r.Peers, in(other)) {
+		if r.Pair != nil && len(r.Pair.Current) == 1 && slices.ContainsFunc(r.Current(), in(zone)) && slices.ContainsFunc(r.Peers, in(other)) {
 			n++
 		}
 	}

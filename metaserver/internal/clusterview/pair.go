@@ -20,7 +20,7 @@ const switchMax = 20 * time.Second
 // lacksCopy reports whether a copyset should have two current replicas, and has fewer.
 func (p *View) lacksCopy(c topology.Copyset) bool {
 	want := p.Cluster.Placement.Pools[c.Record.Pool].Replicas
-	if c.Record.TwoCopies == nil {
+	if c.Record.Pair == nil {
 		return want == 2 && c.Voters == 2 // its list is about to be stored
 	}
 	return want > 1 && len(c.Record.Current()) < 2 && !p.switches(c)
@@ -28,7 +28,7 @@ func (p *View) lacksCopy(c topology.Copyset) bool {
 
 // switches reports whether a working replica is in the last steps of a move, which every move of such a copyset has.
 func (p *View) switches(c topology.Copyset) bool {
-	two, op := c.Record.TwoCopies, c.Record.Op
+	two, op := c.Record.Pair, c.Record.Op
 	if two == nil || op == nil || op.NewPeer == 0 || op.OldPeer == 0 || p.Cluster.Now.Sub(time.UnixMilli(two.OneCopyUnixMs)) > switchMax {
 		return false
 	}
@@ -58,11 +58,11 @@ func (p *View) Awaited(c topology.Copyset) (out []placement.Peer) {
 
 // takesOver reports whether a current replica is about to continue without the other voter. That is reported like an election.
 func (p *View) takesOver(c topology.Copyset) bool {
-	if c.Record.TwoCopies == nil || c.Voters != 2 || c.Leaderless > p.grace+Electing {
+	if c.Record.Pair == nil || c.Voters != 2 || c.Leaderless > p.grace+Electing {
 		return false
 	}
 	survives := slices.ContainsFunc(c.Record.Current(), func(m placement.Peer) bool { return p.works(c, m) })
-	return survives && (c.Live == 1 || c.Record.TwoCopies.Ordered)
+	return survives && (c.Live == 1 || c.Record.Pair.Ordered)
 }
 
 // OnlyCurrent returns the one member that has all writes, if the copyset has two replicas and waits for that one.
@@ -76,8 +76,8 @@ func (p *View) OnlyCurrent(c topology.Copyset) (placement.Peer, bool) {
 // OneCopySince returns the earliest time since which one of the copysets has had one current replica, in Unix milliseconds, or 0.
 func (p *View) OneCopySince(copysets ...topology.Copyset) (since int64) {
 	for _, c := range copysets {
-		if c.Record.TwoCopies != nil && p.lacksCopy(c) {
-			since = earliest(since, c.Record.TwoCopies.OneCopyUnixMs)
+		if c.Record.Pair != nil && p.lacksCopy(c) {
+			since = earliest(since, c.Record.Pair.OneCopyUnixMs)
 		}
 	}
 	return since
@@ -123,7 +123,7 @@ func (p *View) pendingTakeovers(m *metav1.Machine) []string {
 	}
 	n := 0
 	for _, c := range p.Cluster.Copysets {
-		if c.Record.TwoCopies == nil {
+		if c.Record.Pair == nil {
 			continue
 		}
 		votes := slices.ContainsFunc(c.Record.Peers, func(v placement.Peer) bool { return v.Role == placement.Voter && here(v) && p.works(c, v) })
@@ -137,9 +137,9 @@ func (p *View) pendingTakeovers(m *metav1.Machine) []string {
 	return []string{fmt.Sprintf("its part of %d %s with two replicas", n, one(n, "copyset", "copysets"))}
 }
 
-// twoCopiesMessage returns Copyset.two_copies, which may be nil.
-func twoCopiesMessage(c topology.Copyset) *metav1.TwoCopies {
-	two := c.Record.TwoCopies
+// pairMessage returns Copyset.two_copies, which may be nil.
+func pairMessage(c topology.Copyset) *metav1.TwoCopies {
+	two := c.Record.Pair
 	if two == nil {
 		return nil
 	}

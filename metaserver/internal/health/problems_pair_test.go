@@ -14,12 +14,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// twoCopyStatus returns the status of a pool with two replicas on the disks 1 and 2, whose only copyset is whole before the change.
-func twoCopyStatus(change func(*topology.Copyset, *Input)) *metav1.ClusterStatusReply {
+// pairStatus returns the status of a pool with two replicas on the disks 1 and 2, whose only copyset is whole before the change.
+func pairStatus(change func(*topology.Copyset, *Input)) *metav1.ClusterStatusReply {
 	cl := &placement.Cluster{Servers: map[layout.ChunkserverID]*placement.Server{}, Pools: map[string]placement.Pool{"p": {Replicas: 2}}}
 	v := &topology.View{Placement: cl, Pools: []topology.Pool{{Name: "p", Replicas: 2}}}
 	s := &placement.CopysetState{
-		Record:  &placement.Copyset{ID: 7, Pool: "p", TwoCopies: &placement.TwoCopies{Record: takeover.Record{Current: []layout.PeerID{11, 12}}}},
+		Record:  &placement.Copyset{ID: 7, Pool: "p", Pair: &placement.PairRecord{Record: takeover.Record{Current: []layout.PeerID{11, 12}}}},
 		Reports: map[layout.ChunkserverID]*placement.ReplicaReport{},
 	}
 	for _, id := range []layout.ChunkserverID{1, 2} {
@@ -36,11 +36,11 @@ func twoCopyStatus(change func(*topology.Copyset, *Input)) *metav1.ClusterStatus
 	p := &problems{cluster: viewOf(v, &catalog.View{}), m: in}
 	p.facts = givenMachines{p.facts, []*metav1.Machine{{Name: "m1"}, {Name: "m2"}}}
 	p.copysetProblems()
-	p.twoCopyProblems()
+	p.pairProblems()
 	return p.group()
 }
 
-func TestTwoCopyIncidents(t *testing.T) {
+func TestPairIncidents(t *testing.T) {
 	etcd := func(third string) func(*topology.Copyset, *Input) {
 		return func(_ *topology.Copyset, in *Input) {
 			in.EtcdMembers = &etcdmembers.View{Members: []etcdmembers.Member{
@@ -58,15 +58,15 @@ func TestTwoCopyIncidents(t *testing.T) {
 		"two zones": {etcd("b"), []string{
 			"pool-without-takeover", "only on m1 in zone a and m2 in zone b and w in zone b", "I/O in pool p may stop", "ashlar machine token",
 		}},
-		"not confirmed": {func(c *topology.Copyset, _ *Input) { c.Record.TwoCopies = nil }, []string{"copysets-degraded", "Wait until disk 1 on m1 and disk 2"}},
+		"not confirmed": {func(c *topology.Copyset, _ *Input) { c.Record.Pair = nil }, []string{"copysets-degraded", "Wait until disk 1 on m1 and disk 2"}},
 		"the digests differ": {func(c *topology.Copyset, _ *Input) {
 			c.Verdict = placement.DigestVerdict{Index: 5, Differ: true, Compared: []layout.PeerID{11, 12}}
 		}, []string{"replicas-differ", "distrust disk 1 on m1", "ashlar copyset replace-peer 7 --peer 11", "ashlar copyset replace-peer 7 --peer 12"}},
 		"two histories": {func(c *topology.Copyset, _ *Input) {
-			c.Record.TwoCopies = &placement.TwoCopies{TwoHistories: true}
+			c.Record.Pair = &placement.PairRecord{TwoHistories: true}
 		}, []string{"copysets-diverged", "on disk 1 on m1 and disk 2 on m2", "ashlar cluster salvage --lost 1", "ashlar cluster salvage --lost 2"}},
 	} {
-		incidents := twoCopyStatus(tc.change).GetIncidents()
+		incidents := pairStatus(tc.change).GetIncidents()
 		if len(incidents) != min(len(tc.want), 1) {
 			t.Errorf("%s: the incidents are %v", name, incidents)
 			continue

@@ -18,9 +18,9 @@ type Namesake struct {
 	Disks, Presented int
 }
 
-// checkTakeover returns nil if a joining machine with the given roles may take the place of old, which has its name.
+// checkReinstall returns nil if a joining machine with the given roles may take the place of old, which has its name.
 // A disk identifies a machine. One that has no disks is identified by its address.
-func checkTakeover(r *CertificateRequest, roles []trust.Role, old *Machine) error {
+func checkReinstall(r *CertificateRequest, roles []trust.Role, old *Machine) error {
 	if r.Namesake == nil {
 		return taken(old)
 	}
@@ -49,9 +49,9 @@ func checkTakeover(r *CertificateRequest, roles []trust.Role, old *Machine) erro
 	return nil
 }
 
-// takeOver revokes the certificates of old, and issues one to next, which gets the chunkservers of old. next must have a
+// replaceMachine revokes the certificates of old, and issues one to next, which gets the chunkservers of old. next must have a
 // new id. Unlike a removal, it gives up no chunkserver and no gateway.
-func (c *Credentials) takeOver(x *metastore.Tx, old *Machine, next Machine, csr []byte) (*Signed, error) {
+func (c *Credentials) replaceMachine(x *metastore.Tx, old *Machine, next Machine, csr []byte) (*Signed, error) {
 	if err := c.Removals.revoke(x, old.ID, next.ID); err != nil {
 		return nil, err
 	}
