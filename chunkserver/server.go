@@ -131,7 +131,7 @@ func (s *Server) Run(ctx context.Context) (err error) {
 		}
 	}
 	if s.awaitLevelIfOld(ctx, p) != nil {
-		return nil //nolint:nilerr // ctx is done
+		return nil // ctx is done
 	}
 
 	lis, err := network.Listen(s.cfg.Listen)

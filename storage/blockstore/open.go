@@ -21,8 +21,8 @@ import (
 // Open opens the store in dir, or creates one if dir is missing or empty. It rejects a directory that belongs to
 // another cluster or chunkserver (*ForeignError), has an unsupported format (*VersionError), is in use (*LockedError)
 // or is damaged (*CorruptError), and does not modify it. Open raises an old format (stored_old.go). It reads only the
-// summary of the index, unless it has to rebuild that from the leaves.
-// All files are in fs, except for the index, which is under dir/index in Options.IndexFS.
+// summary of the index, unless it has to rebuild that from the leaves. All files are in fs, except for the index, which
+// is under dir/index in Options.IndexFS.
 func Open(fs vfs.FS, dir string, id Identity, opts Options) (*Store, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err

@@ -704,7 +704,8 @@ func TestWatch(t *testing.T) {
 
 // FuzzRecv compares recv with a simple reference parser: both must yield the same frames and the same error.
 func FuzzRecv(f *testing.F) {
-	f.Add(slices.Concat(framed(kindBatch, []byte("a")), framed(kindAlive, make([]byte, keepaliveSize)), framed(kindBatch, patterned(300)), framed(kindEnd, []byte("why"))))
+	keepalive := framed(kindAlive, make([]byte, keepaliveSize))
+	f.Add(slices.Concat(framed(kindBatch, []byte("a")), keepalive, framed(kindBatch, patterned(300)), framed(kindEnd, []byte("why"))))
 	f.Add(framed(kindBatch, patterned(2000)))
 	apart := NewFrame(0)
 	for range 3 {

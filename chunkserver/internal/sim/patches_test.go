@@ -29,7 +29,7 @@ var patches = map[Bug][]planted.Edit{
 		Dir: raftnodeDir, Old: "if w.now < n.leaseUntil {\n\t\treturn\n\t}\n\tif status :=", New: "if status :=",
 	}},
 
-	AheadInherited: {{Dir: applyDir, Old: "p.chunk.Volume != version.Volume || d.index > through", New: "p.chunk.Volume != version.Volume || d.index > through || true"}},
+	AheadInherited: {{Dir: applyDir, Old: "version.Volume || d.index > through", New: "version.Volume || d.index > through || true"}},
 	ChecksumProves: {
 		{Dir: applyDir, Old: "(named || c.spanOf(", New: "(true || named || c.spanOf("},
 		{Dir: applyDir, Old: "case q.version != 0:\n\t\treturn sameVersion", New: "case true:\n\t\treturn sameVersion"},

@@ -248,15 +248,15 @@ func TestSimEveryCrash(t *testing.T) {
 // finds the bug quickly: one that ends in a livelock can take minutes.
 var seeds = [bugs]uint64{
 	LogNotSynced: 3, BlocksNotSynced: 6, NamesNotSynced: 5, AckBeforeQuorum: 1, AckBeforeSync: 1, AckBeforeCommit: 1,
-	VoteForgotten: 9, EpochUnchecked: 4, RetryTwice: 11, WriteSplit: 7, CompareApart: 27, FollowerReads: 2, LeaseUnchecked: 2,
-	WritesLost: 1, ListNotSynced: 5, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 2, LeaseTooLong: 964, ClockDrifts: 143,
-	NoQuarantine: 5, TicksMadeUp: 246, LeaseInTransfer: 29, CommitForgotten: 225, PromiseForgotten: 68, OlderServes: 522,
-	KeepEarly: 33, HoldLost: 114, AbandonUnnoticed: 20, HoldFirst: 73, NewerInVersion: 486, AheadInherited: 61,
-	TailDropped: 758, TermTooLow: 216, OldMembersAnswered: 201, OpenedEarly: 13, LostUnchecked: 5, RemovedPeerVotes: 140,
-	WriteUnrecorded: 1, EqualChecksumKept: 4, KeptFreed: 1, KeptNotDurable: 12, MergeNotRepeated: 6, HaveTooNew: 7,
-	StagingTakenAsCurrent: 4, StagingNotSynced: 4, VersionsNotRelocated: 1, FreedBeforeDurable: 24, OverwrittenExchanged: 1,
+	VoteForgotten: 12, EpochUnchecked: 4, RetryTwice: 11, WriteSplit: 7, CompareApart: 27, FollowerReads: 2, LeaseUnchecked: 3,
+	WritesLost: 1, ListNotSynced: 5, BlocksReusedEarly: 1, WrongByte: 1, ReplicaChanged: 2, LeaseTooLong: 964, ClockDrifts: 155,
+	NoQuarantine: 5, TicksMadeUp: 246, LeaseInTransfer: 29, CommitForgotten: 226, PromiseForgotten: 68, OlderServes: 522,
+	KeepEarly: 34, HoldLost: 126, AbandonUnnoticed: 20, HoldFirst: 83, NewerInVersion: 487, AheadInherited: 61,
+	TailDropped: 758, TermTooLow: 216, OldMembersAnswered: 201, OpenedEarly: 13, LostUnchecked: 5, RemovedPeerVotes: 151,
+	WriteUnrecorded: 1, EqualChecksumKept: 5, KeptFreed: 1, KeptNotDurable: 23, MergeNotRepeated: 6, HaveTooNew: 7,
+	StagingTakenAsCurrent: 5, StagingNotSynced: 9, VersionsNotRelocated: 1, FreedBeforeDurable: 28, OverwrittenExchanged: 1,
 	ChecksumProves: 4, ReadUnpinned: 1, LeaseInPause: 4, TermUnchecked: 3,
-	ListedUnconfirmed: 3, OneVoterAsked: 21, RevisionUnreported: 3, UnsettledListed: 99, OldReportBelieved: 3, ThirdVoterWhileListed: 21,
+	ListedUnconfirmed: 3, OneVoterAsked: 21, RevisionUnreported: 3, UnsettledListed: 99, OldReportBelieved: 3, ThirdVoterWhileListed: 28,
 	ThirdVoterUnreported: 9, ListedVoterRemoved: 1, LateOrderObeyed: 6, CampaignAtOnce: 4, RestoredListKept: 1, TakeoverUnfenced: 3,
 	WitnessReverted: 6, RecordNotResumed: 19, StaleCopyServes: 5,
 }

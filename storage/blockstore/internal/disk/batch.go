@@ -7,8 +7,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extentmap"
 )
 
-// AddOverlay adds the changes of an incarnation to a batch. The index or the batch must have all earlier overlays. A
-// leaf with few changes is added as one.
+// AddOverlay adds the changes of an incarnation to a batch. The index or the batch must have all earlier overlays.
+// A leaf with few changes is added as one.
 func AddOverlay(b *pebble.Batch, incarnation uint64, o *extentmap.Overlay) error {
 	for v := range o.Void { // before any leaves that the volume got after its deletion
 		from, to := extent.VolumeRange(incarnation, v)
