@@ -19,6 +19,13 @@ type hostRow struct {
 	cells []string
 }
 
+// hostHeader describes the header of a table. It is zero in a list, or below a single title.
+type hostHeader struct {
+	columns int
+	// name and initiator are the columns with the hosts' names and their initiator names, or -1.
+	name, initiator int
+}
+
 var (
 	// initiatorCell matches a cell with [NAME=]IQN, also if that has a mistake.
 	initiatorCell = regexp.MustCompile(`(?i)^([^=]*=)?[^\pL\pN]*(iqn|eui|naa)\pC*\.`)
@@ -55,11 +62,14 @@ func ParseHosts(text string, t *metav1.Target) ([]*metav1.Host, error) {
 	}
 
 	var hosts []*metav1.Host
-	var header hostRow
+	var header hostHeader
 	var nameOnlyLine, initiatorOnlyLine int
 	for _, r := range rows {
 		if r.isHeader() {
-			header = r
+			header = hostHeader{}
+			if len(r.filled()) > 1 {
+				header = r.asHeader()
+			}
 			continue
 		}
 		h, err := r.host(header, t)
@@ -188,30 +198,30 @@ func (r hostRow) filled() []string {
 // initiatorColumn returns the index of the first cell with an initiator name, or -1.
 func (r hostRow) initiatorColumn() int { return slices.IndexFunc(r.cells, initiatorCell.MatchString) }
 
-// titleColumns returns the columns of a header that have the hosts' names and their initiator names, or -1.
-func (r hostRow) titleColumns() (name, initiator int) {
+// asHeader takes the cells of a row for titles.
+func (r hostRow) asHeader() hostHeader {
 	titles := r.titles()
-	name = -1
+	header := hostHeader{columns: len(titles), name: -1, initiator: slices.IndexFunc(titles, initiatorTitle.MatchString)}
 	for _, title := range nameTitles {
-		if name < 0 {
-			name = slices.Index(titles, title)
+		if header.name < 0 {
+			header.name = slices.Index(titles, title)
 		}
 	}
-	return name, slices.IndexFunc(titles, initiatorTitle.MatchString)
+	return header
 }
 
 func (r hostRow) isHeader() bool {
-	name, initiator := r.titleColumns()
+	header := r.asHeader()
 	onlyWords := len(r.filled()) > 1 && !strings.ContainsFunc(strings.Join(r.cells, ""), unicode.IsDigit)
-	return r.initiatorColumn() < 0 && (initiator >= 0 || name >= 0 && onlyWords)
+	return r.initiatorColumn() < 0 && (header.initiator >= 0 || header.name >= 0 && onlyWords)
 }
 
 // host returns the host in a row. header is the last header, if there is one.
-func (r hostRow) host(header hostRow, t *metav1.Target) (*metav1.Host, error) {
+func (r hostRow) host(header hostHeader, t *metav1.Target) (*metav1.Host, error) {
 	column := r.initiatorColumn()
 	if column < 0 {
 		known := ParseHost(r.filled()[0]) // the metaserver resolves a readable name
-		if len(r.filled()) > 1 || len(header.cells) > 1 || !readableCell.MatchString(known.GetInitiator()) {
+		if len(r.filled()) > 1 || header.columns > 0 || !readableCell.MatchString(known.GetInitiator()) {
 			return nil, errors.New("it has no initiator name, such as iqn.1998-01.com.vmware:esx01: write IQN or NAME=IQN")
 		}
 		return known, nil
@@ -240,18 +250,17 @@ func (r hostRow) host(header hostRow, t *metav1.Target) (*metav1.Host, error) {
 }
 
 // hostName returns the readable name in a row, or "". others are the cells that may be that name.
-func (r hostRow) hostName(header hostRow, others []string) (string, error) {
-	name, initiator := header.titleColumns()
-	inTable := len(header.filled()) > 1
+func (r hostRow) hostName(header hostHeader, others []string) (string, error) {
+	inTable := header.columns > 0
 	// A row may lack cells at its end, or have more, as long as those up to the initiator name are below their titles.
-	aligned := len(r.cells) == len(header.cells) || name < initiator && initiator == r.initiatorColumn()
+	aligned := len(r.cells) == header.columns || header.name < header.initiator && header.initiator == r.initiatorColumn()
 	switch {
-	case len(others) == 0 || inTable && name < 0:
+	case len(others) == 0 || inTable && header.name < 0:
 		return "", nil
-	case inTable && aligned && name == r.initiatorColumn():
+	case inTable && aligned && header.name == r.initiatorColumn():
 		return "", nil // such as "Name" above the initiator names
 	case inTable && aligned:
-		return r.cells[name], nil
+		return r.cells[header.name], nil
 	case !inTable && len(others) == 1 && readableCell.MatchString(others[0]):
 		return others[0], nil
 	}

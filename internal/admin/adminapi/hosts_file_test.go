@@ -126,3 +126,14 @@ func TestCommentedHosts(t *testing.T) {
 		t.Errorf("the hosts in comments are in the lines %v", got)
 	}
 }
+
+// TestWideHeader: the work for a row does not grow with the header.
+func TestWideHeader(t *testing.T) {
+	allocations := func(rows int) float64 {
+		text := "Host,IQN" + strings.Repeat(",x", 1000) + strings.Repeat("\na,@1", rows)
+		return testing.AllocsPerRun(1, func() { parsedHosts(text, nil) })
+	}
+	if perRow := (allocations(101) - allocations(1)) / 100; perRow > 500 {
+		t.Errorf("a row takes %.0f allocations", perRow)
+	}
+}
