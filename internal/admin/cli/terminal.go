@@ -77,7 +77,7 @@ func expectLine(ctx context.Context, in io.Reader, want string) error {
 // askSecret reads a line from the terminal without showing it.
 func (inv *invocation) askSecret(prompt string) (string, error) {
 	_, _ = fmt.Fprintf(inv.Err, "%s: ", prompt)
-	defer fmt.Fprintln(inv.Err) //nolint:errcheck // as the prompt
+	defer fmt.Fprintln(inv.Err)
 	secret, err := readHidden(inv.command.Context(), inv.command.InOrStdin())
 	return secret, asCallError(err)
 }
