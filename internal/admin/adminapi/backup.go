@@ -2,7 +2,6 @@ package adminapi
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -38,9 +37,6 @@ func IsBackupID(text string) bool {
 	return len(date) == len("20060102") && strings.Trim(date, "0123456789") == "" && rest != "" && !strings.Contains(rest, "@")
 }
 
-// ErrAsOfIgnored means that a reply does not repeat the time in its request.
-var ErrAsOfIgnored = errors.New("the active metaserver is too old for --as-of: upgrade it")
-
 // backupsMax bounds the length of a complete list of backups.
 const backupsMax = 1 << 20
 
@@ -56,9 +52,6 @@ func AllBackups(ctx context.Context, q *metav1.ListBackupsRequest,
 		})
 		if err != nil {
 			return nil, err
-		}
-		if r.GetAsOfUnixMs() != q.GetAsOfUnixMs() {
-			return nil, ErrAsOfIgnored
 		}
 		all.Notes = append(all.Notes, r.GetNotes()...)
 		all.Backups = append(all.Backups, r.GetBackups()...)

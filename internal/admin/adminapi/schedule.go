@@ -1,14 +1,10 @@
 package adminapi
 
 import (
-	"context"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
@@ -30,15 +26,6 @@ func ScheduleText(c *metav1.Schedule) string {
 // SelectorText names the volumes of a default schedule.
 func SelectorText(s *metav1.VolumeSelector) string {
 	return labels.Describe(s.GetLabels(), s.GetPool())
-}
-
-// ListDefaultSchedules is ListSchedules, but fails with Unimplemented if the metaserver has no default schedules.
-func ListDefaultSchedules(ctx context.Context, admin metav1.AdminClient) (*metav1.ListSchedulesReply, error) {
-	r, err := admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
-	if err == nil && !r.GetDefaultsSupported() {
-		return nil, status.Error(codes.Unimplemented, "")
-	}
-	return r, err
 }
 
 // ParseEvery parses the interval of a schedule. For months it returns both results, counting a month as 30 days.

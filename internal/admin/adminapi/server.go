@@ -168,7 +168,7 @@ func (s *server) authenticate(r *http.Request) (context.Context, grpc.ClientConn
 	}
 	method := path.Base(r.URL.Path)
 	user, err := metav1.NewTrustClient(conn).ShowCaller(ctx, &metav1.ShowCallerRequest{})
-	if st := status.Convert(err); err != nil && st.Code() != codes.Unimplemented { // an older metaserver authorizes only the call itself
+	if st := status.Convert(err); err != nil {
 		return nil, nil, status.Error(st.Code(), strings.Replace(st.Message(), "ShowCaller", method, 1))
 	}
 	// The metaserver checks the role on every call. This check only keeps unauthorized callers from using the data

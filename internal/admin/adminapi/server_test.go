@@ -80,8 +80,6 @@ func TestBodyIsReadAfterAuthentication(t *testing.T) {
 	expect(t, stranger.handler(), listVolumes, asJSON, unread{t}, 401, "ListVolumes needs a token")
 	expect(t, stranger.handler(), writeImport, asProto, unread{t}, 401, "unauthenticated")
 	expect(t, (&metaserver{role: "viewer"}).handler(), writeImport, asProto, unread{t}, 403, "has the role viewer")
-	older := &metaserver{refusal: status.Error(codes.Unimplemented, "unknown method")}
-	expect(t, older.handler(), listVolumes, asJSON, strings.NewReader("{}"), 200, "{}")
 }
 
 // pieces returns a WriteImport with count pieces of some blocks each, and gaps between them.

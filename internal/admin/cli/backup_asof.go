@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/backup/bucket"
 	"github.com/ashlar-storage/ashlar/internal/backup/repository"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
@@ -104,20 +103,15 @@ func (inv *invocation) noteAsOf(unixMs int64, notes []string) {
 	}
 }
 
-// pinBackup replaces the selector of a restore with a time by one that names the backup. No metaserver can then restore
-// a later one, even if it ignores the time.
+// pinBackup replaces the selector of a restore with a time by one that names the backup.
 func (inv *invocation) pinBackup(ctx context.Context, q *metav1.RestoreBackupRequest) error {
 	if q.GetAsOfUnixMs() == 0 {
 		return nil
 	}
 	r, err := callWithTimeout(ctx, inv, inv.Admin.ShowBackup, &metav1.ShowBackupRequest{Backup: q.GetBackup(), AsOfUnixMs: q.GetAsOfUnixMs()})
 	switch {
-	case err != nil && errors.Is(inv.checkKnowsAsOf(ctx, q.GetAsOfUnixMs()), adminapi.ErrAsOfIgnored):
-		return adminapi.ErrAsOfIgnored
 	case err != nil:
 		return err
-	case r.GetAsOfUnixMs() != q.GetAsOfUnixMs():
-		return adminapi.ErrAsOfIgnored
 	case len(r.GetBackups()) == 0:
 		return errors.New("there is no such backup: see ashlar backup list")
 	}
@@ -133,18 +127,6 @@ func (inv *invocation) pinBackup(ctx context.Context, q *metav1.RestoreBackupReq
 		inv.Err.Note("It is a group of %s. To restore all of them from the same instant, name only its id.", format.List(groupOf(b)))
 	}
 	return nil
-}
-
-// checkKnowsAsOf returns an error if a time is given, and the metaserver would ignore it.
-func (inv *invocation) checkKnowsAsOf(ctx context.Context, unixMs int64) error {
-	if unixMs == 0 {
-		return nil
-	}
-	r, err := callWithTimeout(ctx, inv, inv.Admin.RecoverCluster, &metav1.RecoverClusterRequest{DryRun: true, ProgressOnly: true, AsOfUnixMs: unixMs})
-	if err == nil && r.GetAsOfUnixMs() != unixMs {
-		return adminapi.ErrAsOfIgnored
-	}
-	return err
 }
 
 // openAsOf is openDirectly for the state just before a time, unless that is 0.

@@ -41,7 +41,7 @@ type chunkserverOut struct {
 	ClockSkewMs         int64         `json:"clock_skew_ms"`
 	LastHeartbeatUnixMs int64         `json:"last_heartbeat_unix_ms"`
 	AdminAddress        string        `json:"admin_address"`
-	// Location is null for a chunkserver of an earlier release.
+	// Location is null until the chunkserver has reported it.
 	Location *locationOut `json:"location"`
 	// Removing means that the chunkserver is removed automatically once it is drained and down.
 	Removing bool `json:"removing"`
@@ -295,7 +295,11 @@ func chunkserverShow() *cobra.Command {
 			return err
 		}
 		o := chunkserverShowOut{newChunkserverOut(r.GetChunkserver()), []copysetOut{}, nil, []damagedOut{}}
-		o.Scrub = inv.requestScrubs(ctx, []*metav1.Chunkserver{r.GetChunkserver()})[o.ID]
+		if c := r.GetChunkserver(); c.GetState() != metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN {
+			quick, cancel := context.WithTimeout(ctx, scrubQuickTimeout)
+			defer cancel()
+			o.Scrub, _ = inv.requestScrub(quick, c.GetId(), c.GetAddress(), false) // the rest is shown without it
+		}
 		for _, c := range r.GetCopysets() {
 			o.CopysetList = append(o.CopysetList, newCopysetOut(c))
 		}

@@ -5,20 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	chunkv1 "github.com/ashlar-storage/ashlar/api/chunk/v1"
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/base/network"
 
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
@@ -157,45 +152,22 @@ func (o *scrubOut) table(w io.Writer) {
 	show("FINDINGS", o.Findings)
 }
 
-// scrubService returns a client for the scrub service of the chunkserver at address, and a function that releases it.
-// Callers with a certificate or token go through the metaserver. Others connect directly, which a cluster running the
-// first release requires.
-func (inv *invocation) scrubService(address string) (chunkv1.ScrubClient, func(), error) {
-	if inv.Identity != nil || inv.Console {
-		return inv.Client.Scrub(), func() {}, nil
-	}
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(network.Dialer(&net.Dialer{})), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(digestBytesMax)))
-	if err != nil {
-		return nil, nil, err
-	}
-	return chunkv1.NewScrubClient(conn), func() { _ = conn.Close() }, nil
-}
-
 // requestScrub fetches a chunkserver's scrub status. If start is set, it also starts a pass.
 func (inv *invocation) requestScrub(ctx context.Context, id uint64, address string, start bool) (*scrubOut, error) {
-	service, end, err := inv.scrubService(address)
-	if err != nil {
-		return nil, err
-	}
-	defer end()
 	ctx, cancel := context.WithTimeout(ctx, scrubRequestTimeout)
 	defer cancel()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d at %s to respond", id, address)))()
-	r, err := service.Scrub(ctx, &chunkv1.ScrubRequest{Chunkserver: id, Start: start})
+	r, err := inv.Client.Scrub().Scrub(ctx, &chunkv1.ScrubRequest{Chunkserver: id, Start: start})
 	if err != nil {
-		return nil, chunkserverError(id, address, "scrubs", err)
+		return nil, chunkserverError(id, address, err)
 	}
 	return newScrubOut(id, r), nil
 }
 
-// chunkserverError describes the failure of a request to a chunkserver. things names the requested feature, which an
-// older release may not support.
-func chunkserverError(id uint64, address, things string, err error) error {
+// chunkserverError describes the failure of a request to a chunkserver.
+func chunkserverError(id uint64, address string, err error) error {
 	text := fmt.Sprintf("chunkserver %d at %s", id, address)
 	switch status.Code(err) {
-	case codes.Unimplemented:
-		text += " does not support " + things + ": it runs an older version, upgrade it"
 	case codes.DeadlineExceeded, codes.Unavailable:
 		text += " " + metaclient.Unanswered(err)
 	case codes.Aborted: // the metaserver forwarded the request
@@ -204,29 +176,6 @@ func chunkserverError(id uint64, address, things string, err error) error {
 		text += ": " + status.Convert(err).Message()
 	}
 	return &callError{Text: text, Cause: err}
-}
-
-// requestScrubs concurrently queries all chunkservers that are up, and returns their responses by ID.
-func (inv *invocation) requestScrubs(ctx context.Context, all []*metav1.Chunkserver) map[uint64]*scrubOut {
-	ctx, cancel := context.WithTimeout(ctx, scrubQuickTimeout)
-	defer cancel()
-	var wg sync.WaitGroup
-	var mu sync.Mutex
-	out := map[uint64]*scrubOut{}
-	for _, c := range all {
-		if c.GetState() == metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN || c.GetAddress() == "" {
-			continue
-		}
-		wg.Go(func() {
-			if o, err := inv.requestScrub(ctx, c.GetId(), c.GetAddress(), false); err == nil {
-				mu.Lock()
-				out[c.GetId()] = o
-				mu.Unlock()
-			}
-		})
-	}
-	wg.Wait()
-	return out
 }
 
 // Errors returned by scrub --wait if damage remains. The command's output says where.
@@ -338,10 +287,10 @@ func (inv *invocation) awaitScrub(ctx context.Context, o *scrubOut, address stri
 	err := inv.follow(ctx, w, func(ctx context.Context) (progress, error) {
 		again := idle > 1
 		now, err := inv.requestScrub(ctx, o.Chunkserver, address, again)
-		switch code := status.Code(err); {
-		case code == codes.FailedPrecondition || code == codes.Unimplemented:
+		switch {
+		case status.Code(err) == codes.FailedPrecondition:
 			return progress{}, err
-		case isOutage(err) && inv.Identity != nil: // a metaserver forwards the request, and reports a silent chunkserver as Aborted
+		case isOutage(err): // a metaserver forwards the request, and reports a silent chunkserver as Aborted
 			return progress{}, err
 		case err != nil:
 			return progress{Text: err.Error(), Stage: "unreachable"}, nil //nolint:nilerr // the chunkserver may come back

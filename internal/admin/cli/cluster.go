@@ -118,7 +118,6 @@ func clusterStatus() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			addDamage(r, inv.requestScrubs(ctx, r.GetChunkservers()))
 			o := newStatusOut(r)
 			if check {
 				return o.printCheck(inv, alarms || verbose)

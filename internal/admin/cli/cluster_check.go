@@ -14,7 +14,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
-	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -37,7 +36,7 @@ type alarmOut struct {
 	// Machine is empty unless the alarm is about one. PartOf is the id of the alarm that has caused this one, if any.
 	Machine string `json:"machine"`
 	PartOf  string `json:"part_of"`
-	// Actions are the commands in Remedy, and Objects what the alarm is about. An older metaserver reports neither.
+	// Actions are the commands in Remedy, and Objects what the alarm is about.
 	Actions []actionOut `json:"actions"`
 	Objects []objectOut `json:"objects"`
 }
@@ -84,56 +83,12 @@ func newActionsOut(all []*metav1.Action) []actionOut {
 	return out
 }
 
-// damageAlarm converts an alarm that the CLI has raised about a chunkserver.
-func damageAlarm(a alarm.Alarm, chunkserver uint64) *metav1.Alarm {
-	out := &metav1.Alarm{
-		Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: a.Text(), Chunkserver: chunkserver,
-		Objects: []*metav1.AlarmObject{{Kind: "chunkserver", Name: strconv.FormatUint(chunkserver, 10)}},
-	}
-	apistate.SetRemedy(out, apistate.NewSteps(a.Steps()))
-	return out
-}
-
-// addDamage adds the alarms about disk damage that the metaserver has not raised. The heartbeats of the first release
-// do not include damage, so only the chunkservers themselves can report it. The metaserver's alarms stay as they are.
-func addDamage(r *metav1.ClusterStatusReply, scrubs map[uint64]*scrubOut) {
-	for _, c := range r.GetChunkservers() {
-		id := c.GetId()
-		scrub := scrubs[id]
-		if scrub == nil {
-			continue
-		}
-		disk := c.GetAddress()
-		if c.GetLocation() != nil {
-			disk += ", " + c.GetLocation().GetSummary()
-		}
-		if n := len(scrub.Unrepairable); n > 0 {
-			addMissingAlarm(r, damageAlarm(alarm.BlocksDamaged.Raise(alarm.With{"chunkserver": id, "disk": disk, "count": n}), id))
-		}
-		if n := scrub.Last.SkippedChunks; n > 0 {
-			addMissingAlarm(r, damageAlarm(alarm.IndexDamaged.Raise(alarm.With{"chunkserver": id, "disk": disk, "count": n}), id))
-		}
-	}
-}
-
-// addMissingAlarm adds an alarm about a chunkserver, unless the status has one of that kind about it.
-func addMissingAlarm(r *metav1.ClusterStatusReply, a *metav1.Alarm) {
-	same := func(b *metav1.Alarm) bool { return b.GetId() == a.GetId() && b.GetChunkserver() == a.GetChunkserver() }
-	if slices.ContainsFunc(r.GetAlarms(), same) {
-		return
-	}
-	r.Alarms = append(r.Alarms, a)
-	r.Problems = append(r.Problems, a.GetText()+" "+a.GetRemedy())
-	r.Healthy = false
-}
-
 // printCheck prints the status for a monitoring system: a summary in the first line, then one line for each incident.
 func (o *statusOut) printCheck(inv *invocation, withAlarms bool) error {
 	word := "OK"
 	exit := 0
 	switch {
-	case o.CopysetsWithoutQuorum > 0 && len(o.Alarms) == 0, // a metaserver of the first release reports no alarms
-		slices.ContainsFunc(o.Alarms, func(a alarmOut) bool { return a.Severity == string(alarm.Critical) }):
+	case slices.ContainsFunc(o.Alarms, func(a alarmOut) bool { return a.Severity == string(alarm.Critical) }):
 		word = "CRITICAL"
 		exit = checkCritical
 	case !o.Healthy:

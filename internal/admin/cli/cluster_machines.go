@@ -16,9 +16,7 @@ import (
 // writeMachines writes one line for each machine, and the address of a console.
 func (o *statusOut) writeMachines(w io.Writer) {
 	for _, m := range o.Machines {
-		if m.State != "" { // an earlier release does not know a machine's daemons, so they are listed by address
-			writeField(w, "Machine "+m.Name, m.Address+", "+m.summary())
-		}
+		writeField(w, "Machine "+m.Name, m.Address+", "+m.summary())
 	}
 	unnamed := o.unnamedMachines()
 	for _, address := range slices.Sorted(maps.Keys(unnamed)) {

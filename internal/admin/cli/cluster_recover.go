@@ -125,21 +125,12 @@ func clusterRecover() *cobra.Command {
 }
 
 func (inv *invocation) recoverCluster(ctx context.Context, q *metav1.RecoverClusterRequest, wait bool) error {
-	if err := inv.checkKnowsAsOf(ctx, q.GetAsOfUnixMs()); err != nil {
-		return err
-	}
 	r, err := callWithTimeout(ctx, inv, inv.Admin.RecoverCluster, q)
 	if err != nil {
 		if !q.GetDryRun() && adminapi.OutcomeUnknown(err) {
 			inv.Err.Note("The recovery may have started. To continue it, run the same command again.")
 		}
 		return err
-	}
-	if r.GetAsOfUnixMs() != q.GetAsOfUnixMs() { // an older metaserver has just taken over
-		if !q.GetDryRun() {
-			inv.Err.Note("The recovery has started from the latest backups: see ashlar backup jobs, and delete its volumes.")
-		}
-		return adminapi.ErrAsOfIgnored
 	}
 	inv.noteAsOf(q.GetAsOfUnixMs(), nil)
 	o := newRecoveryOut(r, !q.GetDryRun())

@@ -231,7 +231,7 @@ func (inv *invocation) applySalvage(ctx context.Context, plan *metav1.SalvagePla
 		return inv.Admin.Salvage(ask, q)
 	}
 	_, err := begin()
-	if status.Code(err) == codes.FailedPrecondition { // raising the feature level starts a new term, which cannot plan at first
+	if status.Code(err) == codes.FailedPrecondition { // a metaserver that has just become active cannot plan at first
 		if _, err = inv.planSalvage(ctx, q.GetLost()); err == nil {
 			_, err = begin()
 		}

@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
@@ -54,9 +52,6 @@ func clusterRotateSealKey() *cobra.Command {
 				r, err = inv.Trust.ShowSealKey(ctx, &metav1.ShowSealKeyRequest{})
 			} else {
 				r, err = inv.rotateSealKey(ctx, q)
-			}
-			if status.Code(err) == codes.Unimplemented {
-				return errors.New("the active metaserver runs an earlier release: upgrade the cluster first, see ashlar cluster upgrade status")
 			}
 			if err != nil {
 				return err

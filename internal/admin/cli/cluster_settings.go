@@ -133,9 +133,6 @@ The settings are:
 // setMetricNames hides or shows the names of volumes in metrics.
 func setMetricNames(ctx context.Context, inv *invocation, hide bool) error {
 	r, err := inv.Trust.SetTrust(ctx, &metav1.SetTrustRequest{HideMetricNames: &hide})
-	if err == nil && r.HideMetricNames == nil {
-		return errors.New("the active metaserver runs an earlier release, which always shows the names: upgrade it first (see ashlar cluster upgrade --help)")
-	}
 	return printSettings(inv, r, err)
 }
 

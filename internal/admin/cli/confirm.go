@@ -64,7 +64,7 @@ func (inv *invocation) takeFromHosts(ctx context.Context, h harm, f change) erro
 	if err != nil || level.Level(r.GetNewest()) >= level.Safeguards { // a limited user may not ask
 		return inv.withConsent(ctx, h, f)
 	}
-	h.Effects = []string{"the active metaserver runs an earlier release, and does not check whether hosts are affected."}
+	h.Effects = []string{"the active metaserver runs the previous release, and does not check whether hosts are affected."}
 	h.Safer = []string{"To check that: " + inv.commandLine("ashlar session list")}
 	return inv.afterConsent(ctx, h, func(ctx context.Context) error { return f(ctx, true) })
 }

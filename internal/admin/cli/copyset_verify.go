@@ -319,15 +319,10 @@ func (inv *invocation) awaitDigest(ctx context.Context, cs uint64, address strin
 
 // requestDigest sends a request for a digest to a chunkserver.
 func (inv *invocation) requestDigest(ctx context.Context, cs uint64, address string, copyset uint64, start bool) (*chunkv1.DigestReply, error) {
-	service, end, err := inv.scrubService(address)
-	if err != nil {
-		return nil, err
-	}
-	defer end()
 	defer awaited.On(ctx, awaited.Named(fmt.Sprintf("chunkserver %d at %s to respond", cs, address)))()
-	r, err := service.Digest(ctx, &chunkv1.DigestRequest{Chunkserver: cs, Copyset: copyset, Start: start})
+	r, err := inv.Client.Scrub().Digest(ctx, &chunkv1.DigestRequest{Chunkserver: cs, Copyset: copyset, Start: start})
 	if err != nil {
-		return nil, chunkserverError(cs, address, "digests", err)
+		return nil, chunkserverError(cs, address, err)
 	}
 	return r, nil
 }

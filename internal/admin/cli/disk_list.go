@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -264,8 +262,6 @@ func whyLocal(inv *invocation, err error) string {
 	switch {
 	case inv.NoCredentials != nil, setup.LacksRights(err):
 		return "The cluster needs a user's token here (ashlar context add)"
-	case status.Code(err) == codes.Unimplemented:
-		return "The cluster runs an older release"
 	case isOutage(err):
 		return "No cluster responds"
 	}

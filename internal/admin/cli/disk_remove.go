@@ -193,7 +193,7 @@ func (r *removal) step(ctx context.Context) (progress, error) {
 		return r.moveProgress(tasks.GetTasks()), err
 	case r.disk.GetReleasable():
 		return r.awaitRelease(ctx)
-	case state != apistate.DiskRemoving: // below feature level 7, the cluster only drains the disk
+	case state != apistate.DiskRemoving: // the disk was only drained, as through the API
 		err = r.request(ctx, &metav1.RemoveDiskRequest{Id: id, KeepData: r.erasure.keepData})
 	}
 	return progress{Text: storingChange, Stage: "storing"}, err

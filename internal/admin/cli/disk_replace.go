@@ -126,7 +126,7 @@ func (inv *invocation) replaceDisk(ctx context.Context, q *metav1.AddDiskRequest
 	}
 	r := &removal{inv: inv, first: old, disk: diskWithID(list, old.GetId()), rebuild: true, erasure: erasure{disk: old.GetId(), keepData: q.GetKeepData()}}
 	r.erasure.planned = r.disk.GetErase() || apistate.ErasureOf(list, old.GetId()) != nil
-	if r.disk != nil && r.disk.GetState() != apistate.DiskRemoving { // it was refused, or the feature level is too low
+	if r.disk != nil && r.disk.GetState() != apistate.DiskRemoving { // it was refused
 		if err := r.request(ctx, &metav1.RemoveDiskRequest{Id: old.GetId(), KeepData: q.GetKeepData()}); err != nil {
 			return err
 		}

@@ -32,7 +32,7 @@ func newMachineOut(m *metav1.Machine) machineOut {
 	return machineOut{m.GetId(), m.GetName(), m.GetAddress(), m.GetRoles(), orEmpty(m.GetDaemons()), m.GetLeaving(), m.GetJoinedUnixMs(), m.GetExpiresUnixMs()}
 }
 
-// machineStateOut is a machine with its state in JSON. State is empty if the metaserver has an earlier release.
+// machineStateOut is a machine with its state in JSON.
 type machineStateOut struct {
 	machineOut
 	State          string             `json:"state"`
@@ -75,7 +75,7 @@ type listedDiskOut struct {
 	State         string `json:"state"`
 	CapacityBytes uint64 `json:"capacity_bytes"`
 	UsedBytes     uint64 `json:"used_bytes"`
-	// Location is null for a chunkserver of an earlier release.
+	// Location is null until the chunkserver has reported it.
 	Location *locationOut `json:"location"`
 	// UsageUnknown is as in chunkserverOut.
 	UsageUnknown bool `json:"usage_unknown,omitempty"`

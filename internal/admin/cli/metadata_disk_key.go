@@ -2,14 +2,11 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/recoverykey"
@@ -32,7 +29,7 @@ func metadataRestoreDiskKey() *cobra.Command {
 Use it if "ashlar status" reports that the cluster has lost that key. This
 happens if the seal key is lost, or if a new metaserver restores metadata that
 is older than the disk key. The cluster keeps the keys that it has. It refuses
-a mistyped key: by the file's check line or, for a file of release 0.4.0, by
+a mistyped key: by the file's check line or, for an old file without one, by
 comparing the key with those of the running machines' disks.
 
 If the disk key was ever replaced, the restored key counts as saved only after
@@ -54,9 +51,6 @@ func (inv *invocation) restoreDiskKey(ctx context.Context, name string) error {
 	reply, err := inv.Trust.CreateDiskKey(ctx, &metav1.CreateDiskKeyRequest{
 		Secret: key.Disk[0], EarlierSecrets: key.Disk.Earlier(), ClusterId: key.Cluster[:], Verified: key.Checked,
 	})
-	if status.Code(err) == codes.Unimplemented {
-		return errors.New("the active metaserver runs a release without encrypted disks: upgrade the cluster first")
-	}
 	if err != nil {
 		return err
 	}

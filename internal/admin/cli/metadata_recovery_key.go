@@ -13,8 +13,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
@@ -70,8 +68,6 @@ func (inv *invocation) writeRecoveryKey(ctx context.Context, name string, force 
 	}
 	reply, err := inv.Trust.ExportRecoveryKey(ctx, &metav1.ExportRecoveryKeyRequest{Confirms: true})
 	switch {
-	case status.Code(err) == codes.Unimplemented:
-		return errors.New("the active metaserver runs an earlier release: upgrade the cluster, or keep a copy of /var/lib/ashlar/identity/seal.key, which works too")
 	case err != nil:
 		return err
 	case reply.GetDiskKeyMissing() && exists:
@@ -151,9 +147,6 @@ func (inv *invocation) verifyRecoveryKey(ctx context.Context, name string) error
 		return fmt.Errorf("cannot use %s: %w", name, err)
 	}
 	_, err = inv.Trust.ConfirmRecoveryKey(ctx, &metav1.ConfirmRecoveryKeyRequest{Sum: key.Sum()})
-	if status.Code(err) == codes.Unimplemented {
-		return errors.New("the active metaserver runs an earlier release: upgrade the cluster first, see ashlar cluster upgrade status")
-	}
 	if err != nil {
 		return err
 	}

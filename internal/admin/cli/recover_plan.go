@@ -206,8 +206,7 @@ func planForLostDisks(s *metav1.ClusterStatusReply) *recoveryPlan {
 	return p
 }
 
-// harmlessSteps returns the steps of an alarm's remedy before the first that gives something up. Metaservers up to 0.4.0
-// send no steps.
+// harmlessSteps returns the steps of an alarm's remedy before the first that gives something up.
 func harmlessSteps(a *metav1.Alarm) (out []string) {
 	givesUp := func(command *metav1.Action) bool {
 		return action.Condition(command.GetCondition()) == action.Lost || command.GetCommand() == "cluster salvage"

@@ -173,9 +173,7 @@ func sessionList() *cobra.Command {
 			logins := newRefusedLoginsOut(reply.GetRefusedLogins())
 			return inv.Print(logins, func(w io.Writer) { writeRefusedLogins(w, logins) })
 		}
-		if err := inv.notePage(r.GetAfter(), reply); err != nil {
-			return err
-		}
+		inv.notePage(reply.GetNext())
 		out := inv.sessionsOf(reply)
 		for _, l := range reply.GetLostPaths() {
 			if !l.GetLast() && (l.GetCause() == apistate.PathTimeout || l.GetCause() == apistate.PathStalled) {

@@ -110,8 +110,7 @@ func findSnapshot(ctx context.Context, inv *invocation, volume, name string) (*m
 	return inv.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: volume, Name: name, NoSpace: true})
 }
 
-// snapshotTimeout allows for five attempts at the write barrier, or for raising the feature level and a metaserver
-// failover.
+// snapshotTimeout allows for five attempts at the write barrier, or for a metaserver failover.
 const snapshotTimeout = time.Minute
 
 func snapshotCreate() *cobra.Command {
@@ -178,9 +177,7 @@ func snapshotList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := inv.notePage(q.GetAfter(), r); err != nil {
-				return err
-			}
+			inv.notePage(r.GetNext())
 			if r.GetUncounted() != "" {
 				inv.Err.Note("Space usage is not up to date: %s", r.GetUncounted())
 			}

@@ -95,7 +95,7 @@ func (f *defaultScheduleFlags) run(ctx context.Context, inv *invocation) error {
 	case timed && (f.every == "" || q.GetKeep() == ""):
 		return errors.New("a schedule needs both --every and --keep, such as --every 1h --keep 24h,7d")
 	}
-	r, err := adminapi.ListDefaultSchedules(ctx, inv.Admin)
+	r, err := inv.Admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
 	if err != nil {
 		return err
 	}

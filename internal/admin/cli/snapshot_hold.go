@@ -49,8 +49,7 @@ func holdSnapshot(ctx context.Context, inv *invocation, m *metav1.Snapshot) (rel
 	}, nil
 }
 
-// keepHold acquires a hold and renews it until release is called. An older metaserver treats these calls as empty
-// reads.
+// keepHold acquires a hold and renews it until release is called.
 func keepHold(ctx context.Context, inv *invocation, m *metav1.Snapshot) (release func(), err error) {
 	h := holdingClient{inv.Admin, rand.Text()}
 	call := func(ctx context.Context, timeout time.Duration, release bool) error {

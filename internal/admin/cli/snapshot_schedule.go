@@ -187,17 +187,6 @@ func setSchedule(ctx context.Context, inv *invocation, q *metav1.SetScheduleRequ
 	if err != nil {
 		return err
 	}
-	if q.GetBackupRepository()+q.GetKeepBackups() != "" { // an older metaserver would ignore the fields, and make no backups
-		if _, err := inv.Admin.ListRepositories(ctx, &metav1.ListRepositoriesRequest{}); err != nil {
-			return err
-		}
-	}
-	if !before.GetExtended() {
-		if q.GetEveryMonths() != 0 || q.GetTimeOfDay()+q.GetTimeZone() != "" {
-			return errors.New("the active metaserver runs an older release, which does not support months, --at or --time-zone: upgrade the metaservers first")
-		}
-		inv.Err.Note("The active metaserver runs an older release: it will delete the scheduled snapshots that --keep %s does not keep, without listing them.", q.GetKeep())
-	}
 	r, err := inv.Admin.SetSchedule(ctx, q)
 	if err != nil {
 		return err

@@ -10,8 +10,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
@@ -209,9 +207,7 @@ func targetList() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := inv.notePage(q.GetAfter(), r); err != nil {
-			return err
-		}
+		inv.notePage(r.GetNext())
 		out := []targetOut{}
 		for _, t := range r.GetTargets() {
 			out = append(out, newTargetOut(t))
@@ -244,7 +240,7 @@ func targetShow() *cobra.Command {
 		}
 		o := newTargetOut(t)
 		o.Sessions, err = inv.listSessions(ctx, &metav1.ListSessionsRequest{Target: t.GetIqn()})
-		if err != nil && status.Code(err) != codes.Unimplemented { // an older metaserver
+		if err != nil {
 			return err
 		}
 		if err := inv.showTarget(o); err != nil {

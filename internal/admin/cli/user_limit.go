@@ -5,40 +5,25 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
-// createUser creates a user, and describes the limits of the new token. It never returns a token that lacks the requested
-// limits.
+// createUser creates a user, and describes the limits of the new token. A replaced user keeps its limits.
 func (inv *invocation) createUser(ctx context.Context, q *metav1.CreateUserRequest) (*metav1.InviteReply, error) {
-	limited := q.GetPrefix() != "" || q.GetQuota() != 0
-	if limited {
-		if err := inv.requireLabelSupport(ctx, "--prefix and --quota"); err != nil {
-			return nil, err
-		}
-	}
 	r, err := inv.Trust.CreateUser(ctx, q)
-	if err != nil || !limited && (!q.GetReplace() || q.GetRole() == "admin") {
+	mayBeLimited := q.GetPrefix() != "" || q.GetReplace() && q.GetRole() != "admin"
+	if err != nil || !mayBeLimited {
 		return r, err
 	}
-	list, err := inv.Trust.ListUsers(ctx, &metav1.ListUsersRequest{})
-	all := list.GetUsers()
-	switch i := slices.IndexFunc(all, func(u *metav1.User) bool { return u.GetName() == q.GetName() }); {
-	case i >= 0 && all[i].GetPrefix() != "":
-		inv.describeLimits(ctx, all[i])
-	case !limited:
-	case err != nil:
-		return nil, fmt.Errorf("user %s was created, but the token is not shown, because its limits could not be confirmed (%s): "+
-			"run the command again with --replace", q.GetName(), status.Convert(err).Message())
-	default: // an older metaserver has just become active. Nobody has the token
-		return nil, fmt.Errorf("user %s was created without limits, so the token is not shown: "+
-			"upgrade all metaservers, and run the command again with --replace", q.GetName())
+	list, _ := inv.Trust.ListUsers(ctx, &metav1.ListUsersRequest{}) // the token is shown without the description
+	for _, u := range list.GetUsers() {
+		if u.GetName() == q.GetName() && u.GetPrefix() != "" {
+			inv.describeLimits(ctx, u)
+		}
 	}
 	return r, nil
 }

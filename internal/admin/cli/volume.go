@@ -139,7 +139,7 @@ func newVolumeOut(v *metav1.Volume) volumeOut {
 	return out
 }
 
-// sanitizeText describes a SANITIZE that an earlier release has left unfinished, or returns "".
+// sanitizeText describes a SANITIZE that the previous release has left unfinished, or returns "".
 func sanitizeText(v *metav1.Volume) string {
 	if v.GetSanitize() == nil {
 		return ""
@@ -175,7 +175,7 @@ func volumeCreate() *cobra.Command {
 			q.ChunkSize = uint32(chunk)
 			q.StripeUnit = uint32(stripe)
 			q.LogicalBlock = uint32(block)
-			if q.Labels, err = inv.newLabels(ctx, pairs); err != nil {
+			if q.Labels, err = parseLabels(pairs); err != nil {
 				return err
 			}
 			var v *metav1.Volume
@@ -188,7 +188,7 @@ func volumeCreate() *cobra.Command {
 			default:
 				v, err = callWithTimeout(ctx, inv, inv.Admin.CreateVolume, q)
 			}
-			if err = cmp.Or(err, checkLabeled(v, q.GetLabels())); err != nil {
+			if err != nil {
 				return err
 			}
 			if q.GetSize() < smallVolumeSize && image.From == "" {

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// workTimeout allows for raising the feature level and a metaserver failover.
+	// workTimeout allows for a metaserver failover.
 	workTimeout = time.Minute
 )
 
@@ -111,16 +111,13 @@ func volumeClone() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			labels, err := inv.newLabels(ctx, pairs)
+			labels, err := parseLabels(pairs)
 			if err != nil {
 				return err
 			}
 			v, err := inv.Admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: volume, Snapshot: name, Name: args[1], Labels: labels})
 			if err != nil {
 				return inv.explainUnfinished(err, "clone", args[1])
-			}
-			if err := checkLabeled(v, labels); err != nil {
-				return err
 			}
 			inv.warnDepth(v)
 			inv.warnLost(v)

@@ -7,8 +7,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/labels"
@@ -80,56 +78,15 @@ func labelFlag(c *cobra.Command, pairs *[]string) {
 	c.Flags().StringArrayVar(pairs, "label", nil, "give the new volume the label `KEY=VALUE`; can be repeated")
 }
 
-// newLabels parses the values of --label, and checks that the metaserver will store them.
-func (inv *invocation) newLabels(ctx context.Context, pairs []string) (map[string]string, error) {
-	all, err := parseLabels(pairs)
-	if err != nil || len(all) == 0 {
-		return nil, err
-	}
-	return all, inv.requireLabelSupport(ctx, "--label")
-}
-
-// requireLabelSupport returns an error if the metaserver's release has neither labels nor limited users. Such a
-// metaserver would drop the unknown fields of a request, and carry out the rest.
-func (inv *invocation) requireLabelSupport(ctx context.Context, flag string) error {
-	_, err := callWithTimeout(ctx, inv, inv.Admin.LabelVolume, &metav1.LabelVolumeRequest{}) // it names no volume, so it changes nothing
-	switch status.Code(err) {
-	case codes.Unimplemented:
-		return fmt.Errorf("the metaserver does not support %s: it runs an older version, upgrade it. Nothing was changed", flag)
-	case codes.NotFound, codes.PermissionDenied, codes.Unauthenticated: // the command's own call reports a refusal
-		return nil
-	}
-	return err
-}
-
-// checkLabeled returns an error if a new volume lacks its labels, because an older metaserver has just become active.
-func checkLabeled(v *metav1.Volume, want map[string]string) error {
-	if len(want) > 0 && len(v.GetLabels()) == 0 {
-		return fmt.Errorf("volume %s was created without its labels, because the metaserver runs an older version: "+
-			"upgrade it, and add them with ashlar volume label", v.GetName())
-	}
-	return nil
-}
-
-// listVolumes returns the volumes that a request selects. It applies the selector itself too, because an older metaserver
-// ignores it.
+// listVolumes returns the volumes that a request selects.
 func (inv *invocation) listVolumes(ctx context.Context, q *metav1.ListVolumesRequest) ([]volumeOut, error) {
-	selector, err := labels.ParseSelector(q.GetSelector())
-	if err != nil {
+	if _, err := labels.ParseSelector(q.GetSelector()); err != nil {
 		return nil, err
 	}
 	r, err := inv.Admin.ListVolumes(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	out := []volumeOut{}
-	for _, v := range r.GetVolumes() {
-		if q.GetDeleted() && v.GetDeletedUnixMs() == 0 { // an older metaserver ignores Deleted and lists the live volumes
-			return nil, status.Error(codes.Unimplemented, "")
-		}
-		if selector.Matches(v.GetLabels()) {
-			out = append(out, newVolumeOut(v))
-		}
-	}
-	return out, inv.notePage(q.GetAfter(), r)
+	inv.notePage(r.GetNext())
+	return orEmpty(collect(r.GetVolumes(), newVolumeOut)), nil
 }

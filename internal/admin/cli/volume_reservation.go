@@ -106,7 +106,7 @@ func (inv *invocation) warnIfAbandoned(o *reservationOut) {
 
 // checkReservation warns if hosts that have just got access to a volume will find it reserved by a former host.
 func (inv *invocation) checkReservation(ctx context.Context, volume string) {
-	r, _ := inv.Admin.ShowVolumeReservation(ctx, &metav1.ShowVolumeReservationRequest{Name: volume}) // an earlier release does not have the call
+	r, _ := inv.Admin.ShowVolumeReservation(ctx, &metav1.ShowVolumeReservationRequest{Name: volume}) // the result only improves a message
 	inv.warnIfAbandoned(newReservationOut(r))
 }
 

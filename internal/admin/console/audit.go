@@ -77,7 +77,7 @@ func (known auditVolumes) describe(e *metav1.AuditEntry) auditEntry {
 	d := json.NewDecoder(strings.NewReader(e.GetRequest()))
 	d.UseNumber()
 	if !eachValue(d, "", func(name, value string) { out.Fields = append(out.Fields, known.field(e.GetCall(), name, value)) }) {
-		out.Fields = []auditField{{Name: "request", Value: e.GetRequest()}} // an earlier release has truncated it
+		out.Fields = []auditField{{Name: "request", Value: e.GetRequest()}} // an old entry may be truncated
 	}
 	return out
 }

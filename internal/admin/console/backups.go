@@ -94,7 +94,7 @@ func (v *visit) backups(ctx context.Context, scan bool) (data, error) {
 func backupsPage(ctx context.Context, v *visit) (data, error) {
 	repositories, err := v.repositories(ctx)
 	if err != nil {
-		return data{"Older": true}, unlessOlder(err)
+		return nil, err
 	}
 	workers, err := v.admin.ListWorkers(ctx, &metav1.ListWorkersRequest{})
 	if err != nil {

@@ -36,13 +36,6 @@ func TestBackupsPage(t *testing.T) {
 	f.as("viewer")
 	f.see("/backups", "", "Only an admin", "!Add a repository", "!Cancel job", "!Manage")
 	f.see("/jobs", "", "Backup of db", "!Cancel job")
-
-	for _, method := range []string{"ListRepositories", "ListStandbys"} {
-		f.reply(method, status.Error(codes.Unimplemented, "unknown method"))
-	}
-	f.see("/backups", "", "Backups are not available")
-	f.see("/standby", "", "Standby volumes are not available")
-	f.see("/volume?name=db", "", "No snapshots")
 }
 
 func TestBackupPage(t *testing.T) {

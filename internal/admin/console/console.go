@@ -277,7 +277,7 @@ var allPages = map[string]page{
 	}},
 	"/move":     {name: "move", show: movePage, actions: actions{"move": startMove, "cancel": cancelMove}},
 	"/bind":     {name: "bind", show: bindPage, actions: actions{"bind": bind}},
-	"/export":   {name: "bind", show: bindPage, actions: actions{"bind": bind}}, // its address in earlier releases
+	"/export":   {name: "bind", show: bindPage, actions: actions{"bind": bind}}, // its released address
 	"/targets":  {name: "targets", show: targetsPage, actions: actions{"create": createTarget}},
 	"/target":   {name: "target", show: targetPage, actions: actions{"map": mapVolume, "allow": allowHost, "rename": renameHost, "delete": deleteTarget}},
 	"/remove":   {name: "remove", show: removePage, actions: actions{"remove": remove}},
@@ -325,7 +325,7 @@ var allPages = map[string]page{
 	"/confirm":   {name: "confirm", show: confirmation, actions: actions{"confirm": confirm}},
 	"/trash":     {name: "trash", show: trash, actions: actions{"undelete": undelete}},
 	"/hosts":     {name: "hosts", show: hostsPage},
-	"/cluster":   {name: "cluster", show: cluster, actions: actions{"drain": drain}}, // earlier releases have the disks here
+	"/cluster":   {name: "cluster", show: cluster, actions: actions{"drain": drain}}, // a released address of the action
 	"/disks":     {name: "disks", show: disksPage, actions: actions{"drain": drain}},
 	"/gateways":  {name: "gateways", show: gatewaysPage},
 	"/pools":     {name: "pools", show: poolsPage, actions: actions{"create": createPool, "set": setPool, "delete": deletePool}},

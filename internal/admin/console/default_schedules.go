@@ -7,7 +7,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 )
 
@@ -20,9 +19,9 @@ var defaultScheduleAdvice = map[action.Field]string{
 // defaultSchedulesPage lists the default schedules, and the volumes that no schedule backs up. The form has the values of
 // a refused attempt, or of the default schedule in the fields "selector" and "pool" if "edit" is set.
 func defaultSchedulesPage(ctx context.Context, v *visit) (data, error) {
-	r, err := adminapi.ListDefaultSchedules(ctx, v.admin)
+	r, err := v.admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
 	if err != nil {
-		return data{"Older": true}, unlessOlder(err)
+		return nil, err
 	}
 	repositories, err := v.repositories(ctx)
 	if err != nil {

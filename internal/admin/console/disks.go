@@ -117,7 +117,7 @@ func (v *visit) listDisks(ctx context.Context, f *metav1.ShowFiguresReply) ([]di
 			all[i].Badge = badge{state, "warning"}
 		}
 	}
-	return all, unlessOlder(err)
+	return all, err
 }
 
 // MayManageDisks reports whether the visitor may add, replace and remove disks. The page must have called listDisks.

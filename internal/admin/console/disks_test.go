@@ -1,13 +1,9 @@
 package console
 
 import (
-	"net/http"
 	"strings"
 	"testing"
 	"time"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
@@ -163,17 +159,4 @@ func TestGiveUpDisk(t *testing.T) {
 	f.called("RemoveDisk", "none")
 	f.see(page, "do=remove&typed=1")
 	f.called("RemoveDisk", "id: 1 anyway: true")
-}
-
-func TestDisksOfOlderMetaserver(t *testing.T) {
-	f := withDisk(t)
-	f.reply("ListDisks", status.Error(codes.Unimplemented, "unknown method ListDisks"))
-	for target, want := range map[string]string{
-		"/disks": "runs an older release", "/replace-disk?id=1": "runs an older release", "/charts?kind=disk&id=1": "Health unknown",
-		"/disk-removal?id=1": "not being removed",
-	} {
-		if w := f.see(target, "", want); w.Code != http.StatusOK {
-			t.Errorf("%s: %d", target, w.Code)
-		}
-	}
 }

@@ -83,13 +83,11 @@ type deviceList struct {
 	Free, Others []*metav1.OtherDevice
 	// Silent names the machines whose devices are unknown.
 	Silent []string
-	// Older is set if the metaserver does not list devices.
-	Older bool
 }
 
 // devices returns the devices of a machine or, if its name is empty, of all. The page must have called listDisks.
 func (v *visit) devices(machine string) deviceList {
-	out := deviceList{Older: v.diskList == nil}
+	var out deviceList
 	for _, d := range v.diskList.GetDevices() {
 		switch {
 		case machine != "" && d.GetMachine() != machine:

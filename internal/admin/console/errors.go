@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -43,7 +44,7 @@ func advises(err error, fields ...action.Field) bool {
 // sentence returns an error as a sentence. Where the metaserver has marked advice about a command-line flag, the
 // sentence has the advice for the console instead.
 func sentence(err error) string {
-	if older(err) {
+	if status.Code(err) == codes.Unimplemented {
 		return "This is not available, because the active metaserver runs an older release."
 	}
 	st := status.Convert(err)

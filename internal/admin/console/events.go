@@ -44,10 +44,10 @@ func events(r *metav1.ListEventsReply) (out []event) {
 	return out
 }
 
-// recentEvents returns the last events about a machine. An older metaserver has none.
+// recentEvents returns the last events about a machine.
 func (v *visit) recentEvents(ctx context.Context, machine string) ([]event, error) {
 	r, err := v.admin.ListEvents(ctx, &metav1.ListEventsRequest{Machine: machine, Limit: overviewRows})
-	return events(r), unlessOlder(err)
+	return events(r), err
 }
 
 // eventsPage shows a page of the events that match the filters, which are named after the flags of the command. The fields
@@ -76,9 +76,9 @@ func eventsPage(ctx context.Context, v *visit) (data, error) {
 	}
 	r, err := v.admin.ListEvents(ctx, q)
 	return data{
-		"Events": events(r), "Next": r.GetNext(), "Kinds": eventKinds, "Command": command, "Filtered": len(command) > 2, "Older": older(err),
+		"Events": events(r), "Next": r.GetNext(), "Kinds": eventKinds, "Command": command, "Filtered": len(command) > 2,
 		"From": from, "Until": q.GetUntilUnixMs(),
-	}, unlessOlder(err)
+	}, err
 }
 
 // alarmEventsPage shows the events of alarms.

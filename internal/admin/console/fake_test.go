@@ -13,8 +13,6 @@ import (
 	"testing"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -133,24 +131,6 @@ func (f *fake) see(target, form string, texts ...string) *httptest.ResponseRecor
 		}
 	}
 	return w
-}
-
-// TestOlderMetaserver has a metaserver of the previous release, which lacks the newer calls.
-func TestOlderMetaserver(t *testing.T) {
-	f := newFake(t)
-	for _, method := range []string{"ListEvents", "ListIncidents", "ListChannels", "AddChannel", "PlanUpgrade", "StartUpgrade", "CheckStop", "ShutdownCluster"} {
-		f.reply(method, status.Error(codes.Unimplemented, "unknown method "+method))
-	}
-	f.reply("UpgradeStatus", `level: 3 newest: 4 next: "Finish it."`)
-	for target, want := range map[string]string{
-		"/": "Healthy", "/events": "Events are not available", "/alarms": "Events are not available", "/notifications": "Notifications are not available",
-		"/incidents": "Past incidents are not available", "/shutdown": "The shutdown is not available", "/upgrade": "cannot restart the machines", "/upgrade?step=finish": "from 3 to 4",
-	} {
-		if w := f.see(target, "", want, "!unknown method", "!Add webhook"); w.Code != http.StatusOK {
-			t.Errorf("%s: %d", target, w.Code)
-		}
-	}
-	f.see("/upgrade", "do=start", "not available, because the active metaserver runs an older release")
 }
 
 func TestMay(t *testing.T) {

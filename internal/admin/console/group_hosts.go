@@ -133,7 +133,7 @@ func allowHosts(ctx context.Context, v *visit) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if len(hosts) == 0 && q.GetCreate() && strings.Contains(q.GetIqn(), ".") { // an iSCSI name, which every release accepts
+	if len(hosts) == 0 && q.GetCreate() && strings.Contains(q.GetIqn(), ".") { // an iSCSI name needs no hosts
 		t, err := v.admin.CreateTarget(ctx, &metav1.CreateTargetRequest{Iqn: q.GetIqn()})
 		return targetChanged(t, "target-created"), err
 	}

@@ -81,6 +81,6 @@ func TestMachineCharts(t *testing.T) {
 		machines {id: "id3" name: "m3" state: "up"}`)
 	f.c.history.Add(machineLoad(40), time.Now())
 	f.see("/machine?name=m1&range=day", "", "CPU (8 threads) busy 40 %", "I/O wait 3 %", "used 5 GiB", "swap 1 MiB peak 1 MiB 64 GiB", "received 120", "sent 240", "!no charts")
-	f.see("/machine?name=m2", "", "no charts", "release 0.6.0")
+	f.see("/machine?name=m2", "", "no charts", "after a few seconds")
 	f.see("/machine?name=m3", "", "no charts", "They need ashlar machine run")
 }

@@ -55,7 +55,7 @@ func addOnce(list *[]string, s string) {
 	}
 }
 
-// lossReasons has the words for each cause of a lost path. Releases up to 0.3.0 name none.
+// lossReasons has the words for each cause of a lost path.
 var lossReasons = map[string]string{"": "gateway down", "gateway-down": "gateway down", "no-link": "no link", "timeout": "not responding"}
 
 // lose records that the host's path through a gateway does not work.

@@ -49,14 +49,14 @@ func pastIncidents(r *metav1.ListIncidentsReply) (out []pastIncident) {
 	return out
 }
 
-// endedIncidents returns the last incidents that have ended. An older metaserver has none.
+// endedIncidents returns the last incidents that have ended.
 func (v *visit) endedIncidents(ctx context.Context) ([]pastIncident, error) {
 	r, err := v.admin.ListIncidents(ctx, &metav1.ListIncidentsRequest{Limit: overviewRows})
-	return first(slices.DeleteFunc(pastIncidents(r), pastIncident.Ongoing)), unlessOlder(err)
+	return first(slices.DeleteFunc(pastIncidents(r), pastIncident.Ongoing)), err
 }
 
 func incidentsPage(ctx context.Context, v *visit) (data, error) {
 	before, _ := strconv.ParseUint(v.Field("before"), 10, 64) // 0 starts at the newest
 	r, err := v.admin.ListIncidents(ctx, &metav1.ListIncidentsRequest{Limit: rowsMax, Before: before})
-	return data{"History": pastIncidents(r), "Next": r.GetNext(), "Older": older(err)}, unlessOlder(err)
+	return data{"History": pastIncidents(r), "Next": r.GetNext()}, err
 }

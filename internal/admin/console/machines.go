@@ -272,7 +272,7 @@ func machinePage(ctx context.Context, v *visit) (data, error) {
 	return data{
 		"Machine": m, "Daemons": m.daemons(v.health), "Disks": own, "Devices": v.devices(m.GetName()),
 		"Incidents": trouble, "Events": recent, "Versions": versions, "Stop": v.checkStop(ctx, m), "Charts": v.loadCharts(m.GetId()),
-	}, unlessOlder(err)
+	}, err
 }
 
 // leavingMachine is the subject of a machine's removal.

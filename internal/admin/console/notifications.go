@@ -54,7 +54,7 @@ func (v *visit) channels(ctx context.Context) (out []channel, err error) {
 
 func notificationsPage(ctx context.Context, v *visit) (data, error) {
 	all, err := v.channels(ctx)
-	return data{"Channels": all, "Older": older(err)}, unlessOlder(err)
+	return data{"Channels": all}, err
 }
 
 // Refill returns the value of a field if the form with this action was refused, and otherwise "".

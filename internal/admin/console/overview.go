@@ -41,7 +41,7 @@ func overview(ctx context.Context, v *visit) (data, error) {
 	}
 	repositories, err := v.repositories(ctx)
 	noRepository := err == nil && s.GetVolumes() > 0 && len(writable(repositories, "")) == 0
-	if unlessOlder(err) != nil {
+	if err != nil {
 		return nil, err
 	}
 	tasks = slices.DeleteFunc(tasks, func(t adminapi.Progress) bool { return t.GetKind() == "move" }) // the steps of other tasks

@@ -23,8 +23,7 @@ func shutdownPage(ctx context.Context, v *visit) (data, error) {
 	}
 	plan, err := v.admin.ShutdownCluster(ctx, &metav1.ShutdownClusterRequest{Check: true, Force: true})
 	if err != nil {
-		out["Older"] = older(err)
-		return out, unlessOlder(err)
+		return nil, err
 	}
 	hosts := plan.GetHosts()
 	out["Plan"] = plan

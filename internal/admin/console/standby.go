@@ -71,7 +71,7 @@ func (v *visit) standby(ctx context.Context) (standby, error) {
 func standbyPage(ctx context.Context, v *visit) (data, error) {
 	all, err := v.standbys(ctx)
 	if err != nil {
-		return data{"Older": true}, unlessOlder(err)
+		return nil, err
 	}
 	repositories, err := v.repositories(ctx)
 	return data{"Standbys": paged(v, all), "Repositories": repositories}, err

@@ -35,10 +35,8 @@ func upgraded(p *metav1.UpgradeProgress) int { return countIf(p.GetMachines(), m
 // upgrade is the state of the cluster's versions.
 type upgrade struct {
 	*metav1.UpgradeStatusReply
-	// Plan is nil while an upgrade is running, and with an older metaserver.
+	// Plan is nil while an upgrade is running.
 	Plan *metav1.UpgradePlan
-	// Older means that the metaserver cannot upgrade machines.
-	Older bool
 }
 
 // Active reports whether an upgrade has started, and has neither ended nor been canceled.
@@ -73,13 +71,12 @@ func upgradePage(ctx context.Context, v *visit) (data, error) {
 	u := upgrade{UpgradeStatusReply: s}
 	if s.GetProgress().GetState() != apistate.UpgradeRunning {
 		u.Plan, err = v.admin.PlanUpgrade(ctx, &metav1.PlanUpgradeRequest{})
-		u.Older = older(err)
 	}
 	// A step that is no longer possible leads to the page that says why.
 	if map[string]bool{"start": u.Startable(), "cancel": u.Active(), "finish": u.Finishable()}[v.Field("step")] {
 		v.Page = "upgrade-step"
 	}
-	return data{"Upgrade": u, "Daemons": paged(v, s.GetDaemons())}, unlessOlder(err)
+	return data{"Upgrade": u, "Daemons": paged(v, s.GetDaemons())}, err
 }
 
 // startUpgrade starts the upgrade to the version that the visitor has seen, even if another one has been installed since.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"slices"
 	"strconv"
 	"time"
 
@@ -86,22 +85,7 @@ func createUser(ctx context.Context, v *visit) (string, error) {
 		}
 		q.Quota = uint64(n)
 	}
-	if q.GetPrefix() == "" && q.GetQuota() == 0 {
-		return v.issueToken(ctx, q)
-	}
-	// An older metaserver would drop the limits. The call names no volume, so it changes nothing.
-	if _, err := v.admin.LabelVolume(ctx, &metav1.LabelVolumeRequest{}); older(err) {
-		return "", err
-	}
-	if _, err := v.issueToken(ctx, q); err != nil {
-		return "", err
-	}
-	r, _ := v.trust.ListUsers(ctx, &metav1.ListUsersRequest{}) // after an error, nothing is confirmed
-	if !slices.ContainsFunc(r.GetUsers(), func(u *metav1.User) bool { return u.GetName() == q.GetName() && u.GetPrefix() != "" }) {
-		v.Token = ""
-		return "", errors.New("the user's limits could not be confirmed, so the token is not shown: remove the user, and try again")
-	}
-	return "", nil
+	return v.issueToken(ctx, q)
 }
 
 // quotaMin is the size below which a quota probably lacks its unit.

@@ -62,7 +62,7 @@ type visit struct {
 	health *metav1.ClusterStatusReply
 	// disksByID is the cache of knownDisk.
 	disksByID map[string]disk
-	// diskList is nil until listDisks is called, and with an older metaserver.
+	// diskList is nil until listDisks is called.
 	diskList *metav1.ListDisksReply
 	// addition is the last reply to the action that adds a disk, or nil.
 	addition *metav1.AddDiskReply
@@ -108,17 +108,6 @@ func (v *visit) May(call string) bool {
 	}
 	rank, err := trust.ParseRank(v.User.GetRole())
 	return err == nil && rank >= right.Least && !v.Limited()
-}
-
-// older reports whether a call has failed because the active metaserver runs a release that does not have it.
-func older(err error) bool { return status.Code(err) == codes.Unimplemented }
-
-// unlessOlder returns the error of a call that a page can do without.
-func unlessOlder(err error) error {
-	if older(err) {
-		return nil
-	}
-	return err
 }
 
 // With returns the URL of this page with one query parameter replaced.

@@ -114,7 +114,7 @@ func volume(ctx context.Context, v *visit) (data, error) {
 	}
 	var repositories []*metav1.Repository
 	if !v.Limited() {
-		if repositories, err = v.repositories(ctx); unlessOlder(err) != nil {
+		if repositories, err = v.repositories(ctx); err != nil {
 			return nil, err
 		}
 	}

@@ -5,9 +5,6 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 )
 
@@ -30,12 +27,6 @@ func TestCreateLimitedUser(t *testing.T) {
 	f := newFake(t)
 	const form = "do=create&user=k8s&role=operator&days=0&prefix=k8s-&quota=1G"
 	f.reply("CreateUser", `invitation: "new-token"`)
-	f.reply("LabelVolume", status.Error(codes.Unimplemented, "unknown method"))
-	f.see("/users", form, "older release", "!new-token")
-	f.called("CreateUser", "none")
-	f.reply("LabelVolume", status.Error(codes.NotFound, "there is no volume"))
-	f.reply("ListUsers", `users { name: "k8s" }`)
-	f.see("/users", form, "could not be confirmed", "!new-token")
 	f.reply("ListUsers", `users { name: "k8s" prefix: "k8s-" quota: 1073741824 }`)
 	f.see("/users", form, "new-token", "volumes that begin with k8s-")
 	f.called("CreateUser", `name: "k8s" role: "operator" prefix: "k8s-" quota: 1073741824`)

@@ -2,7 +2,6 @@ package console
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -29,9 +28,6 @@ func setSchedule(ctx context.Context, v *visit) (string, error) {
 	r, err := v.admin.ListSchedules(ctx, &metav1.ListSchedulesRequest{})
 	if err != nil {
 		return "", err
-	}
-	if !r.GetExtended() { // it would delete snapshots without a confirmation
-		return "", errors.New("the active metaserver runs an older release: upgrade the metaservers, or use ashlar volume snapshot schedule")
 	}
 	q.Volumes = []string{name}
 	q.DeleteSnapshots = v.r.PostForm.Get("typed") == name

@@ -182,11 +182,8 @@ func (c *collector) cluster(ctx context.Context) {
 	c.step(1, 0, "the cluster's state")
 }
 
-// backups collects the state of backups, unless the metaserver's release has none.
+// backups collects the state of backups.
 func (c *collector) backups(ctx context.Context) {
-	if _, err := call(ctx, c.Admin.ListWorkers, &metav1.ListWorkersRequest{}); status.Code(err) == codes.Unimplemented {
-		return
-	}
 	save(ctx, c, "workers", c.Admin.ListWorkers, &metav1.ListWorkersRequest{})
 	save(ctx, c, "repositories", c.Admin.ListRepositories, &metav1.ListRepositoriesRequest{})
 	save(ctx, c, "jobs", c.Admin.ListJobs, &metav1.ListJobsRequest{Ended: true})

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"io"
 	"path"
-	"slices"
 	"strings"
 	"testing"
 
@@ -40,18 +39,6 @@ func TestRefusedCallerGetsNothing(t *testing.T) {
 		var out bytes.Buffer
 		if _, err := Write(t.Context(), &out, o); err == nil || out.Len() > 0 {
 			t.Errorf("%d bytes, %v", out.Len(), err)
-		}
-	}
-}
-
-func TestBackupStateIsCollectedIfSupported(t *testing.T) {
-	for code, want := range map[codes.Code]bool{codes.Internal: true, codes.Unimplemented: false} {
-		summary, err := Write(t.Context(), io.Discard, options(code, nil))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if tried := slices.Contains(summary.Missing, Missing{"cluster/jobs.json", "no"}); tried != want {
-			t.Errorf("%v: missing %v", code, summary.Missing)
 		}
 	}
 }

@@ -16,11 +16,6 @@ func TestFlatten(t *testing.T) {
 		{&metav1.Base{Depth: 9, Flatten: metav1.FlattenAdvice_FLATTEN_ADVICE_NOT_NEEDED}, false, false},
 		{&metav1.Base{Depth: 2, Flatten: metav1.FlattenAdvice_FLATTEN_ADVICE_ADVISED}, true, false},
 		{&metav1.Base{Depth: 2, Flatten: metav1.FlattenAdvice_FLATTEN_ADVICE_REQUIRED}, true, true},
-		// Release 0.3.0 gives no advice.
-		{&metav1.Base{Depth: 5}, false, false},
-		{&metav1.Base{Depth: 6}, true, false},
-		{&metav1.Base{Depth: 7}, true, false},
-		{&metav1.Base{Depth: 8}, true, true},
 	} {
 		v := &metav1.Volume{Base: c.base}
 		if FlattenAdvised(v) != c.advised || FlattenRequired(v) != c.required {

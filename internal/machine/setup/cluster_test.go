@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/machine"
@@ -62,13 +60,13 @@ func TestClockAndRelease(t *testing.T) {
 		age              time.Duration
 		refusal, warning string
 	}{
-		"fits":              {cluster: otherCluster{version: daemon.Version}},
+		"fits":              {cluster: otherCluster{level: level.Newest, version: daemon.Version}},
 		"clock behind":      {cluster: otherCluster{ahead: time.Hour}, refusal: "behind the cluster's, which shows"},
 		"clock ahead":       {cluster: otherCluster{ahead: -time.Minute}, refusal: "ahead of the cluster's, which shows"},
 		"clock years ahead": {age: 2 * trust.Life, refusal: "correct the clock"},
 		"newer cluster":     {cluster: otherCluster{level: level.Newest + 1, version: "9.0.0"}, refusal: "install the cluster's version, 9.0.0"},
-		"older cluster":     {cluster: otherCluster{err: status.Error(codes.Unimplemented, "")}, refusal: "upgrade the cluster first"},
-		"another build":     {cluster: otherCluster{version: "0.3.1"}, warning: "the cluster has 0.3.1"},
+		"older cluster":     {cluster: otherCluster{level: level.Oldest - 1}, refusal: "finish --offline"},
+		"another build":     {cluster: otherCluster{level: level.Oldest, version: "0.6.1"}, warning: "the cluster has 0.6.1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var warning string
