@@ -123,23 +123,44 @@ func (t *term) betterStandby() (next election.Candidate, isWitness bool) {
 	self := t.s.o.Identity.Machine()
 	missesMachine := slices.ContainsFunc(standbys, func(s standby) bool { return !s.inContact() })
 	cutOff := missesMachine || t.missesChunkserver()
+	standbys = slices.DeleteFunc(standbys, func(s standby) bool { return s.machine.Leaving || planned.Avoided(s.machine.ID) })
+
+	onWitness := inventory.OnlyMetaserver(self.Roles)
 	// The witness would miss a chunkserver too, unless a link of this machine is at fault.
 	witnessHelps := !cutOff || missesMachine || t.hasLinkFault(self.ID, "")
-	standbys = slices.DeleteFunc(standbys, func(s standby) bool { return s.machine.Leaving || planned.Avoided(s.machine.ID) })
+	switch {
+	case onWitness && cutOff:
+		return t.standbyForCutOffWitness(self.ID, standbys), false
+	case !onWitness && witnessHelps:
+		return t.witnessToPrefer(self.ID, standbys)
+	}
+	return next, false
+}
+
+// witnessToPrefer returns the first witness that works, for the storage machine self.
+func (t *term) witnessToPrefer(self string, standbys []standby) (next election.Candidate, found bool) {
 	clocks := t.credentials.Followers.Clocks()
-	onWitness := inventory.OnlyMetaserver(self.Roles)
 	for _, s := range standbys {
-		switch witness := inventory.OnlyMetaserver(s.machine.Roles); {
-		case witness && !onWitness && witnessHelps && s.inContact() && !t.hasLinkFault(s.machine.ID, "") && clocks.Agree(self.ID, s.machine.ID):
+		works := s.inContact() && !t.hasLinkFault(s.machine.ID, "") && clocks.Agree(self, s.machine.ID)
+		if inventory.OnlyMetaserver(s.machine.Roles) && works {
 			return s.Candidate, true
-		case witness || !onWitness || !cutOff || t.hasLinkFault(s.machine.ID, self.ID): // it would do no better
+		}
+	}
+	return next, false
+}
+
+// standbyForCutOffWitness returns a storage machine that may do better than the witness self, or the zero value.
+func (t *term) standbyForCutOffWitness(self string, standbys []standby) (next election.Candidate) {
+	for _, s := range standbys {
+		switch {
+		case inventory.OnlyMetaserver(s.machine.Roles) || t.hasLinkFault(s.machine.ID, self): // it would do no better
 		case s.inContact():
-			return s.Candidate, false
+			return s.Candidate
 		default: // it reaches etcd, so the fault may be here
 			next = s.Candidate
 		}
 	}
-	return next, false
+	return next
 }
 
 // standbys returns the standbys in the order of the election.

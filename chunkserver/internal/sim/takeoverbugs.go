@@ -26,7 +26,7 @@ func (b *bugHooks) decide(a *cluster.Active, s *takeover.State) cluster.Order {
 	b.misread(before, s)
 
 	twoVoters := len(a.Members.Conf.GetVoters()) == 2
-	ready := slices.ContainsFunc(s.Replicas, func(p takeover.Replica) bool { return p.Ready })
+	ready := slices.ContainsFunc(s.Replicas, func(p takeover.Replica) bool { return s.MayVote(&p) })
 	switch {
 	case b.Bug == ThirdVoterUnreported && twoVoters && ready && s.Want > 2 && !before.Ordered:
 		a.Record = &takeover.Record{Number: before.Number, Token: before.Token, Growing: s.Version}
@@ -45,19 +45,20 @@ func (b *bugHooks) decide(a *cluster.Active, s *takeover.State) cluster.Order {
 
 // misread alters the reports so that package takeover omits a check.
 func (b *bugHooks) misread(record takeover.Record, s *takeover.State) {
-	for _, p := range s.Replicas {
+	for i := range s.Replicas {
+		p := &s.Replicas[i]
 		r := p.Report
 		switch {
 		case r == nil:
 		case b.Bug == ListedUnconfirmed:
 			r.Confirmed = record.Token
-		case b.Bug == OneVoterAsked && p.Voter && r.Confirmed == record.Token && r.Settled && r.Fenced && len(record.Current) < 2:
+		case b.Bug == OneVoterAsked && p.Voter && r.Confirmed == record.Token && r.Settled && p.Fenced && len(record.Current) < 2:
 			for i := range s.Replicas {
-				s.Replicas[i].Report = r
+				s.Replicas[i].Report, s.Replicas[i].Fenced = r, true
 			}
 			return
 		case b.Bug == RevisionUnreported:
-			r.Fenced = true
+			p.Fenced = true
 		case b.Bug == UnsettledListed && !r.SoleVoter:
 			r.Settled = true
 		case b.Bug == OldReportBelieved:

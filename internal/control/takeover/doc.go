@@ -9,6 +9,10 @@
 // The package only decides, and has no clock and no I/O. The metaserver and the simulator store the Record that Advance returns,
 // and only then send the order of Next.
 //
+//	evidence.go  which replicas have failed, should leave, or may vote again
+//	sides.go     which zone continues if the voters cannot reach each other
+//	rules.go     the next record and the next order
+//
 // Invariants:
 //
 //  1. A current replica has every acknowledged write. Only such a replica takes over.
@@ -25,5 +29,5 @@
 //  8. If two voters cannot reach each other, the same zone takes over all copysets.
 //  9. A takeover is not a salvage: it has its own number, and does not close the copyset.
 //
-// The chunkserver enforces 5, 7 and 9, and its parts of 4 and 6. The caller enforces 8, by the replica that it calls failed.
+// The chunkserver enforces 5, 7 and 9, and its parts of 4 and 6. The caller enforces 8: it sets Host.Outvoted by ChooseSide.
 package takeover

@@ -23,7 +23,7 @@ func TestForgetAndDoubt(t *testing.T) {
 		if !tt.got.Equal(tt.want) {
 			t.Errorf("%s: %+v, want %+v", tt.name, tt.got, tt.want)
 		}
-		if after := Advance(tt.got, state()); len(after.Current) == 2 {
+		if after := Advance(state(stored(tt.got))); len(after.Current) == 2 {
 			t.Errorf("%s: an earlier confirmation lists both", tt.name)
 		}
 	}

@@ -21,7 +21,8 @@ func Applies(have bool, s *State) bool {
 }
 
 // Advance returns the record after the latest reports. It must be stored before Next is called with it.
-func Advance(r Record, s *State) Record {
+func Advance(s *State) Record {
+	r := s.Record
 	if s.Diverged() {
 		return r
 	}
@@ -55,7 +56,7 @@ func (r Record) growing(s *State) bool { return r.Growing != 0 && r.Growing == s
 // list makes the voters current if invariant 2 allows it.
 func (r Record) list(s *State) Record {
 	voters := s.voters()
-	if len(voters) > 2 || r.growing(s) || !s.agreed() {
+	if len(voters) > 2 || r.growing(s) || !s.AgreedOn(s.Version) {
 		return r
 	}
 	next := r
@@ -78,7 +79,7 @@ func (r Record) survivor(s *State) *Replica {
 	}
 	for i, p := range voters {
 		other := voters[1-i]
-		if r.Has(p.Peer) && p.works() && (other.Failed || other.Leaving && !p.Leaving) {
+		if r.Has(p.Peer) && s.works(p) && (s.givenUp(other) || s.leavesNow(other) && !s.leavesNow(p)) {
 			return p
 		}
 	}
@@ -87,14 +88,14 @@ func (r Record) survivor(s *State) *Replica {
 
 // needsTransfer reports whether a planned takeover should wait until its survivor leads, which spares hosts the wait for a lease.
 func (s *State) needsTransfer(survivor *Replica) bool {
-	failed := slices.ContainsFunc(s.voters(), func(p *Replica) bool { return p.Failed })
+	failed := slices.ContainsFunc(s.voters(), s.givenUp)
 	return !failed && !survivor.Report.Leader && s.led()
 }
 
 // mayGrow reports whether a learner should become a third voter now.
 func (s *State) mayGrow() bool {
 	voters := s.voters()
-	return s.Want > 2 && len(voters) == 2 && voters[0].works() && voters[1].works() && s.agreed() && s.readyLearner() != nil
+	return s.Want > 2 && len(voters) == 2 && s.works(voters[0]) && s.works(voters[1]) && s.AgreedOn(s.Version) && s.readyLearner() != nil
 }
 
 // Action is the kind of a Step.
@@ -119,8 +120,9 @@ type Step struct {
 	Peer   layout.PeerID
 }
 
-// Next returns the next step for a stored record. While a copyset has up to two voters, nothing else may promote or remove one.
-func Next(r Record, s *State) Step {
+// Next returns the next step for the stored record. While a copyset has up to two voters, nothing else may promote or remove one.
+func Next(s *State) Step {
+	r := s.Record
 	if s.Diverged() {
 		return Step{}
 	}

@@ -19,8 +19,8 @@ type edit func(*State)
 func state(edits ...edit) *State {
 	s := &State{Version: version, Want: 2}
 	for _, p := range []layout.PeerID{a, b} {
-		report := &Report{Leader: p == a, Version: version, Confirmed: token, Settled: true, Fenced: true}
-		s.Replicas = append(s.Replicas, Replica{Peer: p, Voter: true, Report: report})
+		report := &Report{Leader: p == a, Version: version, Confirmed: token, Settled: true}
+		s.Replicas = append(s.Replicas, Replica{Peer: p, Voter: true, Fenced: true, Report: report})
 	}
 	for _, e := range edits {
 		e(s)
@@ -34,16 +34,19 @@ func report(p layout.PeerID, f func(*Report)) edit {
 	return func(s *State) { f(s.Replicas[p-1].Report) }
 }
 
-func want(n int) edit               { return func(s *State) { s.Want = n } }
-func failed(p layout.PeerID) edit   { return replica(p, func(p *Replica) { p.Failed = true }) }
-func silent(p layout.PeerID) edit   { return replica(p, func(p *Replica) { p.Report = nil }) }
-func leaving(p layout.PeerID) edit  { return replica(p, func(p *Replica) { p.Leaving = true }) }
-func ready(p layout.PeerID) edit    { return replica(p, func(p *Replica) { p.Ready = true }) }
+func stored(r Record) edit         { return func(s *State) { s.Record = r } }
+func want(n int) edit              { return func(s *State) { s.Want = n } }
+func failed(p layout.PeerID) edit  { return replica(p, func(p *Replica) { p.Dead = true }) }
+func silent(p layout.PeerID) edit  { return replica(p, func(p *Replica) { p.Report = nil }) }
+func leaving(p layout.PeerID) edit { return replica(p, func(p *Replica) { p.Maintenance = true }) }
+func ready(p layout.PeerID) edit {
+	return replica(p, func(p *Replica) { p.Wanted, p.KeepsUp = true, true })
+}
 func voter(p layout.PeerID) edit    { return replica(p, func(p *Replica) { p.Voter = true }) }
 func behind(p layout.PeerID) edit   { return report(p, func(r *Report) { r.Version-- }) }
 func ahead(p layout.PeerID) edit    { return report(p, func(r *Report) { r.Version++ }) }
 func changing(p layout.PeerID) edit { return report(p, func(r *Report) { r.Settled = false }) }
-func unfenced(p layout.PeerID) edit { return report(p, func(r *Report) { r.Fenced = false }) }
+func unfenced(p layout.PeerID) edit { return replica(p, func(p *Replica) { p.Fenced = false }) }
 func oldToken(p layout.PeerID) edit { return report(p, func(r *Report) { r.Confirmed = token - 1 }) }
 
 func soleVoter(p layout.PeerID) edit {
@@ -64,7 +67,7 @@ func alone(s *State) {
 
 // learner adds c, which is ready.
 func learner(s *State) {
-	s.Replicas = append(s.Replicas, Replica{Peer: c, Ready: true, Report: &Report{Version: version, Settled: true, Fenced: true}})
+	s.Replicas = append(s.Replicas, Replica{Peer: c, Wanted: true, KeepsUp: true, Fenced: true, Report: &Report{Version: version, Settled: true}})
 }
 
 func listed(number uint64, current ...layout.PeerID) Record {
@@ -146,11 +149,13 @@ func TestAdvanceAndNext(t *testing.T) {
 		{"a former sole voter has yet to apply", onlyA, state(alone, soleVoter(b), changing(b), ready(b)), onlyA, Step{Promote, b}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			after := Advance(tt.before, tt.state)
+			tt.state.Record = tt.before
+			after := Advance(tt.state)
 			if !after.Equal(tt.after) {
 				t.Errorf("record %+v, want %+v", after, tt.after)
 			}
-			if step := Next(after, tt.state); step != tt.step {
+			tt.state.Record = after
+			if step := Next(tt.state); step != tt.step {
 				t.Errorf("step %+v, want %+v", step, tt.step)
 			}
 		})

@@ -2,12 +2,15 @@ package takeover
 
 import (
 	"slices"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // State is a copyset as the active metaserver sees it.
 type State struct {
+	// Record is the stored record. It is zero if there is none.
+	Record Record
 	// Version is that of the stored membership, which is the highest one that a replica has reported and Record.Believes.
 	Version uint64
 	// Replicas are its members, in the order of their ids.
@@ -16,22 +19,28 @@ type State struct {
 	Want int
 	// Active means that this membership follows a confirmation or a takeover, with no third voter since.
 	Active bool
+	// Shutdown is true while the whole cluster is being stopped. Nothing is taken over then.
+	Shutdown bool
+	Now      time.Time
 }
 
-// Replica is a member of a copyset.
+// Replica is a member of a copyset, with the evidence about it.
 type Replica struct {
 	Peer  layout.PeerID
 	Voter bool
-	// Report is nil unless its chunkserver is up and has reported this peer.
+	Host
+	// Report is nil unless its chunkserver is up, and has reported this peer without an error of the replica or its disk.
 	Report *Report
-	// Failed means that it keeps the copyset from committing, or would as a voter. That needs evidence: no Report is none.
-	Failed bool
-	// Leaving means that it should stop voting: its chunkserver is about to stop, or it is to be replaced or removed now.
-	Leaving bool
-	// Stale means that Report has not just arrived. Its chunkserver may have died since, and a takeover is never withdrawn.
-	Stale bool
-	// Ready means that it is a learner that has caught up, and is meant to become a voter.
-	Ready bool
+	// Displaced means that its chunkserver reports another peer of the copyset.
+	Displaced bool
+	// Unusable is how long its chunkserver has reported it with an error, or not at all.
+	Unusable time.Duration
+	// Leaderless is how long it has had no leader, by its last report.
+	Leaderless time.Duration
+	// Wanted means that it is a learner that is meant to become a voter, and KeepsUp that it lacks at most the entries in flight.
+	Wanted, KeepsUp bool
+	// Replaced means that it is being replaced or removed, and that its vote is no longer needed.
+	Replaced bool
 }
 
 // Report is what a replica says about itself.
@@ -46,14 +55,17 @@ type Report struct {
 	Confirmed uint64
 	// Settled means that the membership is durable there, and that no later change or takeover is in its log or on its way there.
 	Settled bool
-	// Fenced means that it had stored the election revision of the active metaserver before it made this report.
-	Fenced bool
 	// OtherHistory means that it is the only voter, and has heard from another leader.
 	OtherHistory bool
 }
 
-// works reports whether the replica may be relied on.
-func (p *Replica) works() bool { return p.Report != nil && !p.Failed }
+// Replica returns a member, or nil.
+func (s *State) Replica(id layout.PeerID) *Replica {
+	if i := slices.IndexFunc(s.Replicas, func(p Replica) bool { return p.Peer == id }); i >= 0 {
+		return &s.Replicas[i]
+	}
+	return nil
+}
 
 func (s *State) voters() (voters []*Replica) {
 	for i := range s.Replicas {
@@ -67,7 +79,7 @@ func (s *State) voters() (voters []*Replica) {
 // readyLearner returns a learner that can vote now, or nil.
 func (s *State) readyLearner() *Replica {
 	for i := range s.Replicas {
-		if p := &s.Replicas[i]; !p.Voter && p.Ready && p.works() && !p.Leaving {
+		if p := &s.Replicas[i]; s.MayVote(p) && s.works(p) && !s.leavesNow(p) {
 			return p
 		}
 	}
@@ -79,11 +91,11 @@ func (s *State) led() bool {
 	return slices.ContainsFunc(s.Replicas, func(p Replica) bool { return p.Report != nil && p.Report.Leader })
 }
 
-// agreed reports whether all voters have the stored membership, and nothing but this metaserver can change it.
-func (s *State) agreed() bool {
+// AgreedOn reports whether all voters have the membership of a version, and nothing but this metaserver can change it.
+func (s *State) AgreedOn(version uint64) bool {
 	return !slices.ContainsFunc(s.voters(), func(p *Replica) bool {
 		r := p.Report
-		return r == nil || r.Version != s.Version || !r.Settled || !r.Fenced
+		return r == nil || r.Version != version || !r.Settled || !p.Fenced
 	})
 }
 

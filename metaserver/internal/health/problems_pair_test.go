@@ -64,6 +64,7 @@ func TestPairIncidents(t *testing.T) {
 		}, []string{"replicas-differ", "distrust disk 1 on m1", "ashlar copyset replace-peer 7 --peer 11", "ashlar copyset replace-peer 7 --peer 12"}},
 		"two histories": {func(c *topology.Copyset, _ *Input) {
 			c.Record.Pair = &placement.PairRecord{TwoHistories: true}
+			c.Mode = placement.ModeDiverged
 		}, []string{"copysets-diverged", "on disk 1 on m1 and disk 2 on m2", "ashlar cluster salvage --lost 1", "ashlar cluster salvage --lost 2"}},
 	} {
 		incidents := pairStatus(tc.change).GetIncidents()

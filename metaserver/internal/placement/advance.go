@@ -31,14 +31,20 @@ func (s *CopysetState) failed(cs layout.ChunkserverID) bool {
 // Advance applies the reports to the record, and reports whether it changed. The caller must store a changed record
 // before it calls Orders again.
 func Advance(s *CopysetState) (*Copyset, bool) {
-	if s.Diverged() {
+	if s.Mode == ModeDiverged {
 		return s.withTwoHistories()
 	}
+
 	r := s.Record.clone()
 	changed := s.see(r)
-	changed = adopt(r, s.membership()) || s.revertMembership(r) || changed
-	changed = s.progress(r) || changed
-	changed = s.advancePair(r) || changed
+	if s.Mode == ModePair {
+		changed = adopt(r, s.membership()) || s.revertMembership(r) || changed
+		changed = s.progress(r) || changed
+		changed = s.advancePair(r) || changed
+	} else {
+		changed = adopt(r, s.Leader) || changed
+		changed = s.progress(r) || changed
+	}
 	changed = s.forget(r) || changed
 	changed = s.release(r) || changed
 	if !changed {

@@ -13,7 +13,7 @@
 //	loads.go           loads              what each disk holds once the running operations are done
 //	orders.go          Step, Orders       the next step of a replacement, and the orders of one chunkserver
 //	advance.go         Advance            the record of a copyset after the latest reports
-//	pair.go       TakeoverOrder      copysets with two replicas: takeovers, returns and confirmations
+//	pair.go            Classify           whether a copyset is ordinary, a pair of two replicas, or diverged; the plans for pairs
 //	stall.go           Advancement        how long an operation has made no progress
 //	leaders.go         BalanceLeaders     one leader to move
 //	slow_disks.go      EvacuateLeaders    slow disks, and new leaders for their copysets

@@ -168,6 +168,6 @@ func (t *Links) forget(now time.Time) {
 		return now.Sub(d.beats.to) > forgetAfter && now.Sub(d.signs.to) > forgetAfter
 	})
 	for _, d := range t.daemons {
-		maps.DeleteFunc(d.trouble, func(_ layout.ChunkserverID, s span) bool { return now.Sub(s.to) > restMax })
+		maps.DeleteFunc(d.trouble, func(_ layout.ChunkserverID, s span) bool { return now.Sub(s.to) > RestMax })
 	}
 }

@@ -78,3 +78,6 @@ func (t *Links) trouble(a, b layout.ChunkserverID, now time.Time) (out Trouble) 
 	}
 	return out
 }
+
+// RestMax is the longest time for which a learner's link must have worked before it votes again. Trouble is remembered for as long.
+const RestMax = 8 * time.Minute

@@ -116,9 +116,17 @@ const (
 // Step returns the name of the operation's current step, or "" if there is no operation. It also returns the step's
 // order and the chunkserver to send it to, which is 0 if the step only waits.
 func Step(s *CopysetState) (string, layout.ChunkserverID, Order) {
-	if s.Pair != nil {
+	switch s.Mode {
+	case ModeOrdinary:
+		return s.stepOrdinary()
+	case ModePair:
 		return s.stepPair()
 	}
+	return s.stepWaiting()
+}
+
+// stepOrdinary is Step for an ordinary copyset.
+func (s *CopysetState) stepOrdinary() (string, layout.ChunkserverID, Order) {
 	l := s.Leader
 	change := func(changes ...MemberChange) Order {
 		return Order{Copyset: s.Record.ID, Action: ActionChange, Replaces: l.ConfVersion, Changes: changes}

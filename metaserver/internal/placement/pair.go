@@ -8,15 +8,29 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// A copyset with two replicas follows the rules of package takeover. These files connect them with the rest of placement:
+// A pair is a copyset that follows the rules of package takeover. These files connect them with the rest of placement:
 //
-//	pair.go           the record, and when a copyset follows the rules
-//	pair_state.go     which replicas have failed, should leave, or may vote again
-//	pair_sides.go     which zone continues if the voters cannot reach each other
+//	pair.go           the record, and the mode of a copyset
+//	pair_state.go     the input of the rules
+//	pair_sides.go     the evidence about zones whose voters cannot reach each other
 //	pair_orders.go    the orders, and the steps of an operation
 //	pair_recovery.go  restores, stale directories, two histories, and salvages
 
-// PairRecord is the stored state of a copyset that follows the rules for two replicas. It is immutable.
+// Mode names the rules by which a copyset is planned.
+type Mode uint8
+
+// The modes.
+const (
+	// ModeOrdinary: operations change its voters.
+	ModeOrdinary Mode = iota
+	// ModePair: package takeover changes its voters. It has a PairRecord, or is about to get one.
+	ModePair
+	// ModeDiverged: two replicas of a pair have each continued alone. Its record stays as it is, and it gets no orders, until a
+	// salvage has chosen between them.
+	ModeDiverged
+)
+
+// PairRecord is the stored state of a pair. It is immutable.
 type PairRecord struct {
 	takeover.Record
 	// OneCopyUnixMs is the time of the takeover since which only one replica has been current. It is 0 if there was none, or
@@ -33,7 +47,7 @@ type PairState struct {
 	// Undisturbed is true if both members are current and working, and nothing suggests a change. Hosts has the chunkservers of
 	// the members otherwise.
 	Undisturbed bool
-	Hosts       map[layout.ChunkserverID]Host
+	Hosts       map[layout.ChunkserverID]takeover.Host
 	// Shutdown is true while the whole cluster is being stopped, and Salvaging while the copyset is being salvaged.
 	Shutdown, Salvaging bool
 	// TransferOverdue is true if a planned takeover has waited long enough for its survivor to become the leader.
@@ -45,10 +59,36 @@ type PairState struct {
 	Now   time.Time
 }
 
-// IsPair reports whether a copyset needs a PairState, because it has Pair or may be about to. want is its pool's
-// number of replicas. After a restore of the metadata, only the reports may show it.
-func (s *CopysetState) IsPair(want int) bool {
-	return s.Record.Pair != nil || want == 2 && s.Record.voters() <= 2 || s.reportsPair()
+// Classify sets Mode and Pair, once the record and the reports are filled in. want is the pool's number of replicas. pair is called
+// unless the copyset is ordinary.
+func (s *CopysetState) Classify(want int, pair func() PairState) {
+	// After a restore of the metadata, only the reports may show a pair.
+	if s.Record.Pair == nil && (want != 2 || s.Record.voters() > 2) && !s.reportsPair() {
+		return
+	}
+	s.Pair = pair()
+	s.Mode = ModePair
+	if s.hasTwoHistories() {
+		s.Mode = ModeDiverged
+	}
+}
+
+// Diverged reports whether the mode is ModeDiverged.
+func (s *CopysetState) Diverged() bool { return s.Mode == ModeDiverged }
+
+// with returns the state with a later record.
+func (s *CopysetState) with(r *Copyset) *CopysetState {
+	next := *s
+	next.Record = r
+	return &next
+}
+
+// takeovers returns the record of package takeover, which is zero without a PairRecord.
+func (r *Copyset) takeovers() takeover.Record {
+	if r.Pair == nil {
+		return takeover.Record{}
+	}
+	return r.Pair.Record
 }
 
 // reportsPair reports whether the stored membership, or a later one, follows a confirmation or a takeover.
@@ -74,7 +114,7 @@ func (r *Copyset) voters() (n int) {
 	return n
 }
 
-// TwoVoters returns the voters of a copyset with two copies, if both replicas vote.
+// TwoVoters returns the voters of a pair, if both replicas vote.
 func (r *Copyset) TwoVoters() (voters [2]Peer, ok bool) {
 	if r.Pair == nil || r.voters() != len(voters) {
 		return voters, false
@@ -89,10 +129,9 @@ func (r *Copyset) TwoVoters() (voters [2]Peer, ok bool) {
 	return voters, true
 }
 
-// Current returns the members that have every acknowledged write. It is empty if that is unknown, and for a copyset without
-// Pair.
+// Current returns the members that have every acknowledged write. It is empty if that is unknown, or if the copyset is no pair.
 func (r *Copyset) Current() []Peer {
-	return slices.DeleteFunc(slices.Clone(r.Peers), func(p Peer) bool { return r.Pair == nil || !r.Pair.Has(p.ID) })
+	return slices.DeleteFunc(slices.Clone(r.Peers), func(p Peer) bool { return !r.takeovers().Has(p.ID) })
 }
 
 // Returning returns the learner that a takeover has left behind, while the copyset has one voter. An operation may be
@@ -117,7 +156,7 @@ func (r *Copyset) formerVoter(p Peer) bool {
 // votes again, or an operation has replaced it.
 func (s *CopysetState) awaits(p Peer) bool {
 	r := s.Record
-	if s.Pair == nil || !r.formerVoter(p) {
+	if s.Mode == ModeOrdinary || !r.formerVoter(p) {
 		return false
 	}
 	var replaced layout.PeerID
@@ -127,7 +166,7 @@ func (s *CopysetState) awaits(p Peer) bool {
 	if p.ID == replaced {
 		return true
 	}
-	if s.growing() && s.fails(p) {
+	if s.failsGrowth(p) {
 		return false
 	}
 
@@ -143,11 +182,16 @@ func (s *CopysetState) awaits(p Peer) bool {
 	return places > 0
 }
 
-// growing reports whether a third voter may be promoted at any moment. No takeover is possible until the membership changes, so
-// a learner that fails meanwhile is removed immediately.
+// growing reports whether a third voter may be promoted at any moment.
 func (s *CopysetState) growing() bool {
-	t := s.Record.Pair
-	return s.Pair != nil && t != nil && t.Growing != 0 && t.Growing == s.Record.ConfVersion
+	version := s.Record.takeovers().Growing
+	return version != 0 && version == s.Record.ConfVersion
+}
+
+// failsGrowth reports whether a peer has failed while the copyset is growing. No takeover is possible until the membership changes,
+// so it is removed immediately.
+func (s *CopysetState) failsGrowth(p Peer) bool {
+	return s.growing() && s.evidence().Fails(s.replica(p))
 }
 
 // Deposed reports whether a replica that claims to lead has yet to learn of a takeover.
@@ -155,7 +199,7 @@ func (r *Copyset) Deposed(rep *ReplicaReport) bool {
 	return r.Pair != nil && rep.ConfVersion < r.ConfVersion && !r.votes(rep.Peer)
 }
 
-// membership returns the report from which the record takes its members, or nil. With two copies it need not be a leader's: a
+// membership returns the report from which a pair takes its members, or nil. It need not be a leader's: a
 // voter that fails just after its promotion leaves none.
 func (s *CopysetState) membership() *ReplicaReport {
 	t := s.Record.Pair
@@ -172,15 +216,13 @@ func (s *CopysetState) membership() *ReplicaReport {
 	return best
 }
 
-// advancePair updates the Pair of r, which has the latest membership, and reports whether they have changed.
+// advancePair updates the PairRecord of r, which has the latest membership, and reports whether it has changed.
 func (s *CopysetState) advancePair(r *Copyset) bool {
-	if s.Pair == nil || s.Pair.Undisturbed || s.Pair.Salvaging {
+	if s.Pair.Undisturbed || s.Pair.Salvaging {
 		return false
 	}
 	before := r.Pair
-	latest := *s
-	latest.Record = r
-	state := latest.takeoverState()
+	state := s.with(r).takeoverState()
 	if !takeover.Applies(before != nil || state.Active, state) {
 		r.Pair = nil
 		return before != nil
@@ -191,7 +233,8 @@ func (s *CopysetState) advancePair(r *Copyset) bool {
 		next = *before
 	}
 	if r.Founded {
-		next.Record = takeover.Advance(next.Record, state)
+		state.Record = next.Record
+		next.Record = takeover.Advance(state)
 	}
 	switch {
 	case len(next.Current) == 2:
@@ -207,8 +250,8 @@ func (s *CopysetState) advancePair(r *Copyset) bool {
 }
 
 // TakeoverOrdered reports whether a takeover is stored, and its survivor has yet to apply it.
-func (r *Copyset) TakeoverOrdered() bool { return r.Pair != nil && r.Pair.Ordered }
+func (r *Copyset) TakeoverOrdered() bool { return r.takeovers().Ordered }
 
-// LacksMajority reports whether the only voter of a copyset with two copies would outvote the other replica in a comparison of
+// LacksMajority reports whether the only voter of a pair would outvote the other replica in a comparison of
 // their digests, although either may be wrong.
 func (r *Copyset) LacksMajority() bool { return r.Pair != nil && r.voters() == 1 }

@@ -7,7 +7,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// With two copies, an operation only adds and removes learners. The rules of package takeover change the voters:
+// In a pair, an operation only adds and removes learners. The rules of package takeover change the voters:
 //
 //	move       create → learn → catch up → take over → promote → confirm → remove
 //	in place   take over → remove → clear → create → learn → catch up → promote
@@ -19,14 +19,14 @@ const (
 	StepConfirm  = "confirm that the voters have all writes"
 )
 
-// TakeoverOrder returns the next order of the rules for two copies, and the chunkserver to send it to, which is 0 if there is
+// TakeoverOrder returns the next order of package takeover, and the chunkserver to send it to, which is 0 if there is
 // none. Orders does not include it.
 func TakeoverOrder(s *CopysetState) (layout.ChunkserverID, Order) {
 	r := s.Record
-	if s.Pair == nil || r.Pair == nil || s.Diverged() {
+	if s.Mode != ModePair || r.Pair == nil {
 		return 0, Order{}
 	}
-	step := takeover.Next(r.Pair.Record, s.takeoverState())
+	step := takeover.Next(s.takeoverState())
 	p, _ := r.Peer(step.Peer)
 	switch {
 	case step.Action == takeover.TakeOver:
@@ -47,17 +47,22 @@ func (s *CopysetState) change(p layout.PeerID, on layout.ChunkserverID, a Member
 	return Order{Copyset: s.Record.ID, Action: ActionChange, Replaces: s.Record.ConfVersion, Changes: []MemberChange{{p, on, a}}}
 }
 
-// stepPair is Step for a copyset with two copies.
+// stepWaiting is Step for a pair whose operation cannot continue now.
+func (s *CopysetState) stepWaiting() (string, layout.ChunkserverID, Order) {
+	switch {
+	case s.Record.Op == nil:
+		return "", 0, Order{}
+	case s.Record.TakeoverOrdered():
+		return StepTakeOver, 0, Order{}
+	}
+	return StepWait, 0, Order{}
+}
+
+// stepPair is Step for a pair.
 func (s *CopysetState) stepPair() (string, layout.ChunkserverID, Order) {
 	r := s.Record
-	if r.Pair == nil || r.TakeoverOrdered() || !s.ledInRecord() || s.Diverged() {
-		switch {
-		case r.Op == nil:
-			return "", 0, Order{}
-		case r.TakeoverOrdered():
-			return StepTakeOver, 0, Order{}
-		}
-		return StepWait, 0, Order{}
+	if r.Pair == nil || r.Pair.Ordered || !s.ledInRecord() {
+		return s.stepWaiting()
 	}
 
 	op := r.Op
@@ -72,13 +77,14 @@ func (s *CopysetState) stepPair() (string, layout.ChunkserverID, Order) {
 		return "", 0, Order{}
 	}
 
-	old, stays := r.Peer(op.OldPeer)
-	successor, member := r.Peer(op.NewPeer)
+	state := s.takeoverState()
+	old, successor := state.Replica(op.OldPeer), state.Replica(op.NewPeer)
+	member := successor != nil
 	switch {
 	case op.Abort && !r.votes(op.NewPeer): // Advance ends the operation
 		return StepTakeBack, 0, Order{}
-	case stays && (op.NewPeer == 0 || op.Same() || r.votes(op.NewPeer)):
-		return s.removeOld(old)
+	case old != nil && (op.NewPeer == 0 || op.Same() || r.votes(op.NewPeer)):
+		return s.removeOld(state, old)
 	case op.NewPeer == 0: // Advance ends the operation
 		return StepRemove, 0, Order{}
 	case !member && s.hasOther(op.NewChunkserver, op.NewPeer): // the order comes from Removed
@@ -87,7 +93,7 @@ func (s *CopysetState) stepPair() (string, layout.ChunkserverID, Order) {
 		return StepCreate, op.NewChunkserver, Order{Copyset: r.ID, Action: ActionJoin, Peer: op.NewPeer, Peers: r.Peers}
 	case !member:
 		return StepLearn, s.LeaderOn, s.change(op.NewPeer, op.NewChunkserver, AddLearner)
-	case successor.Role == Learner && !s.mayVote(successor):
+	case !successor.Voter && !state.MayVote(successor):
 		return StepCatchUp, 0, Order{}
 	case r.votes(op.OldPeer) && r.voters() == 2:
 		return StepTakeOver, 0, Order{}
@@ -97,21 +103,22 @@ func (s *CopysetState) stepPair() (string, layout.ChunkserverID, Order) {
 
 // removeOld returns the step that removes the old peer of an operation. It has to be a learner, and all voters must be current
 // and working.
-func (s *CopysetState) removeOld(old Peer) (string, layout.ChunkserverID, Order) {
-	unsure := func(p Peer) bool { return !s.Record.Pair.Has(p.ID) || s.takeoverReport(p) == nil }
+func (s *CopysetState) removeOld(state *takeover.State, old *takeover.Replica) (string, layout.ChunkserverID, Order) {
+	unsure := func(p *takeover.Replica) bool { return !state.Record.Has(p.Peer) || p.Report == nil }
 	switch {
-	case old.Role == Voter:
+	case old.Voter:
 		return StepTakeOver, 0, Order{}
-	case s.otherVoter(old, unsure) && !s.growing():
+	case state.OtherVoter(old, unsure) && !s.growing():
 		return StepConfirm, 0, Order{}
 	}
-	return StepRemove, s.LeaderOn, s.change(old.ID, old.Chunkserver, RemoveMember)
+	p, _ := s.Record.Peer(old.Peer)
+	return StepRemove, s.LeaderOn, s.change(p.ID, p.Chunkserver, RemoveMember)
 }
 
-// mayLead reports whether the rules for two copies let a peer become the leader.
+// mayLead reports whether the rules for pairs let a peer become the leader.
 func (s *CopysetState) mayLead(id layout.PeerID) bool {
 	p, _ := s.Record.Peer(id)
-	return s.Pair == nil || !s.Record.TakeoverOrdered() && s.urgency(p) == stays
+	return s.Mode == ModeOrdinary || !s.Record.TakeoverOrdered() && s.stays(p)
 }
 
 // HandsOver reports whether the replica on a chunkserver that is about to stop still votes, and the other voter is going to take
@@ -119,13 +126,11 @@ func (s *CopysetState) mayLead(id layout.PeerID) bool {
 func (s *CopysetState) HandsOver(cs layout.ChunkserverID) bool {
 	r := s.Record
 	p, _ := r.On(cs)
-	if s.Pair == nil || s.Pair.Shutdown || s.Pair.Salvaging || !r.votes(p.ID) || s.Diverged() {
+	survives := r.TakeoverOrdered() && r.Pair.Has(p.ID)
+	if s.Mode != ModePair || s.Pair.Shutdown || s.Pair.Salvaging || !r.votes(p.ID) || survives {
 		return false
 	}
-	if r.TakeoverOrdered() && r.Pair.Has(p.ID) {
-		return false
-	}
-	return s.otherVoter(p, func(q Peer) bool { return s.takeoverReport(q) != nil && s.urgency(q) != isStopping })
+	return s.evidence().OtherVoter(s.replica(p), func(q *takeover.Replica) bool { return q.Report != nil && !q.Stopping })
 }
 
 // ChangesVoters reports whether a takeover, a return or a confirmation is under way or likely, so that heartbeats should be
@@ -133,22 +138,25 @@ func (s *CopysetState) HandsOver(cs layout.ChunkserverID) bool {
 func (s *CopysetState) ChangesVoters() bool {
 	r := s.Record
 	switch {
-	case s.Pair == nil || s.Diverged():
+	case s.Mode != ModePair:
 		return false
 	case r.Pair == nil || r.Pair.Ordered:
 		return true
-	case r.voters() == 2 && len(r.Pair.Current) > 0:
-		troubled := func(p Peer) bool {
-			host := s.Pair.Hosts[p.Chunkserver]
-			planned := s.leaves(p) && !s.otherVoter(p, s.leaves)
-			return p.Role == Voter && (host.Unreached || !host.Silent && (planned || s.takeoverReport(p) == nil))
-		}
-		if slices.ContainsFunc(r.Peers, troubled) {
-			return true
-		}
 	}
-	returns := func(p Peer) bool {
-		return s.awaits(p) && s.takeoverReport(p) != nil && !s.leaves(p) && s.RestsUntil(p).IsZero()
+
+	state := s.takeoverState()
+	troubled := func(member Peer) bool {
+		p := state.Replica(member.ID)
+		planned := state.Leaves(p) && !state.OtherVoter(p, state.Leaves)
+		return p.Voter && (p.Unreached || !p.Silent && (planned || p.Report == nil))
+	}
+	if r.voters() == 2 && len(r.Pair.Current) > 0 && slices.ContainsFunc(r.Peers, troubled) {
+		return true
+	}
+
+	returns := func(member Peer) bool {
+		p := state.Replica(member.ID)
+		return s.awaits(member) && p.Report != nil && !state.Leaves(p) && !state.Rests(p)
 	}
 	return s.Leader != nil && (len(r.Pair.Current) < r.voters() || slices.ContainsFunc(r.Peers, returns))
 }

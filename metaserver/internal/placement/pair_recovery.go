@@ -7,8 +7,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// Forget returns the state after a restore of the metadata, in which no replica is known to be current. t may be nil. token is
-// a random number other than 0.
+// Forget returns the state after a restore of the metadata or a salvage, in which no replica is known to be current. t may be nil.
+// token is a random number other than 0.
 func (t *PairRecord) Forget(token uint64) *PairRecord {
 	if t == nil {
 		return nil
@@ -16,16 +16,6 @@ func (t *PairRecord) Forget(token uint64) *PairRecord {
 	next := *t
 	next.Record = t.Record.Forget(token)
 	return &next
-}
-
-// salvaged returns the state after a salvage has chosen its survivor. t may be nil.
-func (t *PairRecord) salvaged(input *PairState) *PairRecord {
-	if t == nil {
-		return nil
-	}
-	next := t.Forget(input.Token)
-	next.TwoHistories = false
-	return next
 }
 
 // Doubt returns the record after the directory of a chunkserver was accepted although it may be stale. It returns r if that
@@ -61,7 +51,7 @@ func (r *Copyset) Doubt(cs layout.ChunkserverID, token uint64) *Copyset {
 // revertMembership gives r the earlier membership of its voters, if their accepted directories lack the stored one, and reports
 // whether it has. They could never reach that version, because a copyset gets no orders until its leader has it.
 func (s *CopysetState) revertMembership(r *Copyset) bool {
-	if s.Pair == nil || s.Pair.Salvaging || r.Pair == nil || len(r.Pair.Current) > 0 {
+	if s.Pair.Salvaging || r.Pair == nil || len(r.Pair.Current) > 0 {
 		return false
 	}
 	var newest *ReplicaReport
@@ -73,11 +63,7 @@ func (s *CopysetState) revertMembership(r *Copyset) bool {
 	if newest == nil || len(newest.Members) == 0 || newest.ConfVersion >= r.ConfVersion {
 		return false
 	}
-	mayReachIt := func(p Peer) bool {
-		rep := s.takeoverReport(p)
-		return rep == nil || rep.Version != newest.ConfVersion || !rep.Settled || !rep.Fenced
-	}
-	if s.otherVoter(Peer{}, mayReachIt) {
+	if !s.evidence().AgreedOn(newest.ConfVersion) { // a voter may still reach it
 		return false
 	}
 
@@ -88,14 +74,12 @@ func (s *CopysetState) revertMembership(r *Copyset) bool {
 	return true
 }
 
-// Diverged reports whether two replicas have each continued alone. The record then stays as it is, and the copyset gets no
-// orders, until a salvage has chosen between them.
-func (s *CopysetState) Diverged() bool {
-	t := s.Record.Pair
-	switch {
+// hasTwoHistories reports whether the record or the reports show that two replicas have each continued alone.
+func (s *CopysetState) hasTwoHistories() bool {
+	switch t := s.Record.Pair; {
 	case t != nil && t.TwoHistories:
 		return true
-	case s.Pair == nil && t == nil, s.Pair != nil && (s.Pair.Undisturbed || s.Pair.Salvaging):
+	case s.Pair.Undisturbed || s.Pair.Salvaging:
 		return false
 	}
 
@@ -161,6 +145,5 @@ func (l *Loss) judgePair(c *Cluster, s *CopysetState, r *Remains) {
 
 // canTakeOver reports whether a voter is current, and so needs no other. There is no takeover once a salvage has begun.
 func (s *CopysetState) canTakeOver(p Peer) bool {
-	t := s.Record.Pair
-	return t != nil && t.Has(p.ID) && (s.Pair == nil || !s.Pair.Salvaging)
+	return s.Record.takeovers().Has(p.ID) && !s.Pair.Salvaging
 }

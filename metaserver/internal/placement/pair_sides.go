@@ -1,26 +1,15 @@
 package placement
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/control/takeover"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// If the link between two voters fails while both run, either could take over. Volumes span copysets, so the same zone has to
-// win them all, or hosts would wait on both sides. The winner is, in this order, the zone that:
-//
-//  1. is the only current one for more copysets
-//  2. sends heartbeats
-//  3. has trouble with fewer zones, because gateways also need the copysets in the others
-//  4. has a gateway with working host sessions
-//  5. has a good link to the active metaserver
-//  6. has more such sessions
-//  7. comes first by name
-//
-// The choice is made anew each second, and is not stored. After the first takeover, rule 1 keeps it, also for another metaserver.
+// This file collects the input of takeover.ChooseSide, anew each second.
 
 // probeTTL is how long the result of a probe counts. A lossy link passes some probes.
 const probeTTL = 10 * time.Second
@@ -32,35 +21,21 @@ func pairOf(a, b string) zonePair { return zonePair{min(a, b), max(a, b)} }
 
 // side is one of two zones whose link has trouble.
 type side struct {
-	zone string
-	// ends are its chunkservers on troubled links, and heard the first of them that is up, or 0.
+	takeover.Side
+	// ends are its chunkservers on troubled links, and first is the first of them that is up, or 0.
 	ends  serverSet
-	heard layout.ChunkserverID
-	// alone counts the copysets for which it is current, and the other zone is not.
-	alone int
-	// apart counts the zones with which it has a troubled link.
-	apart int
-	hosts int
-	// probed is true if its link to the metaserver has been tested, and good if nothing speaks against that link.
-	probed, good bool
-}
-
-// Verdict names the zone that continues if the link between two zones fails.
-type Verdict struct {
-	Winner string
-	// Final is false while a probe is outstanding.
-	Final bool
+	first layout.ChunkserverID
 }
 
 // sides is the choice for each pair of zones that has two voters on a troubled link. Its contents are replaced, never modified.
 type sides struct {
-	verdicts map[zonePair]Verdict
+	verdicts map[zonePair]takeover.Verdict
 	// winners are the ends in the winning zones, and toProbe has one end in each zone that could win.
 	winners, toProbe serverSet
 }
 
 // Verdict returns the choice between two zones. It is zero unless a link between voters in them has trouble.
-func (t *Links) Verdict(a, b string) Verdict {
+func (t *Links) Verdict(a, b string) takeover.Verdict {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.sides.verdicts[pairOf(a, b)]
@@ -88,21 +63,20 @@ func (t *Links) Probed(id layout.ChunkserverID, works bool, now time.Time) {
 
 // chooseSides returns the verdicts for the present trouble.
 func (t *Links) chooseSides(c *Cluster, now time.Time) sides {
-	out := sides{verdicts: map[zonePair]Verdict{}, winners: serverSet{}, toProbe: serverSet{}}
+	out := sides{verdicts: map[zonePair]takeover.Verdict{}, winners: serverSet{}, toProbe: serverSet{}}
 	apart := t.zonesApart(c, now)
 	for zones, both := range t.troubledZones(c, now) {
 		for i, s := range both {
-			s.alone = c.onlyCurrentIn(s.zone, zones[1-i])
-			s.apart = apart[s.zone]
+			s.Alone = c.onlyCurrentIn(s.Zone, zones[1-i])
+			s.Apart = apart[s.Zone]
 			t.rate(s, c, now)
 		}
-		winner := slices.MaxFunc(both[:], compareSides)
-		contested := both[0].heard != 0 && both[1].heard != 0
-		out.verdicts[zones] = Verdict{Winner: winner.zone, Final: !contested || both[0].probed && both[1].probed}
-		maps.Copy(out.winners, winner.ends)
-		if contested {
-			out.toProbe[both[0].heard] = true
-			out.toProbe[both[1].heard] = true
+		verdict := takeover.ChooseSide(both[0].Side, both[1].Side)
+		out.verdicts[zones] = verdict
+		maps.Copy(out.winners, both[slices.Index(zones[:], verdict.Winner)].ends)
+		if both[0].Heard && both[1].Heard {
+			out.toProbe[both[0].first] = true
+			out.toProbe[both[1].first] = true
 		}
 	}
 	return out
@@ -122,7 +96,7 @@ func (t *Links) troubledZones(c *Cluster, now time.Time) map[zonePair][2]*side {
 		}
 		zones := pairOf(a.Zone, b.Zone)
 		if _, known := out[zones]; !known {
-			out[zones] = [2]*side{{zone: zones[0], ends: serverSet{}}, {zone: zones[1], ends: serverSet{}}}
+			out[zones] = [2]*side{{Zone: zones[0], ends: serverSet{}}, {Zone: zones[1], ends: serverSet{}}}
 		}
 		for _, end := range []*Server{a, b} {
 			out[zones][slices.Index(zones[:], end.Zone)].ends[end.ID] = true
@@ -157,7 +131,7 @@ func (c *Cluster) onlyCurrentIn(zone, other string) (n int) {
 	}
 	for _, s := range c.Copysets {
 		r := s.Record
-		if r.Pair != nil && len(r.Pair.Current) == 1 && slices.ContainsFunc(r.Current(), in(zone)) && slices.ContainsFunc(r.Peers, in(other)) {
+		if len(r.takeovers().Current) == 1 && slices.ContainsFunc(r.Current(), in(zone)) && slices.ContainsFunc(r.Peers, in(other)) {
 			n++
 		}
 	}
@@ -170,32 +144,15 @@ func (t *Links) rate(s *side, c *Cluster, now time.Time) {
 	if len(up) == 0 {
 		return
 	}
-	s.heard = up[0]
-	d := t.of(Daemon{Chunkserver: s.heard})
-	s.probed = now.Sub(d.probed) <= probeTTL
-	s.good = now.Sub(d.probeFailed) > probeTTL && now.Sub(d.beats.to) <= gapMax && overlap(d.beats) >= brokenFor
+	s.Heard, s.first = true, up[0]
+	d := t.of(Daemon{Chunkserver: s.first})
+	s.Probed = now.Sub(d.probed) <= probeTTL
+	s.Good = now.Sub(d.probeFailed) > probeTTL && now.Sub(d.beats.to) <= gapMax && overlap(d.beats) >= brokenFor
 
 	for name, gateway := range t.daemons {
 		misses := func(id layout.ChunkserverID) bool { return gateway.troubled(id, now) }
 		if name.Gateway != 0 && now.Sub(gateway.beats.to) <= linkReportTTL && !slices.ContainsFunc(up, misses) {
-			s.hosts += gateway.hosts
+			s.Sessions += gateway.hosts
 		}
 	}
-}
-
-// compareSides is positive if a should win.
-func compareSides(a, b *side) int {
-	prefer := func(a, b bool) int {
-		switch {
-		case a == b:
-			return 0
-		case a:
-			return 1
-		}
-		return -1
-	}
-	return cmp.Or(
-		cmp.Compare(a.alone, b.alone), prefer(a.heard != 0, b.heard != 0), cmp.Compare(b.apart, a.apart),
-		prefer(a.hosts > 0, b.hosts > 0), prefer(a.good, b.good), cmp.Compare(a.hosts, b.hosts), cmp.Compare(b.zone, a.zone),
-	)
 }

@@ -15,7 +15,8 @@ func newPair(roles ...Role) *CopysetState {
 	s := &CopysetState{
 		Record:  &Copyset{ID: 1, Founded: true, ConfVersion: version, Pair: &PairRecord{Record: takeover.Record{Token: token}}},
 		Reports: map[layout.ChunkserverID]*ReplicaReport{},
-		Pair:    &PairState{Want: 2, Hosts: map[layout.ChunkserverID]Host{}, Token: token + 1},
+		Mode:    ModePair,
+		Pair:    PairState{Want: 2, Hosts: map[layout.ChunkserverID]takeover.Host{}, Token: token + 1},
 	}
 	var members []Member
 	for i, role := range roles {
@@ -27,7 +28,7 @@ func newPair(roles ...Role) *CopysetState {
 		}
 	}
 	for _, p := range s.Record.Peers {
-		s.Pair.Hosts[p.Chunkserver] = Host{Fenced: true}
+		s.Pair.Hosts[p.Chunkserver] = takeover.Host{Fenced: true}
 		s.Reports[p.Chunkserver] = &ReplicaReport{
 			Peer: p.ID, Leader: p.ID == 1, ConfVersion: version, Members: slices.Clone(members), Commit: commit, Applied: commit,
 			Confirmed: token, Settled: true, Pair: true,
@@ -44,10 +45,10 @@ func TestPromotionOfReturningLearner(t *testing.T) {
 		"behind":         func(s *CopysetState) { s.Leader.Members[1].Match -= catchUpMax + 1 },
 		"missed write":   func(s *CopysetState) { s.Leader.Members[1].Match, s.Pair.JustCommitted = s.Leader.Commit-3, 2 },
 		"out of space":   func(s *CopysetState) { s.Reports[2].Error = "no space" },
-		"broken link":    func(s *CopysetState) { s.Pair.Hosts[2] = Host{Unreached: true} },
-		"recent fault":   func(s *CopysetState) { s.Pair.Hosts[2] = Host{RestsUntil: s.Pair.Now.Add(1)} },
-		"maintenance":    func(s *CopysetState) { s.Pair.Hosts[2] = Host{Maintenance: true} },
-		"stopping":       func(s *CopysetState) { s.Pair.Hosts[2] = Host{Stopping: true} },
+		"broken link":    func(s *CopysetState) { s.Pair.Hosts[2] = takeover.Host{Unreached: true} },
+		"recent fault":   func(s *CopysetState) { s.Pair.Hosts[2] = takeover.Host{RestsUntil: s.Pair.Now.Add(1)} },
+		"maintenance":    func(s *CopysetState) { s.Pair.Hosts[2] = takeover.Host{Maintenance: true} },
+		"stopping":       func(s *CopysetState) { s.Pair.Hosts[2] = takeover.Host{Stopping: true} },
 		"voter unlisted": func(s *CopysetState) { s.Record.Pair.Current = nil },
 		"being removed":  func(s *CopysetState) { s.Record.Op = &Operation{Kind: KindRemove, OldPeer: 2, OldChunkserver: 2} },
 	} {
@@ -61,17 +62,17 @@ func TestPromotionOfReturningLearner(t *testing.T) {
 
 func TestSurvivorOfTakeover(t *testing.T) {
 	for name, c := range map[string]struct {
-		first, second Host
+		first, second takeover.Host
 		survivor      layout.PeerID
 	}{
 		"nothing":                         {},
-		"dead":                            {second: Host{Dead: true}, survivor: 1},
-		"dead, and the other stalls":      {first: Host{Stalled: true}, second: Host{Dead: true}},
-		"dead, and the other stops":       {first: Host{Stopping: true}, second: Host{Dead: true}},
-		"dead, and the other maintained":  {first: Host{Maintenance: true}, second: Host{Dead: true}, survivor: 1},
-		"silent, and the other one leads": {second: Host{Silent: true}},
-		"both maintained":                 {first: Host{Maintenance: true}, second: Host{Maintenance: true}},
-		"stops, and the other maintained": {first: Host{Maintenance: true}, second: Host{Stopping: true}, survivor: 1},
+		"dead":                            {second: takeover.Host{Dead: true}, survivor: 1},
+		"dead, and the other stalls":      {first: takeover.Host{Stalled: true}, second: takeover.Host{Dead: true}},
+		"dead, and the other stops":       {first: takeover.Host{Stopping: true}, second: takeover.Host{Dead: true}},
+		"dead, and the other maintained":  {first: takeover.Host{Maintenance: true}, second: takeover.Host{Dead: true}, survivor: 1},
+		"silent, and the other one leads": {second: takeover.Host{Silent: true}},
+		"both maintained":                 {first: takeover.Host{Maintenance: true}, second: takeover.Host{Maintenance: true}},
+		"stops, and the other maintained": {first: takeover.Host{Maintenance: true}, second: takeover.Host{Stopping: true}, survivor: 1},
 	} {
 		s := newPair(Voter, Voter)
 		s.Pair.Hosts[1], s.Pair.Hosts[2] = c.first, c.second
@@ -89,7 +90,7 @@ func TestMembershipWithoutLeader(t *testing.T) {
 	s.Reports[1].Members[1].Role = Voter
 	s.Reports[1].Leader = false
 	s.Leader, s.LeaderOn = nil, 0
-	s.Pair.Hosts[2] = Host{Dead: true}
+	s.Pair.Hosts[2] = takeover.Host{Dead: true}
 	delete(s.Reports, 2)
 	if next, _ := Advance(s); next.voters() != 2 || !next.TakeoverOrdered() || !next.Pair.Has(1) {
 		t.Errorf("%+v, %+v", next, next.Pair)
@@ -111,13 +112,27 @@ func TestThirdVoterFails(t *testing.T) {
 	s := newPair(Voter, Voter, Learner)
 	s.Pair.Want = 3
 	growing, _ := Advance(s)
-	s.Pair.Hosts[3] = Host{Dead: true}
+	s.Pair.Hosts[3] = takeover.Host{Dead: true}
 	if _, to, o := Step(s); to != 0 {
 		t.Errorf("while both voters are current: %+v", o)
 	}
 	s.Record = growing
 	if _, to, o := Step(s); to != 1 || o.Changes[0] != (MemberChange{3, 3, RemoveMember}) {
 		t.Errorf("%+v to chunkserver %d", o, to)
+	}
+}
+
+// TestNewPeerRests: the old peer of a move keeps its vote while the new one waits after a fault.
+func TestNewPeerRests(t *testing.T) {
+	s := newPair(Voter, Voter, Learner)
+	s.Record.Op = &Operation{Kind: KindDrain, OldPeer: 2, OldChunkserver: 2, NewPeer: 3, NewChunkserver: 3}
+	s.Pair.Hosts[3] = takeover.Host{RestsUntil: s.Pair.Now.Add(1)}
+	if next, _ := Advance(s); next.TakeoverOrdered() {
+		t.Errorf("while it rests: %+v", next.Pair)
+	}
+	s.Pair.Now = s.Pair.Now.Add(1)
+	if next, _ := Advance(s); !next.TakeoverOrdered() || !next.Pair.Has(1) {
+		t.Errorf("afterwards: %+v", next.Pair)
 	}
 }
 
@@ -152,6 +167,7 @@ func TestDiverged(t *testing.T) {
 		s.Record.Removed = []Peer{{ID: 3, Chunkserver: 3, Role: Learner}}
 		s.Reports[3] = &ReplicaReport{Peer: 3}
 		c.change(s)
+		s.Classify(2, func() PairState { return s.Pair })
 		next, _ := Advance(s)
 		removes := len(Orders(nil, s, 3, 0)) > 0
 		if next.Pair.TwoHistories != c.diverged || removes == c.diverged {

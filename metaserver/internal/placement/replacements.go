@@ -330,7 +330,7 @@ func (l *loads) unfit(s *setLoad, op *Operation) string {
 		return "is in the zone of another peer"
 	case !op.Same() && s.occupied(op.NewChunkserver, op.OldPeer):
 		return "has a former replica that may still be needed"
-	case s.growing() && s.fails(Peer{ID: op.NewPeer, Chunkserver: op.NewChunkserver}):
+	case s.failsGrowth(Peer{ID: op.NewPeer, Chunkserver: op.NewChunkserver}):
 		return "failed just before its promotion"
 	case op.NewSeen && s.newLost(op):
 		return "lost the replica before it caught up"

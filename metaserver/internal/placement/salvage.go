@@ -271,7 +271,9 @@ func (l *Loss) Salvage(s *CopysetState, peer layout.PeerID, on Survivor, last *S
 	}
 	next := s.Record.clone()
 	next.Op = nil
-	next.Pair = next.Pair.salvaged(s.Pair)
+	if next.Pair = next.Pair.Forget(s.Pair.Token); next.Pair != nil {
+		next.Pair.TwoHistories = false // the order chooses one
+	}
 	next.Peers = slices.DeleteFunc(next.Peers, func(p Peer) bool { return p.Chunkserver == on.Chunkserver && p.ID != peer })
 	next.Removed = slices.DeleteFunc(next.Removed, func(p Peer) bool { return p.ID == peer })
 	if _, member := next.Peer(peer); !member {

@@ -312,8 +312,9 @@ type CopysetState struct {
 	Bytes, Provisioned uint64
 	// Estimated is true while no leader has reported Bytes to this metaserver.
 	Estimated bool
-	// Pair is nil unless IsPair.
-	Pair *PairState
+	// Mode and Pair are set by Classify. Pair is zero for an ordinary copyset.
+	Mode Mode
+	Pair PairState
 }
 
 // Cluster is the input to decisions that involve more than one copyset.
@@ -450,12 +451,10 @@ func (s *CopysetState) unsure(replaced layout.PeerID) bool {
 
 // Without returns the copyset without its operation and new learners, for choosing another new peer.
 func (s *CopysetState) Without() *CopysetState {
-	free := *s
 	r := *s.Record
 	r.Op = nil
 	r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), func(p Peer) bool { return p.Role == Learner && !s.awaits(p) })
-	free.Record = &r
-	return &free
+	return s.with(&r)
 }
 
 // unwanted returns a learner in the leader's membership that belongs to no operation. Such a learner was added while

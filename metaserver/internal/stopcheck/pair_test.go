@@ -63,6 +63,9 @@ func TestPair(t *testing.T) {
 	} {
 		c := pair()
 		tc.change(c)
+		for _, s := range c.Copysets {
+			s.Classify(2, func() placement.PairState { return placement.PairState{} })
+		}
 		for machine, want := range map[string]string{"m1": tc.m1, "m2": tc.m2} {
 			got := Check(c, []string{machine}, Options{})
 			if want == "" && len(got) == 0 {

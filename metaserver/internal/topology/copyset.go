@@ -34,7 +34,7 @@ type copyset struct {
 	catchUps   []placement.CatchUp
 	// transferBegan is when a planned takeover first asked for another leader, or zero.
 	transferBegan time.Time
-	// commits is only kept for a copyset with two replicas.
+	// commits is only kept for a pair.
 	commits recentCommits
 	// faults has the replicas whose faults have caused takeovers.
 	faults map[layout.PeerID]faultHistory
@@ -58,7 +58,7 @@ type Copysets struct {
 		dirty map[layout.CopysetID]struct{}
 		// differences counts the differences between replicas that were found.
 		differences uint64
-		// anyPair is true once a record or a report has shown a copyset with two copies. Other clusters skip their rules.
+		// anyPair is true once a record or a report has shown a pair. Other clusters skip their rules.
 		anyPair bool
 	}
 }
@@ -244,7 +244,9 @@ func (cs *Copysets) state(c *copyset) *placement.CopysetState {
 		st.Leader = st.Reports[c.leader]
 		st.LeaderOn = c.leader
 	}
-	st.Pair = cs.pairState(c, st)
+	if want := cs.t.Pools.mu.records[c.rec.Pool].Replicas; cs.mu.anyPair || want == 2 {
+		st.Classify(want, func() placement.PairState { return cs.pairState(c, want) })
+	}
 	return st
 }
 

@@ -130,3 +130,31 @@ func (ss *Chunkservers) keptDirectories(g *knownGroup) {
 		}
 	}
 }
+
+// doubt stores that the replicas in a directory may be stale, before it is accepted on an administrator's word.
+func (cs *Copysets) doubt(ctx context.Context, directory [16]byte) error {
+	return cs.t.w.Update(ctx, func(x *metastore.Tx) error {
+		cs.mu.RLock()
+		defer cs.mu.RUnlock()
+		s := cs.t.Chunkservers.get(cs.t.Chunkservers.mu.uuids[directory])
+		if s == nil {
+			return nil
+		}
+		for _, id := range slices.Sorted(maps.Keys(s.copysets)) {
+			c := cs.get(id)
+			next := c.rec.Doubt(s.rec.ID, newToken())
+			if next == c.rec {
+				continue
+			}
+			if x.Len() >= recordsMax {
+				x = x.Then()
+			}
+			cs.put(x, next)
+			x.Apply(func() { // the report is from the directory's previous process
+				delete(c.reports, s.rec.ID)
+				cs.lead(c)
+			})
+		}
+		return nil
+	})
+}

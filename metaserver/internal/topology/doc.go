@@ -21,7 +21,8 @@
 //	Heartbeat ──► reports ──► (Tick) placement.Advance ──► etcd ──► memory ──► placement.Orders ──► next reply
 //
 // The package also detects copied data directories (datadir.go), estimates clock skew (clockskew.go), and probes
-// chunkservers at their registered addresses (reachability.go, presence.go).
+// chunkservers at their registered addresses (reachability.go, presence.go). For pairs, it collects the evidence for package
+// takeover (takeovers_evidence.go), and sends the orders that follow (takeovers_orders.go).
 //
 // # Locking
 //

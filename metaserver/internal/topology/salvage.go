@@ -286,3 +286,16 @@ func (ss *Salvages) putOrders(x *metastore.Tx, changes map[layout.CopysetID]*pla
 	}
 	x.Apply(func() { ss.mu.orders = next })
 }
+
+// Diverged returns the copysets with two histories that the salvage in progress lacks, ascending.
+func (ss *Salvages) Diverged() (out []layout.CopysetID) {
+	ss.mu.RLock()
+	defer ss.mu.RUnlock()
+	for id, c := range ss.t.Copysets.all() {
+		if t := c.rec.Pair; t != nil && t.TwoHistories && !ss.mu.rec.Run.Has(id) {
+			out = append(out, id)
+		}
+	}
+	slices.Sort(out)
+	return out
+}

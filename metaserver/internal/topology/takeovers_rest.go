@@ -10,8 +10,12 @@ import (
 // Each takeover after a fault pauses the hosts. So a replica that has caused one votes again only when its disk and its link have
 // worked for some time, which doubles with each further fault. A new metaserver begins without this history.
 
-// faultsForgotten is the time without a fault after which a replica's earlier ones no longer count.
-const faultsForgotten = 30 * time.Minute
+const (
+	// restMin is that time after the first fault.
+	restMin = 30 * time.Second
+	// faultsForgotten is the time without a fault after which a replica's earlier ones no longer count.
+	faultsForgotten = 30 * time.Minute
+)
 
 // faultHistory is the history of a replica whose faults have caused takeovers.
 type faultHistory struct {
@@ -64,5 +68,9 @@ func (f faultHistory) restsUntil(s *server, linkFailed time.Time) time.Time {
 		return time.Time{}
 	}
 	good := latest(latest(f.last, linkFailed), latest(s.conduct.heardSince, s.conduct.stallSeen))
-	return good.Add(placement.RestAfter(count))
+	rest := restMin
+	for n := 1; n < count && rest < placement.RestMax; n++ {
+		rest *= 2
+	}
+	return good.Add(rest)
 }

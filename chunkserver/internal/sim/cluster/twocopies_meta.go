@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
@@ -10,8 +11,12 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// readyLag is the number of entries that a learner may lack when it is promoted.
-const readyLag = 8
+const (
+	// readyLag is the number of entries that a learner may lack when it is promoted.
+	readyLag = 8
+	// partitionAfter is how long two voters must lack a leader before their link counts as failed.
+	partitionAfter = time.Second
+)
 
 // Metadata is what an etcd has about the copyset. Its pointers refer to immutable values.
 type Metadata struct {
@@ -91,7 +96,7 @@ func (a *Active) convert(h *heartbeat) *takeover.Report {
 	r := &h.report
 	return &takeover.Report{
 		Leader: r.Leading, Version: r.Members.Version, SoleVoter: slices.Equal(r.Members.Conf.GetVoters(), []uint64{uint64(r.Peer)}),
-		Takeover: r.Takeover, Confirmed: r.Confirmed, Settled: r.Settled, Fenced: h.revision == a.Revision, OtherHistory: r.OtherHistory,
+		Takeover: r.Takeover, Confirmed: r.Confirmed, Settled: r.Settled, OtherHistory: r.OtherHistory,
 	}
 }
 
@@ -105,32 +110,96 @@ func (a *Active) leader() (lead multiraft.Report) {
 	return lead
 }
 
+// reportsPair returns takeover.State.Active. Only reports can show it: a confirmation keeps the version of the membership, so
+// restored metadata may have the same version from before.
+func (a *Active) reportsPair() bool {
+	return slices.ContainsFunc(a.two.Nodes, func(n *Node) bool {
+		h := a.up(n.ID)
+		if h == nil || h.report.Members == nil {
+			return false
+		}
+		m := h.report.Members
+		return m.Version >= a.Members.Version && m.TwoCopies.Active && len(m.Chunkservers) >= 2
+	})
+}
+
 // State returns the copyset as the metaserver sees it.
 func (a *Active) State() *takeover.State {
-	plan, lead := a.two.Plan, a.leader()
-	s := &takeover.State{Version: a.Members.Version, Want: a.Want, Active: a.Members.TwoCopies.Active}
-	successors := 0
+	s := &takeover.State{Version: a.Members.Version, Want: a.Want, Active: a.reportsPair()}
+	if a.Record != nil {
+		s.Record = *a.Record
+	}
 	for _, peer := range a.Members.Others(0) {
-		cs := a.Members.Chunkservers[peer]
-		p := takeover.Replica{Peer: peer, Voter: a.Members.Voter(peer), Failed: a.failedFor(peer) >= plan.DownAfter || a.two.Now < a.Suspected[cs]}
-		if h := a.up(cs); h != nil && h.report.Peer == peer {
-			caughtUp := lead.Match[peer] > 0 && lead.Match[peer]+readyLag >= lead.Commit || plan.Hasty && h.report.Applied > 0
-			p.Report = a.convert(h)
-			p.Failed = p.Failed || h.report.Err != nil
-			p.Leaving = h.leaving
-			p.Ready = !p.Voter && peer != a.Retiring && caughtUp
-		}
-		if peer != a.Retiring && (p.Voter || p.Ready) {
+		s.Replicas = append(s.Replicas, a.replica(peer))
+	}
+	a.judgeLink(s)
+
+	successors := 0
+	for i := range s.Replicas {
+		if p := &s.Replicas[i]; p.Peer != a.Retiring && (p.Voter || s.MayVote(p)) {
 			successors++
 		}
-		s.Replicas = append(s.Replicas, p)
 	}
-
-	for i := range s.Replicas {
-		p := &s.Replicas[i]
-		p.Leaving = p.Leaving || p.Peer == a.Retiring && successors >= a.Want
+	if old := s.Replica(a.Retiring); old != nil {
+		old.Replaced = successors >= a.Want
 	}
 	return s
+}
+
+// replica returns the evidence about a member. It is never stale, so that takeovers are also ordered for survivors that have died.
+func (a *Active) replica(peer layout.PeerID) takeover.Replica {
+	plan, cs := a.two.Plan, a.Members.Chunkservers[peer]
+	p := takeover.Replica{Peer: peer, Voter: a.Members.Voter(peer), Dead: a.two.Now < a.Suspected[cs]}
+	h := a.up(cs)
+	if h == nil {
+		p.Dead = p.Dead || a.failedFor(peer) >= plan.DownAfter
+		return p
+	}
+
+	p.DiskFailed, p.Stopping, p.Fenced = h.diskFailed, h.leaving, h.revision == a.Revision
+	p.Unusable = h.at - max(a.since, a.fine[peer])
+	if h.report.Peer != peer {
+		p.Displaced = h.report.Peer != 0
+		return p
+	}
+
+	lead := a.leader()
+	p.Leaderless = h.report.Leaderless
+	p.Wanted = !p.Voter && peer != a.Retiring
+	p.KeepsUp = lead.Match[peer] > 0 && lead.Match[peer]+readyLag >= lead.Commit || plan.Hasty && h.report.Applied > 0
+	if h.report.Err == nil && !h.diskFailed {
+		p.Report = a.convert(h)
+	}
+	return p
+}
+
+// judgeLink chooses a side if two voters report, and both have lacked a leader for long. That stands for a failure of their link,
+// about which these heartbeats have nothing. Each chunkserver is a zone.
+func (a *Active) judgeLink(s *takeover.State) {
+	var voters []*takeover.Replica
+	var sides []takeover.Side
+	for i := range s.Replicas {
+		p := &s.Replicas[i]
+		if !p.Voter {
+			continue
+		}
+		if p.Report == nil || p.Leaderless < partitionAfter {
+			return
+		}
+		side := takeover.Side{Zone: strconv.Itoa(int(a.Members.Chunkservers[p.Peer])), Heard: true, Probed: true}
+		if slices.Equal(s.Record.Current, []layout.PeerID{p.Peer}) {
+			side.Alone = 1
+		}
+		voters, sides = append(voters, p), append(sides, side)
+	}
+	if len(voters) != 2 || a.Record == nil {
+		return
+	}
+
+	verdict := takeover.ChooseSide(sides[0], sides[1])
+	for i, p := range voters {
+		p.Unreached, p.Outvoted = true, sides[i].Zone != verdict.Winner
+	}
 }
 
 // Decide stores the next record, and returns the next order.
@@ -146,22 +215,23 @@ func (a *Active) Decide(s *takeover.State) Order {
 		a.Record = &takeover.Record{Token: a.two.token()}
 	}
 
-	if next := takeover.Advance(*a.Record, s); !next.Equal(*a.Record) {
+	s.Record = *a.Record
+	if next := takeover.Advance(s); !next.Equal(*a.Record) {
 		a.two.Say("metaserver %d stores %+v for version %d", a.Revision, next, s.Version)
 		a.count(next, s)
-		a.Record = &next
+		a.Record, s.Record = &next, next
 	}
 	if change := a.change(s); change != nil && !a.Record.Ordered {
 		return Order{Change: change}
 	}
-	return Order{Step: takeover.Next(*a.Record, s)}
+	return Order{Step: takeover.Next(s)}
 }
 
 // count adds the change to the next record to the statistics.
 func (a *Active) count(next takeover.Record, s *takeover.State) {
 	st := &a.two.Stats
 	switch {
-	case next.Ordered && !slices.ContainsFunc(s.Replicas, func(p takeover.Replica) bool { return p.Voter && p.Failed }):
+	case next.Ordered && !slices.ContainsFunc(s.Replicas, func(p takeover.Replica) bool { return p.Voter && s.Fails(&p) }):
 		st.PlannedTakeovers++
 		st.Takeovers++
 	case next.Ordered:
@@ -180,9 +250,9 @@ func (a *Active) change(s *takeover.State) *copyset.MemberChange {
 	for _, p := range s.Replicas {
 		broken := a.failedFor(p.Peer) > a.two.Plan.ReplaceAfter
 		switch growing := a.Record != nil && a.Record.Growing == s.Version; {
-		case !p.Voter && (broken || growing && p.Failed):
+		case !p.Voter && (broken || growing && s.Fails(&p)):
 			return &copyset.MemberChange{Peer: p.Peer, Kind: copyset.Remove}
-		case p.Ready && !p.Failed && a.Record == nil:
+		case s.MayVote(&p) && !s.Fails(&p) && a.Record == nil:
 			return &copyset.MemberChange{Peer: p.Peer, Kind: copyset.Promote}
 		case p.Peer != a.Retiring && p.Voter:
 			voters++

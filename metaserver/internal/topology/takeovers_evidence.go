@@ -1,21 +1,17 @@
 package topology
 
 import (
-	"context"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
 
-	"go.uber.org/zap"
-
-	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/internal/control/takeover"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// This file gives package placement the evidence for takeovers in copysets with two replicas, and sends their orders. Each
-// duration is measured up to a heartbeat of the replica that would take over, so a metaserver that hears nobody concludes nothing.
+// This file collects the evidence for takeovers in pairs. Each duration is measured up to a heartbeat of the replica that would take
+// over, so a metaserver that hears nobody concludes nothing.
 
 const (
 	// stallConfirmed is how long one disk must report a stall and the other none. Their reports are not simultaneous.
@@ -55,16 +51,9 @@ func (s *server) observe(b *Heartbeat, now time.Time, downAfter time.Duration) {
 func newToken() uint64 { return rand.Uint64() | 1 }
 
 // pairState returns placement.CopysetState.Pair. The caller holds the lock.
-func (cs *Copysets) pairState(c *copyset, st *placement.CopysetState) *placement.PairState {
-	t := cs.t
-	rec := st.Record
-	want := t.Pools.mu.records[rec.Pool].Replicas
-	possible := cs.mu.anyPair || want == 2
-	if !possible || !st.IsPair(want) {
-		return nil
-	}
-
-	out := &placement.PairState{
+func (cs *Copysets) pairState(c *copyset, want int) placement.PairState {
+	t, rec := cs.t, c.rec
+	out := placement.PairState{
 		Want: want, Undisturbed: cs.undisturbed(c), Shutdown: t.planned.Shutdown, Salvaging: t.Salvages.mu.rec.Run.Has(rec.ID), Token: newToken(),
 	}
 	if out.Undisturbed {
@@ -73,9 +62,9 @@ func (cs *Copysets) pairState(c *copyset, st *placement.CopysetState) *placement
 	out.Now = t.o.Now()
 	out.TransferOverdue = !c.transferBegan.IsZero() && out.Now.Sub(c.transferBegan) > transferMax
 	out.JustCommitted = c.commits.rise(out.Now)
-	out.Hosts = make(map[layout.ChunkserverID]placement.Host, len(rec.Peers))
+	out.Hosts = make(map[layout.ChunkserverID]takeover.Host, len(rec.Peers))
 	for _, p := range rec.Peers {
-		h := cs.host(st, p, out.Now)
+		h := cs.host(rec, p, out.Now)
 		cs.addLink(&h, c, p, out.Now)
 		out.Hosts[p.Chunkserver] = h
 	}
@@ -83,26 +72,29 @@ func (cs *Copysets) pairState(c *copyset, st *placement.CopysetState) *placement
 }
 
 // host returns the condition of a member's chunkserver. The caller holds the lock.
-func (cs *Copysets) host(st *placement.CopysetState, p placement.Peer, now time.Time) placement.Host {
+func (cs *Copysets) host(rec *placement.Copyset, p placement.Peer, now time.Time) takeover.Host {
 	t := cs.t
 	s := t.Chunkservers.get(p.Chunkserver)
 	if s == nil { // restored metadata may lack one that runs
 		_, removed := t.Chunkservers.mu.removed[p.Chunkserver]
-		return placement.Host{Dead: removed || !t.young(now)}
+		return takeover.Host{Dead: removed || !t.young(now)}
 	}
 	var other *server
-	for _, q := range st.Record.Peers {
+	for _, q := range rec.Peers {
 		if o := t.Chunkservers.get(q.Chunkserver); q.Role == placement.Voter && o != nil && o != s && o.up {
 			other = o
 		}
 	}
 
-	h := placement.Host{Maintenance: t.planned.Maintenance[p.Chunkserver]}
+	h := takeover.Host{Maintenance: t.planned.Maintenance[p.Chunkserver]}
 	if !s.up {
 		stopped := s.hasStopped()
 		overdue := other != nil && other.beat.Sub(latest(s.beat, other.conduct.heardSince)) > t.takeOverAfter()
 		h.Silent = overdue && !stopped && t.links.ShowsLife(p.Chunkserver, now)
-		h.Dead = overdue && !h.Silent || stopped && other != nil && !other.conduct.heardSince.After(s.beat)
+		timedOut := overdue && !h.Silent
+		// If the other has started since, both may be booting.
+		stoppedFirst := stopped && other != nil && !other.conduct.heardSince.After(s.beat)
+		h.Dead = timedOut || stoppedFirst
 		return h
 	}
 
@@ -122,7 +114,7 @@ func (t *Topology) takeOverAfter() time.Duration { return t.o.DownAfter + presen
 func (s *server) hasStopped() bool { return s.stopped != 0 && s.stopped == s.dir.Run }
 
 // addLink adds what depends on a member's link with the leader, or with the other voter. The caller holds the lock.
-func (cs *Copysets) addLink(h *placement.Host, c *copyset, p placement.Peer, now time.Time) {
+func (cs *Copysets) addLink(h *takeover.Host, c *copyset, p placement.Peer, now time.Time) {
 	t := cs.t
 	s := t.Chunkservers.get(p.Chunkserver)
 	voters, two := c.rec.TwoVoters()
@@ -161,47 +153,6 @@ func latest(a, b time.Time) time.Time {
 	return b
 }
 
-// addTakeovers completes the reply to a heartbeat. Hosts wait for these orders, so they come first and have no limit. The caller
-// holds the lock.
-func (cs *Copysets) addTakeovers(s *server, a *HeartbeatReply) {
-	if !cs.mu.anyPair {
-		return
-	}
-	var first, rest []placement.Order
-	busy := false
-	for id := range s.copysets {
-		c := cs.get(id)
-		if c.rec.Pair == nil || cs.undisturbed(c) {
-			c.transferBegan = time.Time{}
-			continue
-		}
-		st := cs.state(c)
-		busy = busy || st.ChangesVoters()
-		a.TakeoversPending = a.TakeoversPending || s.conduct.leaving && st.HandsOver(s.rec.ID)
-
-		to, o := placement.TakeoverOrder(st)
-		if o.Action == placement.ActionTransfer && c.transferBegan.IsZero() {
-			c.transferBegan = st.Pair.Now
-		}
-		switch {
-		case to == 0:
-		case to != s.rec.ID || s.diskError != "":
-			busy = true
-		case o.Action == placement.ActionTakeOver:
-			first = append(first, o)
-		default:
-			rest = append(rest, o)
-		}
-	}
-	if len(first)+len(rest) > 0 {
-		a.Orders = slices.Concat(first, rest, a.Orders)
-		busy = true
-	}
-	if busy {
-		a.Interval = min(a.Interval, beatBusy)
-	}
-}
-
 // undisturbed returns placement.PairState.Undisturbed, which is the fast path. The caller holds the lock.
 func (cs *Copysets) undisturbed(c *copyset) bool {
 	r := c.rec
@@ -217,62 +168,4 @@ func (cs *Copysets) undisturbed(c *copyset) bool {
 		}
 	}
 	return !cs.t.links.Trouble(r.Peers[0].Chunkserver, r.Peers[1].Chunkserver, cs.t.o.Now()).Present
-}
-
-// logTakeover logs a change of a copyset's Pair.
-func (cs *Copysets) logTakeover(before, after *placement.Copyset) {
-	old, t := before.Pair, after.Pair
-	if old == t || old == nil || t == nil {
-		return
-	}
-	id := zap.Uint64("copyset", uint64(after.ID))
-	switch {
-	case t.TwoHistories && !old.TwoHistories:
-		cs.t.o.Log.Error("two replicas of a copyset have each continued alone", id)
-	case t.Ordered && !old.Ordered:
-		cs.t.o.Log.Info("one replica takes over", id, zap.Uint64("peer", uint64(t.Current[0])), zap.Uint64("takeover", t.Number))
-	case len(t.Current) == 2 && old.OneCopyUnixMs != 0:
-		cs.t.o.Log.Info("two replicas are current again", id)
-	}
-}
-
-// doubt stores that the replicas in a directory may be stale, before it is accepted on an administrator's word.
-func (cs *Copysets) doubt(ctx context.Context, directory [16]byte) error {
-	return cs.t.w.Update(ctx, func(x *metastore.Tx) error {
-		cs.mu.RLock()
-		defer cs.mu.RUnlock()
-		s := cs.t.Chunkservers.get(cs.t.Chunkservers.mu.uuids[directory])
-		if s == nil {
-			return nil
-		}
-		for _, id := range slices.Sorted(maps.Keys(s.copysets)) {
-			c := cs.get(id)
-			next := c.rec.Doubt(s.rec.ID, newToken())
-			if next == c.rec {
-				continue
-			}
-			if x.Len() >= recordsMax {
-				x = x.Then()
-			}
-			cs.put(x, next)
-			x.Apply(func() { // the report is from the directory's previous process
-				delete(c.reports, s.rec.ID)
-				cs.lead(c)
-			})
-		}
-		return nil
-	})
-}
-
-// Diverged returns the copysets with two histories that the salvage in progress lacks, ascending.
-func (ss *Salvages) Diverged() (out []layout.CopysetID) {
-	ss.mu.RLock()
-	defer ss.mu.RUnlock()
-	for id, c := range ss.t.Copysets.all() {
-		if t := c.rec.Pair; t != nil && t.TwoHistories && !ss.mu.rec.Run.Has(id) {
-			out = append(out, id)
-		}
-	}
-	slices.Sort(out)
-	return out
 }
