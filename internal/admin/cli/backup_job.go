@@ -40,18 +40,10 @@ type jobOut struct {
 	// Lost has the volumes of a restore whose backups are damaged.
 	Lost []lossOut `json:"lost"`
 	// Settings is set only by a restore with the identity.
-	Settings []settingOut `json:"settings,omitempty"`
+	Settings []settingOut `json:"settings,omitempty" from:"-"`
 }
 
-func newJobOut(j *metav1.Job) jobOut {
-	return jobOut{
-		ID: j.GetId(), Kind: j.GetKind(), State: j.GetState(), Repository: j.GetRepository(), Volumes: orEmpty(j.GetVolumes()),
-		Backup: j.GetBackup(), DoneBytes: j.GetDone(), TotalBytes: j.GetTotal(), TransferredBytes: j.GetTransferred(),
-		DeletedObjects: j.GetDeletedObjects(), DeletedBytes: j.GetDeletedBytes(), StartedUnixMs: j.GetStartedUnixMs(),
-		EndedUnixMs: j.GetEndedUnixMs(), Workers: orEmpty(j.GetWorkers()), Error: j.GetError(),
-		Lost: orEmpty(collect(j.GetLost(), newLossOut)),
-	}
-}
+var newJobOut = converter[*metav1.Job, jobOut]()
 
 // addWaitFlag adds --wait to a command that starts a job, and marks the command as long-running. The command must make
 // its calls with callWithTimeout.

@@ -189,13 +189,7 @@ type backupStatusOut struct {
 	Paused     string `json:"paused"`
 }
 
-func newBackupStatusesOut(all []*metav1.BackupStatus) []backupStatusOut {
-	out := []backupStatusOut{}
-	for _, b := range all {
-		out = append(out, backupStatusOut{b.GetRepository(), b.GetLast(), b.GetLastUnixMs(), b.GetBackups(), b.GetJob(), b.GetError(), b.GetOverdue(), b.GetPaused()})
-	}
-	return out
-}
+var newBackupStatusesOut = converter[[]*metav1.BackupStatus, []backupStatusOut]()
 
 func (o backupStatusOut) String() string {
 	text := "none yet in " + o.Repository

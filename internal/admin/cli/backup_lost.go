@@ -20,13 +20,7 @@ type lossOut struct {
 	Zeroed     bool `json:"zeroed"`
 }
 
-func newLossOut(m *metav1.VolumeLoss) lossOut {
-	o := lossOut{Volume: m.GetVolume(), Bytes: m.GetBytes(), Ranges: []lostRangeOut{}, Incomplete: m.GetIncomplete(), Zeroed: m.GetZeroed()}
-	for _, r := range m.GetRanges() {
-		o.Ranges = append(o.Ranges, lostRangeOut{r.GetOffset(), r.GetLength()})
-	}
-	return o
-}
+var newLossOut = converter[*metav1.VolumeLoss, lossOut]()
 
 // extractedLoss returns nil if nothing is lost.
 func extractedLoss(volume string, l repository.Loss) *lossOut {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -19,7 +20,7 @@ import (
 type chunkserverOut struct {
 	ID      uint64 `json:"id"`
 	Address string `json:"address"`
-	State   string `json:"state"`
+	State   string `json:"state" from:"-"`
 	// Silent means that the chunkserver is serving I/O, although its state is down because it sends no heartbeats.
 	Silent        bool   `json:"silent"`
 	Pool          string `json:"pool"`
@@ -63,16 +64,7 @@ type driveOut struct {
 	Serial string `json:"serial"`
 }
 
-func newLocationOut(l *metav1.DiskLocation) *locationOut {
-	if l == nil {
-		return nil
-	}
-	out := &locationOut{Machine: l.GetMachine(), Dir: l.GetDir(), Device: l.GetDevice(), Drives: []driveOut{}, Summary: l.GetSummary(), Encrypted: l.GetEncrypted()}
-	for _, d := range l.GetDrives() {
-		out.Drives = append(out.Drives, driveOut{Device: d.GetDevice(), Model: d.GetModel(), Serial: d.GetSerial()})
-	}
-	return out
-}
+var newLocationOut = converter[*metav1.DiskLocation, *locationOut]()
 
 // text describes the location in a line.
 func (l *locationOut) text() string {
@@ -113,13 +105,7 @@ type diskOut struct {
 	UsageAgeMs     uint64 `json:"usage_age_ms"`
 }
 
-func newDiskOut(d *metav1.DiskHealth) diskOut {
-	return diskOut{
-		LogSyncs: d.GetLogSyncs(), LogSyncP50Us: d.GetLogSyncP50Us(), LogSyncP99Us: d.GetLogSyncP99Us(), LogSyncUsualUs: d.GetLogSyncUsualUs(),
-		Reads: d.GetReads(), ReadP50Us: d.GetReadP50Us(), ReadP99Us: d.GetReadP99Us(),
-		StalledMs: d.GetStalledMs(), UsageAgeMs: d.GetUsageAgeMs(),
-	}
-}
+var newDiskOut = converter[*metav1.DiskHealth, diskOut]()
 
 // text describes the disk in a line.
 func (d diskOut) text() string {
@@ -158,24 +144,20 @@ func (c chunkserverOut) diskState() string {
 	return "ok"
 }
 
-func newChunkserverOut(c *metav1.Chunkserver) chunkserverOut {
-	out := chunkserverOut{
-		ID: c.GetId(), Address: c.GetAddress(), State: "unknown", Pool: c.GetPool(), Zone: c.GetZone(), Server: c.GetServer(),
-		Version: c.GetVersion(), CapacityBytes: c.GetCapacity(), UsedBytes: c.GetUsed(), Copysets: c.GetCopysets(),
-		Leaders: c.GetLeaders(), DiskError: c.GetDiskError(), ClockSkewMs: c.GetClockSkewMs(),
-		LastHeartbeatUnixMs: c.GetLastHeartbeatUnixMs(), AdminAddress: c.GetAdminAddress(),
-		DiskSlow: c.GetDiskSlow(), Disk: newDiskOut(c.GetDisk()), Space: newDiskSpaceOut(c.GetSpace()), Silent: c.GetSilent(),
-		Location: newLocationOut(c.GetLocation()), Removing: c.GetRemoving(), UsageUnknown: c.GetUsageUnknown(),
-	}
-	switch c.GetState() {
+var newChunkserverOut = converter[*metav1.Chunkserver, chunkserverOut]()
+
+func (c *chunkserverOut) derive(from proto.Message) {
+	msg := from.(*metav1.Chunkserver)
+	switch msg.GetState() {
 	case metav1.ChunkserverState_CHUNKSERVER_STATE_UP:
-		out.State = "up"
+		c.State = "up"
 	case metav1.ChunkserverState_CHUNKSERVER_STATE_DOWN:
-		out.State = "down"
+		c.State = "down"
 	case metav1.ChunkserverState_CHUNKSERVER_STATE_DRAINING:
-		out.State = "draining"
+		c.State = "draining"
+	default:
+		c.State = "unknown"
 	}
-	return out
 }
 
 func chunkserverCommand() *cobra.Command {
@@ -356,27 +338,20 @@ type diskSpaceOut struct {
 	IndexBytes       uint64 `json:"index_bytes"`
 	ReservedBytes    uint64 `json:"reserved_bytes"`
 	// PiecesPerMiB is 0 until fragmentation has first been measured.
-	PiecesPerMiB    float64 `json:"pieces_per_mib"`
+	PiecesPerMiB    float64 `json:"pieces_per_mib" from:"-"`
 	ScatteredChunks uint64  `json:"scattered_chunks"`
 	MovedBytes      uint64  `json:"moved_bytes"`
 	GivenBackBytes  uint64  `json:"given_back_bytes"`
 }
 
 // newDiskSpaceOut returns nil if the chunkserver has not reported its disk usage.
-func newDiskSpaceOut(d *metav1.DiskSpace) *diskSpaceOut {
-	if d == nil {
-		return nil
-	}
-	o := &diskSpaceOut{
-		DataFileBytes: d.GetDataFile(), ContentBytes: d.GetContent(), VersionsBytes: d.GetVersions(), IncomingBytes: d.GetIncoming(),
-		LoggedBytes: d.GetLogged(), ReclaimableBytes: d.GetReclaimable(), SpareBytes: d.GetSpare(), HolesBytes: d.GetHoles(),
-		RaftLogBytes: d.GetRaftLog(), IndexBytes: d.GetIndex(), ReservedBytes: d.GetReserved(),
-		ScatteredChunks: d.GetScatteredChunks(), MovedBytes: d.GetMoved(), GivenBackBytes: d.GetGivenBack(),
-	}
+var newDiskSpaceOut = converter[*metav1.DiskSpace, *diskSpaceOut]()
+
+func (o *diskSpaceOut) derive(from proto.Message) {
+	d := from.(*metav1.DiskSpace)
 	if n := d.GetBlocks(); n > 0 {
 		o.PiecesPerMiB = float64(d.GetPieces()) * (1 << 20) / blockBytes / float64(n)
 	}
-	return o
 }
 
 // table prints the disk usage, omitting the optional parts that are 0.

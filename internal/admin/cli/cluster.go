@@ -7,9 +7,11 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
@@ -23,9 +25,9 @@ type statusOut struct {
 	Healthy               bool              `json:"healthy"`
 	Problems              []string          `json:"problems"`
 	Alarms                []alarmOut        `json:"alarms"`
-	Incidents             []incidentOut     `json:"incidents"`
+	Incidents             []incidentOut     `json:"incidents" from:"-"`
 	Notes                 []string          `json:"notes"`
-	Pools                 []usableOut       `json:"pools"`
+	Pools                 []usableOut       `json:"pools" from:"Usable"`
 	Volumes               uint32            `json:"volumes"`
 	ProvisionedBytes      uint64            `json:"provisioned_bytes"`
 	CapacityBytes         uint64            `json:"capacity_bytes"`
@@ -54,7 +56,7 @@ type etcdOut struct {
 	SizeBytes  uint64 `json:"size_bytes"`
 	InUseBytes uint64 `json:"in_use_bytes"`
 	QuotaBytes uint64 `json:"quota_bytes"`
-	Machine    string `json:"machine,omitempty"`
+	Machine    string `json:"machine,omitempty" from:"MachineName"`
 	Learner    bool   `json:"learner"`
 }
 
@@ -66,41 +68,12 @@ type metaserverOut struct {
 	SinceUnixMs int64  `json:"since_unix_ms"`
 }
 
-func newStatusOut(r *metav1.ClusterStatusReply) statusOut {
-	out := statusOut{
-		ClusterID: r.GetClusterId(), Version: r.GetVersion(), Level: r.GetLevel(), Healthy: r.GetHealthy(), Problems: orEmpty(r.GetProblems()),
-		Notes: orEmpty(r.GetNotes()), Volumes: r.GetVolumes(), ProvisionedBytes: r.GetProvisioned(), CapacityBytes: r.GetCapacity(),
-		UsedBytes: r.GetUsed(), UsageUnknown: r.GetUsageUnknown(), Copysets: r.GetCopysets(), CopysetsWithoutQuorum: r.GetCopysetsWithoutQuorum(),
-		CopysetsDegraded: r.GetCopysetsDegraded(), Metaservers: []metaserverOut{}, Chunkservers: []chunkserverOut{}, Gateways: []gatewayOut{},
-		Alarms: newAlarmsOut(r.GetAlarms()), Etcd: []etcdOut{}, Access: cmp.Or(r.GetAccess(), "open"), Pools: []usableOut{},
-	}
-	out.Incidents = newIncidentsOut(r)
-	for _, u := range r.GetUsable() {
-		out.Pools = append(out.Pools, newUsableOut(u))
-	}
-	out.Tasks, out.Shutdown = collectTasks(r.GetTasks()), newShutdownOut(r.GetShutdown())
-	out.OneCopySinceUnixMs = r.GetOneCopySinceUnixMs()
-	out.OkToStop = newOkToStopOut(r.GetOkToStop())
-	for _, m := range r.GetEtcd() {
-		out.Etcd = append(out.Etcd, etcdOut{m.GetEndpoint(), m.GetAnswers(), m.GetSize(), m.GetInUse(), m.GetQuota(), m.GetMachineName(), m.GetLearner()})
-	}
-	for _, m := range r.GetMetaservers() {
-		out.Metaservers = append(out.Metaservers, metaserverOut{m.GetName(), m.GetAddress(), m.GetActive(), m.GetVersion(), m.GetSinceUnixMs()})
-	}
-	out.Machines = newMachinesOut(r.GetMachines())
-	out.DownMetaservers = []metaserverOut{}
-	out.RefusedLogins = newRefusedLoginsOut(r.GetRefusedLogins())
-	out.LostPaths = newLostPathsOut(r.GetLostPaths())
-	for _, m := range r.GetDownMetaservers() {
-		out.DownMetaservers = append(out.DownMetaservers, metaserverOut{Name: m.GetName(), Address: m.GetAddress(), Version: m.GetVersion()})
-	}
-	for _, c := range r.GetChunkservers() {
-		out.Chunkservers = append(out.Chunkservers, newChunkserverOut(c))
-	}
-	for _, g := range r.GetGateways() {
-		out.Gateways = append(out.Gateways, newGatewayOut(g))
-	}
-	return out
+var newStatusOut = converter[*metav1.ClusterStatusReply, statusOut]()
+
+func (o *statusOut) derive(from proto.Message) {
+	r := from.(*metav1.ClusterStatusReply)
+	o.Access = cmp.Or(o.Access, "open")
+	o.Incidents = collect(apistate.Incidents(r), newIncidentOut)
 }
 
 func clusterCommand() *cobra.Command {

@@ -57,31 +57,9 @@ type objectOut struct {
 	Name string `json:"name"`
 }
 
-func newAlarmsOut(all []*metav1.Alarm) []alarmOut {
-	out := []alarmOut{}
-	for _, a := range all {
-		o := alarmOut{
-			ID: a.GetId(), Severity: a.GetSeverity(), Title: a.GetTitle(), Text: a.GetText(), Remedy: a.GetRemedy(),
-			Chunkserver: a.GetChunkserver(), Machine: a.GetMachine(), PartOf: a.GetPartOf(), Actions: newActionsOut(a.GetActions()), Objects: []objectOut{},
-		}
-		for _, x := range a.GetObjects() {
-			o.Objects = append(o.Objects, objectOut{x.GetKind(), x.GetName()})
-		}
-		out = append(out, o)
-	}
-	return out
-}
+var newAlarmsOut = converter[[]*metav1.Alarm, []alarmOut]()
 
-func newActionsOut(all []*metav1.Action) []actionOut {
-	out := []actionOut{}
-	for _, x := range all {
-		out = append(out, actionOut{
-			Command: x.GetCommand(), Arguments: orEmpty(x.GetArguments()), Incomplete: x.GetIncomplete(), Changes: x.GetChanges(),
-			Condition: action.Condition(x.GetCondition()), Machine: x.GetMachine(),
-		})
-	}
-	return out
-}
+var newActionsOut = converter[[]*metav1.Action, []actionOut]()
 
 // printCheck prints the status for a monitoring system: a summary in the first line, then one line for each incident.
 func (o *statusOut) printCheck(inv *invocation, withAlarms bool) error {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
@@ -40,20 +42,10 @@ type incidentOut struct {
 	steps apistate.Steps
 }
 
-func newIncidentsOut(r *metav1.ClusterStatusReply) []incidentOut {
-	out := []incidentOut{}
-	for _, i := range apistate.Incidents(r) {
-		out = append(out, newIncidentOut(i))
-	}
-	return out
-}
+var newIncidentOut = converter[*metav1.Incident, incidentOut]()
 
-func newIncidentOut(i *metav1.Incident) incidentOut {
-	return incidentOut{
-		ID: i.GetId(), Severity: i.GetSeverity(), Title: i.GetTitle(), Text: i.GetText(), Impact: i.GetImpact(), Remedy: i.GetRemedy(),
-		Actions: newActionsOut(i.GetActions()), Volumes: orEmpty(i.GetVolumes()), VolumeCount: i.GetVolumeCount(),
-		Hosts: orEmpty(i.GetHosts()), HostCount: i.GetHostCount(), Alarms: orEmpty(i.GetAlarms()), steps: apistate.StepsOf(i),
-	}
+func (i *incidentOut) derive(from proto.Message) {
+	i.steps = apistate.StepsOf(from.(*metav1.Incident))
 }
 
 // line returns the incident on one line.

@@ -30,12 +30,7 @@ type channelOut struct {
 	Queued             uint32 `json:"queued"`
 }
 
-func newChannelOut(c *metav1.Channel) channelOut {
-	return channelOut{
-		c.GetName(), c.GetKind(), c.GetDestination(), c.GetSeverity(), c.GetHeartbeatSeconds(), c.GetCreatedUnixMs(), c.GetLastDeliveryUnixMs(),
-		c.GetLastError(), c.GetLastErrorUnixMs(), c.GetFailing(), c.GetQueued(),
-	}
-}
+var newChannelOut = converter[*metav1.Channel, channelOut]()
 
 // sends says what a channel receives.
 func (c channelOut) sends() string {

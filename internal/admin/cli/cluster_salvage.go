@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -23,13 +24,13 @@ import (
 type salvageOut struct {
 	Lost      []uint64            `json:"lost"`
 	Needed    bool                `json:"needed"`
-	Applied   bool                `json:"applied"`
+	Applied   bool                `json:"applied" from:"-"`
 	Obstacles []string            `json:"obstacles"`
 	Effects   []string            `json:"effects"`
 	Warnings  []string            `json:"warnings"`
 	Copysets  []salvageCopysetOut `json:"copysets"`
 	Volumes   []salvageVolumeOut  `json:"volumes"`
-	Next      []string            `json:"next"`
+	Next      []string            `json:"next" from:"-"`
 }
 
 type salvageCopysetOut struct {
@@ -59,25 +60,10 @@ type salvageVolumeOut struct {
 	LastBackupUnixMs int64    `json:"last_backup_unix_ms"`
 }
 
-func newSalvageOut(p *metav1.SalvagePlan) *salvageOut {
-	o := &salvageOut{
-		Lost: orEmpty(p.GetLost()), Needed: p.GetNeeded(), Obstacles: orEmpty(p.GetObstacles()), Effects: orEmpty(p.GetEffects()),
-		Warnings: orEmpty(p.GetWarnings()), Copysets: []salvageCopysetOut{}, Volumes: []salvageVolumeOut{}, Next: []string{},
-	}
-	for _, c := range p.GetCopysets() {
-		out := salvageCopysetOut{c.GetId(), []survivorOut{}, c.GetWithoutSurvivor(), c.GetWaits()}
-		for _, s := range c.GetSurvivors() {
-			out.Survivors = append(out.Survivors, survivorOut{s.GetChunkserver(), s.GetLastTerm(), s.GetLastIndex(), s.GetLeaderlessMs(), s.GetLeaderlessLonger()})
-		}
-		o.Copysets = append(o.Copysets, out)
-	}
-	for _, v := range p.GetVolumes() {
-		o.Volumes = append(o.Volumes, salvageVolumeOut{
-			v.GetId(), v.GetName(), v.GetDeleted(), v.GetSnapshots(), v.GetCopysets(), v.GetWithoutSurvivor(), orEmpty(v.GetMappedTo()),
-			v.GetLastBackup(), v.GetLastBackupUnixMs(),
-		})
-	}
-	return o
+var newSalvageOut = converter[*metav1.SalvagePlan, *salvageOut]()
+
+func (o *salvageOut) derive(proto.Message) {
+	o.Next = []string{}
 }
 
 // writeSalvagePlan prints a plan, without its obstacles.

@@ -32,12 +32,7 @@ type shutdownOut struct {
 }
 
 // newShutdownOut returns nil if there is no shutdown.
-func newShutdownOut(s *metav1.Shutdown) *shutdownOut {
-	if s == nil {
-		return nil
-	}
-	return &shutdownOut{s.GetPhase(), s.GetSinceUnixMs(), s.GetUntilUnixMs(), orEmpty(s.GetPending()), orEmpty(s.GetByHand())}
-}
+var newShutdownOut = converter[*metav1.Shutdown, *shutdownOut]()
 
 // shutdownResultOut is the result of cluster shutdown in JSON.
 type shutdownResultOut struct {

@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -16,29 +17,29 @@ import (
 type usableOut struct {
 	Pool                string  `json:"pool"`
 	Replicas            uint32  `json:"replicas"`
-	UsableFreeBytes     uint64  `json:"usable_free_bytes"`
-	UsableCapacityBytes uint64  `json:"usable_capacity_bytes"`
+	UsableFreeBytes     uint64  `json:"usable_free_bytes" from:"Free"`
+	UsableCapacityBytes uint64  `json:"usable_capacity_bytes" from:"Capacity"`
 	ProvisionedBytes    uint64  `json:"provisioned_bytes"`
-	ProvisionedRatio    float64 `json:"provisioned_ratio"`
-	GrowthBytesPerDay   *uint64 `json:"growth_bytes_per_day"`
-	FullInSeconds       *uint64 `json:"full_in_seconds"`
+	ProvisionedRatio    float64 `json:"provisioned_ratio" from:"-"`
+	GrowthBytesPerDay   *uint64 `json:"growth_bytes_per_day" from:"-"`
+	FullInSeconds       *uint64 `json:"full_in_seconds" from:"-"`
 	// Unknown means that the usable sizes are 0 only because the disks are not reporting.
 	Unknown bool `json:"usable_unknown,omitempty"`
 	text    string
 }
 
-func newUsableOut(u *metav1.UsableSpace) usableOut {
-	out := usableOut{
-		Pool: u.GetPool(), Replicas: u.GetReplicas(), UsableFreeBytes: u.GetFree(), UsableCapacityBytes: u.GetCapacity(),
-		ProvisionedBytes: u.GetProvisioned(), ProvisionedRatio: adminapi.ProvisionedRatio(u), Unknown: u.GetUnknown(), text: adminapi.UsableText(u),
-	}
+var newUsableOut = converter[*metav1.UsableSpace, usableOut]()
+
+func (o *usableOut) derive(from proto.Message) {
+	u := from.(*metav1.UsableSpace)
+	o.ProvisionedRatio = adminapi.ProvisionedRatio(u)
+	o.text = adminapi.UsableText(u)
 	if t := u.GetTrend(); t != nil {
-		out.GrowthBytesPerDay = new(t.GetBytesPerDay())
+		o.GrowthBytesPerDay = new(t.GetBytesPerDay())
 		if t.GetFullInSeconds() > 0 {
-			out.FullInSeconds = new(t.GetFullInSeconds())
+			o.FullInSeconds = new(t.GetFullInSeconds())
 		}
 	}
-	return out
 }
 
 // poolSpaceOut is the account of a pool's disks in JSON.
@@ -64,16 +65,10 @@ type spaceItemOut struct {
 	Note       string   `json:"note"`
 }
 
-func newPoolSpaceOut(p *metav1.PoolSpace) poolSpaceOut {
-	out := poolSpaceOut{usableOut: newUsableOut(p.GetUsable()), TotalBytes: p.GetTotal(), Notes: orEmpty(p.GetNotes())}
-	for _, r := range p.GetRows() {
-		row := spaceRowOut{r.GetKind(), r.GetBytes(), r.GetRemedy(), []spaceItemOut{}}
-		for _, i := range r.GetItems() {
-			row.Items = append(row.Items, spaceItemOut{i.GetName(), i.GetBytes(), i.GetFrees(), orEmpty(i.GetCommands()), i.GetNote()})
-		}
-		out.Rows = append(out.Rows, row)
-	}
-	return out
+var newPoolSpaceOut = converter[*metav1.PoolSpace, poolSpaceOut]()
+
+func (o *poolSpaceOut) derive(from proto.Message) {
+	o.usableOut = newUsableOut(from.(*metav1.PoolSpace).GetUsable())
 }
 
 // clusterSpace returns the command "cluster space".

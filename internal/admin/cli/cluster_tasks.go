@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -38,21 +39,10 @@ type transferOut struct {
 	ReplicasEstimated uint32 `json:"replicas_estimated"`
 }
 
-func collectTasks(tasks []*metav1.Task) []taskOut {
-	out := []taskOut{}
-	for _, t := range tasks {
-		o := taskOut{
-			Kind: t.GetKind(), Subject: t.GetSubject(), Done: t.GetDone(), Total: t.GetTotal(), StartedUnixMs: t.GetStartedUnixMs(), Error: t.GetError(),
-			FromChunkserver: t.GetFromChunkserver(), ToChunkserver: t.GetToChunkserver(), progress: adminapi.NewProgress(t, time.Now()),
-		}
-		if x := t.GetTransfer(); x != nil {
-			o.Transfer = &transferOut{
-				x.GetDoneBytes(), x.GetTotalBytes(), x.GetBytesPerSecond(), x.GetSecondsLeft(), x.GetReplicasLeft(), x.GetReplicasEstimated(),
-			}
-		}
-		out = append(out, o)
-	}
-	return out
+var collectTasks = converter[[]*metav1.Task, []taskOut]()
+
+func (o *taskOut) derive(from proto.Message) {
+	o.progress = adminapi.NewProgress(from.(*metav1.Task), time.Now())
 }
 
 // clusterTasks returns the command "cluster tasks".

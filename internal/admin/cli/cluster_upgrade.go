@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
@@ -15,8 +16,8 @@ import (
 type upgradeOut struct {
 	// Level is the cluster's feature level, and NewestLevel the highest that the active metaserver supports.
 	Level       uint32             `json:"level"`
-	NewestLevel uint32             `json:"newest_level"`
-	Finished    bool               `json:"finished"`
+	NewestLevel uint32             `json:"newest_level" from:"Newest"`
+	Finished    bool               `json:"finished" from:"-"`
 	Next        string             `json:"next"`
 	Obstacles   []string           `json:"obstacles"`
 	Daemons     []upgradeDaemonOut `json:"daemons"`
@@ -34,15 +35,11 @@ type upgradeDaemonOut struct {
 	Up    bool   `json:"up"`
 }
 
-func newUpgradeOut(r *metav1.UpgradeStatusReply) upgradeOut {
-	out := upgradeOut{
-		Level: r.GetLevel(), NewestLevel: r.GetNewest(), Finished: r.GetLevel() >= r.GetNewest(), Next: r.GetNext(),
-		Obstacles: orEmpty(r.GetObstacles()), Daemons: []upgradeDaemonOut{}, Progress: newUpgradeProgressOut(r.GetProgress()),
-	}
-	for _, d := range r.GetDaemons() {
-		out.Daemons = append(out.Daemons, upgradeDaemonOut{d.GetKind(), d.GetName(), d.GetAddress(), d.GetVersion(), d.GetLevel(), d.GetUp()})
-	}
-	return out
+var newUpgradeOut = converter[*metav1.UpgradeStatusReply, upgradeOut]()
+
+func (o *upgradeOut) derive(from proto.Message) {
+	r := from.(*metav1.UpgradeStatusReply)
+	o.Finished = r.GetLevel() >= r.GetNewest()
 }
 
 func (o *upgradeOut) table(w io.Writer) {

@@ -53,24 +53,10 @@ type upgradeMachineOut struct {
 	EndedUnixMs   int64  `json:"ended_unix_ms"`
 }
 
-func newUpgradeMachinesOut(all []*metav1.UpgradeMachine) []upgradeMachineOut {
-	out := []upgradeMachineOut{}
-	for _, m := range all {
-		out = append(out, upgradeMachineOut{m.GetName(), m.GetState(), m.GetRunning(), m.GetInstalled(), m.GetStartedUnixMs(), m.GetEndedUnixMs()})
-	}
-	return out
-}
+var newUpgradeMachinesOut = converter[[]*metav1.UpgradeMachine, []upgradeMachineOut]()
 
 // newUpgradeProgressOut returns nil for nil.
-func newUpgradeProgressOut(p *metav1.UpgradeProgress) *upgradeProgressOut {
-	if p == nil {
-		return nil
-	}
-	return &upgradeProgressOut{
-		p.GetState(), p.GetVersion(), p.GetStep(), p.GetProblem(), p.GetRemedy(), p.GetAcceptPause(), p.GetStartedUnixMs(), p.GetEndedUnixMs(),
-		newUpgradeMachinesOut(p.GetMachines()),
-	}
-}
+var newUpgradeProgressOut = converter[*metav1.UpgradeProgress, *upgradeProgressOut]()
 
 // upgradeTook formats the time between two moments, or returns "" if one is missing.
 func upgradeTook(startedUnixMs, endedUnixMs int64) string {

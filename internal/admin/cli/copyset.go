@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -80,7 +81,7 @@ func (c *comparisonOut) text() string {
 type peerOut struct {
 	ID          uint64 `json:"id"`
 	Chunkserver uint64 `json:"chunkserver"`
-	Role        string `json:"role"`
+	Role        string `json:"role" from:"-"`
 	Match       uint64 `json:"match"`
 	Up          bool   `json:"up"`
 }
@@ -98,31 +99,14 @@ type operationOut struct {
 	Stalled        string `json:"stalled"`
 }
 
-func newCopysetOut(c *metav1.Copyset) copysetOut {
-	out := copysetOut{
-		ID: c.GetId(), Pool: c.GetPool(), ConfVersion: c.GetConfVersion(), Quorum: c.GetQuorum(), Leader: c.GetLeader(),
-		Term: c.GetTerm(), Commit: c.GetCommit(), AllocatedBytes: c.GetAllocated(), AllocatedUnknown: c.GetAllocatedUnknown(), Peers: []peerOut{},
+var newCopysetOut = converter[*metav1.Copyset, copysetOut]()
+
+func (p *peerOut) derive(from proto.Message) {
+	msg := from.(*metav1.Peer)
+	p.Role = "voter"
+	if msg.GetRole() == metav1.PeerRole_PEER_ROLE_LEARNER {
+		p.Role = "learner"
 	}
-	for _, p := range c.GetPeers() {
-		role := "voter"
-		if p.GetRole() == metav1.PeerRole_PEER_ROLE_LEARNER {
-			role = "learner"
-		}
-		out.Peers = append(out.Peers, peerOut{p.GetId(), p.GetChunkserver(), role, p.GetMatch(), p.GetUp()})
-	}
-	if t := c.GetTwoCopies(); t != nil {
-		out.TwoCopies = &twoCopiesOut{orEmpty(t.GetCurrent()), t.GetOneCopySinceUnixMs(), t.GetTakeovers(), t.GetDiverged()}
-	}
-	if v := c.GetComparison(); v != nil {
-		out.Comparison = &comparisonOut{v.GetIndex(), orEmpty(v.GetPeers()), v.GetDiffer(), orEmpty(v.GetOdd())}
-	}
-	if o := c.GetOperation(); o != nil {
-		out.Operation = &operationOut{
-			o.GetKind(), o.GetStep(), o.GetOldPeer(), o.GetNewPeer(), o.GetNewChunkserver(), o.GetStartedUnixMs(),
-			o.GetDoneBytes(), o.GetTotalBytes(), o.GetError(), o.GetStalled(),
-		}
-	}
-	return out
 }
 
 func copysetCommand() *cobra.Command {

@@ -35,16 +35,7 @@ type driveHealthOut struct {
 }
 
 // newDriveHealthOut returns nil for nil.
-func newDriveHealthOut(h *metav1.DriveHealth) *driveHealthOut {
-	if h == nil {
-		return nil
-	}
-	return &driveHealthOut{
-		Device: h.GetDevice(), Model: h.GetModel(), Serial: h.GetSerial(), State: h.GetState(), Reason: h.GetReason(), ReadUnixMs: h.GetReadUnixMs(),
-		WearPercent: h.WearPercent, TemperatureCelsius: h.TemperatureCelsius, MediaErrors: h.MediaErrors,
-		ReallocatedSectors: h.ReallocatedSectors, PendingSectors: h.PendingSectors, PowerOnHours: h.PowerOnHours,
-	}
-}
+var newDriveHealthOut = converter[*metav1.DriveHealth, *driveHealthOut]()
 
 // clusterDiskOut is a disk of any machine in JSON. See metav1.Disk for the fields.
 type clusterDiskOut struct {
@@ -121,17 +112,12 @@ type clusterDeviceOut struct {
 	// UnknownData means that the drive is not free only because it has data without a known signature.
 	UnknownData bool `json:"unknown_data"`
 	// Disk is the ID of the disk whose data is on the device, or 0.
-	Disk uint64 `json:"disk"`
+	Disk uint64 `json:"disk" from:"Chunkserver"`
 	// Health is null if the drive has reported none.
 	Health *driveHealthOut `json:"health"`
 }
 
-func newClusterDeviceOut(d *metav1.OtherDevice) clusterDeviceOut {
-	return clusterDeviceOut{
-		Machine: d.GetMachine(), Device: d.GetDevice(), SizeBytes: d.GetSize(), Model: d.GetModel(), Serial: d.GetSerial(), Free: d.GetFree(),
-		Reason: d.GetReason(), UnknownData: d.GetUnknownData(), Disk: d.GetChunkserver(), Health: newDriveHealthOut(d.GetHealth()),
-	}
-}
+var newClusterDeviceOut = converter[*metav1.OtherDevice, clusterDeviceOut]()
 
 // clusterDisksOut is the result of "disk list" in JSON.
 type clusterDisksOut struct {

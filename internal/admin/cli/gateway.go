@@ -37,16 +37,7 @@ type downPortalOut struct {
 	Interface string `json:"interface"`
 }
 
-func newGatewayOut(g *metav1.Gateway) gatewayOut {
-	var down []downPortalOut
-	for _, d := range g.GetDownPortals() {
-		down = append(down, downPortalOut{d.GetAddress(), d.GetInterface()})
-	}
-	return gatewayOut{
-		g.GetId(), g.GetName(), g.GetUp(), orEmpty(g.GetPortals()), g.GetTpgt(), g.GetRelativePort(), g.GetVersion(), g.GetSessions(),
-		g.GetLastHeartbeatUnixMs(), g.GetClockSkewMs(), g.GetAdminAddress(), g.GetCutOff(), g.GetUnannouncedPortals(), down, g.GetNoLink(),
-	}
-}
+var newGatewayOut = converter[*metav1.Gateway, gatewayOut]()
 
 // portals lists the gateway's portals for display.
 func (g *gatewayOut) portals() string {

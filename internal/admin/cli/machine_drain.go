@@ -28,18 +28,6 @@ type machineDrainOut struct {
 	text           string
 }
 
-// newMachineDrainOut returns nil for a machine that is not being drained.
-func newMachineDrainOut(m *metav1.Machine) *machineDrainOut {
-	d := m.GetDrain()
-	if d == nil {
-		return nil
-	}
-	return &machineDrainOut{
-		d.GetSinceUnixMs(), d.GetDone(), orEmpty(d.GetPending()), d.GetDoneBytes(), d.GetTotalBytes(), d.GetBytesPerSecond(), d.GetSecondsLeft(),
-		d.GetReplicasLeft(), d.GetError(), machineDrainText(m),
-	}
-}
-
 // machineDrainText describes the progress of a machine's drain.
 func machineDrainText(m *metav1.Machine) string {
 	if m.GetDrain().GetDone() {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -28,9 +29,7 @@ type machineOut struct {
 	ExpiresUnixMs int64    `json:"expires_unix_ms"`
 }
 
-func newMachineOut(m *metav1.Machine) machineOut {
-	return machineOut{m.GetId(), m.GetName(), m.GetAddress(), m.GetRoles(), orEmpty(m.GetDaemons()), m.GetLeaving(), m.GetJoinedUnixMs(), m.GetExpiresUnixMs()}
-}
+var newMachineOut = converter[*metav1.Machine, machineOut]()
 
 // machineStateOut is a machine with its state in JSON.
 type machineStateOut struct {
@@ -81,31 +80,14 @@ type listedDiskOut struct {
 	UsageUnknown bool `json:"usage_unknown,omitempty"`
 }
 
-func newMachinesOut(all []*metav1.Machine) []machineStateOut {
-	out := []machineStateOut{}
-	for _, m := range all {
-		o := machineStateOut{
-			newMachineOut(m), m.GetState(), m.GetZone(), m.GetVersion(), m.GetConsoleUrl(), m.GetSupervised(), m.GetLastSeenUnixMs(), m.GetConfigError(),
-			[]machineDaemonOut{},
-			[]listedDiskOut{},
-			newMaintenanceOut(m.GetMaintenance()), newMachineDrainOut(m), nil,
-		}
-		for _, d := range m.GetSystemDisks() {
-			o.SystemDisks = append(o.SystemDisks, systemDiskOut{d.GetDir(), d.GetCapacity(), d.GetUsed()})
-		}
-		for _, d := range m.GetKnownDaemons() {
-			o.KnownDaemons = append(o.KnownDaemons, machineDaemonOut{
-				d.GetRole(), d.GetName(), d.GetChunkserver(), d.GetAddress(), d.GetState(), d.GetActive(), d.GetFailing(), d.GetError(), d.GetRestarts(), d.GetDir(),
-			})
-		}
-		for _, d := range m.GetDisks() {
-			o.Disks = append(o.Disks, listedDiskOut{
-				d.GetChunkserver(), d.GetDir(), d.GetPool(), d.GetState(), d.GetCapacity(), d.GetUsed(), newLocationOut(d.GetLocation()), d.GetUsageUnknown(),
-			})
-		}
-		out = append(out, o)
+var newMachinesOut = converter[[]*metav1.Machine, []machineStateOut]()
+
+func (m *machineStateOut) derive(from proto.Message) {
+	msg := from.(*metav1.Machine)
+	m.machineOut = newMachineOut(msg)
+	if m.Drain != nil {
+		m.Drain.text = machineDrainText(msg)
 	}
-	return out
 }
 
 // title names a daemon, as in "gateway m2" or "chunkserver 3".

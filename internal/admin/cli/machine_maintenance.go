@@ -23,12 +23,7 @@ type maintenanceOut struct {
 }
 
 // newMaintenanceOut returns nil for a machine that is not in maintenance.
-func newMaintenanceOut(m *metav1.Maintenance) *maintenanceOut {
-	if m == nil {
-		return nil
-	}
-	return &maintenanceOut{m.GetSinceUnixMs(), m.GetUntilUnixMs(), m.GetReady(), orEmpty(m.GetPending())}
-}
+var newMaintenanceOut = converter[*metav1.Maintenance, *maintenanceOut]()
 
 func machineMaintenance() *cobra.Command {
 	var c *cobra.Command

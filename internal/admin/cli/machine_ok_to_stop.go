@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -42,11 +43,10 @@ type okToStopOut struct {
 }
 
 // newOkToStopOut returns nil if s is nil.
-func newOkToStopOut(s *metav1.OkToStop) *okToStopOut {
-	if s == nil {
-		return nil
-	}
-	return &okToStopOut{orEmpty(s.GetMachines()), orEmpty(s.GetAfterCatchUp()), s.GetSecondsLeft(), orEmpty(s.GetRefused()), adminapi.OkToStopText(s).Plain()}
+var newOkToStopOut = converter[*metav1.OkToStop, *okToStopOut]()
+
+func (o *okToStopOut) derive(from proto.Message) {
+	o.text = adminapi.OkToStopText(from.(*metav1.OkToStop)).Plain()
 }
 
 func machineOKToStop() *cobra.Command {

@@ -35,15 +35,7 @@ type poolOut struct {
 	OneCopySinceUnixMs  int64    `json:"one_copy_since_unix_ms,omitempty"`
 }
 
-func newPoolOut(p *metav1.Pool) poolOut {
-	return poolOut{
-		Name: p.GetName(), UsableFreeBytes: p.GetUsableFree(), UsableCapacityBytes: p.GetUsableCapacity(), ProvisionedBytes: p.GetProvisioned(),
-		OvercommitMax: p.GetOvercommitMax(), Replicas: p.GetReplicas(), Explicit: p.GetExplicit(), Zones: orEmpty(p.GetZones()),
-		Chunkservers: p.GetChunkservers(), Volumes: p.GetVolumes(), Copysets: p.GetCopysets(), CopysetsBelow: p.GetCopysetsBelow(),
-		CopysetsAbove: p.GetCopysetsAbove(), Warnings: orEmpty(p.GetWarnings()), ReplicasGoal: p.GetReplicasGoal(), UsableUnknown: p.GetUsableUnknown(),
-		BackupSharePercent: p.GetBackupSharePercent(), OneCopySinceUnixMs: p.GetOneCopySinceUnixMs(),
-	}
-}
+var newPoolOut = converter[*metav1.Pool, poolOut]()
 
 // poolReplicas returns a pool's replica count, with the count to which it will grow.
 func poolReplicas(p *metav1.Pool) string {

@@ -36,13 +36,10 @@ type repositoryOut struct {
 	Scrub *repositoryScrubOut `json:"scrub"`
 }
 
-func newRepositoryOut(r *metav1.Repository) repositoryOut {
-	return repositoryOut{
-		Name: r.GetName(), ID: r.GetId(), URL: r.GetUrl(), Endpoint: r.GetEndpoint(), Region: r.GetRegion(), ReadOnly: r.GetReadOnly(),
-		AddedUnixMs: r.GetAddedUnixMs(), Backups: r.GetBackups(), MetadataUnixMs: r.GetMetadataUnixMs(), Error: r.GetError(),
-		Format: max(r.GetFormat(), 1),
-		Scrub:  newRepositoryScrubOut(r.GetScrub()),
-	}
+var newRepositoryOut = converter[*metav1.Repository, repositoryOut]()
+
+func (o *repositoryOut) derive(proto.Message) {
+	o.Format = max(o.Format, 1)
 }
 
 func (o repositoryOut) location() string {

@@ -17,12 +17,7 @@ type repositoryScrubOut struct {
 	Error          string `json:"error"`
 }
 
-func newRepositoryScrubOut(m *metav1.RepositoryScrub) *repositoryScrubOut {
-	if m == nil {
-		return nil
-	}
-	return &repositoryScrubOut{m.GetDays(), m.GetPercent(), m.GetFinishedUnixMs(), m.GetDamagedBackups(), m.GetError()}
-}
+var newRepositoryScrubOut = converter[*metav1.RepositoryScrub, *repositoryScrubOut]()
 
 // noteScrubCost says what the scrub of an S3 repository downloads, because that can be most of a cloud provider's bill.
 func (inv *invocation) noteScrubCost(r *metav1.Repository) {

@@ -57,22 +57,7 @@ type connectionOut struct {
 	DataDigest   string `json:"data_digest"`
 }
 
-func newSessionOut(s *metav1.Session) sessionOut {
-	out := sessionOut{
-		Gateway: s.GetGateway(), TSIH: s.GetTsih(), ISID: s.GetIsid(), Initiator: s.GetInitiator(), Alias: s.GetAlias(),
-		Target: s.GetTarget(), User: s.GetUser(), SinceUnixMs: s.GetSinceUnixMs(), Connections: []connectionOut{}, Keys: s.GetKeys(),
-		InFlight: s.GetInFlight(), Window: s.GetWindow(), Commands: s.GetCommands(), Failed: s.GetFailed(),
-		Aborted: s.GetAborted(), Rejected: s.GetRejected(), ReadBytes: s.GetReadBytes(), WriteBytes: s.GetWriteBytes(),
-		Unresponsive: s.GetUnresponsive(), NoLink: s.GetNoLink(), Host: s.GetHost(), AccessState: s.GetAccessState(),
-		HiddenLUNs: s.GetHiddenLuns(), OutdatedSecret: s.GetOutdatedSecret(),
-	}
-	for _, c := range s.GetConnections() {
-		out.Connections = append(out.Connections, connectionOut{
-			c.GetCid(), c.GetInitiator(), c.GetPortal(), c.GetHeaderDigest(), c.GetDataDigest(),
-		})
-	}
-	return out
-}
+var newSessionOut = converter[*metav1.Session, sessionOut]()
 
 // from returns the addresses from which the initiator connects.
 func (s *sessionOut) from() string {
@@ -113,13 +98,7 @@ type lostPathOut struct {
 	Cause       string `json:"cause,omitempty"`
 }
 
-func newLostPathsOut(all []*metav1.LostPath) []lostPathOut {
-	out := []lostPathOut{}
-	for _, l := range all {
-		out = append(out, lostPathOut{l.GetInitiator(), l.GetTarget(), l.GetGateway(), l.GetLast(), l.GetSinceUnixMs(), l.GetCause()})
-	}
-	return out
-}
+var newLostPathsOut = converter[[]*metav1.LostPath, []lostPathOut]()
 
 // lossCause says why a path was lost.
 func lossCause(l *metav1.LostPath) string {

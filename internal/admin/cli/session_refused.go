@@ -27,16 +27,7 @@ type refusedLoginOut struct {
 	HasAccess   bool   `json:"has_access"`
 }
 
-func newRefusedLoginsOut(all []*metav1.RefusedLogin) []refusedLoginOut {
-	out := []refusedLoginOut{}
-	for _, l := range all {
-		out = append(out, refusedLoginOut{
-			l.GetInitiator(), l.GetTarget(), l.GetGateway(), l.GetAddress(), l.GetReason(), l.GetDetail(), l.GetCount(),
-			l.GetFirstUnixMs(), l.GetLastUnixMs(), l.GetHasAccess(),
-		})
-	}
-	return out
-}
+var newRefusedLoginsOut = converter[[]*metav1.RefusedLogin, []refusedLoginOut]()
 
 func writeRefusedLogins(w io.Writer, all []refusedLoginOut) {
 	writeRow(w, "GATEWAY", "INITIATOR", "FROM", "TARGET", "COUNT", "LAST", "REASON", "DETAIL")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
@@ -28,16 +29,16 @@ type snapshotOut struct {
 	VolumeID      uint64 `json:"volume_id"`
 	Name          string `json:"name"`
 	Cut           uint64 `json:"cut"`
-	State         string `json:"state"`
+	State         string `json:"state" from:"-"`
 	SizeBytes     uint64 `json:"size_bytes"`
 	CreatedUnixMs int64  `json:"created_unix_ms"`
 	Scheduled     bool   `json:"scheduled"`
 	// ForBackup is set if the cluster keeps the snapshot only for backups or a standby, and deletes it by itself.
 	ForBackup bool `json:"for_backup,omitempty"`
 	// These fields are null until the space usage has been computed.
-	UsedBytes     *uint64 `json:"used_bytes"`
-	UniqueBytes   *uint64 `json:"unique_bytes"`
-	CountedUnixMs *int64  `json:"counted_unix_ms"`
+	UsedBytes     *uint64 `json:"used_bytes" from:"-"`
+	UniqueBytes   *uint64 `json:"unique_bytes" from:"-"`
+	CountedUnixMs *int64  `json:"counted_unix_ms" from:"-"`
 	// Together is omitted from lists.
 	Together []string `json:"together,omitempty"`
 	// Clones are the volumes that inherit from the snapshot. They are also omitted from lists.
@@ -46,19 +47,16 @@ type snapshotOut struct {
 	Lost *lostOut `json:"lost,omitempty"`
 }
 
-func newSnapshotOut(m *metav1.Snapshot) snapshotOut {
-	o := snapshotOut{
-		Volume: m.GetVolume(), VolumeID: m.GetVolumeId(), Name: m.GetName(), Cut: m.GetCut(), SizeBytes: m.GetSize(),
-		State:         strings.ToLower(strings.TrimPrefix(m.GetState().String(), "SNAPSHOT_STATE_")),
-		CreatedUnixMs: m.GetCreatedUnixMs(), Scheduled: m.GetScheduled(), Together: m.GetTogether(), Clones: m.GetClones(),
-		ForBackup: m.GetForBackup(), Lost: newLostOut(m.GetLost()),
+var newSnapshotOut = converter[*metav1.Snapshot, snapshotOut]()
+
+func (o *snapshotOut) derive(from proto.Message) {
+	m := from.(*metav1.Snapshot)
+	o.State = strings.ToLower(strings.TrimPrefix(m.GetState().String(), "SNAPSHOT_STATE_"))
+	if space := m.GetSpace(); space != nil {
+		o.UsedBytes = &space.Used
+		o.UniqueBytes = &space.Unique
+		o.CountedUnixMs = &space.CountedUnixMs
 	}
-	if s := m.GetSpace(); s != nil {
-		o.UsedBytes = &s.Used
-		o.UniqueBytes = &s.Unique
-		o.CountedUnixMs = &s.CountedUnixMs
-	}
-	return o
 }
 
 func (o *snapshotOut) String() string { return o.Volume + "@" + o.Name }
@@ -155,13 +153,7 @@ daemon can be downgraded to a release without snapshots.`
 	return c
 }
 
-func newSnapshotsOut(all []*metav1.Snapshot) []snapshotOut {
-	out := []snapshotOut{}
-	for _, m := range all {
-		out = append(out, newSnapshotOut(m))
-	}
-	return out
-}
+var newSnapshotsOut = converter[[]*metav1.Snapshot, []snapshotOut]()
 
 const snapshotSpaceHelp = `USED is the amount of data in a snapshot. UNIQUE is the data that it shares with
 neither the volume nor another snapshot, which deleting it would free. Both

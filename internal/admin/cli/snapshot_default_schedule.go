@@ -21,12 +21,7 @@ type selectorOut struct {
 	Pool   string `json:"pool"`
 }
 
-func newSelectorOut(s *metav1.VolumeSelector) *selectorOut {
-	if s == nil {
-		return nil
-	}
-	return &selectorOut{s.GetLabels(), s.GetPool()}
-}
+var newSelectorOut = converter[*metav1.VolumeSelector, *selectorOut]()
 
 const defaultScheduleHelp = `Schedule snapshots and backups of all volumes, or of those with certain labels
 or in a pool, including future ones. Without flags, list the default schedules.

@@ -36,14 +36,7 @@ type standbyOut struct {
 	Overdue         bool   `json:"overdue"`
 }
 
-func newStandbyOut(b *metav1.Standby) standbyOut {
-	return standbyOut{
-		Volumes: orEmpty(b.GetVolumes()), State: b.GetState(), Repository: b.GetRepository(), Cluster: b.GetCluster(), Applied: b.GetApplied(),
-		AppliedUnixMs: b.GetAppliedUnixMs(), Newest: b.GetNewest(), CheckedUnixMs: b.GetCheckedUnixMs(), Job: b.GetJob(), DoneBytes: b.GetDone(),
-		TotalBytes: b.GetTotal(), Kept: orEmpty(b.GetKept()), Clones: orEmpty(b.GetClones()), SnapshotBytes: b.GetSnapshotBytes(), Error: b.GetError(),
-		IntervalSeconds: b.GetIntervalSeconds(), Overdue: b.GetOverdue(),
-	}
-}
+var newStandbyOut = converter[*metav1.Standby, standbyOut]()
 
 // standbyCopyOut is the result of a test or a promotion in JSON.
 type standbyCopyOut struct {

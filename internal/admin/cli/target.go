@@ -24,7 +24,7 @@ type targetOut struct {
 	Initiators    []initiatorOut `json:"initiators"`
 	Redirects     []redirectOut  `json:"redirects"`
 	// Sessions is set only by "target show".
-	Sessions []sessionOut `json:"sessions,omitempty"`
+	Sessions []sessionOut `json:"sessions,omitempty" from:"-"`
 	// PendingGateways is set only after a change that some gateways have not confirmed.
 	PendingGateways []string `json:"pending_gateways,omitempty"`
 	// PendingCopysets is set only after an access revocation that has not reached some copysets yet.
@@ -55,24 +55,7 @@ type redirectOut struct {
 	Permanent bool   `json:"permanent"`
 }
 
-func newTargetOut(t *metav1.Target) targetOut {
-	out := targetOut{
-		IQN: t.GetIqn(), Name: t.GetName(), CreatedUnixMs: t.GetCreatedUnixMs(), LUNs: []lunOut{}, Initiators: []initiatorOut{},
-		Redirects: []redirectOut{}, PendingGateways: t.GetPendingGateways(), PendingCopysets: t.GetPendingCopysets(),
-	}
-	for _, l := range t.GetLuns() {
-		out.LUNs = append(out.LUNs, lunOut{l.GetLun(), l.GetVolume(), l.GetVolumeId(), l.GetReadOnly()})
-	}
-	for _, i := range t.GetInitiators() {
-		out.Initiators = append(out.Initiators, initiatorOut{
-			i.GetName(), i.GetChapUser(), i.GetMutualUser(), i.GetChapRotating(), i.GetHost(), i.GetChapGenerated(),
-		})
-	}
-	for _, r := range t.GetRedirects() {
-		out.Redirects = append(out.Redirects, redirectOut{r.GetGateway(), r.GetAddress(), r.GetPermanent()})
-	}
-	return out
-}
+var newTargetOut = converter[*metav1.Target, targetOut]()
 
 func targetCommand() *cobra.Command {
 	return newGroup("target", "Manage iSCSI targets and host groups, their LUNs and access lists",

@@ -30,13 +30,7 @@ type userOut struct {
 	ProvisionedBytes uint64 `json:"provisioned_bytes"`
 }
 
-func newUserOut(u *metav1.User) userOut {
-	return userOut{
-		Name: u.GetName(), Role: u.GetRole(), CreatedUnixMs: u.GetCreatedUnixMs(), ExpiresUnixMs: u.GetExpiresUnixMs(),
-		HasPassword: u.GetHasPassword(), PasswordExposed: u.GetPasswordExposed(),
-		Prefix: u.GetPrefix(), QuotaBytes: u.GetQuota(), ProvisionedBytes: u.GetProvisioned(),
-	}
-}
+var newUserOut = converter[*metav1.User, userOut]()
 
 // limitCells returns the columns PREFIX, PROVISIONED and QUOTA.
 func (u userOut) limitCells() []any {

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -22,7 +23,7 @@ import (
 type volumeOut struct {
 	ID               uint64            `json:"id"`
 	Name             string            `json:"name"`
-	State            string            `json:"state"`
+	State            string            `json:"state" from:"-"`
 	SizeBytes        uint64            `json:"size_bytes"`
 	AllocatedBytes   uint64            `json:"allocated_bytes"`
 	Snapshots        uint32            `json:"snapshots"`
@@ -31,14 +32,14 @@ type volumeOut struct {
 	ChunkSizeBytes   uint32            `json:"chunk_size_bytes"`
 	StripeUnitBytes  uint32            `json:"stripe_unit_bytes"`
 	StripeCount      uint32            `json:"stripe_count"`
-	NAA              string            `json:"naa"`
+	NAA              string            `json:"naa" from:"-"`
 	Serial           string            `json:"serial"`
 	AccessGeneration uint64            `json:"access_generation"`
 	CreatedUnixMs    int64             `json:"created_unix_ms"`
 	MappedTo         []string          `json:"mapped_to"`
 	Bindings         []bindingOut      `json:"bindings,omitempty"`
 	Stalled          string            `json:"stalled"`
-	Sanitize         string            `json:"sanitize,omitempty"`
+	Sanitize         string            `json:"sanitize,omitempty" from:"-"`
 	Ranges           []rangeOut        `json:"ranges"`
 	Attachments      []attachmentOut   `json:"attachments"`
 	Labels           map[string]string `json:"labels,omitempty"`
@@ -49,7 +50,7 @@ type volumeOut struct {
 	// Limit is null for a volume with no I/O limit and the default weight. Limited is the fraction of the time in which the
 	// limit was reached. It is set only when one volume with a limit is shown.
 	Limit   *limitOut `json:"limit"`
-	Limited *float64  `json:"limited,omitempty"`
+	Limited *float64  `json:"limited,omitempty" from:"-"`
 	// Reconciling and DataEndBytes are set only after a metadata restore.
 	Reconciling  bool   `json:"reconciling,omitempty"`
 	DataEndBytes uint64 `json:"data_end_bytes,omitempty"`
@@ -83,7 +84,7 @@ type volumeOut struct {
 }
 
 type rangeOut struct {
-	FirstChunk uint32   `json:"first_chunk"`
+	FirstChunk uint32   `json:"first_chunk" from:"First"`
 	Chunks     uint32   `json:"chunks"`
 	Copysets   []uint64 `json:"copysets"`
 }
@@ -98,45 +99,24 @@ type attachmentOut struct {
 	Host        string `json:"host,omitempty"`
 }
 
-func newVolumeOut(v *metav1.Volume) volumeOut {
-	out := volumeOut{
-		ID: v.GetId(), Name: v.GetName(), State: "active", SizeBytes: v.GetSize(), AllocatedBytes: v.GetAllocated(),
-		LogicalBlock: v.GetLogicalBlock(), ChunkSizeBytes: v.GetChunkSize(), StripeUnitBytes: v.GetStripeUnit(),
-		StripeCount: v.GetStripeCount(), NAA: hex.EncodeToString(v.GetNaa()), Serial: v.GetSerial(),
-		AccessGeneration: v.GetAccessGeneration(), CreatedUnixMs: v.GetCreatedUnixMs(), MappedTo: orEmpty(v.GetMappedTo()),
-		Stalled: v.GetStalled(), Sanitize: sanitizeText(v), Ranges: []rangeOut{}, Attachments: []attachmentOut{},
-		Snapshots: v.GetSnapshots(), SnapshotBytes: v.GetSnapshotBytes(), Bindings: newBindingsOut(v),
-		Base: newBaseOut(v.GetBase()), Work: newWorkOut(v.GetWork()), BeforeRollback: v.GetBeforeRollback(), Limit: newLimitOut(v.GetLimit()),
-		Reconciling: v.GetReconciling(), DataEndBytes: v.GetDataEnd(), Lost: newLostOut(v.GetLost()), Withheld: v.GetWithheld(),
-		PendingGateways: v.GetPendingGateways(), DeletedUnixMs: v.GetDeletedUnixMs(), UntilUnixMs: v.GetUntilUnixMs(),
-		Backups: newBackupStatusesOut(v.GetBackups()), Labels: v.GetLabels(), AllocatedUnknown: v.GetAllocatedUnknown(),
-		BackupGap: newBackupGapOut(v.GetBackupGap()), Reservation: newReservationOut(v.GetReservation()),
-		Pool: v.GetPool(), Move: newVolumeMoveOut(v.GetMove()), CopyID: v.GetCopyId(), move: v.GetMove(),
-		OneCopySinceUnixMs: v.GetOneCopySinceUnixMs(),
-	}
-	switch v.GetState() {
-	case metav1.VolumeState_VOLUME_STATE_DELETING:
-		out.State = "deleting"
-	case metav1.VolumeState_VOLUME_STATE_DOUBTED:
-		out.State = "to be accepted"
-	case metav1.VolumeState_VOLUME_STATE_DELETED:
-		out.State = "deleted"
-	case metav1.VolumeState_VOLUME_STATE_PREPARING:
-		out.State = "preparing"
-	case metav1.VolumeState_VOLUME_STATE_ROLLING_BACK:
-		out.State = "rolling back"
-	case metav1.VolumeState_VOLUME_STATE_RECONCILING:
-		out.State = "reconciling"
-	}
-	for _, r := range v.GetRanges() {
-		out.Ranges = append(out.Ranges, rangeOut{r.GetFirst(), r.GetChunks(), orEmpty(r.GetCopysets())})
-	}
-	for _, a := range v.GetAttachments() {
-		out.Attachments = append(out.Attachments, attachmentOut{
-			a.GetInitiator(), a.GetInitiatorId(), a.GetEpoch(), a.GetGateway(), a.GetSinceUnixMs(), a.GetMoves(), a.GetHost(),
-		})
-	}
-	return out
+// volumeStates has the words for the states of a volume that is not active.
+var volumeStates = map[metav1.VolumeState]string{
+	metav1.VolumeState_VOLUME_STATE_DELETING:     "deleting",
+	metav1.VolumeState_VOLUME_STATE_DOUBTED:      "to be accepted",
+	metav1.VolumeState_VOLUME_STATE_DELETED:      "deleted",
+	metav1.VolumeState_VOLUME_STATE_PREPARING:    "preparing",
+	metav1.VolumeState_VOLUME_STATE_ROLLING_BACK: "rolling back",
+	metav1.VolumeState_VOLUME_STATE_RECONCILING:  "reconciling",
+}
+
+var newVolumeOut = converter[*metav1.Volume, volumeOut]()
+
+func (o *volumeOut) derive(from proto.Message) {
+	v := from.(*metav1.Volume)
+	o.State = cmp.Or(volumeStates[v.GetState()], "active")
+	o.NAA = hex.EncodeToString(v.GetNaa())
+	o.Sanitize = sanitizeText(v)
+	o.move = v.GetMove()
 }
 
 // sanitizeText describes a SANITIZE that the previous release has left unfinished, or returns "".

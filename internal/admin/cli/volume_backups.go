@@ -13,12 +13,7 @@ type backupGapOut struct {
 	Detail string `json:"detail"`
 }
 
-func newBackupGapOut(g *metav1.BackupGap) *backupGapOut {
-	if g == nil {
-		return nil
-	}
-	return &backupGapOut{g.GetReason(), g.GetDetail()}
-}
+var newBackupGapOut = converter[*metav1.BackupGap, *backupGapOut]()
 
 // lastBackup returns the time of a volume's newest backup in any repository, or 0.
 func (o *volumeOut) lastBackup() (unixMs int64) {

@@ -250,13 +250,6 @@ type bindingOut struct {
 	CreatedUnixMs int64  `json:"created_unix_ms,omitempty"`
 }
 
-func newBindingsOut(v *metav1.Volume) (out []bindingOut) {
-	for _, b := range v.GetBindings() {
-		out = append(out, bindingOut{b.GetHost(), b.GetNumber(), b.GetTarget(), b.GetInitiator(), b.GetShared(), b.GetNote(), b.GetCreatedUnixMs()})
-	}
-	return out
-}
-
 // writeBindings writes the hosts of a volume, if it has any.
 func writeBindings(w io.Writer, bindings []bindingOut) {
 	var hosts []string

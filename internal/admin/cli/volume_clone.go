@@ -24,19 +24,14 @@ const (
 
 // baseOut is the base of a volume in JSON.
 type baseOut struct {
-	Snapshot string `json:"snapshot"`
+	Snapshot string `json:"snapshot" from:"Name"`
 	VolumeID uint64 `json:"volume_id"`
 	Cut      uint64 `json:"cut"`
 	Deleted  bool   `json:"deleted"`
 	Depth    uint32 `json:"depth"`
 }
 
-func newBaseOut(b *metav1.Base) *baseOut {
-	if b == nil {
-		return nil
-	}
-	return &baseOut{b.GetName(), b.GetVolumeId(), b.GetCut(), b.GetDeleted(), b.GetDepth()}
-}
+var newBaseOut = converter[*metav1.Base, *baseOut]()
 
 func (b *baseOut) String() string {
 	text := b.Snapshot
@@ -58,12 +53,7 @@ type workOut struct {
 	Error         string `json:"error"`
 }
 
-func newWorkOut(w *metav1.Work) *workOut {
-	if w == nil {
-		return nil
-	}
-	return &workOut{w.GetKind(), w.GetDone(), w.GetTotal(), w.GetStartedUnixMs(), w.GetError()}
-}
+var newWorkOut = converter[*metav1.Work, *workOut]()
 
 func (w *workOut) percent() uint64 {
 	return uint64(100 * float64(w.DoneBytes) / float64(max(w.TotalBytes, 1)))

@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -22,11 +23,10 @@ type limitOut struct {
 }
 
 // newLimitOut returns nil for a volume with no limit and the default weight.
-func newLimitOut(l *metav1.VolumeLimit) *limitOut {
-	if l == nil {
-		return nil
-	}
-	return &limitOut{l.GetIops(), l.GetBytesPerSecond(), l.GetBurstMs(), l.GetWeight(), l}
+var newLimitOut = converter[*metav1.VolumeLimit, *limitOut]()
+
+func (l *limitOut) derive(from proto.Message) {
+	l.message = from.(*metav1.VolumeLimit)
 }
 
 // String returns the limit for a table. l may be nil.

@@ -6,6 +6,8 @@ import (
 	"io"
 	"iter"
 
+	"google.golang.org/protobuf/proto"
+
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
@@ -17,7 +19,7 @@ const lostRangesMax = 64
 type lostOut struct {
 	Copysets []uint64 `json:"copysets"`
 	// Bytes is null until the blocks have been counted.
-	Bytes  *uint64        `json:"bytes"`
+	Bytes  *uint64        `json:"bytes" from:"-"`
 	Ranges []lostRangeOut `json:"ranges"`
 }
 
@@ -26,18 +28,13 @@ type lostRangeOut struct {
 	LengthBytes uint64 `json:"length_bytes"`
 }
 
-func newLostOut(m *metav1.LostBlocks) *lostOut {
-	if m == nil {
-		return nil
-	}
-	o := &lostOut{Copysets: orEmpty(m.GetCopysets()), Ranges: []lostRangeOut{}}
+var newLostOut = converter[*metav1.LostBlocks, *lostOut]()
+
+func (o *lostOut) derive(from proto.Message) {
+	m := from.(*metav1.LostBlocks)
 	if m.GetCountedUnixMs() != 0 {
 		o.Bytes = new(m.GetBytes())
 	}
-	for _, r := range m.GetRanges() {
-		o.Ranges = append(o.Ranges, lostRangeOut{r.GetOffset(), r.GetLength()})
-	}
-	return o
 }
 
 // write writes the fields of a volume, a snapshot or an export. o may be nil.

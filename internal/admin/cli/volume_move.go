@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -20,7 +21,7 @@ import (
 // volumeMoveOut is a move of a volume in JSON. See metav1.VolumeMove for the fields.
 type volumeMoveOut struct {
 	ID              uint64 `json:"id"`
-	State           string `json:"state"`
+	State           string `json:"state" from:"-"`
 	Pool            string `json:"pool"`
 	Copysets        uint32 `json:"copysets"`
 	Snapshots       uint32 `json:"snapshots"`
@@ -47,19 +48,14 @@ var moveStates = map[metav1.MoveState]string{
 	metav1.MoveState_MOVE_STATE_FAILED:   "failed",
 }
 
-func newVolumeMoveOut(m *metav1.VolumeMove) *volumeMoveOut {
-	if m == nil {
-		return nil
-	}
-	out := &volumeMoveOut{
-		ID: m.GetId(), State: moveStates[m.GetState()], Pool: m.GetPool(), Copysets: m.GetCopysets(), Snapshots: m.GetSnapshots(),
-		DoneBytes: m.GetDone(), TotalBytes: m.GetTotal(), StartedUnixMs: m.GetStartedUnixMs(), EndedUnixMs: m.GetEndedUnixMs(),
-		Error: m.GetError(), Slowed: m.GetSlowed(), WaitsForGateway: m.GetWaitsForGateway(),
-	}
+var newVolumeMoveOut = converter[*metav1.VolumeMove, *volumeMoveOut]()
+
+func (o *volumeMoveOut) derive(from proto.Message) {
+	m := from.(*metav1.VolumeMove)
+	o.State = moveStates[m.GetState()]
 	if m.GetId() == 0 {
-		out.State = "planned"
+		o.State = "planned"
 	}
-	return out
 }
 
 // moveProgress describes a running move.

@@ -21,7 +21,7 @@ type reservationOut struct {
 	Abandoned bool              `json:"abandoned"`
 	Paths     []reservedPathOut `json:"paths"`
 	// PendingGateways is set only after a clear that some gateways have not confirmed.
-	PendingGateways []string `json:"pending_gateways,omitempty"`
+	PendingGateways []string `json:"pending_gateways,omitempty" from:"-"`
 }
 
 type reservedPathOut struct {
@@ -37,19 +37,7 @@ type reservedPathOut struct {
 }
 
 // newReservationOut returns nil if r is nil.
-func newReservationOut(r *metav1.ReservationStatus) *reservationOut {
-	if r == nil {
-		return nil
-	}
-	out := &reservationOut{Volume: r.GetVolume(), Type: r.GetType(), Abandoned: r.GetAbandoned(), Paths: []reservedPathOut{}}
-	for _, p := range r.GetPaths() {
-		out.Paths = append(out.Paths, reservedPathOut{
-			Initiator: p.GetInitiator(), Host: p.GetHost(), ISID: p.GetIsid(), Target: p.GetTarget(), Gateway: p.GetGateway(), Key: p.GetKey(),
-			Holder: p.GetHolder(), HasAccess: p.GetHasAccess(), LoggedIn: p.GetLoggedIn(),
-		})
-	}
-	return out
-}
+var newReservationOut = converter[*metav1.ReservationStatus, *reservationOut]()
 
 func (p reservedPathOut) name() string { return cmp.Or(p.Host, p.Initiator) }
 

@@ -1,0 +1,53 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+)
+
+type sampleOut struct {
+	ID            uint64       `json:"id"`
+	CapacityBytes uint64       `json:"capacity_bytes"`
+	Rack          string       `json:"rack"     from:"Zone"`
+	State         string       `json:"state"    from:"-"`
+	Location      *locationOut `json:"location"`
+}
+
+func (o *sampleOut) derive(from proto.Message) { o.State = from.(*metav1.Chunkserver).GetPool() + "!" }
+
+func TestConverter(t *testing.T) {
+	convert := converter[[]*metav1.Chunkserver, []sampleOut]()
+	for want, from := range map[string][]*metav1.Chunkserver{
+		`[]`: nil,
+		`[{"id":0,"capacity_bytes":0,"rack":"","state":"!","location":null}]`: {nil},
+		`[{"id":1,"capacity_bytes":2,"rack":"z","state":"p!","location":{"machine":"m","dir":"","device":"","drives":[],"summary":"","encrypted":false}}]`: {
+			{Id: 1, Capacity: 2, Zone: "z", Pool: "p", Location: &metav1.DiskLocation{Machine: "m"}},
+		},
+	} {
+		if got, err := json.Marshal(convert(from)); err != nil || string(got) != want {
+			t.Errorf("got %s, %v\nwant %s", got, err, want)
+		}
+	}
+}
+
+func TestConverterRefusesMistakes(t *testing.T) {
+	for want, build := range map[string]func(){
+		"has no field for": func() { converter[*metav1.Chunkserver, struct{ Colour string }]() },
+		"cannot convert":   func() { converter[*metav1.Chunkserver, struct{ ID uint32 }]() },
+	} {
+		t.Run(want, func(t *testing.T) {
+			defer func() {
+				if got := fmt.Sprint(recover()); !strings.Contains(got, want) {
+					t.Errorf("got %q", got)
+				}
+			}()
+			build()
+		})
+	}
+}
