@@ -24,12 +24,12 @@ const (
 	blobDescriptions = 6
 )
 
-// Flags that are added to the version: blobSalvaged if the copyset was ever salvaged, and blobTwoCopies unless its TwoCopies
+// Flags that are added to the version: blobSalvaged if the copyset was ever salvaged, and blobPair unless its Pair
 // is zero.
 const (
-	blobSalvaged  = 0x80
-	blobTwoCopies = 0x40
-	blobFlags     = blobSalvaged | blobTwoCopies
+	blobSalvaged = 0x80
+	blobPair     = 0x40
+	blobFlags    = blobSalvaged | blobPair
 )
 
 // errBlob means that a state cannot be parsed. The checkpoint's own checksum was valid, so the state was written
@@ -54,7 +54,7 @@ var errBlob = errors.New("copyset: malformed state")
 //	         version 6: bytes of the description:v (unless 0: epoch:v generation:v description) ]
 //	base: volume:v version:v, which may be a lost base
 //	if the version has blobSalvaged: number of the salvage:v term:v closed:1
-//	if it has blobTwoCopies: active:1 number of the takeover:v alone since:v token:v
+//	if it has blobPair: active:1 number of the takeover:v alone since:v token:v
 //	CRC32C:4, little endian, of all bytes before it
 func (s *State) Marshal() []byte {
 	b := encoder{}
@@ -89,9 +89,9 @@ func (s *State) Marshal() []byte {
 		b.b[0] |= blobSalvaged
 		b.salvaged(s.salvaged)
 	}
-	if t := s.members.TwoCopies; t != (TwoCopies{}) {
-		b.b[0] |= blobTwoCopies
-		b.twoCopies(t)
+	if t := s.members.Pair; t != (Pair{}) {
+		b.b[0] |= blobPair
+		b.pair(t)
 	}
 	return binary.LittleEndian.AppendUint32(b.b, layout.CRC(b.b))
 }
@@ -215,8 +215,8 @@ func Unmarshal(b []byte) (*State, error) {
 	if b[0]&blobSalvaged != 0 {
 		s.salvaged = d.salvaged()
 	}
-	if b[0]&blobTwoCopies != 0 {
-		s.members.TwoCopies = d.twoCopies()
+	if b[0]&blobPair != 0 {
+		s.members.Pair = d.pair()
 	}
 	if d.bad || len(d.b) != 0 || !s.users.addAll(s.volumes) {
 		return nil, errBlob

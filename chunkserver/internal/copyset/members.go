@@ -25,8 +25,8 @@ type Members struct {
 	Conf *raftpb.ConfState
 	// Chunkservers has the chunkserver of each peer of Conf.
 	Chunkservers map[layout.PeerID]layout.ChunkserverID
-	// TwoCopies is the result of takeovers and confirmations. A confirmation replaces the Members, but keeps its Version.
-	TwoCopies TwoCopies
+	// Pair is the result of takeovers and confirmations. A confirmation replaces the Members, but keeps its Version.
+	Pair Pair
 }
 
 // Has reports whether the peer is a member in any role.
@@ -212,7 +212,7 @@ func nextConf(cs *raftpb.ConfState, cc *raftpb.ConfChangeV2) (*raftpb.ConfState,
 // next returns the membership after an accepted change; changes is nil when a joint configuration is left.
 func (m *Members) next(conf *raftpb.ConfState, changes []MemberChange) *Members {
 	n := &Members{Version: m.Version + 1, Conf: conf, Chunkservers: maps.Clone(m.Chunkservers)}
-	n.TwoCopies = m.TwoCopies.after(len(conf.Voters) + len(conf.VotersOutgoing))
+	n.Pair = m.Pair.after(len(conf.Voters) + len(conf.VotersOutgoing))
 	for _, ch := range changes {
 		if ch.Kind == AddLearner {
 			n.Chunkservers[ch.Peer] = ch.Chunkserver

@@ -71,7 +71,7 @@ func (s *State) salvage(c *Salvage, term uint64) {
 		Version:      max(c.Version, s.members.Version+1),
 		Conf:         &raftpb.ConfState{Voters: []uint64{uint64(c.Peer)}, AutoLeave: new(false)},
 		Chunkservers: map[layout.PeerID]layout.ChunkserverID{c.Peer: c.Chunkserver},
-		TwoCopies:    TwoCopies{Active: s.members.TwoCopies.Active, Takeover: s.members.TwoCopies.Takeover},
+		Pair:         Pair{Active: s.members.Pair.Active, Takeover: s.members.Pair.Takeover},
 	}
 	s.salvaged = Salvaged{Number: c.Number, Term: term, Closed: true}
 	s.view = nil

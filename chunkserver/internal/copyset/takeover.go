@@ -13,8 +13,8 @@ import (
 // takeover makes one peer the only voter, and all others learners. That peer appends it to its own log, like a salvage, but
 // it loses nothing and closes nothing. A confirmation is proposed by the leader, and changes no peer.
 
-// TwoCopies is the part of a membership that takeovers and confirmations set. It is zero if there never was either.
-type TwoCopies struct {
+// Pair is the part of a membership that takeovers and confirmations set between two replicas. It is zero if there never was either.
+type Pair struct {
 	// Active is set by both, and cleared by a third voter.
 	Active bool
 	// Takeover is the number of the last takeover.
@@ -26,7 +26,7 @@ type TwoCopies struct {
 }
 
 // after returns the value for the next membership, which has the given number of voters.
-func (t TwoCopies) after(voters int) TwoCopies {
+func (t Pair) after(voters int) Pair {
 	t.Confirmed = 0
 	t.Active = t.Active && voters <= 2
 	if voters > 1 {
@@ -113,7 +113,7 @@ func (m *Members) takenOver(c *Takeover, term uint64) *Members {
 		Version:      m.Version + 1,
 		Conf:         &raftpb.ConfState{Voters: []uint64{uint64(c.Peer)}, Learners: layout.Numbers(m.Others(c.Peer)), AutoLeave: new(false)},
 		Chunkservers: maps.Clone(m.Chunkservers),
-		TwoCopies:    TwoCopies{Active: true, Takeover: max(c.Number, m.TwoCopies.Takeover), AloneSince: term},
+		Pair:         Pair{Active: true, Takeover: max(c.Number, m.Pair.Takeover), AloneSince: term},
 	}
 	next.Chunkservers[c.Peer] = c.Chunkserver
 	return next
@@ -130,19 +130,19 @@ func (s *State) confirm(c *Confirmation) bool {
 		return false
 	}
 	next := *s.members
-	next.TwoCopies.Active = true
-	next.TwoCopies.Confirmed = c.Token
+	next.Pair.Active = true
+	next.Pair.Confirmed = c.Token
 	s.members = &next
 	return true
 }
 
-func (e *encoder) twoCopies(t TwoCopies) {
+func (e *encoder) pair(t Pair) {
 	e.bool(t.Active)
 	e.u(t.Takeover, t.AloneSince, t.Confirmed)
 }
 
-func (d *decoder) twoCopies() TwoCopies {
-	t := TwoCopies{Active: d.bool(), Takeover: d.u(), AloneSince: d.u(), Confirmed: d.u()}
-	d.bad = d.bad || t == TwoCopies{}
+func (d *decoder) pair() Pair {
+	t := Pair{Active: d.bool(), Takeover: d.u(), AloneSince: d.u(), Confirmed: d.u()}
+	d.bad = d.bad || t == Pair{}
 	return t
 }

@@ -76,7 +76,7 @@ func (g *Group) PrepareRemoval(ctx context.Context, voters []layout.ChunkserverI
 		return g.noteRemoval(err)
 	}
 
-	if m := g.Members(); m.TwoCopies.AloneSince != 0 && m.Voter(g.peer) {
+	if m := g.Members(); m.Pair.AloneSince != 0 && m.Voter(g.peer) {
 		return g.noteRemoval(errOnlyVoter)
 	}
 
@@ -178,7 +178,7 @@ func (g *Group) checkBlocks(q Removal) error {
 // A voter that cannot read a block may leave, so that the quorum does not depend on its disk.
 func (g *Group) checkChange(c *copyset.Change) error {
 	m := g.Members()
-	lastLearner := m.TwoCopies.AloneSince != 0 && len(m.Chunkservers) == 2
+	lastLearner := m.Pair.AloneSince != 0 && len(m.Chunkservers) == 2
 	i := slices.IndexFunc(c.Changes, func(ch copyset.MemberChange) bool {
 		return ch.Kind == copyset.Remove && (m.Voter(ch.Peer) || lastLearner && g.host.nodes.Liveness().Alive(m.Chunkservers[ch.Peer]))
 	})

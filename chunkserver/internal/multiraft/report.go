@@ -23,7 +23,7 @@ type Report struct {
 	Members    *copyset.Members
 	// MembersDurable is set if the peer would still know Members after a restart, before it votes or leads.
 	MembersDurable bool
-	// Takeover and Confirmed are those of Members.TwoCopies.
+	// Takeover and Confirmed are those of Members.Pair.
 	Takeover, Confirmed uint64
 	// Settled is set if Members is durable, and no later change is in the log or was ordered before the call of Report.
 	Settled bool
@@ -69,7 +69,7 @@ type Report struct {
 func (g *Group) Degraded() bool {
 	m := g.Members()
 	enough := 3
-	if m.TwoCopies.Active {
+	if m.Pair.Active {
 		enough = 2
 	}
 	return g.node.Report().Degraded || len(m.Conf.GetVoters()) < enough
@@ -91,7 +91,7 @@ func (g *Group) Report() Report {
 		r.MembersDurable = max(durable, g.node.SyncedCommit()) >= changed
 		r.LastIndex, r.LastTerm = g.logEnd()
 	}
-	r.Takeover, r.Confirmed, r.OtherHistory = r.Members.TwoCopies.Takeover, r.Members.TwoCopies.Confirmed, g.node.OtherHistory()
+	r.Takeover, r.Confirmed, r.OtherHistory = r.Members.Pair.Takeover, r.Members.Pair.Confirmed, g.node.OtherHistory()
 	r.Settled = r.MembersDurable && r.Applied >= max(lastChange, g.node.LastChange()) && !r.Members.Joint() && g.node.Err() == nil
 	if period%2 == 1 && r.Settled && r.RemovalErr == nil && len(g.content.Store().History().Unswept()) == 0 {
 		r.QuietPeriod = period

@@ -30,7 +30,7 @@ func (g *Group) OtherHistory() bool { return g.node.OtherHistory() }
 func (h *Host) MayBeTakenOver() bool {
 	return slices.ContainsFunc(h.groups.Load().all, func(g *Group) bool {
 		m := g.Members()
-		return m.TwoCopies.Active && slices.ContainsFunc(m.Others(g.peer), m.Voter)
+		return m.Pair.Active && slices.ContainsFunc(m.Others(g.peer), m.Voter)
 	})
 }
 

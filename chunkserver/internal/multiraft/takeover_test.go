@@ -299,8 +299,8 @@ func TestTwoHistories(t *testing.T) {
 	})
 }
 
-// TestTwoCopiesAwaitMetaserver: with an unconfirmed directory, neither the only voter nor one of two serves.
-func TestTwoCopiesAwaitMetaserver(t *testing.T) {
+// TestPairAwaitMetaserver: with an unconfirmed directory, neither the only voter nor one of two serves.
+func TestPairAwaitMetaserver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, at, other := newPair(t, func(cfg *Config) { cfg.DirUnconfirmed = true })

@@ -223,7 +223,7 @@ func (q *quiescence) rouse(cs layout.ChunkserverID) {
 	}
 	if n.state == raft.StateLeader {
 		for _, p := range n.members.Others(n.peer) {
-			needed := n.members.TwoCopies.Active && n.members.Voter(p)
+			needed := n.members.Pair.Active && n.members.Voter(p)
 			if n.members.Chunkservers[p] == cs && (needed || w.all.liveness.Alive(cs)) {
 				n.answers.Forget(p)
 				q.wake()

@@ -79,7 +79,7 @@ func (n *Node) confirm(cc *raftpb.ConfChangeV2) error {
 		return ErrNotLeader
 	case !c.Fits(n.members):
 		return fmt.Errorf("raftnode: invalid confirmation of configuration %d, which is now %d", c.Version, n.members.Version)
-	case c.Token == n.members.TwoCopies.Confirmed:
+	case c.Token == n.members.Pair.Confirmed:
 		return nil
 	}
 	return n.proposeChange(cc)
@@ -87,7 +87,7 @@ func (n *Node) confirm(cc *raftpb.ConfChangeV2) error {
 
 // resumeTakeovers takes the state from a membership that no entry of the log precedes.
 func (n *Node) resumeTakeovers() {
-	t := n.members.TwoCopies
+	t := n.members.Pair
 	n.takeover = max(n.takeover, t.Takeover)
 	if !n.members.Voter(n.peer) {
 		t.AloneSince = 0
@@ -145,11 +145,11 @@ func (n *Node) fromOtherHistory(m *raftpb.Message) bool {
 
 // awaitsMetaserver reports whether only a metaserver can tell that the peer's directory is current. The other replica cannot:
 // it may have missed a takeover that a stale directory lacks too.
-func (n *Node) awaitsMetaserver() bool { return n.dirCheck != nil && n.members.TwoCopies.Active }
+func (n *Node) awaitsMetaserver() bool { return n.dirCheck != nil && n.members.Pair.Active }
 
 // notify calls Config.Takeovers if the copyset has two replicas.
 func (n *Node) notify() {
-	if f := n.w.all.cfg.Takeovers; f != nil && n.members.TwoCopies.Active {
+	if f := n.w.all.cfg.Takeovers; f != nil && n.members.Pair.Active {
 		f()
 	}
 }

@@ -9,7 +9,7 @@
 //	hosts     a separate simulation: hosts that share a volume through two gateways
 //	setback   another one: the fencing numbers of the metaserver, while etcd is restored to earlier states
 //
-// With Options.TwoCopies, the metaservers take their decisions from package takeover, as the real ones do.
+// With Options.Pair, the metaservers take their decisions from package takeover, as the real ones do.
 //
 // # Reproducing a failure
 //
@@ -56,13 +56,13 @@
 //   - Ager (cluster/ager.go): bursts of short overwrites make defragmentation move blocks that snapshots and clones share.
 //     Direct reads are in flight meanwhile. VersionsNotRelocated, FreedBeforeDurable, OverwrittenExchanged and ReadUnpinned
 //     need this.
-//   - starve (nemesis/twocopies.go): a sole voter commits writes right after a promotion, and the new voter gets none of
+//   - starve (nemesis/pair.go): a sole voter commits writes right after a promotion, and the new voter gets none of
 //     them. ListedUnconfirmed and OneVoterAsked need this.
-//   - rival (nemesis/twocopies.go): after a restore of the metadata, the leader obeys the new metaserver, and the follower
+//   - rival (nemesis/pair.go): after a restore of the metadata, the leader obeys the new metaserver, and the follower
 //     the old one. ThirdVoterUnreported and RecordNotResumed need this.
-//   - DisturbOrder (nemesis/twocopies.go): the metadata is restored while a chunkserver has accepted a takeover, but not
+//   - DisturbOrder (nemesis/pair.go): the metadata is restored while a chunkserver has accepted a takeover, but not
 //     begun it. UnsettledListed needs this.
-//   - depose (nemesis/twocopies.go): a duel in which the follower takes over. CampaignAtOnce needs this.
+//   - depose (nemesis/pair.go): a duel in which the follower takes over. CampaignAtOnce needs this.
 //
 // # Adding a fault, a check or a deliberate bug
 //

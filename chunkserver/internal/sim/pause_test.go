@@ -17,7 +17,7 @@ func TestSimPauses(t *testing.T) {
 	for pause, name := range pauses {
 		for _, replicas := range []int{2, 3} {
 			t.Run(fmt.Sprintf("%s, %d replicas", name, replicas), func(t *testing.T) {
-				o := Options{Pause: pause, TwoCopies: replicas == 2, Bug: LeaseInPause}
+				o := Options{Pause: pause, Pair: replicas == 2, Bug: LeaseInPause}
 				for o.Seed = 1; o.Seed <= tries; o.Seed++ {
 					stale := run(t, o).Err
 					if stale == nil {

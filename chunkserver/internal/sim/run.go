@@ -47,9 +47,9 @@ type Options struct {
 	Aging, Full bool
 	// Twins has a disk damage blocks that all have the same checksum. Half of the other runs without a bug have such blocks too.
 	Twins bool
-	// TwoCopies runs a copyset with two replicas. A bug in takeovers implies it, and so does a Script, which replaces the faults.
-	TwoCopies bool
-	Script    Script
+	// Pair runs a copyset with two replicas. A bug in takeovers implies it, and so does a Script, which replaces the faults.
+	Pair   bool
+	Script Script
 	// Pause, if not 0, makes all machines virtual, and begins the faults with a duel in which that is paused.
 	Pause nemesis.Pause
 	// CrashAt, if not 0, crashes the first chunkserver at that disk modification, counted from its first start. The run
@@ -132,10 +132,10 @@ func (o *Options) choose() *cluster.Plan {
 	if aging {
 		p.WithAging(o.Full)
 	}
-	if o.TwoCopies || o.Script != 0 || o.Bug.twoCopies() {
-		o.chooseTwoCopies(p)
+	if o.Pair || o.Script != 0 || o.Bug.ofPairs() {
+		o.choosePair(p)
 	}
-	if o.Bug == NoBug && !p.TwoCopies && !p.CatchUps && o.CrashAt == 0 && !o.Uneven && !o.Damage && !o.Links && !p.Salvage && !p.Changes {
+	if o.Bug == NoBug && !p.Pair && !p.CatchUps && o.CrashAt == 0 && !o.Uneven && !o.Damage && !o.Links && !p.Salvage && !p.Changes {
 		p.WithSlowDisks(o.Seed, o.AllSlow)
 	}
 	if o.Bug == NoBug {
@@ -226,8 +226,8 @@ func newSimulation(o Options) *simulation {
 	if o.Damage || cl.Plan.Changes {
 		s.attachDamage(h)
 	}
-	if cl.Plan.TwoCopies {
-		s.attachTwoCopies(b)
+	if cl.Plan.Pair {
+		s.attachPair(b)
 	}
 	return s
 }
@@ -261,7 +261,7 @@ func (s *simulation) live() {
 		s.runScript()
 		return
 	}
-	if s.Plan.TwoCopies {
+	if s.Plan.Pair {
 		s.Spawn(nil, "metaservers", s.nemesis.Metaservers)
 	}
 	if s.Plan.Aging {

@@ -198,7 +198,7 @@ func TestSimRepeats(t *testing.T) {
 		last = 1
 	}
 	for seed := uint64(1); seed <= last; seed++ {
-		o := Options{Seed: seed, Cuts: seed%4 == 0, Salvage: seed%4 == 3, CatchUps: seed%3 == 2, Aging: seed == 6, Full: seed == 6, TwoCopies: seed == 9}
+		o := Options{Seed: seed, Cuts: seed%4 == 0, Salvage: seed%4 == 3, CatchUps: seed%3 == 2, Aging: seed == 6, Full: seed == 6, Pair: seed == 9}
 		a, b := run(t, o), run(t, o)
 		if a.Trace != b.Trace || a.Stats != b.Stats {
 			t.Errorf("seed %d: %x and %x\n%v\n%v", seed, a.Trace, b.Trace, &a.Stats, &b.Stats)

@@ -8,8 +8,8 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/control/takeover"
 )
 
-// twoCopies reports whether the bug is one of copysets with two replicas.
-func (b Bug) twoCopies() bool { return b >= ListedUnconfirmed && b <= StaleCopyServes }
+// ofPairs reports whether the bug is one of copysets with two replicas.
+func (b Bug) ofPairs() bool { return b >= ListedUnconfirmed && b <= StaleCopyServes }
 
 // restores reports whether the bug shows only after a restore of the metadata.
 func (b Bug) restores() bool {

@@ -111,7 +111,7 @@ func (k *Checker) Check() {
 	case k.Finding != nil:
 	case missing == "":
 		k.rest()
-		if k.Two != nil {
+		if k.Pair != nil {
 			k.alone()
 		}
 	case !k.Plan.Destroys() && k.Plan.Damages() && k.spoiled():
@@ -262,7 +262,7 @@ func (k *Checker) compare(s *cluster.Copyset) {
 // mustRecover reports whether the faults have left enough for the cluster to recover.
 func (k *Checker) mustRecover() bool {
 	replicasLeft := !k.Plan.Hopeless && (k.Plan.Salvage || !k.Meta.Doomed())
-	return replicasLeft && !((k.Plan.Sick > 1 || k.Two != nil) && k.spoiled())
+	return replicasLeft && !((k.Plan.Sick > 1 || k.Pair != nil) && k.spoiled())
 }
 
 // account checks that a disk has no other space in use than the content of its copysets needs.

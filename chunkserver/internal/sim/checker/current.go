@@ -9,14 +9,14 @@ import (
 // Current checks that each listed replica has the last entry that any replica has applied, and so every acknowledged write. It
 // is called after each step. A chunkserver that is down is checked when it has started.
 func (k *Checker) Current() {
-	s := k.Two.Set
+	s := k.Pair.Set
 	for _, n := range k.Nodes {
 		if index, term := applied(n, s); index > k.newest.index {
 			k.newest = committed{index: index, term: term}
 		}
 	}
 
-	for _, a := range k.Two.Active {
+	for _, a := range k.Pair.Active {
 		if a.Record == nil {
 			continue
 		}
@@ -45,7 +45,7 @@ func applied(n *cluster.Node, s *cluster.Copyset) (index, term uint64) {
 // lacksNewest reports whether a running peer has the newest applied entry neither in its data nor in its log. A peer that
 // reports an error is not chosen as a survivor.
 func (k *Checker) lacksNewest(n *cluster.Node, peer layout.PeerID) bool {
-	s := k.Two.Set
+	s := k.Pair.Set
 	index, term := applied(n, s)
 	if index == 0 || (committed{index: index, term: term}) == k.newest {
 		return false
@@ -64,15 +64,15 @@ func (k *Checker) alone() {
 	if k.Finding != nil {
 		return
 	}
-	if !k.Until(k.Now+progressMax, k.Two.Stable) {
+	if !k.Until(k.Now+progressMax, k.Pair.Stable) {
 		k.Find("no list of two within %v after the last fault", progressMax)
 		return
 	}
-	k.Two.Current()[k.Dice.IntN(2)].PowerOff()
+	k.Pair.Current()[k.Dice.IntN(2)].PowerOff()
 
 	done := false
 	k.Spawn(nil, "alone", func() {
-		k.Clients[0].One(k.Two.Set, &cluster.Operation{Kind: copyset.OpWrite, N: 1})
+		k.Clients[0].One(k.Pair.Set, &cluster.Operation{Kind: copyset.OpWrite, N: 1})
 		done = true
 	})
 	if !k.Until(k.Now+progressMax, func() bool { return done }) || !k.last(k.Clients[0]) {

@@ -8,7 +8,7 @@
 //	                             └─ tasks: coroutines, of which one runs until it waits (package sched)
 //
 // A Node is a chunkserver with its disk, and a Process is that chunkserver from a start to a crash. Metaserver issues
-// the orders that create and replace peers, and TwoCopies those for a copyset with two replicas. Client, Ring, Cutter,
+// the orders that create and replace peers, and Pair those for a copyset with two replicas. Client, Ring, Cutter,
 // Cloner, Scatterer and Ager generate the load.
 // Faults, checks and deliberate bugs attach through Hooks.
 //
@@ -67,7 +67,7 @@ type Cluster struct {
 	Scatterer *Scatterer              // nil without Plan.CatchUps
 	Ager      *Ager                   // nil without Plan.Aging
 	Salvage   *Salvage                // nil without one
-	Two       *TwoCopies              // nil without Plan.TwoCopies
+	Pair      *Pair                   // nil without Plan.Pair
 	access    layout.AccessGeneration // of new clients; a salvage raises it
 	Ctx       context.Context         //nolint:containedctx // never ends
 	values    uint32
@@ -129,8 +129,8 @@ func (cl *Cluster) Say(format string, args ...any) {
 // between runs between two steps.
 func (cl *Cluster) between() {
 	cl.bury()
-	if cl.Two != nil {
-		cl.Two.followMembers()
+	if cl.Pair != nil {
+		cl.Pair.followMembers()
 	}
 	if cl.Finding == nil {
 		cl.hooks.Stepped()
@@ -240,8 +240,8 @@ func New(opts Options) *Cluster {
 	for i := range cl.Plan.Copysets {
 		cl.Sets = append(cl.Sets, cl.makeSet(i))
 	}
-	if cl.Plan.TwoCopies {
-		cl.Two = newTwoCopies(cl)
+	if cl.Plan.Pair {
+		cl.Pair = newPair(cl)
 	}
 	return cl
 }

@@ -190,8 +190,8 @@ func (m *Metaserver) Moved() bool {
 	if m.Older != nil && m.Older.Lost == nil {
 		return false // a metaserver will refuse it
 	}
-	if m.Two != nil {
-		return m.Two.Stable()
+	if m.Pair != nil {
+		return m.Pair.Stable()
 	}
 	for _, s := range m.Sets {
 		if s.moves || s.change != nil {
@@ -208,8 +208,8 @@ func (m *Metaserver) Moved() bool {
 
 // Doomed reports whether a copyset has permanently lost its majority.
 func (m *Metaserver) Doomed() bool {
-	if m.Two != nil {
-		return m.Two.doomed()
+	if m.Pair != nil {
+		return m.Pair.doomed()
 	}
 	for _, s := range m.Sets {
 		out, voters := 0, 0
@@ -231,8 +231,8 @@ func (m *Metaserver) Doomed() bool {
 
 // Serve starts the metaserver's work for each copyset.
 func (m *Metaserver) Serve() {
-	if m.Two != nil {
-		m.Spawn(nil, "deletions", m.Two.deleteFormerPeers)
+	if m.Pair != nil {
+		m.Spawn(nil, "deletions", m.Pair.deleteFormerPeers)
 		return
 	}
 	for _, s := range m.Sets {

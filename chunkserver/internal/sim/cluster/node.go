@@ -209,7 +209,7 @@ func (p *Process) run() (err error) {
 	p.Host = host
 	n.Cluster.Say("chunkserver %d serves", n.ID)
 	n.Cluster.Spawn(p, taskOrders, p.obey)
-	if n.Cluster.Two != nil {
+	if n.Cluster.Pair != nil {
 		n.Cluster.Spawn(p, "heartbeats", p.sendHeartbeats)
 	}
 	return host.Run(ctx)
@@ -268,7 +268,7 @@ func (p *Process) cut() vfs.Fault {
 
 // obey makes and removes the wanted peers. No other task gives orders to the host.
 func (p *Process) obey() {
-	if cl := p.Node.Cluster; cl.Two != nil {
+	if cl := p.Node.Cluster; cl.Pair != nil {
 		cl.Park(func() bool { return !p.unconfirmed }, 0)
 	}
 	for {
@@ -404,7 +404,7 @@ func (p *Process) judge(cfg *multiraft.Config) {
 	cl.After(cl.Within(judgeMax), func() {
 		switch {
 		case p.dead || cl.over || cl.Salvage.isLost(n.ID):
-		case cl.Older == n && !cl.Two.acceptStale(n):
+		case cl.Older == n && !cl.Pair.acceptStale(n):
 			n.Lost = errors.New("sim: a metaserver refuses an older copy")
 			p.Crash()
 		default:

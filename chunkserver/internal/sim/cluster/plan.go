@@ -97,8 +97,8 @@ type Plan struct {
 	Virtual uint16
 	// Twins: the blocks that hosts write have equal checksums.
 	Twins bool
-	// TwoCopies: the only copyset is in a pool with two replicas. Scripted: a script causes all its faults.
-	TwoCopies, Scripted bool
+	// Pair: the only copyset is in a pool with two replicas. Scripted: a script causes all its faults.
+	Pair, Scripted bool
 	// Restores: its metadata is restored. Reverts: also without the metaserver noticing. Resizes: its number of replicas changes.
 	// Hasty: its learners are promoted however far behind they are.
 	Restores, Reverts, Resizes, Hasty bool

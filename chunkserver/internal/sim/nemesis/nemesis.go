@@ -22,7 +22,7 @@
 //     (duel.go). Clients read from the old leader as fast as it responds.
 //   - In some runs chunkservers start without a metaserver, one of them with a stale copy of its disk (older.go).
 //   - With two replicas, metaservers fail over, lose heartbeats and responses, and order takeovers without a reason. Their
-//     metadata is restored while the old etcd keeps running. Replicas move, and their number changes (twocopies.go).
+//     metadata is restored while the old etcd keeps running. Replicas move, and their number changes (pair.go).
 //
 // Nemesis injects faults at random times, and Heal ends them all. Disks injects the faults that disks produce on their
 // own.
@@ -150,8 +150,8 @@ func (x *Nemesis) fault() {
 	case 20:
 		x.CompareReplicas(x.Sets[x.Dice.IntN(len(x.Sets))])
 	case 21, 22:
-		if x.Two != nil {
-			x.drawDuel(x.Two.Set, x.depose)
+		if x.Pair != nil {
+			x.drawDuel(x.Pair.Set, x.depose)
 		} else if !x.Plan.Salvage { // its clients would outlive their access
 			x.drawDuel(x.Sets[x.Dice.IntN(len(x.Sets))], x.duel)
 		}
@@ -317,7 +317,7 @@ func (x *Nemesis) Heal() {
 	x.Say("no faults any more")
 	x.Quiet = true
 	x.Net.Heal()
-	if x.Two != nil {
+	if x.Pair != nil {
 		x.healMetaservers()
 	}
 	for _, n := range x.Nodes {

@@ -44,8 +44,8 @@ func (x *Nemesis) PausedDuel(s *cluster.Copyset, what Pause) {
 		return
 	}
 	x.Net.Heal()
-	if x.Two != nil { // only a current replica can take over
-		x.Park(func() bool { return len(x.Two.Current()) == 2 }, x.Now+secondMax)
+	if x.Pair != nil { // only a current replica can take over
+		x.Park(func() bool { return len(x.Pair.Current()) == 2 }, x.Now+secondMax)
 	}
 	writer := x.second(s)
 	old, _, _, _ := x.Trio(s)
@@ -76,8 +76,8 @@ func (x *Nemesis) PausedDuel(s *cluster.Copyset, what Pause) {
 	}
 
 	old.Pause(length)
-	if x.Two != nil {
-		x.Two.Newest().Suspected[old.ID] = end
+	if x.Pair != nil {
+		x.Pair.Newest().Suspected[old.ID] = end
 	}
 	switch x.Dice.IntN(3) {
 	case 0: // the news of the election waits in its sockets

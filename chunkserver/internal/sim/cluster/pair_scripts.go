@@ -45,7 +45,7 @@ func (n *Node) powerOn() {
 }
 
 // await waits until a step of a script is done. Otherwise it ends the run.
-func (t *TwoCopies) await(what string, done func() bool) {
+func (t *Pair) await(what string, done func() bool) {
 	for end := t.Now + scriptStepMax; !done(); t.Sleep(moveStep) {
 		if t.Now > end {
 			t.Find("no %s within %v", what, scriptStepMax)
@@ -53,8 +53,8 @@ func (t *TwoCopies) await(what string, done func() bool) {
 	}
 }
 
-// pair waits until the clients are done and two replicas are listed, and returns their chunkservers in a random order.
-func (t *TwoCopies) pair() (a, b *Node) {
+// awaitBoth waits until the clients are done and two replicas are listed, and returns their chunkservers in a random order.
+func (t *Pair) awaitBoth() (a, b *Node) {
 	t.await("list of two", func() bool { return t.Done() && t.Stable() })
 	t.Sleep(scriptRest)
 	i := t.Dice.IntN(2)
@@ -63,7 +63,7 @@ func (t *TwoCopies) pair() (a, b *Node) {
 
 // CheckReturns keeps a replica away during a few writes, several times. Its raft snapshot may have at most twice
 // the size of what it has missed.
-func (t *TwoCopies) CheckReturns() {
+func (t *Pair) CheckReturns() {
 	const leafBytes = scatterBlocks * layout.BlockSize
 	host := newVolumeHost(t.Cluster, 0, scatterVolume)
 	for leaf := range uint32(returnLeaves) {
@@ -71,7 +71,7 @@ func (t *TwoCopies) CheckReturns() {
 	}
 
 	for range absences {
-		stays, away := t.pair()
+		stays, away := t.awaitBoth()
 		away.PowerOff()
 		missed := 1 + t.Dice.IntN(missedMax)
 		for range missed {
@@ -95,9 +95,9 @@ func (t *TwoCopies) CheckReturns() {
 
 // CheckTwoHistories lets each replica continue alone, because the witness is reverted in between. When they meet, each must keep
 // its own data, and the metaserver must notice.
-func (t *TwoCopies) CheckTwoHistories() {
+func (t *Pair) CheckTwoHistories() {
 	host := newVolumeHost(t.Cluster, 0, scatterVolume)
-	a, b := t.pair()
+	a, b := t.awaitBoth()
 	backup := t.Newest().Metadata
 	own := map[*Node][]byte{}
 	writeAlone := func(n *Node) {
@@ -133,7 +133,7 @@ func (t *TwoCopies) CheckTwoHistories() {
 }
 
 // checkOwnHistory checks that a replica is still the only voter, and has the given data in its first block.
-func (t *TwoCopies) checkOwnHistory(n *Node, ch layout.ChunkID, want []byte) {
+func (t *Pair) checkOwnHistory(n *Node, ch layout.ChunkID, want []byte) {
 	g := n.group(t.Set)
 	if m := g.Members(); len(m.Conf.GetVoters()) != 1 || !m.Voter(g.Peer()) {
 		t.Find("chunkserver %d has given up its history: %v", n.ID, m.Conf)

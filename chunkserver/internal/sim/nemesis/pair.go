@@ -28,14 +28,14 @@ const (
 // Metaservers causes the events at the metaservers of a copyset with two replicas, until Heal is called.
 func (x *Nemesis) Metaservers() {
 	for !x.Quiet {
-		x.backups = append(x.backups, x.Two.Newest().Metadata)
-		x.metaserverEvent(x.Two.Active[x.Dice.IntN(len(x.Two.Active))], x.someMember())
+		x.backups = append(x.backups, x.Pair.Newest().Metadata)
+		x.metaserverEvent(x.Pair.Active[x.Dice.IntN(len(x.Pair.Active))], x.someMember())
 		x.Sleep(x.Within(metaFaultMax))
 	}
 }
 
 func (x *Nemesis) someMember() *cluster.Node {
-	at := x.Two.Set.Where()
+	at := x.Pair.Set.Where()
 	return x.Nodes[at[x.Dice.IntN(len(at))]-1]
 }
 
@@ -53,14 +53,14 @@ func (x *Nemesis) metaserverEvent(a *cluster.Active, n *cluster.Node) {
 	case kind == 5:
 		a.Unanswered[n.ID] = x.Now + x.Within(cutMax)
 	case kind == 6:
-		x.Two.FailOver(x.Two.Newest().Metadata)
+		x.Pair.FailOver(x.Pair.Newest().Metadata)
 	case kind == 7 && a.Retiring == 0:
-		a.Retiring = x.Two.Set.Peers()[x.Dice.IntN(len(x.Two.Set.Peers()))]
+		a.Retiring = x.Pair.Set.Peers()[x.Dice.IntN(len(x.Pair.Set.Peers()))]
 		x.Say("metaserver %d moves peer %d", a.Revision, a.Retiring)
 	case kind == 8:
 		x.Lull = x.Now + x.Within(2*quiesceMax)
 	case kind == 9 && x.Dice.IntN(2) == 0:
-		x.Two.StopOldEtcd()
+		x.Pair.StopOldEtcd()
 	case kind == 15 && x.Plan.Restores && x.Plan.Resizes:
 		x.rival()
 	case (kind == 10 || kind == 11) && x.Plan.Restores:
@@ -69,7 +69,7 @@ func (x *Nemesis) metaserverEvent(a *cluster.Active, n *cluster.Node) {
 		a.Want = []int{1, 2, 2, 3, 3}[x.Dice.IntN(5)]
 		x.Say("metaserver %d wants %d replicas", a.Revision, a.Want)
 	case kind == 14 && x.Plan.Reverts:
-		x.Two.FailOver(x.someBackup())
+		x.Pair.FailOver(x.someBackup())
 	}
 }
 
@@ -92,17 +92,17 @@ func (x *Nemesis) leave(n *cluster.Node) {
 // restore restores older metadata. The responses of the new metaserver may not reach one chunkserver, which then still obeys
 // the old one.
 func (x *Nemesis) restore() {
-	x.Two.Restore(x.someBackup())
+	x.Pair.Restore(x.someBackup())
 	if x.Dice.IntN(2) == 0 {
-		x.Two.Newest().Unanswered[x.someMember().ID] = x.Now + x.Within(oldEtcdMax)
+		x.Pair.Newest().Unanswered[x.someMember().ID] = x.Now + x.Within(oldEtcdMax)
 	}
 }
 
 // rival restores metadata with one or three replicas while two are listed. Only the leader obeys the new metaserver. The old one
 // hears nothing for a while, and so keeps its list.
 func (x *Nemesis) rival() {
-	lead, _, _, _ := x.Trio(x.Two.Set)
-	old, current, end := x.Two.Newest(), x.Two.Current(), x.Now+x.Within(oldEtcdMax)
+	lead, _, _, _ := x.Trio(x.Pair.Set)
+	old, current, end := x.Pair.Newest(), x.Pair.Current(), x.Now+x.Within(oldEtcdMax)
 	if lead == nil || len(current) != 2 {
 		return
 	}
@@ -112,11 +112,11 @@ func (x *Nemesis) rival() {
 	if x.Dice.IntN(2) == 0 {
 		backup.Record = nil
 	}
-	x.Two.Restore(backup)
+	x.Pair.Restore(backup)
 	for _, n := range x.Nodes {
 		old.Unheard[n.ID] = end
 		if n != lead && slices.Contains(current, n) {
-			x.Two.Newest().Unanswered[n.ID] = end
+			x.Pair.Newest().Unanswered[n.ID] = end
 		}
 	}
 	x.Park(func() bool { return x.Quiet }, end)
@@ -124,8 +124,8 @@ func (x *Nemesis) rival() {
 
 // healMetaservers leaves one metaserver, which reaches all chunkservers and wants two replicas.
 func (x *Nemesis) healMetaservers() {
-	x.Two.StopOldEtcd()
-	a := x.Two.Newest()
+	x.Pair.StopOldEtcd()
+	a := x.Pair.Newest()
 	a.Want = 2
 	clear(a.Suspected[:])
 	clear(a.Unheard[:])
@@ -150,7 +150,7 @@ func (x *Nemesis) DisturbOrder(p *cluster.Process, o cluster.Order) {
 	case kind == 3:
 		x.Sleep(x.Within(cutMax))
 	case kind < 6 && o.Action == takeover.Promote:
-		x.starve(p.Node, x.Two.Set.At(o.Peer))
+		x.starve(p.Node, x.Pair.Set.At(o.Peer))
 	}
 }
 
@@ -175,14 +175,14 @@ func (x *Nemesis) starve(lead *cluster.Node, voter layout.ChunkserverID) {
 	x.After(x.Within(cutMax), func() { x.Net.Take = nil })
 
 	x.slowDown(lead)
-	x.WriteOnce(x.Two.Set, lead)
+	x.WriteOnce(x.Pair.Set, lead)
 	x.Sleep(cluster.Latency + x.Within(orderMax))
-	x.unlessQuiet(x.Within(orderMax), func() { x.WriteOnce(x.Two.Set, lead) })
+	x.unlessQuiet(x.Within(orderMax), func() { x.WriteOnce(x.Pair.Set, lead) })
 }
 
 // depose is a duel in a copyset with two replicas: the follower takes over, and the leader does not hear of it.
 func (x *Nemesis) depose(s *cluster.Copyset) {
-	if x.duels == duelsMax || len(x.Two.Current()) != 2 {
+	if x.duels == duelsMax || len(x.Pair.Current()) != 2 {
 		return
 	}
 	x.Net.Heal()
@@ -191,7 +191,7 @@ func (x *Nemesis) depose(s *cluster.Copyset) {
 		x.quiesce(s)
 	}
 	old, _, _, _ := x.Trio(s)
-	others := slices.DeleteFunc(x.Two.Current(), func(n *cluster.Node) bool { return n == old })
+	others := slices.DeleteFunc(x.Pair.Current(), func(n *cluster.Node) bool { return n == old })
 	if x.Quiet || writer == nil || old == nil || len(others) != 1 {
 		return
 	}
@@ -210,7 +210,7 @@ func (x *Nemesis) depose(s *cluster.Copyset) {
 		x.Net.Take = func(_, _ layout.ChunkserverID, m multiraft.Message) bool { return m.Copyset == s.ID }
 		x.After(duelTime, func() { x.Net.Take = nil })
 	}
-	x.Two.Newest().Suspected[old.ID] = end
+	x.Pair.Newest().Suspected[old.ID] = end
 	x.probe(s, writer, old, others, end)
 	x.Park(func() bool { return x.Quiet }, end)
 }

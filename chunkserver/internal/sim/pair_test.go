@@ -29,9 +29,9 @@ func runSeeds(t *testing.T, o Options, few, many uint64) (n uint64, sum Stats) {
 	return n, sum
 }
 
-// TestSimTwoCopies runs a copyset with two replicas under faults of all kinds, also at its metaservers.
-func TestSimTwoCopies(t *testing.T) {
-	n, sum := runSeeds(t, Options{TwoCopies: true}, seedsLags, seedsBrief)
+// TestSimTwoReplicas runs a copyset with two replicas under faults of all kinds, also at its metaservers.
+func TestSimTwoReplicas(t *testing.T) {
+	n, sum := runSeeds(t, Options{Pair: true}, seedsLags, seedsBrief)
 	rarest := min(sum.PlannedTakeovers, sum.QuiescedTakeovers, sum.ThirdVoters, sum.Failovers, sum.Restores, sum.PutBack, sum.Kept)
 	if sum.Listings == 0 || n >= seedsBrief && rarest == 0 || n >= seedsLong && sum.StaleAccepted == 0 {
 		t.Error("a kind of takeover, change or fault has not happened")

@@ -8,13 +8,13 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// twoCopiesDraw numbers the random source of WithTwoCopies.
-const twoCopiesDraw = 7
+// pairDraw numbers the random source of WithPair.
+const pairDraw = 7
 
-// WithTwoCopies makes the plan that of one copyset in a pool with two replicas.
-func (p *Plan) WithTwoCopies(seed uint64) {
-	r := random(seed, planStream, twoCopiesDraw)
-	p.TwoCopies = true
+// WithPair makes the plan that of one copyset in a pool with two replicas.
+func (p *Plan) WithPair(seed uint64) {
+	r := random(seed, planStream, pairDraw)
+	p.Pair = true
 	p.Restores, p.Resizes, p.Hasty = r.IntN(2) == 0, r.IntN(2) == 0, r.IntN(2) == 0
 	p.DownAfter = []time.Duration{600 * time.Millisecond, 2 * time.Second}[r.IntN(2)]
 	p.ReplaceAfter = 6 * time.Second
@@ -33,9 +33,9 @@ func (p *Plan) WithTwoCopies(seed uint64) {
 	p.ThinkMax = time.Second
 }
 
-// TwoCopies has the metaservers of a copyset in a pool with two replicas. They know only what heartbeats tell them, and act only
+// Pair has the metaservers of a copyset in a pool with two replicas. They know only what heartbeats tell them, and act only
 // through the orders in their responses.
-type TwoCopies struct {
+type Pair struct {
 	*Cluster
 	Set *Copyset
 	// Active has the active metaserver of each etcd. The last is the newest. An earlier one belongs to an etcd that a restore has
@@ -49,36 +49,36 @@ type TwoCopies struct {
 	revision int64
 }
 
-func newTwoCopies(cl *Cluster) *TwoCopies {
-	t := &TwoCopies{Cluster: cl, Set: cl.Sets[0], members: &copyset.Members{}}
+func newPair(cl *Cluster) *Pair {
+	t := &Pair{Cluster: cl, Set: cl.Sets[0], members: &copyset.Members{}}
 	t.Active = []*Active{t.elect(Metadata{Members: t.members, Want: 2})}
 	return t
 }
 
 // Newest returns the metaserver of the newest etcd.
-func (t *TwoCopies) Newest() *Active { return t.Active[len(t.Active)-1] }
+func (t *Pair) Newest() *Active { return t.Active[len(t.Active)-1] }
 
 // token returns a new token for a confirmation.
-func (t *TwoCopies) token() uint64 {
+func (t *Pair) token() uint64 {
 	t.tokens++
 	return t.tokens
 }
 
 // elect returns a metaserver that has just been elected, and has heard nothing yet.
-func (t *TwoCopies) elect(m Metadata) *Active {
+func (t *Pair) elect(m Metadata) *Active {
 	t.revision++
-	return &Active{two: t, Metadata: m, Revision: t.revision, since: t.Now, fine: map[layout.PeerID]time.Duration{}}
+	return &Active{pair: t, Metadata: m, Revision: t.revision, since: t.Now, fine: map[layout.PeerID]time.Duration{}}
 }
 
 // FailOver has another metaserver become active, with the given metadata.
-func (t *TwoCopies) FailOver(m Metadata) {
+func (t *Pair) FailOver(m Metadata) {
 	t.Stats.Failovers++
 	t.Active[len(t.Active)-1] = t.elect(m)
 	t.Say("metaserver %d is active", t.Newest().Revision)
 }
 
 // Restore starts a new etcd from a backup. The previous one keeps running.
-func (t *TwoCopies) Restore(backup Metadata) {
+func (t *Pair) Restore(backup Metadata) {
 	t.Stats.Restores++
 	backup.joining = 0
 	if backup.Record != nil {
@@ -89,10 +89,10 @@ func (t *TwoCopies) Restore(backup Metadata) {
 }
 
 // StopOldEtcd leaves only the newest metaserver.
-func (t *TwoCopies) StopOldEtcd() { t.Active = []*Active{t.Newest()} }
+func (t *Pair) StopOldEtcd() { t.Active = []*Active{t.Newest()} }
 
 // Current returns the chunkservers whose replicas the newest metaserver lists.
-func (t *TwoCopies) Current() (nodes []*Node) {
+func (t *Pair) Current() (nodes []*Node) {
 	if r := t.Newest().Record; r != nil {
 		for _, p := range r.Current {
 			nodes = append(nodes, t.Nodes[t.Set.At(p)-1])
@@ -102,7 +102,7 @@ func (t *TwoCopies) Current() (nodes []*Node) {
 }
 
 // Stable reports whether two working replicas are listed, and no other is left.
-func (t *TwoCopies) Stable() bool {
+func (t *Pair) Stable() bool {
 	a, current := t.Newest(), t.Current()
 	failed := func(n *Node) bool { return n.out(t.Set) || n.group(t.Set) == nil || n.group(t.Set).Report().Err != nil }
 	return len(current) == 2 && len(t.Set.Peers()) == 2 && a.Retiring == 0 && a.Members.Version == t.members.Version &&
@@ -110,7 +110,7 @@ func (t *TwoCopies) Stable() bool {
 }
 
 // doomed reports whether the voters have permanently lost their majority, and no current replica is left either.
-func (t *TwoCopies) doomed() bool {
+func (t *Pair) doomed() bool {
 	voters, out := t.members.Conf.GetVoters(), 0
 	for _, p := range voters {
 		if t.Nodes[t.Set.At(layout.PeerID(p))-1].out(t.Set) {
@@ -123,7 +123,7 @@ func (t *TwoCopies) doomed() bool {
 
 // acceptStale may have an administrator create the file NEWEST in a stale directory, and reports whether that has happened. Nothing
 // is lost by that if it needs the vote of a current replica for everything.
-func (t *TwoCopies) acceptStale(n *Node) bool {
+func (t *Pair) acceptStale(n *Node) bool {
 	if t == nil {
 		return false
 	}
@@ -149,7 +149,7 @@ func (t *TwoCopies) acceptStale(n *Node) bool {
 }
 
 // join creates an empty peer on a chunkserver that has none. It returns 0 if there is no such chunkserver yet.
-func (t *TwoCopies) join(usable func(layout.ChunkserverID) bool) layout.PeerID {
+func (t *Pair) join(usable func(layout.ChunkserverID) bool) layout.PeerID {
 	s := t.Set
 	for _, i := range t.Dice.Perm(len(t.Nodes)) {
 		if at := t.Nodes[i].ID; usable(at) && !slices.Contains(s.Where(), at) {
@@ -164,7 +164,7 @@ func (t *TwoCopies) join(usable func(layout.ChunkserverID) bool) layout.PeerID {
 }
 
 // followMembers records the newest membership, after each step.
-func (t *TwoCopies) followMembers() {
+func (t *Pair) followMembers() {
 	for _, n := range t.Nodes {
 		if g := n.group(t.Set); g != nil && g.Members().Version > t.members.Version {
 			t.members, t.changed = g.Members(), g.Applied()
@@ -173,7 +173,7 @@ func (t *TwoCopies) followMembers() {
 }
 
 // deleteFormerPeers keeps deleting the replicas that are no members, and that no metaserver wants to add.
-func (t *TwoCopies) deleteFormerPeers() {
+func (t *Pair) deleteFormerPeers() {
 	for s := t.Set; ; t.Sleep(moveStep) {
 		for _, p := range s.Peers() {
 			wanted := slices.ContainsFunc(t.Active, func(a *Active) bool { return a.joining == p })
@@ -187,7 +187,7 @@ func (t *TwoCopies) deleteFormerPeers() {
 }
 
 // votersHave reports whether the checkpoints of all working voters include an index.
-func (t *TwoCopies) votersHave(index uint64) bool {
+func (t *Pair) votersHave(index uint64) bool {
 	return !slices.ContainsFunc(t.members.Conf.GetVoters(), func(p uint64) bool {
 		return !t.Nodes[t.Set.At(layout.PeerID(p))-1].checkpointed(t.Set, index)
 	})

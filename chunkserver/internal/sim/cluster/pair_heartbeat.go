@@ -31,7 +31,7 @@ type heartbeat struct {
 
 // sendHeartbeats reports to the metaservers of all etcds, once the directory is confirmed.
 func (p *Process) sendHeartbeats() {
-	t := p.Node.Cluster.Two
+	t := p.Node.Cluster.Pair
 	t.Park(func() bool { return !p.unconfirmed }, 0)
 	for {
 		for _, a := range slices.Clone(t.Active) {
@@ -45,7 +45,7 @@ func (p *Process) sendHeartbeats() {
 
 // heartbeat sends one heartbeat. It returns the response, or nil if that does not arrive in time.
 func (p *Process) heartbeat(a *Active) (response *Order) {
-	t, id := a.two, p.Node.ID
+	t, id := a.pair, p.Node.ID
 	h := heartbeat{revision: p.Node.Revision, leaving: p.Leaving, diskFailed: p.Host.Err() != nil || p.Store.Err() != nil}
 	if g := p.Host.Group(t.Set.ID); g != nil && !t.Set.gone[g.Peer()] {
 		h.report = g.Report()
@@ -71,7 +71,7 @@ func (p *Process) heartbeat(a *Active) (response *Order) {
 }
 
 // repeatLate sometimes calls f much later, unless the faults have ended.
-func (t *TwoCopies) repeatLate(f func()) {
+func (t *Pair) repeatLate(f func()) {
 	if t.Dice.IntN(lateEvery) != 0 {
 		return
 	}
@@ -87,7 +87,7 @@ func (t *TwoCopies) repeatLate(f func()) {
 func (p *Process) accept(o Order) {
 	p.begin(o)
 	if o.Action != takeover.Wait {
-		p.Node.Cluster.Two.repeatLate(func() { p.begin(o) })
+		p.Node.Cluster.Pair.repeatLate(func() { p.begin(o) })
 	}
 }
 
@@ -122,7 +122,7 @@ func (p *Process) begin(o Order) {
 // execute gives the replica an order. The metaserver repeats one that has no effect.
 func (p *Process) execute(o Order) error {
 	cl := p.Node.Cluster
-	g := p.Host.Group(cl.Two.Set.ID)
+	g := p.Host.Group(cl.Pair.Set.ID)
 	switch {
 	case g == nil, o.Action == takeover.TakeOver && g.Peer() != o.Peer:
 		return multiraft.ErrNoGroup

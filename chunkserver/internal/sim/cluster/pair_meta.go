@@ -38,7 +38,7 @@ type Active struct {
 	// and so are the responses to Unanswered ones.
 	Suspected, Unheard, Unanswered [NodesMax + 1]time.Duration
 
-	two   *TwoCopies
+	pair  *Pair
 	since time.Duration
 	// heard has the heartbeat that has arrived last, which need not be the newest. fine is when a peer last reported no error.
 	heard [NodesMax + 1]*heartbeat
@@ -58,7 +58,7 @@ type Order struct {
 
 // receive handles a heartbeat, and returns the response.
 func (a *Active) receive(from layout.ChunkserverID, h heartbeat) Order {
-	h.at = a.two.Now
+	h.at = a.pair.Now
 	a.heard[from] = &h
 	if h.report.Peer != 0 && h.report.Err == nil {
 		a.fine[h.report.Peer] = h.at
@@ -69,7 +69,7 @@ func (a *Active) receive(from layout.ChunkserverID, h heartbeat) Order {
 
 	var o Order
 	if a.Members.Version > 0 {
-		o = a.two.hooks.Decide(a, a.State())
+		o = a.pair.hooks.Decide(a, a.State())
 	}
 	if o.Action == takeover.TakeOver && o.Peer != h.report.Peer || o.Action != takeover.TakeOver && !h.report.Leading {
 		o = Order{}
@@ -83,14 +83,16 @@ func (a *Active) receive(from layout.ChunkserverID, h heartbeat) Order {
 
 // up returns the last heartbeat of a chunkserver, or nil if it is too old.
 func (a *Active) up(cs layout.ChunkserverID) *heartbeat {
-	if h := a.heard[cs]; h != nil && a.two.Now-h.at < a.two.Plan.DownAfter {
+	if h := a.heard[cs]; h != nil && a.pair.Now-h.at < a.pair.Plan.DownAfter {
 		return h
 	}
 	return nil
 }
 
 // failedFor returns for how long a replica has been silent, missing or in error.
-func (a *Active) failedFor(p layout.PeerID) time.Duration { return a.two.Now - max(a.since, a.fine[p]) }
+func (a *Active) failedFor(p layout.PeerID) time.Duration {
+	return a.pair.Now - max(a.since, a.fine[p])
+}
 
 func (a *Active) convert(h *heartbeat) *takeover.Report {
 	r := &h.report
@@ -102,7 +104,7 @@ func (a *Active) convert(h *heartbeat) *takeover.Report {
 
 // leader returns the report of the leader with the highest term, or an empty one.
 func (a *Active) leader() (lead multiraft.Report) {
-	for _, n := range a.two.Nodes {
+	for _, n := range a.pair.Nodes {
 		if h := a.up(n.ID); h != nil && h.report.Leading && h.report.Term > lead.Term {
 			lead = h.report
 		}
@@ -113,13 +115,13 @@ func (a *Active) leader() (lead multiraft.Report) {
 // reportsPair returns takeover.State.Active. Only reports can show it: a confirmation keeps the version of the membership, so
 // restored metadata may have the same version from before.
 func (a *Active) reportsPair() bool {
-	return slices.ContainsFunc(a.two.Nodes, func(n *Node) bool {
+	return slices.ContainsFunc(a.pair.Nodes, func(n *Node) bool {
 		h := a.up(n.ID)
 		if h == nil || h.report.Members == nil {
 			return false
 		}
 		m := h.report.Members
-		return m.Version >= a.Members.Version && m.TwoCopies.Active && len(m.Chunkservers) >= 2
+		return m.Version >= a.Members.Version && m.Pair.Active && len(m.Chunkservers) >= 2
 	})
 }
 
@@ -148,8 +150,8 @@ func (a *Active) State() *takeover.State {
 
 // replica returns the evidence about a member. It is never stale, so that takeovers are also ordered for survivors that have died.
 func (a *Active) replica(peer layout.PeerID) takeover.Replica {
-	plan, cs := a.two.Plan, a.Members.Chunkservers[peer]
-	p := takeover.Replica{Peer: peer, Voter: a.Members.Voter(peer), Dead: a.two.Now < a.Suspected[cs]}
+	plan, cs := a.pair.Plan, a.Members.Chunkservers[peer]
+	p := takeover.Replica{Peer: peer, Voter: a.Members.Voter(peer), Dead: a.pair.Now < a.Suspected[cs]}
 	h := a.up(cs)
 	if h == nil {
 		p.Dead = p.Dead || a.failedFor(peer) >= plan.DownAfter
@@ -206,18 +208,18 @@ func (a *Active) judgeLink(s *takeover.State) {
 func (a *Active) Decide(s *takeover.State) Order {
 	switch {
 	case s.Diverged():
-		a.two.hooks.Diverged(a)
+		a.pair.hooks.Diverged(a)
 		return Order{}
 	case !takeover.Applies(a.Record != nil, s):
 		a.Record = nil
 		return Order{Change: a.change(s)}
 	case a.Record == nil:
-		a.Record = &takeover.Record{Token: a.two.token()}
+		a.Record = &takeover.Record{Token: a.pair.token()}
 	}
 
 	s.Record = *a.Record
 	if next := takeover.Advance(s); !next.Equal(*a.Record) {
-		a.two.Say("metaserver %d stores %+v for version %d", a.Revision, next, s.Version)
+		a.pair.Say("metaserver %d stores %+v for version %d", a.Revision, next, s.Version)
 		a.count(next, s)
 		a.Record, s.Record = &next, next
 	}
@@ -229,7 +231,7 @@ func (a *Active) Decide(s *takeover.State) Order {
 
 // count adds the change to the next record to the statistics.
 func (a *Active) count(next takeover.Record, s *takeover.State) {
-	st := &a.two.Stats
+	st := &a.pair.Stats
 	switch {
 	case next.Ordered && !slices.ContainsFunc(s.Replicas, func(p takeover.Replica) bool { return p.Voter && s.Fails(&p) }):
 		st.PlannedTakeovers++
@@ -248,7 +250,7 @@ func (a *Active) change(s *takeover.State) *copyset.MemberChange {
 	a.chooseRetiring(s)
 	staying, voters := 0, 0
 	for _, p := range s.Replicas {
-		broken := a.failedFor(p.Peer) > a.two.Plan.ReplaceAfter
+		broken := a.failedFor(p.Peer) > a.pair.Plan.ReplaceAfter
 		switch growing := a.Record != nil && a.Record.Growing == s.Version; {
 		case !p.Voter && (broken || growing && s.Fails(&p)):
 			return &copyset.MemberChange{Peer: p.Peer, Kind: copyset.Remove}
@@ -275,26 +277,26 @@ func (a *Active) chooseRetiring(s *takeover.State) {
 		a.Retiring = 0
 	}
 	for _, p := range s.Replicas {
-		if a.Record == nil && p.Voter && a.failedFor(p.Peer) > a.two.Plan.ReplaceAfter {
+		if a.Record == nil && p.Voter && a.failedFor(p.Peer) > a.pair.Plan.ReplaceAfter {
 			a.Retiring = p.Peer
 		}
 	}
 	if a.Retiring == 0 && len(s.Replicas) > a.Want {
-		a.Retiring = s.Replicas[a.two.Dice.IntN(len(s.Replicas))].Peer
+		a.Retiring = s.Replicas[a.pair.Dice.IntN(len(s.Replicas))].Peer
 	}
 }
 
 // addLearner returns the change that adds a new peer once that exists, if one is needed.
 func (a *Active) addLearner(needed bool) *copyset.MemberChange {
 	usable := func(cs layout.ChunkserverID) bool { return a.up(cs) != nil && !a.up(cs).diskFailed }
-	at := a.two.Set.At(a.joining)
+	at := a.pair.Set.At(a.joining)
 	if !needed || a.Members.Has(a.joining) || !usable(at) {
 		a.joining = 0
 	}
 
 	switch {
 	case needed && a.joining == 0:
-		a.joining = a.two.join(usable)
+		a.joining = a.pair.join(usable)
 	case needed && a.up(at).report.Peer == a.joining:
 		return &copyset.MemberChange{Peer: a.joining, Chunkserver: at, Kind: copyset.AddLearner}
 	}

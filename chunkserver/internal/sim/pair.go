@@ -7,19 +7,19 @@ type Script uint8
 
 // The scripts.
 const (
-	// Returns is cluster.TwoCopies.CheckReturns.
+	// Returns is cluster.Pair.CheckReturns.
 	Returns Script = iota + 1
-	// TwoHistories is cluster.TwoCopies.CheckTwoHistories.
+	// TwoHistories is cluster.Pair.CheckTwoHistories.
 	TwoHistories
 )
 
-// chooseTwoCopies makes the plan that of a copyset with two replicas.
-func (o *Options) chooseTwoCopies(p *cluster.Plan) {
-	if o.TwoCopies && o.Seed%3 == 0 { // so that the differences of returns keep blocks
+// choosePair makes the plan that of a copyset with two replicas.
+func (o *Options) choosePair(p *cluster.Plan) {
+	if o.Pair && o.Seed%3 == 0 { // so that the differences of returns keep blocks
 		p.WithCatchUps()
 	}
-	p.WithTwoCopies(o.Seed)
-	o.Links = o.Links || o.TwoCopies && o.Seed%4 == 0
+	p.WithPair(o.Seed)
+	o.Links = o.Links || o.Pair && o.Seed%4 == 0
 	if o.Script != 0 {
 		p.Script()
 	}
@@ -31,8 +31,8 @@ func (o *Options) chooseTwoCopies(p *cluster.Plan) {
 	}
 }
 
-// attachTwoCopies connects the metaservers of a copyset with two replicas to the faults, the checks and the bug.
-func (s *simulation) attachTwoCopies(b *bugHooks) {
+// attachPair connects the metaservers of a copyset with two replicas to the faults, the checks and the bug.
+func (s *simulation) attachPair(b *bugHooks) {
 	h := s.hooks
 	h.Decide, h.Forget, h.Ordering = b.decide, b.forget, b.ordering
 	if s.opts.Script == 0 {
@@ -48,9 +48,9 @@ func (s *simulation) attachTwoCopies(b *bugHooks) {
 
 // runScript runs Options.Script, and then the checks that apply to it.
 func (s *simulation) runScript() {
-	script := s.Two.CheckReturns
+	script := s.Pair.CheckReturns
 	if s.opts.Script == TwoHistories {
-		script = s.Two.CheckTwoHistories
+		script = s.Pair.CheckTwoHistories
 	}
 
 	done := false
