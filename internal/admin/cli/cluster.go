@@ -11,7 +11,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
-	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
@@ -25,7 +24,7 @@ type statusOut struct {
 	Healthy               bool              `json:"healthy"`
 	Problems              []string          `json:"problems"`
 	Alarms                []alarmOut        `json:"alarms"`
-	Incidents             []incidentOut     `json:"incidents" from:"-"`
+	Incidents             []incidentOut     `json:"incidents"`
 	Notes                 []string          `json:"notes"`
 	Pools                 []usableOut       `json:"pools" from:"Usable"`
 	Volumes               uint32            `json:"volumes"`
@@ -70,10 +69,8 @@ type metaserverOut struct {
 
 var newStatusOut = converter[*metav1.ClusterStatusReply, statusOut]()
 
-func (o *statusOut) derive(from proto.Message) {
-	r := from.(*metav1.ClusterStatusReply)
+func (o *statusOut) derive(proto.Message) {
 	o.Access = cmp.Or(o.Access, "open")
-	o.Incidents = collect(apistate.Incidents(r), newIncidentOut)
 }
 
 func clusterCommand() *cobra.Command {

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strconv"
@@ -80,11 +79,8 @@ func (o *statusOut) printCheck(inv *invocation, withAlarms bool) error {
 		}
 	}
 	summary := strings.Join(ids, ", ")
-	switch {
-	case o.Healthy:
+	if o.Healthy {
 		summary = "the cluster is healthy"
-	case summary == "":
-		summary = fmt.Sprintf("problems: %d", len(o.Problems))
 	}
 	err := inv.Print(o, func(w io.Writer) {
 		writeRow(w, word+": "+summary)

@@ -42,10 +42,8 @@ type incidentOut struct {
 	steps apistate.Steps
 }
 
-var newIncidentOut = converter[*metav1.Incident, incidentOut]()
-
 func (i *incidentOut) derive(from proto.Message) {
-	i.steps = apistate.StepsOf(from.(*metav1.Incident))
+	i.steps = from.(*metav1.Incident).GetSteps()
 }
 
 // line returns the incident on one line.
@@ -84,10 +82,8 @@ func (o *statusOut) headline() string {
 		}
 	}
 	switch {
-	case len(o.Incidents) == 0 && o.Healthy:
-		return "The cluster is healthy."
 	case len(o.Incidents) == 0:
-		return "The cluster is not healthy."
+		return "The cluster is healthy."
 	case critical == 0:
 		return fmt.Sprintf("The cluster has %d incidents, none of them critical.", len(o.Incidents))
 	}
@@ -174,7 +170,7 @@ func captionFor(step *metav1.RemedyStep, next *metav1.Action) string {
 		return step.GetCaption()
 	}
 	text := ""
-	parts := apistate.StepParts(step)
+	parts := apistate.PartsOf(step.GetText(), step.GetParts())
 	for i := 0; i < len(parts); i++ {
 		before, opened := strings.CutSuffix(text, " (")
 		isAction := action.PartKind(parts[i].GetKind()) == action.ActionPart

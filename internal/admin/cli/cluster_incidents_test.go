@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
@@ -15,32 +14,19 @@ func TestStepsOfIncident(t *testing.T) {
 		action.Format("Follow it (%s), or remove it (%s).", action.Tasks, action.DiskRemovePath.With("/srv/a. b")),
 		action.Format("It is old. Accept it: %s", action.VolumeAccept.With("v")),
 	})
-	for name, c := range map[string]struct {
-		steps apistate.Steps
-		want  string
-	}{
-		"with steps": {steps, `Warning: Down.
+	const want = `Warning: Down.
   Next:     Start m1. If it hums, wait.
             Follow it (ashlar cluster tasks), or remove it (ashlar disk remove '/srv/a. b').
                 ashlar cluster tasks
                 ashlar disk remove '/srv/a. b'
             It is old. Accept it:
                 ashlar volume accept v
-`},
-		"from an earlier release": {nil, `Warning: Down.
-  Next:     ` + steps.Plain() + `
-                ashlar cluster tasks
-                ashlar disk remove '/srv/a. b'
-                ashlar volume accept v
-`},
-	} {
-		incident := newIncidentOut(&metav1.Incident{Title: "Down", Remedy: steps.Plain(), Actions: steps.Actions(), Steps: c.steps})
-		var got strings.Builder
-		incident.write(&got)
-		writeAllSteps(&got, incident.steps)
-		if got.String() != c.want {
-			t.Errorf("%s:\n%s\nwant:\n%s", name, &got, c.want)
-		}
+`
+	var got strings.Builder
+	(&incidentOut{Title: "Down"}).write(&got)
+	writeAllSteps(&got, steps)
+	if got.String() != want {
+		t.Errorf("got:\n%s\nwant:\n%s", &got, want)
 	}
 }
 

@@ -136,7 +136,7 @@ func describeOutage(c *cobra.Command, i *metav1.Incident) string {
 		}
 		writeLine("Volumes:", text)
 	}
-	steps := apistate.StepsOf(i).Texts()
+	steps := apistate.Steps(i.GetSteps()).Texts()
 	if verbose, _ := c.Flags().GetBool("verbose"); !verbose && len(steps) > nextStepsMax {
 		steps = append(steps[:nextStepsMax], moreSteps)
 	}

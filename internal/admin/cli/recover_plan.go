@@ -243,7 +243,7 @@ func planRestore(f *lossFacts, finding string) *recoveryPlan {
 
 // planForOutage plans for a cluster without a quorum.
 func planForOutage(f *lossFacts) *recoveryPlan {
-	steps := apistate.StepsOf(f.Outage).Texts()
+	steps := apistate.Steps(f.Outage.GetSteps()).Texts()
 	harmless := slices.Clone(steps[:min(len(steps), 1)])
 	p := &recoveryPlan{Lost: lostQuorum, Finding: f.Outage.GetTitle() + ". " + f.Outage.GetImpact(), TryFirst: harmless}
 	switch e := f.Etcd; {

@@ -83,7 +83,7 @@ type Console struct {
 	// statsError is a string that explains why the charts get no statistics, or is empty.
 	statsError atomic.Value
 	// outage is nil unless the cluster has no quorum.
-	outage atomic.Pointer[outageView]
+	outage atomic.Pointer[metav1.Incident]
 }
 
 // Listen creates a console and opens its port. The caller must then call Run.

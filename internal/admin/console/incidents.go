@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
 // affectedMax limits the volumes and the hosts that an incident names.
@@ -37,12 +36,9 @@ func (i incident) AffectedVolumes() affected {
 // AffectedHosts returns the hosts to name.
 func (i incident) AffectedHosts() affected { return firstAffected(i.GetHosts(), i.GetHostCount()) }
 
-// RemedySteps returns the steps of the remedy, the next one first.
-func (i incident) RemedySteps() apistate.Steps { return apistate.StepsOf(i.Incident) }
-
 // incidents returns the incidents of a status, the most urgent first.
 func incidents(s *metav1.ClusterStatusReply) (out []incident) {
-	for _, reported := range apistate.Incidents(s) {
+	for _, reported := range s.GetIncidents() {
 		i := incident{Incident: reported}
 		for _, at := range reported.GetAlarms() {
 			if int(at) < len(s.GetAlarms()) {
@@ -64,7 +60,7 @@ func (v *visit) Verdict() *badge {
 	if v.health == nil {
 		return nil
 	}
-	all := apistate.Incidents(v.health)
+	all := v.health.GetIncidents()
 	if len(all) == 0 {
 		return &badge{Word: "Healthy"}
 	}

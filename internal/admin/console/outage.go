@@ -7,35 +7,24 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/control/outage"
 )
 
-// outageView describes a cluster without a quorum. No visitor can be authenticated then, so it has only the public part of
-// the incident.
-type outageView struct {
-	*metav1.Incident
-	// Steps are those of the remedy, the harmless one first.
-	Steps apistate.Steps
-}
-
 // updateOutage looks for an outage if a call of the console's own has failed with err, and otherwise forgets the last one.
-// Visitors only read the result, so they cause no call with the console's credentials.
+// Visitors only read the result, so they cause no call with the console's credentials. None can be authenticated without
+// a quorum, so it is only the public part of the incident.
 func (c *Console) updateOutage(ctx context.Context, err error) {
-	var view *outageView
+	var incident *metav1.Incident
 	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
-		incident, _ := outage.Find(ctx, c.own, c.o.Identity)
-		if incident != nil {
-			view = &outageView{Incident: outage.Public(incident), Steps: apistate.StepsOf(incident)}
-		}
+		incident, _ = outage.Find(ctx, c.own, c.o.Identity)
 	}
-	c.outage.Store(view)
+	c.outage.Store(outage.Public(incident))
 }
 
 // checkQuorum returns an error during an outage.
 func (c *Console) checkQuorum() error {
-	if view := c.outage.Load(); view != nil {
-		return status.Error(codes.Unavailable, outage.Headline(view.Incident))
+	if incident := c.outage.Load(); incident != nil {
+		return status.Error(codes.Unavailable, outage.Headline(incident))
 	}
 	return nil
 }

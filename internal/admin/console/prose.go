@@ -29,23 +29,10 @@ var manualDir = sync.OnceValue(func() string {
 	return "/usr/share/doc/ashlar/"
 })
 
-// Prose returns the pieces of a text that comes with its parts. Without any, it is shown as it is.
-func (v *visit) Prose(text string, parts []*metav1.TextPart) []piece {
-	return v.pieces(text, apistate.PartsOf(text, parts, nil))
-}
-
-// StepProse returns the pieces of a remedy's step.
-func (v *visit) StepProse(step *metav1.RemedyStep) []piece {
-	return v.pieces(step.GetText(), apistate.StepParts(step))
-}
-
-// OwnProse returns the pieces of a text that the console has built itself.
-func (v *visit) OwnProse(t action.Text) []piece { return v.Prose(t.Plain(), apistate.NewParts(t)) }
-
-// pieces converts the parts of the text whole. Only the first mention of a disk is a link.
-func (v *visit) pieces(whole string, parts []*metav1.TextPart) (out []piece) {
+// Prose returns the pieces of a text that comes with its parts. Only the first mention of a disk is a link.
+func (v *visit) Prose(whole string, parts []*metav1.TextPart) (out []piece) {
 	linked := map[uint64]bool{}
-	for _, part := range parts {
+	for _, part := range apistate.PartsOf(whole, parts) {
 		p := piece{Text: part.GetText()}
 		switch action.PartKind(part.GetKind()) {
 		case action.ActionPart, action.CommandPart:
@@ -64,6 +51,14 @@ func (v *visit) pieces(whole string, parts []*metav1.TextPart) (out []piece) {
 	}
 	return out
 }
+
+// StepProse returns the pieces of a remedy's step.
+func (v *visit) StepProse(step *metav1.RemedyStep) []piece {
+	return v.Prose(step.GetText(), step.GetParts())
+}
+
+// OwnProse returns the pieces of a text that the console has built itself.
+func (v *visit) OwnProse(t action.Text) []piece { return v.Prose(t.Plain(), apistate.NewParts(t)) }
 
 // diskLink returns the mention of a disk as a link to its page. It adds the disk's place, unless the text whole has that.
 func (v *visit) diskLink(id uint64, mention, whole string) piece {

@@ -19,19 +19,11 @@ func TestProse(t *testing.T) {
 		{`parts { text: "Run " } parts { kind: "action" text: "ashlar later --flag" }`, "Run [command ashlar later --flag]"},
 		{`parts { kind: "command" text: "systemctl start ashlar" }`, "[command systemctl start ashlar]"},
 		{`parts { kind: "manual" text: "docs/hosts.md" }`, "[file /usr/share/doc/ashlar/docs/hosts.md]"},
-		{`text: "Wait." parts { kind: "command" text: "outdated" }`, "Wait."},
 		{`parts { kind: "later" text: "words" }`, "words"},
 		{disk + `parts { text: ", " }` + disk, "[link disk 4 (m2 /dev/sdb)], disk 4"},
 		{`parts { kind: "disk" text: "disk 41" chunkserver: 41 }`, "disk 41"},
 		{`text: "disk 4 on m2"` + disk + `parts { text: " on m2" }`, "[link disk 4] on m2"},
 		{`text: "disk 4 (m2:/srv/d1)"` + disk + `parts { text: " (m2:/srv/d1)" }`, "[link disk 4] (m2:/srv/d1)"},
-		{ // from release 0.5.0
-			`text: "Run ashlar disk remove '/my disk', or ashlar disk remove '/my disk' --force."
-			actions { command: "disk remove" arguments: "/my disk" }
-			actions { command: "not in the text" }
-			actions { command: "disk remove" arguments: ["/my disk", "--force"] }`,
-			"Run [command ashlar disk remove '/my disk'], or [command ashlar disk remove '/my disk' --force].",
-		},
 	} {
 		step := &metav1.RemedyStep{}
 		if err := prototext.Unmarshal([]byte(c.step), step); err != nil {

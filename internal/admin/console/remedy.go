@@ -6,7 +6,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
-	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
 // button does in the console what a command in a remedy does.
@@ -184,10 +183,7 @@ func (v *visit) noteDetails(note string) *metav1.Note {
 }
 
 // NoteProse returns the pieces of a note of the status.
-func (v *visit) NoteProse(note string) []piece {
-	n := v.noteDetails(note)
-	return v.pieces(note, apistate.PartsOf(note, n.GetParts(), n.GetActions()))
-}
+func (v *visit) NoteProse(note string) []piece { return v.Prose(note, v.noteDetails(note).GetParts()) }
 
 // NoteButtons returns the buttons for the commands in a note of the status.
 func (v *visit) NoteButtons(note string) []button { return v.buttons(v.noteDetails(note).GetActions()) }

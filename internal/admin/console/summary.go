@@ -46,7 +46,7 @@ func upFigure(name, url string, up, all int) figure {
 
 func volumesFigure(s *metav1.ClusterStatusReply) figure {
 	f := figure{Name: "Volumes", URL: "/volumes", Value: text(s.GetVolumes()), Detail: "totaling " + sizeText(s.GetProvisioned())}
-	for _, i := range apistate.Incidents(s) {
+	for _, i := range s.GetIncidents() {
 		if i.GetSeverity() == apistate.SeverityCritical && i.GetVolumeCount() > 0 {
 			f.Value = text(i.GetVolumeCount())
 			f.Detail = fmt.Sprintf("of %d affected", max(s.GetVolumes(), i.GetVolumeCount()))

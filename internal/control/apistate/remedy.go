@@ -19,7 +19,7 @@ func Actions(t action.Text) (out []*metav1.Action) {
 	return out
 }
 
-// Steps are the steps of a remedy in the API. The fields remedy and actions of a message are derived from them.
+// Steps are the steps of a remedy in the API.
 type Steps []*metav1.RemedyStep
 
 // NewSteps converts a remedy to its API messages.
@@ -34,14 +34,6 @@ func NewSteps(r action.Remedy) (out Steps) {
 	return out
 }
 
-// StepsOf returns the steps of an incident. Metaservers up to 0.4.0 send none, so their whole remedy is one step.
-func StepsOf(i *metav1.Incident) Steps {
-	if len(i.GetSteps()) > 0 || i.GetRemedy() == "" {
-		return i.GetSteps()
-	}
-	return Steps{{Text: i.GetRemedy(), Actions: i.GetActions()}}
-}
-
 // Texts returns the text of each step.
 func (s Steps) Texts() (out []string) {
 	for _, step := range s {
@@ -53,17 +45,10 @@ func (s Steps) Texts() (out []string) {
 // Plain returns the steps as one text.
 func (s Steps) Plain() string { return strings.Join(s.Texts(), " ") }
 
-// Actions returns the commands of all steps, in their order.
-func (s Steps) Actions() (out []*metav1.Action) {
+// Fields returns the three fields in which an alarm or an incident has its remedy.
+func (s Steps) Fields() (steps []*metav1.RemedyStep, remedy string, actions []*metav1.Action) {
 	for _, step := range s {
-		out = append(out, step.GetActions()...)
+		actions = append(actions, step.GetActions()...)
 	}
-	return out
-}
-
-// SetRemedy sets all fields of an alarm that describe its remedy.
-func SetRemedy(a *metav1.Alarm, steps Steps) {
-	a.Steps = steps
-	a.Remedy = steps.Plain()
-	a.Actions = steps.Actions()
+	return s, s.Plain(), actions
 }

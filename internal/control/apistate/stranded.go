@@ -26,7 +26,6 @@ type Stranded struct {
 //
 // An unannounced gateway is the only path of its hosts, and no path of any other. A session with the same names elsewhere
 // belongs to another machine, such as the other end of a live migration. gateways should therefore include the stopping ones.
-// It works with the messages of every release.
 func StrandedWithout(sessions []*metav1.Session, gateways []*metav1.Gateway, stopping ...string) (out []Stranded) {
 	serving := map[string]*metav1.Gateway{}
 	unannounced := map[string]bool{}

@@ -73,12 +73,9 @@ func (f *Facts) Incident() *metav1.Incident {
 }
 
 func newIncident(title, text, impact string, remedy action.Remedy) *metav1.Incident {
-	steps := apistate.NewSteps(remedy)
-	return &metav1.Incident{
-		Id: alarm.NoMetaserver.ID, Severity: string(alarm.Critical),
-		Title: title, Text: text, Impact: impact, Steps: steps, Actions: steps.Actions(),
-		Remedy: strings.Join(steps.Texts(), "\n"), // a line for each step
-	}
+	out := &metav1.Incident{Id: alarm.NoMetaserver.ID, Severity: string(alarm.Critical), Title: title, Text: text, Impact: impact}
+	out.Steps, out.Remedy, out.Actions = apistate.NewSteps(remedy).Fields()
+	return out
 }
 
 // Public returns the part of an incident that anybody may see, or nil for nil.

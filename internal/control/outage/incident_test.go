@@ -86,7 +86,7 @@ func TestIncident(t *testing.T) {
 		if word := apistate.Internal(strings.Join([]string{i.GetTitle(), i.GetText(), i.GetImpact(), i.GetRemedy()}, " ")); word != "" {
 			t.Errorf("%s: the incident has the word %q: %v", name, word, i)
 		}
-		all := strings.Join([]string{i.GetTitle(), i.GetText(), i.GetImpact(), i.GetRemedy()}, "\n")
+		all := strings.Join(append([]string{i.GetTitle(), i.GetText(), i.GetImpact()}, apistate.Steps(i.GetSteps()).Texts()...), "\n")
 		rest := all
 		for _, want := range c.want {
 			var found bool

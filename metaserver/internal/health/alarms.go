@@ -15,7 +15,6 @@ func (p *cluster) addAlarms(out *metav1.ClusterStatusReply, alarms []alarm.Alarm
 	for _, a := range alarms {
 		p.addAlarm(out, a, apistate.NewSteps(a.Steps()))
 	}
-	out.Healthy = len(out.Problems) == 0
 }
 
 // addAlarm adds an alarm to a cluster's status, with the given remedy.
@@ -27,12 +26,18 @@ func (p *cluster) addAlarm(out *metav1.ClusterStatusReply, a alarm.Alarm, remedy
 		Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: text.Plain(), TextParts: apistate.NewParts(text),
 		Chunkserver: uint64(id), Machine: a.Machine(), Role: role, Subject: a.Subject(), Objects: objects(a),
 	}
-	apistate.SetRemedy(m, remedy)
+	m.Steps, m.Remedy, m.Actions = remedy.Fields()
 
 	p.alarms = append(p.alarms, a)
 	out.Alarms = append(out.Alarms, m)
-	out.Problems = append(out.Problems, m.GetText()+" "+m.GetRemedy())
-	out.Healthy = false
+}
+
+// addProblems sets the fields of a status that repeat its alarms. Call it when their remedies are final.
+func addProblems(out *metav1.ClusterStatusReply) {
+	for _, a := range out.GetAlarms() {
+		out.Problems = append(out.Problems, a.GetText()+" "+a.GetRemedy())
+	}
+	out.Healthy = len(out.GetAlarms()) == 0
 }
 
 // addNotes adds notes to a cluster's status.
@@ -70,7 +75,7 @@ const (
 	listedKey = "objects"
 	// roleKey is the key in alarm.With of the role of a daemon that keeps failing.
 	roleKey = "role"
-	// objectsMax bounds the objects of one kind in an alarm.
+	// objectsMax bounds the objects of one kind in an alarm or an incident.
 	objectsMax = 100
 )
 

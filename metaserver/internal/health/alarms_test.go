@@ -159,10 +159,10 @@ func TestStoppedUpgrade(t *testing.T) {
 		stored         apistate.Steps
 		steps, actions int
 	}{{steps, 2, 1}, {nil, 1, 0}} {
-		status := &metav1.ClusterStatusReply{Healthy: true}
+		status := &metav1.ClusterStatusReply{}
 		new(cluster).addUpgrade(status, &metav1.UpgradeProgress{State: apistate.UpgradeStopped, Remedy: text, RemedySteps: c.stored})
 		a := status.GetAlarms()[0]
-		if a.GetRemedy() != text || len(a.GetSteps()) != c.steps || len(a.GetActions()) != c.actions || status.GetHealthy() {
+		if a.GetRemedy() != text || len(a.GetSteps()) != c.steps || len(a.GetActions()) != c.actions {
 			t.Errorf("the status is %v", status)
 		}
 	}

@@ -135,10 +135,13 @@ func (p *cluster) addIncidents(out *metav1.ClusterStatusReply, attachments func(
 		}
 		members[root] = append(members[root], a)
 	}
+
+	bySeverity := map[string][]*metav1.Incident{}
 	for _, root := range roots {
-		out.Incidents = append(out.Incidents, g.incident(members[root]))
+		i := g.incident(members[root])
+		bySeverity[i.GetSeverity()] = append(bySeverity[i.GetSeverity()], i)
 	}
-	out.Incidents = apistate.Incidents(out) // the critical ones first
+	out.Incidents = slices.Concat(bySeverity[apistate.SeverityCritical], bySeverity[apistate.SeverityWarning])
 }
 
 func (p *cluster) newGrouping(status *metav1.ClusterStatusReply, attachments func(layout.VolumeID) []*catalog.Attachment) *grouping {
@@ -253,10 +256,7 @@ func (g *grouping) incident(members alarmList) *metav1.Incident {
 	out.Title = g.title(causes)
 	text := g.text(causes)
 	out.Text, out.TextParts = text.Plain(), apistate.NewParts(text)
-	steps := g.steps(advising)
-	out.Steps = steps
-	out.Remedy = steps.Plain()
-	out.Actions = steps.Actions()
+	out.Steps, out.Remedy, out.Actions = g.steps(advising).Fields()
 	g.addImpact(out, members)
 	return out
 }

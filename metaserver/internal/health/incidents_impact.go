@@ -52,7 +52,14 @@ func (g *grouping) addImpact(out *metav1.Incident, alarms alarmList) {
 	}
 	text := action.Join(slices.CompactFunc(x.sentences, func(a, b action.Text) bool { return a.Plain() == b.Plain() }), " ")
 	out.Impact, out.ImpactParts = text.Plain(), apistate.NewParts(text)
-	apistate.SetAffected(out, x.volumes, x.readable(x.affected))
+	out.Volumes, out.VolumeCount = listed(x.volumes)
+	out.Hosts, out.HostCount = listed(x.readable(x.affected))
+}
+
+// listed returns the first distinct names in sorted order, and the number of all.
+func listed(names []string) ([]string, uint32) {
+	names = distinct(slices.Clone(names))
+	return first(names, objectsMax), uint32(len(names))
 }
 
 func (x *impact) say(sentence string) { x.sentences = append(x.sentences, action.Words(sentence)) }

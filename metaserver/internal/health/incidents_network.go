@@ -89,8 +89,7 @@ func (g *grouping) adoptNetworkRemedies() {
 			origin = origin.cause
 		}
 		if origin != a && origin.is(alarm.NetworkFault) {
-			apistate.SetRemedy(a.Alarm, origin.GetSteps())
-			g.status.Problems[a.index] = a.GetText() + " " + a.GetRemedy()
+			a.Steps, a.Remedy, a.Actions = apistate.Steps(origin.GetSteps()).Fields()
 		}
 	}
 }

@@ -87,5 +87,6 @@ func Status(v *clusterview.View, in *Input) *metav1.ClusterStatusReply {
 	}
 
 	p.addIncidents(out, in.Catalog.Attachments.Of)
+	addProblems(out)
 	return out
 }

@@ -83,7 +83,6 @@ func TestOutageDuringOldIncident(t *testing.T) {
 			o.Status.Alarms = []*metav1.Alarm{failed, raised(alarm.MachineDown, "machine m2"), raised(alarm.NoQuorum, "")}
 			o.Status.Incidents = []*metav1.Incident{{Id: alarm.DiskFailed.ID, Severity: "critical", Title: "Both", Alarms: []uint32{0, 1, 2}}}
 		})
-		c.change(0, func(o *Observation) { o.Status.Incidents = nil })
 		c.raise(time.Minute, failed, raised(alarm.NoGateway, ""))
 		c.raise(time.Minute, failed)
 		c.history("warning: "+disk+"; now "+disk, "critical: No gateway is up; 1 min", "critical: Both; 2 min")

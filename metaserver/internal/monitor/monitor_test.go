@@ -77,8 +77,17 @@ func (c *cluster) change(d time.Duration, f func(*Observation)) {
 	c.after(d)
 }
 
+// raise replaces the alarms. Each is an incident of its own, unless it is part of the last cause before it.
 func (c *cluster) raise(d time.Duration, alarms ...*metav1.Alarm) {
-	c.change(d, func(o *Observation) { o.Status.Alarms = alarms })
+	var incidents []*metav1.Incident
+	for i, a := range alarms {
+		if n := len(incidents); n == 0 || a.GetPartOf() != incidents[n-1].GetId() {
+			incidents = append(incidents, &metav1.Incident{Id: a.GetId(), Severity: a.GetSeverity(), Title: a.GetTitle(), Text: a.GetText()})
+		}
+		last := incidents[len(incidents)-1]
+		last.Alarms = append(last.Alarms, uint32(i))
+	}
+	c.change(d, func(o *Observation) { o.Status.Alarms, o.Status.Incidents = alarms, incidents })
 }
 
 func (c *cluster) recent() (out []string) {

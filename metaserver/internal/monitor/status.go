@@ -40,7 +40,7 @@ func newStatus(r *metav1.ClusterStatusReply) *status {
 		s.chunkservers[c.GetId()] = c
 	}
 	s.incidentOf = map[*metav1.Alarm]*metav1.Incident{}
-	for _, incident := range apistate.Incidents(r) {
+	for _, incident := range r.GetIncidents() {
 		if slices.Contains(blindAlarms, incident.GetId()) || slices.Contains(plannedAlarms, incident.GetId()) {
 			continue
 		}

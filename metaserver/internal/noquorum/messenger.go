@@ -16,7 +16,6 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
-	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/notify"
@@ -79,7 +78,7 @@ func (m *messenger) raise(incident *metav1.Incident) {
 		m.alarm.Severity = events.Critical
 		m.alarm.Title = incident.GetTitle()
 		m.alarm.Text = incident.GetText() + " " + incident.GetImpact()
-		m.alarm.Remedy = apistate.StepsOf(incident).Plain()
+		m.alarm.Remedy = incident.GetRemedy()
 		m.alarm.PartOf = &notify.Incident{
 			Cause: m.alarm.ID, Title: m.alarm.Title, Text: incident.GetText(), Impact: incident.GetImpact(), Remedy: m.alarm.Remedy,
 			Volumes: incident.GetVolumes(), VolumeCount: int(incident.GetVolumeCount()),
