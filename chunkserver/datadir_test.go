@@ -6,15 +6,16 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestPlace: a file system that can not hold a store is refused before the chunkserver has a name in the cluster.
 func TestPlace(t *testing.T) {
-	without := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpPreallocate {
-			return vfs.Fault{Err: syscall.EOPNOTSUPP}
+	without := vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpPreallocate {
+			return vfstest.Fault{Err: syscall.EOPNOTSUPP}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	small, large := Default(), Default()
 	small.Reserve = 1 << 60
@@ -24,9 +25,9 @@ func TestPlace(t *testing.T) {
 		cfg  Config
 		want string
 	}{
-		{"good", vfs.NewMem(), large, ""},
+		{"good", vfstest.NewMem(), large, ""},
 		{"without fallocate", without, large, "use ext4 or XFS"},
-		{"small", vfs.NewMem(), small, "nothing would be left for data"},
+		{"small", vfstest.NewMem(), small, "nothing would be left for data"},
 	} {
 		s := &Server{cfg: c.cfg, opts: Options{FS: c.fs}}
 		s.cfg.Dir = "d"

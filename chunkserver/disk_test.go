@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/heartbeat"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestDiskReport: the reported capacity is what hosts can use, so a disk that rejects writes is reported as full.
@@ -56,11 +57,11 @@ func TestGuard(t *testing.T) {
 // metaserver to be notified after told.
 func guard(t *testing.T, class diskwatch.Class, all bool, yield, told time.Duration) {
 	held := make(chan struct{})
-	fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpSync || op.Kind == vfs.OpReadAt {
+	fs := vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpSync || op.Kind == vfstest.OpReadAt {
 			<-held
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	w := diskwatch.New()
 	var yields []time.Time

@@ -15,7 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // recordsMeta is a metaserver that has a file with the number of its content.
@@ -54,7 +54,7 @@ func TestRecords(t *testing.T) {
 	}
 	defer c.Close()
 
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	r := newMetadataCopier(fs, "d", zap.NewNop())
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})

@@ -14,15 +14,16 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // slowLog returns a file system on which each sync of the raft log takes as long as delay says.
 func slowLog(delay *atomic.Int64) vfs.FS {
-	return vfs.NewFault(vfs.OS(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpSync && strings.HasSuffix(op.Path, ".log") {
+	return vfstest.NewFault(vfs.OS(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpSync && strings.HasSuffix(op.Path, ".log") {
 			time.Sleep(time.Duration(delay.Load()))
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 var (
@@ -90,15 +91,15 @@ func newReplica(b *testing.B) *replica {
 	for i := range r.data {
 		r.data[i] = byte(r.rng.Uint32())
 	}
-	fs := vfs.NewFault(vfs.OS(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpWriteAt {
+	fs := vfstest.NewFault(vfs.OS(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpWriteAt {
 			k := 0
 			if op.Base() == "blocks" {
 				k = 1
 			}
 			r.written[k].Add(op.Length)
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	var err error
 	opts := DefaultOptions()

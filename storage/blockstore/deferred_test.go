@@ -10,19 +10,19 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // written opens a store that counts the writes to its data file, and their bytes.
 func written(t *testing.T, d *testDisk) (s *Store, writes, size *atomic.Int64) {
 	t.Helper()
 	writes, size = new(atomic.Int64), new(atomic.Int64)
-	s, err := d.tryOpen(vfs.NewFault(d.fs, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpWriteAt && op.Base() == disk.BlocksName {
+	s, err := d.tryOpen(vfstest.NewFault(d.fs, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpWriteAt && op.Base() == disk.BlocksName {
 			writes.Add(1)
 			size.Add(op.Length)
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}))
 	if err != nil {
 		t.Fatal(err)
@@ -141,7 +141,7 @@ func TestDeferredBound(t *testing.T) {
 // TestFlushError: a checkpoint that finds no space for its data can be tried again, another error poisons.
 func TestFlushError(t *testing.T) {
 	for _, cause := range []error{syscall.ENOSPC, syscall.EIO} {
-		s, on := faulty(t, newDisk(t), vfs.OpWriteAt, cause)
+		s, on := faulty(t, newDisk(t), vfstest.OpWriteAt, cause)
 		c := create(t, s, 1)
 		want := pattern(1, 32<<10)
 		mustWrite(t, c, chunk0, 0, want)
@@ -166,20 +166,20 @@ func TestFlushError(t *testing.T) {
 
 // TestNoDirectIO runs on file systems that refuse direct I/O, at open or at the first write.
 func TestNoDirectIO(t *testing.T) {
-	for _, kind := range []vfs.OpKind{vfs.OpOpen, vfs.OpWriteAt} {
+	for _, kind := range []vfstest.OpKind{vfstest.OpOpen, vfstest.OpWriteAt} {
 		d := newDisk(t)
 		if err := d.open(t).Close(); err != nil {
 			t.Fatal(err)
 		}
 		var once atomic.Int64
-		s, err := d.tryOpen(vfs.NewFault(d.fs, func(op vfs.Op) vfs.Fault {
+		s, err := d.tryOpen(vfstest.NewFault(d.fs, func(op vfstest.Op) vfstest.Fault {
 			if op.Base() != disk.BlocksName || op.Kind != kind {
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			}
-			if n := once.Add(1); kind == vfs.OpWriteAt && n == 1 || kind == vfs.OpOpen && n == 2 {
-				return vfs.Fault{Err: syscall.EINVAL}
+			if n := once.Add(1); kind == vfstest.OpWriteAt && n == 1 || kind == vfstest.OpOpen && n == 2 {
+				return vfstest.Fault{Err: syscall.EINVAL}
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		}))
 		if err != nil {
 			t.Fatal(err)

@@ -10,18 +10,18 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // faulty opens a store whose file operations of one kind fail while the switch is on.
-func faulty(t *testing.T, d *testDisk, kind vfs.OpKind, err error) (*Store, *atomic.Bool) {
+func faulty(t *testing.T, d *testDisk, kind vfstest.OpKind, err error) (*Store, *atomic.Bool) {
 	t.Helper()
 	on := new(atomic.Bool)
-	s, openErr := d.tryOpen(vfs.NewFault(d.fs, func(op vfs.Op) vfs.Fault {
+	s, openErr := d.tryOpen(vfstest.NewFault(d.fs, func(op vfstest.Op) vfstest.Fault {
 		if op.Kind == kind && on.Load() {
-			return vfs.Fault{Err: err}
+			return vfstest.Fault{Err: err}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}))
 	if openErr != nil {
 		t.Fatal(openErr)
@@ -34,7 +34,7 @@ func TestWriteError(t *testing.T) {
 	for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {
 		d := newDisk(t)
 		d.opts.DeferBelow = -1
-		s, on := faulty(t, d, vfs.OpWriteAt, cause)
+		s, on := faulty(t, d, vfstest.OpWriteAt, cause)
 		c := create(t, s, 1)
 		want := pattern(1, 64<<10)
 		mustWrite(t, c, chunk0, 0, want)
@@ -65,11 +65,11 @@ func TestWriteError(t *testing.T) {
 func TestReadError(t *testing.T) {
 	d := newDisk(t)
 	var bad atomic.Int64 // offset in the file
-	s, err := d.tryOpen(vfs.NewFault(d.fs, func(op vfs.Op) vfs.Fault {
-		if b := bad.Load(); op.Kind == vfs.OpReadAt && b > 0 && op.Offset <= b && b < op.Offset+op.Length {
-			return vfs.Fault{Err: syscall.EIO}
+	s, err := d.tryOpen(vfstest.NewFault(d.fs, func(op vfstest.Op) vfstest.Fault {
+		if b := bad.Load(); op.Kind == vfstest.OpReadAt && b > 0 && op.Offset <= b && b < op.Offset+op.Length {
+			return vfstest.Fault{Err: syscall.EIO}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}))
 	if err != nil {
 		t.Fatal(err)
@@ -92,7 +92,7 @@ func TestReadError(t *testing.T) {
 
 func TestSyncErrorPoisons(t *testing.T) {
 	d := newDisk(t)
-	s, on := faulty(t, d, vfs.OpSync, syscall.EIO)
+	s, on := faulty(t, d, vfstest.OpSync, syscall.EIO)
 	c := create(t, s, 1)
 	want := pattern(1, 64<<10)
 	mustWrite(t, c, chunk0, 0, want)
@@ -321,11 +321,11 @@ func TestReadersHoldBlocks(t *testing.T) {
 func TestGrowSmaller(t *testing.T) {
 	d := newDisk(t)
 	d.opts.GrowStep = 64 << 20
-	s, err := d.tryOpen(vfs.NewFault(d.fs, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpPreallocate && op.Length > 1<<20 {
-			return vfs.Fault{Err: syscall.ENOSPC}
+	s, err := d.tryOpen(vfstest.NewFault(d.fs, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpPreallocate && op.Length > 1<<20 {
+			return vfstest.Fault{Err: syscall.ENOSPC}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}))
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // files returns the content of all files of a directory.
@@ -84,57 +85,57 @@ func TestRefusals(t *testing.T) {
 	}
 	identity := path.Join(testDir, "IDENTITY")
 	for name, x := range map[string]struct {
-		damage func(t *testing.T, fs *vfs.Mem)
+		damage func(t *testing.T, fs *vfstest.Mem)
 		want   error
 	}{
-		"other cluster": {func(t *testing.T, fs *vfs.Mem) {
+		"other cluster": {func(t *testing.T, fs *vfstest.Mem) {
 			b := readFile(t, fs, identity)
 			b[16]++
 			writeFile(t, fs, identity, sum(b))
 		}, &ForeignError{}},
-		"other chunkserver": {func(t *testing.T, fs *vfs.Mem) {
+		"other chunkserver": {func(t *testing.T, fs *vfstest.Mem) {
 			b := readFile(t, fs, identity)
 			b[32]++
 			writeFile(t, fs, identity, sum(b))
 		}, &ForeignError{}},
-		"newer": {func(t *testing.T, fs *vfs.Mem) {
+		"newer": {func(t *testing.T, fs *vfstest.Mem) {
 			b := readFile(t, fs, identity)
 			b[8] = 7
 			writeFile(t, fs, identity, append(b, 1, 2, 3))
 		}, &VersionError{}},
-		"earlier": {func(t *testing.T, fs *vfs.Mem) {
+		"earlier": {func(t *testing.T, fs *vfstest.Mem) {
 			b := readFile(t, fs, identity)
 			b[8] = 1
 			writeFile(t, fs, identity, sum(b))
 		}, &VersionError{}},
-		"flipped": {func(t *testing.T, fs *vfs.Mem) {
+		"flipped": {func(t *testing.T, fs *vfstest.Mem) {
 			b := readFile(t, fs, identity)
 			b[45] ^= 16
 			writeFile(t, fs, identity, b)
 		}, &CorruptError{}},
-		"no identity": {func(t *testing.T, fs *vfs.Mem) {
+		"no identity": {func(t *testing.T, fs *vfstest.Mem) {
 			if err := fs.Remove(identity); err != nil {
 				t.Fatal(err)
 			}
 		}, &CorruptError{}},
-		"empty identity": {func(t *testing.T, fs *vfs.Mem) { writeFile(t, fs, identity, nil) }, &CorruptError{}},
-		"no blocks": {func(t *testing.T, fs *vfs.Mem) {
+		"empty identity": {func(t *testing.T, fs *vfstest.Mem) { writeFile(t, fs, identity, nil) }, &CorruptError{}},
+		"no blocks": {func(t *testing.T, fs *vfstest.Mem) {
 			if err := fs.Remove(path.Join(testDir, "blocks")); err != nil {
 				t.Fatal(err)
 			}
 		}, &CorruptError{}},
-		"newer blocks": {func(t *testing.T, fs *vfs.Mem) {
+		"newer blocks": {func(t *testing.T, fs *vfstest.Mem) {
 			b := readFile(t, fs, path.Join(testDir, "blocks"))
 			b[8]++
 			writeFile(t, fs, path.Join(testDir, "blocks"), b)
 		}, &VersionError{}},
-		"blocks of another store": {func(t *testing.T, fs *vfs.Mem) {
+		"blocks of another store": {func(t *testing.T, fs *vfstest.Mem) {
 			b := readFile(t, fs, path.Join(testDir, "blocks"))
 			b[20]++
 			binary.LittleEndian.PutUint32(b[32:], crc32.Checksum(b[:32], crc32.MakeTable(crc32.Castagnoli)))
 			writeFile(t, fs, path.Join(testDir, "blocks"), b)
 		}, &CorruptError{}},
-		"blocks cut": {func(t *testing.T, fs *vfs.Mem) {
+		"blocks cut": {func(t *testing.T, fs *vfstest.Mem) {
 			b := readFile(t, fs, path.Join(testDir, "blocks"))
 			writeFile(t, fs, path.Join(testDir, "blocks"), b[:8192])
 		}, &CorruptError{}},

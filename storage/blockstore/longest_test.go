@@ -8,16 +8,17 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // longest lets the data file of a disk be n bytes long, as ext4 does with 16 TiB. shown says that holes are refused behind that too.
 func longest(d *testDisk, n int64, shown bool) vfs.FS {
-	return vfs.NewFault(d.fs, func(op vfs.Op) vfs.Fault {
-		asks := op.Kind == vfs.OpPreallocate || op.Kind == vfs.OpPunchHole && shown
+	return vfstest.NewFault(d.fs, func(op vfstest.Op) vfstest.Fault {
+		asks := op.Kind == vfstest.OpPreallocate || op.Kind == vfstest.OpPunchHole && shown
 		if asks && op.Base() == disk.BlocksName && op.Offset > n-op.Length {
-			return vfs.Fault{Err: syscall.EFBIG}
+			return vfstest.Fault{Err: syscall.EFBIG}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 }
 

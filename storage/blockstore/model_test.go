@@ -22,7 +22,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 const (
@@ -389,11 +389,11 @@ func (h *harness) open() {
 		}
 		return nil
 	}))
-	fs := vfs.NewFault(h.d.fs, func(op vfs.Op) vfs.Fault {
-		if op.Kind != vfs.OpReadAt {
+	fs := vfstest.NewFault(h.d.fs, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind != vfstest.OpReadAt {
 			h.strike()
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	s, err := Open(fs, testDir, testID, opts)
 	if err != nil {

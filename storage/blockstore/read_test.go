@@ -17,6 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // readFS records how the data file is read, and plays its page cache.
@@ -167,14 +168,14 @@ func TestDirectReadFindsDamage(t *testing.T) {
 		for _, unreadable := range []bool{false, true} {
 			d := newDisk(t)
 			bad := int64(-1)
-			fs := &readFS{FS: vfs.NewFault(d.fs, func(op vfs.Op) vfs.Fault {
+			fs := &readFS{FS: vfstest.NewFault(d.fs, func(op vfstest.Op) vfstest.Fault {
 				switch {
-				case op.Kind != vfs.OpReadAt || bad < op.Offset || bad >= op.Offset+op.Length:
-					return vfs.Fault{}
+				case op.Kind != vfstest.OpReadAt || bad < op.Offset || bad >= op.Offset+op.Length:
+					return vfstest.Fault{}
 				case unreadable:
-					return vfs.Fault{Err: syscall.EIO}
+					return vfstest.Fault{Err: syscall.EIO}
 				}
-				return vfs.Fault{Flip: []int64{8 * (bad - op.Offset)}}
+				return vfstest.Fault{Flip: []int64{8 * (bad - op.Offset)}}
 			})}
 			c, want := mixedChunk(t, d, fs)
 			bad = int64(addrOf(t, c, chunk0, block)) * layout.BlockSize

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func mustStore(t *testing.T, s *Store, data []byte) []Blocks {
@@ -149,7 +149,7 @@ func TestHoldBlocksComesFirst(t *testing.T) {
 // TestStoreBlocksFails: a failed store leaves no block behind, a failed sync poisons.
 func TestStoreBlocksFails(t *testing.T) {
 	cause := errors.New("broken")
-	s, on := faulty(t, newDisk(t), vfs.OpWriteAt, cause)
+	s, on := faulty(t, newDisk(t), vfstest.OpWriteAt, cause)
 	before := s.Usage().Used
 	on.Store(true)
 	if _, err := s.StoreBlocks(pattern(1, 64<<10)); !errors.Is(err, cause) {
@@ -161,7 +161,7 @@ func TestStoreBlocksFails(t *testing.T) {
 	if _, err := s.StoreBlocks(make([]byte, 100)); !errors.Is(err, ErrRange) {
 		t.Fatal(err)
 	}
-	s, on = faulty(t, newDisk(t), vfs.OpSync, cause)
+	s, on = faulty(t, newDisk(t), vfstest.OpSync, cause)
 	if _, err := s.StoreBlocks(pattern(1, 64<<10)); err != nil {
 		t.Fatal(err)
 	}

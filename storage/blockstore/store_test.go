@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 const testDir = "/disk/store"
@@ -23,14 +24,14 @@ var testID = Identity{Cluster: [16]byte{1, 2, 3}, Chunkserver: 7}
 
 // testDisk is what a store of a test lies on.
 type testDisk struct {
-	fs    *vfs.Mem
+	fs    *vfstest.Mem
 	index *pebblevfs.MemFS
 	opts  Options
 }
 
 func newDisk(t testing.TB) *testDisk {
 	t.Helper()
-	d := &testDisk{fs: vfs.NewMem(), index: pebblevfs.NewCrashableMem()}
+	d := &testDisk{fs: vfstest.NewMem(), index: pebblevfs.NewCrashableMem()}
 	d.opts = Options{GrowStep: GrowStepMin, CacheSize: 1, IndexCacheSize: 1 << 20}
 	return d
 }

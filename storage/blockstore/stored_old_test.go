@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/blockstoretest"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // downgrade converts the closed store on d to an old format.
@@ -38,11 +38,11 @@ func (d *testDisk) fillOldStore(t *testing.T) *overwriter {
 func TestOpenRaisesFormat(t *testing.T) {
 	d := newDisk(t)
 	w := d.fillOldStore(t)
-	full := vfs.NewFault(d.fs, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpWriteAt {
-			return vfs.Fault{Err: syscall.ENOSPC}
+	full := vfstest.NewFault(d.fs, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpWriteAt {
+			return vfstest.Fault{Err: syscall.ENOSPC}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	if _, err := d.tryOpen(full); !errors.Is(err, ErrNoSpace) || !d.hasOldFormat(t) {
 		t.Fatalf("on a full disk: %v", err)

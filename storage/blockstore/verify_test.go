@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // addrOf returns where a block is in the data file.
@@ -123,12 +124,12 @@ func TestVerify(t *testing.T) {
 func TestVerifyUnreadable(t *testing.T) {
 	d := newDisk(t)
 	var at Addr
-	s, err := d.tryOpen(vfs.NewFault(d.fs, func(op vfs.Op) vfs.Fault {
+	s, err := d.tryOpen(vfstest.NewFault(d.fs, func(op vfstest.Op) vfstest.Fault {
 		from := int64(at) * layout.BlockSize
-		if at != 0 && op.Kind == vfs.OpReadAt && op.Base() == disk.BlocksName && op.Offset <= from && op.Offset+op.Length > from {
-			return vfs.Fault{Err: syscall.EIO}
+		if at != 0 && op.Kind == vfstest.OpReadAt && op.Base() == disk.BlocksName && op.Offset <= from && op.Offset+op.Length > from {
+			return vfstest.Fault{Err: syscall.EIO}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}))
 	if err != nil {
 		t.Fatal(err)

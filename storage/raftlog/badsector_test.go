@@ -9,12 +9,12 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // written is the files of a log, with their expected content.
 type written struct {
-	fs *vfs.Mem
+	fs *vfstest.Mem
 	m  model
 	// before is the model without the last Append, whose batch starts at offset last in the newest segment.
 	before model
@@ -29,7 +29,7 @@ type written struct {
 func write(t *testing.T, seed uint64, closed bool) *written {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(seed, 9))
-	w := &written{fs: vfs.NewMem(), m: model{}, closed: closed, records: map[string][]located{}, home: map[layout.CopysetID]place{}}
+	w := &written{fs: vfstest.NewMem(), m: model{}, closed: closed, records: map[string][]located{}, home: map[layout.CopysetID]place{}}
 	l := mustOpen(t, w.fs, testOptions())
 	for i := range 50 {
 		if i == 40 {
@@ -195,16 +195,16 @@ func (w *written) damaged(t *testing.T, name string, from, to int, unreadable bo
 	t.Helper()
 	mem := w.fs.Crash(nil)
 	bad := unreadable
-	fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
+	fs := vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
 		if bad && op.Base() == name && op.Offset < int64(to) && op.Offset+op.Length > int64(from) {
 			switch op.Kind {
-			case vfs.OpReadAt:
-				return vfs.Fault{Err: syscall.EIO}
-			case vfs.OpWriteAt: // the disk remaps the sector
+			case vfstest.OpReadAt:
+				return vfstest.Fault{Err: syscall.EIO}
+			case vfstest.OpWriteAt: // the disk remaps the sector
 				bad = false
 			}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	if !unreadable {
 		b := readFile(t, mem, name)[from:to]
@@ -249,7 +249,7 @@ func (w *written) goOn(t *testing.T, l *Log, entries map[place]bool, lost map[la
 // TestTornBeforeASegment: a batch is torn, and the next one goes to a new segment because it does not fit in its place. The remains
 // of the torn batch are not part of the log.
 func TestTornBeforeASegment(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l := mustOpen(t, fs, testOptions())
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 1, 1, 5000)})
 	at := l.off

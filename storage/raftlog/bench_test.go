@@ -11,6 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // report adds percentiles of the latencies to a benchmark.
@@ -161,7 +162,7 @@ func (nullFile) Sync() error                            { return nil }
 func BenchmarkAppendCPU(b *testing.B) {
 	for _, size := range []int{128, 4096} {
 		b.Run(fmt.Sprintf("size=%d", size), func(b *testing.B) {
-			l, err := Open(nullFS{vfs.NewMem()}, "log", benchOptions())
+			l, err := Open(nullFS{vfstest.NewMem()}, "log", benchOptions())
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -230,11 +231,11 @@ func fillLog(tb testing.TB, fs vfs.FS, dir string, entries int) (each uint64) {
 // read more than once, so that the time it takes grows with the length of the log alone.
 func TestOpenManyEntries(t *testing.T) {
 	read := map[string]int64{}
-	fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpReadAt {
+	fs := vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpReadAt {
 			read[op.Base()] += op.Length
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	each := fillLog(t, fs, "log", scaled(100_000, 25_000))
 	clear(read)
@@ -292,7 +293,7 @@ const appendAllocsMax = 16*5 + 4
 
 // TestAppendAllocations bounds what an Append leaves to the garbage collector.
 func TestAppendAllocations(t *testing.T) {
-	l, err := Open(nullFS{vfs.NewMem()}, "log", benchOptions())
+	l, err := Open(nullFS{vfstest.NewMem()}, "log", benchOptions())
 	if err != nil {
 		t.Fatal(err)
 	}

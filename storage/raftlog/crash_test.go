@@ -7,6 +7,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // crashRun drives one log and looks at what a crash leaves behind at every operation on the file system.
@@ -42,14 +43,14 @@ func TestCrashEverywhere(t *testing.T) {
 func crashOnce(t *testing.T, seed uint64, side bool) (points, torn int) {
 	rng := rand.New(rand.NewPCG(seed, 2))
 	c := &crashRun{t: t, seed: seed, side: side, rng: rng, history: []model{{}}}
-	mem := vfs.NewMem()
-	fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
+	mem := vfstest.NewMem()
+	fs := vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
 		switch op.Kind {
-		case vfs.OpReadAt, vfs.OpSize, vfs.OpStat, vfs.OpList, vfs.OpLock, vfs.OpOpen, vfs.OpOpenDir, vfs.OpClose:
+		case vfstest.OpReadAt, vfstest.OpSize, vfstest.OpStat, vfstest.OpList, vfstest.OpLock, vfstest.OpOpen, vfstest.OpOpenDir, vfstest.OpClose:
 		default:
 			c.look(mem, op.Kind.String()+" "+op.Base())
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	l := c.open(fs)
 	for i := 0; i < 60; i++ {
@@ -103,7 +104,7 @@ func (c *crashRun) attach(fs vfs.FS, l *Log) {
 }
 
 // look recovers from a crash at this moment.
-func (c *crashRun) look(mem *vfs.Mem, at string) {
+func (c *crashRun) look(mem *vfstest.Mem, at string) {
 	if c.inside {
 		return
 	}
@@ -149,7 +150,7 @@ func (c *crashRun) match(l *Log) (int, error) {
 }
 
 // again appends to the recovered log twice, crashes before the second sync and recovers.
-func (c *crashRun) again(image *vfs.Mem, l *Log, m model, at string) {
+func (c *crashRun) again(image *vfstest.Mem, l *Log, m model, at string) {
 	us := randomUpdates(c.rng, m, 3)
 	l.Sideload(us)
 	if err := l.Append(us); err != nil {

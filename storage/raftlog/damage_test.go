@@ -11,6 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // files returns the content of all files of the log but the lock.
@@ -88,9 +89,9 @@ func refused[E error](t testing.TB, fs vfs.FS, opts Options) E {
 const unpadded = 904
 
 // filled returns a file system with a log of three segments, and the offsets of the batches in the last one.
-func filled(t testing.TB, clean bool) (fs *vfs.Mem, batches []int64) {
+func filled(t testing.TB, clean bool) (fs *vfstest.Mem, batches []int64) {
 	t.Helper()
-	fs = vfs.NewMem()
+	fs = vfstest.NewMem()
 	l := mustOpen(t, fs, testOptions())
 	for i := uint64(1); l.active.number < 3 || len(batches) < 4; i++ {
 		seg, at := l.active, l.off
@@ -166,7 +167,7 @@ func TestTornTail(t *testing.T) {
 // TestDroppedTailStaysDropped loses the first of two unsynced batches, in two consecutive runs, and writes another batch of the same
 // length in its place. The second batch must not become part of the log again.
 func TestDroppedTailStaysDropped(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l := mustOpen(t, fs, testOptions())
 	mustAppend(t, l, Update{Copyset: 1, HardState: hard(1, 1, 0)})
 	first := l.off
@@ -236,9 +237,9 @@ func TestForeignObsolete(t *testing.T) {
 }
 
 // freed returns a log whose first segment was freed.
-func freed(t testing.TB) *vfs.Mem {
+func freed(t testing.TB) *vfstest.Mem {
 	t.Helper()
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l := mustOpen(t, fs, testOptions())
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 20, 1, 900)}, Update{Copyset: 2, HardState: hard(4, 4, 4)})
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(21, 22, 1, 900)})
@@ -302,7 +303,7 @@ func TestNewerVersion(t *testing.T) {
 // TestNewerRecord writes records that this release does not know into an otherwise good batch.
 func TestNewerRecord(t *testing.T) {
 	for _, r := range []codec.Record{{Type: 9}, {Type: codec.State, Flags: 4}} {
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		l := mustOpen(t, fs, testOptions())
 		l.begin(0)
 		r.Batch = uint32(l.nextSeq)
@@ -318,7 +319,7 @@ func TestNewerRecord(t *testing.T) {
 
 // TestReadBackDamage damages an entry on disk while the log is open.
 func TestReadBackDamage(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	opts := testOptions()
 	opts.CacheBytes = -1
 	l := mustOpen(t, fs, opts)
@@ -369,13 +370,13 @@ func TestReadBackDamage(t *testing.T) {
 
 // TestCompactUnreadable: an unreadable sector pins its own segment, but not the empty ones before it.
 func TestCompactUnreadable(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	bad := int64(-1)
-	fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpReadAt && bad >= 0 && op.Offset <= bad && bad < op.Offset+op.Length {
-			return vfs.Fault{Err: syscall.EIO}
+	fs := vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpReadAt && bad >= 0 && op.Offset <= bad && bad < op.Offset+op.Length {
+			return vfstest.Fault{Err: syscall.EIO}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	opts := testOptions()
 	opts.CacheBytes = -1
@@ -416,26 +417,26 @@ func TestCompactUnreadable(t *testing.T) {
 func TestFailures(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		kind vfs.OpKind
+		kind vfstest.OpKind
 		err  error
 	}{
-		{"write", vfs.OpWriteAt, syscall.EIO},
-		{"write, full", vfs.OpWriteAt, syscall.ENOSPC},
-		{"sync", vfs.OpSync, syscall.EIO},
-		{"sync, full", vfs.OpSync, syscall.ENOSPC},
+		{"write", vfstest.OpWriteAt, syscall.EIO},
+		{"write, full", vfstest.OpWriteAt, syscall.ENOSPC},
+		{"sync", vfstest.OpSync, syscall.EIO},
+		{"sync, full", vfstest.OpSync, syscall.ENOSPC},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			mem := vfs.NewMem()
+			mem := vfstest.NewMem()
 			fail := false
 			hits := 0
-			fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
+			fs := vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
 				if fail && op.Kind == c.kind && op.Base() != distrustedName {
 					hits++
 					if hits == 1 {
-						return vfs.Fault{Err: c.err, Short: pageSize}
+						return vfstest.Fault{Err: c.err, Short: pageSize}
 					}
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			})
 			l := mustOpen(t, fs, testOptions())
 			mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 3, 1, 100)})
@@ -462,7 +463,7 @@ func TestFailures(t *testing.T) {
 			if err := l.Close(); !errors.Is(err, failed) {
 				t.Errorf("close: %v", err)
 			}
-			if c.kind == vfs.OpSync && hits != 1 {
+			if c.kind == vfstest.OpSync && hits != 1 {
 				t.Errorf("%d syncs after the failed one", hits-1)
 			}
 			if err := refused[*FailedError](t, mem.Crash(nil), testOptions()); !strings.Contains(err.Error(), c.err.Error()) {
@@ -474,13 +475,13 @@ func TestFailures(t *testing.T) {
 
 // TestRotationFailures fails each step of the change to a new segment.
 func TestRotationFailures(t *testing.T) {
-	for _, kind := range []vfs.OpKind{vfs.OpOpen, vfs.OpWriteAt, vfs.OpSync, vfs.OpRename, vfs.OpDirSync} {
+	for _, kind := range []vfstest.OpKind{vfstest.OpOpen, vfstest.OpWriteAt, vfstest.OpSync, vfstest.OpRename, vfstest.OpDirSync} {
 		fail := false
-		fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
+		fs := vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
 			if fail && op.Kind == kind && (strings.HasSuffix(op.Path, spareSuffix) || op.Path == "log") {
-				return vfs.Fault{Err: syscall.EIO}
+				return vfstest.Fault{Err: syscall.EIO}
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		opts := testOptions()
 		opts.Spares = 4
@@ -502,17 +503,17 @@ func TestRotationFailures(t *testing.T) {
 // TestKilledInRotation kills the log between renaming a segment and syncing the directory. The next run must not rely on a name that
 // is not durable.
 func TestKilledInRotation(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	dead := false
-	fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpRename && strings.HasSuffix(op.NewPath, segmentName(2)) {
+	fs := vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpRename && strings.HasSuffix(op.NewPath, segmentName(2)) {
 			dead = true
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		}
 		if dead {
-			return vfs.Fault{Err: syscall.EIO}
+			return vfstest.Fault{Err: syscall.EIO}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	l := mustOpen(t, fs, testOptions())
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 1, 1, 9000)})
@@ -533,7 +534,7 @@ func TestKilledInRotation(t *testing.T) {
 
 // TestFull fills the disk. Entries are rejected without harm, and the reserve lets a truncation and Compact free space.
 func TestFull(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	l := mustOpen(t, mem, testOptions())
 	mem.SetCapacity(4 * MinSegmentSize)
 	var full *NoSpaceError
@@ -575,7 +576,7 @@ func TestFull(t *testing.T) {
 }
 
 func TestOpenTwice(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l := mustOpen(t, fs, testOptions())
 	if _, err := Open(fs, "log", testOptions()); !errors.Is(err, vfs.ErrLocked) {
 		t.Errorf("second open: %v", err)
@@ -585,7 +586,7 @@ func TestOpenTwice(t *testing.T) {
 }
 
 func TestMustExist(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	opts := testOptions()
 	opts.MustExist = true
 	if _, err := Open(fs, "log", opts); !errors.Is(err, ErrNoLog) {

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // script runs one file of testdata. Its commands:
@@ -27,7 +27,7 @@ import (
 //	damage file=NAME off=N           inverts one bit
 type script struct {
 	t     *testing.T
-	mem   *vfs.Mem
+	mem   *vfstest.Mem
 	l     *Log
 	fault struct {
 		op  string
@@ -38,7 +38,7 @@ type script struct {
 
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
-		s := &script{t: t, mem: vfs.NewMem()}
+		s := &script{t: t, mem: vfstest.NewMem()}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			s.t = t
 			out, err := s.command(d)
@@ -53,12 +53,12 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-func (s *script) inject(op vfs.Op) vfs.Fault {
+func (s *script) inject(op vfstest.Op) vfstest.Fault {
 	switch op.Kind {
-	case vfs.OpReadAt, vfs.OpSize, vfs.OpStat, vfs.OpList, vfs.OpLock, vfs.OpOpen, vfs.OpOpenDir, vfs.OpClose, vfs.OpMkdirAll:
+	case vfstest.OpReadAt, vfstest.OpSize, vfstest.OpStat, vfstest.OpList, vfstest.OpLock, vfstest.OpOpen, vfstest.OpOpenDir, vfstest.OpClose, vfstest.OpMkdirAll:
 	default:
 		line := op.Kind.String() + " " + op.Base()
-		if op.Kind == vfs.OpRename {
+		if op.Kind == vfstest.OpRename {
 			line += " " + op.NewPath
 		}
 		s.ops = append(s.ops, line)
@@ -66,9 +66,9 @@ func (s *script) inject(op vfs.Op) vfs.Fault {
 	if op.Kind.String() == s.fault.op {
 		err := s.fault.err
 		s.fault.op = ""
-		return vfs.Fault{Err: err}
+		return vfstest.Fault{Err: err}
 	}
-	return vfs.Fault{}
+	return vfstest.Fault{}
 }
 
 func (s *script) command(d *datadriven.TestData) (string, error) {
@@ -135,7 +135,7 @@ func (s *script) open(d *datadriven.TestData) error {
 	if d.HasArg("cache") {
 		opts.CacheBytes = int64(number(s.t, d, "cache"))
 	}
-	l, err := Open(vfs.NewFault(s.mem, s.inject), "log", opts)
+	l, err := Open(vfstest.NewFault(s.mem, s.inject), "log", opts)
 	if err == nil {
 		s.l = l
 	}

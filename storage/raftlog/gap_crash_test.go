@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestGapSurvivesPowerCuts: a log that has a gap opens after a power cut at any moment of its recovery, and of the summaries and
@@ -18,9 +18,9 @@ func TestGapSurvivesPowerCuts(t *testing.T) {
 		mem = mem.Crash(nil)
 		repair := destroy(mem)
 		acknowledged := uint64(100)
-		fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpReadAt {
-				return vfs.Fault{}
+		fs := vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpReadAt {
+				return vfstest.Fault{}
 			}
 			image := mem.Crash(rng)
 			if _, err := image.Stat("log/" + segmentName(1)); err == nil && rng.IntN(2) == 0 {
@@ -32,7 +32,7 @@ func TestGapSurvivesPowerCuts(t *testing.T) {
 			if last, _ := g.LastIndex(); last < acknowledged || voter.HardState().GetVote() != 3 || g.HardState().GetTerm() != 1 {
 				t.Fatalf("seed %d, before %v: last %d of %d, %v", seed, op, last, acknowledged, voter.HardState())
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		l = mustOpen(t, fs, opts)
 		g, _ := l.Group(1)

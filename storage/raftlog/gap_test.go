@@ -11,7 +11,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // retainedLog is a log whose copysets were checkpointed, but not truncated.
@@ -28,7 +28,7 @@ func writeRetained(t *testing.T, seed uint64) *retainedLog {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(seed, 11))
 	w := &retainedLog{checkpoints: map[layout.CopysetID]uint64{}, needed: map[place]bool{}}
-	w.fs = vfs.NewMem()
+	w.fs = vfstest.NewMem()
 	w.m = model{}
 	l := mustOpen(t, w.fs, testOptions())
 	add := func(us ...Update) {
@@ -166,9 +166,9 @@ func TestGaps(t *testing.T) {
 
 // gapLog returns a log with a long copyset 1, and a copyset 2 with one entry. lost is appended in the middle of the range
 // that destroy damages. Copyset 1 is checkpointed at its end.
-func gapLog(t *testing.T, lost Update) (l *Log, fs *vfs.Mem, destroy func(*vfs.Mem) (repair func(*vfs.Mem))) {
+func gapLog(t *testing.T, lost Update) (l *Log, fs *vfstest.Mem, destroy func(*vfstest.Mem) (repair func(*vfstest.Mem))) {
 	t.Helper()
-	fs = vfs.NewMem()
+	fs = vfstest.NewMem()
 	opts := testOptions()
 	opts.SegmentSize = 1 << 20
 	l = mustOpen(t, fs, opts)
@@ -184,10 +184,10 @@ func gapLog(t *testing.T, lost Update) (l *Log, fs *vfs.Mem, destroy func(*vfs.M
 	g, _ := l.Group(1)
 	g.Retain(true)
 	g.Checkpointed(100)
-	return l, fs, func(fs *vfs.Mem) func(*vfs.Mem) {
+	return l, fs, func(fs *vfstest.Mem) func(*vfstest.Mem) {
 		old := readFile(t, fs, segmentName(1))[from : from+4*pageSize]
 		patch(t, fs, segmentName(1), from, bytes.Repeat([]byte{0xa5}, len(old)))
-		return func(fs *vfs.Mem) { patch(t, fs, segmentName(1), from, old) }
+		return func(fs *vfstest.Mem) { patch(t, fs, segmentName(1), from, old) }
 	}
 }
 
@@ -251,7 +251,7 @@ func TestGapNeedsEvidence(t *testing.T) {
 func TestGapStaysTruncated(t *testing.T) {
 	l, fs, destroy := gapLog(t, Update{Copyset: 2})
 	mustSummarize(t, l)
-	first := func(fs *vfs.Mem) uint64 {
+	first := func(fs *vfstest.Mem) uint64 {
 		g, _ := mustOpen(t, fs, l.opts).Group(1)
 		index, _ := g.FirstIndex()
 		return index

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestInspect: what Inspect tells of a closed log is what Open makes of it.
@@ -15,7 +16,7 @@ func TestInspect(t *testing.T) {
 	sides := 0
 	for seed := range uint64(10) {
 		rng := rand.New(rand.NewPCG(seed, 8))
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		l, _ := openSide(t, fs)
 		m := model{}
 		for range 80 {
@@ -66,7 +67,7 @@ func TestInspect(t *testing.T) {
 }
 
 func TestInspectRefuses(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l := mustOpen(t, fs, testOptions())
 	dir := l.dir
 	mustClose(t, l)

@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -24,9 +25,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func TestWritesPages(t *testing.T) {
 	var writes, again int
 	var end int64
-	fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if op.Kind != vfs.OpWriteAt || !strings.HasSuffix(op.Path, segmentSuffix) {
-			return vfs.Fault{}
+	fs := vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind != vfstest.OpWriteAt || !strings.HasSuffix(op.Path, segmentSuffix) {
+			return vfstest.Fault{}
 		}
 		writes++
 		if op.Offset%pageSize != 0 || op.Length%pageSize != 0 || op.Offset < end-pageSize {
@@ -36,7 +37,7 @@ func TestWritesPages(t *testing.T) {
 			again++
 		}
 		end = op.Offset + op.Length
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	opts := testOptions()
 	opts.SegmentSize = 1 << 20
@@ -52,7 +53,7 @@ func TestWritesPages(t *testing.T) {
 
 // TestRefusedUpdates checks that an Append with one bad update changes nothing at all.
 func TestRefusedUpdates(t *testing.T) {
-	l := mustOpen(t, vfs.NewMem(), testOptions())
+	l := mustOpen(t, vfstest.NewMem(), testOptions())
 	defer l.Close()
 	base := []Update{{Copyset: 1, HardState: hard(2, 1, 1), Entries: run(1, 10, 2, 10)}}
 	mustAppend(t, l, base...)
@@ -122,7 +123,7 @@ func TestOptionsLimits(t *testing.T) {
 		"SegmentSize": {Identity: testID, SegmentSize: 100},
 		"Spares":      {Identity: testID, Spares: MaxSpares + 1},
 	} {
-		if _, err := Open(vfs.NewMem(), "log", o); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Open(vfstest.NewMem(), "log", o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}
@@ -135,10 +136,10 @@ func TestOptionsLimits(t *testing.T) {
 
 // TestOneWriteOneSync counts what an Append does to the disk.
 func TestOneWriteOneSync(t *testing.T) {
-	var ops []vfs.OpKind
-	fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
+	var ops []vfstest.OpKind
+	fs := vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
 		ops = append(ops, op.Kind)
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	opts := testOptions()
 	opts.SegmentSize = 1 << 20
@@ -146,22 +147,22 @@ func TestOneWriteOneSync(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		updates []Update
-		want    []vfs.OpKind
+		want    []vfstest.OpKind
 	}{
-		{"new copyset", []Update{{Copyset: 1}, {Copyset: 2}}, []vfs.OpKind{vfs.OpWriteAt, vfs.OpSync}},
-		{"entries", []Update{{Copyset: 1, Entries: run(1, 50, 1, 99)}, {Copyset: 2, Entries: run(1, 50, 1, 99)}}, []vfs.OpKind{vfs.OpWriteAt, vfs.OpSync}},
-		{"term", []Update{{Copyset: 1, HardState: hard(1, 0, 0)}}, []vfs.OpKind{vfs.OpWriteAt, vfs.OpSync}},
-		{"vote", []Update{{Copyset: 1, HardState: hard(1, 2, 0)}}, []vfs.OpKind{vfs.OpWriteAt, vfs.OpSync}},
-		{"commit", []Update{{Copyset: 1, HardState: hard(1, 2, 5)}}, []vfs.OpKind{vfs.OpWriteAt}},
-		{"nothing but a sync", []Update{{Copyset: 1, MustSync: true}}, []vfs.OpKind{vfs.OpSync}},
+		{"new copyset", []Update{{Copyset: 1}, {Copyset: 2}}, []vfstest.OpKind{vfstest.OpWriteAt, vfstest.OpSync}},
+		{"entries", []Update{{Copyset: 1, Entries: run(1, 50, 1, 99)}, {Copyset: 2, Entries: run(1, 50, 1, 99)}}, []vfstest.OpKind{vfstest.OpWriteAt, vfstest.OpSync}},
+		{"term", []Update{{Copyset: 1, HardState: hard(1, 0, 0)}}, []vfstest.OpKind{vfstest.OpWriteAt, vfstest.OpSync}},
+		{"vote", []Update{{Copyset: 1, HardState: hard(1, 2, 0)}}, []vfstest.OpKind{vfstest.OpWriteAt, vfstest.OpSync}},
+		{"commit", []Update{{Copyset: 1, HardState: hard(1, 2, 5)}}, []vfstest.OpKind{vfstest.OpWriteAt}},
+		{"nothing but a sync", []Update{{Copyset: 1, MustSync: true}}, []vfstest.OpKind{vfstest.OpSync}},
 		{"nothing at all", []Update{{Copyset: 1, MustSync: true}}, nil},
-		{"truncation", []Update{{Copyset: 1, TruncateTo: 9}}, []vfs.OpKind{vfs.OpWriteAt}},
+		{"truncation", []Update{{Copyset: 1, TruncateTo: 9}}, []vfstest.OpKind{vfstest.OpWriteAt}},
 		{"truncation again", []Update{{Copyset: 1, TruncateTo: 9}}, nil},
 		{"same state", []Update{{Copyset: 1, HardState: hard(1, 2, 5)}}, nil},
-		{"reset", []Update{{Copyset: 1, Reset: &ResetPoint{90, 1}, HardState: hard(1, 2, 90)}}, []vfs.OpKind{vfs.OpWriteAt, vfs.OpSync}},
-		{"remove", []Update{{Copyset: 1, Remove: true}}, []vfs.OpKind{vfs.OpWriteAt, vfs.OpSync}},
+		{"reset", []Update{{Copyset: 1, Reset: &ResetPoint{90, 1}, HardState: hard(1, 2, 90)}}, []vfstest.OpKind{vfstest.OpWriteAt, vfstest.OpSync}},
+		{"remove", []Update{{Copyset: 1, Remove: true}}, []vfstest.OpKind{vfstest.OpWriteAt, vfstest.OpSync}},
 		{"remove again", []Update{{Copyset: 1, Remove: true}}, nil},
-		{"come and go", []Update{{Copyset: 5}, {Copyset: 5, Remove: true}}, []vfs.OpKind{vfs.OpWriteAt, vfs.OpSync}},
+		{"come and go", []Update{{Copyset: 5}, {Copyset: 5, Remove: true}}, []vfstest.OpKind{vfstest.OpWriteAt, vfstest.OpSync}},
 	} {
 		ops = nil
 		mustAppend(t, l, c.updates...)
@@ -178,7 +179,7 @@ func TestOneWriteOneSync(t *testing.T) {
 }
 
 func TestRemovedGroup(t *testing.T) {
-	l := mustOpen(t, vfs.NewMem(), testOptions())
+	l := mustOpen(t, vfstest.NewMem(), testOptions())
 	defer l.Close()
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 3, 1, 10)})
 	g, _ := l.Group(1)
@@ -204,7 +205,7 @@ func TestRemovedGroup(t *testing.T) {
 
 // TestLargeBatch writes more than a segment at once.
 func TestLargeBatch(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l := mustOpen(t, fs, testOptions())
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 40, 1, 5000)})
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(41, 41, 1, 50)})
@@ -231,7 +232,7 @@ func TestLargeBatch(t *testing.T) {
 
 // TestCompactMovesOnce follows the entries of a copyset that lags.
 func TestCompactMovesOnce(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	opts := testOptions()
 	opts.CacheBytes = 1 << 20
 	l := mustOpen(t, fs, opts)
@@ -287,7 +288,7 @@ func TestCompactMovesOnce(t *testing.T) {
 func TestReusesFirstFiles(t *testing.T) {
 	opts := testOptions()
 	opts.Spares = 4
-	l := mustOpen(t, vfs.NewMem(), opts)
+	l := mustOpen(t, vfstest.NewMem(), opts)
 	prepare := func() (made int) {
 		for ; l.NeedsSpare(); made++ {
 			if ok, err := l.PrepareSpare(); !ok || err != nil {
@@ -331,7 +332,7 @@ func TestReusesFirstFiles(t *testing.T) {
 
 // TestCompactPinned: entries of a copyset that nobody truncates are moved whenever the log is mostly dead, and are the same after each.
 func TestCompactPinned(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l := mustOpen(t, fs, testOptions())
 	mustAppend(t, l, Update{Copyset: 1, HardState: hard(1, 1, 0), Entries: run(1, 12, 1, 3000)})
 	i := uint64(0)
@@ -376,7 +377,7 @@ func TestCompactPinned(t *testing.T) {
 func TestReaderHoldsSegment(t *testing.T) {
 	opts := testOptions()
 	opts.CacheBytes = -1
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l := mustOpen(t, fs, opts)
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 3, 1, 3000)})
 	g, _ := l.Group(1)
@@ -410,7 +411,7 @@ func TestCacheQueue(t *testing.T) {
 	opts := testOptions()
 	opts.SegmentSize = 1 << 20
 	opts.CacheBytes = 8 << 10
-	l := mustOpen(t, vfs.NewMem(), opts)
+	l := mustOpen(t, vfstest.NewMem(), opts)
 	defer l.Close()
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 2, 1, 10)})
 	for i := uint64(1); i < 5000; i++ {
@@ -448,7 +449,7 @@ func TestCacheQueue(t *testing.T) {
 
 // TestConcurrentReads reads from many goroutines while the log is appended to, truncated and compacted.
 func TestConcurrentReads(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l := mustOpen(t, fs, testOptions())
 	const copysets = 3
 	for id := layout.CopysetID(1); id <= copysets; id++ {

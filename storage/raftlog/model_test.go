@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 var testID = [16]byte{1, 2, 3}
@@ -241,7 +242,7 @@ func randomUpdate(rng *rand.Rand, id layout.CopysetID, g, before *modelGroup) Up
 func TestModel(t *testing.T) {
 	for seed := range testenv.Seeds(t, simScaled(60, 20)) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		l := mustOpen(t, fs, testOptions())
 		m := model{}
 		for i := range 150 {
@@ -300,7 +301,7 @@ func checkCounters(t *testing.T, l *Log) {
 
 // TestAgainstMemoryStorage checks that the errors at the borders are those of raft's own Storage.
 func TestAgainstMemoryStorage(t *testing.T) {
-	l := mustOpen(t, vfs.NewMem(), testOptions())
+	l := mustOpen(t, vfstest.NewMem(), testOptions())
 	defer l.Close()
 	ref := raft.NewMemoryStorage()
 	es := run(1, 9, 2, 10)

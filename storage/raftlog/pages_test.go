@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 const pagedFileSize = 4 << 20
@@ -17,22 +18,22 @@ const pagedFileSize = 4 << 20
 // written: with direct I/O, without, and where it is refused at the first write only.
 func TestPageWriter(t *testing.T) {
 	for name, refuse := range map[string]struct {
-		kind vfs.OpKind
+		kind vfstest.OpKind
 		err  error
 	}{
-		"direct": {}, "none": {vfs.OpOpen, syscall.EINVAL}, "refused": {vfs.OpWriteAt, syscall.EINVAL}, "no descriptor": {vfs.OpOpen, syscall.EMFILE},
+		"direct": {}, "none": {vfstest.OpOpen, syscall.EINVAL}, "refused": {vfstest.OpWriteAt, syscall.EINVAL}, "no descriptor": {vfstest.OpOpen, syscall.EMFILE},
 	} {
 		t.Run(name, func(t *testing.T) {
-			mem := vfs.NewMem()
+			mem := vfstest.NewMem()
 			// Only what the writer opens itself is refused.
-			fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
-				if op.Kind == vfs.OpWriteAt && (op.Length%pageSize != 0 || op.Offset%pageSize != 0) {
+			fs := vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
+				if op.Kind == vfstest.OpWriteAt && (op.Length%pageSize != 0 || op.Offset%pageSize != 0) {
 					t.Errorf("a write of %d bytes at %d", op.Length, op.Offset)
 				}
 				if op.Kind == refuse.kind {
-					return vfs.Fault{Err: refuse.err}
+					return vfstest.Fault{Err: refuse.err}
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			})
 			f := newPagedFile(t, mem)
 			rng := rand.New(rand.NewPCG(1, 2))
@@ -84,15 +85,15 @@ func newPagedFile(t *testing.T, fs vfs.FS) vfs.File {
 
 // TestPageWriterErrors: what the file system says is the caller's.
 func TestPageWriterErrors(t *testing.T) {
-	for _, kind := range []vfs.OpKind{vfs.OpOpen, vfs.OpWriteAt} {
+	for _, kind := range []vfstest.OpKind{vfstest.OpOpen, vfstest.OpWriteAt} {
 		t.Run(fmt.Sprint(kind), func(t *testing.T) {
-			mem := vfs.NewMem()
+			mem := vfstest.NewMem()
 			f := newPagedFile(t, mem)
-			fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
+			fs := vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
 				if op.Kind == kind {
-					return vfs.Fault{Err: syscall.EIO}
+					return vfstest.Fault{Err: syscall.EIO}
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			})
 			var w pageWriter
 			err := w.open(fs, "file", f, 0, nil)
@@ -126,7 +127,7 @@ func (f *syncRecorder) WriteDurable([]byte, int64) error       { return f.record
 
 // TestPageWriterSyncsEarlierWrites: only a write to a file without unsynced data may make just itself durable.
 func TestPageWriterSyncsEarlierWrites(t *testing.T) {
-	noDirect := vfs.NewFault(vfs.NewMem(), func(vfs.Op) vfs.Fault { return vfs.Fault{Err: syscall.EINVAL} })
+	noDirect := vfstest.NewFault(vfstest.NewMem(), func(vfstest.Op) vfstest.Fault { return vfstest.Fault{Err: syscall.EINVAL} })
 	f := &syncRecorder{}
 	var w pageWriter
 	for _, step := range []struct {

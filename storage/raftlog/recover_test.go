@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // FuzzWalk gives recovery any bytes for a segment.
@@ -21,7 +21,7 @@ func FuzzWalk(f *testing.F) {
 	for i := range l.steps {
 		l.encode(&l.steps[i])
 	}
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	file, err := fs.Create("segment")
 	if err != nil {
 		f.Fatal(err)
@@ -57,7 +57,7 @@ func FuzzWalk(f *testing.F) {
 
 // TestFormatStays: a log is byte for byte what it was.
 func TestFormatStays(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l, _ := openSide(t, fs)
 	mustAppend(t, l, Update{Copyset: 1, HardState: hard(2, 3, 0), Entries: run(1, 3, 1, 100)}, Update{Copyset: 2, Reset: &ResetPoint{Index: 9, Term: 4}})
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(3, 3, 2, 1000), HardState: hard(2, 3, 2)}, Update{Copyset: 3})

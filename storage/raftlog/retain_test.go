@@ -3,13 +3,13 @@ package raftlog
 import (
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestRetain: compaction leaves retained entries alone, and their segments are deleted in small steps afterwards.
 func TestRetain(t *testing.T) {
 	const last = 800
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	l := mustOpen(t, mem, testOptions())
 	for i := uint64(1); i <= last; i++ {
 		mustAppend(t, l, Update{Copyset: 1, Entries: run(i, i, 1, 10)}, Update{Copyset: 2, Entries: run(i, i, 1, 1000), TruncateTo: i - 1})
@@ -48,7 +48,7 @@ func TestRetain(t *testing.T) {
 
 // TestReadAndCached: Cached stops at an entry that is only on the disk, and Read shares nothing with the cache.
 func TestReadAndCached(t *testing.T) {
-	l := mustOpen(t, vfs.NewMem(), Options{Identity: [16]byte{1}, SegmentSize: MinSegmentSize})
+	l := mustOpen(t, vfstest.NewMem(), Options{Identity: [16]byte{1}, SegmentSize: MinSegmentSize})
 	defer l.Close()
 	entries := run(1, 10, 1, 100)
 	mustAppend(t, l, Update{Copyset: 1, Entries: entries})

@@ -11,6 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // place is where a record lies.
@@ -100,7 +101,7 @@ func TestDamagedPayloads(t *testing.T) {
 	unread, gone := 0, 0
 	for seed := range uint64(60) {
 		rng := rand.New(rand.NewPCG(seed, 7))
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		l, _ := openSide(t, fs)
 		m := model{}
 		for range 40 {
@@ -143,13 +144,13 @@ func TestDamagedPayloads(t *testing.T) {
 
 // TestUnreadableSectors: pages that the disk refuses to read are damage like any other, until they are too many.
 func TestUnreadableSectors(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	var from, to int64 // of the first segment
-	fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpReadAt && op.Base() == segmentName(1) && op.Offset < to && op.Offset+op.Length > from {
-			return vfs.Fault{Err: syscall.EIO}
+	fs := vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpReadAt && op.Base() == segmentName(1) && op.Offset < to && op.Offset+op.Length > from {
+			return vfstest.Fault{Err: syscall.EIO}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	opts := testOptions()
 	opts.SegmentSize = 1 << 20
@@ -187,12 +188,12 @@ func TestUnreadableSectors(t *testing.T) {
 func TestPassingReadErrors(t *testing.T) {
 	for failures := 1; failures < 12; failures++ {
 		left := 0
-		fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-			if op.Kind != vfs.OpReadAt || op.Length < pageSize || left == 0 {
-				return vfs.Fault{}
+		fs := vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+			if op.Kind != vfstest.OpReadAt || op.Length < pageSize || left == 0 {
+				return vfstest.Fault{}
 			}
 			left--
-			return vfs.Fault{Err: syscall.EIO}
+			return vfstest.Fault{Err: syscall.EIO}
 		})
 		opts := testOptions()
 		opts.SegmentSize = 1 << 20

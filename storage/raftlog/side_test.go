@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog/internal/codec"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // fakeSide is a sidecar in one file. It reuses the most recently released block first, so a block that is released too early is
@@ -161,7 +162,7 @@ func heldBy(l *Log) (n int) {
 func TestSideModel(t *testing.T) {
 	for seed := range testenv.Seeds(t, scaled(30, 10)) {
 		rng := rand.New(rand.NewPCG(seed, 5))
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		l, side := openSide(t, fs)
 		m := model{}
 		for i := range 150 {
@@ -191,7 +192,7 @@ func TestSideModel(t *testing.T) {
 
 // TestSideWrittenOnce: an entry's tail is stored only in the sidecar, and is verified when it is read back.
 func TestSideWrittenOnce(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l, _ := openSide(t, fs)
 	es := run(1, 3, 1, 10000)
 	mustAppend(t, l, Update{Copyset: 1, Entries: es})
@@ -243,7 +244,7 @@ func TestSideWrittenOnce(t *testing.T) {
 
 // TestSideFails: if the sidecar has no space, the entry goes into the log. A failed sync of the sidecar fails the log.
 func TestSideFails(t *testing.T) {
-	l, side := openSide(t, vfs.NewMem())
+	l, side := openSide(t, vfstest.NewMem())
 	side.store = syscall.ENOSPC
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 1, 1, 5000)})
 	g, _ := l.Group(1)
@@ -265,7 +266,7 @@ func TestSideFails(t *testing.T) {
 
 // TestTailsUnsynced: no record points to a tail that no sync has covered.
 func TestTailsUnsynced(t *testing.T) {
-	l, _ := openSide(t, vfs.NewMem())
+	l, _ := openSide(t, vfstest.NewMem())
 	first := []Update{{Copyset: 1, Entries: run(1, 1, 1, 5000)}}
 	second := []Update{{Copyset: 2, Entries: run(1, 1, 1, 5000)}}
 	l.StoreTails(first)
@@ -282,7 +283,7 @@ func TestTailsUnsynced(t *testing.T) {
 
 // TestSideNoRoom: if the log has no space for the record, the tail stays stored for the next attempt, and Unload frees it.
 func TestSideNoRoom(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l, side := openSide(t, fs)
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 1, 1, 10)})
 	for i := uint64(2); ; i++ {

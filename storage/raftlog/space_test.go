@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // fillUp appends entries to copyset 1, starting at next, until the disk is full. It returns the index of the rejected entry.
@@ -44,7 +44,7 @@ func compactAll(t *testing.T, l *Log) {
 // votes, and is truncated.
 func TestFullDiskGoesRound(t *testing.T) {
 	for _, files := range []int64{2, 3, 5} {
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		l := mustOpen(t, mem, testOptions())
 		mem.SetCapacity(files * MinSegmentSize)
 		next, vote := uint64(1), uint64(1)
@@ -76,7 +76,7 @@ func TestFullDiskGoesRound(t *testing.T) {
 
 // TestFullDiskPinned: if the only segment has too many live entries to move, Compact reports the copyset that pins it.
 func TestFullDiskPinned(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	l := mustOpen(t, mem, testOptions())
 	defer mustClose(t, l)
 	mem.SetCapacity(2 * MinSegmentSize)
@@ -92,7 +92,7 @@ func TestFullDiskPinned(t *testing.T) {
 
 // TestFullDiskLargeBatch: a batch that needs an oversized segment may use the space of the spare segments, except for the reserve.
 func TestFullDiskLargeBatch(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	l := mustOpen(t, mem, testOptions())
 	defer mustClose(t, l)
 	mem.SetCapacity(7 * MinSegmentSize)
@@ -117,17 +117,17 @@ func TestFullDiskLargeBatch(t *testing.T) {
 // need no new file and rejects the others. Afterwards it has everything that it accepted.
 func TestShortageOfDescriptors(t *testing.T) {
 	for _, errno := range []syscall.Errno{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM} {
-		for _, kinds := range [][]vfs.OpKind{
-			{vfs.OpCreate}, {vfs.OpOpen}, {vfs.OpRename}, {vfs.OpCreate, vfs.OpOpen, vfs.OpOpenDir}, {vfs.OpRename, vfs.OpRemove},
+		for _, kinds := range [][]vfstest.OpKind{
+			{vfstest.OpCreate}, {vfstest.OpOpen}, {vfstest.OpRename}, {vfstest.OpCreate, vfstest.OpOpen, vfstest.OpOpenDir}, {vfstest.OpRename, vfstest.OpRemove},
 		} {
 			short := false
-			fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
+			fs := vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
 				for _, kind := range kinds {
 					if short && op.Kind == kind {
-						return vfs.Fault{Err: errno}
+						return vfstest.Fault{Err: errno}
 					}
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			})
 			l := mustOpen(t, fs, testOptions())
 			next := uint64(1)
@@ -148,7 +148,7 @@ func TestShortageOfDescriptors(t *testing.T) {
 					t.Fatalf("%v of %v, round %d: compact: %v", errno, kinds, round, err)
 				}
 			}
-			if refused == 0 && kinds[0] != vfs.OpCreate {
+			if refused == 0 && kinds[0] != vfstest.OpCreate {
 				t.Errorf("%v of %v: nothing was refused", errno, kinds)
 			}
 			short = false
@@ -165,20 +165,20 @@ func TestShortageOfDescriptors(t *testing.T) {
 
 // TestOpenWithoutDescriptors: a log that fails to open for lack of descriptors opens once they are available.
 func TestOpenWithoutDescriptors(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	l := mustOpen(t, mem, testOptions())
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 40, 1, 1000)})
 	mustClose(t, l)
 	for left := 0; ; left++ {
 		n := left
-		fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpCreate || op.Kind == vfs.OpOpen || op.Kind == vfs.OpOpenDir {
+		fs := vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpCreate || op.Kind == vfstest.OpOpen || op.Kind == vfstest.OpOpenDir {
 				n--
 				if n < 0 {
-					return vfs.Fault{Err: syscall.EMFILE}
+					return vfstest.Fault{Err: syscall.EMFILE}
 				}
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		l, err := Open(fs, "log", testOptions())
 		if err == nil {
@@ -196,16 +196,16 @@ func TestOpenWithoutDescriptors(t *testing.T) {
 
 // TestFailureWithoutDescriptors: a disk failure is remembered across a restart, even if no file could be opened when it happened.
 func TestFailureWithoutDescriptors(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	broken := false
-	fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
+	fs := vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
 		switch {
-		case broken && op.Kind == vfs.OpOpen:
-			return vfs.Fault{Err: syscall.EMFILE}
-		case broken && op.Kind == vfs.OpSync && strings.HasSuffix(op.Path, segmentSuffix):
-			return vfs.Fault{Err: syscall.EIO}
+		case broken && op.Kind == vfstest.OpOpen:
+			return vfstest.Fault{Err: syscall.EMFILE}
+		case broken && op.Kind == vfstest.OpSync && strings.HasSuffix(op.Path, segmentSuffix):
+			return vfstest.Fault{Err: syscall.EIO}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	l := mustOpen(t, fs, testOptions())
 	broken = true

@@ -5,14 +5,14 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 const testSpareSize = 64 << 10
 
 // TestSparePool: spares are made up to the limit, given out but for the reserve, and come back; no name is used twice.
 func TestSparePool(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	p := newSparePool(fs, ".")
 	p.markUsed(7)
 	for i := range 3 {
@@ -46,11 +46,11 @@ func TestSparePool(t *testing.T) {
 // TestSparePoolOnFullDisk: a disk that is full leaves neither a file nor a place that is taken.
 func TestSparePoolOnFullDisk(t *testing.T) {
 	full := true
-	fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if full && op.Kind == vfs.OpWriteAt {
-			return vfs.Fault{Err: syscall.ENOSPC}
+	fs := vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if full && op.Kind == vfstest.OpWriteAt {
+			return vfstest.Fault{Err: syscall.ENOSPC}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	p := newSparePool(fs, ".")
 	if made, err := p.prepare(testSpareSize, 1); made || !errors.Is(err, syscall.ENOSPC) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 var begin = time.Date(2026, 12, 1, 0, 5, 0, 0, time.UTC)
@@ -36,7 +37,7 @@ func open(t *testing.T, fs vfs.FS, l Limits) *Dir {
 
 // TestThin has a copy every ten minutes for 40 days, and looks at what is left.
 func TestThin(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	limits := Limits{Hours: 24, Days: 30, Bytes: 1 << 20}
 	d := open(t, fs, limits)
 	n := int64(0)
@@ -69,7 +70,7 @@ func TestThin(t *testing.T) {
 
 // TestBytes: the newest copy stays, however large it is.
 func TestBytes(t *testing.T) {
-	d := open(t, vfs.NewMem(), Limits{Hours: 24, Days: 30, Bytes: 10})
+	d := open(t, vfstest.NewMem(), Limits{Hours: 24, Days: 30, Bytes: 10})
 	for i := range int64(5) {
 		add(t, d, at(time.Duration(i)*time.Hour, i), "1234")
 	}
@@ -84,7 +85,7 @@ func TestBytes(t *testing.T) {
 
 // TestNewest: after a restore terms are higher and revisions lower.
 func TestNewest(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	d := open(t, fs, Limits{Hours: 5, Days: 5, Bytes: 100})
 	if _, _, ok := d.Newest(); ok {
 		t.Error("a copy in a directory that does not exist")
@@ -109,7 +110,7 @@ func TestRestored(t *testing.T) {
 		"from a member that was stale": {Term: lost.Term + 1, Revision: 3},
 	} {
 		for _, limits := range []Limits{{}, {Hours: 2, Days: 2, Bytes: 100}, {Hours: 24, Days: 30, Bytes: 1}} {
-			fs := vfs.NewMem()
+			fs := vfstest.NewMem()
 			d := open(t, fs, limits)
 			add(t, d, at(-time.Minute, 600), "x")
 			add(t, d, lost, "x")
@@ -131,7 +132,7 @@ func TestRestored(t *testing.T) {
 
 // TestRestoredOften: a series of restores does not displace the copy from before the first one, or fill the disk.
 func TestRestoredOften(t *testing.T) {
-	d := open(t, vfs.NewMem(), Limits{})
+	d := open(t, vfstest.NewMem(), Limits{})
 	term := int64(7)
 	for day := range 20 {
 		var first File
@@ -152,7 +153,7 @@ func TestRestoredOften(t *testing.T) {
 
 // TestInterrupted: a copy that did not come to its end is none, after a crash either.
 func TestInterrupted(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	d := open(t, fs, Limits{Bytes: 100})
 	add(t, d, at(0, 1), "whole")
 	lost := errors.New("lost")
@@ -177,7 +178,7 @@ func TestInterrupted(t *testing.T) {
 
 // TestAtOnce: a copy that is made while another one is being written changes nothing of that.
 func TestAtOnce(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	d := open(t, fs, Limits{Hours: 5, Days: 5, Bytes: 100})
 	first, second := at(time.Hour, 2), at(0, 1)
 	err := d.Add(first, func(w io.Writer) error {

@@ -1,16 +1,19 @@
-package vfs
+package vfs_test
 
 import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
 	"testing"
+
+	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func seeded(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 9)) }
 
 // outcomes crashes fs with many seeds and counts what describe says of the results.
-func outcomes(fs *Mem, describe func(*Mem) string) map[string]int {
+func outcomes(fs *vfstest.Mem, describe func(*vfstest.Mem) string) map[string]int {
 	seen := map[string]int{}
 	for seed := range uint64(400) {
 		seen[describe(fs.Crash(seeded(seed)))]++
@@ -33,20 +36,20 @@ func expect(t *testing.T, got map[string]int, wanted ...string) {
 }
 
 // settled returns a file system with files that are durable.
-func settled(t *testing.T, files ...string) *Mem {
+func settled(t *testing.T, files ...string) *vfstest.Mem {
 	t.Helper()
-	fs := NewMem()
+	fs := vfstest.NewMem()
 	for _, name := range files {
 		f := create(t, fs, name, "old")
 		must(t, f.Sync())
 		must(t, f.Close())
 	}
-	must(t, SyncDir(fs, "/"))
+	must(t, vfs.SyncDir(fs, "/"))
 	return fs
 }
 
 func TestCrashNames(t *testing.T) {
-	names := func(fs *Mem) string {
+	names := func(fs *vfstest.Mem) string {
 		list, _ := fs.List("/")
 		return strings.Join(list, " ")
 	}
@@ -55,7 +58,7 @@ func TestCrashNames(t *testing.T) {
 		f := create(t, fs, "b", "new")
 		must(t, f.Sync()) // does not sync the name
 		expect(t, outcomes(fs, names), "a", "a b")
-		must(t, SyncDir(fs, "/"))
+		must(t, vfs.SyncDir(fs, "/"))
 		expect(t, outcomes(fs, names), "a b")
 		if got := content(t, fs.Crash(nil), "b"); got != "new" {
 			t.Errorf("content %q", got)
@@ -72,7 +75,7 @@ func TestCrashNames(t *testing.T) {
 		f := create(t, fs, "tmp", "new")
 		must(t, f.Sync())
 		must(t, fs.Rename("tmp", "a"))
-		expect(t, outcomes(fs, func(c *Mem) string { return names(c) + "=" + content(t, c, "a") }), "a=old", "a tmp=old", "a=new")
+		expect(t, outcomes(fs, func(c *vfstest.Mem) string { return names(c) + "=" + content(t, c, "a") }), "a=old", "a tmp=old", "a=new")
 		if got := content(t, fs.Crash(nil), "a"); got != "old" {
 			t.Errorf("content %q", got)
 		}
@@ -84,52 +87,52 @@ func TestCrashNames(t *testing.T) {
 		expect(t, outcomes(fs, names), "a", "b", "c")
 	})
 	t.Run("between directories", func(t *testing.T) {
-		fs := NewMem()
+		fs := vfstest.NewMem()
 		must(t, fs.MkdirAll("d"))
 		must(t, fs.MkdirAll("e"))
 		f := create(t, fs, "d/x", "x")
 		must(t, f.Sync())
-		must(t, SyncDir(fs, "d"))
-		must(t, SyncDir(fs, "/"))
+		must(t, vfs.SyncDir(fs, "d"))
+		must(t, vfs.SyncDir(fs, "/"))
 		must(t, fs.Rename("d/x", "e/x"))
-		where := func(c *Mem) string { return content(t, c, "d/x") + content(t, c, "e/x") }
+		where := func(c *vfstest.Mem) string { return content(t, c, "d/x") + content(t, c, "e/x") }
 		expect(t, outcomes(fs, where), "x-", "-x")
-		must(t, SyncDir(fs, "e"))
+		must(t, vfs.SyncDir(fs, "e"))
 		expect(t, outcomes(fs, where), "-x")
 	})
 	t.Run("directory", func(t *testing.T) {
-		fs := NewMem()
+		fs := vfstest.NewMem()
 		must(t, fs.MkdirAll("d"))
 		f := create(t, fs, "d/x", "x")
 		must(t, f.Sync())
-		must(t, SyncDir(fs, "d"))
-		expect(t, outcomes(fs, func(c *Mem) string { return names(c) + content(t, c, "d/x") }), "-", "dx")
+		must(t, vfs.SyncDir(fs, "d"))
+		expect(t, outcomes(fs, func(c *vfstest.Mem) string { return names(c) + content(t, c, "d/x") }), "-", "dx")
 	})
 }
 
 func TestCrashData(t *testing.T) {
 	const a, b, c = "a", "b", "c"
-	fill := func(s string, sectors int) string { return strings.Repeat(s, sectors*SectorSize) }
+	fill := func(s string, sectors int) string { return strings.Repeat(s, sectors*vfs.SectorSize) }
 	// shape shows one letter per sector and fails on a torn one.
-	shape := func(t *testing.T) func(*Mem) string {
-		return func(fs *Mem) string {
+	shape := func(t *testing.T) func(*vfstest.Mem) string {
+		return func(fs *vfstest.Mem) string {
 			s := content(t, fs, "f")
 			out := ""
-			for len(s) >= SectorSize {
-				if strings.Trim(s[:SectorSize], s[:1]) != "" {
-					t.Fatalf("torn sector %q", s[:SectorSize])
+			for len(s) >= vfs.SectorSize {
+				if strings.Trim(s[:vfs.SectorSize], s[:1]) != "" {
+					t.Fatalf("torn sector %q", s[:vfs.SectorSize])
 				}
 				out += strings.ReplaceAll(s[:1], "\x00", "0")
-				s = s[SectorSize:]
+				s = s[vfs.SectorSize:]
 			}
 			return out + s
 		}
 	}
-	file := func(t *testing.T, s string) (*Mem, File) {
-		fs := NewMem()
+	file := func(t *testing.T, s string) (*vfstest.Mem, vfs.File) {
+		fs := vfstest.NewMem()
 		f := create(t, fs, "f", s)
 		must(t, f.Sync())
-		must(t, SyncDir(fs, "/"))
+		must(t, vfs.SyncDir(fs, "/"))
 		return fs, f
 	}
 	t.Run("torn", func(t *testing.T) {
@@ -146,14 +149,14 @@ func TestCrashData(t *testing.T) {
 	t.Run("reordered", func(t *testing.T) {
 		fs, f := file(t, fill(a, 2))
 		write(t, f, 0, fill(b, 1))
-		write(t, f, SectorSize, fill(c, 1))
+		write(t, f, vfs.SectorSize, fill(c, 1))
 		expect(t, outcomes(fs, shape(t)), "aa", "ba", "ac", "bc")
 	})
 	t.Run("synced", func(t *testing.T) {
 		fs, f := file(t, fill(a, 2))
 		write(t, f, 0, fill(b, 1))
 		must(t, f.Sync())
-		write(t, f, SectorSize, fill(c, 1))
+		write(t, f, vfs.SectorSize, fill(c, 1))
 		expect(t, outcomes(fs, shape(t)), "ba", "bc")
 		if got := shape(t)(fs.Crash(nil)); got != "ba" {
 			t.Errorf("%q with everything unsynced lost", got)
@@ -161,17 +164,17 @@ func TestCrashData(t *testing.T) {
 	})
 	t.Run("grown", func(t *testing.T) {
 		fs, f := file(t, fill(a, 1))
-		write(t, f, SectorSize, fill(b, 1))
+		write(t, f, vfs.SectorSize, fill(b, 1))
 		expect(t, outcomes(fs, shape(t)), "a", "a0", "ab")
 	})
 	t.Run("cut", func(t *testing.T) {
 		fs, f := file(t, fill(a, 2))
-		must(t, f.Truncate(SectorSize))
+		must(t, f.Truncate(vfs.SectorSize))
 		expect(t, outcomes(fs, shape(t)), "aa", "a", "a0")
 	})
 	t.Run("hole", func(t *testing.T) {
 		fs, f := file(t, fill(a, 8)+fill(b, 1))
-		must(t, f.PunchHole(0, memPage))
+		must(t, f.PunchHole(0, vfstest.PageSize))
 		seen := outcomes(fs, shape(t))
 		if seen["00000000b"] == 0 || seen["aaaaaaaab"] == 0 {
 			t.Errorf("saw %v", seen)
@@ -184,7 +187,7 @@ func TestCrashData(t *testing.T) {
 		write(t, f, 0, fill(b, 1))
 		crashed := fs.Crash(seeded(1))
 		before := shape(t)(crashed)
-		g, err := crashed.Open("f", ReadWrite)
+		g, err := crashed.Open("f", vfs.ReadWrite)
 		must(t, err)
 		write(t, g, 0, fill(c, 1))
 		expect(t, outcomes(crashed, shape(t)), before, "c")
@@ -200,12 +203,12 @@ func TestCrashData(t *testing.T) {
 
 // TestCrashRepeats checks that a seed gives the same state each time.
 func TestCrashRepeats(t *testing.T) {
-	build := func() *Mem {
-		fs := NewMem()
+	build := func() *vfstest.Mem {
+		fs := vfstest.NewMem()
 		rng := seeded(5)
 		for i := range 40 {
 			name := fmt.Sprint("f", rng.IntN(6))
-			f, err := fs.Open(name, CreateMissing)
+			f, err := fs.Open(name, vfs.CreateMissing)
 			must(t, err)
 			write(t, f, int64(rng.IntN(3000)), strings.Repeat(string(rune('a'+i%26)), 1+rng.IntN(9000)))
 			if rng.IntN(4) == 0 {
@@ -215,12 +218,12 @@ func TestCrashRepeats(t *testing.T) {
 				must(t, fs.Rename(name, fmt.Sprint("f", rng.IntN(6))))
 			}
 			if rng.IntN(6) == 0 {
-				must(t, SyncDir(fs, "/"))
+				must(t, vfs.SyncDir(fs, "/"))
 			}
 		}
 		return fs
 	}
-	dump := func(fs *Mem) string {
+	dump := func(fs *vfstest.Mem) string {
 		var out strings.Builder
 		names, _ := fs.List("/")
 		for _, name := range names {
@@ -239,21 +242,5 @@ func TestCrashRepeats(t *testing.T) {
 	}
 	if !differ {
 		t.Error("no crash lost anything")
-	}
-}
-
-// TestWriteback checks that what a file keeps apart is bounded.
-func TestWriteback(t *testing.T) {
-	fs := settled(t, "f")
-	f, err := fs.Open("f", ReadWrite)
-	must(t, err)
-	b := make([]byte, 1<<20)
-	for i := range int64(memWriteback>>20 + 1) {
-		if _, err := f.WriteAt(b, i<<20); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if n := f.(*memFile).node.changedBytes; n > memWriteback {
-		t.Errorf("%d bytes are kept", n)
 	}
 }

@@ -17,7 +17,7 @@ func ListHoles(f File, found func(off, length int64)) error {
 	return errors.ErrUnsupported
 }
 
-// HoleLister is implemented by the files of OS and Mem.
+// HoleLister is implemented by the files of OS and vfstest.Mem.
 type HoleLister interface {
 	// ListHoles is equivalent to the function ListHoles.
 	ListHoles(found func(off, length int64)) error
@@ -75,34 +75,4 @@ func (o *osFile) mapExtents(m *fiemap, from int64) error {
 		}
 		return nil
 	})
-}
-
-// ListHoles implements HoleLister.
-func (f *memFile) ListHoles(found func(off, length int64)) error {
-	holes, err := f.holes()
-	for _, h := range holes {
-		found(h[0], h[1]-h[0])
-	}
-	return err
-}
-
-// holes returns the start and the end of each hole.
-func (f *memFile) holes() (holes [][2]int64, err error) {
-	f.fs.mu.Lock()
-	defer f.fs.mu.Unlock()
-	if err := f.checkLocked("fiemap", false, 0, 0); err != nil {
-		return nil, err
-	}
-
-	d := &f.node.memData
-	for at := int64(0); at < d.size; at += memPage {
-		if _, allocated := d.pages[at/memPage]; allocated {
-			continue
-		}
-		if len(holes) == 0 || holes[len(holes)-1][1] != at {
-			holes = append(holes, [2]int64{at, at})
-		}
-		holes[len(holes)-1][1] = min(at+memPage, d.size)
-	}
-	return holes, nil
 }

@@ -1,7 +1,5 @@
 package vfs
 
-import "sync"
-
 // QueueDepth is the most reads that a ReadQueue has in flight.
 const QueueDepth = 128
 
@@ -38,42 +36,3 @@ func NewReadQueue(f File) ReadQueue {
 	}
 	return nil
 }
-
-// goroutineQueue is the ReadQueue of the file systems for tests. Each read is a ReadAt on its own goroutine.
-type goroutineQueue struct {
-	readAt  func(p []byte, off int64) (int, error)
-	reading sync.WaitGroup
-	ended   chan QueuedRead
-	closed  chan struct{}
-}
-
-func newGoroutineQueue(readAt func(p []byte, off int64) (int, error)) *goroutineQueue {
-	return &goroutineQueue{readAt: readAt, ended: make(chan QueuedRead, QueueDepth), closed: make(chan struct{})}
-}
-
-func (q *goroutineQueue) Submit(reads []QueuedRead) int {
-	for _, r := range reads {
-		q.reading.Go(func() {
-			_, r.Err = q.readAt(r.Data, r.Offset)
-			q.ended <- r
-		})
-	}
-	return len(reads)
-}
-
-func (q *goroutineQueue) Collect(done func([]QueuedRead)) {
-	for {
-		select {
-		case r := <-q.ended:
-			done([]QueuedRead{r})
-		case <-q.closed:
-			q.reading.Wait()
-			for len(q.ended) > 0 {
-				done([]QueuedRead{<-q.ended})
-			}
-			return
-		}
-	}
-}
-
-func (q *goroutineQueue) Close() { close(q.closed) }

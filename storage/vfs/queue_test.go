@@ -1,6 +1,6 @@
 //go:build linux
 
-package vfs
+package vfs_test
 
 import (
 	"bytes"
@@ -10,20 +10,22 @@ import (
 	"os"
 	"sync"
 	"testing"
+
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // collected returns a queue of f, and the reads that it reports. The channel is closed when Collect returns.
-func collected(t *testing.T, f File) (ReadQueue, <-chan QueuedRead) {
+func collected(t *testing.T, f vfs.File) (vfs.ReadQueue, <-chan vfs.QueuedRead) {
 	t.Helper()
-	q := NewReadQueue(f)
+	q := vfs.NewReadQueue(f)
 	if q == nil {
 		t.Skip("this system has no read queue")
 	}
-	ended := make(chan QueuedRead, QueueDepth)
+	ended := make(chan vfs.QueuedRead, vfs.QueueDepth)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		defer close(ended)
-		q.Collect(func(reads []QueuedRead) {
+		q.Collect(func(reads []vfs.QueuedRead) {
 			for _, r := range reads {
 				ended <- r
 			}
@@ -35,18 +37,18 @@ func collected(t *testing.T, f File) (ReadQueue, <-chan QueuedRead) {
 
 // TestReadQueue: each read gets its own bytes or its own error, also one that is in flight when the queue is closed.
 func TestReadQueue(t *testing.T) {
-	each(t, func(t *testing.T, fs FS, dir string) {
+	each(t, func(t *testing.T, fs vfs.FS, dir string) {
 		const size = 64
-		f, want := randomFile(t, fs, dir, size, Direct)
+		f, want := randomFile(t, fs, dir, size, vfs.Direct)
 		q, ended := collected(t, f)
 		rng := rand.New(rand.NewPCG(1, 2))
-		for _, n := range []int{1, 2, deviceQueueMin + 1, 1, QueueDepth} {
-			reads := make([]QueuedRead, n)
+		for _, n := range []int{1, 2, vfs.DeviceQueueMin + 1, 1, vfs.QueueDepth} {
+			reads := make([]vfs.QueuedRead, n)
 			for tag := range reads {
-				reads[tag] = QueuedRead{Range{Data: Aligned((1 + rng.IntN(8)) * DirectAlign), Offset: rng.Int64N(size+2) * DirectAlign}, tag}
+				reads[tag] = vfs.QueuedRead{vfs.Range{Data: vfs.Aligned((1 + rng.IntN(8)) * vfs.DirectAlign), Offset: rng.Int64N(size+2) * vfs.DirectAlign}, tag}
 			}
 			taken := q.Submit(reads)
-			if n == QueueDepth {
+			if n == vfs.QueueDepth {
 				q.Close()
 			}
 			if taken != n {
@@ -72,9 +74,9 @@ func TestReadQueue(t *testing.T) {
 
 // TestReadQueueRefuses: reads that the kernel has not taken are not reported, and do not keep the queue from ending.
 func TestReadQueueRefuses(t *testing.T) {
-	f, _ := randomFile(t, OS(), t.TempDir(), 1, Direct)
+	f, _ := randomFile(t, vfs.OS(), t.TempDir(), 1, vfs.Direct)
 	q, ended := collected(t, f)
-	reads := []QueuedRead{{Range{Data: Aligned(DirectAlign)}, 0}, {Range{Data: Aligned(DirectAlign), Offset: -DirectAlign}, 1}}
+	reads := []vfs.QueuedRead{{vfs.Range{Data: vfs.Aligned(vfs.DirectAlign)}, 0}, {vfs.Range{Data: vfs.Aligned(vfs.DirectAlign), Offset: -vfs.DirectAlign}, 1}}
 	taken := q.Submit(reads) + q.Submit(reads[1:])
 	q.Close()
 	reported := 0
@@ -87,8 +89,8 @@ func TestReadQueueRefuses(t *testing.T) {
 }
 
 func TestReadQueueNeedsDirect(t *testing.T) {
-	each(t, func(t *testing.T, fs FS, dir string) {
-		if f, _ := randomFile(t, fs, dir, 1, ReadOnly); NewReadQueue(f) != nil {
+	each(t, func(t *testing.T, fs vfs.FS, dir string) {
+		if f, _ := randomFile(t, fs, dir, 1, vfs.ReadOnly); vfs.NewReadQueue(f) != nil {
 			t.Error("a file with a page cache has a queue")
 		}
 	})
@@ -97,16 +99,16 @@ func TestReadQueueNeedsDirect(t *testing.T) {
 // TestReadQueueNeedsCachestat: without it, a miss in the page cache starts a read on a new kernel, so the disk would read each block twice.
 func TestReadQueueNeedsCachestat(t *testing.T) {
 	for release, want := range map[string]bool{"5.14.0-503.el9.x86_64": false, "6.1.0-26-amd64": false, "6.11.2": false, "6.12.0": true, "7.0": true, "": true} {
-		if noWaitReads(release) != want {
+		if vfs.NoWaitReads(release) != want {
 			t.Errorf("a miss starts a read on %q: %v", release, !want)
 		}
 	}
-	if !noWaitReads(kernelRelease()) {
+	if !vfs.NoWaitReads(vfs.KernelRelease()) {
 		return
 	}
-	f, _ := randomFile(t, OS(), t.TempDir(), 1, Direct)
-	defer noCachestat.Store(noCachestat.Swap(true))
-	if NewReadQueue(f) != nil {
+	f, _ := randomFile(t, vfs.OS(), t.TempDir(), 1, vfs.Direct)
+	defer vfs.NoCachestat.Store(vfs.NoCachestat.Swap(true))
+	if vfs.NewReadQueue(f) != nil {
 		t.Error("a kernel without cachestat has a queue")
 	}
 }
@@ -118,7 +120,7 @@ func TestNoReadQueueOnTmpfs(t *testing.T) {
 		t.Skip("this system has no tmpfs:", err)
 	}
 	t.Cleanup(func() { must(t, os.RemoveAll(dir)) })
-	if f, _ := randomFile(t, OS(), dir, 1, Direct); NewReadQueue(f) != nil {
+	if f, _ := randomFile(t, vfs.OS(), dir, 1, vfs.Direct); vfs.NewReadQueue(f) != nil {
 		t.Error("a file on tmpfs has a queue")
 	}
 }

@@ -6,13 +6,13 @@
 //	   FS / File
 //	        |
 //	  +-----+------+----------------------------+
-//	 OS()        NewMem()                  NewFault(FS, Injector)
+//	 OS()        vfstest.NewMem()          vfstest.NewFault(FS, Injector)
 //	 the real    memory; Crash loses       any of the others, with errors,
 //	 thing       unsynced changes          short writes and flipped bits
 //
 // # Durability
 //
-// The contract is the weakest one that a POSIX file system provides, and NewMem provides no more:
+// The contract is the weakest one that a POSIX file system provides, and vfstest.Mem provides no more:
 //
 //   - The changes made by WriteAt, Truncate, Preallocate and PunchHole are durable once a later File.Sync has returned
 //     nil.
@@ -33,7 +33,7 @@ import (
 	"unsafe"
 )
 
-// SectorSize is the unit, in bytes, that a disk writes atomically; Mem tears writes at its multiples.
+// SectorSize is the unit, in bytes, that a disk writes atomically; vfstest.Mem tears writes at its multiples.
 const SectorSize = 512
 
 // ErrLocked is returned by FS.Lock when the lock is already held.

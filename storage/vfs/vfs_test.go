@@ -1,4 +1,4 @@
-package vfs
+package vfs_test
 
 import (
 	"bytes"
@@ -12,22 +12,25 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func passAll(Op) Fault { return Fault{} }
+func passAll(vfstest.Op) vfstest.Fault { return vfstest.Fault{} }
 
 // systems are the implementations that keep one contract, each with a directory to work in.
-func systems(t *testing.T) map[string]func(t *testing.T) (FS, string) {
-	return map[string]func(t *testing.T) (FS, string){
-		"os":    func(t *testing.T) (FS, string) { return OS(), t.TempDir() },
-		"mem":   func(*testing.T) (FS, string) { return NewMem(), "/" },
-		"fault": func(*testing.T) (FS, string) { return NewFault(NewMem(), passAll), "/" },
+func systems(t *testing.T) map[string]func(t *testing.T) (vfs.FS, string) {
+	return map[string]func(t *testing.T) (vfs.FS, string){
+		"os":    func(t *testing.T) (vfs.FS, string) { return vfs.OS(), t.TempDir() },
+		"mem":   func(*testing.T) (vfs.FS, string) { return vfstest.NewMem(), "/" },
+		"fault": func(*testing.T) (vfs.FS, string) { return vfstest.NewFault(vfstest.NewMem(), passAll), "/" },
 	}
 }
 
-func each(t *testing.T, run func(t *testing.T, fs FS, dir string)) {
+func each(t *testing.T, run func(t *testing.T, fs vfs.FS, dir string)) {
 	for name, make := range systems(t) {
 		t.Run(name, func(t *testing.T) {
 			fs, dir := make(t)
@@ -43,7 +46,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func create(t testing.TB, fs FS, name, content string) File {
+func create(t testing.TB, fs vfs.FS, name, content string) vfs.File {
 	t.Helper()
 	f, err := fs.Create(name)
 	must(t, err)
@@ -51,7 +54,7 @@ func create(t testing.TB, fs FS, name, content string) File {
 	return f
 }
 
-func write(t testing.TB, f File, off int64, content string) {
+func write(t testing.TB, f vfs.File, off int64, content string) {
 	t.Helper()
 	if n, err := f.WriteAt([]byte(content), off); err != nil || n != len(content) {
 		t.Fatalf("write: %d, %v", n, err)
@@ -59,9 +62,9 @@ func write(t testing.TB, f File, off int64, content string) {
 }
 
 // content returns what a file holds, "-" if there is none.
-func content(t testing.TB, fs FS, name string) string {
+func content(t testing.TB, fs vfs.FS, name string) string {
 	t.Helper()
-	f, err := fs.Open(name, ReadOnly)
+	f, err := fs.Open(name, vfs.ReadOnly)
 	if errors.Is(err, iofs.ErrNotExist) {
 		return "-"
 	}
@@ -84,7 +87,7 @@ func want(t testing.TB, err, target error) {
 }
 
 func TestFiles(t *testing.T) {
-	each(t, func(t *testing.T, fs FS, dir string) {
+	each(t, func(t *testing.T, fs vfs.FS, dir string) {
 		name := path.Join(dir, "f")
 		f := create(t, fs, name, "hello")
 		_, err := fs.Create(name)
@@ -105,14 +108,14 @@ func TestFiles(t *testing.T) {
 		}
 		must(t, f.Close())
 		want(t, f.Sync(), iofs.ErrClosed)
-		ro, err := fs.Open(name, ReadOnly)
+		ro, err := fs.Open(name, vfs.ReadOnly)
 		must(t, err)
 		_, err = ro.WriteAt([]byte("x"), 0)
 		want(t, err, syscall.EBADF)
 		must(t, ro.Close())
-		_, err = fs.Open(path.Join(dir, "none"), ReadWrite)
+		_, err = fs.Open(path.Join(dir, "none"), vfs.ReadWrite)
 		want(t, err, iofs.ErrNotExist)
-		g, err := fs.Open(path.Join(dir, "g"), CreateMissing)
+		g, err := fs.Open(path.Join(dir, "g"), vfs.CreateMissing)
 		must(t, err)
 		write(t, g, 0, "g")
 		must(t, g.Close())
@@ -120,7 +123,7 @@ func TestFiles(t *testing.T) {
 }
 
 func TestSpaceOfFiles(t *testing.T) {
-	each(t, func(t *testing.T, fs FS, dir string) {
+	each(t, func(t *testing.T, fs vfs.FS, dir string) {
 		name := path.Join(dir, "f")
 		f := create(t, fs, name, "hello")
 		defer f.Close()
@@ -154,7 +157,7 @@ func TestSpaceOfFiles(t *testing.T) {
 }
 
 func TestDirectories(t *testing.T) {
-	each(t, func(t *testing.T, fs FS, dir string) {
+	each(t, func(t *testing.T, fs vfs.FS, dir string) {
 		sub := path.Join(dir, "a/b")
 		must(t, fs.MkdirAll(sub))
 		must(t, fs.MkdirAll(sub))
@@ -162,7 +165,7 @@ func TestDirectories(t *testing.T) {
 			must(t, create(t, fs, path.Join(sub, name), name).Close())
 		}
 		must(t, fs.Rename(path.Join(sub, "z"), path.Join(sub, "x")))
-		must(t, SyncDir(fs, sub))
+		must(t, vfs.SyncDir(fs, sub))
 		names, err := fs.List(sub)
 		must(t, err)
 		if !slices.Equal(names, []string{"x", "y"}) || content(t, fs, path.Join(sub, "x")) != "z" {
@@ -171,12 +174,12 @@ func TestDirectories(t *testing.T) {
 		want(t, fs.Remove(sub), syscall.ENOTEMPTY)
 		want(t, fs.Remove(path.Join(sub, "z")), iofs.ErrNotExist)
 		want(t, fs.Rename(path.Join(sub, "z"), path.Join(sub, "w")), iofs.ErrNotExist)
-		want(t, SyncDir(fs, path.Join(dir, "none")), iofs.ErrNotExist)
+		want(t, vfs.SyncDir(fs, path.Join(dir, "none")), iofs.ErrNotExist)
 		_, err = fs.List(path.Join(dir, "none"))
 		want(t, err, iofs.ErrNotExist)
 		_, err = fs.Stat(path.Join(sub, "x/y"))
 		want(t, err, syscall.ENOTDIR)
-		open, err := fs.Open(path.Join(sub, "x"), ReadOnly)
+		open, err := fs.Open(path.Join(sub, "x"), vfs.ReadOnly)
 		must(t, err)
 		for _, name := range []string{"x", "y"} {
 			must(t, fs.Remove(path.Join(sub, name)))
@@ -194,12 +197,12 @@ func TestDirectories(t *testing.T) {
 }
 
 func TestLock(t *testing.T) {
-	each(t, func(t *testing.T, fs FS, dir string) {
+	each(t, func(t *testing.T, fs vfs.FS, dir string) {
 		name := path.Join(dir, "LOCK")
 		held, err := fs.Lock(name)
 		must(t, err)
 		_, err = fs.Lock(name)
-		want(t, err, ErrLocked)
+		want(t, err, vfs.ErrLocked)
 		must(t, held.Close())
 		again, err := fs.Lock(name)
 		must(t, err)
@@ -208,111 +211,111 @@ func TestLock(t *testing.T) {
 }
 
 func TestMemCapacity(t *testing.T) {
-	fs := NewMem()
-	fs.SetCapacity(4 * memPage)
+	fs := vfstest.NewMem()
+	fs.SetCapacity(4 * vfstest.PageSize)
 	f := create(t, fs, "f", "1")
-	must(t, f.Preallocate(0, 3*memPage, false))
-	_, err := f.WriteAt(make([]byte, 2*memPage), 3*memPage)
+	must(t, f.Preallocate(0, 3*vfstest.PageSize, false))
+	_, err := f.WriteAt(make([]byte, 2*vfstest.PageSize), 3*vfstest.PageSize)
 	want(t, err, syscall.ENOSPC)
-	want(t, f.Preallocate(0, 5*memPage, false), syscall.ENOSPC)
-	if size, _ := f.Size(); size != 3*memPage {
+	want(t, f.Preallocate(0, 5*vfstest.PageSize, false), syscall.ENOSPC)
+	if size, _ := f.Size(); size != 3*vfstest.PageSize {
 		t.Errorf("size %d after ENOSPC", size)
 	}
-	write(t, f, 3*memPage, "4")
+	write(t, f, 3*vfstest.PageSize, "4")
 	if sp, _ := fs.Space("/"); sp.Free != 0 {
 		t.Errorf("%+v", sp)
 	}
-	must(t, f.PunchHole(0, memPage))
+	must(t, f.PunchHole(0, vfstest.PageSize))
 	must(t, create(t, fs, "g", "1").Close())
 	must(t, fs.Remove("f"))
 	must(t, fs.Rename("g", "h"))
-	if sp, _ := fs.Crash(rand.New(rand.NewPCG(1, 1))).Space("/"); sp.Total != 4*memPage {
+	if sp, _ := fs.Crash(rand.New(rand.NewPCG(1, 1))).Space("/"); sp.Total != 4*vfstest.PageSize {
 		t.Errorf("%+v after a crash", sp)
 	}
-	if sp, _ := fs.Space("/"); sp.Free != 3*memPage {
+	if sp, _ := fs.Space("/"); sp.Free != 3*vfstest.PageSize {
 		t.Errorf("%+v with one page in use", sp)
 	}
 }
 
 func TestFault(t *testing.T) {
-	var next Fault
-	var seen []Op
-	fs := NewFault(NewMem(), func(op Op) Fault {
+	var next vfstest.Fault
+	var seen []vfstest.Op
+	fs := vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
 		seen = append(seen, op)
 		ft := next
-		next = Fault{}
+		next = vfstest.Fault{}
 		return ft
 	})
 	f := create(t, fs, "f", "0123456789")
-	next = Fault{Err: syscall.EIO, Short: 3}
+	next = vfstest.Fault{Err: syscall.EIO, Short: 3}
 	n, err := f.WriteAt([]byte("abcdef"), 0)
 	want(t, err, syscall.EIO)
 	if got := content(t, fs, "f"); n != 3 || got != "abc3456789" {
 		t.Errorf("short write: %d, %q", n, got)
 	}
-	next = Fault{Err: syscall.ENOSPC, After: true}
+	next = vfstest.Fault{Err: syscall.ENOSPC, After: true}
 	_, err = f.WriteAt([]byte("ABCDEF"), 0)
 	want(t, err, syscall.ENOSPC)
-	next = Fault{Flip: []int64{0, 13, 1000}}
+	next = vfstest.Fault{Flip: []int64{0, 13, 1000}}
 	write(t, f, 6, "6789")
 	b := make([]byte, 10)
-	next = Fault{Flip: []int64{8 * 9}}
+	next = vfstest.Fault{Flip: []int64{8 * 9}}
 	_, err = f.ReadAt(b, 0)
 	must(t, err)
 	if string(b) != "ABCDEF7\x178"+"8" {
 		t.Errorf("flipped: %q", b)
 	}
-	next = Fault{Err: syscall.EIO}
+	next = vfstest.Fault{Err: syscall.EIO}
 	want(t, f.Sync(), syscall.EIO)
-	next = Fault{Err: syscall.EIO}
-	_, err = fs.Open("f", ReadOnly)
+	next = vfstest.Fault{Err: syscall.EIO}
+	_, err = fs.Open("f", vfs.ReadOnly)
 	want(t, err, syscall.EIO)
-	next = Fault{Err: syscall.EIO, After: true}
+	next = vfstest.Fault{Err: syscall.EIO, After: true}
 	want(t, fs.Rename("f", "g"), syscall.EIO)
 	if content(t, fs, "g") == "-" {
 		t.Error("the rename was not done")
 	}
-	next = Fault{Err: syscall.EIO}
+	next = vfstest.Fault{Err: syscall.EIO}
 	want(t, fs.Remove("g"), syscall.EIO)
-	next = Fault{Err: syscall.EIO, After: true}
+	next = vfstest.Fault{Err: syscall.EIO, After: true}
 	_, err = fs.Lock("L")
 	want(t, err, syscall.EIO)
 	held, err := fs.Lock("L")
 	must(t, err)
 	must(t, held.Close())
-	next = Fault{Err: syscall.EIO}
+	next = vfstest.Fault{Err: syscall.EIO}
 	want(t, f.Close(), syscall.EIO)
 	want(t, f.Sync(), iofs.ErrClosed)
-	for _, kind := range []OpKind{OpCreate, OpWriteAt, OpReadAt, OpSync, OpRename, OpRemove, OpLock, OpClose, OpSize, OpOpen} {
-		if !slices.ContainsFunc(seen, func(op Op) bool { return op.Kind == kind }) {
+	for _, kind := range []vfstest.OpKind{vfstest.OpCreate, vfstest.OpWriteAt, vfstest.OpReadAt, vfstest.OpSync, vfstest.OpRename, vfstest.OpRemove, vfstest.OpLock, vfstest.OpClose, vfstest.OpSize, vfstest.OpOpen} {
+		if !slices.ContainsFunc(seen, func(op vfstest.Op) bool { return op.Kind == kind }) {
 			t.Errorf("%v was not seen", kind)
 		}
 	}
-	if op := seen[1]; op.Kind != OpWriteAt || op.Base() != "f" || op.Length != 10 || op.Kind.String() != "writeat" {
+	if op := seen[1]; op.Kind != vfstest.OpWriteAt || op.Base() != "f" || op.Length != 10 || op.Kind.String() != "writeat" {
 		t.Errorf("%+v", op)
 	}
 }
 
 // TestFaultEverywhere fails every operation once.
 func TestFaultEverywhere(t *testing.T) {
-	for kind := OpCreate; kind <= OpDirSync; kind++ {
+	for kind := vfstest.OpCreate; kind <= vfstest.OpDirSync; kind++ {
 		hit := false
-		fs := NewFault(NewMem(), func(op Op) Fault {
+		fs := vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
 			if op.Kind == kind && !hit {
 				hit = true
-				return Fault{Err: syscall.EIO}
+				return vfstest.Fault{Err: syscall.EIO}
 			}
-			return Fault{}
+			return vfstest.Fault{}
 		})
 		if err := exercise(fs); !errors.Is(err, syscall.EIO) || !hit {
 			t.Errorf("%v: %v", kind, err)
 		}
 	}
-	must(t, exercise(NewFault(NewMem(), passAll)))
+	must(t, exercise(vfstest.NewFault(vfstest.NewMem(), passAll)))
 }
 
 // exercise does each operation once.
-func exercise(fs FS) error {
+func exercise(fs vfs.FS) error {
 	f, err := fs.Create("f")
 	if err != nil {
 		return err
@@ -327,8 +330,8 @@ func exercise(fs FS) error {
 	_, statErr := fs.Stat("f")
 	_, listErr := fs.List("/")
 	_, spaceErr := fs.Space("/")
-	errs = append(errs, readErr, statErr, listErr, spaceErr, f.Close(), fs.MkdirAll("d"), SyncDir(fs, "/"), fs.Rename("f", "g"))
-	if g, err := fs.Open("g", ReadWrite); err != nil {
+	errs = append(errs, readErr, statErr, listErr, spaceErr, f.Close(), fs.MkdirAll("d"), vfs.SyncDir(fs, "/"), fs.Rename("f", "g"))
+	if g, err := fs.Open("g", vfs.ReadWrite); err != nil {
 		errs = append(errs, err)
 	} else {
 		errs = append(errs, g.Close())
@@ -343,13 +346,13 @@ func exercise(fs FS) error {
 
 // TestDirect writes past the page cache where the file system can, and reads it through another open file.
 func TestDirect(t *testing.T) {
-	each(t, func(t *testing.T, fs FS, dir string) {
+	each(t, func(t *testing.T, fs vfs.FS, dir string) {
 		name := path.Join(dir, "direct")
 		f, err := fs.Create(name)
 		must(t, err)
 		defer f.Close() //nolint:errcheck // a test's
 		must(t, f.Preallocate(0, 64<<10, false))
-		d, err := fs.Open(name, ReadWrite|Direct|Random)
+		d, err := fs.Open(name, vfs.ReadWrite|vfs.Direct|vfs.Random)
 		if errors.Is(err, syscall.EINVAL) {
 			t.Skip("the file system refuses O_DIRECT")
 		}
@@ -358,7 +361,7 @@ func TestDirect(t *testing.T) {
 		old := make([]byte, 64<<10)
 		_, err = f.ReadAt(old, 0) // now it is cached
 		must(t, err)
-		want := Aligned(8192)
+		want := vfs.Aligned(8192)
 		for i := range want {
 			want[i] = byte(i / 7)
 		}
@@ -374,10 +377,10 @@ func TestDirect(t *testing.T) {
 			t.Fatal("a read through the page cache does not see a direct write")
 		}
 		must(t, d.Sync())
-		if IsAligned(want[512:], 0) || IsAligned(want, 512) || IsAligned(want[:100], 0) || !IsAligned(want, 4096) {
+		if vfs.IsAligned(want[512:], 0) || vfs.IsAligned(want, 512) || vfs.IsAligned(want[:100], 0) || !vfs.IsAligned(want, 4096) {
 			t.Fatal("IsAligned")
 		}
-		if _, ok := fs.(*Mem); ok {
+		if _, ok := fs.(*vfstest.Mem); ok {
 			if _, err := d.WriteAt(want[512:1024], 0); !errors.Is(err, syscall.EINVAL) {
 				t.Fatalf("a write that is not aligned: %v", err)
 			}

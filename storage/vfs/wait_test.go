@@ -1,6 +1,6 @@
 //go:build linux
 
-package vfs
+package vfs_test
 
 import (
 	"bytes"
@@ -15,12 +15,15 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // forget drops a range of the file from the page cache, so that the next read waits for the disk.
-func forget(t testing.TB, f File, off, length int64) {
+func forget(t testing.TB, f vfs.File, off, length int64) {
 	t.Helper()
-	must(t, f.(*osFile).control("fadvise", func(fd int) error { return unix.Fadvise(fd, off, length, unix.FADV_DONTNEED) }))
+	must(t, unix.Fadvise(int(f.(*vfs.OSFile).Fd()), off, length, unix.FADV_DONTNEED))
 }
 
 // TestWaitingReads reads ranges of which the page cache has all, some and nothing, while others wait and memory is collected.
@@ -28,7 +31,7 @@ func TestWaitingReads(t *testing.T) {
 	const size = 1<<20 + 100
 	want := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{1}).Read(want) // never fails
-	f := create(t, OS(), path.Join(t.TempDir(), "f"), string(want))
+	f := create(t, vfs.OS(), path.Join(t.TempDir(), "f"), string(want))
 	defer f.Close() //nolint:errcheck // a test's
 	must(t, f.Sync())
 	var readers sync.WaitGroup
@@ -56,20 +59,20 @@ func TestWaitingReads(t *testing.T) {
 }
 
 func TestWaitingCallsFail(t *testing.T) {
-	f := create(t, OS(), path.Join(t.TempDir(), "f"), "hello")
+	f := create(t, vfs.OS(), path.Join(t.TempDir(), "f"), "hello")
 	var perr *iofs.PathError
 	if _, err := f.ReadAt(make([]byte, 1), -1); !errors.As(err, &perr) || !errors.Is(err, syscall.EINVAL) {
 		t.Errorf("a read before the file's begin: %v", err)
 	}
 	// /dev/null takes what is written and can not be synced.
-	if null, err := OS().Open("/dev/null", ReadWrite); err != nil {
+	if null, err := vfs.OS().Open("/dev/null", vfs.ReadWrite); err != nil {
 		t.Error(err)
-	} else if err := errors.Join(WriteSync(null, []byte("x"), 0), null.Close()); !errors.As(err, &perr) || !errors.Is(err, syscall.EINVAL) {
+	} else if err := errors.Join(vfs.WriteSync(null, []byte("x"), 0), null.Close()); !errors.As(err, &perr) || !errors.Is(err, syscall.EINVAL) {
 		t.Errorf("a write that was not synced: %v", err)
 	}
-	if full, err := OS().Open("/dev/full", ReadWrite); err != nil {
+	if full, err := vfs.OS().Open("/dev/full", vfs.ReadWrite); err != nil {
 		t.Error(err)
-	} else if err := errors.Join(WriteSync(full, []byte("x"), 0), full.Close()); !errors.As(err, &perr) || !errors.Is(err, syscall.ENOSPC) {
+	} else if err := errors.Join(vfs.WriteSync(full, []byte("x"), 0), full.Close()); !errors.As(err, &perr) || !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("a write without room: %v", err)
 	}
 	must(t, f.Close())
@@ -80,17 +83,17 @@ func TestWaitingCallsFail(t *testing.T) {
 
 // TestWriteSync: what was written is there, whoever waits for it and however.
 func TestWriteSync(t *testing.T) {
-	for what, fs := range map[string]FS{"disk": OS(), "other": NewMem()} {
+	for what, fs := range map[string]vfs.FS{"disk": vfs.OS(), "other": vfstest.NewMem()} {
 		name := path.Join(t.TempDir(), "f")
 		must(t, fs.MkdirAll(path.Dir(name)))
 		f := create(t, fs, name, "hello")
-		must(t, WriteSync(f, []byte("world"), 3))
+		must(t, vfs.WriteSync(f, []byte("world"), 3))
 		b := make([]byte, 8)
 		if _, err := f.ReadAt(b, 0); err != nil || string(b) != "helworld" {
 			t.Errorf("%s: %q, %v", what, b, err)
 		}
 		must(t, f.Close())
-		if err := WriteSync(f, []byte("x"), 0); !errors.Is(err, iofs.ErrClosed) {
+		if err := vfs.WriteSync(f, []byte("x"), 0); !errors.Is(err, iofs.ErrClosed) {
 			t.Errorf("%s: a write to a closed file: %v", what, err)
 		}
 	}
@@ -98,17 +101,17 @@ func TestWriteSync(t *testing.T) {
 
 func TestWaitingCallsDoNotAllocate(t *testing.T) {
 	name := path.Join(t.TempDir(), "f")
-	f := create(t, OS(), name, string(make([]byte, 8192)))
+	f := create(t, vfs.OS(), name, string(make([]byte, 8192)))
 	defer f.Close() //nolint:errcheck // a test's
-	b := Aligned(4096)
+	b := vfs.Aligned(4096)
 	calls := map[string]func() error{
 		"read": func() error { _, err := f.ReadAt(b, 0); return err },
 		"sync": f.Sync,
 	}
-	if d, err := OS().Open(name, ReadWrite|Direct); err == nil { // some file systems refuse it
+	if d, err := vfs.OS().Open(name, vfs.ReadWrite|vfs.Direct); err == nil { // some file systems refuse it
 		defer d.Close() //nolint:errcheck // a test's
 		calls["direct write"] = func() error { _, err := d.WriteAt(b, 0); return err }
-		calls["direct write and sync"] = func() error { return WriteSync(d, b, 0) }
+		calls["direct write and sync"] = func() error { return vfs.WriteSync(d, b, 0) }
 	}
 	must(t, f.Sync())
 	for what, call := range calls {

@@ -342,7 +342,7 @@ func checkAPIImporters(files []source) []string {
 
 // testOnly are packages for tests. They may import each other, and no binary has them.
 var testOnly = []string{
-	"storage/linearizability", "storage/trust/trusttest", "storage/metaclient/metatest", "metaserver/internal/storetest",
+	"storage/linearizability", "storage/trust/trusttest", "storage/vfs/vfstest", "storage/blockstore/blockstoretest", "storage/metaclient/metatest", "metaserver/internal/storetest",
 	"metaserver/internal/jobs/jobstest", "chunkserver/internal/sim/...", "internal/testsupport/...", "test/...",
 }
 

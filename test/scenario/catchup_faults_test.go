@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // These tests add a second fault to a catch-up.
@@ -34,11 +34,11 @@ func TestCatchUpFromManyLeaders(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		a.overwrite()
 		time.Sleep(5 * time.Second)
-		slow.Disk.SetFault(func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpWriteAt && op.Base() == "blocks" {
+		slow.Disk.SetFault(func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpWriteAt && op.Base() == "blocks" {
 				time.Sleep(time.Duration(op.Length) * (20 * time.Second / mib))
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		restart(slow)
 		r.awaitCatchUp(0)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // These tests show that the history in a retained log costs no more than a difference.
@@ -91,11 +91,11 @@ func TestBadSectorsInRetainedLog(t *testing.T) {
 		const from, to = 2 * mib, 2*mib + 64<<10
 		for _, c := range slices.DeleteFunc(slices.Clone(s.Chunkservers), func(c *testcluster.Chunkserver) bool { return c == absent }) {
 			c.Kill()
-			c.Disk.SetFault(func(op vfs.Op) vfs.Fault {
-				if op.Kind == vfs.OpReadAt && op.Base() == "0000000000000001.log" && op.Offset < to && op.Offset+op.Length > from {
-					return vfs.Fault{Err: syscall.EIO}
+			c.Disk.SetFault(func(op vfstest.Op) vfstest.Fault {
+				if op.Kind == vfstest.OpReadAt && op.Base() == "0000000000000001.log" && op.Offset < to && op.Offset+op.Length > from {
+					return vfstest.Fault{Err: syscall.EIO}
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			})
 			restart(c)
 			says(t, c.Log(), "is the last good one")

@@ -11,7 +11,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // In these tests a slow disk stands for a large copyset: it needs slowCopy for a volume.
@@ -20,13 +20,13 @@ const slowCopy = 96 * time.Second
 // slowDown makes a chunkserver write size bytes to its data file in slowCopy.
 func slowDown(s *testcluster.Chunkserver, size uint64) {
 	busy := make(chan struct{}, 1)
-	s.Disk.SetFault(func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpWriteAt && op.Base() == "blocks" {
+	s.Disk.SetFault(func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpWriteAt && op.Base() == "blocks" {
 			busy <- struct{}{}
 			time.Sleep(slowCopy / time.Duration(size) * time.Duration(op.Length))
 			<-busy
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 }
 

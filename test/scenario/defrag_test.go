@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // These tests run defragmentation beside a host that overwrites random blocks.
@@ -103,12 +103,12 @@ func TestBadSectorStaysEmpty(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		leader, _, _ := r.roles()
 		var failed atomic.Int64
-		leader.Disk.SetFault(func(op vfs.Op) vfs.Fault {
-			if op.Kind != vfs.OpReadAt || op.Base() != "blocks" || op.Offset > sector || op.Offset+op.Length <= sector {
-				return vfs.Fault{}
+		leader.Disk.SetFault(func(op vfstest.Op) vfstest.Fault {
+			if op.Kind != vfstest.OpReadAt || op.Base() != "blocks" || op.Offset > sector || op.Offset+op.Length <= sector {
+				return vfstest.Fault{}
 			}
 			failed.Add(1)
-			return vfs.Fault{Err: syscall.EIO}
+			return vfstest.Fault{Err: syscall.EIO}
 		})
 		v.whole("with a bad sector")
 		if failed.Swap(0) == 0 {

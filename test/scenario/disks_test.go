@@ -12,7 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 const (
@@ -26,17 +26,17 @@ const (
 )
 
 // changes reports whether an operation changes the disk.
-func changes(op vfs.Op) bool {
-	return !slices.Contains([]vfs.OpKind{vfs.OpReadAt, vfs.OpSize, vfs.OpStat, vfs.OpList, vfs.OpOpenDir, vfs.OpSpace, vfs.OpClose}, op.Kind)
+func changes(op vfstest.Op) bool {
+	return !slices.Contains([]vfstest.OpKind{vfstest.OpReadAt, vfstest.OpSize, vfstest.OpStat, vfstest.OpList, vfstest.OpOpenDir, vfstest.OpSpace, vfstest.OpClose}, op.Kind)
 }
 
 // fails makes the operations fail that match.
-func fails(err error, matches func(vfs.Op) bool) vfs.Injector {
-	return func(op vfs.Op) vfs.Fault {
+func fails(err error, matches func(vfstest.Op) bool) vfstest.Injector {
+	return func(op vfstest.Op) vfstest.Fault {
 		if matches(op) {
-			return vfs.Fault{Err: err}
+			return vfstest.Fault{Err: err}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}
 }
 
@@ -79,13 +79,13 @@ func TestDiskFails(t *testing.T) {
 		var failed []uint64
 		for _, c := range []struct {
 			name  string
-			fault vfs.Injector
+			fault vfstest.Injector
 		}{
-			{"syncs of the log fail", fails(syscall.EIO, func(op vfs.Op) bool {
-				return op.Kind == vfs.OpSync && strings.HasSuffix(path.Dir(op.Path), "/log")
+			{"syncs of the log fail", fails(syscall.EIO, func(op vfstest.Op) bool {
+				return op.Kind == vfstest.OpSync && strings.HasSuffix(path.Dir(op.Path), "/log")
 			})},
 			{"read-only", fails(syscall.EROFS, changes)},
-			{"gone, one too many", fails(syscall.EIO, func(vfs.Op) bool { return true })},
+			{"gone, one too many", fails(syscall.EIO, func(vfstest.Op) bool { return true })},
 		} {
 			victim := r.busiest()
 			failed = append(failed, r.id(victim))
@@ -123,11 +123,11 @@ func TestDiskSlow(t *testing.T) {
 		host.flow(100)
 		before := host.check("before")
 		victim := r.busiest()
-		victim.Disk.SetFault(func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpWriteAt || op.Kind == vfs.OpSync {
+		victim.Disk.SetFault(func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpWriteAt || op.Kind == vfstest.OpSync {
 				time.Sleep(300 * time.Millisecond)
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		r.AwaitStatus("a slow disk without leaders", slowPause, func(s clusterStatus) bool {
 			return reported(s, victim).GetDiskSlow() != "" && reported(s, victim).GetLeaders() == 0
@@ -161,11 +161,11 @@ func TestDiskStuck(t *testing.T) {
 		victim := r.busiest()
 		stuck, release := context.WithCancel(t.Context())
 		defer release()
-		victim.Disk.SetFault(func(op vfs.Op) vfs.Fault {
+		victim.Disk.SetFault(func(op vfstest.Op) vfstest.Fault {
 			if changes(op) {
 				<-stuck.Done()
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		r.AwaitStatus("a stuck disk without leaders", slowPause, func(s clusterStatus) bool {
 			c := reported(s, victim)

@@ -10,7 +10,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // These tests compare what the status says about I/O with what a host experiences.
@@ -61,11 +61,11 @@ func TestSecondFailureDuringCatchUp(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second) // for a checkpoint, which truncates the log
 
-		outdated.Disk.SetFault(func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpWriteAt && op.Base() == "blocks" { // a slow disk stands for a large copyset
+		outdated.Disk.SetFault(func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpWriteAt && op.Base() == "blocks" { // a slow disk stands for a large copyset
 				time.Sleep(1500 * time.Millisecond * time.Duration(op.Length) / mib)
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		restart(outdated)
 		r.AwaitStatus("a catch-up that makes progress", 15*time.Second, func(s clusterStatus) bool {
@@ -113,11 +113,11 @@ func TestReadsHangOnAllDisks(t *testing.T) {
 		stuck, release := context.WithCancel(t.Context())
 		defer release()
 		for _, s := range r.Chunkservers {
-			s.Disk.SetFault(func(op vfs.Op) vfs.Fault {
-				if op.Kind == vfs.OpReadAt && op.Base() == "blocks" {
+			s.Disk.SetFault(func(op vfstest.Op) vfstest.Fault {
+				if op.Kind == vfstest.OpReadAt && op.Base() == "blocks" {
 					<-stuck.Done()
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			})
 		}
 

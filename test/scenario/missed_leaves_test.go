@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // These tests count what a replica is sent when the log no longer has the writes that it has missed.
@@ -40,12 +40,12 @@ func (s *scattered) outrunLog(leaves int64) {
 // slowDataFile makes each MiB that reaches a data file take 100 ms, and returns the count of those bytes.
 func slowDataFile(c *testcluster.Chunkserver) *atomic.Int64 {
 	written := new(atomic.Int64)
-	c.Disk.SetFault(func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpWriteAt && op.Base() == "blocks" {
+	c.Disk.SetFault(func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpWriteAt && op.Base() == "blocks" {
 			written.Add(op.Length)
 			time.Sleep(time.Duration(op.Length) * 100 * time.Millisecond / mib)
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	return written
 }

@@ -11,7 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // These tests count what a replica is sent after it has missed scattered writes.
@@ -161,15 +161,15 @@ func TestMissedWritesUnderLoad(t *testing.T) {
 		s := newScattered(t, size, "disk=16GiB", "chunkserver.checkpoint-every=10s")
 		leader, absent, _ := s.roles()
 		var logReads, checkpoints atomic.Int64
-		leader.Disk.SetFault(func(op vfs.Op) vfs.Fault {
+		leader.Disk.SetFault(func(op vfstest.Op) vfstest.Fault {
 			switch {
-			case op.Kind == vfs.OpReadAt && strings.Contains(op.Path, "/log/"):
+			case op.Kind == vfstest.OpReadAt && strings.Contains(op.Path, "/log/"):
 				logReads.Add(1)
 				time.Sleep(500 * time.Microsecond)
-			case op.Kind == vfs.OpSync && op.Base() == "blocks":
+			case op.Kind == vfstest.OpSync && op.Base() == "blocks":
 				checkpoints.Add(1)
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		absent.Stop()
 		s.write(9000, 32<<10, 9*time.Second)

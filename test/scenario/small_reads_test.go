@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // smallReads is a volume in one copyset whose data is on disk, and a host that reads it in blocks of 4 KiB.
@@ -37,11 +37,11 @@ func newSmallReads(t *testing.T) *smallReads {
 }
 
 // onDirectRead lets fault decide about the leader's direct reads of one block, and returns their count.
-func (r *smallReads) onDirectRead(fault func() vfs.Fault) *atomic.Int64 {
+func (r *smallReads) onDirectRead(fault func() vfstest.Fault) *atomic.Int64 {
 	var count atomic.Int64
-	r.leader.Disk.SetFault(func(op vfs.Op) vfs.Fault {
+	r.leader.Disk.SetFault(func(op vfstest.Op) vfstest.Fault {
 		if !op.Queued {
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		}
 		count.Add(1)
 		return fault()
@@ -67,20 +67,20 @@ func (r *smallReads) verify(blocks int) (slowest time.Duration) {
 
 // TestSmallReadsOfBadDisk: the host gets its data, whatever the leader's disk returns, and the blocks are repaired.
 func TestSmallReadsOfBadDisk(t *testing.T) {
-	for name, fault := range map[string]vfs.Fault{"damage": {Flip: []int64{77}}, "read errors": {Err: syscall.EIO}} {
+	for name, fault := range map[string]vfstest.Fault{"damage": {Flip: []int64{77}}, "read errors": {Err: syscall.EIO}} {
 		t.Run(name, func(t *testing.T) {
 			scenario(t, func(t *testing.T) {
 				r := newSmallReads(t)
 				var direct, bad atomic.Int64 // bad is the sector of the last direct read
-				r.leader.Disk.SetFault(func(op vfs.Op) vfs.Fault {
+				r.leader.Disk.SetFault(func(op vfstest.Op) vfstest.Fault {
 					if op.Queued {
 						direct.Add(1)
 						bad.Store(op.Offset)
 					}
-					if op.Kind == vfs.OpReadAt && op.Base() == "blocks" && op.Offset == bad.Load() {
+					if op.Kind == vfstest.OpReadAt && op.Base() == "blocks" && op.Offset == bad.Load() {
 						return fault
 					}
-					return vfs.Fault{}
+					return vfstest.Fault{}
 				})
 				r.verify(8)
 				if repaired := r.chunkserverMetric(r.leader, "repaired_blocks_total"); direct.Load() == 0 || repaired == 0 {
@@ -97,7 +97,7 @@ func TestSmallReadHangs(t *testing.T) {
 		r := newSmallReads(t)
 		stuck, release := context.WithCancel(t.Context())
 		defer release()
-		direct := r.onDirectRead(func() vfs.Fault { <-stuck.Done(); return vfs.Fault{} })
+		direct := r.onDirectRead(func() vfstest.Fault { <-stuck.Done(); return vfstest.Fault{} })
 		if pause := r.verify(8); direct.Load() == 0 || pause < time.Second || pause > slowPause {
 			t.Errorf("after %d direct reads, the host has waited for %v", direct.Load(), pause)
 		}
@@ -119,7 +119,7 @@ func TestSmallReadHangs(t *testing.T) {
 func TestSlowSmallReadsMoveNoLeader(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newSmallReads(t)
-		direct := r.onDirectRead(func() vfs.Fault { time.Sleep(50 * time.Millisecond); return vfs.Fault{} })
+		direct := r.onDirectRead(func() vfstest.Fault { time.Sleep(50 * time.Millisecond); return vfstest.Fault{} })
 		pause := r.verify(mib / smallRead)
 		if leader, _, _ := r.roles(); leader != r.leader || direct.Load() < mib/smallRead/2 || pause > time.Second {
 			t.Errorf("%s leads after %d direct reads, of which the slowest took %v", leader.Name, direct.Load(), pause)

@@ -18,7 +18,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // This file has the failures of a pool with two replicas.
@@ -50,14 +50,14 @@ func stall(t *testing.T, servers ...*testcluster.Chunkserver) (release func()) {
 	stalled, release := context.WithCancel(t.Context())
 	for _, s := range servers {
 		var begun atomic.Bool
-		s.Disk.SetFault(func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpWriteAt && strings.HasSuffix(op.Base(), ".log") {
+		s.Disk.SetFault(func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpWriteAt && strings.HasSuffix(op.Base(), ".log") {
 				begun.Store(true)
 			}
 			if begun.Load() && changes(op) {
 				<-stalled.Done()
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 	}
 	return release

@@ -18,6 +18,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -39,12 +40,12 @@ type slowDisk struct {
 }
 
 func (d *slowDisk) fs() vfs.FS {
-	return vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpSync && op.Base() == "blocks" && d.next.Swap(false) {
+	return vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpSync && op.Base() == "blocks" && d.next.Swap(false) {
 			close(d.begun)
 			<-d.gate
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 }
 
@@ -68,7 +69,7 @@ var chunk = layout.ChunkID{Volume: 3}
 // imageOf returns an image of a copyset with one block, made at index imaged.
 func imageOf(t *testing.T, id layout.CopysetID, index uint64) []byte {
 	t.Helper()
-	cs, err := openStore(t, vfs.NewMem()).Create(id)
+	cs, err := openStore(t, vfstest.NewMem()).Create(id)
 	if err != nil {
 		t.Fatal(err)
 	}

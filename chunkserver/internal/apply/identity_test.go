@@ -8,12 +8,12 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestCopyVerdicts compares copies with a block that was the content from entry 20 to 40. The log has the entries 1 to 50, of term 1.
 func TestCopyVerdicts(t *testing.T) {
-	log, err := raftlog.Open(vfs.NewMem(), "log", raftlog.Options{Identity: [16]byte{1}, SegmentSize: 1 << 20})
+	log, err := raftlog.Open(vfstest.NewMem(), "log", raftlog.Options{Identity: [16]byte{1}, SegmentSize: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}

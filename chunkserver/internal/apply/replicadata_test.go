@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // second is the chunk of these tests.
@@ -23,7 +24,7 @@ func blocks(n int, v byte) []byte { return bytes.Repeat([]byte{v}, n*layout.Bloc
 // newData returns the data of a replica with three blocks of 5, of which entry 10 was the last, and its data file. No write is deferred.
 func newData(t *testing.T) (*replicaData, vfs.File) {
 	t.Helper()
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	st, err := blockstore.Open(fs, "store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: 1},
 		blockstore.Options{IndexFS: pebblevfs.NewMem(), GrowStep: 1 << 20, Capacity: 64 << 20, DeferBelow: -1})
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -107,7 +107,7 @@ type bench struct {
 
 func newBench(t *testing.T, n int) *bench {
 	t.Helper()
-	st, err := blockstore.Open(vfs.NewMem(), "store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: 1},
+	st, err := blockstore.Open(vfstest.NewMem(), "store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: 1},
 		blockstore.Options{IndexFS: pebblevfs.NewMem(), GrowStep: 1 << 20, Capacity: 64 << 20})
 	if err != nil {
 		t.Fatal(err)

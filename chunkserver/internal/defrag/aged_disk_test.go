@@ -17,6 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // countingFS is a file system of a given size whose data file counts its I/Os. That file stores only its header, and
@@ -134,7 +135,7 @@ type agedDisk struct {
 
 // newAgedDisk fills a disk in order. The reserve and the growth step are a thousandth of it.
 func newAgedDisk(t testing.TB, size int64, w workload) *agedDisk {
-	a := &agedDisk{workload: w, files: &countingFS{FS: vfs.NewMem(), total: size}, random: rand.New(rand.NewPCG(1, 2)), zeroes: vfs.Aligned(mib)}
+	a := &agedDisk{workload: w, files: &countingFS{FS: vfstest.NewMem(), total: size}, random: rand.New(rand.NewPCG(1, 2)), zeroes: vfs.Aligned(mib)}
 	a.t = t
 	a.data = size * w.percent / 100 / mib * mib
 	a.crcs = layout.AppendCRCs(nil, a.zeroes, 0)

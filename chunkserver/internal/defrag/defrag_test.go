@@ -17,6 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -29,7 +30,7 @@ const (
 // testDisk is a store whose owner is the test.
 type testDisk struct {
 	t     testing.TB
-	fs    *vfs.Mem
+	fs    *vfstest.Mem
 	store *blockstore.Store
 
 	mu        sync.Mutex // held by the owner
@@ -42,7 +43,7 @@ type testDisk struct {
 
 func newTestDisk(t *testing.T) *testDisk {
 	t.Helper()
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	s, err := blockstore.Open(fs, "/disk/store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: 7}, blockstore.Options{
 		GrowStep: mib, FlushWriters: 1, IndexFS: pebblevfs.NewMem(), IndexCacheSize: mib,
 	})

@@ -19,7 +19,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -32,7 +32,7 @@ type replica struct {
 
 func newReplica(t testing.TB, n byte) *replica {
 	t.Helper()
-	s, err := blockstore.Open(vfs.NewMem(), "store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: layout.ChunkserverID(n)},
+	s, err := blockstore.Open(vfstest.NewMem(), "store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: layout.ChunkserverID(n)},
 		blockstore.Options{IndexFS: pebblevfs.NewMem(), GrowStep: 4 << 20, Capacity: 4 << 30})
 	if err != nil {
 		t.Fatal(err)

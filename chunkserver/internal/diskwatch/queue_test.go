@@ -6,21 +6,22 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestQueuedReads: reads in a queue are measured like others, and a full queue hides no stalled write.
 func TestQueuedReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const delay = 300 * time.Millisecond
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		if f, err := mem.Create("f"); err != nil || writeBlock(f) != nil {
 			t.Fatal("no file", err)
 		}
-		below := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpReadAt || op.Kind == vfs.OpSync {
+		below := vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpReadAt || op.Kind == vfstest.OpSync {
 				time.Sleep(delay)
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		w := New()
 		data, err1 := w.DataFS(below).Open("f", vfs.Direct)

@@ -10,6 +10,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -18,12 +19,12 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type gate struct {
 	mu   sync.Mutex
 	base string
-	kind vfs.OpKind
+	kind vfstest.OpKind
 	open chan struct{}
 	seen chan struct{}
 }
 
-func (g *gate) inject(op vfs.Op) vfs.Fault {
+func (g *gate) inject(op vfstest.Op) vfstest.Fault {
 	g.mu.Lock()
 	hold := g.open != nil && op.Kind == g.kind && op.Base() == g.base
 	open, seen := g.open, g.seen
@@ -32,11 +33,11 @@ func (g *gate) inject(op vfs.Op) vfs.Fault {
 		close(seen)
 		<-open
 	}
-	return vfs.Fault{}
+	return vfstest.Fault{}
 }
 
 // hold blocks the next operation of this kind on the file base. seen is closed when it blocks, and release resumes it.
-func (g *gate) hold(base string, kind vfs.OpKind) (seen chan struct{}, release func()) {
+func (g *gate) hold(base string, kind vfstest.OpKind) (seen chan struct{}, release func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.base = base
@@ -55,28 +56,28 @@ func (g *gate) hold(base string, kind vfs.OpKind) (seen chan struct{}, release f
 func TestStalled(t *testing.T) {
 	g := &gate{}
 	w := New()
-	below := vfs.NewFault(vfs.NewMem(), g.inject)
+	below := vfstest.NewFault(vfstest.NewMem(), g.inject)
 	for _, c := range []struct {
 		fs    vfs.FS
 		name  string
 		flags vfs.OpenFlags
-		kind  vfs.OpKind
+		kind  vfstest.OpKind
 		do    func(vfs.File) error
 		class Class
 	}{
-		{w.LogFS(below), "1.log", vfs.ReadWrite, vfs.OpSync, vfs.File.Sync, Log},
-		{w.LogFS(below), "1.log", vfs.ReadWrite, vfs.OpWriteAt, writeBlock, Log},
-		{w.LogFS(below), "1.log", vfs.ReadWrite | vfs.Direct, vfs.OpWriteAt, writeBlock, Log},
-		{w.LogFS(below), "1.spare", vfs.ReadWrite, vfs.OpSync, vfs.File.Sync, Log},
-		{w.LogFS(below), "1.spare", vfs.ReadWrite | vfs.Direct, vfs.OpWriteAt, writeBlock, Background},
-		{w.LogFS(below), "1.log", vfs.ReadWrite, vfs.OpReadAt, readBlock, Background},
-		{w.DataFS(below), "blocks", vfs.ReadWrite, vfs.OpReadAt, readBlock, Read},
-		{w.DataFS(below), "blocks", vfs.ReadWrite | vfs.Direct, vfs.OpReadAt, readBlock, Background},
-		{w.DataFS(below), "blocks", vfs.ReadWrite | vfs.Direct, vfs.OpReadAt, readBatch, Background},
-		{w.DataFS(below), "blocks", vfs.Direct, vfs.OpReadAt, readBatch, Read},
-		{w.DataFS(below), "blocks", vfs.ReadWrite, vfs.OpReadAt, readCached, Read},
-		{w.DataFS(below), "blocks", vfs.ReadWrite, vfs.OpSync, vfs.File.Sync, Background},
-		{w.DataFS(below), "blocks", vfs.ReadWrite, vfs.OpPunchHole, func(f vfs.File) error { return f.PunchHole(0, 4096) }, Background},
+		{w.LogFS(below), "1.log", vfs.ReadWrite, vfstest.OpSync, vfs.File.Sync, Log},
+		{w.LogFS(below), "1.log", vfs.ReadWrite, vfstest.OpWriteAt, writeBlock, Log},
+		{w.LogFS(below), "1.log", vfs.ReadWrite | vfs.Direct, vfstest.OpWriteAt, writeBlock, Log},
+		{w.LogFS(below), "1.spare", vfs.ReadWrite, vfstest.OpSync, vfs.File.Sync, Log},
+		{w.LogFS(below), "1.spare", vfs.ReadWrite | vfs.Direct, vfstest.OpWriteAt, writeBlock, Background},
+		{w.LogFS(below), "1.log", vfs.ReadWrite, vfstest.OpReadAt, readBlock, Background},
+		{w.DataFS(below), "blocks", vfs.ReadWrite, vfstest.OpReadAt, readBlock, Read},
+		{w.DataFS(below), "blocks", vfs.ReadWrite | vfs.Direct, vfstest.OpReadAt, readBlock, Background},
+		{w.DataFS(below), "blocks", vfs.ReadWrite | vfs.Direct, vfstest.OpReadAt, readBatch, Background},
+		{w.DataFS(below), "blocks", vfs.Direct, vfstest.OpReadAt, readBatch, Read},
+		{w.DataFS(below), "blocks", vfs.ReadWrite, vfstest.OpReadAt, readCached, Read},
+		{w.DataFS(below), "blocks", vfs.ReadWrite, vfstest.OpSync, vfs.File.Sync, Background},
+		{w.DataFS(below), "blocks", vfs.ReadWrite, vfstest.OpPunchHole, func(f vfs.File) error { return f.PunchHole(0, 4096) }, Background},
 	} {
 		if f, err := below.Open(c.name, vfs.CreateMissing); err != nil {
 			t.Fatal(err)

@@ -13,11 +13,12 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/smallfile"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // denied is a file system one file of which may not be opened.
 type denied struct {
-	*vfs.Mem
+	*vfstest.Mem
 	name string
 }
 
@@ -31,14 +32,14 @@ func (d denied) Open(name string, flags vfs.OpenFlags) (vfs.File, error) {
 // TestPrevented: files of a newer release, and files that may not be opened, are no damage: nothing is reported.
 func TestPrevented(t *testing.T) {
 	const dir = "data"
-	newer := func(name, magic string) func(*vfs.Mem) error {
-		return func(m *vfs.Mem) error {
+	newer := func(name, magic string) func(*vfstest.Mem) error {
+		return func(m *vfstest.Mem) error {
 			f := smallfile.File{FS: m, Dir: dir, Name: name, Magic: magic, Version: 99}
 			return f.Replace(make([]byte, 64))
 		}
 	}
 	for name, c := range map[string]struct {
-		change func(*vfs.Mem) error
+		change func(*vfstest.Mem) error
 		denied string
 		flip   int // the byte of the copyset's replicated state that is wrong
 		want   error
@@ -53,7 +54,7 @@ func TestPrevented(t *testing.T) {
 		"no permission for the data":     {denied: "/blocks", want: fs.ErrPermission},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := vfs.NewMem()
+			m := vfstest.NewMem()
 			index := pebblevfs.NewMem()
 			id, err := heartbeat.OpenIdentity(m, dir)
 			if err = errors.Join(err, id.Claim([16]byte{3}, 7)); err != nil {

@@ -6,11 +6,12 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestReadOnly: nothing can be changed through it, and what is opened can be read.
 func TestReadOnly(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	f, err := m.Create("file")
 	if err != nil {
 		t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func entry(index uint64, size int) []*raftpb.Entry {
@@ -155,7 +156,7 @@ func TestStopWithoutRoom(t *testing.T) {
 // acknowledged entry is lost.
 func TestFullDisk(t *testing.T) {
 	const copysets, entries = 4, 100
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	opts := raftlog.Options{Identity: [16]byte{1}, SegmentSize: raftlog.MinSegmentSize, Spares: 1}
 	l, err := raftlog.Open(mem, "log", opts)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // The sizes are 1/16 of a chunkserver's defaults, except for the blocks and the number of segments.
@@ -34,15 +34,15 @@ type steadyLog struct {
 
 func newSteadyLog(t *testing.T) *steadyLog {
 	s := &steadyLog{t: t, last: map[layout.CopysetID]uint64{}}
-	fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
+	fs := vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
 		switch {
-		case op.Kind != vfs.OpWriteAt:
+		case op.Kind != vfstest.OpWriteAt:
 		case strings.HasSuffix(op.Path, ".log"):
 			s.written += op.Length
 		default:
 			s.filled += op.Length
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	var err error
 	s.log, err = raftlog.Open(fs, "log", raftlog.Options{Identity: [16]byte{1}, SegmentSize: steadySegment, CacheBytes: -1})

@@ -6,14 +6,14 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestRegistersAgainWithPosition: a process that has to register again reports how far its log has come, and its origin.
 func TestRegistersAgainWithPosition(t *testing.T) {
 	m := &fakeMeta{cluster: [16]byte{9}, beatErr: status.Error(codes.NotFound, "register first")}
 	position := uint64(20)
-	i := run(t, vfs.NewMem(), &position)
+	i := run(t, vfstest.NewMem(), &position)
 	if err := Register(t.Context(), m, i, config(), 1); err != nil {
 		t.Fatal(err)
 	}

@@ -17,6 +17,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testenv"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // stuckDisk is a file system on which everything but reads blocks while held is set.
@@ -28,11 +29,11 @@ type stuckDisk struct {
 
 func newStuckDisk() *stuckDisk {
 	d := &stuckDisk{release: make(chan struct{})}
-	d.FS = vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if d.held.Load() && op.Kind != vfs.OpReadAt {
+	d.FS = vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if d.held.Load() && op.Kind != vfstest.OpReadAt {
 			<-d.release
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	return d
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/digest"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -125,7 +125,7 @@ func config() Config {
 }
 
 func TestRegister(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	i, err := OpenIdentity(fs, "d")
 	if err != nil {
 		t.Fatal(err)
@@ -176,7 +176,7 @@ func (r refusing) RegisterChunkserver(context.Context, *metav1.RegisterChunkserv
 }
 
 func TestRegisterEnds(t *testing.T) {
-	i, err := OpenIdentity(vfs.NewMem(), "d")
+	i, err := OpenIdentity(vfstest.NewMem(), "d")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -190,8 +190,8 @@ func TestRegisterEnds(t *testing.T) {
 	}
 }
 
-func newBeat(t *testing.T) (*Beat, *fakeMeta, *fakeHost, *vfs.Mem) {
-	fs := vfs.NewMem()
+func newBeat(t *testing.T) (*Beat, *fakeMeta, *fakeHost, *vfstest.Mem) {
+	fs := vfstest.NewMem()
 	i, err := OpenIdentity(fs, "d")
 	if err != nil {
 		t.Fatal(err)
@@ -337,7 +337,7 @@ func (h *quietHost) Reports() []multiraft.Report {
 func TestQuietReport(t *testing.T) {
 	h := &quietHost{peer: 51, still: 1, applied: 9}
 	var sum *digest.Result
-	id, err := OpenIdentity(vfs.NewMem(), "d")
+	id, err := OpenIdentity(vfstest.NewMem(), "d")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,11 +4,12 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestHistoryFile: the newest mark outlives a restart. A damaged file is as good as none.
 func TestHistoryFile(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	told := func() string {
 		t.Helper()
 		i, err := OpenIdentity(fs, "d")

@@ -7,13 +7,13 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestStepped: heartbeats are frequent for a while after a step of a move, and then return to the metaserver's interval.
 func TestStepped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		i, err := OpenIdentity(vfs.NewMem(), "d")
+		i, err := OpenIdentity(vfstest.NewMem(), "d")
 		if err != nil {
 			t.Fatal(err)
 		}

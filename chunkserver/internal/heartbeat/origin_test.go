@@ -11,6 +11,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // run is one process of a directory, whose log is at position.
@@ -26,7 +27,7 @@ func run(t *testing.T, fs vfs.FS, position *uint64) *Identity {
 
 // TestOrigin: what is told of the log does not rise by what was written while no metaserver took the directory, however often it was started.
 func TestOrigin(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	m := &fakeMeta{cluster: [16]byte{9}}
 	at := uint64(0)
 	expect := func(what string, i *Identity, origin, position uint64) {
@@ -71,7 +72,7 @@ func TestOrigin(t *testing.T) {
 
 // TestNewest: the word of an administrator counts once.
 func TestNewest(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	m := &fakeMeta{cluster: [16]byte{9}}
 	at := uint64(5)
 	register := func(want bool) {
@@ -111,7 +112,7 @@ func (u *undecided) RegisterChunkserver(ctx context.Context, r *metav1.RegisterC
 func TestUndecided(t *testing.T) {
 	at := uint64(1)
 	m := &undecided{fakeMeta: &fakeMeta{cluster: [16]byte{9}}}
-	i := run(t, vfs.NewMem(), &at)
+	i := run(t, vfstest.NewMem(), &at)
 	if err := i.Claim(m.cluster, 7); err != nil {
 		t.Fatal(err)
 	}

@@ -5,12 +5,12 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/storage/recordcopy"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestRecords: who keeps copies of the records says so, and hears of new ones.
 func TestRecords(t *testing.T) {
-	i, err := OpenIdentity(vfs.NewMem(), "d")
+	i, err := OpenIdentity(vfstest.NewMem(), "d")
 	if err != nil {
 		t.Fatal(err)
 	}

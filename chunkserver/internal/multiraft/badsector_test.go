@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // badSector is a place in a data file that cannot be read. unwritable: writes fail too.
@@ -22,12 +23,12 @@ type badSector struct {
 	unwritable bool
 }
 
-func (b *badSector) fault(fs vfs.FS, op vfs.Op) vfs.Fault {
+func (b *badSector) fault(fs vfs.FS, op vfstest.Op) vfstest.Fault {
 	if b != nil && fs == b.fs && op.Base() == "blocks" && op.Offset <= b.offset && b.offset < op.Offset+op.Length &&
-		(op.Kind == vfs.OpReadAt || op.Kind == vfs.OpWriteAt && b.unwritable) {
-		return vfs.Fault{Err: syscall.EIO}
+		(op.Kind == vfstest.OpReadAt || op.Kind == vfstest.OpWriteAt && b.unwritable) {
+		return vfstest.Fault{Err: syscall.EIO}
 	}
-	return vfs.Fault{}
+	return vfstest.Fault{}
 }
 
 // offsetOf returns where the data file of a server has a block.
@@ -69,7 +70,7 @@ func TestRepairLeavesBadSector(t *testing.T) {
 				old := wrapFS
 				t.Cleanup(func() { wrapFS = old })
 				wrapFS = func(fs vfs.FS) vfs.FS {
-					return vfs.NewFault(fs, func(op vfs.Op) vfs.Fault { return bad.Load().fault(fs, op) })
+					return vfstest.NewFault(fs, func(op vfstest.Op) vfstest.Fault { return bad.Load().fault(fs, op) })
 				}
 				c := newCluster(t, 3, nil)
 				c.found(1, 2, 3)
@@ -118,11 +119,11 @@ func TestCampaignDuringReadErrors(t *testing.T) {
 		old := wrapFS
 		t.Cleanup(func() { wrapFS = old })
 		wrapFS = func(fs vfs.FS) vfs.FS {
-			return vfs.NewFault(fs, func(op vfs.Op) vfs.Fault {
-				if failing.Load() && op.Kind == vfs.OpReadAt && op.Base() == "blocks" && op.Offset >= layout.BlockSize {
-					return vfs.Fault{Err: syscall.EIO}
+			return vfstest.NewFault(fs, func(op vfstest.Op) vfstest.Fault {
+				if failing.Load() && op.Kind == vfstest.OpReadAt && op.Base() == "blocks" && op.Offset >= layout.BlockSize {
+					return vfstest.Fault{Err: syscall.EIO}
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			})
 		}
 		c := newCluster(t, 1, nil)

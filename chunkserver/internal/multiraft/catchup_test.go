@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // In these tests, chunkserver 1 leads all copysets, and chunkserver 3 has missed writes to each. The peers of the i-th
@@ -341,11 +342,11 @@ func TestAppliedFillsCountOnce(t *testing.T) {
 		old := wrapFS
 		t.Cleanup(func() { wrapFS = old })
 		wrapFS = func(fs vfs.FS) vfs.FS {
-			return vfs.NewFault(fs, func(op vfs.Op) vfs.Fault {
-				if op.Kind == vfs.OpReadAt && op.Base() == "blocks" {
+			return vfstest.NewFault(fs, func(op vfstest.Op) vfstest.Fault {
+				if op.Kind == vfstest.OpReadAt && op.Base() == "blocks" {
 					time.Sleep(5 * testTick)
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			})
 		}
 		c.start(small)

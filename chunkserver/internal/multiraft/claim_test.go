@@ -14,7 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // These tests are about a leader that lets missed entries use a follower's whole margin.
@@ -120,7 +120,7 @@ func TestClaimedMarginHidesNoMembershipChange(t *testing.T) {
 
 // addServer starts a further chunkserver.
 func (c *cluster) addServer(id layout.ChunkserverID) {
-	c.servers[id] = &server{id: id, fs: vfs.NewMem(), index: pebblevfs.NewCrashableMem(), dir: "log"}
+	c.servers[id] = &server{id: id, fs: vfstest.NewMem(), index: pebblevfs.NewCrashableMem(), dir: "log"}
 	c.start(id)
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -210,14 +211,14 @@ func (p *port) CheckRemoval(_ context.Context, to layout.ChunkserverID, q Remova
 // server is one chunkserver of a test.
 type server struct {
 	id    layout.ChunkserverID
-	fs    *vfs.Mem
+	fs    *vfstest.Mem
 	index *pebblevfs.MemFS
 	dir   string // of the log
 	log   *raftlog.Log
 	store *blockstore.Store
 	host  *Host
 	// logFault, if set, sees the log's operations from the next start on.
-	logFault vfs.Injector
+	logFault vfstest.Injector
 	// deferred is blockstore's Options.DeferredBytes from the next start on.
 	deferred int64
 	// capacity, if not 0, and reserve are the store's from the next start on.
@@ -244,7 +245,7 @@ func newCluster(t *testing.T, n int, tune func(*Config)) *cluster {
 	c := &cluster{t: t, net: newNetwork(), servers: map[layout.ChunkserverID]*server{}, tune: tune}
 	for i := range n {
 		id := layout.ChunkserverID(i + 1)
-		c.servers[id] = &server{id: id, fs: vfs.NewMem(), index: pebblevfs.NewCrashableMem(), dir: "log"}
+		c.servers[id] = &server{id: id, fs: vfstest.NewMem(), index: pebblevfs.NewCrashableMem(), dir: "log"}
 		c.start(id)
 	}
 	t.Cleanup(func() {
@@ -268,7 +269,7 @@ func (c *cluster) start(id layout.ChunkserverID) {
 	}
 	var logFS vfs.FS = s.fs
 	if s.logFault != nil {
-		logFS = vfs.NewFault(s.fs, s.logFault)
+		logFS = vfstest.NewFault(s.fs, s.logFault)
 	}
 	if s.log, err = raftlog.Open(logFS, s.dir, logOpts); err != nil {
 		c.t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestRepairFailsLocally: the leader's data file fails, and neither its log nor its store has noticed yet. A repair that fails
@@ -50,11 +51,11 @@ func TestRepairFailsLocally(t *testing.T) {
 				old := wrapFS
 				t.Cleanup(func() { wrapFS = old })
 				wrapFS = func(fs vfs.FS) vfs.FS {
-					return vfs.NewFault(fs, func(op vfs.Op) vfs.Fault {
-						if failing.Load() == fs && op.Base() == "blocks" && (op.Kind == vfs.OpReadAt || op.Kind == vfs.OpWriteAt) {
-							return vfs.Fault{Err: syscall.EIO}
+					return vfstest.NewFault(fs, func(op vfstest.Op) vfstest.Fault {
+						if failing.Load() == fs && op.Base() == "blocks" && (op.Kind == vfstest.OpReadAt || op.Kind == vfstest.OpWriteAt) {
+							return vfstest.Fault{Err: syscall.EIO}
 						}
-						return vfs.Fault{}
+						return vfstest.Fault{}
 					})
 				}
 				gate := make(chan struct{})
@@ -101,7 +102,7 @@ func TestRepairFailsLocally(t *testing.T) {
 				if !errors.Is(err, ErrDiskFailed) {
 					t.Errorf("the host gets a medium error: %v", err)
 				}
-				failing.Store(vfs.NewMem())
+				failing.Store(vfstest.NewMem())
 			})
 		})
 	}

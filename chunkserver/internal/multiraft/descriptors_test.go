@@ -15,6 +15,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/peerlist"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // shortage fails one kind of operation for lack of a file descriptor.
@@ -32,7 +33,7 @@ func (s *shortage) err(kind string) error {
 }
 
 func (s *shortage) wrap(fs vfs.FS) vfs.FS {
-	return vfs.NewFault(fs, func(op vfs.Op) vfs.Fault { return vfs.Fault{Err: s.err("data " + op.Kind.String())} })
+	return vfstest.NewFault(fs, func(op vfstest.Op) vfstest.Fault { return vfstest.Fault{Err: s.err("data " + op.Kind.String())} })
 }
 
 // TestWithoutDescriptors: for a while the process can open no file, at one kind of operation after the other. It serves again when it can,

@@ -18,6 +18,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // crash stops a server. Its disk keeps the synced data and a random part of the rest.
@@ -296,7 +297,7 @@ func TestOneRepairAtATime(t *testing.T) {
 // streamOf returns a raft snapshot at index of a copyset that contains only the write w.
 func streamOf(t *testing.T, id layout.CopysetID, index uint64, w *copyset.Command) []byte {
 	t.Helper()
-	s, err := blockstore.Open(vfs.NewMem(), "other", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: 9}, blockstore.Options{
+	s, err := blockstore.Open(vfstest.NewMem(), "other", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: 9}, blockstore.Options{
 		IndexFS: pebblevfs.NewMem(), GrowStep: blockstore.GrowStepMin,
 	})
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestLongestFile: the data files are as long as their file systems let them be, on ext4 16 TiB, and the disks have room. Writes are
@@ -18,12 +19,12 @@ func TestLongestFile(t *testing.T) {
 		old := wrapFS
 		defer func() { wrapFS = old }()
 		wrapFS = func(fs vfs.FS) vfs.FS {
-			return vfs.NewFault(fs, func(op vfs.Op) vfs.Fault {
-				asks := op.Kind == vfs.OpPreallocate || op.Kind == vfs.OpPunchHole
+			return vfstest.NewFault(fs, func(op vfstest.Op) vfstest.Fault {
+				asks := op.Kind == vfstest.OpPreallocate || op.Kind == vfstest.OpPunchHole
 				if asks && op.Base() == "blocks" && op.Offset > longest-op.Length {
-					return vfs.Fault{Err: syscall.EFBIG}
+					return vfstest.Fault{Err: syscall.EFBIG}
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			})
 		}
 		c := newCluster(t, 3, func(cfg *Config) { cfg.SpaceMargin = margin })

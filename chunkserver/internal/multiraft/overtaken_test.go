@@ -11,7 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/apply"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // delayedPort calls a function before each request for blocks is sent.
@@ -100,11 +100,11 @@ func TestRepairDoesNotWaitForLogSearch(t *testing.T) {
 		c.spoil(twin(1), c.other)
 
 		var seeks atomic.Bool
-		c.servers[c.other].logFault = func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpReadAt && seeks.Load() {
+		c.servers[c.other].logFault = func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpReadAt && seeks.Load() {
 				time.Sleep(5 * time.Millisecond)
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		}
 		c.forgetDates()
 		seeks.Store(true)

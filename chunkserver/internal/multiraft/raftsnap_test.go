@@ -17,6 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestImageUnblocks: a peer cannot apply a partial write, because the block is damaged and no other copy arrives. A raft snapshot
@@ -71,17 +72,17 @@ type operation struct {
 }
 
 // holdUp returns an operation that can block the disks of the next cluster. It changes wrapFS, so the test must not be parallel.
-func holdUp(t *testing.T, kind vfs.OpKind) *operation {
+func holdUp(t *testing.T, kind vfstest.OpKind) *operation {
 	o := &operation{begun: make(chan struct{}), gate: make(chan struct{})}
 	old := wrapFS
 	t.Cleanup(func() { wrapFS = old })
 	wrapFS = func(fs vfs.FS) vfs.FS {
-		return vfs.NewFault(old(fs), func(op vfs.Op) vfs.Fault {
+		return vfstest.NewFault(old(fs), func(op vfstest.Op) vfstest.Fault {
 			if op.Kind == kind && op.Base() == "blocks" && o.next.Swap(false) {
 				close(o.begun)
 				<-o.gate
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 	}
 	return o
@@ -91,7 +92,7 @@ func holdUp(t *testing.T, kind vfs.OpKind) *operation {
 // Neither raft nor the applier waits for that.
 func TestImageIsLetGoBesideRaft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slow := holdUp(t, vfs.OpPunchHole)
+		slow := holdUp(t, vfstest.OpPunchHole)
 		c := newCluster(t, 1, func(cfg *Config) {
 			cfg.CheckpointEvery = time.Hour
 			cfg.Workers = 1
@@ -130,7 +131,7 @@ func TestImageIsLetGoBesideRaft(t *testing.T) {
 // TestRefusedImageBesideACheckpoint: raft rejects a received snapshot while a checkpoint waits for the disk. The snapshot's blocks
 // are freed after the checkpoint, and no raft group waits for that.
 func TestRefusedImageBesideACheckpoint(t *testing.T) {
-	slow := holdUp(t, vfs.OpSync)
+	slow := holdUp(t, vfstest.OpSync)
 	c := newCluster(t, 1, func(cfg *Config) {
 		cfg.CheckpointEvery = time.Hour
 		cfg.Workers = 1

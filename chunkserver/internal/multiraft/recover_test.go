@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestCrashAfterImage: the store has an image, the log does not know it yet.
@@ -228,11 +228,11 @@ func TestMembersOnSlowDisk(t *testing.T) {
 		c.retry(c.command(0, 1))
 		id := c.leader()%3 + 1
 		slow := c.servers[id]
-		slow.logFault = func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpSync {
+		slow.logFault = func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpSync {
 				time.Sleep(time.Second)
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		}
 		c.restart(id)
 		c.equal(1, 2, 3)

@@ -17,6 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // The values of the two blocks of a removalTest.
@@ -27,7 +28,7 @@ type removalTest struct {
 	*cluster
 	chunk layout.ChunkID
 	// failing is the file system whose blocks cannot be read, or nil.
-	failing atomic.Pointer[vfs.Mem]
+	failing atomic.Pointer[vfstest.Mem]
 }
 
 // timeoutPort ends a read of blocks like the real transport, if the replica does not catch up.
@@ -49,11 +50,11 @@ func testRemoval(t *testing.T, founders []layout.ChunkserverID, f func(*testing.
 		before := wrapFS
 		t.Cleanup(func() { wrapFS = before })
 		wrapFS = func(fs vfs.FS) vfs.FS {
-			return vfs.NewFault(fs, func(op vfs.Op) vfs.Fault {
-				if fs == c.failing.Load() && op.Kind == vfs.OpReadAt && op.Base() == "blocks" && op.Offset > 0 {
-					return vfs.Fault{Err: syscall.EIO}
+			return vfstest.NewFault(fs, func(op vfstest.Op) vfstest.Fault {
+				if fs == c.failing.Load() && op.Kind == vfstest.OpReadAt && op.Base() == "blocks" && op.Offset > 0 {
+					return vfstest.Fault{Err: syscall.EIO}
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			})
 		}
 		c.cluster = newCluster(t, 4, func(cfg *Config) {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestRemovedPeerWithLongerLog: the only replica moves. The old peer applies its removal, and has one more entry that the new
@@ -140,11 +140,11 @@ func removeDuringSlowSync(t *testing.T, voters int) {
 	var slow atomic.Uint64 // the chunkserver with the slow log
 	all := []layout.ChunkserverID{1, 2, 3, 4, 5}[:voters]
 	for _, id := range all {
-		c.servers[id].logFault = func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpSync && slow.Load() == uint64(id) {
+		c.servers[id].logFault = func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpSync && slow.Load() == uint64(id) {
 				time.Sleep(250 * time.Millisecond)
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		}
 		c.restart(id)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // electionTimeout is that of a cluster with the default number of ticks.
@@ -427,11 +427,11 @@ func TestTakeOversShareSyncs(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		c.servers[1].logFault = func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpWriteAt {
+		c.servers[1].logFault = func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpWriteAt {
 				time.Sleep(syncTime)
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		}
 		c.restart(1)
 		time.Sleep(electionTimeout)

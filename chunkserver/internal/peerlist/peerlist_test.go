@@ -5,11 +5,11 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func TestList(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l, err := Open(fs, ".")
 	if err != nil {
 		t.Fatal(err)
@@ -44,7 +44,7 @@ func TestList(t *testing.T) {
 }
 
 func TestSetFails(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l, err := Open(fs, ".")
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func TestSetFails(t *testing.T) {
 
 // TestRemovedIsKept: the highest id that was removed is known whatever becomes of the peers after it, and after each start.
 func TestRemovedIsKept(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	for _, r := range []Record{
 		{Peer: 5, State: Live},
 		{Peer: 5, State: Removed, Removed: 5},

@@ -21,7 +21,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 	"github.com/ashlar-storage/ashlar/storage/stream"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // server is a Net with real replicas. It is its own Pace.
@@ -62,11 +62,11 @@ func (s *server) Begin() Pause {
 	}
 }
 
-func (s *server) fault(op vfs.Op) (f vfs.Fault) {
+func (s *server) fault(op vfstest.Op) (f vfstest.Fault) {
 	switch large := op.Base() == "blocks" && op.Length >= 64<<10; {
-	case large && op.Kind == vfs.OpWriteAt && s.failWrites.Add(-1) >= 0:
+	case large && op.Kind == vfstest.OpWriteAt && s.failWrites.Add(-1) >= 0:
 		f.Err = errors.New("injected")
-	case large && op.Kind == vfs.OpReadAt && s.failReads.Add(-1) >= 0:
+	case large && op.Kind == vfstest.OpReadAt && s.failReads.Add(-1) >= 0:
 		f.Flip = []int64{5}
 	}
 	return f
@@ -90,7 +90,7 @@ func startServer(t *testing.T, id layout.ChunkserverID) *server {
 	cfg := multiraft.Default()
 	cfg.Self = id
 	cfg.Transport = s
-	cfg.FS = vfs.NewFault(vfs.NewMem(), s.fault)
+	cfg.FS = vfstest.NewFault(vfstest.NewMem(), s.fault)
 	cfg.Dir = "store"
 	cfg.SpaceMargin = 0
 	cfg.Tick, cfg.ElectionTicks, cfg.Appended = 20*time.Millisecond, 50, func(bytes int64, _ time.Duration) { s.appended.Add(bytes) }

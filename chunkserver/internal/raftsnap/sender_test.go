@@ -14,7 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // slowReplica sends a raft snapshot in a given time, without progress in between.
@@ -42,7 +42,7 @@ func (r *slowReplica) Send(ctx context.Context, _ layout.ChunkserverID, _ *raftp
 // TestIdleTransferLetsOthersPass: a transfer without progress delays the next one by idleMax, and may still succeed.
 // Afterwards there is one sender again.
 func TestIdleTransferLetsOthersPass(t *testing.T) {
-	store, err := blockstore.Open(vfs.NewMem(), "store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: 1},
+	store, err := blockstore.Open(vfstest.NewMem(), "store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: 1},
 		blockstore.Options{IndexFS: pebblevfs.NewMem(), GrowStep: 4 << 20, Capacity: 4 << 30})
 	if err != nil {
 		t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -179,7 +180,7 @@ const (
 // bench is a scrubber that runs in virtual time.
 type bench struct {
 	t    *testing.T
-	fs   *vfs.Mem
+	fs   *vfstest.Mem
 	disk *fakeDisk
 	cfg  Config
 	*Scrubber
@@ -187,7 +188,7 @@ type bench struct {
 }
 
 func newBench(t *testing.T, disk *fakeDisk, interval time.Duration, rateMax int64) *bench {
-	b := &bench{t: t, fs: vfs.NewMem(), disk: disk}
+	b := &bench{t: t, fs: vfstest.NewMem(), disk: disk}
 	b.cfg = Config{FS: b.fs, Dir: "disk", Interval: interval, RateMax: rateMax, Logger: zap.NewNop()}
 	if err := b.fs.MkdirAll("disk"); err != nil {
 		t.Fatal(err)
@@ -537,9 +538,9 @@ func TestSlowSavesDoNotDelayChecks(t *testing.T) {
 		b := newBench(t, d, 7*day, 64*mib)
 		defer func() { b.stop() }()
 		b.stop()
-		b.cfg.FS = vfs.NewFault(b.fs, func(vfs.Op) vfs.Fault {
+		b.cfg.FS = vfstest.NewFault(b.fs, func(vfstest.Op) vfstest.Fault {
 			time.Sleep(3 * time.Second)
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		b.start()
 		time.Sleep(5 * time.Minute)

@@ -8,10 +8,11 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func TestReplace(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	if err := fs.MkdirAll("d"); err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +40,7 @@ func TestReplace(t *testing.T) {
 }
 
 func TestDamage(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	f := File{FS: fs, Dir: ".", Name: "X", Magic: "magic678", Version: 1}
 	if err := f.Replace([]byte("the record")); err != nil {
 		t.Fatal(err)
@@ -72,7 +73,7 @@ func TestDamage(t *testing.T) {
 
 func TestCrash(t *testing.T) {
 	for seed := range uint64(50) {
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		if err := fs.MkdirAll("d"); err != nil {
 			t.Fatal(err)
 		}
@@ -97,14 +98,14 @@ func TestCrash(t *testing.T) {
 func TestWithoutDescriptors(t *testing.T) {
 	for left := 0; ; left++ {
 		n := left
-		fs := vfs.NewFault(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpCreate || op.Kind == vfs.OpOpen || op.Kind == vfs.OpOpenDir {
+		fs := vfstest.NewFault(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpCreate || op.Kind == vfstest.OpOpen || op.Kind == vfstest.OpOpenDir {
 				n--
 				if n == -1 {
-					return vfs.Fault{Err: syscall.EMFILE}
+					return vfstest.Fault{Err: syscall.EMFILE}
 				}
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		f := File{FS: fs, Dir: ".", Name: "X", Magic: "magic678", Version: 1}
 		err := f.Replace([]byte("new"))

@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // Disk is the disk of a chunkserver. Its faults apply to the raft log, the data file and the small files. The index
@@ -22,19 +23,19 @@ type Disk struct {
 	dir   string
 	size  int64
 	rng   *rand.Rand
-	files *vfs.Mem
+	files *vfstest.Mem
 	index *pebblevfs.MemFS
 
 	syncDelay   atomic.Int64
 	failed      atomic.Bool
 	readsFailed atomic.Bool
 	fullBelow   atomic.Bool
-	fault       atomic.Pointer[vfs.Injector]
+	fault       atomic.Pointer[vfstest.Injector]
 }
 
 // newDisk returns an empty disk that is mounted at dir, a child of the root directory.
 func newDisk(dir string, size int64, seed, stream uint64) *Disk {
-	d := &Disk{dir: dir, rng: rand.New(rand.NewPCG(seed, stream)), files: vfs.NewMem(), index: pebblevfs.NewCrashableMem()}
+	d := &Disk{dir: dir, rng: rand.New(rand.NewPCG(seed, stream)), files: vfstest.NewMem(), index: pebblevfs.NewCrashableMem()}
 	d.Resize(size)
 	if err := errors.Join(d.files.MkdirAll(dir), vfs.SyncDir(d.files, "/")); err != nil {
 		panic(err) // a new Mem has no faults
@@ -43,28 +44,28 @@ func newDisk(dir string, size int64, seed, stream uint64) *Disk {
 }
 
 // mount returns the file systems for a new process.
-func (d *Disk) mount() (vfs.FS, pebblevfs.FS) { return vfs.NewFault(d.files, d.inject), d.index }
+func (d *Disk) mount() (vfs.FS, pebblevfs.FS) { return vfstest.NewFault(d.files, d.inject), d.index }
 
-func (d *Disk) inject(op vfs.Op) vfs.Fault {
-	if d.failed.Load() && op.Kind != vfs.OpClose {
-		return vfs.Fault{Err: syscall.EIO}
+func (d *Disk) inject(op vfstest.Op) vfstest.Fault {
+	if d.failed.Load() && op.Kind != vfstest.OpClose {
+		return vfstest.Fault{Err: syscall.EIO}
 	}
 	if op.NoWait && op.Offset/vfs.DirectAlign%4 != 0 { // the page cache has every fourth block
-		return vfs.Fault{Err: syscall.EAGAIN}
+		return vfstest.Fault{Err: syscall.EAGAIN}
 	}
-	if d.readsFailed.Load() && op.Kind == vfs.OpReadAt && op.Base() == "blocks" && op.Offset > 0 { // not the file's header
-		return vfs.Fault{Err: syscall.EIO}
+	if d.readsFailed.Load() && op.Kind == vfstest.OpReadAt && op.Base() == "blocks" && op.Offset > 0 { // not the file's header
+		return vfstest.Fault{Err: syscall.EIO}
 	}
-	if d.fullBelow.Load() && op.Kind == vfs.OpWriteAt && op.Base() == "blocks" {
-		return vfs.Fault{Err: syscall.ENOSPC}
+	if d.fullBelow.Load() && op.Kind == vfstest.OpWriteAt && op.Base() == "blocks" {
+		return vfstest.Fault{Err: syscall.ENOSPC}
 	}
-	if op.Kind == vfs.OpSync || op.Kind == vfs.OpDirSync {
+	if op.Kind == vfstest.OpSync || op.Kind == vfstest.OpDirSync {
 		time.Sleep(time.Duration(d.syncDelay.Load()))
 	}
 	if fault := d.fault.Load(); fault != nil {
 		return (*fault)(op)
 	}
-	return vfs.Fault{}
+	return vfstest.Fault{}
 }
 
 // crash replaces the content with what a power cut leaves. The killed process keeps the old content to itself.
@@ -97,7 +98,7 @@ func (d *Disk) SetReadsFailed(failed bool) { d.readsFailed.Store(failed) }
 func (d *Disk) SetFullBelow(full bool) { d.fullBelow.Store(full) }
 
 // SetFault lets a function choose the fault of each further operation.
-func (d *Disk) SetFault(fault vfs.Injector) { d.fault.Store(&fault) }
+func (d *Disk) SetFault(fault vfstest.Injector) { d.fault.Store(&fault) }
 
 // Resize sets the size of the file system in bytes.
 func (d *Disk) Resize(size int64) {

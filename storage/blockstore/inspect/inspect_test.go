@@ -18,6 +18,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 const (
@@ -33,13 +34,13 @@ var (
 // sample is a closed store with the copysets 1 and 2, of blocks blocks each.
 type sample struct {
 	t     *testing.T
-	fs    *vfs.Mem
+	fs    *vfstest.Mem
 	index pebblevfs.FS
 }
 
 func newSample(t *testing.T) *sample {
 	t.Helper()
-	s := &sample{t: t, fs: vfs.NewMem(), index: pebblevfs.NewMem()}
+	s := &sample{t: t, fs: vfstest.NewMem(), index: pebblevfs.NewMem()}
 	st, err := blockstore.Open(s.fs, dir, owner, blockstore.Options{GrowStep: blockstore.GrowStepMin, IndexFS: s.index})
 	if err != nil {
 		t.Fatal(err)
@@ -325,7 +326,7 @@ func writeAll(t *testing.T, fs pebblevfs.FS, name string, b []byte) {
 
 // TestNoStore: what is not a store can not be opened.
 func TestNoStore(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	if err := fs.MkdirAll(dir); err != nil {
 		t.Fatal(err)
 	}
@@ -421,7 +422,7 @@ func TestPrevents(t *testing.T) {
 
 // TestVersions: blocks that only a version has are checked as those of the content are.
 func TestVersions(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	index := pebblevfs.NewMem()
 	st, err := blockstore.Open(fs, dir, owner, blockstore.Options{GrowStep: blockstore.GrowStepMin, IndexFS: index})
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 var chunk = layout.ChunkID{Volume: 1}
@@ -16,7 +17,7 @@ var chunk = layout.ChunkID{Volume: 1}
 // makeReplica returns one that has applied so much, and holds a block of bytes b, damaged on its disk if that is said.
 func makeReplica(t *testing.T, applied uint64, b byte, damage bool) replica {
 	t.Helper()
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	s, err := blockstore.Open(fs, "store", blockstore.Identity{Cluster: [16]byte{1}, Chunkserver: 1}, blockstore.Options{
 		IndexFS: pebblevfs.NewMem(), GrowStep: blockstore.GrowStepMin, DeferBelow: -1, FlushWriters: 1,
 	})

@@ -9,12 +9,12 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestBook: versions hold what was there, what is on the disk is there after a start, and the checks see if it is not so.
 func TestBook(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	index := pebblevfs.NewMem()
 	chunk := layout.ChunkID{Volume: 1}
 	must := func(err error) {

@@ -1,7 +1,7 @@
 // Package cluster simulates a cluster of chunkservers with its metaserver and clients. Time, network and disks are
 // simulated. The code under test is the real copyset, multiraft, groupcommit, raftlog, and blockstore with its index.
 //
-//	Client ──┐                                        ┌── vfs.Mem: a crash loses any part of the unsynced writes
+//	Client ──┐                                        ┌── vfstest.Mem: a crash loses any part of the unsynced writes
 //	         ├─ Network ── multiraft.Host ── raftlog, │
 //	Process ─┘  (port)     on processScheduler        blockstore ── Pebble over a file system that forgets unsynced writes
 //	                             │

@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 const (
@@ -68,15 +69,15 @@ func NewDamage(cl *Cluster) *Damage {
 }
 
 // Fault returns the fault of an operation on an unreadable sector.
-func (d *Damage) Fault(p *Process, op vfs.Op) vfs.Fault {
+func (d *Damage) Fault(p *Process, op vfstest.Op) vfstest.Fault {
 	hit := func(off int64) bool { return op.Path == BlocksFile && op.Offset <= off && off < op.Offset+op.Length }
-	if op.Kind == vfs.OpWriteAt {
+	if op.Kind == vfstest.OpWriteAt {
 		d.unreadable[p.Node] = slices.DeleteFunc(d.unreadable[p.Node], hit)
 	}
-	if op.Kind == vfs.OpReadAt && slices.ContainsFunc(d.unreadable[p.Node], hit) {
-		return vfs.Fault{Err: syscall.EIO}
+	if op.Kind == vfstest.OpReadAt && slices.ContainsFunc(d.unreadable[p.Node], hit) {
+		return vfstest.Fault{Err: syscall.EIO}
 	}
-	return vfs.Fault{}
+	return vfstest.Fault{}
 }
 
 // Start writes the blocks, waits until they are on all disks, and damages about half of them.

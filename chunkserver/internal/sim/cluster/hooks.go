@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/control/takeover"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // Hooks are called at key moments of a run. Faults, checks and deliberate bugs attach here, so that the cluster need
@@ -19,7 +20,7 @@ type Hooks struct {
 	// Disk returns the file system of a chunkserver that starts. fs is its simulated disk.
 	Disk func(p *Process, fs vfs.FS) vfs.FS
 	// Fault decides the fault of an operation on the disk.
-	Fault func(p *Process, op vfs.Op) vfs.Fault
+	Fault func(p *Process, op vfstest.Op) vfstest.Fault
 	// Opened: a chunkserver has opened its log and its store. An error keeps it from serving.
 	Opened func(p *Process) error
 	// Configure changes the configuration of a chunkserver that starts.
@@ -68,7 +69,7 @@ func NewHooks() *Hooks {
 	return &Hooks{
 		Added:     func(*Node) {},
 		Disk:      func(_ *Process, fs vfs.FS) vfs.FS { return fs },
-		Fault:     func(*Process, vfs.Op) vfs.Fault { return vfs.Fault{} },
+		Fault:     func(*Process, vfstest.Op) vfstest.Fault { return vfstest.Fault{} },
 		Opened:    func(*Process) error { return nil },
 		Configure: func(*Process, *multiraft.Config) {},
 		Crashing:  func(*Process) {},

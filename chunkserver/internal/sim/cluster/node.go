@@ -18,13 +18,14 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // Node is a chunkserver with its disk, across all its starts and crashes.
 type Node struct {
 	Cluster *Cluster
 	ID      layout.ChunkserverID
-	Mem     *vfs.Mem
+	Mem     *vfstest.Mem
 	Index   *pebblevfs.MemFS
 	Process *Process // nil while it is down
 	starts  uint64
@@ -111,7 +112,7 @@ var errCrashed = errors.New("sim: crashed")
 
 // Format gives the chunkserver an empty disk.
 func (n *Node) Format() {
-	n.Mem = vfs.NewMem()
+	n.Mem = vfstest.NewMem()
 	n.Index = pebblevfs.NewCrashableMem()
 	n.Mem.SetCapacity(n.Size())
 }
@@ -124,7 +125,7 @@ func (n *Node) Start() {
 	n.starts++
 	p := &Process{Node: n, staged: map[layout.CopysetID]bool{}}
 	n.Process = p
-	p.fs = n.Cluster.hooks.Disk(p, vfs.NewFault(n.Mem, p.inject))
+	p.fs = n.Cluster.hooks.Disk(p, vfstest.NewFault(n.Mem, p.inject))
 	if n.ID == 1 && n.starts == 1 && !n.Cluster.Plan.CatchUps {
 		p.CrashIn = n.Cluster.opts.CrashAt
 	}
@@ -258,12 +259,12 @@ func (p *Process) Crash() {
 
 // cut ends the process at an operation on the disk. A process that is still opening its disk goes on until its files are
 // closed, but changes nothing any more.
-func (p *Process) cut() vfs.Fault {
+func (p *Process) cut() vfstest.Fault {
 	p.Crash()
 	if p.Host != nil {
 		loop.Kill()
 	}
-	return vfs.Fault{Err: errCrashed}
+	return vfstest.Fault{Err: errCrashed}
 }
 
 // obey makes and removes the wanted peers. No other task gives orders to the host.
@@ -302,21 +303,21 @@ func (p *Process) close() {
 }
 
 // changes reports whether an operation changes the disk.
-func changes(k vfs.OpKind) bool {
+func changes(k vfstest.OpKind) bool {
 	switch k {
-	case vfs.OpCreate, vfs.OpRemove, vfs.OpRename, vfs.OpMkdirAll, vfs.OpWriteAt, vfs.OpSync, vfs.OpTruncate,
-		vfs.OpPreallocate, vfs.OpPunchHole, vfs.OpDirSync:
+	case vfstest.OpCreate, vfstest.OpRemove, vfstest.OpRename, vfstest.OpMkdirAll, vfstest.OpWriteAt, vfstest.OpSync, vfstest.OpTruncate,
+		vfstest.OpPreallocate, vfstest.OpPunchHole, vfstest.OpDirSync:
 		return true
 	}
 	return false
 }
 
 // inject decides the fault of each disk operation.
-func (p *Process) inject(op vfs.Op) vfs.Fault {
+func (p *Process) inject(op vfstest.Op) vfstest.Fault {
 	n := p.Node
 	cl := n.Cluster
 	if p.dead {
-		return vfs.Fault{Err: errCrashed}
+		return vfstest.Fault{Err: errCrashed}
 	}
 	cl.Note(uint64(n.ID), uint64(op.Kind), uint64(op.Offset), uint64(op.Length))
 	if p.CrashLate {
@@ -340,13 +341,13 @@ func (p *Process) inject(op vfs.Op) vfs.Fault {
 
 // delay makes a disk slow: the syncs of its log and data file, and the reads of requests. Other tasks hold locks
 // while they use the disk.
-func (p *Process) delay(op vfs.Op) {
+func (p *Process) delay(op vfstest.Op) {
 	cl := p.Node.Cluster
 	t := cl.Current()
 	if t == nil || t.Dying() {
 		return
 	}
-	logSync := op.Kind == vfs.OpSync && strings.HasPrefix(op.Path, "log/") && p.Host != nil && t.Name() == taskHost
+	logSync := op.Kind == vfstest.OpSync && strings.HasPrefix(op.Path, "log/") && p.Host != nil && t.Name() == taskHost
 	switch {
 	case logSync && cl.allSlow:
 		if strings.HasSuffix(op.Path, ".spare") {
@@ -356,13 +357,13 @@ func (p *Process) delay(op vfs.Op) {
 	case cl.Quiet:
 	case logSync && p.Node.Slow > 0:
 		cl.Sleep(1 + time.Duration(p.Node.Rand.Int64N(int64(p.Node.Slow))))
-	case op.Kind == vfs.OpSync && op.Path == BlocksFile && t.Name() == taskHost && p.Taking == 0 && p.Placed && p.Node.Rand.IntN(2) == 0:
+	case op.Kind == vfstest.OpSync && op.Path == BlocksFile && t.Name() == taskHost && p.Taking == 0 && p.Placed && p.Node.Rand.IntN(2) == 0:
 		p.syncing++
 		cl.Sleep(1 + time.Duration(p.Node.Rand.Int64N(int64(slowSync))))
 		p.syncing--
 	case cl.Plan.Scripted:
 	case cl.Plan.Lags: // the cloner reads after each step, and has to outrun a replica that lags
-	case op.Kind == vfs.OpReadAt && p.drawSlowRead(t.Name()):
+	case op.Kind == vfstest.OpReadAt && p.drawSlowRead(t.Name()):
 		cl.Sleep(1 + time.Duration(p.Node.Rand.Int64N(int64(slowRead))))
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // The chance of a fault at an operation of an ill disk: one in so many.
@@ -127,14 +128,14 @@ func (x *Disks) failReads(n *cluster.Node) {
 }
 
 // Fault returns the fault to inject into a disk operation.
-func (x *Disks) Fault(p *cluster.Process, op vfs.Op) vfs.Fault {
+func (x *Disks) Fault(p *cluster.Process, op vfstest.Op) vfstest.Fault {
 	d := x.disk(p.Node)
 	rng := p.Node.Rand
 	blocks := op.Path == cluster.BlocksFile
 	outage := x.Now < d.unreadableUntil && !x.Quiet && p.Host != nil // a start that fails would only be repeated
-	if outage && blocks && op.Kind == vfs.OpReadAt {
+	if outage && blocks && op.Kind == vfstest.OpReadAt {
 		x.Stats.FailedReads++
-		return vfs.Fault{Err: syscall.EIO}
+		return vfstest.Fault{Err: syscall.EIO}
 	}
 
 	once := func() bool {
@@ -146,32 +147,32 @@ func (x *Disks) Fault(p *cluster.Process, op vfs.Op) vfs.Fault {
 	}
 	switch x.Plan.Ill {
 	case cluster.Flips:
-		if blocks && op.Kind == vfs.OpWriteAt && x.ill(p, often) {
-			return vfs.Fault{Flip: []int64{rng.Int64N(8 * op.Length)}}
+		if blocks && op.Kind == vfstest.OpWriteAt && x.ill(p, often) {
+			return vfstest.Fault{Flip: []int64{rng.Int64N(8 * op.Length)}}
 		}
 	case cluster.ReadErrors:
-		if blocks && op.Kind == vfs.OpReadAt && x.ill(p, often) {
-			return vfs.Fault{Err: syscall.EIO}
+		if blocks && op.Kind == vfstest.OpReadAt && x.ill(p, often) {
+			return vfstest.Fault{Err: syscall.EIO}
 		}
 	case cluster.WriteErrors:
-		if op.Kind == vfs.OpWriteAt && once() {
-			return vfs.Fault{Err: syscall.EIO, Short: rng.IntN(int(op.Length) + 1)}
+		if op.Kind == vfstest.OpWriteAt && once() {
+			return vfstest.Fault{Err: syscall.EIO, Short: rng.IntN(int(op.Length) + 1)}
 		}
 	case cluster.SyncErrors:
-		if (op.Kind == vfs.OpSync || op.Kind == vfs.OpDirSync) && once() {
-			return vfs.Fault{Err: syscall.EIO, After: rng.IntN(2) == 0}
+		if (op.Kind == vfstest.OpSync || op.Kind == vfstest.OpDirSync) && once() {
+			return vfstest.Fault{Err: syscall.EIO, After: rng.IntN(2) == 0}
 		}
 	case cluster.LogFlips:
 		if !strings.HasPrefix(op.Path, "log/") {
 			break
 		}
-		if op.Kind == vfs.OpWriteAt && once() {
+		if op.Kind == vfstest.OpWriteAt && once() {
 			d.tail.Damage()
-			return vfs.Fault{Flip: []int64{rng.Int64N(8 * op.Length)}}
+			return vfstest.Fault{Flip: []int64{rng.Int64N(8 * op.Length)}}
 		}
 		d.tail.Next(op.Kind)
 	}
-	return vfs.Fault{}
+	return vfstest.Fault{}
 }
 
 // stray returns the offset to which a write goes; negative: the write is lost.

@@ -7,6 +7,7 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // LyingFS is a file system that ignores syncs, and loses or misdirects writes. A nil function means correct behavior.
@@ -132,13 +133,13 @@ const (
 func (t *logTail) Damage() { t.state = tailDamaged }
 
 // Next takes an operation on the log after the damaged write.
-func (t *logTail) Next(k vfs.OpKind) {
+func (t *logTail) Next(k vfstest.OpKind) {
 	switch {
-	case k == vfs.OpSync && t.state == tailDamaged:
+	case k == vfstest.OpSync && t.state == tailDamaged:
 		t.state = tailHidden
-	case k == vfs.OpWriteAt && t.state == tailHidden:
+	case k == vfstest.OpWriteAt && t.state == tailHidden:
 		t.state = tailNamed
-	case k == vfs.OpSync && t.state == tailNamed:
+	case k == vfstest.OpSync && t.state == tailNamed:
 		t.state = tailSeen
 	}
 }

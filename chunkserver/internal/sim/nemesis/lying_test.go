@@ -8,6 +8,7 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func write(t *testing.T, fs vfs.FS, name, text string, off int64) {
@@ -43,7 +44,7 @@ func read(t *testing.T, fs vfs.FS, name string) string {
 
 // TestFS: what was said to be synced is lost by a crash, and writes land where they are sent; other files are as they should be.
 func TestFS(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	fs := &LyingFS{FS: mem, Unsynced: func(name string) bool { return name == "a" }, Write: func(name string, off int64) int64 {
 		switch name {
 		case "b":
@@ -106,15 +107,15 @@ func TestInvert(t *testing.T) {
 // TestTail: damage is hidden from the sync of the damaged write on until that of a later one.
 func TestTail(t *testing.T) {
 	var l logTail
-	l.Next(vfs.OpSync)
+	l.Next(vfstest.OpSync)
 	if l.Hidden() {
 		t.Error("there is no damage")
 	}
 	l.Damage()
 	for i, x := range []struct {
-		k    vfs.OpKind
+		k    vfstest.OpKind
 		want bool
-	}{{vfs.OpReadAt, false}, {vfs.OpSync, true}, {vfs.OpSync, true}, {vfs.OpWriteAt, true}, {vfs.OpSync, false}, {vfs.OpWriteAt, false}} {
+	}{{vfstest.OpReadAt, false}, {vfstest.OpSync, true}, {vfstest.OpSync, true}, {vfstest.OpWriteAt, true}, {vfstest.OpSync, false}, {vfstest.OpWriteAt, false}} {
 		l.Next(x.k)
 		if l.Hidden() != x.want {
 			t.Errorf("%d: hidden %v", i, l.Hidden())

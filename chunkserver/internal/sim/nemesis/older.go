@@ -6,7 +6,7 @@ import (
 	pebblevfs "github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sim/cluster"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // copyEvery is the longest time between two copies of a disk.
@@ -14,7 +14,7 @@ const copyEvery = 4 * time.Second
 
 // copied is a copy of a disk; erased is the number of peers that had been removed there.
 type copied struct {
-	mem    *vfs.Mem
+	mem    *vfstest.Mem
 	index  *pebblevfs.MemFS
 	erased int
 }

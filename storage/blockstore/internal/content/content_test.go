@@ -12,7 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/summary"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 var chunk0 = layout.ChunkID{Volume: 1}
@@ -20,7 +20,7 @@ var chunk0 = layout.ChunkID{Volume: 1}
 // open returns an empty content on an empty data file and an empty index.
 func open(t *testing.T) *Content {
 	t.Helper()
-	f := disk.NewFile(vfs.NewMem(), "/", 0, 0, 1<<20, 1)
+	f := disk.NewFile(vfstest.NewMem(), "/", 0, 0, 1<<20, 1)
 	if err := errors.Join(f.Format([16]byte{1}), f.Open([16]byte{1})); err != nil {
 		t.Fatal(err)
 	}

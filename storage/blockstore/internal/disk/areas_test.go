@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 func checkAreas(t *testing.T, a *allocator.Allocator) {
@@ -103,7 +104,7 @@ func TestSpreadMany(t *testing.T) {
 
 // TestSpreadShort: a disk that is short of room is not asked at each allocation.
 func TestSpreadShort(t *testing.T) {
-	fs := &counting{FS: vfs.NewMem(), free: 1 << 20}
+	fs := &counting{FS: vfstest.NewMem(), free: 1 << 20}
 	f := NewFile(fs, ".", 0, 0, 16*allocator.AreaBlocks*layout.BlockSize, 1)
 	if err := errors.Join(f.Format([16]byte{1}), f.Open([16]byte{1})); err != nil {
 		t.Fatal(err)
@@ -141,7 +142,7 @@ func (c *counting) Space(dir string) (vfs.Space, error) {
 
 func newTestFile(t *testing.T, growStep int64) *File {
 	t.Helper()
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	f := NewFile(fs, ".", 0, 0, growStep, 1)
 	if err := errors.Join(f.Format([16]byte{1}), f.Open([16]byte{1})); err != nil {
 		t.Fatal(err)

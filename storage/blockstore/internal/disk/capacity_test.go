@@ -7,6 +7,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestFindLongest: on the machine's own file system the last block that a file can have is found, to the block, and nothing is changed.
@@ -35,7 +36,7 @@ func TestFindLongest(t *testing.T) {
 
 // TestBound: a capacity is only ever lowered, and writes leave the reserve alone even if nothing else is left.
 func TestBound(t *testing.T) {
-	b := NewFile(vfs.NewMem(), "/", 100*layout.BlockSize, 10*layout.BlockSize, 1<<20, 1)
+	b := NewFile(vfstest.NewMem(), "/", 100*layout.BlockSize, 10*layout.BlockSize, 1<<20, 1)
 	for _, x := range []struct{ to, capacity, limit int64 }{{200, 100, 90}, {50, 50, 40}, {60, 50, 40}, {5, 5, 0}} {
 		b.bound(x.to)
 		if b.capacity.Load() != x.capacity || int64(b.alloc.Counts().Limit) != x.limit {

@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 const (
@@ -31,9 +32,9 @@ func openFragmented(t *testing.T, fs vfs.FS) *File {
 }
 
 // fullFileSystem returns a file system of which the data file has taken all space.
-func fullFileSystem(t *testing.T) *vfs.Mem {
+func fullFileSystem(t *testing.T) *vfstest.Mem {
 	t.Helper()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	if err := NewFile(mem, "/", 0, 0, 1<<20, 1).Format([16]byte{1}); err != nil {
 		t.Fatal(err)
 	}
@@ -52,11 +53,11 @@ func fullFileSystem(t *testing.T) *vfs.Mem {
 func TestShortHoles(t *testing.T) {
 	mem := fullFileSystem(t)
 	punches := 0
-	fs := vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpPunchHole {
+	fs := vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpPunchHole {
 			punches++
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	b := openFragmented(t, fs)
 	_, room := b.Usage()
@@ -96,11 +97,11 @@ func (l largeBlocks) Space(dir string) (vfs.Space, error) {
 
 // TestNoShortHoles: free blocks stay usable if the file system cannot take them.
 func TestNoShortHoles(t *testing.T) {
-	refusing := vfs.NewFault(fullFileSystem(t), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpPunchHole {
-			return vfs.Fault{Err: syscall.ENOSPC}
+	refusing := vfstest.NewFault(fullFileSystem(t), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpPunchHole {
+			return vfstest.Fault{Err: syscall.ENOSPC}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	for _, fs := range []vfs.FS{refusing, largeBlocks{fullFileSystem(t)}} {
 		b := openFragmented(t, fs)

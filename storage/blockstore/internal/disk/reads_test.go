@@ -11,12 +11,13 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // filledFile returns a data file with random bytes in blocks 1 to n-1, and the content of all n blocks.
-func filledFile(t *testing.T, n int, inject vfs.Injector) (*File, []byte) {
+func filledFile(t *testing.T, n int, inject vfstest.Injector) (*File, []byte) {
 	t.Helper()
-	b := NewFile(vfs.NewFault(vfs.NewMem(), inject), "/", 0, 0, 1<<20, 1)
+	b := NewFile(vfstest.NewFault(vfstest.NewMem(), inject), "/", 0, 0, 1<<20, 1)
 	if err := errors.Join(b.Format([16]byte{}), b.Open([16]byte{})); err != nil {
 		t.Fatal(err)
 	}
@@ -50,11 +51,11 @@ func ascending(first, n int) []int {
 // TestReadBulkCounts: short gaps are read with their neighbours, but never more of them than of wanted blocks.
 func TestReadBulkCounts(t *testing.T) {
 	var lengths []int
-	b, content := filledFile(t, 600, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpReadAt {
+	b, content := filledFile(t, 600, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpReadAt {
 			lengths = append(lengths, int(op.Length/layout.BlockSize))
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	for name, x := range map[string]struct{ addrs, lengths []int }{
 		"short gap": {slices.Concat(ascending(1, 20), ascending(500, gapMax), ascending(21+gapMax, 20)), []int{40 + gapMax, gapMax}},
@@ -79,11 +80,11 @@ func TestReadBulkRandom(t *testing.T) {
 	const size = (copiesMax + 1) * ScanMax
 	const near, deferred = 150, 70
 	unreadable := int64(-1)
-	b, content := filledFile(t, size, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpReadAt && op.Offset <= unreadable && unreadable < op.Offset+op.Length {
-			return vfs.Fault{Err: syscall.EIO}
+	b, content := filledFile(t, size, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpReadAt && op.Offset <= unreadable && unreadable < op.Offset+op.Length {
+			return vfstest.Fault{Err: syscall.EIO}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	blocksAt(content, deferred, 1)[0]++
 	b.Defer(deferred, blocksAt(content, deferred, 1), 1)

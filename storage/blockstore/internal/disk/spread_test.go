@@ -8,22 +8,22 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/allocator"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestSpreadFailsOnce: what the file system refused is asked for again after a while, not for each area.
 func TestSpreadFailsOnce(t *testing.T) {
 	const areas, spare = 16, allocator.AreaBlocks / 4 // free blocks in each area
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	mem.SetCapacity(1 << 30)
 	refused := 0
 	refuse := false
-	b := NewFile(vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpPreallocate && refuse {
+	b := NewFile(vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpPreallocate && refuse {
 			refused++
-			return vfs.Fault{Err: syscall.ENOSPC}
+			return vfstest.Fault{Err: syscall.ENOSPC}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), "/", 0, 0, allocator.AreaBlocks*layout.BlockSize, 1)
 	if err := errors.Join(b.Format([16]byte{1}), b.Open([16]byte{1})); err != nil {
 		t.Fatal(err)
@@ -62,20 +62,20 @@ func TestSpreadFailsOnce(t *testing.T) {
 // TestUsageWhileGrowing: while a file system gives disk space to the file, which takes a while, no less is free than before.
 func TestUsageWhileGrowing(t *testing.T) {
 	const capacity, step = 64 << 20, 8 << 20
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	mem.SetCapacity(capacity)
 	var b *File
 	least := int64(capacity)
 	looks := 0
-	b = NewFile(vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpPreallocate && op.Offset > 0 {
+	b = NewFile(vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpPreallocate && op.Offset > 0 {
 			mem.SetCapacity(capacity - step/2) // half of it is done
 			_, room := b.Usage()
 			least = min(least, room)
 			looks++
 			mem.SetCapacity(capacity)
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), "/", 0, 0, step, 1)
 	if err := errors.Join(b.Format([16]byte{1}), b.Open([16]byte{1})); err != nil {
 		t.Fatal(err)
@@ -98,7 +98,7 @@ func TestUsageWhileGrowing(t *testing.T) {
 func TestReopened(t *testing.T) {
 	const areas = 16
 	for _, punched := range []bool{false, true} {
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		fs.SetCapacity(1 << 30)
 		open := func() *File { return NewFile(fs, "/", 0, 0, allocator.AreaBlocks*layout.BlockSize, 1) }
 		b := open()

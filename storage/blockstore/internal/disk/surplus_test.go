@@ -7,21 +7,21 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/allocator"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // TestGiveBack: empty areas behind what the streams may have go back to the file system, those with a block stay, and what was
 // given back can be had again.
 func TestGiveBack(t *testing.T) {
 	const areas = 64
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	mem.SetCapacity(1 << 30)
 	refuse := false
-	b := NewFile(vfs.NewFault(mem, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpPunchHole && refuse {
-			return vfs.Fault{Err: errors.New("not now")}
+	b := NewFile(vfstest.NewFault(mem, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpPunchHole && refuse {
+			return vfstest.Fault{Err: errors.New("not now")}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), "/", 0, 0, allocator.AreaBlocks*layout.BlockSize, 1)
 	if err := errors.Join(b.Format([16]byte{1}), b.Open([16]byte{1})); err != nil {
 		t.Fatal(err)
@@ -69,7 +69,7 @@ func TestGiveBack(t *testing.T) {
 // TestRestoreReserve: empty areas go back to the file system as far as something else has taken the reserve.
 func TestRestoreReserve(t *testing.T) {
 	const area = allocator.AreaBlocks * layout.BlockSize
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	b := NewFile(mem, "/", 0, 4*area, area, 1)
 	if err := errors.Join(b.Format([16]byte{1}), b.Open([16]byte{1})); err != nil {
 		t.Fatal(err)
@@ -93,7 +93,7 @@ func TestRestoreReserve(t *testing.T) {
 // TestSparseFileReopened: the free blocks of a file with holes are still available after a restart.
 func TestSparseFileReopened(t *testing.T) {
 	const area = allocator.AreaBlocks * layout.BlockSize
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	mem.SetCapacity(20 * area)
 	b := NewFile(mem, "/", 0, 4*area, 16*area, 1)
 	if err := errors.Join(b.Format([16]byte{1}), b.Open([16]byte{1})); err != nil {

@@ -13,13 +13,13 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/disk"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
-	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // newSource returns a source on an empty data file and an empty index.
 func newSource(t testing.TB) Source {
 	t.Helper()
-	f := disk.NewFile(vfs.NewMem(), "/", 0, 0, 1<<20, 1)
+	f := disk.NewFile(vfstest.NewMem(), "/", 0, 0, 1<<20, 1)
 	if err := errors.Join(f.Format([16]byte{1}), f.Open([16]byte{1})); err != nil {
 		t.Fatal(err)
 	}

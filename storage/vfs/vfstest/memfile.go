@@ -1,24 +1,26 @@
-package vfs
+package vfstest
 
 import (
 	"bytes"
 	"io"
 	iofs "io/fs"
 	"syscall"
+
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 const (
-	// memPage is the unit of allocation of a Mem, in bytes.
-	memPage = 4096
+	// PageSize is the unit of allocation of a Mem, in bytes.
+	PageSize = 4096
 	// memWriteback is how many bytes of unsynced writes a file may have. Above it the Mem writes all of them back, as a
 	// kernel may do at any time.
 	memWriteback = 64 << 20
 )
 
-// page is the content of memPage bytes. A frozen page is shared (with the durable content or another Mem) and never
+// page is the content of PageSize bytes. A frozen page is shared (with the durable content or another Mem) and never
 // changed.
 type page struct {
-	b      [memPage]byte
+	b      [PageSize]byte
 	frozen bool
 }
 
@@ -104,14 +106,14 @@ func (d *memData) write(b []byte, off int64) {
 		data = bytes.Clone(b)
 	}
 	d.record(memChange{off: off, end: end, data: data, size: max(d.size, end)})
-	for i := off / memPage; i*memPage < end; i++ {
+	for i := off / PageSize; i*PageSize < end; i++ {
 		d.touch(i)
 		if zeros && d.pages[i] == nil {
 			d.pages[i] = nil // allocates a hole
 			continue
 		}
-		at := max(off, i*memPage)
-		copy(d.writable(i).b[at-i*memPage:], b[at-off:])
+		at := max(off, i*PageSize)
+		copy(d.writable(i).b[at-i*PageSize:], b[at-off:])
 	}
 	if d.changedBytes > memWriteback {
 		d.sync()
@@ -122,7 +124,7 @@ func (d *memData) write(b []byte, off int64) {
 func (d *memData) zero(off, end, size int64) {
 	d.record(memChange{off: off, end: end, size: size})
 	for i := range d.pages {
-		lo, hi := i*memPage, (i+1)*memPage
+		lo, hi := i*PageSize, (i+1)*PageSize
 		if hi <= off || lo >= end {
 			continue
 		}
@@ -138,7 +140,7 @@ func (d *memData) zero(off, end, size int64) {
 // reserve allocates the pages of [off, end).
 func (d *memData) reserve(off, end, size int64) {
 	d.record(memChange{off: off, end: off, size: size})
-	for i := off / memPage; i*memPage < end; i++ {
+	for i := off / PageSize; i*PageSize < end; i++ {
 		if _, ok := d.pages[i]; !ok {
 			d.touch(i)
 			d.pages[i] = nil
@@ -153,9 +155,9 @@ func (d *memData) read(p []byte, off int64) int {
 	p = p[:min(int64(len(p)), d.size-off)]
 	for n := 0; n < len(p); {
 		at := off + int64(n)
-		in := at % memPage
-		part := p[n:min(len(p), n+int(memPage-in))]
-		if pg := d.pages[at/memPage]; pg != nil {
+		in := at % PageSize
+		part := p[n:min(len(p), n+int(PageSize-in))]
+		if pg := d.pages[at/PageSize]; pg != nil {
 			copy(part, pg.b[in:])
 		} else {
 			clear(part)
@@ -198,12 +200,12 @@ func (f *memFile) change(op string, off, length int64, alloc bool, run func(d *m
 	d := &f.node.memData
 	if alloc {
 		need := int64(0)
-		for i := off / memPage; i*memPage < off+length; i++ {
+		for i := off / PageSize; i*PageSize < off+length; i++ {
 			if _, ok := d.pages[i]; !ok {
 				need++
 			}
 		}
-		if need > 0 && (f.fs.mu.used+need)*memPage > f.fs.mu.capacity {
+		if need > 0 && (f.fs.mu.used+need)*PageSize > f.fs.mu.capacity {
 			return pathErr(op, f.name, syscall.ENOSPC)
 		}
 	}
@@ -216,7 +218,7 @@ func (f *memFile) change(op string, off, length int64, alloc bool, run func(d *m
 }
 
 func (f *memFile) ReadAt(p []byte, off int64) (int, error) {
-	if f.direct && !IsAligned(p, off) {
+	if f.direct && !vfs.IsAligned(p, off) {
 		return 0, pathErr("read", f.name, syscall.EINVAL)
 	}
 	f.fs.mu.RLock()
@@ -241,7 +243,7 @@ func (f *memFile) ReadCached(p []byte, off int64) bool {
 }
 
 // ReadBatch implements BatchReader.
-func (f *memFile) ReadBatch(ranges []Range) bool {
+func (f *memFile) ReadBatch(ranges []vfs.Range) bool {
 	for i := range ranges {
 		_, ranges[i].Err = f.ReadAt(ranges[i].Data, ranges[i].Offset)
 	}
@@ -249,7 +251,7 @@ func (f *memFile) ReadBatch(ranges []Range) bool {
 }
 
 // NewReadQueue implements QueueReader.
-func (f *memFile) NewReadQueue() ReadQueue {
+func (f *memFile) NewReadQueue() vfs.ReadQueue {
 	if !f.direct {
 		return nil
 	}
@@ -257,7 +259,7 @@ func (f *memFile) NewReadQueue() ReadQueue {
 }
 
 func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
-	if f.direct && !IsAligned(p, off) {
+	if f.direct && !vfs.IsAligned(p, off) {
 		return 0, pathErr("write", f.name, syscall.EINVAL)
 	}
 	if err := f.change("write", off, int64(len(p)), true, func(d *memData) {
@@ -315,4 +317,34 @@ func (f *memFile) Close() error {
 	}
 	f.closed = true
 	return nil
+}
+
+// ListHoles implements HoleLister.
+func (f *memFile) ListHoles(found func(off, length int64)) error {
+	holes, err := f.holes()
+	for _, h := range holes {
+		found(h[0], h[1]-h[0])
+	}
+	return err
+}
+
+// holes returns the start and the end of each hole.
+func (f *memFile) holes() (holes [][2]int64, err error) {
+	f.fs.mu.Lock()
+	defer f.fs.mu.Unlock()
+	if err := f.checkLocked("fiemap", false, 0, 0); err != nil {
+		return nil, err
+	}
+
+	d := &f.node.memData
+	for at := int64(0); at < d.size; at += PageSize {
+		if _, allocated := d.pages[at/PageSize]; allocated {
+			continue
+		}
+		if len(holes) == 0 || holes[len(holes)-1][1] != at {
+			holes = append(holes, [2]int64{at, at})
+		}
+		holes[len(holes)-1][1] = min(at+PageSize, d.size)
+	}
+	return holes, nil
 }

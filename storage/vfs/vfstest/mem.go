@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"errors"
@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // memCapacity is the default size of a Mem, in bytes.
@@ -28,7 +30,7 @@ type Mem struct {
 	}
 }
 
-var _ FS = (*Mem)(nil)
+var _ vfs.FS = (*Mem)(nil)
 
 // NewMem returns an empty file system whose root directory exists.
 func NewMem() *Mem {
@@ -164,13 +166,13 @@ func (m *Mem) dropLinkLocked(n *memNode) {
 }
 
 // Create implements FS.
-func (m *Mem) Create(name string) (File, error) {
+func (m *Mem) Create(name string) (vfs.File, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.createLocked("create", name)
 }
 
-func (m *Mem) createLocked(op, name string) (File, error) {
+func (m *Mem) createLocked(op, name string) (vfs.File, error) {
 	dir, base, err := m.parentLocked(op, name)
 	if err != nil {
 		return nil, err
@@ -184,11 +186,11 @@ func (m *Mem) createLocked(op, name string) (File, error) {
 }
 
 // Open implements FS.
-func (m *Mem) Open(name string, flags OpenFlags) (File, error) {
+func (m *Mem) Open(name string, flags vfs.OpenFlags) (vfs.File, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	n, err := m.findLocked("open", name)
-	if errors.Is(err, iofs.ErrNotExist) && flags&CreateMissing != 0 {
+	if errors.Is(err, iofs.ErrNotExist) && flags&vfs.CreateMissing != 0 {
 		return m.createLocked("open", name)
 	}
 	if err != nil {
@@ -197,11 +199,11 @@ func (m *Mem) Open(name string, flags OpenFlags) (File, error) {
 	if n.isDir {
 		return nil, pathErr("open", name, syscall.EISDIR)
 	}
-	return &memFile{fs: m, node: n, name: name, write: flags&(ReadWrite|CreateMissing) != 0, direct: flags&Direct != 0}, nil
+	return &memFile{fs: m, node: n, name: name, write: flags&(vfs.ReadWrite|vfs.CreateMissing) != 0, direct: flags&vfs.Direct != 0}, nil
 }
 
 // OpenDir implements FS.
-func (m *Mem) OpenDir(name string) (Dir, error) {
+func (m *Mem) OpenDir(name string) (vfs.Dir, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	n, err := m.findLocked("opendir", name)
@@ -304,14 +306,14 @@ func (m *Mem) MkdirAll(dir string) error {
 }
 
 // Stat implements FS.
-func (m *Mem) Stat(name string) (Info, error) {
+func (m *Mem) Stat(name string) (vfs.Info, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	n, err := m.findLocked("stat", name)
 	if err != nil {
-		return Info{}, err
+		return vfs.Info{}, err
 	}
-	return Info{Size: n.size, Allocated: int64(len(n.pages)) * memPage, IsDir: n.isDir}, nil
+	return vfs.Info{Size: n.size, Allocated: int64(len(n.pages)) * PageSize, IsDir: n.isDir}, nil
 }
 
 // Lock implements FS. No locks are held in the file system that Crash returns.
@@ -330,7 +332,7 @@ func (m *Mem) Lock(name string) (io.Closer, error) {
 	case n.isDir:
 		return nil, pathErr("lock", name, syscall.EISDIR)
 	case n.held:
-		return nil, pathErr("lock", name, ErrLocked)
+		return nil, pathErr("lock", name, vfs.ErrLocked)
 	}
 	n.held = true
 	return &memLock{fs: m, node: n}, nil
@@ -352,13 +354,13 @@ func (l *memLock) Close() error {
 }
 
 // Space implements FS.
-func (m *Mem) Space(dir string) (Space, error) {
+func (m *Mem) Space(dir string) (vfs.Space, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if _, err := m.findLocked("statfs", dir); err != nil {
-		return Space{}, err
+		return vfs.Space{}, err
 	}
-	return Space{Total: m.mu.capacity, Free: max(0, m.mu.capacity-m.mu.used*memPage)}, nil
+	return vfs.Space{Total: m.mu.capacity, Free: max(0, m.mu.capacity-m.mu.used*PageSize)}, nil
 }
 
 type memDir struct {

@@ -1,9 +1,11 @@
-package vfs
+package vfstest
 
 import (
 	"io"
 	"io/fs"
 	"path"
+
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // OpKind names a method of FS, File or Dir.
@@ -81,10 +83,10 @@ type Fault struct {
 type Injector func(Op) Fault
 
 // NewFault returns a file system that calls inject before every operation on below.
-func NewFault(below FS, inject Injector) FS { return &faultFS{below: below, inject: inject} }
+func NewFault(below vfs.FS, inject Injector) vfs.FS { return &faultFS{below: below, inject: inject} }
 
 type faultFS struct {
-	below  FS
+	below  vfs.FS
 	inject Injector
 }
 
@@ -106,17 +108,17 @@ func opError(op Op, err error) error {
 	return &fs.PathError{Op: op.Kind.String(), Path: op.Path, Err: err}
 }
 
-func (f *faultFS) Create(name string) (File, error) {
-	var file File
+func (f *faultFS) Create(name string) (vfs.File, error) {
+	var file vfs.File
 	err := f.do(Op{Kind: OpCreate, Path: name}, func() (err error) {
 		file, err = f.below.Create(name)
 		return err
 	})
-	return f.wrap(name, ReadWrite, file, err)
+	return f.wrap(name, vfs.ReadWrite, file, err)
 }
 
-func (f *faultFS) Open(name string, flags OpenFlags) (File, error) {
-	var file File
+func (f *faultFS) Open(name string, flags vfs.OpenFlags) (vfs.File, error) {
+	var file vfs.File
 	err := f.do(Op{Kind: OpOpen, Path: name}, func() (err error) {
 		file, err = f.below.Open(name, flags)
 		return err
@@ -124,18 +126,18 @@ func (f *faultFS) Open(name string, flags OpenFlags) (File, error) {
 	return f.wrap(name, flags, file, err)
 }
 
-func (f *faultFS) wrap(name string, flags OpenFlags, file File, err error) (File, error) {
+func (f *faultFS) wrap(name string, flags vfs.OpenFlags, file vfs.File, err error) (vfs.File, error) {
 	if err != nil {
 		if file != nil {
 			_ = file.Close() // the injected error wins
 		}
 		return nil, err
 	}
-	return &faultFile{fs: f, name: name, below: file, direct: flags&Direct != 0}, nil
+	return &faultFile{fs: f, name: name, below: file, direct: flags&vfs.Direct != 0}, nil
 }
 
-func (f *faultFS) OpenDir(name string) (Dir, error) {
-	var dir Dir
+func (f *faultFS) OpenDir(name string) (vfs.Dir, error) {
+	var dir vfs.Dir
 	err := f.do(Op{Kind: OpOpenDir, Path: name}, func() (err error) {
 		dir, err = f.below.OpenDir(name)
 		return err
@@ -174,7 +176,7 @@ func (f *faultFS) MkdirAll(dir string) error {
 	return f.do(Op{Kind: OpMkdirAll, Path: dir}, func() error { return f.below.MkdirAll(dir) })
 }
 
-func (f *faultFS) Stat(name string) (info Info, err error) {
+func (f *faultFS) Stat(name string) (info vfs.Info, err error) {
 	err = f.do(Op{Kind: OpStat, Path: name}, func() (err error) {
 		info, err = f.below.Stat(name)
 		return err
@@ -197,7 +199,7 @@ func (f *faultFS) Lock(name string) (io.Closer, error) {
 	return c, nil
 }
 
-func (f *faultFS) Space(dir string) (s Space, err error) {
+func (f *faultFS) Space(dir string) (s vfs.Space, err error) {
 	err = f.do(Op{Kind: OpSpace, Path: dir}, func() (err error) {
 		s, err = f.below.Space(dir)
 		return err
@@ -208,7 +210,7 @@ func (f *faultFS) Space(dir string) (s Space, err error) {
 type faultFile struct {
 	fs     *faultFS
 	name   string
-	below  File
+	below  vfs.File
 	direct bool
 }
 
@@ -226,12 +228,12 @@ func (f *faultFile) read(p []byte, off int64, queued bool) (int, error) {
 }
 
 // Cached implements CacheReader. It is only a hint, so the injector does not see it.
-func (f *faultFile) Cached(off, length int64) bool { return Cached(f.below, off, length) }
+func (f *faultFile) Cached(off, length int64) bool { return vfs.Cached(f.below, off, length) }
 
 // ReadCached implements CacheReader.
 func (f *faultFile) ReadCached(p []byte, off int64) bool {
 	ft := f.fs.inject(Op{Kind: OpReadAt, Path: f.name, Offset: off, Length: int64(len(p)), NoWait: true})
-	if ft.Err != nil || !ReadCached(f.below, p, off) {
+	if ft.Err != nil || !vfs.ReadCached(f.below, p, off) {
 		return false
 	}
 	flip(p, ft.Flip)
@@ -239,8 +241,8 @@ func (f *faultFile) ReadCached(p []byte, off int64) bool {
 }
 
 // ReadBatch implements BatchReader. The injector sees an OpReadAt for each range.
-func (f *faultFile) ReadBatch(ranges []Range) bool {
-	if _, ok := f.below.(BatchReader); !ok {
+func (f *faultFile) ReadBatch(ranges []vfs.Range) bool {
+	if _, ok := f.below.(vfs.BatchReader); !ok {
 		return false
 	}
 	for i := range ranges {
@@ -250,8 +252,8 @@ func (f *faultFile) ReadBatch(ranges []Range) bool {
 }
 
 // NewReadQueue implements QueueReader.
-func (f *faultFile) NewReadQueue() ReadQueue {
-	if _, ok := f.below.(QueueReader); !ok || !f.direct {
+func (f *faultFile) NewReadQueue() vfs.ReadQueue {
+	if _, ok := f.below.(vfs.QueueReader); !ok || !f.direct {
 		return nil
 	}
 	return newGoroutineQueue(func(p []byte, off int64) (int, error) { return f.read(p, off, true) })
@@ -316,7 +318,9 @@ func (f *faultFile) PunchHole(off, length int64) error {
 }
 
 // ListHoles implements HoleLister. It has no faults.
-func (f *faultFile) ListHoles(found func(off, length int64)) error { return ListHoles(f.below, found) }
+func (f *faultFile) ListHoles(found func(off, length int64)) error {
+	return vfs.ListHoles(f.below, found)
+}
 
 // Close always closes the underlying file. An injected error changes only the result.
 func (f *faultFile) Close() error {
@@ -332,7 +336,7 @@ func (f *faultFile) Close() error {
 type faultDir struct {
 	fs    *faultFS
 	name  string
-	below Dir
+	below vfs.Dir
 }
 
 func (d *faultDir) Sync() error {

@@ -1,8 +1,10 @@
-package vfs
+package vfstest
 
 import (
 	"math/rand/v2"
 	"slices"
+
+	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
 // Crash returns a file system that a power failure at this moment could leave behind. Every synced byte and name
@@ -176,8 +178,8 @@ func (c *crasher) crashData(d *memData) memData {
 // crashPage gives each sector of page i the content that it had after its last surviving change.
 func (c *crasher) crashPage(d, out *memData, i int64, keep []bool, sector func(change int32) bool) {
 	var p *page
-	for s := int64(0); s < memPage; s += SectorSize {
-		at := i*memPage + s
+	for s := int64(0); s < PageSize; s += vfs.SectorSize {
+		at := i*PageSize + s
 		last := -1
 		for k, change := range d.touched[i] {
 			if keep[change] && sector(change) {
@@ -194,7 +196,7 @@ func (c *crasher) crashPage(d, out *memData, i int64, keep []bool, sector func(c
 			}
 		}
 		for _, change := range d.touched[i][:last+1] {
-			d.changes[change].replay(p.b[s:s+SectorSize], at)
+			d.changes[change].replay(p.b[s:s+vfs.SectorSize], at)
 		}
 	}
 	if p != nil {
@@ -218,11 +220,11 @@ func (ch *memChange) replay(b []byte, at int64) {
 // cut drops the bytes beyond the file size, which a file system never exposes.
 func (d *memData) cut() {
 	for i, p := range d.pages {
-		switch lo := i * memPage; {
+		switch lo := i * PageSize; {
 		case p == nil:
 		case lo >= d.size:
 			d.pages[i] = nil
-		case d.size < lo+memPage:
+		case d.size < lo+PageSize:
 			q := &page{frozen: true, b: p.b}
 			clear(q.b[d.size-lo:])
 			d.pages[i] = q
