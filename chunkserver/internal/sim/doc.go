@@ -9,7 +9,7 @@
 //	hosts     a separate simulation: hosts that share a volume through two gateways
 //	setback   another one: the fencing numbers of the metaserver, while etcd is restored to earlier states
 //
-// With Options.Pair, the metaservers take their decisions from package takeover, as the real ones do.
+// With Options.Pair, the metaservers take their decisions from package takeover, as the real ones do. Only the evidence is their own.
 //
 // # Reproducing a failure
 //

@@ -256,9 +256,9 @@ var seeds = [bugs]uint64{
 	WriteUnrecorded: 1, EqualChecksumKept: 5, KeptFreed: 1, KeptNotDurable: 23, MergeNotRepeated: 6, HaveTooNew: 7,
 	StagingTakenAsCurrent: 5, StagingNotSynced: 9, VersionsNotRelocated: 1, FreedBeforeDurable: 28, OverwrittenExchanged: 1,
 	ChecksumProves: 4, ReadUnpinned: 1, LeaseInPause: 4, TermUnchecked: 3,
-	ListedUnconfirmed: 3, OneVoterAsked: 21, RevisionUnreported: 3, UnsettledListed: 99, OldReportBelieved: 3, ThirdVoterWhileListed: 28,
-	ThirdVoterUnreported: 9, ListedVoterRemoved: 1, LateOrderObeyed: 6, CampaignAtOnce: 4, RestoredListKept: 1, TakeoverUnfenced: 3,
-	WitnessReverted: 6, RecordNotResumed: 19, StaleCopyServes: 5,
+	ListedUnconfirmed: 4, OneVoterAsked: 21, RevisionUnreported: 14, UnsettledListed: 143, OldReportBelieved: 3, ThirdVoterWhileListed: 28,
+	ThirdVoterUnreported: 132, ListedVoterRemoved: 1, LateOrderObeyed: 10, CampaignAtOnce: 4, RestoredListKept: 1, TakeoverUnfenced: 3,
+	WitnessReverted: 8, RecordNotResumed: 19, StaleCopyServes: 5,
 }
 
 // TestSimBugs: the simulation finds each deliberate bug.

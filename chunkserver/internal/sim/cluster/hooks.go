@@ -54,7 +54,7 @@ type Hooks struct {
 	Salvage func(*multiraft.Salvage)
 	// Stepped: a task has reached its next wait, or an event has happened.
 	Stepped func()
-	// Decide has a metaserver of Pair decide, and Forget returns its record after a restore.
+	// Decide has a metaserver of a Pair decide, and Forget returns its record after a restore.
 	Decide func(a *Active, s *takeover.State) Order
 	Forget func(r takeover.Record, token uint64) takeover.Record
 	// Diverged: that metaserver has found two histories.
