@@ -239,6 +239,34 @@ func TestRestoreWithUnknownState(t *testing.T) {
 	})
 }
 
+// TestRestoreAfterUnconfirmedRestore: the first restore brings back a host that was denied, so its volume waits for an
+// administrator. When a later backup is restored instead, the description of that volume must not give the host another one.
+func TestRestoreAfterUnconfirmedRestore(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, "small open workers=0")
+		r.DropDescriptions.Store(true)
+		r.volume("db", "4MiB")
+		r.run("metadata backup $DIR/earlier")
+		r.run("target deny --yes %s --initiator %s", targetPrefix+"db", hostName)
+		r.run("volume create secret --size 4MiB")
+		r.run("target map %s --lun 1 --volume secret", targetPrefix+"db")
+		r.run("metadata backup $DIR/later")
+
+		r.loseUndescribed("earlier")
+		r.awaitBack("db")
+		time.Sleep(10 * time.Second) // until db is described
+
+		r.loseMetadata("later")
+		r.awaitBack("db")
+		r.awaitBack("secret")
+		r.wantState("db", metav1.VolumeState_VOLUME_STATE_DOUBTED)
+		r.wantState("secret", metav1.VolumeState_VOLUME_STATE_ACTIVE)
+		if shown := r.run("target show %s", targetPrefix+"db"); strings.Contains(shown, hostName) {
+			t.Errorf("the denied host is back:\n%s", shown)
+		}
+	})
+}
+
 // TestRestoreKeepsSnapshotsAcrossResize: a snapshot from after the backup stays usable, although the volume has then grown
 // into other copysets, which have only a later one.
 func TestRestoreKeepsSnapshotsAcrossResize(t *testing.T) {

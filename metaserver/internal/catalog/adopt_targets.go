@@ -164,7 +164,7 @@ func (a *adoption) takeList(t *TargetRecord, described []SealedGrant) {
 		}
 	}
 
-	mayAdd := a.mayGrant(t) && !older(a.found.Stamp, t.Denied)
+	mayAdd := a.mayGrant(t) && !older(a.found.Stamp, t.Denied) && !a.exposesOthers(t)
 	for _, g := range t.Grants {
 		if !a.replaces(g.Allowed) {
 			mayAdd = mayAdd && t.IQN != a.old.BindingTarget() // a later binding may exclude the described ones
@@ -191,6 +191,13 @@ func (a *adoption) takeList(t *TargetRecord, described []SealedGrant) {
 		}
 		makeRoom()
 	}
+}
+
+// exposesOthers reports whether the described hosts would get other volumes of t, although nobody has checked them. The
+// description of a volume that waits for an administrator may have a denied host from an earlier restore.
+func (a *adoption) exposesOthers(t *TargetRecord) bool {
+	unchecked := a.found.Volume.NeedsConfirmation == ConfirmAccess
+	return unchecked && slices.ContainsFunc(t.LUNs, func(l LUN) bool { return l.Volume != a.old.ID })
 }
 
 func (a *adoption) revokeAll(t *TargetRecord) {

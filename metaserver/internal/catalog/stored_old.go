@@ -16,8 +16,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// moveListed moves access entries from the records of their targets, where feature level 1 stored them, to records of their own. A target's list is deleted with or after its
-// last entry, so the next metaserver redoes an interrupted migration.
+// moveListed moves access entries from the records of their targets, where feature level 1 stored them, to records of their
+// own. A target's list is deleted with or after its last entry, so the next metaserver redoes an interrupted migration.
 func (l *accessLists) moveListed(ctx context.Context, targets map[string]*TargetRecord) error {
 	var b metastore.Batch
 	moved := 0
