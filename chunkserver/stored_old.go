@@ -21,14 +21,14 @@ import (
 // levelTimeout limits one request for the cluster's level, and levelPause separates two requests.
 const levelTimeout, levelPause = 5 * time.Second, 500 * time.Millisecond
 
-// HasOldFormat reports whether a data directory has a format below 6, from before level.Oldest. It is false for a
+// HasOldFormat reports whether a data directory has a format below 6, from before level.Oldest. It fails for a
 // directory that is missing or has no store. It reads one small file and writes nothing, so the chunkserver may be running.
 func HasOldFormat(dir string) (bool, error) { return blockstore.HasOldFormat(vfs.OS(), dir+"/store") }
 
 // awaitLevelIfOld waits for level.Oldest if the store has an old format. Call it before listening, so that the old
 // daemons see a chunkserver that is down, and not one that hangs.
 func (s *Server) awaitLevelIfOld(ctx context.Context, p *parts) error {
-	// A store that cannot be read is not changed either: blockstore.Open reports why.
+	// A missing store is left to awaitLevelIfBlank. One that cannot be read is not changed either: blockstore.Open reports why.
 	if old, _ := blockstore.HasOldFormat(s.opts.FS, s.cfg.Dir+"/store"); !old {
 		return nil
 	}

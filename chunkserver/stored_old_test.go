@@ -78,7 +78,7 @@ func testWaitsForOldestLevel(t *testing.T, old bool) {
 			t.Fatal(err)
 		}
 	}
-	if got, err := HasOldFormat(cfg.Dir); got != old || err != nil {
+	if got, err := HasOldFormat(cfg.Dir); got != old || (err == nil) != old {
 		t.Fatalf("HasOldFormat returns %v, %v", got, err)
 	}
 	before := fileSums(t, cfg.Dir)

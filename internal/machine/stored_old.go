@@ -2,7 +2,6 @@ package machine
 
 import (
 	"errors"
-	"slices"
 
 	"github.com/ashlar-storage/ashlar/chunkserver"
 )
@@ -14,13 +13,18 @@ var errOldDisks = errors.New(`the cluster's feature level is too low for a rolli
 
 // checkDiskFormats refuses to take over the daemons of a cluster below level.Oldest, whose chunkservers would not start again.
 // One disk with the current format shows that the cluster has that level, so a failed disk that has missed it is no obstacle.
+// A disk that is missing, blank or unreadable shows nothing.
 func checkDiskFormats(c *Config) error {
-	current := func(d Disk) bool {
-		old, _ := chunkserver.HasOldFormat(d.Dir) // the chunkserver reports a disk that cannot be read
-		return !old
+	var refusal error
+	for _, d := range c.Disks {
+		old, err := chunkserver.HasOldFormat(d.Dir)
+		if err != nil {
+			continue
+		}
+		if !old {
+			return nil
+		}
+		refusal = errOldDisks
 	}
-	if len(c.Disks) == 0 || slices.ContainsFunc(c.Disks, current) {
-		return nil
-	}
-	return errOldDisks
+	return refusal
 }

@@ -9,12 +9,9 @@ import (
 // a marker for a leftover of a crash, and durably deleted it before it changed anything. So Open rebuilds the summary of a
 // store that such a release has used, and History.ListChanges its lists.
 
-// HasOldFormat reports whether dir has a store in a format below 6, which releases before 0.6.0 can still open. It is
-// false if there is no store. It reads one small file and writes nothing, so the store may be open.
+// HasOldFormat reports whether dir has a store in a format below 6, which releases before 0.6.0 can still open. It
+// fails if there is no store. It reads one small file and writes nothing, so the store may be open.
 func HasOldFormat(fs vfs.FS, dir string) (bool, error) {
-	if !Exists(fs, dir) {
-		return false, nil
-	}
 	h, err := disk.LoadHeader(fs, dir)
 	return err == nil && h.Old, err
 }
