@@ -211,7 +211,7 @@ func TestRestoreWithoutDescriptions(t *testing.T) {
 
 		says(t, r.loseUndescribed("before"), "it has moved", "ashlar recover --metadata-file")
 		r.refused("volume purge 2", "may hold the data of a volume that has moved")
-		says(t, r.run("recover --yes --metadata-file $DIR/before"), "Nothing needs a recovery")
+		r.refused("recover --yes --metadata-file $DIR/before", "still has its metadata")
 		r.run("recover --metadata-file $DIR/moved --yes")
 		r.awaitBack("golden")
 		v.whole("with a later backup")

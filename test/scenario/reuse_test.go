@@ -140,10 +140,7 @@ func TestReusedLUNAfterRestore(t *testing.T) {
 		r.run("target map %s new --lun 0 --force", target)
 		r.logIn(target, 1).ready().Close()
 
-		r.DropDescriptions.Store(false)
-		r.script.Must("wipe etcd")
-		r.script.Must("start etcd")
-		r.script.Must("wait ashlar recover --yes --metadata-file $DIR/records.gz")
+		r.loseUndescribed("records.gz")
 		r.script.Must("wait ashlar volume list")
 		r.wantState("old", metav1.VolumeState_VOLUME_STATE_DOUBTED)
 		r.run("volume accept old")
