@@ -232,9 +232,7 @@ func TestSlowTermKnowsSurvivor(t *testing.T) {
 		r.CreateVolume("db", mib)
 		r.run("metadata backup $DIR/backup.gz")
 		r.script.Must("power-off machine-2 machine-3")
-		r.script.Must("wipe etcd")
-		r.script.Must("start etcd")
-		r.run("recover --yes --older --metadata-file $DIR/backup.gz") // the next term first waits for the stopped copysets
+		r.loseMetadata("backup.gz") // the next term first waits for the stopped copysets
 		for end := time.Now().Add(waitMax); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 			s := r.status()
 			problems := strings.Join(s.GetProblems(), "\n")
