@@ -98,7 +98,7 @@ func TestOtherSealKey(t *testing.T) {
 		third := start(t, cfg, metaserver.Options{})
 		eventually(t, "one with the right key is active", third.Active)
 		st, _ := statusOf(t, third.address)
-		if all := strings.Join(st.GetProblems(), "\n"); !strings.Contains(all, "Metaserver "+other.address+" cannot take over: the stored CHAP secrets") {
+		if all := strings.Join(st.GetProblems(), "\n"); !strings.Contains(all, "The metadata service "+other.address+" cannot take over: the stored CHAP secrets") {
 			t.Errorf("problems: %s", all)
 		}
 		third.stop(t)

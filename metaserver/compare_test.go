@@ -53,8 +53,8 @@ func TestReplicasDiffer(t *testing.T) {
 			}
 			return show().GetComparison()
 		}
-		const outvoted = "against a majority of the others"
-		if got := harmless(10, "AAA"); got.GetIndex() != 10 || len(got.GetPeers()) != 3 || got.GetDiffer() || tells(t, c.Admin, "differed") {
+		const outvoted = "differs from the majority"
+		if got := harmless(10, "AAA"); got.GetIndex() != 10 || len(got.GetPeers()) != 3 || got.GetDiffer() || tells(t, c.Admin, "at index") {
 			t.Fatalf("equal replicas: %v", got)
 		}
 		if got := harmless(20, "ABC"); !got.GetDiffer() || !tells(t, c.Admin, "no majority shows which is correct") {
@@ -95,7 +95,7 @@ func TestReplicasDiffer(t *testing.T) {
 			s.Start()
 		}
 		eventually(t, "the end of the alarm", func() bool {
-			return !hasPeer(show(), odd) && !show().GetComparison().GetDiffer() && !tells(t, c.Admin, "differed")
+			return !hasPeer(show(), odd) && !show().GetComparison().GetDiffer() && !tells(t, c.Admin, "at index")
 		})
 	})
 }

@@ -148,7 +148,7 @@ func TestRaiseThatFails(t *testing.T) {
 		sameTerm := watchTerm(t)
 		admin := c.Admin
 		eventually(t, "the status tells", func() bool {
-			return tells(t, admin, "Access to volumes of target "+raiseIQN+" was revoked, but not all copysets can be notified: the change is too large for etcd")
+			return tells(t, admin, "Access to volumes of target "+raiseIQN+" was revoked, but not all disks can be notified: the change is too large for etcd")
 		})
 		sameTerm()
 	})
@@ -173,7 +173,7 @@ func TestNoSpace(t *testing.T) {
 		setNoSpace(t, etcd, pb.AlarmRequest_ACTIVATE)
 		_, err := admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN + "2"})
 		wantCode(t, err, codes.ResourceExhausted, "etcd is full and refuses every change")
-		eventually(t, "the status tells", func() bool { return tells(t, admin, "Etcd is full and refuses every change") })
+		eventually(t, "the status tells", func() bool { return tells(t, admin, "The metadata store is full") })
 		setNoSpace(t, etcd, pb.AlarmRequest_DEACTIVATE)
 		must(admin.CreateTarget(t.Context(), &metav1.CreateTargetRequest{Iqn: raiseIQN + "2"}))(t)
 		sameTerm()

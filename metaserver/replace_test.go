@@ -38,7 +38,9 @@ func TestReplacementThatHangs(t *testing.T) {
 		four := another()
 		c.Chunkservers[3].Kill() // it counts as up for a while
 		must(admin.DrainChunkserver(ctx, &metav1.DrainChunkserverRequest{Id: 1}))(t)
-		eventually(t, "the status names it", func() bool { return tells(t, admin, "to get a replica on chunkserver 4, which is down") })
+		eventually(t, "the status names it", func() bool {
+			return tells(t, admin, "), which is down, is due to get replicas") && tells(t, admin, "Bring disk 4 back")
+		})
 		five := another()
 		var moving []*metav1.Copyset
 		for _, c := range must(admin.ListCopysets(ctx, &metav1.ListCopysetsRequest{}))(t).GetCopysets() {

@@ -244,7 +244,7 @@ func TestRestoreOverNothing(t *testing.T) {
 		wantCode(t, err, codes.FailedPrecondition, "belongs to cluster") // not one with which a chunkserver ends
 		eventually(t, "the status says what to do", func() bool {
 			st, _ := statusOf(t, c.meta.Address)
-			return strings.Contains(strings.Join(st.GetProblems(), "\n"), "chunkservers of cluster "+info.GetClusterId())
+			return strings.Contains(strings.Join(st.GetProblems(), "\n"), "disks of cluster "+info.GetClusterId())
 		})
 		must(restore(t.Context(), c.Client.Admin(), file, false))(t)
 		admin := c.Dial(nil).Admin()

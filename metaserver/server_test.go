@@ -246,8 +246,8 @@ func TestStatus(t *testing.T) {
 		})
 		all := strings.Join(st.GetProblems(), "\n")
 		for _, want := range []string{
-			"Chunkserver 1 (10.0.0.1:7500", ") is down, last seen", "Start the daemons of disk 1",
-			"4 copysets (1, 2, 3, 4) are without quorum", "I/O to part of volume wait is stalled: copyset",
+			"Disk 1 (10.0.0.1:7500", ") is down, last seen", "Start the daemons of disk 1",
+			"4 copysets (1, 2, 3, 4), without quorum", "I/O to part of volume wait is stalled. Copyset",
 		} {
 			if !strings.Contains(all, want) {
 				t.Errorf("no %q in\n%s", want, all)

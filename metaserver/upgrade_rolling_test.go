@@ -103,7 +103,7 @@ func TestRollingUpgrade(t *testing.T) {
 		a.end(t, "the gateway has refused")
 		eventually(t, "the stop", func() bool { return status().GetUpgrade().GetState() == "stopped" })
 		if s := status(); b.busy() || !slices.ContainsFunc(s.GetAlarms(), func(a *metav1.Alarm) bool {
-			return a.GetId() == "upgrade-stopped" && a.GetText() == "The upgrade to 2 has stopped. Machine a failed: the gateway has refused."
+			return a.GetId() == "upgrade-stopped" && a.GetText() == "The upgrade to 2 cannot continue: Machine a failed: the gateway has refused."
 		}) || len(tableOf(t, "maintenance")) > 0 {
 			t.Fatalf("the status is %v", s)
 		}

@@ -48,7 +48,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: daemon-failing, severity: warning}
         annotations:
-          summary: "A daemon keeps failing"
+          summary: "A daemon on a machine keeps failing"
           description: "Fix the cause; the service keeps restarting the daemon. Its log is on that machine (journalctl -u ashlar). Run ashlar cluster status for the details."
       - alert: AshlarMachineConfigInvalid
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"machine-config-invalid\"}) > 0"
@@ -56,7 +56,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: machine-config-invalid, severity: warning}
         annotations:
-          summary: "A machine's configuration file is invalid"
+          summary: "The configuration file of a machine is invalid"
           description: "Correct /etc/ashlar/machine.yaml on that machine (ashlar machine run --check-config tests it). The service applies it without a restart. Run ashlar cluster status for the details."
       - alert: AshlarSystemDiskFilling
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"system-disk-filling\"}) > 0"
@@ -80,7 +80,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: chunkserver-down, severity: warning}
         annotations:
-          summary: "A chunkserver is down"
+          summary: "A disk is offline"
           description: "Restart the disk's daemon. If its disk is lost, replace the disk (ashlar disk replace ID) or, if its daemon was started by hand, start that with an empty directory. Run ashlar cluster status for the details."
       - alert: AshlarChunkserverReplaced
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-replaced\"}) > 0"
@@ -88,7 +88,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: chunkserver-replaced, severity: warning}
         annotations:
-          summary: "A chunkserver has lost its data directory"
+          summary: "A disk has lost its data"
           description: "Wait for the rebuild (ashlar cluster tasks). It needs a quorum, and a disk with enough space. Run ashlar cluster status for the details."
       - alert: AshlarNoChunkservers
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"no-chunkservers\"}) > 0"
@@ -96,7 +96,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: no-chunkservers, severity: warning}
         annotations:
-          summary: "There are no chunkservers"
+          summary: "The cluster has no disks"
           description: "Add disks (ashlar disk add). Daemons that are started by hand need the setting \"metaservers\". Run ashlar cluster status for the details."
       - alert: AshlarChunkserverClock
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-clock\"}) > 0"
@@ -104,7 +104,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: chunkserver-clock, severity: warning}
         annotations:
-          summary: "A chunkserver's clock is off"
+          summary: "The clock of a disk's machine is off"
           description: "Check time synchronization on the disk's machine. Data is not at risk. Run ashlar cluster status for the details."
       - alert: AshlarDrainStuck
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"drain-stuck\"}) > 0"
@@ -112,7 +112,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: drain-stuck, severity: warning}
         annotations:
-          summary: "A drain is stuck"
+          summary: "The drain of a disk is stuck"
           description: "Add a disk to the pool, or cancel the drain (ashlar disk remove ID --cancel). Run ashlar cluster status for the details."
       - alert: AshlarDrainRunning
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"drain-running\"}) > 0"
@@ -120,7 +120,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: drain-running, severity: warning}
         annotations:
-          summary: "A chunkserver is being drained"
+          summary: "A disk is being drained"
           description: "Wait for the drain before you take the disk out (ashlar cluster tasks). Run ashlar cluster status for the details."
       - alert: AshlarStrayReplicas
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"stray-replicas\"}) > 0"
@@ -128,7 +128,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: stray-replicas, severity: warning}
         annotations:
-          summary: "A chunkserver has replicas that are not in the metadata"
+          summary: "A disk has replicas that are not in the metadata"
           description: "Bring all disks online, so that the metadata can be completed. If this is then the only alarm left, restart the disk's daemon with an empty directory, and keep the old one until you have checked your volumes. Run ashlar cluster status for the details."
       - alert: AshlarDiskFailed
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-failed\"}) > 0"
@@ -160,7 +160,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: drive-failing, severity: warning}
         annotations:
-          summary: "A drive is failing"
+          summary: "A disk is failing"
           description: "Plug a blank drive into its machine, and replace the disk (ashlar disk replace ID). Run ashlar cluster status for the details."
       - alert: AshlarDriveWorn
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"drive-worn\"}) > 0"
@@ -168,7 +168,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: drive-worn, severity: warning}
         annotations:
-          summary: "A drive is worn"
+          summary: "A disk is worn"
           description: "Plug a blank drive into its machine, and replace the disk (ashlar disk replace ID). Run ashlar cluster status for the details."
       - alert: AshlarDiskSlow
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"disk-slow\"}) > 0"
@@ -216,7 +216,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: blocks-damaged, severity: critical}
         annotations:
-          summary: "Damaged blocks cannot be repaired"
+          summary: "A disk has damaged blocks"
           description: "Bring back any disks that are offline: they may have good copies. Otherwise overwrite the damaged ranges from a host, for example with the data of a backup, and delete the damaged snapshots. List the damage with ashlar chunkserver show ID. Run ashlar cluster status for the details."
       - alert: AshlarReplicaKept
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"replica-kept\"}) > 0"
@@ -224,7 +224,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: replica-kept, severity: warning}
         annotations:
-          summary: "A replica may have blocks that the others lack"
+          summary: "A disk keeps old replicas"
           description: "If the disk's read errors pass, this ends by itself. Otherwise overwrite the damaged ranges from a host, and delete the damaged snapshots. Run ashlar cluster status for the details."
       - alert: AshlarIndexDamaged
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"index-damaged\"}) > 0"
@@ -232,7 +232,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: index-damaged, severity: warning}
         annotations:
-          summary: "A chunkserver's index is damaged"
+          summary: "The index of a disk is damaged"
           description: "Add a disk to the same zone, and remove the damaged one (ashlar disk remove ID). Run ashlar cluster status for the details."
       - alert: AshlarNetworkFault
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"network-fault\"}) > 0"
@@ -248,7 +248,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: chunkserver-unreached, severity: warning}
         annotations:
-          summary: "A chunkserver is unreachable"
+          summary: "A disk is unreachable"
           description: "Open the disk's port, or correct the setting \"advertise\" of the disk's daemon. All daemons connect to the advertised address. Run ashlar cluster status for the details."
       - alert: AshlarChunkserverSilent
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"chunkserver-silent\"}) > 0"
@@ -256,7 +256,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: chunkserver-silent, severity: warning}
         annotations:
-          summary: "A chunkserver's heartbeats do not reach the metaservers"
+          summary: "A disk's heartbeats do not arrive"
           description: "Allow connections from the machines of the silent disks to the active metaserver. Run ashlar cluster status for the details."
       - alert: AshlarListLacksActive
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"list-lacks-active\"}) > 0"
@@ -264,7 +264,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: list-lacks-active, severity: warning}
         annotations:
-          summary: "Daemons are not configured with the active metaserver"
+          summary: "Daemons are not configured with the active metadata service"
           description: "Give all machines a certificate (ashlar machine join), and their daemons store the addresses by themselves. Run ashlar cluster status for the details."
       - alert: AshlarListLacksMetaserver
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"list-lacks-metaserver\"}) > 0"
@@ -272,7 +272,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: list-lacks-metaserver, severity: warning}
         annotations:
-          summary: "Daemons are not configured with every metaserver"
+          summary: "Daemons are not configured with every metadata service"
           description: "Give all machines a certificate (ashlar machine join), and their daemons store the addresses by themselves. Run ashlar cluster status for the details."
       - alert: AshlarGatewayCutOff
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"gateway-cut-off\"}) > 0"
@@ -280,7 +280,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: gateway-cut-off, severity: critical}
         annotations:
-          summary: "A gateway cannot reach some copysets"
+          summary: "A gateway cannot reach some disks"
           description: "Fix the network between the gateway and the machines with the disks. Run ashlar cluster status for the details."
       - alert: AshlarNoCopysets
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"no-copysets\"}) > 0"
@@ -288,7 +288,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: no-copysets, severity: warning}
         annotations:
-          summary: "There are no copysets"
+          summary: "The cluster has too few disks to store volumes"
           description: "Add disks until there is one zone with a disk for each replica (ashlar machine list has the zones). Run ashlar cluster status for the details."
       - alert: AshlarNoQuorum
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"no-quorum\"}) > 0"
@@ -296,7 +296,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: no-quorum, severity: critical}
         annotations:
-          summary: "Copysets have no quorum"
+          summary: "Too few replicas of some data are available"
           description: "Bring back the disks that are offline, with their data. Mount failed ones again, and free space on full ones. If too many of the disks are permanently lost, run the salvage command that ashlar cluster status names (docs/disaster-recovery.md). Run ashlar cluster status for the details."
       - alert: AshlarSalvageRunning
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"salvage-running\"}) > 0"
@@ -304,7 +304,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: salvage-running, severity: critical}
         annotations:
-          summary: "Copysets are being salvaged"
+          summary: "A salvage is running"
           description: "Wait for the salvage to finish (ashlar cluster tasks). Run ashlar cluster status for the details."
       - alert: AshlarSalvageStuck
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"salvage-stuck\"}) > 0"
@@ -320,7 +320,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: copysets-degraded, severity: warning}
         annotations:
-          summary: "Copysets are missing a replica"
+          summary: "Some data has too few replicas"
           description: "Bring back the disks that are offline. Lost replicas are rebuilt automatically if a free zone has a disk with enough space. Run ashlar cluster status for the details."
       - alert: AshlarZoneShared
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"zone-shared\"}) > 0"
@@ -328,7 +328,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: zone-shared, severity: warning}
         annotations:
-          summary: "Copysets have several replicas in one zone"
+          summary: "Some data has several replicas in one zone"
           description: "The replicas move automatically if the pool has a disk in a free zone. Otherwise add one, or correct the zone setting. Run ashlar cluster status for the details."
       - alert: AshlarWrongPool
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"wrong-pool\"}) > 0"
@@ -336,7 +336,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: wrong-pool, severity: warning}
         annotations:
-          summary: "Copysets have replicas outside their pool"
+          summary: "Some data has replicas outside its pool"
           description: "The replicas move automatically if their pool has a disk in a free zone. Otherwise add one, or correct the pool setting. Run ashlar cluster status for the details."
       - alert: AshlarSurplusReplicas
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"surplus-replicas\"}) > 0"
@@ -344,7 +344,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: surplus-replicas, severity: warning}
         annotations:
-          summary: "Copysets have more replicas than their pool"
+          summary: "Some data has more replicas than its pool should have"
           description: "Set the replica count with ashlar pool set. Surplus replicas are deleted only after that. Run ashlar cluster status for the details."
       - alert: AshlarCopysetsOversized
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"copysets-oversized\"}) > 0"
@@ -352,7 +352,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: copysets-oversized, severity: warning}
         annotations:
-          summary: "Copysets are too large to be balanced"
+          summary: "Some volumes of a pool have outgrown their placement"
           description: "Move the volumes that the status names, which spreads them evenly (ashlar volume move NAME). Run ashlar cluster status for the details."
       - alert: AshlarNoRedundancy
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"no-redundancy\"}) > 0"
@@ -376,7 +376,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: pool-below-setting, severity: warning}
         annotations:
-          summary: "A pool has fewer replicas than the metaserver's setting"
+          summary: "A pool has fewer replicas than the setting for new pools"
           description: "Choose the pool's replica count with ashlar pool set. Run ashlar cluster status for the details."
       - alert: AshlarPoolPartlyEncrypted
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"pool-partly-encrypted\"}) > 0"
@@ -416,7 +416,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: move-waits, severity: warning}
         annotations:
-          summary: "A replica move is waiting for a chunkserver that is down"
+          summary: "A replica move is waiting for a disk that is offline"
           description: "Bring the disk back. Otherwise the replica goes to another disk after a minute, if one can take it. Run ashlar cluster status for the details."
       - alert: AshlarReplicaDiffers
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"replica-differs\"}) > 0"
@@ -464,7 +464,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: portal-down, severity: warning}
         annotations:
-          summary: "A portal has no link"
+          summary: "A gateway has lost a link to the hosts' network"
           description: "Check the cable, the switch port and the address of the portal's network interface (ip address). Run ashlar cluster status for the details."
       - alert: AshlarPathLost
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"path-lost\"}) > 0"
@@ -480,7 +480,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: login-refused, severity: warning}
         annotations:
-          summary: "A host that has access cannot log in"
+          summary: "A host cannot log in"
           description: "Correct the CHAP user and secret on the host (ashlar session list has the refused logins). If the address is not the host's, another machine is using its name. Run ashlar cluster status for the details."
       - alert: AshlarHostWithoutPath
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"host-without-path\"}) > 0"
@@ -544,7 +544,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: volume-waits, severity: critical}
         annotations:
-          summary: "I/O to a volume is stalled"
+          summary: "The data of some volumes is unavailable"
           description: "I/O resumes when most replicas of the volume's data are available. Run ashlar cluster status for the details."
       - alert: AshlarVolumesWait
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volumes-wait\"}) > 0"
@@ -600,7 +600,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: volume-unreconciled, severity: critical}
         annotations:
-          summary: "A restored volume cannot be compared with its copysets"
+          summary: "A restored volume cannot be compared with the disks"
           description: "Fix the cause of the failed comparison. If that is impossible, use the volume as the backup describes it: ashlar volume accept VOLUME. Run ashlar cluster status for the details."
       - alert: AshlarVolumeUnrecorded
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-unrecorded\"}) > 0"
@@ -608,7 +608,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: volume-unrecorded, severity: warning}
         annotations:
-          summary: "Copysets have data of unknown volumes"
+          summary: "Disks have data of unknown volumes"
           description: "Start all machines, and the volumes return by themselves. Those that do not return need a later metadata backup, such as a copy in DIR/records of a disk: ashlar recover --metadata-file FILE. To give a volume up and free its space: ashlar volume purge ID. Run ashlar cluster status for the details."
       - alert: AshlarVolumeTruncated
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volume-truncated\"}) > 0"
@@ -624,7 +624,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: volume-lost-blocks, severity: critical}
         annotations:
-          summary: "A volume has lost blocks"
+          summary: "A salvage has lost blocks"
           description: "List the lost ranges with ashlar volume show VOLUME. Overwrite or discard them on a host, for example by restoring a backup, roll back to a snapshot without lost blocks, or delete the volume (docs/snapshots.md, Lost blocks). Run ashlar cluster status for the details."
       - alert: AshlarVolumesLostBlocks
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"volumes-lost-blocks\"}) > 0"
@@ -656,7 +656,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: target-untold, severity: warning}
         annotations:
-          summary: "Access revocation has not reached all copysets"
+          summary: "An access revocation has not reached all disks"
           description: "The cluster keeps retrying. Run ashlar cluster status for the details."
       - alert: AshlarAccessLate
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"access-late\"}) > 0"
@@ -664,7 +664,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: access-late, severity: warning}
         annotations:
-          summary: "Copysets have not confirmed an access revocation"
+          summary: "Some disks have not confirmed an access revocation"
           description: "The cluster keeps retrying. Run ashlar cluster status for the details."
       - alert: AshlarAccessWaits
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"access-waits\"}) > 0"
@@ -672,7 +672,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: access-waits, severity: warning}
         annotations:
-          summary: "An access revocation is waiting for a quorum"
+          summary: "An access revocation is waiting for disks"
           description: "Bring back the disks that are offline. Run ashlar cluster status for the details."
       - alert: AshlarDeletionWaits
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"deletion-waits\"}) > 0"
@@ -680,7 +680,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: deletion-waits, severity: warning}
         annotations:
-          summary: "A volume deletion is waiting for a quorum"
+          summary: "A volume deletion is waiting for disks"
           description: "Bring back the disks that are offline. Run ashlar cluster status for the details."
       - alert: AshlarScheduleFails
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"schedule-fails\"}) > 0"
@@ -752,7 +752,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: backup-failing, severity: warning}
         annotations:
-          summary: "Backups are failing"
+          summary: "The backups of a volume are failing"
           description: "Fix the cause. The schedule keeps retrying, or you can start a backup now (ashlar backup create VOLUMES --repository REPOSITORY). Run ashlar cluster status for the details."
       - alert: AshlarBackupOverdue
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"backup-overdue\"}) > 0"
@@ -760,7 +760,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: backup-overdue, severity: warning}
         annotations:
-          summary: "A scheduled backup is overdue"
+          summary: "The backup of a volume is overdue"
           description: "See whether its job is waiting or only slow (ashlar backup jobs). If there is no job, start a backup now (ashlar backup create VOLUMES --repository REPOSITORY). Run ashlar cluster status for the details."
       - alert: AshlarBackupDamaged
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"backup-damaged\"}) > 0"
@@ -792,7 +792,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: metaserver-young, severity: warning}
         annotations:
-          summary: "The metaserver has just become active"
+          summary: "The metadata service has just started or moved"
           description: "Check the status again shortly. Run ashlar cluster status for the details."
       - alert: AshlarMetaserverDown
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"metaserver-down\"}) > 0"
@@ -800,7 +800,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: metaserver-down, severity: warning}
         annotations:
-          summary: "A metaserver is down"
+          summary: "The metadata service on a machine is down"
           description: "Restart the metadata service on that machine, or check its log. If it is permanently gone, remove it (ashlar cluster remove-metaserver NAME). Run ashlar cluster status for the details."
       - alert: AshlarMetaserverHindered
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"metaserver-hindered\"}) > 0"
@@ -808,7 +808,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: metaserver-hindered, severity: warning}
         annotations:
-          summary: "A metaserver cannot take over"
+          summary: "A standby metadata service cannot take over"
           description: "Check the log of the metadata service. Run ashlar cluster status for the details."
       - alert: AshlarRecordsLost
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"records-lost\"}) > 0"
@@ -824,7 +824,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: etcd-refuses, severity: critical}
         annotations:
-          summary: "Etcd is not accepting changes"
+          summary: "The metadata store is not accepting changes"
           description: "Check the log of the metadata store. Run ashlar cluster status for the details."
       - alert: AshlarEtcdMemberDown
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-member-down\"}) > 0"
@@ -832,7 +832,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: etcd-member-down, severity: warning}
         annotations:
-          summary: "An etcd member is not responding"
+          summary: "A copy of the cluster's metadata is not responding"
           description: "Restart the metadata store. If you run it yourself and it has moved, correct the setting \"etcd\". Administration continues while more than half of the copies respond. Run ashlar cluster status for the details."
       - alert: AshlarEtcdSlow
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-slow\"}) > 0"
@@ -840,7 +840,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: etcd-slow, severity: warning}
         annotations:
-          summary: "The disk of an etcd member is slow"
+          summary: "The disk with the cluster's metadata is slow"
           description: "Find out what keeps that disk busy (iostat -x 1), and stop or move it. The built-in metadata store uses the disk of /var/lib/ashlar, which should be an SSD without guests or data. Meanwhile, give commands a longer --timeout. Run ashlar cluster status for the details."
       - alert: AshlarEtcdNotRedundant
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-not-redundant\"}) > 0"
@@ -848,7 +848,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: etcd-not-redundant, severity: warning}
         annotations:
-          summary: "The built-in etcd has fewer than three voters"
+          summary: "The metadata has fewer than three copies"
           description: "Add machines until three can keep the metadata (ashlar machine token prints the command for one). Run ashlar cluster status for the details."
       - alert: AshlarEtcdFilling
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-filling\"}) > 0"
@@ -856,7 +856,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: etcd-filling, severity: warning}
         annotations:
-          summary: "Etcd's database is nearly full"
+          summary: "The metadata store is nearly full"
           description: "If the alarm persists, give the metadata store a larger --quota-backend-bytes. Run ashlar cluster status for the details."
       - alert: AshlarEtcdNotCompacted
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-not-compacted\"}) > 0"
@@ -864,7 +864,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: etcd-not-compacted, severity: warning}
         annotations:
-          summary: "The metaservers are not permitted to compact etcd"
+          summary: "The metadata store cannot be compacted"
           description: "Run etcdctl user grant-role USER root for the user in the setting \"etcd-user\". Unless the store is full already, you can instead start each member with --auto-compaction-retention=5m. Run ashlar cluster status for the details."
       - alert: AshlarEtcdFull
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"etcd-full\"}) > 0"
@@ -872,7 +872,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: etcd-full, severity: critical}
         annotations:
-          summary: "Etcd is full"
+          summary: "The metadata store is full"
           description: "If the alarm lasts for a minute, give the metadata store a larger quota. Run ashlar cluster status for the details."
       - alert: AshlarAuditLogFilling
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"audit-log-filling\"}) > 0"
@@ -896,7 +896,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: metaserver-clock, severity: warning}
         annotations:
-          summary: "The active metaserver's clock is off"
+          summary: "The clock of the active metadata service is off"
           description: "Correct the clock of the machine whose metadata service is active. Run ashlar cluster status for the details."
       - alert: AshlarMachineClock
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"machine-clock\"}) > 0"
@@ -912,7 +912,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: certificate-ends, severity: warning}
         annotations:
-          summary: "A machine's certificate expires soon"
+          summary: "The certificate of a machine expires soon"
           description: "Start a daemon on that machine, which renews the certificate. Run ashlar cluster status for the details."
       - alert: AshlarCertificateEnded
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"certificate-ended\"}) > 0"
@@ -920,7 +920,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: certificate-ended, severity: warning}
         annotations:
-          summary: "A machine's certificate is no longer valid"
+          summary: "The certificate of a machine is no longer valid"
           description: "Join the machine again (ashlar machine token), or remove it (ashlar machine remove MACHINE). Run ashlar cluster status for the details."
       - alert: AshlarAuthorityExpires
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"authority-expires\"}) > 0"
@@ -944,7 +944,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: lost-secrets-accepted, severity: warning}
         annotations:
-          summary: "A metaserver accepts the loss of all secrets"
+          summary: "A metadata service accepts the loss of all secrets"
           description: "Set the lost secrets again (ashlar cluster rotate-seal-key --status). Then remove the setting, and restart the metadata service. Run ashlar cluster status for the details."
       - alert: AshlarStandbyUncertified
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"standby-uncertified\"}) > 0"
@@ -952,7 +952,7 @@ groups:
         keep_firing_for: 2m
         labels: {id: standby-uncertified, severity: warning}
         annotations:
-          summary: "A standby metaserver has no certificate"
+          summary: "A standby metadata service has no certificate"
           description: "Check in the log of the metadata service that it reaches the active one, and fix the network if not. Otherwise join its machine with the roles of all its daemons (ashlar machine token --roles metaserver,chunkserver,gateway). Run ashlar cluster status for the details."
       - alert: AshlarNoMetaserver
         expr: "absent(ashlar_metaserver_active == 1)"

@@ -6,7 +6,9 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"strconv"
+	"strings"
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 )
@@ -22,31 +24,38 @@ const (
 	Critical Severity = "critical"
 )
 
-// NoText is the PlainText of an alarm whose incident needs only a title and an impact.
-const NoText = "-"
-
 // Kind describes one kind of alarm.
 type Kind struct {
 	// ID never changes: programs match it.
 	ID       string
 	Severity Severity
-	// Title summarizes the condition in a few words.
-	Title string
-	// Text and Remedy are complete sentences, with {name} placeholders for values.
-	Text, Remedy string
-	// PlainTitle replaces Title in an incident that the alarm causes, and PlainPlural does so if there are several names.
-	// Both may be empty. They begin with a small letter, because they may be the second half of a title. They can have one
-	// placeholder for the names in all such alarms: {machines}, {disks}, {diskIDs}, {gateways}, {hosts}, {pools},
-	// {volumes} or {repositories}.
-	PlainTitle, PlainPlural string
-	// PlainText, unless empty, replaces Text in an incident. It is for a Text that names internals or says too much.
-	PlainText string
+	// Title summarizes the condition in a few words. It can have one placeholder for the names in all such alarms of an
+	// incident: {machines}, {disks}, {diskIDs}, {gateways}, {hosts}, {pools}, {volumes} or {repositories}. Plural, unless
+	// empty, replaces it if there are several names.
+	Title, Plural string
+	// Text is complete sentences, with {name} placeholders for values. An alarm and its incident both have it.
+	Text string
+	// Detail follows Text in the alarm, but not in the incident. It adds facts that name internals, and may be empty.
+	Detail string
+	// Remedy has the same placeholders as Text.
+	Remedy action.Remedy
 	// Impact is a sentence about what the condition means for hosts, if that does not depend on the cluster's state.
 	Impact string
 	// Metric is the PromQL expression of an alarm that no metaserver can raise. It is empty for all others.
 	Metric string
-	// steps are Remedy with its commands. The pointer keeps a Kind comparable, and is nil in one that is not in the table.
-	steps *action.Remedy
+}
+
+// titleNames matches the placeholder of a title with the noun before it, which only {machines} may lack.
+var titleNames = regexp.MustCompile(`(?i)(?:(machine|disk|gateway|host|pool|volume|repository) )?\{\w+\}`)
+
+// GeneralTitle returns the title without names, such as "A machine is down".
+func (k *Kind) GeneralTitle() string {
+	m := titleNames.FindStringSubmatch(k.Title)
+	if m == nil {
+		return k.Title
+	}
+	title := strings.Replace(k.Title, m[0], "a "+cmp.Or(strings.ToLower(m[1]), "machine"), 1)
+	return strings.ToUpper(title[:1]) + title[1:]
 }
 
 // Expression returns the PromQL expression that matches while the alarm is raised. It drops the instance
@@ -63,16 +72,33 @@ type With map[string]any
 type Alarm struct {
 	Kind *Kind
 	With With
+	// remedy replaces that of the Kind, unless it is empty.
+	remedy action.Remedy
 }
 
 // Raise returns an alarm of kind k.
-func (k *Kind) Raise(values With) Alarm { return Alarm{k, values} }
+func (k *Kind) Raise(values With) Alarm { return Alarm{Kind: k, With: values} }
 
-// Text returns the condition and its cause.
-func (a Alarm) Text() string { return a.Message(a.Kind.Text).Plain() }
+// Text returns the condition and its cause, with the detail.
+func (a Alarm) Text() action.Text {
+	return a.Message(strings.TrimSpace(a.Kind.Text + " " + a.Kind.Detail))
+}
 
 // Message fills the alarm's values into a text with placeholders, such as Kind.Text, and keeps their parts.
-func (a Alarm) Message(text string) action.Text { return action.Words(text).Fill(a.values()) }
+func (a Alarm) Message(text string) action.Text {
+	switch cause := fmt.Sprint(a.With["cause"]); {
+	case cause == "":
+		text = WithoutCause(text)
+	case strings.HasSuffix(cause, "?"):
+		text = strings.ReplaceAll(text, "{cause}.", "{cause}")
+	}
+	return action.Words(text).Fill(a.values())
+}
+
+var causeRemover = strings.NewReplacer(": {cause}", "", " {cause}.", "")
+
+// WithoutCause removes the placeholder of the cause from a text.
+func WithoutCause(text string) string { return causeRemover.Replace(text) }
 
 // diskKeys are the keys in With of chunkserver ids.
 var diskKeys = []string{"chunkserver", "successor"}
@@ -89,59 +115,35 @@ func (a Alarm) values() With {
 }
 
 // Remedy returns what to do about the alarm.
-func (a Alarm) Remedy() string { return a.Steps().Plain() }
-
-// Advice returns the remedy as one text, with the commands in it.
-func (a Alarm) Advice() action.Text { return a.Steps().Text() }
-
-// Steps returns the steps of the remedy.
-func (a Alarm) Steps() action.Remedy {
-	switch remedy := a.With[remedyKey].(type) {
-	case action.Remedy:
-		return remedy
-	case action.Text:
-		return action.Remedy{remedy}
-	case string:
-		return action.Remedy{action.Words(remedy)}
+func (a Alarm) Remedy() action.Remedy {
+	if !a.remedy.Empty() {
+		return a.remedy
 	}
-	if k := a.Kind; k.steps != nil && k.steps.Plain() == k.Remedy { // a program may have changed its copy of a Kind
-		return k.steps.Fill(a.values())
-	}
-	return action.Remedy{a.Message(a.Kind.Remedy)}
+	return a.Kind.Remedy.Fill(a.values())
 }
 
-// remedyKey is the key in With of a remedy that replaces the Kind's.
-const remedyKey = "remedy"
-
-// WithSteps returns the alarm with a remedy for its particular cause, in place of the Kind's general one.
-func (a Alarm) WithSteps(remedy action.Remedy) Alarm { return a.with(remedyKey, remedy) }
-
-// WithAdvice is WithSteps for a remedy of one step.
-func (a Alarm) WithAdvice(remedy action.Text) Alarm { return a.with(remedyKey, remedy) }
-
-// WithRemedy is WithAdvice for a remedy without commands.
-func (a Alarm) WithRemedy(text string) Alarm { return a.with(remedyKey, text) }
+// WithRemedy returns the alarm with a remedy for its particular cause. Without steps, it has the Kind's general one.
+func (a Alarm) WithRemedy(steps ...action.Text) Alarm {
+	a.remedy = steps
+	return a
+}
 
 // machineKey is the key in With of a machine's name.
 const machineKey = "machine"
 
 // On returns the alarm with the name of the machine that it is about.
-func (a Alarm) On(machine string) Alarm { return a.with(machineKey, machine) }
+func (a Alarm) On(machine string) Alarm {
+	values := With{}
+	maps.Copy(values, a.With)
+	values[machineKey] = machine
+	a.With = values
+	return a
+}
 
 // Machine returns the name of the machine that the alarm is about, or "".
 func (a Alarm) Machine() string {
 	name, _ := a.With[machineKey].(string)
 	return name
 }
-
-func (a Alarm) with(key string, value any) Alarm {
-	values := With{}
-	maps.Copy(values, a.With)
-	values[key] = value
-	return Alarm{a.Kind, values}
-}
-
-// String returns the text and the remedy.
-func (a Alarm) String() string { return a.Text() + " " + a.Remedy() }
 
 func (a Alarm) fill(text string) string { return action.Words(text).Fill(a.With).Plain() }

@@ -8,12 +8,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 )
 
 func TestSentence(t *testing.T) {
 	a := GatewayRefuses.Raise(With{"gateway": "{limit}", "limit": 4096})
-	if want := "Gateway {limit} refuses hosts because it has reached a limit: 4096. Add a gateway"; !strings.HasPrefix(a.String(), want) {
-		t.Error(a)
+	if want := "Gateway {limit} refuses hosts because it has reached a limit: 4096."; a.Text().Plain() != want {
+		t.Error(a.Text().Plain())
 	}
 }
 
@@ -43,7 +45,7 @@ func TestRaised(t *testing.T) {
 		}
 		for _, m := range raise.FindAllStringSubmatch(string(text), -1) {
 			k := kinds[m[1]]
-			if have, want := names(key, m[2]), names(name, k.Text+k.Remedy); !slices.Equal(have, want) {
+			if have, want := names(key, m[2]), names(name, k.Text+k.Detail+k.Remedy.Plain()); !slices.Equal(have, want) {
 				t.Errorf("%s raises %s with %v, and its texts name %v", file, k.ID, have, want)
 			}
 			raised[k] = true
@@ -64,18 +66,23 @@ func names(form *regexp.Regexp, text string) []string {
 	return slices.Sorted(maps.Keys(found))
 }
 
-// TestAdvice: a remedy of the table has its actions, and one that a program has replaced has none.
-func TestAdvice(t *testing.T) {
+// TestRemedy: a remedy of the table has its actions, and one that replaces it has only its own.
+func TestRemedy(t *testing.T) {
 	a := DrainStuck.Raise(With{"chunkserver": 3})
-	got := a.Advice().Actions()
-	if len(got) != 1 || !slices.Equal(got[0].Arguments, []string{"3", "--cancel"}) || !strings.Contains(a.Remedy(), "(ashlar disk remove 3 --cancel)") {
-		t.Errorf("%q has the actions %v", a.Remedy(), got)
+	text := a.Remedy().Text()
+	got := text.Actions()
+	if len(got) != 1 || !slices.Equal(got[0].Arguments, []string{"3", "--cancel"}) || !strings.Contains(text.Plain(), "(ashlar disk remove 3 --cancel)") {
+		t.Errorf("%q has the actions %v", text.Plain(), got)
 	}
-	changed := *DrainStuck
-	changed.Remedy = "Ask about {chunkserver}."
-	for _, other := range []Alarm{changed.Raise(a.With), a.WithRemedy("Ask about 3.")} {
-		if other.Remedy() != "Ask about 3." || len(other.Advice().Actions()) > 0 {
-			t.Errorf("%q has the actions %v", other.Remedy(), other.Advice().Actions())
+	if other := a.WithRemedy(action.Words("Ask.")).On("m1").Remedy().Text(); other.Plain() != "Ask." || len(other.Actions()) > 0 {
+		t.Errorf("%q has the actions %v", other.Plain(), other.Actions())
+	}
+}
+
+func TestCause(t *testing.T) {
+	for cause, want := range map[string]string{"": "is slow.", "it hums": "is slow: it hums.", "does it hum?": "is slow: does it hum?"} {
+		if got := DiskSlow.Raise(With{"chunkserver": 3, "disk": "d", "cause": cause}).Text().Plain(); got != "Disk 3 (d) "+want {
+			t.Errorf("with the cause %q: %q", cause, got)
 		}
 	}
 }

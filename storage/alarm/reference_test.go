@@ -33,7 +33,7 @@ func rules() string {
 			out += "        keep_firing_for: 2m\n"
 		}
 		out += fmt.Sprintf("        labels: {id: %s, severity: %s}\n", k.ID, k.Severity)
-		out += fmt.Sprintf("        annotations:\n          summary: %q\n          description: %q\n", k.Title, description(k))
+		out += fmt.Sprintf("        annotations:\n          summary: %q\n          description: %q\n", k.GeneralTitle(), description(k))
 	}
 	return out
 }
@@ -41,14 +41,14 @@ func rules() string {
 func TestReferenceAlarms(t *testing.T) {
 	type pageRow struct {
 		Kind
-		Effect string
+		Title, Effect, Remedy string
 	}
 	var rows []pageRow
 	var ids []string
 	for _, k := range All {
 		ids = append(ids, k.ID)
-		row := pageRow{Kind: *k, Effect: effects[k.ID]}
-		row.Remedy = plain(inWords.Replace(k.Remedy))
+		row := pageRow{Kind: *k, Title: k.GeneralTitle(), Effect: effects[k.ID]}
+		row.Remedy = plain(inWords.Replace(k.Remedy.Plain()))
 		if row.Effect == "" {
 			t.Errorf("alarm %s has no effect: add it to effects_test.go", k.ID)
 		}

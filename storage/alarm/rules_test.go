@@ -36,7 +36,7 @@ func needsValue(step action.Text) bool {
 // description returns the remedy for a rule. It omits each step that needs a value.
 func description(k *Kind) string {
 	out := ""
-	for _, step := range *k.steps {
+	for _, step := range k.Remedy {
 		if !needsValue(step) {
 			out += strings.TrimSuffix(plain(inWords.Replace(step.Plain())), ".") + ". "
 		}
@@ -54,7 +54,7 @@ func TestDescription(t *testing.T) {
 		"Delete it again: ashlar volume delete VOLUME. ": {action.Format("Delete it again: %s", action.VolumeDelete)},
 		"": {action.Format("see %s, and the log of {daemon}", action.VolumeList)},
 	} {
-		if have := description(&Kind{steps: &steps}); have != want+"Run ashlar cluster status for the details." {
+		if have := description(&Kind{Remedy: steps}); have != want+"Run ashlar cluster status for the details." {
 			t.Errorf("%q gives %q", steps.Plain(), have)
 		}
 	}

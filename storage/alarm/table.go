@@ -5,33 +5,27 @@ import "github.com/ashlar-storage/ashlar/internal/base/action"
 // All lists every kind of alarm, in the order of docs/reference/alarms.md.
 //
 // Each remedy has to make sense next to the Title alone, because the manual and the Prometheus rules omit the Text. If
-// the right remedy depends on the cause, the row has the general one, and the status replaces it (Alarm.WithSteps).
+// the right remedy depends on the cause, the row has the general one, and the status replaces it (Alarm.WithRemedy).
 //
-// Incidents repeat the remedies, so these speak of machines, disks, volumes and hosts. Titles and texts may name internals, and
-// then need a plain form for incidents.
+// Incidents repeat the titles, texts and remedies, so these speak of machines, disks, volumes and hosts. Only a Detail may
+// name internals.
 //
 // A row must not refer to another variable of this package, because that would change the order of initialization.
 var All []*Kind
 
 // row adds a kind to the table, with the steps of its remedy.
 func row(k Kind, steps ...action.Text) *Kind {
-	remedy := action.Remedy(steps)
-	k.Remedy = remedy.Plain()
-	k.steps = &remedy
+	k.Remedy = steps
 	All = append(All, &k)
 	return &k
 }
 
-// outdatedMetadata is the plain title of the alarms that follow from a restore of the metadata.
-const outdatedMetadata = "the restored metadata is older than the data on the disks"
-
 // Machines.
 var (
 	MachineDown = row(Kind{
-		ID: "machine-down", Severity: Warning, Title: "A machine is down",
-		Text:       "Machine {machine} is down, {since}{daemons}.{effects}",
-		PlainTitle: "machine {machines} is down", PlainPlural: "machines {machines} are down",
-		PlainText: "Machine {machine} was {since}.",
+		ID: "machine-down", Severity: Warning, Title: "Machine {machines} is down", Plural: "Machines {machines} are down",
+		Text:   "Machine {machine} is down, {since}.",
+		Detail: "Its daemons: {daemons}.{effect}",
 	},
 		action.Format("Start the machine and its service (%s), and check its network.", action.StartService),
 		action.Format("If only its system disk is lost, reinstall it and join it again with its data disks (%s).",
@@ -40,18 +34,17 @@ var (
 			action.MachineRemove.If(action.Lost), action.MachineToken.If(action.Lost)),
 	)
 	Maintenance = row(Kind{
-		ID: "maintenance", Severity: Warning, Title: "A machine is in maintenance",
-		Text:       "Machine {machine} is in maintenance, and its replicas are not rebuilt before {until}. {state}.",
-		PlainTitle: "machine {machines} is in maintenance", PlainPlural: "machines {machines} are in maintenance",
-		PlainText: "The replicas of {machine} are not rebuilt before {until}.",
+		ID: "maintenance", Severity: Warning, Title: "Machine {machines} is in maintenance", Plural: "Machines {machines} are in maintenance",
+		Text:   "Machine {machine} is in maintenance, and its replicas are not rebuilt before {until}.",
+		Detail: "{state}.",
 	},
 		action.Format("When the work is done, end it (%s).", action.MaintenanceOff.If(action.Checked)),
 		action.Words("To extend it, turn it on again."),
 	)
 	ClusterShutdown = row(Kind{
 		ID: "cluster-shutdown", Severity: Warning, Title: "The cluster is shutting down",
-		Text:      "The cluster is shutting down, and is stopping its {phase}.",
-		PlainText: "It stops its daemons in a safe order.",
+		Text:   "The cluster is shutting down, and stops its daemons in a safe order.",
+		Detail: "It is stopping its {phase}.",
 	}, action.Format("Follow the progress (%s), or cancel it (%s).", action.Shutdown, action.ShutdownCancel.If(action.Otherwise)))
 	ClusterStarting = row(Kind{
 		ID: "cluster-starting", Severity: Warning, Title: "Machines have not started since the shutdown",
@@ -62,34 +55,28 @@ var (
 	)
 	UpgradeStopped = row(Kind{
 		ID: "upgrade-stopped", Severity: Warning, Title: "A rolling upgrade has stopped",
-		Text:      "The upgrade to {version} has stopped. {cause}.",
-		PlainText: "The upgrade to {version} cannot continue: {cause}.",
+		Text: "The upgrade to {version} cannot continue: {cause}.",
 	},
 		action.Format("Fix the problem that %s names, and continue (%s).", action.UpgradeStatus, action.UpgradeResume.If(action.Checked)),
 		action.Format("To go back instead, install the previous package on all machines, and run %s.", action.UpgradeStart.If(action.Otherwise)),
 	)
 	DaemonFailing = row(Kind{
-		ID: "daemon-failing", Severity: Warning, Title: "A daemon keeps failing",
-		Text:       "On machine {machine}, {daemon} keeps failing: {cause}.",
-		PlainTitle: "a daemon on {machines} keeps failing", PlainPlural: "daemons on {machines} keep failing",
-		PlainText: "On machine {machine}, {service} keeps failing: {cause}.",
+		ID: "daemon-failing", Severity: Warning, Title: "A daemon on {machines} keeps failing", Plural: "Daemons on {machines} keep failing",
+		Text: "On machine {machine}, {service} keeps failing: {cause}.",
 	}, action.Format("Fix the cause; the service keeps restarting the daemon. Its log is on {machine} (%s).", action.ServiceLog))
 	MachineConfig = row(Kind{
-		ID: "machine-config-invalid", Severity: Warning, Title: "A machine's configuration file is invalid",
-		Text:       "Machine {machine} runs with its previous configuration, and would not start with the current file: {cause}.",
-		PlainTitle: "the configuration file of {machines} is invalid",
+		ID: "machine-config-invalid", Severity: Warning, Title: "The configuration file of {machines} is invalid",
+		Text: "Machine {machine} runs with its previous configuration, and would not start with the current file: {cause}.",
 	}, action.Format("Correct /etc/ashlar/machine.yaml on {machine} (%s tests it). The service applies it without a restart.",
 		action.CheckConfig.On("{machine}")))
 	SystemDiskFilling = row(Kind{
 		ID: "system-disk-filling", Severity: Warning, Title: "A system disk is 85 % full",
-		Text:       "On machine {machine}, the file system of {dir} is {percent} % full ({free} free).",
-		PlainTitle: "the system disk of {machines} is running out of space", PlainPlural: "the system disks of {machines} are running out of space",
+		Text: "On machine {machine}, the file system of {dir} is {percent} % full ({free} free).",
 	}, systemDiskRemedy())
 	SystemDiskFull = row(Kind{
 		ID: "system-disk-full", Severity: Critical, Title: "A system disk is 95 % full",
-		Text: "On machine {machine}, the file system of {dir} is {percent} % full ({free} free). Without free space, the machine cannot " +
-			"store the cluster's metadata or renew its certificate.",
-		PlainTitle: "the system disk of {machines} is running out of space", PlainPlural: "the system disks of {machines} are running out of space",
+		Text: "On machine {machine}, the file system of {dir} is {percent} % full ({free} free). " +
+			"Without free space, the machine cannot store the cluster's metadata or renew its certificate.",
 	}, systemDiskRemedy())
 )
 
@@ -105,141 +92,111 @@ func replaceDisk() action.Text {
 // Chunkservers and their disks.
 var (
 	ChunkserverDown = row(Kind{
-		ID: "chunkserver-down", Severity: Warning, Title: "A chunkserver is down",
-		Text:       "Chunkserver {chunkserver} ({disk}) is down, {since}.",
-		PlainTitle: "disk {disks} is offline", PlainPlural: "disks {disks} are offline",
-		PlainText: "Disk {chunkserver} ({disk}) was {since}.",
+		ID: "chunkserver-down", Severity: Warning, Title: "Disk {disks} is offline", Plural: "Disks {disks} are offline",
+		Text: "Disk {chunkserver} ({disk}) is down, {since}.",
 	},
 		action.Words("Restart the disk's daemon."),
 		action.Format("If its disk is lost, %s", replaceDisk().If(action.Lost)),
 	)
 	ChunkserverReplaced = row(Kind{
-		ID: "chunkserver-replaced", Severity: Warning, Title: "A chunkserver has lost its data directory",
-		Text: "Chunkserver {chunkserver} ({disk}) has lost its directory: chunkserver {successor} runs in its place with a different one. " +
-			"{count} copysets still need a new replica.",
-		PlainTitle: "disk {disks} has lost its data", PlainPlural: "disks {disks} have lost their data",
-		PlainText: "Disk {successor} has taken the place of disk {chunkserver} ({disk}), without its data.",
+		ID: "chunkserver-replaced", Severity: Warning, Title: "Disk {disks} has lost its data", Plural: "Disks {disks} have lost their data",
+		Text: "Disk {successor} has taken the place of disk {chunkserver} ({disk}), without its data. Replicas to rebuild: {count}.",
 	}, action.Format("Wait for the rebuild (%s). It needs a quorum, and a disk with enough space.", action.Tasks))
 	NoChunkservers = row(Kind{
-		ID: "no-chunkservers", Severity: Warning, Title: "There are no chunkservers",
-		Text:       "No chunkserver has registered.",
-		PlainTitle: "the cluster has no disks",
-		PlainText:  NoText,
+		ID: "no-chunkservers", Severity: Warning, Title: "The cluster has no disks",
+		Text: "No disk has been added.",
 	}, action.Format("Add disks (%s). Daemons that are started by hand need the setting \"metaservers\".",
 		action.DiskAddAny))
 	ChunkserverClock = row(Kind{
-		ID: "chunkserver-clock", Severity: Warning, Title: "A chunkserver's clock is off",
-		Text: "The clock of chunkserver {chunkserver} ({address}) differs from this metaserver's by {time}.",
+		ID: "chunkserver-clock", Severity: Warning, Title: "The clock of a disk's machine is off",
+		Text: "The clock of disk {chunkserver} ({address}) differs from that of the active metadata service by {time}.",
 	}, action.Words("Check time synchronization on the disk's machine. Data is not at risk."))
 	DrainStuck = row(Kind{
-		ID: "drain-stuck", Severity: Warning, Title: "A drain is stuck",
-		Text:       "Chunkserver {chunkserver} ({disk}) is being drained, but the drain is stuck: {count} copysets remain. {cause}.",
-		PlainTitle: "the drain of disk {disks} is stuck", PlainPlural: "the drains of disks {disks} are stuck",
-		PlainText: "Disk {chunkserver} ({disk}) still has replicas: {cause}.",
+		ID: "drain-stuck", Severity: Warning, Title: "The drain of disk {disks} is stuck", Plural: "The drains of disks {disks} are stuck",
+		Text: "The drain of disk {chunkserver} ({disk}) is stuck: {cause}. Replicas left: {count}.",
 	}, action.Format("Add a disk to the pool, or cancel the drain (%s).", action.DiskRemoveCancel.If(action.Otherwise)))
 	Draining = row(Kind{
-		ID: "drain-running", Severity: Warning, Title: "A chunkserver is being drained",
-		Text:       "Chunkserver {chunkserver} ({disk}) is being drained, and still has replicas of {count} copysets.",
-		PlainTitle: "disk {disks} is being drained", PlainPlural: "disks {disks} are being drained",
-		PlainText: "Disk {chunkserver} ({disk}) still has replicas.",
+		ID: "drain-running", Severity: Warning, Title: "Disk {disks} is being drained", Plural: "Disks {disks} are being drained",
+		Text: "Disk {chunkserver} ({disk}) is being drained. Replicas left: {count}.",
 	}, action.Format("Wait for the drain before you take the disk out (%s).", action.Tasks))
 	Strays = row(Kind{
-		ID: "stray-replicas", Severity: Warning, Title: "A chunkserver has replicas that are not in the metadata",
-		Text: "Chunkserver {chunkserver} ({disk}) holds {count} replicas that are not in the cluster's metadata, and keeps them. This " +
-			"happens after etcd is restored from an older backup.",
-		PlainTitle: outdatedMetadata,
-		PlainText:  "Disk {chunkserver} ({disk}) keeps {count} replicas that are not in the metadata.",
+		ID: "stray-replicas", Severity: Warning, Title: "A disk has replicas that are not in the metadata",
+		Text: "Disk {chunkserver} ({disk}) keeps {count} replicas that are not in the metadata.",
 	},
 		action.Words("Bring all disks online, so that the metadata can be completed."),
 		action.Words("If this is then the only alarm left, restart the disk's daemon with an empty directory, and keep the old one until you "+
 			"have checked your volumes."),
 	)
 	DiskFailed = row(Kind{
-		ID: "disk-failed", Severity: Warning, Title: "A disk has failed",
-		Text:       "The disk of chunkserver {chunkserver} ({disk}) has failed: {cause}. {progress}.",
-		PlainTitle: "disk {diskIDs} has failed", PlainPlural: "disks {diskIDs} have failed",
-		PlainText: "Disk {chunkserver} ({drive}) has failed: {cause}.",
+		ID: "disk-failed", Severity: Warning, Title: "Disk {diskIDs} has failed", Plural: "Disks {diskIDs} have failed",
+		Text:   "Disk {chunkserver} ({drive}) has failed: {cause}.",
+		Detail: "It is at {disk}. {progress}.",
 	},
 		action.Words("Mount the disk again and restart its daemon, or reboot its machine."),
 		action.Format("If it still does not work, or fails again, %s", replaceDisk().If(action.Otherwise)),
 	)
 	DiskMissing = row(Kind{
-		ID: "disk-missing", Severity: Warning, Title: "A disk is missing",
-		Text:       "Disk {chunkserver} ({drive}) is unplugged, or does not respond at all.",
-		PlainTitle: "disk {diskIDs} is missing", PlainPlural: "disks {diskIDs} are missing",
+		ID: "disk-missing", Severity: Warning, Title: "Disk {diskIDs} is missing", Plural: "Disks {diskIDs} are missing",
+		Text: "Disk {chunkserver} ({drive}) is unplugged, or does not respond at all.",
 	},
 		action.Words("Plug it in again."),
 		action.Format("If it is lost, plug in a blank drive and replace the disk (%s).", action.DiskReplace.If(action.Lost)),
 	)
 	DiskUnused = row(Kind{
-		ID: "disk-unused", Severity: Warning, Title: "A disk is plugged in, but not in use",
-		Text:       "Disk {chunkserver} (last used as {drive}) is now {device} on {other}, which has not taken it: {cause}.",
-		PlainTitle: "disk {diskIDs} is plugged in, but not in use", PlainPlural: "disks {diskIDs} are plugged in, but not in use",
+		ID: "disk-unused", Severity: Warning, Title: "Disk {diskIDs} is plugged in, but not in use",
+		Plural: "Disks {diskIDs} are plugged in, but not in use",
+		Text:   "Disk {chunkserver} (last used as {drive}) is now {device} on {other}, which has not taken it: {cause}.",
 	}, action.Format("Make sure that no other machine uses the disk, and add it on {other} (%s).", action.DiskAddPath.If(action.Checked).On("{other}")))
 	DriveFailing = row(Kind{
-		ID: "drive-failing", Severity: Warning, Title: "A drive is failing",
-		Text:       "The drive of disk {chunkserver} ({drive}) {reason}.",
-		PlainTitle: "disk {diskIDs} is failing", PlainPlural: "disks {diskIDs} are failing",
+		ID: "drive-failing", Severity: Warning, Title: "Disk {diskIDs} is failing", Plural: "Disks {diskIDs} are failing",
+		Text: "The drive of disk {chunkserver} ({drive}) {reason}.",
 	}, action.Format("Plug a blank drive into its machine, and replace the disk (%s).", action.DiskReplace))
 	DriveWorn = row(Kind{
-		ID: "drive-worn", Severity: Warning, Title: "A drive is worn",
-		Text:       "The drive of disk {chunkserver} ({drive}) {reason}.",
-		PlainTitle: "disk {diskIDs} is worn", PlainPlural: "disks {diskIDs} are worn",
+		ID: "drive-worn", Severity: Warning, Title: "Disk {diskIDs} is worn", Plural: "Disks {diskIDs} are worn",
+		Text: "The drive of disk {chunkserver} ({drive}) {reason}.",
 	}, action.Format("Plug a blank drive into its machine, and replace the disk (%s).", action.DiskReplace))
 	DiskSlow = row(Kind{
-		ID: "disk-slow", Severity: Warning, Title: "A disk is slow",
-		Text:       "The disk of chunkserver {chunkserver} ({disk}) is slow: {cause}. Faster disks, if there are any, lead its copysets.",
-		PlainTitle: "disk {disks} is slow", PlainPlural: "disks {disks} are slow",
-		PlainText: "Disk {chunkserver} ({disk}) is slow: {cause}.",
+		ID: "disk-slow", Severity: Warning, Title: "Disk {disks} is slow", Plural: "Disks {disks} are slow",
+		Text: "Disk {chunkserver} ({disk}) is slow: {cause}.",
 	},
 		action.Words("Check the disk, its controller and other processes that use it."),
 		action.Format("If it stays slower than the others, add a disk to its zone and remove the slow one (%s).", action.DiskRemove.If(action.Checked)),
 	)
 	DiskFilling = row(Kind{
 		ID: "disk-filling", Severity: Warning, Title: "A disk is 85 % full",
-		Text:      "The disk of chunkserver {chunkserver} ({disk}) is {percent} % full and gets no new copysets.",
-		PlainText: "Disk {chunkserver} ({disk}) is {percent} % full.",
+		Text: "Disk {chunkserver} ({disk}) is {percent} % full.",
 	}, action.Format("Free space with the commands that %s lists, or add a disk to zone {zone}.", action.Space))
 	DiskNearlyFull = row(Kind{
 		ID: "disk-nearly-full", Severity: Critical, Title: "A disk is 95 % full",
-		Text:      "The disk of chunkserver {chunkserver} ({disk}) is {percent} % full and will soon reject writes.",
-		PlainText: "Disk {chunkserver} ({disk}) is {percent} % full, and will soon reject writes.",
+		Text: "Disk {chunkserver} ({disk}) is {percent} % full, and will soon reject writes.",
 	}, action.Format("Free space now with the commands that %s lists, or add a disk to zone {zone}.", action.Space))
 	DiskFull = row(Kind{
 		ID: "disk-full", Severity: Critical, Title: "A disk is full",
-		Text:      "The disk of chunkserver {chunkserver} ({disk}) is full: writes that need new space in its copysets are rejected (07/27/07).",
-		PlainText: "Disk {chunkserver} ({disk}) rejects writes that need new space: {cause}.",
+		Text: "Disk {chunkserver} ({disk}) is full, and rejects writes that need new space: {cause}.",
 	}, action.Format("Free space with the commands that %s lists, which work on full disks, or add a disk to zone {zone}.", action.Space))
 	PoolFilling = row(Kind{
 		ID: "pool-filling", Severity: Warning, Title: "A pool will be full within a day",
 		Text: "Pool {pool} has {free} of usable space left and grows by {growth} a day, so it will be full in {time}.",
 	}, action.Format("Free space with the commands that %s lists, or add a disk to each zone.", action.Space))
 	BlocksDamaged = row(Kind{
-		ID: "blocks-damaged", Severity: Critical, Title: "Damaged blocks cannot be repaired",
-		Text:       "Chunkserver {chunkserver} ({disk}) has damaged blocks that no replica could repair: {count}.",
-		PlainTitle: "disk {disks} has damaged blocks", PlainPlural: "disks {disks} have damaged blocks",
-		PlainText: "Disk {chunkserver} ({disk}) has damaged blocks that no replica could repair: {count}.",
-		Impact:    "Reads of the damaged blocks fail.",
+		ID: "blocks-damaged", Severity: Critical, Title: "Disk {disks} has damaged blocks", Plural: "Disks {disks} have damaged blocks",
+		Text:   "Disk {chunkserver} ({disk}) has damaged blocks that no replica could repair: {count}.",
+		Impact: "Reads of the damaged blocks fail.",
 	},
 		action.Words("Bring back any disks that are offline: they may have good copies."),
 		action.Words("Otherwise overwrite the damaged ranges from a host, for example with the data of a backup, and delete the damaged snapshots."),
 		action.Format("List the damage with %s.", action.ChunkserverShow),
 	)
 	ReplicaKept = row(Kind{
-		ID: "replica-kept", Severity: Warning, Title: "A replica may have blocks that the others lack",
-		Text: "Chunkserver {chunkserver} ({disk}) keeps {count} replicas that would be deleted or overwritten, because they may have blocks " +
-			"that the others lack. {cause}.",
-		PlainTitle: "disk {disks} keeps old replicas", PlainPlural: "disks {disks} keep old replicas",
-		PlainText: "Disk {chunkserver} ({disk}) keeps {count} replicas, because they may have blocks that the others lack: {cause}.",
+		ID: "replica-kept", Severity: Warning, Title: "Disk {disks} keeps old replicas", Plural: "Disks {disks} keep old replicas",
+		Text: "Disk {chunkserver} ({disk}) keeps {count} replicas, because they may have blocks that the others lack: {cause}.",
 	},
 		action.Words("If the disk's read errors pass, this ends by itself."),
 		action.Words("Otherwise overwrite the damaged ranges from a host, and delete the damaged snapshots."),
 	)
 	IndexDamaged = row(Kind{
-		ID: "index-damaged", Severity: Warning, Title: "A chunkserver's index is damaged",
-		Text:       "The index of chunkserver {chunkserver} ({disk}) is damaged: {count} chunks cannot be read.",
-		PlainTitle: "the index of disk {disks} is damaged",
-		PlainText:  "On disk {chunkserver} ({disk}), {count} chunks cannot be read.",
+		ID: "index-damaged", Severity: Warning, Title: "The index of disk {disks} is damaged",
+		Text: "The index of disk {chunkserver} ({disk}) is damaged: {count} chunks cannot be read.",
 	}, action.Format("Add a disk to the same zone, and remove the damaged one (%s).", action.DiskRemove.If(action.Checked)))
 )
 
@@ -250,103 +207,83 @@ var (
 		Text: "{fault}. {evidence}",
 	}, action.Words("Check the MTU, the cables, the switch ports and the firewalls between {machine} and the other machines."))
 	Unreached = row(Kind{
-		ID: "chunkserver-unreached", Severity: Warning, Title: "A chunkserver is unreachable",
-		Text:      "Chunkserver {chunkserver} is up, but {daemons} not reach it at {address}: {cause}.",
-		PlainText: "Disk {chunkserver} is up, but not all daemons reach it at {address}: {cause}.",
+		ID: "chunkserver-unreached", Severity: Warning, Title: "A disk is unreachable",
+		Text: "Disk {chunkserver} is up, but {senders} not reach it at {address}: {cause}.",
 	}, action.Words("Open the port of {address}, or correct the setting \"advertise\" of the disk's daemon. All daemons connect to the advertised address."))
 	Silent = row(Kind{
-		ID: "chunkserver-silent", Severity: Warning, Title: "A chunkserver's heartbeats do not reach the metaservers",
-		Text: "{chunkservers} but silent: no heartbeats reach the metaservers. That alone does not stop I/O. After recover-after, the affected " +
-			"replicas are rebuilt elsewhere.",
-		PlainText: "Some disks are up, but their heartbeats do not arrive. That alone does not stop I/O, but their replicas will be rebuilt elsewhere.",
+		ID: "chunkserver-silent", Severity: Warning, Title: "A disk's heartbeats do not arrive",
+		Text: "{senders} but silent: no heartbeats arrive. That alone does not stop I/O, but the replicas will be rebuilt elsewhere.",
 	}, action.Words("Allow connections from the machines of the silent disks to {address}."))
 	ListLacksActive = row(Kind{
-		ID: "list-lacks-active", Severity: Warning, Title: "Daemons are not configured with the active metaserver",
-		Text: "{daemons} the list of metaservers [{list}], which lacks the active one, {name}. No heartbeat comes from " +
-			"there.{gateways} That alone does not stop I/O.",
-		PlainTitle: "daemons are not configured with the active metadata service",
-		PlainText:  "Their list [{list}] lacks {name}, so their heartbeats do not arrive. That alone does not stop I/O.",
+		ID: "list-lacks-active", Severity: Warning, Title: "Daemons are not configured with the active metadata service",
+		Text: "{senders} the list of metadata services [{list}], which lacks the active one, {name}. " +
+			"No heartbeat comes from there.{gateways} That alone does not stop I/O.",
 	}, listRemedy()...)
 	ListLacks = row(Kind{
-		ID: "list-lacks-metaserver", Severity: Warning, Title: "Daemons are not configured with every metaserver",
-		Text: "{daemons} the list of metaservers [{list}], which lacks {name}. A daemon that restarts while that metaserver is active may " +
-			"not find it.",
-		PlainTitle: "daemons are not configured with every metadata service",
-		PlainText:  "Their list [{list}] lacks {name}. A daemon that restarts while {name} is active may not find it.",
+		ID: "list-lacks-metaserver", Severity: Warning, Title: "Daemons are not configured with every metadata service",
+		Text: "{senders} the list of metadata services [{list}], which lacks {name}. A daemon that restarts while {name} is active may not find it.",
 	}, listRemedy()...)
 	GatewayCutOff = row(Kind{
-		ID: "gateway-cut-off", Severity: Critical, Title: "A gateway cannot reach some copysets",
-		Text:      "Gateway {gateway} cannot reach {chunkservers}, and the leaders cannot be moved to chunkservers that it reaches. {effect}.",
-		PlainText: "Commands for some disks cannot pass through gateway {gateway}.",
-		Impact:    "Hosts without a path through another gateway have to wait.",
+		ID: "gateway-cut-off", Severity: Critical, Title: "A gateway cannot reach some disks",
+		Text:   "Gateway {gateway} cannot reach {disks}, so some commands cannot pass through it.",
+		Impact: "Hosts without a path through another gateway have to wait.",
 	}, action.Words("Fix the network between gateway {gateway} and the machines with the disks."))
 )
 
 // Copysets.
 var (
 	NoCopysets = row(Kind{
-		ID: "no-copysets", Severity: Warning, Title: "There are no copysets",
-		Text:       "There are no copysets, so no volume can be created.",
-		PlainTitle: "the cluster has too few disks to store volumes",
-		PlainText:  "No volume can be created.",
+		ID: "no-copysets", Severity: Warning, Title: "The cluster has too few disks to store volumes",
+		Text: "No volume can be created until there are enough disks.",
 	}, action.Format("Add disks until there is one zone with a disk for each replica (%s has the zones).", action.MachineList))
 	NoQuorum = row(Kind{
-		ID: "no-quorum", Severity: Critical, Title: "Copysets have no quorum",
-		Text:       "{copysets} without quorum, so reads and writes there wait. For example {example}.",
-		PlainTitle: "too few replicas of some data are available",
-		PlainText:  "Reads and writes of that data wait.",
+		ID: "no-quorum", Severity: Critical, Title: "Too few replicas of some data are available",
+		Text:   "Reads and writes wait for the replicas that are missing.",
+		Detail: "This affects {copysets}, without quorum. For example {example}.",
 	},
 		action.Words("Bring back the disks that are offline, with their data. Mount failed ones again, and free space on full ones."),
 		action.Format("If too many of the disks are permanently lost, run the salvage command that %s names (%s).",
 			action.Status.If(action.Lost), action.Manual("docs/disaster-recovery.md")),
 	)
 	SalvageRunning = row(Kind{
-		ID: "salvage-running", Severity: Critical, Title: "Copysets are being salvaged",
-		Text:       "A salvage is in progress, and hosts cannot use its volumes: {done} of {count} copysets are done.",
-		PlainTitle: "a salvage is running",
-		PlainText:  "{done} of {count} parts are done.",
+		ID: "salvage-running", Severity: Critical, Title: "A salvage is running",
+		Text: "A salvage is in progress, and hosts cannot use its volumes: {done} of {count} parts are done.",
 	}, action.Format("Wait for the salvage to finish (%s).", action.Tasks))
 	SalvageStuck = row(Kind{
 		ID: "salvage-stuck", Severity: Critical, Title: "A salvage cannot proceed",
-		Text:      "A salvage cannot proceed, and hosts cannot use its volumes: {done} of {count} copysets are done.",
-		PlainText: "{done} of {count} parts are done.",
+		Text: "A salvage cannot proceed, and hosts cannot use its volumes: {done} of {count} parts are done.",
 	}, action.Format("Follow the advice that %s shows for the salvage.", action.Tasks))
 	Degraded = row(Kind{
-		ID: "copysets-degraded", Severity: Warning, Title: "Copysets are missing a replica",
-		Text:       "{copysets} fewer replicas than they should have: {risk}. For example copyset {copyset}: {example}.",
-		PlainTitle: "some data has too few replicas",
-		PlainText:  "Replicas are missing: {risk}.",
+		ID: "copysets-degraded", Severity: Warning, Title: "Some data has too few replicas",
+		Text:   "Replicas are missing: {risk}.",
+		Detail: "This affects {copysets}. For example copyset {copyset}: {example}.",
 	}, action.Words("Bring back the disks that are offline. Lost replicas are rebuilt automatically if a free zone has a disk with enough space."))
 	ZoneShared = row(Kind{
-		ID: "zone-shared", Severity: Warning, Title: "Copysets have several replicas in one zone",
-		Text:       "{copysets} more than one replica in a zone, so the loss of that zone may stop I/O. For example copyset {copyset} in zone {zone}.",
-		PlainTitle: "some data has several replicas in one zone",
-		PlainText:  "The loss of such a zone, for example {zone}, may stop I/O.",
+		ID: "zone-shared", Severity: Warning, Title: "Some data has several replicas in one zone",
+		Text:   "Some data has several replicas in one zone, for example {zone}, so the loss of that zone may stop I/O.",
+		Detail: "This affects {copysets}.",
 	},
 		action.Words("The replicas move automatically if the pool has a disk in a free zone."),
 		action.Words("Otherwise add one, or correct the zone setting."),
 	)
 	WrongPool = row(Kind{
-		ID: "wrong-pool", Severity: Warning, Title: "Copysets have replicas outside their pool",
-		Text:       "{copysets} a replica outside their pool. For example chunkserver {chunkserver} is in pool \"{other}\", and has replicas of pool \"{pool}\".",
-		PlainTitle: "some data has replicas outside its pool",
-		PlainText:  "For example, disk {chunkserver} is in pool \"{other}\", and has replicas of pool \"{pool}\".",
+		ID: "wrong-pool", Severity: Warning, Title: "Some data has replicas outside its pool",
+		Text:   "Disk {chunkserver}, for example, is in pool \"{other}\", and has replicas of pool \"{pool}\".",
+		Detail: "This affects {copysets}.",
 	},
 		action.Words("The replicas move automatically if their pool has a disk in a free zone."),
 		action.Words("Otherwise add one, or correct the pool setting."),
 	)
 	Surplus = row(Kind{
-		ID: "surplus-replicas", Severity: Warning, Title: "Copysets have more replicas than their pool",
-		Text:       "{copysets} more replicas than their pool's count, which is {count} for pool \"{pool}\".",
-		PlainTitle: "some data has more replicas than its pool should have",
-		PlainText:  "Pool \"{pool}\" has a replica count of {count}.",
+		ID: "surplus-replicas", Severity: Warning, Title: "Some data has more replicas than its pool should have",
+		Text:   "Some data has more replicas than the count of pool \"{pool}\", which is {count}.",
+		Detail: "This affects {copysets}.",
 	}, action.Format("Set the replica count with %s. Surplus replicas are deleted only after that.", action.PoolSetAny))
 	CopysetsOversized = row(Kind{
-		ID: "copysets-oversized", Severity: Warning, Title: "Copysets are too large to be balanced",
-		Text:       "{copysets} much larger than the others in pool {pool}: up to {size}, which is {percent} % of a typical disk.",
-		PlainTitle: "some volumes of pool {pools} have outgrown their placement",
-		PlainText:  "Parts of them take up to {size}, which is {percent} % of a typical disk.",
-		Impact:     "As the volumes grow, some disks fill before the others, and a rebuild may find no disk with enough space.",
+		ID: "copysets-oversized", Severity: Warning, Title: "Some volumes of pool {pools} have outgrown their placement",
+		Text:   "Parts of volumes in pool {pool} take up to {size}, which is {percent} % of a typical disk.",
+		Detail: "This affects {copysets}.",
+		Impact: "As the volumes grow, some disks fill before the others, and a rebuild may find no disk with enough space.",
 	}, action.Format("Move the volumes that the status names, which spreads them evenly (%s).", action.VolumeMoveAny))
 	NoRedundancy = row(Kind{
 		ID: "no-redundancy", Severity: Warning, Title: "A pool has no redundancy",
@@ -360,10 +297,8 @@ var (
 		Text: "Pool {pool} is going to {count} replicas. Until it is done, a failed disk may stop I/O or lose data.",
 	}, action.Format("Wait for the change of the replica count (%s).", action.Tasks))
 	PoolBelowSetting = row(Kind{
-		ID: "pool-below-setting", Severity: Warning, Title: "A pool has fewer replicas than the metaserver's setting",
-		Text:       "Pool {pool} has a replica count of {count}. The metaserver's setting replicas: {replicas} applies only to new pools.",
-		PlainTitle: "a pool has fewer replicas than the setting for new pools",
-		PlainText:  "Pool {pool} has a replica count of {count}. The setting replicas: {replicas} applies only to new pools.",
+		ID: "pool-below-setting", Severity: Warning, Title: "A pool has fewer replicas than the setting for new pools",
+		Text: "Pool {pool} has a replica count of {count}. The setting replicas: {replicas} applies only to new pools.",
 	}, action.Format("Choose the pool's replica count with %s.", action.PoolSetAny))
 	PoolPartlyEncrypted = row(Kind{
 		ID: "pool-partly-encrypted", Severity: Warning, Title: "Some disks of a pool are not encrypted",
@@ -384,36 +319,32 @@ var (
 	)
 	Lagging = row(Kind{
 		ID: "replicas-lagging", Severity: Warning, Title: "Replicas are lagging",
-		Text: "{copysets} a replica that is behind: data is safe, but one more failure may stop I/O. For example copyset {copyset}: " +
-			"{example}.",
-		PlainText: "Data is safe, but one more failure may stop I/O.",
+		Text:   "Some data has a replica that is behind: data is safe, but one more failure may stop I/O.",
+		Detail: "This affects {copysets}. For example copyset {copyset}: {example}.",
 	},
 		action.Words("A disk that was offline catches up automatically."),
 		action.Words("Otherwise, check that disk and its machine's network."),
 	)
 	MoveWaits = row(Kind{
-		ID: "move-waits", Severity: Warning, Title: "A replica move is waiting for a chunkserver that is down",
-		Text:       "{copysets} due to get a replica on chunkserver {chunkserver}, which is down.",
-		PlainTitle: "a replica move is waiting for a disk that is offline",
-		PlainText:  "Disk {chunkserver} ({disk}) is due to get replicas.",
+		ID: "move-waits", Severity: Warning, Title: "A replica move is waiting for a disk that is offline",
+		Text:   "Disk {chunkserver} ({disk}), which is down, is due to get replicas.",
+		Detail: "This affects {copysets}.",
 	}, action.Words("Bring disk {chunkserver} back. Otherwise the replica goes to another disk after a minute, if one can take it."))
 	ReplicaOdd = row(Kind{
 		ID: "replica-differs", Severity: Warning, Title: "A replica differs from the others",
-		Text: "The replicas of copyset {copyset} differed at index {index}: {peers} against a majority of the others. A replica that differs " +
-			"stops serving, and is replaced if enough others remain.",
-		PlainText: "A replica that differs from the majority stops serving, and is replaced if enough others remain.",
+		Text:   "A replica that differs from the majority stops serving, and is replaced if enough others remain.",
+		Detail: "In copyset {copyset}, that is {peers}, at index {index}.",
 	}, action.Format("Run %s, which lists the chunks that differ.", action.CopysetVerifyLast))
 	ReplicasDiffer = row(Kind{
 		ID: "replicas-differ", Severity: Critical, Title: "Replicas differ and there is no majority",
-		Text: "The replicas of copyset {copyset} differed at index {index}, and no majority shows which is correct ({peers} were compared). " +
-			"Nothing was changed.",
-		PlainText: "No majority shows which replica is correct. Nothing was changed.",
+		Text:   "Replicas differ, and no majority shows which is correct. Nothing was changed.",
+		Detail: "In copyset {copyset}, {peers} were compared at index {index}.",
 	}, action.Format("Bring back any disks that are offline, and run %s, which also lists the chunks that differ.",
 		action.CopysetVerify.If(action.Checked)))
 	Diverged = row(Kind{
 		ID: "copysets-diverged", Severity: Critical, Title: "Two replicas have each continued alone",
-		Text:      "{copysets} two histories, on {disks}. Each may have writes that the other lacks, so both are kept.",
-		PlainText: "Some data has two histories, on {disks}. Each may have writes that the other lacks, so both are kept.",
+		Text:   "Some data has two histories, on {disks}. Each may have writes that the other lacks, so both are kept.",
+		Detail: "This affects {copysets}.",
 	},
 		action.Words("Decide which disks have the writes that you need: usually those that served the hosts for longer."),
 		action.Format("Stop the daemons of the other disks, and run the salvage command that %s then names.", action.Status.If(action.Checked)),
@@ -427,35 +358,31 @@ var (
 // Gateways and hosts.
 var (
 	GatewayDown = row(Kind{
-		ID: "gateway-down", Severity: Warning, Title: "A gateway is down",
-		Text:       "Gateway {gateway} ({portals}) is down, {since}.{effect}",
-		PlainTitle: "gateway {gateways} is down", PlainPlural: "gateways {gateways} are down",
+		ID: "gateway-down", Severity: Warning, Title: "Gateway {gateways} is down", Plural: "Gateways {gateways} are down",
+		Text: "Gateway {gateway} ({portals}) is down, {since}.{effect}",
 	}, action.Format("Restart the gateway or, if it is permanently gone, remove it (%s).", action.GatewayRemove.If(action.Lost)))
 	PortalDown = row(Kind{
-		ID: "portal-down", Severity: Warning, Title: "A portal has no link",
-		Text:       "Hosts cannot reach gateway {gateway} at {portals}: {cause}. Its other portals are not affected.",
-		PlainTitle: "gateway {gateways} has lost a link to the hosts' network", PlainPlural: "gateways {gateways} have lost links to the hosts' network",
+		ID: "portal-down", Severity: Warning, Title: "Gateway {gateways} has lost a link to the hosts' network",
+		Plural: "Gateways {gateways} have lost links to the hosts' network",
+		Text:   "Hosts cannot reach gateway {gateway} at {portals}: {cause}. Its other portals are not affected.",
 	}, action.Words("Check the cable, the switch port and the address of the portal's network interface (ip address)."))
 	PathLost = row(Kind{
-		ID: "path-lost", Severity: Warning, Title: "A host has lost a path",
-		Text:       "{hosts} {event}. I/O to {volumes} continues on other paths.",
-		PlainTitle: "host {hosts} has lost a path", PlainPlural: "hosts {hosts} have lost paths",
+		ID: "path-lost", Severity: Warning, Title: "Host {hosts} has lost a path", Plural: "Hosts {hosts} have lost paths",
+		Text: "{hosts} {event}. I/O to {volumes} continues on other paths.",
 	},
 		action.Format("Check the host's cable and the switches between the host and the gateway (%s has the lost paths).", action.SessionList),
 		action.Words("If the path was removed on purpose, the alarm ends after a day."),
 	)
 	LoginRefused = row(Kind{
-		ID: "login-refused", Severity: Warning, Title: "A host that has access cannot log in",
-		Text:       "{hosts} access to {targets}, but {cause}.",
-		PlainTitle: "host {hosts} cannot log in", PlainPlural: "hosts {hosts} cannot log in",
+		ID: "login-refused", Severity: Warning, Title: "Host {hosts} cannot log in", Plural: "Hosts {hosts} cannot log in",
+		Text: "{hosts} access to {targets}, but {cause}.",
 	},
 		action.Format("Correct the CHAP user and secret on the host (%s has the refused logins).", action.SessionList),
 		action.Words("If the address is not the host's, another machine is using its name."),
 	)
 	HostWithoutPath = row(Kind{
-		ID: "host-without-path", Severity: Critical, Title: "A host has lost its last path",
-		Text:       "{hosts} last path to {volumes}: {cause}.",
-		PlainTitle: "host {hosts} has lost its last path", PlainPlural: "hosts {hosts} have lost their last paths",
+		ID: "host-without-path", Severity: Critical, Title: "Host {hosts} has lost its last path", Plural: "Hosts {hosts} have lost their last paths",
+		Text: "{hosts} last path to {volumes}: {cause}.",
 	},
 		action.Format("Bring the gateway back, or log the host in at another one (%s has the portals).", action.GatewayList.If(action.Otherwise)),
 		action.Format("Use multipath to survive the loss of a gateway (%s).", action.Manual("docs/hosts.md")),
@@ -471,7 +398,7 @@ var (
 	}, action.Format("Restart the gateways that are down (%s).", action.GatewayList))
 	GatewayClock = row(Kind{
 		ID: "gateway-clock", Severity: Warning, Title: "A gateway's clock is off",
-		Text: "The clock of gateway {gateway} differs from this metaserver's by {time}.",
+		Text: "The clock of gateway {gateway} differs from that of the active metadata service by {time}.",
 	}, action.Words("Check time synchronization on the gateway's machine. Data is not at risk."))
 	GatewayRefuses = row(Kind{
 		ID: "gateway-refuses", Severity: Critical, Title: "A gateway is at a limit and refuses hosts",
@@ -493,10 +420,9 @@ var (
 // Volumes.
 var (
 	VolumeWaits = row(Kind{
-		ID: "volume-waits", Severity: Critical, Title: "I/O to a volume is stalled",
-		Text:       "I/O to part of volume {volume} is stalled: {cause}.",
-		PlainTitle: "the data of some volumes is unavailable",
-		PlainText:  "I/O to part of volume {volume} is stalled.",
+		ID: "volume-waits", Severity: Critical, Title: "The data of some volumes is unavailable",
+		Text:   "I/O to part of volume {volume} is stalled.",
+		Detail: "{example}.",
 	}, action.Words("I/O resumes when most replicas of the volume's data are available."))
 	VolumesWait = row(Kind{
 		ID: "volumes-wait", Severity: Critical, Title: "I/O to more volumes is stalled",
@@ -504,58 +430,47 @@ var (
 	}, action.Format("Find the stalled volumes with %s.", action.VolumeList))
 	CommandsWait = row(Kind{
 		ID: "commands-wait", Severity: Critical, Title: "Commands are not completing",
-		Text:       "Commands for {volumes} make no progress: {example}.",
-		PlainTitle: "commands are not completing, and the cause is not known",
-		PlainText:  "Commands for {volumes} make no progress: {wait}.",
+		Text:   "Commands for {volumes} make no progress: {wait}.",
+		Detail: "It is for {example}.",
 	},
 		action.Words("Read the log of the gateway, and check its network to the other machines, also with large packets."),
 		action.Format("If you find nothing, see %s, Commands are not completing.", action.Manual("docs/troubleshooting.md")),
 	)
 	VolumeDoubted = row(Kind{
 		ID: "volume-doubted", Severity: Critical, Title: "A restored volume needs confirmation",
-		Text: "Hosts cannot access volume {volume}: a host may have been fenced off or denied after the metadata backup, or the " +
-			"volume unmapped or deleted, and the restore would have undone that.",
-		PlainTitle: outdatedMetadata,
+		Text: "Hosts cannot access volume {volume}: a host may have been fenced off or denied after the metadata backup, or the volume " +
+			"unmapped or deleted, and the restore would have undone that.",
 	}, action.Format("Check that the volume is still in use, and has the right LUNs and hosts. If a host cluster shares it, make sure "+
 		"that one side has stopped. Then run: %s", action.VolumeAccept.If(action.Checked)))
 	DeletionUnknown = row(Kind{
 		ID: "deletion-unknown", Severity: Warning, Title: "A volume in the trash may have been in use",
-		Text: "After the metadata restore, the trash has {volumes}, which may have been undeleted since the backup. Nothing purges such a " +
-			"volume automatically.",
-		PlainTitle: outdatedMetadata,
+		Text: "After the metadata restore, the trash has {volumes}, which may have been undeleted since the backup. " +
+			"Nothing purges such a volume automatically.",
 	},
 		action.Format("Undelete each volume that you need: %s", action.VolumeUndeleteAny),
 		action.Format("Free the space of the others: %s", action.VolumePurgeAnyName.If(action.Otherwise)),
 	)
 	VolumeSalvaged = row(Kind{
 		ID: "volume-salvaged", Severity: Critical, Title: "Salvaged volumes need to be accepted",
-		Text: "Hosts cannot access {volumes} after a salvage: the last writes before the failure may be missing. Scheduled snapshots " +
-			"and backups are paused, because the last backup or a standby may have newer data.",
-		PlainTitle: "salvaged volumes need to be accepted",
+		Text: "Hosts cannot access {volumes} after a salvage: the last writes before the failure may be missing. " +
+			"Scheduled snapshots and backups are paused, because the last backup or a standby may have newer data.",
 	}, action.Format("Unmount the salvaged volumes on their hosts, release them (%s), and check their file systems before you use them.",
 		action.VolumeAcceptAll.If(action.Checked)))
 	VolumeGone = row(Kind{
 		ID: "volume-gone", Severity: Warning, Title: "A restored volume has no data",
-		Text:       "Volume {volume} was deleted after the metadata backup, and its data is gone.",
-		PlainTitle: outdatedMetadata,
+		Text: "Volume {volume} was deleted after the metadata backup, and its data is gone.",
 	}, action.Format("Delete the volume again: %s", action.VolumeDelete))
 	VolumeUnreconciled = row(Kind{
-		ID: "volume-unreconciled", Severity: Critical, Title: "A restored volume cannot be compared with its copysets",
-		Text: "After the metadata restore, {volumes} cannot be compared with the copysets: {cause}. Snapshots, clones and resizes are refused, " +
-			"and hosts may wait.",
-		PlainTitle: outdatedMetadata,
-		PlainText:  "After the metadata restore, {volumes} cannot be compared with the disks: {cause}. Snapshots, clones and resizes are refused.",
+		ID: "volume-unreconciled", Severity: Critical, Title: "A restored volume cannot be compared with the disks",
+		Text: "After the metadata restore, {volumes} cannot be compared with the disks: {cause}. Snapshots, clones and resizes are refused.",
 	},
 		action.Words("Fix the cause of the failed comparison."),
 		action.Format("If that is impossible, use the volume as the backup describes it: %s", action.VolumeAccept.If(action.Otherwise)),
 	)
 	VolumeUnrecorded = row(Kind{
-		ID: "volume-unrecorded", Severity: Warning, Title: "Copysets have data of unknown volumes",
-		Text: "Volumes that are not in the metadata hold {amount} per replica: {ids}. They were created after the metadata backup, and no " +
-			"copyset has reported their layout. They may also be copies that a move has left behind.",
-		PlainTitle: outdatedMetadata,
-		PlainText: "Volumes that are not in the metadata hold {amount} per replica: {ids}. They were created after the metadata backup, " +
-			"or are copies that a move has left behind.",
+		ID: "volume-unrecorded", Severity: Warning, Title: "Disks have data of unknown volumes",
+		Text: "Volumes that are not in the metadata hold {amount} per replica: {ids}. " +
+			"They were created after the metadata backup, or are copies that a move has left behind.",
 	},
 		action.Words("Start all machines, and the volumes return by themselves."),
 		action.Format("Those that do not return need a later metadata backup, "+
@@ -565,13 +480,11 @@ var (
 	)
 	VolumeTruncated = row(Kind{
 		ID: "volume-truncated", Severity: Critical, Title: "A restored volume has data beyond its size",
-		Text:       "Volume {volume} was enlarged after the metadata backup, and hosts cannot reach its data beyond the old size.",
-		PlainTitle: outdatedMetadata,
+		Text: "Volume {volume} was enlarged after the metadata backup, and hosts cannot reach its data beyond the old size.",
 	}, action.Format("Resize the volume to its former size, which is at least the size in this command: %s", action.VolumeResize))
 	VolumeLostBlocks = row(Kind{
-		ID: "volume-lost-blocks", Severity: Critical, Title: "A volume has lost blocks",
-		Text:       "{amount} of volume {volume} was lost in a salvage, and reads there fail.",
-		PlainTitle: "a salvage has lost blocks",
+		ID: "volume-lost-blocks", Severity: Critical, Title: "A salvage has lost blocks",
+		Text: "{amount} of volume {volume} was lost in a salvage, and reads there fail.",
 	},
 		action.Format("List the lost ranges with %s.", action.VolumeShow),
 		action.Format("Overwrite or discard them on a host, for example by restoring a backup, roll back to a snapshot without lost blocks, "+
@@ -583,8 +496,7 @@ var (
 	}, action.Format("Find them in the field lost of %s.", action.VolumeListJSON))
 	ImportUnknown = row(Kind{
 		ID: "import-unknown", Severity: Warning, Title: "A restored import may have finished",
-		Text:       "Volume {volume} was being imported at the time of the metadata backup.",
-		PlainTitle: outdatedMetadata,
+		Text: "Volume {volume} was being imported at the time of the metadata backup.",
 	},
 		action.Words("Delete the volume if its import failed."),
 		action.Format("If it succeeded: %s", action.VolumeAccept.If(action.Checked)),
@@ -595,29 +507,22 @@ var (
 	}, action.Format("Check whether a host keeps changing its initiator name (%s), and allow hosts by name (%s).",
 		action.VolumeShow, action.TargetAllowAny))
 	TargetUntold = row(Kind{
-		ID: "target-untold", Severity: Warning, Title: "Access revocation has not reached all copysets",
-		Text:       "Access to volumes of target {target} was revoked, but not all copysets can be notified: {cause}.",
-		PlainTitle: "an access revocation has not reached all disks",
-		PlainText:  "Access to volumes of target {target} was revoked, but not all disks can be notified: {cause}.",
+		ID: "target-untold", Severity: Warning, Title: "An access revocation has not reached all disks",
+		Text: "Access to volumes of target {target} was revoked, but not all disks can be notified: {cause}.",
 	}, action.Words("The cluster keeps retrying."))
 	AccessLate = row(Kind{
-		ID: "access-late", Severity: Warning, Title: "Copysets have not confirmed an access revocation",
-		Text:       "Access to volume {volume} was revoked, but {copysets} not been notified: {cause}.",
-		PlainTitle: "an access revocation has not reached all disks",
-		PlainText:  "Access to volume {volume} was revoked, but not all disks have been notified: {cause}.",
+		ID: "access-late", Severity: Warning, Title: "Some disks have not confirmed an access revocation",
+		Text: "Access to volume {volume} was revoked, but not all disks have been notified: {cause}.",
 	}, action.Words("The cluster keeps retrying."))
 	AccessWaits = row(Kind{
-		ID: "access-waits", Severity: Warning, Title: "An access revocation is waiting for a quorum",
-		Text: "Access to volume {volume} was revoked, but {copysets} without quorum and will be notified after recovering. Until then, " +
-			"nothing is read or written there.",
-		PlainTitle: "an access revocation is waiting for disks",
-		PlainText:  "Access to volume {volume} was revoked. Its disks are notified when they are back, and serve nothing until then.",
+		ID: "access-waits", Severity: Warning, Title: "An access revocation is waiting for disks",
+		Text:   "Access to volume {volume} was revoked. Its disks are notified when they are back, and serve nothing until then.",
+		Detail: "This affects {copysets}, without quorum.",
 	}, action.Words("Bring back the disks that are offline."))
 	DeletionWaits = row(Kind{
-		ID: "deletion-waits", Severity: Warning, Title: "A volume deletion is waiting for a quorum",
-		Text:       "Volume {volume} was deleted, but {copysets} without quorum and will free its space after recovering.",
-		PlainTitle: "a volume deletion is waiting for disks",
-		PlainText:  "Volume {volume} was deleted. Its space is freed when its disks are back.",
+		ID: "deletion-waits", Severity: Warning, Title: "A volume deletion is waiting for disks",
+		Text:   "Volume {volume} was deleted. Its space is freed when its disks are back.",
+		Detail: "This affects {copysets}, without quorum.",
 	}, action.Words("Bring back the disks that are offline."))
 	ScheduleFails = row(Kind{
 		ID: "schedule-fails", Severity: Warning, Title: "A snapshot schedule is failing",
@@ -646,10 +551,9 @@ var (
 	}, action.Format("Find the workers that are down (%s) and start them, or start a new one (%s).",
 		action.WorkerList, action.Worker.If(action.Otherwise)))
 	RepositoryUnreachable = row(Kind{
-		ID: "repository-unreachable", Severity: Warning, Title: "A repository cannot be accessed",
-		Text:       "Workers cannot access repository {repository}: {cause}.",
-		PlainTitle: "repository {repositories} cannot be accessed",
-		Impact:     "Its backups, restores and standbys make no progress.",
+		ID: "repository-unreachable", Severity: Warning, Title: "Repository {repositories} cannot be accessed",
+		Text:   "Workers cannot access repository {repository}: {cause}.",
+		Impact: "Its backups, restores and standbys make no progress.",
 	}, action.Format("Restore the workers' access to the bucket or directory, or correct its address or credentials (see %s). Scheduled backups "+
 		"and standbys then resume by themselves.", action.RepositoryUpdateHelp.If(action.Otherwise)))
 	RepositoryUnclaimed = row(Kind{
@@ -668,20 +572,18 @@ var (
 		action.Format("If you have mounted it again and the alarm stays, restart those workers (%s), one machine at a time.", action.RestartService),
 	)
 	BackupFailing = row(Kind{
-		ID: "backup-failing", Severity: Warning, Title: "Backups are failing",
-		Text:       "Backups of {volumes} to repository {repository} are failing: {cause}. {last}.",
-		PlainTitle: "the backups of volume {volumes} are failing", PlainPlural: "the backups of volumes {volumes} are failing",
+		ID: "backup-failing", Severity: Warning, Title: "The backups of volume {volumes} are failing",
+		Plural: "The backups of volumes {volumes} are failing",
+		Text:   "Backups of {volumes} to repository {repository} are failing: {cause}. {last}.",
 		Impact: "Changes since the last backup are not backed up.",
 	},
 		action.Words("Fix the cause."),
 		action.Format("The schedule keeps retrying, or you can start a backup now (%s).", action.BackupCreate.If(action.Checked)),
 	)
 	BackupOverdue = row(Kind{
-		ID: "backup-overdue", Severity: Warning, Title: "A scheduled backup is overdue",
-		Text:       "The scheduled backup of {volumes} to repository {repository} is overdue. {last}.{cause}",
-		PlainTitle: "the backup of volume {volumes} is overdue", PlainPlural: "the backup of volumes {volumes} is overdue",
-		PlainText: "The scheduled backup of {volumes} to repository {repository} is overdue. {last}. {cause}.",
-		Impact:    "Changes since the last backup are not backed up.",
+		ID: "backup-overdue", Severity: Warning, Title: "The backup of volume {volumes} is overdue", Plural: "The backup of volumes {volumes} is overdue",
+		Text:   "The scheduled backup of {volumes} to repository {repository} is overdue. {last}. {cause}.",
+		Impact: "Changes since the last backup are not backed up.",
 	},
 		action.Format("See whether its job is waiting or only slow (%s).", action.BackupJobs),
 		action.Format("If there is no job, start a backup now (%s).", action.BackupCreate.If(action.Checked)),
@@ -720,92 +622,67 @@ func listRemedy() action.Remedy {
 // Metaservers, etcd and certificates.
 var (
 	Young = row(Kind{
-		ID: "metaserver-young", Severity: Warning, Title: "The metaserver has just become active",
-		Text:       "This metaserver became active {age} ago and is still waiting for heartbeats, so it cannot tell which nodes are down.",
-		PlainTitle: "the metadata service has just started or moved",
-		PlainText:  "It became active {age} ago, and cannot tell yet which machines are down.",
+		ID: "metaserver-young", Severity: Warning, Title: "The metadata service has just started or moved",
+		Text: "The metadata service became active {age} ago, and cannot tell yet which machines are down.",
 	}, action.Words("Check the status again in {time}."))
 	MetaserverDown = row(Kind{
-		ID: "metaserver-down", Severity: Warning, Title: "A metaserver is down",
-		Text:       "Metaserver {name} ({address}) on machine {machine} is down or cannot reach etcd, so it cannot take over.",
-		PlainTitle: "the metadata service on {machines} is down",
-		PlainText:  "It cannot take over if the active one fails.",
+		ID: "metaserver-down", Severity: Warning, Title: "The metadata service on {machines} is down",
+		Text: "The metadata service {name} ({address}) on {machine} is down or cannot reach the metadata store, so it cannot take over.",
 	},
 		action.Words("Restart the metadata service on {machine}, or check its log."),
 		action.Format("If it is permanently gone, remove it (%s).", action.MetaserverRemove.If(action.Lost)),
 	)
 	Hindered = row(Kind{
-		ID: "metaserver-hindered", Severity: Warning, Title: "A metaserver cannot take over",
-		Text:       "Metaserver {name} cannot take over: {cause}.",
-		PlainTitle: "a standby metadata service cannot take over",
-		PlainText:  "The metadata service {name} cannot take over: {cause}.",
+		ID: "metaserver-hindered", Severity: Warning, Title: "A standby metadata service cannot take over",
+		Text: "The metadata service {name} cannot take over: {cause}.",
 	}, action.Words("Check the log of the metadata service {name}."))
 	RecordsLost = row(Kind{
 		ID: "records-lost", Severity: Critical, Title: "The cluster's metadata is lost",
-		Text: "This cluster is new and empty, but chunkservers of cluster {cluster} are connecting to it: etcd has lost the metadata, and " +
-			"the metaservers have lost their directories.",
-		PlainText: "This cluster is new and empty, but disks of cluster {cluster} are connecting to it.",
+		Text: "This cluster is new and empty, but disks of cluster {cluster} are connecting to it.",
 	}, action.Format("Restore the metadata with %s. The disks have copies in DIR/records.", action.RestoreAny))
 	EtcdRefuses = row(Kind{
-		ID: "etcd-refuses", Severity: Critical, Title: "Etcd is not accepting changes",
-		Text:       "Nothing can be changed or attached: {cause}.",
-		PlainTitle: "the metadata store is not accepting changes",
+		ID: "etcd-refuses", Severity: Critical, Title: "The metadata store is not accepting changes",
+		Text: "Nothing can be changed or attached: {cause}.",
 	}, action.Words("Check the log of the metadata store."))
 	EtcdSilent = row(Kind{
-		ID: "etcd-member-down", Severity: Warning, Title: "An etcd member is not responding",
-		Text:       "The etcd member {member} is not responding.",
-		PlainTitle: "a copy of the cluster's metadata is not responding",
-		PlainText:  "The metadata store {member} is not responding.",
+		ID: "etcd-member-down", Severity: Warning, Title: "A copy of the cluster's metadata is not responding",
+		Text: "The metadata store {member} is not responding.",
 	},
 		action.Words("Restart the metadata store {member}."),
 		action.Words("If you run it yourself and it has moved, correct the setting \"etcd\". Administration continues "+
 			"while more than half of the copies respond."),
 	)
 	EtcdSlow = row(Kind{
-		ID: "etcd-slow", Severity: Warning, Title: "The disk of an etcd member is slow",
-		Text: "The disk of the etcd member {member} is slow: {measured}. Administration, reservations, the first I/O of a new host and " +
-			"the failover of the metaserver can take much longer.",
-		PlainTitle: "the disk with the cluster's metadata is slow",
-		PlainText:  "The metadata store {member} is slow: {measured}. Administration, reservations and the first I/O of a new host take longer.",
+		ID: "etcd-slow", Severity: Warning, Title: "The disk with the cluster's metadata is slow",
+		Text: "The metadata store {member} is slow: {measured}. Administration, reservations and the first I/O of a new host take longer.",
 	},
 		action.Words("Find out what keeps that disk busy (iostat -x 1), and stop or move it. The built-in metadata store uses the disk of "+
 			"/var/lib/ashlar, which should be an SSD without guests or data."),
 		action.Words("Meanwhile, give commands a longer --timeout."),
 	)
 	EtcdNotRedundant = row(Kind{
-		ID: "etcd-not-redundant", Severity: Warning, Title: "The built-in etcd has fewer than three voters",
-		Text:       "Etcd has fewer than three voters, so administration stops if {machines} fails.",
-		PlainTitle: "the metadata has fewer than three copies",
-		PlainText:  "Administration stops if {machines} fails.",
+		ID: "etcd-not-redundant", Severity: Warning, Title: "The metadata has fewer than three copies",
+		Text: "The metadata has fewer than three copies, so administration stops if {machines} fails.",
 	}, action.Format("Add machines until three can keep the metadata (%s prints the command for one).", action.MachineToken))
 	EtcdFilling = row(Kind{
-		ID: "etcd-filling", Severity: Warning, Title: "Etcd's database is nearly full",
-		Text: "The etcd database at {address} takes {size} MiB, {used} MiB of them in use, of a quota of {quota} MiB. The metaservers " +
-			"automatically reclaim the space of old revisions.",
-		PlainTitle: "the metadata store is nearly full",
-		PlainText:  "The store at {address} takes {size} MiB, {used} MiB of them in use, of a quota of {quota} MiB.",
+		ID: "etcd-filling", Severity: Warning, Title: "The metadata store is nearly full",
+		Text: "The metadata store at {address} takes {size} MiB, {used} MiB of them in use, of a quota of {quota} MiB.",
 	}, action.Words("If the alarm persists, give the metadata store a larger --quota-backend-bytes."))
 	EtcdDenied = row(Kind{
-		ID: "etcd-not-compacted", Severity: Warning, Title: "The metaservers are not permitted to compact etcd",
-		Text:       "The etcd user of the metaservers lacks the role root, so they cannot compact or defragment etcd. It grows until it refuses every change.",
-		PlainTitle: "the metadata store cannot be compacted",
-		PlainText:  "The cluster's user lacks the role root there, so the store grows until it refuses every change.",
+		ID: "etcd-not-compacted", Severity: Warning, Title: "The metadata store cannot be compacted",
+		Text: "The cluster's user lacks the role root in the metadata store, which therefore grows until it refuses every change.",
 	},
 		action.Words("Run etcdctl user grant-role USER root for the user in the setting \"etcd-user\"."),
 		action.Words("Unless the store is full already, you can instead start each member with --auto-compaction-retention=5m."),
 	)
 	EtcdFull = row(Kind{
-		ID: "etcd-full", Severity: Critical, Title: "Etcd is full",
-		Text: "Etcd is full and refuses every change: nothing can be created or changed, and a host that uses a gateway for the first time " +
-			"has to wait. That alone does not stop the I/O of other hosts.",
-		PlainTitle: "the metadata store is full",
-		PlainText:  "Nothing can be created or changed, and a host that uses a gateway for the first time has to wait.",
+		ID: "etcd-full", Severity: Critical, Title: "The metadata store is full",
+		Text: "The metadata store is full: nothing can be created or changed, and a host that uses a gateway for the first time has to wait.",
 	}, action.Words("If the alarm lasts for a minute, give the metadata store a larger quota."))
 	AuditFilling = row(Kind{
 		ID: "audit-log-filling", Severity: Warning, Title: "The audit log is filling up",
-		Text: "The audit log is {percent} % full, and the entries of {caller} take {share} % of its capacity. A caller whose entries take more than " +
-			"the free space cannot make changes, except for root on a metaserver.",
-		PlainText: "It is {percent} % full, and the entries of {caller} take {share} %. A caller with more than the free space cannot make changes.",
+		Text: "The audit log is {percent} % full, and the entries of {caller} take {share} %. " +
+			"A caller with more than the free space cannot make changes.",
 	},
 		action.Format("Check the calls with %s.", action.Audit),
 		action.Words("If they are legitimate, raise audit-max-bytes of each metadata service, and restart them."),
@@ -818,22 +695,20 @@ var (
 		action.Format("If the channel's settings are wrong, remove it (%s) and add it again.", action.NotifyRemove.If(action.Checked)),
 	)
 	MetaserverClock = row(Kind{
-		ID: "metaserver-clock", Severity: Warning, Title: "The active metaserver's clock is off",
-		Text: "The clock of the active metaserver shows {time}, and most machines disagree. No certificates are renewed.",
+		ID: "metaserver-clock", Severity: Warning, Title: "The clock of the active metadata service is off",
+		Text: "The clock of the active metadata service shows {time}, and most machines disagree. No certificates are renewed.",
 	}, action.Words("Correct the clock of the machine whose metadata service is active."))
 	MachineClock = row(Kind{
 		ID: "machine-clock", Severity: Warning, Title: "A machine's clock is far off",
 		Text: "The clock of machine {machine} is more than an hour off, so its certificate is not renewed.",
 	}, action.Words("Correct the clock of {machine}."))
 	CertificateEnds = row(Kind{
-		ID: "certificate-ends", Severity: Warning, Title: "A machine's certificate expires soon",
-		Text:       "The certificate of machine {machine} expires on {time}.",
-		PlainTitle: "the certificate of {machines} expires soon",
+		ID: "certificate-ends", Severity: Warning, Title: "The certificate of {machines} expires soon",
+		Text: "The certificate of machine {machine} expires on {time}.",
 	}, action.Words("Start a daemon on {machine}, which renews the certificate."))
 	CertificateEnded = row(Kind{
-		ID: "certificate-ended", Severity: Warning, Title: "A machine's certificate is no longer valid",
-		Text:       "The certificate of machine {machine} is no longer valid.",
-		PlainTitle: "the certificate of {machines} is no longer valid",
+		ID: "certificate-ended", Severity: Warning, Title: "The certificate of {machines} is no longer valid",
+		Text: "The certificate of machine {machine} is no longer valid.",
 	}, action.Format("Join {machine} again (%s), or remove it (%s).", action.MachineToken, action.MachineRemove.If(action.Otherwise)))
 	AuthorityExpires = row(Kind{
 		ID: "authority-expires", Severity: Warning, Title: "The certificate authority expires soon",
@@ -845,19 +720,15 @@ var (
 	}, action.Format("Write the file (%s), replace your copies outside the cluster, and check one of them (%s).",
 		action.RecoveryKeyAny, action.RecoveryKeyVerify))
 	LostSecretsAccepted = row(Kind{
-		ID: "lost-secrets-accepted", Severity: Warning, Title: "A metaserver accepts the loss of all secrets",
-		Text:       "Metaserver {name} has the setting accept-lost-secrets.",
-		PlainTitle: "a metadata service accepts the loss of all secrets",
-		PlainText:  "The metadata service {name} has the setting accept-lost-secrets.",
+		ID: "lost-secrets-accepted", Severity: Warning, Title: "A metadata service accepts the loss of all secrets",
+		Text: "The metadata service {name} has the setting accept-lost-secrets.",
 	},
 		action.Format("Set the lost secrets again (%s).", action.SealKeyStatus),
 		action.Words("Then remove the setting, and restart the metadata service {name}."),
 	)
 	StandbyUncertified = row(Kind{
-		ID: "standby-uncertified", Severity: Warning, Title: "A standby metaserver has no certificate",
-		Text:       "Standby metaserver {name} ({address}) has not presented a certificate with the role metaserver.",
-		PlainTitle: "a standby metadata service has no certificate",
-		PlainText:  "The metadata service {name} ({address}) has not presented a certificate for its role.",
+		ID: "standby-uncertified", Severity: Warning, Title: "A standby metadata service has no certificate",
+		Text: "The metadata service {name} ({address}) has not presented a certificate for its role.",
 	},
 		action.Words("Check in the log of the metadata service {name} that it reaches the active one, and fix the network if not."),
 		action.Format("Otherwise join its machine with the roles of all its daemons (%s).", action.MachineTokenAll.If(action.Checked)),

@@ -201,8 +201,8 @@ func TestFaultNetwork(t *testing.T) {
 	}
 
 	r.drop("ip daddr %s tcp dport 7500", ip("c3"))
-	out, exit := r.await(truthMax, "the data port of chunkserver 3 was dropped", "Chunkserver 3 is up, but chunkservers 1, 2 and gateways g1, g2", ip("c3")+":7500: no answer",
-		"6 copysets", "have a replica that is behind", "network and disk 3")
+	out, exit := r.await(truthMax, "the data port of chunkserver 3 was dropped", "Disk 3 is up, but disks 1, 2 and gateways g1, g2", ip("c3")+":7500: no answer",
+		"6 copysets", "has a replica that is behind", "network and disk 3")
 	if exit != 1 || strings.Contains(out, "down") {
 		t.Errorf("exit status %d: %s", exit, out)
 	}
@@ -211,7 +211,7 @@ func TestFaultNetwork(t *testing.T) {
 
 	e2e.Eventually(t, "chunkserver 3 has its share of leaders", func() bool { return r.leaders() >= 2 })
 	r.drop("ip saddr %s ip daddr %s", ip("g1"), ip("c3"))
-	r.await(truthMax, "g1 lost chunkserver 3", "Chunkserver 3 is up, but gateway g1 does not reach it")
+	r.await(truthMax, "g1 lost chunkserver 3", "Disk 3 is up, but gateway g1 does not reach it")
 	flows("one pair") // each operation has ended, also those for the copysets that chunkserver 3 leads
 	io.Stop()
 	io.Verify("while g1 does not reach chunkserver 3")
@@ -222,7 +222,7 @@ func TestFaultNetwork(t *testing.T) {
 	r.open()
 
 	r.drop("ip saddr %s tcp dport 7500", ip("g2"))
-	if _, exit := r.await(truthMax, "g2 lost all chunkservers", "Gateway g2 cannot reach chunkservers 1, 2, 3", "ALUA directs hosts to the other gateways"); exit != 2 {
+	if _, exit := r.await(truthMax, "g2 lost all chunkservers", "Gateway g2 cannot reach disks 1, 2, 3"); exit != 2 {
 		t.Errorf("exit status %d", exit)
 	}
 	r.paths(e2e.Optimized, e2e.Unavailable)
@@ -230,7 +230,7 @@ func TestFaultNetwork(t *testing.T) {
 
 	r.drop("ip saddr { %s, %s } tcp dport 7400", ip("c1"), ip("c2"))
 	r.drop("ip saddr { %s, %s } ip daddr { %s, %s }", ip("m1"), ip("m2"), ip("c1"), ip("c2"))
-	if out, _ := r.await(truthMax, "chunkservers 1 and 2 lost the metaservers", "Chunkservers 1, 2 are running but silent"); strings.Contains(out, "quorum") || strings.Contains(out, "down") {
+	if out, _ := r.await(truthMax, "chunkservers 1 and 2 lost the metaservers", "Disks 1, 2 are running but silent"); strings.Contains(out, "quorum") || strings.Contains(out, "down") {
 		t.Error(out)
 	}
 	flows("silent")
@@ -242,17 +242,17 @@ func TestFaultNetwork(t *testing.T) {
 		r.kill(c)
 		r.start(c, "m1")
 	}
-	list := "the list of metaservers [" + ip("m1") + ":7400], which lacks "
-	r.await(truthMax, "m2 left the lists", "Chunkservers 1, 2, 3 and gateway g2 have "+list+"m2")
+	list := "the list of metadata services [" + ip("m1") + ":7400], which lacks "
+	r.await(truthMax, "m2 left the lists", "Disks 1, 2, 3 and gateway g2 have "+list+"m2")
 	r.kill("m1")
 	r.await(truthMax+takeOver, "the kill of m1", "WARNING") // the term of m1 has to end first
-	out, _ = r.await(truthMax, "m2 became active", "Chunkservers 1, 2, 3 and gateway g2 have "+list+"m2")
+	out, _ = r.await(truthMax, "m2 became active", "Disks 1, 2, 3 and gateway g2 have "+list+"m2")
 	if strings.Contains(out, "silent") || strings.Contains(out, "the active one") { // the running daemons have learned its address
 		t.Error(out)
 	}
 	r.kill("c1")
 	r.start("c1", "m1")
-	out, _ = r.await(truthMax, "chunkserver 1 forgot m2", "Chunkserver 1 has "+list+"the active one, m2")
+	out, _ = r.await(truthMax, "chunkserver 1 forgot m2", "Disk 1 has "+list+"the active one, m2")
 	if strings.Contains(out, "quorum") || strings.Contains(out, "is down") {
 		t.Error(out)
 	}

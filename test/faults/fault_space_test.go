@@ -63,7 +63,7 @@ func TestFaultFullDisk(t *testing.T) {
 		other.Overwrite(48 << 20 / e2e.PieceLen)
 	}
 	other.Lock()
-	e2e.AwaitProblem(t, cl, 10*time.Second, "is full: writes that need new space in its copysets are rejected")
+	e2e.AwaitProblem(t, cl, 10*time.Second, "is full, and rejects writes that need new space")
 	f.Verify("full")
 	other.Verify("full")
 	if now := daemons(t, cl); !maps.Equal(now, before) {
@@ -106,7 +106,7 @@ func TestFaultVanishedDisk(t *testing.T) {
 	dir := filepath.Join(cl.Dir(), before[id].role)
 	r.Check("before", 0)
 	e2e.Must(t, syscall.Unmount(dir, syscall.MNT_DETACH))
-	told := e2e.AwaitProblem(t, cl, 20*time.Second, fmt.Sprintf("The disk of chunkserver %d ", id), "has failed")
+	told := e2e.AwaitProblem(t, cl, 20*time.Second, fmt.Sprintf("Disk %d (", id), "has failed")
 	r.Flow(200)
 	rep := r.Check("disk away", chunkserverPause)
 	t.Logf("told after %v, the longest operation took %v", told.Round(100*time.Millisecond), rep.Latency.Max().Round(time.Millisecond))

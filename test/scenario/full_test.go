@@ -199,7 +199,7 @@ func TestRestartOnFullDisks(t *testing.T) {
 		r.AwaitStatus("the recovery of all replicas", waitMax, func(s clusterStatus) bool {
 			host.overwrite(1)
 			host.lock()
-			return !slices.ContainsFunc(s.GetProblems(), func(p string) bool { return !strings.Contains(p, "The disk of chunkserver") })
+			return !slices.ContainsFunc(s.GetProblems(), func(p string) bool { return !strings.HasPrefix(p, "Disk ") || !strings.Contains(p, " full") })
 		})
 		r.compareAllReplicas()
 
@@ -229,7 +229,7 @@ func TestSnapshotFillsDisk(t *testing.T) {
 		old.unmap(kept)
 		f := &filler{t: t, client: r.volume("bulk", "1GiB")}
 		f.fillUp()
-		r.awaitProblem("is full: writes that need new space in its copysets are rejected")
+		r.awaitProblem("is full, and rejects writes that need new space")
 		r.refused("volume snapshot create bulk --name new", "more than 85 % full")
 		v.exported("old", want)
 		v.run("volume snapshot delete VOL@old")

@@ -236,7 +236,7 @@ func TestSlowTermKnowsSurvivor(t *testing.T) {
 		for end := time.Now().Add(waitMax); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 			s := r.status()
 			problems := strings.Join(s.GetProblems(), "\n")
-			saysNot(t, problems, "chunkserver 1 is down", "Chunkserver 1 ", "--lost 1")
+			saysNot(t, problems, "chunkserver 1 is down", "Disk 1 (", "--lost 1")
 			if strings.Contains(problems, "chunkserver 2 is down") || t.Failed() {
 				return
 			}

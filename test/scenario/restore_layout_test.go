@@ -68,7 +68,7 @@ func TestRestoreWhileDiskIsAway(t *testing.T) {
 		}
 		away.Stop()
 
-		says(t, r.loseMetadata("before"), "cannot be compared with the copysets")
+		says(t, r.loseMetadata("before"), "cannot be compared with the disks")
 		time.Sleep(40 * time.Second)
 		if state := r.shown("golden").GetState(); state != metav1.VolumeState_VOLUME_STATE_RECONCILING {
 			t.Fatalf("the volume is %v without a part of its data", state)

@@ -151,7 +151,7 @@ func TestRotationWithoutKey(t *testing.T) {
 		b.must(errors.Join(b.renew("a"), b.renew("b")))
 		b.report(0, "a", "b")
 		b.progress("^$")
-		if got := b.Followers.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "machine c is no longer valid") {
+		if got := b.Followers.Problems(); len(got) != 1 || !strings.Contains(got[0].Text().Plain(), "machine c is no longer valid") {
 			t.Error(got)
 		}
 	})
@@ -172,7 +172,7 @@ func TestOwnClock(t *testing.T) {
 		if err := b.renew("a"); err == nil || !strings.Contains(err.Error(), "most machines disagree") {
 			t.Error(err)
 		}
-		if got := b.Followers.Problems(); len(got) != 1 || !strings.Contains(got[0].String(), "clock of the active metaserver") {
+		if got := b.Followers.Problems(); len(got) != 1 || !strings.Contains(got[0].Text().Plain(), "clock of the active metadata service") {
 			t.Error(got)
 		}
 	})

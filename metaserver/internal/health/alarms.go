@@ -13,7 +13,7 @@ import (
 // addAlarms adds alarms to a cluster's status.
 func (p *cluster) addAlarms(out *metav1.ClusterStatusReply, alarms []alarm.Alarm) {
 	for _, a := range alarms {
-		p.addAlarm(out, a, apistate.NewSteps(a.Steps()))
+		p.addAlarm(out, a, apistate.NewSteps(a.Remedy()))
 	}
 }
 
@@ -21,9 +21,9 @@ func (p *cluster) addAlarms(out *metav1.ClusterStatusReply, alarms []alarm.Alarm
 func (p *cluster) addAlarm(out *metav1.ClusterStatusReply, a alarm.Alarm, remedy apistate.Steps) {
 	id, _ := a.With["chunkserver"].(layout.ChunkserverID)
 	role, _ := a.With[roleKey].(string)
-	text := a.Message(a.Kind.Text)
+	text := a.Text()
 	m := &metav1.Alarm{
-		Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.Title, Text: text.Plain(), TextParts: apistate.NewParts(text),
+		Id: a.Kind.ID, Severity: string(a.Kind.Severity), Title: a.Kind.GeneralTitle(), Text: text.Plain(), TextParts: apistate.NewParts(text),
 		Chunkserver: uint64(id), Machine: a.Machine(), Role: role, Subject: a.Subject(), Objects: objects(a),
 	}
 	m.Steps, m.Remedy, m.Actions = remedy.Fields()

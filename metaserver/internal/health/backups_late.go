@@ -17,13 +17,13 @@ func failingRemedy(b backups.Problem) action.Remedy {
 		b.Job.GetId(), action.BackupJobs)}
 }
 
-// overdueCause returns a sentence about the job of an overdue backup, after a space, or "".
+// overdueCause returns a sentence about the job of an overdue backup, without its full stop, or "".
 func overdueCause(b backups.Problem) string {
 	switch {
 	case b.Cause != "":
-		return " Its job reports: " + sentence(b.Cause) + "."
+		return "Its job reports: " + sentence(b.Cause)
 	case b.Job.GetTotal() > 0:
-		return fmt.Sprintf(" Job %d has copied %s of %s.", b.Job.GetId(), format.SizeWithUnit(b.Job.GetDone()), format.SizeWithUnit(b.Job.GetTotal()))
+		return fmt.Sprintf("Job %d has copied %s of %s", b.Job.GetId(), format.SizeWithUnit(b.Job.GetDone()), format.SizeWithUnit(b.Job.GetTotal()))
 	}
 	return ""
 }

@@ -32,28 +32,28 @@ func (p *problems) etcdMemberProblems(v *etcdmembers.View) {
 		a := alarm.EtcdSilent.Raise(alarm.With{"member": fmt.Sprintf("on %s (%s)", name, cmp.Or(m.Address, m.Name))}).On(m.MachineName)
 		switch {
 		case m.Gone:
-			a = a.WithRemedy("The cluster replaces this copy by itself, as soon as that leaves a quorum.")
+			a = a.WithRemedy(action.Words("The cluster replaces this copy by itself, as soon as that leaves a quorum."))
 		case m.Responds:
-			a = a.WithAdvice(action.Format("Its daemon runs, but does not keep up with the others: check the network and the firewall between %s "+
+			a = a.WithRemedy(action.Format("Its daemon runs, but does not keep up with the others: check the network and the firewall between %s "+
 				"and the other machines, and read the log there (%s).", name, action.ServiceLog))
 		default:
 			remove := action.MachineRemoveAny
 			if m.MachineName != "" {
 				remove = action.MachineRemove.With(m.MachineName)
 			}
-			a = a.WithSteps(action.Remedy{
+			a = a.WithRemedy(
 				action.Format("Start the service ashlar on %s, and read its log there (%s).", name, action.ServiceLog),
 				rejoinRemedy(1),
 				action.Format("If it is lost with its disks, remove it: %s.", remove.If(action.Lost)),
 				action.Words("Administration continues while more than half of the copies respond."),
-			})
+			)
 		}
 		p.out = append(p.out, a)
 	}
 	if voters := etcdVoters(v); len(voters) < etcdmembers.Wanted && v.Machines > 1 {
 		a := alarm.EtcdNotRedundant.Raise(alarm.With{"machines": strings.Join(voters, " or ")})
 		if staying := slices.DeleteFunc(slices.Clone(v.Members), func(m etcdmembers.Member) bool { return m.Gone }); len(staying)+len(v.Spares) >= etcdmembers.Wanted {
-			a = a.WithRemedy("The cluster is adding copies. They count once all three are running and have caught up.")
+			a = a.WithRemedy(action.Words("The cluster is adding copies. They count once all three are running and have caught up."))
 		}
 		p.out = append(p.out, a)
 	}

@@ -30,7 +30,7 @@ func TestEtcdMemberProblems(t *testing.T) {
 		got := ""
 		p.etcdMemberProblems(&etcdmembers.View{Members: list, Machines: len(list)})
 		for _, a := range p.out {
-			got += a.Text() + " " + a.Remedy()
+			got += a.Text().Plain() + " " + a.Remedy().Plain()
 		}
 		if len(p.out) != min(len(want), 1) || !strings.Contains(got, want) {
 			t.Errorf("got %q, want one alarm with %q", got, want)
@@ -54,7 +54,7 @@ func TestSlowEtcd(t *testing.T) {
 	} {
 		p := &problems{m: &c.m}
 		p.etcdSpeedProblems()
-		if len(p.out) != min(len(c.want), 1) || c.want != "" && !strings.Contains(p.out[0].Text(), c.want) {
+		if len(p.out) != min(len(c.want), 1) || c.want != "" && !strings.Contains(p.out[0].Text().Plain(), c.want) {
 			t.Errorf("got %v, want %q", p.out, c.want)
 		}
 	}

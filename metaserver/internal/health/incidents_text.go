@@ -1,7 +1,6 @@
 package health
 
 import (
-	"cmp"
 	"maps"
 	"strings"
 
@@ -14,9 +13,6 @@ import (
 // incident omits such a cause if it names internals.
 var replicaCauses = kinds{alarm.DrainStuck, alarm.ReplicaKept, alarm.VolumeUnreconciled, alarm.TargetUntold, alarm.AccessLate}
 
-// withoutCause removes the cause from a text.
-var withoutCause = strings.NewReplacer(": {cause}", "", " {cause}.", "")
-
 // text returns what the causes of an incident say. Only the first error is quoted, and only in short.
 func (g *grouping) text(causes alarmList) action.Text {
 	if causes.has(clockAlarms...) {
@@ -26,18 +22,12 @@ func (g *grouping) text(causes alarmList) action.Text {
 	quoted := false
 	shown, omitted := fewOfEach(causes)
 	for _, a := range shown {
-		text := cmp.Or(a.raised.Kind.PlainText, a.raised.Kind.Text)
-		values := g.plainValues(a)
-		if quoted || values["cause"] == "" {
-			text = withoutCause.Replace(text)
+		text, values := a.raised.Kind.Text, g.plainValues(a)
+		if quoted {
+			text = alarm.WithoutCause(text)
 		}
-		quoted = quoted || strings.Contains(text, "{cause}")
-		if cause, _ := values["cause"].(string); strings.HasSuffix(cause, "?") {
-			text = strings.ReplaceAll(text, "{cause}.", "{cause}")
-		}
-		if text != alarm.NoText {
-			sentences = append(sentences, a.raised.Kind.Raise(values).Message(text))
-		}
+		quoted = quoted || values["cause"] != "" && strings.Contains(text, "{cause}")
+		sentences = append(sentences, a.raised.Kind.Raise(values).Message(text))
 	}
 	if omitted > 0 {
 		sentences = append(sentences, action.Format("There %s %d more like that.", one(omitted, "is", "are"), omitted))
@@ -55,18 +45,11 @@ func (g *grouping) plainValues(a *alarmNode) alarm.With {
 		values["cause"] = ""
 	}
 	if c, known := g.Servers[chunkserverOf(a)]; known {
-		switch {
-		case a.is(alarm.DiskFailed) && c.Up:
+		if a.is(alarm.DiskFailed) && c.Up {
 			values["cause"] = apistate.DiskCause(cause)
-		case a.is(alarm.DiskFull):
-			values["cause"] = apistate.DiskCause(g.fullBelow()[c.ID])
 		}
-		values["disk"] = c.Address
 		if c.Location != nil {
 			values["disk"] = c.Location.String()
-		}
-		if values["drive"] == nil {
-			values["drive"] = g.driveName(c)
 		}
 	}
 	return values

@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -26,11 +27,11 @@ func exampleValues(kind *alarm.Kind) alarm.With {
 	const internal = "copyset 1 on chunkserver 3"
 	special := alarm.With{
 		"chunkserver": layout.ChunkserverID(3), "machine": "m3", "cause": internal + ": timeout. Restart the chunkserver.",
-		"copysets": internal, "chunkservers": internal, "example": internal, "peers": internal, "progress": internal, "daemon": internal,
-		"daemons": internal, "effects": internal, "state": internal, "phase": internal,
+		"copysets": internal, "example": internal, "peers": internal, "progress": internal, "daemon": internal,
+		"daemons": internal, "state": internal, "phase": internal,
 	}
-	values := alarm.With{"service": "x", "wait": "x"}
-	for _, m := range placeholder.FindAllStringSubmatch(kind.Text+kind.Remedy, -1) {
+	values := alarm.With{}
+	for _, m := range placeholder.FindAllStringSubmatch(kind.Text+kind.Detail+kind.Remedy.Plain(), -1) {
 		values[m[1]] = "x"
 		if v, ok := special[m[1]]; ok {
 			values[m[1]] = v
@@ -55,10 +56,17 @@ func TestIncidentsArePlain(t *testing.T) {
 		if apistate.Internal(text) != "" || malformed.MatchString(text) || strings.Contains(i.GetTitle(), "quorum") {
 			t.Errorf("%s: %s", kind.ID, text)
 		}
+		if title := kind.GeneralTitle(); apistate.Internal(title) != "" || malformed.MatchString(title) {
+			t.Errorf("%s: the alarm has the title %q", kind.ID, title)
+		}
 		marked(t, i.GetText(), i.GetTextParts())
 		for _, step := range i.GetSteps() {
 			marked(t, step.GetText(), step.GetParts())
 		}
+	}
+
+	if senders := twoDown(3, 0).named([]placement.Daemon{{Chunkserver: 1}, {Gateway: 1}}); apistate.Internal(senders) != "" {
+		t.Errorf("the alarms about links name %q", senders)
 	}
 
 	sources := []string{"*.go", "../auth/notes.go", "../upgrade/problem.go"}
@@ -77,17 +85,17 @@ func TestIncidentsArePlain(t *testing.T) {
 // the kinds that share a clause.
 func TestPlainTitles(t *testing.T) {
 	for _, kind := range alarm.All {
-		singular := placeholder.FindAllString(kind.PlainTitle, -1)
+		singular := placeholder.FindAllString(kind.Title, -1)
 		if len(singular) > 1 || len(singular) == 1 && titleNames[singular[0]] == nil {
-			t.Errorf("%s: the title %q has the placeholders %q", kind.ID, kind.PlainTitle, singular)
+			t.Errorf("%s: the title %q has the placeholders %q", kind.ID, kind.Title, singular)
 		}
-		if p := kind.PlainPlural; p != "" && (!slices.Equal(placeholder.FindAllString(p, -1), singular) || apistate.Internal(p) != "") {
-			t.Errorf("%s: the plural %q does not fit %q", kind.ID, p, kind.PlainTitle)
+		if p := kind.Plural; p != "" && (!slices.Equal(placeholder.FindAllString(p, -1), singular) || apistate.Internal(p) != "") {
+			t.Errorf("%s: the plural %q does not fit %q", kind.ID, p, kind.Title)
 		}
 	}
 	for _, f := range families {
 		for _, kind := range f.kinds[1:] {
-			if first := f.kinds[0]; f.title == nil && (kind.PlainTitle != first.PlainTitle || kind.PlainPlural != first.PlainPlural) {
+			if first := f.kinds[0]; f.title == nil && (kind.Title != first.Title || kind.Plural != first.Plural) {
 				t.Errorf("%s and %s share a clause, but not their titles", first.ID, kind.ID)
 			}
 		}
@@ -123,8 +131,8 @@ func TestPartsOfIncidents(t *testing.T) {
 	a, i := status.GetAlarms()[0], status.GetIncidents()[0]
 	step := withFullStop(i.GetSteps()[0])
 	for _, c := range []struct{ got, begins, ends string }{
-		{marked(t, a.GetText(), a.GetTextParts()), "[disk 3 Chunkserver 3] (d) is down", "last seen [time 1000 1970-01-01T00:00:01Z]."},
-		{marked(t, i.GetText(), i.GetTextParts()), "[disk 3 Disk 3] (", "was last seen [time 1000 1970-01-01T00:00:01Z]."},
+		{marked(t, a.GetText(), a.GetTextParts()), "[disk 3 Disk 3] (d) is down", "last seen [time 1000 1970-01-01T00:00:01Z]."},
+		{marked(t, i.GetText(), i.GetTextParts()), "[disk 3 Disk 3] (", "is down, last seen [time 1000 1970-01-01T00:00:01Z]."},
 		{marked(t, step.GetText(), step.GetParts()), "See ", "[command 0 journalctl -u ashlar]."},
 	} {
 		if !strings.HasPrefix(c.got, c.begins) || !strings.HasSuffix(c.got, c.ends) {

@@ -25,7 +25,7 @@ type family struct {
 	only func(*grouping, *alarmNode) bool
 	// key is the same for the causes that are one incident. If it is nil, each is an incident of its own.
 	key func(*grouping, *alarmNode) string
-	// title replaces the title in the table of alarms, and also begins with a small letter. It may be nil.
+	// title replaces the title in the table of alarms. It may be nil.
 	title func(*grouping, alarmList) string
 }
 
@@ -35,7 +35,10 @@ var spaceAlarms = kinds{alarm.DiskFull, alarm.DiskNearlyFull, alarm.DiskFilling}
 var families = []family{
 	{kinds: kinds{alarm.MachineDown}, key: together},
 	{kinds: kinds{alarm.DaemonFailing}, only: isDiskDaemon, title: naming("disk {diskIDs} does not start", "disks {diskIDs} do not start")},
-	{kinds: kinds{alarm.SystemDiskFull, alarm.SystemDiskFilling}, key: together},
+	{
+		kinds: kinds{alarm.SystemDiskFull, alarm.SystemDiskFilling}, key: together,
+		title: naming("the system disk of {machines} is running out of space", "the system disks of {machines} are running out of space"),
+	},
 
 	{kinds: kinds{alarm.ChunkserverDown}, key: machineOf},
 	{kinds: kinds{alarm.DiskFailed}, key: machineOf},
@@ -52,14 +55,14 @@ var families = []family{
 	{kinds: kinds{alarm.Unreached, alarm.Silent, alarm.GatewayCutOff}, key: together, title: (*grouping).networkTitle},
 	{
 		kinds: kinds{alarm.GatewayDown, alarm.PortalDown}, only: lacksLink, key: together,
-		title: naming(alarm.PortalDown.PlainTitle, alarm.PortalDown.PlainPlural),
+		title: naming(alarm.PortalDown.Title, alarm.PortalDown.Plural),
 	},
 	{kinds: kinds{alarm.HostWithoutPath}, key: together},
 	{kinds: kinds{alarm.PathLost}, key: together},
 	{kinds: kinds{alarm.LoginRefused}, key: together},
 
 	{kinds: kinds{alarm.VolumeLostBlocks}, key: together},
-	{key: together, kinds: kinds{
+	{key: together, title: naming("the restored metadata is older than the data on the disks", ""), kinds: kinds{
 		alarm.VolumeDoubted, alarm.VolumeGone, alarm.VolumeTruncated, alarm.VolumeUnreconciled, alarm.VolumeUnrecorded, alarm.ImportUnknown, alarm.Strays,
 		alarm.DeletionUnknown,
 	}},
@@ -115,16 +118,16 @@ func (g *grouping) title(causes alarmList) string {
 	var clauses []string
 	for _, c := range order {
 		kind := members[c][0].raised.Kind
-		title := naming(cmp.Or(kind.PlainTitle, uncapital(kind.Title)), kind.PlainPlural)
+		title := naming(kind.Title, kind.Plural)
 		if c.family != nil && c.family.title != nil {
 			title = c.family.title
 		}
-		clauses = append(clauses, title(g, members[c]))
+		clauses = append(clauses, uncapital(title(g, members[c])))
 	}
 	return capital(strings.Join(slices.Compact(clauses), ", and "))
 }
 
-// naming returns a title that fills in a placeholder, as described at alarm.Kind.PlainTitle.
+// naming returns a title that fills in a placeholder, as described at alarm.Kind.Title.
 func naming(singular, plural string) func(*grouping, alarmList) string {
 	return func(g *grouping, causes alarmList) string {
 		for placeholder, list := range titleNames {

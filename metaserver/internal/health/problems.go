@@ -27,7 +27,7 @@ func (p *problems) raise(k *alarm.Kind, values alarm.With) { p.out = append(p.ou
 func (p *problems) advise(remedy action.Remedy) {
 	last := &p.out[len(p.out)-1]
 	if !remedy.Empty() {
-		*last = last.WithSteps(remedy)
+		*last = last.WithRemedy(remedy...)
 	}
 }
 
@@ -103,17 +103,10 @@ func (p *problems) controlProblems() {
 	}
 }
 
-// copysetList formats copysets as "Copyset 3 is" or "3 copysets (1, 2, 3) are".
-func copysetList(ids []layout.CopysetID) string { return copysets(ids) + one(len(ids), " is", " are") }
-
-// copysetsHave is copysetList with "has" or "have".
-func copysetsHave(ids []layout.CopysetID) string {
-	return copysets(ids) + one(len(ids), " has", " have")
-}
-
+// copysets formats ids as "copyset 3" or "3 copysets (1, 2, 3)".
 func copysets(ids []layout.CopysetID) string {
 	if len(ids) == 1 {
-		return fmt.Sprintf("Copyset %d", ids[0])
+		return fmt.Sprintf("copyset %d", ids[0])
 	}
 	var names []string
 	for _, id := range ids[:min(len(ids), listMax)] {

@@ -32,7 +32,7 @@ func (p *problems) copysetProblems() {
 		}
 	}
 	if c, ok := examples[clusterview.Stopped]; ok {
-		p.raise(alarm.NoQuorum, alarm.With{"copysets": copysetList(ids[clusterview.Stopped]), "example": p.WhyStalled(c.Record.ID, c, true)})
+		p.raise(alarm.NoQuorum, alarm.With{"copysets": copysets(ids[clusterview.Stopped]), "example": p.WhyStalled(c.Record.ID, c, true)})
 		p.advise(p.stoppedRemedy())
 	}
 	if degraded := p.growthProblems(slices.Concat(ids[clusterview.Lacking], ids[clusterview.BelowCount])); len(degraded) > 0 {
@@ -44,7 +44,7 @@ func (p *problems) copysetProblems() {
 		if l.Entries == 0 {
 			example = fmt.Sprintf("chunkserver %d has lost contact with the leader on chunkserver %d", l.Chunkserver, c.LeaderOn)
 		}
-		p.raise(alarm.Lagging, alarm.With{"copysets": copysetsHave(ids[clusterview.Lagging]), "copyset": c.Record.ID, "example": example})
+		p.raise(alarm.Lagging, alarm.With{"copysets": copysets(ids[clusterview.Lagging]), "copyset": c.Record.ID, "example": example})
 		p.advise(action.Remedy{
 			action.Words("A disk that was offline catches up automatically."),
 			action.Format("Otherwise, check the network and %s.", p.disksOn(ascending(behind)...)),
@@ -90,7 +90,7 @@ func (p *problems) degradedProblem(ids []layout.CopysetID) {
 	if since := p.OneCopySince(p.copysetsOf(ids)...); since != 0 {
 		risk = action.Format("there has been one copy since %s, and a disk failure may lose data", clockTime(since))
 	}
-	p.raise(alarm.Degraded, alarm.With{"copysets": copysetsHave(ids), "risk": risk, "copyset": c.Record.ID, "example": example})
+	p.raise(alarm.Degraded, alarm.With{"copysets": copysets(ids), "risk": risk, "copyset": c.Record.ID, "example": example})
 	unexplained := slices.DeleteFunc(slices.Clone(vs), func(v placement.Violation) bool { return p.awaitsReturn(p.copysets[v.Copyset], v.Chunkserver) })
 	p.advise(p.remedy(unexplained).Or(p.returnRemedy(p.copysetsOf(ids))))
 }
@@ -110,7 +110,7 @@ func (p *problems) moveProblems() {
 	}
 	for _, s := range p.Cluster.Chunkservers {
 		if sets := waiting[s.ID]; len(sets) > 0 && !s.Up {
-			p.raise(alarm.MoveWaits, alarm.With{"copysets": copysetList(sets), "chunkserver": s.ID})
+			p.raise(alarm.MoveWaits, alarm.With{"copysets": copysets(sets), "chunkserver": s.ID, "disk": diskName(s)})
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
@@ -197,7 +198,9 @@ func (p *problems) diskProblems() {
 	for _, c := range p.Cluster.Chunkservers {
 		switch {
 		case c.DiskError != "" && c.Up:
-			p.raise(alarm.DiskFailed, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.DiskError, "progress": p.moving(c)})
+			p.raise(alarm.DiskFailed, alarm.With{
+				"chunkserver": c.ID, "drive": p.driveName(c), "disk": diskName(c), "cause": c.DiskError, "progress": p.moving(c),
+			})
 			p.advise(p.failedRemedy(c))
 		case c.Slow != "" && c.Up:
 			p.raise(alarm.DiskSlow, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": c.Slow})
@@ -212,11 +215,11 @@ func (p *problems) diskProblems() {
 		}
 		switch used := c.Used * 100 / c.Capacity; {
 		case p.fullBelow()[c.ID] != "":
-			p.raise(alarm.DiskFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c)})
+			p.raise(alarm.DiskFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c), "cause": apistate.DiskCause(p.fullBelow()[c.ID])})
 			p.advise(p.freeSpace(p.fullBelow().disks()))
 			continue
 		case used >= 100:
-			p.raise(alarm.DiskFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c)})
+			p.raise(alarm.DiskFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c), "cause": ""})
 		case used >= fullUrgent:
 			p.raise(alarm.DiskNearlyFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c), "percent": used})
 		case used >= fullPercent:
@@ -233,11 +236,11 @@ func (p *cluster) moving(c topology.Chunkserver) string {
 	vs := p.violationsOn(c.ID)
 	switch {
 	case c.Copysets == 0:
-		return "All its replicas have moved to other chunkservers"
+		return "All its replicas have moved to other disks"
 	case len(vs) == 0 || clusterview.Proceeds(vs):
-		return fmt.Sprintf("Its replicas are being rebuilt on other chunkservers (%d left)", c.Copysets)
+		return fmt.Sprintf("Its replicas are being rebuilt on other disks (%d left)", c.Copysets)
 	case clusterview.MostUrgent(vs).Blocker == placement.Waiting:
-		return "If it does not respond within a minute, its replicas are rebuilt on other chunkservers"
+		return "If it does not respond within a minute, its replicas are rebuilt on other disks"
 	}
 	return fmt.Sprintf("%d copysets are missing a replica, and %s", c.Copysets, clusterview.Obstacle(clusterview.MostUrgent(vs)))
 }

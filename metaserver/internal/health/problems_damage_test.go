@@ -40,7 +40,7 @@ func TestDamageIsNamed(t *testing.T) {
 	p.damageProblems(func() map[layout.VolumeID]*catalog.StoredCopy { return storedCopies })
 	want := "repair: 6 (8192 bytes at offset 61440 of volume db, 4096 bytes at offset 2097152 of the base of volume vm, " +
 		"4096 bytes at offset 8192 of the base of snapshot db@monday, 4096 bytes at offset 4096 of snapshot db@monday)."
-	if len(p.out) != 1 || !strings.HasSuffix(p.out[0].Text(), want) {
+	if len(p.out) != 1 || !strings.HasSuffix(p.out[0].Text().Plain(), want) {
 		t.Errorf("%v", p.out)
 	}
 }
@@ -74,7 +74,7 @@ func TestDamageOfUnrecordedVolume(t *testing.T) {
 		m:       &Input{Scrubs: map[layout.ChunkserverID]*metav1.Scrubbing{7: scrub}},
 	}
 	p.damageProblems(func() map[layout.VolumeID]*catalog.StoredCopy { return nil })
-	if len(p.out) != 1 || !strings.HasSuffix(p.out[0].Remedy(), "(ashlar volume purge 9).") {
+	if len(p.out) != 1 || !strings.HasSuffix(p.out[0].Remedy().Plain(), "(ashlar volume purge 9).") {
 		t.Errorf("%v", p.out)
 	}
 }

@@ -49,7 +49,7 @@ func (p *problems) absenceProblems(c topology.Chunkserver) {
 		p.raise(alarm.DiskMissing, alarm.With{"chunkserver": c.ID, "drive": p.driveName(c)})
 	case p.unreadable(c) && !c.Up: // diskProblems has the others
 		cause := sentence(p.ReportedDisk(c).GetError())
-		p.raise(alarm.DiskFailed, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "cause": cause, "progress": p.moving(c)})
+		p.raise(alarm.DiskFailed, alarm.With{"chunkserver": c.ID, "drive": p.driveName(c), "disk": diskName(c), "cause": cause, "progress": p.moving(c)})
 	default:
 		return
 	}

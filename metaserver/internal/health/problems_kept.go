@@ -35,7 +35,7 @@ func (p *cluster) keptReplicas() map[layout.ChunkserverID][]keptReplica {
 // drained, they are the reason why the drain is stuck.
 func (p *problems) keptProblems(c topology.Chunkserver, kept []keptReplica) {
 	k := kept[0]
-	cause := fmt.Sprintf("Copyset %d: %s", k.copyset, k.Cause)
+	cause := fmt.Sprintf("copyset %d: %s", k.copyset, k.Cause)
 	if c.Draining {
 		p.raise(alarm.DrainStuck, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": c.Copysets + c.FormerCopysets, "cause": cause})
 	} else {

@@ -14,7 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// named formats daemons as "chunkservers 1, 2 and gateway g". The names in more are appended.
+// named formats daemons as "disks 1, 2 and gateway g". The names in more are appended.
 func (p *cluster) named(all []placement.Daemon, more ...string) string {
 	var chunkservers, gateways, parts []string
 	order := func(a, b placement.Daemon) int {
@@ -28,7 +28,7 @@ func (p *cluster) named(all []placement.Daemon, more ...string) string {
 		}
 	}
 	if n := len(chunkservers); n > 0 {
-		parts = append(parts, one(n, "chunkserver ", "chunkservers ")+format.Few(chunkservers, listMax))
+		parts = append(parts, one(n, "disk ", "disks ")+format.Few(chunkservers, listMax))
 	}
 	if n := len(gateways); n > 0 {
 		parts = append(parts, one(n, "gateway ", "gateways ")+format.Few(gateways, listMax))
@@ -51,22 +51,18 @@ func (p *problems) linkProblems() {
 	for _, c := range p.Cluster.Chunkservers {
 		var own []string
 		if p.m.Unreachable[c.ID] != "" && c.Up {
-			own = []string{"this metaserver"}
+			own = []string{"the active metadata service"}
 		}
 		if n := len(from[c.ID]) + len(own); n > 0 {
 			p.raise(alarm.Unreached, alarm.With{
-				"chunkserver": c.ID, "address": c.Address, "daemons": p.named(from[c.ID], own...) + one(n, " does", " do"),
+				"chunkserver": c.ID, "address": c.Address, "senders": p.named(from[c.ID], own...) + one(n, " does", " do"),
 				"cause": cmp.Or(causes[c.ID], p.m.Unreachable[c.ID]),
 			})
 		}
 	}
 	for _, g := range p.Cluster.Gateways {
-		effect := "I/O to those copysets through this gateway is stalled"
-		if g.CutOff && g.Announced() {
-			effect = "ALUA directs hosts to the other gateways, and a host without another path has to wait"
-		}
 		if len(missed[g.ID]) > 0 {
-			p.raise(alarm.GatewayCutOff, alarm.With{"gateway": g.Name, "chunkservers": p.named(missed[g.ID]), "effect": effect})
+			p.raise(alarm.GatewayCutOff, alarm.With{"gateway": g.Name, "disks": p.named(missed[g.ID])})
 		}
 	}
 }
@@ -105,7 +101,7 @@ func (p *problems) silenceProblems() (unknown bool) {
 		}
 	}
 	if n := len(others); n > 0 {
-		p.raise(alarm.Silent, alarm.With{"chunkservers": capital(p.named(others)) + one(n, " is running", " are running"), "address": p.m.Address})
+		p.raise(alarm.Silent, alarm.With{"senders": capital(p.named(others)) + one(n, " is running", " are running"), "address": p.m.Address})
 		for _, d := range first(others, objectsMax) {
 			p.about("chunkserver", d.Chunkserver.String())
 		}
@@ -117,7 +113,7 @@ func (p *problems) silenceProblems() (unknown bool) {
 func (p *problems) listProblems(list string, c election.Candidate, heard, silent []placement.Daemon) {
 	have := func(all []placement.Daemon) string { return capital(p.named(all)) + one(len(all), " has", " have") }
 	if len(heard) > 0 {
-		p.raise(alarm.ListLacks, alarm.With{"daemons": have(heard), "list": list, "name": c.Name, "address": c.Address})
+		p.raise(alarm.ListLacks, alarm.With{"senders": have(heard), "list": list, "name": c.Name, "address": c.Address})
 	}
 	if len(silent) == 0 {
 		return
@@ -132,5 +128,5 @@ func (p *problems) listProblems(list string, c election.Candidate, heard, silent
 	if len(unheard) > 0 {
 		gateways = " None comes from " + p.named(unheard) + " either, perhaps for the same reason."
 	}
-	p.raise(alarm.ListLacksActive, alarm.With{"daemons": have(silent), "list": list, "name": c.Name, "address": c.Address, "gateways": gateways})
+	p.raise(alarm.ListLacksActive, alarm.With{"senders": have(silent), "list": list, "name": c.Name, "address": c.Address, "gateways": gateways})
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
@@ -49,15 +48,18 @@ func checkService(m *metav1.Machine) action.Text {
 }
 
 func (p *problems) daemonFailing(m *metav1.Machine, d *metav1.MachineDaemon) {
+	p.raise(alarm.DaemonFailing, alarm.With{
+		"machine": m.GetName(), "service": serviceName(d), "cause": sentence(cmp.Or(d.GetError(), "it has exited several times within minutes")),
+	})
+
+	// The daemon's name is part of the alarm's subject, under which the alarm is stored.
 	name := clusterview.DaemonName(d)
 	if c := p.Servers[layout.ChunkserverID(d.GetChunkserver())]; c.Location != nil {
 		name += " (" + diskName(c) + ")"
 	}
-	p.raise(alarm.DaemonFailing, alarm.With{
-		"machine": m.GetName(), "daemon": name, "cause": sentence(cmp.Or(d.GetError(), "it has exited several times within minutes")),
-	})
+	p.out[len(p.out)-1].With["daemon"] = name
 	p.out[len(p.out)-1].With[roleKey] = d.GetRole()
-	p.out[len(p.out)-1].With["service"] = serviceName(d)
+
 	if d.GetChunkserver() != 0 {
 		p.about("chunkserver", fmt.Sprint(d.GetChunkserver()))
 	} else if d.GetName() != "" && (d.GetRole() == clusterview.RoleGateway || d.GetRole() == clusterview.RoleMetaserver) {
@@ -74,6 +76,8 @@ func (p *problems) daemonFailing(m *metav1.Machine, d *metav1.MachineDaemon) {
 // serviceName names a daemon by what it does.
 func serviceName(d *metav1.MachineDaemon) string {
 	switch {
+	case d.GetChunkserver() != 0 && d.GetDir() == "":
+		return fmt.Sprintf("the daemon of disk %d", d.GetChunkserver())
 	case d.GetChunkserver() != 0:
 		return fmt.Sprintf("the daemon of disk %d (%s)", d.GetChunkserver(), d.GetDir())
 	case d.GetRole() == clusterview.RoleChunkserver:
@@ -87,27 +91,17 @@ const daemonsMax = 30
 
 func (p *problems) machineDown(m *metav1.Machine) {
 	var daemons []string
-	effects := ""
-	for _, d := range first(m.GetKnownDaemons(), daemonsMax) {
-		if d.GetRole() == clusterview.RoleGateway && d.GetName() != "" {
-			effects += fmt.Sprintf(" Gateway %s (%s) is down too.%s", d.GetName(), d.GetAddress(), p.otherPaths(d.GetName()))
-		} else {
-			daemons = append(daemons, clusterview.DaemonName(d))
+	effect := ""
+	for _, d := range m.GetKnownDaemons() {
+		daemons = append(daemons, clusterview.DaemonName(d))
+		if d.GetRole() == clusterview.RoleGateway {
+			effect = cmp.Or(effect, p.otherPaths(d.GetName()))
 		}
 	}
-	if n := len(m.GetKnownDaemons()) - daemonsMax; n > 0 {
-		daemons = append(daemons, fmt.Sprintf("%d more daemons", n))
-	}
-	with := ""
-	if n := len(daemons); n > 0 {
-		with = ", with " + strings.TrimPrefix(strings.Join(daemons[:n-1], ", ")+" and "+daemons[n-1], " and ")
-	}
-	vs := p.violationsWhere(func(v placement.Violation) bool { return p.MachineOf(v.Chunkserver) == m })
-	if n := len(slices.DeleteFunc(slices.Clone(vs), func(v placement.Violation) bool { return p.Condition(p.copysets[v.Copyset]) != clusterview.Lacking })); n > 0 {
-		effects += fmt.Sprintf(" %d %s missing a replica: data is safe, but one more failure may stop I/O.", n, one(n, "copyset is", "copysets are"))
-	}
-	p.raise(alarm.MachineDown, alarm.With{"machine": m.GetName(), "since": lastHeard(lastSeen(m)), "daemons": with, "effects": effects})
-	p.advise(p.machineRemedy(m, vs))
+	p.raise(alarm.MachineDown, alarm.With{
+		"machine": m.GetName(), "since": lastHeard(lastSeen(m)), "daemons": cmp.Or(enumerate(daemons, daemonsMax), "none"), "effect": effect,
+	})
+	p.advise(p.machineRemedy(m, p.violationsWhere(func(v placement.Violation) bool { return p.MachineOf(v.Chunkserver) == m })))
 }
 
 // machineRemedy returns the remedy for a machine that is down. vs are the violations of its replicas.

@@ -72,7 +72,7 @@ func (p *problems) oversizeProblems() {
 	for _, pool := range slices.Sorted(maps.Keys(pools)) {
 		o := pools[pool]
 		p.raise(alarm.CopysetsOversized, alarm.With{
-			"pool": pool, "copysets": copysetList(o.Copysets), "size": format.RoundedSize(o.Largest), "percent": 100 * o.Largest / o.Disk,
+			"pool": pool, "copysets": copysets(o.Copysets), "size": format.RoundedSize(o.Largest), "percent": 100 * o.Largest / o.Disk,
 		})
 		moves, templates := p.volumeNames(o.Moves), p.volumeNames(first(o.Templates, listMax))
 		p.about("volume", slices.Concat(templates, moves)...)

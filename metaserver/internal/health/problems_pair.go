@@ -57,7 +57,7 @@ func (p *problems) divergedProblem() {
 	}
 	if len(ids) > 0 {
 		c := p.copysets[ids[0]]
-		p.raise(alarm.Diverged, alarm.With{"copysets": copysetsHave(ids), "disks": p.disksOn(chunkserversOf(c.Record.Peers)...)})
+		p.raise(alarm.Diverged, alarm.With{"copysets": copysets(ids), "disks": p.disksOn(chunkserversOf(c.Record.Peers)...)})
 		p.advise(p.divergedRemedy(c, nil))
 	}
 }

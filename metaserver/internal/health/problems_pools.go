@@ -28,15 +28,15 @@ func (p *problems) poolProblems() {
 		return vs, slices.Compact(ids), clusterview.MostUrgent(vs)
 	}
 	if vs, ids, v := broken(placement.RuleZones); vs != nil {
-		p.raise(alarm.ZoneShared, alarm.With{"copysets": copysetsHave(ids), "copyset": v.Copyset, "zone": p.Servers[v.Chunkserver].Zone})
+		p.raise(alarm.ZoneShared, alarm.With{"copysets": copysets(ids), "zone": p.Servers[v.Chunkserver].Zone})
 		p.advise(p.remedy(vs))
 	}
 	if vs, ids, v := broken(placement.RulePool); vs != nil {
-		p.raise(alarm.WrongPool, alarm.With{"copysets": copysetsHave(ids), "chunkserver": v.Chunkserver, "other": p.Servers[v.Chunkserver].Pool, "pool": v.Pool})
+		p.raise(alarm.WrongPool, alarm.With{"copysets": copysets(ids), "chunkserver": v.Chunkserver, "other": p.Servers[v.Chunkserver].Pool, "pool": v.Pool})
 		p.advise(p.remedy(vs))
 	}
 	if vs, ids, v := broken(placement.RuleSurplus); vs != nil {
-		p.raise(alarm.Surplus, alarm.With{"copysets": copysetsHave(ids), "pool": v.Pool, "count": p.Cluster.Placement.Pools[v.Pool].Replicas})
+		p.raise(alarm.Surplus, alarm.With{"copysets": copysets(ids), "pool": v.Pool, "count": p.Cluster.Placement.Pools[v.Pool].Replicas})
 		p.advise(p.remedy(vs))
 	}
 	p.redundancyProblems()
@@ -68,7 +68,7 @@ func (p *problems) drainProblems(c topology.Chunkserver) {
 	}
 	vs := p.violationsOn(c.ID)
 	if len(vs) > 0 && !slices.Contains([]placement.Blocker{placement.Unblocked, placement.ReplicasBehind}, clusterview.MostUrgent(vs).Blocker) {
-		p.raise(alarm.DrainStuck, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": c.Copysets, "cause": capital(clusterview.Obstacle(clusterview.MostUrgent(vs)))})
+		p.raise(alarm.DrainStuck, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": c.Copysets, "cause": clusterview.Obstacle(clusterview.MostUrgent(vs))})
 	} else {
 		p.raise(alarm.Draining, alarm.With{"chunkserver": c.ID, "disk": diskName(c), "count": c.Copysets})
 	}

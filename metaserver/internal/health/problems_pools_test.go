@@ -29,7 +29,7 @@ func TestPoolFilling(t *testing.T) {
 			if len(p.out) > 0 != (trash == 0 && minute >= 210) {
 				t.Fatalf("%d bytes in the trash, minute %d: %v", trash, minute, p.out)
 			}
-			if minute == 210 && trash == 0 && !strings.Contains(p.out[0].Text(), "10.5 GiB of usable space left and grows by 24.0 GiB a day, so it will be full in 11h") {
+			if minute == 210 && trash == 0 && !strings.Contains(p.out[0].Text().Plain(), "10.5 GiB of usable space left and grows by 24.0 GiB a day, so it will be full in 11h") {
 				t.Error(p.out[0])
 			}
 		}

@@ -51,7 +51,7 @@ func (p *cluster) lostQuorum() (q lostQuorum) {
 	}
 	q.members, q.missing = ascending(q.members), ascending(q.missing)
 	if v.Run != nil {
-		q.remedy = p.salvageStuck().Or(alarm.SalvageRunning.Raise(nil).Steps())
+		q.remedy = p.salvageStuck().Or(alarm.SalvageRunning.Raise(nil).Remedy())
 	}
 	without = slices.DeleteFunc(without, func(c topology.Copyset) bool { return v.Run.Has(c.Record.ID) })
 	if len(without) > 0 {
@@ -123,7 +123,7 @@ func (p *problems) salvageProblems() {
 	if q := p.lostQuorum(); !q.remedy.Empty() {
 		for i, a := range p.out {
 			if q.causes(a) {
-				p.out[i] = a.WithSteps(q.remedy)
+				p.out[i] = a.WithRemedy(q.remedy...)
 			}
 		}
 	}

@@ -2,7 +2,6 @@ package health
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -33,7 +32,7 @@ func (p *problems) volumeProblems() {
 		if why := p.StoppedCopysets(v); why != "" {
 			waiting++
 			if waiting <= listMax {
-				p.raise(alarm.VolumeWaits, alarm.With{"volume": v.Name, "cause": why})
+				p.raise(alarm.VolumeWaits, alarm.With{"volume": v.Name, "example": capital(why)})
 			}
 		}
 	}
@@ -49,14 +48,13 @@ func (p *problems) pendingProblems(pending []catalog.Revocation) {
 			c, ok := p.copysets[id]
 			return ok && p.Condition(c) != clusterview.Stopped
 		})
-		n := len(v.Copysets)
 		switch {
 		case len(waiting) > 0 && v.Deleting:
-			p.raise(alarm.DeletionWaits, alarm.With{"volume": v.Name, "copysets": copysetList(waiting)})
+			p.raise(alarm.DeletionWaits, alarm.With{"volume": v.Name, "copysets": copysets(waiting)})
 		case len(waiting) > 0:
-			p.raise(alarm.AccessWaits, alarm.With{"volume": v.Name, "copysets": copysetList(waiting)})
+			p.raise(alarm.AccessWaits, alarm.With{"volume": v.Name, "copysets": copysets(waiting)})
 		case v.Late != "":
-			p.raise(alarm.AccessLate, alarm.With{"volume": v.Name, "copysets": one(n, "a copyset has", fmt.Sprintf("%d copysets have", n)), "cause": v.Late})
+			p.raise(alarm.AccessLate, alarm.With{"volume": v.Name, "cause": v.Late})
 		}
 	}
 }

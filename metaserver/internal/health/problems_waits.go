@@ -31,12 +31,12 @@ func (p *problems) waitProblems() {
 	if len(names) == 0 {
 		return
 	}
-	where := p.DescribeWait(longest)
-	if len(names) > 1 {
-		where = "for " + example + ", " + where
+	where := "volume " + example
+	if _, known := p.copysets[longest.Copyset]; known {
+		where = fmt.Sprintf("copyset %d of %s", longest.Copyset, where)
 	}
-	p.raise(alarm.CommandsWait, alarm.With{"volumes": phrase("volume", names), "example": where})
-	p.out[len(p.out)-1].With["wait"] = fmt.Sprintf("one has waited at gateway %s for %s", longest.Gateway, clusterview.Roughly(longest.For))
+	wait := fmt.Sprintf("one has waited at gateway %s for %s", longest.Gateway, clusterview.Roughly(longest.For))
+	p.raise(alarm.CommandsWait, alarm.With{"volumes": phrase("volume", names), "wait": wait, "example": where})
 	p.about("volume", names...)
 	p.advise(p.waitRemedy(longest))
 }

@@ -194,7 +194,7 @@ func TestDeadDiskIsNamed(t *testing.T) {
 		report(nil)
 		c.failover()
 		const want = "m2:/srv/d1, /dev/sdc1, serial S1?[2J{since}"
-		says(t, c.AwaitAlarm("chunkserver-down", patience).GetText(), "Chunkserver 1 ("+address+", "+want+") is down")
+		says(t, c.AwaitAlarm("chunkserver-down", patience).GetText(), "Disk 1 ("+address+", "+want+") is down")
 		if l := c.chunkserver(1).GetLocation(); l.GetSummary() != want || len(l.GetDrives()[0].GetModel()) > 100 {
 			t.Errorf("location: %v", l)
 		}

@@ -49,8 +49,8 @@ func TestRepairIsOneIncident(t *testing.T) {
 		c.raise(time.Minute, replaced, degraded)
 		c.raise(time.Minute, degraded, raised(alarm.BackupOverdue, "volume db"))
 		c.raise(time.Minute, degraded)
-		overdue := "warning: " + alarm.BackupOverdue.Title + " (volume db); 1 min"
-		c.history(down+"now "+alarm.Degraded.Title, overdue)
+		overdue := "warning: " + alarm.BackupOverdue.GeneralTitle() + " (volume db); 1 min"
+		c.history(down+"now "+alarm.Degraded.GeneralTitle(), overdue)
 		c.raise(time.Minute)
 		c.history(overdue, down+"14 min")
 		c.after(relatedWithin)

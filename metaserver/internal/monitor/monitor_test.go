@@ -128,7 +128,7 @@ func (c *cluster) open(want string) {
 }
 
 func raised(k *alarm.Kind, subject string) *metav1.Alarm {
-	a := &metav1.Alarm{Id: k.ID, Severity: string(k.Severity), Title: k.Title, Subject: subject, Text: k.ID + " " + subject}
+	a := &metav1.Alarm{Id: k.ID, Severity: string(k.Severity), Title: k.GeneralTitle(), Subject: subject, Text: k.ID + " " + subject}
 	_, _ = fmt.Sscanf(subject, "chunkserver %d", &a.Chunkserver)
 	_, _ = fmt.Sscanf(subject, "machine %s", &a.Machine)
 	return a

@@ -119,7 +119,7 @@ func (w *world) pass(d time.Duration, raised ...string) {
 			id, subject, _ := strings.Cut(key, " ")
 			k := alarm.All[slices.IndexFunc(alarm.All, func(k *alarm.Kind) bool { return k.ID == id })]
 			all = append(all, Alarm{
-				ID: id, Subject: subject, Severity: events.Severity(k.Severity), Title: k.Title, Since: since[key], Shown: since[key], Text: "text",
+				ID: id, Subject: subject, Severity: events.Severity(k.Severity), Title: k.GeneralTitle(), Since: since[key], Shown: since[key], Text: "text",
 				PartOf: partOf, Consequence: i >= len(causes),
 			})
 		}

@@ -36,7 +36,7 @@ func example() *message {
 			Text: "Machine m2 is down.", Remedy: "Start m2 and check its network.",
 		}}},
 		Changes: []change{{State: started, ID: "nfxgg2lemvxhi2lenbsxezlbmq", Severity: events.Warning, Since: since, Incident: Incident{
-			Cause: "machine-down", Title: "Machine m2 is down", Text: "Machine m2 was last seen 35 s ago.", Impact: "I/O continues.",
+			Cause: "machine-down", Title: "Machine m2 is down", Text: "Machine m2 is down, last seen 35 s ago.", Impact: "I/O continues.",
 			Remedy: "Start m2 and check its network.", Volumes: []string{"db"}, VolumeCount: 1, Hosts: []string{"iqn.2026-01.com.example:h1"}, HostCount: 1,
 		}}},
 	}
