@@ -2,6 +2,7 @@ package simnet
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -92,13 +93,16 @@ func (c *conn) endOutput(fd int, end func()) {
 // fillLocked moves what was written from the staging socket to the queue, as one write.
 func (o *outbox) fillLocked() {
 	before := len(o.queue)
-	var buffer [4 << 10]byte
+	const piece = 4 << 10
 	for len(o.queue) < queueMax {
-		n, _ := syscall.Read(o.staging[1], buffer[:]) // fails if there is nothing
+		if cap(o.queue)-len(o.queue) < piece {
+			o.queue = slices.Grow(o.queue, piece+len(o.queue)) // append grows by a quarter, and would copy the queue much more often
+		}
+		n, _ := syscall.Read(o.staging[1], o.queue[len(o.queue):len(o.queue)+piece]) // fails if there is nothing
 		if n <= 0 {
 			break
 		}
-		o.queue = append(o.queue, buffer[:n]...)
+		o.queue = o.queue[:len(o.queue)+n]
 	}
 	if o.small == before && len(o.queue)-before <= segmentMax {
 		o.small = len(o.queue)
