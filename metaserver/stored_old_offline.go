@@ -122,5 +122,5 @@ func (u *offlineUpgrade) oldMetaservers() (names []string) {
 // stillRunning returns the refusal because of an old daemon.
 func stillRunning(what string) error {
 	return apierr.New(apierr.Precondition, "%s, so nothing was changed. Install this release there and restart it (systemctl restart ashlar), "+
-		"or stop it. Then run this command again; a daemon counts as running for up to a minute after it has stopped", what)
+		"or stop it. Then run this command again", what)
 }

@@ -269,7 +269,12 @@ func unpackInstallations(t *testing.T, archive, files string) (*installations, k
 // passwords protect nothing else.
 func TestKeptInstallations(t *testing.T) {
 	for _, archive := range []string{"level-5", "level-6", "level-7", "level-8"} {
-		t.Run(archive, func(t *testing.T) { testKeptInstallations(t, archive) })
+		t.Run(archive, func(t *testing.T) {
+			if testing.Short() && (archive == "level-6" || archive == "level-7") {
+				t.Skip("long test: run make test-long") // TestKeptClusters opens the data of these releases too
+			}
+			testKeptInstallations(t, archive)
+		})
 	}
 }
 

@@ -22,8 +22,14 @@ func TestFaultOfflineUpgrade(t *testing.T) {
 	const initiator, offline = "iqn.1993-08.org.debian:01:abc", "ashlar cluster upgrade finish --offline"
 	s := newSite(t)
 	old := s.release(tooOldCommit, "E2E_050_BINARY")
-	machines, _ := s.setUpWithTwoPortals(old)
-	m1, m2, m3 := machines[0], machines[1], machines[2]
+	m1, m2, m3 := s.add("m1"), s.add("m2"), s.add("m3")
+	machines := []*machine{m1, m2, m3}
+	install(old, machines...)
+	m1.setUp(nil)
+	m2.setUp(m1)
+	m3.setUp(m1)
+	m1.awaitEtcd("m1 m2 m3")
+	m1.awaitHealthy()
 	m1.run("ashlar volume create v --size 1G")
 	var binding struct{ Target string }
 	m1.runJSON("ashlar volume bind v --no-chap --to "+initiator, &binding)
@@ -40,7 +46,7 @@ func TestFaultOfflineUpgrade(t *testing.T) {
 	cutPower(m3)
 	m3.boot()
 	m3.awaitLog("finish --offline")
-	m3.refuses(offline, "a metaserver of an earlier release is running")
+	m3.refuses(offline+" --timeout 10s", "a metaserver of an earlier release is running")
 	m1.retry("ashlar volume create during --size 16M")
 	h.verify("the reboot among old daemons")
 	if got := m3.diskFormat(); got != "5" {
@@ -62,10 +68,10 @@ func TestFaultOfflineUpgrade(t *testing.T) {
 	for _, m := range []*machine{m1, m2} {
 		m.startService()
 	}
-	m1.awaitOutput(offline, "earlier release")
+	m1.awaitOutput(offline+" --timeout 10s", "earlier release")
 	m3.stopDaemons()
 	m3.startService()
-	m1.retry(offline)
+	m1.run(offline)
 	m1.awaitHealthy()
 	h.start()
 	h.verify("the offline upgrade")

@@ -91,8 +91,8 @@ const (
 	// one such chunk, with its index as the offset, in ascending order. The request is fenced like a read, and follows all
 	// mutations that the copyset has accepted before it.
 	Op_OP_FIND_CHUNKS Op = 21
-	// OP_PAUSE and OP_SEAL are the steps of a move, on behalf of the metaserver (package storage/cut). They need feature
-	// level 6. OP_KEEP and OP_DROP undo both.
+	// OP_PAUSE and OP_SEAL are the steps of a move, on behalf of the metaserver (package storage/cut).
+	// OP_KEEP and OP_DROP undo both.
 	//
 	// OP_PAUSE is like OP_HOLD for one volume, but its version stays if the hold times out or a later one replaces it.
 	Op_OP_PAUSE Op = 22

@@ -6850,11 +6850,10 @@ type ChunkserverHeartbeatRequest struct {
 	// directory if that was earlier. A value below one that an earlier process reported also indicates an older copy.
 	LogOrigin uint64 `protobuf:"varint,16,opt,name=log_origin,json=logOrigin,proto3" json:"log_origin,omitempty"`
 	// log_position is the position of the raft log. Every acknowledged entry and vote advances it.
-	LogPosition uint64 `protobuf:"varint,17,opt,name=log_position,json=logPosition,proto3" json:"log_position,omitempty"`
-	// Daemons built from commit 8d75519 send none of the next three fields.
-	Links   *Links     `protobuf:"bytes,18,opt,name=links,proto3" json:"links,omitempty"`
-	Figures *Figures   `protobuf:"bytes,19,opt,name=figures,proto3" json:"figures,omitempty"`
-	Scrub   *Scrubbing `protobuf:"bytes,20,opt,name=scrub,proto3" json:"scrub,omitempty"`
+	LogPosition uint64     `protobuf:"varint,17,opt,name=log_position,json=logPosition,proto3" json:"log_position,omitempty"`
+	Links       *Links     `protobuf:"bytes,18,opt,name=links,proto3" json:"links,omitempty"`
+	Figures     *Figures   `protobuf:"bytes,19,opt,name=figures,proto3" json:"figures,omitempty"`
+	Scrub       *Scrubbing `protobuf:"bytes,20,opt,name=scrub,proto3" json:"scrub,omitempty"`
 	// stopping marks the last heartbeat of a graceful shutdown. The chunkserver is down from then on.
 	Stopping bool          `protobuf:"varint,21,opt,name=stopping,proto3" json:"stopping,omitempty"`
 	Location *DiskLocation `protobuf:"bytes,170,opt,name=location,proto3" json:"location,omitempty"` // as in RegisterChunkserverRequest, which a chunkserver may skip if no metaserver responds

@@ -40,7 +40,7 @@ type RecoverClusterRequest struct {
 	// progress_only returns only pending and errors. It ignores the other fields, and changes nothing.
 	ProgressOnly bool `protobuf:"varint,7,opt,name=progress_only,json=progressOnly,proto3" json:"progress_only,omitempty"`
 	// as_of_unix_ms, if not 0, ignores the backups, deletions and descriptions from that time on. The lost cluster may then
-	// be this one. An old metaserver ignores it, so check the reply to a dry run first.
+	// be this one.
 	AsOfUnixMs int64 `protobuf:"varint,330,opt,name=as_of_unix_ms,json=asOfUnixMs,proto3" json:"as_of_unix_ms,omitempty"`
 	// zero_lost is as in RestoreBackupRequest.
 	ZeroLost      bool `protobuf:"varint,310,opt,name=zero_lost,json=zeroLost,proto3" json:"zero_lost,omitempty"`

@@ -35,7 +35,7 @@ type RestoreBackupRequest struct {
 	Pool string `protobuf:"bytes,4,opt,name=pool,proto3" json:"pool,omitempty"`
 	// keep_identity gives the volumes their former NAA designators and serial numbers.
 	KeepIdentity bool `protobuf:"varint,5,opt,name=keep_identity,json=keepIdentity,proto3" json:"keep_identity,omitempty"`
-	// as_of_unix_ms is as in ListBackupsRequest. An old metaserver ignores it, so get the backup's id from ShowBackup.
+	// as_of_unix_ms is as in ListBackupsRequest.
 	AsOfUnixMs int64 `protobuf:"varint,330,opt,name=as_of_unix_ms,json=asOfUnixMs,proto3" json:"as_of_unix_ms,omitempty"`
 	// zero_lost keeps a volume whose backup is damaged, with zeroes in place of the ranges in Job.lost.
 	ZeroLost      bool `protobuf:"varint,310,opt,name=zero_lost,json=zeroLost,proto3" json:"zero_lost,omitempty"`

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
@@ -104,7 +105,7 @@ run the command as root on a machine with a metaserver. It raises the cluster to
 the lowest level of this release, converts no data, and can be repeated.`
 	c.Example = "  ashlar cluster upgrade finish\n  ashlar cluster upgrade finish --offline"
 	c.Flags().BoolVar(&offline, "offline", false, "raise a cluster that is too old to start with this release")
-	setDefaultTimeout(c, activeMax)
+	setDefaultTimeout(c, 2*time.Minute) // the election key of a stopped metaserver can stay for one
 	return c
 }
 

@@ -1,5 +1,4 @@
-// Package election elects the active metaserver of a cluster. It uses the keys of etcd's election recipe, because
-// earlier releases use that recipe.
+// Package election elects the active metaserver of a cluster. It uses the keys of etcd's election recipe.
 //
 //	PREFIX/TERM = {"name":…,"address":…,"version":…,"since_unix_ms":…,"instance":…}   one key per candidate; deleted with its lease
 //

@@ -97,7 +97,7 @@ func Start(ctx context.Context, opt Options) (*Cluster, error) {
 		"--metaservers", strconv.Itoa(opt.Metaservers), "--chunkservers", strconv.Itoa(opt.Chunkservers),
 		"--gateways", strconv.Itoa(opt.Gateways), "--volume", opt.Volume,
 	}, opt.Args...)
-	if opt.Workers > 0 { // earlier releases lack the flag
+	if opt.Workers > 0 {
 		c.args = append(c.args, "--workers", strconv.Itoa(opt.Workers))
 	}
 	if err := c.Restart(ctx); err != nil {
