@@ -55,7 +55,7 @@ var (
 	// strayText matches a value of which the parser has not removed a quotation mark or a comment.
 	strayText = regexp.MustCompile(`^["'\p{Pi}„]|\pC| [#;] `)
 	// namePadding matches what differs between the spellings of a name, once that is in lower case.
-	namePadding = regexp.MustCompile(`^\s*(export |set )?(aws|s3)?|[-_\s]`)
+	namePadding = regexp.MustCompile(`^\x{feff}?\s*(export\s+|set\s+)?(aws|minio)?_?(s3)?|[-_.\s]`)
 )
 
 // A field is a setting that ashlar uses. Its value is the usual name, without namePadding.
@@ -160,8 +160,10 @@ func (p profiles) addINI(text string) error {
 				continue
 			}
 			for _, nested := range key.NestedValues() {
-				name, value, _ := strings.Cut(nested, "=")
-				p.add(profile, name, value)
+				// The parser also returns the comments among them.
+				if name, value, _ := strings.Cut(nested, "="); !strings.ContainsAny(name, "#;") {
+					p.add(profile, name, value)
+				}
 			}
 		}
 	}
