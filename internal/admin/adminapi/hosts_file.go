@@ -21,7 +21,8 @@ type hostRow struct {
 
 // hostHeader describes the header of a table. It is zero in a list, or below a single title.
 type hostHeader struct {
-	columns int
+	// titled counts the columns that have a title.
+	columns, titled int
 	// name and initiator are the columns with the hosts' names and their initiator names, or -1.
 	name, initiator int
 }
@@ -201,7 +202,7 @@ func (r hostRow) initiatorColumn() int { return slices.IndexFunc(r.cells, initia
 // asHeader takes the cells of a row for titles.
 func (r hostRow) asHeader() hostHeader {
 	titles := r.titles()
-	header := hostHeader{columns: len(titles), name: -1, initiator: slices.IndexFunc(titles, initiatorTitle.MatchString)}
+	header := hostHeader{columns: len(titles), titled: len(r.filled()), name: -1, initiator: slices.IndexFunc(titles, initiatorTitle.MatchString)}
 	for _, title := range nameTitles {
 		if header.name < 0 {
 			header.name = slices.Index(titles, title)
@@ -254,6 +255,10 @@ func (r hostRow) hostName(header hostHeader, others []string) (string, error) {
 	inTable := header.columns > 0
 	// A row may lack cells at its end, or have more, as long as those up to the initiator name are below their titles.
 	aligned := len(r.cells) == header.columns || header.name < header.initiator && header.initiator == r.initiatorColumn()
+	// Two columns may be lined up with any number of tabs.
+	nameThenInitiator := header.titled == 2 && header.name == 0 && len(r.filled()) == 2 && r.cells[0] != "" && r.initiatorColumn() > 0
+	aligned = aligned || nameThenInitiator
+
 	switch {
 	case len(others) == 0 || inTable && header.name < 0:
 		return "", nil

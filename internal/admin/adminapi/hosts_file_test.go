@@ -36,6 +36,7 @@ func TestParseHosts(t *testing.T) {
 		"a,@1\nb,@2":                                                        "a=@1 b=@2",
 		"@1; a\n;\n@2; b":                                                   "a=@1 b=@2",
 		"a\t\t@1\nb\t@2":                                                    "a=@1 b=@2",
+		"Host\t\tIQN\na\t\t\t@1\nlong-name\t@2":                             "a=@1 long-name=@2",
 		"a @1\n'@2'  “b”":                                                   "a=@1 b=@2",
 		"\"NodeAddress\"\n\"@1\"":                                           "=@1",
 		"Host,Address\na,@1":                                                "a=@1",
