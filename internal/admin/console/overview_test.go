@@ -38,19 +38,19 @@ func TestIncidentAppearsOnce(t *testing.T) {
 	f.see("/machine?name=m3", "", "!m1 and m2 are down")
 }
 
-// TestWordingDoesNotChangeSteps: a step is one paragraph, and so is the whole remedy of an earlier release.
+// TestWordingDoesNotChangeSteps: a step is one paragraph, however many sentences it has.
 func TestWordingDoesNotChangeSteps(t *testing.T) {
 	const (
 		text    = `"Start it. If it hums, wait. See ashlar cluster tasks."`
 		actions = `actions { command: "cluster tasks" }`
+		parts   = `parts { text: "Start it. If it hums, wait. See " } parts { kind: "action" text: "ashlar cluster tasks" } parts { text: "." }`
+		steps   = "steps { text: " + text + actions + parts + "}"
 	)
-	for _, steps := range []string{"steps { text: " + text + actions + "}", ""} {
-		f := newFake(t)
-		f.reply("ClusterStatus", `incidents { id: "machine-down" severity: "warning" title: "Down" remedy: `+text+actions+steps+"}")
-		page := f.see("/", "", "Show the tasks").Body.String()
-		if !strings.Contains(page, `<p>Start it. If it hums, wait. See <code class="command">`) {
-			t.Errorf("with %q:\n%s", steps, page)
-		}
+	f := newFake(t)
+	f.reply("ClusterStatus", `incidents { id: "machine-down" severity: "warning" title: "Down" remedy: `+text+actions+steps+"}")
+	page := f.see("/", "", "Show the tasks").Body.String()
+	if !strings.Contains(page, `<p>Start it. If it hums, wait. See <code class="command">`) {
+		t.Error(page)
 	}
 }
 
