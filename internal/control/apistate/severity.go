@@ -5,4 +5,3 @@ const (
 	SeverityWarning  = "warning"
 	SeverityCritical = "critical"
 )
-
