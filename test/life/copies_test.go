@@ -244,7 +244,7 @@ func (w *twins) restoreMetadata() {
 	w.guard(func() {
 		w.Must("wipe etcd")
 		w.Must("start etcd")
-		w.Must("wait 1m ashlar recover --yes --metadata-file $DIR/metadata%d --older", w.writes)
+		w.Must("wait 1m ashlar recover --yes --metadata-file $DIR/metadata%d --older | grep 'The metadata is recovered'", w.writes)
 		w.awaitStatus()
 		w.Must("wait 1m ashlar volume show db -o json | grep -v '\"reconciling\": true'")
 	})

@@ -130,7 +130,10 @@ func TestSalvageFromStaleSurvivor(t *testing.T) {
 		}
 		s := session(t, db)
 		waiting := make(chan error, 1)
-		go func() { waiting <- s.Write(t.Context(), 0, 512, bytes.Repeat([]byte{3}, salvageProbe)) }()
+		go func() {
+			// The isolated gateway gets no reply to its ping, and may ask for a retry before it learns of the salvage.
+			waiting <- again(t, func(ctx context.Context) error { return s.Write(ctx, 0, 512, bytes.Repeat([]byte{3}, salvageProbe)) })
+		}()
 		r.script.Must(`wait ashlar session list -o json | grep '"in_flight": 1'`)
 		r.Gateways[0].Isolate()
 		r.restartMetaservers() // the gateway's stream ends, so it misses all exports but the last
