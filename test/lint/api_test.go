@@ -38,6 +38,13 @@ var allowedChanges = []*regexp.Regexp{
 	regexp.MustCompile(`^storage/(level\.Newest|stream\.VersionMax): value changed `),
 	// The changelog has the upgrade step for the removal of SANITIZE.
 	regexp.MustCompile(`(Sanitiz\S*|reservation\.HasSnapshots): removed$`),
+	// It also has the step for what only daemons below level.Oldest needed. The manual shows none of these names.
+	regexp.MustCompile(`^storage/level\.(First|Grants|Closed|Snapshots|Clones|Pools|Salvage|Limits|Deltas|Orders|Workers|Bindings|Labels|` +
+		`Unannounced|BuiltinEtcd|Moves|Layouts|Changes|DiskRemovals|DiskKeys|ProductID|Stamps|BlockDates|DiskUUIDs|TwoReplicas|Raised|Told): removed$`),
+	regexp.MustCompile(`^storage/stream\.(Version(Echo|Exact): removed|VersionMin: value changed from 1 to 3)$`),
+	regexp.MustCompile(`reservation\.State\)?\.(Apart|MarshalJSON): removed$`),
+	regexp.MustCompile(`Pace(Request|Reply)\)?\.(Get)?(Hosts|PauseUs|Short|Bytes|TookUs): removed$`),
+	regexp.MustCompile(`(RecoveredFrom|ImagePart\)?\.(Get)?(Data|RateMin)|^api/raft/v1\.\S*Install\w*): removed$`),
 }
 
 // flatName matches the directory in a name of an export file, and the first letter after it.

@@ -45,7 +45,10 @@ var (
 )
 
 // nameTitles are the titles of a column of host names, best first. PowerCLI has the adapter's name under "Name".
-var nameTitles = []string{"vmhost", "hostname", "host", "computername", "computer", "servername", "server", "nodename", "node", "pscomputername", "name"}
+var nameTitles = []string{
+	"vmhost", "hostname", "host", "hosts", "fqdn", "computername", "computer", "servername", "server", "machinename", "machine", "esxi",
+	"nodename", "node", "pscomputername", "name",
+}
 
 // ParseHosts parses a list with one [NAME=]IQN in each line, or a table with one host in each row. It ignores empty lines,
 // and comments that begin with #. t is as for CheckInitiator.
