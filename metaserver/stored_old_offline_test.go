@@ -83,7 +83,7 @@ func TestOfflineUpgradeBesideOldDaemons(t *testing.T) {
 				_, _ = node.ChunkserverHeartbeat(ctx, &metav1.ChunkserverHeartbeatRequest{Id: 1, Level: 7})
 			},
 			"a gateway": func(ctx context.Context) {
-				_, _ = node.RegisterGateway(ctx, &metav1.RegisterGatewayRequest{Name: "g"})
+				_, _ = node.GatewayHeartbeat(ctx, &metav1.GatewayHeartbeatRequest{Id: 1})
 			},
 		} {
 			ctx, stop := context.WithCancel(t.Context())
@@ -96,9 +96,8 @@ func TestOfflineUpgradeBesideOldDaemons(t *testing.T) {
 			refused(role + " on ")
 			stop()
 			<-stopped
+			time.Sleep(10 * time.Second)
 		}
-
-		time.Sleep(10 * time.Second)
 		must(finishOffline(t, c.Admin))(t)
 	})
 }

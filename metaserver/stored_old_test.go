@@ -142,7 +142,7 @@ func TestReservationsOfTheReleaseBefore(t *testing.T) {
 		}
 		do("", a, reservation.Release, 7, 0, reservation.Good)
 		now = do(iqn+"2", a, reservation.Register, 0, 8, reservation.Good)
-		if len(now.GetRegistrations()) != 2 || len(now.GetOtherRegistrations()) != 1 {
+		if len(now.GetRegistrations()) != 3 {
 			t.Errorf("registered through another target: %v", now)
 		}
 		repeated := must(node.Reserve(ctx, &metav1.ReserveRequest{

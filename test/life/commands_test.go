@@ -123,6 +123,8 @@ func (l *life) do(line string) transcript.Result {
 // kindOf returns the words of a step that name no daemon or volume, such as "disk fail".
 func kindOf(words []string) string {
 	switch {
+	case slices.Contains(words, "--metadata-file"):
+		return "metadata restore"
 	case words[0] == "ashlar":
 		return strings.Join(words[1:min(3, len(words))], " ")
 	case words[0] == "disk":

@@ -157,8 +157,8 @@ func (l *life) countOverlap(words []string) {
 	case "disk":
 		l.moveCounts["at disk "+words[2]]++
 	case "ashlar":
-		if words[2] == "salvage" || words[1] == "metadata" {
-			l.moveCounts["at "+words[1]+" "+words[2]]++
+		if words[2] == "salvage" || words[1] == "metadata" || words[1] == "recover" {
+			l.moveCounts["at "+kindOf(words)]++
 		}
 	}
 }
