@@ -226,6 +226,7 @@ var (
 	GatewayCutOff = row(Kind{
 		ID: "gateway-cut-off", Severity: Critical, Title: "A gateway cannot reach some disks",
 		Text:   "Gateway {gateway} cannot reach {disks}, so some commands cannot pass through it.",
+		Detail: "{effect}.",
 		Impact: "Hosts without a path through another gateway have to wait.",
 	}, action.Words("Fix the network between gateway {gateway} and the machines with the disks."))
 )

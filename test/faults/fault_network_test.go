@@ -222,7 +222,7 @@ func TestFaultNetwork(t *testing.T) {
 	r.open()
 
 	r.drop("ip saddr %s tcp dport 7500", ip("g2"))
-	if _, exit := r.await(truthMax, "g2 lost all chunkservers", "Gateway g2 cannot reach disks 1, 2, 3"); exit != 2 {
+	if _, exit := r.await(truthMax, "g2 lost all chunkservers", "Gateway g2 cannot reach disks 1, 2, 3", "ALUA directs hosts to the other gateways"); exit != 2 {
 		t.Errorf("exit status %d", exit)
 	}
 	r.paths(e2e.Optimized, e2e.Unavailable)

@@ -54,7 +54,6 @@ type facts interface {
 
 	// Commands that wait at the gateways.
 	Wait(layout.VolumeID) clusterview.Wait
-	DescribeWait(clusterview.Wait) string
 
 	// Broken rules of placement, and their repair.
 	Violations() []placement.Violation

@@ -61,9 +61,14 @@ func (p *problems) linkProblems() {
 		}
 	}
 	for _, g := range p.Cluster.Gateways {
-		if len(missed[g.ID]) > 0 {
-			p.raise(alarm.GatewayCutOff, alarm.With{"gateway": g.Name, "disks": p.named(missed[g.ID])})
+		if len(missed[g.ID]) == 0 {
+			continue
 		}
+		effect := "Hosts are not directed to another gateway, so those commands wait"
+		if g.CutOff && g.Announced() {
+			effect = "ALUA directs hosts to the other gateways"
+		}
+		p.raise(alarm.GatewayCutOff, alarm.With{"gateway": g.Name, "disks": p.named(missed[g.ID]), "effect": effect})
 	}
 }
 
