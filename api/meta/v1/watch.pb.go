@@ -341,7 +341,7 @@ func (x *TextPart) GetChunkserver() uint64 {
 // Action is an ashlar command that a remedy or a note proposes.
 type Action struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// command is the command without "ashlar", such as "chunkserver drain".
+	// command is the command without "ashlar", such as "disk remove".
 	Command string `protobuf:"bytes,1,opt,name=command,proto3" json:"command,omitempty"`
 	// arguments are its operands and flags, such as "3" and "--cancel". They are not quoted for a shell.
 	Arguments []string `protobuf:"bytes,2,rep,name=arguments,proto3" json:"arguments,omitempty"`

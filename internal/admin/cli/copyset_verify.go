@@ -24,8 +24,6 @@ import (
 )
 
 const (
-	// digestBytesMax is the maximum size of a digest response, which takes 30 bytes per chunk.
-	digestBytesMax = 64 << 20
 	// digestPoll is the polling interval for a digest that is being computed.
 	digestPoll = 100 * time.Millisecond
 	// chunksShown limits the chunks in a table. JSON output includes all of them.
