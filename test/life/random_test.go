@@ -29,8 +29,8 @@ const quickSeed = 6
 
 func TestQuickSeed(t *testing.T) { runSeed(t, quickSeed) }
 
-// shortSeedsWithTwoReplicas is the number of those fixed seeds that run under -short.
-const shortSeedsWithTwoReplicas = 2
+// shortSeeds are the other fixed seeds that run under -short: the cheaper shares of the faults, and one with two replicas.
+var shortSeeds = []uint64{1, 2, 4, 5, 7, faultShares + 1}
 
 func TestOtherFixedSeeds(t *testing.T) {
 	testenv.Slow(t)
@@ -39,7 +39,7 @@ func TestOtherFixedSeeds(t *testing.T) {
 			continue
 		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			if testing.Short() && seed > faultShares+shortSeedsWithTwoReplicas {
+			if testing.Short() && !slices.Contains(shortSeeds, seed) {
 				t.Skip("long test: run make test-long")
 			}
 			t.Parallel()
@@ -52,6 +52,9 @@ func TestSeedsWithWrongTimes(t *testing.T) {
 	testenv.Slow(t)
 	for _, seed := range []uint64{timeSeedWithTwoReplicas, timeSeedWithThreeReplicas} {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			if testing.Short() && seed == timeSeedWithTwoReplicas {
+				t.Skip("long test: run make test-long")
+			}
 			t.Parallel()
 			runSeed(t, seed)
 		})

@@ -214,6 +214,7 @@ func TestHostsSaturatePorts(t *testing.T) {
 
 // TestManyStreamsSharePorts: each stream gets only a small part of a full port.
 func TestManyStreamsSharePorts(t *testing.T) {
+	long(t)
 	sizedScenario(t, 256*mib, func(t *testing.T) {
 		r := newLimitedRack(t, 0)
 		r.growToTwelveDisks()
@@ -229,6 +230,7 @@ func TestManyStreamsSharePorts(t *testing.T) {
 
 // TestCopiesSaturatePorts: the cluster's own copies fill a port, while hosts write a little.
 func TestCopiesSaturatePorts(t *testing.T) {
+	long(t)
 	const hosts = 3
 	const copyBegins = 3 * time.Second // the time for orders and heartbeats, which does not depend on the rate
 	returns := func(r *limitedRack) func() {
