@@ -77,9 +77,6 @@ func New(cfg Config, opts Options) (*Server, error) {
 // Started returns a channel that is closed once the chunkserver has an id, has recovered its copysets and is serving.
 func (s *Server) Started() <-chan struct{} { return s.started }
 
-// Address returns the advertised address. It is valid once the chunkserver has started.
-func (s *Server) Address() string { return s.address }
-
 // Ready returns nil if the chunkserver is serving, and otherwise the reason why it is not.
 func (s *Server) Ready() error {
 	s.mu.Lock()

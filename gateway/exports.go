@@ -21,7 +21,6 @@ import (
 // exports are the volumes and targets that a gateway serves, converted to the types of its components.
 type exports struct {
 	revision  int64
-	cluster   []byte
 	directory chunkclient.Directory
 	volumes   map[layout.VolumeID]volumes.State
 	targets   target.Config
@@ -51,8 +50,8 @@ func newExports(m *metav1.Exports, self uint64) (*exports, error) {
 // newExportsWith is newExports for a gateway that reports the given gateways to hosts as their paths.
 func newExportsWith(m *metav1.Exports, self uint64, paths []*metav1.Gateway) (*exports, error) {
 	e := &exports{
-		revision: m.GetRevision(), cluster: m.GetClusterId(),
-		volumes: map[layout.VolumeID]volumes.State{}, accessLists: accessLists{map[layout.VolumeID]map[string]bool{}},
+		revision: m.GetRevision(),
+		volumes:  map[layout.VolumeID]volumes.State{}, accessLists: accessLists{map[layout.VolumeID]map[string]bool{}},
 		limits: map[layout.VolumeID]*metav1.VolumeLimit{}, gatewaysUp: countUp(m.GetGateways(), self),
 		directory: volumes.DirectoryOf(m),
 	}

@@ -14,9 +14,6 @@ type Frozen struct {
 	part *content.Frozen
 }
 
-// Copyset returns the copyset that was frozen.
-func (f *Frozen) Copyset() *Copyset { return f.c }
-
 // Applied returns the raft index and term that the checkpoint makes durable.
 func (f *Frozen) Applied() (index, term uint64) { return f.part.Index, f.part.Term }
 

@@ -16,13 +16,6 @@ const countPlaces = 4 * stepLeaves
 // Count holds the block counts of a version.
 type Count = extent.Count
 
-// Count counts the blocks of each version of a volume, excluding inherited ones, for one step that starts at chunk
-// first. next is the chunk at which to continue.
-func (h History) Count(first layout.ChunkID) (counts []Count, next uint32, err error) {
-	counts, _, next, err = h.CountLifetimes(first)
-	return counts, next, err
-}
-
 // Lifetime is the range of versions that have a block. Last is the highest uint64 if the current content has it too.
 type Lifetime = extent.Lifetime
 

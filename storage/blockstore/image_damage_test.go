@@ -33,7 +33,7 @@ func TestImageWithDamage(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer im.Close()
-		im.OnDamage(func(*ChecksumError, uint32) ([]byte, error) { return good, nil })
+		im.OnDamagedBlock(func(DamagedBlock) ([]byte, error) { return good, nil })
 		in, err := to.NewInstaller(c.ID())
 		if err != nil {
 			t.Fatal(err)

@@ -430,7 +430,7 @@ func TestPlaceholderIsNotResumed(t *testing.T) {
 		spoilBlock(t, p.follower, ch, block)
 
 		var followers []byte // its good copy
-		rescue := func(im *Image) { im.OnDamage(func(*ChecksumError, uint32) ([]byte, error) { return followers, nil }) }
+		rescue := func(im *Image) { im.OnDamagedBlock(func(DamagedBlock) ([]byte, error) { return followers, nil }) }
 		if _, err := p.send(pairChunk/2, rescue); !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Fatal(err)
 		}

@@ -131,7 +131,7 @@ func (in *Installer) complete() error {
 	return cmp.Or(in.stream.Complete(), in.s.ready())
 }
 
-// Damaged returns the blocks that were sent as damaged (Image.OnDamage), or the first 1,000 of them. It does not say to
+// Damaged returns the blocks that were sent as damaged (Image.OnDamagedBlock), or the first 1,000 of them. It does not say to
 // which versions they belong.
 func (in *Installer) Damaged() []*ChecksumError { return in.stream.Damaged }
 

@@ -14,9 +14,6 @@ import (
 // lookedMax bounds the leaves that one VerifyVersions visits, most of which belong to the current content.
 const lookedMax = 4096
 
-// verifyMax is the most that one Verify reads, in bytes.
-const verifyMax = disk.ScanMax * layout.BlockSize
-
 // Verified is the result of Verify.
 type Verified struct {
 	// Next is the block at which to continue, or 0 at the end of the chunk.

@@ -118,15 +118,6 @@ func (h History) Read(n uint64, ch layout.ChunkID, off uint32, dst []byte, crcs 
 	return appendCRCs(crcs, ents[from:from+whole]), nil
 }
 
-// Holders is like AllHolders, but returns only the newest version, or 0.
-func (h History) Holders(ch layout.ChunkID, block, crc uint32) (current bool, version uint64, err error) {
-	current, versions, err := h.AllHolders(ch, block, crc)
-	if len(versions) > 0 {
-		version = versions[0]
-	}
-	return current, version, err
-}
-
 // AllHolders reports where a volume has a block with the given checksum: whether in its current content, and in which
 // versions, the newest first. Data that was written twice has two addresses. Of consecutive versions that share one,
 // only the newest and the oldest are listed. Their data may differ in spite of the checksum; Instances can tell.

@@ -92,9 +92,6 @@ func (s *slot) wireSize(index uint64) uint64 {
 
 func varintSize(v uint64) int { return (bits.Len64(v|1) + 6) / 7 }
 
-// Copyset returns the group's copyset.
-func (g *Group) Copyset() layout.CopysetID { return g.id }
-
 // HardState returns a copy of the last hard state, nil if none was ever set.
 func (g *Group) HardState() *raftpb.HardState {
 	g.mu.RLock()

@@ -343,7 +343,7 @@ func checkAPIImporters(files []source) []string {
 // testOnly are packages for tests. They may import each other, and no binary has them.
 var testOnly = []string{
 	"storage/linearizability", "storage/trust/trusttest", "storage/vfs/vfstest", "storage/blockstore/blockstoretest", "storage/metaclient/metatest", "metaserver/internal/storetest",
-	"metaserver/internal/jobs/jobstest", "chunkserver/internal/sim/...", "internal/testsupport/...", "test/...",
+	"metaserver/internal/jobs/jobstest", "gateway/internal/iscsi/pdu/pdutest", "chunkserver/internal/sim/...", "internal/testsupport/...", "test/...",
 }
 
 // checkTestOnly finds a part of the product that imports a package for tests.

@@ -65,17 +65,6 @@ func (v *View) Check(vol layout.VolumeID, ini layout.InitiatorID, f layout.Fence
 	return Pass, Outcome{}
 }
 
-// Access returns the volume's access generation.
-func (v *View) Access(vol layout.VolumeID) layout.AccessGeneration {
-	if vv := v.volumes[vol]; vv != nil {
-		if vv.deleted {
-			return layout.DeletedAccess
-		}
-		return vv.access
-	}
-	return 0
-}
-
 // View returns the fences as of the last applied entry. It is cheap if they have not changed.
 func (s *State) View() *View {
 	if len(s.stale) == 0 && s.view != nil {

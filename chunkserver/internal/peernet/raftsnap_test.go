@@ -39,7 +39,7 @@ type server struct {
 
 func (s *server) Install(ctx context.Context, to layout.ChunkserverID, m multiraft.Message, im *blockstore.Image, sent *atomic.Int64) error {
 	if s.failSends.Add(-1) >= 0 {
-		im.OnDamage(nil)
+		im.OnDamagedBlock(nil)
 	}
 	return s.Net.Install(ctx, to, m, im, sent)
 }

@@ -146,9 +146,8 @@ type Waiter struct {
 	// of the pool held. It must not block or call into a Session.
 	Wake func()
 
-	need   int
-	state  waiterState // guarded by Pool.mu
-	queued *Pool
+	need  int
+	state waiterState // guarded by Pool.mu
 }
 
 // waiterState is the state of a Waiter.
@@ -170,7 +169,6 @@ func (p *Pool) Await(w *Waiter, n int) {
 	}
 	w.need = n
 	w.state = waiterQueued
-	w.queued = p
 	p.mu.queue = append(p.mu.queue, w)
 	p.waiting.Store(int32(len(p.mu.queue)))
 	p.mu.Unlock()

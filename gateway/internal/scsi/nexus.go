@@ -113,12 +113,6 @@ func (n *Nexus) Close() {
 	n.view.Store(&view{})
 }
 
-// InitiatorPort returns the name of the initiator port.
-func (n *Nexus) InitiatorPort() string { return n.config.InitiatorPort }
-
-// InitiatorName returns the name of the initiator device.
-func (n *Nexus) InitiatorName() string { return n.config.InitiatorName }
-
 // Present reports whether a logical unit is mapped at lun; task management needs it (SAM-5 7.1, INCORRECT LOGICAL
 // UNIT NUMBER).
 func (n *Nexus) Present(lun sam.LUN) bool { return n.lookup(lun) != nil }

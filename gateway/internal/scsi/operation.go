@@ -46,14 +46,6 @@ const (
 
 func (o *operation) opcode() byte { return o.usage[0] }
 
-// serviceAction returns the service action, 0 when there is none.
-func (o *operation) serviceAction() uint16 {
-	if !o.action {
-		return 0
-	}
-	return uint16(o.usage[1] & serviceActionMask)
-}
-
 // serviceActionMask is the SERVICE ACTION field in byte 1 of a CDB.
 const serviceActionMask = 0x1F
 
@@ -103,17 +95,6 @@ func Classify(cdb []byte) Class {
 		c.Direction = DirectionOut
 	}
 	return c
-}
-
-// Name returns the name of a command as the standards write it, e.g. "READ(10)", or "" for an unknown one.
-func Name(cdb []byte) string {
-	if len(cdb) == 0 {
-		return ""
-	}
-	if o, _ := allOperations.find(cdb); o != nil {
-		return o.name
-	}
-	return ""
 }
 
 // admit does the checks that all commands share. It returns nil if a check ended the command.

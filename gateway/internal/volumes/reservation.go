@@ -228,11 +228,6 @@ func (r *reserver) flush(ctx context.Context, id layout.VolumeID) error {
 	}
 }
 
-// change requests a change after the queued requests, and returns the resulting reservations.
-func (r *reserver) change(ctx context.Context, id layout.VolumeID, q *reservation.Request) (reservation.Status, *backend.Reservations, error) {
-	return r.changeWith(ctx, id, q)
-}
-
 // changeWith is change with options for the call to the metaserver.
 func (r *reserver) changeWith(ctx context.Context, id layout.VolumeID, q *reservation.Request, opts ...grpc.CallOption) (reservation.Status, *backend.Reservations, error) {
 	if err := r.flush(ctx, id); err != nil {

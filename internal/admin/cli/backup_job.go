@@ -56,7 +56,7 @@ func addWaitFlag(c *cobra.Command, wait *bool) {
 // followJob prints a job that a command has started, and how to follow it. With wait, it prints the job after it has
 // ended. It returns an error if the job has failed or was canceled.
 func (inv *invocation) followJob(ctx context.Context, j *metav1.Job, wait bool) (err error) {
-	settings := newSettingsOut(j)
+	settings := newSettingsOut(j.GetSettings())
 	if wait && !adminapi.JobEnded(j) {
 		inv.Err.Note("Job %d: %s", j.GetId(), jobTitle(j))
 		if j, err = inv.awaitJob(ctx, j); err != nil {

@@ -189,8 +189,6 @@ type backupStatusOut struct {
 	Paused     string `json:"paused"`
 }
 
-var newBackupStatusesOut = converter[[]*metav1.BackupStatus, []backupStatusOut]()
-
 func (o backupStatusOut) String() string {
 	text := "none yet in " + o.Repository
 	if o.Last != "" {

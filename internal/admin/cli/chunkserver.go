@@ -105,8 +105,6 @@ type diskOut struct {
 	UsageAgeMs     uint64 `json:"usage_age_ms"`
 }
 
-var newDiskOut = converter[*metav1.DiskHealth, diskOut]()
-
 // text describes the disk in a line.
 func (d diskOut) text() string {
 	ms := func(us uint64) string { return fmt.Sprintf("%.1f", float64(us)/1000) }
@@ -343,9 +341,6 @@ type diskSpaceOut struct {
 	MovedBytes      uint64  `json:"moved_bytes"`
 	GivenBackBytes  uint64  `json:"given_back_bytes"`
 }
-
-// newDiskSpaceOut returns nil if the chunkserver has not reported its disk usage.
-var newDiskSpaceOut = converter[*metav1.DiskSpace, *diskSpaceOut]()
 
 func (o *diskSpaceOut) derive(from proto.Message) {
 	d := from.(*metav1.DiskSpace)

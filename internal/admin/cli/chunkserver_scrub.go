@@ -67,8 +67,10 @@ type findingOut struct {
 	Problem    string `json:"problem"`
 	Error      string `json:"error"`
 	// Version is a version of the volume that contains the block, or 0 for the current content.
-	Version uint64 `json:"version"`
+	Version uint64 `json:"version" from:"ContentVersion"`
 }
+
+var newFindings = converter[[]*chunkv1.ScrubFinding, []findingOut]()
 
 func newScrubOut(id uint64, r *chunkv1.ScrubReply) *scrubOut {
 	return &scrubOut{
@@ -83,17 +85,6 @@ func newScrubCountsOut(t *chunkv1.ScrubTally) scrubCountsOut {
 	return scrubCountsOut{
 		t.GetVerifiedBlocks() * blockBytes, t.GetDamagedBlocks(), t.GetRepairedBlocks(), t.GetUnrepairableBlocks(), t.GetSkippedChunks(),
 	}
-}
-
-func newFindings(all []*chunkv1.ScrubFinding) []findingOut {
-	out := []findingOut{}
-	for _, f := range all {
-		out = append(out, findingOut{
-			f.GetCopyset(), f.GetVolume(), f.GetChunk(), f.GetBlock(), f.GetTimeUnixMs(), f.GetRepaired(), f.GetProblem(), f.GetError(),
-			f.GetContentVersion(),
-		})
-	}
-	return out
 }
 
 // text describes the state of the scrub in a line.

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
@@ -55,10 +54,6 @@ type objectOut struct {
 	Kind string `json:"kind"`
 	Name string `json:"name"`
 }
-
-var newAlarmsOut = converter[[]*metav1.Alarm, []alarmOut]()
-
-var newActionsOut = converter[[]*metav1.Action, []actionOut]()
 
 // printCheck prints the status for a monitoring system: a summary in the first line, then one line for each incident.
 func (o *statusOut) printCheck(inv *invocation, withAlarms bool) error {

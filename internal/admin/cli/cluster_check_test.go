@@ -10,7 +10,7 @@ import (
 )
 
 func TestAlarmActionsInJSON(t *testing.T) {
-	reported := newAlarmsOut([]*metav1.Alarm{
+	reported := converter[[]*metav1.Alarm, []alarmOut]()([]*metav1.Alarm{
 		{Id: "without actions", Remedy: "See ashlar cluster tasks."},
 		{
 			Id: alarm.IndexDamaged.ID, Chunkserver: 3, Objects: []*metav1.AlarmObject{{Kind: "machine", Name: "m1"}},

@@ -40,6 +40,8 @@ type eventOut struct {
 	Omitted    uint32 `json:"omitted,omitempty"`
 }
 
+var newEventOut = converter[*metav1.ClusterEvent, eventOut]()
+
 func clusterEvents() *cobra.Command {
 	q := &metav1.ListEventsRequest{}
 	var since, kinds string
@@ -111,10 +113,7 @@ func readEvents(ctx context.Context, inv *invocation, filter *metav1.ListEventsR
 			return out, err
 		}
 		for _, e := range r.GetEvents() {
-			out.events = append(out.events, eventOut{
-				e.GetId(), e.GetTimeUnixMs(), e.GetKind(), e.GetAction(), e.GetSeverity(), e.GetMachine(), e.GetSubject(), e.GetText(),
-				e.GetDurationMs(), e.GetOmitted(),
-			})
+			out.events = append(out.events, newEventOut(e))
 			q.Limit--
 		}
 		out.last = cmp.Or(out.last, r.GetLast())

@@ -31,9 +31,6 @@ type shutdownOut struct {
 	ByHand      []string `json:"by_hand"`
 }
 
-// newShutdownOut returns nil if there is no shutdown.
-var newShutdownOut = converter[*metav1.Shutdown, *shutdownOut]()
-
 // shutdownResultOut is the result of cluster shutdown in JSON.
 type shutdownResultOut struct {
 	Canceled bool `json:"canceled"`

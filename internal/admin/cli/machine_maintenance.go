@@ -22,9 +22,6 @@ type maintenanceOut struct {
 	Pending     []string `json:"pending"`
 }
 
-// newMaintenanceOut returns nil for a machine that is not in maintenance.
-var newMaintenanceOut = converter[*metav1.Maintenance, *maintenanceOut]()
-
 func machineMaintenance() *cobra.Command {
 	var c *cobra.Command
 	var length string

@@ -32,6 +32,8 @@ type stopReasonOut struct {
 	Temporary bool   `json:"temporary"`
 }
 
+var newStopReasonsOut = converter[[]*metav1.StopReason, []stopReasonOut]()
+
 // okToStopOut says in JSON which machine may be rebooted next. See metav1.OkToStop for the fields.
 type okToStopOut struct {
 	Machines     []string `json:"machines"`
@@ -41,9 +43,6 @@ type okToStopOut struct {
 
 	text string
 }
-
-// newOkToStopOut returns nil if s is nil.
-var newOkToStopOut = converter[*metav1.OkToStop, *okToStopOut]()
 
 func (o *okToStopOut) derive(from proto.Message) {
 	o.text = adminapi.OkToStopText(from.(*metav1.OkToStop)).Plain()
@@ -57,10 +56,7 @@ func machineOKToStop() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			o := stopCheckOut{r.GetOk(), args, orEmpty(r.GetDaemons()), []stopReasonOut{}}
-			for _, why := range r.GetReasons() {
-				o.Reasons = append(o.Reasons, stopReasonOut{why.GetId(), why.GetText(), why.GetRemedy(), why.GetTemporary()})
-			}
+			o := stopCheckOut{r.GetOk(), args, orEmpty(r.GetDaemons()), newStopReasonsOut(r.GetReasons())}
 			if err := inv.Print(o, o.table); err != nil || o.OK {
 				return err
 			}

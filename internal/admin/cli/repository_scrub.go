@@ -17,8 +17,6 @@ type repositoryScrubOut struct {
 	Error          string `json:"error"`
 }
 
-var newRepositoryScrubOut = converter[*metav1.RepositoryScrub, *repositoryScrubOut]()
-
 // noteScrubCost says what the scrub of an S3 repository downloads, because that can be most of a cloud provider's bill.
 func (inv *invocation) noteScrubCost(r *metav1.Repository) {
 	days := r.GetScrub().GetDays()

@@ -98,8 +98,6 @@ type lostPathOut struct {
 	Cause       string `json:"cause,omitempty"`
 }
 
-var newLostPathsOut = converter[[]*metav1.LostPath, []lostPathOut]()
-
 // lossCause says why a path was lost.
 func lossCause(l *metav1.LostPath) string {
 	switch l.GetCause() {

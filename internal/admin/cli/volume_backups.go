@@ -13,8 +13,6 @@ type backupGapOut struct {
 	Detail string `json:"detail"`
 }
 
-var newBackupGapOut = converter[*metav1.BackupGap, *backupGapOut]()
-
 // lastBackup returns the time of a volume's newest backup in any repository, or 0.
 func (o *volumeOut) lastBackup() (unixMs int64) {
 	for _, b := range o.Backups {
@@ -47,18 +45,14 @@ type settingOut struct {
 	Detail  string `json:"detail"`
 }
 
-func newSettingsOut(j *metav1.Job) []settingOut {
-	return collect(j.GetSettings(), func(s *metav1.RecoveryStep) settingOut {
-		return settingOut{s.GetKind(), s.GetSubject(), s.GetAction(), s.GetDetail()}
-	})
-}
+var newSettingsOut = converter[[]*metav1.RecoveryStep, []settingOut]()
 
 // noteSettings reports which settings a restore with the identity brings back.
 func (inv *invocation) noteSettings(j *metav1.Job) {
 	if len(j.GetSettings()) == 0 {
 		inv.Err.Note("The metaserver has not reported whether labels, limits and schedules are restored: see ashlar volume show.")
 	}
-	for _, s := range newSettingsOut(j) {
+	for _, s := range newSettingsOut(j.GetSettings()) {
 		switch {
 		case s.Action != "create":
 			inv.Err.Note("Not restored: the %s of %s: %s", s.Kind, s.Subject, s.Detail)

@@ -31,8 +31,6 @@ type baseOut struct {
 	Depth    uint32 `json:"depth"`
 }
 
-var newBaseOut = converter[*metav1.Base, *baseOut]()
-
 func (b *baseOut) String() string {
 	text := b.Snapshot
 	if b.Deleted {

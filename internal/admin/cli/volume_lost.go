@@ -28,8 +28,6 @@ type lostRangeOut struct {
 	LengthBytes uint64 `json:"length_bytes"`
 }
 
-var newLostOut = converter[*metav1.LostBlocks, *lostOut]()
-
 func (o *lostOut) derive(from proto.Message) {
 	m := from.(*metav1.LostBlocks)
 	if m.GetCountedUnixMs() != 0 {

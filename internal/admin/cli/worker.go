@@ -23,6 +23,8 @@ type workerOut struct {
 	Stalled []string `json:"stalled"`
 }
 
+var newWorkersOut = converter[[]*metav1.Worker, []workerOut]()
+
 func (o *workerOut) state() string {
 	switch {
 	case !o.Up:
@@ -41,10 +43,7 @@ func workerList() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		out := []workerOut{}
-		for _, k := range r.GetWorkers() {
-			out = append(out, workerOut{k.GetName(), k.GetMachine(), k.GetAddress(), k.GetVersion(), k.GetUp(), orEmpty(k.GetJobs()), orEmpty(k.GetStalled())})
-		}
+		out := newWorkersOut(r.GetWorkers())
 		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "NAME", "STATE", "MACHINE", "ADDRESS", "VERSION", "JOBS")
 			for _, o := range out {

@@ -120,14 +120,6 @@ func (t Text) Actions() (out []Action) {
 // Empty reports whether the text has no words.
 func (t Text) Empty() bool { return len(t.parts) == 0 }
 
-// Or returns the text, or other if it is empty.
-func (t Text) Or(other Text) Text {
-	if t.Empty() {
-		return other
-	}
-	return t
-}
-
 // Capital capitalizes the first letter. The text must begin with a word that is not part of a command.
 func (t Text) Capital() Text {
 	parts := slices.Clone(t.parts)

@@ -28,7 +28,7 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 	out := topology.CopysetReport{
 		Copyset: layout.CopysetID(c.GetCopyset()),
 		ReplicaReport: placement.ReplicaReport{
-			Peer: layout.PeerID(c.GetPeer()), Leader: c.GetLeader(), LeaderPeer: layout.PeerID(c.GetLeaderPeer()), Term: c.GetTerm(),
+			Peer: layout.PeerID(c.GetPeer()), Leader: c.GetLeader(), Term: c.GetTerm(),
 			Applied: c.GetApplied(), Commit: c.GetCommit(), ConfVersion: c.GetConfVersion(), ConfKept: c.GetConfKept(), Error: c.GetError(),
 			SnapshotPeer: layout.PeerID(c.GetSnapshotPeer()), SnapshotDone: c.GetSnapshotDone(), SnapshotTotal: c.GetSnapshotTotal(),
 			SnapshotQueued: c.GetSnapshotQueued(), SnapshotError: short(c.GetSnapshotError()),

@@ -120,8 +120,6 @@ type Term struct {
 	Unreachable func() map[layout.ChunkserverID]string
 	// EtcdProblem returns why etcd rejects changes, or "" if no reason is known.
 	EtcdProblem func() string
-	// Began is the start of the term, for display.
-	Began time.Time
 	// Backup writes a backup of the metadata.
 	Backup func(context.Context, io.Writer) (metabackup.Header, *metabackup.Writer, error)
 }

@@ -167,7 +167,6 @@ type Member struct {
 type ReplicaReport struct {
 	Peer        layout.PeerID
 	Leader      bool
-	LeaderPeer  layout.PeerID
 	Term        uint64
 	Applied     uint64
 	Commit      uint64

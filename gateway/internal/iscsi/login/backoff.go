@@ -137,13 +137,6 @@ func (t *Backoff) Succeeded(now time.Time, a Attempt) {
 	t.mu.trusted.touch(a, now).failures = 0
 }
 
-// Len returns the number of entries in all tables.
-func (t *Backoff) Len() int {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.mu.trusted.at) + len(t.mu.failing.at) + len(t.mu.shared.at)
-}
-
 // failureCount is an entry of a failureTable.
 type failureCount struct {
 	key      Attempt

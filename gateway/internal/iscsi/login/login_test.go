@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 )
 
 const (
@@ -115,7 +116,7 @@ func (h *host) send(req pdu.LoginRequest) pdu.LoginResponse {
 	}
 	h.done, h.err = done, err
 	wire := out[0].AppendHeader(nil, len(out[0].Data))
-	resp, perr := pdu.ParseLoginResponse((*pdu.Header)(wire), nil, out[0].Data)
+	resp, perr := pdutest.ParseLoginResponse((*pdu.Header)(wire), nil, out[0].Data)
 	if perr != nil {
 		h.t.Fatal(perr)
 	}

@@ -60,9 +60,6 @@ func (r *textReader) Add(data []byte, more bool) ([]Pair, error) {
 	return ParseText(whole)
 }
 
-// InProgress reports whether a list has been started but not completed.
-func (r *textReader) InProgress() bool { return r.parts > 0 }
-
 // ParseText parses a complete list of pairs. data is not retained. Empty strings between pairs are skipped.
 func ParseText(data []byte) ([]Pair, error) {
 	if len(data) > MaxTextLen {

@@ -28,16 +28,6 @@ type AsyncMessage struct {
 	Data   []byte // borrowed
 }
 
-// ParseAsyncMessage parses an Asynchronous Message. The result refers to data.
-func ParseAsyncMessage(h *Header, ahs, data []byte) (AsyncMessage, error) {
-	if err := h.expect(OpAsyncMessage, ahs, data); err != nil {
-		return AsyncMessage{}, err
-	}
-	return AsyncMessage{
-		h.LUN(), h.targetSNs(), AsyncEvent(h[36]), h[37], h.u16(38), h.u16(40), h.u16(42), data,
-	}, nil
-}
-
 // AppendHeader appends the BHS for a data segment of dataLen bytes.
 func (p *AsyncMessage) AppendHeader(dst []byte, dataLen int) []byte {
 	dst, h := appendBHS(dst, OpAsyncMessage, flagFinal, dataLen)

@@ -25,13 +25,3 @@ func ParseDataOut(h *Header, ahs, data []byte) (DataOut, error) {
 		h.Final(), h.LUN(), h.ITT(), h.TTT(), h.ExpStatSN(), DataSN(h.u32(36)), h.u32(40), data,
 	}, nil
 }
-
-// AppendHeader appends the BHS for a data segment of dataLen bytes.
-func (p *DataOut) AppendHeader(dst []byte, dataLen int) []byte {
-	dst, h := appendBHS(dst, OpDataOut, bit(p.Final, flagFinal), dataLen)
-	h.putTask(p.LUN, p.ITT, p.TTT)
-	h.put32(28, uint32(p.ExpStatSN))
-	h.put32(36, uint32(p.DataSN))
-	h.put32(40, p.BufferOffset)
-	return dst
-}

@@ -1,5 +1,6 @@
 // Package pdu is the codec of the iSCSI protocol data units of RFC 7143 section 11, with the additions of RFC 7144.
-// It imports only the standard library, does no I/O and keeps no state.
+// It imports only the standard library, does no I/O and keeps no state. It has the target's half: it parses requests
+// and encodes responses. Package pdutest has the initiator's half, for tests.
 //
 // Every PDU is a basic header segment (BHS) of 48 bytes, followed by the parts that the BHS announces:
 //

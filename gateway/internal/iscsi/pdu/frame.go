@@ -45,9 +45,6 @@ func (s FrameSize) HeaderRest() int { return s.AHS + s.HeaderDigest }
 // DataRest returns the bytes of data segment, padding and data digest.
 func (s FrameSize) DataRest() int { return s.Data + s.Pad + s.DataDigest }
 
-// Total returns all bytes that follow the BHS.
-func (s FrameSize) Total() int { return s.HeaderRest() + s.DataRest() }
-
 // CheckHeader takes the HeaderRest bytes that follow h, checks the header digest if there is one, and returns the AHS,
 // a subslice of rest. The error is a *DigestError, or a *FormatError if rest has the wrong length.
 func (s FrameSize) CheckHeader(h *Header, rest []byte) (ahs []byte, err error) {
@@ -63,17 +60,8 @@ func (s FrameSize) CheckHeader(h *Header, rest []byte) (ahs []byte, err error) {
 	return ahs, nil
 }
 
-// CheckData takes the DataRest bytes of a data segment, checks the data digest if there is one, and returns the data
-// without padding, which is part of rest. The error is as in CheckHeader.
-func (s FrameSize) CheckData(rest []byte) (data []byte, err error) {
-	if len(rest) != s.DataRest() {
-		return nil, formatErrorf(RejectInvalidPDUField, "data segment of %d bytes, expected %d", len(rest), s.DataRest())
-	}
-	return rest[:s.Data:s.Data], s.CheckSplitData(rest[:s.Data], rest[s.Data:])
-}
-
-// CheckSplitData is like CheckData for data that was read into a different buffer than the Pad+DataDigest bytes after
-// it.
+// CheckSplitData takes a data segment and the Pad+DataDigest bytes after it, and checks the data digest if there is
+// one. The error is as in CheckHeader.
 func (s FrameSize) CheckSplitData(data, trailer []byte) error {
 	if len(data) != s.Data || len(trailer) != s.Pad+s.DataDigest {
 		return formatErrorf(RejectInvalidPDUField, "data segment of %d+%d bytes, expected %d+%d",

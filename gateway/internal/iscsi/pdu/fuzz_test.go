@@ -1,9 +1,11 @@
-package pdu
+package pdu_test
 
 import (
 	"bytes"
 	"errors"
 	"testing"
+
+	. "github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 )
 
 // FuzzParsePDU reads frames as a target and an initiator would. What parses must encode to something that parses to

@@ -82,10 +82,6 @@ func (h *Header) putInitiatorSNs(s InitiatorSNs) {
 	h.put32(28, uint32(s.ExpStatSN))
 }
 
-func (h *Header) targetSNs() TargetSNs {
-	return TargetSNs{StatSN(h.u32(24)), CmdSN(h.u32(28)), CmdSN(h.u32(32))}
-}
-
 func (h *Header) putTargetSNs(s TargetSNs) {
 	h.put32(24, uint32(s.StatSN))
 	h.put32(28, uint32(s.ExpCmdSN))

@@ -72,19 +72,6 @@ func ParseLoginRequest(h *Header, ahs, data []byte) (LoginRequest, error) {
 	}, nil
 }
 
-// AppendHeader appends the BHS for a data segment of dataLen bytes.
-func (p *LoginRequest) AppendHeader(dst []byte, dataLen int) []byte {
-	dst, h := appendBHS(dst, OpLoginRequest, loginFlags(p.Transit, p.Continue, p.CSG, p.NSG), dataLen)
-	h.setImmediate(true)
-	h[2], h[3] = p.VersionMax, p.VersionMin
-	copy(h[8:], p.ISID[:])
-	h.put16(14, uint16(p.TSIH))
-	h.put32(16, uint32(p.ITT))
-	h.put16(20, uint16(p.CID))
-	h.putInitiatorSNs(p.InitiatorSNs)
-	return dst
-}
-
 func loginFlags(transit, cont bool, csg, nsg LoginStage) byte {
 	return bit(transit, flagFinal) | bit(cont, flagContinue) | byte(csg&maskStage)<<shiftCSG | byte(nsg&maskStage)
 }
@@ -103,28 +90,6 @@ type LoginResponse struct {
 	StatusClass  uint8 // 0 success, 1 redirection, 2 initiator error, 3 target error
 	StatusDetail uint8
 	Data         []byte // borrowed; text
-}
-
-// ParseLoginResponse parses a Login Response. The result refers to data.
-func ParseLoginResponse(h *Header, ahs, data []byte) (LoginResponse, error) {
-	if err := h.expect(OpLoginResponse, ahs, data); err != nil {
-		return LoginResponse{}, err
-	}
-	return LoginResponse{
-		Transit:       h.Final(),
-		Continue:      h[1]&flagContinue != 0,
-		CSG:           LoginStage(h[1] >> shiftCSG & maskStage),
-		NSG:           LoginStage(h[1] & maskStage),
-		VersionMax:    h[2],
-		VersionActive: h[3],
-		ISID:          ISID(h[8:]),
-		TSIH:          TSIH(h.u16(14)),
-		ITT:           h.ITT(),
-		TargetSNs:     h.targetSNs(),
-		StatusClass:   h[36],
-		StatusDetail:  h[37],
-		Data:          data,
-	}, nil
 }
 
 // AppendHeader appends the BHS for a data segment of dataLen bytes.

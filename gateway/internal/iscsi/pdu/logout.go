@@ -36,16 +36,6 @@ func ParseLogoutRequest(h *Header, ahs, data []byte) (LogoutRequest, error) {
 	return p, nil
 }
 
-// AppendHeader appends the BHS; dataLen must be 0.
-func (p *LogoutRequest) AppendHeader(dst []byte, dataLen int) []byte {
-	dst, h := appendBHS(dst, OpLogoutRequest, flagFinal|byte(p.Reason)&maskFunction, mustBeZero(dataLen))
-	h.setImmediate(p.Immediate)
-	h.put32(16, uint32(p.ITT))
-	h.put16(20, uint16(p.CID))
-	h.putInitiatorSNs(p.InitiatorSNs)
-	return dst
-}
-
 // LogoutResult is the response code of a Logout Response, RFC 7143 section 11.15.1.
 type LogoutResult uint8
 
@@ -64,14 +54,6 @@ type LogoutResponse struct {
 	TargetSNs
 	Time2Wait   uint16 // seconds
 	Time2Retain uint16 // seconds
-}
-
-// ParseLogoutResponse parses a Logout Response.
-func ParseLogoutResponse(h *Header, ahs, data []byte) (LogoutResponse, error) {
-	if err := h.expectNoData(OpLogoutResponse, ahs, data); err != nil {
-		return LogoutResponse{}, err
-	}
-	return LogoutResponse{LogoutResult(h[2]), h.ITT(), h.targetSNs(), h.u16(40), h.u16(42)}, nil
 }
 
 // AppendHeader appends the BHS; dataLen must be 0.

@@ -2,29 +2,14 @@ package pdu
 
 import (
 	"encoding/hex"
-	"fmt"
 	"strconv"
 )
-
-// maxLUNNumber is the largest number that a single-level LUN of the flat format can hold.
-const maxLUNNumber = 1<<14 - 1
 
 // LUN is a logical unit number as it is on the wire, SAM-5 section 4.7. Single-level LUNs use the first two bytes:
 //
 //	peripheral device addressing   00bb bbbb  LLLL LLLL   bus b = 0, LUN 0..255
 //	flat space addressing          01LL LLLL  LLLL LLLL   LUN 0..16383
 type LUN [8]byte
-
-// LUNOf returns the LUN for number n: peripheral format up to 255, flat above. It panics if n > maxLUNNumber.
-func LUNOf(n uint16) LUN {
-	switch {
-	case n < 256:
-		return LUN{1: byte(n)}
-	case n <= maxLUNNumber:
-		return LUN{0: 0x40 | byte(n>>8), 1: byte(n)}
-	}
-	panic(fmt.Sprintf("pdu: LUN %d", n))
-}
 
 // Number returns the number that l stands for; ok is false if l is not a single-level LUN of one of the two formats.
 func (l LUN) Number() (n uint16, ok bool) {

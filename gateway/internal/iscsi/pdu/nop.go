@@ -22,15 +22,6 @@ func ParseNOPOut(h *Header, ahs, data []byte) (NOPOut, error) {
 	return NOPOut{h.Immediate(), h.LUN(), h.ITT(), h.TTT(), h.initiatorSNs(), data}, nil
 }
 
-// AppendHeader appends the BHS for a data segment of dataLen bytes.
-func (p *NOPOut) AppendHeader(dst []byte, dataLen int) []byte {
-	dst, h := appendBHS(dst, OpNOPOut, flagFinal, dataLen)
-	h.setImmediate(p.Immediate)
-	h.putTask(p.LUN, p.ITT, p.TTT)
-	h.putInitiatorSNs(p.InitiatorSNs)
-	return dst
-}
-
 // NOPIn is the target's reply to a NOPOut or its own ping, RFC 7143 section 11.19. In a reply, TTT is reserved. In a
 // ping, ITT is reserved, and StatSN is the next one and is not advanced. A ping that requests a reply has a TTT and a
 // valid LUN; otherwise TTT is reserved.
@@ -40,14 +31,6 @@ type NOPIn struct {
 	TTT TTT
 	TargetSNs
 	Data []byte // borrowed; ping data returned
-}
-
-// ParseNOPIn parses a NOP-In. The result refers to data.
-func ParseNOPIn(h *Header, ahs, data []byte) (NOPIn, error) {
-	if err := h.expect(OpNOPIn, ahs, data); err != nil {
-		return NOPIn{}, err
-	}
-	return NOPIn{h.LUN(), h.ITT(), h.TTT(), h.targetSNs(), data}, nil
 }
 
 // AppendHeader appends the BHS for a data segment of dataLen bytes.

@@ -1,4 +1,4 @@
-package pdu
+package pdu_test
 
 import (
 	"bytes"
@@ -9,77 +9,72 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	. "github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 )
 
-// encoder is what all PDUs can do.
-type encoder interface {
-	AppendHeader(dst []byte, dataLen int) []byte
-}
-
 // parse parses any PDU, for tests that do not care which.
-func parse(h *Header, ahs, data []byte) (encoder, error) {
+func parse(h *Header, ahs, data []byte) (any, error) {
 	switch h.Opcode() {
 	case OpNOPOut:
 		p, err := ParseNOPOut(h, ahs, data)
 		return &p, err
 	case OpNOPIn:
-		p, err := ParseNOPIn(h, ahs, data)
+		p, err := pdutest.ParseNOPIn(h, ahs, data)
 		return &p, err
 	case OpSCSICommand:
 		p, err := ParseSCSICommand(h, ahs, data)
 		return &p, err
 	case OpSCSIResponse:
-		p, err := ParseSCSIResponse(h, ahs, data)
+		p, err := pdutest.ParseSCSIResponse(h, ahs, data)
 		return &p, err
 	case OpTMFRequest:
 		p, err := ParseTMFRequest(h, ahs, data)
 		return &p, err
 	case OpTMFResponse:
-		p, err := ParseTMFResponse(h, ahs, data)
+		p, err := pdutest.ParseTMFResponse(h, ahs, data)
 		return &p, err
 	case OpLoginRequest:
 		p, err := ParseLoginRequest(h, ahs, data)
 		return &p, err
 	case OpLoginResponse:
-		p, err := ParseLoginResponse(h, ahs, data)
+		p, err := pdutest.ParseLoginResponse(h, ahs, data)
 		return &p, err
 	case OpTextRequest:
 		p, err := ParseTextRequest(h, ahs, data)
 		return &p, err
 	case OpTextResponse:
-		p, err := ParseTextResponse(h, ahs, data)
+		p, err := pdutest.ParseTextResponse(h, ahs, data)
 		return &p, err
 	case OpDataOut:
 		p, err := ParseDataOut(h, ahs, data)
 		return &p, err
 	case OpDataIn:
-		p, err := ParseDataIn(h, ahs, data)
+		p, err := pdutest.ParseDataIn(h, ahs, data)
 		return &p, err
 	case OpR2T:
-		p, err := ParseR2T(h, ahs, data)
+		p, err := pdutest.ParseR2T(h, ahs, data)
 		return &p, err
 	case OpLogoutRequest:
 		p, err := ParseLogoutRequest(h, ahs, data)
 		return &p, err
 	case OpLogoutResponse:
-		p, err := ParseLogoutResponse(h, ahs, data)
-		return &p, err
-	case OpSNACK:
-		p, err := ParseSNACK(h, ahs, data)
+		p, err := pdutest.ParseLogoutResponse(h, ahs, data)
 		return &p, err
 	case OpAsyncMessage:
-		p, err := ParseAsyncMessage(h, ahs, data)
+		p, err := pdutest.ParseAsyncMessage(h, ahs, data)
 		return &p, err
 	case OpReject:
-		p, err := ParseReject(h, ahs, data)
+		p, err := pdutest.ParseReject(h, ahs, data)
 		return &p, err
 	}
 	return nil, &FormatError{Reason: RejectCommandNotSupported, Detail: h.Opcode().String()}
 }
 
 // frame encodes a PDU with digests as the wire has it.
-func frame(p encoder, data []byte, lim Limits) []byte {
-	b := p.AppendHeader(nil, len(data))
+func frame(p any, data []byte, lim Limits) []byte {
+	b := pdutest.AppendHeader(nil, p, len(data))
 	if lim.HeaderDigest {
 		b = AppendHeaderDigest(b, b)
 	}
@@ -88,7 +83,7 @@ func frame(p encoder, data []byte, lim Limits) []byte {
 }
 
 // unframe is the reading side: it takes the first frame of b.
-func unframe(b []byte, lim Limits) (encoder, int, error) {
+func unframe(b []byte, lim Limits) (any, int, error) {
 	if len(b) < BHSLen {
 		return nil, 0, errShort
 	}
@@ -109,13 +104,16 @@ func unframe(b []byte, lim Limits) (encoder, int, error) {
 	if len(b) < size.DataRest() {
 		return nil, 0, errShort
 	}
-	data, err := size.CheckData(b[:size.DataRest()])
+	data, err := pdutest.CheckData(size, b[:size.DataRest()])
 	if err != nil {
 		return nil, 0, err
 	}
 	p, err := parse(h, ahs, data)
-	return p, BHSLen + size.Total(), err
+	return p, BHSLen + size.HeaderRest() + size.DataRest(), err
 }
+
+// maxDataSegmentLen is the largest length that the 24 bits of DataSegmentLength can encode.
+const maxDataSegmentLen = 1<<24 - 1
 
 var errShort = errors.New("short")
 
@@ -142,7 +140,7 @@ var (
 // section 11 and RFC 7144. want is the header; the data is that of p.
 var vectors = []struct {
 	name string
-	p    encoder
+	p    any
 	want string
 }{
 	{
@@ -255,10 +253,6 @@ var vectors = []struct {
 		"26800300 00000000 00000000 00000000 00000001 00000000" + outHex + "00000000 0a0b0c0d 00000000",
 	},
 	{
-		"SNACK", &SNACK{SNACKRData, lun5, 1, 2, 3, 4, 5},
-		"10830000 00000000" + lun5Hex + "00000001 00000002 00000000 00000003 00000000 00000000 00000004 00000005",
-	},
-	{
 		"Async Message", &AsyncMessage{lun5, outSNs, AsyncVendor, 0x0a, 0x0b0c, 0x0d0e, 0x0f10, ping},
 		"32800000 00000005" + lun5Hex + "ffffffff 00000000" + outHex + "ff0a0b0c 0d0e0f10 00000000",
 	},
@@ -269,7 +263,7 @@ var vectors = []struct {
 }
 
 // dataOf returns the Data of a PDU, nil if it has none.
-func dataOf(p encoder) []byte {
+func dataOf(p any) []byte {
 	if f := reflect.ValueOf(p).Elem().FieldByName("Data"); f.IsValid() {
 		return f.Bytes()
 	}
@@ -277,7 +271,7 @@ func dataOf(p encoder) []byte {
 }
 
 // same compares PDUs, an empty slice being the same as none.
-func same(a, b encoder) bool {
+func same(a, b any) bool {
 	return strings.NewReplacer("(nil)", "{}").Replace(fmt.Sprintf("%#v", a)) ==
 		strings.NewReplacer("(nil)", "{}").Replace(fmt.Sprintf("%#v", b))
 }
@@ -288,7 +282,7 @@ func TestVectors(t *testing.T) {
 		t.Run(v.name, func(t *testing.T) {
 			want := unhex(t, v.want)
 			data := dataOf(v.p)
-			if got := v.p.AppendHeader([]byte("x"), len(data))[1:]; !bytes.Equal(got, want) {
+			if got := pdutest.AppendHeader([]byte("x"), v.p, len(data))[1:]; !bytes.Equal(got, want) {
 				t.Fatalf("encoded\n%x, want\n%x", got, want)
 			}
 			h := (*Header)(want)
@@ -302,8 +296,8 @@ func TestVectors(t *testing.T) {
 			}
 		})
 	}
-	if len(seen) != 18 {
-		t.Errorf("%d opcodes have a vector, want 18", len(seen))
+	if len(seen) != 17 { // all but SNACK, which the target rejects without parsing it
+		t.Errorf("%d opcodes have a vector, want 17", len(seen))
 	}
 }
 
@@ -324,7 +318,7 @@ func TestFrames(t *testing.T) {
 	}
 }
 
-func testFrame(t *testing.T, p encoder, lim Limits) {
+func testFrame(t *testing.T, p any, lim Limits) {
 	wire := frame(p, dataOf(p), lim)
 	got, n, err := unframe(append(bytes.Clone(wire), 0xff), lim)
 	if err != nil || n != len(wire) || !same(got, p) {
@@ -393,8 +387,8 @@ func TestLayout(t *testing.T) {
 			if errors.As(err, &fe) != (c.reason != 0) || fe != nil && fe.Reason != c.reason {
 				t.Fatalf("error %v, want reason %v", err, c.reason)
 			}
-			if got != c.want || got.Total() != c.total {
-				t.Errorf("got %+v, %d bytes; want %+v, %d bytes", got, got.Total(), c.want, c.total)
+			if total := got.HeaderRest() + got.DataRest(); got != c.want || total != c.total {
+				t.Errorf("got %+v, %d bytes; want %+v, %d bytes", got, total, c.want, c.total)
 			}
 		})
 	}
@@ -453,7 +447,7 @@ func TestAppendTrailer(t *testing.T) {
 
 func TestWrongLengths(t *testing.T) {
 	for _, v := range vectors {
-		wire := v.p.AppendHeader(nil, len(dataOf(v.p)))
+		wire := pdutest.AppendHeader(nil, v.p, len(dataOf(v.p)))
 		h := (*Header)(wire)
 		ahs := wire[BHSLen:]
 		data := dataOf(v.p)
@@ -480,13 +474,13 @@ func TestWrongLengths(t *testing.T) {
 // TestFormatErrors has PDUs that break a rule of their layout, made from good ones.
 func TestFormatErrors(t *testing.T) {
 	cmd := &SCSICommand{Final: true, Write: true, Read: true, ITT: 1}
-	good := map[Opcode]encoder{}
+	good := map[Opcode]any{}
 	for _, v := range vectors {
 		good[(*Header)(unhex(t, v.want)).Opcode()] = v.p
 	}
 	for _, c := range []struct {
 		name   string
-		p      encoder
+		p      any
 		change func(h *Header)
 		ahs    string
 	}{
@@ -519,12 +513,11 @@ func TestFormatErrors(t *testing.T) {
 		{"R2T, reserved TTT", &R2T{TTT: ReservedTag, DesiredDataTransferLength: 1}, nil, ""},
 		{"Logout Request, reason 3", &LogoutRequest{Reason: 3}, nil, ""},
 		{"Logout Request, reserved tag", &LogoutRequest{ITT: ReservedTag}, nil, ""},
-		{"SNACK, type 4", &SNACK{Type: 4}, nil, ""},
 		{"unknown opcode", good[OpNOPOut], func(h *Header) { h[0] = 0x1e }, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			data := dataOf(c.p)
-			wire := c.p.AppendHeader(nil, len(data))[:BHSLen]
+			wire := pdutest.AppendHeader(nil, c.p, len(data))[:BHSLen]
 			h := (*Header)(wire)
 			if c.change != nil {
 				c.change(h)
@@ -539,7 +532,7 @@ func TestFormatErrors(t *testing.T) {
 			}
 		})
 	}
-	h := (*Header)(good[OpNOPOut].AppendHeader(nil, 0))
+	h := (*Header)(pdutest.AppendHeader(nil, good[OpNOPOut], 0))
 	if _, err := ParseTextRequest(h, nil, nil); err == nil {
 		t.Error("a NOP-Out was parsed as a Text Request")
 	}
@@ -563,8 +556,7 @@ func TestSerial(t *testing.T) {
 		{1<<31 + 1, 0, true},
 		{0xfffffff0, 0x10, true},
 	} {
-		if CmdSN(c.a).Less(CmdSN(c.b)) != c.less || StatSN(c.a).Less(StatSN(c.b)) != c.less ||
-			DataSN(c.a).Less(DataSN(c.b)) != c.less || R2TSN(c.a).Less(R2TSN(c.b)) != c.less {
+		if CmdSN(c.a).Less(CmdSN(c.b)) != c.less || StatSN(c.a).Less(StatSN(c.b)) != c.less {
 			t.Errorf("%#x < %#x is not %v", c.a, c.b, c.less)
 		}
 		if CmdSN(c.a).LessEq(CmdSN(c.b)) != (c.less || c.a == c.b) {
@@ -603,8 +595,8 @@ func TestLUN(t *testing.T) {
 			t.Errorf("%x: %d, %v, %q; want %d, %v, %q", c.lun[:], n, ok, c.lun, c.n, c.ok, c.text)
 		}
 	}
-	for n := uint16(0); n <= maxLUNNumber; n++ {
-		if got, ok := LUNOf(n).Number(); !ok || got != n {
+	for n := uint16(0); n <= pdutest.MaxLUNNumber; n++ {
+		if got, ok := pdutest.LUNOf(n).Number(); !ok || got != n {
 			t.Fatalf("LUN %d became %d, %v", n, got, ok)
 		}
 	}
@@ -629,35 +621,11 @@ func TestResidualOf(t *testing.T) {
 	}
 }
 
-func TestToDataIn(t *testing.T) {
-	for _, c := range []struct {
-		name string
-		r    SCSIResponse
-		fits bool
-	}{
-		{"good", SCSIResponse{Residual: Residual{ResidualUnderflow, 3}, TargetSNs: outSNs}, true},
-		{"condition met", SCSIResponse{Status: 4}, true},
-		{"check condition", SCSIResponse{Status: 2, Data: []byte{0, 0}}, false},
-		{"busy", SCSIResponse{Status: 8}, false},
-		{"sense data with good", SCSIResponse{Data: []byte{0, 0}}, false},
-		{"target failure", SCSIResponse{Response: ResponseTargetFailure}, false},
-		{"bidirectional residual", SCSIResponse{BidiResidual: Residual{ResidualOverflow, 1}}, false},
-	} {
-		d := DataIn{ITT: 1, DataSN: 2}
-		if c.r.ToDataIn(&d) != c.fits || d.HasStatus != c.fits || d.Final != c.fits {
-			t.Errorf("%s: %+v", c.name, d)
-		}
-		if c.fits && (d.Status != c.r.Status || d.Residual != c.r.Residual || d.TargetSNs != c.r.TargetSNs || d.DataSN != 2) {
-			t.Errorf("%s: %+v", c.name, d)
-		}
-	}
-}
-
 func TestSenseData(t *testing.T) {
 	sense := bytes.Repeat([]byte{0x70}, 18)
 	seg := append(AppendSenseData(nil, sense), "more"...)
 	for i := range seg {
-		got, rest, err := ParseSenseData(seg[:i])
+		got, rest, err := pdutest.ParseSenseData(seg[:i])
 		if (err == nil) != (i == 0 || i >= 20) {
 			t.Errorf("cut to %d bytes: %v", i, err)
 		}
@@ -669,8 +637,8 @@ func TestSenseData(t *testing.T) {
 
 func TestCDB(t *testing.T) {
 	p := SCSICommand{CDB: [16]byte{1, 2}, ExtendedCDB: []byte{3, 4}}
-	if got := p.AppendCDB(nil); len(got) != p.CDBLen() || p.CDBLen() != 18 || got[0] != 1 || got[17] != 4 {
-		t.Errorf("CDB %x", got)
+	if p.CDBLen() != 18 {
+		t.Errorf("CDB of %d bytes", p.CDBLen())
 	}
 	long := SCSICommand{Final: true, ITT: 1, ExtendedCDB: make([]byte, MaxCDBLen-16)}
 	wire := long.AppendHeader(nil, 0)
@@ -684,7 +652,7 @@ func TestPanics(t *testing.T) {
 		"data too long":          func() { (&NOPIn{}).AppendHeader(nil, maxDataSegmentLen+1) },
 		"negative data":          func() { (&NOPIn{}).AppendHeader(nil, -1) },
 		"data where none may be": func() { (&R2T{}).AppendHeader(nil, 1) },
-		"LUN":                    func() { LUNOf(maxLUNNumber + 1) },
+		"LUN":                    func() { pdutest.LUNOf(pdutest.MaxLUNNumber + 1) },
 		"CDB":                    func() { (&SCSICommand{ExtendedCDB: make([]byte, MaxCDBLen)}).AppendHeader(nil, 0) },
 		"sense":                  func() { AppendSenseData(nil, make([]byte, 1<<16)) },
 	} {
@@ -715,7 +683,7 @@ func TestAppendHeaderDoesNotAllocate(t *testing.T) {
 func TestHeaderAccessors(t *testing.T) {
 	h := (*Header)(unhex(t, "c1800000 ff010203 40050000 00000000 01020304 05060708"+inHex+strings.Repeat("00", 16)))
 	if h.Opcode() != OpSCSICommand || !h.Immediate() || !h.Final() || h.AHSLen() != MaxAHSLen || h.DataSegmentLen() != 0x010203 ||
-		h.LUN() != LUNOf(5) && h.LUN() != (LUN{0: 0x40, 1: 5}) || h.ITT() != 0x01020304 || h.TTT() != 0x05060708 ||
+		h.LUN() != pdutest.LUNOf(5) && h.LUN() != (LUN{0: 0x40, 1: 5}) || h.ITT() != 0x01020304 || h.TTT() != 0x05060708 ||
 		h.CmdSN() != inSNs.CmdSN || h.ExpStatSN() != inSNs.ExpStatSN {
 		t.Errorf("%x", h[:])
 	}

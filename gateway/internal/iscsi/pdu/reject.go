@@ -12,14 +12,6 @@ type Reject struct {
 // RejectOf returns a Reject of the PDU with header h. Its Data is h itself, borrowed.
 func RejectOf(h *Header, reason RejectReason) Reject { return Reject{Reason: reason, Data: h[:]} }
 
-// ParseReject parses a Reject. The result refers to data.
-func ParseReject(h *Header, ahs, data []byte) (Reject, error) {
-	if err := h.expect(OpReject, ahs, data); err != nil {
-		return Reject{}, err
-	}
-	return Reject{RejectReason(h[2]), h.targetSNs(), DataSN(h.u32(36)), data}, nil
-}
-
 // AppendHeader appends the BHS for a data segment of dataLen bytes.
 func (p *Reject) AppendHeader(dst []byte, dataLen int) []byte {
 	dst, h := appendBHS(dst, OpReject, flagFinal, dataLen)

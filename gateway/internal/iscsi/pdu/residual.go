@@ -40,15 +40,3 @@ func (r Residual) flags(over, under byte) byte {
 	}
 	return 0
 }
-
-func parseResidual(over, under bool, count uint32) (Residual, error) {
-	switch {
-	case over && under:
-		return Residual{}, formatErrorf(RejectInvalidPDUField, "residual overflow and underflow")
-	case over:
-		return Residual{ResidualOverflow, count}, nil
-	case under:
-		return Residual{ResidualUnderflow, count}, nil
-	}
-	return Residual{}, nil
-}

@@ -127,11 +127,6 @@ func (p *SCSICommand) parseAHS(ahs []byte) error {
 // CDBLen returns the length of the CDB as transferred: 16 bytes and the extension.
 func (p *SCSICommand) CDBLen() int { return baseCDBLen + len(p.ExtendedCDB) }
 
-// AppendCDB appends the whole CDB, CDBLen bytes.
-func (p *SCSICommand) AppendCDB(dst []byte) []byte {
-	return append(append(dst, p.CDB[:]...), p.ExtendedCDB...)
-}
-
 // AppendHeader appends the BHS for a data segment of dataLen bytes, and the AHS. It panics if ExtendedCDB exceeds
 // MaxCDBLen-16 bytes.
 func (p *SCSICommand) AppendHeader(dst []byte, dataLen int) []byte {

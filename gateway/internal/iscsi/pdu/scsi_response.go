@@ -35,31 +35,6 @@ type SCSIResponse struct {
 	Data         []byte   // borrowed
 }
 
-// ParseSCSIResponse parses a SCSI Response. The result refers to data.
-func ParseSCSIResponse(h *Header, ahs, data []byte) (SCSIResponse, error) {
-	if err := h.expect(OpSCSIResponse, ahs, data); err != nil {
-		return SCSIResponse{}, err
-	}
-	p := SCSIResponse{
-		Response:        Response(h[2]),
-		Status:          h[3],
-		StatusQualifier: h.u16(8),
-		ITT:             h.ITT(),
-		SNACKTag:        h.u32(20),
-		TargetSNs:       h.targetSNs(),
-		ExpDataSN:       DataSN(h.u32(36)),
-		Data:            data,
-	}
-	var err error
-	if p.BidiResidual, err = parseResidual(h[1]&flagBidiOverflow != 0, h[1]&flagBidiUnderflow != 0, h.u32(40)); err != nil {
-		return SCSIResponse{}, err
-	}
-	if p.Residual, err = parseResidual(h[1]&flagOverflow != 0, h[1]&flagUnderflow != 0, h.u32(44)); err != nil {
-		return SCSIResponse{}, err
-	}
-	return p, nil
-}
-
 // AppendHeader appends the BHS for a data segment of dataLen bytes.
 func (p *SCSIResponse) AppendHeader(dst []byte, dataLen int) []byte {
 	flags := flagFinal | p.Residual.flags(flagOverflow, flagUnderflow) |
@@ -84,20 +59,4 @@ func AppendSenseData(dst, sense []byte) []byte {
 	}
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(sense)))
 	return append(dst, sense...)
-}
-
-// ParseSenseData splits a data segment in the format of AppendSenseData into the sense data and the rest. Both are
-// part of data.
-func ParseSenseData(data []byte) (sense, rest []byte, err error) {
-	if len(data) == 0 {
-		return nil, nil, nil
-	}
-	if len(data) < 2 {
-		return nil, nil, formatErrorf(RejectInvalidPDUField, "sense data of %d bytes", len(data))
-	}
-	n := int(binary.BigEndian.Uint16(data))
-	if n > len(data)-2 {
-		return nil, nil, formatErrorf(RejectInvalidPDUField, "SenseLength %d in %d bytes", n, len(data))
-	}
-	return data[2 : 2+n : 2+n], data[2+n:], nil
 }

@@ -42,35 +42,14 @@ func (s StatSN) LessEq(t StatSN) bool { return s == t || s.Less(t) }
 // Next returns the number after s.
 func (s StatSN) Next() StatSN { return s + 1 }
 
-// Add returns the number n after s; n must be below 2^31 for the order to hold.
-func (s StatSN) Add(n uint32) StatSN { return s + StatSN(n) }
-
-// Sub returns how many numbers s is after t; negative if it comes before.
-func (s StatSN) Sub(t StatSN) int32 { return int32(s - t) }
-
 // DataSN numbers the Data-In PDUs of a command, or the Data-Out PDUs of one sequence, from 0.
 type DataSN uint32
-
-// Less reports whether s comes before t.
-func (s DataSN) Less(t DataSN) bool { return serialLess(uint32(s), uint32(t)) }
-
-// LessEq reports whether s is t or comes before it.
-func (s DataSN) LessEq(t DataSN) bool { return s == t || s.Less(t) }
 
 // Next returns the number after s.
 func (s DataSN) Next() DataSN { return s + 1 }
 
-// Sub returns how many numbers s is after t; negative if it comes before.
-func (s DataSN) Sub(t DataSN) int32 { return int32(s - t) }
-
 // R2TSN numbers the R2Ts of a command, from 0.
 type R2TSN uint32
-
-// Less reports whether s comes before t.
-func (s R2TSN) Less(t R2TSN) bool { return serialLess(uint32(s), uint32(t)) }
-
-// LessEq reports whether s is t or comes before it.
-func (s R2TSN) LessEq(t R2TSN) bool { return s == t || s.Less(t) }
 
 // Next returns the number after s.
 func (s R2TSN) Next() R2TSN { return s + 1 }

@@ -30,15 +30,6 @@ func ParseTextRequest(h *Header, ahs, data []byte) (TextRequest, error) {
 	return p, nil
 }
 
-// AppendHeader appends the BHS for a data segment of dataLen bytes.
-func (p *TextRequest) AppendHeader(dst []byte, dataLen int) []byte {
-	dst, h := appendBHS(dst, OpTextRequest, bit(p.Final, flagFinal)|bit(p.Continue, flagContinue), dataLen)
-	h.setImmediate(p.Immediate)
-	h.putTask(p.LUN, p.ITT, p.TTT)
-	h.putInitiatorSNs(p.InitiatorSNs)
-	return dst
-}
-
 // TextResponse is RFC 7143 section 11.11. TTT is reserved iff Final.
 type TextResponse struct {
 	Final    bool
@@ -48,16 +39,6 @@ type TextResponse struct {
 	TTT      TTT
 	TargetSNs
 	Data []byte // borrowed; text
-}
-
-// ParseTextResponse parses a Text Response. The result refers to data.
-func ParseTextResponse(h *Header, ahs, data []byte) (TextResponse, error) {
-	if err := h.expect(OpTextResponse, ahs, data); err != nil {
-		return TextResponse{}, err
-	}
-	return TextResponse{
-		h.Final(), h[1]&flagContinue != 0, h.LUN(), h.ITT(), h.TTT(), h.targetSNs(), data,
-	}, nil
 }
 
 // AppendHeader appends the BHS for a data segment of dataLen bytes.

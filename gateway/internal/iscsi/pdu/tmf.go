@@ -60,15 +60,6 @@ func (f TMFFunction) AbortsTasks() bool {
 	return false
 }
 
-// HasLUN reports whether the function is about one logical unit, so that the LUN field is valid.
-func (f TMFFunction) HasLUN() bool {
-	switch f {
-	case TMFTargetWarmReset, TMFTargetColdReset, TMFTaskReassign, TMFITNexusReset:
-		return false
-	}
-	return true
-}
-
 // maskFunction is the function in byte 1.
 const maskFunction = 0x7f
 
@@ -100,17 +91,6 @@ func ParseTMFRequest(h *Header, ahs, data []byte) (TMFRequest, error) {
 	}, nil
 }
 
-// AppendHeader appends the BHS; dataLen must be 0.
-func (p *TMFRequest) AppendHeader(dst []byte, dataLen int) []byte {
-	dst, h := appendBHS(dst, OpTMFRequest, flagFinal|byte(p.Function)&maskFunction, mustBeZero(dataLen))
-	h.setImmediate(p.Immediate)
-	h.putTask(p.LUN, p.ITT, TTT(p.ReferencedTaskTag))
-	h.putInitiatorSNs(p.InitiatorSNs)
-	h.put32(32, uint32(p.RefCmdSN))
-	h.put32(36, uint32(p.ExpDataSN))
-	return dst
-}
-
 // TMFResult is the outcome of a task management function, RFC 7143 section 11.6.1 and RFC 7144 section 4.
 type TMFResult uint8
 
@@ -134,14 +114,6 @@ type TMFResponse struct {
 	AdditionalInfo [3]byte
 	ITT            ITT
 	TargetSNs
-}
-
-// ParseTMFResponse parses a Task Management Function Response.
-func ParseTMFResponse(h *Header, ahs, data []byte) (TMFResponse, error) {
-	if err := h.expectNoData(OpTMFResponse, ahs, data); err != nil {
-		return TMFResponse{}, err
-	}
-	return TMFResponse{TMFResult(h[2]), [3]byte(h[8:]), h.ITT(), h.targetSNs()}, nil
 }
 
 // AppendHeader appends the BHS; dataLen must be 0.

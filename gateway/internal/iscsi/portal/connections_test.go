@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 )
 
 // more adds a connection to the session of i.
@@ -86,7 +87,7 @@ func TestConnections(t *testing.T) {
 	}
 	// A logout on one connection can close another.
 	h := pdu.LogoutRequest{Immediate: true, Reason: pdu.LogoutCloseConnection, CID: 2, ITT: 77, InitiatorSNs: pdu.InitiatorSNs{CmdSN: sn + 6}}
-	a.write(h.AppendHeader(nil, 0), nil)
+	a.write(pdutest.AppendHeader(nil, &h, 0), nil)
 	if x := a.must(pdu.OpLogoutResponse); x.Header[2] != 0 {
 		t.Errorf("logout: %d", x.Header[2])
 	}
@@ -260,7 +261,7 @@ func (i *initiator) pong() {
 func (i *initiator) answer(a answer) {
 	i.t.Helper()
 	h := pdu.NOPOut{Immediate: true, ITT: pdu.ReservedTag, TTT: a.TTT(), InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: pdu.StatSN(binary.BigEndian.Uint32(a.Header[24:]))}}
-	i.write(h.AppendHeader(nil, 0), nil)
+	i.write(pdutest.AppendHeader(nil, &h, 0), nil)
 }
 
 // TestResponseFence resets a logical unit on one connection while a response on the other is unacknowledged. The response to the
@@ -281,7 +282,7 @@ func TestResponseFence(t *testing.T) {
 	b.read1(sn, 0)
 	b.readData()
 	h := pdu.TMFRequest{Immediate: true, Function: pdu.TMFLogicalUnitReset, ITT: 5000, InitiatorSNs: pdu.InitiatorSNs{CmdSN: sn + 1}}
-	a.write(h.AppendHeader(nil, 0), nil)
+	a.write(pdutest.AppendHeader(nil, &h, 0), nil)
 	_ = a.nc.SetReadDeadline(time.Now().Add(200 * time.Millisecond))
 	if c, err := a.in.ReadByte(); err == nil {
 		t.Fatalf("opcode %#x before the initiator had what was sent on the other connection", c)

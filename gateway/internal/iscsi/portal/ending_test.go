@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 )
 
@@ -200,7 +201,7 @@ func TestResetFencesWhatIsCancelled(t *testing.T) {
 	}
 	eventually(t, "the writes run", func() bool { return len(d.under) == writes })
 	h := pdu.TMFRequest{Immediate: true, Function: pdu.TMFLogicalUnitReset, ITT: 5000, InitiatorSNs: pdu.InitiatorSNs{CmdSN: b.cmdSN}}
-	b.write(h.AppendHeader(nil, 0), nil)
+	b.write(pdutest.AppendHeader(nil, &h, 0), nil)
 	b.must(pdu.OpTMFResponse)
 	select {
 	case alive := <-ms.alive:

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 )
 
 // writing logs in and starts a write that blocks. The test decides when fences complete.
@@ -75,7 +76,7 @@ func TestLogoutWaitsForFences(t *testing.T) {
 	p, m, i := writing(t, nil)
 	i.itt++
 	h := pdu.LogoutRequest{ITT: i.itt, InitiatorSNs: i.sns()}
-	i.write(h.AppendHeader(nil, 0), nil)
+	i.write(pdutest.AppendHeader(nil, &h, 0), nil)
 	fenced := <-m.fences
 	time.Sleep(20 * time.Millisecond)
 	if n := p.Stats().Conns; n != 1 {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	"github.com/ashlar-storage/ashlar/gateway/internal/sessionstate"
 	"google.golang.org/protobuf/proto"
@@ -341,5 +342,5 @@ func (i *initiator) manage(f pdu.TMFFunction) {
 		Immediate: true, Function: f, ITT: 1 << 30, ReferencedTaskTag: i.itt, RefCmdSN: i.cmdSN - 1,
 		InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: i.stat},
 	}
-	i.write(h.AppendHeader(nil, 0), nil)
+	i.write(pdutest.AppendHeader(nil, &h, 0), nil)
 }

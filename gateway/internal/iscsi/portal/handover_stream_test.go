@@ -16,6 +16,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 )
 
 var digestKeys = []string{"HeaderDigest=CRC32C", "DataDigest=CRC32C"}
@@ -55,7 +56,7 @@ func (c *cutter) Write(p []byte) (int, error) {
 func (i *initiator) script(data []byte) {
 	dataOut := func(h pdu.DataOut, from, to int) {
 		h.BufferOffset = uint32(from)
-		i.write(h.AppendHeader(nil, to-from), data[from:to])
+		i.write(pdutest.AppendHeader(nil, &h, to-from), data[from:to])
 	}
 	write := func(itt pdu.ITT, final bool, immediate int) {
 		h := pdu.SCSICommand{
@@ -88,7 +89,7 @@ func (i *initiator) script(data []byte) {
 
 	first := i.sns() // a ping waits for a read with an additional header segment
 	ping := pdu.NOPOut{ITT: 12, TTT: pdu.ReservedTag, InitiatorSNs: i.sns()}
-	i.write(ping.AppendHeader(nil, 7), data[:7])
+	i.write(pdutest.AppendHeader(nil, &ping, 7), data[:7])
 	inquiry := pdu.SCSICommand{Final: true, Read: true, ITT: 13, ExpectedDataTransferLength: 36, InitiatorSNs: first, CDB: [16]byte{0: 0x12, 4: 36}, ExtendedCDB: []byte{0}}
 	i.write(inquiry.AppendHeader(nil, 0), nil)
 	i.readData()
@@ -192,14 +193,14 @@ func (l *loader) start(slot int) {
 	l.write(h.AppendHeader(nil, immediate), c.data[:immediate])
 	if !h.Final {
 		d := pdu.DataOut{Final: true, ITT: l.itt, TTT: pdu.ReservedTag, BufferOffset: uint32(immediate)}
-		l.write(d.AppendHeader(nil, burst-immediate), c.data[immediate:burst])
+		l.write(pdutest.AppendHeader(nil, &d, burst-immediate), c.data[immediate:burst])
 	}
 	c.aborted = l.rnd.IntN(8) == 0
 	if c.aborted {
 		abort := pdu.TMFRequest{
 			Immediate: true, Function: pdu.TMFAbortTask, ITT: l.itt + 1, ReferencedTaskTag: l.itt, RefCmdSN: h.CmdSN, InitiatorSNs: l.sns(true),
 		}
-		l.write(abort.AppendHeader(nil, 0), nil)
+		l.write(pdutest.AppendHeader(nil, &abort, 0), nil)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/gateway/internal/sessionstate"
@@ -108,7 +109,7 @@ func TestHandoverWithASilentWriter(t *testing.T) {
 		i.rw(0x2a, 0, len(data), data[:4096])
 		r := i.must(pdu.OpR2T)
 		h := pdu.DataOut{Final: true, ITT: i.itt, TTT: r.TTT(), BufferOffset: 4096}
-		stream := append(h.AppendHeader(nil, len(data)-4096), data[4096:]...)
+		stream := append(pdutest.AppendHeader(nil, &h, len(data)-4096), data[4096:]...)
 		for piece := range slices.Chunk(stream[:len(stream)-1], 90<<10) {
 			g.received(len(piece), func() { _, _ = i.nc.Write(piece) })
 			g.handOver(next)
@@ -159,7 +160,7 @@ func TestHandoverWithASlowReader(t *testing.T) {
 		eventually(t, "the reads complete", func() bool { return g.store.came.Load() == reads && queued(1) })
 		for n := range pdu.ITT(pings) {
 			h := pdu.NOPOut{Immediate: true, ITT: 100 + n, TTT: pdu.ReservedTag, InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN}}
-			i.write(h.AppendHeader(nil, 0), nil)
+			i.write(pdutest.AppendHeader(nil, &h, 0), nil)
 		}
 		eventually(t, "the send queue fills", func() bool { return queued(512) })
 		carried := 0
@@ -407,7 +408,7 @@ func TestHandoverOfADiscoverySession(t *testing.T) {
 			if len(parts) > 0 {
 				data, parts = parts[0], parts[1:]
 			}
-			i.write(h.AppendHeader(nil, len(data)), []byte(data))
+			i.write(pdutest.AppendHeader(nil, &h, len(data)), []byte(data))
 			a := i.must(pdu.OpTextResponse)
 			text, ttt = text+string(a.data), a.TTT()
 			if a.Final() {

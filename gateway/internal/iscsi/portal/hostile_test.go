@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 )
@@ -22,7 +23,7 @@ func rawLogin(length uint32) []byte {
 	req := pdu.LoginRequest{
 		Transit: true, CSG: pdu.StageOperational, NSG: pdu.StageFullFeature, ISID: pdu.ISID{0x80, 5: 1}, ITT: 1,
 	}
-	h := req.AppendHeader(nil, 0)
+	h := pdutest.AppendHeader(nil, &req, 0)
 	binary.BigEndian.PutUint32(h[4:], length&0xffffff)
 	return h
 }
@@ -162,12 +163,12 @@ func discover(t testing.TB, p *Portal, name string) ([]byte, error) {
 		Transit: true, CSG: pdu.StageOperational, NSG: pdu.StageFullFeature, ISID: pdu.ISID{0x80}, ITT: 1, Data: text,
 		InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: i.stat},
 	}
-	i.write(req.AppendHeader(nil, len(text)), text)
+	i.write(pdutest.AppendHeader(nil, &req, len(text)), text)
 	a, err := i.read()
 	if err != nil {
 		return nil, err
 	}
-	resp, err := pdu.ParseLoginResponse(&a.Header, nil, a.data)
+	resp, err := pdutest.ParseLoginResponse(&a.Header, nil, a.data)
 	if err != nil || !resp.Transit {
 		return nil, fmt.Errorf("login: %+v, %w", resp, err)
 	}
@@ -176,11 +177,11 @@ func discover(t testing.TB, p *Portal, name string) ([]byte, error) {
 	ask := pdu.TextRequest{Final: true, Immediate: true, ITT: 7, TTT: pdu.ReservedTag}
 	for data := []byte("SendTargets=All\x00"); ; data = nil {
 		ask.InitiatorSNs = pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: i.stat}
-		i.write(ask.AppendHeader(nil, len(data)), data)
+		i.write(pdutest.AppendHeader(nil, &ask, len(data)), data)
 		if a, err = i.read(); err != nil {
 			return nil, err
 		}
-		r, err := pdu.ParseTextResponse(&a.Header, nil, a.data)
+		r, err := pdutest.ParseTextResponse(&a.Header, nil, a.data)
 		if err != nil {
 			return nil, err
 		}
@@ -201,12 +202,12 @@ func TestDiscoverySession(t *testing.T) {
 	p := guarded(t, nil, nil)
 	for name, h := range map[string][]byte{
 		"a command": (&pdu.SCSICommand{Final: true, Attr: pdu.AttrSimple, ITT: 5}).AppendHeader(nil, 0),
-		"a reset":   (&pdu.TMFRequest{Immediate: true, Function: pdu.TMFLogicalUnitReset, ITT: 5}).AppendHeader(nil, 0),
+		"a reset":   pdutest.AppendHeader(nil, &pdu.TMFRequest{Immediate: true, Function: pdu.TMFLogicalUnitReset, ITT: 5}, 0),
 	} {
 		i := dial(t, p)
 		text := []byte("InitiatorName=" + testInitiator + ".other\x00SessionType=Discovery\x00")
 		req := pdu.LoginRequest{Transit: true, CSG: pdu.StageOperational, NSG: pdu.StageFullFeature, ISID: pdu.ISID{0x80}, ITT: 1, Data: text}
-		i.write(req.AppendHeader(nil, len(text)), text)
+		i.write(pdutest.AppendHeader(nil, &req, len(text)), text)
 		i.must(pdu.OpLoginResponse)
 		i.write(h, nil)
 		a, err := i.read()

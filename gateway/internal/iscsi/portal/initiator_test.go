@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/internal/base/network"
 )
 
@@ -65,12 +66,12 @@ func (i *initiator) login(name string, isid byte, more ...string) error {
 		InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: i.stat}, Data: text,
 	}
 	for {
-		i.write(req.AppendHeader(nil, len(req.Data)), req.Data)
+		i.write(pdutest.AppendHeader(nil, &req, len(req.Data)), req.Data)
 		a, err := i.read()
 		if err != nil {
 			return err
 		}
-		r, err := pdu.ParseLoginResponse(&a.Header, nil, a.data)
+		r, err := pdutest.ParseLoginResponse(&a.Header, nil, a.data)
 		if err != nil {
 			return err
 		}
@@ -111,14 +112,14 @@ func (i *initiator) read() (a answer, err error) {
 	if err != nil {
 		return a, err
 	}
-	rest := make([]byte, size.Total())
+	rest := make([]byte, size.HeaderRest()+size.DataRest())
 	if _, err := io.ReadFull(i.in, rest); err != nil {
 		return a, err
 	}
 	if _, err := size.CheckHeader(&a.Header, rest[:size.HeaderRest()]); err != nil {
 		return a, err
 	}
-	a.data, err = size.CheckData(rest[size.HeaderRest():])
+	a.data, err = pdutest.CheckData(size, rest[size.HeaderRest():])
 	return a, err
 }
 
@@ -212,7 +213,7 @@ func (i *initiator) widen(d *disk) {
 func (i *initiator) logout() {
 	i.t.Helper()
 	h := pdu.LogoutRequest{Immediate: true, ITT: 99999, InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: i.stat}}
-	i.write(h.AppendHeader(nil, 0), nil)
+	i.write(pdutest.AppendHeader(nil, &h, 0), nil)
 	i.must(pdu.OpLogoutResponse)
 	i.closed()
 }

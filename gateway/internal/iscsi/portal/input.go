@@ -122,7 +122,6 @@ func (in *input) read(p []byte) (int, error) {
 		in.last.Store(sinceEpoch())
 		in.total.Add(uint64(in.got))
 		in.counters.bytesIn.Add(uint64(in.got))
-		in.counters.reads.Add(1)
 	}
 	return in.got, in.err
 }

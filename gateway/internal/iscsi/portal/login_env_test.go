@@ -9,6 +9,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 )
 
@@ -53,9 +54,9 @@ func (i *initiator) security(transit bool, keys ...string) (login.Status, map[st
 	if transit {
 		req.NSG = pdu.StageFullFeature
 	}
-	i.write(req.AppendHeader(nil, len(b)), b)
+	i.write(pdutest.AppendHeader(nil, &req, len(b)), b)
 	a := i.must(pdu.OpLoginResponse)
-	r, err := pdu.ParseLoginResponse(&a.Header, nil, a.data)
+	r, err := pdutest.ParseLoginResponse(&a.Header, nil, a.data)
 	if err != nil {
 		i.t.Fatal(err)
 	}
@@ -234,7 +235,7 @@ func TestIPv6(t *testing.T) {
 	}
 	text := []byte("SendTargets=\x00")
 	h := pdu.TextRequest{Final: true, Immediate: true, ITT: 7, TTT: pdu.ReservedTag, InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: i.stat}}
-	i.write(h.AppendHeader(nil, len(text)), text)
+	i.write(pdutest.AppendHeader(nil, &h, len(text)), text)
 	a := i.must(pdu.OpTextResponse)
 	want := "TargetName=" + testTarget + "\x00TargetAddress=[::1]:" + portOf(t, p) + ",1\x00"
 	if string(a.data) != want {
@@ -262,7 +263,7 @@ func TestEveryAddress(t *testing.T) {
 		}
 		text := []byte("SendTargets=\x00")
 		h := pdu.TextRequest{Final: true, Immediate: true, ITT: 7, TTT: pdu.ReservedTag, InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: i.stat}}
-		i.write(h.AppendHeader(nil, len(text)), text)
+		i.write(pdutest.AppendHeader(nil, &h, len(text)), text)
 		a := i.must(pdu.OpTextResponse)
 		want := "TargetName=" + testTarget + "\x00TargetAddress=127.0.0.2:" + portOf(t, p) + ",1\x00TargetAddress=10.0.0.2:3260,2\x00"
 		if string(a.data) != want {

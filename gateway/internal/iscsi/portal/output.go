@@ -58,13 +58,12 @@ type output struct {
 	todo    session.Effects
 
 	// since is the start of the current write, since epoch, or 0 if there is none.
-	since    atomic.Int64
-	counters *counters
+	since atomic.Int64
 }
 
-func newOutput(nc network.Conn, c *counters) *output {
+func newOutput(nc network.Conn) *output {
 	o := &output{
-		nc: nc, counters: c,
+		nc:    nc,
 		pdus:  make([]session.PDU, 0, batchMax),
 		arena: make([]byte, 0, batchMax*perPDU),
 		parts: make([][]byte, 0, partsMax),
@@ -97,10 +96,8 @@ func (o *output) sendBacklog() error {
 func (o *output) finish(parts [][]byte) error {
 	o.since.Store(sinceEpoch())
 	o.bufs = parts
-	n, err := o.bufs.WriteTo(o.nc)
+	_, err := o.bufs.WriteTo(o.nc)
 	o.since.Store(0)
-	o.counters.bytesOut.Add(uint64(n))
-	o.counters.writes.Add(1)
 	if err != nil && errors.Is(err, os.ErrDeadlineExceeded) {
 		err = nil
 		if len(o.bufs) > 0 {
@@ -121,8 +118,6 @@ func (o *output) sendSome() (all bool) {
 	if o.unusable == nil {
 		_ = o.raw.Write(o.try)
 	}
-	o.counters.bytesOut.Add(uint64(o.wrote))
-	o.counters.writes.Add(1)
 	for len(o.rest) > 0 && o.wrote >= len(o.rest[0]) {
 		o.wrote -= len(o.rest[0])
 		o.rest = o.rest[1:]

@@ -202,7 +202,6 @@ func (p *Portal) accept(l *listener) error {
 			}
 			return fmt.Errorf("portal: %s: %w", l.Addr(), err)
 		}
-		p.counters.accepted.Add(1)
 		c := p.admit(nc.(network.Conn))
 		if c == nil {
 			p.counters.refused.Add(1)

@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
@@ -100,7 +101,7 @@ func TestReadWrite(t *testing.T) {
 // answerR2T sends the data that an R2T requests, 64 KiB at a time.
 func (i *initiator) answerR2T(a answer, data []byte) {
 	i.t.Helper()
-	r, err := pdu.ParseR2T(&a.Header, nil, a.data)
+	r, err := pdutest.ParseR2T(&a.Header, nil, a.data)
 	if err != nil {
 		i.t.Fatal(err)
 	}
@@ -108,7 +109,7 @@ func (i *initiator) answerR2T(a answer, data []byte) {
 	for off, sn := int(r.BufferOffset), pdu.DataSN(0); off < end; sn++ {
 		n := min(65536, end-off)
 		h := pdu.DataOut{Final: off+n == end, LUN: r.LUN, ITT: r.ITT, TTT: r.TTT, DataSN: sn, BufferOffset: uint32(off)}
-		i.write(h.AppendHeader(nil, n), data[off:off+n])
+		i.write(pdutest.AppendHeader(nil, &h, n), data[off:off+n])
 		off += n
 	}
 }
@@ -119,7 +120,7 @@ func (i *initiator) readData() []byte {
 	var out []byte
 	for {
 		a := i.must(pdu.OpDataIn)
-		d, err := pdu.ParseDataIn(&a.Header, nil, a.data)
+		d, err := pdutest.ParseDataIn(&a.Header, nil, a.data)
 		if err != nil || int(d.BufferOffset) != len(out) {
 			i.t.Fatalf("offset %d after %d bytes: %v", d.BufferOffset, len(out), err)
 		}
@@ -187,7 +188,7 @@ func TestAbort(t *testing.T) {
 		Immediate: true, Function: pdu.TMFAbortTask, ITT: 5000, ReferencedTaskTag: itt, RefCmdSN: sn,
 		InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: i.stat},
 	}
-	i.write(h.AppendHeader(nil, 0), nil)
+	i.write(pdutest.AppendHeader(nil, &h, 0), nil)
 	if a := i.must(pdu.OpTMFResponse); a.Header[2] != 0 {
 		t.Errorf("result %d", a.Header[2])
 	}
@@ -213,7 +214,7 @@ func TestTwoNexuses(t *testing.T) {
 	a.rw(0x2a, 0, 512, random(512))
 	eventually(t, "write", func() bool { return m.disks[testVolume].calls.Load() == 1 })
 	h := pdu.TMFRequest{Immediate: true, Function: pdu.TMFLogicalUnitReset, ITT: 5000, InitiatorSNs: pdu.InitiatorSNs{CmdSN: b.cmdSN}}
-	b.write(h.AppendHeader(nil, 0), nil)
+	b.write(pdutest.AppendHeader(nil, &h, 0), nil)
 	b.must(pdu.OpTMFResponse)
 	if got := m.noted(); len(got) == 0 || got[0] != "abort 7 "+testInitiator+"0" {
 		t.Errorf("notes %q", got)
@@ -287,7 +288,7 @@ func TestUnmapInFlight(t *testing.T) {
 		t.Fatal(err)
 	}
 	i.ready()
-	i.lun = pdu.LUNOf(1)
+	i.lun = pdutest.LUNOf(1)
 	i.rw(0x28, 0, 512, nil) // its unit attention
 	i.must(pdu.OpSCSIResponse)
 	gate := make(chan struct{})
@@ -368,7 +369,7 @@ func TestPing(t *testing.T) {
 		for range 3 {
 			a := i.must(pdu.OpNOPIn)
 			h := pdu.NOPOut{Immediate: true, ITT: pdu.ReservedTag, TTT: a.TTT(), InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN}}
-			i.write(h.AppendHeader(nil, 0), nil)
+			i.write(pdutest.AppendHeader(nil, &h, 0), nil)
 		}
 		i.closed()
 		if n := p.Stats().PingTimeouts; n != 1 {
@@ -426,7 +427,7 @@ func TestProtocolError(t *testing.T) {
 		t.Fatal(err)
 	}
 	h := pdu.DataOut{Final: true, ITT: pdu.ReservedTag, TTT: pdu.ReservedTag}
-	i.write(h.AppendHeader(nil, 4096), make([]byte, 4096))
+	i.write(pdutest.AppendHeader(nil, &h, 4096), make([]byte, 4096))
 	i.write(make([]byte, 1<<16), nil)
 	if a := i.must(pdu.OpReject); a.Header[2] != byte(pdu.RejectProtocolError) && a.Header[2] != byte(pdu.RejectInvalidPDUField) {
 		t.Errorf("reason %d", a.Header[2])

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 )
@@ -104,7 +105,7 @@ func TestUnwanted(t *testing.T) {
 			InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: i.stat},
 		}
 		ping := i.must(pdu.OpNOPIn)
-		i.write(h.AppendHeader(nil, 0), nil)
+		i.write(pdutest.AppendHeader(nil, &h, 0), nil)
 		i.answer(ping)
 		i.must(pdu.OpTMFResponse)
 		i.logout()
@@ -113,7 +114,7 @@ func TestUnwanted(t *testing.T) {
 		"aborted": abort,
 		"logged out": func(i *initiator) {
 			h := pdu.LogoutRequest{Immediate: true, ITT: 99999, InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: i.stat}}
-			i.write(h.AppendHeader(nil, 0), nil)
+			i.write(pdutest.AppendHeader(nil, &h, 0), nil)
 			i.closed()
 		},
 		"gone":   func(i *initiator) { _ = i.nc.Close() },

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/gateway/internal/sessionstate"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -27,7 +28,7 @@ func (g *gateway) busySession() (i *initiator, complete func()) {
 	i.manage(pdu.TMFAbortTask)
 	i.must(pdu.OpTMFResponse)
 	text := pdu.TextRequest{Continue: true, ITT: 50, TTT: pdu.ReservedTag, InitiatorSNs: i.sns()}
-	i.write(text.AppendHeader(nil, 4), []byte("Send"))
+	i.write(pdutest.AppendHeader(nil, &text, 4), []byte("Send"))
 	i.must(pdu.OpTextResponse)
 	i.rw(0x2a, 0, len(data), data[:512])
 	r2t := i.must(pdu.OpR2T)
@@ -37,16 +38,16 @@ func (g *gateway) busySession() (i *initiator, complete func()) {
 	g.received(3*pdu.BHSLen+512+4+10, func() {
 		i.rw(0x2a, 100, 512, early)
 		ping.InitiatorSNs = i.sns()
-		i.write(ping.AppendHeader(nil, 4), []byte("ping"))
+		i.write(pdutest.AppendHeader(nil, &ping, 4), []byte("ping"))
 		unknown := pdu.DataOut{Final: true, ITT: 52, TTT: 52}
-		_, _ = i.nc.Write(append(unknown.AppendHeader(nil, 20), make([]byte, 10)...))
+		_, _ = i.nc.Write(append(pdutest.AppendHeader(nil, &unknown, 20), make([]byte, 10)...))
 	})
 	return i, func() {
 		_, _ = i.nc.Write(make([]byte, 10))
 		i.answerR2T(r2t, data)
 		i.good()
 		nop := pdu.NOPOut{ITT: 53, TTT: pdu.ReservedTag, InitiatorSNs: gap}
-		i.write(nop.AppendHeader(nil, 0), nil)
+		i.write(pdutest.AppendHeader(nil, &nop, 0), nil)
 		i.must(pdu.OpNOPIn)
 		if a := i.must(pdu.OpNOPIn); string(a.data) != "ping" {
 			g.t.Errorf("reply %q", a.data)

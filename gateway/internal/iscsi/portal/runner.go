@@ -178,7 +178,7 @@ func (c *conn) bind(r *runner, engine *session.Conn, done *login.Result) {
 		c.watchPath(r.hostLogin())
 	}
 	r.conns = append(r.conns, c)
-	c.out = newOutput(c.nc, &c.p.counters)
+	c.out = newOutput(c.nc)
 	c.out.headerDigest = done.Params.HeaderDigest == login.DigestCRC32C
 	c.out.dataDigest = done.Params.DataDigest == login.DigestCRC32C
 	c.in.limits.MaxData = int(done.Params.TargetMaxRecvDataSegmentLength)

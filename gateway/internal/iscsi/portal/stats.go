@@ -11,27 +11,23 @@ import (
 type Stats struct {
 	Conns, Logins, Sessions    int // current: connections, connections in login, sessions
 	MemoryUsed, MemoryMax      int64
-	MemoryWaiters              int // current: sessions that wait for memory
-	Accepted, Refused          uint64
+	Refused                    uint64
 	LoginsDone, LoginsFailed   uint64
 	LoginTimeouts              uint64
 	AuthFailed, HeldOff        uint64 // CHAP attempts that failed; attempts refused because of earlier failures
 	PingTimeouts, SendTimeouts uint64
 	ProtocolErrors             uint64
 	Panics                     uint64
-	BytesIn, BytesOut          uint64
-	Reads, Writes              uint64 // system calls that moved bytes
-	Workers                    uint64 // goroutines started for tasks
-	Tasks                      uint64 // tasks run on them
+	BytesIn                    uint64
 	Session                    session.Stats
 }
 
 // counters are the Stats that are updated as events happen.
 type counters struct {
-	accepted, refused, loginsDone, loginsFailed, loginTimeouts atomic.Uint64
-	pingTimeouts, sendTimeouts, protocolErrors, panics         atomic.Uint64
-	authFailed, heldOff                                        atomic.Uint64
-	bytesIn, bytesOut, reads, writes, workers, tasks           atomic.Uint64
+	refused, loginsDone, loginsFailed, loginTimeouts   atomic.Uint64
+	pingTimeouts, sendTimeouts, protocolErrors, panics atomic.Uint64
+	authFailed, heldOff                                atomic.Uint64
+	bytesIn                                            atomic.Uint64
 
 	mu struct {
 		sync.Mutex
@@ -72,14 +68,12 @@ func (p *Portal) Stats() Stats {
 		r.mu.Unlock()
 	}
 	s := Stats{
-		Sessions: len(runners), MemoryWaiters: p.pool.Waiting(),
-		Accepted: c.accepted.Load(), Refused: c.refused.Load(),
+		Sessions: len(runners), Refused: c.refused.Load(),
 		LoginsDone: c.loginsDone.Load(), LoginsFailed: c.loginsFailed.Load(), LoginTimeouts: c.loginTimeouts.Load(),
 		AuthFailed: c.authFailed.Load(), HeldOff: c.heldOff.Load(),
 		PingTimeouts: c.pingTimeouts.Load(), SendTimeouts: c.sendTimeouts.Load(),
 		ProtocolErrors: c.protocolErrors.Load(), Panics: c.panics.Load(),
-		BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load(), Reads: c.reads.Load(), Writes: c.writes.Load(),
-		Workers: c.workers.Load(), Tasks: c.tasks.Load(), Session: total,
+		BytesIn: c.bytesIn.Load(), Session: total,
 	}
 	s.MemoryUsed, s.MemoryMax = p.pool.Used()
 	p.mu.Lock()

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 )
 
 // TestStorm has several initiators write, read back, abort and drop connections at the same time, with little memory, and
@@ -101,7 +102,7 @@ func (i *initiator) storm(rnd *rand.Rand, lba uint32, life int) {
 			Immediate: true, Function: pdu.TMFAbortTask, ITT: 1 << 20, ReferencedTaskTag: itt, RefCmdSN: sn,
 			InitiatorSNs: pdu.InitiatorSNs{CmdSN: i.cmdSN, ExpStatSN: i.stat},
 		}
-		i.write(h.AppendHeader(nil, 0), nil)
+		i.write(pdutest.AppendHeader(nil, &h, 0), nil)
 		for {
 			a, err := i.read()
 			if err != nil {
@@ -126,7 +127,7 @@ func TestDigestErrors(t *testing.T) {
 		i.digest = true
 		i.ready()
 		h := pdu.NOPOut{ITT: 7, TTT: pdu.ReservedTag, InitiatorSNs: i.sns()}
-		b := h.AppendHeader(nil, 4)
+		b := pdutest.AppendHeader(nil, &h, 4)
 		b = append(pdu.AppendHeaderDigest(b, b), 1, 2, 3, 4)
 		b = pdu.AppendTrailer(b, true, []byte{1, 2, 3, 4})
 		if header {

@@ -35,7 +35,6 @@ func (a *workers) start(t *session.Task) {
 		return
 	}
 	a.idle.Add(1)
-	a.r.p.counters.workers.Add(1)
 	w := &worker{}
 	a.r.posted.Lock()
 	a.r.posted.workers[w] = struct{}{}
@@ -53,19 +52,17 @@ func (a *workers) loop(w *worker, t *session.Task) {
 		delete(a.r.posted.workers, w)
 	}()
 	var todo session.Effects
-	for n := uint64(1); ; n++ {
+	for {
 		a.begin(w, t)
 		a.run(t)
 		w.finish()
 		a.complete(t, &todo)
 		if int(a.idle.Add(1)) > cap(a.work) && a.excess() {
-			a.r.p.counters.tasks.Add(n)
 			return
 		}
 		select {
 		case t = <-a.work:
 		case <-a.quit:
-			a.r.p.counters.tasks.Add(n)
 			return
 		}
 	}

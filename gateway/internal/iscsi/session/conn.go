@@ -351,6 +351,3 @@ func (c *Conn) Closing() bool { return c.closing }
 
 // Dropped reports whether the connection has left the session and should be closed immediately.
 func (c *Conn) Dropped() bool { return c.lost }
-
-// CID returns the connection ID.
-func (c *Conn) CID() pdu.CID { return c.cid }

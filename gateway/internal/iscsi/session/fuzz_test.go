@@ -6,6 +6,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 )
 
 // FuzzSession feeds the engine what a portal would read from a peer that sends any bytes on two connections: a BHS at a
@@ -20,22 +21,22 @@ func FuzzSession(f *testing.F) {
 	var seeds [][]byte
 	seed := write.AppendHeader(nil, 512)
 	f.Add(seed, false)
-	seed = out.AppendHeader(seed, 3584)
+	seed = pdutest.AppendHeader(seed, &out, 3584)
 	f.Add(seed, true)
-	f.Add(solicited.AppendHeader(bytes.Clone(seed), 4096), true)
-	f.Add(abort.AppendHeader(bytes.Clone(seed), 0), true)
+	f.Add(pdutest.AppendHeader(bytes.Clone(seed), &solicited, 4096), true)
+	f.Add(pdutest.AppendHeader(bytes.Clone(seed), &abort, 0), true)
 	for f := pdu.TMFAbortTaskSet; f <= pdu.TMFQueryAsyncEvent; f++ {
 		tmf := pdu.TMFRequest{Immediate: true, Function: f, ITT: 2, ReferencedTaskTag: 1, InitiatorSNs: sns}
 		tmf.CmdSN = tmf.CmdSN.Next()
-		many := tmf.AppendHeader(bytes.Clone(seed), 0)
-		seeds = append(seeds, tmf.AppendHeader(out.AppendHeader(many, 512), 0))
+		many := pdutest.AppendHeader(bytes.Clone(seed), &tmf, 0)
+		seeds = append(seeds, pdutest.AppendHeader(pdutest.AppendHeader(many, &out, 512), &tmf, 0))
 	}
 	logout := pdu.LogoutRequest{Reason: pdu.LogoutCloseConnection, CID: 1, ITT: 3, InitiatorSNs: sns}
-	snack := pdu.SNACK{Type: pdu.SNACKStatus, ITT: pdu.ReservedTag, TTT: pdu.ReservedTag, RunLength: 1}
-	seeds = append(seeds, logout.AppendHeader(snack.AppendHeader(nil, 0), 0))
+	snack := pdutest.SNACK{Type: pdutest.SNACKStatus, ITT: pdu.ReservedTag, TTT: pdu.ReservedTag, RunLength: 1}
+	seeds = append(seeds, pdutest.AppendHeader(pdutest.AppendHeader(nil, &snack, 0), &logout, 0))
 	for _, text := range []string{"SendTargets=All\x00", "SendTargets=\x00\x00\x00\x00", "a=b\x00InitialR2T="} {
 		q := pdu.TextRequest{Final: true, ITT: 4, TTT: pdu.ReservedTag, InitiatorSNs: sns}
-		s := q.AppendHeader(nil, 16)
+		s := pdutest.AppendHeader(nil, &q, 16)
 		copy(s[32:], text)
 		seeds = append(seeds, s)
 	}

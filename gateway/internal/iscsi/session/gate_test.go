@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/throttle"
 	"github.com/ashlar-storage/ashlar/gateway/internal/throttle/throttletest"
@@ -150,7 +151,7 @@ func (h *host) receive() {
 		h.maxSN = top
 		switch op := head.Opcode(); {
 		case op == pdu.OpR2T:
-			r, err := pdu.ParseR2T(head, nil, nil)
+			r, err := pdutest.ParseR2T(head, nil, nil)
 			check(err)
 			h.r2ts = append(h.r2ts, r)
 		case op == pdu.OpSCSIResponse, op == pdu.OpDataIn && head[1]&1 != 0:

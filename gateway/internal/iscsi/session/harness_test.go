@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/lu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
@@ -343,7 +344,7 @@ func (p *peer) print(w io.Writer, b *PDU) {
 	}
 	switch h.Opcode() {
 	case pdu.OpDataIn:
-		d, err := pdu.ParseDataIn(h, nil, b.Data())
+		d, err := pdutest.ParseDataIn(h, nil, b.Data())
 		check(err)
 		fmt.Fprintf(w, "DataIn itt=%d sn=%d off=%d len=%d%s", d.ITT, d.DataSN, d.BufferOffset, len(d.Data), flag(d.Final, "F"))
 		if d.HasStatus {
@@ -352,9 +353,9 @@ func (p *peer) print(w io.Writer, b *PDU) {
 			fmt.Fprintf(w, " exp=%s max=%s\n", rel(uint32(d.ExpCmdSN), firstSN), rel(uint32(d.MaxCmdSN), firstSN))
 		}
 	case pdu.OpSCSIResponse:
-		r, err := pdu.ParseSCSIResponse(h, nil, b.Data())
+		r, err := pdutest.ParseSCSIResponse(h, nil, b.Data())
 		check(err)
-		data, _, err := pdu.ParseSenseData(r.Data)
+		data, _, err := pdutest.ParseSenseData(r.Data)
 		check(err)
 		text := ""
 		if len(data) > 13 {
@@ -362,11 +363,11 @@ func (p *peer) print(w io.Writer, b *PDU) {
 		}
 		fmt.Fprintf(w, "Response itt=%d status=%v%s%s expdata=%d %s\n", r.ITT, sam.Status(r.Status), text, residual(r.Residual), r.ExpDataSN, sns(r.TargetSNs))
 	case pdu.OpR2T:
-		r, err := pdu.ParseR2T(h, nil, b.Data())
+		r, err := pdutest.ParseR2T(h, nil, b.Data())
 		check(err)
 		fmt.Fprintf(w, "R2T itt=%d ttt=%d sn=%d off=%d len=%d %s\n", r.ITT, uint32(r.TTT), r.R2TSN, r.BufferOffset, r.DesiredDataTransferLength, sns(r.TargetSNs))
 	case pdu.OpTMFResponse:
-		r, err := pdu.ParseTMFResponse(h, nil, b.Data())
+		r, err := pdutest.ParseTMFResponse(h, nil, b.Data())
 		check(err)
 		info := ""
 		if r.AdditionalInfo != [3]byte{} {
@@ -374,31 +375,31 @@ func (p *peer) print(w io.Writer, b *PDU) {
 		}
 		fmt.Fprintf(w, "TMF itt=%d result=%d%s %s\n", r.ITT, r.Result, info, sns(r.TargetSNs))
 	case pdu.OpNOPIn:
-		r, err := pdu.ParseNOPIn(h, nil, b.Data())
+		r, err := pdutest.ParseNOPIn(h, nil, b.Data())
 		check(err)
 		fmt.Fprintf(w, "NOPIn itt=%v ttt=%v len=%d %s\n", r.ITT, r.TTT, len(r.Data), sns(r.TargetSNs))
 	case pdu.OpTextResponse:
-		r, err := pdu.ParseTextResponse(h, nil, b.Data())
+		r, err := pdutest.ParseTextResponse(h, nil, b.Data())
 		check(err)
 		fmt.Fprintf(w, "Text itt=%d ttt=%v%s%s %q %s\n", r.ITT, r.TTT, flag(r.Final, "F"), flag(r.Continue, "C"), r.Data, sns(r.TargetSNs))
 	case pdu.OpLogoutResponse:
-		r, err := pdu.ParseLogoutResponse(h, nil, b.Data())
+		r, err := pdutest.ParseLogoutResponse(h, nil, b.Data())
 		check(err)
 		fmt.Fprintf(w, "Logout itt=%d result=%d %s\n", r.ITT, r.Result, sns(r.TargetSNs))
 	case pdu.OpReject:
-		r, err := pdu.ParseReject(h, nil, b.Data())
+		r, err := pdutest.ParseReject(h, nil, b.Data())
 		check(err)
 		bad := pdu.Header(r.Data)
 		fmt.Fprintf(w, "Reject %q of %v itt=%d %s\n", r.Reason, bad.Opcode(), bad.ITT(), sns(r.TargetSNs))
 	case pdu.OpAsyncMessage:
-		r, err := pdu.ParseAsyncMessage(h, nil, b.Data())
+		r, err := pdutest.ParseAsyncMessage(h, nil, b.Data())
 		check(err)
 		lun := ""
 		if r.Event == pdu.AsyncTasksTerminated {
 			lun = fmt.Sprintf(" lun=%d", r.LUN[1])
 		}
 		if r.Event == pdu.AsyncSCSI {
-			data, _, err := pdu.ParseSenseData(r.Data)
+			data, _, err := pdutest.ParseSenseData(r.Data)
 			check(err)
 			lun = fmt.Sprintf(" lun=%d sense=%v", r.LUN[1], sense.New(data[2], data[12], data[13]))
 		}
@@ -462,11 +463,8 @@ func (p *peer) over(t testing.TB) {
 }
 
 // header builds a BHS from a PDU struct.
-func header(p interface {
-	AppendHeader([]byte, int) []byte
-}, n int,
-) pdu.Header {
-	return pdu.Header(p.AppendHeader(nil, n)[:pdu.BHSLen])
+func header(p any, n int) pdu.Header {
+	return pdu.Header(pdutest.AppendHeader(nil, p, n)[:pdu.BHSLen])
 }
 
 // rw10 returns a READ(10) or WRITE(10) CDB.

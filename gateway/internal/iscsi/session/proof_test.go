@@ -8,6 +8,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 )
 
@@ -279,7 +280,7 @@ func TestPingAmongStreams(t *testing.T) {
 	a.reply <- a.c.Prove(a.m)
 	look()
 	for next := 0; next < len(r2ts); next++ {
-		r, err := pdu.ParseR2T(&r2ts[next], nil, nil)
+		r, err := pdutest.ParseR2T(&r2ts[next], nil, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/bufferpool"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/ashlar-storage/ashlar/gateway/internal/throttle"
 	"github.com/ashlar-storage/ashlar/gateway/internal/throttle/throttletest"
@@ -51,7 +52,7 @@ func (i *initiator) see(t *rapid.T, c *Conn, u *PDU) {
 	}
 	switch h.Opcode() {
 	case pdu.OpR2T:
-		r, err := pdu.ParseR2T(h, nil, nil)
+		r, err := pdutest.ParseR2T(h, nil, nil)
 		check(err)
 		i.r2ts = append(i.r2ts, r)
 	case pdu.OpSCSIResponse, pdu.OpDataIn:
@@ -189,7 +190,7 @@ func (i *initiator) step(t *rapid.T, p *peer, c *Conn) {
 	case 0, 1, 2, 3:
 		i.itt++
 		h := pdu.SCSICommand{
-			Immediate: imm, Final: true, ITT: i.itt, InitiatorSNs: sns, LUN: pdu.LUNOf(uint16(rapid.IntRange(0, 2).Draw(t, "lun"))),
+			Immediate: imm, Final: true, ITT: i.itt, InitiatorSNs: sns, LUN: pdutest.LUNOf(uint16(rapid.IntRange(0, 2).Draw(t, "lun"))),
 			Attr: rapid.SampledFrom([]pdu.TaskAttr{1, 1, 1, 2, 3, 0}).Draw(t, "attribute"),
 		}
 		blocks := rapid.IntRange(0, 40).Draw(t, "blocks")

@@ -103,10 +103,6 @@ func (q *sendQueue) acknowledge(sn pdu.StatSN) {
 	q.s.fences.update(q.s.conns)
 }
 
-// Acknowledged returns the StatSN before which the initiator has acknowledged all responses, and the next StatSN to
-// assign.
-func (q *sendQueue) Acknowledged() (acked, next pdu.StatSN) { return q.acked, q.statSN }
-
 // Congested reports whether the send queue is full. The owner then stops reading from the connection.
 func (q *sendQueue) Congested() bool { return len(q.out) >= queueMax }
 

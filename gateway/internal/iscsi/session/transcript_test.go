@@ -10,6 +10,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/login"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
+	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu/pdutest"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
 	"github.com/cockroachdb/datadriven"
@@ -121,7 +122,7 @@ func (p *peer) step(t *testing.T, d *datadriven.TestData, o options, keep *bool,
 	c := p.conns[number(d, "c", 0)]
 	itt := pdu.ITT(number(d, "itt", pdu.ReservedTag))
 	sns := pdu.InitiatorSNs{CmdSN: firstSN + pdu.CmdSN(number(d, "sn", 0)), ExpStatSN: firstStat + pdu.StatSN(number(d, "stat", 0))}
-	lun := pdu.LUNOf(uint16(number(d, "lun", 0)))
+	lun := pdutest.LUNOf(uint16(number(d, "lun", 0)))
 	imm := d.HasArg("imm")
 	n := number(d, "len", 0)
 	switch d.Cmd {

@@ -38,9 +38,6 @@ func (ch *Chunk) Leaf(i uint32) *extent.Leaf {
 	return nil
 }
 
-// Leaves returns the leaves by number, with nil for those that are not in memory. The slice is not a copy.
-func (ch *Chunk) Leaves() []*extent.Leaf { return ch.leaves }
-
 // Next returns the first leaf from leaf i on that is not empty.
 func (ch *Chunk) Next(i uint32) (uint32, bool) {
 	if ch == nil {

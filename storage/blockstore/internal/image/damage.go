@@ -18,10 +18,6 @@ const rereadsMax = 2
 // damagedMax limits Receiver.Damaged.
 const damagedMax = 1000
 
-// Rescue finds a good copy of a block that a stream cannot read. crc is the block's checksum in the image. If it returns
-// no data, the block is sent as damaged. An error ends the stream.
-type Rescue func(e *extent.ChecksumError, crc uint32) ([]byte, error)
-
 // Damaged is a block that a stream cannot read.
 type Damaged struct {
 	*extent.ChecksumError
@@ -31,17 +27,10 @@ type Damaged struct {
 	Exact   bool
 }
 
-// OnDamagedBlock makes the stream continue at damaged blocks, with a function that works like a Rescue. It must be called
-// before the image is read, and not for NextRun.
+// OnDamagedBlock makes the stream continue at damaged blocks. rescue finds a good copy of the block. If it returns no
+// data, the block is sent as damaged. An error ends the stream. OnDamagedBlock must be called before the image is read,
+// and not for NextRun.
 func (r *Reader) OnDamagedBlock(rescue func(Damaged) ([]byte, error)) { r.rescue = rescue }
-
-// OnDamage is OnDamagedBlock for a caller that needs only the checksum.
-func (r *Reader) OnDamage(rescue Rescue) {
-	r.rescue = nil
-	if rescue != nil {
-		r.rescue = func(d Damaged) ([]byte, error) { return rescue(d.ChecksumError, d.CRC) }
-	}
-}
 
 // replaceLocked fills dst with a good copy of a damaged block, or with its placeholder.
 func (r *Reader) replaceLocked(d Damaged, ent extent.Entry, dst []byte) error {

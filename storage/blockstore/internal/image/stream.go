@@ -21,7 +21,7 @@ const (
 )
 
 // Next returns the next frame of the image's stream, or io.EOF after the last. It reuses buf, which grows to at most
-// FrameMax bytes. Any error ends the stream, and the receiver then aborts. Without OnDamage, a damaged block is such an
+// FrameMax bytes. Any error ends the stream, and the receiver then aborts. Without OnDamagedBlock, a damaged block is such an
 // error (*extent.ChecksumError). Next and NextRun must not be used on the same image.
 func (r *Reader) Next(buf []byte) ([]byte, error) {
 	r.mu.Lock()
