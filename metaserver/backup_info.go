@@ -31,8 +31,6 @@ type BackupInfo struct {
 	// Time is when the backup was taken. Term and Revision order the backups of a cluster.
 	Time           time.Time
 	Term, Revision int64
-	// Catalog is a hash of the volumes, snapshots, targets and users.
-	Catalog []byte
 	// Machines are sorted by name. They include those that never had a certificate, and omit those being removed.
 	Machines []*BackupMachine
 	// Users are all users. CHAP, Repositories and Channels are the access entries, repositories and notification channels
@@ -96,7 +94,6 @@ func ReadBackup(file io.Reader) (*BackupInfo, error) {
 			return nil, fmt.Errorf("the backup is damaged: table %s: %w", rec.Table, err)
 		}
 	}
-	b.Catalog = r.Catalog()
 	b.assignDaemons()
 	return b, nil
 }

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -70,7 +71,7 @@ func (f *follower) Invoke(ctx context.Context, method string, args, reply any, o
 		case code == codes.Unauthenticated: // a standby may have stale trust state, so the next call tries another one
 			f.c.next(addr)
 			return err
-		case !retryable(ctx, err):
+		case !retryable(err):
 			return err
 		case ctx.Err() != nil:
 			return cmp.Or(f.c.unfinished(addr, begin, err), expired(ctx, cmp.Or(failed.addr, addr), time.Since(begin), cmp.Or(failed.err, err)))
@@ -177,12 +178,12 @@ func (f *follower) settled(ctx context.Context, args, reply any, found error) er
 }
 
 // retryable reports whether a call that failed with err may succeed on another metaserver, or on the same one later.
-func retryable(ctx context.Context, err error) bool {
+func retryable(err error) bool {
 	switch status.Code(err) {
 	case codes.Unavailable:
 		return true
 	case codes.DeadlineExceeded, codes.Canceled:
-		// Either the attempt or the whole call timed out. The caller checks ctx.
+		// Either the attempt or the whole call timed out. The caller checks its context.
 		return !errors.Is(err, errClosed)
 	case codes.FailedPrecondition:
 		_, ok := notActive(err)
@@ -274,12 +275,5 @@ func newRequestID() string {
 
 // sleep waits for a random time between d/2 and d, or until ctx is done.
 func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d/2 + mrand.N(d/2+1))
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-t.C:
-		return nil
-	}
+	return wait.Sleep(ctx, d/2+mrand.N(d/2+1))
 }

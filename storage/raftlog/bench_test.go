@@ -243,7 +243,7 @@ func TestOpenManyEntries(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if u := l.Usage(); u.Entries != openGroups*int(each) || len(l.Copysets()) != openGroups {
+	if u := l.detailedUsage(); u.Entries != openGroups*int(each) || len(l.Copysets()) != openGroups {
 		t.Errorf("%+v, want %d entries in each of %d copysets", u, each, openGroups)
 	}
 	for _, id := range l.Copysets() {
@@ -278,7 +278,7 @@ func BenchmarkOpen(b *testing.B) {
 			b.Errorf("it took %v, the limit is %v", took, openLimit)
 		}
 		b.StopTimer()
-		if n := l.Usage().Entries; n != openGroups*int(each) {
+		if n := l.detailedUsage().Entries; n != openGroups*int(each) {
 			b.Errorf("%d entries of %d", n, openGroups*each)
 		}
 		mustClose(b, l)

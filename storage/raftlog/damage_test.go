@@ -448,7 +448,7 @@ func TestFailures(t *testing.T) {
 			}
 			_, compactErr := l.Compact()
 			_, spareErr := l.PrepareSpare()
-			for _, later := range []error{l.Append([]Update{{Copyset: 3}}), l.Append(nil), compactErr, spareErr, l.Usage().Failed} {
+			for _, later := range []error{l.Append([]Update{{Copyset: 3}}), l.Append(nil), compactErr, spareErr, l.detailedUsage().Failed} {
 				if later != error(failed) {
 					t.Errorf("later call: %v", later)
 				}
@@ -583,15 +583,4 @@ func TestOpenTwice(t *testing.T) {
 	}
 	mustClose(t, l)
 	mustClose(t, mustOpen(t, fs, testOptions()))
-}
-
-func TestMustExist(t *testing.T) {
-	fs := vfstest.NewMem()
-	opts := testOptions()
-	opts.MustExist = true
-	if _, err := Open(fs, "log", opts); !errors.Is(err, ErrNoLog) {
-		t.Errorf("open: %v", err)
-	}
-	mustClose(t, mustOpen(t, fs, testOptions()))
-	mustClose(t, mustOpen(t, fs, opts))
 }

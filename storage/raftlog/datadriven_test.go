@@ -92,7 +92,7 @@ func (s *script) command(d *datadriven.TestData) (string, error) {
 		c, err := s.l.Compact()
 		return fmt.Sprintf("freed=%d moved=%d pinning=%v more=%v\n", c.Freed, c.Moved, c.Pinning, c.More), err
 	case "usage":
-		u := s.l.Usage()
+		u := s.l.detailedUsage()
 		return fmt.Sprintf("segments=%d [%d, %d] spares=%d bytes=%d live=%d entries=%d pinning=%v failed=%v\n",
 			u.Segments, u.Oldest, u.Newest, u.Spares, u.Bytes, u.LiveBytes, u.Entries, u.Pinning, u.Failed), nil
 	case "files":

@@ -11,7 +11,7 @@ import (
 // ErrClosed is returned by calls on a closed Log.
 var ErrClosed = errors.New("raftlog: the log is closed")
 
-// ErrNoLog is returned by Open when Options.MustExist is set and there is no segment.
+// ErrNoLog is returned by Inspect when there is no segment.
 var ErrNoLog = errors.New("raftlog: the log does not exist")
 
 // ErrNoGroup is returned by the methods of a Group whose copyset was removed.

@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -61,12 +62,7 @@ func (l *Log) Group(id layout.CopysetID) (*Group, bool) {
 func (l *Log) Copysets() []layout.CopysetID {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	ids := make([]layout.CopysetID, 0, len(l.mu.groups))
-	for id := range l.mu.groups {
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
-	return ids
+	return slices.Sorted(maps.Keys(l.mu.groups))
 }
 
 // groups returns all groups, sorted by copyset.
@@ -94,20 +90,13 @@ type Usage struct {
 	LiveBytes int64
 	// Segments is the number of segments in use, and Spares the number of unused files.
 	Segments, Spares int
-	// Oldest is the number of the oldest segment, and Newest the number of the active one.
-	Oldest, Newest uint64
-	// Pinning are the copysets with entries in the oldest segment, ascending; empty if there is just one segment.
-	Pinning []layout.CopysetID
-	// Entries is the number of entries in all logs; CachedEntries and CachedBytes are those held in memory.
-	Entries, CachedEntries int
-	CachedBytes            int64
-	// Syncs is the number of syncs since Open, and Written the number of entries appended.
-	Syncs, Written uint64
-	// Failed is the *FailedError if the log has failed, and otherwise nil.
-	Failed error
+	// Newest is the number of the active segment.
+	Newest uint64
+	// Written is the number of entries appended since Open.
+	Written uint64
 }
 
-// Length returns the number of segments. Unlike Usage, it is cheap regardless of the number of groups.
+// Length returns the number of segments.
 func (l *Log) Length() int {
 	l.kept.RLock()
 	defer l.kept.RUnlock()
@@ -121,7 +110,7 @@ func (l *Log) NeedsSpare() bool {
 	return spares <= 1 || spares+l.Length() <= l.opts.Spares
 }
 
-// Syncs returns Usage.Syncs without the cost of Usage.
+// Syncs returns the number of syncs since Open.
 func (l *Log) Syncs() uint64 { return l.syncs.Load() }
 
 // Position returns the seq of the last durable batch, or 0 if there is none. It never decreases, even across a crash,
@@ -153,29 +142,11 @@ func (l *Log) Usage() Usage {
 	}
 	u.Segments = len(segs)
 	if len(segs) > 0 {
-		u.Oldest = segs[0].number
 		u.Newest = segs[len(segs)-1].number
 	}
 	u.Spares, _ = l.pool.count()
-	for _, g := range l.groups() {
-		u.Entries += g.length()
-		if len(segs) > 1 && g.oldestSegment() == u.Oldest {
-			u.Pinning = append(u.Pinning, g.id)
-		}
-	}
-	u.CachedEntries, u.CachedBytes = int(l.cache.count.Load()), l.cache.bytes.Load()
-	u.Syncs, u.Written = l.syncs.Load(), l.written.Load()
-	if f := l.failed.Load(); f != nil {
-		u.Failed = f
-	}
+	u.Written = l.written.Load()
 	return u
-}
-
-// length returns the number of entries.
-func (g *Group) length() int {
-	g.mu.RLock()
-	defer g.mu.RUnlock()
-	return len(g.mu.slots)
 }
 
 // Close syncs any unsynced batches, closes the files and unlocks the directory. No PrepareSpare may be in progress.

@@ -246,7 +246,7 @@ func TestCompactMovesOnce(t *testing.T) {
 		mustAppend(t, l, Update{Copyset: 2, TruncateTo: i})
 	}
 	fill(3)
-	if u := l.Usage(); !slices.Equal(u.Pinning, []layout.CopysetID{1}) || u.Segments != 4 || u.Oldest != 1 {
+	if u := l.detailedUsage(); !slices.Equal(u.Pinning, []layout.CopysetID{1}) || u.Segments != 4 || u.Oldest != 1 {
 		t.Errorf("usage %+v", u)
 	}
 	c, err := l.Compact()
@@ -273,7 +273,7 @@ func TestCompactMovesOnce(t *testing.T) {
 		t.Fatalf("%d entries, %v", len(es), err)
 	}
 	mustAppend(t, l, Update{Copyset: 1, TruncateTo: 2})
-	if u := l.Usage(); len(u.Pinning) == 0 {
+	if u := l.detailedUsage(); len(u.Pinning) == 0 {
 		t.Error("entry 3 does not pin")
 	}
 	mustAppend(t, l, Update{Copyset: 1, TruncateTo: 3})
@@ -298,7 +298,7 @@ func TestReusesFirstFiles(t *testing.T) {
 		return made
 	}
 	prepare()
-	if u := l.Usage(); u.Spares != opts.Spares {
+	if u := l.detailedUsage(); u.Spares != opts.Spares {
 		t.Fatalf("a new log has %d spares", u.Spares)
 	}
 	mustAppend(t, l, Update{Copyset: 1, HardState: hard(1, 1, 0)}) // its state must not pin a segment
@@ -316,14 +316,14 @@ func TestReusesFirstFiles(t *testing.T) {
 			}
 		}
 		if prepare() > 0 {
-			t.Fatalf("entry %d: another spare was made: %+v", i, l.Usage())
+			t.Fatalf("entry %d: another spare was made: %+v", i, l.detailedUsage())
 		}
 	}
 	for l.active.number < 30 { // without truncations it grows, and always has a spare beside the reserve
 		write()
 		prepare()
-		if l.Usage().Spares < 2 {
-			t.Fatalf("entry %d: %+v", i, l.Usage())
+		if l.detailedUsage().Spares < 2 {
+			t.Fatalf("entry %d: %+v", i, l.detailedUsage())
 		}
 	}
 	checkCounters(t, l)
@@ -437,7 +437,7 @@ func TestCacheQueue(t *testing.T) {
 	if g1.mu.slots[0].entry != nil || g2.mu.slots[0].entry != nil {
 		t.Error("the oldest entries are still in the cache")
 	}
-	if u := l.Usage(); u.CachedBytes < opts.CacheBytes/2 {
+	if u := l.detailedUsage(); u.CachedBytes < opts.CacheBytes/2 {
 		t.Errorf("%d bytes in the cache, the limit is %d", u.CachedBytes, opts.CacheBytes)
 	}
 	mustAppend(t, l, Update{Copyset: 2, TruncateTo: 5190})
@@ -483,7 +483,7 @@ func TestConcurrentReads(t *testing.T) {
 				}
 				_, _ = g.Term(first)
 				_ = g.HardState()
-				_ = l.Usage()
+				_ = l.detailedUsage()
 				_ = l.Copysets()
 			}
 		})

@@ -293,7 +293,7 @@ func checkCounters(t *testing.T, l *Log) {
 	if len(live) > 0 {
 		t.Fatalf("live records in segments that are gone")
 	}
-	u := l.Usage()
+	u := l.detailedUsage()
 	if u.CachedEntries != cached || u.CachedBytes != bytes || bytes > l.cache.limit {
 		t.Fatalf("cache counts %d entries, %d bytes, has %d, %d", u.CachedEntries, u.CachedBytes, cached, bytes)
 	}

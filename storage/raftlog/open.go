@@ -56,9 +56,6 @@ func (l *Log) open() error {
 	if err != nil {
 		return err
 	}
-	if len(d.segments) == 0 && l.opts.MustExist {
-		return ErrNoLog
-	}
 	r := newRecovery(l)
 	if len(d.segments) > 0 {
 		if err := r.run(d.segments); err != nil {

@@ -38,9 +38,6 @@ type Options struct {
 	// append. Freed segments are kept up to five times this number. Open creates at least one spare, which is also the
 	// reserve described at NoSpaceError. Zero: 4.
 	Spares int
-	// MustExist makes Open fail with ErrNoLog instead of creating a new log. A chunkserver that has had a log before
-	// sets it.
-	MustExist bool
 }
 
 // DefaultOptions returns the options with every zero field but Identity set to its default.

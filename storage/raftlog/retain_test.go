@@ -41,7 +41,7 @@ func TestRetain(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if spares := l.Usage().Spares; spares != sparesKept*l.opts.Spares {
+	if spares := l.detailedUsage().Spares; spares != sparesKept*l.opts.Spares {
 		t.Errorf("%d spares", spares)
 	}
 }

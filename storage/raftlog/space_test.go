@@ -101,9 +101,9 @@ func TestFullDiskLargeBatch(t *testing.T) {
 	compactAll(t, l)
 	large := []Update{{Copyset: 1, Entries: run(next, next+3, 1, MinSegmentSize)}}
 	if err := l.Append(large); err != nil {
-		t.Fatalf("with %d spares: %v", l.Usage().Spares, err)
+		t.Fatalf("with %d spares: %v", l.detailedUsage().Spares, err)
 	}
-	if n := l.Usage().Spares; n < 1 {
+	if n := l.detailedUsage().Spares; n < 1 {
 		t.Error("the reserve is gone")
 	}
 	large = []Update{{Copyset: 1, Entries: run(next+4, next+10, 1, MinSegmentSize)}}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"math"
+	"slices"
 
 	"github.com/ashlar-storage/ashlar/gateway/internal/backend"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sense"
@@ -125,14 +126,7 @@ func appendLogPage(p []byte, code, subpage byte, pointer uint16, space logSpace)
 	return p, logOK
 }
 
-func isLogPage(code byte) bool {
-	for _, c := range logPageCodes {
-		if c == code {
-			return true
-		}
-	}
-	return false
-}
+func isLogPage(code byte) bool { return slices.Contains(logPageCodes[:], code) }
 
 // appendLogSubpages lists (page, subpage) for one page, or for all pages if code is logSupported. FFh is a subpage of
 // every page.

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"os"
 	"testing"
 	"time"
 
@@ -25,7 +26,9 @@ func TestExtractLatestHasNewestData(t *testing.T) {
 	ctx := t.Context()
 	b, err := bucket.Open(bucket.Config{URL: s.path("repository")})
 	s.check(err)
-	key, err := repository.ReadKeyFile(s.path("key"))
+	keyText, err := os.ReadFile(s.path("key"))
+	s.check(err)
+	key, err := repository.ParseKey(keyText)
 	s.check(err)
 	r, err := repository.Open(ctx, b, repository.Options{Key: key, Pool: repository.NewPool(repository.MemoryDefault)})
 	s.check(err)

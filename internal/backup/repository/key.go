@@ -82,19 +82,6 @@ func ParseKey(text []byte) (Key, error) {
 	return key, nil
 }
 
-// ReadKeyFile reads a key file.
-func ReadKeyFile(path string) (Key, error) {
-	text, err := format.ReadFile(path, format.SmallFileMax)
-	if err != nil {
-		return Key{}, fmt.Errorf("read the key file: %w", err)
-	}
-	key, err := ParseKey(text)
-	if err != nil {
-		return Key{}, fmt.Errorf("key file %s: %w", path, err)
-	}
-	return key, nil
-}
-
 // WriteKeyFile durably writes a key file that only its owner can read. It fails with fs.ErrExist if the file exists.
 func WriteKeyFile(path string, key Key) error {
 	if err := atomicfile.Create(path, key.FileText()); err != nil {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -97,12 +98,7 @@ func directoryRemedy(dir string) string {
 }
 
 func isBelow(dir string, parents ...string) bool {
-	for _, p := range parents {
-		if strings.HasPrefix(filepath.Clean(dir)+"/", p+"/") {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(parents, func(p string) bool { return strings.HasPrefix(filepath.Clean(dir)+"/", p+"/") })
 }
 
 var errPrivateTemp = errors.New("systemd gives the service its own /tmp and /var/tmp, and deletes them when it stops: use a directory below /srv or /mnt")

@@ -1,6 +1,7 @@
 package selftest
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -289,13 +290,7 @@ func (p *Probe) ReadAt(off, n int) ([]byte, error) {
 }
 
 // filledBytes returns n bytes with one value.
-func filledBytes(n int, v byte) []byte {
-	b := make([]byte, n)
-	for i := range b {
-		b[i] = v
-	}
-	return b
-}
+func filledBytes(n int, v byte) []byte { return bytes.Repeat([]byte{v}, n) }
 
 // timed runs f and returns its duration.
 func timed(f func() error) (time.Duration, error) {

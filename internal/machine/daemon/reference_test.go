@@ -286,7 +286,11 @@ func useVolume(t *testing.T, meta, portal string) {
 // useRepositories backs up the volume, and follows a backup in the sample repository, which another cluster wrote.
 func useRepositories(t *testing.T, meta, dir string) {
 	sample := reference.Path(t, "internal/backup/repository/testdata/format-1")
-	key, err := repository.ReadKeyFile(sample + "/key")
+	keyText, err := os.ReadFile(sample + "/key")
+	if err != nil {
+		t.Fatal(err)
+	}
+	key, err := repository.ParseKey(keyText)
 	if err != nil {
 		t.Fatal(err)
 	}

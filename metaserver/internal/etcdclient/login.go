@@ -134,12 +134,7 @@ func (l *login) renew(ctx context.Context, cc *grpc.ClientConn, old *string) (*s
 
 // is reports whether a gRPC error is one of the listed etcd errors.
 func is(err error, list ...error) bool {
-	for _, e := range list {
-		if err != nil && errors.Is(rpctypes.Error(err), e) {
-			return true
-		}
-	}
-	return false
+	return err != nil && slices.ContainsFunc(list, func(e error) bool { return errors.Is(rpctypes.Error(err), e) })
 }
 
 // stale reports whether etcd rejected a call because of its token. Without a token, etcd may treat the name in the

@@ -4,10 +4,8 @@ import (
 	"bufio"
 	"compress/flate"
 	"compress/gzip"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
-	"hash"
 	"io"
 )
 
@@ -18,18 +16,14 @@ const (
 	lineMax = 8 << 20
 )
 
-// catalogTables hold the volumes, snapshots, targets and users. Unlike most tables, they do not change when machines stop.
-var catalogTables = map[string]bool{"volume": true, "trash": true, "snapshot": true, "target": true, "grant": true, "user": true, "password": true}
-
 // Reader reads a backup file.
 type Reader struct {
-	lines   *bufio.Reader
-	last    []byte // the last line
-	sums    sums
-	catalog hash.Hash
-	header  Header
-	count   int
-	done    bool
+	lines  *bufio.Reader
+	last   []byte // the last line
+	sums   sums
+	header Header
+	count  int
+	done   bool
 }
 
 // NewReader reads the header. It returns a *DamagedError for a file that is not a backup, and a *VersionError for one
@@ -39,7 +33,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 	if err != nil {
 		return nil, noBackup(readError(err))
 	}
-	b := &Reader{lines: bufio.NewReaderSize(z, 64<<10), catalog: sha256.New()}
+	b := &Reader{lines: bufio.NewReaderSize(z, 64<<10)}
 	line, err := b.line()
 	if err != nil {
 		return nil, noBackup(err)
@@ -74,9 +68,6 @@ func noBackup(err error) error {
 // Header returns the first line.
 func (b *Reader) Header() Header { return b.header }
 
-// Catalog returns a hash of the volumes, snapshots, targets and users that were read.
-func (b *Reader) Catalog() []byte { return b.catalog.Sum(nil) }
-
 // Next returns the next record, io.EOF after the last record of an intact file, or a *DamagedError.
 func (b *Reader) Next() (Record, error) {
 	if b.done {
@@ -99,9 +90,6 @@ func (b *Reader) Next() (Record, error) {
 	b.sums.lines.Write(line)
 	if l.Table == "" || len(l.Value) == 0 { // null is a valid value, such as an empty list
 		return Record{}, &DamagedError{Why: "the backup is damaged: a line is not a record"}
-	}
-	if catalogTables[l.Table] {
-		b.catalog.Write(line)
 	}
 	b.count++
 	return l.Record, nil
