@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"errors"
 	"fmt"
 	"path"
 	"strings"
@@ -131,6 +132,14 @@ func (f *fullness) retryWhileFull(try func() error) error {
 	}
 }
 
+func (m manifestFS) syncDir(name string) error {
+	dir, err := m.FS.OpenDir(name)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
+
 // Create implements pebblevfs.FS.
 func (m manifestFS) Create(name string, c pebblevfs.DiskWriteCategory) (file pebblevfs.File, err error) {
 	base := path.Base(name)
@@ -139,6 +148,12 @@ func (m manifestFS) Create(name string, c pebblevfs.DiskWriteCategory) (file peb
 		return m.FS.Create(name, c)
 	}
 	err = m.full.retryWhileFull(func() (err error) {
+		// Pebble syncs the directory only after it has created both. A crash could keep the marker, and lose its manifest.
+		if !manifest {
+			if err := m.syncDir(path.Dir(name)); err != nil {
+				return err
+			}
+		}
 		file, err = m.FS.Create(name, c)
 		return err
 	})
