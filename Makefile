@@ -132,10 +132,10 @@ test-all: ## what CI runs: make test, slow tests, race detector, linters and rea
 	+@$(call each,test test-others)
 
 # The layers after "make test". The summary includes that one.
-.PHONY: test-others test-deferred test-race-core test-smoke-and-rest test-rest test-smoke lint
+.PHONY: test-others test-deferred test-race-core test-smoke-and-lint test-smoke lint
 test-others: export ASHLAR_TEST_STRICT = 1
 test-others: test-deps $(LAYER)
-	+@$(call each,test-deferred test-smoke-and-rest)
+	+@$(call each,test-deferred test-race-core test-smoke-and-lint)
 
 # The tests that "make test" has skipped because they are slow or lacked a program.
 test-deferred: $(LAYER)
@@ -145,14 +145,11 @@ test-deferred: $(LAYER)
 RACE_CORE = $(addprefix ./storage/,stream chunkclient volume) $(addprefix ./gateway/internal/,iscsi/portal iscsi/session volumes) \
             $(addprefix ./chunkserver/internal/,multiraft peernet)
 test-race-core: $(LAYER)
-	@$(call layer,race) nice $(RACE) -short $(RACE_CORE)
+	@$(call layer,race) $(RACE) -short $(RACE_CORE)
 
-# The smoke tests wait most of the time, so the race detector and the linters run beside them.
-test-smoke-and-rest:
-	@$(MAKE) -k -j2 test-smoke test-rest
-
-test-rest:
-	@$(MAKE) -k -j1 test-race-core lint
+# The smoke tests wait most of the time, so the linters run beside them.
+test-smoke-and-lint:
+	@$(MAKE) -k -j2 test-smoke lint
 
 lint: tools
 	@$(call layer,lint) nice $(GO_TEST) -count=1 -tags lint ./test/lint
