@@ -76,10 +76,7 @@ type term struct {
 // changed wakes the workers that watch the metadata. It does not block.
 func (t *term) changed() {
 	t.exports.Changed()
-	select {
-	case t.kick <- struct{}{}:
-	default:
-	}
+	wait.Signal(t.kick)
 }
 
 // open loads the metadata.

@@ -1,4 +1,4 @@
-// Package wait sleeps and polls until a context is done.
+// Package wait sleeps and polls until a context is done, and wakes a goroutine that waits for work.
 package wait
 
 import (
@@ -27,5 +27,13 @@ func Until(ctx context.Context, pause time.Duration, done func() (bool, error)) 
 		if err := Sleep(ctx, pause); err != nil {
 			return err
 		}
+	}
+}
+
+// Signal wakes the receiver of a channel with capacity 1. It never blocks: signals that are not received yet count as one.
+func Signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
 	}
 }

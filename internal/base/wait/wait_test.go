@@ -50,3 +50,12 @@ func TestSleepReportsADoneContext(t *testing.T) {
 		}
 	}
 }
+
+func TestSignal(t *testing.T) {
+	c := make(chan struct{}, 1)
+	Signal(c)
+	Signal(c) // must not block
+	if len(c) != 1 {
+		t.Errorf("%d signals are pending, want 1", len(c))
+	}
+}

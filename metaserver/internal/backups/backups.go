@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
@@ -215,12 +216,7 @@ func (b *Backups) work(ctx context.Context) error {
 	return cmp.Or(b.startScheduled(ctx), b.handleDamage(ctx), b.startPrunes(ctx), b.expireAttempts(ctx), b.o.Catalog.Snapshots.DeleteUnused(ctx))
 }
 
-func (b *Backups) wake() {
-	select {
-	case b.kick <- struct{}{}:
-	default:
-	}
-}
+func (b *Backups) wake() { wait.Signal(b.kick) }
 
 // update makes a change of which gateways need not be notified.
 func (b *Backups) update(ctx context.Context, f func(*metastore.Tx) error) error {

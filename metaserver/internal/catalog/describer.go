@@ -15,6 +15,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -135,12 +136,7 @@ func (d *Describer) targetChanged(records ...*TargetRecord) {
 	}
 }
 
-func (d *Describer) wake() {
-	select {
-	case d.kick <- struct{}{}:
-	default:
-	}
-}
+func (d *Describer) wake() { wait.Signal(d.kick) }
 
 // describesMove reports whether a volume may switch to the copy of its move. The caller holds the turn or the lock.
 func (d *Describer) describesMove(v *VolumeRecord) bool {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/qos"
@@ -139,12 +140,7 @@ func (ms *Moves) followLocked(old, v *VolumeRecord) {
 	}
 }
 
-func (ms *Moves) signal() {
-	select {
-	case ms.changed <- struct{}{}:
-	default:
-	}
-}
+func (ms *Moves) signal() { wait.Signal(ms.changed) }
 
 // Changed is signaled when the result of Runnable may have changed, or that of SpaceConflict. Only one goroutine may receive from it.
 func (ms *Moves) Changed() <-chan struct{} { return ms.changed }

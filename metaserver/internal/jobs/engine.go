@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/seal"
 	"github.com/ashlar-storage/ashlar/storage/level"
@@ -163,10 +164,7 @@ func (e *Engine) apply(x *metastore.Tx, f func()) {
 func (e *Engine) wakeLocked() {
 	close(e.mu.work)
 	e.mu.work = make(chan struct{})
-	select {
-	case e.kick <- struct{}{}:
-	default:
-	}
+	wait.Signal(e.kick)
 }
 
 func key(id uint64) string { return fmt.Sprintf("%016x", id) }

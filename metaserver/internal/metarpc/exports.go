@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/inventory"
@@ -77,12 +78,7 @@ func NewExports(log *zap.Logger) *Exports {
 }
 
 // Changed requests a new set after a possible change. It does not block.
-func (e *Exports) Changed() {
-	select {
-	case e.kick <- struct{}{}:
-	default:
-	}
-}
+func (e *Exports) Changed() { wait.Signal(e.kick) }
 
 // last returns the last set, or nil before the first, and a channel that is closed when the next one is built. The set
 // is shared and must not be modified.

@@ -12,6 +12,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -175,7 +176,7 @@ func (n *Notifier) Add(ctx context.Context, settings Settings) (Info, error) {
 		n.mu.channels[r.Name] = s
 		return nil
 	})
-	signal(n.added)
+	wait.Signal(n.added)
 	return s.info(), err
 }
 
@@ -226,14 +227,6 @@ func (n *Notifier) Run(ctx context.Context, valid func() bool) error {
 		case test := <-n.tests:
 			wg.Go(func() { test(ctx) })
 		}
-	}
-}
-
-// signal wakes the receiver of a channel with capacity 1.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }
 

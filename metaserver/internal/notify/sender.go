@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
@@ -73,7 +74,7 @@ func (s *sender) compare() {
 	if s.heartbeat() == 0 {
 		s.mu.compare(s.n.view.Load(), &s.Settings, s.n.o.Hold)
 	}
-	signal(s.wake)
+	wait.Signal(s.wake)
 }
 
 // run delivers messages until ctx is done or the channel is removed.

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
@@ -151,12 +152,7 @@ func (m *Manager) due() map[any]func(context.Context) {
 	return tasks
 }
 
-func (m *Manager) wake() {
-	select {
-	case m.kick <- struct{}{}:
-	default:
-	}
-}
+func (m *Manager) wake() { wait.Signal(m.kick) }
 
 // update makes a change of which gateways need not be notified.
 func (m *Manager) update(ctx context.Context, f func(*metastore.Tx) error) error {

@@ -167,10 +167,7 @@ func (c *Clones) Follow(id layout.VolumeID, s CloneState) {
 	}
 	close(c.mu.news)
 	c.mu.news = make(chan struct{})
-	select {
-	case c.kick <- struct{}{}:
-	default:
-	}
+	wait.Signal(c.kick)
 }
 
 // Run runs the operations until ctx is done. It returns after all its goroutines have exited.

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
@@ -60,10 +61,7 @@ func (cs *Schedules) work(ctx context.Context) {
 				cs.fail(c, err)
 			}
 			if c.Backup != nil {
-				select {
-				case cs.served <- struct{}{}:
-				default:
-				}
+				wait.Signal(cs.served)
 			}
 			cs.mu.Lock()
 			defer cs.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
@@ -23,12 +24,7 @@ func (t *Topology) Run(ctx context.Context) error {
 }
 
 // wake makes Run call Tick immediately.
-func (t *Topology) wake() {
-	select {
-	case t.kick <- struct{}{}:
-	default:
-	}
-}
+func (t *Topology) wake() { wait.Signal(t.kick) }
 
 // Tick applies the changes since the last call. It marks chunkservers without heartbeats as down, updates the records
 // that are behind the reports, and starts replacements. Any error comes from the store.
