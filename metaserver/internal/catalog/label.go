@@ -19,23 +19,14 @@ func CheckLabels(all map[string]string) error {
 
 // Label sets and removes labels of a volume. It writes nothing if they stay the same.
 func (vs *Volumes) Label(ctx context.Context, name string, set map[string]string, remove []string) (*VolumeRecord, error) {
-	var rec *VolumeRecord
-	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
-		old, err := vs.named(name)
-		if err != nil {
-			return err
-		}
-		rec = new(*old)
+	return vs.change(ctx, name, func(x *metastore.Tx, old *VolumeRecord) (_ *VolumeRecord, err error) {
+		rec := new(*old)
 		if rec.Labels, err = labels.Change(old.Labels, set, remove); err != nil {
-			return apierr.New(apierr.Invalid, "%v", err)
+			return nil, apierr.New(apierr.Invalid, "%v", err)
 		}
 		if !maps.Equal(rec.Labels, old.Labels) {
 			vs.put(x, rec)
 		}
-		return nil
+		return rec, nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return rec, nil
 }

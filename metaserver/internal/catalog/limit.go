@@ -20,20 +20,11 @@ func (vs *Volumes) Limit(id layout.VolumeID) qos.Limit {
 
 // ChangeLimit replaces the I/O limit of a volume with the result of change. It writes nothing if that is the same.
 func (vs *Volumes) ChangeLimit(ctx context.Context, name string, change func(qos.Limit) (qos.Limit, error)) (*VolumeRecord, error) {
-	var rec *VolumeRecord
-	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
-		old, err := vs.named(name)
-		if err != nil {
-			return err
-		}
-		rec = new(*old)
+	return vs.change(ctx, name, func(x *metastore.Tx, old *VolumeRecord) (_ *VolumeRecord, err error) {
+		rec := new(*old)
 		if rec.Limit, err = change(old.Limit); err == nil && rec.Limit != old.Limit {
 			vs.put(x, rec)
 		}
-		return err
+		return rec, err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return rec, nil
 }

@@ -176,34 +176,25 @@ type MoveRequest struct {
 }
 
 // Start starts a move, or finds the one that is running. It returns the volume's record with that move.
-func (ms *Moves) Start(ctx context.Context, q *MoveRequest) (rec *VolumeRecord, err error) {
-	err = ms.cat.w.Update(ctx, func(x *metastore.Tx) error {
-		old, err := ms.cat.Volumes.named(q.Name)
-		if err != nil {
-			return err
-		}
-		rec = old
+func (ms *Moves) Start(ctx context.Context, q *MoveRequest) (*VolumeRecord, error) {
+	return ms.cat.Volumes.change(ctx, q.Name, func(x *metastore.Tx, old *VolumeRecord) (_ *VolumeRecord, err error) {
 		switch m := &old.Move; {
 		case q.Request != "" && m.Request == q.Request, m.Running() && cmp.Or(q.Pool, m.Pool) == m.Pool:
-			return nil
+			return old, nil
 		case m.Running():
-			return apierr.New(apierr.Precondition, "volume %q is already moving to pool %q: cancel that first (ashlar volume move %[1]s --cancel)", old.Name, m.Pool)
+			return nil, apierr.New(apierr.Precondition, "volume %q is already moving to pool %q: cancel that first (ashlar volume move %[1]s --cancel)", old.Name, m.Pool)
 		}
-		rec = new(*old)
+		rec := new(*old)
 		if rec.Move, err = ms.plan(old, q); err != nil || q.DryRun {
-			return err
+			return rec, err
 		}
 		rec.Move.ID = ms.cat.Volumes.newID(x)
 		rec.Move.State = MoveRunning
 		rec.Move.StartedUnixMs = ms.cat.o.Now().UnixMilli()
 		rec.Move.Request = q.Request
 		ms.cat.Volumes.put(x, rec)
-		return nil
+		return rec, nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return rec, nil
 }
 
 // plan checks that a volume can move, and chooses its copysets. The caller holds the turn.
@@ -242,27 +233,19 @@ func (ms *Moves) checkReadable(v *VolumeRecord) error {
 }
 
 // Cancel ends the running move of a volume, and returns the volume's record.
-func (ms *Moves) Cancel(ctx context.Context, name string) (rec *VolumeRecord, err error) {
-	err = ms.cat.w.Update(ctx, func(x *metastore.Tx) error {
-		old, err := ms.cat.Volumes.named(name)
-		if err != nil {
-			return err
-		}
+func (ms *Moves) Cancel(ctx context.Context, name string) (*VolumeRecord, error) {
+	return ms.cat.Volumes.change(ctx, name, func(x *metastore.Tx, old *VolumeRecord) (*VolumeRecord, error) {
 		if !old.Move.Running() {
-			return apierr.New(apierr.Precondition, "volume %q is not being moved", old.Name)
+			return nil, apierr.New(apierr.Precondition, "volume %q is not being moved", old.Name)
 		}
 		if old.reconciling() { // the move may have finished
-			return errReconciling(old)
+			return nil, errReconciling(old)
 		}
-		rec = new(*old)
+		rec := new(*old)
 		ms.abandon(x, rec, MoveCanceled, "")
 		ms.cat.Volumes.put(x, rec)
-		return nil
+		return rec, nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return rec, nil
 }
 
 // GiveUp is Fail for a decision of the metaserver. It returns a *MoveWaitError until the copysets of both copies have

@@ -450,37 +450,43 @@ func (vs *Volumes) anyInPool(pool string) bool {
 	return false
 }
 
-// Rename renames a volume. Renaming it to its current name is a no-op.
-func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, error) {
-	if err := names.Volume(to); err != nil {
-		return nil, err
-	}
+// change calls f with the named volume in a transaction, and returns the record that f returns once that is committed.
+func (vs *Volumes) change(ctx context.Context, name string, f func(x *metastore.Tx, old *VolumeRecord) (*VolumeRecord, error)) (*VolumeRecord, error) {
 	var rec *VolumeRecord
 	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
 		old, err := vs.named(name)
 		if err != nil {
 			return err
 		}
-		rec = old
-		if to == old.Name {
-			return nil
-		}
-		if _, taken := vs.mu.names[to]; taken {
-			return apierr.New(apierr.Exists, "volume %q already exists: choose another name", to)
-		}
-		if err := vs.cat.Admit(old, OpRename); err != nil {
-			return err
-		}
-		next := *old
-		next.Name = to
-		rec = &next
-		vs.put(x, rec)
-		return nil
+		rec, err = f(x, old)
+		return err
 	})
 	if err != nil {
 		return nil, err
 	}
 	return rec, nil
+}
+
+// Rename renames a volume. Renaming it to its current name is a no-op.
+func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, error) {
+	if err := names.Volume(to); err != nil {
+		return nil, err
+	}
+	return vs.change(ctx, name, func(x *metastore.Tx, old *VolumeRecord) (*VolumeRecord, error) {
+		if to == old.Name {
+			return old, nil
+		}
+		if _, taken := vs.mu.names[to]; taken {
+			return nil, apierr.New(apierr.Exists, "volume %q already exists: choose another name", to)
+		}
+		if err := vs.cat.Admit(old, OpRename); err != nil {
+			return nil, err
+		}
+		next := *old
+		next.Name = to
+		vs.put(x, &next)
+		return &next, nil
+	})
 }
 
 // Resize enlarges a volume. Resizing it to its current size is a no-op.
@@ -497,25 +503,19 @@ func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (rec *V
 }
 
 func (vs *Volumes) resize(ctx context.Context, name string, size uint64) (*VolumeRecord, error) {
-	var rec *VolumeRecord
-	err := vs.cat.w.Update(ctx, func(x *metastore.Tx) error {
-		old, err := vs.named(name)
-		if err != nil {
-			return err
-		}
-		rec = old
+	return vs.change(ctx, name, func(x *metastore.Tx, old *VolumeRecord) (*VolumeRecord, error) {
 		if err := placement.CheckSize(size, old.LogicalBlock, old.ChunkSize, old.StripeCount); err != nil {
-			return err
+			return nil, err
 		}
 		switch {
 		case int64(size) == old.Size:
-			return nil
+			return old, nil
 		case int64(size) < old.Size:
-			return apierr.New(apierr.Invalid, "volume %q is %s and cannot shrink, because hosts would lose data", old.Name, format.ExactSize(uint64(old.Size)))
+			return nil, apierr.New(apierr.Invalid, "volume %q is %s and cannot shrink, because hosts would lose data", old.Name, format.ExactSize(uint64(old.Size)))
 		}
 		if old.DataEnd == 0 { // otherwise the volume regains a size that a metadata restore has lost
 			if err := vs.checkOvercommit(old.Pool, int64(size)-old.Size); err != nil {
-				return err
+				return nil, err
 			}
 		}
 		next := *old
@@ -524,22 +524,17 @@ func (vs *Volumes) resize(ctx context.Context, name string, size uint64) (*Volum
 			next.DataEnd = 0
 		}
 		if err := vs.cat.Admit(old, OpResize); err != nil {
-			return err
+			return nil, err
 		}
 		if err := vs.extend(&next); err != nil {
-			return err
+			return nil, err
 		}
 		if err := next.layoutMap().Validate(); err != nil {
-			return err
+			return nil, err
 		}
-		rec = &next
-		vs.put(x, rec)
-		return nil
+		vs.put(x, &next)
+		return &next, nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return rec, nil
 }
 
 // extend appends a range if the volume's chunks do not cover its size. The change must run within Describer.Growing.
