@@ -213,7 +213,7 @@ func (b *Backups) takeSnapshot(ctx context.Context, q *CreateRequest) (string, e
 	if taken {
 		return name, nil
 	}
-	all, err := b.o.Catalog.Snapshots.Create(metastore.WithEntry(metastore.WithRequest(ctx, ""), nil),
+	all, err := b.o.Catalog.Snapshots.Create(metastore.Bookkeeping(ctx),
 		&snapshots.CreateRequest{Volumes: q.Volumes, Name: name, Call: q.Call, ForBackup: true})
 	if err != nil {
 		return "", err

@@ -143,7 +143,7 @@ func (b *Backup) lunsOf(v *VolumeRecord) []DescribedLUN {
 // Supplement takes the volumes from a backup whose copies are unrecorded, and returns their number. A volume that the
 // metadata has gets only the later copy. The others need confirmation, because a backup does not show later revocations.
 func (d *Discovery) Supplement(ctx context.Context, b *Backup) (taken int, err error) {
-	ctx = metastore.WithEntry(metastore.WithRequest(ctx, ""), nil)
+	ctx = metastore.Bookkeeping(ctx)
 	for _, found := range b.volumes {
 		v := found.Volume
 		if v == nil || v.Deleting || v.layoutMap().Validate() != nil {

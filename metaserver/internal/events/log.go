@@ -172,7 +172,7 @@ func (l *Log) Flush(ctx context.Context) error {
 		}
 	}
 	defer func() { l.turn <- struct{}{} }()
-	ctx = metastore.WithEntry(metastore.WithRequest(ctx, ""), nil) // this is not the change of the caller's call
+	ctx = metastore.Bookkeeping(ctx) // this is not the change of the caller's call
 	for {
 		b, done := l.nextBatch()
 		if b.Len() == 0 {

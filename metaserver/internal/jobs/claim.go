@@ -7,6 +7,7 @@ import (
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 )
 
 const (
@@ -184,7 +185,7 @@ func (e *Engine) assign(r *metav1.ClaimWorkRequest) (c *claim, a *metav1.Assignm
 // specify completes the Assignment of a job, and reports whether the worker may have it.
 func (e *Engine) specify(ctx context.Context, c *claim, a *metav1.Assignment) bool {
 	k := e.kinds[c.Job.Kind]
-	spec, err := k.Spec(Bookkeeping(ctx), c.Claim)
+	spec, err := k.Spec(metastore.Bookkeeping(ctx), c.Claim)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	c.state.specs--

@@ -137,14 +137,9 @@ func (e *Engine) Register(k Kind) {
 // Cluster returns the id of this cluster, as in BackupRef.
 func (e *Engine) Cluster() string { return e.o.Cluster }
 
-// Bookkeeping returns a context whose commits have no audit entry, and do not count as the change of a call.
-func Bookkeeping(ctx context.Context) context.Context {
-	return metastore.WithEntry(metastore.WithRequest(ctx, ""), nil)
-}
-
 // update makes a change that concerns neither the audit log nor the gateways.
 func (e *Engine) update(ctx context.Context, f func(*metastore.Tx) error) error {
-	return e.o.Writer.Update(Bookkeeping(ctx), func(x *metastore.Tx) error {
+	return e.o.Writer.Update(metastore.Bookkeeping(ctx), func(x *metastore.Tx) error {
 		x.Quiet = true
 		return f(x)
 	})

@@ -52,7 +52,7 @@ func (e *Engine) advance(ctx context.Context, wg *sync.WaitGroup, ready bool) {
 		if action == nil || *count >= hooksMax {
 			continue
 		}
-		in, cancel := context.WithCancel(Bookkeeping(ctx))
+		in, cancel := context.WithCancel(metastore.Bookkeeping(ctx))
 		s.stopHook = cancel
 		*count++
 		wg.Go(func() {

@@ -242,7 +242,7 @@ func (s *Server) finishAddition(ctx context.Context, add inventory.Addition) err
 	}
 	refusal := ""
 	if old, ok := p.Servers[layout.ChunkserverID(add.Request.GetReplaces())]; ok && old.ID != id {
-		audited := metastore.WithEntry(metastore.WithRequest(ctx, ""), nil) // when the addition began
+		audited := metastore.Bookkeeping(ctx) // when the addition began
 		o := topology.RemovalOptions{Intact: p.DiskIntact(old), KeepData: add.Request.GetKeepData()}
 		switch err := t.Topology.Chunkservers.RemoveDisk(audited, old.ID, o); {
 		case apierr.Is(err, apierr.Precondition):

@@ -9,6 +9,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/jobs"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -109,7 +110,7 @@ func (a *adminServer) UpdateRepository(ctx context.Context, r *metav1.UpdateRepo
 		}
 	}
 	if r.GetAcceptDamage() {
-		if err := t.VolumeBackups.AcceptDamage(jobs.Bookkeeping(ctx), r.GetName()); err != nil {
+		if err := t.VolumeBackups.AcceptDamage(metastore.Bookkeeping(ctx), r.GetName()); err != nil {
 			return nil, err
 		}
 	}

@@ -44,6 +44,12 @@ func WithRequest(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, requestKey{}, &attempt{Request: Request{Name: name, Digest: name}})
 }
 
+// Bookkeeping returns a context whose commits are not attributed to the call: they have no audit entry, and a retry may
+// redo them.
+func Bookkeeping(ctx context.Context) context.Context {
+	return WithEntry(WithRequest(ctx, ""), nil)
+}
+
 // randomName matches the names that storage/metaclient generates.
 var randomName = regexp.MustCompile(`^[0-9a-f]{32}$`)
 

@@ -113,7 +113,7 @@ func (r *Recoverer) Recover(ctx context.Context, q *metav1.RecoverClusterRequest
 		if err := r.o.Store.Audit.Note(ctx); err != nil {
 			return err
 		}
-		return r.apply(jobs.Bookkeeping(ctx), p)
+		return r.apply(metastore.Bookkeeping(ctx), p)
 	})
 	if err != nil {
 		return nil, err

@@ -103,12 +103,6 @@ func (hs *Holds) renew(b layout.Base, name string) (found bool, count int) {
 	return h != nil, hs.mu.count
 }
 
-// bookkeeping returns a context whose commits are not attributed to the call: they have no audit entry, and a retry may
-// redo them.
-func bookkeeping(ctx context.Context) context.Context {
-	return metastore.WithEntry(metastore.WithRequest(ctx, ""), nil)
-}
-
 // Hold holds a snapshot for an export, or renews the hold. The name may be empty.
 func (hs *Holds) Hold(ctx context.Context, b layout.Base, name string) error {
 	if !holdName.MatchString(name) {
@@ -126,7 +120,7 @@ func (hs *Holds) Hold(ctx context.Context, b layout.Base, name string) error {
 }
 
 func (hs *Holds) begin(ctx context.Context, h *hold, store bool) error {
-	return hs.s.update(bookkeeping(ctx), func(x *metastore.Tx) error {
+	return hs.s.update(metastore.Bookkeeping(ctx), func(x *metastore.Tx) error {
 		if _, err := hs.s.Placed(h.Volume, h.Cut); err != nil {
 			return err
 		}
@@ -161,7 +155,7 @@ func (hs *Holds) checkShare(id layout.VolumeID) error {
 
 // Release releases a named hold. It is not an error if the hold does not exist.
 func (hs *Holds) Release(ctx context.Context, b layout.Base, name string) error {
-	return hs.s.update(bookkeeping(ctx), func(x *metastore.Tx) error {
+	return hs.s.update(metastore.Bookkeeping(ctx), func(x *metastore.Tx) error {
 		hs.mu.Lock()
 		defer hs.mu.Unlock()
 		if h := hs.mu.all[b][name]; h != nil && name != "" {
