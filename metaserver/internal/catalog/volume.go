@@ -321,8 +321,7 @@ func (vs *Volumes) checkLimit(name string) error {
 type VolumeSpec struct {
 	Name string
 	placement.Geometry
-	Pool string
-	// Labels must have passed CheckLabels.
+	Pool   string
 	Labels map[string]string
 	// Request identifies the call. Import keeps the volume unavailable to hosts until its import has finished.
 	Request string
@@ -337,7 +336,7 @@ func (q *VolumeSpec) Check() error {
 
 // Create creates a volume. It uses no space until it is written to.
 func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord, err error) {
-	if err := q.Check(); err != nil {
+	if err := cmp.Or(CheckLabels(q.Labels), q.Check()); err != nil {
 		return nil, err
 	}
 	err = vs.cat.w.Update(ctx, func(x *metastore.Tx) (err error) {

@@ -81,9 +81,6 @@ func volumeSpec(r *metav1.CreateVolumeRequest, request string) catalog.VolumeSpe
 func (a *adminServer) BeginImport(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {
 	t := termOf(ctx)
 	q := volumeSpec(r, requestOf(ctx))
-	if err := catalog.CheckLabels(q.Labels); err != nil {
-		return nil, err
-	}
 	q.Import = true
 	_, err := t.Catalog.Volumes.Create(ctx, q)
 	if err != nil {

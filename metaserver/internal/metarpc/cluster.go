@@ -113,8 +113,7 @@ func (a *adminServer) FinishUpgrade(ctx context.Context, _ *metav1.FinishUpgrade
 	}
 
 	t := termOf(ctx)
-	raise := func() error { return t.RaiseLevel(ctx, level.Newest) }
-	if err := t.Upgrades.RaiseLevel(ctx, a.s.observer(ctx), raise); err != nil && !alreadyApplied(ctx, err) {
+	if err := t.Upgrades.RaiseLevel(ctx, a.s.observer(ctx), t.RaiseLevel); err != nil && !alreadyApplied(ctx, err) {
 		return nil, err
 	}
 	a.s.o.Log.Info("feature level raised", zap.Uint32("level", uint32(level.Newest)))

@@ -112,9 +112,9 @@ type Term struct {
 	Applied func(metastore.Request) bool
 	// Ping waits for a response from etcd.
 	Ping func(context.Context) error
-	// Level is the cluster's feature level. RaiseLevel stores a higher one, after which the term has to end.
+	// Level is the cluster's feature level. RaiseLevel stores the newest one, after which the term has to end.
 	Level      level.Level
-	RaiseLevel func(context.Context, level.Level) error
+	RaiseLevel func(context.Context) error
 	// Unreachable returns the chunkservers that are up but unreachable, with the reason for each. It is nil if they are
 	// not probed.
 	Unreachable func() map[layout.ChunkserverID]string

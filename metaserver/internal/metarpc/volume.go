@@ -24,9 +24,6 @@ func (a *adminServer) volumeMessage(ctx context.Context, v *catalog.VolumeRecord
 
 func (a *adminServer) CreateVolume(ctx context.Context, r *metav1.CreateVolumeRequest) (*metav1.Volume, error) {
 	q := volumeSpec(r, requestOf(ctx))
-	if err := catalog.CheckLabels(q.Labels); err != nil {
-		return nil, err
-	}
 	v, err := termOf(ctx).Catalog.Volumes.Create(ctx, q)
 	if err != nil {
 		return nil, err

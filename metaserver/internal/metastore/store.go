@@ -198,10 +198,10 @@ func (s *Store) Revision() int64 { return s.o.Revision }
 // written.
 func (s *Store) Level() level.Level { return s.level }
 
-// RaiseLevel raises the cluster's feature level. The term must then end, because it writes records of the old level.
-func (s *Store) RaiseLevel(ctx context.Context, to level.Level) error {
+// RaiseLevel raises the cluster's feature level to the newest. The term must then end, because it writes records of the old level.
+func (s *Store) RaiseLevel(ctx context.Context) error {
 	var b Batch
-	b.SetFormat(int(to))
+	b.SetFormat(Format)
 	return s.Commit(ctx, &b)
 }
 

@@ -78,12 +78,6 @@ func (c *creator) run(ctx context.Context) error {
 	}
 }
 
-// admit returns the error for which a request is rejected, if any. The caller holds the turn or the lock.
-func (s *Snapshots) admit(q *CreateRequest) error {
-	_, err := s.creator.admit(q)
-	return err
-}
-
 // Create takes a snapshot of all volumes at the same instant, and returns each volume with its new record. If ctx is
 // done first, the snapshot may still be taken, and a retry of the call waits for it.
 func (s *Snapshots) Create(ctx context.Context, q *CreateRequest) ([]VolumeSnapshots, error) {

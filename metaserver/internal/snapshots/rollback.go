@@ -54,7 +54,7 @@ func (c *Clones) plan(q *RollbackRequest) (*CloneVolume, Work, error) {
 		return nil, w, apierr.New(apierr.Exhausted, "volume %q inherits through %d snapshots, so this rollback could not be undone: "+
 			"flatten the volume first (ashlar volume flatten %[1]s --wait)", v.Name, len(v.Origin.Bases))
 	}
-	if err := c.o.Snapshots.admit(&CreateRequest{Volumes: []string{v.Name}, Name: w.KeepAs, Rollback: true}); err != nil {
+	if _, err := c.o.Snapshots.creator.admit(&CreateRequest{Volumes: []string{v.Name}, Name: w.KeepAs, Rollback: true}); err != nil {
 		return nil, w, keeps(err)
 	}
 	return v, w, nil

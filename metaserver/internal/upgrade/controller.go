@@ -213,15 +213,15 @@ func (c *Controller) Cancel(ctx context.Context, observe func() *Cluster) error 
 
 // RaiseLevel calls raise unless an upgrade is in progress, or a machine could not start at the newest level. No upgrade
 // starts in this term after it has succeeded.
-func (c *Controller) RaiseLevel(ctx context.Context, observe func() *Cluster, raise func() error) error {
+func (c *Controller) RaiseLevel(ctx context.Context, observe func() *Cluster, raise func(context.Context) error) error {
 	if c == nil {
-		return raise()
+		return raise(ctx)
 	}
 	return c.w.Update(ctx, func(*metastore.Tx) error {
 		if why, remedy := Unfinished(c.record, observe()); why != "" {
 			return apierr.New(apierr.Precondition, "the upgrade cannot be finished yet. %s\n%s", why, remedy)
 		}
-		err := raise()
+		err := raise(ctx)
 		c.raised = c.raised || err == nil
 		return err
 	})
