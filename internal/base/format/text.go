@@ -24,6 +24,14 @@ func Few(items []string, limit int) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(items[:limit], ", "), len(items)-limit)
 }
 
+// Enumerate is like Few, but joins a list that is within the limit as in "a, b and c".
+func Enumerate(items []string, limit int) string {
+	if n := len(items); n > 1 && n <= limit {
+		return strings.Join(items[:n-1], ", ") + " and " + items[n-1]
+	}
+	return Few(items, limit)
+}
+
 // YesNo returns "yes" or "no".
 func YesNo(b bool) string {
 	if b {

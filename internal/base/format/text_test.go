@@ -10,3 +10,12 @@ func TestFew(t *testing.T) {
 		}
 	}
 }
+
+func TestEnumerate(t *testing.T) {
+	items := []string{"a", "b", "c", "d"}
+	for n, want := range []string{"", "a", "a and b", "a, b and c", "a, b, c and 1 more"} {
+		if got := Enumerate(items[:n], 3); got != want {
+			t.Errorf("%d items: %q, want %q", n, got, want)
+		}
+	}
+}

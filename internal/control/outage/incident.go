@@ -118,13 +118,7 @@ func (f *Facts) names(results ...probe.Result) (out []string) {
 func (f *Facts) self() string { return cmp.Or(f.Self, "this machine") }
 
 // list joins names as in "a, b and c".
-func list(names []string) string {
-	if len(names) < 2 || len(names) > namesMax {
-		return format.Few(names, namesMax)
-	}
-	last := len(names) - 1
-	return strings.Join(names[:last], ", ") + " and " + names[last]
-}
+func list(names []string) string { return format.Enumerate(names, namesMax) }
 
 func (f *Facts) title() string {
 	title := "The cluster has no quorum"

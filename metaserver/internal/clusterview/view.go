@@ -127,11 +127,7 @@ func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 		out.State = metav1.VolumeState_VOLUME_STATE_ROLLING_BACK
 	}
 	for _, r := range v.Ranges {
-		m := &metav1.Range{First: r.First, Chunks: r.Chunks}
-		for _, c := range r.Copysets {
-			m.Copysets = append(m.Copysets, uint64(c))
-		}
-		out.Ranges = append(out.Ranges, m)
+		out.Ranges = append(out.Ranges, &metav1.Range{First: r.First, Chunks: r.Chunks, Copysets: layout.Numbers(r.Copysets)})
 	}
 	return out
 }

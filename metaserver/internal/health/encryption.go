@@ -3,6 +3,7 @@ package health
 import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -33,7 +34,7 @@ func (p *problems) encryptionProblems() {
 	}
 	for _, pool := range p.Cluster.Pools {
 		if ids := plain[pool.Name]; len(ids) > 0 && encrypted[pool.Name] {
-			disks := enumerate(p.diskTitles(ascending(ids)), titleNamesMax) + one(len(ids), " is", " are")
+			disks := format.Enumerate(p.diskTitles(ascending(ids)), titleNamesMax) + one(len(ids), " is", " are")
 			p.raise(alarm.PoolPartlyEncrypted, alarm.With{"pool": action.Name(pool.Name), "disks": disks})
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -329,7 +330,7 @@ func (g *grouping) spaceRemedy(advising alarmList) action.Remedy {
 		zones = append(zones, g.Servers[chunkserverOf(a)].Zone)
 	}
 	zones = distinct(zones)
-	add := action.Format(one(len(zones), "add a disk to zone %s", "add a disk to each of the zones %s"), enumerate(zones, listMax))
+	add := action.Format(one(len(zones), "add a disk to zone %s", "add a disk to each of the zones %s"), format.Enumerate(zones, listMax))
 	if d, managed := g.managed(g.Servers[chunkserverOf(advising[0])]); managed {
 		add = action.Format("%s (%s)", add, d.add.On("").If(action.Otherwise))
 	}

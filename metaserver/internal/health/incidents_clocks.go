@@ -8,6 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
@@ -45,7 +46,7 @@ func (g *grouping) wrongClocks(alarms alarmList) []string {
 
 func (g *grouping) clocksTitle(causes alarmList) string {
 	names := g.wrongClocks(causes)
-	return fmt.Sprintf(one(len(names), "the clock of %s is wrong", "the clocks of %s are wrong"), enumerate(names, titleNamesMax))
+	return fmt.Sprintf(one(len(names), "the clock of %s is wrong", "the clocks of %s are wrong"), format.Enumerate(names, titleNamesMax))
 }
 
 // clocksText says by how much the clocks differ, and what follows from that.
@@ -70,5 +71,5 @@ func (g *grouping) clocksRemedy(advising alarmList) action.Remedy {
 	if !advising.has(clockAlarms...) {
 		return nil
 	}
-	return action.Remedy{action.Format("Check time synchronization on %s (timedatectl).", enumerate(g.wrongClocks(advising), listMax))}
+	return action.Remedy{action.Format("Check time synchronization on %s (timedatectl).", format.Enumerate(g.wrongClocks(advising), listMax))}
 }

@@ -6,6 +6,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
@@ -87,7 +88,7 @@ func phrase(noun string, names []string) string {
 	if len(names) > titleNamesMax {
 		return fmt.Sprintf("%d %ss", len(names), noun)
 	}
-	return one(len(names), noun, noun+"s") + " " + enumerate(names, titleNamesMax)
+	return one(len(names), noun, noun+"s") + " " + format.Enumerate(names, titleNamesMax)
 }
 
 // addUnavailable adds the volumes that hosts cannot use, or not completely.

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -103,5 +104,5 @@ func (g *grouping) networkFaultTitle(causes alarmList) string {
 	for _, a := range causes {
 		machines = append(machines, a.GetMachine())
 	}
-	return "the network of " + enumerate(distinct(machines), titleNamesMax) + " is faulty"
+	return "the network of " + format.Enumerate(distinct(machines), titleNamesMax) + " is faulty"
 }

@@ -133,7 +133,7 @@ func naming(singular, plural string) func(*grouping, alarmList) string {
 		for placeholder, list := range titleNames {
 			if strings.Contains(singular, placeholder) {
 				names := list(g, causes)
-				return strings.Replace(one(len(names), singular, cmp.Or(plural, singular)), placeholder, enumerate(names, titleNamesMax), 1)
+				return strings.Replace(one(len(names), singular, cmp.Or(plural, singular)), placeholder, format.Enumerate(names, titleNamesMax), 1)
 			}
 		}
 		return singular
@@ -154,14 +154,6 @@ var titleNames = map[string]func(*grouping, alarmList) []string{
 
 func objectNames(kind string) func(*grouping, alarmList) []string {
 	return func(_ *grouping, causes alarmList) []string { return causes.names(kind) }
-}
-
-// enumerate formats names as "a, b and c", or as "a, b and 3 more" if there are more than limit.
-func enumerate(names []string, limit int) string {
-	if n := len(names); n > 1 && n <= limit {
-		return strings.Join(names[:n-1], ", ") + " and " + names[n-1]
-	}
-	return format.Few(names, limit)
 }
 
 // chunkserversOf returns the chunkservers that some alarms are about, in ascending order.

@@ -99,7 +99,7 @@ func (p *problems) machineDown(m *metav1.Machine) {
 		}
 	}
 	p.raise(alarm.MachineDown, alarm.With{
-		"machine": m.GetName(), "since": lastHeard(lastSeen(m)), "daemons": cmp.Or(enumerate(daemons, daemonsMax), "none"), "effect": effect,
+		"machine": m.GetName(), "since": lastHeard(lastSeen(m)), "daemons": cmp.Or(format.Enumerate(daemons, daemonsMax), "none"), "effect": effect,
 	})
 	p.advise(p.machineRemedy(m, p.violationsWhere(func(v placement.Violation) bool { return p.MachineOf(v.Chunkserver) == m })))
 }

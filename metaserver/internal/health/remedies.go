@@ -8,6 +8,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -90,7 +91,7 @@ func (p *cluster) disksOn(ids ...layout.ChunkserverID) string {
 		}
 		names = append(names, name)
 	}
-	return enumerate(names, listMax)
+	return format.Enumerate(names, listMax)
 }
 
 // restart says how to bring a chunkserver back, in the first words of a sentence.

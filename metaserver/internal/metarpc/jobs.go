@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -60,9 +61,7 @@ func Routes(t *topology.Topology, r *metav1.ShowRoutesRequest) *metav1.ShowRoute
 	cluster := t.Cluster()
 	addresses := t.Chunkservers.Addresses()
 	out := &metav1.ShowRoutesReply{ClusterId: cluster[:], Addresses: map[uint64]string{}}
-	for _, id := range t.Salvages.Lost() {
-		out.LostChunkservers = append(out.LostChunkservers, uint64(id))
-	}
+	out.LostChunkservers = layout.Numbers(t.Salvages.Lost())
 	wanted := map[uint64]bool{}
 	for _, id := range r.GetCopysets() {
 		wanted[id] = true

@@ -17,6 +17,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/auth"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
@@ -74,9 +75,7 @@ func (ts *trustServer) CheckJoin(ctx context.Context, r *metav1.CheckJoinRequest
 	for _, g := range view.Gateways {
 		out.Portals = append(out.Portals, g.Portals...)
 	}
-	for _, id := range t.Topology.Chunkservers.RemovedIDs() {
-		out.RemovedChunkservers = append(out.RemovedChunkservers, uint64(id))
-	}
+	out.RemovedChunkservers = layout.Numbers(t.Topology.Chunkservers.RemovedIDs())
 	for _, p := range view.Pools {
 		out.Pools = append(out.Pools, p.Name)
 	}
