@@ -45,7 +45,7 @@ func (s *Snapshots) Replace(ctx context.Context, records []*Record) error {
 		err := s.update(ctx, func(x *metastore.Tx) error {
 			next := *r
 			if other := s.find(r.Volume, r.Name); r.State != Deleting && other != nil && other.Cut != r.Cut {
-				next.Name = s.freeName(r.Volume, r.Name)
+				next.Name = s.freeName(r.Name, r.Volume)
 			}
 			s.RaiseNextCut(x, r.Cut+1)
 			s.put(x, &next)

@@ -45,7 +45,7 @@ func (c *Clones) plan(q *RollbackRequest) (*CloneVolume, Work, error) {
 		w.Done = v.Work.Done
 	}
 	if w.KeepAs == "" {
-		w.KeepAs = c.o.Snapshots.freeName(v.Map.Volume, "before-rollback-"+now.UTC().Format("20060102-150405"))
+		w.KeepAs = c.o.Snapshots.freeName("before-rollback-"+now.UTC().Format("20060102-150405"), v.Map.Volume)
 	}
 	if err := c.o.Volumes.Admit(v.Map.Volume, OpRollback); err != nil {
 		return nil, w, err

@@ -385,7 +385,7 @@ func (cs *Schedules) newest(c *Schedule) (newest *Record) {
 func (cs *Schedules) take(ctx context.Context, c *Schedule, now time.Time) (unixMs int64, err error) {
 	cs.mu.RLock()
 	q := &CreateRequest{Volumes: cs.names(c), Call: fmt.Sprintf("schedule %d after %d", c.ID, c.LastUnixMs), scheduled: true}
-	q.Name = cs.freeName(c, "auto-"+now.UTC().Format("20060102-150405"))
+	q.Name = cs.s.freeName("auto-"+now.UTC().Format("20060102-150405"), c.Volumes...) // a clock that has gone back repeats the names
 	r := cs.newest(c)
 	cs.mu.RUnlock()
 	switch {
@@ -399,16 +399,6 @@ func (cs *Schedules) take(ctx context.Context, c *Schedule, now time.Time) (unix
 		return 0, err
 	}
 	return all[0].Records[0].CreatedUnixMs, nil
-}
-
-// freeName returns a name that no volume of a schedule has. A clock that has gone back repeats the names. The caller holds
-// the lock.
-func (cs *Schedules) freeName(c *Schedule, wanted string) string {
-	name := wanted
-	for n := 2; slices.ContainsFunc(c.Volumes, func(id layout.VolumeID) bool { return cs.s.find(id, name) != nil }); n++ {
-		name = fmt.Sprintf("%s-%d", wanted, n)
-	}
-	return name
 }
 
 // serve takes a schedule's snapshot and deletes its expired ones.

@@ -411,10 +411,11 @@ func (s *Snapshots) NameOf(b layout.Base) string {
 	return ""
 }
 
-// freeName returns wanted as a snapshot name for a volume, with a numeric suffix if it is in use.
-func (s *Snapshots) freeName(id layout.VolumeID, wanted string) string {
+// freeName returns wanted as a snapshot name for some volumes, with a numeric suffix if any of them has it. The caller holds
+// the turn or the lock.
+func (s *Snapshots) freeName(wanted string, volumes ...layout.VolumeID) string {
 	name := wanted
-	for n := 2; s.find(id, name) != nil; n++ {
+	for n := 2; slices.ContainsFunc(volumes, func(id layout.VolumeID) bool { return s.find(id, name) != nil }); n++ {
 		name = fmt.Sprintf("%s-%d", wanted, n)
 	}
 	return name
