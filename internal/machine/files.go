@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 )
 
 const (
@@ -128,11 +129,7 @@ func fetchAll(ctx context.Context, admin string) []*metav1.DaemonFile {
 }
 
 func fetch(ctx context.Context, admin, path string, limit int) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+strings.ReplaceAll(admin, "%", "%25")+path, http.NoBody)
-	if err != nil {
-		return nil, err
-	}
-	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req) // ignores HTTP_PROXY
+	resp, err := daemon.GetAdmin(ctx, admin, path)
 	if err != nil {
 		return nil, fmt.Errorf("the daemon does not respond: %w", err)
 	}

@@ -80,11 +80,7 @@ func JobEnded(j *metav1.Job) bool {
 func JobProgress(j *metav1.Job) string {
 	switch {
 	case j.GetKind() == "prune":
-		objects := "objects"
-		if j.GetDeletedObjects() == 1 {
-			objects = "object"
-		}
-		return fmt.Sprintf("%d %s deleted, %s freed", j.GetDeletedObjects(), objects, format.SizeWithUnit(j.GetDeletedBytes()))
+		return fmt.Sprintf("%s deleted, %s freed", format.Counted(j.GetDeletedObjects(), "object"), format.SizeWithUnit(j.GetDeletedBytes()))
 	case j.GetTotal() == 0:
 		return ""
 	}

@@ -19,14 +19,7 @@ func MovePercent(m *metav1.VolumeMove) int {
 func MovePlan(m *metav1.VolumeMove) string {
 	text := "about " + format.SizeWithUnit(m.GetTotal()) + " per replica"
 	if n := m.GetSnapshots(); n > 0 {
-		text += ", including " + counted(n, "snapshot") + ","
+		text += ", including " + format.Counted(n, "snapshot") + ","
 	}
-	return fmt.Sprintf("%s to %s in pool %s", text, counted(m.GetCopysets(), "copyset"), m.GetPool())
-}
-
-func counted(n uint32, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
+	return fmt.Sprintf("%s to %s in pool %s", text, format.Counted(m.GetCopysets(), "copyset"), m.GetPool())
 }

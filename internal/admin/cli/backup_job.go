@@ -243,10 +243,7 @@ func backupJobs() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		out := []jobOut{}
-		for _, j := range r.GetJobs() {
-			out = append(out, newJobOut(j))
-		}
+		out := collect(r.GetJobs(), newJobOut)
 		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "JOB", "KIND", "STATE", "VOLUMES", "REPOSITORY", "BACKUP", "PROGRESS", "STARTED", "ERROR")
 			for i, o := range out {

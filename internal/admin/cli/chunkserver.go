@@ -169,10 +169,7 @@ func chunkserverList() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		out := []chunkserverOut{}
-		for _, c := range r.GetChunkservers() {
-			out = append(out, newChunkserverOut(c))
-		}
+		out := collect(r.GetChunkservers(), newChunkserverOut)
 		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "ID", "ADDRESS", "STATE", "POOL", "ZONE", "USED", "CAPACITY", "COPYSETS", "LEADERS", "DISK", "HEARTBEAT", "LOCATION")
 			for _, c := range out {
@@ -301,26 +298,6 @@ func chunkserverShow() *cobra.Command {
 // storingChange describes the last step of a drain.
 const storingChange = "waiting until the other replicas have stored the change and have all blocks; " +
 	"if this takes more than a minute, see ashlar cluster status"
-
-// drainText describes the progress of a drain.
-func drainText(c *metav1.Chunkserver) string {
-	if c.GetCopysets() == 0 {
-		return storingChange
-	}
-	return fmt.Sprintf("chunkserver %d is being drained, %d copysets remain", c.GetId(), c.GetCopysets())
-}
-
-// drainProgress describes a drain with the numbers and the error of its task.
-func drainProgress(c *metav1.Chunkserver, tasks []*metav1.Task) progress {
-	var task *metav1.Task
-	for _, t := range tasks {
-		if t.GetKind() == "drain" && t.GetChunkserver() == c.GetId() {
-			task = t
-		}
-	}
-	position := fmt.Sprint(c.GetCopysets(), task.GetTransfer().GetDoneBytes())
-	return withTask(progress{Text: drainText(c), Stage: "moving", Position: position}, task)
-}
 
 // diskSpaceOut is a chunkserver's disk usage in JSON. See metav1.DiskSpace for the fields.
 type diskSpaceOut struct {

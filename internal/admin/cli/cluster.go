@@ -1,13 +1,11 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -68,10 +66,6 @@ type metaserverOut struct {
 }
 
 var newStatusOut = converter[*metav1.ClusterStatusReply, statusOut]()
-
-func (o *statusOut) derive(proto.Message) {
-	o.Access = cmp.Or(o.Access, "open")
-}
 
 func clusterCommand() *cobra.Command {
 	return newGroup("cluster", "Manage cluster health, security and upgrades",

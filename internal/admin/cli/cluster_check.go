@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -103,7 +101,7 @@ func CheckFailure(c *cobra.Command, args []string, err error) error {
 	}
 	word := "UNKNOWN"
 	exit := checkUnknown
-	if code := status.Code(err); code == codes.DeadlineExceeded || code == codes.Unavailable {
+	if isOutage(err) {
 		word = "CRITICAL"
 		exit = checkCritical
 	}

@@ -106,9 +106,7 @@ func readEvents(ctx context.Context, inv *invocation, filter *metav1.ListEventsR
 	q := proto.CloneOf(filter)
 	out := eventPage{events: []eventOut{}}
 	for q.Limit = cmp.Or(q.GetLimit(), math.MaxUint32); q.GetLimit() > 0; {
-		call, cancel := context.WithTimeout(ctx, inv.Timeout)
-		r, err := inv.Admin.ListEvents(call, q)
-		cancel()
+		r, err := callWithTimeout(ctx, inv, inv.Admin.ListEvents, q)
 		if err != nil {
 			return out, err
 		}

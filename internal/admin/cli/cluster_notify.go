@@ -54,10 +54,7 @@ func notifyList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := []channelOut{}
-			for _, c := range r.GetChannels() {
-				out = append(out, newChannelOut(c))
-			}
+			out := collect(r.GetChannels(), newChannelOut)
 			return inv.Print(out, func(w io.Writer) {
 				writeRow(w, "NAME", "DESTINATION", "SENDS", "STATE", "QUEUED", "LAST DELIVERY", "LAST ERROR")
 				for _, c := range out {

@@ -212,9 +212,7 @@ func (inv *invocation) showSalvage(plan *metav1.SalvagePlan, apply bool) error {
 func (inv *invocation) applySalvage(ctx context.Context, plan *metav1.SalvagePlan) error {
 	q := &metav1.SalvageRequest{Lost: plan.GetLost(), WithoutSurvivor: adminapi.WithoutSurvivor(plan)}
 	begin := func() (*metav1.SalvagePlan, error) {
-		ask, cancel := context.WithTimeout(ctx, inv.Timeout)
-		defer cancel()
-		return inv.Admin.Salvage(ask, q)
+		return callWithTimeout(ctx, inv, inv.Admin.Salvage, q)
 	}
 	_, err := begin()
 	if status.Code(err) == codes.FailedPrecondition { // a metaserver that has just become active cannot plan at first

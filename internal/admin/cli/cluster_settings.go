@@ -101,7 +101,8 @@ func clusterSet() *cobra.Command {
 			case "encrypt-data on", "encrypt-data off":
 				q.EncryptData = new(args[1] == "on")
 			case "metric-names hidden", "metric-names shown":
-				return setMetricNames(ctx, inv, args[1] == "hidden")
+				r, err := inv.Trust.SetTrust(ctx, &metav1.SetTrustRequest{HideMetricNames: new(args[1] == "hidden")})
+				return printSettings(inv, r, err)
 			default:
 				return fmt.Errorf("invalid setting %q: choose access mixed|closed, encrypt-data on|off or metric-names hidden|shown", setting)
 			}
@@ -128,12 +129,6 @@ The settings are:
 	c.Flags().BoolVar(&q.Force, "force", false, "close the cluster even if that locks out daemons or administrators")
 	setDefaultTimeout(c, time.Minute)
 	return c
-}
-
-// setMetricNames hides or shows the names of volumes in metrics.
-func setMetricNames(ctx context.Context, inv *invocation, hide bool) error {
-	r, err := inv.Trust.SetTrust(ctx, &metav1.SetTrustRequest{HideMetricNames: &hide})
-	return printSettings(inv, r, err)
 }
 
 // awaitConfirmation waits up to confirmMax for all machines to apply the current settings, and prints a note about

@@ -80,10 +80,7 @@ func clusterSpace() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			out := []poolSpaceOut{}
-			for _, p := range r.GetPools() {
-				out = append(out, newPoolSpaceOut(p))
-			}
+			out := collect(r.GetPools(), newPoolSpaceOut)
 			return inv.Print(out, func(w io.Writer) {
 				if len(out) == 0 {
 					writeRow(w, "There are no chunkservers yet.")

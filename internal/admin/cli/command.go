@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
@@ -141,7 +140,7 @@ func (o *commonFlags) run(c *cobra.Command, args []string, f func(context.Contex
 	inv := &invocation{Out: c.OutOrStdout(), Err: stderr, JSON: o.output == "json", Timeout: o.timeout, Patient: patient, command: c, args: args}
 	defer inv.close()
 	err := f(ctx, inv, args)
-	if code := status.Code(err); inv.Console && (code == codes.DeadlineExceeded || code == codes.Unavailable) {
+	if inv.Console && isOutage(err) {
 		return &callError{fmt.Sprintf("%s\nAre the console at %s and its metaservers running? See --api.", status.Convert(err).Message(), inv.Meta[0]), err}
 	}
 	return explainError(err, strings.Join(inv.Meta, ","))

@@ -119,10 +119,7 @@ func copysetList() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		out := []copysetOut{}
-		for _, c := range r.GetCopysets() {
-			out = append(out, newCopysetOut(c))
-		}
+		out := collect(r.GetCopysets(), newCopysetOut)
 		return inv.Print(out, func(w io.Writer) { copysetTable(w, out) })
 	})
 }
@@ -218,9 +215,7 @@ func copysetShow() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		ask, cancel := context.WithTimeout(ctx, inv.Timeout)
-		defer cancel()
-		r, err := inv.Admin.ShowCopyset(ask, &metav1.ShowCopysetRequest{Id: id})
+		r, err := callWithTimeout(ctx, inv, inv.Admin.ShowCopyset, &metav1.ShowCopysetRequest{Id: id})
 		if err != nil {
 			return err
 		}

@@ -71,9 +71,7 @@ func (inv *invocation) listDisks(ctx context.Context) (*metav1.ListDisksReply, e
 	if inv.NoCredentials != nil {
 		return nil, inv.NoCredentials
 	}
-	ctx, cancel := context.WithTimeout(ctx, inv.Timeout)
-	defer cancel()
-	return inv.Admin.ListDisks(ctx, &metav1.ListDisksRequest{})
+	return callWithTimeout(ctx, inv, inv.Admin.ListDisks, &metav1.ListDisksRequest{})
 }
 
 // diskWithID returns a disk of a list, or nil.

@@ -253,12 +253,3 @@ func whyLocal(inv *invocation, err error) string {
 	}
 	return ""
 }
-
-// printLocalDisks prints the disks and devices of this machine. ask adds what the cluster knows about them.
-func (inv *invocation) printLocalDisks(ctx context.Context, ask bool) error {
-	o, err := inv.localDisks(ctx, ask)
-	if err != nil {
-		return err
-	}
-	return inv.Print(localDisksOut{Local: true, diskListOut: o}, o.table)
-}

@@ -161,8 +161,8 @@ func (o diskListOut) table(w io.Writer) {
 	}
 }
 
-// localDisks returns the disks and devices of this machine. ask adds what the cluster knows about the disks.
-func (inv *invocation) localDisks(ctx context.Context, ask bool) (diskListOut, error) {
+// printLocalDisks prints the disks and devices of this machine. ask adds what the cluster knows about the disks.
+func (inv *invocation) printLocalDisks(ctx context.Context, ask bool) error {
 	o := diskListOut{Disks: []localDiskOut{}, Devices: []otherDeviceOut{}}
 	var used []string
 	if cfg, err := machine.Load(machine.DefaultFile); err == nil && len(cfg.Disks) > 0 {
@@ -183,13 +183,16 @@ func (inv *invocation) localDisks(ctx context.Context, ask bool) (diskListOut, e
 			used = append(used, disk.Location.Device)
 		}
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return o, err
+		return err
 	}
 	devices, err := disks.FreeDevices(ctx)
+	if err != nil {
+		return err
+	}
 	for _, d := range devices {
 		if !slices.Contains(used, d.Path) {
 			o.Devices = append(o.Devices, otherDeviceOut{d.Path, d.Size, d.Model, d.Serial, d.Unusable == "", d.Unusable, d.Formatted, d.UnknownData})
 		}
 	}
-	return o, err
+	return inv.Print(localDisksOut{Local: true, diskListOut: o}, o.table)
 }

@@ -96,5 +96,10 @@ func diskDrainText(d setup.Drain) string {
 	case d.Stuck != nil:
 		return d.Stuck.GetText() + " " + d.Stuck.GetRemedy()
 	}
-	return drainProgress(d.Chunkserver, d.Tasks).Text
+	c := d.Chunkserver
+	text := fmt.Sprintf("chunkserver %d is being drained, %d copysets remain", c.GetId(), c.GetCopysets())
+	if c.GetCopysets() == 0 {
+		text = storingChange
+	}
+	return withDrainTask(progress{Text: text}, c.GetId(), d.Tasks).Text
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"time"
 
@@ -152,9 +153,7 @@ type removal struct {
 }
 
 func (r *removal) request(ctx context.Context, q *metav1.RemoveDiskRequest) error {
-	ctx, cancel := context.WithTimeout(ctx, r.inv.Timeout)
-	defer cancel()
-	disk, err := r.inv.Admin.RemoveDisk(ctx, q)
+	disk, err := callWithTimeout(ctx, r.inv, r.inv.Admin.RemoveDisk, q)
 	if err == nil {
 		r.disk = disk
 		r.erasure.planned = disk.GetErase()
@@ -205,16 +204,16 @@ func (r *removal) moveProgress(tasks []*metav1.Task) progress {
 	if r.disk.GetReleasable() {
 		p.Text = fmt.Sprint("rebuilding the data of disk ", r.disk.GetId())
 	}
-	for _, t := range tasks {
-		if t.GetKind() == "drain" && t.GetChunkserver() == r.disk.GetId() {
-			return withTask(p, t)
-		}
-	}
-	return p
+	return withDrainTask(p, r.disk.GetId(), tasks)
 }
 
-// withTask adds the numbers and the error of a task to a progress. The task may be nil.
-func withTask(p progress, task *metav1.Task) progress {
+// withDrainTask adds the numbers and the error of the task that drains a chunkserver, if there is one, to a progress.
+func withDrainTask(p progress, chunkserver uint64, tasks []*metav1.Task) progress {
+	at := slices.IndexFunc(tasks, func(t *metav1.Task) bool { return t.GetKind() == "drain" && t.GetChunkserver() == chunkserver })
+	if at < 0 {
+		return p
+	}
+	task := tasks[at]
 	x := task.GetTransfer()
 	if x.GetTotalBytes() > 0 {
 		p.Text += fmt.Sprintf(", %s of %s copied", format.Size(x.GetDoneBytes()), format.Size(x.GetTotalBytes()))

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -93,10 +92,7 @@ func fsckProgress(w io.Writer) func(done, total int64) {
 
 func printFsck(w io.Writer, r *chunkserver.FsckReport, asJSON bool) error {
 	if asJSON {
-		enc := json.NewEncoder(w)
-		enc.SetEscapeHTML(false)
-		enc.SetIndent("", "  ")
-		return enc.Encode(r)
+		return printJSON(w, r)
 	}
 	for _, f := range r.Findings {
 		if _, err := fmt.Fprintln(w, f); err != nil {

@@ -76,10 +76,7 @@ func gatewayList() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		out := []gatewayOut{}
-		for _, g := range r.GetGateways() {
-			out = append(out, newGatewayOut(g))
-		}
+		out := collect(r.GetGateways(), newGatewayOut)
 		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "NAME", "PORTALS", "STATE", "SESSIONS", "VERSION", "HEARTBEAT")
 			for _, g := range out {

@@ -111,9 +111,6 @@ func (d *machineDaemonOut) state() string {
 
 // daemons lists the daemons, with the state of those that differ from their machine.
 func (m *machineStateOut) daemons() string {
-	if m.State == "" {
-		return format.List(m.Daemons)
-	}
 	if len(m.KnownDaemons) == 0 {
 		return "none (roles: " + format.List(m.Roles) + ")"
 	}

@@ -83,9 +83,7 @@ its address in "ashlar chunkserver list".`
 // checkStop returns the result of the check. With wait, it repeats the check until that succeeds or the time is up.
 func (inv *invocation) checkStop(ctx context.Context, names []string, wait bool) (*metav1.CheckStopReply, error) {
 	q := &metav1.CheckStopRequest{Names: names}
-	first, cancel := context.WithTimeout(ctx, inv.Timeout)
-	defer cancel()
-	last, err := inv.Admin.CheckStop(first, q)
+	last, err := callWithTimeout(ctx, inv, inv.Admin.CheckStop, q)
 	if err != nil || !wait {
 		return last, err
 	}

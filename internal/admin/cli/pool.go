@@ -92,10 +92,7 @@ func poolList() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		out := []poolOut{}
-		for _, p := range r.GetPools() {
-			out = append(out, newPoolOut(p))
-		}
+		out := collect(r.GetPools(), newPoolOut)
 		return inv.Print(out, func(w io.Writer) {
 			writeRow(w, "NAME", "USABLE FREE", "USABLE CAPACITY", "PROVISIONED", "OVERCOMMIT", "REPLICAS", "ZONES", "CHUNKSERVERS", "COPYSETS")
 			for _, p := range r.GetPools() {
@@ -184,9 +181,6 @@ func poolSet() *cobra.Command {
 			p, err := inv.Admin.SetPool(ctx, q)
 			if err != nil {
 				return err
-			}
-			if q.BackupSharePercent != nil && p.GetBackupSharePercent() == 0 {
-				return errors.New("the active metaserver does not know --backup-share, and has made only the other changes: upgrade it (ashlar upgrade status)")
 			}
 			if q.Replicas != nil && p.GetCopysetsBelow()+p.GetCopysetsAbove() > 0 {
 				inv.Err.Note("the copysets change in the background: see ashlar cluster tasks")

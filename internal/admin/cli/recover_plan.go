@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -125,10 +126,10 @@ func planFromDisks(d *setup.RecoverySummary) *recoveryPlan {
 		return p
 	}
 	p.Finding = fmt.Sprintf("This machine has data disks of %s, but not its system disk, and no metaserver of the cluster responds.", d.Machine)
-	p.Steps = []string{fmt.Sprintf("Set up this machine as %s, with the data on %s.", d.Machine, andList(d.Disks))}
+	p.Steps = []string{fmt.Sprintf("Set up this machine as %s, with the data on %s.", d.Machine, format.AndList(d.Disks))}
 	if len(d.Metaservers) > 0 {
 		p.TryFirst = []string{fmt.Sprintf("Start %s. If a system disk is left there, it has the latest metadata: run ashlar recover on that machine.",
-			andList(d.Metaservers))}
+			format.AndList(d.Metaservers))}
 	}
 	if d.Time.IsZero() {
 		p.Steps = append(p.Steps, "Use the metadata that the external etcd still has.")
@@ -142,7 +143,7 @@ func planFromDisks(d *setup.RecoverySummary) *recoveryPlan {
 		p.GivesUp = append(p.GivesUp, "The CHAP secrets, passwords, tokens, and the keys of repositories. You have to set them again.")
 	}
 	if len(d.Others) > 0 {
-		p.Steps = append(p.Steps, fmt.Sprintf("Print the commands with which %s can join again with all data.", andList(d.Others)))
+		p.Steps = append(p.Steps, fmt.Sprintf("Print the commands with which %s can join again with all data.", format.AndList(d.Others)))
 	}
 	return p
 }
@@ -254,7 +255,7 @@ func planForOutage(f *lossFacts) *recoveryPlan {
 	case e.HasData:
 		p.Procedure = continueFromMember
 		p.TryFirst = append(p.TryFirst, powerOffFirst)
-		p.Steps = []string{fmt.Sprintf("Continue with the metadata on %s alone, without %s. Machines that return get a copy of it.", e.Machine, andList(e.Others))}
+		p.Steps = []string{fmt.Sprintf("Continue with the metadata on %s alone, without %s. Machines that return get a copy of it.", e.Machine, format.AndList(e.Others))}
 		p.GivesUp = []string{fmt.Sprintf("Changes to the metadata that have not reached %s: the last ones before the failure, or all since %[1]s "+
 			"was down or cut off. The data of the volumes stays.", e.Machine)}
 		p.Next = []string{
@@ -271,15 +272,6 @@ func planForOutage(f *lossFacts) *recoveryPlan {
 		}
 	}
 	return p
-}
-
-// andList joins names as in "a, b and c".
-func andList(names []string) string {
-	if len(names) < 2 {
-		return strings.Join(names, "")
-	}
-	last := len(names) - 1
-	return strings.Join(names[:last], ", ") + " and " + names[last]
 }
 
 // write prints the plan. What follows a procedure is printed with its result.

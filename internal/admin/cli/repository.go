@@ -38,10 +38,6 @@ type repositoryOut struct {
 
 var newRepositoryOut = converter[*metav1.Repository, repositoryOut]()
 
-func (o *repositoryOut) derive(proto.Message) {
-	o.Format = max(o.Format, 1)
-}
-
 func (o repositoryOut) location() string {
 	if o.Endpoint != "" {
 		return o.URL + " on " + o.Endpoint
@@ -99,15 +95,12 @@ func repositoryUpdate() *cobra.Command {
 			scrub.fill(a.c, q)
 			if a.c.Flag("read-only").Changed {
 				q.ReadOnly = &readOnly
-			} else if proto.Size(q.GetAccess()) == 0 && !changesScrub(q) && !claim {
+			} else if proto.Size(q.GetAccess()) == 0 && q.ScrubDays == nil && !q.GetAcceptDamage() && !claim {
 				return errors.New("nothing to change: specify --credentials-file, --url, --endpoint, --read-only or another flag from --help")
 			}
 			r, err := inv.Admin.UpdateRepository(ctx, q)
 			if err != nil {
 				return err
-			}
-			if changesScrub(q) && r.GetScrub() == nil {
-				return errors.New("the active metaserver knows neither --scrub-days nor --accept-damage: upgrade it")
 			}
 			inv.noteWarnings(r.GetWarnings())
 			o := newRepositoryOut(r)

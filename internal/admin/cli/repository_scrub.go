@@ -45,7 +45,3 @@ func (f *scrubFlags) fill(c *cobra.Command, q *metav1.UpdateRepositoryRequest) {
 		q.ScrubDays = &f.days
 	}
 }
-
-func changesScrub(q *metav1.UpdateRepositoryRequest) bool {
-	return q.GetAcceptDamage() || q.ScrubDays != nil
-}

@@ -103,9 +103,7 @@ func parseSnapshotName(arg string) (volume, name string, err error) {
 
 // findSnapshot returns the named snapshot, without its space usage.
 func findSnapshot(ctx context.Context, inv *invocation, volume, name string) (*metav1.Snapshot, error) {
-	ctx, cancel := context.WithTimeout(ctx, inv.Timeout)
-	defer cancel()
-	return inv.Admin.ShowSnapshot(ctx, &metav1.ShowSnapshotRequest{Volume: volume, Name: name, NoSpace: true})
+	return callWithTimeout(ctx, inv, inv.Admin.ShowSnapshot, &metav1.ShowSnapshotRequest{Volume: volume, Name: name, NoSpace: true})
 }
 
 // snapshotTimeout allows for five attempts at the write barrier, or for a metaserver failover.

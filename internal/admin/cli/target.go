@@ -191,10 +191,7 @@ func targetList() *cobra.Command {
 			return err
 		}
 		inv.notePage(r.GetNext())
-		out := []targetOut{}
-		for _, t := range r.GetTargets() {
-			out = append(out, newTargetOut(t))
-		}
+		out := collect(r.GetTargets(), newTargetOut)
 		return inv.Print(out, func(w io.Writer) {
 			named := slices.ContainsFunc(out, func(t targetOut) bool { return t.Name != "" })
 			writeRow(w, optionalFirst(named, "NAME", "IQN", "LUNS", "INITIATORS")...)

@@ -133,7 +133,7 @@ func (inv *invocation) createTarget(ctx context.Context, target string, f *group
 	return nil
 }
 
-// create creates a target with the hosts that the flags name. Without any, it uses a call that all releases have.
+// create creates a target with the hosts that the flags name.
 func (f *groupFlags) create(ctx context.Context, inv *invocation, target string) (*metav1.Target, error) {
 	if !f.given() {
 		if f.chap != (chapFlags{}) {

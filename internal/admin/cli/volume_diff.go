@@ -30,9 +30,7 @@ func changedRanges(ctx context.Context, inv *invocation, from uint64, to *metav1
 	return func(yield func(changedRange, error) bool) {
 		var last changedRange
 		for q := (&metav1.DiffSnapshotsRequest{VolumeId: to.GetVolumeId(), From: from, To: to.GetCut()}); q.GetOffset() < to.GetSize(); {
-			call, cancel := context.WithTimeout(ctx, inv.Timeout)
-			r, err := inv.Admin.DiffSnapshots(call, q)
-			cancel()
+			r, err := callWithTimeout(ctx, inv, inv.Admin.DiffSnapshots, q)
 			if err == nil && r.GetNext() <= q.GetOffset() {
 				err = fmt.Errorf("the metaserver's diff makes no progress at offset %d", q.GetOffset())
 			}

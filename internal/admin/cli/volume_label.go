@@ -88,5 +88,5 @@ func (inv *invocation) listVolumes(ctx context.Context, q *metav1.ListVolumesReq
 		return nil, err
 	}
 	inv.notePage(r.GetNext())
-	return orEmpty(collect(r.GetVolumes(), newVolumeOut)), nil
+	return collect(r.GetVolumes(), newVolumeOut), nil
 }

@@ -45,7 +45,7 @@ func newLoadCharts(points []*point, step time.Duration, latest *metav1.MachineLo
 	share := axis{label: func(n float64) string { return fmt.Sprintf("%.0f\u00a0%%", n) }, floor: 100}
 	memory := axis{label: func(n float64) string { return sizeText(uint64(n)) }, floor: float64(max(latest.GetMemoryBytes(), 1))}
 	return []chart{
-		newChart(fmt.Sprintf("CPU (%s)", countText(int(latest.GetCpus()), "thread")), points, step, share, loadBusy, "busy", "I/O wait"),
+		newChart(fmt.Sprintf("CPU (%s)", format.Counted(latest.GetCpus(), "thread")), points, step, share, loadBusy, "busy", "I/O wait"),
 		newChart("Memory", points, step, memory, loadMemory, "used", "swap"),
 		newChart("Network", points, step, rateAxis, loadReceived, "received", "sent"),
 	}

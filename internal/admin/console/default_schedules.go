@@ -2,9 +2,6 @@ package console
 
 import (
 	"context"
-	"strings"
-
-	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
@@ -71,20 +68,4 @@ func (v *visit) changeDefaultSchedule(ctx context.Context, q *metav1.SetSchedule
 	_, err := v.admin.SetSchedule(ctx, q)
 	v.AskDelete = advises(err, action.DeleteSnapshots, action.DeleteBackups)
 	return withAdvice(err, defaultScheduleAdvice)
-}
-
-// withAdvice rewords the advice about command-line flags in an error, which may be nil.
-func withAdvice(err error, words map[action.Field]string) error {
-	st, ok := status.FromError(err)
-	if err == nil || !ok {
-		return err
-	}
-	p := st.Proto()
-	for _, detail := range st.Details() {
-		a, _ := detail.(*metav1.Advice)
-		if text := words[action.Field(a.GetField())]; text != "" && a.GetText() != "" {
-			p.Message = strings.ReplaceAll(p.GetMessage(), a.GetText(), text)
-		}
-	}
-	return status.ErrorProto(p)
 }

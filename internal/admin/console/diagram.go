@@ -110,13 +110,6 @@ func (b *diagramBox) place(center, y int, disks map[uint64]*diagramBox) {
 	b.X = center - b.Width/2
 }
 
-func countText(n int, thing string) string {
-	if n != 1 {
-		thing += "s"
-	}
-	return fmt.Sprintf("%d %s", n, thing)
-}
-
 func newBox(kind, title, detail, state, url string) *diagramBox {
 	return &diagramBox{Kind: kind, Name: shortName(title), Title: title, Detail: detail, State: state, URL: url, Fill: -1}
 }
@@ -143,7 +136,7 @@ func atMost(n int, all []*diagramBox, things, url string) []*diagramBox {
 
 func hostBoxes(hosts []*host) (out []*diagramBox) {
 	for _, h := range hosts {
-		b := newBox("box", h.Name, countText(len(h.Gateways), "path"), "", "/hosts")
+		b := newBox("box", h.Name, format.Counted(len(h.Gateways), "path"), "", "/hosts")
 		if len(h.Stranded) > 0 {
 			b.Detail, b.State = "no path", "critical"
 			if len(h.Gateways) > 0 {
@@ -169,7 +162,7 @@ func gatewayBoxes(s *metav1.ClusterStatusReply) (out []*diagramBox) {
 	for _, g := range gateways(s, nil) {
 		detail := g.Badge.Word
 		if g.Badge.Severity == "" {
-			detail = countText(int(g.GetSessions()), "session")
+			detail = format.Counted(g.GetSessions(), "session")
 		}
 		out = append(out, newBox("gateway", g.GetName(), detail, g.Badge.Severity, g.URL()))
 	}
@@ -269,7 +262,7 @@ func (p *diagram) moves(tasks []*metav1.Task, disks map[uint64]*diagramBox) {
 		y := p.Height + 18
 		x0 := from.X + boxWidth + 2*inset + 5 + 2*i
 		x1 := to.X - 2*inset - 5 - 2*i
-		label := fmt.Sprintf("%s → %s: %s", from.disk, to.disk, countText(int(sum[0]), "replica"))
+		label := fmt.Sprintf("%s → %s: %s", from.disk, to.disk, format.Counted(sum[0], "replica"))
 		if sum[2] > 0 {
 			label += ", " + format.Size(sum[1]) + " of " + format.Size(sum[2])
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
@@ -69,10 +70,10 @@ func (h driveHealth) Summary() string {
 func (h driveHealth) Errors() string {
 	var parts []string
 	if n := h.GetMediaErrors(); n > 0 {
-		parts = append(parts, countText(int(n), "media error"))
+		parts = append(parts, format.Counted(n, "media error"))
 	}
 	if n := h.GetReallocatedSectors() + h.GetPendingSectors(); n > 0 {
-		parts = append(parts, countText(int(n), "bad sector"))
+		parts = append(parts, format.Counted(n, "bad sector"))
 	}
 	return strings.Join(parts, ", ")
 }

@@ -47,14 +47,22 @@ func sentence(err error) string {
 	if status.Code(err) == codes.Unimplemented {
 		return "This is not available, because the active metaserver runs an older release."
 	}
-	st := status.Convert(err)
-	text := st.Message()
+	text := status.Convert(withAdvice(err, formAdvice)).Message()
+	return capital(strings.TrimSuffix(text, ".")) + "."
+}
+
+// withAdvice rewords the advice about command-line flags in an error, which may be nil.
+func withAdvice(err error, words map[action.Field]string) error {
+	st, ok := status.FromError(err)
+	if err == nil || !ok {
+		return err
+	}
+	p := st.Proto()
 	for _, detail := range st.Details() {
 		a, _ := detail.(*metav1.Advice)
-		words, known := formAdvice[action.Field(a.GetField())]
-		if known && a.GetText() != "" {
-			text = strings.ReplaceAll(text, a.GetText(), words)
+		if text := words[action.Field(a.GetField())]; text != "" && a.GetText() != "" {
+			p.Message = strings.ReplaceAll(p.GetMessage(), a.GetText(), text)
 		}
 	}
-	return capital(strings.TrimSuffix(text, ".")) + "."
+	return status.ErrorProto(p)
 }

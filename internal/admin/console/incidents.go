@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
 // affectedMax limits the volumes and the hosts that an incident names.
@@ -64,5 +65,5 @@ func (v *visit) Verdict() *badge {
 	if len(all) == 0 {
 		return &badge{Word: "Healthy"}
 	}
-	return &badge{countText(len(all), "problem"), all[0].GetSeverity()}
+	return &badge{format.Counted(len(all), "problem"), all[0].GetSeverity()}
 }

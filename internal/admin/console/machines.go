@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/storage/trust"
 )
@@ -55,7 +56,7 @@ func (m machine) Summary() string {
 	if len(m.GetDisks()) == 0 {
 		return m.GetState()
 	}
-	return m.GetState() + ", " + strings.Replace(countText(len(m.GetDisks()), "disk"), " ", "\u00a0", 1)
+	return m.GetState() + ", " + strings.Replace(format.Counted(len(m.GetDisks()), "disk"), " ", "\u00a0", 1)
 }
 
 // usage is the space of some disks, with the field names of a chunkserver.
@@ -174,7 +175,7 @@ func (m machine) daemons(s *metav1.ClusterStatusReply) (out []daemon) {
 				d.URL = gatewayAddress(g.GetId())
 				d.DownPortals = g.GetDownPortals()
 				if g.GetUp() {
-					d.Detail = countText(int(g.GetSessions()), "session")
+					d.Detail = format.Counted(g.GetSessions(), "session")
 				}
 			}
 		case d.GetRole() == "metaserver" && d.GetActive():

@@ -40,10 +40,10 @@ func overview(ctx context.Context, v *visit) (data, error) {
 		return nil, err
 	}
 	repositories, err := v.repositories(ctx)
-	noRepository := err == nil && s.GetVolumes() > 0 && len(writable(repositories, "")) == 0
 	if err != nil {
 		return nil, err
 	}
+	noRepository := s.GetVolumes() > 0 && len(writable(repositories, "")) == 0
 	tasks = slices.DeleteFunc(tasks, func(t adminapi.Progress) bool { return t.GetKind() == "move" }) // the steps of other tasks
 	markLocal(hosts, s.GetGateways())
 	fullest := disks(s, f)

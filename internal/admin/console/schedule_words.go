@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
 // intervalUnit is a unit of a schedule's interval.
@@ -80,9 +81,5 @@ func retentionText(rules string) string {
 			parts = append(parts, n+" "+u.name)
 		}
 	}
-	last := len(parts) - 1
-	if last < 1 {
-		return strings.Join(parts, "")
-	}
-	return strings.Join(parts[:last], ", ") + " and " + parts[last]
+	return format.AndList(parts)
 }

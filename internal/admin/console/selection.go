@@ -81,7 +81,7 @@ func snapshotSelectionPage(ctx context.Context, v *visit) (data, error) {
 		return nil, err
 	}
 	s, err := v.selection(ctx, names, changeObstacle)
-	return data{"Selection": s, "Count": countText(len(s.Included), "volume")}, err
+	return data{"Selection": s, "Count": format.Counted(len(s.Included), "volume")}, err
 }
 
 // snapshotSelection takes one snapshot of all selected volumes, or of none.
@@ -94,7 +94,7 @@ func snapshotSelection(ctx context.Context, v *visit) (string, error) {
 }
 
 // deletePhrase is what the visitor types to confirm the deletion of n volumes.
-func deletePhrase(n int) string { return "delete " + countText(n, "volume") }
+func deletePhrase(n int) string { return "delete " + format.Counted(n, "volume") }
 
 // deleteSelectionPage asks for the confirmation. After a partial failure it does so for the volumes that are left.
 func deleteSelectionPage(ctx context.Context, v *visit) (data, error) {
@@ -110,7 +110,7 @@ func deleteSelectionPage(ctx context.Context, v *visit) (data, error) {
 		return nil, err
 	}
 	r, err := v.admin.ListVolumes(ctx, &metav1.ListVolumesRequest{Deleted: true})
-	return data{"Selection": s, "Count": countText(len(s.Included), "volume"), "Phrase": deletePhrase(len(s.Included)), "Keep": trashRetention(r)}, err
+	return data{"Selection": s, "Count": format.Counted(len(s.Included), "volume"), "Phrase": deletePhrase(len(s.Included)), "Keep": trashRetention(r)}, err
 }
 
 // deleteSelection deletes the selected volumes one by one. It continues after a failure, until ctx is done.
@@ -146,7 +146,7 @@ func deleteSelection(ctx context.Context, v *visit) (string, error) {
 	if failure == nil {
 		return next, nil
 	}
-	outcome := fmt.Sprintf("deleted %d of %s", len(deleted), countText(len(names), "volume"))
+	outcome := fmt.Sprintf("deleted %d of %s", len(deleted), format.Counted(len(names), "volume"))
 	if len(deleted) > 0 {
 		outcome += ": " + format.List(deleted)
 	}

@@ -7,6 +7,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
@@ -106,7 +107,7 @@ func healthSentence(s *metav1.ClusterStatusReply, figures []figure) string {
 	for _, u := range s.GetUsable() {
 		counts = append(counts, int(u.GetReplicas()))
 	}
-	replicas := countText(slices.Min(counts), "replica")
+	replicas := format.Counted(slices.Min(counts), "replica")
 	if slices.Min(counts) != slices.Max(counts) {
 		replicas = "at least " + replicas
 	}

@@ -40,7 +40,7 @@ type access struct {
 // accesses returns the entries of all targets that map a volume, and those targets except that of its bindings.
 func (v *visit) accesses(ctx context.Context, m *metav1.Volume) (out []access, groups []group, err error) {
 	for _, mapping := range m.GetMappedTo() {
-		iqn, _ := cutMapping(mapping)
+		iqn, _, _ := strings.CutLast(mapping, "/")
 		t, err := v.admin.ShowTarget(ctx, &metav1.ShowTargetRequest{Iqn: iqn})
 		if v.Limited() && status.Code(err) == codes.NotFound { // it also maps volumes outside the prefix
 			continue
@@ -147,7 +147,7 @@ func volume(ctx context.Context, v *visit) (data, error) {
 // otherTargets returns the targets that map a volume, except that of its binding. groups supply their short names.
 func otherTargets(m *metav1.Volume, groups []group) (out []*metav1.Target) {
 	for _, mapping := range m.GetMappedTo() {
-		iqn, _ := cutMapping(mapping)
+		iqn, _, _ := strings.CutLast(mapping, "/")
 		if at := slices.IndexFunc(groups, func(g group) bool { return g.GetIqn() == iqn }); at >= 0 {
 			out = append(out, groups[at].Target)
 		} else if iqn != adminapi.BindingTarget(m) { // hidden from a limited user

@@ -73,18 +73,12 @@ func addHosts(rows []volumeRow, hosts []*host) {
 	}
 	for i := range rows {
 		for _, mapping := range rows[i].GetMappedTo() {
-			iqn, _ := cutMapping(mapping)
+			iqn, _, _ := strings.CutLast(mapping, "/")
 			for _, name := range at[iqn] {
 				addOnce(&rows[i].Hosts, name)
 			}
 		}
 	}
-}
-
-// cutMapping splits an entry of Volume.MappedTo.
-func cutMapping(mapping string) (iqn, lun string) {
-	at := strings.LastIndex(mapping, "/")
-	return mapping[:max(at, 0)], mapping[at+1:]
 }
 
 // size parses the form's size field. A bare number means bytes, so a short one is rejected as a likely mistake.

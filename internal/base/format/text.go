@@ -24,12 +24,29 @@ func Few(items []string, limit int) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(items[:limit], ", "), len(items)-limit)
 }
 
-// Enumerate is like Few, but joins a list that is within the limit as in "a, b and c".
+// Enumerate is like Few, but joins a list that is within the limit as AndList does.
 func Enumerate(items []string, limit int) string {
-	if n := len(items); n > 1 && n <= limit {
-		return strings.Join(items[:n-1], ", ") + " and " + items[n-1]
+	if len(items) <= limit {
+		return AndList(items)
 	}
 	return Few(items, limit)
+}
+
+// AndList joins items as in "a, b and c".
+func AndList(items []string) string {
+	if len(items) < 2 {
+		return strings.Join(items, "")
+	}
+	last := len(items) - 1
+	return strings.Join(items[:last], ", ") + " and " + items[last]
+}
+
+// Counted returns a number with a noun that has a regular plural: "1 disk" or "3 disks".
+func Counted[N int | uint32 | uint64](n N, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprintf("%d %s", n, noun)
 }
 
 // YesNo returns "yes" or "no".

@@ -19,3 +19,11 @@ func TestEnumerate(t *testing.T) {
 		}
 	}
 }
+
+func TestCounted(t *testing.T) {
+	for n, want := range []string{"0 disks", "1 disk", "2 disks"} {
+		if got := Counted(n, "disk"); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

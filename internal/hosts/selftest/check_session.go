@@ -315,10 +315,7 @@ func abortTask(p *Probe) (string, error) {
 }
 
 func lunReset(p *Probe) (string, error) {
-	other, err := p.OpenOther()
-	if err != nil {
-		other, err = p.Open()
-	}
+	_, other, err := twoHosts(p)
 	if err != nil {
 		return "", err
 	}

@@ -39,7 +39,7 @@ func ParseURL(s string) (URL, error) {
 	}
 	u.LUN = uint16(lun)
 	host := parts[0]
-	if who, at, ok := cutLast(host, "@"); ok {
+	if who, at, ok := strings.CutLast(host, "@"); ok {
 		host = at
 		u.User, u.Secret, _ = strings.Cut(who, "%")
 	}
@@ -48,14 +48,6 @@ func ParseURL(s string) (URL, error) {
 	}
 	u.Portal = host
 	return u, nil
-}
-
-func cutLast(s, sep string) (before, after string, ok bool) {
-	i := strings.LastIndex(s, sep)
-	if i < 0 {
-		return s, "", false
-	}
-	return s[:i], s[i+len(sep):], true
 }
 
 // errRange means that a range is malformed.

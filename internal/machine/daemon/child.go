@@ -72,16 +72,21 @@ func Terminate(p *os.Process) error {
 // probeTimeout is the timeout of one readiness probe.
 const probeTimeout = time.Second
 
+// GetAdmin requests a path at a daemon's admin address. The caller closes the body of the response.
+func GetAdmin(ctx context.Context, admin, path string) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+strings.ReplaceAll(admin, "%", "%25")+path, http.NoBody)
+	if err != nil {
+		return nil, err
+	}
+	direct := &http.Transport{DisableKeepAlives: true} // ignores HTTP_PROXY
+	return direct.RoundTrip(req)
+}
+
 // ProbeReady probes /readyz at a daemon's admin address. It reports whether the daemon responded and, if it is not ready, why.
 func ProbeReady(ctx context.Context, admin string) (responds bool, why error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+strings.ReplaceAll(admin, "%", "%25")+"/readyz", http.NoBody)
-	if err != nil {
-		return false, err
-	}
-	direct := &http.Transport{DisableKeepAlives: true} // ignores HTTP_PROXY
-	resp, err := direct.RoundTrip(req)
+	resp, err := GetAdmin(ctx, admin, "/readyz")
 	if err != nil {
 		return false, err
 	}

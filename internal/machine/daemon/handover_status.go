@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 	"syscall"
 	"time"
 
@@ -58,12 +57,7 @@ const (
 func ReadHandover(ctx context.Context, admin string) (s HandoverStatus, err error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+strings.ReplaceAll(admin, "%", "%25")+"/handover", http.NoBody)
-	if err != nil {
-		return s, err
-	}
-	direct := &http.Transport{DisableKeepAlives: true} // ignores HTTP_PROXY
-	resp, err := direct.RoundTrip(req)
+	resp, err := GetAdmin(ctx, admin, "/handover")
 	if err != nil {
 		return s, err
 	}

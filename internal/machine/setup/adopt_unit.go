@@ -76,8 +76,8 @@ func fenceUnits(ctx context.Context, found []*handStarted) error {
 }
 
 func stopUnit(ctx context.Context, unit string) error {
-	_, _ = systemctl(ctx, "disable", "--", unit) // a generated or transient unit refuses, and is fenced anyway
-	_, err := systemctl(ctx, "stop", "--", unit)
+	_, _ = systemd.Systemctl(ctx, "disable", "--", unit) // a generated or transient unit refuses, and is fenced anyway
+	_, err := systemd.Systemctl(ctx, "stop", "--", unit)
 	return err
 }
 
@@ -94,7 +94,7 @@ func (r *run) adaptUnit(ctx context.Context, cfg *machine.Config, found []*handS
 	if err := cmp.Or(systemd.SetDropIn(ctx, systemd.Unit, adoptedDropIn, settings), systemd.SetDisks(ctx, DiskDirs(cfg))); err != nil {
 		return err
 	}
-	if _, err := systemctl(ctx, "enable", systemd.Unit); err != nil {
+	if _, err := systemd.Systemctl(ctx, "enable", systemd.Unit); err != nil {
 		return err
 	}
 	return atomicfile.SyncDir("/etc/systemd/system/multi-user.target.wants")

@@ -249,7 +249,7 @@ func (r *run) reset(ctx context.Context, cfg *machine.Config, file string) error
 		return err
 	}
 	if r.service.Systemd {
-		if _, err := systemctl(ctx, "disable", systemd.Unit); err != nil {
+		if _, err := systemd.Systemctl(ctx, "disable", systemd.Unit); err != nil {
 			return err
 		}
 	}

@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -52,7 +51,7 @@ func FindService(ctx context.Context) (*Service, error) {
 		}
 		return &Service{Owner: owner}, ctx.Err() // an interrupted query is no answer
 	}
-	name, err := systemctl(ctx, "show", "--value", "--property", "User", systemd.Unit)
+	name, err := systemd.Systemctl(ctx, "show", "--value", "--property", "User", systemd.Unit)
 	if err != nil || name == "" {
 		return &Service{Systemd: true}, err
 	}
@@ -85,7 +84,7 @@ func (s *Service) StartCommand() string {
 // Start starts the service unless it is running. With systemd, it also starts at each boot from now on.
 func (s *Service) Start(ctx context.Context, cfg *machine.Config) error {
 	if s.Systemd {
-		if _, err := systemctl(ctx, "enable", "--now", systemd.Unit); err != nil {
+		if _, err := systemd.Systemctl(ctx, "enable", "--now", systemd.Unit); err != nil {
 			return fmt.Errorf("%w: see %s", err, s.Log())
 		}
 		return atomicfile.SyncDir("/etc/systemd/system/multi-user.target.wants")
@@ -143,7 +142,7 @@ func startDetached() (exited <-chan error, err error) {
 // Stop stops the service and its daemons, and waits for them.
 func (s *Service) Stop(ctx context.Context, cfg *machine.Config) error {
 	if s.Systemd {
-		if _, err := systemctl(ctx, "stop", systemd.Unit); err != nil {
+		if _, err := systemd.Systemctl(ctx, "stop", systemd.Unit); err != nil {
 			return err
 		}
 	}
@@ -231,16 +230,4 @@ func await(ctx context.Context, try func() error) error {
 			return last
 		}
 	}
-}
-
-// systemctl runs that command and returns its output.
-func systemctl(ctx context.Context, args ...string) (string, error) {
-	var stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, "systemctl", args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("systemctl %s: %w: %s", strings.Join(args, " "), err, strings.Join(strings.Fields(stderr.String()), " "))
-	}
-	return strings.TrimSpace(string(out)), nil
 }

@@ -31,7 +31,7 @@ func SetDisks(ctx context.Context, dirs []string) error {
 	if err := replaceFile(disksFile, text); err != nil {
 		return err
 	}
-	if _, err := systemctl(ctx, "daemon-reload"); err != nil {
+	if _, err := Systemctl(ctx, "daemon-reload"); err != nil {
 		return err
 	}
 	pid, err := property(ctx, Unit, "MainPID")
@@ -42,7 +42,7 @@ func SetDisks(ctx context.Context, dirs []string) error {
 		if readOnly(dir) || !readOnly(filepath.Join("/proc", pid, "root", dir)) {
 			continue
 		}
-		if _, err := systemctl(ctx, "bind", Unit, dir); err != nil { // new in systemd 248
+		if _, err := Systemctl(ctx, "bind", Unit, dir); err != nil { // new in systemd 248
 			return fmt.Errorf("%s is read-only for the running service (%w): run \"systemctl restart %s\", then repeat this command", dir, err, Unit)
 		}
 	}
@@ -67,7 +67,7 @@ func SetDropIn(ctx context.Context, unit, name, text string) error {
 	if err := replaceFile(filepath.Join("/etc/systemd/system", unit+".d", name), text); err != nil {
 		return err
 	}
-	_, err := systemctl(ctx, "daemon-reload")
+	_, err := Systemctl(ctx, "daemon-reload")
 	return err
 }
 

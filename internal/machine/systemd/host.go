@@ -18,10 +18,10 @@ func StartHostUnit(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	if state != "enabled" { // enabling reloads systemd
-		if _, err := systemctl(ctx, "enable", HostUnit); err != nil {
+		if _, err := Systemctl(ctx, "enable", HostUnit); err != nil {
 			return false, err
 		}
 	}
-	_, err = systemctl(ctx, "start", "--no-block", HostUnit)
+	_, err = Systemctl(ctx, "start", "--no-block", HostUnit)
 	return err == nil, err
 }

@@ -52,17 +52,17 @@ func Notify(state string) error {
 
 // property returns a property of a unit.
 func property(ctx context.Context, unit, name string) (string, error) {
-	return systemctl(ctx, "show", "--value", "--property", name, "--", unit)
+	return Systemctl(ctx, "show", "--value", "--property", name, "--", unit)
 }
 
-// systemctl runs that command and returns its output.
-func systemctl(ctx context.Context, args ...string) (string, error) {
+// Systemctl runs that command and returns its output.
+func Systemctl(ctx context.Context, args ...string) (string, error) {
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, "systemctl", args...)
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("systemctl %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))
+		return "", fmt.Errorf("systemctl %s: %w: %s", strings.Join(args, " "), err, strings.Join(strings.Fields(stderr.String()), " "))
 	}
 	return strings.TrimSpace(string(out)), nil
 }
