@@ -342,7 +342,7 @@ func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 	}
 	b.usages.answered(r)
 	if report.GetLeaving() && !r.GetTakeoversPending() {
-		signal(b.left)
+		wait.Signal(b.left)
 	}
 	pause := interval
 	if ms := r.GetIntervalMs(); ms > 0 {
@@ -496,15 +496,7 @@ func (b *Beat) execute(ctx context.Context, orders []*metav1.Order) {
 }
 
 // hurry sends the next heartbeat early.
-func (b *Beat) hurry() { signal(b.nudge) }
-
-// signal fills a channel with a capacity of one, unless it is full.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (b *Beat) hurry() { wait.Signal(b.nudge) }
 
 func (b *Beat) order(ctx context.Context, o *metav1.Order) error {
 	id := layout.CopysetID(o.GetCopyset())

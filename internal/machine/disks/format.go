@@ -3,7 +3,6 @@ package disks
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+	"uuid"
 
 	"golang.org/x/sys/unix"
 
@@ -47,7 +47,7 @@ func parseSuperblock(b []byte) (superblock, bool) {
 		return superblock{}, false
 	}
 	return superblock{
-		uuid: uuidText(b[32:48]), label: string(bytes.TrimRight(b[108:120], "\x00")), inProgress: b[126] != 0,
+		uuid: uuid.UUID(b[32:48]).String(), label: string(bytes.TrimRight(b[108:120], "\x00")), inProgress: b[126] != 0,
 		size: int64(binary.BigEndian.Uint32(b[4:])) * int64(binary.BigEndian.Uint64(b[8:])),
 	}, true
 }
@@ -72,17 +72,7 @@ func readStart(d blockdev.Device, size int) ([]byte, error) {
 	return b, errors.Join(err, f.Close())
 }
 
-func newUUID() string {
-	b := make([]byte, 16)
-	_, _ = rand.Read(b)     // Read never fails
-	b[6] = b[6]&0x0f | 0x40 // RFC 9562, version 4
-	b[8] = b[8]&0x3f | 0x80
-	return uuidText(b)
-}
-
-func uuidText(b []byte) string {
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
-}
+func newUUID() string { return uuid.NewV4().String() }
 
 func (h Host) marker(uuid string) string { return filepath.Join(h.mounts, ".formatting-"+uuid) }
 
