@@ -21,19 +21,18 @@ const repositoryTimeout = 3 * time.Minute
 
 // repositoryOut is a repository in JSON.
 type repositoryOut struct {
-	Name           string `json:"name"`
-	ID             string `json:"id"`
-	URL            string `json:"url"`
-	Endpoint       string `json:"endpoint"`
-	Region         string `json:"region"`
-	ReadOnly       bool   `json:"read_only"`
-	AddedUnixMs    int64  `json:"added_unix_ms"`
-	Backups        uint64 `json:"backups"`
-	MetadataUnixMs int64  `json:"metadata_unix_ms"`
-	Error          string `json:"error"`
-	Format         uint32 `json:"format"`
-	// Scrub is null for a cluster that has none.
-	Scrub *repositoryScrubOut `json:"scrub"`
+	Name           string              `json:"name"`
+	ID             string              `json:"id"`
+	URL            string              `json:"url"`
+	Endpoint       string              `json:"endpoint"`
+	Region         string              `json:"region"`
+	ReadOnly       bool                `json:"read_only"`
+	AddedUnixMs    int64               `json:"added_unix_ms"`
+	Backups        uint64              `json:"backups"`
+	MetadataUnixMs int64               `json:"metadata_unix_ms"`
+	Error          string              `json:"error"`
+	Format         uint32              `json:"format"`
+	Scrub          *repositoryScrubOut `json:"scrub"`
 }
 
 var newRepositoryOut = converter[*metav1.Repository, repositoryOut]()

@@ -16,7 +16,7 @@ func Unpack(file, dir string) error {
 	if err != nil {
 		return err
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	z, err := gzip.NewReader(f)
 	if err != nil {
 		return err
@@ -25,7 +25,7 @@ func Unpack(file, dir string) error {
 	if err != nil {
 		return err
 	}
-	defer root.Close()
+	defer func() { _ = root.Close() }()
 	for t := tar.NewReader(z); ; {
 		h, err := t.Next()
 		switch {

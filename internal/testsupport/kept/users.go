@@ -125,7 +125,7 @@ func (c Closed) callerWith(ctx context.Context, id *trust.Identity) (name, role 
 	if err != nil {
 		return "", "", err
 	}
-	defer client.Close()
+	defer func() { _ = client.Close() }()
 	if _, err := client.Admin().ListVolumes(ctx, &metav1.ListVolumesRequest{}); err != nil {
 		return "", "", err
 	}
@@ -143,7 +143,7 @@ func (c Closed) checkRetired(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	defer func() { _ = client.Close() }()
 	_, err = client.Trust().Follow(ctx, &metav1.FollowRequest{})
 	if !slices.ContainsFunc(status.Convert(err).Details(), func(d any) bool { _, ok := d.(*metav1.Removed); return ok }) {
 		return errors.Join(errors.New("the removed machine is not refused as removed"), err)

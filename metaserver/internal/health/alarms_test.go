@@ -202,7 +202,7 @@ repository update ["r" "--accept-damage"] changes=true if=checked`,
 		"", // the copyset is only an example
 	} {
 		if got := describe(p.out[i]); got != want {
-			t.Errorf("%s:\n%s\nwant:\n%s", p.out[i], got, want)
+			t.Errorf("alarm %d:\n%s\nwant:\n%s", i, got, want)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
-	defer client.Close()
+	defer func() { _ = client.Close() }()
 	c := kept.Cluster{Admin: client.Admin(), Portal: args[1]}
 	if len(args) == 4 {
 		command := func(ctx context.Context, a ...string) *exec.Cmd { return exec.CommandContext(ctx, args[3], a...) }
@@ -44,7 +44,10 @@ func run(args []string) error {
 		return err
 	}
 	text, err := c.Describe(ctx)
-	fmt.Println(text)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(os.Stdout, text)
 	return err
 }
 
@@ -59,6 +62,9 @@ func fillClosed(ctx context.Context, c kept.Closed) error {
 		return err
 	}
 	text, err := c.Describe(ctx)
-	fmt.Println(text)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(os.Stdout, text)
 	return err
 }

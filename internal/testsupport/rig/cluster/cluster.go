@@ -118,7 +118,7 @@ func (c *Cluster) Restart(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer log.Close()
+	defer func() { _ = log.Close() }()
 	cmd := exec.Command(c.opt.Binary, c.args...) //nolint:noctx // it outlives ctx and is stopped by Stop or Kill
 	cmd.Stderr = log
 	cmd.Env = append(os.Environ(), c.opt.Env...)
@@ -130,9 +130,9 @@ func (c *Cluster) Restart(ctx context.Context) error {
 	cmd.Stdout = w
 	start := time.Now()
 	err = cmd.Start()
-	w.Close()
+	_ = w.Close()
 	if err != nil {
-		r.Close()
+		_ = r.Close()
 		return err
 	}
 	c.cmd = cmd
@@ -151,13 +151,13 @@ func (c *Cluster) Restart(ctx context.Context) error {
 
 // follow sends the first "ready" line to ready, and copies all output to the log until the pipe is closed.
 func follow(r *os.File, logName string, ready chan<- string) {
-	defer r.Close()
+	defer func() { _ = r.Close() }()
 	log, err := os.OpenFile(logName, os.O_APPEND|os.O_WRONLY, 0o640)
 	if err != nil {
 		_, _ = io.Copy(io.Discard, r)
 		return
 	}
-	defer log.Close()
+	defer func() { _ = log.Close() }()
 	sc := bufio.NewScanner(r)
 	once := false
 	for sc.Scan() {

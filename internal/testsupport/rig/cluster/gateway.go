@@ -65,7 +65,7 @@ func (g Gateway) Read(ctx context.Context, path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer r.Body.Close()
+	defer func() { _ = r.Body.Close() }()
 	if r.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s: %s", req.URL, r.Status)
 	}

@@ -59,7 +59,7 @@ func StartTGT(ctx context.Context, opt TGTOptions) (*TGT, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer log.Close()
+	defer func() { _ = log.Close() }()
 	t := &TGT{
 		Portal: fmt.Sprintf("127.0.0.1:%d", port), Target: "iqn.2026-11.dev.ashlar.test:tgt", LUN: 1,
 		control: port, exit: make(chan struct{}),

@@ -67,20 +67,20 @@ func Dial(ctx context.Context, cfg Config) (*Session, error) {
 	}
 	deadline, _ := ctx.Deadline()
 	if err := conn.SetDeadline(deadline); err != nil {
-		conn.Close()
+		_ = conn.Close()
 		return nil, err
 	}
-	stop := context.AfterFunc(ctx, func() { conn.Close() })
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	p, statSN, cmdSN, maxCmdSN, err := login(conn, cfg)
 	if !stop() || err != nil {
-		conn.Close()
+		_ = conn.Close()
 		if err == nil {
 			err = ctx.Err()
 		}
 		return nil, fmt.Errorf("login to %s at %s: %w", cfg.Target, cfg.Portal, err)
 	}
 	if err := conn.SetDeadline(time.Time{}); err != nil {
-		conn.Close()
+		_ = conn.Close()
 		return nil, err
 	}
 	return newSession(conn, cfg, p, statSN, cmdSN, maxCmdSN), nil

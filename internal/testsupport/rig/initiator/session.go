@@ -102,7 +102,7 @@ func (s *Session) fail(err error) {
 		return
 	}
 	s.mu.err = fmt.Errorf("%w: %w", ErrClosed, err)
-	s.conn.Close()
+	_ = s.conn.Close()
 	s.mu.window.Broadcast()
 	s.mu.outgoing.Broadcast()
 	close(s.dead)
