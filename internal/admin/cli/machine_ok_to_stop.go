@@ -103,7 +103,7 @@ func (inv *invocation) checkStop(ctx context.Context, names []string, wait bool)
 	})
 	if err != nil && (ctx.Err() != nil || errors.Is(err, errNoProgress)) {
 		inv.Err.Note("To wait again: %s", inv.commandLine(w.Resume))
-		return last, nil // no work continues, and the last check is the result
+		return last, nil //nolint:nilerr // no work continues, and the last check is the result
 	}
 	return last, err
 }
