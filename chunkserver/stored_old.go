@@ -25,14 +25,20 @@ const levelTimeout, levelPause = 5 * time.Second, 500 * time.Millisecond
 // directory that is missing or has no store. It reads one small file and writes nothing, so the chunkserver may be running.
 func HasOldFormat(dir string) (bool, error) { return blockstore.HasOldFormat(vfs.OS(), dir+"/store") }
 
-// awaitLevelIfOld waits for level.Oldest if the store has an old format. Call it before listening, so that the old
+// awaitLevelIfOld waits for level.Oldest if the store may have an old format. Call it before listening, so that the old
 // daemons see a chunkserver that is down, and not one that hangs.
 func (s *Server) awaitLevelIfOld(ctx context.Context, p *parts) error {
-	// A missing store is left to awaitLevelIfBlank. One that cannot be read is not changed either: blockstore.Open reports why.
-	if old, _ := blockstore.HasOldFormat(s.opts.FS, s.cfg.Dir+"/store"); !old {
-		return nil
+	dir := s.cfg.Dir + "/store"
+	if !blockstore.Exists(s.opts.FS, dir) {
+		return nil // see awaitLevelIfBlank
 	}
-	return s.awaitLevel(ctx, p, true)
+
+	// An unreadable store may be old, and the error may pass. If it lasts, blockstore.Open reports it.
+	old, err := blockstore.HasOldFormat(s.opts.FS, dir)
+	if old || err != nil {
+		return s.awaitLevel(ctx, p, old)
+	}
+	return nil
 }
 
 // awaitLevelIfBlank waits for level.Oldest if there is no store yet, because a new one has format 6.

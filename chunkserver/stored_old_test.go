@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -25,6 +26,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/level"
 	"github.com/ashlar-storage/ashlar/storage/metaclient/metatest"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // levelMeta is a metaserver whose level can be raised. It counts the registrations.
@@ -60,14 +62,14 @@ func fileSums(t *testing.T, dir string) map[string]uint32 {
 // A chunkserver with an old or a blank directory changes no file and does not register in a cluster below level.Oldest.
 // It starts by itself when the level is raised.
 func TestWaitsForOldestLevel(t *testing.T) {
-	for _, name := range []string{"old", "blank"} {
+	for _, name := range []string{"old", "blank", "old with a read error"} {
 		t.Run(name, func(t *testing.T) {
-			simnet.Test(t, func(t *testing.T) { testWaitsForOldestLevel(t, name == "old") })
+			simnet.Test(t, func(t *testing.T) { testWaitsForOldestLevel(t, name != "blank", name == "old with a read error") })
 		})
 	}
 }
 
-func testWaitsForOldestLevel(t *testing.T, old bool) {
+func testWaitsForOldestLevel(t *testing.T, old, readError bool) {
 	b := newTestbed(t, 1)
 	b.halt(1)
 	cfg := Default()
@@ -88,7 +90,17 @@ func testWaitsForOldestLevel(t *testing.T, old bool) {
 	m.level.Store(uint32(level.Oldest - 1))
 	cfg.Metaservers = []string{metatest.Serve(t, m)}
 	core, logs := observer.New(zap.ErrorLevel)
-	s, err := New(cfg, Options{Log: zap.New(core), SegmentSize: testSegmentSize})
+	opts := Options{Log: zap.New(core), SegmentSize: testSegmentSize}
+	if readError {
+		var failed atomic.Bool
+		opts.FS = vfstest.NewFault(vfs.OS(), func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpOpen && op.Base() == "IDENTITY" && !failed.Swap(true) {
+				return vfstest.Fault{Err: syscall.EIO}
+			}
+			return vfstest.Fault{}
+		})
+	}
+	s, err := New(cfg, opts)
 	if err != nil {
 		t.Fatal(err)
 	}
