@@ -163,6 +163,17 @@ func (m manifestFS) Create(name string, c pebblevfs.DiskWriteCategory) (file peb
 	return file, err
 }
 
+// Remove implements pebblevfs.FS. Pebble removes the old marker before it syncs the new one, so a crash could leave neither.
+// If the sync fails, Pebble keeps the old marker and removes it later.
+func (m manifestFS) Remove(name string) error {
+	if strings.HasPrefix(path.Base(name), "marker") {
+		if err := m.syncDir(path.Dir(name)); err != nil {
+			return err
+		}
+	}
+	return m.FS.Remove(name)
+}
+
 type manifestFile struct {
 	pebblevfs.File
 	full *fullness
