@@ -33,12 +33,6 @@ const growthFloor, overwriteFloor, lockFloor = 2, 4, 8
 // more than overwrites leave.
 func KeptFromCatchUps(margin int64) int64 { return (margin/growthFloor + margin/overwriteFloor) / 2 }
 
-// FreeBeyond returns the space that can be used while keep bytes above the reserve remain. Overwrites borrow from those,
-// so up to two thirds of them may be waiting for a checkpoint.
-func FreeBeyond(u *blockstore.Usage, keep int64) int64 {
-	return u.Free - u.Reserve - keep + min(u.PendingFree, keep*2/3)
-}
-
 // Verdict is the decision about a write.
 type Verdict uint32
 
@@ -169,10 +163,17 @@ type Sample struct {
 	blockstore.Usage
 	// Queued is the size of the entries that are on their way to the log and take no space yet, in bytes.
 	Queued int64
-	// Unapplied is the space that the missed entries in the log may take when they are applied, in bytes.
+	// Unapplied is the space that entries may take when they are applied, in bytes. It includes Queued, and the payloads that
+	// are stored already: those count as PendingFree, although they may never become free.
 	Unapplied int64
 	// Overdrawn is set if an entry that Overdraw has accepted may not be applied yet.
 	Overdrawn bool
+}
+
+// FreeBeyond returns the space that can be used while keep bytes above the reserve remain. Overwrites borrow from those,
+// so up to two thirds of them may be waiting for a checkpoint.
+func (u *Sample) FreeBeyond(keep int64) int64 {
+	return u.Free - u.Reserve - u.Unapplied - keep + min(u.PendingFree, keep*2/3)
 }
 
 // Poll evaluates a disk on which margin bytes above the reserve must stay free. It returns the sample and whether space
@@ -185,7 +186,7 @@ func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sa
 	d.margin.Store(margin)
 	d.upto.Store(max(1, spent+free-u.Queued-margin))
 	d.end.Store(spent + free - u.Queued)
-	d.missedEnd.Store(spent + FreeBeyond(&u.Usage, KeptFromCatchUps(margin)) - u.Queued - u.Unapplied)
+	d.missedEnd.Store(spent + u.FreeBeyond(KeptFromCatchUps(margin)))
 	allowance := max(0, min(free+u.PendingFree-u.Queued, margin)-margin/growthFloor)
 	d.allowance.Store(allowance)
 	d.allowanceEnd.Store(spent + allowance)

@@ -73,15 +73,8 @@ type Hooks struct {
 type request struct {
 	update raftlog.Update
 	done   Completion
-	loaded bool // store has taken it
-}
-
-// bytes returns the size of the request's entries.
-func (r *request) bytes() (n int64) {
-	for _, e := range r.update.Entries {
-		n += int64(len(e.GetData()))
-	}
-	return n
+	bytes  int64 // of its entries
+	loaded bool  // store has taken it
 }
 
 // Writer batches updates to the log.
@@ -96,6 +89,7 @@ type Writer struct {
 	syncBell    *sched.Bell // of sync
 	stopped     chan struct{}
 	shrinkUntil atomic.Int64 // on the clock
+	unfinished  atomic.Int64 // see Unfinished
 	mu          struct {
 		sync.Mutex
 		queue []request // for Append
@@ -129,14 +123,20 @@ func New(clock *sched.Clock, log Log, segments, large int, hooks Hooks) *Writer 
 // Post queues an update without blocking. done may be nil. A copyset's updates are written in order, except that a
 // truncation may overtake entries above it.
 func (w *Writer) Post(u raftlog.Update, done Completion) {
+	r := request{update: u, done: done}
+	for _, e := range u.Entries {
+		r.bytes += int64(len(e.GetData()))
+	}
+	w.unfinished.Add(r.bytes)
+
 	var bell *sched.Bell
 	w.mu.Lock()
 	if large := w.isLarge(&u); large || !w.mu.behind.passes(&u) {
-		if w.mu.add(request{update: u, done: done}, large) {
+		if w.mu.add(r, large) {
 			bell = w.storeBell
 		}
 	} else {
-		w.mu.queue = append(w.mu.queue, request{update: u, done: done})
+		w.mu.queue = append(w.mu.queue, r)
 		if len(w.mu.queue) == 1 {
 			bell = w.bell
 		}
@@ -153,16 +153,19 @@ func (w *Writer) Queued() (n int64) {
 	defer w.mu.Unlock()
 	for i := range w.mu.queue {
 		if r := &w.mu.queue[i]; !r.loaded {
-			n += r.bytes()
+			n += r.bytes
 		}
 	}
 	for _, a := range w.mu.aside {
 		if !a.loaded {
-			n += a.bytes()
+			n += a.bytes
 		}
 	}
 	return n
 }
+
+// Unfinished returns the size of the entries that are posted but not in the log yet, in bytes. It includes Queued.
+func (w *Writer) Unfinished() int64 { return w.unfinished.Load() }
 
 // Shrink asks for the log to be made as short as possible, because the disk is nearly full. It does not block.
 func (w *Writer) Shrink() {
@@ -305,6 +308,7 @@ func (w *Writer) write(ctx context.Context, reqs []request) {
 
 func (w *Writer) complete(reqs []request, err error) {
 	for i := range reqs {
+		w.unfinished.Add(-reqs[i].bytes)
 		w.truncated = w.truncated || reqs[i].update.TruncateTo != 0
 		if reqs[i].done != nil {
 			reqs[i].done.Written(err)

@@ -106,7 +106,7 @@ func (w *Writer) store(ctx context.Context) {
 		w.mu.Lock()
 		for i, a := range batch {
 			a.update = updates[i]
-			w.mu.unsynced += a.bytes()
+			w.mu.unsynced += a.bytes
 		}
 		w.mu.toSync = append(w.mu.toSync, batch...)
 		due := w.mu.unwritten == 0

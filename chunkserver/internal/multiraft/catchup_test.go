@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/cut"
@@ -285,6 +286,49 @@ func TestSpareFollowerKeepsMargin(t *testing.T) {
 		if u := c.servers[small].store.Usage(); u.Free-u.Reserve < smallMargin/4 {
 			t.Errorf("%d bytes of a margin of %d are left", u.Free-u.Reserve, smallMargin)
 		}
+	})
+}
+
+// TestSlowCatchUpKeepsMargin: the disk is polled while missed entries wait for the sync of their payloads. Neither more entries nor
+// a raft snapshot may use the space that they will take.
+func TestSlowCatchUpKeepsMargin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := unevenCluster(t, func(cfg *Config) { cfg.MessageBytes = messageBytes })
+		c.overtake()
+		var stalled atomic.Bool
+		old := wrapFS
+		t.Cleanup(func() { wrapFS = old })
+		wrapFS = func(fs vfs.FS) vfs.FS {
+			return vfstest.NewFault(fs, func(op vfstest.Op) vfstest.Fault {
+				for op.Kind == vfstest.OpSync && op.Base() == "blocks" && stalled.Load() {
+					time.Sleep(testTick)
+				}
+				return vfstest.Fault{}
+			})
+		}
+		c.net.isolate(small, true)
+		c.start(small)
+		time.Sleep(time.Second)
+		g, h := c.group(small), c.servers[small].host
+		before := h.cfg.Store.Usage()
+
+		stalled.Store(true)
+		defer stalled.Store(false)
+		c.net.isolate(small, false)
+		c.until("missed entries", func() bool { return h.Received() >= largeBytes })
+		c.net.isolate(small, true)
+		time.Sleep(time.Second)
+
+		room := before.Free - before.Reserve - diskspace.KeptFromCatchUps(smallMargin) - h.Received()/largeBytes*largeBytes
+		if h.space.FitsMissed(room + layout.BlockSize) {
+			t.Errorf("missed entries may use more than %d bytes", room)
+		}
+		if free := g.newImageSpace(&Message{ImageBytes: smallSize}).free(); free > room {
+			t.Errorf("a raft snapshot may use %d bytes, want at most %d", free, room)
+		}
+
+		stalled.Store(false)
+		c.until("the entries", func() bool { return h.unapplied() == 0 })
 	})
 }
 

@@ -47,6 +47,7 @@ type Host struct {
 
 	space    diskspace.Disk
 	shares   diskspace.Shares
+	arriving atomic.Int64 // bytes of entries that Deliver has yet to pass to their nodes
 	promised atomic.Int64 // bytes of incoming raft snapshots that have yet to arrive
 	kicked   atomic.Int64 // when a shortfall last asked for space to be reclaimed
 	retained atomic.Int64 // see RetainedBytes
@@ -169,9 +170,18 @@ func (h *Host) Deliver(from layout.ChunkserverID, msgs []Message) {
 			h.receiveBeat(from, m.Quiet)
 			continue
 		}
-		received += raftnode.Payload(m.Raft.GetEntries())
-		if g := groups.byID[m.Copyset]; g != nil && (len(m.Raft.GetEntries()) == 0 || g.fit(m.Raft)) {
+		bytes := raftnode.Payload(m.Raft.GetEntries())
+		received += bytes
+		switch g := groups.byID[m.Copyset]; {
+		case g == nil:
+		case len(m.Raft.GetEntries()) == 0:
 			g.node.Deliver(from, &m, &responses)
+		default:
+			h.arriving.Add(bytes)
+			if g.fit(m.Raft) {
+				g.node.Deliver(from, &m, &responses)
+			}
+			h.arriving.Add(-bytes)
 		}
 	}
 	h.received.Add(received)

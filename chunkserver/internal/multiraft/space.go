@@ -56,10 +56,7 @@ func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
 }
 
 func (h *Host) sampleSpace() diskspace.Sample {
-	s := diskspace.Sample{Queued: h.nodes.Received() + h.writer.Queued(), Unapplied: h.nodes.Unapplied()}
-	for _, g := range h.groups.Load().all {
-		s.Unapplied += g.pendingFills(h.now())
-	}
+	s := diskspace.Sample{Queued: h.nodes.Received() + h.writer.Queued(), Unapplied: h.unapplied()}
 	s.Usage = h.cfg.Store.Usage()
 	if space, err := h.cfg.FS.Space(h.cfg.Dir); err == nil && space.Free < s.Reserve/reserveFloor {
 		s.Free = min(s.Free, space.Free)
@@ -68,6 +65,20 @@ func (h *Host) sampleSpace() diskspace.Sample {
 		return g.lacks(g.overdrawn.Load()) || g.content.Blocked() != nil
 	})
 	return s
+}
+
+// unapplied returns the space that the entries on this disk, or on their way to it, may take when they are applied, in bytes.
+//
+// Each stage counts an entry until the next one has it. The stages are read in that order, and the caller reads the store's
+// usage afterwards. So an entry that moves meanwhile may count twice, but is never left out.
+func (h *Host) unapplied() int64 {
+	n := h.arriving.Load()
+	n += h.nodes.Received()
+	n += h.writer.Unfinished()
+	for _, g := range h.groups.Load().all {
+		n += g.LogBytesAfter(g.Applied()) + g.pendingFills(h.now())
+	}
+	return n
 }
 
 // releaseSpare gives up a spare log segment if err is the result of a full file system. The operations that free space
@@ -383,8 +394,13 @@ func (s *imageSpace) reserve(size int64) error {
 
 // free returns the space that the raft snapshot may use, in bytes.
 func (s *imageSpace) free() int64 {
-	u := s.g.host.cfg.Store.Usage()
-	return diskspace.FreeBeyond(&u, s.keep)
+	h := s.g.host
+	var u diskspace.Sample
+	if s.keep > 0 { // otherwise it may use the whole margin, and entries wait for the space that it frees
+		u.Unapplied = h.unapplied()
+	}
+	u.Usage = h.cfg.Store.Usage()
+	return u.FreeBeyond(s.keep)
 }
 
 // take accounts for the next n bytes. It fails if other writes have used the space in the meantime.

@@ -88,7 +88,7 @@ func (w *worker) takeDelayed(n *Node) []event {
 	events := n.delayed.events
 	n.delayed.events = nil
 	for i := range events {
-		w.all.inbox.Add(-Payload(events[i].msg.GetEntries()))
+		w.taken += Payload(events[i].msg.GetEntries())
 	}
 	return events
 }

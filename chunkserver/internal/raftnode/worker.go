@@ -35,6 +35,7 @@ type worker struct {
 	lastTick time.Duration
 	now      time.Duration // read once per round
 	ticked   bool          // this round includes a tick
+	taken    int64         // bytes of Workers.inbox that this round has passed to raft
 	// proposal is the message of all proposals, and entries are its entries. Raft keeps neither.
 	proposal *raftpb.Message
 	entries  []*raftpb.Entry
@@ -147,6 +148,8 @@ func (w *worker) round(events []event) {
 		n.countUnapplied()
 	}
 	w.dirty = w.dirty[:0]
+	w.all.inbox.Add(-w.taken) // only now has Replica.Append got them
+	w.taken = 0
 	w.out.send(w.all.net)
 }
 
@@ -188,7 +191,7 @@ func (w *worker) handle(n *Node, ev *event) {
 	case evMessage:
 		n.noteRejection(ev.msg, ev.from)
 		if !n.delay(ev) {
-			w.all.inbox.Add(-Payload(ev.msg.GetEntries()))
+			w.taken += Payload(ev.msg.GetEntries())
 			w.step(n, ev)
 		}
 	case evLocal:

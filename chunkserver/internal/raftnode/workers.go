@@ -33,7 +33,7 @@ type Workers struct {
 	queries      queryNumbers
 	nextProposal atomic.Uint64
 	proposed     proposalBytes
-	inbox        atomic.Int64 // bytes of received entries that no worker has processed yet
+	inbox        atomic.Int64 // see Received
 	unapplied    atomic.Int64 // see Unapplied
 	pooled       atomic.Int64 // bytes of the entries whose buffers wait to be reused
 }
@@ -63,7 +63,7 @@ func (a *Workers) Liveness() *quiesce.Liveness { return a.liveness }
 // Proposed returns the total size of the pending proposals, in bytes.
 func (a *Workers) Proposed() int64 { return a.proposed.Bytes() }
 
-// Received returns the size of the received entries that no worker has processed yet, in bytes.
+// Received returns the size of the received entries that no worker has appended or dropped yet, in bytes.
 func (a *Workers) Received() int64 { return a.inbox.Load() }
 
 // Unapplied returns the size of the missed entries that followers here have in their logs, but have yet to apply, in bytes.
