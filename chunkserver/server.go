@@ -200,6 +200,7 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		Scrub:         func() scrub.State { return p.scrub.State() },
 		Confirmed:     func() { p.host.ConfirmDir() },
 		PurgePossible: func(possible bool) { p.host.SetPurgePossible(possible) },
+		Unpaced:       func(ids []uint64) { p.host.ExemptFromPace(ids) },
 		Addresses:     func(a map[layout.ChunkserverID]string) { p.net.SetAddresses(a) },
 		Lost:          func(ids []layout.ChunkserverID) { p.net.Refuse(ids) },
 		Digest: func(id layout.CopysetID) *digest.Result {

@@ -3696,7 +3696,9 @@ type Peer struct {
 	NeedsSnapshot bool `protobuf:"varint,6,opt,name=needs_snapshot,json=needsSnapshot,proto3" json:"needs_snapshot,omitempty"`
 	// log_bytes, in a leader's heartbeat, is the size of its entries after match. It is 0 with needs_snapshot, and for a peer
 	// that has all committed entries.
-	LogBytes      uint64 `protobuf:"varint,7,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`
+	LogBytes uint64 `protobuf:"varint,7,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`
+	// lags, in a leader's heartbeat, means that writes would wait for this learner if it voted.
+	Lags          bool `protobuf:"varint,60,opt,name=lags,proto3" json:"lags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3778,6 +3780,13 @@ func (x *Peer) GetLogBytes() uint64 {
 		return x.LogBytes
 	}
 	return 0
+}
+
+func (x *Peer) GetLags() bool {
+	if x != nil {
+		return x.Lags
+	}
+	return false
 }
 
 type Copyset struct {
@@ -7651,8 +7660,10 @@ type ChunkserverHeartbeatReply struct {
 	// revocations replaces the chunkserver's list, if that differs. revocations_wanted asks for that list instead.
 	Revocations       *Revocations `protobuf:"bytes,131,opt,name=revocations,proto3" json:"revocations,omitempty"`
 	RevocationsWanted bool         `protobuf:"varint,132,opt,name=revocations_wanted,json=revocationsWanted,proto3" json:"revocations_wanted,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// unpaced lists the faulty disks for whose catch-up this chunkserver does not slow the hosts.
+	Unpaced       []uint64 `protobuf:"varint,60,rep,packed,name=unpaced,proto3" json:"unpaced,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChunkserverHeartbeatReply) Reset() {
@@ -7795,6 +7806,13 @@ func (x *ChunkserverHeartbeatReply) GetRevocationsWanted() bool {
 		return x.RevocationsWanted
 	}
 	return false
+}
+
+func (x *ChunkserverHeartbeatReply) GetUnpaced() []uint64 {
+	if x != nil {
+		return x.Unpaced
+	}
+	return nil
 }
 
 type ChunkserverAddress struct {
@@ -10776,7 +10794,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x10file_system_size\x18K \x01(\x04R\x0efileSystemSize\x12(\n" +
 	"\x10file_system_free\x18L \x01(\x04R\x0efileSystemFree\x12\x1f\n" +
 	"\vfile_system\x18M \x01(\x04R\n" +
-	"fileSystem\"\xd0\x01\n" +
+	"fileSystem\"\xe4\x01\n" +
 	"\x04Peer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12 \n" +
 	"\vchunkserver\x18\x02 \x01(\x04R\vchunkserver\x12,\n" +
@@ -10784,7 +10802,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x05match\x18\x04 \x01(\x04R\x05match\x12\x0e\n" +
 	"\x02up\x18\x05 \x01(\bR\x02up\x12%\n" +
 	"\x0eneeds_snapshot\x18\x06 \x01(\bR\rneedsSnapshot\x12\x1b\n" +
-	"\tlog_bytes\x18\a \x01(\x04R\blogBytes\"\xd4\x03\n" +
+	"\tlog_bytes\x18\a \x01(\x04R\blogBytes\x12\x12\n" +
+	"\x04lags\x18< \x01(\bR\x04lags\"\xd4\x03\n" +
 	"\aCopyset\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04pool\x18\x02 \x01(\tR\x04pool\x12!\n" +
@@ -11138,7 +11157,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\tallocated\x18\x02 \x01(\x04R\tallocated\x12\x12\n" +
 	"\x04kept\x18\x03 \x01(\x04R\x04kept\x12\x1a\n" +
 	"\bversions\x18\x04 \x01(\rR\bversions\x12\x14\n" +
-	"\x05based\x18\x05 \x01(\bR\x05based\"\xf8\x04\n" +
+	"\x05based\x18\x05 \x01(\bR\x05based\"\x92\x05\n" +
 	"\x19ChunkserverHeartbeatReply\x12+\n" +
 	"\x11election_revision\x18\x01 \x01(\x03R\x10electionRevision\x12-\n" +
 	"\x06orders\x18\x02 \x03(\v2\x15.ashlar.meta.v1.OrderR\x06orders\x12@\n" +
@@ -11157,7 +11176,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x05level\x18x \x01(\rR\x05level\x12,\n" +
 	"\x11takeovers_pending\x18\x82\x01 \x01(\bR\x10takeoversPending\x12>\n" +
 	"\vrevocations\x18\x83\x01 \x01(\v2\x1b.ashlar.meta.v1.RevocationsR\vrevocations\x12.\n" +
-	"\x12revocations_wanted\x18\x84\x01 \x01(\bR\x11revocationsWanted\">\n" +
+	"\x12revocations_wanted\x18\x84\x01 \x01(\bR\x11revocationsWanted\x12\x18\n" +
+	"\aunpaced\x18< \x03(\x04R\aunpaced\">\n" +
 	"\x12ChunkserverAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xff\x03\n" +

@@ -71,6 +71,8 @@ type Config struct {
 	Slow func(bool)
 	// PurgePossible receives whether the metaserver may free space on the disk by purging deleted volumes. It may be nil.
 	PurgePossible func(bool)
+	// Unpaced receives the chunkservers for whose catch-up the hosts are not slowed. It may be nil.
+	Unpaced func(ids []uint64)
 	// Confirmed is called when a metaserver confirms a directory that was unconfirmed when the heartbeats began. It may
 	// be nil.
 	Confirmed func()
@@ -350,6 +352,9 @@ func (b *Beat) once(ctx context.Context) (time.Duration, error) {
 	}
 	if b.cfg.PurgePossible != nil {
 		b.cfg.PurgePossible(r.GetPurgePossible())
+	}
+	if b.cfg.Unpaced != nil {
+		b.cfg.Unpaced(r.GetUnpaced())
 	}
 	if b.cfg.Slow != nil {
 		b.cfg.Slow(r.GetDiskSlow())

@@ -177,7 +177,7 @@ func copysetReport(g *multiraft.Report) *metav1.CopysetReport {
 		}
 		c.Peers = append(c.Peers, &metav1.Peer{
 			Id: uint64(p), Chunkserver: uint64(g.Members.Chunkservers[p]), Role: role, Match: g.Match[p],
-			NeedsSnapshot: slices.Contains(g.NeedSnapshot, p), LogBytes: uint64(g.LogBytes[p]),
+			NeedsSnapshot: slices.Contains(g.NeedSnapshot, p), LogBytes: uint64(g.LogBytes[p]), Lags: slices.Contains(g.Lagging, p),
 		})
 	}
 	if t := g.Sending; t != nil {

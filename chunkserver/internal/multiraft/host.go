@@ -235,3 +235,6 @@ func (h *Host) Run(ctx context.Context) error {
 	}
 	return nil
 }
+
+// ExemptFromPace names the chunkservers for whose catch-up the hosts are not slowed.
+func (h *Host) ExemptFromPace(ids []uint64) { h.nodes.ExemptFromPace(ids) }

@@ -35,6 +35,8 @@ type Report struct {
 	NeedSnapshot []layout.PeerID
 	// LogBytes is the size of the entries after Match, for the peers that the log has to bring up to date. Only a leader sets it.
 	LogBytes map[layout.PeerID]int64
+	// Lagging has the learners for which writes would wait if they voted. Only a leader sets it.
+	Lagging []layout.PeerID
 	// UnappliedBytes is the size of the entries after Applied, if some of them are committed.
 	UnappliedBytes int64
 	// Usage is the allocated bytes of each volume. Only a leader sets it.
@@ -115,11 +117,25 @@ func (g *Group) Report() Report {
 		r.Usage, r.Versions = g.content.Store().Usage(), g.content.Store().History().Kept()
 		r.NeedSnapshot = g.needSnapshot(r.Match)
 		r.LogBytes = g.missingLogBytes(&r)
+		r.Lagging = g.laggingLearners(r.Members, p.Stuck)
+	}
+	if len(r.Lagging) > 0 { // that may depend on other copysets
+		r.QuietPeriod = 0
 	}
 	if r.Applied < r.Commit {
 		r.UnappliedBytes = g.LogBytesAfter(r.Applied)
 	}
 	return r
+}
+
+// laggingLearners returns Report.Lagging. Writes would also wait behind what other copysets have to send to the same disk.
+func (g *Group) laggingLearners(m *copyset.Members, stuck []layout.PeerID) (lagging []layout.PeerID) {
+	for _, id := range m.Conf.GetLearners() {
+		if p := layout.PeerID(id); slices.Contains(stuck, p) || g.host.nodes.FarBehind(m.Chunkservers[p]) {
+			lagging = append(lagging, p)
+		}
+	}
+	return lagging
 }
 
 // missingLogBytes returns Report.LogBytes.

@@ -387,7 +387,7 @@ func TestIdlePairNoticesLoss(t *testing.T) {
 		}
 
 		c.halt(follower)
-		time.Sleep(5 * electionTimeout)
+		time.Sleep(pairSilence + 5*electionTimeout)
 		if len(notified) == 0 || c.group(leader).Report().Leading {
 			t.Fatalf("%d notifications: %+v", len(notified), c.group(leader).Report())
 		}

@@ -25,8 +25,9 @@ func (n *Node) Changed(cc *raftpb.ConfChangeV2, m *copyset.Members) {
 
 // Decided completes a proposal made by this peer.
 func (n *Node) Decided(proposal uint64, out copyset.Outcome) {
-	if p := n.proposals.Take(proposal); p != nil {
-		n.proposals.Finish(p, Reply{Status: Done, Outcome: out})
+	r := Reply{Status: Done, Outcome: out}
+	if p := n.proposals.Take(proposal); p != nil && !n.delayReply(p, r) {
+		n.proposals.Finish(p, r)
 	}
 }
 

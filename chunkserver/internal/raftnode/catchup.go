@@ -1,7 +1,6 @@
 package raftnode
 
 import (
-	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -51,10 +50,8 @@ type logRead struct {
 	share   share
 	urgency atomic.Int32
 
-	// pauseBelow is the backlog, in bytes, below which the follower has gained enough on the writes for the next pause.
-	// The logReader updates it, and sets entries.
-	pauseBelow int64
-	entries    []*raftpb.Entry
+	// entries is set by the logReader.
+	entries []*raftpb.Entry
 }
 
 // catchUps is a leader's state for the followers that have missed entries.
@@ -98,7 +95,7 @@ func (n *Node) followerEntries(lo, hi, size uint64) (entries []*raftpb.Entry, ok
 		return nil, true, nil
 	}
 
-	r := n.readAt(to, lo, hi, math.MaxInt64)
+	r := n.readAt(to, lo, hi)
 	if r == nil {
 		return nil, true, nil
 	}
@@ -120,7 +117,7 @@ func (n *Node) followerEntries(lo, hi, size uint64) (entries []*raftpb.Entry, ok
 	r.hi = lo + uint64(len(entries))
 	postAdmitted(r.window.resize(r, Payload(entries), n.w.now))
 	if r.hi < hi && r.hi <= n.commit {
-		n.readAt(to, r.hi, hi, r.pauseBelow)
+		n.readAt(to, r.hi, hi)
 	}
 	return entries, true, nil
 }
@@ -141,7 +138,7 @@ func (n *Node) replicatingAt(index uint64) (found layout.PeerID) {
 }
 
 // readAt returns the read for a follower that begins at lo. It creates one, unless the follower does not respond.
-func (n *Node) readAt(to layout.PeerID, lo, hi uint64, pauseBelow int64) *logRead {
+func (n *Node) readAt(to layout.PeerID, lo, hi uint64) *logRead {
 	if at := slices.IndexFunc(n.missed, func(r *logRead) bool { return r.to == to && r.lo == lo }); at >= 0 {
 		return n.missed[at]
 	}
@@ -150,7 +147,7 @@ func (n *Node) readAt(to layout.PeerID, lo, hi uint64, pauseBelow int64) *logRea
 	}
 
 	a := n.w.all
-	r := &logRead{n: n, to: to, term: n.term, lo: lo, hi: hi, pauseBelow: pauseBelow}
+	r := &logRead{n: n, to: to, term: n.term, lo: lo, hi: hi}
 	r.window = a.windows.of(n.members.Chunkservers[to], a.cfg)
 	r.urgency.Store(int32(n.urgency(lo)))
 	n.missed = append(n.missed, r)

@@ -30,6 +30,8 @@
 //	needed.go       which entries other members still need
 //	catchup.go      sending missed entries to a follower, without blocking the worker
 //	window.go       how many of them may be on their way to one chunkserver
+//	pace.go         how fast hosts may write meanwhile
+//	lag.go          how far each member is behind, and the replies that wait for it
 //	logreader.go    the goroutines that read them
 //	refusal.go      a follower has no space for them
 //	delayed.go      a follower takes missed entries only as fast as it applies them
@@ -42,5 +44,5 @@
 // # Lock order
 //
 // worker.mu, proposals.mu, readQuorum.mu and the locks of windows and log readers are never held together or with any other
-// lock. No I/O happens under them.
+// lock. delayedReplies.mu and windows.mu come before the lock of a pace. No I/O happens under any of them.
 package raftnode

@@ -57,22 +57,17 @@ func (l *logReader) run(ctx context.Context) {
 	}
 }
 
-// read reads the entries and returns them to the worker. It pauses for the hosts only if the follower has gained on the
-// writes since the last pause, so that the throttle cannot keep it behind.
+// read reads the entries and returns them to the worker. It pauses for the hosts only if they write little, so that the
+// throttle cannot keep the follower behind.
 func (l *logReader) read(ctx context.Context, r *logRead) {
 	n := r.n
 	began := l.clock.Now()
 	r.entries, _ = n.log.Read(r.lo, r.hi, n.w.all.cfg.MessageBytes) // the worker reads a failed entry again, and handles the error
 	took := l.clock.Now() - began
 	bytes := Payload(r.entries)
-	backlog := n.log.BytesAfter(r.lo - 1)
-	gained := backlog < r.pauseBelow
-	if gained {
-		r.pauseBelow = backlog - bytes/2
-	}
 
 	n.w.post(event{n: n, kind: evRead, read: r})
-	if gained && l.pace != nil {
+	if l.pace != nil && !r.window.pace.outrun() {
 		l.pace(true)(ctx, int(bytes), took)
 	}
 }

@@ -39,6 +39,7 @@ type Node struct {
 	proposals *proposals
 	created   time.Duration // on the workers' clock
 	reads     readQuorum
+	replies   delayedReplies
 
 	published
 	owned
@@ -94,6 +95,8 @@ type owned struct {
 	commits  lateCommits      // leader
 	retries  raftsnap.Retries // leader
 	timed    timedEntry       // leader
+	lags     []memberLag      // leader
+	elected  time.Duration    // leader: when its term began
 	ballot   ballot           // without a leader
 
 	neededFrom uint64 // leader: Message.NeededFrom
@@ -165,6 +168,7 @@ func (n *Node) Break(err error) {
 func (n *Node) End() {
 	n.failure.CompareAndSwap(nil, new(ErrStopped))
 	n.endLease()
+	n.releaseAllReplies()
 	n.proposals.Abandon(n.notLeader(), true)
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
 	"github.com/ashlar-storage/ashlar/internal/base/payload"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // Waiter receives a reply exactly once. Done runs on a goroutine shared with other groups and must not block.
@@ -23,6 +24,8 @@ type Proposal struct {
 	buffer *payload.Buffer
 	size   int64
 	w      Waiter
+	// volume is that of a write, whose reply may wait for a pace. It is 0 for other commands.
+	volume layout.VolumeID
 }
 
 // proposalLimits bound the waiting proposals: Count and Bytes those of one group, TotalBytes those of all groups.
@@ -140,6 +143,9 @@ func (n *Node) Admit(bytes int, w Waiter) *Proposal {
 func (n *Node) Propose(p *Proposal, c *copyset.Command) {
 	c.Proposer = n.peer
 	c.Proposal = p.ID
+	if c.Op == copyset.OpWrite {
+		p.volume = c.Chunk.Volume
+	}
 	p.Data, p.buffer = sideload.Encode(c)
 	n.w.post(event{n: n, kind: evPropose, prop: p})
 }

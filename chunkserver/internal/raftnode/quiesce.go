@@ -154,6 +154,7 @@ func (q *quiescence) quiesce() {
 	q.quiet = true
 	n.period.Add(1) // before the lease ends: a read that finds no lease wakes the group
 	n.endLease()
+	n.forgetLags()
 	q.asking.Touch()
 	q.calling = false
 	w.awake = without(w.awake, n)

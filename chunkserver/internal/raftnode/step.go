@@ -154,6 +154,8 @@ func (w *worker) observe(n *Node, rd *raft.Ready) {
 		n.retries.Forget()
 		n.neededFrom = neededUnknown
 		n.timed = timedEntry{}
+		n.elected = w.now
+		n.forgetLags()
 		n.commitTime.Store(0)
 	}
 	if n.state == raft.StateLeader {

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
+	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
 // One of two voters takes over with a forced entry in its next term; package takeover has the invariants.
@@ -19,6 +20,9 @@ import (
 //
 // The other voter has no entry of T+1 or later, and never gets the vote that it needs for one. Every entry that it has
 // committed is in this log. So to raft it is a follower that lags, and to gateways the takeover is an election.
+
+// pairSilenceMax is how long the leader of two voters stays without hearing from the other. By then that one may take over.
+const pairSilenceMax = 6 * time.Second
 
 // errNoSurvivor means that the membership that a peer has applied does not allow a takeover. It may still be replaying its log.
 var errNoSurvivor = errors.New("raftnode: the peer is no voter, or the copyset has more than two")
@@ -127,6 +131,23 @@ func (w *worker) campaignAlone(n *Node) {
 	if status := n.raw.BasicStatus(); status.RaftState == raft.StateFollower && status.Lead == raft.None {
 		_ = n.raw.Campaign() // retried in the next round
 	}
+}
+
+// outlastsSilence reports whether the leader of two voters withholds a tick, so that raft does not depose it. No other peer
+// can be elected without its vote, and an election would only add round trips on a bad link. Its lease expires as always.
+func (n *Node) outlastsSilence() bool {
+	m := n.members
+	voters := m.Conf.GetVoters()
+	if n.state != raft.StateLeader || !m.Pair.Active || len(voters) != 2 || m.Joint() || n.transferTicks > 0 {
+		return false
+	}
+
+	other := layout.PeerID(voters[0])
+	if other == n.peer {
+		other = layout.PeerID(voters[1])
+	}
+	heard := max(time.Duration(n.answers.Of(other)), n.elected, n.woke)
+	return !n.answers.Within(other, AnsweredTicks*n.w.all.cfg.Tick, n.w.now) && n.w.now-heard < pairSilenceMax
 }
 
 // fromOtherHistory reports whether a message comes from a leader that was elected without this peer, although it is the only

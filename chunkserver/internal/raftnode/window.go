@@ -35,6 +35,7 @@ const (
 type window struct {
 	// least and most bound the size, in bytes. The last read may exceed it.
 	least, most int64
+	pace        pace
 	mu          struct {
 		sync.Mutex
 		used    int64
@@ -155,7 +156,7 @@ func (w *window) advanceLocked(now time.Duration) {
 	w.mu.since = now
 }
 
-// windows has a window for each chunkserver that has caught up from here.
+// windows has a window for each chunkserver that has had a member of a leader here.
 type windows struct {
 	mu sync.Mutex
 	to map[layout.ChunkserverID]*window
@@ -169,7 +170,8 @@ func (ws *windows) of(cs layout.ChunkserverID, cfg *Config) *window {
 		ws.to = map[layout.ChunkserverID]*window{}
 	}
 	if ws.to[cs] == nil {
-		ws.to[cs] = &window{least: windowMessages * int64(cfg.MessageBytes), most: int64(cfg.InflightBytes)}
+		message := int64(cfg.MessageBytes)
+		ws.to[cs] = &window{least: windowMessages * message, most: int64(cfg.InflightBytes), pace: pace{tick: cfg.Tick, message: message}}
 	}
 	return ws.to[cs]
 }

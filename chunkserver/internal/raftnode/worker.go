@@ -303,6 +303,7 @@ func (w *worker) stop(n *Node, err error) {
 	n.arrivals = nil
 	n.stepped = nil
 	w.takeDelayed(n)
+	n.forgetLags()
 	w.forget(n, len(n.pooled))
 	n.proposals.Abandon(n.failed(), true)
 	if n.image != nil {
@@ -321,13 +322,19 @@ func (w *worker) tick(n *Node) {
 	if n.state == raft.StateLeader {
 		n.heard.Store(int64(w.now))
 		n.updateNeeded()
+		n.observeLags()
 		n.queryTerm(&w.out, true)
 	}
 	w.mark(n)
 	n.idle()
 	w.queryVoters(n)
 	n.retries.Due(w.now, func(p layout.PeerID) { n.raw.ReportSnapshot(uint64(p), raft.SnapshotFailure) })
-	if n.lead != 0 || !n.ballot.withholdsTick(n.appending.Load() > 0, w.now) {
+	switch {
+	case n.outlastsSilence():
+		if n.ticks%w.all.cfg.HeartbeatTicks == 0 {
+			n.beat()
+		}
+	case n.lead != 0 || !n.ballot.withholdsTick(n.appending.Load() > 0, w.now):
 		n.tickRaft()
 	}
 	n.ticks++

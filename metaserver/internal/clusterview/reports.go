@@ -46,6 +46,7 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 		m := placement.Member{ID: layout.PeerID(p.GetId()), Chunkserver: layout.ChunkserverID(p.GetChunkserver()), Match: p.GetMatch()}
 		m.NeedsSnapshot = p.GetNeedsSnapshot()
 		m.LogBytes = p.GetLogBytes()
+		m.Lags = p.GetLags()
 		if p.GetRole() == metav1.PeerRole_PEER_ROLE_LEARNER {
 			m.Role = placement.Learner
 		}

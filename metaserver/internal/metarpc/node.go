@@ -120,7 +120,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 	out := &metav1.ChunkserverHeartbeatReply{
 		ElectionRevision: t.Topology.Revision(), IntervalMs: uint32(a.Interval.Milliseconds()), DiskSlow: a.Slow,
 		KeepsUsage: !a.UsageDropped, Copied: a.Copied, History: t.History.Mark(), PurgePossible: t.Catalog.Trash.PurgePossible(b.ID),
-		Lost: layout.Numbers(a.Lost), Level: uint32(t.Level), TakeoversPending: a.TakeoversPending,
+		Lost: layout.Numbers(a.Lost), Level: uint32(t.Level), TakeoversPending: a.TakeoversPending, Unpaced: layout.Numbers(a.Unpaced),
 	}
 	t.exchangeRevocations(b.ID, clusterview.RevocationsReport(r.GetRevocations()), out)
 	if r.GetKeepsRecords() && r.GetDiskError() == "" && t.keepers.Chosen(b.ID, t.Topology.Chunkservers.Zone(b.ID), time.Now()) {

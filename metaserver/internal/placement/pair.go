@@ -52,8 +52,6 @@ type PairState struct {
 	Shutdown, Salvaging bool
 	// TransferOverdue is true if a planned takeover has waited long enough for its survivor to become the leader.
 	TransferOverdue bool
-	// JustCommitted is the number of entries by which the leader's commit index has risen in the last moment.
-	JustCommitted uint64
 	// Token is a random number other than 0, for a new record.
 	Token uint64
 	Now   time.Time

@@ -94,14 +94,20 @@ func (s *CopysetState) replacedNow(state *takeover.State, old *takeover.Replica)
 	return hasData && !s.Stalled() && (s.Leader == nil || !s.Leader.FarBehind(op.NewPeer))
 }
 
-// keepsUp reports whether writes would not wait for a learner if it voted. A busy copyset always has entries in flight, so it may
-// lack the latest ones. Their age is limited, not their size: the lags of all copysets of a disk then add up to a moment's writes.
+// unappliedMax is the size of the committed entries that a learner may have yet to apply when it becomes a voter.
+const unappliedMax = 16 << 20
+
+// keepsUp reports whether writes would not wait for a learner if it voted. The leader's word is not enough, because its index
+// may be from before the learner's restart. So the learner must report that it follows this leader, and has applied its log.
 func (s *CopysetState) keepsUp(p Peer) bool {
-	if !s.ledInRecord() {
+	if !s.ledInRecord() || !s.has(p.Chunkserver, p.ID) {
 		return false
 	}
 	m, _ := s.Leader.Member(p.ID)
-	return caughtUp(s.Leader, m) && m.Match+s.Pair.JustCommitted >= s.Leader.Commit
+	own := s.Reports[p.Chunkserver]
+	follows := own.Term == s.Leader.Term && !own.LeaderlessLonger
+	applied := own.ConfVersion == s.Leader.ConfVersion && own.UnappliedBytes <= unappliedMax
+	return caughtUp(s.Leader, m) && !m.Lags && follows && applied
 }
 
 // ledInRecord reports whether the copyset has a leader, with the stored membership.

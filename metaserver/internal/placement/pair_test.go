@@ -41,16 +41,20 @@ func newPair(roles ...Role) *CopysetState {
 
 func TestPromotionOfReturningLearner(t *testing.T) {
 	for name, hinder := range map[string]func(*CopysetState){
-		"":               func(*CopysetState) {},
-		"behind":         func(s *CopysetState) { s.Leader.Members[1].Match -= catchUpMax + 1 },
-		"missed write":   func(s *CopysetState) { s.Leader.Members[1].Match, s.Pair.JustCommitted = s.Leader.Commit-3, 2 },
-		"out of space":   func(s *CopysetState) { s.Reports[2].Error = "no space" },
-		"broken link":    func(s *CopysetState) { s.Pair.Hosts[2] = takeover.Host{Unreached: true} },
-		"recent fault":   func(s *CopysetState) { s.Pair.Hosts[2] = takeover.Host{RestsUntil: s.Pair.Now.Add(1)} },
-		"maintenance":    func(s *CopysetState) { s.Pair.Hosts[2] = takeover.Host{Maintenance: true} },
-		"stopping":       func(s *CopysetState) { s.Pair.Hosts[2] = takeover.Host{Stopping: true} },
-		"voter unlisted": func(s *CopysetState) { s.Record.Pair.Current = nil },
-		"being removed":  func(s *CopysetState) { s.Record.Op = &Operation{Kind: KindRemove, OldPeer: 2, OldChunkserver: 2} },
+		"":                         func(*CopysetState) {},
+		"behind":                   func(s *CopysetState) { s.Leader.Members[1].Match -= catchUpMax + 1 },
+		"lags":                     func(s *CopysetState) { s.Leader.Members[1].Lags = true },
+		"earlier term":             func(s *CopysetState) { s.Leader.Term++ },
+		"has not heard the leader": func(s *CopysetState) { s.Reports[2].LeaderlessLonger = true },
+		"before the takeover":      func(s *CopysetState) { s.Reports[2].ConfVersion-- },
+		"replays its log":          func(s *CopysetState) { s.Reports[2].UnappliedBytes = unappliedMax + 1 },
+		"out of space":             func(s *CopysetState) { s.Reports[2].Error = "no space" },
+		"broken link":              func(s *CopysetState) { s.Pair.Hosts[2] = takeover.Host{Unreached: true} },
+		"recent fault":             func(s *CopysetState) { s.Pair.Hosts[2] = takeover.Host{RestsUntil: s.Pair.Now.Add(1)} },
+		"maintenance":              func(s *CopysetState) { s.Pair.Hosts[2] = takeover.Host{Maintenance: true} },
+		"stopping":                 func(s *CopysetState) { s.Pair.Hosts[2] = takeover.Host{Stopping: true} },
+		"voter unlisted":           func(s *CopysetState) { s.Record.Pair.Current = nil },
+		"being removed":            func(s *CopysetState) { s.Record.Op = &Operation{Kind: KindRemove, OldPeer: 2, OldChunkserver: 2} },
 	} {
 		s := newPair(Voter, Learner)
 		hinder(s)

@@ -161,6 +161,8 @@ type Member struct {
 	NeedsSnapshot bool
 	// LogBytes is the size of the leader's entries after Match.
 	LogBytes uint64
+	// Lags is true if it is a learner, and writes would wait for it if it voted.
+	Lags bool
 }
 
 // ReplicaReport is the last report of one chunkserver about one copyset.

@@ -453,6 +453,8 @@ type HeartbeatReply struct {
 	UsageDropped bool
 	// TakeoversPending is true if the chunkserver is leaving, and should serve until other replicas have taken over.
 	TakeoversPending bool
+	// Unpaced are the faulty disks for whose catch-up the chunkserver does not slow the hosts.
+	Unpaced []layout.ChunkserverID
 }
 
 // Heartbeat stores the reports of a chunkserver in memory and returns its orders.
@@ -487,6 +489,7 @@ func (ss *Chunkservers) Heartbeat(ctx context.Context, b *Heartbeat) (HeartbeatR
 	}
 	a := HeartbeatReply{Orders: ss.t.Copysets.orders(s), Slow: s.slow.Slow(), Copied: s.dir.wasCopied(b.Generation)}
 	a.Interval = ss.interval(s, a.Orders)
+	a.Unpaced = ss.t.Copysets.unpaced(s)
 	a.UsageDropped = slices.ContainsFunc(b.Copysets, func(r CopysetReport) bool {
 		_, involved := s.copysets[r.Copyset]
 		return r.Leader && !involved

@@ -34,8 +34,6 @@ type copyset struct {
 	catchUps   []placement.CatchUp
 	// transferBegan is when a planned takeover first asked for another leader, or zero.
 	transferBegan time.Time
-	// commits is only kept for a pair.
-	commits recentCommits
 	// faults has the replicas whose faults have caused takeovers.
 	faults map[layout.PeerID]faultHistory
 }
@@ -179,9 +177,6 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 		cs.compare(c)
 	}
 	changed := cs.lead(c)
-	if c.rec.Pair != nil && c.leader == s.rec.ID {
-		c.commits.add(rep.Commit, cs.t.o.Now())
-	}
 	if c.rec.Op != nil {
 		c.progress.Observe(cs.state(c), cs.t.o.Now())
 	}

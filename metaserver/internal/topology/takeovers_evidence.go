@@ -61,7 +61,6 @@ func (cs *Copysets) pairState(c *copyset, want int) placement.PairState {
 	}
 	out.Now = t.o.Now()
 	out.TransferOverdue = !c.transferBegan.IsZero() && out.Now.Sub(c.transferBegan) > transferMax
-	out.JustCommitted = c.commits.rise(out.Now)
 	out.Hosts = make(map[layout.ChunkserverID]takeover.Host, len(rec.Peers))
 	for _, p := range rec.Peers {
 		h := cs.host(rec, p, out.Now)

@@ -168,7 +168,9 @@ func (a *Active) replica(peer layout.PeerID) takeover.Replica {
 	lead := a.leader()
 	p.Leaderless = h.report.Leaderless
 	p.Wanted = !p.Voter && peer != a.Retiring
-	p.KeepsUp = lead.Match[peer] > 0 && lead.Match[peer]+readyLag >= lead.Commit || plan.Hasty && h.report.Applied > 0
+	near := lead.Match[peer] > 0 && lead.Match[peer]+readyLag >= lead.Commit && !slices.Contains(lead.Lagging, peer)
+	follows := h.report.Term == lead.Term && !h.report.LeaderlessLonger
+	p.KeepsUp = near && follows || plan.Hasty && h.report.Applied > 0
 	if h.report.Err == nil && !h.diskFailed {
 		p.Report = a.convert(h)
 	}
