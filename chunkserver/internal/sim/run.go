@@ -45,6 +45,8 @@ type Options struct {
 	// Aging makes defragmentation return and rewrite blocks, with Full on disks that are 95 % full. It implies CatchUps. A bug in
 	// defragmentation implies it.
 	Aging, Full bool
+	// Flood adds a host that writes faster than a follower receives. With Steady, there are no other faults.
+	Flood bool
 	// Twins has a disk damage blocks that all have the same checksum. Half of the other runs without a bug have such blocks too.
 	Twins bool
 	// Pair runs a copyset with two replicas. A bug in takeovers implies it, and so does a Script, which replaces the faults.
@@ -135,7 +137,10 @@ func (o *Options) choose() *cluster.Plan {
 	if o.Pair || o.Script != 0 || o.Bug.ofPairs() {
 		o.choosePair(p)
 	}
-	if o.Bug == NoBug && !p.Pair && !p.CatchUps && o.CrashAt == 0 && !o.Uneven && !o.Damage && !o.Links && !p.Salvage && !p.Changes {
+	if o.Flood {
+		p.WithFlood()
+	}
+	if o.Bug == NoBug && !o.Flood && !p.Pair && !p.CatchUps && o.CrashAt == 0 && !o.Uneven && !o.Damage && !o.Links && !p.Salvage && !p.Changes {
 		p.WithSlowDisks(o.Seed, o.AllSlow)
 	}
 	if o.Bug == NoBug {
@@ -185,6 +190,9 @@ func newSimulation(o Options) *simulation {
 		}
 		if o.Steady {
 			cfg.TailEntries, cfg.TailBytes = steadyTailEntries, steadyTailBytes
+		}
+		if o.Flood {
+			cfg.SegmentsMax, cfg.TailEntries, cfg.TailBytes = cluster.FloodSegments, cluster.FloodTailEntries, cluster.FloodTailBytes
 		}
 		if o.Links {
 			cfg.Link = func(to layout.ChunkserverID) linkquality.Level { return s.nemesis.LinkQuality(p.Node.ID, to) }
@@ -290,6 +298,9 @@ func (s *simulation) live() {
 	if s.Plan.CatchUps && s.opts.CrashAt == 0 {
 		s.Spawn(nil, "absences", s.nemesis.Absences)
 	}
+	if s.opts.Flood {
+		s.Spawn(nil, "flood", func() { s.RunFlood(s.opts.Steady) })
+	}
 	if s.Plan.Lags {
 		s.Spawn(nil, "rot", s.nemesis.Rot)
 	}
@@ -334,5 +345,8 @@ func (s *simulation) injectFaults() {
 
 // enough reports whether the faults may end.
 func (s *simulation) enough() bool {
+	if s.opts.Flood && !s.Quiet && s.Now < cluster.FloodLasts {
+		return false
+	}
 	return s.Done() && (!s.Plan.Changes || s.Meta.Moved()) && (s.Quiet || s.Scatterer.Enough() && s.Ager.Enough())
 }

@@ -30,6 +30,9 @@ type Network struct {
 	Dup  float64
 	// Absent, if not 0, is a chunkserver that is cut off from the others, whatever Cut says.
 	Absent int
+	// Narrow, if not 0, is a chunkserver whose port is slow (flood.go). narrowFree is when its queue is empty.
+	Narrow     layout.ChunkserverID
+	narrowFree time.Duration
 	// Far is the longest extra delay of a packet. One packet in farEvery is delayed so.
 	Far time.Duration
 	// Ordered delivers the packets between two addresses in order, as a stream does. last is their latest arrival.
@@ -95,6 +98,7 @@ func (n *Network) send(from, to int, once bool, f func()) bool {
 func (n *Network) Heal() {
 	n.Cut = [NodesMax + 1][NodesMax + 1]bool{}
 	n.Absent = 0
+	n.Narrow = 0
 	n.Loss = 0
 	n.Dup = 0
 	n.Far = 0
@@ -103,7 +107,7 @@ func (n *Network) Heal() {
 
 // Deliver sends raft messages as one packet. It returns false if the packet is lost immediately.
 func (n *Network) Deliver(from, to layout.ChunkserverID, msgs []multiraft.Message) bool {
-	return n.send(int(from), int(to), false, func() {
+	arrive := func() {
 		p := n.cl.Nodes[to-1].Process
 		if p == nil || p.Host == nil {
 			return
@@ -118,7 +122,11 @@ func (n *Network) Deliver(from, to layout.ChunkserverID, msgs []multiraft.Messag
 		}
 		p.deliver(from, in)
 		n.cl.hooks.Received(p, from, msgs)
-	})
+	}
+	if to == n.Narrow {
+		return n.send(int(from), int(to), false, func() { n.cl.After(n.queueing(msgs), arrive) })
+	}
+	return n.send(int(from), int(to), false, arrive)
 }
 
 // port is a chunkserver's way into the network.
