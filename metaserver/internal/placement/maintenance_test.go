@@ -79,6 +79,35 @@ func TestMaintenanceReplacements(t *testing.T) {
 	}
 }
 
+// TestDrainDuringMove: while a replica moves from disk 2 to disk 4, disk 2 counts as the place for one other replica.
+func TestDrainDuringMove(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change func(*Cluster)
+		want   string
+	}{
+		"the drain waits for the move": {func(*Cluster) {}, "[unblocked]"},
+		"two disks are drained":        {func(c *Cluster) { c.Servers[3].Draining = true }, "[unblocked no-zone]"},
+		"the source is drained too":    {func(c *Cluster) { c.Servers[2].Draining = true }, "[unblocked no-zone]"},
+		"the source is in a used zone": {func(c *Cluster) { c.Servers[4].Zone = "2" }, "[no-zone]"},
+		"the source is full":           {func(c *Cluster) { c.Servers[2].Used = 90 << 30 }, "[no-space]"},
+	} {
+		c := maintained(4, 3, 3)
+		*c.Servers[1] = Server{ID: 1, Pool: "p", Zone: "1", Up: true, Capacity: 100 << 30, Draining: true}
+		c.Copysets[0].Record.Op = &Operation{OldPeer: 2, OldChunkserver: 2, NewPeer: 4, NewChunkserver: 4}
+		tc.change(c)
+		var blockers []string
+		for _, v := range Violations(c) {
+			blockers = append(blockers, v.Blocker.String())
+		}
+		if got := fmt.Sprint(blockers); got != tc.want {
+			t.Errorf("%s: got %s, want %s", name, got, tc.want)
+		}
+		if plan := PlanReplacements(c).Decisions; len(plan) > 0 {
+			t.Errorf("%s: a second operation starts: %v", name, plan)
+		}
+	}
+}
+
 func TestMaintenanceLeaders(t *testing.T) {
 	c := maintained(3, 3, 1)
 	c.Servers[2].Slow = true

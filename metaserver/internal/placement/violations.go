@@ -403,6 +403,13 @@ func (a *audit) reserve(r *repair) Blocker {
 			return Unblocked
 		}
 	}
+	if d := a.vacating(r); d != nil {
+		if d.left() >= 0 { // that includes the replica which leaves
+			a.take(r, d, 0)
+			return Unblocked
+		}
+		why = max(why, NoSpace)
+	}
 	d := a.disks[r.Chunkserver]
 	if r.Rule != RuleReplicas || d == nil || d.pool != s.pool || !d.healthy() {
 		return why
@@ -416,6 +423,20 @@ func (a *audit) reserve(r *repair) Blocker {
 	}
 	a.take(r, d, growth)
 	return Unblocked
+}
+
+// vacating returns the disk that the copyset's operation is leaving, if the replica of a repair may go there afterwards.
+func (a *audit) vacating(r *repair) *diskLoad {
+	s := r.set
+	op := a.progressing(s)
+	if op == nil || op.OldPeer == r.Peer {
+		return nil
+	}
+	d := a.disks[op.OldChunkserver]
+	if d == nil || !s.on(d) || d.pool != s.pool || !d.healthy() || d.Maintenance || r.zones.taken(d.Zone, r.Peer) {
+		return nil
+	}
+	return d
 }
 
 // left returns the free space after the repairs that were examined so far.
