@@ -157,6 +157,25 @@ func TestTwoOfThreeDown(t *testing.T) {
 	})
 }
 
+// TestOutageAfterRemoval: the status proposes neither to stop a dead machine, nor to start a removed one whose disk is still listed.
+func TestOutageAfterRemoval(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, threeMachines)
+		r.CreateVolume("payroll", 64*mib)
+		r.script.Must("power-off machine-2")
+		s := r.AwaitStatus("a machine that is down", time.Minute, func(s clusterStatus) bool { return s.GetMachines()[1].GetState() == "down" })
+		saysNot(t, s.GetOkToStop().String(), "machine-2")
+
+		r.script.Must("wait ashlar machine remove machine-2 --yes --force")
+		time.Sleep(30 * time.Second)
+		r.script.Must("power-off machine-3")
+		r.script.Must("stop etcd")
+		out := r.outageStatus("", "I/O has stopped")
+		says(t, out, "Start machine-3,")
+		saysNot(t, out, "machine-2")
+	})
+}
+
 // TestEtcdAloneIsDown: the status says that I/O continues exactly while it does. Of three metaservers one notifies, and
 // none does for a short outage.
 func TestEtcdAloneIsDown(t *testing.T) {

@@ -213,7 +213,8 @@ func (x *StopReason) GetRemedyParts() []*TextPart {
 	return nil
 }
 
-// OkToStop is the result of CheckStop for each machine alone, by the reports of the last 3 seconds.
+// OkToStop is the result of CheckStop for each machine alone, by the reports of the last 3 seconds. It omits the machines
+// that are down.
 type OkToStop struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// machines are the names of the machines of which any one can be stopped.

@@ -56,11 +56,14 @@ func (p *View) StopState(m *Metaserver, sessions func(gateway uint64) ([]*metav1
 	return c
 }
 
-// OkToStop returns which machines can be stopped, or nil if the cluster has none. c is the result of StopState.
+// OkToStop returns which machines can be stopped, or nil if the cluster has none. It omits those that are down. c is
+// the result of StopState.
 func (p *View) OkToStop(c *stopcheck.Cluster) *metav1.OkToStop {
 	var machines []string
 	for _, m := range p.Machines() {
-		machines = append(machines, m.GetName())
+		if m.GetState() != apistate.MachineDown {
+			machines = append(machines, m.GetName())
+		}
 	}
 	if len(machines) == 0 {
 		return nil

@@ -1,6 +1,7 @@
 package noquorum
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"math"
@@ -36,12 +37,18 @@ func survey(ctx context.Context, id *trust.Identity, m *metadata) ([]*outage.Mac
 	}
 	addresses := map[layout.ChunkserverID]string{}
 	for _, c := range m.chunkservers {
+		if c.Orphaned { // its machine was removed, and another one may have its address
+			continue
+		}
 		addresses[c.ID] = c.Address
 		machine := findOrAdd(&machines, "", c.Server, c.Address)
 		machine.Daemons = append(machine.Daemons, c.Address)
 	}
 	var portals []string
 	for _, g := range m.gateways {
+		if slices.Contains(id.State().GetRemoved(), g.Machine) {
+			continue
+		}
 		for _, portal := range g.Portals {
 			portals = append(portals, portal)
 			machine := findOrAdd(&machines, g.Machine, g.Name, portal)
@@ -53,7 +60,8 @@ func survey(ctx context.Context, id *trust.Identity, m *metadata) ([]*outage.Mac
 	maps.DeleteFunc(running, func(_ layout.ChunkserverID, address string) bool { return !usable(reach[address]) })
 	// One of two replicas may have taken over since the backup.
 	pairs := slices.DeleteFunc(usedCopysets(m), func(c placement.Copyset) bool { return c.Pair == nil })
-	data := judge(m, func(c layout.ChunkserverID) probe.Result { return reach[addresses[c]] }, led(ctx, id, pairs, running))
+	reachOf := func(c layout.ChunkserverID) probe.Result { return cmp.Or(reach[addresses[c]], probe.Refused) } // a removed one cannot run
+	data := judge(m, reachOf, led(ctx, id, pairs, running))
 	data.Gateway = slices.ContainsFunc(portals, func(portal string) bool { return reach[portal].Listens() })
 	if !data.All && len(data.Stopped) == 0 {
 		used := usedCopysets(m)

@@ -31,7 +31,7 @@ func (k *check) pair(s *placement.CopysetState) (few bool, faults []fault) {
 		switch {
 		case !s.Record.Pair.Has(p.ID):
 			if f == (fault{}) {
-				f = catchUpFault(s, p)
+				f = k.outdatedFault(s, p)
 			}
 			f = k.withOneCopy(f)
 		case f == fault{}:
@@ -43,6 +43,17 @@ func (k *check) pair(s *placement.CopysetState) (few bool, faults []fault) {
 		faults = append(faults, f)
 	}
 	return false, faults
+}
+
+// outdatedFault returns the fault of a working replica that is not current. It catches up only from another one that works.
+func (k *check) outdatedFault(s *placement.CopysetState, p placement.Peer) fault {
+	source := func(q placement.Peer) bool {
+		return q.ID != p.ID && q.Role == placement.Voter && !k.Chunkservers[q.Chunkserver].Down
+	}
+	if slices.ContainsFunc(s.Record.Peers, source) {
+		return catchUpFault(s, p)
+	}
+	return fault{cause: fmt.Sprintf("the replica on chunkserver %d is not current, and the other one is not working", p.Chunkserver), remedy: repairRemedy}
 }
 
 // withOneCopy adds to a fault since when the machines have had the only current replica of some copyset, if that is known.

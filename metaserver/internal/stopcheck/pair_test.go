@@ -53,6 +53,10 @@ func TestPair(t *testing.T) {
 		"after a restore": {func(c *Cluster) {
 			c.Copysets[0].Record.Pair = &placement.PairRecord{}
 		}, "chunkserver 2 is catching up", "chunkserver 1 is catching up", true},
+		"m1 is down, and m2 is outdated": {change: func(c *Cluster) {
+			takeOver(c, placement.Learner)
+			c.Chunkservers[1] = daemon("chunkserver", 1, down)
+		}, m1: since + "the replica on chunkserver 2 is not current, and the other one is not working", m2: "chunkserver 1 on m1 is not working"},
 		"m2 was removed": {change: func(c *Cluster) {
 			takeOver(c, placement.Learner)
 			for _, s := range c.Copysets {
