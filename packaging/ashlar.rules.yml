@@ -449,7 +449,7 @@ groups:
         labels: {id: pool-without-takeover, severity: warning}
         annotations:
           summary: "A pool with two replicas may not survive the loss of a machine"
-          description: "Add a machine for the metadata in another zone (ashlar machine token). It needs no disks. Run ashlar cluster status for the details."
+          description: "Add a machine for the metadata in another zone (ashlar machine token --roles metaserver). It needs no disks. Run ashlar cluster status for the details."
       - alert: AshlarGatewayDown
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"gateway-down\"}) > 0"
         for: 2m

@@ -353,7 +353,7 @@ var (
 	NoTakeover = row(Kind{
 		ID: "pool-without-takeover", Severity: Warning, Title: "A pool with two replicas may not survive the loss of a machine",
 		Text: "Pool {pool} has two replicas, and needs the metadata in three zones for one of them to continue alone. But {cause}.",
-	}, action.Format("Add a machine for the metadata in another zone (%s). It needs no disks.", action.MachineToken))
+	}, action.Format("Add a machine for the metadata in another zone (%s). It needs no disks.", action.WitnessToken))
 )
 
 // Gateways and hosts.

@@ -5,6 +5,7 @@ package machines
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -246,4 +247,18 @@ func TestFaultTwoReplicasRecovery(t *testing.T) {
 	c.awaitRedundancy()
 	cutPower(survivor)
 	c.verify("the loss of the former survivor", anyPause)
+}
+
+// TestFaultTwoReplicasSalvage: a machine and the witness are lost. The recovery and the short status name the salvage that is left.
+func TestFaultTwoReplicasSalvage(t *testing.T) {
+	c := newWitnessCluster(t, 0)
+	survivor := c.storage[1]
+	survivor.run("ashlar volume create db --size 64M")
+	cutPower(c.witness, c.storage[0])
+	survivor.awaitOutput("ashlar cluster status --timeout 5s", `(?s)no quorum.*ashlar\s+recover`)
+	if out := survivor.run("ashlar recover --yes"); !strings.Contains(out, "I/O still waits") || !strings.Contains(out, "ashlar cluster salvage --lost 1") {
+		t.Errorf("the recovery prints:\n%s", out)
+	}
+	survivor.awaitOutput("ashlar status", `(?s)only a salvage resumes I/O.*Ok to stop: +no machine now \(ashlar machine ok-to-stop m2`)
+	survivor.run("ashlar cluster salvage --lost 1 --apply --yes")
 }

@@ -5,15 +5,19 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/outage"
 	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
+	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
 
 const recoverCommandHelp = `.
@@ -208,6 +212,7 @@ func (r *recoverRun) apply(ctx context.Context) error {
 		}
 		r.out.Restore = result
 	}
+	p.Next = slices.Concat(stillStopped(inv.settledStatus(ctx)), p.Next)
 	if claims := setup.ClaimCommands(ctx, inv.Admin); len(claims) > 0 {
 		p.Next = append(p.Next, setup.ClaimAdvice+" "+strings.Join(claims, "; "))
 	}
@@ -220,4 +225,21 @@ func (r *recoverRun) apply(ctx context.Context) error {
 		}
 		writeList(w, "Next:", p.Next)
 	})
+}
+
+// settleMax bounds the wait for a metaserver that cannot tell yet which machines are down.
+const settleMax = 30 * time.Second
+
+// settledStatus returns the status once the metaserver knows which machines are down, or nil if that takes too long.
+func (inv *invocation) settledStatus(ctx context.Context) (s *metav1.ClusterStatusReply) {
+	ctx, cancel := context.WithTimeout(ctx, settleMax)
+	defer cancel()
+	err := wait.Until(ctx, time.Second, func() (done bool, err error) {
+		s, err = inv.Admin.ClusterStatus(ctx, &metav1.ClusterStatusRequest{})
+		return !slices.ContainsFunc(s.GetAlarms(), func(a *metav1.Alarm) bool { return a.GetId() == alarm.Young.ID }), err
+	})
+	if err != nil {
+		return nil // the next steps end with the status anyway
+	}
+	return s
 }

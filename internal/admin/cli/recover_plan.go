@@ -193,18 +193,34 @@ func planForLostDisks(s *metav1.ClusterStatusReply) *recoveryPlan {
 		if steps := harmlessSteps(a); a.GetId() == alarm.NoQuorum.ID && len(steps) > 0 {
 			p.TryFirst = append(steps, "If the disks are running and report no errors, repair the network between their machines.")
 		}
-		for _, command := range a.GetActions() {
-			line := "Only if those disks are lost for good, see what a salvage would give up: ashlar " +
-				strings.Join(append([]string{command.GetCommand()}, command.GetArguments()...), " ")
-			if command.GetCommand() == "cluster salvage" && !slices.Contains(p.Next, line) {
-				p.Next = append(p.Next, line)
-			}
-		}
 	}
-	if len(p.Next) == 0 {
+	if p.Next = salvageSteps(s); len(p.Next) == 0 {
 		p.Next = []string{"Run ashlar status, which says what to do."}
 	}
 	return p
+}
+
+// salvageSteps returns a step for each salvage that a status proposes.
+func salvageSteps(s *metav1.ClusterStatusReply) (out []string) {
+	for _, a := range s.GetAlarms() {
+		for _, command := range a.GetActions() {
+			line := "Only if those disks are lost for good, see what a salvage would give up: ashlar " +
+				strings.Join(append([]string{command.GetCommand()}, command.GetArguments()...), " ")
+			if command.GetCommand() == "cluster salvage" && !slices.Contains(out, line) {
+				out = append(out, line)
+			}
+		}
+	}
+	return out
+}
+
+// stillStopped returns the first steps after a recovery that has left data without enough disks. s may be nil.
+func stillStopped(s *metav1.ClusterStatusReply) []string {
+	salvages := salvageSteps(s)
+	if s.GetCopysetsWithoutQuorum() == 0 || len(salvages) == 0 {
+		return nil
+	}
+	return append([]string{"I/O still waits for disks that are down. Bring them back if you can, which loses nothing: ashlar status names them."}, salvages...)
 }
 
 // harmlessSteps returns the steps of an alarm's remedy before the first that gives something up.

@@ -98,3 +98,15 @@ func TestPlanRecovery(t *testing.T) {
 		}
 	}
 }
+
+// TestStillStopped: a recovery of the metadata names the salvage only if I/O needs one.
+func TestStillStopped(t *testing.T) {
+	s := &metav1.ClusterStatusReply{Alarms: []*metav1.Alarm{{Actions: []*metav1.Action{{Command: "cluster salvage", Arguments: []string{"--lost", "1"}}}}}}
+	if got := append(stillStopped(s), stillStopped(nil)...); len(got) > 0 {
+		t.Errorf("while I/O continues, the steps are %q", got)
+	}
+	s.CopysetsWithoutQuorum = 5
+	if got := stillStopped(s); len(got) != 2 || !strings.HasPrefix(got[0], "I/O still waits") || !strings.HasSuffix(got[1], "ashlar cluster salvage --lost 1") {
+		t.Errorf("the steps are %q", got)
+	}
+}

@@ -188,7 +188,7 @@ func (r *run) planDisks(ctx context.Context, p *plan, questions bool) (err error
 	case questions:
 		err = r.askDisks(ctx, p.returned)
 	case len(r.Disks) == 0 && len(cfg.Disks) == 0:
-		err = noDisk(ctx)
+		err = noDisk(ctx, r.Token != nil)
 	case len(r.Disks) == 0:
 		for _, d := range cfg.Disks {
 			r.Disks = append(r.Disks, d.Dir)

@@ -52,7 +52,7 @@ func (r *run) askDisks(ctx context.Context, returned returnedDisks) error {
 	}
 	r.Disks = strings.Fields(answer)
 	if len(r.Disks) == 0 {
-		return noDisk(ctx)
+		return noDisk(ctx, r.Token != nil)
 	}
 	devices := slices.DeleteFunc(slices.Clone(r.Disks), func(path string) bool {
 		info, err := os.Stat(path)
@@ -72,7 +72,7 @@ func (r *run) askDisks(ctx context.Context, returned returnedDisks) error {
 }
 
 // noDisk returns the error for a machine without a disk.
-func noDisk(ctx context.Context) error {
+func noDisk(ctx context.Context, joining bool) error {
 	var free []string
 	for _, d := range blankDevices(ctx) {
 		free = append(free, d.Path+" ("+format.Size(uint64(d.Size))+")")
@@ -80,6 +80,9 @@ func noDisk(ctx context.Context) error {
 	text := `this machine needs a disk: add "--disk DIR" for a mounted file system, or "--disk DEVICE --format" for an empty device`
 	if len(free) > 0 {
 		text += ", such as " + strings.Join(free, " or ")
+	}
+	if joining {
+		text += `. For a witness, which needs no disk, use the join command of "ashlar machine token --roles metaserver"`
 	}
 	return errors.New(text)
 }

@@ -54,6 +54,8 @@ func (p *problems) etcdMemberProblems(v *etcdmembers.View) {
 		a := alarm.EtcdNotRedundant.Raise(alarm.With{"machines": strings.Join(voters, " or ")})
 		if staying := slices.DeleteFunc(slices.Clone(v.Members), func(m etcdmembers.Member) bool { return m.Gone }); len(staying)+len(v.Spares) >= etcdmembers.Wanted {
 			a = a.WithRemedy(action.Words("The cluster is adding copies. They count once all three are running and have caught up."))
+		} else if e := v.Exposure(); !e.Unknown && len(p.pairPools()) > 0 {
+			a = a.WithRemedy(p.thirdVoterRemedy(e)...)
 		}
 		p.out = append(p.out, a)
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -33,7 +34,7 @@ func Pools(v *clusterview.View) []*metav1.Pool {
 // poolWarnings returns what a pool lacks for its replica count. stored is the size of one replica of its data.
 func (p *cluster) poolWarnings(m *metav1.Pool, stored uint64) (out []string) {
 	if have, need := len(m.Zones), int(m.Replicas); have < need {
-		out = append(out, zonesLacking(m.Name, have, need))
+		out = append(out, p.zonesLacking(m.Name, have, need).Plain())
 	}
 	if p.young && slices.ContainsFunc(p.Cluster.Chunkservers, func(c topology.Chunkserver) bool { return c.Pool == m.Name && !c.Heard }) {
 		return append(out, "This metaserver has just become active, and the usable space lacks the disks that have not reported yet.")
@@ -46,7 +47,14 @@ func (p *cluster) poolWarnings(m *metav1.Pool, stored uint64) (out []string) {
 }
 
 // zonesLacking says that a pool has fewer zones than replicas, and what to do.
-func zonesLacking(pool string, have, need int) string {
-	return fmt.Sprintf("Pool %q has working disks in %d %s, and needs %d for its replicas. Add disks to this pool in %d more %s.",
-		pool, have, one(have, "zone", "zones"), need, need-have, one(need-have, "zone", "zones"))
+func (p *cluster) zonesLacking(pool string, have, need int) action.Text {
+	lack := action.Words(fmt.Sprintf("Pool %q has working disks in %d %s, and needs %d for its replicas.", pool, have, one(have, "zone", "zones"), need))
+	advice, two := p.twoZonesAdvice(pool, need)
+	switch {
+	case !two:
+		advice = action.Format("Add disks to this pool in %d more %s.", need-have, one(need-have, "zone", "zones"))
+	case have < 2:
+		advice = action.Format("%s Then add disks to this pool in each zone that has none.", advice)
+	}
+	return action.Format("%s %s", lack, advice)
 }

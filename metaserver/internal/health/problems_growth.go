@@ -69,20 +69,7 @@ func (p *cluster) witnessRemedy(pool topology.Pool, zones []string) action.Remed
 	if pool.Replicas != 1 || slices.ContainsFunc(p.Cluster.Chunkservers, elsewhere) { // that disk may only be restarting
 		return nil
 	}
-	var etcdZones []string
-	var witness *metav1.Machine
-	for _, m := range p.Machines() {
-		runsEtcd := slices.ContainsFunc(m.GetKnownDaemons(), func(d *metav1.MachineDaemon) bool { return d.GetRole() == clusterview.RoleEtcd })
-		if !runsEtcd || !m.GetSupervised() || m.GetLeaving() || m.GetZone() == "" {
-			continue
-		}
-		etcdZones = append(etcdZones, m.GetZone())
-		if inventory.OnlyMetaserver(m.GetRoles()) && !slices.Contains(zones, m.GetZone()) {
-			witness = m
-		}
-	}
-	slices.Sort(etcdZones)
-	switch lack := etcdmembers.Wanted - len(slices.Compact(etcdZones)); {
+	switch witness, lack := p.witnessBeside(zones); {
 	case len(zones) == 2 && witness != nil && lack <= 0:
 		return action.Remedy{
 			action.Format("Choose 2 replicas, which the disks in two zones and the witness %s allow: %s.", witness.GetName(), action.PoolReplicas.With(pool.Name, 2)),
@@ -96,6 +83,39 @@ func (p *cluster) witnessRemedy(pool topology.Pool, zones []string) action.Remed
 			action.MachineToken, witness.GetName())}
 	}
 	return nil
+}
+
+// witnessBeside returns a witness outside the zones, or nil, and the number of zones that etcd lacks for two replicas.
+func (p *cluster) witnessBeside(zones []string) (witness *metav1.Machine, lack int) {
+	var etcdZones []string
+	for _, m := range p.Machines() {
+		runsEtcd := slices.ContainsFunc(m.GetKnownDaemons(), func(d *metav1.MachineDaemon) bool { return d.GetRole() == clusterview.RoleEtcd })
+		if !runsEtcd || !m.GetSupervised() || m.GetLeaving() || m.GetZone() == "" {
+			continue
+		}
+		etcdZones = append(etcdZones, m.GetZone())
+		if inventory.OnlyMetaserver(m.GetRoles()) && !slices.Contains(zones, m.GetZone()) {
+			witness = m
+		}
+	}
+	return witness, etcdmembers.Wanted - len(distinct(etcdZones))
+}
+
+// twoZonesAdvice returns how a new pool can do with two replicas, if it wants more and the cluster has disks in only two zones.
+func (p *cluster) twoZonesAdvice(pool string, replicas int) (advice action.Text, ok bool) {
+	zones := p.diskZones()
+	if replicas <= 2 || len(zones) != 2 || slices.ContainsFunc(p.Cluster.Copysets, func(c topology.Copyset) bool { return c.Record.Pool == pool }) {
+		return advice, false
+	}
+	choose := action.PoolReplicas.With(pool, 2)
+	switch witness, lack := p.witnessBeside(zones); {
+	case witness != nil && lack <= 0:
+		return action.Format("The cluster has disks in two zones and the witness %s, so choose 2 replicas (%s).", witness.GetName(), choose), true
+	case lack == 1:
+		return action.Format("The cluster has disks in only two zones. Add a machine with disks (%s), or add a witness (%s) and choose 2 replicas (%s).",
+			action.MachineToken, action.WitnessToken.If(action.Otherwise), choose.If(action.Otherwise)), true
+	}
+	return advice, false
 }
 
 // defaultPool is the pool of a chunkserver that names none.

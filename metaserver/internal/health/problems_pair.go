@@ -7,6 +7,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/etcdmembers"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
@@ -21,9 +22,28 @@ func (p *problems) pairProblems() {
 	if e := p.m.EtcdMembers.Exposure(); e.Cause != "" && !e.Unknown {
 		for _, pool := range p.pairPools() {
 			p.raise(alarm.NoTakeover, alarm.With{"pool": pool, "cause": e.Cause})
-			p.advise(e.Remedy)
+			p.advise(p.thirdVoterRemedy(e))
 		}
 	}
+}
+
+// thirdVoterRemedy says how a cluster with two replicas gets its metadata into three zones. A witness comes only after the
+// machines with disks.
+func (p *cluster) thirdVoterRemedy(e etcdmembers.Exposure) action.Remedy {
+	if !e.Ending && len(p.diskZones()) < 2 {
+		return action.Remedy{action.Format("Add a machine with disks, in a zone of its own (%s).", action.MachineToken)}
+	}
+	return e.Remedy
+}
+
+// diskZones returns the zones with disks that are to stay, in any pool and state.
+func (p *cluster) diskZones() (zones []string) {
+	for _, c := range p.Cluster.Chunkservers {
+		if !c.Draining {
+			zones = append(zones, c.Zone)
+		}
+	}
+	return distinct(zones)
 }
 
 // pairPools returns the names of the pools with two replicas.
@@ -148,8 +168,11 @@ func (p *cluster) withOnlyCurrent(steps action.Remedy, copysets []topology.Copys
 			waiting = append(waiting, c)
 		}
 	}
-	if len(needed) == 0 || steps.Empty() {
+	if steps.Empty() {
 		return steps
+	}
+	if len(needed) == 0 {
+		return p.withUnconfirmed(steps, copysets)
 	}
 	needed = ascending(needed)
 	why := action.Format("I/O waits for %s, which %s the only current copy.", p.disksOn(needed...), one(len(needed), "has", "have"))
@@ -157,6 +180,20 @@ func (p *cluster) withOnlyCurrent(steps action.Remedy, copysets []topology.Copys
 		why = action.Format("%s A salvage from the other replica would lose the writes since %s.", why, clockTime(since))
 	}
 	return slices.Concat(action.Remedy{action.Format("%s %s", steps[0], why)}, steps[1:])
+}
+
+// withUnconfirmed adds to the remedy for stopped copysets that no takeover will come, if one of two replicas has not reported
+// since a restore of the metadata.
+func (p *cluster) withUnconfirmed(steps action.Remedy, copysets []topology.Copyset) action.Remedy {
+	unconfirmed := func(c topology.Copyset) bool {
+		return c.Record.Pair != nil && len(c.Record.Current()) == 0 && c.Live > 0 && !c.Diverged()
+	}
+	if !slices.ContainsFunc(copysets, unconfirmed) {
+		return steps
+	}
+	first := action.Format("%s After a recovery of the metadata, one of two replicas cannot take over, because it may be outdated. "+
+		"If the other is lost, only a salvage resumes I/O.", steps[0])
+	return slices.Concat(action.Remedy{first}, steps[1:])
 }
 
 // cutRemedy returns the remedy for stopped copysets whose two replicas both work, and so do not reach each other. It applies
@@ -199,7 +236,7 @@ func (x *impact) addOneCopy(weak []topology.Copyset, disks []layout.ChunkserverI
 		x.describe(x.volumesIn(alone), "%s has"+rest, "%s have"+rest, clockTime(x.OneCopySince(alone...)))
 		return
 	}
-	if pools := x.pairPools(); len(pools) > 0 && x.alarms.has(alarm.EtcdSilent, alarm.NoTakeover) {
+	if pools := x.pairPools(); len(pools) > 0 && x.alarms.has(alarm.EtcdSilent, alarm.NoTakeover) && !x.alarms.has(alarm.NoQuorum) {
 		x.say(fmt.Sprintf("If another machine fails, I/O in %s may stop.", phrase("pool", pools)))
 	}
 }

@@ -23,7 +23,7 @@ func pairStatus(change func(*topology.Copyset, *Input)) *metav1.ClusterStatusRep
 		Reports: map[layout.ChunkserverID]*placement.ReplicaReport{},
 	}
 	for _, id := range []layout.ChunkserverID{1, 2} {
-		v.Chunkservers = append(v.Chunkservers, topology.Chunkserver{ChunkserverRecord: topology.ChunkserverRecord{ID: id}, Up: true})
+		v.Chunkservers = append(v.Chunkservers, topology.Chunkserver{ChunkserverRecord: topology.ChunkserverRecord{ID: id, Zone: id.String()}, Up: true})
 		cl.Servers[id] = &placement.Server{ID: id, Up: true}
 		s.Record.Peers = append(s.Record.Peers, placement.Peer{ID: layout.PeerID(10 + id), Chunkserver: id})
 		s.Reports[id] = &placement.ReplicaReport{Peer: layout.PeerID(10 + id)}

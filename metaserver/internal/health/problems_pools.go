@@ -80,7 +80,7 @@ func (p *cluster) noCopysetsRemedy() action.Remedy {
 	for _, pool := range p.Cluster.Pools {
 		if have := len(p.Zones(pool.Name)); have > 0 && have < pool.Replicas {
 			return action.Remedy{
-				action.Words(zonesLacking(pool.Name, have, pool.Replicas)),
+				p.zonesLacking(pool.Name, have, pool.Replicas),
 				action.Format("Or lower the replica count (%s).", action.PoolReplicas.With(pool.Name, have-1+have%2).If(action.Otherwise)),
 			}
 		}
@@ -108,7 +108,7 @@ func (p *cluster) poolNotes() (out []action.Text) {
 			continue
 		}
 		if have := len(p.Zones(pool.Name)); have < pool.Replicas {
-			out = append(out, action.Words(zonesLacking(pool.Name, have, pool.Replicas)))
+			out = append(out, p.zonesLacking(pool.Name, have, pool.Replicas))
 		}
 	}
 	return first(out, listMax)

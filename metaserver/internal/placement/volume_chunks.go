@@ -136,8 +136,7 @@ func spreadWidth(eligible []Candidate) int {
 func PlaceChunks(pool string, candidates []Candidate, known bool, chunks, chunkSize uint32, rnd *rand.Rand) ([]layout.CopysetID, error) {
 	switch {
 	case !known:
-		return nil, apierr.New(apierr.NotFound, "there is no pool %q: a pool is created when its first chunkserver registers (see ashlar "+
-			"chunkserver list)", pool)
+		return nil, apierr.New(apierr.NotFound, "there is no pool %q with disks: see ashlar pool list and ashlar disk list", pool)
 	case len(candidates) == 0:
 		return nil, apierr.New(apierr.Precondition, "pool %q has no copysets yet: they are created when chunkservers in enough different zones "+
 			"have registered (see ashlar cluster status)", pool)
