@@ -102,7 +102,7 @@ func newRoot() *cobra.Command {
 			continue
 		}
 		if c.Name() == "machine" {
-			c.AddCommand(machine.Command(), diskagent.Command())
+			c.AddCommand(machine.Command(), machine.BeforeStopCommand(), diskagent.Command())
 		}
 		root.AddCommand(c)
 	}

@@ -46,6 +46,7 @@ func TestPackagingUnit(t *testing.T) {
 	for _, want := range []string{
 		"ExecStart=/usr/bin/ashlar machine run", "ConditionPathExists=" + machine.DefaultFile, "User=" + systemd.User, "Type=notify", "KillMode=mixed",
 		"OOMPolicy=continue", "ProtectSystem=strict", "NoNewPrivileges=yes", "AmbientCapabilities=CAP_SYS_NICE",
+		"ExecStop=-+/usr/bin/ashlar machine " + machine.BeforeStopCommand().Name(), "NotifyAccess=exec",
 	} {
 		if !strings.Contains(unit, "\n"+want+"\n") {
 			t.Errorf("the unit lacks %s", want)
@@ -58,7 +59,7 @@ func TestPackagingUnit(t *testing.T) {
 	}
 	testenv.Need(t, "systemd-analyze")
 	file := filepath.Join(t.TempDir(), systemd.Unit)
-	if err := os.WriteFile(file, []byte(strings.Replace(unit, "/usr/bin/ashlar", "/bin/true", 1)), 0o644); err != nil {
+	if err := os.WriteFile(file, []byte(strings.ReplaceAll(unit, "/usr/bin/ashlar", "/bin/true")), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	// An unknown key is only a warning.

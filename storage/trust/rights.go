@@ -246,6 +246,7 @@ var methods = map[string]Right{
 	metav1.Trust_Renew_FullMethodName:             machines,
 	metav1.Trust_Follow_FullMethodName:            machines,
 	metav1.Trust_ReportMachine_FullMethodName:     machines,
+	metav1.Trust_CheckReboot_FullMethodName:       machines,
 	metav1.Trust_ReportDisks_FullMethodName:       machines,
 	metav1.Trust_SendFiles_FullMethodName:         machines,
 	metav1.Trust_ShowTrust_FullMethodName:         view,

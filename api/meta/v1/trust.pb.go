@@ -2910,6 +2910,106 @@ func (x *AuditEntry) GetRequest() string {
 	return ""
 }
 
+type CheckRebootRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckRebootRequest) Reset() {
+	*x = CheckRebootRequest{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckRebootRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckRebootRequest) ProtoMessage() {}
+
+func (x *CheckRebootRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckRebootRequest.ProtoReflect.Descriptor instead.
+func (*CheckRebootRequest) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{44}
+}
+
+type CheckRebootReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// catch_up is a sentence about what a reboot would interrupt before a replica has caught up. It is empty if there is no
+	// such replica.
+	CatchUp string `protobuf:"bytes,1,opt,name=catch_up,json=catchUp,proto3" json:"catch_up,omitempty"`
+	// unsure means that reports are missing, so that there may be one.
+	Unsure bool `protobuf:"varint,2,opt,name=unsure,proto3" json:"unsure,omitempty"`
+	// seconds_left is the estimated time of the catch-up, or 0 if it is not known.
+	SecondsLeft   uint64 `protobuf:"varint,3,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckRebootReply) Reset() {
+	*x = CheckRebootReply{}
+	mi := &file_api_meta_v1_trust_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckRebootReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckRebootReply) ProtoMessage() {}
+
+func (x *CheckRebootReply) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_trust_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckRebootReply.ProtoReflect.Descriptor instead.
+func (*CheckRebootReply) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_trust_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *CheckRebootReply) GetCatchUp() string {
+	if x != nil {
+		return x.CatchUp
+	}
+	return ""
+}
+
+func (x *CheckRebootReply) GetUnsure() bool {
+	if x != nil {
+		return x.Unsure
+	}
+	return false
+}
+
+func (x *CheckRebootReply) GetSecondsLeft() uint64 {
+	if x != nil {
+		return x.SecondsLeft
+	}
+	return 0
+}
+
 var File_api_meta_v1_trust_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_trust_proto_rawDesc = "" +
@@ -3121,11 +3221,16 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x06caller\x18\x03 \x01(\tR\x06caller\x12\x18\n" +
 	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04call\x18\x05 \x01(\tR\x04call\x12\x18\n" +
-	"\arequest\x18\x06 \x01(\tR\arequest*>\n" +
+	"\arequest\x18\x06 \x01(\tR\arequest\"\x14\n" +
+	"\x12CheckRebootRequest\"h\n" +
+	"\x10CheckRebootReply\x12\x19\n" +
+	"\bcatch_up\x18\x01 \x01(\tR\acatchUp\x12\x16\n" +
+	"\x06unsure\x18\x02 \x01(\bR\x06unsure\x12!\n" +
+	"\fseconds_left\x18\x03 \x01(\x04R\vsecondsLeft*>\n" +
 	"\x06Access\x12\x0f\n" +
 	"\vACCESS_OPEN\x10\x00\x12\x10\n" +
 	"\fACCESS_MIXED\x10\x01\x12\x11\n" +
-	"\rACCESS_CLOSED\x10\x022\xab\x12\n" +
+	"\rACCESS_CLOSED\x10\x022\x80\x13\n" +
 	"\x05Trust\x12>\n" +
 	"\x04Init\x12\x1b.ashlar.meta.v1.InitRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12>\n" +
 	"\x04Join\x12\x1b.ashlar.meta.v1.JoinRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12M\n" +
@@ -3133,6 +3238,7 @@ const file_api_meta_v1_trust_proto_rawDesc = "" +
 	"\x05Renew\x12\x1c.ashlar.meta.v1.RenewRequest\x1a\x19.ashlar.meta.v1.JoinReply\x12D\n" +
 	"\x06Follow\x12\x1d.ashlar.meta.v1.FollowRequest\x1a\x1b.ashlar.meta.v1.FollowReply\x12Y\n" +
 	"\rReportMachine\x12$.ashlar.meta.v1.ReportMachineRequest\x1a\".ashlar.meta.v1.ReportMachineReply\x12S\n" +
+	"\vCheckReboot\x12\".ashlar.meta.v1.CheckRebootRequest\x1a .ashlar.meta.v1.CheckRebootReply\x12S\n" +
 	"\vReportDisks\x12\".ashlar.meta.v1.ReportDisksRequest\x1a .ashlar.meta.v1.ReportDisksReply\x12M\n" +
 	"\tSendFiles\x12 .ashlar.meta.v1.SendFilesRequest\x1a\x1e.ashlar.meta.v1.SendFilesReply\x12I\n" +
 	"\tShowTrust\x12 .ashlar.meta.v1.ShowTrustRequest\x1a\x1a.ashlar.meta.v1.TrustReply\x12G\n" +
@@ -3173,7 +3279,7 @@ func file_api_meta_v1_trust_proto_rawDescGZIP() []byte {
 }
 
 var file_api_meta_v1_trust_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_meta_v1_trust_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
+var file_api_meta_v1_trust_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_api_meta_v1_trust_proto_goTypes = []any{
 	(Access)(0),                       // 0: ashlar.meta.v1.Access
 	(*TrustState)(nil),                // 1: ashlar.meta.v1.TrustState
@@ -3220,59 +3326,61 @@ var file_api_meta_v1_trust_proto_goTypes = []any{
 	(*ListAuditRequest)(nil),          // 42: ashlar.meta.v1.ListAuditRequest
 	(*ListAuditReply)(nil),            // 43: ashlar.meta.v1.ListAuditReply
 	(*AuditEntry)(nil),                // 44: ashlar.meta.v1.AuditEntry
-	nil,                               // 45: ashlar.meta.v1.TrustState.ChunkserversEntry
-	(*SealedDiskKey)(nil),             // 46: ashlar.meta.v1.SealedDiskKey
-	(*Revocations)(nil),               // 47: ashlar.meta.v1.Revocations
-	(*SealKeyIDs)(nil),                // 48: ashlar.meta.v1.SealKeyIDs
-	(*RevocationsReport)(nil),         // 49: ashlar.meta.v1.RevocationsReport
-	(*ClusterAddresses)(nil),          // 50: ashlar.meta.v1.ClusterAddresses
-	(*SealKeys)(nil),                  // 51: ashlar.meta.v1.SealKeys
-	(*PresentedDisk)(nil),             // 52: ashlar.meta.v1.PresentedDisk
-	(*MachineDaemon)(nil),             // 53: ashlar.meta.v1.MachineDaemon
-	(*MachineDisk)(nil),               // 54: ashlar.meta.v1.MachineDisk
-	(*Maintenance)(nil),               // 55: ashlar.meta.v1.Maintenance
-	(*MachineDrain)(nil),              // 56: ashlar.meta.v1.MachineDrain
-	(*SystemDisk)(nil),                // 57: ashlar.meta.v1.SystemDisk
-	(*CheckJoinRequest)(nil),          // 58: ashlar.meta.v1.CheckJoinRequest
-	(*ReportMachineRequest)(nil),      // 59: ashlar.meta.v1.ReportMachineRequest
-	(*ReportDisksRequest)(nil),        // 60: ashlar.meta.v1.ReportDisksRequest
-	(*SendFilesRequest)(nil),          // 61: ashlar.meta.v1.SendFilesRequest
-	(*RotateSealKeyRequest)(nil),      // 62: ashlar.meta.v1.RotateSealKeyRequest
-	(*ShowSealKeyRequest)(nil),        // 63: ashlar.meta.v1.ShowSealKeyRequest
-	(*CreateDiskKeyRequest)(nil),      // 64: ashlar.meta.v1.CreateDiskKeyRequest
-	(*DiskPassphraseRequest)(nil),     // 65: ashlar.meta.v1.DiskPassphraseRequest
-	(*CheckJoinReply)(nil),            // 66: ashlar.meta.v1.CheckJoinReply
-	(*ReportMachineReply)(nil),        // 67: ashlar.meta.v1.ReportMachineReply
-	(*ReportDisksReply)(nil),          // 68: ashlar.meta.v1.ReportDisksReply
-	(*SendFilesReply)(nil),            // 69: ashlar.meta.v1.SendFilesReply
-	(*SealKeyReply)(nil),              // 70: ashlar.meta.v1.SealKeyReply
-	(*CreateDiskKeyReply)(nil),        // 71: ashlar.meta.v1.CreateDiskKeyReply
-	(*DiskPassphraseReply)(nil),       // 72: ashlar.meta.v1.DiskPassphraseReply
+	(*CheckRebootRequest)(nil),        // 45: ashlar.meta.v1.CheckRebootRequest
+	(*CheckRebootReply)(nil),          // 46: ashlar.meta.v1.CheckRebootReply
+	nil,                               // 47: ashlar.meta.v1.TrustState.ChunkserversEntry
+	(*SealedDiskKey)(nil),             // 48: ashlar.meta.v1.SealedDiskKey
+	(*Revocations)(nil),               // 49: ashlar.meta.v1.Revocations
+	(*SealKeyIDs)(nil),                // 50: ashlar.meta.v1.SealKeyIDs
+	(*RevocationsReport)(nil),         // 51: ashlar.meta.v1.RevocationsReport
+	(*ClusterAddresses)(nil),          // 52: ashlar.meta.v1.ClusterAddresses
+	(*SealKeys)(nil),                  // 53: ashlar.meta.v1.SealKeys
+	(*PresentedDisk)(nil),             // 54: ashlar.meta.v1.PresentedDisk
+	(*MachineDaemon)(nil),             // 55: ashlar.meta.v1.MachineDaemon
+	(*MachineDisk)(nil),               // 56: ashlar.meta.v1.MachineDisk
+	(*Maintenance)(nil),               // 57: ashlar.meta.v1.Maintenance
+	(*MachineDrain)(nil),              // 58: ashlar.meta.v1.MachineDrain
+	(*SystemDisk)(nil),                // 59: ashlar.meta.v1.SystemDisk
+	(*CheckJoinRequest)(nil),          // 60: ashlar.meta.v1.CheckJoinRequest
+	(*ReportMachineRequest)(nil),      // 61: ashlar.meta.v1.ReportMachineRequest
+	(*ReportDisksRequest)(nil),        // 62: ashlar.meta.v1.ReportDisksRequest
+	(*SendFilesRequest)(nil),          // 63: ashlar.meta.v1.SendFilesRequest
+	(*RotateSealKeyRequest)(nil),      // 64: ashlar.meta.v1.RotateSealKeyRequest
+	(*ShowSealKeyRequest)(nil),        // 65: ashlar.meta.v1.ShowSealKeyRequest
+	(*CreateDiskKeyRequest)(nil),      // 66: ashlar.meta.v1.CreateDiskKeyRequest
+	(*DiskPassphraseRequest)(nil),     // 67: ashlar.meta.v1.DiskPassphraseRequest
+	(*CheckJoinReply)(nil),            // 68: ashlar.meta.v1.CheckJoinReply
+	(*ReportMachineReply)(nil),        // 69: ashlar.meta.v1.ReportMachineReply
+	(*ReportDisksReply)(nil),          // 70: ashlar.meta.v1.ReportDisksReply
+	(*SendFilesReply)(nil),            // 71: ashlar.meta.v1.SendFilesReply
+	(*SealKeyReply)(nil),              // 72: ashlar.meta.v1.SealKeyReply
+	(*CreateDiskKeyReply)(nil),        // 73: ashlar.meta.v1.CreateDiskKeyReply
+	(*DiskPassphraseReply)(nil),       // 74: ashlar.meta.v1.DiskPassphraseReply
 }
 var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.TrustState.access:type_name -> ashlar.meta.v1.Access
-	45, // 1: ashlar.meta.v1.TrustState.chunkservers:type_name -> ashlar.meta.v1.TrustState.ChunkserversEntry
+	47, // 1: ashlar.meta.v1.TrustState.chunkservers:type_name -> ashlar.meta.v1.TrustState.ChunkserversEntry
 	2,  // 2: ashlar.meta.v1.TrustState.user_credentials:type_name -> ashlar.meta.v1.UserCredentials
 	3,  // 3: ashlar.meta.v1.TrustState.grace:type_name -> ashlar.meta.v1.ExpiryGrace
-	46, // 4: ashlar.meta.v1.TrustState.disk_key:type_name -> ashlar.meta.v1.SealedDiskKey
-	47, // 5: ashlar.meta.v1.TrustState.revocations:type_name -> ashlar.meta.v1.Revocations
-	48, // 6: ashlar.meta.v1.FollowRequest.seal_key_ids:type_name -> ashlar.meta.v1.SealKeyIDs
-	49, // 7: ashlar.meta.v1.FollowRequest.revocations:type_name -> ashlar.meta.v1.RevocationsReport
+	48, // 4: ashlar.meta.v1.TrustState.disk_key:type_name -> ashlar.meta.v1.SealedDiskKey
+	49, // 5: ashlar.meta.v1.TrustState.revocations:type_name -> ashlar.meta.v1.Revocations
+	50, // 6: ashlar.meta.v1.FollowRequest.seal_key_ids:type_name -> ashlar.meta.v1.SealKeyIDs
+	51, // 7: ashlar.meta.v1.FollowRequest.revocations:type_name -> ashlar.meta.v1.RevocationsReport
 	1,  // 8: ashlar.meta.v1.FollowReply.trust:type_name -> ashlar.meta.v1.TrustState
-	50, // 9: ashlar.meta.v1.FollowReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
-	51, // 10: ashlar.meta.v1.FollowReply.seal_keys:type_name -> ashlar.meta.v1.SealKeys
+	52, // 9: ashlar.meta.v1.FollowReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
+	53, // 10: ashlar.meta.v1.FollowReply.seal_keys:type_name -> ashlar.meta.v1.SealKeys
 	12, // 11: ashlar.meta.v1.InitRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
 	12, // 12: ashlar.meta.v1.JoinRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
-	52, // 13: ashlar.meta.v1.JoinRequest.disks:type_name -> ashlar.meta.v1.PresentedDisk
+	54, // 13: ashlar.meta.v1.JoinRequest.disks:type_name -> ashlar.meta.v1.PresentedDisk
 	12, // 14: ashlar.meta.v1.RenewRequest.machine:type_name -> ashlar.meta.v1.CertificateRequest
 	1,  // 15: ashlar.meta.v1.JoinReply.trust:type_name -> ashlar.meta.v1.TrustState
 	16, // 16: ashlar.meta.v1.JoinReply.machine:type_name -> ashlar.meta.v1.Machine
-	50, // 17: ashlar.meta.v1.JoinReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
-	53, // 18: ashlar.meta.v1.Machine.known_daemons:type_name -> ashlar.meta.v1.MachineDaemon
-	54, // 19: ashlar.meta.v1.Machine.disks:type_name -> ashlar.meta.v1.MachineDisk
-	55, // 20: ashlar.meta.v1.Machine.maintenance:type_name -> ashlar.meta.v1.Maintenance
-	56, // 21: ashlar.meta.v1.Machine.drain:type_name -> ashlar.meta.v1.MachineDrain
-	57, // 22: ashlar.meta.v1.Machine.system_disks:type_name -> ashlar.meta.v1.SystemDisk
+	52, // 17: ashlar.meta.v1.JoinReply.addresses:type_name -> ashlar.meta.v1.ClusterAddresses
+	55, // 18: ashlar.meta.v1.Machine.known_daemons:type_name -> ashlar.meta.v1.MachineDaemon
+	56, // 19: ashlar.meta.v1.Machine.disks:type_name -> ashlar.meta.v1.MachineDisk
+	57, // 20: ashlar.meta.v1.Machine.maintenance:type_name -> ashlar.meta.v1.Maintenance
+	58, // 21: ashlar.meta.v1.Machine.drain:type_name -> ashlar.meta.v1.MachineDrain
+	59, // 22: ashlar.meta.v1.Machine.system_disks:type_name -> ashlar.meta.v1.SystemDisk
 	0,  // 23: ashlar.meta.v1.SetTrustRequest.access:type_name -> ashlar.meta.v1.Access
 	1,  // 24: ashlar.meta.v1.TrustReply.trust:type_name -> ashlar.meta.v1.TrustState
 	16, // 25: ashlar.meta.v1.ListMachinesReply.machines:type_name -> ashlar.meta.v1.Machine
@@ -3281,64 +3389,66 @@ var file_api_meta_v1_trust_proto_depIdxs = []int32{
 	44, // 28: ashlar.meta.v1.ListAuditReply.entries:type_name -> ashlar.meta.v1.AuditEntry
 	11, // 29: ashlar.meta.v1.Trust.Init:input_type -> ashlar.meta.v1.InitRequest
 	13, // 30: ashlar.meta.v1.Trust.Join:input_type -> ashlar.meta.v1.JoinRequest
-	58, // 31: ashlar.meta.v1.Trust.CheckJoin:input_type -> ashlar.meta.v1.CheckJoinRequest
+	60, // 31: ashlar.meta.v1.Trust.CheckJoin:input_type -> ashlar.meta.v1.CheckJoinRequest
 	14, // 32: ashlar.meta.v1.Trust.Renew:input_type -> ashlar.meta.v1.RenewRequest
 	4,  // 33: ashlar.meta.v1.Trust.Follow:input_type -> ashlar.meta.v1.FollowRequest
-	59, // 34: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
-	60, // 35: ashlar.meta.v1.Trust.ReportDisks:input_type -> ashlar.meta.v1.ReportDisksRequest
-	61, // 36: ashlar.meta.v1.Trust.SendFiles:input_type -> ashlar.meta.v1.SendFilesRequest
-	17, // 37: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
-	18, // 38: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
-	20, // 39: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
-	62, // 40: ashlar.meta.v1.Trust.RotateSealKey:input_type -> ashlar.meta.v1.RotateSealKeyRequest
-	63, // 41: ashlar.meta.v1.Trust.ShowSealKey:input_type -> ashlar.meta.v1.ShowSealKeyRequest
-	7,  // 42: ashlar.meta.v1.Trust.ExportRecoveryKey:input_type -> ashlar.meta.v1.ExportRecoveryKeyRequest
-	9,  // 43: ashlar.meta.v1.Trust.ConfirmRecoveryKey:input_type -> ashlar.meta.v1.ConfirmRecoveryKeyRequest
-	64, // 44: ashlar.meta.v1.Trust.CreateDiskKey:input_type -> ashlar.meta.v1.CreateDiskKeyRequest
-	65, // 45: ashlar.meta.v1.Trust.DiskPassphrase:input_type -> ashlar.meta.v1.DiskPassphraseRequest
-	21, // 46: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
-	23, // 47: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
-	25, // 48: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
-	28, // 49: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
-	29, // 50: ashlar.meta.v1.Trust.SetQuota:input_type -> ashlar.meta.v1.SetQuotaRequest
-	30, // 51: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
-	33, // 52: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
-	35, // 53: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
-	37, // 54: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
-	39, // 55: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
-	41, // 56: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
-	42, // 57: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
-	15, // 58: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
-	15, // 59: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
-	66, // 60: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
-	15, // 61: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
-	5,  // 62: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
-	67, // 63: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
-	68, // 64: ashlar.meta.v1.Trust.ReportDisks:output_type -> ashlar.meta.v1.ReportDisksReply
-	69, // 65: ashlar.meta.v1.Trust.SendFiles:output_type -> ashlar.meta.v1.SendFilesReply
-	19, // 66: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
-	19, // 67: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
-	19, // 68: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
-	70, // 69: ashlar.meta.v1.Trust.RotateSealKey:output_type -> ashlar.meta.v1.SealKeyReply
-	70, // 70: ashlar.meta.v1.Trust.ShowSealKey:output_type -> ashlar.meta.v1.SealKeyReply
-	8,  // 71: ashlar.meta.v1.Trust.ExportRecoveryKey:output_type -> ashlar.meta.v1.ExportRecoveryKeyReply
-	10, // 72: ashlar.meta.v1.Trust.ConfirmRecoveryKey:output_type -> ashlar.meta.v1.ConfirmRecoveryKeyReply
-	71, // 73: ashlar.meta.v1.Trust.CreateDiskKey:output_type -> ashlar.meta.v1.CreateDiskKeyReply
-	72, // 74: ashlar.meta.v1.Trust.DiskPassphrase:output_type -> ashlar.meta.v1.DiskPassphraseReply
-	22, // 75: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
-	24, // 76: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
-	26, // 77: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
-	22, // 78: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
-	27, // 79: ashlar.meta.v1.Trust.SetQuota:output_type -> ashlar.meta.v1.User
-	31, // 80: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
-	34, // 81: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
-	36, // 82: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
-	38, // 83: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
-	40, // 84: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
-	27, // 85: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
-	43, // 86: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
-	58, // [58:87] is the sub-list for method output_type
-	29, // [29:58] is the sub-list for method input_type
+	61, // 34: ashlar.meta.v1.Trust.ReportMachine:input_type -> ashlar.meta.v1.ReportMachineRequest
+	45, // 35: ashlar.meta.v1.Trust.CheckReboot:input_type -> ashlar.meta.v1.CheckRebootRequest
+	62, // 36: ashlar.meta.v1.Trust.ReportDisks:input_type -> ashlar.meta.v1.ReportDisksRequest
+	63, // 37: ashlar.meta.v1.Trust.SendFiles:input_type -> ashlar.meta.v1.SendFilesRequest
+	17, // 38: ashlar.meta.v1.Trust.ShowTrust:input_type -> ashlar.meta.v1.ShowTrustRequest
+	18, // 39: ashlar.meta.v1.Trust.SetTrust:input_type -> ashlar.meta.v1.SetTrustRequest
+	20, // 40: ashlar.meta.v1.Trust.RotateAuthority:input_type -> ashlar.meta.v1.RotateAuthorityRequest
+	64, // 41: ashlar.meta.v1.Trust.RotateSealKey:input_type -> ashlar.meta.v1.RotateSealKeyRequest
+	65, // 42: ashlar.meta.v1.Trust.ShowSealKey:input_type -> ashlar.meta.v1.ShowSealKeyRequest
+	7,  // 43: ashlar.meta.v1.Trust.ExportRecoveryKey:input_type -> ashlar.meta.v1.ExportRecoveryKeyRequest
+	9,  // 44: ashlar.meta.v1.Trust.ConfirmRecoveryKey:input_type -> ashlar.meta.v1.ConfirmRecoveryKeyRequest
+	66, // 45: ashlar.meta.v1.Trust.CreateDiskKey:input_type -> ashlar.meta.v1.CreateDiskKeyRequest
+	67, // 46: ashlar.meta.v1.Trust.DiskPassphrase:input_type -> ashlar.meta.v1.DiskPassphraseRequest
+	21, // 47: ashlar.meta.v1.Trust.InviteMachine:input_type -> ashlar.meta.v1.InviteMachineRequest
+	23, // 48: ashlar.meta.v1.Trust.ListMachines:input_type -> ashlar.meta.v1.ListMachinesRequest
+	25, // 49: ashlar.meta.v1.Trust.RemoveMachine:input_type -> ashlar.meta.v1.RemoveMachineRequest
+	28, // 50: ashlar.meta.v1.Trust.CreateUser:input_type -> ashlar.meta.v1.CreateUserRequest
+	29, // 51: ashlar.meta.v1.Trust.SetQuota:input_type -> ashlar.meta.v1.SetQuotaRequest
+	30, // 52: ashlar.meta.v1.Trust.ListUsers:input_type -> ashlar.meta.v1.ListUsersRequest
+	33, // 53: ashlar.meta.v1.Trust.RemoveUser:input_type -> ashlar.meta.v1.RemoveUserRequest
+	35, // 54: ashlar.meta.v1.Trust.SetPassword:input_type -> ashlar.meta.v1.SetPasswordRequest
+	37, // 55: ashlar.meta.v1.Trust.SignIn:input_type -> ashlar.meta.v1.SignInRequest
+	39, // 56: ashlar.meta.v1.Trust.SignOut:input_type -> ashlar.meta.v1.SignOutRequest
+	41, // 57: ashlar.meta.v1.Trust.ShowCaller:input_type -> ashlar.meta.v1.ShowCallerRequest
+	42, // 58: ashlar.meta.v1.Trust.ListAudit:input_type -> ashlar.meta.v1.ListAuditRequest
+	15, // 59: ashlar.meta.v1.Trust.Init:output_type -> ashlar.meta.v1.JoinReply
+	15, // 60: ashlar.meta.v1.Trust.Join:output_type -> ashlar.meta.v1.JoinReply
+	68, // 61: ashlar.meta.v1.Trust.CheckJoin:output_type -> ashlar.meta.v1.CheckJoinReply
+	15, // 62: ashlar.meta.v1.Trust.Renew:output_type -> ashlar.meta.v1.JoinReply
+	5,  // 63: ashlar.meta.v1.Trust.Follow:output_type -> ashlar.meta.v1.FollowReply
+	69, // 64: ashlar.meta.v1.Trust.ReportMachine:output_type -> ashlar.meta.v1.ReportMachineReply
+	46, // 65: ashlar.meta.v1.Trust.CheckReboot:output_type -> ashlar.meta.v1.CheckRebootReply
+	70, // 66: ashlar.meta.v1.Trust.ReportDisks:output_type -> ashlar.meta.v1.ReportDisksReply
+	71, // 67: ashlar.meta.v1.Trust.SendFiles:output_type -> ashlar.meta.v1.SendFilesReply
+	19, // 68: ashlar.meta.v1.Trust.ShowTrust:output_type -> ashlar.meta.v1.TrustReply
+	19, // 69: ashlar.meta.v1.Trust.SetTrust:output_type -> ashlar.meta.v1.TrustReply
+	19, // 70: ashlar.meta.v1.Trust.RotateAuthority:output_type -> ashlar.meta.v1.TrustReply
+	72, // 71: ashlar.meta.v1.Trust.RotateSealKey:output_type -> ashlar.meta.v1.SealKeyReply
+	72, // 72: ashlar.meta.v1.Trust.ShowSealKey:output_type -> ashlar.meta.v1.SealKeyReply
+	8,  // 73: ashlar.meta.v1.Trust.ExportRecoveryKey:output_type -> ashlar.meta.v1.ExportRecoveryKeyReply
+	10, // 74: ashlar.meta.v1.Trust.ConfirmRecoveryKey:output_type -> ashlar.meta.v1.ConfirmRecoveryKeyReply
+	73, // 75: ashlar.meta.v1.Trust.CreateDiskKey:output_type -> ashlar.meta.v1.CreateDiskKeyReply
+	74, // 76: ashlar.meta.v1.Trust.DiskPassphrase:output_type -> ashlar.meta.v1.DiskPassphraseReply
+	22, // 77: ashlar.meta.v1.Trust.InviteMachine:output_type -> ashlar.meta.v1.InviteReply
+	24, // 78: ashlar.meta.v1.Trust.ListMachines:output_type -> ashlar.meta.v1.ListMachinesReply
+	26, // 79: ashlar.meta.v1.Trust.RemoveMachine:output_type -> ashlar.meta.v1.RemoveMachineReply
+	22, // 80: ashlar.meta.v1.Trust.CreateUser:output_type -> ashlar.meta.v1.InviteReply
+	27, // 81: ashlar.meta.v1.Trust.SetQuota:output_type -> ashlar.meta.v1.User
+	31, // 82: ashlar.meta.v1.Trust.ListUsers:output_type -> ashlar.meta.v1.ListUsersReply
+	34, // 83: ashlar.meta.v1.Trust.RemoveUser:output_type -> ashlar.meta.v1.RemoveUserReply
+	36, // 84: ashlar.meta.v1.Trust.SetPassword:output_type -> ashlar.meta.v1.SetPasswordReply
+	38, // 85: ashlar.meta.v1.Trust.SignIn:output_type -> ashlar.meta.v1.SignInReply
+	40, // 86: ashlar.meta.v1.Trust.SignOut:output_type -> ashlar.meta.v1.SignOutReply
+	27, // 87: ashlar.meta.v1.Trust.ShowCaller:output_type -> ashlar.meta.v1.User
+	43, // 88: ashlar.meta.v1.Trust.ListAudit:output_type -> ashlar.meta.v1.ListAuditReply
+	59, // [59:89] is the sub-list for method output_type
+	29, // [29:59] is the sub-list for method input_type
 	29, // [29:29] is the sub-list for extension type_name
 	29, // [29:29] is the sub-list for extension extendee
 	0,  // [0:29] is the sub-list for field type_name
@@ -3367,7 +3477,7 @@ func file_api_meta_v1_trust_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_trust_proto_rawDesc), len(file_api_meta_v1_trust_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   45,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

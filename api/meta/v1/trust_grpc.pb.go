@@ -27,6 +27,7 @@ const (
 	Trust_Renew_FullMethodName              = "/ashlar.meta.v1.Trust/Renew"
 	Trust_Follow_FullMethodName             = "/ashlar.meta.v1.Trust/Follow"
 	Trust_ReportMachine_FullMethodName      = "/ashlar.meta.v1.Trust/ReportMachine"
+	Trust_CheckReboot_FullMethodName        = "/ashlar.meta.v1.Trust/CheckReboot"
 	Trust_ReportDisks_FullMethodName        = "/ashlar.meta.v1.Trust/ReportDisks"
 	Trust_SendFiles_FullMethodName          = "/ashlar.meta.v1.Trust/SendFiles"
 	Trust_ShowTrust_FullMethodName          = "/ashlar.meta.v1.Trust/ShowTrust"
@@ -101,6 +102,11 @@ type TrustClient interface {
 	// Errors: FAILED_PRECONDITION if the caller has no certificate. RESOURCE_EXHAUSTED if the report has more than 256
 	// daemons or an oversized etcd offer.
 	ReportMachine(ctx context.Context, in *ReportMachineRequest, opts ...grpc.CallOption) (*ReportMachineReply, error)
+	// CheckReboot says whether the caller's machine should wait before it reboots. That is so while a reason of CheckStop
+	// against it ends with a catch-up.
+	//
+	// Errors: FAILED_PRECONDITION if the caller has no certificate.
+	CheckReboot(ctx context.Context, in *CheckRebootRequest, opts ...grpc.CallOption) (*CheckRebootReply, error)
 	// ReportDisks replaces the state of the disks and devices of the caller's machine. Its disk agent calls it every 2 s. Long
 	// text and long lists are truncated, and invisible characters are replaced.
 	//
@@ -271,6 +277,16 @@ func (c *trustClient) ReportMachine(ctx context.Context, in *ReportMachineReques
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ReportMachineReply)
 	err := c.cc.Invoke(ctx, Trust_ReportMachine_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *trustClient) CheckReboot(ctx context.Context, in *CheckRebootRequest, opts ...grpc.CallOption) (*CheckRebootReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckRebootReply)
+	err := c.cc.Invoke(ctx, Trust_CheckReboot_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -556,6 +572,11 @@ type TrustServer interface {
 	// Errors: FAILED_PRECONDITION if the caller has no certificate. RESOURCE_EXHAUSTED if the report has more than 256
 	// daemons or an oversized etcd offer.
 	ReportMachine(context.Context, *ReportMachineRequest) (*ReportMachineReply, error)
+	// CheckReboot says whether the caller's machine should wait before it reboots. That is so while a reason of CheckStop
+	// against it ends with a catch-up.
+	//
+	// Errors: FAILED_PRECONDITION if the caller has no certificate.
+	CheckReboot(context.Context, *CheckRebootRequest) (*CheckRebootReply, error)
 	// ReportDisks replaces the state of the disks and devices of the caller's machine. Its disk agent calls it every 2 s. Long
 	// text and long lists are truncated, and invisible characters are replaced.
 	//
@@ -689,6 +710,9 @@ func (UnimplementedTrustServer) Follow(context.Context, *FollowRequest) (*Follow
 }
 func (UnimplementedTrustServer) ReportMachine(context.Context, *ReportMachineRequest) (*ReportMachineReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportMachine not implemented")
+}
+func (UnimplementedTrustServer) CheckReboot(context.Context, *CheckRebootRequest) (*CheckRebootReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckReboot not implemented")
 }
 func (UnimplementedTrustServer) ReportDisks(context.Context, *ReportDisksRequest) (*ReportDisksReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportDisks not implemented")
@@ -884,6 +908,24 @@ func _Trust_ReportMachine_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(TrustServer).ReportMachine(ctx, req.(*ReportMachineRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Trust_CheckReboot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckRebootRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TrustServer).CheckReboot(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Trust_CheckReboot_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TrustServer).CheckReboot(ctx, req.(*CheckRebootRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1332,6 +1374,10 @@ var Trust_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReportMachine",
 			Handler:    _Trust_ReportMachine_Handler,
+		},
+		{
+			MethodName: "CheckReboot",
+			Handler:    _Trust_CheckReboot_Handler,
 		},
 		{
 			MethodName: "ReportDisks",

@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 )
@@ -30,6 +31,23 @@ func HasUnit(ctx context.Context) bool {
 	}
 	state, err := property(ctx, Unit, "LoadState")
 	return err == nil && state != "not-found"
+}
+
+// Rebooting reports whether systemd is stopping the machine in order to start it again. That is not so for a power-off.
+func Rebooting(ctx context.Context) (bool, error) {
+	jobs, err := Systemctl(ctx, "list-jobs", "--no-legend", "--full")
+	return hasRebootJob(jobs), err
+}
+
+// hasRebootJob searches the output of "systemctl list-jobs", whose columns are JOB, UNIT, TYPE and STATE.
+func hasRebootJob(jobs string) bool {
+	targets := []string{"reboot.target", "kexec.target", "soft-reboot.target"}
+	for line := range strings.Lines(jobs) {
+		if f := strings.Fields(line); len(f) > 2 && slices.Contains(targets, f[1]) && f[2] == "start" {
+			return true
+		}
+	}
+	return false
 }
 
 // Notify sends a state such as READY=1 to systemd; see sd_notify(3). It does nothing outside a service.

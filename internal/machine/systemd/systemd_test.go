@@ -54,3 +54,21 @@ ReadWritePaths="-/.a \"b\" 5%%"
 		t.Errorf("with a disk on the network, this order is a cycle:\n%s", got)
 	}
 }
+
+func TestHasRebootJob(t *testing.T) {
+	const stop = "1201 ashlar.service         stop  running\n1180 shutdown.target        start waiting\n"
+	for jobs, want := range map[string]bool{
+		stop + "1090 reboot.target          start waiting": true,
+		stop + "1090 kexec.target           start waiting": true,
+		stop + "1090 soft-reboot.target     start waiting": true,
+		stop + "1090 poweroff.target        start waiting": false,
+		stop + "1090 halt.target            start waiting": false,
+		stop + "1090 reboot.target          stop  waiting": false,
+		"1201 ashlar.service restart running":              false,
+		"":                                                 false,
+	} {
+		if got := hasRebootJob(jobs); got != want {
+			t.Errorf("%q: %v", jobs, got)
+		}
+	}
+}

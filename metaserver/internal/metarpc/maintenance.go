@@ -18,6 +18,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/names"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/stopcheck"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
+	"github.com/ashlar-storage/ashlar/storage/trust"
 )
 
 const (
@@ -109,6 +110,24 @@ func (a *adminServer) CheckStop(ctx context.Context, r *metav1.CheckStopRequest)
 		out.Reasons = append(out.Reasons, &metav1.StopReason{
 			Id: r.ID, Text: r.Text, Remedy: r.Remedy.Plain(), RemedyParts: apistate.NewParts(r.Remedy.Text()), Temporary: r.Temporary,
 		})
+	}
+	return out, err
+}
+
+// CheckReboot implements metav1.TrustServer.
+func (ts *trustServer) CheckReboot(ctx context.Context, _ *metav1.CheckRebootRequest) (*metav1.CheckRebootReply, error) {
+	id := trust.CallerOf(ctx).ID
+	if termOf(ctx).Credentials.Find(id) == nil {
+		return nil, apierr.New(apierr.Precondition, "only a machine with a certificate can ask whether it may reboot")
+	}
+	reasons, err := ts.s.newStopQuery(ctx, id).await(ctx)
+	out := &metav1.CheckRebootReply{}
+	for _, r := range reasons {
+		out.Unsure = out.GetUnsure() || r.ID == stopcheck.Unknown
+		if r.CatchUp && out.GetCatchUp() == "" {
+			out.CatchUp = r.Text
+			out.SecondsLeft = ts.s.viewOf(ctx).CatchUpSeconds()
+		}
 	}
 	return out, err
 }
