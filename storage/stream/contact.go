@@ -114,7 +114,7 @@ func (c *Contact) Lost(err error) {
 	c.cause = Cause(err)
 	c.conn = nil
 	switch {
-	case isTimeout(err), errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
+	case IsTimeout(err), errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
 		c.lateAt = time.Now().Add(-lateFor)
 	case errors.Is(err, syscall.ECONNREFUSED): // the network works; it was the chunkserver that did not respond
 		c.lateAt = time.Time{}
@@ -140,8 +140,8 @@ func (c *Contact) Broken() *Break {
 	return &Break{For: time.Since(c.since), Cause: c.cause}
 }
 
-// isTimeout reports whether a stream or Dial has failed because nothing arrived.
-func isTimeout(err error) bool {
+// IsTimeout reports whether a stream or Dial has failed because the peer was silent.
+func IsTimeout(err error) bool {
 	var op *net.OpError
 	return errors.Is(err, errSilent) || errors.Is(err, context.DeadlineExceeded) || errors.As(err, &op) && op.Timeout()
 }
@@ -160,7 +160,7 @@ func Cause(err error) string {
 		return refused.Reason
 	case errors.Is(err, errLarge):
 		return errLarge.Error()
-	case isTimeout(err):
+	case IsTimeout(err):
 		return noAnswer
 	case errors.As(err, &call):
 		return call.Err.Error()

@@ -328,3 +328,19 @@ func TestOutageOnLastPath(t *testing.T) {
 		}
 	})
 }
+
+// TestRepeatedShortOutages: successive probes of a disk meet different outages, which is no proof that it is unreachable.
+func TestRepeatedShortOutages(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newRack(t, threeDisks)
+		r.healthy()
+		other := slices.IndexFunc(r.Machines, func(m *testcluster.Machine) bool { return m != r.Active().Machine })
+		for range 20 { // they drift against the rounds of 5 s
+			testcluster.Outage(2*time.Second, r.Ports()[other])
+			time.Sleep(3250 * time.Millisecond)
+			if s := r.status(); hasProblem(s, "the active metadata service") {
+				t.Fatalf("the problems are %q", s.GetProblems())
+			}
+		}
+	})
+}

@@ -24,8 +24,9 @@ import (
 const (
 	// probeEvery is the pause between two rounds. A round connects to each chunkserver once.
 	probeEvery = 5 * time.Second
-	// probeTimeout bounds one attempt, and probeConcurrency the concurrent attempts.
-	probeTimeout     = 2 * time.Second
+	// probeTimeout is how long an attempt waits for an answer. It outlasts an outage of 3 s, or two of them could fail two rounds in a row.
+	probeTimeout = 4 * time.Second
+	// probeConcurrency bounds the concurrent attempts.
 	probeConcurrency = 16
 	// probeFailures is the number of consecutive failures before a chunkserver is reported, because it may just be
 	// restarting.
@@ -90,7 +91,11 @@ func (w *Reachability) round(ctx context.Context, cluster [16]byte, up map[layou
 func (w *Reachability) ask(ctx context.Context, cluster [16]byte, id layout.ChunkserverID, address string) string {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	c, err := stream.Dial(ctx, w.Identity, address, stream.Hello{Purpose: stream.Chunk, Cluster: cluster, To: id}, 0)
+	hello := stream.Hello{Purpose: stream.Chunk, Cluster: cluster, To: id}
+	c, err := stream.Dial(ctx, w.Identity, address, hello, 0)
+	for stream.IsTimeout(err) && ctx.Err() == nil { // Dial gives up sooner
+		c, err = stream.Dial(ctx, w.Identity, address, hello, 0)
+	}
 	if err == nil {
 		c.Close()
 		return ""
