@@ -23,7 +23,8 @@ const (
 	// the witness has stayed active for witnessProven.
 	witnessWait, witnessProven = time.Minute, 10 * time.Minute
 	witnessDoublingsMax        = 10
-	// witnessCutOffMax is how long an active witness may lack contact. The takeover after a failure ends well before that.
+	// witnessCutOffMax is how long an active witness may lack contact, unless a takeover needs that contact. The takeover
+	// after a failure ends well before that.
 	witnessCutOffMax = 20 * time.Second
 	// machineSilenceMax is the time after its last call during which a machine is in contact. Its daemons call once a second.
 	machineSilenceMax = 3 * time.Second
@@ -93,7 +94,7 @@ func (t *term) preferWitness(ctx context.Context) error {
 			return nil
 		case toWitness && (lasted < t.s.witnessAttempts.wait() || t.topology.Copysets.TakeoverPending()):
 			return nil
-		case !toWitness && (lasted < witnessCutOffMax || t.topology.Copysets.TakeoverOrdered()):
+		case !toWitness && (lasted < witnessCutOffMax && !t.topology.Copysets.SurvivorUnheard() || t.topology.Copysets.TakeoverOrdered()):
 			return nil
 		}
 		since = time.Now()

@@ -16,6 +16,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/initiator"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/rig/load"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
@@ -101,15 +102,16 @@ func TestTwoReplicasDiskFails(t *testing.T) {
 	}
 }
 
-// TestTwoReplicasIdleDiskFails: a disk that dies while no host writes is taken over too, so that a later loss of the witness stops nothing.
+// TestTwoReplicasIdleDiskFails: a disk that fails while no host writes is taken over too, so that a later loss of the witness stops nothing.
 func TestTwoReplicasIdleDiskFails(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newWitnessRack(t)
 		r.stopHosts("before")
 		time.Sleep(time.Minute) // the copysets quiesce
-		r.powerOff(r.b)
+		r.diskOf(r.b).Disk.SetFailed(true)
 		r.awaitAlone(r.diskOf(r.a))
-		r.powerOff(r.w)
+		r.powerOff(r.b, r.w)
+		r.diskOf(r.b).Disk.SetFailed(false)
 		r.hosts = r.hosts[:1] // the other one would need a metaserver to change its gateway
 		r.hosts[0].start()
 		r.pausedAtMost(takeoverPause, "without the others")
@@ -152,7 +154,7 @@ func TestTwoReplicasFullDisk(t *testing.T) {
 		}
 
 		small.Kill()
-		r.awaitAlone(large)
+		r.readAlone(f.client, large)
 		f.insist(96, 2*time.Minute)
 		restart(small)
 		r.awaitProblem(outOfSpace)
@@ -164,7 +166,7 @@ func TestTwoReplicasFullDisk(t *testing.T) {
 		r.awaitBothCurrent()
 		r.compareAllReplicas()
 		large.Kill()
-		r.awaitAlone(small)
+		r.readAlone(f.client, small)
 		f.verify()
 	})
 }
@@ -250,7 +252,7 @@ func TestTwoReplicasSalvageFromOutdated(t *testing.T) {
 		r.awaitBothCurrent()
 		writeChunks(t, db, 1)
 		outdated.Kill()
-		r.awaitAlone(current)
+		r.readAlone(db, current)
 		since := time.UnixMilli(r.copysets()[0].GetTwoCopies().GetOneCopySinceUnixMs())
 		writeChunks(t, db, 2)
 		time.Sleep(3 * time.Minute) // the plan must not have the time of the loss
@@ -265,7 +267,7 @@ func TestTwoReplicasSalvageFromOutdated(t *testing.T) {
 		writeChunks(t, db, 3)
 		r.awaitBothCurrent()
 		outdated.Kill()
-		r.awaitAlone(current)
+		r.readAlone(db, current)
 		expectChunks(t, db, 3)
 	})
 }
@@ -393,8 +395,8 @@ func TestTwoReplicasDamage(t *testing.T) {
 		r.run("chunkserver scrub --all --wait")
 
 		b.Stop()
-		r.awaitAlone(a)
 		write(3, "new version")
+		r.awaitAlone(a)
 		r.damage(a, "unchanged block", "new version")
 		a.Stop() // it forgets its caches
 		restart(a)
@@ -468,15 +470,17 @@ func TestTwoReplicasRevertedWitness(t *testing.T) {
 		r.Metaservers[2].Kill()
 		revert := r.Etcd.Save()
 		r.Metaservers[2].Start()
-		r.awaitAlone(a)
 		writeChunks(t, db, 2)
+		r.awaitAlone(a)
 
 		r.powerOff(r.a, r.w)
 		r.Metaservers[2].WipeDir()
 		revert()
 		r.Etcd.Start()
 		r.powerOn(r.b, r.w)
-		r.awaitAlone(b)
+		other := load.NewClient(initiator.Config{Target: targetPrefix + "db", Name: hostName}, r.Gateways[1].Address)
+		r.readAlone(other, b)
+		other.Close()
 
 		r.powerOn(r.a)
 		alarm := r.AwaitAlarm("copysets-diverged", time.Minute)

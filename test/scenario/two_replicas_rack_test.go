@@ -181,6 +181,13 @@ func (r *rack) awaitAlone(s *testcluster.Chunkserver) {
 	})
 }
 
+// readAlone is awaitAlone for an idle pool, in which only a host's request causes the takeover.
+func (r *rack) readAlone(c *load.Client, s *testcluster.Chunkserver) {
+	r.t.Helper()
+	must(r.t, session(r.t, c).Read(r.t.Context(), 0, 512, make([]byte, 512)))
+	r.awaitAlone(s)
+}
+
 // takeovers returns the sum of all copysets' takeovers.
 func (r *rack) takeovers() (sum uint64) {
 	r.t.Helper()

@@ -24,7 +24,7 @@ func TestTwoReplicasNewest(t *testing.T) {
 				writeChunks(t, db, 1)
 				synced := []*testcluster.Disk{a.Disk.Copy(), b.Disk.Copy()}
 				b.Kill()
-				r.awaitAlone(a)
+				r.readAlone(db, a)
 				if lost == "return" {
 					time.Sleep(time.Second)
 					synced[0] = a.Disk.Copy()
@@ -44,7 +44,7 @@ func TestTwoReplicasNewest(t *testing.T) {
 				r.awaitBothCurrent()
 				r.compareAllReplicas()
 				a.Kill()
-				r.awaitAlone(b)
+				r.readAlone(db, b)
 				expectChunks(t, db, 1)
 			})
 		})
@@ -68,7 +68,7 @@ func TestTwoReplicasDamageWithTwoHistories(t *testing.T) {
 		r.Metaservers[2].Kill()
 		revert := r.Etcd.Save()
 		r.Metaservers[2].Start()
-		r.awaitAlone(a)
+		r.readAlone(db, a)
 		for range 20 { // this history is the longer one
 			write(64, "other block")
 		}
@@ -81,9 +81,9 @@ func TestTwoReplicasDamageWithTwoHistories(t *testing.T) {
 		revert()
 		r.Etcd.Start()
 		r.powerOn(r.b, r.w)
-		r.awaitAlone(b)
 		r.Gateways[0].Start()
 		write(0, "second history")
+		r.awaitAlone(b)
 
 		a.Start()
 		r.AwaitAlarm("copysets-diverged", time.Minute)
@@ -107,7 +107,7 @@ func TestTwoReplicasGatewayMissesReturn(t *testing.T) {
 		db := r.volume("db", "128M")
 		r.awaitBothCurrent()
 		b.Stop()
-		r.awaitAlone(a)
+		r.readAlone(db, a)
 		time.Sleep(5 * time.Second) // the gateway learns of that
 		writeChunks(t, db, 1)
 
@@ -115,7 +115,7 @@ func TestTwoReplicasGatewayMissesReturn(t *testing.T) {
 		restart(b)
 		time.Sleep(30 * time.Second)
 		a.Stop()
-		r.awaitAlone(b)
 		expectChunks(t, db, 1)
+		r.awaitAlone(b)
 	})
 }

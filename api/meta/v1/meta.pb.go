@@ -7197,7 +7197,12 @@ type CopysetReport struct {
 	// other_history means that the reporter is the only voter, and has heard from another leader.
 	OtherHistory bool `protobuf:"varint,133,opt,name=other_history,json=otherHistory,proto3" json:"other_history,omitempty"`
 	// two_copies means that the replica has applied a TakeOver or ConfirmMembers, and no third voter since.
-	TwoCopies     bool `protobuf:"varint,134,opt,name=two_copies,json=twoCopies,proto3" json:"two_copies,omitempty"`
+	TwoCopies bool `protobuf:"varint,134,opt,name=two_copies,json=twoCopies,proto3" json:"two_copies,omitempty"`
+	// waited_ms is how long the leader of two voters has been waiting for one of them: for an entry, or for its lease.
+	WaitedMs uint64 `protobuf:"varint,135,opt,name=waited_ms,json=waitedMs,proto3" json:"waited_ms,omitempty"`
+	// idle means that no request of a host has arrived in the last second, and that none waits. It has a meaning only with
+	// two_copies. Earlier releases never set it, so their copysets count as in use.
+	Idle          bool `protobuf:"varint,136,opt,name=idle,proto3" json:"idle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7480,6 +7485,20 @@ func (x *CopysetReport) GetOtherHistory() bool {
 func (x *CopysetReport) GetTwoCopies() bool {
 	if x != nil {
 		return x.TwoCopies
+	}
+	return false
+}
+
+func (x *CopysetReport) GetWaitedMs() uint64 {
+	if x != nil {
+		return x.WaitedMs
+	}
+	return 0
+}
+
+func (x *CopysetReport) GetIdle() bool {
+	if x != nil {
+		return x.Idle
 	}
 	return false
 }
@@ -11102,7 +11121,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x04lost\x18P \x03(\x04R\x04lost\x12#\n" +
 	"\raddresses_sum\x18\x16 \x01(\x06R\faddressesSum\x12\x19\n" +
 	"\aleaving\x18\x82\x01 \x01(\bR\aleaving\x12D\n" +
-	"\vrevocations\x18\xab\x01 \x01(\v2!.ashlar.meta.v1.RevocationsReportR\vrevocations\"\xc5\t\n" +
+	"\vrevocations\x18\xab\x01 \x01(\v2!.ashlar.meta.v1.RevocationsReportR\vrevocations\"\xf8\t\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +
@@ -11147,7 +11166,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\asettled\x18\x84\x01 \x01(\bR\asettled\x12$\n" +
 	"\rother_history\x18\x85\x01 \x01(\bR\fotherHistory\x12\x1e\n" +
 	"\n" +
-	"two_copies\x18\x86\x01 \x01(\bR\ttwoCopies\"O\n" +
+	"two_copies\x18\x86\x01 \x01(\bR\ttwoCopies\x12\x1c\n" +
+	"\twaited_ms\x18\x87\x01 \x01(\x04R\bwaitedMs\x12\x13\n" +
+	"\x04idle\x18\x88\x01 \x01(\bR\x04idle\"O\n" +
 	"\rReplicaDigest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06format\x18\x02 \x01(\rR\x06format\x12\x10\n" +

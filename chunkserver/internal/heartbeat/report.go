@@ -168,7 +168,7 @@ func copysetReport(g *multiraft.Report) *metav1.CopysetReport {
 		LastIndex: g.LastIndex, LastTerm: g.LastTerm, Salvage: g.Salvaged.Number, Closed: g.Salvaged.Closed,
 		LeaderlessMs: uint64(g.Leaderless.Milliseconds()), LeaderlessLonger: g.LeaderlessLonger, SnapshotQueued: g.SendQueued,
 		UnappliedBytes: uint64(g.UnappliedBytes), Takeover: g.Takeover, Confirmed: g.Confirmed, Settled: g.Settled, OtherHistory: g.OtherHistory,
-		TwoCopies: g.Members.Pair.Active,
+		TwoCopies: g.Members.Pair.Active, WaitedMs: uint64(g.Waited.Milliseconds()), Idle: g.Idle,
 	}
 	for _, p := range slices.SortedFunc(maps.Keys(g.Members.Chunkservers), cmp.Compare) {
 		role := metav1.PeerRole_PEER_ROLE_LEARNER

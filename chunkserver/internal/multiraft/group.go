@@ -74,6 +74,9 @@ func (g *Group) Propose(c *copyset.Command, w Waiter) { g.propose(c, w, false) }
 func (g *Group) ProposeCached(c *copyset.Command, w Waiter) bool { return g.propose(c, w, true) }
 
 func (g *Group) propose(c *copyset.Command, w Waiter, cached bool) bool {
+	if !isBackground(c.Op) {
+		g.asked()
+	}
 	r, ok := g.admit(c, cached)
 	if errors.Is(r.Err, errNotCached) {
 		return false
@@ -116,7 +119,10 @@ type Access struct {
 
 // ConfirmRead must precede the calls that serve a read, an allocation query or a search for chunks. Their result may be
 // sent only after w has got Done; see raftnode.Node.ConfirmRead.
-func (g *Group) ConfirmRead(b *ReadBatch, w Waiter) { g.node.ConfirmRead(b, w) }
+func (g *Group) ConfirmRead(b *ReadBatch, w Waiter) {
+	g.asked()
+	g.node.ConfirmRead(b, w)
+}
 
 // readable checks the lease and the fences. Done with OK means that the read may proceed, or that its data may be used.
 func (g *Group) readable(v layout.VolumeID, a *Access) Reply {

@@ -19,7 +19,7 @@ func (g *Group) AwaitCurrent(ctx context.Context) error {
 	for {
 		var batch ReadBatch
 		confirmation := make(replyChannel, 1)
-		g.ConfirmRead(&batch, confirmation)
+		g.node.ConfirmRead(&batch, confirmation)
 		batch.Send()
 		r, err := sched.Recv(ctx, g.host.clock, confirmation, g.host.stopped)
 		if err != nil {

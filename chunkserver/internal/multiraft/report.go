@@ -51,6 +51,9 @@ type Report struct {
 	// Leaderless and LeaderlessLonger are the results of raftnode.Node.Leaderless.
 	Leaderless       time.Duration
 	LeaderlessLonger bool
+	// Waited and Idle are the results of raftnode.Node.Waited and Idle.
+	Waited time.Duration
+	Idle   bool
 	// Salvaged is the last salvage that the replica has applied. Members is at least as recent.
 	Salvaged copyset.Salvaged
 	// Sending is the raft snapshot being sent, or nil.
@@ -87,6 +90,7 @@ func (g *Group) Report() Report {
 	}
 	r.SendQueued, r.SendErr = g.images.Trouble()
 	r.Leaderless, r.LeaderlessLonger = g.node.Leaderless()
+	r.Waited, r.Idle = g.node.Waited(), g.node.Idle()
 	changed := g.content.Changed()
 	if g.log != nil {
 		durable, _ := g.content.Store().Durable()
@@ -95,7 +99,7 @@ func (g *Group) Report() Report {
 	}
 	r.Takeover, r.Confirmed, r.OtherHistory = r.Members.Pair.Takeover, r.Members.Pair.Confirmed, g.node.OtherHistory()
 	r.Settled = r.MembersDurable && r.Applied >= max(lastChange, g.node.LastChange()) && !r.Members.Joint() && g.node.Err() == nil
-	if period%2 == 1 && r.Settled && r.RemovalErr == nil && len(g.content.Store().History().Unswept()) == 0 {
+	if period%2 == 1 && r.Idle && r.Settled && r.RemovalErr == nil && len(g.content.Store().History().Unswept()) == 0 {
 		r.QuietPeriod = period
 	}
 	r.Err = cmp.Or(g.content.Blocked(), g.refused(), g.spaceErr())

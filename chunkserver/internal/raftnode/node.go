@@ -40,6 +40,7 @@ type Node struct {
 	created   time.Duration // on the workers' clock
 	reads     readQuorum
 	replies   delayedReplies
+	waits     waits
 
 	published
 	owned

@@ -326,6 +326,7 @@ func (w *worker) tick(n *Node) {
 		n.queryTerm(&w.out, true)
 	}
 	w.mark(n)
+	n.measureWait()
 	n.idle()
 	w.queryVoters(n)
 	n.retries.Due(w.now, func(p layout.PeerID) { n.raw.ReportSnapshot(uint64(p), raft.SnapshotFailure) })

@@ -31,6 +31,7 @@ type Workers struct {
 	windows       windows
 
 	queries      queryNumbers
+	partners     partners
 	nextProposal atomic.Uint64
 	proposed     proposalBytes
 	inbox        atomic.Int64 // see Received

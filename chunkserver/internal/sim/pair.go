@@ -11,6 +11,8 @@ const (
 	Returns Script = iota + 1
 	// TwoHistories is cluster.Pair.CheckTwoHistories.
 	TwoHistories
+	// StopsInTurn is cluster.Pair.CheckStopsInTurn.
+	StopsInTurn
 )
 
 // choosePair makes the plan that of a copyset with two replicas.
@@ -48,10 +50,9 @@ func (s *simulation) attachPair(b *bugHooks) {
 
 // runScript runs Options.Script, and then the checks that apply to it.
 func (s *simulation) runScript() {
-	script := s.Pair.CheckReturns
-	if s.opts.Script == TwoHistories {
-		script = s.Pair.CheckTwoHistories
-	}
+	script := map[Script]func(){
+		Returns: s.Pair.CheckReturns, TwoHistories: s.Pair.CheckTwoHistories, StopsInTurn: s.Pair.CheckStopsInTurn,
+	}[s.opts.Script]
 
 	done := false
 	s.Meta.Serve()
@@ -62,7 +63,7 @@ func (s *simulation) runScript() {
 	if !s.Until(s.Now+faultsMax, func() bool { return done }) {
 		s.Find("the script does not end within %v", faultsMax)
 	}
-	if s.opts.Script == Returns {
+	if s.opts.Script != TwoHistories {
 		s.nemesis.Heal()
 		s.checker.Check()
 	}

@@ -32,7 +32,7 @@ func runSeeds(t *testing.T, o Options, few, many uint64) (n uint64, sum Stats) {
 // TestSimTwoReplicas runs a copyset with two replicas under faults of all kinds, also at its metaservers.
 func TestSimTwoReplicas(t *testing.T) {
 	n, sum := runSeeds(t, Options{Pair: true}, seedsLags, seedsBrief)
-	rarest := min(sum.PlannedTakeovers, sum.QuiescedTakeovers, sum.ThirdVoters, sum.Failovers, sum.Restores, sum.PutBack, sum.Kept)
+	rarest := min(sum.PlannedTakeovers, sum.OverdueTakeovers, sum.QuiescedTakeovers, sum.ThirdVoters, sum.Failovers, sum.Restores, sum.PutBack, sum.Kept)
 	if sum.Listings == 0 || n >= seedsBrief && rarest == 0 || n >= seedsLong && sum.StaleAccepted == 0 {
 		t.Error("a kind of takeover, change or fault has not happened")
 	}
@@ -46,6 +46,11 @@ func TestSimReturns(t *testing.T) {
 	if _, sum := runSeeds(t, Options{Script: Returns}, seedsScript, seedsLags); sum.Kept == 0 {
 		t.Error("no return has needed a raft snapshot")
 	}
+}
+
+// TestSimStopsInTurn: replicas that stop after the last write stay current, and either one continues for the next request.
+func TestSimStopsInTurn(t *testing.T) {
+	runSeeds(t, Options{Script: StopsInTurn}, seedsScript, seedsLags)
 }
 
 // TestSimTwoHistories: two replicas that have each continued alone are both kept.

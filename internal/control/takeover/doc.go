@@ -9,6 +9,7 @@
 // The package only decides, and has no clock and no I/O. The metaserver and the simulator store the Record that Advance returns,
 // and only then send the order of Next.
 //
+//	waits.go     whether hosts have waited too long for two voters
 //	evidence.go  which replicas have failed, should leave, or may vote again
 //	sides.go     which zone continues if the voters cannot reach each other
 //	rules.go     the next record and the next order
@@ -26,8 +27,10 @@
 //  6. A restore of the metadata and a salvage empty the list. A directory that may be stale leaves it. A replica that restarts
 //     after a confirmation or a takeover waits until a metaserver has accepted its directory.
 //  7. A sole voter follows no other leader. If two histories meet, both are kept.
-//  8. If two voters cannot reach each other, the same zone takes over all copysets.
+//  8. No takeover splits the copysets between two zones. A disk that has the only current replica of one copyset loses its vote
+//     in no other, unless that replica is broken or being replaced.
 //  9. A takeover is not a salvage: it has its own number, and does not close the copyset.
+//  10. A replica that is only away stays current while no host uses its pool.
 //
-// The chunkserver enforces 5, 7 and 9, and its parts of 4 and 6. The caller enforces 8: it sets Host.Outvoted by ChooseSide.
+// The chunkserver enforces 5, 7 and 9, and its parts of 4 and 6. For 8, the caller sets Host.Needed, and Host.Outvoted by ChooseSide.
 package takeover

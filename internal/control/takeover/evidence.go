@@ -11,24 +11,27 @@ import (
 const (
 	// unusableMax is how long a replica may be missing or report an error before the other one takes over.
 	unusableMax = 2 * time.Second
-	// leaderlessMax is how long a voter must lack a leader before it takes over from one whose chunkserver is only silent.
-	leaderlessMax = 10 * time.Second
+	// slowDisk is the Host.Delay from which a disk can explain why hosts wait.
+	slowDisk = time.Second
 )
 
 // Host is the condition of a member's chunkserver. The zero value is that of one about which nothing is known.
 type Host struct {
-	// Dead is true if it has stopped or was removed, or if nothing has heard from it although the other replica's heartbeats arrive.
+	// Dead is true if it has stopped, or if nothing has heard from it although the other replica's heartbeats arrive.
 	Dead bool
-	// Silent is true if it runs, but its heartbeats do not arrive.
-	Silent bool
-	// DiskFailed is true if its disk has failed, or stalls while the other voter's does not.
-	DiskFailed bool
-	// Stalled is true while its disk stalls.
+	// Lost is true if it was removed, or its disk has failed.
+	Lost bool
+	// Stalled is true while its disk stalls. Delay is the length of that stall, or of its slowest recent syncs.
 	Stalled bool
-	// Unreached is true if a learner's link with the leader is broken, or a voter's link with the other voter has trouble.
+	Delay   time.Duration
+	// Overdue is true if hosts have waited too long for the two voters, while this one was ready; see Waits.TooLong.
+	Overdue bool
+	// Unreached is true if a learner's link with the leader is broken, or a voter's link with the other voter.
 	Unreached bool
-	// Outvoted is true if that link has failed, and the other voter's zone has won.
+	// Outvoted is true if ChooseSide has chosen the other voter's zone.
 	Outvoted bool
+	// Needed is true if it has the only current replica of a copyset that it shares with the other voter's zone.
+	Needed bool
 	// RestsUntil is the time before which a learner does not vote, because of its earlier faults. It may be zero.
 	RestsUntil time.Time
 	// Stale is true unless its last heartbeat has just arrived. It may have died since, and a takeover is never withdrawn.
@@ -41,29 +44,38 @@ type Host struct {
 }
 
 // Fails reports whether there is evidence that a replica keeps the copyset from committing, or would as a voter. No Report is none.
-func (s *State) Fails(p *Replica) bool { return s.failsItself(p) || s.losesPartition(p) }
-
-// failsItself is Fails without regard to the link between the voters.
-func (s *State) failsItself(p *Replica) bool {
-	switch {
-	case p.Dead || p.DiskFailed || p.Displaced:
-		return true
-	case p.Silent: // it may still serve hosts
-		return s.OtherVoter(p, func(q *Replica) bool { return q.Leaderless >= leaderlessMax })
-	}
-	return p.Unusable >= unusableMax
+func (s *State) Fails(p *Replica) bool {
+	return p.isOut() || p.Voter && s.OtherVoter(p, func(q *Replica) bool { return q.Overdue && !q.isOut() && s.givesWay(p, q) })
 }
 
-// losesPartition reports whether a voter has to give way because its link with the other one has failed. That is the one in the
-// losing zone, unless the other could not take over.
-func (s *State) losesPartition(p *Replica) bool {
+// isOut reports whether a replica is known not to serve, so that hosts need not wait for it at all.
+func (p *Replica) isOut() bool { return p.Dead || p.isBroken() }
+
+// isBroken reports whether it would not serve even if its chunkserver ran and was reached.
+func (p *Replica) isBroken() bool { return p.Lost || p.Displaced || p.Unusable >= unusableMax }
+
+// givesWay chooses between two voters for which hosts have waited too long, and reports whether q should continue without p. Of two
+// disks that are both slow, neither should.
+func (s *State) givesWay(p, q *Replica) bool {
 	switch {
-	case !p.Voter:
+	case !s.Record.Has(q.Peer):
 		return false
-	case p.Outvoted:
-		return s.OtherVoter(p, func(q *Replica) bool { return s.Record.Has(q.Peer) && !s.failsItself(q) })
+	case max(p.Delay, q.Delay) >= slowDisk && !p.Unreached:
+		return p.Delay > 2*q.Delay
 	}
-	return !s.Record.Has(p.Peer) && s.OtherVoter(p, func(q *Replica) bool { return q.Outvoted })
+	return p.Outvoted || p.Report == nil || !s.Record.Has(p.Peer)
+}
+
+// MayLoseVote reports whether the pool is better off without the vote of p, which has failed or should leave. It applies
+// invariants 8 and 10.
+func (s *State) MayLoseVote(p *Replica) bool {
+	switch {
+	case p.isBroken() || p.Replaced: // waiting would not bring it back
+		return true
+	case p.Needed:
+		return false
+	}
+	return s.InUse || p.Maintenance
 }
 
 // givenUp reports whether the rules act on a replica's failure. A survivor that is about to stop might not apply the order, and the

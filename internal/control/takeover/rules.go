@@ -79,11 +79,17 @@ func (r Record) survivor(s *State) *Replica {
 	}
 	for i, p := range voters {
 		other := voters[1-i]
-		if r.Has(p.Peer) && s.works(p) && (s.givenUp(other) || s.leavesNow(other) && !s.leavesNow(p)) {
+		if r.Has(p.Peer) && s.works(p) && (s.givenUp(other) || s.leavesNow(other) && !s.leavesNow(p)) && s.MayLoseVote(other) {
 			return p
 		}
 	}
 	return nil
+}
+
+// IfUsed returns the replica that would take over if a host used the copyset now, or nil.
+func (s State) IfUsed() *Replica {
+	s.InUse = true
+	return s.Record.survivor(&s)
 }
 
 // needsTransfer reports whether a planned takeover should wait until its survivor leads, which spares hosts the wait for a lease.

@@ -17,7 +17,7 @@ type edit func(*State)
 
 // state returns a copyset with the confirmed voters a and b after the edits. a leads.
 func state(edits ...edit) *State {
-	s := &State{Version: version, Want: 2}
+	s := &State{Version: version, Want: 2, InUse: true}
 	for _, p := range []layout.PeerID{a, b} {
 		report := &Report{Leader: p == a, Version: version, Confirmed: token, Settled: true}
 		s.Replicas = append(s.Replicas, Replica{Peer: p, Voter: true, Fenced: true, Report: report})
@@ -49,6 +49,13 @@ func changing(p layout.PeerID) edit { return report(p, func(r *Report) { r.Settl
 func unfenced(p layout.PeerID) edit { return replica(p, func(p *Replica) { p.Fenced = false }) }
 func oldToken(p layout.PeerID) edit { return report(p, func(r *Report) { r.Confirmed = token - 1 }) }
 
+func outvoted(p layout.PeerID) edit { return replica(p, func(p *Replica) { p.Outvoted = true }) }
+func needed(p layout.PeerID) edit   { return replica(p, func(p *Replica) { p.Needed = true }) }
+func lost(p layout.PeerID) edit     { return replica(p, func(p *Replica) { p.Lost = true }) }
+func stopping(p layout.PeerID) edit { return replica(p, func(p *Replica) { p.Stopping = true }) }
+func slow(p layout.PeerID) edit     { return replica(p, func(p *Replica) { p.Delay = 2 * slowDisk }) }
+func cutOff(p layout.PeerID) edit   { return replica(p, func(p *Replica) { p.Unreached = true }) }
+
 func soleVoter(p layout.PeerID) edit {
 	return report(p, func(r *Report) { r.SoleVoter = true })
 }
@@ -56,6 +63,8 @@ func soleVoter(p layout.PeerID) edit {
 func took(p layout.PeerID, n uint64) edit { return report(p, func(r *Report) { r.Takeover = n }) }
 
 func leaderless(s *State) { s.Replicas[0].Report.Leader = false }
+func idle(s *State)       { s.InUse = false }
+func overdue(s *State)    { s.Replicas[0].Overdue, s.Replicas[1].Overdue = true, true }
 func active(s *State)     { s.Active = true }
 func withoutB(s *State)   { s.Replicas = s.Replicas[:1] }
 
@@ -113,6 +122,25 @@ func TestAdvanceAndNext(t *testing.T) {
 		{"the survivor is not current", onlyA, state(failed(a), oldToken(b)), onlyA, confirm},
 		{"nothing is known", none, state(failed(b), silent(b)), none, confirm},
 		{"a promoted voter fails", onlyA, state(leaderless, failed(b), silent(b)), ordered(2, a), Step{TakeOver, a}},
+
+		{"hosts wait, and a side has lost", both, state(overdue, outvoted(a)), ordered(1, b), Step{TakeOver, b}},
+		{"hosts wait, and no side is chosen yet", both, state(overdue), both, wait},
+		{"hosts wait for a silent voter", both, state(overdue, silent(b)), ordered(1, a), Step{TakeOver, a}},
+		{"hosts wait for a slow disk", both, state(overdue, slow(b), outvoted(a)), ordered(1, a), Step{TakeOver, a}},
+		{"hosts wait for two slow disks", both, state(overdue, slow(a), slow(b), outvoted(a)), both, wait},
+		{"a broken link outweighs a slow disk", both, state(overdue, slow(b), outvoted(a), cutOff(a), cutOff(b)), ordered(1, b), Step{TakeOver, b}},
+		{"the winner is not current", onlyA, state(overdue, outvoted(a), oldToken(b)), ordered(2, a), Step{TakeOver, a}},
+		{"no host waits for the loser", both, state(outvoted(a), slow(a)), both, wait},
+
+		{"a voter of an idle pool fails", both, state(idle, failed(b)), both, wait},
+		{"it stops", both, state(idle, stopping(b)), both, wait},
+		{"it is in maintenance", both, state(idle, leaving(b)), ordered(1, a), Step{TakeOver, a}},
+		{"it is lost", both, state(idle, lost(b)), ordered(1, a), Step{TakeOver, a}},
+
+		{"a needed disk fails", both, state(needed(b), failed(b)), both, wait},
+		{"hosts wait for it", both, state(needed(b), overdue, slow(b)), both, wait},
+		{"it leaves", both, state(needed(b), leaving(b)), both, wait},
+		{"it is lost too", both, state(needed(b), lost(b)), ordered(1, a), Step{TakeOver, a}},
 
 		{"the follower leaves", both, state(leaving(b)), ordered(1, a), Step{TakeOver, a}},
 		{"the leader leaves", both, state(leaving(a)), both, Step{Transfer, b}},

@@ -21,7 +21,9 @@ type State struct {
 	Active bool
 	// Shutdown is true while the whole cluster is being stopped. Nothing is taken over then.
 	Shutdown bool
-	Now      time.Time
+	// InUse is true while hosts use the pool, or the members of the copyset are to be changed.
+	InUse bool
+	Now   time.Time
 }
 
 // Replica is a member of a copyset, with the evidence about it.
@@ -35,8 +37,6 @@ type Replica struct {
 	Displaced bool
 	// Unusable is how long its chunkserver has reported it with an error, or not at all.
 	Unusable time.Duration
-	// Leaderless is how long it has had no leader, by its last report.
-	Leaderless time.Duration
 	// Wanted means that it is a learner that is meant to become a voter, and KeepsUp that it lacks at most the entries in flight.
 	Wanted, KeepsUp bool
 	// Replaced means that it is being replaced or removed, and that its vote is no longer needed.

@@ -52,7 +52,7 @@ func (p *View) Condition(c topology.Copyset) Condition {
 		return Stopped
 	case p.switches(c) && !leaderless:
 		return Whole
-	case p.takesOver(c):
+	case p.takesOver(c), c.Dormant():
 		return Lacking
 	case !c.Quorum && live <= c.Voters/2, leaderless && (live == c.Live || !p.mayFollowSilent(c)), p.cannotCommit(c):
 		return Stopped

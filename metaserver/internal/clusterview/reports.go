@@ -36,7 +36,7 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 			SalvageReport: salvageReport(c), UnappliedBytes: c.GetUnappliedBytes(),
 			OutOfSpace: c.GetOutOfSpace(), Bytes: c.GetReplicaBytes(),
 			Takeover: c.GetTakeover(), Confirmed: c.GetConfirmed(), Settled: c.GetSettled(), OtherHistory: c.GetOtherHistory(),
-			Pair: c.GetTwoCopies(),
+			Pair: c.GetTwoCopies(), Waited: time.Duration(min(c.GetWaitedMs(), 1<<42)) * time.Millisecond, Idle: c.GetIdle(),
 		},
 	}
 	if d := c.GetDigest(); len(d.GetSum()) == len(out.Digest.Sum) {

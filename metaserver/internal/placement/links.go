@@ -94,8 +94,8 @@ type daemonLinks struct {
 	broken  []BrokenLink
 	list    []string
 	hosts   int
-	// trouble has the last trouble of each of its links, and probed and probeFailed are the times of the metaserver's last probes.
-	trouble             map[layout.ChunkserverID]span
+	// brokenAt has the last time at which it reported each link as broken, and probed and probeFailed are the times of the metaserver's last probes.
+	brokenAt            map[layout.ChunkserverID]time.Time
 	probed, probeFailed time.Time
 	// beats is the span of its heartbeats, and signs the span in which others saw signs of life from it.
 	beats, signs span
@@ -148,7 +148,7 @@ func (t *Links) Report(from Daemon, r LinkReport, now time.Time) {
 	d.beats.extend(now)
 	d.broken, d.list = r.Broken, r.Metaservers
 	d.hosts = r.Hosts
-	d.noteTrouble(now)
+	d.noteBroken(now)
 	for _, id := range r.Reached {
 		t.of(Daemon{Chunkserver: id}).signs.extend(now)
 	}
@@ -168,6 +168,6 @@ func (t *Links) forget(now time.Time) {
 		return now.Sub(d.beats.to) > forgetAfter && now.Sub(d.signs.to) > forgetAfter
 	})
 	for _, d := range t.daemons {
-		maps.DeleteFunc(d.trouble, func(_ layout.ChunkserverID, s span) bool { return now.Sub(s.to) > RestMax })
+		maps.DeleteFunc(d.brokenAt, func(_ layout.ChunkserverID, at time.Time) bool { return now.Sub(at) > RestMax })
 	}
 }

@@ -50,6 +50,8 @@ type PairState struct {
 	Hosts       map[layout.ChunkserverID]takeover.Host
 	// Shutdown is true while the whole cluster is being stopped, and Salvaging while the copyset is being salvaged.
 	Shutdown, Salvaging bool
+	// InUse is true while hosts use the pool, and Waiting while they wait for the disks of these two voters.
+	InUse, Waiting bool
 	// TransferOverdue is true if a planned takeover has waited long enough for its survivor to become the leader.
 	TransferOverdue bool
 	// Token is a random number other than 0, for a new record.

@@ -130,7 +130,9 @@ func (s *CopysetState) HandsOver(cs layout.ChunkserverID) bool {
 	if s.Mode != ModePair || s.Pair.Shutdown || s.Pair.Salvaging || !r.votes(p.ID) || survives {
 		return false
 	}
-	return s.evidence().OtherVoter(s.replica(p), func(q *takeover.Replica) bool { return q.Report != nil && !q.Stopping })
+	state := s.evidence()
+	return (r.TakeoverOrdered() || state.MayLoseVote(s.replica(p))) &&
+		state.OtherVoter(s.replica(p), func(q *takeover.Replica) bool { return q.Report != nil && !q.Stopping })
 }
 
 // ChangesVoters reports whether a takeover, a return or a confirmation is under way or likely, so that heartbeats should be
@@ -148,7 +150,7 @@ func (s *CopysetState) ChangesVoters() bool {
 	troubled := func(member Peer) bool {
 		p := state.Replica(member.ID)
 		planned := state.Leaves(p) && !state.OtherVoter(p, state.Leaves)
-		return p.Voter && (p.Unreached || !p.Silent && (planned || p.Report == nil))
+		return p.Voter && (s.Pair.Waiting || planned || p.Dead || p.Report == nil && s.Pair.InUse && s.Leader == nil || p.Stalled)
 	}
 	if r.voters() == 2 && len(r.Pair.Current) > 0 && slices.ContainsFunc(r.Peers, troubled) {
 		return true

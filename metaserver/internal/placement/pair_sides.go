@@ -82,7 +82,7 @@ func (t *Links) chooseSides(c *Cluster, now time.Time) sides {
 	return out
 }
 
-// troubledZones returns the pairs of zones that have the two voters of a copyset on a troubled link.
+// troubledZones returns the pairs of zones that have the two voters of a copyset on a troubled link: it is in doubt, or hosts wait.
 func (t *Links) troubledZones(c *Cluster, now time.Time) map[zonePair][2]*side {
 	out := map[zonePair][2]*side{}
 	for _, s := range c.Copysets {
@@ -91,7 +91,10 @@ func (t *Links) troubledZones(c *Cluster, now time.Time) map[zonePair][2]*side {
 			continue
 		}
 		a, b := c.Servers[voters[0].Chunkserver], c.Servers[voters[1].Chunkserver]
-		if a == nil || b == nil || !t.trouble(a.ID, b.ID, now).Present {
+		if a == nil || b == nil {
+			continue
+		}
+		if broken, _ := t.lastBroken(a.ID, b.ID, now); now.Sub(broken) > doubtFor && !s.Pair.Waiting {
 			continue
 		}
 		zones := pairOf(a.Zone, b.Zone)
@@ -109,9 +112,9 @@ func (t *Links) troubledZones(c *Cluster, now time.Time) map[zonePair][2]*side {
 func (t *Links) zonesApart(c *Cluster, now time.Time) map[string]int {
 	pairs := map[zonePair]bool{}
 	for name, d := range t.daemons {
-		for to := range d.trouble {
+		for to := range d.brokenAt {
 			a, b := c.Servers[name.Chunkserver], c.Servers[to]
-			if a != nil && b != nil && a.Up && b.Up && a.Zone != b.Zone && d.troubled(to, now) {
+			if a != nil && b != nil && a.Up && b.Up && a.Zone != b.Zone && d.doubts(to, now) {
 				pairs[pairOf(a.Zone, b.Zone)] = true
 			}
 		}
@@ -150,7 +153,7 @@ func (t *Links) rate(s *side, c *Cluster, now time.Time) {
 	s.Good = now.Sub(d.probeFailed) > probeTTL && now.Sub(d.beats.to) <= gapMax && overlap(d.beats) >= brokenFor
 
 	for name, gateway := range t.daemons {
-		misses := func(id layout.ChunkserverID) bool { return gateway.troubled(id, now) }
+		misses := func(id layout.ChunkserverID) bool { return gateway.doubts(id, now) }
 		if name.Gateway != 0 && now.Sub(gateway.beats.to) <= linkReportTTL && !slices.ContainsFunc(up, misses) {
 			s.Sessions += gateway.hosts
 		}

@@ -34,7 +34,7 @@ func (s *CopysetState) evidence() *takeover.State {
 	r := s.Record
 	out := &takeover.State{
 		Record: r.takeovers(), Version: r.ConfVersion, Replicas: make([]takeover.Replica, len(r.Peers)),
-		Want: s.Pair.Want, Active: s.reportsPair(), Shutdown: s.Pair.Shutdown, Now: s.Pair.Now,
+		Want: s.Pair.Want, Active: s.reportsPair(), Shutdown: s.Pair.Shutdown, InUse: s.Pair.InUse || r.Op != nil, Now: s.Pair.Now,
 	}
 	for i, p := range r.Peers {
 		out.Replicas[i] = *s.replica(p)
@@ -53,8 +53,7 @@ func (s *CopysetState) replica(p Peer) *takeover.Replica {
 	}
 
 	rep := s.Reports[on]
-	out.Leaderless = rep.Leaderless
-	if rep.Error == "" && !out.Stalled && !out.DiskFailed {
+	if rep.Error == "" && !out.Stalled && !out.Lost {
 		out.Report = &takeover.Report{
 			Leader: on == s.LeaderOn && !s.Pair.TransferOverdue, Version: rep.ConfVersion, SoleVoter: rep.soleVoter(),
 			Takeover: rep.Takeover, Confirmed: rep.Confirmed, Settled: rep.Settled,
@@ -126,6 +125,16 @@ func (s *CopysetState) FaultyVoter(next *Copyset) (p Peer, ok bool) {
 		p = voters[1]
 	}
 	return p, s.stays(p) && s.with(next).evidence().Fails(s.replica(p))
+}
+
+// Dormant reports whether a pair lacks a voter, and would have had a takeover if a host used it. The first request causes that.
+func (s *CopysetState) Dormant() bool {
+	if s.Mode != ModePair || s.Pair.Undisturbed || s.Pair.Salvaging || s.Record.TakeoverOrdered() {
+		return false
+	}
+	state := s.evidence()
+	survivor := state.IfUsed()
+	return survivor != nil && state.OtherVoter(survivor, func(p *takeover.Replica) bool { return p.Dead })
 }
 
 // stays reports whether a peer has no planned reason to stop voting.

@@ -16,7 +16,7 @@ func newPair(roles ...Role) *CopysetState {
 		Record:  &Copyset{ID: 1, Founded: true, ConfVersion: version, Pair: &PairRecord{Record: takeover.Record{Token: token}}},
 		Reports: map[layout.ChunkserverID]*ReplicaReport{},
 		Mode:    ModePair,
-		Pair:    PairState{Want: 2, Hosts: map[layout.ChunkserverID]takeover.Host{}, Token: token + 1},
+		Pair:    PairState{Want: 2, InUse: true, Hosts: map[layout.ChunkserverID]takeover.Host{}, Token: token + 1},
 	}
 	var members []Member
 	for i, role := range roles {
@@ -74,7 +74,8 @@ func TestSurvivorOfTakeover(t *testing.T) {
 		"dead, and the other stalls":      {first: takeover.Host{Stalled: true}, second: takeover.Host{Dead: true}},
 		"dead, and the other stops":       {first: takeover.Host{Stopping: true}, second: takeover.Host{Dead: true}},
 		"dead, and the other maintained":  {first: takeover.Host{Maintenance: true}, second: takeover.Host{Dead: true}, survivor: 1},
-		"silent, and the other one leads": {second: takeover.Host{Silent: true}},
+		"dead, and needed":                {second: takeover.Host{Dead: true, Needed: true}},
+		"lost, and needed":                {second: takeover.Host{Lost: true, Needed: true}, survivor: 1},
 		"both maintained":                 {first: takeover.Host{Maintenance: true}, second: takeover.Host{Maintenance: true}},
 		"stops, and the other maintained": {first: takeover.Host{Maintenance: true}, second: takeover.Host{Stopping: true}, survivor: 1},
 	} {

@@ -76,6 +76,8 @@ type Plan struct {
 	// Moving has the pools in which replicas are moving or may be about to. They get no new copysets, so that new disks
 	// receive existing data first.
 	Moving map[string]bool
+	// Awaited has the pools in which a repair waits for the takeover of a dormant pair.
+	Awaited []string
 }
 
 // PlanReplacements returns the operations to start or abort now, within the limits: first the repairs of Violations,
@@ -99,15 +101,16 @@ func PlanReplacements(c *Cluster) Plan {
 			plan.Moving[name] = true
 		}
 	}
-	plan.Decisions = p.out
+	plan.Decisions, plan.Awaited = p.out, p.awaited
 	return plan
 }
 
 type planner struct {
 	*loads
 	// limit bounds loads.running.
-	limit int
-	out   []Decision
+	limit   int
+	out     []Decision
+	awaited []string
 }
 
 func newPlanner(c *Cluster) *planner {
@@ -138,6 +141,10 @@ func (p *planner) repair() {
 	rebuilding := map[*poolLoad]bool{} // a rebuild waits for the limits, so nothing less urgent may take its turn
 	for _, r := range repairs {
 		s := r.set
+		if (r.Blocker == Unblocked || r.Blocker == ReplicasBehind) && s.Dormant() {
+			p.awaited = append(p.awaited, r.Pool)
+			s.busy = true
+		}
 		if r.Blocker == ReplicasBehind && r.kind == KindRemove {
 			s.busy = true // the other repairs count on the removal
 		}

@@ -232,7 +232,7 @@ func (l *Loss) Abandoned(c *Cluster, s *CopysetState) bool {
 // Salvaged reports whether a copyset works again: it has a quorum in the recorded membership, and its leader has
 // executed the order, which may be nil.
 func (s *CopysetState) Salvaged(c *Cluster, o *SalvageOrder) bool {
-	return s.Quorum(c) && !s.Diverged() && s.Leader.ConfVersion == s.Record.ConfVersion && (o == nil || s.Leader.Salvage >= o.Number)
+	return s.Quorum(c) && !s.Diverged() && s.Leader != nil && s.Leader.ConfVersion == s.Record.ConfVersion && (o == nil || s.Leader.Salvage >= o.Number)
 }
 
 // Superseded reports whether another peer has to be chosen: the chunkserver of the order is lost, its replica is gone,

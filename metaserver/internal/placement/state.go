@@ -196,6 +196,9 @@ type ReplicaReport struct {
 	Settled, OtherHistory bool
 	// Pair is true if the membership follows a confirmation or a takeover, with no third voter since.
 	Pair bool
+	// Waited is how long the leader of a pair has been waiting for a voter. Idle is true if no host uses the replica.
+	Waited time.Duration
+	Idle   bool
 	// Error is the reason why the replica is unhealthy, or empty.
 	Error string
 	// OutOfSpace is true if that reason is a full disk. Bytes is then the space that removing the replica would free.
@@ -368,10 +371,10 @@ func (s *CopysetState) Voters(c *Cluster) (voters, live int) {
 }
 
 // Quorum reports whether the copyset has a leader, and a majority of its voters are healthy. Writes still wait if that
-// majority needs a voter that is catching up, but the copyset then recovers by itself.
+// majority needs a voter that is catching up, but the copyset then recovers by itself. So does a dormant pair.
 func (s *CopysetState) Quorum(c *Cluster) bool {
 	voters, live := s.Voters(c)
-	return s.Leader != nil && live > voters/2
+	return s.Leader != nil && live > voters/2 || s.Dormant()
 }
 
 // needs reports whether the copyset may still need a former peer's replica on a chunkserver. A voter that has not

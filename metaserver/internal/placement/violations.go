@@ -368,7 +368,7 @@ func (s *setLoad) changeable(lost bool) bool {
 			running++
 		}
 	}
-	return s.Leader != nil && running > s.Record.voters()/2 && !s.Diverged()
+	return s.Leader != nil && running > s.Record.voters()/2 && !s.Diverged() || s.Dormant()
 }
 
 // reserve takes the space for a repair from the eligible disk that has the most, or returns why there is none.

@@ -34,7 +34,7 @@ func (k *check) pair(s *placement.CopysetState) (few bool, faults []fault) {
 				f = k.outdatedFault(s, p)
 			}
 			f = k.withOneCopy(f)
-		case f == fault{}:
+		case f == fault{} && !s.Dormant():
 			f = k.progressFault(s, p, nil)
 		}
 		if f == (fault{}) {

@@ -58,6 +58,7 @@ type Copysets struct {
 		differences uint64
 		// anyPair is true once a record or a report has shown a pair. Other clusters skip their rules.
 		anyPair bool
+		pairs   pairEvidence
 	}
 }
 
@@ -68,6 +69,7 @@ func newCopysets(t *Topology) *Copysets {
 	cs.mu.found = map[layout.CopysetID]finding{}
 	cs.mu.former = map[layout.CopysetID]placement.Peer{}
 	cs.mu.dirty = map[layout.CopysetID]struct{}{}
+	cs.mu.pairs = newPairEvidence()
 	return cs
 }
 
@@ -112,6 +114,7 @@ func (cs *Copysets) set(rec *placement.Copyset) {
 			c.made = cs.t.o.Now()
 		}
 	} else {
+		cs.mu.pairs.countAlone(c.rec, -1)
 		for _, id := range c.rec.Involved() {
 			if s := cs.t.Chunkservers.get(id); s != nil {
 				delete(s.copysets, rec.ID)
@@ -119,6 +122,7 @@ func (cs *Copysets) set(rec *placement.Copyset) {
 		}
 	}
 	c.rec = rec
+	cs.mu.pairs.countAlone(rec, 1)
 	c.transferBegan = time.Time{}
 	c.noteReturns()
 	cs.mu.anyPair = cs.mu.anyPair || rec.Pair != nil
@@ -163,6 +167,9 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 		c.failing[s.rec.ID] = cs.t.o.Now()
 	}
 	c.reports[s.rec.ID] = &rep
+	if c.rec.Pair != nil {
+		cs.noteWait(c, s, &rep)
+	}
 	if rep.Leader && r.Usage != nil {
 		c.usage = r.Usage
 		c.kept = r.Kept

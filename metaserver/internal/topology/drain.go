@@ -221,7 +221,7 @@ func dispensable(s *server, c *placement.Cluster) error {
 				live++
 			}
 		}
-		if live <= voters/2 {
+		if live <= voters/2 && !cs.Dormant() {
 			return apierr.New(apierr.Precondition, "copyset %d has no quorum without chunkserver %d, so its disk may have the only copy of some data: "+
 				"keep the disk, and follow the advice of ashlar cluster status", cs.Record.ID, s.rec.ID)
 		}

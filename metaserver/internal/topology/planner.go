@@ -148,6 +148,7 @@ func (p *planner) run(ctx context.Context) error {
 	// Disks that are added together should be filled together.
 	cl.Limits.Balance = cl.Limits.Balance && settled
 	plan := placement.PlanReplacements(cl)
+	p.t.Copysets.use(plan.Awaited)
 	p.leaders(cl)
 	p.mu.Lock()
 	p.mu.rest = began.Add(min(planShare*p.t.o.Now().Sub(began), planEvery))

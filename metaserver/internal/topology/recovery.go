@@ -58,6 +58,7 @@ func (cs *Copysets) recoverAfterRestore(x *metastore.Tx, rec *placement.Copyset)
 	if !rec.Founded {
 		x.Delete(copysetTable, key(uint64(rec.ID)))
 		x.Apply(func() {
+			cs.mu.pairs.countAlone(rec, -1)
 			delete(cs.mu.copysets, rec.ID)
 			cs.t.Chunkservers.forget(rec.ID)
 		})

@@ -14,10 +14,8 @@ import (
 // over, so a metaserver that hears nobody concludes nothing.
 
 const (
-	// stallConfirmed is how long one disk must report a stall and the other none. Their reports are not simultaneous.
-	stallConfirmed = 500 * time.Millisecond
-	// stallEcho is how long after its own stall a disk counts as no better than the other.
-	stallEcho = 1500 * time.Millisecond
+	// delayEcho is how long the delay of a disk counts after a lower one. The reports of two disks are not simultaneous.
+	delayEcho = 1500 * time.Millisecond
 	// freshFor is how long after its heartbeat a replica may be chosen to take over.
 	freshFor = 750 * time.Millisecond
 	// transferMax is how long a planned takeover waits for its survivor to become the leader. A bad link can prevent that.
@@ -28,9 +26,12 @@ const (
 type conduct struct {
 	// heardSince is the start of its heartbeats without a gap of DownAfter.
 	heardSince time.Time
-	// stallBegan and stallSeen are the first and the last heartbeat that reported the disk's last stall.
-	stallBegan, stallSeen time.Time
-	leaving               bool
+	// stallSeen is the last heartbeat that reported a stall of the disk.
+	stallSeen time.Time
+	// delay is takeover.Host.Delay, as reported at delaySeen.
+	delay     time.Duration
+	delaySeen time.Time
+	leaving   bool
 }
 
 // observe updates the conduct of s, before a heartbeat changes its other fields.
@@ -39,10 +40,10 @@ func (s *server) observe(b *Heartbeat, now time.Time, downAfter time.Duration) {
 		s.conduct.heardSince = now
 	}
 	if b.Disk.Stalled > 0 {
-		if !s.up || s.disk.Stalled == 0 {
-			s.conduct.stallBegan = now
-		}
 		s.conduct.stallSeen = now
+	}
+	if d := max(b.Disk.Stalled, b.Disk.SyncP99); d >= s.conduct.delay || now.Sub(s.conduct.delaySeen) > delayEcho {
+		s.conduct.delay, s.conduct.delaySeen = d, now
 	}
 	s.conduct.leaving = b.Leaving
 }
@@ -60,6 +61,7 @@ func (cs *Copysets) pairState(c *copyset, want int) placement.PairState {
 		return out
 	}
 	out.Now = t.o.Now()
+	out.InUse, out.Waiting = cs.inUse(rec, out.Now), cs.waits(rec).Waiting(out.Now)
 	out.TransferOverdue = !c.transferBegan.IsZero() && out.Now.Sub(c.transferBegan) > transferMax
 	out.Hosts = make(map[layout.ChunkserverID]takeover.Host, len(rec.Peers))
 	for _, p := range rec.Peers {
@@ -76,7 +78,7 @@ func (cs *Copysets) host(rec *placement.Copyset, p placement.Peer, now time.Time
 	s := t.Chunkservers.get(p.Chunkserver)
 	if s == nil { // restored metadata may lack one that runs
 		_, removed := t.Chunkservers.mu.removed[p.Chunkserver]
-		return takeover.Host{Dead: removed || !t.young(now)}
+		return takeover.Host{Lost: removed || !t.young(now)}
 	}
 	var other *server
 	for _, q := range rec.Peers {
@@ -89,19 +91,20 @@ func (cs *Copysets) host(rec *placement.Copyset, p placement.Peer, now time.Time
 	if !s.up {
 		stopped := s.hasStopped()
 		overdue := other != nil && other.beat.Sub(latest(s.beat, other.conduct.heardSince)) > t.takeOverAfter()
-		h.Silent = overdue && !stopped && t.links.ShowsLife(p.Chunkserver, now)
-		timedOut := overdue && !h.Silent
+		timedOut := overdue && (stopped || !t.links.ShowsLife(p.Chunkserver, now))
 		// If the other has started since, both may be booting.
 		stoppedFirst := stopped && other != nil && !other.conduct.heardSince.After(s.beat)
 		h.Dead = timedOut || stoppedFirst
+		h.Lost = h.Dead && s.diskError != ""
 		return h
 	}
 
 	h.Fenced = s.revision >= t.o.Revision
 	h.Stopping = s.conduct.leaving
 	h.Stalled = s.disk.Stalled > 0
+	h.Delay = s.conduct.delay
 	h.Stale = now.Sub(s.beat) > freshFor
-	h.DiskFailed = s.diskError != "" && !h.Stalled || other != nil && s.stallsAlone(other)
+	h.Lost = s.diskError != "" && !h.Stalled
 	return h
 }
 
@@ -112,7 +115,7 @@ func (t *Topology) takeOverAfter() time.Duration { return t.o.DownAfter + presen
 // hasStopped reports whether the chunkserver's last process has reported its stop.
 func (s *server) hasStopped() bool { return s.stopped != 0 && s.stopped == s.dir.Run }
 
-// addLink adds what depends on a member's link with the leader, or with the other voter. The caller holds the lock.
+// addLink adds what depends on a member's link with the leader, or on the other voter. The caller holds the lock.
 func (cs *Copysets) addLink(h *takeover.Host, c *copyset, p placement.Peer, now time.Time) {
 	t := cs.t
 	s := t.Chunkservers.get(p.Chunkserver)
@@ -120,29 +123,21 @@ func (cs *Copysets) addLink(h *takeover.Host, c *copyset, p placement.Peer, now 
 	switch {
 	case s == nil:
 	case p.Role == placement.Learner:
-		trouble := t.links.Trouble(c.leader, p.Chunkserver, now)
-		h.Unreached = trouble.Broken
-		h.RestsUntil = c.faults[p.ID].restsUntil(s, trouble.Last)
+		var broken time.Time
+		broken, h.Unreached = t.links.LastBroken(c.leader, p.Chunkserver, now)
+		h.RestsUntil = c.faults[p.ID].restsUntil(s, broken)
 	case two && p.Role == placement.Voter:
+		h.Overdue = cs.waits(c.rec).TooLong(latest(s.conduct.heardSince, s.conduct.stallSeen), now)
 		other := t.Chunkservers.get(voters[1-slices.Index(voters[:], p)].Chunkserver)
 		if other == nil {
 			return
 		}
-		trouble := t.links.Trouble(other.rec.ID, p.Chunkserver, now)
 		verdict := t.links.Verdict(s.rec.Zone, other.rec.Zone)
 		loses := verdict.Winner != s.rec.Zone || s.rec.Zone == other.rec.Zone && s.rec.ID > other.rec.ID
-		h.Unreached = trouble.Present
-		h.Outvoted = trouble.For > t.takeOverAfter() && verdict.Final && loses
+		_, h.Unreached = t.links.LastBroken(other.rec.ID, p.Chunkserver, now)
+		h.Outvoted = verdict.Final && loses
+		h.Needed = cs.isNeeded(s, other, now)
 	}
-}
-
-// stallsAlone reports whether the disk of s stalls, and that of other is clearly better.
-func (s *server) stallsAlone(other *server) bool {
-	if s.disk.Stalled <= 2*other.disk.SyncP99 {
-		return false
-	}
-	from := latest(s.conduct.stallBegan, other.conduct.stallSeen.Add(stallEcho))
-	return min(s.beat.Sub(from), other.beat.Sub(from)) >= stallConfirmed
 }
 
 func latest(a, b time.Time) time.Time {
@@ -166,5 +161,5 @@ func (cs *Copysets) undisturbed(c *copyset) bool {
 			return false
 		}
 	}
-	return !cs.t.links.Trouble(r.Peers[0].Chunkserver, r.Peers[1].Chunkserver, cs.t.o.Now()).Present
+	return !cs.waits(r).Waiting(cs.t.o.Now())
 }

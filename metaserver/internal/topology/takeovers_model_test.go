@@ -40,6 +40,10 @@ type site struct {
 	// acknowledged is the last write of each copyset, and written its time.
 	acknowledged map[layout.CopysetID]uint64
 	written      map[layout.CopysetID]time.Time
+	// idle means that no host uses the pool. older makes the chunkservers report like the previous release.
+	idle, older bool
+	// waited is the wait that leaders report although they commit.
+	waited time.Duration
 	// lossy allows a leader that lacks writes.
 	lossy bool
 	// takeovers counts the takeovers that replicas have applied, and created the replicas that were created.
@@ -368,6 +372,10 @@ func (s *site) beat(d *modelDisk, stopping bool) {
 		report.Settled = true
 		report.ConfKept = true
 		report.Leaderless = s.now.Sub(r.led)
+		report.Idle = s.idle && !s.older
+		if r.Leader {
+			report.Waited = s.waited
+		}
 		if d.digest != 0 {
 			report.Digest = placement.Digest{Peer: r.Peer, Index: 1, Sum: [16]byte{d.digest}}
 		}

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"slices"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 )
@@ -41,12 +42,28 @@ func (cs *Copysets) voterFails(c *copyset) bool {
 		return false
 	}
 	now := cs.t.o.Now()
-	troubled := cs.t.links.Trouble(voters[0].Chunkserver, voters[1].Chunkserver, now).Present
-	return troubled || slices.ContainsFunc(voters[:], func(p placement.Peer) bool {
-		s, rep := cs.t.Chunkservers.get(p.Chunkserver), c.reports[p.Chunkserver]
-		if s == nil || !s.up || rep == nil || rep.Error != "" {
-			return true
-		}
-		return s.overdue(now) || s.conduct.leaving || cs.t.planned.Maintenance[p.Chunkserver] || s.diskError != "" || s.disk.Stalled > 0
+	return cs.waits(c.rec).Waiting(now) || cs.isImpaired(c, voters[0], now) || cs.isImpaired(c, voters[1], now)
+}
+
+// isImpaired reports whether a replica may not be working, or is about to leave.
+func (cs *Copysets) isImpaired(c *copyset, p placement.Peer, now time.Time) bool {
+	s, rep := cs.t.Chunkservers.get(p.Chunkserver), c.reports[p.Chunkserver]
+	if s == nil || !s.up || rep == nil || rep.Error != "" {
+		return true
+	}
+	return s.overdue(now) || s.conduct.leaving || cs.t.planned.Maintenance[p.Chunkserver] || s.diskError != "" || s.disk.Stalled > 0
+}
+
+// SurvivorUnheard reports whether a voter is impaired while the other one runs, but its heartbeats do not arrive. Only another
+// metaserver could let that one take over.
+func (cs *Copysets) SurvivorUnheard() bool {
+	now := cs.t.o.Now()
+	unheard := func(p placement.Peer) bool {
+		s := cs.t.Chunkservers.get(p.Chunkserver)
+		return s != nil && !s.up && cs.t.links.Silent(p.Chunkserver, now)
+	}
+	return cs.anyPair(func(c *copyset) bool {
+		v, two := c.rec.TwoVoters()
+		return two && unheard(v[0]) != unheard(v[1]) && cs.isImpaired(c, v[0], now) && cs.isImpaired(c, v[1], now)
 	})
 }

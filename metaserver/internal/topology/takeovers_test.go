@@ -36,7 +36,7 @@ func TestTakeover(t *testing.T) {
 		{"dead", 7 * time.Second, func(_ *site, d *modelDisk) { d.off = true }},
 		{"isolated", 7 * time.Second, func(_ *site, d *modelDisk) { d.unheard, d.cut = true, true }},
 		{"failed disk", 2500 * time.Millisecond, func(_ *site, d *modelDisk) { d.diskError = "input/output error" }},
-		{"stalled disk", 3500 * time.Millisecond, func(_ *site, d *modelDisk) { d.disk.Stalled = 2 * time.Second }},
+		{"stalled disk", 7 * time.Second, func(_ *site, d *modelDisk) { d.disk.Stalled = 2 * time.Second }},
 		{"failing replica", 4 * time.Second, func(_ *site, d *modelDisk) { d.replicaError = "no space" }},
 		{"maintenance", 3 * time.Second, func(s *site, d *modelDisk) { s.maintain(d) }},
 		{"maintenance, and the leader stays", 4 * time.Second, func(s *site, d *modelDisk) {
@@ -169,15 +169,15 @@ func TestNoTakeover(t *testing.T) {
 	}
 }
 
-// TestSilentPartner: a chunkserver that only answers probes has failed if its copysets have no leader.
+// TestSilentPartner: a chunkserver that only answers probes gives way when hosts wait for it.
 func TestSilentPartner(t *testing.T) {
 	inSite(t, "ab", func(_ *testing.T, s *site) {
 		s.disks[1].unheard = true
 		s.run(10 * time.Second)
 		s.disks[1].replicaError = "stopped"
-		s.run(9 * time.Second)
+		s.run(5 * time.Second)
 		s.wantQuiet()
-		s.awaitAlone(s.disks[0], 4*time.Second)
+		s.awaitAlone(s.disks[0], 2*time.Second)
 	})
 }
 
@@ -245,7 +245,7 @@ func TestFlappingDisk(t *testing.T) {
 	inSite(t, "ab", func(t *testing.T, s *site) {
 		for range 5 {
 			s.disks[1].disk.Stalled = 2 * time.Second
-			s.run(3 * time.Second)
+			s.run(7 * time.Second)
 			s.disks[1].repair()
 			s.run(3 * time.Second)
 		}

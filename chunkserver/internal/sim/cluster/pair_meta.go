@@ -14,8 +14,10 @@ import (
 const (
 	// readyLag is the number of entries that a learner may lack when it is promoted.
 	readyLag = 8
-	// partitionAfter is how long two voters must lack a leader before their link counts as failed.
-	partitionAfter = time.Second
+	// waitScale shortens the waits of package takeover to the length of the simulator's faults.
+	waitScale = 6
+	// inUseFor is how long the copyset is in use after a report about a client's request.
+	inUseFor = 500 * time.Millisecond
 )
 
 // Metadata is what an etcd has about the copyset. Its pointers refer to immutable values.
@@ -37,12 +39,17 @@ type Active struct {
 	// Until these times, by chunkserver: Suspected ones count as failed without a reason, the heartbeats of Unheard ones are lost,
 	// and so are the responses to Unanswered ones.
 	Suspected, Unheard, Unanswered [NodesMax + 1]time.Duration
+	// Until these, chunkservers are in maintenance, or count as the only current replica of another copyset.
+	Maintained, Needed [NodesMax + 1]time.Duration
 
 	pair  *Pair
 	since time.Duration
 	// heard has the heartbeat that has arrived last, which need not be the newest. fine is when a peer last reported no error.
 	heard [NodesMax + 1]*heartbeat
 	fine  map[layout.PeerID]time.Duration
+	// usedUntil is when the copyset becomes idle.
+	usedUntil time.Duration
+	waits     takeover.Waits
 }
 
 // Order is an order of a metaserver. Change is set instead of Step for a change by the ordinary rules.
@@ -69,6 +76,7 @@ func (a *Active) receive(from layout.ChunkserverID, h heartbeat) Order {
 
 	var o Order
 	if a.Members.Version > 0 {
+		a.noteWait(&h.report)
 		o = a.pair.hooks.Decide(a, a.State())
 	}
 	if o.Action == takeover.TakeOver && o.Peer != h.report.Peer || o.Action != takeover.TakeOver && !h.report.Leading {
@@ -128,13 +136,14 @@ func (a *Active) reportsPair() bool {
 // State returns the copyset as the metaserver sees it.
 func (a *Active) State() *takeover.State {
 	s := &takeover.State{Version: a.Members.Version, Want: a.Want, Active: a.reportsPair()}
+	s.InUse = a.pair.Now < a.usedUntil || a.Retiring != 0
 	if a.Record != nil {
 		s.Record = *a.Record
 	}
 	for _, peer := range a.Members.Others(0) {
 		s.Replicas = append(s.Replicas, a.replica(peer))
 	}
-	a.judgeLink(s)
+	a.chooseSide(s)
 
 	successors := 0
 	for i := range s.Replicas {
@@ -152,13 +161,16 @@ func (a *Active) State() *takeover.State {
 func (a *Active) replica(peer layout.PeerID) takeover.Replica {
 	plan, cs := a.pair.Plan, a.Members.Chunkservers[peer]
 	p := takeover.Replica{Peer: peer, Voter: a.Members.Voter(peer), Dead: a.pair.Now < a.Suspected[cs]}
+	p.Maintenance, p.Needed = a.pair.Now < a.Maintained[cs], a.pair.Now < a.Needed[cs]
 	h := a.up(cs)
-	if h == nil {
-		p.Dead = p.Dead || a.failedFor(peer) >= plan.DownAfter
+	if h == nil { // one that runs shows signs of life
+		p.Dead = p.Dead || a.failedFor(peer) >= plan.DownAfter && a.pair.Now >= a.Unheard[cs]
+		p.Lost = a.failedFor(peer) > plan.ReplaceAfter
 		return p
 	}
 
-	p.DiskFailed, p.Stopping, p.Fenced = h.diskFailed, h.leaving, h.revision == a.Revision
+	p.Lost, p.Stopping, p.Fenced = h.diskFailed, h.leaving, h.revision == a.Revision
+	p.Delay = waitScale * a.pair.Nodes[cs-1].Slow
 	p.Unusable = h.at - max(a.since, a.fine[peer])
 	if h.report.Peer != peer {
 		p.Displaced = h.report.Peer != 0
@@ -166,7 +178,6 @@ func (a *Active) replica(peer layout.PeerID) takeover.Replica {
 	}
 
 	lead := a.leader()
-	p.Leaderless = h.report.Leaderless
 	p.Wanted = !p.Voter && peer != a.Retiring
 	near := lead.Match[peer] > 0 && lead.Match[peer]+readyLag >= lead.Commit && !slices.Contains(lead.Lagging, peer)
 	follows := h.report.Term == lead.Term && !h.report.LeaderlessLonger
@@ -177,9 +188,25 @@ func (a *Active) replica(peer layout.PeerID) takeover.Replica {
 	return p
 }
 
-// judgeLink chooses a side if two voters report, and both have lacked a leader for long. That stands for a failure of their link,
-// about which these heartbeats have nothing. Each chunkserver is a zone.
-func (a *Active) judgeLink(s *takeover.State) {
+// clock returns the time of package takeover.
+func (a *Active) clock(t time.Duration) time.Time { return time.Unix(0, 0).Add(waitScale * t) }
+
+// noteWait takes the use and the wait from a report.
+func (a *Active) noteWait(r *multiraft.Report) {
+	if r.Peer == 0 {
+		return
+	}
+	now := a.pair.Now
+	if !r.Idle {
+		a.usedUntil = now + inUseFor
+	}
+	if now < a.usedUntil && a.Members.Voter(r.Peer) {
+		a.waits.Add(waitScale*max(r.Waited, r.Leaderless), a.clock(now))
+	}
+}
+
+// chooseSide adds what depends on both of two voters. Each chunkserver is a zone.
+func (a *Active) chooseSide(s *takeover.State) {
 	var voters []*takeover.Replica
 	var sides []takeover.Side
 	for i := range s.Replicas {
@@ -187,10 +214,9 @@ func (a *Active) judgeLink(s *takeover.State) {
 		if !p.Voter {
 			continue
 		}
-		if p.Report == nil || p.Leaderless < partitionAfter {
-			return
-		}
-		side := takeover.Side{Zone: strconv.Itoa(int(a.Members.Chunkservers[p.Peer])), Heard: true, Probed: true}
+		cs := a.Members.Chunkservers[p.Peer]
+		heard := a.up(cs) != nil && a.pair.Now-a.up(cs).at <= heartbeatMax+heartbeatTimeout
+		side := takeover.Side{Zone: strconv.Itoa(int(cs)), Heard: heard, Probed: true}
 		if slices.Equal(s.Record.Current, []layout.PeerID{p.Peer}) {
 			side.Alone = 1
 		}
@@ -202,7 +228,8 @@ func (a *Active) judgeLink(s *takeover.State) {
 
 	verdict := takeover.ChooseSide(sides[0], sides[1])
 	for i, p := range voters {
-		p.Unreached, p.Outvoted = true, sides[i].Zone != verdict.Winner
+		p.Overdue = sides[i].Heard && a.waits.TooLong(a.clock(a.since), a.clock(a.pair.Now))
+		p.Outvoted = sides[i].Zone != verdict.Winner
 	}
 }
 
@@ -240,6 +267,9 @@ func (a *Active) count(next takeover.Record, s *takeover.State) {
 		st.Takeovers++
 	case next.Ordered:
 		st.Takeovers++
+		if !slices.ContainsFunc(s.Replicas, func(p takeover.Replica) bool { return p.Dead || p.Lost || p.Unusable > 0 }) {
+			st.OverdueTakeovers++
+		}
 	case next.Growing != a.Record.Growing:
 		st.ThirdVoters++
 	case len(next.Current) == 2:

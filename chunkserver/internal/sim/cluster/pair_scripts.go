@@ -93,6 +93,26 @@ func (t *Pair) CheckReturns() {
 	}
 }
 
+// CheckStopsInTurn stops both chunkservers of an idle copyset, one after the other. Only the first starts again, and must serve.
+func (t *Pair) CheckStopsInTurn() {
+	host := newVolumeHost(t.Cluster, 0, scatterVolume)
+	host.writeBlocks(0, host.newData(1))
+	first, second := t.awaitBoth()
+	before := t.Stats.Takeovers
+	for _, n := range []*Node{first, second} {
+		n.Process.Leaving = t.Dice.IntN(2) == 0
+		t.Sleep(t.Within(scriptRest))
+		n.PowerOff()
+		t.Sleep(t.Plan.DownAfter + scriptRest)
+	}
+	if t.Stats.Takeovers != before {
+		t.Find("a takeover although no client has sent a request")
+	}
+	first.powerOn()
+	host.writeBlocks(0, host.newData(1))
+	second.powerOn()
+}
+
 // CheckTwoHistories lets each replica continue alone, because the witness is reverted in between. When they meet, each must keep
 // its own data, and the metaserver must notice.
 func (t *Pair) CheckTwoHistories() {

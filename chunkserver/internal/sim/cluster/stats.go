@@ -52,6 +52,8 @@ type Stats struct {
 	Salvages, SalvagesCurrent int
 	// Takeovers that were ordered, and the PlannedTakeovers among them. QuiescedTakeovers are orders that have reached a quiesced peer.
 	Takeovers, PlannedTakeovers, QuiescedTakeovers int
+	// OverdueTakeovers are those for which only the clients' waits have spoken.
+	OverdueTakeovers int
 	// Listings of two current replicas, ThirdVoters that were allowed, and stale copies accepted with the file NEWEST.
 	Listings, ThirdVoters, StaleAccepted int
 	// Failovers of the metaserver, and Restores of its metadata.
@@ -78,7 +80,7 @@ func (s *Stats) counts() []*int {
 		&s.Returned, &s.Rewritten, &s.Evacuated, &s.ReturnedFull, &s.RewrittenFull,
 		&s.MachinePauses, &s.HeldInGateway, &s.ReadsAwaitingQuorum,
 		&s.DirectReads, &s.DirectReadsDeposed, &s.DirectReadsFailed,
-		&s.Takeovers, &s.PlannedTakeovers, &s.QuiescedTakeovers, &s.Listings, &s.ThirdVoters, &s.StaleAccepted, &s.Failovers, &s.Restores,
+		&s.Takeovers, &s.PlannedTakeovers, &s.OverdueTakeovers, &s.QuiescedTakeovers, &s.Listings, &s.ThirdVoters, &s.StaleAccepted, &s.Failovers, &s.Restores,
 	}
 }
 
@@ -102,7 +104,7 @@ func (s *Stats) String() string {
 		"%d blocks gathered (of %d returned, %d rewritten and %d evacuated; %d returned and %d rewritten on full disks), "+
 		"%d versions, %d cuts (%d more failed), %d clones (%d rollbacks, %d flattens), "+
 		"%d damages of disks (%d runs beyond repair), %d repairs, %d full disks (%d refusals), "+
-		"%d takeovers (%d planned, %d quiesced), %d lists of two, %d third voters, %d failovers, %d restores, %d stale copies accepted, "+
+		"%d takeovers (%d planned, %d overdue, %d quiesced), %d lists of two, %d third voters, %d failovers, %d restores, %d stale copies accepted, "+
 		"%d runs on slow disks, %d older copies, %d salvages (%d from a current survivor), %d not checked; %v simulated",
 		s.Operations, s.Moves, s.Faults, s.Crashes, s.PowerCuts, s.Partitions, s.Pauses, s.Skips,
 		s.Transfers, s.Packets, s.Lost, s.Doubled, s.DiskChanges,
@@ -112,6 +114,6 @@ func (s *Stats) String() string {
 		s.DirectReads, s.DirectReadsDeposed, s.DirectReadsFailed,
 		s.Gathered, s.Returned, s.Rewritten, s.Evacuated, s.ReturnedFull, s.RewrittenFull,
 		s.Versions, s.Cuts, s.CutsFailed, s.Clones, s.Rollbacks, s.Flattens, s.Damages, s.Hopeless, s.Repaired, s.Full, s.Refusals,
-		s.Takeovers, s.PlannedTakeovers, s.QuiescedTakeovers, s.Listings, s.ThirdVoters, s.Failovers, s.Restores, s.StaleAccepted,
+		s.Takeovers, s.PlannedTakeovers, s.OverdueTakeovers, s.QuiescedTakeovers, s.Listings, s.ThirdVoters, s.Failovers, s.Restores, s.StaleAccepted,
 		s.AllSlow, s.PutBack, s.Salvages, s.SalvagesCurrent, s.Unchecked, s.Time.Round(time.Second))
 }

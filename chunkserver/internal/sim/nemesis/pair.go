@@ -48,6 +48,10 @@ func (x *Nemesis) metaserverEvent(a *cluster.Active, n *cluster.Node) {
 		a.Suspected[n.ID] = x.Now + x.Within(suspicionMax)
 	case kind == 3:
 		x.leave(n)
+	case kind == 14 && !x.Plan.Reverts && x.Dice.IntN(2) == 0:
+		a.Maintained[n.ID] = x.Now + x.Within(stopMax)
+	case kind == 14 && !x.Plan.Reverts:
+		a.Needed[n.ID] = x.Now + x.Within(cutMax)
 	case kind == 4:
 		a.Unheard[n.ID] = x.Now + x.Within(cutMax)
 	case kind == 5:
@@ -128,6 +132,8 @@ func (x *Nemesis) healMetaservers() {
 	a := x.Pair.Newest()
 	a.Want = 2
 	clear(a.Suspected[:])
+	clear(a.Maintained[:])
+	clear(a.Needed[:])
 	clear(a.Unheard[:])
 	clear(a.Unanswered[:])
 }
