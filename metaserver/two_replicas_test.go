@@ -57,6 +57,8 @@ func (c *cluster) oneCopyMetric() float64 {
 func TestTwoReplicasRollingUpgrade(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := twoReplicas(t)
+		c.CreateVolume("db", 1<<20)
+		host := c.Attach("db")
 		upgrades := []*testcluster.Upgrade{c.Machines[1].Install("0.0.1-test"), c.Machines[2].Install("0.0.1-test")}
 		time.Sleep(3 * time.Second) // for their reports
 		must(c.Admin.StartUpgrade(t.Context(), &metav1.StartUpgradeRequest{}))(t)
@@ -72,6 +74,7 @@ func TestTwoReplicasRollingUpgrade(t *testing.T) {
 			if s := await("the order", u.Ordered); s.GetOneCopySinceUnixMs() != 0 || c.oneCopyMetric() != 0 {
 				t.Fatalf("machine %d restarts while there is one copy", i+2)
 			}
+			must(host.WriteAt(make([]byte, 4096), 0))(t) // an idle pool would need no takeover
 			stopped := time.Now()
 			c.Chunkservers[i].Stop()
 			s := await("the end of the restart", func() bool { return time.Since(stopped) > 10*time.Second })
@@ -97,8 +100,9 @@ func TestTwoReplicasRemoveMachine(t *testing.T) {
 		_, err := c.Client.Trust().RemoveMachine(t.Context(), &metav1.RemoveMachineRequest{Name: "machine-3", Confirmed: new(true)})
 		wantCode(t, err, codes.FailedPrecondition, "no quorum without the chunkservers of machine-3")
 		c.Machines[1].PowerOff()
-		c.AwaitStatus("the takeover", time.Minute, func(s *metav1.ClusterStatusReply) bool {
-			return s.GetOneCopySinceUnixMs() != 0 && s.GetCopysetsWithoutQuorum() == 0
+		time.Sleep(time.Minute)
+		c.AwaitStatus("missing replicas, with a quorum", time.Minute, func(s *metav1.ClusterStatusReply) bool {
+			return !s.GetHealthy() && s.GetCopysetsWithoutQuorum() == 0
 		})
 		c.addDisk(4)
 		c.AwaitHealthy(5 * time.Minute)
