@@ -521,6 +521,8 @@ func TestTwoReplicasRebuildWithDamage(t *testing.T) {
 		must(t, err)
 		r.awaitBothCurrent()
 		r.Chunkservers[1].LoseDisk()
+		_, err = host.ReadAt(make([]byte, layout.BlockSize), layout.BlockSize) // for the takeover
+		must(t, err)
 		r.damage(r.Chunkservers[0], "damaged block")
 		restart(r.Chunkservers[1])
 		r.awaitEach("the rebuild", time.Minute, func(c *metav1.Copyset) bool {

@@ -231,8 +231,9 @@ func TestWitnessRestartsInPartition(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newSupervisedWitnessRack(t)
 		r.activate(r.w)
+		db := r.volume("db", "4M")
 		r.a.ImpairLink(r.b, simnet.Down)
-		r.awaitAlone(r.diskOf(r.a))
+		r.readAlone(db, r.diskOf(r.a))
 		for _, m := range []*testcluster.Metaserver{r.Metaservers[0], r.Metaservers[2]} {
 			m.Stop()
 			m.Start()

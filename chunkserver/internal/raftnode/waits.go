@@ -23,8 +23,8 @@ const (
 	usedFor = time.Second
 	// Heartbeats are frequent during a wait between these lengths, so that the metaserver sees how long it gets.
 	hurryAfter, hurryMax = time.Second, 7 * time.Second
-	// responseMax is the time after which the response to a heartbeat is late. One retransmission takes that long.
-	responseMax = 250 * time.Millisecond
+	// responseMax is the time after which the response to a heartbeat is late. A retransmission takes at least 200 ms.
+	responseMax = 150 * time.Millisecond
 	// breakMin is the shortest break between two waits that ends a series.
 	breakMin = 400 * time.Millisecond
 )
