@@ -100,7 +100,7 @@ func lasting(d time.Duration) func() { return func() { time.Sleep(d) } }
 
 // awaitRedundancy waits until the returned disk votes everywhere, and the status has nothing to report.
 func (r *pacedRack) awaitRedundancy(replicas int) {
-	time.Sleep(8 * time.Second) // for the status to notice a catch-up
+	r.AwaitStatus("the time that is left", time.Minute, func(s clusterStatus) bool { return catchUpTask(s).GetTransfer().GetSecondsLeft() > 0 })
 	r.awaitEach("all voters", 2*time.Minute, func(c *metav1.Copyset) bool { return hasVoters(c, replicas) })
 	r.healthy()
 }
@@ -112,9 +112,11 @@ func TestCatchUpEndsBesideFasterHost(t *testing.T) {
 	for _, replicas := range []int{2, 3} {
 		for _, source := range []string{"log", "snapshots"} {
 			t.Run(fmt.Sprint(replicas, "/", source), func(t *testing.T) {
+				if replicas == 2 || source == "snapshots" {
+					long(t)
+				}
 				var settings []string
 				if source == "snapshots" {
-					long(t)
 					settings = append(settings, noRetention)
 				}
 				sizedScenario(t, 256*mib, func(t *testing.T) {
@@ -143,6 +145,18 @@ func TestCatchUpEndsBesideFasterHost(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestCatchUpEndsWithManyCopysets: one write in each copyset is more than the link carries in a second, and a few in flight are too.
+func TestCatchUpEndsWithManyCopysets(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newPacedRack(t, 2, "metaserver.copysets-per-chunkserver=48")
+		defer r.stop()
+		r.limit(fastPort / 3)
+		time.Sleep(4 * time.Second)
+		r.returns(fastPort / 9)
+		r.awaitEach("two voters", 75*time.Second, func(c *metav1.Copyset) bool { return hasVoters(c, 2) })
+	})
 }
 
 // TestSickReplicaDoesNotPaceHosts: the third replica is far slower than the hosts. They keep their speed, and the status names it.

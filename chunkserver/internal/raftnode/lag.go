@@ -25,7 +25,8 @@ type memberLag struct {
 	// match and commit are the member's and the leader's index. moved is when the member last gained or was level.
 	match, commit uint64
 	moved         time.Duration
-	// backlog is the member's part of the pace's, in bytes. It is 0 unless the member is lagging.
+	// paced is the result of Node.paces. backlog is then the size of the committed entries that it lacks, if some are older than a tick.
+	paced   bool
 	backlog int64
 	// sent is the progress of its raft snapshot, in bytes. replicating is set while it gets entries instead.
 	sent        int64
@@ -46,7 +47,7 @@ type delayedReply struct {
 
 // delayedReplies is safe for concurrent use.
 type delayedReplies struct {
-	// pace is that of a lagging member which limits the hosts, or nil. It changes only under mu.
+	// pace is that of a member which limits the hosts, or nil. It changes only under mu.
 	pace    atomic.Pointer[pace]
 	mu      sync.Mutex
 	waiting []delayedReply
@@ -74,7 +75,7 @@ func (n *Node) observeLags() {
 	n.raw.WithProgress(func(id uint64, _ raft.ProgressType, pr progress) {
 		if p := layout.PeerID(id); p != n.peer {
 			l := n.lagOf(p, &pr)
-			if n.observeLag(l, &pr) && l.backlog > 0 {
+			if n.observeLag(l, &pr) && l.paced {
 				limiting = l.pace
 			}
 		}
@@ -108,6 +109,9 @@ func (n *Node) observeLag(l *memberLag, pr *progress) bool {
 	if l.replicating { // otherwise it has skipped entries
 		c.taken = n.bytesBetween(l.match, pr.Match)
 	}
+	if l.paced {
+		c.earned = c.taken
+	}
 	if l.backlog > 0 {
 		c.caughtUp = c.taken
 	}
@@ -122,7 +126,8 @@ func (n *Node) observeLag(l *memberLag, pr *progress) bool {
 	}
 
 	backlog := int64(0)
-	if n.lagging(l, pr) {
+	l.paced = n.paces(l, pr)
+	if l.paced && pr.Match < l.commit {
 		backlog = n.bytesBetween(pr.Match, n.commit)
 	}
 	l.stuck = pr.Match < l.commit && backlog == 0 || !n.responds(l.peer, pr)
@@ -132,10 +137,10 @@ func (n *Node) observeLag(l *memberLag, pr *progress) bool {
 	return l.pace.observe(c, n.members.Pair.Active, n.w.now)
 }
 
-// lagging reports whether a member lacks entries that were committed a tick ago, and slower hosts would help it. They do not
-// if it needs a raft snapshot or cannot take entries, and they wait for it anyway if the copyset needs it.
-func (n *Node) lagging(l *memberLag, pr *progress) bool {
-	if pr.Match >= l.commit || pr.State != tracker.StateReplicate {
+// paces reports whether the copyset's writes count for a member's pace. Slower hosts do not help one that needs a raft
+// snapshot or cannot take entries, and they wait for it anyway if the copyset needs it.
+func (n *Node) paces(l *memberLag, pr *progress) bool {
+	if pr.State != tracker.StateReplicate {
 		return false
 	}
 	_, refused := n.refusals[l.peer]

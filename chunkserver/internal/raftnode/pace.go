@@ -14,8 +14,8 @@ import (
 // A commit needs only a majority, so nothing in raft keeps hosts from writing faster than another member receives. The
 // leaders of a disk therefore share one pace for each chunkserver.
 //
-// Invariant: while a chunkserver takes missed entries and is far behind, hosts complete one byte of writes in its lagging
-// copysets for each takenPerWritten bytes that it acknowledges there. So its backlog shrinks, whatever the hosts do.
+// Invariant: while a chunkserver takes missed entries and is far behind, hosts complete one byte of writes in its
+// copysets for each takenPerWritten bytes that it acknowledges. So its backlog shrinks, whatever the hosts do.
 //
 // Only the reply to a write waits. The write is committed by then, so a wrong decision costs time, never data.
 
@@ -25,7 +25,7 @@ const (
 	// rateMemory is the time constant of the rates. A chunkserver that takes nothing for so long limits nothing.
 	rateMemory = 2 * time.Second
 	// A chunkserver is far behind once it needs farBehind for its backlog, and until it needs nearBehind. A backlog that
-	// is younger than burstMax does not count, because the rates are not known yet when hosts begin to write.
+	// is younger than burstMax does not count at first, because the rates are not known yet when hosts begin to write.
 	farBehind, nearBehind, burstMax = time.Second, 250 * time.Millisecond, 500 * time.Millisecond
 	// outpacedMax bounds the slowdown where two other replicas have the writes. A chunkserver limits nothing while hosts
 	// could write so many times as fast as it takes.
@@ -50,8 +50,8 @@ func (r *rate) during(d time.Duration) int64 { return int64(float64(*r) * d.Seco
 type lagChange struct {
 	// taken is what the member has received, and written what was committed.
 	taken, written int64
-	// caughtUp is the part of taken that was in its backlog.
-	caughtUp int64
+	// earned is the part of taken that allows further writes, and caughtUp the part of that which was in its backlog.
+	earned, caughtUp int64
 	// backlog is the growth of its backlog. It may be negative.
 	backlog int64
 }
@@ -79,7 +79,7 @@ type pace struct {
 
 	mu struct {
 		sync.Mutex
-		// backlog is the sum of the committed entries that the chunkserver lacks in lagging copysets, in bytes.
+		// backlog is the sum of the committed entries that the chunkserver lacks, in bytes.
 		backlog int64
 		// recent has the changes since settled. delayed is set if a reply has waited since then.
 		recent  lagChange
@@ -88,8 +88,8 @@ type pace struct {
 
 		// taken is the chunkserver's rate, and wanted that of the hosts while nothing delays them.
 		taken, wanted rate
-		// These are the last times at which it took a part of its backlog, that was small, and the hosts wanted to write more.
-		tookAt, nearAt, outrunAt time.Duration
+		// These are the last times at which it took a part of its backlog, was near or behind, and the hosts wanted to write more.
+		tookAt, nearAt, behindAt, outrunAt time.Duration
 		// delayedFor is the time with delayed replies since the last probe, which lasts until probeUntil.
 		delayedFor, probeUntil time.Duration
 
@@ -108,6 +108,7 @@ func (p *pace) observe(c lagChange, onlySpare bool, now time.Duration) bool {
 	p.mu.backlog += c.backlog
 	p.mu.recent.taken += c.taken
 	p.mu.recent.written += c.written
+	p.mu.recent.earned += c.earned
 	p.mu.recent.caughtUp += c.caughtUp
 	if now-p.mu.settled >= p.tick {
 		p.settleLocked(onlySpare, now)
@@ -135,6 +136,9 @@ func (p *pace) settleLocked(onlySpare bool, now time.Duration) {
 	}
 
 	near := m.backlog <= max(p.message/2, m.taken.during(nearBehind))
+	if m.behind {
+		m.behindAt = now
+	}
 	if near || interval > rateMemory { // in the latter case, all its copysets were quiesced
 		m.nearAt = now
 	}
@@ -143,14 +147,15 @@ func (p *pace) settleLocked(onlySpare bool, now time.Duration) {
 	}
 	if recent.caughtUp > 0 { // a disk that stalls has shown nothing about its rate
 		m.tookAt = now
-		m.behind = m.behind || p.farLocked() && now-m.nearAt >= burstMax
+		burst := now-m.nearAt < burstMax && (m.behindAt == 0 || now-m.behindAt > rateMemory)
+		m.behind = m.behind || p.farLocked() && !burst
 	}
 
 	takes := now-m.tookAt < rateMemory
 	tooSlow := !onlySpare && m.wanted > outpacedMax*m.taken
 	m.limits = m.behind && takes && !tooSlow && !m.exempt && now >= m.probeUntil
 	if m.limits {
-		p.allowLocked(recent.caughtUp / takenPerWritten)
+		p.allowLocked(recent.earned / takenPerWritten)
 		return
 	}
 

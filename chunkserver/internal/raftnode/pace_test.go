@@ -50,7 +50,7 @@ func (m *paceModel) run(d time.Duration) (total int64) {
 		m.now += paceTick
 		taken := min(m.backlog, m.perTick)
 		m.backlog += written - taken
-		m.observe(lagChange{taken: taken, caughtUp: taken, written: written, backlog: m.backlog - m.counted}, m.onlySpare, m.now)
+		m.observe(lagChange{taken: taken, earned: taken, caughtUp: taken, written: written, backlog: m.backlog - m.counted}, m.onlySpare, m.now)
 		m.counted = m.backlog
 		total += written
 	}
