@@ -251,6 +251,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	mcfg.TrustClock = check == ReadCheckLease
 	mcfg.Appended = p.pace.appended
 	mcfg.Pace = p.pace.beginCheck
+	mcfg.Wall = func() time.Duration { return time.Duration(time.Now().UnixNano()) }
 	mcfg.Takeovers = p.stepped
 	mcfg.FS = data
 	mcfg.Dir = s.cfg.Dir

@@ -7,7 +7,7 @@ import (
 )
 
 // pairSilence is how long the leader of two voters stays without hearing from the other.
-const pairSilence = 6 * time.Second
+const pairSilence = 5 * time.Second
 
 // TestPairLeaderOutlastsSilence: it serves nothing meanwhile, and a write that has waited completes in the same term.
 func TestPairLeaderOutlastsSilence(t *testing.T) {

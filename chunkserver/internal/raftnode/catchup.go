@@ -148,7 +148,7 @@ func (n *Node) readAt(to layout.PeerID, lo, hi uint64) *logRead {
 
 	a := n.w.all
 	r := &logRead{n: n, to: to, term: n.term, lo: lo, hi: hi}
-	r.window = a.windows.of(n.members.Chunkservers[to], a.cfg)
+	r.window = a.windowTo(n.members.Chunkservers[to])
 	r.urgency.Store(int32(n.urgency(lo)))
 	n.missed = append(n.missed, r)
 	if r.window.acquire(r, min(n.log.BytesAfter(lo-1), int64(a.cfg.MessageBytes)), n.w.now) {

@@ -43,6 +43,8 @@ type Config struct {
 	// Pace throttles the reading of a whole replica, or of a long log. It is called before each reading, and returns the
 	// function that pauses after each part of it. degraded is set if the copyset is missing a replica. Nil disables throttling.
 	Pace PaceFunc
+	// Wall returns the time since an instant that all chunkservers share. Nil means the clock of the leases.
+	Wall func() time.Duration
 	// Link returns the quality of the link to another chunkserver (links.go). It must not block. Nil means that all are good.
 	Link func(layout.ChunkserverID) linkquality.Level
 	// Takeovers is called when a copyset with two replicas has something to report that takeovers depend on: its leader or its

@@ -31,7 +31,10 @@ type memberLag struct {
 	// sent is the progress of its raft snapshot, in bytes. replicating is set while it gets entries instead.
 	sent        int64
 	replicating bool
-	// stuck is set if the member does not respond, or is behind without getting entries.
+	// mark is the commit index at the time marked, until the member reaches it.
+	mark   uint64
+	marked time.Duration
+	// stuck is set if the member does not respond, is behind without getting entries, or has long lacked the mark.
 	stuck bool
 	// seen is false if raft no longer has the member.
 	seen bool
@@ -63,7 +66,7 @@ func (a *Workers) ExemptFromPace(ids []uint64) {
 }
 
 // FarBehind reports whether a chunkserver has so much to catch up on from here that writes would wait behind it.
-func (a *Workers) FarBehind(cs layout.ChunkserverID) bool { return a.windows.of(cs, a.cfg).pace.far() }
+func (a *Workers) FarBehind(cs layout.ChunkserverID) bool { return a.windowTo(cs).pace.far() }
 
 // observeLags is a leader's tick.
 func (n *Node) observeLags() {
@@ -94,10 +97,9 @@ func (n *Node) observeLags() {
 func (n *Node) lagOf(p layout.PeerID, pr *progress) *memberLag {
 	at := slices.IndexFunc(n.lags, func(l memberLag) bool { return l.peer == p })
 	if at < 0 {
-		a := n.w.all
 		at = len(n.lags)
-		to := a.windows.of(n.members.Chunkservers[p], a.cfg)
-		n.lags = append(n.lags, memberLag{peer: p, pace: &to.pace, match: pr.Match, commit: n.commit})
+		to := n.w.all.windowTo(n.members.Chunkservers[p])
+		n.lags = append(n.lags, memberLag{peer: p, pace: &to.pace, match: pr.Match, commit: n.commit, mark: n.commit})
 	}
 	n.lags[at].seen = true
 	return &n.lags[at]
@@ -130,7 +132,10 @@ func (n *Node) observeLag(l *memberLag, pr *progress) bool {
 	if l.paced && pr.Match < l.commit {
 		backlog = n.bytesBetween(pr.Match, n.commit)
 	}
-	l.stuck = pr.Match < l.commit && backlog == 0 || !n.responds(l.peer, pr)
+	if pr.Match >= l.mark {
+		l.mark, l.marked = n.commit, n.w.now
+	}
+	l.stuck = pr.Match < l.commit && backlog == 0 || n.w.now-l.marked > rateMemory || !n.responds(l.peer, pr)
 	c.backlog = backlog - l.backlog
 	l.match, l.commit, l.backlog = pr.Match, n.commit, backlog
 	l.sent, l.replicating = sent, pr.State == tracker.StateReplicate
@@ -217,7 +222,10 @@ func (n *Node) releaseReplies(limiting *pace, waits func(turn) bool) {
 	d.mu.Lock()
 	d.pace.Store(limiting)
 	d.waiting = slices.DeleteFunc(d.waiting, func(r delayedReply) bool {
-		due := now >= r.until || !waits(r.turn)
+		if now >= r.until {
+			r.turn.forgive()
+		}
+		due := !waits(r.turn)
 		if due {
 			released = append(released, r)
 		}

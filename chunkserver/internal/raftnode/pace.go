@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/sideload"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -30,7 +31,8 @@ const (
 	// outpacedMax bounds the slowdown where two other replicas have the writes. A chunkserver limits nothing while hosts
 	// could write so many times as fast as it takes.
 	outpacedMax = 6
-	// To find that out, hosts are not limited for probeLength after each probeEvery in which they were.
+	// To find that out, hosts are not limited for the first probeLength of each probeEvery. That follows the wall clock,
+	// because a host also waits for the leaders of other disks.
 	probeEvery, probeLength = 20 * time.Second, 500 * time.Millisecond
 )
 
@@ -56,15 +58,23 @@ type lagChange struct {
 	backlog int64
 }
 
-// account counts the bytes that a volume has written, and those that the chunkserver has allowed. The pace's lock guards it.
+// writer stands for the large writes of a volume, or for its small ones, which should not wait behind those.
+type writer struct {
+	volume layout.VolumeID
+	large  bool
+}
+
+// account counts the bytes of a writer, and those that the chunkserver has allowed. The pace's lock guards it.
 type account struct {
-	volume           layout.VolumeID
+	writer writer
+	// opened is the number of accounts before it.
+	opened           int
 	written, allowed int64
 }
 
 func (a *account) debt() int64 { return a.written - a.allowed }
 
-// turn is a write's place in its volume's account.
+// turn is a write's place in its account.
 type turn struct {
 	pace    *pace
 	account *account
@@ -74,6 +84,8 @@ type turn struct {
 // pace limits the hosts' writes for one chunkserver. It is safe for concurrent use.
 type pace struct {
 	tick time.Duration
+	// wall is Config.Wall.
+	wall func() time.Duration
 	// message is the size of a full MsgApp. Backlogs of about that size are normal, however slow the chunkserver is.
 	message int64
 
@@ -90,13 +102,15 @@ type pace struct {
 		taken, wanted rate
 		// These are the last times at which it took a part of its backlog, was near or behind, and the hosts wanted to write more.
 		tookAt, nearAt, behindAt, outrunAt time.Duration
-		// delayedFor is the time with delayed replies since the last probe, which lasts until probeUntil.
-		delayedFor, probeUntil time.Duration
+		// probed is how long the current probe has lasted, and probeBytes what hosts have written in it.
+		probed     time.Duration
+		probeBytes int64
 
-		behind, limits, exempt bool
-		// spare is the allowance that no volume has needed yet, in bytes. accounts has the volumes that are in debt.
+		behind, probing, limits, exempt bool
+		// spare is the allowance that no writer has needed yet, in bytes. accounts has the writers that are in debt.
 		spare    int64
-		accounts map[layout.VolumeID]*account
+		accounts map[writer]*account
+		opened   int
 	}
 }
 
@@ -123,16 +137,12 @@ func (p *pace) settleLocked(onlySpare bool, now time.Duration) {
 	m.recent, m.delayed, m.settled = lagChange{}, false, now
 
 	m.taken.add(recent.taken, interval)
-	if delayed {
-		m.delayedFor += interval
-	} else {
+	if !delayed {
 		m.wanted.add(recent.written, interval)
 	}
+	p.probeLocked(recent.written, interval, onlySpare)
 	if delayed || m.wanted > m.taken {
 		m.outrunAt = now
-	}
-	if m.delayedFor >= probeEvery && !onlySpare {
-		m.delayedFor, m.probeUntil = 0, now+probeLength
 	}
 
 	near := m.backlog <= max(p.message/2, m.taken.during(nearBehind))
@@ -153,7 +163,7 @@ func (p *pace) settleLocked(onlySpare bool, now time.Duration) {
 
 	takes := now-m.tookAt < rateMemory
 	tooSlow := !onlySpare && m.wanted > outpacedMax*m.taken
-	m.limits = m.behind && takes && !tooSlow && !m.exempt && now >= m.probeUntil
+	m.limits = m.behind && takes && !tooSlow && !m.exempt && !m.probing
 	if m.limits {
 		p.allowLocked(recent.earned / takenPerWritten)
 		return
@@ -165,21 +175,35 @@ func (p *pace) settleLocked(onlySpare bool, now time.Duration) {
 	m.accounts, m.spare = nil, 0
 }
 
+// probeLocked begins, continues or ends a probe. written is what hosts have written in the last interval.
+func (p *pace) probeLocked(written int64, interval time.Duration, onlySpare bool) {
+	m := &p.mu
+	if m.probing {
+		m.probed += interval
+		m.probeBytes += written
+	}
+	m.probing = m.behind && !onlySpare && p.wall()%probeEvery < probeLength
+	if !m.probing && m.probed > 0 {
+		m.wanted = max(m.wanted, rate(float64(m.probeBytes)/m.probed.Seconds()))
+		m.probed, m.probeBytes = 0, 0
+	}
+}
+
 func (p *pace) farLocked() bool {
 	return p.mu.backlog > max(windowMessages*p.message, p.mu.taken.during(farBehind))
 }
 
-// allowLocked gives each volume in debt an equal part of an allowance. What one does not need goes to the others.
+// allowLocked gives each writer in debt an equal part of an allowance. What one does not need goes to the others.
 func (p *pace) allowLocked(bytes int64) {
 	debtors := slices.SortedFunc(maps.Values(p.mu.accounts), func(a, b *account) int {
-		return cmp.Or(cmp.Compare(a.debt(), b.debt()), cmp.Compare(a.volume, b.volume))
+		return cmp.Or(cmp.Compare(a.debt(), b.debt()), cmp.Compare(a.opened, b.opened))
 	})
 	for i, a := range debtors {
 		part := min(a.debt(), bytes/int64(len(debtors)-i))
 		a.allowed += part
 		bytes -= part
 		if a.debt() == 0 {
-			delete(p.mu.accounts, a.volume)
+			delete(p.mu.accounts, a.writer)
 		}
 	}
 	p.mu.spare = min(p.mu.spare+bytes, p.mu.taken.during(rateMemory)/takenPerWritten)
@@ -195,13 +219,15 @@ func (p *pace) charge(volume layout.VolumeID, bytes int64) (t turn, waits bool) 
 		return t, false
 	}
 
-	a := p.mu.accounts[volume]
+	w := writer{volume: volume, large: bytes >= sideload.Min}
+	a := p.mu.accounts[w]
 	if a == nil {
-		a = &account{volume: volume}
+		a = &account{writer: w, opened: p.mu.opened}
+		p.mu.opened++
 		if p.mu.accounts == nil {
-			p.mu.accounts = map[layout.VolumeID]*account{}
+			p.mu.accounts = map[writer]*account{}
 		}
-		p.mu.accounts[volume] = a
+		p.mu.accounts[w] = a
 	}
 	t = turn{pace: p, account: a, at: a.written}
 	a.written += bytes - covered
@@ -215,7 +241,14 @@ func (t turn) waits() bool {
 	return t.waitsLocked()
 }
 
-// waitsLocked lets each volume owe a quarter of a message, so that one that writes little never waits for a tick.
+// forgive cancels the debt before an overdue turn, so that later writes do not wait for it.
+func (t turn) forgive() {
+	t.pace.mu.Lock()
+	defer t.pace.mu.Unlock()
+	t.account.allowed = max(t.account.allowed, t.at)
+}
+
+// waitsLocked lets each writer owe a quarter of a message, so that one that writes little never waits for a tick.
 func (t turn) waitsLocked() bool {
 	waits := t.at >= t.account.allowed+t.pace.message/4
 	t.pace.mu.delayed = t.pace.mu.delayed || waits

@@ -34,6 +34,7 @@ type paceModel struct {
 
 func newPaceModel(backlog, memberRate int64, hostRates ...int64) *paceModel {
 	m := &paceModel{pace: pace{tick: paceTick, message: paceMiB}, now: time.Hour, backlog: backlog, perTick: memberRate / 10}
+	m.wall = func() time.Duration { return m.now + time.Second }
 	for i, rate := range hostRates {
 		m.hosts = append(m.hosts, &pacedHost{volume: layout.VolumeID(i + 1), size: 64 << 10, perTick: rate / 10})
 	}
@@ -105,12 +106,28 @@ func TestPaceKeepsBacklogSmall(t *testing.T) {
 	}
 }
 
-func TestPaceSparesQuietVolume(t *testing.T) {
+// TestPaceSparesQuietWriters: one has a volume of its own, and one makes small writes to the busy volume.
+func TestPaceSparesQuietWriters(t *testing.T) {
 	const member, quiet = 50 * paceMiB, 1280 << 10
-	m := newPaceModel(3000*paceMiB, member, 3*member, quiet)
+	m := newPaceModel(3000*paceMiB, member, 3*member, quiet, quiet)
+	m.hosts[0].size = 4 * paceMiB
+	m.hosts[2].volume, m.hosts[2].size = m.hosts[0].volume, 4096
 	m.run(30 * time.Second)
-	if got := m.hosts[1].written; got < 30*quiet || m.waits == 0 {
-		t.Errorf("the quiet volume has written %d bytes, and replies have waited %d times", got, m.waits)
+	for _, h := range m.hosts[1:] {
+		if h.written < 30*quiet || m.waits == 0 {
+			t.Errorf("%+v, and replies have waited %d times", h, m.waits)
+		}
+	}
+}
+
+func TestPaceForgivesOverdueWrites(t *testing.T) {
+	m := newPaceModel(3000*paceMiB, paceMiB, 3*paceMiB)
+	m.run(5 * time.Second)
+	m.charge(9, 100*paceMiB)
+	overdue, waits := m.charge(9, 64<<10)
+	overdue.forgive()
+	if _, next := m.charge(9, 64<<10); !waits || overdue.waits() || next {
+		t.Errorf("the overdue write has waited: %v; the next one waits: %v", waits, next)
 	}
 }
 

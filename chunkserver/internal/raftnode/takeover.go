@@ -21,8 +21,9 @@ import (
 // The other voter has no entry of T+1 or later, and never gets the vote that it needs for one. Every entry that it has
 // committed is in this log. So to raft it is a follower that lags, and to gateways the takeover is an election.
 
-// pairSilenceMax is how long the leader of two voters stays without hearing from the other. By then that one may take over.
-const pairSilenceMax = 6 * time.Second
+// pairSilenceMax is how long the leader of two voters stays without hearing from the other. Raft then needs up to two
+// election timeouts to depose it, and by that time the other may take over.
+const pairSilenceMax = 5 * time.Second
 
 // errNoSurvivor means that the membership that a peer has applied does not allow a takeover. It may still be replaying its log.
 var errNoSurvivor = errors.New("raftnode: the peer is no voter, or the copyset has more than two")

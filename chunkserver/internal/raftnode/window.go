@@ -162,8 +162,9 @@ type windows struct {
 	to map[layout.ChunkserverID]*window
 }
 
-// of returns the window to a chunkserver.
-func (ws *windows) of(cs layout.ChunkserverID, cfg *Config) *window {
+// windowTo returns the window to a chunkserver.
+func (a *Workers) windowTo(cs layout.ChunkserverID) *window {
+	ws, cfg := &a.windows, a.cfg
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if ws.to == nil {
@@ -171,7 +172,10 @@ func (ws *windows) of(cs layout.ChunkserverID, cfg *Config) *window {
 	}
 	if ws.to[cs] == nil {
 		message := int64(cfg.MessageBytes)
-		ws.to[cs] = &window{least: windowMessages * message, most: int64(cfg.InflightBytes), pace: pace{tick: cfg.Tick, message: message}}
+		ws.to[cs] = &window{least: windowMessages * message, most: int64(cfg.InflightBytes), pace: pace{tick: cfg.Tick, message: message, wall: cfg.Wall}}
+		if cfg.Wall == nil {
+			ws.to[cs].pace.wall = a.now
+		}
 	}
 	return ws.to[cs]
 }
