@@ -30,7 +30,7 @@ func TestTwoReplicasReturnBesideFastWriter(t *testing.T) {
 // TestTwoReplicasReturnOfManyCopysets: each copyset has missed little, but together they need the link for 20 s. No write waits
 // for that.
 func TestTwoReplicasReturnOfManyCopysets(t *testing.T) {
-	const writeMax = 4 * time.Second
+	const writeMax = 2 * time.Second
 	scenario(t, func(t *testing.T) {
 		r := newLimitedRack(t, 1, twoDisks, "gateways=2 metaserver.copysets-per-chunkserver=24")
 		r.awaitBothCurrent()

@@ -121,25 +121,12 @@ func (g *Group) Report() Report {
 		r.Usage, r.Versions = g.content.Store().Usage(), g.content.Store().History().Kept()
 		r.NeedSnapshot = g.needSnapshot(r.Match)
 		r.LogBytes = g.missingLogBytes(&r)
-		r.Lagging = g.laggingLearners(r.Members, p.Stuck)
-	}
-	if len(r.Lagging) > 0 { // that may depend on other copysets
-		r.QuietPeriod = 0
+		r.Lagging = p.Lagging
 	}
 	if r.Applied < r.Commit {
 		r.UnappliedBytes = g.LogBytesAfter(r.Applied)
 	}
 	return r
-}
-
-// laggingLearners returns Report.Lagging. Writes would also wait behind what other copysets have to send to the same disk.
-func (g *Group) laggingLearners(m *copyset.Members, stuck []layout.PeerID) (lagging []layout.PeerID) {
-	for _, id := range m.Conf.GetLearners() {
-		if p := layout.PeerID(id); slices.Contains(stuck, p) || g.host.nodes.FarBehind(m.Chunkservers[p]) {
-			lagging = append(lagging, p)
-		}
-	}
-	return lagging
 }
 
 // missingLogBytes returns Report.LogBytes.

@@ -31,11 +31,10 @@ type memberLag struct {
 	// sent is the progress of its raft snapshot, in bytes. replicating is set while it gets entries instead.
 	sent        int64
 	replicating bool
-	// mark is the commit index at the time marked, until the member reaches it.
-	mark   uint64
-	marked time.Duration
-	// stuck is set if the member does not respond, is behind without getting entries, or has long lacked the mark.
-	stuck bool
+	// mark is the commit index at the time marked, until the member reaches it. level is the last time whose commit index it has.
+	mark          uint64
+	marked, level time.Duration
+	responds      bool
 	// seen is false if raft no longer has the member.
 	seen bool
 }
@@ -64,9 +63,6 @@ func (a *Workers) ExemptFromPace(ids []uint64) {
 		w.pace.setExempt(slices.Contains(ids, uint64(cs)))
 	}
 }
-
-// FarBehind reports whether a chunkserver has so much to catch up on from here that writes would wait behind it.
-func (a *Workers) FarBehind(cs layout.ChunkserverID) bool { return a.windowTo(cs).pace.far() }
 
 // observeLags is a leader's tick.
 func (n *Node) observeLags() {
@@ -99,7 +95,7 @@ func (n *Node) lagOf(p layout.PeerID, pr *progress) *memberLag {
 	if at < 0 {
 		at = len(n.lags)
 		to := n.w.all.windowTo(n.members.Chunkservers[p])
-		n.lags = append(n.lags, memberLag{peer: p, pace: &to.pace, match: pr.Match, commit: n.commit, mark: n.commit})
+		n.lags = append(n.lags, memberLag{peer: p, pace: &to.pace, match: pr.Match, commit: n.commit, mark: n.commit, marked: n.w.now})
 	}
 	n.lags[at].seen = true
 	return &n.lags[at]
@@ -132,14 +128,24 @@ func (n *Node) observeLag(l *memberLag, pr *progress) bool {
 	if l.paced && pr.Match < l.commit {
 		backlog = n.bytesBetween(pr.Match, n.commit)
 	}
-	if pr.Match >= l.mark {
-		l.mark, l.marked = n.commit, n.w.now
-	}
-	l.stuck = pr.Match < l.commit && backlog == 0 || n.w.now-l.marked > rateMemory || !n.responds(l.peer, pr)
+	l.follow(pr.Match, n.commit, n.w.now)
+	l.responds = n.responds(l.peer, pr)
 	c.backlog = backlog - l.backlog
 	l.match, l.commit, l.backlog = pr.Match, n.commit, backlog
 	l.sent, l.replicating = sent, pr.State == tracker.StateReplicate
 	return l.pace.observe(c, n.members.Pair.Active, n.w.now)
+}
+
+// follow updates the mark and the level.
+func (l *memberLag) follow(match, commit uint64, now time.Duration) {
+	if match < l.mark {
+		return
+	}
+	l.level = l.marked
+	if match >= commit {
+		l.level = now
+	}
+	l.mark, l.marked = commit, now
 }
 
 // paces reports whether the copyset's writes count for a member's pace. Slower hosts do not help one that needs a raft
@@ -154,9 +160,12 @@ func (n *Node) paces(l *memberLag, pr *progress) bool {
 	return takes && !refused && !n.needs(l.peer)
 }
 
-// follows reports whether a member responds, and either is up to date or counts for the backlog of its pace.
-func (n *Node) follows(p layout.PeerID) bool {
-	return n.quiet || slices.ContainsFunc(n.lags, func(l memberLag) bool { return l.peer == p && !l.stuck })
+// keepsUp reports whether a member responds, and lacks only the entries of the last moment. Their age is limited, not their
+// size: the lags of all copysets of a disk then add up to a moment's writes.
+func (n *Node) keepsUp(p layout.PeerID) bool {
+	return n.quiet || slices.ContainsFunc(n.lags, func(l memberLag) bool {
+		return l.peer == p && l.responds && l.level != 0 && n.w.now-l.level <= farBehind
+	})
 }
 
 // needs reports whether the voters other than p that respond are no majority.

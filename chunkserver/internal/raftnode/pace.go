@@ -255,13 +255,6 @@ func (t turn) waitsLocked() bool {
 	return waits
 }
 
-// far reports whether a write that needed the chunkserver might wait long behind its catch-up.
-func (p *pace) far() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.farLocked()
-}
-
 // outrun reports whether the hosts are limited, or faster than the chunkserver. Throttling its catch-up would not help them.
 func (p *pace) outrun() bool {
 	p.mu.Lock()

@@ -16,8 +16,8 @@ type Report struct {
 	Match map[layout.PeerID]uint64
 	// Degraded is set if the leader knows of a voter that is unresponsive or waiting for a raft snapshot.
 	Degraded bool
-	// Stuck has a leader's learners that do not respond, or are behind without getting entries.
-	Stuck []layout.PeerID
+	// Lagging has a leader's learners for which writes would wait if they voted.
+	Lagging []layout.PeerID
 }
 
 // Report returns the state of the node, up to reportTicks ticks old.
@@ -32,8 +32,8 @@ func (w *worker) publishReport(n *Node) {
 			r.Match[p] = pr.Match
 			absent := p != n.peer && (pr.State == tracker.StateSnapshot || !n.reachable(p))
 			r.Degraded = r.Degraded || typ == raft.ProgressTypePeer && absent
-			if typ == raft.ProgressTypeLearner && !n.follows(p) {
-				r.Stuck = append(r.Stuck, p)
+			if typ == raft.ProgressTypeLearner && !n.keepsUp(p) {
+				r.Lagging = append(r.Lagging, p)
 			}
 		})
 	}
