@@ -288,10 +288,7 @@ func (g *Gateway) watch(ctx context.Context, first chan<- struct{}) error {
 			g.log.Error("invalid exports, keeping the previous ones", zap.Error(err))
 			return nil
 		}
-		select {
-		case g.exportsApplied <- struct{}{}:
-		default:
-		}
+		wait.Signal(g.exportsApplied)
 		if first != nil {
 			close(first)
 			first = nil

@@ -19,6 +19,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/isns"
 
 	"github.com/ashlar-storage/ashlar/configs"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 )
 
 // ISNSConfig configures the registration of targets with an iSNS server (RFC 4171), which hosts use for discovery.
@@ -93,10 +94,7 @@ func (r *registrar) set(m *metav1.Exports) {
 	r.mu.Lock()
 	r.mu.exports = m
 	r.mu.Unlock()
-	select {
-	case r.changed <- struct{}{}:
-	default:
-	}
+	wait.Signal(r.changed)
 }
 
 // run renews the registration until ctx ends. It then deregisters this gateway's portals, or the whole entity if no

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 	"github.com/ashlar-storage/ashlar/internal/machine/daemon"
 	"github.com/ashlar-storage/ashlar/internal/machine/reexec"
@@ -310,10 +311,7 @@ func (s *supervisor) publish() {
 	if old := s.published.Swap(&snapshot{state, report}); old != nil {
 		before = old.state
 		if old.report.GetOrder() != report.GetOrder() {
-			select {
-			case s.news <- struct{}{}:
-			default:
-			}
+			wait.Signal(s.news)
 		}
 	}
 	if state.ConfigError != "" && state.ConfigError != before.ConfigError {

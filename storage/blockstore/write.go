@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -97,10 +98,7 @@ func (c *Copyset) write(ch layout.ChunkID, off uint32, data []byte, crcs []uint3
 func (s *Store) canDefer() bool {
 	have := s.file.Deferred()
 	if have >= s.opts.DeferredBytes+s.pressureShift.Load() {
-		select {
-		case s.pressure <- struct{}{}:
-		default:
-		}
+		wait.Signal(s.pressure)
 	}
 	return have < 2*s.opts.DeferredBytes
 }

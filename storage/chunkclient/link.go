@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/base/linkquality"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/stream"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -200,10 +201,7 @@ func (l *streamLink) run(ctx context.Context) {
 		if time.Since(began) > redialMax {
 			pause = redialMin
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-		}
+		_ = wait.Sleep(ctx, pause) // the loop checks ctx
 		pause = min(2*pause, redialMax)
 	}
 	l.mu.Lock()

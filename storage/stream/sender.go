@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/clock"
 	"github.com/ashlar-storage/ashlar/storage/socket"
 )
@@ -87,12 +88,7 @@ func (c *Conn) Flush() {
 // Wake makes Run write the pending batches, along with any that arrive before it does.
 func (c *Conn) Wake() { c.sender.ring() }
 
-func (s *sender) ring() {
-	select {
-	case s.bell <- struct{}{}:
-	default:
-	}
-}
+func (s *sender) ring() { wait.Signal(s.bell) }
 
 // enter makes the caller the writer. If it returns false, another goroutine will write the pending batches.
 func (s *sender) enter() bool {

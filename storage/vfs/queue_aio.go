@@ -8,6 +8,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 )
 
 // deviceQueueMin is the number of requests that Linux queues for a SATA disk. With more in flight, io_submit may well wait.
@@ -77,10 +79,7 @@ func (q *aioQueue) Submit(reads []QueuedRead) (taken int) {
 	}
 	q.mu.inFlight += taken
 	q.mu.Unlock()
-	select {
-	case q.submitted <- struct{}{}:
-	default:
-	}
+	wait.Signal(q.submitted)
 	return taken
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftsnap"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/raftlog"
@@ -122,12 +123,7 @@ func (c *Content) end() {
 
 // stopped reports whether the content applies no further entries.
 func (c *Content) stopped() bool {
-	select {
-	case <-c.ap.stopped:
-		return true
-	default:
-		return c.dead.Load()
-	}
+	return wait.Ready(c.ap.stopped) || c.dead.Load()
 }
 
 // postpone queues a task until the raft snapshot is installed. A checkpoint does not wait, and skips the content

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
@@ -43,15 +44,15 @@ func newDirectReads(queue vfs.ReadQueue) *directReads {
 	return d
 }
 
-// start takes over a read that is not cached, or returns false if it needs a reader. Unless wait is set, it never waits for the
+// start takes over a read that is not cached, or returns false if it needs a reader. Unless mayWait is set, it never waits for the
 // disk.
-func (d *directReads) start(r *read, wait bool) bool {
+func (d *directReads) start(r *read, mayWait bool) bool {
 	tag, ok := d.takeTag()
 	if !ok {
 		return false
 	}
 	s := &d.slots[tag]
-	if !r.g.Locate(r.chunk, r.off, r.n, wait, &s.at, &r.access) {
+	if !r.g.Locate(r.chunk, r.off, r.n, mayWait, &s.at, &r.access) {
 		d.freeTag(tag)
 		return false
 	}
@@ -66,7 +67,7 @@ func (d *directReads) start(r *read, wait bool) bool {
 	first := len(d.mu.added) == 1
 	d.mu.Unlock()
 	if first {
-		signal(d.wake)
+		wait.Signal(d.wake)
 	}
 	return true
 }

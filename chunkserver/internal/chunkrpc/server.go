@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/internal/base/payload"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/blockstore"
 	"github.com/ashlar-storage/ashlar/storage/chunkwire"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -303,16 +304,9 @@ func (se *session) enqueue(weight int, list ...*chunkwire.Response) (first, last
 	se.mu.waiting = false
 	se.mu.Unlock()
 	if waiting {
-		signal(se.room)
+		wait.Signal(se.room)
 	}
 	return first, last
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // Next returns the next batch of responses; see stream.Source.
@@ -334,7 +328,7 @@ func (se *session) Next() *stream.Frame {
 	se.sent = se.mu.queue.batch(se.sent[:0])
 	se.mu.Unlock()
 	if waiting {
-		signal(se.room)
+		wait.Signal(se.room)
 	}
 	if len(se.sent) == 0 {
 		return nil

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/sched"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 )
 
 // logReader is a goroutine that reads entries for all nodes, in the order of their requests.
@@ -28,10 +29,7 @@ func (l *logReader) post(r *logRead) {
 	l.mu.Lock()
 	l.mu.queue = append(l.mu.queue, r)
 	l.mu.Unlock()
-	select {
-	case l.posted <- struct{}{}:
-	default:
-	}
+	wait.Signal(l.posted)
 }
 
 // take returns the next read, or nil.

@@ -15,6 +15,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 )
 
 // ErrStopped is returned when the stopped channel is closed.
@@ -51,7 +53,7 @@ func (c *Clock) Now() time.Duration {
 // Sleep waits for d. It returns early with ctx's error, or with ErrStopped if stopped is closed.
 func (c *Clock) Sleep(ctx context.Context, d time.Duration, stopped <-chan struct{}) error {
 	if c.sim != nil {
-		c.sim.Park(func() bool { return ctx.Err() != nil || closed(stopped) }, c.Now()+d)
+		c.sim.Park(func() bool { return ctx.Err() != nil || wait.Ready(stopped) }, c.Now()+d)
 		return why(ctx, stopped)
 	}
 	t := time.NewTimer(d)
@@ -66,23 +68,14 @@ func (c *Clock) Sleep(ctx context.Context, d time.Duration, stopped <-chan struc
 	}
 }
 
-func closed(ch <-chan struct{}) bool {
-	select {
-	case <-ch:
-		return true
-	default:
-		return false
-	}
-}
-
 // pending reports whether ch has a value or is closed, without consuming the value.
-func pending(ch <-chan struct{}) bool { return len(ch) > 0 || closed(ch) }
+func pending(ch <-chan struct{}) bool { return len(ch) > 0 || wait.Ready(ch) }
 
 func why(ctx context.Context, stopped <-chan struct{}) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case closed(stopped):
+	case wait.Ready(stopped):
 		return ErrStopped
 	}
 	return nil
@@ -92,7 +85,7 @@ func why(ctx context.Context, stopped <-chan struct{}) error {
 // stopped is closed. stopped may be nil.
 func Recv[T any](ctx context.Context, c *Clock, ch <-chan T, stopped <-chan struct{}) (v T, err error) {
 	if c.sim != nil {
-		c.sim.Park(func() bool { return len(ch) > 0 || ctx.Err() != nil || closed(stopped) }, 0)
+		c.sim.Park(func() bool { return len(ch) > 0 || ctx.Err() != nil || wait.Ready(stopped) }, 0)
 		select {
 		case v = <-ch:
 			return v, nil
@@ -135,14 +128,7 @@ func (c *Clock) NewBell() *Bell {
 }
 
 // Ring wakes the waiting goroutine, or the next one that waits. It does not block.
-func (b *Bell) Ring() { signal(b.rung) }
-
-func signal(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}
+func (b *Bell) Ring() { wait.Signal(b.rung) }
 
 // Wait returns when the bell rings, the clock reaches until, or ctx is done.
 func (b *Bell) Wait(ctx context.Context, until time.Duration) { b.WaitOr(ctx, until, nil, nil) }
@@ -152,8 +138,8 @@ func (b *Bell) Wait(ctx context.Context, until time.Duration) { b.WaitOr(ctx, un
 func (b *Bell) WaitOr(ctx context.Context, until time.Duration, x, y <-chan struct{}) (gotX, gotY bool) {
 	if s := b.c.sim; s != nil {
 		s.Park(func() bool { return len(b.rung) > 0 || ctx.Err() != nil || pending(x) || pending(y) }, until)
-		closed(b.rung) // consumes the ring
-		return closed(x), closed(y)
+		wait.Ready(b.rung) // consumes the ring
+		return wait.Ready(x), wait.Ready(y)
 	}
 	for {
 		b.expireBy(until)
@@ -182,7 +168,7 @@ func (b *Bell) expireBy(until time.Duration) {
 	}
 	b.due = until
 	if b.timer == nil {
-		b.timer = time.AfterFunc(until-b.c.Now(), func() { signal(b.expired) })
+		b.timer = time.AfterFunc(until-b.c.Now(), func() { wait.Signal(b.expired) })
 		return
 	}
 	b.timer.Reset(until - b.c.Now())

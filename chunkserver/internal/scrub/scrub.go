@@ -154,10 +154,7 @@ func (s *Scrubber) Start() (pass uint64, err error) {
 		return s.mu.st.Pass, nil
 	}
 	s.mu.asked = s.mu.st.Pass + 1
-	select {
-	case s.ask <- struct{}{}:
-	default:
-	}
+	wait.Signal(s.ask)
 	return s.mu.asked, nil
 }
 

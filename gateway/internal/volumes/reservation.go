@@ -199,10 +199,7 @@ func (r *reserver) queueLocked(id layout.VolumeID, e *queuedRequest) {
 	e.dequeued = make(chan struct{})
 	r.mu.queue[id] = append(r.mu.queue[id], e)
 	r.mu.count++
-	select {
-	case r.kick <- struct{}{}:
-	default:
-	}
+	wait.Signal(r.kick)
 }
 
 // hasQueued reports whether a request for a volume is queued.

@@ -37,3 +37,13 @@ func Signal(c chan<- struct{}) {
 	default:
 	}
 }
+
+// Ready reports whether a channel is closed or has a signal, which it consumes. It never blocks.
+func Ready(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}

@@ -13,6 +13,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/atomicfile"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/etcdwire"
 )
 
@@ -72,10 +73,7 @@ func (d *Daemon) admit(other *metav1.EtcdState) error {
 
 	// The two may be about to elect a leader. If one is a copy, a third member can tell later only if this contact was counted.
 	if refusal == nil && wasAway {
-		select {
-		case d.reunited <- struct{}{}:
-		default:
-		}
+		wait.Signal(d.reunited)
 	}
 	return refusal
 }

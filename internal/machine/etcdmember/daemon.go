@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/etcdcontacts"
 	"github.com/ashlar-storage/ashlar/internal/control/etcdwire"
 	"github.com/ashlar-storage/ashlar/storage/trust"
@@ -330,22 +331,13 @@ func (d *Daemon) unserve() {
 	}
 }
 
-func closed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
 // followEtcd updates the state from the running etcd, and admits clients once etcd is ready.
 func (d *Daemon) followEtcd(ctx context.Context) error {
 	server := d.mu.etcd.Server
 	if server.IsIDRemoved(uint64(server.MemberID())) {
 		return d.retire("it was removed from etcd")
 	}
-	if closed(server.StopNotify()) {
+	if wait.Ready(server.StopNotify()) {
 		d.unserve()
 		if d.stopped.IsZero() {
 			d.stopped = time.Now()
@@ -360,7 +352,7 @@ func (d *Daemon) followEtcd(ctx context.Context) error {
 		return fmt.Errorf("a listener of etcd has failed: %w", err)
 	default:
 	}
-	ready := closed(server.ReadyNotify())
+	ready := wait.Ready(server.ReadyNotify())
 	s := proto.CloneOf(d.mu.state)
 	self := server.Cluster().Member(server.MemberID())
 	if !ready && s.GetPhase() == etcdwire.Joining { // the membership may not be complete yet
@@ -494,7 +486,7 @@ func (d *Daemon) state() *metav1.EtcdState {
 	if etcdwire.TakesPart(s) && movedTo(s, d.o.Identity.Machine()) { // checkMachine has not seen it yet
 		s.Phase = etcdwire.Stale
 	}
-	if e == nil || closed(e.Server.StopNotify()) {
+	if e == nil || wait.Ready(e.Server.StopNotify()) {
 		return s
 	}
 	s.AppliedIndex = e.Server.AppliedIndex()

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -246,10 +247,7 @@ func (r *revoker) pending() []Revocation {
 
 // wake makes run check for work immediately.
 func (r *revoker) wake() {
-	select {
-	case r.kick <- struct{}{}:
-	default:
-	}
+	wait.Signal(r.kick)
 }
 
 // run notifies copysets of revoked access until ctx is done. It returns after all its goroutines have exited.

@@ -182,10 +182,7 @@ func (e *Election) Run(ctx context.Context, m *TermFile, lead func(context.Conte
 
 // Hurry ends the pause before the next round.
 func (e *Election) Hurry() {
-	select {
-	case e.hurry <- struct{}{}:
-	default:
-	}
+	wait.Signal(e.hurry)
 }
 
 // round campaigns once, from granting a lease to revoking it.

@@ -5,6 +5,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 )
 
 // watch signals changes of the keys below prefix, from a revision on, until the stream to the member ends. It does not
@@ -26,9 +28,6 @@ func watch(ctx context.Context, member *clientv3.Client, prefix string, revision
 		if len(r.GetEvents()) == 0 {
 			continue
 		}
-		select {
-		case changes <- struct{}{}:
-		default:
-		}
+		wait.Signal(changes)
 	}
 }

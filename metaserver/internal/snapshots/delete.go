@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/storage/cut"
@@ -118,10 +119,7 @@ func newDeleter(s *Snapshots) *deleter {
 }
 
 func (d *deleter) wake() {
-	select {
-	case d.kick <- struct{}{}:
-	default:
-	}
+	wait.Signal(d.kick)
 }
 
 // setLocked tracks a change to a record. The caller holds the Writer's lock.

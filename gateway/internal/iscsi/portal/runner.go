@@ -14,6 +14,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/target"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi"
 	"github.com/ashlar-storage/ashlar/gateway/internal/scsi/sam"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"go.uber.org/zap"
 )
 
@@ -257,10 +258,7 @@ func (r *runner) post(f func()) {
 	r.posted.Lock()
 	f()
 	r.posted.Unlock()
-	select {
-	case r.keeper.kick <- struct{}{}:
-	default:
-	}
+	wait.Signal(r.keeper.kick)
 }
 
 // reason returns why the connection ended: the reason of the session table or of the keeper, else err.

@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/pdu"
 	"github.com/ashlar-storage/ashlar/gateway/internal/iscsi/session"
 	"github.com/ashlar-storage/ashlar/gateway/internal/sessionstate"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"golang.org/x/sys/unix"
 )
 
@@ -41,21 +42,12 @@ func (f *Frozen) State() (*sessionstate.Portal, []int, error) {
 			ended = add(ended, r.engine.Stats())
 			r.mu.Unlock()
 		}
-		if s.GetEngine() != nil || !r.entry.Discovery() && !isClosed(r.entry.Done()) {
+		if s.GetEngine() != nil || !r.entry.Discovery() && !wait.Ready(r.entry.Done()) {
 			state.Sessions = append(state.Sessions, s)
 		}
 	}
 	state.Ended, state.Registry = ended.State(), p.registry.State()
 	return state, f.fds, p.closed()
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // keep duplicates the descriptor of a socket, and returns its index in fds.

@@ -3,6 +3,8 @@ package portal
 import (
 	"runtime"
 	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 )
 
 // writer sends the engine's PDUs on a connection. Its goroutine sends what the socket did not take immediately.
@@ -138,16 +140,10 @@ func (w *writer) take(bytes int) (closed, dropped bool) {
 
 // madeRoom wakes a reader that waits for the send queue.
 func (w *writer) madeRoom() {
-	select {
-	case w.room <- struct{}{}:
-	default:
-	}
+	wait.Signal(w.room)
 }
 
 // signal wakes the writer.
 func (w *writer) signal() {
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
+	wait.Signal(w.wake)
 }

@@ -3,6 +3,8 @@ package session
 import (
 	"slices"
 	"sync/atomic"
+
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 )
 
 const (
@@ -43,12 +45,7 @@ func doneChannels(waits []*pendingOp) []<-chan struct{} {
 }
 
 func (w *pendingOp) isDone() bool {
-	select {
-	case <-w.done:
-		return true
-	default:
-		return false
-	}
+	return wait.Ready(w.done)
 }
 
 // pendingSet holds back a session's responses until what they report is true. A response may depend on operations
