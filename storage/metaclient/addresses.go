@@ -31,21 +31,11 @@ type addresses struct {
 }
 
 func (a *addresses) all() []string {
-	return usable(slices.Concat(a.given, a.redirects, a.listed, a.stored))
+	return trust.HostPorts(slices.Concat(a.given, a.redirects, a.listed, a.stored))
 }
 
-// usable returns the elements of all that are HOST:PORT, each once.
-func usable(all []string) (out []string) {
-	for _, addr := range all {
-		if _, _, err := net.SplitHostPort(addr); err == nil && !slices.Contains(out, addr) {
-			out = append(out, addr)
-		}
-	}
-	return out
-}
-
-// bounded is like usable for the first addressesMax elements.
-func bounded(all []string) []string { return usable(all[:min(len(all), addressesMax)]) }
+// bounded is like trust.HostPorts for the first addressesMax elements.
+func bounded(all []string) []string { return trust.HostPorts(all[:min(len(all), addressesMax)]) }
 
 // Addresses returns the addresses that the client knows, those given to Dial first.
 func (c *Client) Addresses() []string {
@@ -73,7 +63,7 @@ func (c *Client) Reported() []string {
 		return nil
 	}
 	// A stored address is of no use for a metaserver without a certificate, which belongs to no machine.
-	return bounded(usable(slices.Concat(given, trust.MetaserverAddresses(&metav1.ClusterAddresses{Machines: stored.GetMachines()}))))
+	return bounded(trust.HostPorts(slices.Concat(given, trust.MetaserverAddresses(&metav1.ClusterAddresses{Machines: stored.GetMachines()}))))
 }
 
 // Listed returns the cluster's metaservers as the active one last listed them, or nil if none has.

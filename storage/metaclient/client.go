@@ -136,7 +136,7 @@ func Dial(addresses []string, o Options) (*Client, error) {
 			return nil, fmt.Errorf("metaclient: %q is not HOST:PORT: %w", a, err)
 		}
 	}
-	given := usable(addresses)
+	given := trust.HostPorts(addresses)
 	if len(given) > addressesMax {
 		return nil, fmt.Errorf("metaclient: %d addresses given, the limit is %d", len(given), addressesMax)
 	}

@@ -49,7 +49,7 @@ func MetaserverAddresses(a *metav1.ClusterAddresses) []string {
 	for _, m := range a.GetMachines() {
 		all = append(all, m.GetMetaservers()...)
 	}
-	return hostPorts(all)
+	return HostPorts(all)
 }
 
 // EtcdAddresses returns the client addresses of the members of the built-in etcd in a, including learners.
@@ -58,11 +58,11 @@ func EtcdAddresses(a *metav1.ClusterAddresses) []string {
 	for _, m := range a.GetMachines() {
 		all = append(all, m.GetEtcd())
 	}
-	return hostPorts(all)
+	return HostPorts(all)
 }
 
-// hostPorts returns the elements of all that are HOST:PORT, each once.
-func hostPorts(all []string) (out []string) {
+// HostPorts returns the elements of all that are HOST:PORT, each once.
+func HostPorts(all []string) (out []string) {
 	for _, address := range all {
 		if _, _, err := net.SplitHostPort(address); err == nil && !slices.Contains(out, address) {
 			out = append(out, address)
@@ -192,7 +192,7 @@ func AddMetaservers(dir string, addresses []string) error {
 		}
 	}
 	return editAddresses(dir, func(a *metav1.ClusterAddresses) error {
-		all := hostPorts(slices.Concat(addresses, a.GetMetaservers()))
+		all := HostPorts(slices.Concat(addresses, a.GetMetaservers()))
 		a.Metaservers = all[:min(len(all), addedMax)]
 		return nil
 	})

@@ -31,10 +31,11 @@ func (i *Identity) checkLocal(nc net.Conn) error {
 // IsLocal reports whether an IP:PORT belongs to this machine.
 func IsLocal(address string) bool {
 	from, err := netip.ParseAddrPort(address)
-	if err != nil {
-		return false
-	}
-	ip := net.IP(from.Addr().AsSlice())
+	return err == nil && IsLocalIP(from.Addr().AsSlice())
+}
+
+// IsLocalIP reports whether an interface of this machine has the address.
+func IsLocalIP(ip net.IP) bool {
 	if ip.IsLoopback() {
 		return true
 	}

@@ -150,8 +150,8 @@ func describeOutage(c *cobra.Command, i *metav1.Incident) string {
 
 // awaitRecovered waits until the metaserver of the machine with a configuration file has noticed a recovery of etcd, so
 // that the next command neither times out nor proposes another recovery. With an empty etcd, it does not become active.
-func awaitRecovered(ctx context.Context, file string, empty bool) error {
-	cfg, err := machine.Load(file)
+func awaitRecovered(ctx context.Context, empty bool) error {
+	cfg, err := machine.Load(machine.DefaultFile)
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,6 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/internal/control/outage"
-	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/machine/setup"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 )
@@ -195,11 +194,11 @@ func (r *recoverRun) propose(f *lossFacts) error {
 func (r *recoverRun) apply(ctx context.Context) error {
 	inv, p := r.inv, &r.out.recoveryPlan
 	if p.Procedure != restoreMetadataFile {
-		_, dir, err := localEtcd(machine.DefaultFile)
+		_, dir, err := localEtcd()
 		if err != nil {
 			return err
 		}
-		if err := inv.forceEtcd(ctx, machine.DefaultFile, dir, p.Procedure == restoreIntoNewEtcd); err != nil {
+		if err := inv.forceEtcd(ctx, dir, p.Procedure == restoreIntoNewEtcd); err != nil {
 			return err
 		}
 	}

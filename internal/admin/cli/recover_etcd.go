@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"slices"
 	"time"
 
 	"google.golang.org/grpc/status"
@@ -18,12 +17,12 @@ import (
 )
 
 // localEtcd returns the name of this machine, and the directory of its built-in etcd.
-func localEtcd(file string) (name, dir string, err error) {
+func localEtcd() (name, dir string, err error) {
 	const where = "run this command as root on a machine with the role metaserver"
-	cfg, err := machine.Load(file)
+	cfg, err := machine.Load(machine.DefaultFile)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return "", "", fmt.Errorf("%s does not exist: %s", file, where)
+		return "", "", fmt.Errorf("%s does not exist: %s", machine.DefaultFile, where)
 	case err != nil:
 		return "", "", err
 	case len(cfg.Etcd) > 0:
@@ -42,13 +41,9 @@ func (inv *invocation) requestRecovery(ctx context.Context, dir string, r *metav
 	return etcdmember.Recover(ctx, dir, r)
 }
 
-func otherMembers(s *metav1.EtcdState) []*metav1.EtcdPeer {
-	return slices.DeleteFunc(slices.Clone(s.GetMembers()), func(m *metav1.EtcdPeer) bool { return m.GetName() == s.GetSelf().GetName() })
-}
-
 // forceEtcd makes this machine's member the only one of a new etcd, and waits until the metaserver has noticed. The daemon
 // repeats its checks first.
-func (inv *invocation) forceEtcd(ctx context.Context, file, dir string, empty bool) error {
+func (inv *invocation) forceEtcd(ctx context.Context, dir string, empty bool) error {
 	if _, err := inv.requestRecovery(ctx, dir, &metav1.EtcdRecovery{Apply: true, Empty: empty}); err != nil {
 		return err
 	}
@@ -59,7 +54,7 @@ func (inv *invocation) forceEtcd(ctx context.Context, file, dir string, empty bo
 	inv.Err.Note("Waiting up to %v for the metaserver, which first waits for the lost machines.", inv.Timeout)
 	starting, cancel := context.WithTimeout(ctx, inv.Timeout)
 	defer cancel()
-	if err := awaitRecovered(starting, file, empty); err != nil {
+	if err := awaitRecovered(starting, empty); err != nil {
 		inv.Err.Note("Etcd is running, but the metaserver is not ready yet: %s", status.Convert(err).Message())
 	}
 	return nil

@@ -119,7 +119,7 @@ func (r *recoverRun) askMetaservers(ctx context.Context) (reply *metav1.ClusterS
 
 // askEtcd asks this machine's etcd daemon whether it would carry out a recovery.
 func (r *recoverRun) askEtcd(ctx context.Context) *etcdFacts {
-	name, dir, err := localEtcd(machine.DefaultFile)
+	name, dir, err := localEtcd()
 	var state *metav1.EtcdState
 	if err == nil {
 		state, err = r.inv.requestRecovery(ctx, dir, nil)
@@ -131,7 +131,7 @@ func (r *recoverRun) askEtcd(ctx context.Context) *etcdFacts {
 	if err != nil {
 		e.Refusal = err.Error()
 	}
-	for _, m := range otherMembers(state) {
+	for _, m := range etcdmember.OtherMembers(state) {
 		e.Others = append(e.Others, cmp.Or(m.GetMachine(), m.GetAddress(), m.GetName()))
 	}
 	slices.Sort(e.Others)

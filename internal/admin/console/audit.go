@@ -72,7 +72,7 @@ func (v *visit) auditVolumes(ctx context.Context) (auditVolumes, error) {
 func (known auditVolumes) describe(e *metav1.AuditEntry) auditEntry {
 	out := auditEntry{AuditEntry: e, Action: auditActions[e.GetCall()]}
 	if out.Action == "" {
-		out.Action = capital(strings.ToLower(wordStart.ReplaceAllString(e.GetCall(), "$1 $2")))
+		out.Action = format.Capital(strings.ToLower(wordStart.ReplaceAllString(e.GetCall(), "$1 $2")))
 	}
 	d := json.NewDecoder(strings.NewReader(e.GetRequest()))
 	d.UseNumber()

@@ -14,6 +14,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
@@ -210,5 +211,5 @@ func backupTrouble(m *metav1.Volume) (out badge) {
 
 // gapText explains why no schedule backs up a volume.
 func gapText(g *metav1.BackupGap) string {
-	return capital(cmp.Or(g.GetCause(), g.GetDetail())) + "."
+	return format.Capital(cmp.Or(g.GetCause(), g.GetDetail())) + "."
 }

@@ -10,6 +10,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
 )
 
@@ -100,14 +101,14 @@ func chartsPage(ctx context.Context, v *visit) (data, error) {
 			return a.GetChunkserver() == d.GetId() || m != nil && m.GetState() == apistate.MachineDown && a.GetMachine() == m.GetName()
 		})
 		return data{
-			"Title": capital(d.Label()), "Disk": d, "Machine": m, "Incidents": own, "Figures": d.Figures, "Charts": v.charts("disk", d.GetId()),
+			"Title": format.Capital(d.Label()), "Disk": d, "Machine": m, "Incidents": own, "Figures": d.Figures, "Charts": v.charts("disk", d.GetId()),
 			"Scrub": v.scrubState(ctx, d),
 		}, nil
 	}
 	for _, g := range gateways(s, f) {
 		if v.Field("kind") == "gateway" && text(g.GetId()) == v.Field("id") {
 			m := findMachine(s, func(m machine) bool { return m.runs("gateway", g.GetName()) })
-			return data{"Title": capital(titled("gateway", g.GetName())), "Gateway": g, "Machine": m, "Figures": g.Figures, "Charts": v.charts("gateway", g.GetId())}, nil
+			return data{"Title": format.Capital(titled("gateway", g.GetName())), "Gateway": g, "Machine": m, "Figures": g.Figures, "Charts": v.charts("gateway", g.GetId())}, nil
 		}
 	}
 	return nil, status.Error(codes.NotFound, "gateway not found")

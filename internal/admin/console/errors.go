@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
 // formAdvice says how to set each field in the console.
@@ -48,7 +49,7 @@ func sentence(err error) string {
 		return "This is not available, because the active metaserver runs an older release."
 	}
 	text := status.Convert(withAdvice(err, formAdvice)).Message()
-	return capital(strings.TrimSuffix(text, ".")) + "."
+	return format.Capital(strings.TrimSuffix(text, ".")) + "."
 }
 
 // withAdvice rewords the advice about command-line flags in an error, which may be nil.

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 	"unicode"
-	"unicode/utf8"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/admin/adminapi"
@@ -21,7 +20,7 @@ import (
 // templateFuncs are the functions available to templates.
 var templateFuncs = template.FuncMap{
 	"address":       address,
-	"capital":       capital,
+	"capital":       format.Capital,
 	"join":          strings.Join,
 	"list":          func(all ...any) []any { return all },
 	"size":          sizeText,
@@ -131,14 +130,6 @@ func allocated(v *metav1.Volume) string {
 		return "unknown"
 	}
 	return sizeText(v.GetAllocated())
-}
-
-func capital(s string) string {
-	first, n := utf8.DecodeRuneInString(s)
-	if n == 0 {
-		return s
-	}
-	return string(unicode.ToUpper(first)) + s[n:]
 }
 
 // sizeText is format.Size with a non-breaking space before the unit.

@@ -3,6 +3,7 @@ package format
 import (
 	"fmt"
 	"strings"
+	"unicode/utf8"
 )
 
 // OrDash returns s, or a dash if s is empty.
@@ -47,6 +48,12 @@ func Counted[N int | uint32 | uint64](n N, noun string) string {
 		noun += "s"
 	}
 	return fmt.Sprintf("%d %s", n, noun)
+}
+
+// Capital capitalizes the first letter of s.
+func Capital(s string) string {
+	_, n := utf8.DecodeRuneInString(s)
+	return strings.ToUpper(s[:n]) + s[n:]
 }
 
 // YesNo returns "yes" or "no".

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 )
 
 // Limits.
@@ -190,7 +192,7 @@ func (v *volume) update(s Spec) error {
 	}
 	if s.Mount == nil {
 		s.Mount = v.Mount
-	} else if dir := resolve(s.Mount.Dir); dir != v.MountDir {
+	} else if dir := blockdev.Resolve(filepath.Clean(s.Mount.Dir)); dir != v.MountDir {
 		if v.ownMount(v.mounts(), v.multipath()) != nil {
 			return errorf(ErrConflict, "volume %s is already mounted at %s: detach it first", s.Name, v.Mount.Dir)
 		}

@@ -5,21 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 )
-
-// resolve returns a directory without symbolic links, as mountinfo shows it. It need not exist.
-func resolve(dir string) string {
-	dir = filepath.Clean(dir)
-	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
-		return resolved
-	}
-	return filepath.Join(resolve(filepath.Dir(dir)), filepath.Base(dir))
-}
 
 // ownMount returns the mount of a device at the record's mount point, or nil.
 func (r *record) ownMount(mounts []mounted, d *device) *mounted {

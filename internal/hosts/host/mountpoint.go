@@ -9,6 +9,8 @@ import (
 
 	"go.uber.org/zap"
 	"golang.org/x/sys/unix"
+
+	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 )
 
 // protection is the state of the bare directory below a persistent mount. That directory is immutable, so that services
@@ -51,7 +53,7 @@ func (v *volume) checkEmpty(s *Spec) error {
 	before := next.persistentDir()
 	next.Persistent = next.Persistent || s.Persistent
 	if s.Mount != nil {
-		next.Mount, next.MountDir = s.Mount, resolve(s.Mount.Dir)
+		next.Mount, next.MountDir = s.Mount, blockdev.Resolve(filepath.Clean(s.Mount.Dir))
 	}
 	dir := next.persistentDir()
 	if dir == "" || dir == before {

@@ -100,7 +100,7 @@ func (d *Daemon) countContacts(ctx context.Context) {
 
 		roundEnds := time.After(max(roundEvery, storesPerRound*storeTime))
 		if s := d.state(); etcdwire.TakesPart(s) {
-			d.peers.greet(ctx, etcdwire.Addresses(otherMembers(s)), 0)
+			d.peers.greet(ctx, etcdwire.Addresses(OtherMembers(s)), 0)
 		}
 		select {
 		case <-ctx.Done():

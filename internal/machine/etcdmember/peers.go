@@ -308,10 +308,11 @@ func (p *peers) run(ctx context.Context) {
 
 // missing returns the other members that are not in contact.
 func (p *peers) missing(s *metav1.EtcdState) []*metav1.EtcdPeer {
-	return slices.DeleteFunc(otherMembers(s), func(m *metav1.EtcdPeer) bool { return p.inContact(m.GetName()) })
+	return slices.DeleteFunc(OtherMembers(s), func(m *metav1.EtcdPeer) bool { return p.inContact(m.GetName()) })
 }
 
-func otherMembers(s *metav1.EtcdState) []*metav1.EtcdPeer {
+// OtherMembers returns the members of a state, except for the one that reports it.
+func OtherMembers(s *metav1.EtcdState) []*metav1.EtcdPeer {
 	return slices.DeleteFunc(slices.Clone(s.GetMembers()), func(m *metav1.EtcdPeer) bool { return m.GetName() == s.GetSelf().GetName() })
 }
 

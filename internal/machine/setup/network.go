@@ -105,14 +105,7 @@ func listOwnAddresses() string {
 }
 
 // isLocal reports whether an interface of this machine has the address.
-func isLocal(address string) bool {
-	ip := net.ParseIP(address)
-	own, _ := net.InterfaceAddrs() // without them no address is local
-	return ip.IsLoopback() || slices.ContainsFunc(own, func(a net.Addr) bool {
-		n, ok := a.(*net.IPNet)
-		return ok && n.IP.Equal(ip)
-	})
-}
+func isLocal(address string) bool { return trust.IsLocalIP(net.ParseIP(address)) }
 
 // addressesTowards returns the addresses from which this machine would connect to the metaservers. It sends nothing.
 func addressesTowards(ctx context.Context, metaservers []string) (own []string, err error) {

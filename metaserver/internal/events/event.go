@@ -17,7 +17,8 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
+
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
 // Kind is the area that an event belongs to.
@@ -88,13 +89,7 @@ func DaemonStarted(machine, daemon, version string) Event {
 	if version != "" {
 		version = ", version " + version
 	}
-	return Event{Kind: Daemon, Action: "started", Machine: machine, Subject: daemon, Text: Capital(daemon) + " started" + version + "."}
-}
-
-// Capital capitalizes the first letter of text.
-func Capital(text string) string {
-	r, n := utf8.DecodeRuneInString(text)
-	return strings.ToUpper(string(r)) + text[n:]
+	return Event{Kind: Daemon, Action: "started", Machine: machine, Subject: daemon, Text: format.Capital(daemon) + " started" + version + "."}
 }
 
 // Lasted formats the duration of an alarm or task, such as "45 s" or "3 h 12 min".

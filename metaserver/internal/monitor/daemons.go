@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 )
 
@@ -91,6 +92,6 @@ func (m *Monitor) observeDaemons(s *status) {
 func (m *Monitor) versionChanged(machine, daemon, from, to string) {
 	m.o.Events.Record(events.Event{
 		Kind: events.Daemon, Action: "version", Machine: machine, Subject: daemon,
-		Text: fmt.Sprintf("%s changed from version %s to %s.", events.Capital(daemon), from, to),
+		Text: fmt.Sprintf("%s changed from version %s to %s.", format.Capital(daemon), from, to),
 	})
 }

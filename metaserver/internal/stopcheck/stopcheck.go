@@ -15,6 +15,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/action"
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -239,7 +240,7 @@ func (k *check) etcd() {
 	if staying <= voters/2 {
 		k.out = append(k.out, Reason{
 			ID: EtcdQuorum, Inherent: true,
-			Text:   fmt.Sprintf("Etcd would lose its quorum, because %d of %s would remain.", staying, count(voters, "voter")),
+			Text:   fmt.Sprintf("Etcd would lose its quorum, because %d of %s would remain.", staying, format.Counted(voters, "voter")),
 			Remedy: k.fewerOr(action.Format("Give the cluster three machines with the role metaserver (%s).", action.MachineToken)),
 		})
 	}
@@ -265,13 +266,6 @@ func (k *check) metaservers() {
 	}
 }
 
-func count(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
-
 // listMax bounds the items that a reason lists.
 const listMax = 5
 
@@ -284,5 +278,5 @@ func list(noun string, items []string) string {
 	if len(items) > listMax {
 		shown += ", …"
 	}
-	return fmt.Sprintf("%s (%s)", count(len(items), noun), shown)
+	return fmt.Sprintf("%s (%s)", format.Counted(len(items), noun), shown)
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ashlar-storage/ashlar/internal/base/blockdev"
 	"github.com/ashlar-storage/ashlar/internal/hosts/host"
 )
 
@@ -109,11 +110,5 @@ func checkRequest(id string, faults ...error) error {
 // resolve returns a path as the mount table has it. It does not look at the last element, which may be a failed mount.
 func resolve(path string) string {
 	path = filepath.Clean(path)
-	if dir, err := filepath.EvalSymlinks(filepath.Dir(path)); err == nil {
-		return filepath.Join(dir, filepath.Base(path))
-	}
-	if filepath.Dir(path) == path {
-		return path
-	}
-	return filepath.Join(resolve(filepath.Dir(path)), filepath.Base(path))
+	return filepath.Join(blockdev.Resolve(filepath.Dir(path)), filepath.Base(path))
 }
