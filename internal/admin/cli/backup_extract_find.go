@@ -16,6 +16,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/backup/backuporder"
 	"github.com/ashlar-storage/ashlar/internal/backup/bucket"
 	"github.com/ashlar-storage/ashlar/internal/backup/repository"
+	"github.com/ashlar-storage/ashlar/internal/backup/worker"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 )
 
@@ -169,29 +170,10 @@ func listWithoutCluster(c *cobra.Command) *cobra.Command {
 		}
 		var messages []*metav1.VolumeBackup
 		for _, backup := range found.whole {
-			messages = append(messages, volumeBackupMessage(backup))
+			messages = append(messages, worker.BackupMessage(&backup))
 		}
 		return inv.printBackups(messages, found.warnings)
 	})
-}
-
-func volumeBackupMessage(b repository.Backup) *metav1.VolumeBackup {
-	ref := func(r repository.Ref) *metav1.BackupRef {
-		if r == (repository.Ref{}) {
-			return nil
-		}
-		return &metav1.BackupRef{Cluster: r.Cluster, Family: r.Family, Id: r.ID}
-	}
-	m := &metav1.VolumeBackup{
-		Ref: ref(b.Ref), Volume: b.Volume, Snapshot: b.Snapshot, Size: uint64(b.Size), LogicalBlock: b.LogicalBlock, ChunkSize: b.ChunkSize,
-		StripeUnit: b.StripeUnit, StripeCount: b.StripeCount, Pool: b.Pool, TakenUnixMs: b.Taken.UnixMilli(), FinishedUnixMs: b.Finished.UnixMilli(),
-		Parent: ref(b.Parent), Origin: ref(b.Origin), UnchangedSince: ref(b.UnchangedSince), AfterSalvage: b.AfterSalvage,
-		Scheduled: b.Scheduled, DataBytes: uint64(b.DataBytes), UploadedBytes: uint64(b.UploadedBytes), Sequence: b.Sequence, MaybeOlder: b.MaybeOlder,
-	}
-	for _, g := range b.Group {
-		m.Group = append(m.Group, &metav1.GroupMember{Volume: g.Volume, Family: g.Family})
-	}
-	return m
 }
 
 // directVerifyOut is the result of verifying one volume without a cluster, in JSON.

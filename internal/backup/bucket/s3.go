@@ -158,9 +158,17 @@ func (b *s3Bucket) Get(ctx context.Context, dst []byte, name string, offset, len
 	if err := CheckRange(name, offset, length); err != nil {
 		return dst, err
 	}
+	return b.getVersion(ctx, dst, name, nil, offset, length)
+}
+
+// getVersion is Get for the version with an id, or for the current one if id is nil.
+func (b *s3Bucket) getVersion(ctx context.Context, dst []byte, name string, id *string, offset, length int64) ([]byte, error) {
 	var data []byte
 	err := b.retry(ctx, "read", name, func(ctx context.Context, a *attempt) (err error) {
-		data, err = b.get(ctx, a, dst, name, nil, offset, min(length, math.MaxInt64-offset))
+		data, err = b.get(ctx, a, dst, name, id, offset, min(length, math.MaxInt64-offset))
+		if hasCode(err, "NoSuchVersion") {
+			return final(ErrNotFound, "%v", ErrNotFound)
+		}
 		return b.explainRead(err)
 	})
 	if err != nil {

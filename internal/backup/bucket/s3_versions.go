@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"strings"
 	"sync"
 	"time"
@@ -205,21 +204,6 @@ func (v *Versions) Get(ctx context.Context, dst []byte, name string, offset, len
 		return dst, err
 	}
 	return v.getVersion(ctx, dst, name, id, offset, length)
-}
-
-func (v *Versions) getVersion(ctx context.Context, dst []byte, name string, id *string, offset, length int64) ([]byte, error) {
-	var data []byte
-	err := v.retry(ctx, "read", name, func(ctx context.Context, a *attempt) (err error) {
-		data, err = v.get(ctx, a, dst, name, id, offset, min(length, math.MaxInt64-offset))
-		if hasCode(err, "NoSuchVersion") {
-			return final(ErrNotFound, "%v", ErrNotFound)
-		}
-		return v.explainRead(err)
-	})
-	if err != nil {
-		return dst, err
-	}
-	return data, nil
 }
 
 // versionOf returns the id of an object's chosen version. It is nil if the object is missing, or the bucket has no versioning.

@@ -70,13 +70,21 @@ func backupOf(m *metav1.VolumeBackup) repository.Backup {
 
 // backupMessage describes a backup in the repository of an assignment.
 func backupMessage(b *repository.Backup, a *metav1.Assignment) *metav1.VolumeBackup {
+	m := BackupMessage(b)
+	m.Repository = a.GetRepository()
+	m.Foreign = b.Cluster != a.GetCluster()
+	return m
+}
+
+// BackupMessage describes a backup as far as its manifest does.
+func BackupMessage(b *repository.Backup) *metav1.VolumeBackup {
 	m := &metav1.VolumeBackup{
-		Ref: refMessage(b.Ref), Repository: a.GetRepository(), Volume: b.Volume, Snapshot: b.Snapshot, Size: uint64(b.Size), LogicalBlock: b.LogicalBlock,
+		Ref: refMessage(b.Ref), Volume: b.Volume, Snapshot: b.Snapshot, Size: uint64(b.Size), LogicalBlock: b.LogicalBlock,
 		ChunkSize: b.ChunkSize, StripeUnit: b.StripeUnit, StripeCount: b.StripeCount, Pool: b.Pool,
 		TakenUnixMs: b.Taken.UnixMilli(), FinishedUnixMs: b.Finished.UnixMilli(), Parent: refMessage(b.Parent), Origin: refMessage(b.Origin),
 		UnchangedSince: refMessage(b.UnchangedSince), AfterSalvage: b.AfterSalvage, IntervalSeconds: b.IntervalSeconds,
 		Sequence: b.Sequence, MaybeOlder: b.MaybeOlder,
-		Scheduled: b.Scheduled, DataBytes: uint64(b.DataBytes), UploadedBytes: uint64(b.UploadedBytes), Foreign: b.Cluster != a.GetCluster(),
+		Scheduled: b.Scheduled, DataBytes: uint64(b.DataBytes), UploadedBytes: uint64(b.UploadedBytes),
 	}
 	for _, g := range b.Group {
 		m.Group = append(m.Group, &metav1.GroupMember{Volume: g.Volume, Family: g.Family})
