@@ -2,6 +2,7 @@ package metaserver
 
 import (
 	"bytes"
+	"cmp"
 	"net"
 	"regexp"
 	"time"
@@ -221,16 +222,10 @@ func (c *Config) sealKey() (recoverykey.Key, error) {
 
 // advertised returns the address at which others reach the metaserver.
 func (c *Config) advertised() string {
-	if c.Advertise != "" {
-		return c.Advertise
-	}
-	return c.Listen
+	return cmp.Or(c.Advertise, c.Listen)
 }
 
 // name returns the display name of the metaserver.
 func (c *Config) name() string {
-	if c.Name != "" {
-		return c.Name
-	}
-	return c.advertised()
+	return cmp.Or(c.Name, c.advertised())
 }

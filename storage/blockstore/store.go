@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -105,10 +106,7 @@ func (s *Store) ScalePressure(factor float64) {
 // Copysets returns the copysets in the store, in ascending order.
 func (s *Store) Copysets() []layout.CopysetID {
 	s.mu.RLock()
-	ids := make([]layout.CopysetID, 0, len(s.mu.copysets))
-	for id := range s.mu.copysets {
-		ids = append(ids, id)
-	}
+	ids := slices.Collect(maps.Keys(s.mu.copysets))
 	s.mu.RUnlock()
 	slices.Sort(ids)
 	return ids

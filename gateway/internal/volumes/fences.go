@@ -1,6 +1,8 @@
 package volumes
 
 import (
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -49,10 +51,7 @@ func (s *fences) end(id layout.VolumeID, f *fence) {
 func (s *fences) of(id layout.VolumeID) (end func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := make([]*fence, 0, len(s.open[id]))
-	for f := range s.open[id] {
-		all = append(all, f)
-	}
+	all := slices.Collect(maps.Keys(s.open[id]))
 	return func() {
 		for _, f := range all {
 			s.end(id, f)

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 )
 
@@ -113,12 +114,7 @@ func has(b []byte, at int, text string) bool {
 // magic returns a test for one of several byte strings at an offset.
 func magic(at int, texts ...string) func([]byte) bool {
 	return func(head []byte) bool {
-		for _, text := range texts {
-			if has(head, at, text) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(texts, func(text string) bool { return has(head, at, text) })
 	}
 }
 

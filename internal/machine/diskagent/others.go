@@ -12,6 +12,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/control/apistate"
+	"github.com/ashlar-storage/ashlar/internal/machine"
 	"github.com/ashlar-storage/ashlar/internal/machine/disks"
 )
 
@@ -170,12 +171,10 @@ func (a *agent) withUUID(uuid string) []*otherDevice {
 
 // isOwn reports whether a device has the UUID of a disk in the machine's configuration.
 func (p *pass) isOwn(d *otherDevice) bool {
-	for _, disk := range p.cfg.Disks {
-		if e, labeled := p.entry(disk); labeled && e.UUID == d.UUID {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(p.cfg.Disks, func(disk machine.Disk) bool {
+		e, labeled := p.entry(disk)
+		return labeled && e.UUID == d.UUID
+	})
 }
 
 // chunkserverOn returns the id of the chunkserver whose disk has the UUID of a device, or 0.

@@ -84,12 +84,9 @@ func (p *View) volumeDegraded(v *catalog.VolumeRecord) bool {
 	if p.young || len(p.degraded()) == 0 {
 		return false
 	}
-	for _, r := range v.Ranges {
-		if slices.ContainsFunc(r.Copysets, func(id layout.CopysetID) bool { return p.degraded()[id] }) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(v.Ranges, func(r layout.Range) bool {
+		return slices.ContainsFunc(r.Copysets, func(id layout.CopysetID) bool { return p.degraded()[id] })
+	})
 }
 
 // countVoters returns the number of voters that meet a condition. Its report is nil for a voter on a silent chunkserver,

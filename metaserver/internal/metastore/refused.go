@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -58,12 +59,7 @@ func (s *Store) Run(ctx context.Context) error {
 
 func refusal(err error) *RefusedError {
 	is := func(list ...error) bool {
-		for _, e := range list {
-			if errors.Is(err, e) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(list, func(e error) bool { return errors.Is(err, e) })
 	}
 	r := &RefusedError{Err: err, all: true}
 	switch {

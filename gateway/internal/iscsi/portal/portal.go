@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -330,11 +331,7 @@ func (p *Portal) runnerOf(place *target.Session) *runner {
 func (p *Portal) runners() []*runner {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	out := make([]*runner, 0, len(p.mu.runners))
-	for r := range p.mu.runners {
-		out = append(out, r)
-	}
-	return out
+	return slices.Collect(maps.Keys(p.mu.runners))
 }
 
 // errClosing means that the gateway is shutting down.

@@ -3,6 +3,7 @@ package portal
 import (
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"slices"
@@ -187,10 +188,7 @@ func (u *resumption) start() {
 	p := u.p
 	closeAll(u.fds)
 	p.mu.Lock()
-	ending := make([]*target.Session, 0, len(p.mu.ending))
-	for entry := range p.mu.ending {
-		ending = append(ending, entry)
-	}
+	ending := slices.Collect(maps.Keys(p.mu.ending))
 	p.mu.Unlock()
 	for _, entry := range ending {
 		fenced := make(chan struct{})

@@ -1,6 +1,7 @@
 package lu
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -34,10 +35,8 @@ type AttentionQueue struct {
 func (q *AttentionQueue) Add(code sense.Code) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for _, have := range q.mu.codes[:q.mu.n] {
-		if have == code {
-			return
-		}
+	if slices.Contains(q.mu.codes[:q.mu.n], code) {
+		return
 	}
 	if q.mu.n == attentionsMax {
 		q.mu.codes[0] = powerOn

@@ -2,6 +2,7 @@ package content
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sync"
 
@@ -100,10 +101,7 @@ func (c *Content) Incarnation() uint64 {
 // Chunks returns the chunks that have at least one block, sorted by volume and index.
 func (c *Content) Chunks() []layout.ChunkID {
 	c.mu.RLock()
-	ids := make([]layout.ChunkID, 0, len(c.mu.Chunks))
-	for id := range c.mu.Chunks {
-		ids = append(ids, id)
-	}
+	ids := slices.Collect(maps.Keys(c.mu.Chunks))
 	c.mu.RUnlock()
 	slices.SortFunc(ids, compareChunks)
 	return ids

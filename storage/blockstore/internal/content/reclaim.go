@@ -1,6 +1,8 @@
 package content
 
 import (
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/ashlar-storage/ashlar/storage/blockstore/internal/extent"
@@ -80,10 +82,7 @@ func (q *FreeQueue) Release(h *Hold) bool {
 // CloseHolds ends all holds.
 func (q *FreeQueue) CloseHolds() {
 	q.mu.Lock()
-	var all []*Hold
-	for h := range q.mu.holds {
-		all = append(all, h)
-	}
+	all := slices.Collect(maps.Keys(q.mu.holds))
 	q.mu.Unlock()
 	for _, h := range all {
 		h.end()
