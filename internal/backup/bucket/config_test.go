@@ -50,6 +50,8 @@ func TestParseCredentials(t *testing.T) {
 		"\ufeffAWS_ACCESS_KEY_ID=ID\n\ufeffAWS_SECRET_ACCESS_KEY=s/+=", // two files, joined
 		"AWSAccessKeyId=ID\r\nAWSSecretKey=s/+=",
 		"Keys for the backups\n\n  aws_access_key_id = ID\n  AWS_SESSION_TOKEN=\n  aws_secret_access_key = s/+=\n",
+		"  [other]\n  region =\n  [default]\n  aws_access_key_id = ID\n  aws_secret_access_key = s/+=\n  [third]\n  aws_session_token = C\n",
+		"[default]\n\tregion =\n\tAccess Key: ID\n\taws_secret_access_key = 's/+=' # note\n",
 		"Our keys\t\n\t\nSECRET ACCESS KEY\tACCESS KEY ID\n\ns/+=\tID\nExported by bob\n",
 		"\"Access key ID\";\"Secret access key\"\r\"ID\";\"s/+=\"\r",
 		"\xff\xfe" + strings.Join(strings.Split("AWS_ACCESS_KEY_ID=ID\r\nAWS_SECRET_ACCESS_KEY=s/+=", ""), "\x00") + "\x00",
@@ -74,7 +76,11 @@ func TestParseCredentials(t *testing.T) {
 		{"AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=hunter2\t# note", "", "a comment"},
 		{"AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=hunter2;", "", "line 2 has a semicolon"},
 		{"AWS_ACCESS_KEY_ID=a\nexport AWS_SECRET_ACCESS_KEY=hunter2 AWS_REGION=b", "", "line 2 has a semicolon or a second variable"},
-		{"AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=`hunter2", "", "not closed"},
+		{"AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=`hunter2", "", "line 2 starts with a backtick"},
+		{"AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=`hunter2`more", "", "line 2 starts with a backtick"},
+		{"secret_key = `hunter2\naccess_key = a\n# `note`", "", "line 1 starts with a backtick"},
+		{"Access Key: a\nSecret Key: \"\"\"hunter2\"\"\"more", "", "three quotation marks"},
+		{"[default\nAWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=hunter2", "", "not closed"},
 		{"Access key ID,Secret access key\na,\"hunter2", "", "line 2"},
 		{`{"accessKey": "a", "secretKey": "hunter2"}`, "", "no credentials"},
 		{"AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=hunter2", "work", "no profiles"},
@@ -86,6 +92,13 @@ func TestParseCredentials(t *testing.T) {
 		if strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("the error has the secret: %v", err)
 		}
+	}
+}
+
+func TestQuotedBacktick(t *testing.T) {
+	got, err := bucket.ParseCredentials([]byte("AWS_ACCESS_KEY_ID=ID\nAWS_SECRET_ACCESS_KEY='`a`b'"), "")
+	if err != nil || got.AccessKeySecret != "`a`b" {
+		t.Errorf("got %q and %v", got.AccessKeySecret, err)
 	}
 }
 
@@ -124,6 +137,10 @@ func TestServerInCredentials(t *testing.T) {
 			t.Errorf("%q: got %+v and %v", c.text, got, err)
 		} else if c.problem != "" {
 			wantError(t, got.EndpointErr, nil, c.problem)
+		}
+		indented, err := bucket.ParseCredentials([]byte("  "+strings.ReplaceAll(c.text, "\n", "\n  ")), "")
+		if err != nil || fmt.Sprint(indented) != fmt.Sprint(got) {
+			t.Errorf("%q, indented: got %+v and %v", c.text, indented, err)
 		}
 	}
 }

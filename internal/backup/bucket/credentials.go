@@ -52,6 +52,8 @@ var (
 	csvHeader = regexp.MustCompile(`(?im)^[^#=\n]*?(?:([,;\t]) *"?access key id *"?$|access key id *"?([,;\t]))`)
 	// shellSyntax matches a line that only a shell reads correctly: it ends with a semicolon, or sets a second variable.
 	shellSyntax = regexp.MustCompile(`^[^#;]*(AWS|S3)_\w+=[^#]*;\s*$|^[^#;]*=[^#]*\s(AWS|S3)_\w+=`)
+	// rawValue matches a line whose value the parser would end at a later quote of the same kind, in any line.
+	rawValue = regexp.MustCompile(`^[^#;=:]*[=:]\s*(\x60|""")`)
 	// strayText matches a value of which the parser has not removed a quotation mark or a comment.
 	strayText = regexp.MustCompile(`^["'\p{Pi}„]|\pC| [#;] `)
 	// namePadding matches what differs between the spellings of a name, once that is in lower case.
@@ -135,13 +137,18 @@ func (p profiles) addCSV(text string, separator rune) error {
 
 // addINI adds the sections of a text. A list of variables is a text without sections.
 func (p profiles) addINI(text string) error {
-	if i := slices.IndexFunc(strings.Split(text, "\n"), shellSyntax.MatchString); i >= 0 {
+	lines := strings.Split(text, "\n")
+	if i := slices.IndexFunc(lines, shellSyntax.MatchString); i >= 0 {
 		return fmt.Errorf("line %d has a semicolon or a second variable: write one NAME=VALUE in each line", i+1)
 	}
+	if i := slices.IndexFunc(lines, rawValue.MatchString); i >= 0 {
+		return fmt.Errorf("the value in line %d starts with a backtick or three quotation marks: write the value itself, in single quotes", i+1)
+	}
+
 	file, err := ini.LoadSources(ini.LoadOptions{
-		AllowShadows: true, AllowDuplicateShadowValues: true, AllowNestedValues: true,
+		AllowShadows: true, AllowDuplicateShadowValues: true,
 		SkipUnrecognizableLines: true, SpaceBeforeInlineComment: true, IgnoreContinuation: true,
-	}, []byte(text))
+	}, []byte(strings.Join(withoutOtherServices(lines), "\n")))
 	if err != nil { // it quotes a line
 		return errors.New("the file is not a list of NAME=VALUE and [PROFILE]: a bracket or a quotation mark is not closed")
 	}
@@ -154,16 +161,6 @@ func (p profiles) addINI(text string) error {
 		for _, key := range section.Keys() {
 			for _, value := range key.ValueWithShadows() {
 				p.add(profile, key.Name(), value)
-			}
-			// In an AWS configuration, the indented lines below "SERVICE =" are the settings of that service.
-			if strings.HasPrefix(profile, servicesSection) && !strings.EqualFold(key.Name(), "s3") {
-				continue
-			}
-			for _, nested := range key.NestedValues() {
-				// The parser also returns the comments among them.
-				if name, value, _ := strings.Cut(nested, "="); !strings.ContainsAny(name, "#;") {
-					p.add(profile, name, value)
-				}
 			}
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,6 +15,32 @@ const amazonEndpoint = "https://s3.amazonaws.com"
 
 // servicesSection starts the name of a section with the endpoints of services, in an AWS configuration.
 const servicesSection = "services "
+
+// withoutOtherServices removes the settings of all services except S3. In a section of services, those of each are indented
+// below a line "SERVICE =". Nowhere else does indentation matter.
+func withoutOtherServices(lines []string) (out []string) {
+	var inServices, other bool
+	var depth int // of the latest service
+	for _, line := range lines {
+		text := strings.TrimSpace(line)
+		indent := strings.Index(line, text)
+		switch header, isHeader := strings.CutPrefix(text, "["); {
+		case isHeader:
+			inServices = strings.HasPrefix(strings.Join(strings.Fields(header), " "), servicesSection)
+			other = false
+			depth = math.MaxInt
+		case inServices && text != "" && !strings.ContainsAny(text[:1], "#;") && indent <= depth:
+			name, value, _ := strings.Cut(text, "=")
+			isService := value == "" || strings.ContainsAny(value, "#;")
+			other = isService && !strings.EqualFold(strings.TrimSpace(name), "s3")
+			depth = indent
+		}
+		if !other {
+			out = append(out, line)
+		}
+	}
+	return out
+}
 
 // setting returns the values of the first of the fields that is set in a profile, or else outside all profiles.
 func (p profiles) setting(profile map[field][]string, fields ...field) []string {
