@@ -66,6 +66,7 @@ func TestFormat1(t *testing.T) {
 	for want, damage := range map[string]func(*handoverstate.Gateway){
 		"format 99":       func(s *handoverstate.Gateway) { s.Format = 99 },
 		"--offline":       func(s *handoverstate.Gateway) { s.Level = uint32(level.Oldest - 1) },
+		"try again":       func(s *handoverstate.Gateway) { s.Level = 0 },
 		"incomplete":      func(s *handoverstate.Gateway) { s.Exports = nil },
 		"reservations":    func(s *handoverstate.Gateway) { s.Units[0].Reservations = nil },
 		"not exported":    func(s *handoverstate.Gateway) { s.Volumes.Backends[0].Volume = 99 },
