@@ -126,16 +126,13 @@ func (c *Config) generate(s *spec, cfg daemon.Config, adminPort int) error {
 }
 
 // listens adds addresses to the ports of a daemon.
-func (s *spec) listens(key, purpose string, addresses ...string) {
+func (s *spec) listens(key string, addresses ...string) {
 	for _, a := range addresses {
 		if a != "" {
-			s.ports = append(s.ports, Port{Daemon: s.name, Purpose: purpose, Address: a, Optional: s.role == roleWorker, key: key})
+			s.ports = append(s.ports, Port{Daemon: s.name, Address: a, Optional: s.role == roleWorker, key: key})
 		}
 	}
 }
-
-// forMetrics is the purpose of an admin port.
-const forMetrics = "metrics and health checks"
 
 func (c *Config) etcdSpec() (*spec, error) {
 	s := &spec{name: roleEtcd, role: roleEtcd}
@@ -146,11 +143,11 @@ func (c *Config) etcdSpec() (*spec, error) {
 	}
 	err := c.generate(s, cfg, PortEtcdAdmin)
 	s.dir = cfg.Dir
-	s.listens("listen", "machines with the role metaserver", cfg.Listen)
+	s.listens("listen", cfg.Listen)
 	if !c.StandaloneEtcd {
 		s.offer = etcdOffer(cfg)
 	}
-	s.listens("admin-listen", forMetrics, s.admin)
+	s.listens("admin-listen", s.admin)
 	return s, err
 }
 
@@ -164,8 +161,8 @@ func (c *Config) metaserverSpec() (*spec, error) {
 	c.UseEtcd(&cfg.Config)
 	err := c.generate(s, cfg, PortMetaserverAdmin)
 	s.dir, s.advertised = cfg.Dir, cfg.Advertise
-	s.listens("listen", "all machines and administrators", cfg.Listen)
-	s.listens("admin-listen", forMetrics, s.admin)
+	s.listens("listen", cfg.Listen)
+	s.listens("admin-listen", s.admin)
 	return s, err
 }
 
@@ -181,8 +178,8 @@ func (c *Config) chunkserverSpec(index int) (*spec, error) {
 	cfg.Server = c.Name
 	err := c.generate(s, cfg, PortChunkserverAdmin+d.Number-1)
 	s.advertised = cfg.Advertise
-	s.listens("listen", "all machines", cfg.Listen)
-	s.listens("admin-listen", forMetrics, s.admin)
+	s.listens("listen", cfg.Listen)
+	s.listens("admin-listen", s.admin)
 	return s, err
 }
 
@@ -196,8 +193,8 @@ func (c *Config) gatewaySpec() (*spec, error) {
 		cfg.Portals = []string{c.HostPort(PortGateway)}
 	}
 	err := c.generate(s, cfg, PortGatewayAdmin)
-	s.listens("portals", "hosts", cfg.Portals...)
-	s.listens("admin-listen", forMetrics, s.admin)
+	s.listens("portals", cfg.Portals...)
+	s.listens("admin-listen", s.admin)
 	return s, err
 }
 
@@ -219,8 +216,8 @@ func (c *Config) workerSpec(others []*spec) (*spec, error) {
 	cfg.Metaservers = c.ownMetaserver()
 	err := c.generate(s, cfg, unused(max(PortWorkerAdmin, port+1)))
 	s.advertised = cfg.Advertise
-	s.listens("listen", "administrators, for exports and imports", cfg.Listen)
-	s.listens("admin-listen", forMetrics, s.admin)
+	s.listens("listen", cfg.Listen)
+	s.listens("admin-listen", s.admin)
 	return s, err
 }
 
@@ -234,6 +231,6 @@ func (c *Config) consoleSpec() (*spec, error) {
 		s.args = append(s.args, "--tls-cert", cfg.Cert, "--tls-key", cfg.Key)
 	}
 	s.check = func() error { return configs.Listen("listen", cfg.Listen) }
-	s.listens("listen", "administrators", cfg.Listen)
+	s.listens("listen", cfg.Listen)
 	return s, err
 }

@@ -24,8 +24,8 @@ const (
 
 // Port is an address on which a daemon listens.
 type Port struct {
-	// Daemon is a name such as "chunkserver-1". Purpose says who connects, such as "hosts".
-	Daemon, Purpose string
+	// Daemon is a name such as "chunkserver-1".
+	Daemon string
 	// Address is HOST:PORT.
 	Address string
 	// Optional means that the daemon also runs if another program has the address.

@@ -163,7 +163,8 @@ func (r *replica) write(n int, at ...uint64) {
 		updates[k].HardState = &raftpb.HardState{Term: &term, Vote: &term, Commit: &commit}
 		places = append(places, where{set, index, data[amplifyHeader:]})
 	}
-	r.log.Sideload(updates)
+	r.log.StoreTails(updates)
+	r.log.SyncTails(updates)
 	if err := r.log.Append(updates); err != nil {
 		r.b.Fatal(err)
 	}

@@ -152,7 +152,8 @@ func (c *crashRun) match(l *Log) (int, error) {
 // again appends to the recovered log twice, crashes before the second sync and recovers.
 func (c *crashRun) again(image *vfstest.Mem, l *Log, m model, at string) {
 	us := randomUpdates(c.rng, m, 3)
-	l.Sideload(us)
+	l.StoreTails(us)
+	l.SyncTails(us)
 	if err := l.Append(us); err != nil {
 		c.t.Fatalf("seed %d, crash %d before %s: append: %v", c.seed, c.points, at, err)
 	}

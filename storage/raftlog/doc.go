@@ -105,7 +105,7 @@
 // # Sideloading
 //
 // A large payload is written only once, directly to the blocks of the data file where it stays when the entry is
-// applied (Sidecar). Sideload stores and syncs the tails of entries; Append then writes the records that point to them.
+// applied (Sidecar). StoreTails and SyncTails store the tails of entries; Append then writes the records that point to them.
 // The two run concurrently for different updates, so small entries do not wait for the payloads of others. An entry
 // owns its tail as long as it is in the log. The tail is released when the truncation, reset, removal or replacement
 // that drops the entry is durable. After Open, and before any block is allocated, Attach reports the blocks that the
@@ -113,7 +113,7 @@
 //
 // # Concurrency
 //
-// Append, Compact and Close exclude each other (Log.w). So do calls of Sideload (Log.loads), which take no other lock.
+// Append, Compact and Close exclude each other (Log.w). So do calls of StoreTails (Log.loads), which take no other lock.
 // Lock order: Log.w, then one of Log.mu, Group.mu, writer.kept and sparePool.mu. None of these four is held while
 // another of them is taken, or during I/O. A reader takes a reference to a segment under Group.mu, while one of the
 // group's entries is in that segment. A freed segment is reused once it has no references.

@@ -35,7 +35,8 @@ func mustOpen(t testing.TB, fs vfs.FS, opts Options) *Log {
 
 func mustAppend(t testing.TB, l *Log, updates ...Update) {
 	t.Helper()
-	l.Sideload(updates)
+	l.StoreTails(updates)
+	l.SyncTails(updates)
 	if err := l.Append(updates); err != nil {
 		t.Fatalf("append: %v", err)
 	}

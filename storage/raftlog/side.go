@@ -17,7 +17,7 @@ import (
 type Extent = codec.Extent
 
 // Sidecar stores the tails of large entries, their payloads, where they will stay once applied, so that they are
-// written only once. Sideload calls Tail, Store and Sync, and Sync may overlap the other two. The log writer calls
+// written only once. StoreTails calls Tail and Store, and Sync may overlap both. The log writer calls
 // Release; any goroutine may call Load.
 type Sidecar interface {
 	// Tail returns how many bytes at the end of the entry's data the sidecar should store (0 for none), and their
@@ -76,25 +76,19 @@ func (g *Group) Extents(index, term uint64) []Extent {
 	return nil
 }
 
-// sideloads is the state that Sideload keeps between calls.
+// sideloads is the state that StoreTails keeps between calls.
 type sideloads struct {
 	mu    sync.Mutex
 	tails [][]byte
 }
 
-// Sideload stores the tails of the updates' entries durably in the sidecar, so that an Append of the updates writes
-// only their locations. It runs concurrently with Appends of other updates and does not block them. If the sidecar has
-// no space, the entries are written to the log in full. If its sync fails, the Append fails. An update that ends up not
-// being appended must be passed to Unload.
-func (l *Log) Sideload(updates []Update) {
-	l.StoreTails(updates)
-	l.SyncTails(updates)
-}
-
 // errTailsUnsynced fails the Append of an update that SyncTails has not seen.
 var errTailsUnsynced = errors.New("StoreTails was not followed by SyncTails")
 
-// StoreTails is the first half of Sideload: it writes the tails. It may run concurrently with SyncTails of other updates.
+// StoreTails writes the tails of the updates' entries to the sidecar, so that an Append of the updates writes only their
+// locations. SyncTails must follow. It runs concurrently with Appends and SyncTails of other updates, and does not block
+// them. If the sidecar has no space, the entries are written to the log in full. An update that ends up not being appended
+// must be passed to Unload.
 func (l *Log) StoreTails(updates []Update) {
 	if l.side == nil || l.failed.Load() != nil {
 		return
@@ -125,8 +119,8 @@ func (l *Log) StoreTails(updates []Update) {
 	}
 }
 
-// SyncTails is the second half of Sideload: one sync makes the tails durable that earlier calls of StoreTails have
-// written for the updates.
+// SyncTails makes the tails durable that earlier calls of StoreTails have written for the updates, with one sync. If that
+// fails, so does their Append.
 func (l *Log) SyncTails(updates []Update) {
 	var err error
 	synced := false
@@ -158,7 +152,7 @@ func (l *Log) collectTails(u *Update, tails [][]byte) [][]byte {
 	return tails
 }
 
-// Unload releases the tails that Sideload stored for an update that will not be appended.
+// Unload releases the tails that StoreTails stored for an update that will not be appended.
 func (l *Log) Unload(u *Update) {
 	for _, r := range u.refs {
 		if r != nil {

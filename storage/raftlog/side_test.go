@@ -254,7 +254,8 @@ func TestSideFails(t *testing.T) {
 	side.store = nil
 	side.sync = syscall.EIO
 	us := []Update{{Copyset: 1, Entries: run(2, 2, 1, 5000)}}
-	l.Sideload(us)
+	l.StoreTails(us)
+	l.SyncTails(us)
 	if err := l.Append(us); !errors.As(err, new(*FailedError)) {
 		t.Fatalf("append: %v", err)
 	}
@@ -288,7 +289,8 @@ func TestSideNoRoom(t *testing.T) {
 	mustAppend(t, l, Update{Copyset: 1, Entries: run(1, 1, 1, 10)})
 	for i := uint64(2); ; i++ {
 		us := []Update{{Copyset: 1, Entries: append(run(i, i, 1, 150), run(i+1, i+1, 1, 300)...)}}
-		l.Sideload(us)
+		l.StoreTails(us)
+		l.SyncTails(us)
 		fs.SetCapacity(200 << 10)
 		err := l.Append(us)
 		fs.SetCapacity(1 << 40)

@@ -36,7 +36,7 @@ type Update struct {
 	// Reset, a Remove and a new copyset. Only a commit index change and a truncation may wait for the next sync.
 	MustSync bool
 
-	// refs and unsynced are the results of Sideload. refs has the tail of each entry, or nil for an entry without one;
+	// refs and unsynced are the results of StoreTails. refs has the tail of each entry, or nil for an entry without one;
 	// it is nil if no entry has a tail. unsynced is the error that prevented the tails from becoming durable.
 	refs     []*codec.Tail
 	unsynced error
