@@ -10,6 +10,8 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/copyset"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/vfs"
+	"github.com/ashlar-storage/ashlar/storage/vfs/vfstest"
 )
 
 // decide retries a command until it is done or rejected for lack of space.
@@ -129,5 +131,37 @@ func TestOverwritesBesideStuckVoter(t *testing.T) {
 		c.restart(stuck)
 		c.until("a replica without space", func() bool { return c.group(stuck).Report().OutOfSpace })
 		overwrite(3)
+	})
+}
+
+// TestFullDiskGainsOnOverwrites: a full disk takes only a few missed entries for each checkpoint. The host is slowed for it.
+func TestFullDiskGainsOnOverwrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, leader := unevenCluster(t, func(cfg *Config) { cfg.MessageBytes = messageBytes })
+		written := c.fill()
+		c.equal(1, 2, 3)
+		c.halt(small)
+		for i := range 12 {
+			c.retry(c.large(i%written*largeBlocks, 2))
+		}
+		old := wrapFS
+		t.Cleanup(func() { wrapFS = old })
+		wrapFS = func(fs vfs.FS) vfs.FS {
+			return vfstest.NewFault(fs, func(op vfstest.Op) vfstest.Fault {
+				if op.Kind == vfstest.OpSync && op.Base() == "blocks" {
+					time.Sleep(50 * time.Millisecond)
+				}
+				return vfstest.Fault{}
+			})
+		}
+
+		c.start(small)
+		for began := time.Now(); c.group(small).Applied()+1 < c.group(leader).Applied(); time.Sleep(200 * time.Millisecond) {
+			if time.Since(began) > time.Minute {
+				t.Fatal("the disk stays behind")
+			}
+			c.retry(c.large(0, 3))
+		}
+		c.equal(1, 2, 3)
 	})
 }

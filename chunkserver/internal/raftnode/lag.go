@@ -25,12 +25,12 @@ type memberLag struct {
 	// match and commit are the member's and the leader's index. moved is when the member last gained or was level.
 	match, commit uint64
 	moved         time.Duration
-	// paced is the result of Node.paces. backlog is then the size of the committed entries that it lacks, if some are older than a tick.
+	// paced is set if the writes count for its pace. backlog is then the size of the committed entries that it lacks, if some are older than a tick.
 	paced   bool
 	backlog int64
-	// sent is the progress of its raft snapshot, in bytes. replicating is set while it gets entries instead.
-	sent        int64
-	replicating bool
+	// sent is the progress of its raft snapshot, in bytes. fromLog is set while it gets entries instead.
+	sent    int64
+	fromLog bool
 	// mark is the commit index at the time marked, until the member reaches it. level is the last time whose commit index it has.
 	mark          uint64
 	marked, level time.Duration
@@ -104,7 +104,7 @@ func (n *Node) lagOf(p layout.PeerID, pr *progress) *memberLag {
 // observeLag updates a member's entry and its pace, and reports whether that limits the hosts.
 func (n *Node) observeLag(l *memberLag, pr *progress) bool {
 	c := lagChange{written: n.bytesBetween(l.commit, n.commit)}
-	if l.replicating { // otherwise it has skipped entries
+	if l.fromLog { // otherwise it has skipped entries
 		c.taken = n.bytesBetween(l.match, pr.Match)
 	}
 	if l.paced {
@@ -124,7 +124,8 @@ func (n *Node) observeLag(l *memberLag, pr *progress) bool {
 	}
 
 	backlog := int64(0)
-	l.paced = n.paces(l, pr)
+	l.fromLog = n.logReaches(pr)
+	l.paced = l.fromLog && n.paces(l)
 	if l.paced && pr.Match < l.commit {
 		backlog = n.bytesBetween(pr.Match, n.commit)
 	}
@@ -132,7 +133,7 @@ func (n *Node) observeLag(l *memberLag, pr *progress) bool {
 	l.responds = n.responds(l.peer, pr)
 	c.backlog = backlog - l.backlog
 	l.match, l.commit, l.backlog = pr.Match, n.commit, backlog
-	l.sent, l.replicating = sent, pr.State == tracker.StateReplicate
+	l.sent = sent
 	return l.pace.observe(c, n.members.Pair.Active, n.w.now)
 }
 
@@ -148,16 +149,18 @@ func (l *memberLag) follow(match, commit uint64, now time.Duration) {
 	l.mark, l.marked = commit, now
 }
 
-// paces reports whether the copyset's writes count for a member's pace. Slower hosts do not help one that needs a raft
-// snapshot or cannot take entries, and they wait for it anyway if the copyset needs it.
-func (n *Node) paces(l *memberLag, pr *progress) bool {
-	if pr.State != tracker.StateReplicate {
-		return false
-	}
-	_, refused := n.refusals[l.peer]
+// logReaches reports whether a member is known to need no raft snapshot.
+func (n *Node) logReaches(pr *progress) bool {
+	first, err := n.log.FirstIndex()
+	return err == nil && pr.Match > 0 && pr.Match+1 >= first && pr.State != tracker.StateSnapshot
+}
+
+// paces reports whether the copyset's writes count for a member's pace. Slower hosts do not help one that cannot take
+// entries, and they wait for it anyway if the copyset needs it.
+func (n *Node) paces(l *memberLag) bool {
 	waitsForWindow := slices.ContainsFunc(n.missed, func(r *logRead) bool { return r.to == l.peer && r.stage == readQueued })
 	takes := n.w.now-l.moved <= silenceMax || waitsForWindow
-	return takes && !refused && !n.needs(l.peer)
+	return takes && !n.refusals[l.peer].final && !n.needs(l.peer)
 }
 
 // keepsUp reports whether a member responds, and lacks only the entries of the last moment. Their age is limited, not their
