@@ -92,6 +92,7 @@ func (t *term) preferWitness(ctx context.Context) error {
 		switch lasted := time.Since(since); {
 		case chosen == election.Candidate{}:
 			return nil
+		case toWitness && t.topology.Copysets.NeededUnheard():
 		case toWitness && (lasted < t.s.witnessAttempts.wait() || t.topology.Copysets.TakeoverPending()):
 			return nil
 		case !toWitness && (lasted < witnessCutOffMax && !t.topology.Copysets.SurvivorUnheard() || t.topology.Copysets.TakeoverOrdered()):

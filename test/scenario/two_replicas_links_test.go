@@ -2,9 +2,11 @@ package scenario
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
+	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 )
@@ -187,6 +189,45 @@ func TestTwoReplicasShortLinkOutages(t *testing.T) {
 			})
 			r.pausedAtMost(clusterOutagePauseMax+loginAgainTakes, name)
 		}
+		r.nothingIsLost()
+	})
+}
+
+// TestTwoReplicasPartitionDuringReturn: the returning machine has the active metaserver, and is current in all copysets but one.
+// The other machine has all data, and gets all copysets.
+func TestTwoReplicasPartitionDuringReturn(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newIdleWitnessRack(t)
+		r.activate(r.a)
+		r.run("volume create big --size 16MiB --chunk-size 16MiB")
+		big := r.Attach("big")
+		r.startHosts(calmLoad)
+
+		returning := r.diskOf(r.a)
+		returning.Stop()
+		for n := range int64(12) {
+			_, err := big.WriteAt(slices.Repeat([]byte{1}, mib), n*mib)
+			must(t, err)
+		}
+		r.a.Port().SetRate(8 * simnet.Mbit)
+		restart(returning)
+		r.await("the middle of the return", func() bool {
+			behind := slices.DeleteFunc(r.copysets(), func(c *metav1.Copyset) bool { return len(c.GetTwoCopies().GetCurrent()) == 2 })
+			return len(behind) == 1
+		})
+		if r.Active().Machine != r.a {
+			t.Fatal("the active metaserver has moved")
+		}
+
+		r.a.ImpairLink(r.b, simnet.Down)
+		r.a.Port().SetRate(simnet.Gbit)
+		cut := time.Now()
+		r.awaitAlone(r.diskOf(r.b))
+		if took := time.Since(cut); took > partitionPause {
+			t.Errorf("the takeover has taken %v", took)
+		}
+		r.pausedAtMost(2*machinePause, "the partition") // a host may be sent to the losing gateway before the metaserver has moved
+		r.Heal()
 		r.nothingIsLost()
 	})
 }

@@ -67,3 +67,23 @@ func (cs *Copysets) SurvivorUnheard() bool {
 		return two && unheard(v[0]) != unheard(v[1]) && cs.isImpaired(c, v[0], now) && cs.isImpaired(c, v[1], now)
 	})
 }
+
+// NeededUnheard reports whether a voter's heartbeats do not arrive, but it keeps its vote because it has the only current
+// replica of another copyset. If it runs, only a metaserver that hears it can order the takeover that I/O needs.
+func (cs *Copysets) NeededUnheard() bool {
+	now := cs.t.o.Now()
+	return !cs.t.young(now) && cs.anyPair(func(c *copyset) bool {
+		voters, two := c.rec.TwoVoters()
+		if !two {
+			return false
+		}
+		away, other := cs.t.Chunkservers.get(voters[0].Chunkserver), cs.t.Chunkservers.get(voters[1].Chunkserver)
+		if away == nil || other == nil {
+			return false
+		}
+		if away.up {
+			away, other = other, away
+		}
+		return !away.up && cs.isNeeded(away, other, now)
+	})
+}
