@@ -113,7 +113,9 @@ func (d *disk) report(failure error) heartbeat.Disk {
 		r.Err = cmp.Or(d.Err(), space.Err)
 	}
 	for c, most := range [...]time.Duration{diskwatch.Log: writeStallLimit, diskwatch.Read: readStallLimit, diskwatch.Background: backgroundStallLimit} {
-		if t := d.watch.Stalled(diskwatch.Class(c)); t >= most {
+		t := d.watch.Stalled(diskwatch.Class(c))
+		r.Oldest = max(r.Oldest, t)
+		if t >= most {
 			r.Stalled = max(r.Stalled, t)
 		}
 	}

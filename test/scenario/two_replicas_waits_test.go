@@ -96,7 +96,7 @@ func TestTwoReplicasIdleWithOneMachine(t *testing.T) {
 					r.powerOff(r.b)
 				}
 				r.try(fmt.Sprint("chunkserver scrub ", r.id(r.diskOf(r.a))))
-				time.Sleep(15 * time.Minute)
+				time.Sleep(150 * time.Second) // later, the hosts' sessions would count
 				status := r.run("cluster status")
 				t.Log(status)
 				says(t, status, r.b.Name)

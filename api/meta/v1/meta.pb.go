@@ -3377,7 +3377,9 @@ type DiskHealth struct {
 	// stalled_ms is the age of the oldest unfinished operation that a host is waiting for.
 	StalledMs uint64 `protobuf:"varint,8,opt,name=stalled_ms,json=stalledMs,proto3" json:"stalled_ms,omitempty"`
 	// usage_age_ms is the age of the values for used space and capacity. Reports do not wait for an unresponsive disk.
-	UsageAgeMs    uint64 `protobuf:"varint,9,opt,name=usage_age_ms,json=usageAgeMs,proto3" json:"usage_age_ms,omitempty"`
+	UsageAgeMs uint64 `protobuf:"varint,9,opt,name=usage_age_ms,json=usageAgeMs,proto3" json:"usage_age_ms,omitempty"`
+	// oldest_ms, in a heartbeat, is the age of the oldest unfinished operation of any kind.
+	OldestMs      uint64 `protobuf:"varint,10,opt,name=oldest_ms,json=oldestMs,proto3" json:"oldest_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3471,6 +3473,13 @@ func (x *DiskHealth) GetStalledMs() uint64 {
 func (x *DiskHealth) GetUsageAgeMs() uint64 {
 	if x != nil {
 		return x.UsageAgeMs
+	}
+	return 0
+}
+
+func (x *DiskHealth) GetOldestMs() uint64 {
+	if x != nil {
+		return x.OldestMs
 	}
 	return 0
 }
@@ -10777,7 +10786,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bremoving\x18\xab\x01 \x01(\bR\bremoving\x12(\n" +
 	"\x0fformer_copysets\x18\xac\x01 \x01(\rR\x0eformerCopysets\x12\x14\n" +
 	"\x05level\x182 \x01(\rR\x05level\x12$\n" +
-	"\rusage_unknown\x18\xfa\x01 \x01(\bR\fusageUnknown\"\xb9\x02\n" +
+	"\rusage_unknown\x18\xfa\x01 \x01(\bR\fusageUnknown\"\xd6\x02\n" +
 	"\n" +
 	"DiskHealth\x12\x1b\n" +
 	"\tlog_syncs\x18\x01 \x01(\x04R\blogSyncs\x12%\n" +
@@ -10790,7 +10799,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
 	"stalled_ms\x18\b \x01(\x04R\tstalledMs\x12 \n" +
 	"\fusage_age_ms\x18\t \x01(\x04R\n" +
-	"usageAgeMs\"\xb2\x04\n" +
+	"usageAgeMs\x12\x1b\n" +
+	"\toldest_ms\x18\n" +
+	" \x01(\x04R\boldestMs\"\xb2\x04\n" +
 	"\tDiskSpace\x12\x1b\n" +
 	"\tdata_file\x18\x01 \x01(\x04R\bdataFile\x12\x18\n" +
 	"\acontent\x18\x02 \x01(\x04R\acontent\x12\x1a\n" +

@@ -106,7 +106,7 @@ func health(d *Disk) *metav1.DiskHealth {
 	return &metav1.DiskHealth{
 		LogSyncs: uint64(d.Syncs.Count), LogSyncP50Us: us(d.Syncs.P50), LogSyncP99Us: us(d.Syncs.P99), LogSyncUsualUs: us(d.UsualSync),
 		Reads: uint64(d.Reads.Count), ReadP50Us: us(d.Reads.P50), ReadP99Us: us(d.Reads.P99),
-		StalledMs: uint64(d.Stalled.Milliseconds()), UsageAgeMs: uint64(d.Age.Milliseconds()),
+		StalledMs: uint64(d.Stalled.Milliseconds()), OldestMs: uint64(d.Oldest.Milliseconds()), UsageAgeMs: uint64(d.Age.Milliseconds()),
 	}
 }
 

@@ -30,7 +30,7 @@
 //  8. No takeover splits the copysets between two zones. A disk that has the only current replica of one copyset loses its vote
 //     in no other, unless that replica is broken or being replaced.
 //  9. A takeover is not a salvage: it has its own number, and does not close the copyset.
-//  10. A replica that is only away stays current while no host uses its pool.
+//  10. A replica that is only away stays current while no host uses its pool. After some minutes, a session counts as use.
 //
 // The chunkserver enforces 5, 7 and 9, and its parts of 4 and 6. For 8, the caller sets Host.Needed, and Host.Outvoted by ChooseSide.
 package takeover

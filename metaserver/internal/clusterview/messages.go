@@ -18,7 +18,7 @@ func DiskHealth(d *metav1.DiskHealth) placement.Disk {
 	return placement.Disk{
 		Syncs: d.GetLogSyncs(), SyncP50: us(d.GetLogSyncP50Us()), SyncP99: us(d.GetLogSyncP99Us()), Usual: us(d.GetLogSyncUsualUs()),
 		Reads: d.GetReads(), ReadP50: us(d.GetReadP50Us()), ReadP99: us(d.GetReadP99Us()),
-		Stalled: ms(d.GetStalledMs()), UsageAge: ms(d.GetUsageAgeMs()),
+		Stalled: ms(d.GetStalledMs()), Oldest: ms(d.GetOldestMs()), UsageAge: ms(d.GetUsageAgeMs()),
 	}
 }
 

@@ -159,3 +159,15 @@ func (t *Links) rate(s *side, c *Cluster, now time.Time) {
 		}
 	}
 }
+
+// HasHosts reports whether a host has a working session at any gateway.
+func (t *Links) HasHosts(now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, d := range t.daemons {
+		if d.hosts > 0 && now.Sub(d.beats.to) <= linkReportTTL {
+			return true
+		}
+	}
+	return false
+}

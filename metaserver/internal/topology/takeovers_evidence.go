@@ -42,7 +42,11 @@ func (s *server) observe(b *Heartbeat, now time.Time, downAfter time.Duration) {
 	if b.Disk.Stalled > 0 {
 		s.conduct.stallSeen = now
 	}
-	if d := max(b.Disk.Stalled, b.Disk.SyncP99); d >= s.conduct.delay || now.Sub(s.conduct.delaySeen) > delayEcho {
+	d := max(b.Disk.Stalled, b.Disk.SyncP99)
+	if b.Disk.Oldest >= takeover.WaitMax/2 { // background work of a second or two is normal, and explains no long wait
+		d = max(d, b.Disk.Oldest)
+	}
+	if d >= s.conduct.delay || now.Sub(s.conduct.delaySeen) > delayEcho {
 		s.conduct.delay, s.conduct.delaySeen = d, now
 	}
 	s.conduct.leaving = b.Leaving

@@ -2,6 +2,7 @@ package topology
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/ashlar-storage/ashlar/internal/control/takeover"
@@ -14,6 +15,10 @@ import (
 
 // inUseFor is how long a pool is in use after a report about a host's request. It spans the gap between two heartbeats.
 const inUseFor = 1500 * time.Millisecond
+
+// awayMax is how long a voter may be away before hosts that are only logged in count as well. They would otherwise depend on
+// the witness for their next request. The machines of a site that shuts down are all off by then.
+const awayMax = 3 * time.Minute
 
 // diskPair is two chunkservers, in order.
 type diskPair [2]layout.ChunkserverID
@@ -40,7 +45,14 @@ func newPairEvidence() pairEvidence {
 
 // inUse reports whether hosts use the pool of a copyset. Volumes span copysets, so a request for one stands for all.
 func (cs *Copysets) inUse(rec *placement.Copyset, now time.Time) bool {
-	return now.Sub(cs.mu.pairs.used[rec.Pool]) <= inUseFor
+	if now.Sub(cs.mu.pairs.used[rec.Pool]) <= inUseFor {
+		return true
+	}
+	longAway := slices.ContainsFunc(rec.Peers, func(p placement.Peer) bool {
+		s := cs.t.Chunkservers.get(p.Chunkserver)
+		return p.Role == placement.Voter && s != nil && !s.up && now.Sub(latest(s.beat, cs.t.began)) > awayMax
+	})
+	return longAway && cs.t.links.HasHosts(now)
 }
 
 // use makes pools count as in use, because repairs wait for their takeovers. It takes the lock itself.
@@ -115,13 +127,13 @@ func (e *pairEvidence) countAlone(rec *placement.Copyset, n int) {
 	}
 }
 
-// isNeeded returns takeover.Host.Needed for s. Another disk of its zone counts if that is away or leaving too: its machine is then
+// isNeeded returns takeover.Host.Needed for s. Another disk of its zone and pool counts if that is away or leaving too: its machine is then
 // what fails or stops.
 func (cs *Copysets) isNeeded(s, other *server, now time.Time) bool {
 	t := cs.t
 	for id, partners := range cs.mu.pairs.alone {
 		d := t.Chunkservers.get(id)
-		if d == nil || d.rec.Zone != s.rec.Zone {
+		if d == nil || d.rec.Zone != s.rec.Zone || d.rec.Pool != s.rec.Pool {
 			continue
 		}
 		if d != s && d.up && !d.overdue(now) && !d.conduct.leaving && !t.planned.Maintenance[id] {
