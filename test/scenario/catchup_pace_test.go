@@ -112,9 +112,7 @@ func TestCatchUpEndsBesideFasterHost(t *testing.T) {
 	for _, replicas := range []int{2, 3} {
 		for _, source := range []string{"log", "snapshots"} {
 			t.Run(fmt.Sprint(replicas, "/", source), func(t *testing.T) {
-				if replicas == 2 || source == "snapshots" {
-					long(t)
-				}
+				long(t)
 				var settings []string
 				if source == "snapshots" {
 					settings = append(settings, noRetention)

@@ -80,6 +80,7 @@ func TestTwoReplicasIdleHostOutlastsWitness(t *testing.T) {
 
 // TestTwoReplicasWithoutHosts: a machine stays current however long it is off.
 func TestTwoReplicasWithoutHosts(t *testing.T) {
+	long(t)
 	scenario(t, func(t *testing.T) {
 		r := newIdleWitnessRack(t)
 		r.activate(r.w)

@@ -16,10 +16,15 @@ const (
 	narrowRate, floodFactor = 256 << 10, 3
 	// FloodLasts is how long a run with a Flood lasts at least.
 	FloodLasts = 20 * time.Second
-	// FloodSegments and the tail make the log last longer than floodLagMax, because raft snapshots do not pass the narrow port.
-	FloodSegments, FloodTailEntries, FloodTailBytes = 64, 1024, 2 << 20
 	// floodLagMax is the longest time that the narrow chunkserver may need for its backlog, in a run without faults.
 	floodLagMax = 4 * time.Second
+)
+
+// The log of a run with a Flood lasts longer than floodLagMax, because raft snapshots do not pass the narrow port.
+const (
+	FloodSegments    = 64
+	FloodTailEntries = 1024
+	FloodTailBytes   = 2 << 20
 )
 
 // WithFlood makes the plan that of a Flood.
