@@ -74,8 +74,8 @@ var backupWord = regexp.MustCompile(`backup~\d+`)
 // do runs a command or a fault, and lets the model follow.
 func (l *life) do(line string) transcript.Result {
 	line = backupWord.ReplaceAllStringFunc(line, func(word string) string { return l.backupNamed(word, strings.Contains(line, " restore ")) })
-	if strings.HasPrefix(line, "add machine") {
-		l.correctClocks("a new machine has the right time")
+	if strings.HasPrefix(line, "add machine") && l.correctClocks("a new machine has the right time") {
+		l.pause(steady) // the metaserver signs nothing until the machines have reported their new time
 	}
 	l.recordIO()
 	if strings.HasPrefix(line, "drain ") || strings.HasPrefix(line, "undrain ") {

@@ -29,7 +29,7 @@ type stall struct {
 
 var stalls = []stall{
 	{`reliability.md: "a copyset loses its majority"`, func(l *life, _ *operation) time.Time { return l.quorumLost }},
-	{`reliability.md: "all chunkservers restart while the metaservers and etcd are down"`, func(l *life, _ *operation) time.Time {
+	{`reliability.md: "all chunkservers restart while the metaservers and etcd are down"; two-replicas.md: any one`, func(l *life, _ *operation) time.Time {
 		return l.restartedAlone
 	}},
 	{`reference/alarms.md: no-gateway`, func(l *life, _ *operation) time.Time { return l.gatewaysLost }},

@@ -84,6 +84,9 @@ func (l *life) checkImpact() {
 	if len(l.seen.saying(continues)) > 0 && !unnoticeable {
 		l.checkIOContinues()
 	}
+	if l.mayServeUnheard() {
+		return
+	}
 	for _, listed := range those(l.seen.volumes, isUsable) {
 		blocks := blocksIn(listed.GetSize())
 		l.checkStall(listed, "is stalled.", opRead, blocks)

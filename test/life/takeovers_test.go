@@ -57,6 +57,17 @@ func (t *truth) mayBeSoleCopy(d *disk) bool {
 	return t.unlisted
 }
 
+// mayServeUnheard reports whether a machine that no other one reaches may have the only current copies. It then serves its own
+// hosts, which the status cannot know: see docs/two-replicas.md, "Failures".
+func (t *truth) mayServeUnheard() bool {
+	for _, d := range t.disks {
+		if t.replicasMin == 2 && d.server.Running() && t.isolated[d.server.Name] && t.mayBeSoleCopy(d) {
+			return true
+		}
+	}
+	return false
+}
+
 // updateTakeovers notes the faults that may cost a replica its vote, and reports whether I/O may wait for a missing disk.
 func (t *truth) updateTakeovers() (waits bool) {
 	// Volumes can fill any disk, and a zone's name can change.

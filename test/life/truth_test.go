@@ -420,7 +420,7 @@ func (t *truth) updateQuorum() {
 	} else {
 		mark(&t.quorumLost, most > t.tolerated())
 	}
-	mark(&t.restartedAlone, t.unmanaged.lasts && restarted && (most > 0 || t.hasDataLinkFault()))
+	mark(&t.restartedAlone, t.unmanaged.lasts && restarted && (t.replicasMin == 2 || most > 0 || t.hasDataLinkFault()))
 }
 
 // zoneOf returns what fails together with a chunkserver, as far as a copyset is concerned.
