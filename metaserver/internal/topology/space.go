@@ -36,13 +36,26 @@ func (ss *Chunkservers) addSpace(states map[layout.ChunkserverID]*placement.Serv
 	for id, s := range ss.mu.servers {
 		st := states[id]
 		st.Pending = s.pending()
-		if users[s.space.FileSystem] > 1 {
-			own := s.space.Spare + (s.space.FileSystemFree-min(s.space.Reserved, s.space.FileSystemFree))/users[s.space.FileSystem]
-			own -= own / 100 // for the index, as in the capacity that a chunkserver reports
-			free := s.capacity - min(s.used, s.capacity)
-			st.Shared = free - min(own, free)
+		if n := users[s.space.FileSystem]; n > 1 {
+			st.Shared = s.loses(s.common() - s.common()/n)
 		}
 	}
+}
+
+// common returns the free space of a disk's file system that any chunkserver on it may take.
+func (s *server) common() uint64 {
+	return s.space.FileSystemFree - min(s.space.Reserved, s.space.FileSystemFree)
+}
+
+// loses returns how much a disk's capacity shrinks if other chunkservers take some bytes of its file system.
+func (s *server) loses(taken uint64) uint64 {
+	if taken == 0 {
+		return 0
+	}
+	own := s.space.Spare + s.common() - min(taken, s.common())
+	own -= own / 100 // for the index, as in the capacity that a chunkserver reports
+	free := s.capacity - min(s.used, s.capacity)
+	return free - min(own, free)
 }
 
 // Shortage returns the disk that lacks the most space for more bytes in each replica of some copysets. Its Disk is 0 if
@@ -57,11 +70,10 @@ func (t *Topology) Excess(more map[layout.CopysetID]uint64) placement.Shortage {
 }
 
 // shortage is Shortage for disks that may be filled to a percentage of their capacity.
-func (t *Topology) shortage(more map[layout.CopysetID]uint64, percent uint64) (worst placement.Shortage) {
+func (t *Topology) shortage(more map[layout.CopysetID]uint64, percent uint64) placement.Shortage {
 	t.w.RLock()
 	defer t.w.RUnlock()
 	need := placement.DiskBytes{}
-	servers := t.Chunkservers.states()
 	for id, bytes := range more {
 		if c := t.Copysets.mu.copysets[id]; c != nil {
 			for _, p := range c.rec.Peers {
@@ -69,13 +81,33 @@ func (t *Topology) shortage(more map[layout.CopysetID]uint64, percent uint64) (w
 			}
 		}
 	}
-	for _, id := range slices.Sorted(maps.Keys(need)) {
-		if s := servers[id]; s != nil && s.Up && s.Capacity > 0 && s.DiskError == "" {
-			_, free := s.Space()
-			free -= min(free, s.Capacity/100*(100-percent))
-			if need[id] > free+worst.Need-worst.Free {
-				worst = placement.Shortage{Disk: id, Need: need[id], Free: free}
-			}
+	return worstShortage(t.Chunkservers.mu.servers, need, percent)
+}
+
+// worstShortage returns the disk that is furthest beyond a percentage of its capacity once all disks have taken what they
+// need. What one takes from a shared file system lowers the capacity of the others, so that counts towards their need.
+func worstShortage(servers map[layout.ChunkserverID]*server, need placement.DiskBytes, percent uint64) (worst placement.Shortage) {
+	var working []layout.ChunkserverID
+	grows := placement.DiskBytes{}
+	taken := map[uint64]uint64{} // by file system
+	for _, id := range slices.Sorted(maps.Keys(servers)) {
+		s := servers[id]
+		if !s.up || s.capacity == 0 || s.diskError != "" {
+			continue
+		}
+		working = append(working, id)
+		if s.space.FileSystem != 0 {
+			grows[id] = need[id] - min(s.space.Spare+s.pending(), need[id])
+			taken[s.space.FileSystem] += grows[id]
+		}
+	}
+	for _, id := range working {
+		s := servers[id]
+		limit := s.capacity - s.capacity/100*(100-percent)
+		free := limit - min(s.used-s.pending(), limit)
+		wanted := need[id] + s.loses(taken[s.space.FileSystem]-grows[id])/100*percent
+		if wanted > free+worst.Need-worst.Free {
+			worst = placement.Shortage{Disk: id, Need: wanted, Free: free}
 		}
 	}
 	return worst
