@@ -15,6 +15,7 @@ var (
 	lastBackupDesc = desc("backup_last_timestamp_seconds", "When the snapshot of a volume's newest backup in a repository was taken; 0 before the first backup.",
 		"volume", "volume_id", "repository")
 	backupsDesc    = desc("repository_backups", "This cluster's volume backups in a repository.", "repository")
+	storedDesc     = desc("repository_stored_bytes", "Space of this cluster's volume backups in a repository, with what remains of deleted ones.", "repository")
 	repositoryDesc = desc("repository_up", "0 if the last access to a repository failed, and 1 otherwise.", "repository")
 	jobsDesc       = desc("jobs", "Jobs that have not ended, by kind and state: waiting or running.", "kind", "state")
 	jobsEndedDesc  = desc("jobs_total", "Jobs that have ended since this metaserver became active, by kind and outcome: done, failed or canceled.", "kind", "outcome")
@@ -23,7 +24,7 @@ var (
 	standbyAgeDesc = desc("standby_age_seconds", "Age of the data that a promotion of a standby would yield. It is absent until the first backup is applied.",
 		"volumes", "volume_ids", "repository")
 
-	backupDescs = []*prometheus.Desc{lastBackupDesc, backupsDesc, repositoryDesc, jobsDesc, jobsEndedDesc, jobBytesDesc, workersDesc, standbyAgeDesc}
+	backupDescs = []*prometheus.Desc{lastBackupDesc, backupsDesc, storedDesc, repositoryDesc, jobsDesc, jobsEndedDesc, jobBytesDesc, workersDesc, standbyAgeDesc}
 )
 
 // collectBackups sends the metrics about backups, jobs, workers and standbys.
@@ -44,6 +45,7 @@ func collectBackups(t *metarpc.Term, ch chan<- prometheus.Metric) {
 	}
 	for _, r := range t.Jobs.Repositories.Messages() {
 		send(backupsDesc, prometheus.GaugeValue, float64(r.GetBackups()), r.GetName())
+		send(storedDesc, prometheus.GaugeValue, float64(r.GetStoredBytes()), r.GetName())
 		send(repositoryDesc, prometheus.GaugeValue, boolValue(r.GetError() == ""), r.GetName())
 	}
 	jobs := map[[2]string]float64{}

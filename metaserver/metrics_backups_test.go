@@ -42,6 +42,13 @@ func TestMetricNames(t *testing.T) {
 			if got, want := strings.Join(labels, " "), "repository=offsite volume="+volume+" volume_id=1"; got != want {
 				t.Errorf("the labels are %q, want %q", got, want)
 			}
+			eventually(t, "the space of the volume", func() bool { return len(must(c.meta.VolumeMetrics().Gather())(t)) == 3 })
+			for _, f := range must(c.meta.VolumeMetrics().Gather())(t) {
+				all += fmt.Sprint(f)
+				if l := f.GetMetric()[0].GetLabel(); l[0].GetValue() != "default" || l[1].GetValue() != volume || l[2].GetValue() != "1" {
+					t.Errorf("%s has the labels %v", f.GetName(), l)
+				}
+			}
 			if volume != "payroll" && strings.Contains(all, "payroll") {
 				t.Errorf("the name is in %s", all)
 			}

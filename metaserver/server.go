@@ -53,6 +53,8 @@ type Options struct {
 	Log *zap.Logger
 	// Registry collects the metrics; nil disables them.
 	Registry prometheus.Registerer
+	// VolumeRegistry collects the metrics about the space of each volume; nil disables them.
+	VolumeRegistry prometheus.Registerer
 	// Identity holds this machine's certificate; nil means unencrypted connections.
 	Identity *trust.Identity
 	// Version is the release that the metaserver reports to others.
@@ -133,9 +135,13 @@ func New(cfg Config, o Options) (*Server, error) {
 		EtcdWriteTime: etcd.WriteTime, Outage: s.outage, IndependentEtcd: o.IndependentEtcd || cfg.ListensOnLoopback(),
 	})
 	if o.Registry != nil {
-		if err := o.Registry.Register(&collector{s: s}); err != nil {
-			return nil, errors.Join(err, etcd.Close())
-		}
+		err = o.Registry.Register(&collector{s: s})
+	}
+	if o.VolumeRegistry != nil && err == nil {
+		err = o.VolumeRegistry.Register(&volumeCollector{s: s})
+	}
+	if err != nil {
+		return nil, errors.Join(err, etcd.Close())
 	}
 	return s, nil
 }

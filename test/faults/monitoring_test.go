@@ -25,8 +25,10 @@ import (
 
 // TestMonitoring holds the figures against a known load, and the files of packaging/ against the metrics of real daemons.
 func TestMonitoring(t *testing.T) {
+	backups := t.TempDir() // it is removed after the cluster has stopped
 	cl := e2e.StartCluster(t, cluster.Options{})
-	e2e.Admin(t, cl, "volume", "limit", "demo", "--iops", "1000000") // only a volume with a limit has the metrics of limits
+	e2e.Admin(t, cl, "volume", "limit", "demo", "--iops", "1000000")                                  // only a volume with a limit has the metrics of limits
+	e2e.Admin(t, cl, "repository", "add", "r", backups+"/r", "--key-file", backups+"/key", "--force") // for its size
 	r := e2e.StartLoad(t, cl, e2e.MixedLoad)
 	t.Run("figures", func(t *testing.T) { figures(t, cl) })
 	r.Stop()
@@ -37,6 +39,7 @@ func TestMonitoring(t *testing.T) {
 	for _, admin := range []int{40, 50, 80} {
 		series = append(series, strings.Split(e2e.HTTPText(fmt.Sprint("127.0.0.1:", base+admin), "/metrics"), "\n")...)
 	}
+	series = append(series, strings.Split(e2e.HTTPText(fmt.Sprint("127.0.0.1:", base+40), "/metrics/volumes"), "\n")...)
 	for direction, n := range map[string]int64{"read": report.Reads, "write": report.Writes + report.Unmaps} {
 		at := slices.IndexFunc(series, func(s string) bool {
 			return strings.HasPrefix(s, `ashlar_gateway_volume_operations_total{direction="`+direction+`",volume="1"}`)
@@ -50,8 +53,10 @@ func TestMonitoring(t *testing.T) {
 		expressions = append(expressions, k.Expression())
 	}
 	for _, e := range expressions {
-		for _, lack := range lacking(e, series) {
-			t.Errorf("%s: no daemon has %s", e, lack)
+		for _, part := range joining.Split(e, -1) {
+			for _, lack := range lacking(part, series) {
+				t.Errorf("%s: no daemon has %s", e, lack)
+			}
 		}
 	}
 	for _, wrong := range []string{`ashlar_gone`, `ashlar_metaserver_alarms{id="gone"}`, `sum by (gone) (ashlar_gateway_sessions)`} {
@@ -71,20 +76,28 @@ func figures(t *testing.T, cl *cluster.Cluster) {
 		P50      int     `json:"p50_us"`
 		P99      int     `json:"p99_us"`
 	}
-	var top struct{ Volumes, Gateways, Disks []row }
+	type host struct {
+		Commands float64 `json:"commands_per_second"`
+		Bytes    float64 `json:"written_bytes_per_second"`
+	}
+	var top struct {
+		Volumes, Gateways, Disks []row
+		Hosts                    []host
+	}
 	busy := func(r row) bool {
 		return r.Reported && r.Writes > 0 && r.Bytes > r.Writes*512 && r.P50 > 0 && r.P99 >= r.P50
 	}
 	for end := time.Now().Add(20 * time.Second); ; time.Sleep(500 * time.Millisecond) {
 		e2e.Must(t, json.Unmarshal([]byte(e2e.Admin(t, cl, "top", "-o", "json")), &top))
-		if all := slices.Concat(top.Volumes, top.Gateways, top.Disks); len(all) == 5 && !slices.ContainsFunc(all, func(r row) bool { return !busy(r) }) {
+		hostWrites := slices.ContainsFunc(top.Hosts, func(h host) bool { return h.Commands > 0 && h.Bytes > 0 })
+		if all := slices.Concat(top.Volumes, top.Gateways, top.Disks); hostWrites && len(all) == 5 && !slices.ContainsFunc(all, func(r row) bool { return !busy(r) }) {
 			break
 		}
 		if time.Now().After(end) {
 			t.Fatalf("%+v", top)
 		}
 	}
-	e2e.Says(t, e2e.Admin(t, cl, "top"), "IOPS", "VOLUME", "demo", "gateway-1", "DISK")
+	e2e.Says(t, e2e.Admin(t, cl, "top"), "IOPS", "VOLUME", "demo", "HOST", "gateway-1", "DISK")
 	e2e.Says(t, e2e.Admin(t, cl, "volume", "stats", "demo"), "P99", "demo", "THROUGH", "gateway-1")
 	e2e.Says(t, e2e.Admin(t, cl, "cluster", "tasks"), "KIND")
 	out := topAtTerminal(t, cl)
@@ -137,6 +150,7 @@ func dashboard(t *testing.T) (out []string) {
 
 var (
 	selector = regexp.MustCompile(`(ashlar_\w+)(?:\{([^}]*)\})?`)
+	joining  = regexp.MustCompile(` (\*|or) on \(volume_id\) `) // its sides have different labels
 	grouping = regexp.MustCompile(`by \(([^)]*)\)|\{\{(\w+)\}\}`)
 )
 

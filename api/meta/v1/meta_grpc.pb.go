@@ -502,7 +502,7 @@ type AdminClient interface {
 	//
 	// Errors: NOT_FOUND if the requested pool does not exist.
 	ClusterSpace(ctx context.Context, in *ClusterSpaceRequest, opts ...grpc.CallOption) (*ClusterSpaceReply, error)
-	// ShowFigures returns I/O statistics of volumes, gateways and disks, and the load of machines, for the last 2 s.
+	// ShowFigures returns I/O statistics of volumes, hosts, gateways and disks, and the load of machines, for the last 2 s.
 	//
 	// Errors: NOT_FOUND if the requested volume does not exist.
 	ShowFigures(ctx context.Context, in *ShowFiguresRequest, opts ...grpc.CallOption) (*ShowFiguresReply, error)
@@ -2180,7 +2180,7 @@ type AdminServer interface {
 	//
 	// Errors: NOT_FOUND if the requested pool does not exist.
 	ClusterSpace(context.Context, *ClusterSpaceRequest) (*ClusterSpaceReply, error)
-	// ShowFigures returns I/O statistics of volumes, gateways and disks, and the load of machines, for the last 2 s.
+	// ShowFigures returns I/O statistics of volumes, hosts, gateways and disks, and the load of machines, for the last 2 s.
 	//
 	// Errors: NOT_FOUND if the requested volume does not exist.
 	ShowFigures(context.Context, *ShowFiguresRequest) (*ShowFiguresReply, error)

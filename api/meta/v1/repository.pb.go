@@ -183,7 +183,9 @@ type Repository struct {
 	RecoveryKeyOpens bool `protobuf:"varint,321,opt,name=recovery_key_opens,json=recoveryKeyOpens,proto3" json:"recovery_key_opens,omitempty"`
 	// needs_claim means that a copy of this cluster, or its original, may be using the repository. This cluster writes nothing
 	// to it until UpdateRepository claims it.
-	NeedsClaim    bool `protobuf:"varint,322,opt,name=needs_claim,json=needsClaim,proto3" json:"needs_claim,omitempty"`
+	NeedsClaim bool `protobuf:"varint,322,opt,name=needs_claim,json=needsClaim,proto3" json:"needs_claim,omitempty"`
+	// stored_bytes is the space of this cluster's volume backups in the repository, with the objects that remain of deleted ones.
+	StoredBytes   uint64 `protobuf:"varint,323,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -328,6 +330,13 @@ func (x *Repository) GetNeedsClaim() bool {
 		return x.NeedsClaim
 	}
 	return false
+}
+
+func (x *Repository) GetStoredBytes() uint64 {
+	if x != nil {
+		return x.StoredBytes
+	}
+	return 0
 }
 
 type AddRepositoryRequest struct {
@@ -709,7 +718,7 @@ const file_api_meta_v1_repository_proto_rawDesc = "" +
 	"\x11access_key_secret\x18\b \x01(\tR\x0faccessKeySecret\x12\x10\n" +
 	"\x03key\x18\t \x01(\fR\x03key\x12)\n" +
 	"\x10recovery_secrets\x18\n" +
-	" \x03(\fR\x0frecoverySecrets\"\xea\x03\n" +
+	" \x03(\fR\x0frecoverySecrets\"\x8e\x04\n" +
 	"\n" +
 	"Repository\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
@@ -729,7 +738,8 @@ const file_api_meta_v1_repository_proto_rawDesc = "" +
 	"\bwarnings\x18\xc0\x02 \x03(\tR\bwarnings\x12-\n" +
 	"\x12recovery_key_opens\x18\xc1\x02 \x01(\bR\x10recoveryKeyOpens\x12 \n" +
 	"\vneeds_claim\x18\xc2\x02 \x01(\bR\n" +
-	"needsClaim\"\xcd\x01\n" +
+	"needsClaim\x12\"\n" +
+	"\fstored_bytes\x18\xc3\x02 \x01(\x04R\vstoredBytes\"\xcd\x01\n" +
 	"\x14AddRepositoryRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\x06access\x18\x02 \x01(\v2 .ashlar.meta.v1.RepositoryAccessR\x06access\x12\x1b\n" +

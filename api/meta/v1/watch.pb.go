@@ -1171,7 +1171,9 @@ type ShowFiguresReply struct {
 	Total *Figures `protobuf:"bytes,4,opt,name=total,proto3" json:"total,omitempty"`
 	// machines has the machines that have reported their load recently, sorted by name. It is empty if a volume was
 	// requested.
-	Machines      []*MachineFigures `protobuf:"bytes,5,rep,name=machines,proto3" json:"machines,omitempty"`
+	Machines []*MachineFigures `protobuf:"bytes,5,rep,name=machines,proto3" json:"machines,omitempty"`
+	// hosts has the initiators that are logged in to a target, sorted by name. It is empty if a volume was requested.
+	Hosts         []*HostFigures `protobuf:"bytes,6,rep,name=hosts,proto3" json:"hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1241,6 +1243,112 @@ func (x *ShowFiguresReply) GetMachines() []*MachineFigures {
 	return nil
 }
 
+func (x *ShowFiguresReply) GetHosts() []*HostFigures {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+// HostFigures is the load of one initiator on all gateways, between their last two reports of its sessions.
+type HostFigures struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// initiator and host are as in Session.
+	Initiator string `protobuf:"bytes,1,opt,name=initiator,proto3" json:"initiator,omitempty"`
+	Host      string `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
+	// sessions is the number of the initiator's sessions.
+	Sessions uint32 `protobuf:"varint,3,opt,name=sessions,proto3" json:"sessions,omitempty"`
+	// commands_per_second is the rate of SCSI commands of any kind.
+	CommandsPerSecond float64 `protobuf:"fixed64,4,opt,name=commands_per_second,json=commandsPerSecond,proto3" json:"commands_per_second,omitempty"`
+	// read_bytes_per_second is the rate of the data that is sent to the initiator.
+	ReadBytesPerSecond float64 `protobuf:"fixed64,5,opt,name=read_bytes_per_second,json=readBytesPerSecond,proto3" json:"read_bytes_per_second,omitempty"`
+	// written_bytes_per_second is the rate of the data that is received from it.
+	WrittenBytesPerSecond float64 `protobuf:"fixed64,6,opt,name=written_bytes_per_second,json=writtenBytesPerSecond,proto3" json:"written_bytes_per_second,omitempty"`
+	// waiting is the number of commands in progress.
+	Waiting       uint64 `protobuf:"varint,7,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostFigures) Reset() {
+	*x = HostFigures{}
+	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostFigures) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostFigures) ProtoMessage() {}
+
+func (x *HostFigures) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostFigures.ProtoReflect.Descriptor instead.
+func (*HostFigures) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *HostFigures) GetInitiator() string {
+	if x != nil {
+		return x.Initiator
+	}
+	return ""
+}
+
+func (x *HostFigures) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *HostFigures) GetSessions() uint32 {
+	if x != nil {
+		return x.Sessions
+	}
+	return 0
+}
+
+func (x *HostFigures) GetCommandsPerSecond() float64 {
+	if x != nil {
+		return x.CommandsPerSecond
+	}
+	return 0
+}
+
+func (x *HostFigures) GetReadBytesPerSecond() float64 {
+	if x != nil {
+		return x.ReadBytesPerSecond
+	}
+	return 0
+}
+
+func (x *HostFigures) GetWrittenBytesPerSecond() float64 {
+	if x != nil {
+		return x.WrittenBytesPerSecond
+	}
+	return 0
+}
+
+func (x *HostFigures) GetWaiting() uint64 {
+	if x != nil {
+		return x.Waiting
+	}
+	return 0
+}
+
 // MachineFigures is the load of one machine.
 type MachineFigures struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1255,7 +1363,7 @@ type MachineFigures struct {
 
 func (x *MachineFigures) Reset() {
 	*x = MachineFigures{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1267,7 +1375,7 @@ func (x *MachineFigures) String() string {
 func (*MachineFigures) ProtoMessage() {}
 
 func (x *MachineFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[15]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1280,7 +1388,7 @@ func (x *MachineFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MachineFigures.ProtoReflect.Descriptor instead.
 func (*MachineFigures) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{15}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *MachineFigures) GetId() string {
@@ -1328,7 +1436,7 @@ type MachineLoad struct {
 
 func (x *MachineLoad) Reset() {
 	*x = MachineLoad{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1448,7 @@ func (x *MachineLoad) String() string {
 func (*MachineLoad) ProtoMessage() {}
 
 func (x *MachineLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[16]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1461,7 @@ func (x *MachineLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MachineLoad.ProtoReflect.Descriptor instead.
 func (*MachineLoad) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{16}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MachineLoad) GetCpus() uint32 {
@@ -1430,7 +1538,7 @@ type NamedFigures struct {
 
 func (x *NamedFigures) Reset() {
 	*x = NamedFigures{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1442,7 +1550,7 @@ func (x *NamedFigures) String() string {
 func (*NamedFigures) ProtoMessage() {}
 
 func (x *NamedFigures) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[17]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1455,7 +1563,7 @@ func (x *NamedFigures) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedFigures.ProtoReflect.Descriptor instead.
 func (*NamedFigures) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{17}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *NamedFigures) GetId() uint64 {
@@ -1508,7 +1616,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1520,7 +1628,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[18]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1533,7 +1641,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{18}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{19}
 }
 
 type ListTasksReply struct {
@@ -1547,7 +1655,7 @@ type ListTasksReply struct {
 
 func (x *ListTasksReply) Reset() {
 	*x = ListTasksReply{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[19]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1559,7 +1667,7 @@ func (x *ListTasksReply) String() string {
 func (*ListTasksReply) ProtoMessage() {}
 
 func (x *ListTasksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[19]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1572,7 +1680,7 @@ func (x *ListTasksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksReply.ProtoReflect.Descriptor instead.
 func (*ListTasksReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{19}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListTasksReply) GetTasks() []*Task {
@@ -1609,7 +1717,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[20]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1621,7 +1729,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[20]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1634,7 +1742,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{20}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Task) GetKind() string {
@@ -1731,7 +1839,7 @@ type Transfer struct {
 
 func (x *Transfer) Reset() {
 	*x = Transfer{}
-	mi := &file_api_meta_v1_watch_proto_msgTypes[21]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1743,7 +1851,7 @@ func (x *Transfer) String() string {
 func (*Transfer) ProtoMessage() {}
 
 func (x *Transfer) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_watch_proto_msgTypes[21]
+	mi := &file_api_meta_v1_watch_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1756,7 +1864,7 @@ func (x *Transfer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transfer.ProtoReflect.Descriptor instead.
 func (*Transfer) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{21}
+	return file_api_meta_v1_watch_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Transfer) GetDoneBytes() uint64 {
@@ -1898,13 +2006,22 @@ const file_api_meta_v1_watch_proto_rawDesc = "" +
 	"\ffirst_bucket\x18\b \x01(\rR\vfirstBucket\x12\x1c\n" +
 	"\tlatencies\x18\t \x03(\x04R\tlatencies\",\n" +
 	"\x12ShowFiguresRequest\x12\x16\n" +
-	"\x06volume\x18\x01 \x01(\tR\x06volume\"\xa3\x02\n" +
+	"\x06volume\x18\x01 \x01(\tR\x06volume\"\xd6\x02\n" +
 	"\x10ShowFiguresReply\x126\n" +
 	"\avolumes\x18\x01 \x03(\v2\x1c.ashlar.meta.v1.NamedFiguresR\avolumes\x128\n" +
 	"\bgateways\x18\x02 \x03(\v2\x1c.ashlar.meta.v1.NamedFiguresR\bgateways\x122\n" +
 	"\x05disks\x18\x03 \x03(\v2\x1c.ashlar.meta.v1.NamedFiguresR\x05disks\x12-\n" +
 	"\x05total\x18\x04 \x01(\v2\x17.ashlar.meta.v1.FiguresR\x05total\x12:\n" +
-	"\bmachines\x18\x05 \x03(\v2\x1e.ashlar.meta.v1.MachineFiguresR\bmachines\"e\n" +
+	"\bmachines\x18\x05 \x03(\v2\x1e.ashlar.meta.v1.MachineFiguresR\bmachines\x121\n" +
+	"\x05hosts\x18\x06 \x03(\v2\x1b.ashlar.meta.v1.HostFiguresR\x05hosts\"\x91\x02\n" +
+	"\vHostFigures\x12\x1c\n" +
+	"\tinitiator\x18\x01 \x01(\tR\tinitiator\x12\x12\n" +
+	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1a\n" +
+	"\bsessions\x18\x03 \x01(\rR\bsessions\x12.\n" +
+	"\x13commands_per_second\x18\x04 \x01(\x01R\x11commandsPerSecond\x121\n" +
+	"\x15read_bytes_per_second\x18\x05 \x01(\x01R\x12readBytesPerSecond\x127\n" +
+	"\x18written_bytes_per_second\x18\x06 \x01(\x01R\x15writtenBytesPerSecond\x12\x18\n" +
+	"\awaiting\x18\a \x01(\x04R\awaiting\"e\n" +
 	"\x0eMachineFigures\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12/\n" +
@@ -1961,7 +2078,7 @@ func file_api_meta_v1_watch_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_watch_proto_rawDescData
 }
 
-var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_api_meta_v1_watch_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_api_meta_v1_watch_proto_goTypes = []any{
 	(*Alarm)(nil),              // 0: ashlar.meta.v1.Alarm
 	(*RemedyStep)(nil),         // 1: ashlar.meta.v1.RemedyStep
@@ -1978,14 +2095,15 @@ var file_api_meta_v1_watch_proto_goTypes = []any{
 	(*VolumeTraffic)(nil),      // 12: ashlar.meta.v1.VolumeTraffic
 	(*ShowFiguresRequest)(nil), // 13: ashlar.meta.v1.ShowFiguresRequest
 	(*ShowFiguresReply)(nil),   // 14: ashlar.meta.v1.ShowFiguresReply
-	(*MachineFigures)(nil),     // 15: ashlar.meta.v1.MachineFigures
-	(*MachineLoad)(nil),        // 16: ashlar.meta.v1.MachineLoad
-	(*NamedFigures)(nil),       // 17: ashlar.meta.v1.NamedFigures
-	(*ListTasksRequest)(nil),   // 18: ashlar.meta.v1.ListTasksRequest
-	(*ListTasksReply)(nil),     // 19: ashlar.meta.v1.ListTasksReply
-	(*Task)(nil),               // 20: ashlar.meta.v1.Task
-	(*Transfer)(nil),           // 21: ashlar.meta.v1.Transfer
-	(*VolumeLimit)(nil),        // 22: ashlar.meta.v1.VolumeLimit
+	(*HostFigures)(nil),        // 15: ashlar.meta.v1.HostFigures
+	(*MachineFigures)(nil),     // 16: ashlar.meta.v1.MachineFigures
+	(*MachineLoad)(nil),        // 17: ashlar.meta.v1.MachineLoad
+	(*NamedFigures)(nil),       // 18: ashlar.meta.v1.NamedFigures
+	(*ListTasksRequest)(nil),   // 19: ashlar.meta.v1.ListTasksRequest
+	(*ListTasksReply)(nil),     // 20: ashlar.meta.v1.ListTasksReply
+	(*Task)(nil),               // 21: ashlar.meta.v1.Task
+	(*Transfer)(nil),           // 22: ashlar.meta.v1.Transfer
+	(*VolumeLimit)(nil),        // 23: ashlar.meta.v1.VolumeLimit
 }
 var file_api_meta_v1_watch_proto_depIdxs = []int32{
 	3,  // 0: ashlar.meta.v1.Alarm.actions:type_name -> ashlar.meta.v1.Action
@@ -1999,21 +2117,22 @@ var file_api_meta_v1_watch_proto_depIdxs = []int32{
 	7,  // 8: ashlar.meta.v1.Links.broken:type_name -> ashlar.meta.v1.BrokenLink
 	9,  // 9: ashlar.meta.v1.Scrubbing.damaged:type_name -> ashlar.meta.v1.DamagedBlock
 	12, // 10: ashlar.meta.v1.Traffic.volumes:type_name -> ashlar.meta.v1.VolumeTraffic
-	17, // 11: ashlar.meta.v1.ShowFiguresReply.volumes:type_name -> ashlar.meta.v1.NamedFigures
-	17, // 12: ashlar.meta.v1.ShowFiguresReply.gateways:type_name -> ashlar.meta.v1.NamedFigures
-	17, // 13: ashlar.meta.v1.ShowFiguresReply.disks:type_name -> ashlar.meta.v1.NamedFigures
+	18, // 11: ashlar.meta.v1.ShowFiguresReply.volumes:type_name -> ashlar.meta.v1.NamedFigures
+	18, // 12: ashlar.meta.v1.ShowFiguresReply.gateways:type_name -> ashlar.meta.v1.NamedFigures
+	18, // 13: ashlar.meta.v1.ShowFiguresReply.disks:type_name -> ashlar.meta.v1.NamedFigures
 	10, // 14: ashlar.meta.v1.ShowFiguresReply.total:type_name -> ashlar.meta.v1.Figures
-	15, // 15: ashlar.meta.v1.ShowFiguresReply.machines:type_name -> ashlar.meta.v1.MachineFigures
-	16, // 16: ashlar.meta.v1.MachineFigures.load:type_name -> ashlar.meta.v1.MachineLoad
-	10, // 17: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
-	22, // 18: ashlar.meta.v1.NamedFigures.limit:type_name -> ashlar.meta.v1.VolumeLimit
-	20, // 19: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
-	21, // 20: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
-	21, // [21:21] is the sub-list for method output_type
-	21, // [21:21] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	16, // 15: ashlar.meta.v1.ShowFiguresReply.machines:type_name -> ashlar.meta.v1.MachineFigures
+	15, // 16: ashlar.meta.v1.ShowFiguresReply.hosts:type_name -> ashlar.meta.v1.HostFigures
+	17, // 17: ashlar.meta.v1.MachineFigures.load:type_name -> ashlar.meta.v1.MachineLoad
+	10, // 18: ashlar.meta.v1.NamedFigures.figures:type_name -> ashlar.meta.v1.Figures
+	23, // 19: ashlar.meta.v1.NamedFigures.limit:type_name -> ashlar.meta.v1.VolumeLimit
+	21, // 20: ashlar.meta.v1.ListTasksReply.tasks:type_name -> ashlar.meta.v1.Task
+	22, // 21: ashlar.meta.v1.Task.transfer:type_name -> ashlar.meta.v1.Transfer
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_watch_proto_init() }
@@ -2028,7 +2147,7 @@ func file_api_meta_v1_watch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_watch_proto_rawDesc), len(file_api_meta_v1_watch_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

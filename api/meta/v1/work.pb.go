@@ -2579,7 +2579,10 @@ type WorkResult struct {
 	// repository_key is a result of OpenWork, if the access has recovery secrets.
 	RepositoryKey []byte `protobuf:"bytes,371,opt,name=repository_key,json=repositoryKey,proto3" json:"repository_key,omitempty"`
 	// owner is the result of OwnerWork.
-	Owner         *OwnerRecord `protobuf:"bytes,372,opt,name=owner,proto3" json:"owner,omitempty"`
+	Owner *OwnerRecord `protobuf:"bytes,372,opt,name=owner,proto3" json:"owner,omitempty"`
+	// leftover_bytes is the size of the packs and indexes that a prune has left, although no finished backup wrote them or
+	// that backup is deleted. It is absent if the prune has not listed the objects.
+	LeftoverBytes *uint64 `protobuf:"varint,373,opt,name=leftover_bytes,json=leftoverBytes,proto3,oneof" json:"leftover_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2752,6 +2755,13 @@ func (x *WorkResult) GetOwner() *OwnerRecord {
 		return x.Owner
 	}
 	return nil
+}
+
+func (x *WorkResult) GetLeftoverBytes() uint64 {
+	if x != nil && x.LeftoverBytes != nil {
+		return *x.LeftoverBytes
+	}
+	return 0
 }
 
 type WorkFailure struct {
@@ -3188,7 +3198,7 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\x05claim\x18\x02 \x01(\x04R\x05claim\x122\n" +
 	"\x06result\x18\x03 \x01(\v2\x1a.ashlar.meta.v1.WorkResultR\x06result\x125\n" +
 	"\afailure\x18\x04 \x01(\v2\x1b.ashlar.meta.v1.WorkFailureR\afailure\"\x12\n" +
-	"\x10FinishClaimReply\"\x8f\x06\n" +
+	"\x10FinishClaimReply\"\xcf\x06\n" +
 	"\n" +
 	"WorkResult\x12 \n" +
 	"\vtransferred\x18\x01 \x01(\x04R\vtransferred\x124\n" +
@@ -3211,7 +3221,9 @@ const file_api_meta_v1_work_proto_rawDesc = "" +
 	"\x06damage\x18\xb6\x02 \x01(\v2\x1c.ashlar.meta.v1.BackupDamageR\x06damage\x12.\n" +
 	"\x04lost\x18\xf2\x02 \x03(\v2\x19.ashlar.meta.v1.BackupRefR\x04lost\x12&\n" +
 	"\x0erepository_key\x18\xf3\x02 \x01(\fR\rrepositoryKey\x122\n" +
-	"\x05owner\x18\xf4\x02 \x01(\v2\x1b.ashlar.meta.v1.OwnerRecordR\x05owner\"g\n" +
+	"\x05owner\x18\xf4\x02 \x01(\v2\x1b.ashlar.meta.v1.OwnerRecordR\x05owner\x12+\n" +
+	"\x0eleftover_bytes\x18\xf5\x02 \x01(\x04H\x00R\rleftoverBytes\x88\x01\x01B\x11\n" +
+	"\x0f_leftover_bytes\"g\n" +
 	"\vWorkFailure\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.ashlar.meta.v1.FailureKindR\x04kind\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x13\n" +
@@ -3398,6 +3410,7 @@ func file_api_meta_v1_work_proto_init() {
 		(*AsOfWork_Check)(nil),
 		(*AsOfWork_Deletions)(nil),
 	}
+	file_api_meta_v1_work_proto_msgTypes[31].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -29,6 +29,7 @@ type repositoryOut struct {
 	ReadOnly       bool                `json:"read_only"`
 	AddedUnixMs    int64               `json:"added_unix_ms"`
 	Backups        uint64              `json:"backups"`
+	StoredBytes    uint64              `json:"stored_bytes"`
 	MetadataUnixMs int64               `json:"metadata_unix_ms"`
 	Error          string              `json:"error"`
 	Format         uint32              `json:"format"`
@@ -57,10 +58,10 @@ func repositoryList() *cobra.Command {
 		}
 		out := collect(r.GetRepositories(), newRepositoryOut)
 		return inv.Print(out, func(w io.Writer) {
-			writeRow(w, "NAME", "LOCATION", "FORMAT", "READ-ONLY", "BACKUPS", "METADATA", "SCRUB", "ERROR")
+			writeRow(w, "NAME", "LOCATION", "FORMAT", "READ-ONLY", "BACKUPS", "SIZE", "METADATA", "SCRUB", "ERROR")
 			for i, o := range out {
 				m := r.GetRepositories()[i]
-				writeRow(w, o.Name, o.location(), o.Format, format.YesNo(o.ReadOnly), o.Backups, format.Age(o.MetadataUnixMs),
+				writeRow(w, o.Name, o.location(), o.Format, format.YesNo(o.ReadOnly), o.Backups, format.Size(o.StoredBytes), format.Age(o.MetadataUnixMs),
 					format.OrDash(adminapi.RepositoryScrub(m)), format.OrDash(cmp.Or(o.Error, m.GetScrub().GetError())))
 			}
 		})
@@ -68,9 +69,10 @@ func repositoryList() *cobra.Command {
 	c.Long = c.Short + `.
 
 FORMAT is as this cluster last found it; see ashlar repository upgrade --help.
-BACKUPS counts this cluster's backups of single volumes. METADATA is when the
-repository last received the cluster's metadata, and ERROR why the last access
-failed. SCRUB is how much of the data the current pass of the scrub has read.`
+BACKUPS counts this cluster's backups of single volumes. SIZE is their space,
+with what remains of deleted ones. METADATA is when the repository last received
+the cluster's metadata, and ERROR why the last access failed. SCRUB is how much
+of the data the current pass of the scrub has read.`
 	return c
 }
 

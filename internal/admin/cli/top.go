@@ -46,19 +46,48 @@ var topOrders = map[string]func(statsOut) float64{
 
 // topScreen is the cluster at one moment.
 type topScreen struct {
-	Healthy  bool       `json:"healthy"`
-	Problems []string   `json:"problems"`
-	Volumes  []statsOut `json:"volumes"`
-	Gateways []statsOut `json:"gateways"`
-	Disks    []statsOut `json:"disks"`
+	Healthy  bool           `json:"healthy"`
+	Problems []string       `json:"problems"`
+	Volumes  []statsOut     `json:"volumes"`
+	Hosts    []hostStatsOut `json:"hosts"`
+	Gateways []statsOut     `json:"gateways"`
+	Disks    []statsOut     `json:"disks"`
 	summary  string
+}
+
+// hostStatsOut holds the statistics of an initiator, in JSON.
+type hostStatsOut struct {
+	Initiator             string  `json:"initiator"`
+	Host                  string  `json:"host"`
+	Sessions              uint32  `json:"sessions"`
+	CommandsPerSecond     float64 `json:"commands_per_second"`
+	ReadBytesPerSecond    float64 `json:"read_bytes_per_second"`
+	WrittenBytesPerSecond float64 `json:"written_bytes_per_second"`
+	Waiting               uint64  `json:"waiting"`
+}
+
+var newHostStatsOut = converter[*metav1.HostFigures, hostStatsOut]()
+
+// sortKey returns the statistics in the form that topOrders take.
+func (h hostStatsOut) sortKey() statsOut {
+	return statsOut{ReadsPerSecond: h.CommandsPerSecond, ReadBytesPerSecond: h.ReadBytesPerSecond + h.WrittenBytesPerSecond, Waiting: h.Waiting}
+}
+
+// writeHostStats writes a table of up to most hosts. Columns that writeStats has too are in the same place.
+func writeHostStats(w io.Writer, all []hostStatsOut, most int) {
+	writeRow(w, "HOST", "SESSIONS", "CMD/s", "R MB/s", "W MB/s", "", "", "WAITING", "")
+	for _, h := range all[:min(len(all), most)] {
+		writeRow(w, cmp.Or(h.Host, h.Initiator), h.Sessions, format.Count(h.CommandsPerSecond), format.Megabytes(h.ReadBytesPerSecond),
+			format.Megabytes(h.WrittenBytesPerSecond), "", "", h.Waiting, "")
+	}
+	writeStatsRest(w, len(all)-most)
 }
 
 // topCommand returns the command "top".
 func topCommand() *cobra.Command {
 	var once bool
 	var sort string
-	c := newCommand("top", "Show live I/O statistics of volumes, gateways and disks", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
+	c := newCommand("top", "Show live I/O statistics of volumes, hosts, gateways and disks", cobra.NoArgs, func(ctx context.Context, inv *invocation, _ []string) error {
 		order := topOrders[sort]
 		if order == nil {
 			return fmt.Errorf("--sort %q: choose iops, bytes, p99 or waiting", sort)
@@ -78,7 +107,10 @@ func topCommand() *cobra.Command {
 	c.Long = c.Short + `.
 
 On a terminal, the view refreshes every 2 seconds until you press Ctrl-C.
-Otherwise it is printed once.`
+Otherwise it is printed once.
+
+A host's row adds up all sessions of one initiator. CMD/s counts its SCSI
+commands of any kind. Hosts have no latency, so --sort p99 lists them by name.`
 	c.Example = "  ashlar top\n  ashlar top --sort p99 --once"
 	c.Flags().BoolVar(&once, "once", false, "print the view once and exit")
 	c.Flags().StringVar(&sort, "sort", "iops", "sort `ORDER`: iops, bytes, p99 or waiting")
@@ -103,6 +135,8 @@ func fetchScreen(ctx context.Context, inv *invocation, order func(statsOut) floa
 	for _, list := range [][]statsOut{o.Volumes, o.Gateways, o.Disks} {
 		slices.SortStableFunc(list, func(a, b statsOut) int { return cmp.Compare(order(b), order(a)) })
 	}
+	o.Hosts = collect(r.GetHosts(), newHostStatsOut)
+	slices.SortStableFunc(o.Hosts, func(a, b hostStatsOut) int { return cmp.Compare(order(b.sortKey()), order(a.sortKey())) })
 	state := "healthy"
 	if !o.Healthy {
 		state = fmt.Sprintf("problems: %d", len(o.Problems))
@@ -113,22 +147,25 @@ func fetchScreen(ctx context.Context, inv *invocation, order func(statsOut) floa
 	return o, nil
 }
 
-// write renders the view in roughly the given number of lines. Gateways and disks get at most a quarter each, although
+// write renders the view in roughly the given number of lines. Hosts, gateways and disks get at most a fifth each, although
 // disks can also use lines that the volumes leave free.
 func (o *topScreen) write(w io.Writer, lines int) {
 	shown := o.Problems[:min(len(o.Problems), topAlarmsMax)]
 	for _, line := range append([]string{o.summary}, shown...) {
 		writeRow(w, strings.ReplaceAll(line, "\t", " "))
 	}
-	const frames = 3 * 3 // each table has a blank line, a header and an "and N more" line
-	room := max(lines-1-len(shown)-frames, 3)
-	gateways, disks := min(len(o.Gateways), max(room/4, 1)), min(len(o.Disks), max(room/4, 1))
+	const frames = 4 * 3 // each table has a blank line, a header and an "and N more" line
+	room := max(lines-1-len(shown)-frames, 4)
+	share := max(room/5, 1)
+	hosts, gateways, disks := min(len(o.Hosts), share), min(len(o.Gateways), share), min(len(o.Disks), share)
 	writeStatsGap(w)
-	writeStats(w, "VOLUME", o.Volumes, room-gateways-disks)
+	writeStats(w, "VOLUME", o.Volumes, room-hosts-gateways-disks)
+	writeStatsGap(w)
+	writeHostStats(w, o.Hosts, hosts)
 	writeStatsGap(w)
 	writeStats(w, "GATEWAY", o.Gateways, gateways)
 	writeStatsGap(w)
-	writeStats(w, "DISK", o.Disks, max(disks, room-gateways-len(o.Volumes)))
+	writeStats(w, "DISK", o.Disks, max(disks, room-hosts-gateways-len(o.Volumes)))
 }
 
 // watchScreen redraws the view until ctx is done.

@@ -83,8 +83,13 @@ func writeStats(w io.Writer, kind string, all []statsOut, most int) {
 		}
 		writeRow(w, cells[:len(heads)]...)
 	}
-	if len(all) > most {
-		writeRow(w, fmt.Sprintf("and %d more", len(all)-most), "", "", "", "", "", "", "", "")
+	writeStatsRest(w, len(all)-most)
+}
+
+// writeStatsRest says how many rows were left out, if any.
+func writeStatsRest(w io.Writer, rows int) {
+	if rows > 0 {
+		writeRow(w, fmt.Sprintf("and %d more", rows), "", "", "", "", "", "", "", "")
 	}
 }
 

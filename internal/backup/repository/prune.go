@@ -219,6 +219,7 @@ func (p *prune) deleteManifests(ctx context.Context, used *usage) (map[string]bo
 
 func (p *prune) deleteObjects(ctx context.Context, used *usage) error {
 	var objects []bucket.Object
+	leftover := p.result.DeletedBytes // which is subtracted at the end
 	flush := func() error {
 		// Oldest first, because locks expire in that order.
 		slices.SortStableFunc(objects, func(a, b bucket.Object) int { return a.Modified.Compare(b.Modified) })
@@ -232,18 +233,25 @@ func (p *prune) deleteObjects(ctx context.Context, used *usage) error {
 		// The objects of a backup that may still be running are in no manifest yet.
 		name, ok := parseStoredName(o.Name)
 		ended := ok && name.ID < p.spec.Before && used.own.settled(name.ID)
-		if ended && !used.mayNeed(name) {
+		unused := ended && !used.mayNeed(name)
+		if unused {
 			objects = append(objects, o)
+		}
+		if unused || ended && used.own.deleted(name.ID) {
+			leftover += o.Size
 		}
 		if len(objects) < deletionsMax {
 			return nil
 		}
 		return flush()
 	})
-	if err != nil {
-		return err
+	if err == nil {
+		err = flush()
 	}
-	return flush()
+	if err == nil {
+		p.result.LeftoverBytes = new(uint64(leftover - p.result.DeletedBytes))
+	}
+	return err
 }
 
 // cleanState deletes the pins, tombstones, records and damage reports that have served their purpose.

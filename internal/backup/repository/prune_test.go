@@ -252,6 +252,28 @@ func TestPruneLeavesUnknownAndLaterObjects(t *testing.T) {
 	s.checkAll(must(s.FinishBackup(t.Context(), running, plan.State, map[uint32][]byte{0: result})).Ref)
 }
 
+// TestPruneMeasuresLeftovers: what the remaining backups have uploaded and the leftovers add up to all packs and indexes.
+func TestPruneMeasuresLeftovers(t *testing.T) {
+	s := newSite(t)
+	_, refs := s.chain(3)
+	for i, ref := range refs {
+		counted := *s.prune(clusterA, ref).LeftoverBytes
+		if (counted == 0) != (i == len(refs)-1) {
+			t.Errorf("%d bytes are left of %d backups", counted, i+1)
+		}
+		for _, b := range must(s.Scan(t.Context(), ScanSpec{})).Backups {
+			counted += uint64(b.UploadedBytes)
+		}
+		var stored uint64
+		for _, name := range slices.Concat(s.names("/data/"), s.names("/index/")) {
+			stored += uint64(len(s.mem.Object(name)))
+		}
+		if counted != stored {
+			t.Errorf("after %d deletions: %d bytes are counted, and %d stored", i+1, counted, stored)
+		}
+	}
+}
+
 func TestAppendOnly(t *testing.T) {
 	s := newSite(t)
 	s.refuse(func(c buckettest.Call) bool {

@@ -180,6 +180,9 @@ type PruneSpec struct {
 type PruneResult struct {
 	DeletedObjects, DeletedBytes, Undeleted int64
 	Warnings                                []string
+	// LeftoverBytes is the size of the packs and indexes that remain of deleted backups and of failed attempts. It is nil if
+	// the prune has not listed the objects.
+	LeftoverBytes *uint64
 }
 
 // Document is a file of a cluster that belongs to no volume. ID has the form of a backup id.

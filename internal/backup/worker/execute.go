@@ -281,6 +281,7 @@ func (s *step) prune(ctx context.Context, w *metav1.PruneWork) (*metav1.WorkResu
 	r, err := s.repo.Prune(ctx, spec, s.progress)
 	return &metav1.WorkResult{
 		DeletedObjects: uint64(r.DeletedObjects), DeletedBytes: uint64(r.DeletedBytes), Undeleted: uint64(r.Undeleted), Warnings: warningTexts(r.Warnings),
+		LeftoverBytes: r.LeftoverBytes,
 	}, err
 }
 

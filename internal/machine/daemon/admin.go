@@ -20,7 +20,7 @@ import (
 
 // adminServer is a daemon's HTTP endpoint. It serves /metrics, /healthz (the process is running), /readyz (the daemon
 // is serving; otherwise 503 with the reason) and /debug/pprof. In a closed cluster, /debug/pprof is restricted to local
-// callers. A gateway also serves /handover (HandoverStatus).
+// callers. A gateway also serves /handover (HandoverStatus). /metrics/volumes is empty except on the active metaserver.
 type adminServer struct {
 	server   *http.Server
 	listener net.Listener
@@ -43,6 +43,7 @@ func newAdminServer(address string, e env, ready func() error) (*adminServer, er
 		mux.Handle("GET /handover", e.handover)
 	}
 	mux.Handle("GET /metrics", promhttp.HandlerFor(e.registry, promhttp.HandlerOpts{}))
+	mux.Handle("GET /metrics/volumes", promhttp.HandlerFor(e.volumeRegistry, promhttp.HandlerOpts{}))
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		if err := ready(); err != nil {

@@ -32,6 +32,8 @@ type env struct {
 	log      *zap.Logger
 	registry *prometheus.Registry
 	identity *trust.Identity
+	// volumeRegistry has the metrics of /metrics/volumes.
+	volumeRegistry *prometheus.Registry
 	// handover is nil unless the daemon is a gateway with a process of its own.
 	handover *handover
 }
@@ -221,7 +223,7 @@ func run(ctx context.Context, name string, cfg Config, log *zap.Logger, h *hando
 	if note := localOnlyNote(cfg); note != "" {
 		log.Warn(note)
 	}
-	e := env{log: log, registry: newRegistry(), identity: identity, handover: h}
+	e := env{log: log, registry: newRegistry(), volumeRegistry: prometheus.NewRegistry(), identity: identity, handover: h}
 	registerTrust(e)
 	d, err := cfg.build(e)
 	if err != nil {

@@ -229,6 +229,7 @@ func openIdentity(t *testing.T, c Config) *trust.Identity {
 // startDaemon runs a daemon until the test ends, and returns a registry with only its own metrics.
 func startDaemon(t *testing.T, c Config) *prometheus.Registry {
 	e := env{log: zap.NewNop(), registry: prometheus.NewRegistry(), identity: openIdentity(t, c)}
+	e.volumeRegistry = e.registry
 	d, err := c.build(e)
 	if err != nil {
 		t.Fatal(err)
@@ -322,7 +323,7 @@ type metricRow struct {
 }
 
 // openLabels are the labels whose values the page does not list.
-var openLabels = []string{"id", "member", "repository", "volume", "volumes", "disk", "machine", "device", "model", "serial"}
+var openLabels = []string{"id", "member", "repository", "volume", "volume_id", "volumes", "disk", "machine", "device", "model", "serial"}
 
 // gatherRows returns the metrics that have a value, by name.
 func gatherRows(t *testing.T, r *prometheus.Registry) map[string]metricRow {

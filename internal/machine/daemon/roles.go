@@ -28,7 +28,7 @@ var Metaserver = Role{
 
 // build implements Config.
 func (c *MetaserverConfig) build(e env) (daemon, error) {
-	return metaserver.New(c.Config, metaserver.Options{Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version})
+	return metaserver.New(c.Config, metaserver.Options{Log: e.log, Registry: e.registry, VolumeRegistry: e.volumeRegistry, Identity: e.identity, Version: Version})
 }
 
 // ChunkserverConfig is the configuration file of a chunkserver.

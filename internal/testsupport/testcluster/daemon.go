@@ -43,6 +43,7 @@ type Daemon struct {
 type env struct {
 	log      *zap.Logger
 	registry *prometheus.Registry
+	volumes  *prometheus.Registry
 	identity *trust.Identity
 }
 
@@ -87,7 +88,7 @@ func (d *Daemon) Start() {
 	if d.Running() {
 		return
 	}
-	p := &process{env: env{log: c.log.logger(d.Name), registry: prometheus.NewRegistry()}, done: make(chan struct{})}
+	p := &process{env: env{log: c.log.logger(d.Name), registry: prometheus.NewRegistry(), volumes: prometheus.NewRegistry()}, done: make(chan struct{})}
 	var err error
 	p.identity, err = trust.Open(d.Machine.IdentityDir, d.role, p.log)
 	c.check(err)
@@ -218,6 +219,9 @@ func (d *Daemon) Delay(other *Daemon, by time.Duration) {
 
 // Metrics returns the metrics of the daemon's latest run.
 func (d *Daemon) Metrics() prometheus.Gatherer { return d.process.registry }
+
+// VolumeMetrics returns the metrics that the daemon serves at /metrics/volumes.
+func (d *Daemon) VolumeMetrics() prometheus.Gatherer { return d.process.volumes }
 
 // Log returns what the daemon has logged in all its runs.
 func (d *Daemon) Log() string { return d.cluster.log.of(d.Name) }

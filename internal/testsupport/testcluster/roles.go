@@ -56,6 +56,7 @@ func (c *Cluster) AddMetaserver(on *Machine) *Metaserver {
 		// No machine's failure affects etcd, which has a node of its own.
 		s, err := metaserver.New(m.Config, metaserver.Options{
 			Log: e.log, Registry: e.registry, Identity: e.identity, Version: Version, IndependentEtcd: true, DropDescriptions: &c.DropDescriptions,
+			VolumeRegistry: e.volumes,
 		})
 		return service{s, "metaserver " + m.Address, []string{m.Address}}, err
 	}

@@ -102,7 +102,9 @@ type list struct {
 	suspects map[string]suspicion
 	pass     pass
 	// listed counts the members of the listed backups.
-	listed  int
+	listed int
+	// bytes is the sum of what the backups have uploaded, and of the families' Leftover.
+	bytes   uint64
 	scanned *scanRecord
 	// changed holds the ids of the backups that have changed during the current scan. It is nil between scans.
 	changed map[string]bool
@@ -139,7 +141,7 @@ func Open(ctx context.Context, o Options) (*Backups, error) {
 			return nil
 		}),
 		metastore.LoadAll(ctx, o.Store, familyTable, func(_ string, f *family) error {
-			b.listLocked(f.Repository).families[f.Family] = *f
+			b.listLocked(f.Repository).setFamily(f.Family, f)
 			return nil
 		}),
 		metastore.LoadAll(ctx, o.Store, scanTable, func(repository string, s *scanRecord) error {
@@ -264,11 +266,22 @@ func (b *Backups) putFamily(x *metastore.Tx, f family) {
 		return
 	}
 	x.Put(familyTable, f.key(), f)
-	x.Apply(func() { b.listLocked(f.Repository).families[f.Family] = f })
+	x.Apply(func() { b.listLocked(f.Repository).setFamily(f.Family, &f) })
+}
+
+// setFamily replaces a family in memory. f is nil to remove it.
+func (l *list) setFamily(name string, f *family) {
+	l.bytes -= l.families[name].Leftover
+	delete(l.families, name)
+	if f != nil {
+		l.bytes += f.Leftover
+		l.families[name] = *f
+	}
 }
 
 // set replaces a backup in memory. r is nil to remove it.
 func (l *list) set(id string, r *backup) {
+	l.bytes += r.uploaded() - l.backups[id].uploaded()
 	if old := l.backups[id]; old != nil && old.State == listed {
 		l.listed -= len(old.Members)
 		for i := range old.Members {
@@ -345,7 +358,7 @@ func (b *Backups) forgetUnused(ctx context.Context) error {
 			for name, f := range l.families {
 				if !local[name] && len(l.chains[name]) == 0 && !f.hasGarbage() && x.Len() < changesMax {
 					x.Delete(familyTable, f.key())
-					x.Apply(func() { delete(l.families, name) })
+					x.Apply(func() { l.setFamily(name, nil) })
 				}
 			}
 		}

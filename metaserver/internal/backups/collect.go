@@ -64,8 +64,31 @@ func (b *Backups) needOnlyTombstones(l *list, due map[string]string) map[string]
 	return out
 }
 
-// recordCollection records for each family that a job has pruned whether unused objects are left.
-func (b *Backups) recordCollection(ctx context.Context, repository string, d *pruneJob, pruned map[string]bool) error {
+// uploadedByCovered returns for each family what the deleted backups that a prune covers have uploaded.
+func (b *Backups) uploadedByCovered(repository string, d *pruneJob) map[string]uint64 {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	out := map[string]uint64{}
+	l := b.list(repository)
+	for id := range l.deleted {
+		if r := l.backups[id]; b.covers(d, r) {
+			for i := range r.Members {
+				out[r.Members[i].Family] += r.Members[i].UploadedBytes
+			}
+		}
+	}
+	return out
+}
+
+// recordCollection records for each family that a job has pruned whether unused objects are left, and their size.
+func (b *Backups) recordCollection(ctx context.Context, repository string, d *pruneJob, results []*metav1.WorkResult, pruned map[string]bool) error {
+	forgotten := b.uploadedByCovered(repository, d)
+	measured := map[string]*uint64{}
+	for i, name := range d.Families {
+		if pruned[name] {
+			measured[name] = results[i].LeftoverBytes
+		}
+	}
 	for some := range slices.Chunk(d.Families, changesMax) {
 		err := b.update(ctx, func(x *metastore.Tx) error {
 			for _, name := range some {
@@ -73,6 +96,11 @@ func (b *Backups) recordCollection(ctx context.Context, repository string, d *pr
 					continue
 				}
 				f := b.list(repository).family(name)
+				if measured[name] != nil {
+					f.Leftover = *measured[name]
+				} else if d.Before > max(f.Tombstoned, f.Collected) { // the end of a job may be repeated
+					f.Leftover += forgotten[name]
+				}
 				if d.TombstonesOnly[name] {
 					f.Tombstoned = max(f.Tombstoned, d.Before)
 				} else {

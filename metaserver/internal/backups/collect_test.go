@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -56,6 +57,44 @@ func TestRetentionCollectsDaily(t *testing.T) {
 		r.wantPrunes("CmmCmC")
 		r.pass(2 * collectEvery)
 		r.wantPrunes("CmmCmC")
+	})
+}
+
+// TestRepositorySize: a deleted backup counts until a prune has measured what is left of it, also in the next term.
+func TestRepositorySize(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		r.setHook(func(ctx context.Context, a *metav1.Assignment) (*metav1.WorkResult, *metav1.WorkFailure) {
+			result, failure := r.bucket.Do(ctx, a)
+			if isBackup(a) && len(result.GetBackups()) > 0 {
+				result.Backups[0].UploadedBytes = 100
+			}
+			if isPrune(a) && !a.GetSpec().GetPrune().GetMarkOnly() {
+				result.LeftoverBytes = new(uint64(7))
+			}
+			return result, failure
+		})
+		want := func(bytes uint64) {
+			t.Helper()
+			r.settle()
+			m := &metav1.Repository{Name: repo}
+			if r.describeRepository(m); m.GetStoredBytes() != bytes {
+				t.Fatalf("the size is %d, want %d", m.GetStoredBytes(), bytes)
+			}
+		}
+		r.backup("log")
+		want(100)
+		r.expire()
+		want(107)
+		r.expire()
+		r.expire()
+		r.wantPrunes("Cmm")
+		want(307)
+		r.failover()
+		want(307)
+		r.pass(collectEvery)
+		want(107)
 	})
 }
 

@@ -52,7 +52,8 @@ func (b *Backups) deletion(x *metastore.Tx, r *backup, delay time.Duration) *bac
 		Repository: r.Repository, ID: r.ID, State: deleted, Era: b.o.Era, Deleted: b.o.Jobs.NewBackupID(x), PruneUnixMs: b.o.Now().Add(delay).UnixMilli(),
 	}
 	for i := range r.Members {
-		next.Members = append(next.Members, member{Volume: r.Members[i].Volume, Family: r.Members[i].Family})
+		m := &r.Members[i]
+		next.Members = append(next.Members, member{Volume: m.Volume, Family: m.Family, UploadedBytes: m.UploadedBytes})
 	}
 	return next
 }
@@ -346,8 +347,13 @@ func (l *list) hasFinished(family string) bool {
 	return len(l.chains[family]) > 0 || len(l.finished(family)) > 0
 }
 
-// endPrune forgets the deleted backups that the job is certain to have given tombstones: those that were deleted
-// before it started.
+// covers reports whether a prune is certain to give tombstones to a deleted backup: it was deleted before the job started.
+func (b *Backups) covers(d *pruneJob, r *backup) bool {
+	wasInGrace := r.Era != b.o.Era && !d.Restored
+	return r.Deleted <= d.Before && !wasInGrace
+}
+
+// endPrune forgets the deleted backups that the job covers.
 func (b *Backups) endPrune(ctx context.Context, j *jobs.Job, results []*metav1.WorkResult) error {
 	d, err := decode[pruneJob](j)
 	if err != nil {
@@ -361,7 +367,7 @@ func (b *Backups) endPrune(ctx context.Context, j *jobs.Job, results []*metav1.W
 		undeleted += results[i].GetUndeleted()
 		pruned[f] = results[i] != nil && !j.Restored
 	}
-	if err := b.recordCollection(ctx, j.Repository, &d, pruned); err != nil {
+	if err := b.recordCollection(ctx, j.Repository, &d, results, pruned); err != nil {
 		return err
 	}
 
@@ -371,9 +377,7 @@ func (b *Backups) endPrune(ctx context.Context, j *jobs.Job, results []*metav1.W
 			l := b.list(j.Repository)
 			for id := range l.deleted {
 				r := l.backups[id]
-				deletedLater := r.Deleted > d.Before
-				wasInGrace := r.Era != b.o.Era && !d.Restored
-				if deletedLater || wasInGrace {
+				if !b.covers(&d, r) {
 					continue
 				}
 				next := r.clone()

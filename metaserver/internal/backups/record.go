@@ -43,7 +43,7 @@ type backup struct {
 	ID         string `json:"id"`
 	State      state  `json:"state,omitempty"`
 	Scheduled  bool   `json:"scheduled,omitempty"`
-	// Members are sorted by name. A deleted backup has only the names and families of those without a tombstone.
+	// Members are sorted by name. A deleted backup has only the names, families and uploaded bytes of those without a tombstone.
 	Members []member `json:"members"`
 	// Era is Options.Era when the backup was made or deleted.
 	Era uint64 `json:"era,omitempty"`
@@ -114,6 +114,17 @@ func (r *backup) clone() *backup {
 	return &next
 }
 
+// uploaded returns the bytes that a backup has added to the repository. r may be nil.
+func (r *backup) uploaded() (bytes uint64) {
+	if r == nil {
+		return 0
+	}
+	for i := range r.Members {
+		bytes += r.Members[i].UploadedBytes
+	}
+	return bytes
+}
+
 func (r *backup) damaged() bool {
 	return slices.ContainsFunc(r.Members, func(m member) bool { return m.Damage != "" })
 }
@@ -159,6 +170,8 @@ type family struct {
 	// Tombstoned and Collected are the pruneJob.Before of the last prune that only wrote tombstones, and of the last other one.
 	Tombstoned string `json:"marked,omitempty"`
 	Collected  string `json:"collected,omitempty"`
+	// Leftover is the size of the objects that remain of backups without a record. A prune that lists the objects measures it.
+	Leftover uint64 `json:"leftover,omitempty"`
 }
 
 // failure describes the failed backups since the last successful one.

@@ -591,5 +591,6 @@ func (b *Backups) removeRepository(x *metastore.Tx, r *jobs.Repository) error {
 func (b *Backups) describeRepository(m *metav1.Repository) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
-	m.Backups = uint64(b.list(m.GetName()).listed)
+	l := b.list(m.GetName())
+	m.Backups, m.StoredBytes = uint64(l.listed), l.bytes
 }

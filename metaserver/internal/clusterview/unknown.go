@@ -9,8 +9,8 @@ import (
 
 // Sizes come from heartbeats. These functions tell a size of 0 from one that has not been reported.
 
-// allocatedUnknown reports whether a copyset of a volume has not reported its usage in this term.
-func (p *View) allocatedUnknown(v *catalog.VolumeRecord) bool {
+// AllocatedUnknown reports whether a copyset of a volume has not reported its usage in this term.
+func (p *View) AllocatedUnknown(v *catalog.VolumeRecord) bool {
 	for _, r := range v.Ranges {
 		for _, id := range r.Copysets {
 			if p.copysets[id].Usage == nil {

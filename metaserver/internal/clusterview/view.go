@@ -136,7 +136,7 @@ func Exported(v *catalog.VolumeRecord) *metav1.Volume {
 func (p *View) Volume(v *catalog.VolumeRecord, paths []*catalog.Attachment) *metav1.Volume {
 	out := Exported(v)
 	out.Allocated = p.Cluster.Usage[v.CopyID()]
-	out.AllocatedUnknown = p.allocatedUnknown(v)
+	out.AllocatedUnknown = p.AllocatedUnknown(v)
 	out.Labels = v.Labels
 	out.Pool = v.Pool
 	out.Limit = Limit(v.Limit)

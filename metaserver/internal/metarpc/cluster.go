@@ -63,6 +63,16 @@ func (s *Server) Status(ctx context.Context) *metav1.ClusterStatusReply {
 	return s.admin.status(context.WithValue(ctx, termKey{}, t))
 }
 
+// View returns the current view for the metrics, and whether they hide the names of volumes. It is nil outside a term.
+func (s *Server) View(ctx context.Context) (v *clusterview.View, hideNames bool) {
+	t := s.enter()
+	if t == nil {
+		return nil, false
+	}
+	defer t.calls.Done()
+	return s.view(context.WithValue(ctx, termKey{}, t)), t.Topology.HidesMetricNames()
+}
+
 func (a *adminServer) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequest) (*metav1.ShowFiguresReply, error) {
 	t := termOf(ctx)
 	volumes := t.Catalog.View().Volumes
@@ -78,10 +88,12 @@ func (a *adminServer) ShowFigures(ctx context.Context, r *metav1.ShowFiguresRequ
 	if s := scopeOf(ctx); s != nil {
 		volumes = slices.DeleteFunc(volumes, func(v *catalog.VolumeRecord) bool { return !s.Covers(v.Name) })
 	}
-	out, err := t.stats.show(t.Topology.View(), volumes, t.shares.Limited(time.Now()), name)
+	cluster := t.Topology.ViewOf()
+	out, err := t.stats.show(cluster, volumes, t.shares.Limited(time.Now()), name)
 	if err != nil || name != "" {
 		return out, err
 	}
+	out.Hosts = t.sessions.hostFigures(cluster.Gateways, visibleTargets(ctx))
 	for _, m := range t.Inventory.Machines() {
 		if m.Load != nil {
 			out.Machines = append(out.Machines, &metav1.MachineFigures{Id: m.ID, Name: m.Name, Load: m.Load})

@@ -49,12 +49,20 @@ func (a *adminServer) ListSessions(ctx context.Context, r *metav1.ListSessionsRe
 	return out, nil
 }
 
+// visibleTargets returns a function that reports whether the caller may see the sessions of a target.
+func visibleTargets(ctx context.Context) func(target string) bool {
+	scope := scopeOf(ctx)
+	if scope == nil {
+		return func(string) bool { return true }
+	}
+	own := termOf(ctx).Catalog.TargetsIn(scope)
+	return func(target string) bool { return own[strings.ToLower(target)] }
+}
+
 // pageOfSessions returns the page of a list that a request selects.
 func pageOfSessions(ctx context.Context, r *metav1.ListSessionsRequest, list []*metav1.Session, gateways []topology.Gateway) (*metav1.ListSessionsReply, error) {
-	if scope := scopeOf(ctx); scope != nil {
-		own := termOf(ctx).Catalog.TargetsIn(scope)
-		list = slices.DeleteFunc(list, func(s *metav1.Session) bool { return !own[strings.ToLower(s.GetTarget())] })
-	}
+	visible := visibleTargets(ctx)
+	list = slices.DeleteFunc(list, func(s *metav1.Session) bool { return !visible(s.GetTarget()) })
 	ids := map[string]uint64{}
 	for _, g := range gateways {
 		ids[g.Name] = g.ID

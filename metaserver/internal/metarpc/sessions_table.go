@@ -30,6 +30,9 @@ type sessionTable struct {
 type sessionReport struct {
 	list []*metav1.Session
 	at   time.Time
+	// before is the list of the previous report, which is older by span.
+	before []*metav1.Session
+	span   time.Duration
 }
 
 // report records a gateway's report. It takes ownership of list.
@@ -40,16 +43,20 @@ func (t *sessionTable) report(gateway uint64, name string, list []*metav1.Sessio
 	for _, s := range list {
 		s.Gateway = name
 	}
-	slices.SortFunc(list, func(a, b *metav1.Session) int {
-		return cmp.Or(cmp.Compare(a.GetTarget(), b.GetTarget()), cmp.Compare(a.GetInitiator(), b.GetInitiator()), cmp.Compare(a.GetTsih(), b.GetTsih()))
-	})
+	slices.SortFunc(list, compareSessions)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.mu.reports == nil {
 		t.mu.reports = map[uint64]sessionReport{}
 	}
-	t.mu.reports[gateway] = sessionReport{list, t.identity.Now()}
+	last, now := t.mu.reports[gateway], t.identity.Now()
+	t.mu.reports[gateway] = sessionReport{list, now, last.list, now.Sub(last.at)}
 	return nil
+}
+
+// compareSessions is the order of a report.
+func compareSessions(a, b *metav1.Session) int {
+	return cmp.Or(cmp.Compare(a.GetTarget(), b.GetTarget()), cmp.Compare(a.GetInitiator(), b.GetInitiator()), cmp.Compare(a.GetTsih(), b.GetTsih()))
 }
 
 func (t *sessionTable) of(gateway uint64) sessionReport {
