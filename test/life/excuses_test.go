@@ -46,7 +46,7 @@ var stalls = []stall{
 		return l.unmanaged.learned(o.volume.accessChanged)
 	}},
 	{`volumes.md, "Move a volume": hosts wait for the next metaserver if one fails during the switch`, func(l *life, o *operation) time.Time {
-		return when(o.volume.moving.After(l.unmanaged.start), l.unmanaged.learned(o.volume.moving))
+		return when(o.volume.moving.After(l.unmanaged.start.Add(-lookEvery)), l.unmanaged.learned(o.volume.moving))
 	}},
 	{`disaster-recovery.md, "After a restore": hosts wait if they could get wrong data`, func(l *life, o *operation) time.Time {
 		return when(o.volume.outdated || len(l.hit) > 0 || l.networkCut.After(l.settled), l.unmanaged.learned(o.volume.reconciling))

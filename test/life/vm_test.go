@@ -53,8 +53,14 @@ func (l *life) revertStep(c *transcript.Call) {
 
 	s.Start()
 	time.Sleep(c.Duration(1))
+	accepted := s.Running() && l.hasMetaserver()
 	s.Kill()
-	s.Disk = current
+	if accepted { // it must have missed nothing, as a disk without replicas has, and the original is now the older one
+		l.disks[s.Disk] = l.disks[current]
+		delete(l.disks, current)
+	} else {
+		s.Disk = current
+	}
 	l.changed = time.Now()
 	l.count("revert")
 }
