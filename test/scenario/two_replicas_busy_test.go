@@ -30,7 +30,7 @@ func TestTwoReplicasReturnBesideFastWriter(t *testing.T) {
 // TestTwoReplicasReturnOfManyCopysets: each copyset has missed little, but together they need the link for 20 s. No write waits
 // for that.
 func TestTwoReplicasReturnOfManyCopysets(t *testing.T) {
-	const writeMax = 2 * time.Second
+	const writeMax = time.Second
 	scenario(t, func(t *testing.T) {
 		r := newLimitedRack(t, 1, twoDisks, "gateways=2 metaserver.copysets-per-chunkserver=24")
 		r.awaitBothCurrent()
@@ -45,7 +45,7 @@ func TestTwoReplicasReturnOfManyCopysets(t *testing.T) {
 		for n := range 300 {
 			writes.Go(func() {
 				began := time.Now()
-				r.command(r.hosts[0], (*initiator.Session).Write, n%(bulkVolume/mib), make([]byte, 4096))
+				r.command(r.hosts[0], (*initiator.Session).Write, n%(bulkVolume/mib), make([]byte, 4096<<(n%5/4*5)))
 				if took := time.Since(began); took > writeMax {
 					t.Errorf("write %d took %v", n, took)
 				}
@@ -55,5 +55,21 @@ func TestTwoReplicasReturnOfManyCopysets(t *testing.T) {
 		writes.Wait()
 		r.awaitBothCurrent()
 		r.compareAllReplicas()
+	})
+}
+
+// TestTwoReplicasReturnOfSlowDisk: enough missed entries are in flight to keep a disk with slow syncs busy.
+func TestTwoReplicasReturnOfSlowDisk(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		r := newLimitedRack(t, 1, twoDisks, "gateways=2 metaserver.copysets-per-chunkserver=8")
+		r.awaitBothCurrent()
+		absent := r.Chunkservers[1]
+		absent.Stop()
+		r.fill()
+		r.limit(simnet.Gbit)
+		restart(absent)
+		absent.Disk.SetSyncDelay(300 * time.Millisecond)
+		defer r.load((*initiator.Session).Write, 4, 256<<10, 150*time.Millisecond)()
+		r.awaitEach("two current replicas", 30*time.Second, func(c *metav1.Copyset) bool { return len(c.GetTwoCopies().GetCurrent()) == 2 })
 	})
 }

@@ -10,7 +10,8 @@
 // Connections stay open only to the chunkservers with which this one shares a copyset (partners.go).
 //
 // There are separate connections to each of them, so that a heartbeat never waits behind entries, small entries do
-// not wait behind the large ones of other copysets, and no entry waits behind a raft snapshot. All messages queued for a
+// not wait behind the large ones of other copysets, no new entry waits behind the catch-up of another copyset,
+// and no entry waits behind a raft snapshot. All messages queued for a
 // stream go into one batch, which the stream's goroutine writes. Queues are limited in
 // messages and bytes. Messages that do not fit, or that are queued when a stream breaks, are dropped and reported as
 // unreachable, and raft resends them.

@@ -10,8 +10,8 @@ import (
 )
 
 // Invariant: a MsgApp or MsgTimeoutNow is sent on the same stream as, and after, every entry of its copyset and term
-// that the follower has not acknowledged, unless that stream has broken or the follower has acknowledged nothing for
-// forgetTicks. So a follower never gets a MsgApp before the entry that it extends, which it would reject, and a
+// that the follower has not acknowledged, unless that stream has broken, the leader resends missed entries, or the
+// follower has acknowledged nothing for forgetTicks. So a follower never gets a MsgApp before the entry that it extends, which it would reject, and a
 // successor is not told to campaign before it has the leader's entries.
 //
 // A copyset therefore changes streams only when nothing is in flight. A message that belongs on the other class of
@@ -25,14 +25,18 @@ import (
 //	a large message              small          behind it: it cannot commit earlier, and mixed writes stay pipelined
 //	small ones on a large stream small          is held, or a busy copyset would never leave that stream
 //
+// Missed entries, which were committed before they were sent, have a stream of their own. A catch-up keeps it full, and the
+// writes of other copysets would wait there. It counts as a large stream, and a copyset leaves it for its first new entry.
+//
 // Holding is only an optimization. A message may always follow its predecessors, and does so when the acknowledgement is
 // overdue. The receiver takes no part.
 
 const (
 	// largeEntry and largeMessage are the sizes, in bytes, of one entry and of all entries that make a MsgApp large.
 	largeEntry, largeMessage = 64 << 10, 256 << 10
-	// dataStreams is the number of streams for entries to one chunkserver. The first smallStreams are for small messages.
-	dataStreams, smallStreams = 6, 2
+	// dataStreams is the number of streams for entries to one chunkserver. The first smallStreams are for small messages,
+	// and the last one is for missed entries.
+	dataStreams, smallStreams, missedStream = 7, 2, dataStreams - 1
 	// smallShare and largeShare are the numbers of copysets with entries in flight on a stream above which the next
 	// stream of the class is used. Fewer streams make larger batches.
 	smallShare, largeShare = 64, 4
@@ -89,6 +93,11 @@ func isLarge(m multiraft.Message) bool {
 	return size >= largeMessage
 }
 
+// isMissed reports whether a MsgApp has entries, and all of them are committed.
+func isMissed(m *multiraft.Message) bool {
+	return len(m.Raft.GetEntries()) > 0 && lastIndex(m) <= m.Raft.GetCommit()
+}
+
 // lastIndex returns the index of the last entry of a MsgApp, or of the one that it names if it has none.
 func lastIndex(m *multiraft.Message) uint64 {
 	return m.Raft.GetIndex() + uint64(len(m.Raft.GetEntries()))
@@ -97,17 +106,21 @@ func lastIndex(m *multiraft.Message) uint64 {
 // send queues or holds an ordered message.
 func (r *router) send(m *multiraft.Message) {
 	rt, ok := r.routes[m.Copyset]
-	if ok && (rt.term != m.Raft.GetTerm() || rt.to != m.Raft.GetTo() || !r.out.open(rt.stream)) {
+	restarts := isMissed(m) && m.Raft.GetIndex() != rt.next // after a probe, so the follower has the entry that it extends
+	if ok && (rt.term != m.Raft.GetTerm() || rt.to != m.Raft.GetTo() || !r.out.open(rt.stream) || restarts) {
 		r.forget(m.Copyset) // what it holds is outdated, or follows entries that were lost
 		ok = false
 	}
 	entries := len(m.Raft.GetEntries()) > 0
+	if !entries && m.Raft.GetIndex() < m.Raft.GetCommit() { // missed entries will follow
+		r.out.open(missedStream)
+	}
 	switch {
 	case !ok && !entries:
 		r.out.put(0, m)
 		return
 	case !ok:
-		rt = route{term: m.Raft.GetTerm(), to: m.Raft.GetTo(), stream: r.choose(isLarge(*m))}
+		rt = route{term: m.Raft.GetTerm(), to: m.Raft.GetTo(), stream: r.streamFor([]multiraft.Message{*m})}
 		r.load[rt.stream]++
 		r.put(&rt, m)
 	case r.holds(&rt, m):
@@ -127,10 +140,20 @@ func (r *router) holds(rt *route, m *multiraft.Message) bool {
 	switch {
 	case m.Raft.GetType() != raftpb.MsgApp || m.Raft.GetIndex() != rt.next:
 		return false // a leader that resigns or resends expects no acknowledgement
+	case rt.stream == missedStream:
+		return len(rt.held) > 0 || len(m.Raft.GetEntries()) > 0 && !isMissed(m)
 	case rt.stream < smallStreams:
 		return len(rt.held) > 0 || isLarge(*m) && r.out.open(smallStreams)
 	}
 	return !isLarge(*m) && (len(rt.held) > 0 || rt.large == 0 && len(m.Raft.GetEntries()) > 0)
+}
+
+// streamFor returns the stream for the next messages of a copyset that has nothing in flight.
+func (r *router) streamFor(next []multiraft.Message) int {
+	if isMissed(&next[0]) && r.out.open(missedStream) {
+		return missedStream
+	}
+	return r.choose(slices.ContainsFunc(next, isLarge))
 }
 
 // choose returns the first stream of a class that has less than its share of copysets, or else the one with the fewest.
@@ -141,7 +164,7 @@ func (r *router) choose(large bool) int {
 	share := smallShare
 	if large {
 		first = smallStreams
-		end = dataStreams
+		end = missedStream
 		share = largeShare
 	}
 	best := 0
@@ -192,7 +215,7 @@ func (r *router) acknowledged(m *multiraft.Message) {
 			return
 		}
 		r.load[rt.stream]--
-		rt.stream = r.choose(slices.ContainsFunc(rt.held, isLarge))
+		rt.stream = r.streamFor(rt.held)
 		r.load[rt.stream]++
 		r.release(&rt)
 	}

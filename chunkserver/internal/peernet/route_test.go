@@ -65,6 +65,11 @@ func TestRoutes(t *testing.T) {
 	nextTerm.Raft.Term = new(uint64(2))
 	replaced.Raft.To = new(uint64(3))
 	stale.Raft.Term = new(uint64(0))
+	missed := func(id layout.CopysetID, prev uint64, data []byte) multiraft.Message {
+		m := app(id, prev, data)
+		m.Raft.Commit = new(prev + 1)
+		return m
+	}
 	for name, c := range map[string]struct {
 		steps []step
 		want  string
@@ -85,6 +90,10 @@ func TestRoutes(t *testing.T) {
 		"replaced follower":                     {[]step{app(1, 0, S), app(1, 1, L), replaced}, "[0:1 2:3]"},
 		"no large stream":                       {[]step{2, app(1, 0, S), app(1, 1, L), app(2, 6, L)}, "[0:1 0:2 0:7]"},
 		"broken stream":                         {[]step{app(1, 0, L), 2, app(1, 0, L)}, "[2:1 0:1]"},
+		"missed entries go apart":               {[]step{missed(1, 0, S), missed(1, 1, L), app(2, 6, S), app(3, 8, L)}, "[6:1 6:2 0:7 2:9]"},
+		"caught up":                             {[]step{missed(1, 0, L), app(1, 1, L), ack(1, 1)}, "[6:1 2:2]"},
+		"missed after a loss":                   {[]step{app(1, 5, S), missed(1, 2, L)}, "[0:6 6:3]"},
+		"no stream for missed entries":          {[]step{missedStream, missed(1, 0, L)}, "[2:1]"},
 		"next stream":                           {[]step{app(1, 0, L), app(2, 0, L), app(3, 0, L), app(4, 0, L), app(5, 0, L)}, "[2:1 2:1 2:1 2:1 3:1]"},
 	} {
 		q := &queues{}

@@ -43,7 +43,6 @@ type logRead struct {
 	term   uint64
 	lo, hi uint64 // hi is lowered to the end of the message when that is known
 	stage  readStage
-	pair   bool // the copyset has two replicas
 	// admitted is when it got its share.
 	admitted time.Duration
 
@@ -53,14 +52,6 @@ type logRead struct {
 
 	// entries is set by the logReader.
 	entries []*raftpb.Entry
-}
-
-// bytesMax limits the read's entries, except for the first.
-func (r *logRead) bytesMax() uint64 {
-	if r.pair {
-		return r.n.w.all.cfg.MessageBytes / pairDivisor
-	}
-	return r.n.w.all.cfg.MessageBytes
 }
 
 // catchUps is a leader's state for the followers that have missed entries.
@@ -113,7 +104,7 @@ func (n *Node) followerEntries(lo, hi, size uint64) (entries []*raftpb.Entry, ok
 	case readFailed:
 		return nil, false, nil
 	case readAdmitted:
-		if entries = n.log.Cached(lo, hi, min(size, r.bytesMax())); len(entries) == 0 {
+		if entries = n.log.Cached(lo, hi, size); len(entries) == 0 {
 			n.startRead(r)
 		}
 	case readReady:
@@ -156,11 +147,11 @@ func (n *Node) readAt(to layout.PeerID, lo, hi uint64) *logRead {
 	}
 
 	a := n.w.all
-	r := &logRead{n: n, to: to, term: n.term, lo: lo, hi: hi, pair: n.members.Pair.Active}
+	r := &logRead{n: n, to: to, term: n.term, lo: lo, hi: hi}
 	r.window = a.windowTo(n.members.Chunkservers[to])
 	r.urgency.Store(int32(n.urgency(lo)))
 	n.missed = append(n.missed, r)
-	if r.window.acquire(r, min(n.log.BytesAfter(lo-1), int64(r.bytesMax())), n.w.now) {
+	if r.window.acquire(r, min(n.log.BytesAfter(lo-1), int64(a.cfg.MessageBytes)), n.w.now) {
 		n.admit(r)
 	}
 	return r

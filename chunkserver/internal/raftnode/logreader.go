@@ -60,7 +60,7 @@ func (l *logReader) run(ctx context.Context) {
 func (l *logReader) read(ctx context.Context, r *logRead) {
 	n := r.n
 	began := l.clock.Now()
-	r.entries, _ = n.log.Read(r.lo, r.hi, r.bytesMax()) // the worker reads a failed entry again, and handles the error
+	r.entries, _ = n.log.Read(r.lo, r.hi, n.w.all.cfg.MessageBytes) // the worker reads a failed entry again, and handles the error
 	took := l.clock.Now() - began
 	bytes := Payload(r.entries)
 

@@ -14,9 +14,6 @@ const (
 	windowPeriod = 500 * time.Millisecond
 	// windowMessages is the smallest window, in full messages.
 	windowMessages = 2
-	// pairDivisor shrinks the window and its messages in a pair. The copysets that have caught up need the same link for
-	// every write, and a queue in a switch serves in order.
-	pairDivisor = 4
 )
 
 // urgency orders the reads that wait for a window.
@@ -42,7 +39,6 @@ type window struct {
 	mu          struct {
 		sync.Mutex
 		used    int64
-		pair    bool       // the last read was for a copyset with two replicas
 		awaited int        // the shares that were given to an awaitedFollower
 		waiting []*logRead // at most one for each copyset, oldest first
 		// acked counts the bytes acknowledged in the period that began at since, and before those of the previous one.
@@ -62,7 +58,6 @@ func (w *window) acquire(r *logRead, bytes int64, now time.Duration) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	r.share.bytes = bytes
-	w.mu.pair = r.pair
 	if !w.exemptLocked(r) && (len(w.mu.waiting) > 0 || w.mu.used >= w.sizeLocked(now)) {
 		w.mu.waiting = append(w.mu.waiting, r)
 		return false
@@ -147,11 +142,7 @@ func (w *window) admitLocked(now time.Duration) (admitted []*logRead) {
 
 func (w *window) sizeLocked(now time.Duration) int64 {
 	w.advanceLocked(now)
-	size := w.least + max(w.mu.acked, w.mu.before)
-	if w.mu.pair {
-		size /= pairDivisor
-	}
-	return min(size, w.most)
+	return min(w.least+max(w.mu.acked, w.mu.before), w.most)
 }
 
 // advanceLocked begins the next period if it is due.
