@@ -134,9 +134,9 @@ func (l *life) explains(a *metav1.Alarm) bool {
 // mayLackQuorum reports whether a copyset may have been without a leader that the metaserver reaches, within some time.
 func (l *life) mayLackQuorum(within time.Duration) bool {
 	// An election takes several syncs, and a new metaserver has yet to hear of the leaders. A replica stops if another
-	// program takes the space for the entries that it has accepted.
+	// program takes the space for the entries that it has accepted, or if no replica can read a block that an entry needs.
 	takingOver := when(l.replicasMin == 2, l.takingOver)
-	return time.Since(latest(l.quorumLost, takingOver, l.restartedAlone, l.filled, l.slowed, l.obscured, l.unmanaged.end)) < within
+	return time.Since(latest(l.quorumLost, takingOver, l.restartedAlone, l.readsFailed, l.filled, l.slowed, l.obscured, l.unmanaged.end)) < within
 }
 
 // mayLackReplicas reports whether a replica may be down, behind, or not yet rebuilt.
