@@ -39,12 +39,25 @@ type witnessAttempts struct {
 	// address is that of the last such witness, and activeSince the last time at which it was not active.
 	address     string
 	activeSince time.Time
+	// hurried is the last time at which it has not waited.
+	hurried time.Time
 }
 
 func (a *witnessAttempts) wait() time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return witnessWait << min(a.count, witnessDoublingsMax)
+}
+
+// hurry reports whether a step-down may skip its wait. One that has not helped is not repeated for witnessProven.
+func (a *witnessAttempts) hurry() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.hurried.IsZero() && time.Since(a.hurried) < witnessProven {
+		return false
+	}
+	a.hurried = time.Now()
+	return true
 }
 
 func (a *witnessAttempts) add(address string) {
@@ -93,6 +106,9 @@ func (t *term) preferWitness(ctx context.Context) error {
 		case chosen == election.Candidate{}:
 			return nil
 		case toWitness && t.topology.Copysets.NeededUnheard():
+			if lasted < t.s.witnessAttempts.wait() && !t.s.witnessAttempts.hurry() {
+				return nil
+			}
 		case toWitness && (lasted < t.s.witnessAttempts.wait() || t.topology.Copysets.TakeoverPending()):
 			return nil
 		case !toWitness && (lasted < witnessCutOffMax && !t.topology.Copysets.SurvivorUnheard() || t.topology.Copysets.TakeoverOrdered()):
