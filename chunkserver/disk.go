@@ -90,7 +90,7 @@ func (d *disk) Usage() (blockstore.Usage, time.Duration) {
 
 // Err returns an error if the disk has stalled for long enough to count as failed.
 func (d *disk) Err() error {
-	for c := diskwatch.Log; c <= diskwatch.Background; c++ {
+	for c := diskwatch.Log; c <= diskwatch.BackgroundRead; c++ {
 		if t := d.watch.Stalled(c); t > stalledMax {
 			return fmt.Errorf("chunkserver: the disk is not responding: a %s has been in flight for %v", c, t.Round(time.Second))
 		}
@@ -112,13 +112,16 @@ func (d *disk) report(failure error) heartbeat.Disk {
 	if r.Err == nil {
 		r.Err = cmp.Or(d.Err(), space.Err)
 	}
-	for c, most := range [...]time.Duration{diskwatch.Log: writeStallLimit, diskwatch.Read: readStallLimit, diskwatch.Background: backgroundStallLimit} {
-		t := d.watch.Stalled(diskwatch.Class(c))
-		r.Oldest = max(r.Oldest, t)
-		if t >= most {
+	limits := [...]time.Duration{
+		diskwatch.Log: writeStallLimit, diskwatch.Read: readStallLimit,
+		diskwatch.Background: backgroundStallLimit, diskwatch.BackgroundRead: backgroundStallLimit,
+	}
+	for c, most := range limits {
+		if t := d.watch.Stalled(diskwatch.Class(c)); t >= most {
 			r.Stalled = max(r.Stalled, t)
 		}
 	}
+	r.Oldest = max(d.watch.Stalled(diskwatch.Log), d.watch.Stalled(diskwatch.Background))
 	return r
 }
 
@@ -165,7 +168,7 @@ func (d *disk) guard(ctx context.Context) {
 		reads := d.watch.Stalled(diskwatch.Read)
 		// The data of large writes counts as background I/O too. A slow checkpoint alone moves no leader, because
 		// committed entries are applied without it.
-		writes := max(d.watch.Stalled(diskwatch.Log), d.watch.Stalled(diskwatch.Background))
+		writes := max(d.watch.Stalled(diskwatch.Log), d.watch.Stalled(diskwatch.Background), d.watch.Stalled(diskwatch.BackgroundRead))
 		stalled := writes >= writeStallLimit || reads >= readStallLimit
 		// A new operation cannot be overdue before writeStallLimit; one already in flight is overdue that much sooner.
 		t.Reset(max(writeStallLimit-max(writes, reads), guardEvery))

@@ -3378,7 +3378,7 @@ type DiskHealth struct {
 	StalledMs uint64 `protobuf:"varint,8,opt,name=stalled_ms,json=stalledMs,proto3" json:"stalled_ms,omitempty"`
 	// usage_age_ms is the age of the values for used space and capacity. Reports do not wait for an unresponsive disk.
 	UsageAgeMs uint64 `protobuf:"varint,9,opt,name=usage_age_ms,json=usageAgeMs,proto3" json:"usage_age_ms,omitempty"`
-	// oldest_ms, in a heartbeat, is the age of the oldest unfinished operation of any kind.
+	// oldest_ms, in a heartbeat, is the age of the oldest unfinished write, also in the background.
 	OldestMs      uint64 `protobuf:"varint,10,opt,name=oldest_ms,json=oldestMs,proto3" json:"oldest_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

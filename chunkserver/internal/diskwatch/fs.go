@@ -33,18 +33,18 @@ func (f *watchedFS) do(run func() error) error {
 // Create creates a file. In the log's file system, that is a spare segment.
 func (f *watchedFS) Create(name string) (file vfs.File, err error) {
 	err = f.do(func() error { file, err = f.FS.Create(name); return err })
-	return f.watch(file, err, Background, Background)
+	return f.watch(file, err, BackgroundRead, Background)
 }
 
-// Open opens a file. Direct I/O, which fills spares and scrubs, is Background except on log segments, and on a file that
+// Open opens a file. Direct I/O, which fills spares and scrubs, is background work except on log segments, and on a file that
 // is opened only for reading: that one serves the reads of hosts.
 func (f *watchedFS) Open(name string, flags vfs.OpenFlags) (file vfs.File, err error) {
 	read, write := Read, Background
 	switch direct := flags&vfs.Direct != 0; {
 	case f.log && (!direct || strings.HasSuffix(name, logSuffix)):
-		read, write = Background, Log // entries are read for lagging followers
+		read, write = BackgroundRead, Log // entries are read for lagging followers
 	case direct && flags&vfs.ReadWrite != 0:
-		read = Background
+		read = BackgroundRead
 	}
 	err = f.do(func() error { file, err = f.FS.Open(name, flags); return err })
 	return f.watch(file, err, read, write)

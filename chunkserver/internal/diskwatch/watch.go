@@ -33,14 +33,16 @@ const (
 	Log Class = iota
 	// Read: a host's read waits for data.
 	Read
-	// Background: preparatory or background work (log spares, checkpoints, hole punching, scrubs), which is slow even
+	// Background: preparatory or background work (log spares, checkpoints, hole punching), which is slow even
 	// on a healthy disk. The data of large writes is included, because it is written the same way.
 	Background
+	// BackgroundRead: a scrub or a lagging follower waits for data. No write waits for it.
+	BackgroundRead
 	classes
 )
 
 func (c Class) String() string {
-	return [...]string{"log write", "read", "background write"}[c]
+	return [...]string{"log write", "read", "background write", "background read"}[c]
 }
 
 const (

@@ -103,7 +103,7 @@ type Disk struct {
 	diskwatch.Health
 	// Stalled is the age of the oldest in-flight operation, or 0 if none is overdue.
 	Stalled time.Duration
-	// Oldest is the age of the oldest operation in flight, even if that is not unusual yet.
+	// Oldest is the age of the oldest write in flight, even if that is not unusual yet.
 	Oldest time.Duration
 	// Err is the reason why the disk has failed, or nil.
 	Err   error

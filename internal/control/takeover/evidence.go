@@ -21,7 +21,7 @@ type Host struct {
 	Dead bool
 	// Lost is true if it was removed, or its disk has failed.
 	Lost bool
-	// Stalled is true while its disk stalls. Delay is the age of its oldest unfinished operation, or the length of its slowest recent syncs.
+	// Stalled is true while its disk stalls. Delay is the length of that stall or of an unfinished write, or of its slowest recent syncs.
 	Stalled bool
 	Delay   time.Duration
 	// Overdue is true if hosts have waited too long for the two voters, while this one was ready; see Waits.TooLong.

@@ -41,7 +41,7 @@ type Disk struct {
 	ReadP50  time.Duration
 	ReadP99  time.Duration
 	Stalled  time.Duration
-	Oldest   time.Duration // of the operations in flight, including those in the background
+	Oldest   time.Duration // of the writes in flight, including those in the background
 	UsageAge time.Duration
 }
 
