@@ -153,7 +153,7 @@ func TestCatchUpEndsWithManyCopysets(t *testing.T) {
 		r.limit(fastPort / 3)
 		time.Sleep(4 * time.Second)
 		r.returns(fastPort / 9)
-		r.awaitEach("two voters", 75*time.Second, func(c *metav1.Copyset) bool { return hasVoters(c, 2) })
+		r.awaitEach("two voters", 100*time.Second, func(c *metav1.Copyset) bool { return hasVoters(c, 2) })
 	})
 }
 

@@ -209,6 +209,7 @@ func TestTwoReplicasPartitionDuringReturn(t *testing.T) {
 			_, err := big.WriteAt(slices.Repeat([]byte{1}, mib), n*mib)
 			must(t, err)
 		}
+		time.Sleep(2 * time.Second) // those writes took no time, and would count as in flight
 		r.a.Port().SetRate(8 * simnet.Mbit)
 		restart(returning)
 		r.await("the middle of the return", func() bool {

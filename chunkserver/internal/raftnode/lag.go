@@ -126,7 +126,7 @@ func (n *Node) observeLag(l *memberLag, pr *progress) bool {
 	backlog := int64(0)
 	l.fromLog = n.logReaches(pr)
 	l.paced = l.fromLog && n.paces(l)
-	if l.paced && pr.Match < l.commit {
+	if l.paced && pr.Match < l.commit && !n.needs(l.peer) { // otherwise hosts wait for it anyway
 		backlog = n.bytesBetween(pr.Match, n.commit)
 	}
 	l.follow(pr.Match, n.commit, n.w.now)
@@ -156,11 +156,11 @@ func (n *Node) logReaches(pr *progress) bool {
 }
 
 // paces reports whether the copyset's writes count for a member's pace. Slower hosts do not help one that cannot take
-// entries, and they wait for it anyway if the copyset needs it.
+// entries. They do help if the copyset needs it, because those writes share the link with the catch-up of other copysets.
 func (n *Node) paces(l *memberLag) bool {
 	waitsForWindow := slices.ContainsFunc(n.missed, func(r *logRead) bool { return r.to == l.peer && r.stage == readQueued })
 	takes := n.w.now-l.moved <= silenceMax || waitsForWindow
-	return takes && !n.refusals[l.peer].final && !n.needs(l.peer)
+	return takes && !n.refusals[l.peer].final
 }
 
 // keepsUp reports whether a member responds, and lacks only the entries of the last moment. Their age is limited, not their
