@@ -202,6 +202,7 @@ func TestTwoReplicasPartitionDuringReturn(t *testing.T) {
 		r.run("volume create big --size 16MiB --chunk-size 16MiB")
 		big := r.Attach("big")
 		r.startHosts(calmLoad)
+		r.rest() // so that only one copyset misses writes
 
 		returning := r.diskOf(r.a)
 		returning.Stop()
@@ -220,6 +221,9 @@ func TestTwoReplicasPartitionDuringReturn(t *testing.T) {
 			t.Fatal("the active metaserver has moved")
 		}
 
+		for _, host := range r.hosts {
+			host.start()
+		}
 		r.a.ImpairLink(r.b, simnet.Down)
 		r.a.Port().SetRate(simnet.Gbit)
 		cut := time.Now()

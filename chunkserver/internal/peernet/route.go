@@ -6,6 +6,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/raftnode"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -27,6 +28,7 @@ import (
 //
 // Missed entries, which were committed before they were sent, have a stream of their own. A catch-up keeps it full, and the
 // writes of other copysets would wait there. It counts as a large stream, and a copyset leaves it for its first new entry.
+// One that has missed only a few small entries does not use it.
 //
 // Holding is only an optimization. A message may always follow its predecessors, and does so when the acknowledgement is
 // overdue. The receiver takes no part.
@@ -40,8 +42,9 @@ const (
 	// smallShare and largeShare are the numbers of copysets with entries in flight on a stream above which the next
 	// stream of the class is used. Fewer streams make larger batches.
 	smallShare, largeShare = 64, 4
-	// holdTicks is the tick at which held messages follow their predecessors after all.
-	holdTicks = 2
+	// holdTicks is the tick at which held messages follow their predecessors after all. Behind missed entries it is
+	// missedHoldTicks, because their stream is always slow, and a busy copyset would never leave it.
+	holdTicks, missedHoldTicks = 2, 30
 	// forgetTicks is the number of ticks without an acknowledgement after which entries no longer count as in flight.
 	forgetTicks = 100
 )
@@ -150,7 +153,7 @@ func (r *router) holds(rt *route, m *multiraft.Message) bool {
 
 // streamFor returns the stream for the next messages of a copyset that has nothing in flight.
 func (r *router) streamFor(next []multiraft.Message) int {
-	if isMissed(&next[0]) && r.out.open(missedStream) {
+	if first := &next[0]; isMissed(first) && raftnode.Payload(first.Raft.GetEntries()) >= largeEntry && r.out.open(missedStream) {
 		return missedStream
 	}
 	return r.choose(slices.ContainsFunc(next, isLarge))
@@ -227,7 +230,7 @@ func (r *router) tick() {
 	for id, rt := range r.routes {
 		if len(rt.held) > 0 {
 			rt.heldFor++
-			if rt.heldFor >= holdTicks {
+			if rt.heldFor >= holdTicks && rt.stream != missedStream || rt.heldFor >= missedHoldTicks {
 				r.release(&rt)
 			}
 		}
