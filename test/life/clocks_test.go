@@ -1,6 +1,7 @@
 package life
 
 import (
+	"encoding/hex"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -259,6 +260,10 @@ func (l *life) checkLatest() {
 		}
 		chosen := shown.GetBackups()[0]
 		newer := first(l.seen.backups, func(b *metav1.VolumeBackup) bool {
+			// The name selects another volume's backups only from the time when that had the name.
+			if b.GetRef().GetFamily() != hex.EncodeToString(v.GetNaa()) && b.GetVolume() != v.GetName() {
+				return false
+			}
 			// A snapshot that was recovered has the time of the metadata restore.
 			return b.GetRef().GetFamily() == chosen.GetRef().GetFamily() && !isRecovered(b.GetSnapshot()) && !l.backups[keyOf(b)].deleted &&
 				b.GetTakenUnixMs() > l.trueTime(chosen.GetTakenUnixMs())
