@@ -65,6 +65,8 @@ type Content struct {
 	blocked atomic.Pointer[error]
 
 	repairing atomic.Bool // a copy of the damaged block is being fetched
+	// repairedLast is the last block that was repaired for an entry. It belongs to whoever has set repairing.
+	repairedLast blockOfChunk
 }
 
 // NewContent returns an empty content. Call Use and Follow before applying entries.

@@ -60,6 +60,11 @@ type repairJob struct {
 	e *blockstore.ChecksumError
 }
 
+type blockOfChunk struct {
+	chunk layout.ChunkID
+	block uint32
+}
+
 // NewRepairer returns the Repairer of chunkserver self. Calls return when stopped is closed. event reports each repair.
 func NewRepairer(
 	self layout.ChunkserverID, peers Peers, clock *sched.Clock, stopped <-chan struct{}, event func(what string, c *Content, err error),
@@ -88,9 +93,14 @@ func (r *Repairer) Run(ctx context.Context) {
 			return
 		}
 		err = r.fetch(ctx, j.c, j.e, true)
+		block := blockOfChunk{j.e.Chunk, j.e.Block}
+		again := block == j.c.repairedLast
+		if err == nil {
+			j.c.repairedLast = block
+		}
 		j.c.repairing.Store(false)
 		r.event("block repaired", j.c, err)
-		if err == nil {
+		if err == nil && !again { // a disk that cannot read what it has written would otherwise keep both replicas busy
 			j.c.Retry()
 		}
 	}

@@ -258,7 +258,12 @@ func (s *scratched) Probe(ch layout.ChunkID, _, _ uint32, _ bool) error {
 
 // TestPartialWriteOfDamagedBlock: the same holds for a write that needs the old block.
 func TestPartialWriteOfDamagedBlock(t *testing.T) {
-	for err, want := range map[error]chunkwire.Status{errors.New("no copy"): chunkwire.Checksum, multiraft.ErrDiskFailed: chunkwire.IO} {
+	outcomes := map[error]chunkwire.Status{
+		errors.New("no copy"):   chunkwire.Checksum,
+		multiraft.ErrDiskFailed: chunkwire.IO,
+		nil:                     chunkwire.Checksum, // the repair has no effect
+	}
+	for err, want := range outcomes {
 		within(t, &scratched{fake: newFake(), err: err}, func(t *testing.T, se *session, take func(*chunkv1.Requests) chan error) {
 			take(&chunkv1.Requests{Version: 1, Requests: []*chunkv1.Request{writeOf(1, make([]byte, 512))}})
 			synctest.Wait()

@@ -89,6 +89,7 @@ type probe struct {
 }
 
 func (p *probe) run(ctx context.Context) {
+	repairedTo := uint32(0)
 	for try := 0; p.g.Leading(); try++ {
 		err := p.g.Probe(p.c.Chunk, p.c.Offset, p.c.Length, probesAll(p.c))
 		var damaged *blockstore.ChecksumError
@@ -102,7 +103,11 @@ func (p *probe) run(ctx context.Context) {
 			p.m.Done(multiraft.Reply{Status: multiraft.Failed, Err: rerr})
 			return
 		}
-		if rerr != nil && try >= triesMax {
+		if rerr == nil && damaged.Block >= repairedTo { // as for a read, an attempt that has reached a later block does not count
+			repairedTo = damaged.Block + 1
+			try--
+		}
+		if try >= triesMax {
 			p.m.Done(multiraft.Reply{Status: multiraft.Damaged, Err: err})
 			return
 		}
