@@ -39,7 +39,7 @@ type witnessAttempts struct {
 	// address is that of the last such witness, and activeSince the last time at which it was not active.
 	address     string
 	activeSince time.Time
-	// hurried is the last time at which it has not waited.
+	// hurried is when it has stepped down without waiting, or zero if that fault has ended since.
 	hurried time.Time
 }
 
@@ -58,6 +58,15 @@ func (a *witnessAttempts) hurry() bool {
 	}
 	a.hurried = time.Now()
 	return true
+}
+
+// forgetHurry allows the next fault a step-down without a wait. ended is called only after such a step-down.
+func (a *witnessAttempts) forgetHurry(ended func() bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !a.hurried.IsZero() && ended() {
+		a.hurried = time.Time{}
+	}
 }
 
 func (a *witnessAttempts) add(address string) {
@@ -98,6 +107,7 @@ func (t *term) preferWitness(ctx context.Context) error {
 	var chosen election.Candidate
 	var since time.Time
 	step := func(ctx context.Context) error {
+		t.s.witnessAttempts.forgetHurry(func() bool { return !t.topology.Copysets.TakeoverPending() })
 		next, toWitness := t.betterStandby()
 		if next != chosen {
 			chosen, since = next, time.Now()

@@ -194,7 +194,7 @@ func TestTwoReplicasShortLinkOutages(t *testing.T) {
 }
 
 // TestTwoReplicasPartitionDuringReturn: the returning machine has the active metaserver, and is current in all copysets but one.
-// The other machine has all data, and gets all copysets.
+// The other machine has all data, and gets all copysets, also the second time.
 func TestTwoReplicasPartitionDuringReturn(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newIdleWitnessRack(t)
@@ -202,37 +202,42 @@ func TestTwoReplicasPartitionDuringReturn(t *testing.T) {
 		r.run("volume create big --size 16MiB --chunk-size 16MiB")
 		big := r.Attach("big")
 		r.startHosts(calmLoad)
-		r.rest() // so that only one copyset misses writes
+		for range 2 {
+			r.activate(r.a)
+			r.rest() // so that only one copyset misses writes
 
-		returning := r.diskOf(r.a)
-		returning.Stop()
-		for n := range int64(12) {
-			_, err := big.WriteAt(slices.Repeat([]byte{1}, mib), n*mib)
-			must(t, err)
-		}
-		time.Sleep(2 * time.Second) // those writes took no time, and would count as in flight
-		r.a.Port().SetRate(8 * simnet.Mbit)
-		restart(returning)
-		r.await("the middle of the return", func() bool {
-			behind := slices.DeleteFunc(r.copysets(), func(c *metav1.Copyset) bool { return len(c.GetTwoCopies().GetCurrent()) == 2 })
-			return len(behind) == 1
-		})
-		if r.Active().Machine != r.a {
-			t.Fatal("the active metaserver has moved")
-		}
+			returning := r.diskOf(r.a)
+			returning.Stop()
+			for n := range int64(12) {
+				_, err := big.WriteAt(slices.Repeat([]byte{1}, mib), n*mib)
+				must(t, err)
+			}
+			time.Sleep(2 * time.Second) // those writes took no time, and would count as in flight
+			r.a.Port().SetRate(8 * simnet.Mbit)
+			restart(returning)
+			r.await("the middle of the return", func() bool {
+				behind := slices.DeleteFunc(r.copysets(), func(c *metav1.Copyset) bool { return len(c.GetTwoCopies().GetCurrent()) == 2 })
+				return len(behind) == 1
+			})
+			if r.Active().Machine != r.a {
+				t.Fatal("the active metaserver has moved")
+			}
 
-		for _, host := range r.hosts {
-			host.start()
+			for _, host := range r.hosts {
+				host.start()
+			}
+			r.a.ImpairLink(r.b, simnet.Down)
+			r.a.Port().SetRate(simnet.Gbit)
+			cut := time.Now()
+			r.awaitAlone(r.diskOf(r.b))
+			if took := time.Since(cut); took > partitionPause {
+				t.Errorf("the takeover has taken %v", took)
+			}
+			r.pausedAtMost(2*machinePause, "the partition") // a host may be sent to the losing gateway before the metaserver has moved
+			r.Heal()
+			time.Sleep(time.Minute)
+			r.awaitBothCurrent()
 		}
-		r.a.ImpairLink(r.b, simnet.Down)
-		r.a.Port().SetRate(simnet.Gbit)
-		cut := time.Now()
-		r.awaitAlone(r.diskOf(r.b))
-		if took := time.Since(cut); took > partitionPause {
-			t.Errorf("the takeover has taken %v", took)
-		}
-		r.pausedAtMost(2*machinePause, "the partition") // a host may be sent to the losing gateway before the metaserver has moved
-		r.Heal()
 		r.nothingIsLost()
 	})
 }
