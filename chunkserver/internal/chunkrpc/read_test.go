@@ -261,7 +261,7 @@ func TestPartialWriteOfDamagedBlock(t *testing.T) {
 	outcomes := map[error]chunkwire.Status{
 		errors.New("no copy"):   chunkwire.Checksum,
 		multiraft.ErrDiskFailed: chunkwire.IO,
-		nil:                     chunkwire.Checksum, // the repair has no effect
+		nil:                     chunkwire.IO, // the repair has no effect
 	}
 	for err, want := range outcomes {
 		within(t, &scratched{fake: newFake(), err: err}, func(t *testing.T, se *session, take func(*chunkv1.Requests) chan error) {

@@ -108,7 +108,11 @@ func (p *probe) run(ctx context.Context) {
 			try--
 		}
 		if try >= triesMax {
-			p.m.Done(multiraft.Reply{Status: multiraft.Damaged, Err: err})
+			status := multiraft.Damaged
+			if rerr == nil { // another replica has the block, and this disk cannot read its copy: the client tries again
+				status = multiraft.Failed
+			}
+			p.m.Done(multiraft.Reply{Status: status, Err: err})
 			return
 		}
 	}
