@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -110,7 +111,41 @@ func worstShortage(servers map[layout.ChunkserverID]*server, need placement.Disk
 			worst = placement.Shortage{Disk: id, Need: wanted, Free: free}
 		}
 	}
+	for _, shared := range sharedShortages(servers, working, need, percent) {
+		if shared.Need > shared.Free+worst.Need-worst.Free {
+			worst = shared
+		}
+	}
 	return worst
+}
+
+// sharedShortages adds up the need and the room of each file system that has several of the working disks. They all count the
+// same free bytes as the part that they leave, so it has to be left once for all of them.
+func sharedShortages(
+	servers map[layout.ChunkserverID]*server, working []layout.ChunkserverID, need placement.DiskBytes, percent uint64,
+) (out []placement.Shortage) {
+	groups := map[uint64][]layout.ChunkserverID{}
+	for _, id := range working {
+		fs := servers[id].space.FileSystem
+		groups[fs] = append(groups[fs], id)
+	}
+	for _, fs := range slices.Sorted(maps.Keys(groups)) {
+		disks := groups[fs]
+		if fs == 0 || len(disks) == 1 {
+			continue
+		}
+		sum := placement.Shortage{Disk: slices.MaxFunc(disks, func(a, b layout.ChunkserverID) int { return cmp.Compare(need[a], need[b]) })}
+		free, held := servers[disks[0]].common(), uint64(0)
+		for _, id := range disks {
+			s := servers[id]
+			sum.Need += need[id]
+			free += s.space.Spare + s.pending()
+			held += s.used - s.pending()
+		}
+		sum.Free = free - min((free+held)/100*(100-percent), free)
+		out = append(out, sum)
+	}
+	return out
 }
 
 // FullDisk returns a chunkserver of the given copysets whose disk holds more than placement.FullShare of its capacity,

@@ -25,7 +25,7 @@ func onFileSystem(size, limit uint64, used placement.DiskBytes) map[layout.Chunk
 	return out
 }
 
-// TestMoveFitsSharedFileSystem: data is refused if it makes a disk nearly full, and only then, however many disks share.
+// TestMoveFitsSharedFileSystem: data is refused if it makes a disk or its file system nearly full, and only then, however many disks share.
 func TestMoveFitsSharedFileSystem(t *testing.T) {
 	const size = 100 << 30
 	refused := 0
@@ -38,12 +38,14 @@ func TestMoveFitsSharedFileSystem(t *testing.T) {
 			used[id+1] = r.Uint64N(size / disks * 3 / 4)
 			need[id+1] = r.Uint64N(2) * r.Uint64N(size/disks) << r.Uint64N(3)
 		}
-		// overAfter reports whether a disk is nearly full after it has taken a percentage of its need.
+		// overAfter reports whether one of them is nearly full after each disk has taken a percentage of its need.
 		overAfter := func(percent uint64) (over bool) {
-			after := placement.DiskBytes{}
+			after, total := placement.DiskBytes{}, uint64(0)
 			for id, n := range used {
 				after[id] = n + need[id]/100*percent
+				total += after[id]
 			}
+			over = total > size/100*placement.FullShare
 			for _, s := range onFileSystem(size, limit, after) {
 				over = over || s.over() > 0
 			}
