@@ -129,6 +129,8 @@ type disk struct {
 	server                *testcluster.Chunkserver
 	slow, failed, full    bool
 	readErrors, destroyed bool
+	// failedBefore is the value of failed at the last update.
+	failedBefore bool
 	// These are the last times at which it was slow or failed, and at which it was full.
 	faulty, filled time.Time
 	// present is the last time at which it was not missing. passedOver is set if it has since been listed without any vote.
@@ -370,13 +372,15 @@ func (t *truth) updateNetwork() {
 }
 
 func (t *truth) updateDisks() {
-	unreadableDisks := 0
+	unreadableDisks, newFailure := 0, false
 	for _, s := range t.world.Chunkservers {
 		d := t.diskOf(s)
 		mark(&d.faulty, d.slow || d.failed)
 		mark(&d.filled, d.full)
 		mark(&t.slowed, d.slow)
 		mark(&t.diskFailed, d.failed)
+		newFailure = newFailure || d.failed && !d.failedBefore
+		d.failedBefore = d.failed
 		mark(&t.filled, d.full)
 		mark(&t.readErrors, d.readErrors)
 		if d.readErrors {
@@ -388,6 +392,9 @@ func (t *truth) updateDisks() {
 	}
 	noGoodCopy := len(t.damaged) > 0 || unreadableDisks+len(t.hit) >= t.replicasMin
 	mark(&t.readsFailed, unreadableDisks > 0 && noGoodCopy)
+	if newFailure && len(t.hit)+1 >= t.replicasMin { // until a write fails too, the only copy seems to have bad sectors
+		t.readsFailed = time.Now().Add(time.Second)
+	}
 	for b, copies := range t.damaged {
 		t.doomed[b] = t.doomed[b] || copies+len(t.hit) >= t.replicasMin
 	}
