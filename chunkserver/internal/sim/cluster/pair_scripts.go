@@ -98,6 +98,7 @@ func (t *Pair) CheckStopsInTurn() {
 	host := newVolumeHost(t.Cluster, 0, scatterVolume)
 	host.writeBlocks(0, host.newData(1))
 	first, second := t.awaitBoth()
+	t.Sleep(zombieMax) // the commands of gateways that hang are requests too
 	before := t.Stats.Takeovers
 	for _, n := range []*Node{first, second} {
 		n.Process.Leaving = t.Dice.IntN(2) == 0
