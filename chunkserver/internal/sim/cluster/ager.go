@@ -95,16 +95,21 @@ func (a *Ager) load() {
 		a.write(first, loadBlocks)
 	}
 	for range ballastMiB {
-		a.writeBallast()
+		a.writeBallast(blocksPerMiB)
 	}
 }
 
-// writeBallast writes the next MiB of the ballast. An overwrite may fill gaps, and leaves an empty area for rewrites.
-func (a *Ager) writeBallast() {
-	if a.cl.Plan.Ballast {
-		a.must(a.ballast.writeBlocks(a.ballastWrites%ballastMiB*blocksPerMiB, a.newData(blocksPerMiB)))
-		a.ballastWrites++
+// writeBallast writes the next MiB of the ballast, so many blocks at a time. An overwrite may fill gaps, and leaves an empty area
+// for rewrites.
+func (a *Ager) writeBallast(blocks int) {
+	if !a.cl.Plan.Ballast {
+		return
 	}
+	first := a.ballastWrites % ballastMiB * blocksPerMiB
+	for done := 0; done < blocksPerMiB; done += blocks {
+		a.must(a.ballast.writeBlocks(first+uint32(done), a.newData(blocks)))
+	}
+	a.ballastWrites++
 }
 
 // round takes snapshot n and clones it, and deletes first the snapshot and then the clone, with bursts in between.
@@ -123,7 +128,7 @@ func (a *Ager) round(n uint64) {
 	a.clone = clone
 	a.cl.Stats.Clones++
 	a.burst()
-	a.writeBallast()
+	a.writeBallast(spaceMargin / layout.BlockSize) // as in production, no overwrite on a full disk is larger than the margin
 	a.cl.Sleep(agerRest)
 
 	a.snapshot = 0
