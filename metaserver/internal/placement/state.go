@@ -259,6 +259,8 @@ type Server struct {
 	// Pending is the part of Used that is about to become free. Shared is the part of the free space that belongs to other
 	// chunkservers on the same file system.
 	Pending, Shared uint64
+	// Owed is the free space that belongs to reserved volumes: the sum of CopysetState.Owed over the copysets with a peer here.
+	Owed uint64
 }
 
 // usable reports whether new replicas may be placed on s.
@@ -314,6 +316,8 @@ type CopysetState struct {
 	// Bytes is the space that one replica uses, as last reported. Provisioned is the size of the chunks that volumes
 	// have placed in the copyset.
 	Bytes, Provisioned uint64
+	// Owed is the space that reserved volumes may still take in one replica, beyond Bytes.
+	Owed uint64
 	// Estimated is true while no leader has reported Bytes to this metaserver.
 	Estimated bool
 	// Mode and Pair are set by Classify. Pair is zero for an ordinary copyset.
