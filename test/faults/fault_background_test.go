@@ -142,7 +142,7 @@ func TestFaultBackground(t *testing.T) {
 	})
 	b.beside("a volume is deleted", least, func() {
 		e2e.Admin(t, cl, "target", "unmap", "--yes", bulk.Target, "--lun", "0")
-		e2e.Admin(t, cl, "volume", "delete", bulk.Volume)
+		e2e.Admin(t, cl, "volume", "delete", bulk.Volume, "--now")
 	})
 	b.beside("nothing again", 3*least, func() {})
 	b.r.Stop()

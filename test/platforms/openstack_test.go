@@ -59,7 +59,7 @@ func needsOpenStack(t *testing.T) {
 // runCinder starts a closed cluster with two HTTPS consoles, installs the driver, and runs a module of
 // packaging/cinder/tests/e2e. That can ask for faults with a POST to the URL "control".
 func runCinder(t *testing.T, opt cluster.Options, module string) {
-	opt.Args, opt.Env = append(opt.Args, "--closed"), append(opt.Env, "ASHLAR_TRASH_KEEP=24h")
+	opt.Args = append(opt.Args, "--closed")
 	cl := e2e.StartCluster(t, opt)
 	dir := filepath.Dir(e2e.ClusterDir(t))
 	t.Setenv("ASHLAR_IDENTITY_DIR", filepath.Join(cl.Dir(), "identity"))

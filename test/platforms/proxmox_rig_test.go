@@ -43,7 +43,6 @@ type pveRig struct {
 // newPVERig starts the cluster. userFlags are added to "user create".
 func newPVERig(t *testing.T, opt cluster.Options, userFlags ...string) *pveRig {
 	opt.Args = append(opt.Args, "--closed")
-	opt.Env = append(opt.Env, "ASHLAR_TRASH_KEEP=24h")
 	opt.Volume = "demo=1MiB"
 	r := &pveRig{t: t, cl: e2e.StartCluster(t, opt), dir: t.TempDir()}
 	t.Setenv("ASHLAR_IDENTITY_DIR", filepath.Join(r.cl.Dir(), "identity"))

@@ -230,7 +230,6 @@ func TestSnapshotFillsDisk(t *testing.T) {
 		f := &filler{t: t, client: r.volume("bulk", "1GiB")}
 		f.fillUp()
 		r.awaitProblem("is full, and rejects writes that need new space")
-		r.refused("volume snapshot create bulk --name new", "more than 85 % full")
 		v.exported("old", want)
 		v.run("volume snapshot delete VOL@old")
 		v.keeps(0)

@@ -215,7 +215,8 @@ func TestRansomware(t *testing.T) {
 		}
 		r.awaitProblem("is full")
 		says(t, r.run("cluster status"), "ashlar cluster space")
-		r.refused("volume snapshot create db --name new", "more than 85 % full", "ashlar cluster space")
+		r.run("volume snapshot create db --name new") // it takes no space
+		r.run("volume snapshot delete db@new")
 		db.Close()
 		r.run("volume rollback db --to good --keep-as bad --attached")
 		filled(t, db, 0, 20, 0)

@@ -158,7 +158,6 @@ func (o *options) metaserver(n int, seal string) metaserver.Config {
 	c.Dir = filepath.Join(o.dir, fmt.Sprintf("metaserver-%d", n+1))
 	c.CopysetsPerChunkserver = copysetsPerChunkserver
 	c.CopysetSettle = time.Second
-	c.TrashKeep = 0 // all daemons share a disk that has other uses
 	c.LoopbackBackupAdmin = !o.closed && c.ListensOnLoopback()
 	return c
 }

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 )
 
@@ -69,34 +68,33 @@ var admissionTable = map[Operation][]bool{
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   truncated
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   withheld
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   unconfirmed
-	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   diskFull
-	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   moving
-	OpAttach:                     {no, __, __, __, no, __, __, __, __, __, __, __, __, no, no, __, __},
-	OpMap:                        {__, __, __, __, no, no, __, no, __, __, __, __, __, __, __, __, __},
-	OpRename:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, __, __, __, __},
-	OpResize:                     {__, __, no, no, no, no, __, no, no, __, __, __, __, __, __, __, __},
-	OpAccept:                     {no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpLimitedUser:                {__, __, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpDelete:                     {__, __, __, no, __, __, __, __, no, __, no, no, __, __, __, __, __},
-	OpDeleteNow:                  {__, __, __, no, __, __, __, __, __, __, no, no, __, __, __, __, __},
-	OpUndelete:                   {no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpReconcile:                  {__, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpSnapshot:         {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, no, __},
-	snapshots.OpRollbackSnapshot: {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpDeleteSnapshot:   {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpSchedule:         {__, __, __, __, no, __, __, __, __, __, __, __, __, no, __, __, __},
-	snapshots.OpClone:            {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpRollback:         {no, __, no, __, no, no, __, no, no, __, __, __, no, __, __, __, __},
-	snapshots.OpFlatten:          {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, __, no},
-	snapshots.OpImport:           {__, __, __, __, no, __, no, __, __, __, __, __, __, __, __, __, __},
-	OpBackup:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, no, __, __, __},
-	OpReadBackup:                 {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpReceive:                    {__, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpBecomeStandby:              {no, no, no, no, no, no, __, no, no, no, __, __, no, __, __, __, no},
-	OpChangeStandby:              {__, no, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpMove:                       {no, no, no, __, no, no, __, no, no, no, __, __, no, no, no, __, __},
-	OpMoveRound:                  {__, no, no, no, __, __, __, __, no, __, __, __, __, __, __, __, __},
-	OpMoveSwitch:                 {__, no, no, no, __, __, __, __, no, no, no, no, __, __, __, __, __},
+	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   moving
+	OpAttach:                     {no, __, __, __, no, __, __, __, __, __, __, __, __, no, no, __},
+	OpMap:                        {__, __, __, __, no, no, __, no, __, __, __, __, __, __, __, __},
+	OpRename:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, __, __, __},
+	OpResize:                     {__, __, no, no, no, no, __, no, no, __, __, __, __, __, __, __},
+	OpAccept:                     {no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpLimitedUser:                {__, __, __, __, no, __, __, __, __, __, __, __, __, __, __, __},
+	OpDelete:                     {__, __, __, no, __, __, __, __, no, __, no, no, __, __, __, __},
+	OpDeleteNow:                  {__, __, __, no, __, __, __, __, __, __, no, no, __, __, __, __},
+	OpUndelete:                   {no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpReconcile:                  {__, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpSnapshot:         {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, __},
+	snapshots.OpRollbackSnapshot: {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpDeleteSnapshot:   {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpSchedule:         {__, __, __, __, no, __, __, __, __, __, __, __, __, no, __, __},
+	snapshots.OpClone:            {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpRollback:         {no, __, no, __, no, no, __, no, no, __, __, __, no, __, __, __},
+	snapshots.OpFlatten:          {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, no},
+	snapshots.OpImport:           {__, __, __, __, no, __, no, __, __, __, __, __, __, __, __, __},
+	OpBackup:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, no, __, __},
+	OpReadBackup:                 {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpReceive:                    {__, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpBecomeStandby:              {no, no, no, no, no, no, __, no, no, no, __, __, no, __, __, no},
+	OpChangeStandby:              {__, no, no, no, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpMove:                       {no, no, no, __, no, no, __, no, no, no, __, __, no, no, no, __},
+	OpMoveRound:                  {__, no, no, no, __, __, __, __, no, __, __, __, __, __, __, __},
+	OpMoveSwitch:                 {__, no, no, no, __, __, __, __, no, no, no, no, __, __, __, __},
 }
 
 // volumeStates are the columns of admissionTable. Each returns the refusal if the volume is in that state, and nil otherwise.
@@ -116,7 +114,6 @@ var volumeStates = []func(admissionCheck) error{
 	admissionCheck.truncated,
 	admissionCheck.withheld,
 	admissionCheck.unconfirmed,
-	admissionCheck.diskFull,
 	admissionCheck.moving,
 }
 
@@ -298,15 +295,6 @@ func (a admissionCheck) unconfirmed() error {
 
 func errNotAccepted(v *VolumeRecord) error {
 	return apierr.New(apierr.Precondition, "volume %q must be accepted first (ashlar volume accept %[1]s)", v.Name)
-}
-
-func (a admissionCheck) diskFull() error {
-	disk := a.cat.o.Space.FullDisk(a.v.copysets())
-	if disk == 0 {
-		return nil
-	}
-	return apierr.New(apierr.Exhausted, "volume %q uses chunkserver %d, whose disk is more than %d %% full. After another snapshot, every write "+
-		"would need new space: free some first (ashlar cluster space), or add a disk to the zone of that chunkserver", a.v.Name, disk, placement.FullShare)
 }
 
 func (a admissionCheck) moving() error {
