@@ -207,7 +207,7 @@ func TestTrashEnds(t *testing.T) {
 	})
 }
 
-// TestFullDiskEmptiesTrash: on a disk beyond 85 % the oldest deleted volumes go for good, as many as are needed, and none of those without data there.
+// TestFullDiskEmptiesTrash: on a disk beyond 95 % the oldest deleted volumes go for good, as many as are needed, and none of those without data there.
 func TestFullDiskEmptiesTrash(t *testing.T) {
 	testenv.Slow(t)
 	simulate(t, func(t *testing.T) {
@@ -229,7 +229,7 @@ func TestFullDiskEmptiesTrash(t *testing.T) {
 		}
 		// The disk shrinks until one and a half volumes are beyond the limit. The chunkserver's
 		// reserves shrink with its free space, so that takes several steps.
-		const capacity = (kept + 4*each - 3*each/2) * 100 / placement.FullShare
+		const capacity = (kept + 4*each - 3*each/2) * 100 / placement.JobShare
 		size := int64(diskSize)
 		c.Await("a small disk", time.Minute, func() error {
 			excess := int64(c.status().GetCapacity()) - capacity

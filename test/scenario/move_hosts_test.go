@@ -110,7 +110,7 @@ func TestMoveFillsSource(t *testing.T) {
 
 		overwrite(t, db, 24, 2000)
 		overwrite(t, other, 8, 0)
-		r.moveSays("db", metav1.MoveState_MOVE_STATE_FAILED, "chunkserver 1 is more than 85 % full")
+		r.moveSays("db", metav1.MoveState_MOVE_STATE_FAILED, "chunkserver 1 is more than 95 % full")
 		filled(t, db, 0, 24, 2000)
 	})
 }
@@ -119,13 +119,14 @@ func TestMoveFillsSource(t *testing.T) {
 func TestMoveFillsDestination(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := newRack(t, threeDisks, "chunkservers=1 metaserver.replicas=1")
-		r.addPool(48)
-		r.run("volume create other --size 64MiB --pool fast")
+		fast := r.addPool(96)
+		tooMuch := reported(r.status(), fast).GetCapacity()*95/100/mib + 1 // MiB
+		r.run("volume create other --size 128MiB --pool fast")
 		other := r.export("other")
-		db := r.volume("db", "64MiB")
-		overwrite(t, db, 34, 0)
-		r.awaitPoolData("default", 34*mib)
-		r.refused("volume move db --pool fast", "does not fit", "at most 85 %")
+		db := r.volume("db", "128MiB")
+		overwrite(t, db, uint32(tooMuch), 0)
+		r.awaitPoolData("default", int64(tooMuch)*mib)
+		r.refused("volume move db --pool fast", "does not fit", "at most 95 %")
 
 		// An export keeps the move from switching.
 		v := r.attach("golden", r.golden())
@@ -140,10 +141,10 @@ func TestMoveFillsDestination(t *testing.T) {
 		v.run("volume move VOL --pool fast")
 		r.moveSays("golden", metav1.MoveState_MOVE_STATE_RUNNING, "an export is reading")
 
-		overwrite(t, other, 34, 0)
-		r.moveSays("golden", metav1.MoveState_MOVE_STATE_FAILED, `chunkserver 2 in pool "fast" is more than 85 % full`)
-		r.awaitPoolData("fast", 34*mib)
-		v.refused("volume move VOL --pool fast", "more than 85 % full")
+		overwrite(t, other, uint32(tooMuch), 0)
+		r.moveSays("golden", metav1.MoveState_MOVE_STATE_FAILED, `chunkserver 2 in pool "fast" is more than 95 % full`)
+		r.awaitPoolData("fast", int64(tooMuch)*mib)
+		v.refused("volume move VOL --pool fast", "more than 95 % full")
 		v.whole("after the move has failed")
 	})
 }

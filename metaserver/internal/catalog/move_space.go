@@ -15,7 +15,7 @@ import (
 )
 
 // A move takes space for its new copy, and for the blocks that hosts overwrite while it has a version of the old one. It
-// can be repeated and a host's write cannot, so the space above placement.FullShare of a disk belongs to hosts:
+// can be repeated and a host's write cannot, so the space above placement.JobShare of a disk belongs to hosts:
 //
 //   - A move does not start or continue while a disk of its new copy is nearly full.
 //   - The same holds for the disks of the old copy while hosts are logged in. Without writes a version takes no space, so
@@ -38,7 +38,7 @@ func (ms *Moves) sourceConflict(v *VolumeRecord) string {
 	}
 	return fmt.Sprintf("hosts are logged in, and the disk of chunkserver %d is more than %d %% full. During a move, their overwrites need new "+
 		"space there. Keep the hosts logged out (ashlar session list), or the volume unbound or unmapped, until it has moved. Or first free "+
-		"some space (ashlar cluster space), or add a disk to the zone of that chunkserver", disk, placement.FullShare)
+		"some space (ashlar cluster space), or add a disk to the zone of that chunkserver", disk, placement.JobShare)
 }
 
 // destinationConflict says why a move must not write to its copysets, or returns "".
@@ -48,7 +48,7 @@ func (ms *Moves) destinationConflict(m *Move) string {
 		return ""
 	}
 	return fmt.Sprintf("the disk of chunkserver %d in pool %q is more than %d %% full, and a move leaves the rest to hosts. "+
-		"Free some space (ashlar cluster space), or add disks", disk, m.Pool, placement.FullShare)
+		"Free some space (ashlar cluster space), or add disks", disk, m.Pool, placement.JobShare)
 }
 
 // checkPlannedSpace returns an error if a planned move would take space that hosts may need. The caller holds the turn.
@@ -75,7 +75,7 @@ func (ms *Moves) checkPlannedSpace(v *VolumeRecord, m *Move, inUse bool) error {
 	}
 	return apierr.New(apierr.Exhausted, "volume %q does not fit into pool %q: the move copies about %s per replica, and chunkserver %d "+
 		"lacks %s for that, because a move fills a disk to at most %d %%. Free some space (ashlar cluster space), or add disks",
-		v.Name, m.Pool, format.EstimatedSize(m.Total), short.Disk, format.EstimatedSize(short.Need-short.Free), placement.FullShare)
+		v.Name, m.Pool, format.EstimatedSize(m.Total), short.Disk, format.EstimatedSize(short.Need-short.Free), placement.JobShare)
 }
 
 // CheckSpace returns an error if the rest of a move does not fit. A part of it would free nothing, and take the space
@@ -86,7 +86,7 @@ func (ms *Moves) CheckSpace(m *Move) error {
 		return nil
 	}
 	return fmt.Errorf("the rest of the data needs %s more on chunkserver %d, because a move fills a disk to at most %d %% (ashlar cluster space)",
-		format.EstimatedSize(short.Need-short.Free), short.Disk, placement.FullShare)
+		format.EstimatedSize(short.Need-short.Free), short.Disk, placement.JobShare)
 }
 
 // SpaceConflict says why a running move has to be given up to leave space for hosts, or returns "". inUse reports whether

@@ -59,7 +59,7 @@ func spaceOf(
 			default:
 				_, free := d.Space()
 				s.Available = min(s.GetAvailable(), placement.Writable(free, v.ChunkSize, len(r.Copysets), n))
-				s.Low = s.GetLow() || d.Used*100/d.Capacity >= placement.FullShare
+				s.Low = s.GetLow() || d.Reaches(placement.WarnShare)
 			}
 		}
 	}

@@ -36,7 +36,7 @@ var spaceRows = [rowCount]struct{ kind, title, remedy string }{
 	rowVolumes:   {"volumes", "Volumes", "Discard unused blocks on the hosts (fstrim), or delete volumes."},
 	rowSnapshots: {"snapshots", "Snapshots", "Delete snapshots, or keep fewer with their schedule."},
 	rowBases:     {"deleted-bases", "Deleted bases", "Flatten or delete the volumes that inherit from these deleted snapshots."},
-	rowTrash:     {"trash", "Trash", "Purge it. That is automatic when a disk is 85 % full."},
+	rowTrash:     {"trash", "Trash", "Purge it. That is automatic when a disk is 95 % full."},
 	rowFreeing:   {"freeing", "Being freed", "Deleted and overwritten data is freed automatically."},
 	rowMoving:    {"moving", "Moving replicas", "Freed automatically when the moves finish (ashlar cluster tasks)."},
 	rowLogs:      {"logs", "Raft logs", "Their size follows log-bytes on the chunkservers."},

@@ -26,7 +26,10 @@ func Obstacle(v placement.Violation) string {
 	case placement.NoZone:
 		return "no other disk in a free zone can take the replicas"
 	case placement.NoSpace:
-		return fmt.Sprintf("the disks that could take the replicas would be more than %d %% full", placement.FullShare)
+		if v.Limit > placement.JobShare {
+			return "the disks that could take the replicas have too little free space"
+		}
+		return fmt.Sprintf("the disks that could take the replicas would be more than %d %% full", placement.JobShare)
 	case placement.NoQuorum:
 		return "too few replicas of the data are available"
 	case placement.InMaintenance:

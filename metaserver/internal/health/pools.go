@@ -17,7 +17,7 @@ func Pools(v *clusterview.View) []*metav1.Pool {
 	p := newCluster(v)
 	stored := map[string]uint64{}
 	for _, c := range p.Cluster.Copysets {
-		stored[c.Record.Pool] += c.Bytes
+		stored[c.Record.Pool] += c.Taken()
 	}
 
 	out := v.Pools()
@@ -39,9 +39,9 @@ func (p *cluster) poolWarnings(m *metav1.Pool, stored uint64) (out []string) {
 	if p.young && slices.ContainsFunc(p.Cluster.Chunkservers, func(c topology.Chunkserver) bool { return c.Pool == m.Name && !c.Heard }) {
 		return append(out, "This metaserver has just become active, and the usable space lacks the disks that have not reported yet.")
 	}
-	if fits := m.UsableCapacity / 100 * placement.FullShare; m.CopysetsBelow > 0 && stored > fits {
+	if fits := m.UsableCapacity / 100 * placement.JobShare; m.CopysetsBelow > 0 && stored > fits {
 		out = append(out, fmt.Sprintf("Pool %q stores %s, but with %d replicas only %s fit below %d %% of its disks. Add disks or delete data.",
-			m.Name, format.RoundedSize(stored), m.Replicas, format.RoundedSize(fits), placement.FullShare))
+			m.Name, format.RoundedSize(stored), m.Replicas, format.RoundedSize(fits), placement.JobShare))
 	}
 	return out
 }

@@ -19,8 +19,8 @@ const (
 	// skewMax is the clock skew above which an alarm is raised. More skew makes logs hard to read and certificates
 	// fail. Nothing else depends on it.
 	skewMax = 500 * time.Millisecond
-	// A disk that is fullPercent full gets no new copysets. At fullUrgent it will soon reject writes.
-	fullPercent, fullUrgent = placement.FullShare, 95
+	// A disk that is fullPercent full gets a warning. At fullUrgent it will soon reject writes.
+	fullPercent, fullUrgent = placement.WarnShare, placement.JobShare
 )
 
 // chunkserverProblems raises the alarms about chunkservers that are down, drains, and clocks.
@@ -213,7 +213,7 @@ func (p *problems) diskProblems() {
 		if c.Capacity == 0 || clusterview.DeadDisk(c) {
 			continue
 		}
-		switch used := c.Used * 100 / c.Capacity; {
+		switch used := (c.Used + p.Cluster.Placement.Servers[c.ID].Owed) * 100 / c.Capacity; {
 		case p.fullBelow()[c.ID] != "":
 			p.raise(alarm.DiskFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c), "cause": apistate.DiskCause(p.fullBelow()[c.ID])})
 			p.advise(p.freeSpace(p.fullBelow().disks()))

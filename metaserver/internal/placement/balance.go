@@ -66,7 +66,7 @@ func Rebalancing(c *Cluster) map[string]Rebalance {
 		r := Rebalance{Spread: 100 * b.spread, Bytes: pool.moving, Moves: pool.moves, Pending: b.plan(false)}
 		if r.Pending && b.active {
 			above, _ := b.outside(b.lo)
-			r.Bytes += uint64(above)
+			r.Bytes += uint64(above * (1 - pool.owed/max(pool.bytes, 1))) // what is owed moves without a copy
 		}
 		out[name] = r
 	}
@@ -197,7 +197,7 @@ func (b *balancer) rank(load func(*diskLoad) float64) {
 
 func (b *balancer) enter(d *diskLoad) {
 	b.sources.add(d)
-	if d.healthy() && d.free() > 0 && (!b.limited || b.idle(d)) {
+	if d.healthy() && d.free(JobShare) > 0 && (!b.limited || b.idle(d)) {
 		b.targets.add(d)
 	}
 }
@@ -315,13 +315,13 @@ func (b *balancer) pick(from, to *diskLoad) *setLoad {
 	high := from.deviation()
 	low := to.deviation()
 	merit := func(s *setLoad) float64 {
-		n := float64(s.Bytes)
+		n := float64(s.Taken())
 		return (b.distance(high)-b.distance(high-n/from.size()))*from.size() + (b.distance(low)-b.distance(low+n/to.size()))*to.size() - n/2
 	}
 	var candidates []*setLoad
 	top := math.Inf(-1)
 	for _, s := range from.sets {
-		if n := float64(s.Bytes); n >= least && n <= most && b.movable(s, from, to) {
+		if n := float64(s.Taken()); n >= least && n <= most && b.movable(s, from, to) {
 			candidates, top = append(candidates, s), max(top, merit(s))
 		}
 	}
@@ -365,15 +365,15 @@ func (b *balancer) exchange(from, to *diskLoad) (large, small *setLoad) {
 	// A swap copies much more than it shifts, so it has to close at least half of the gap.
 	miss := ideal * (overshootMax - 1)
 	back := slices.DeleteFunc(slices.Clone(to.sets), func(s *setLoad) bool { return !b.movable(s, to, from) })
-	slices.SortStableFunc(back, func(x, y *setLoad) int { return cmp.Compare(x.Bytes, y.Bytes) })
+	slices.SortStableFunc(back, func(x, y *setLoad) int { return cmp.Compare(x.Taken(), y.Taken()) })
 	for _, s := range from.sets {
 		if !b.movable(s, from, to) {
 			continue
 		}
-		want := float64(s.Bytes) - ideal
-		i, _ := slices.BinarySearchFunc(back, want, func(x *setLoad, n float64) int { return cmp.Compare(float64(x.Bytes), n) })
+		want := float64(s.Taken()) - ideal
+		i, _ := slices.BinarySearchFunc(back, want, func(x *setLoad, n float64) int { return cmp.Compare(float64(x.Taken()), n) })
 		for _, t := range back[max(i-1, 0):min(i+1, len(back))] {
-			if off := math.Abs(float64(t.Bytes) - want); off < miss {
+			if off := math.Abs(float64(t.Taken()) - want); off < miss {
 				large = s
 				small = t
 				miss = off

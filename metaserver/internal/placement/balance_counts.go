@@ -52,11 +52,11 @@ func (b *balancer) typical(from, to *diskLoad, moves float64) *setLoad {
 	bytes := evens(from, to) / moves
 	compare := func(s, t *setLoad) int {
 		return cmp.Or(cmp.Compare(math.Abs(float64(s.Provisioned)-provisioned), math.Abs(float64(t.Provisioned)-provisioned)),
-			cmp.Compare(math.Abs(float64(s.Bytes)-bytes), math.Abs(float64(t.Bytes)-bytes)))
+			cmp.Compare(math.Abs(float64(s.Taken())-bytes), math.Abs(float64(t.Taken())-bytes)))
 	}
 	var best *setLoad
 	for _, s := range from.sets {
-		if float64(s.Bytes) <= most && (best == nil || compare(s, best) < 0) && b.movable(s, from, to) {
+		if float64(s.Taken()) <= most && (best == nil || compare(s, best) < 0) && b.movable(s, from, to) {
 			best = s
 		}
 	}

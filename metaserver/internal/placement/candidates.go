@@ -18,18 +18,18 @@ func Candidates(cl *Cluster, pool string) (candidates []Candidate, known bool) {
 		if st.Record.Pool != pool {
 			continue
 		}
-		r := Candidate{ID: st.Record.ID, Free: 1<<64 - 1, Live: !st.outage(cl), Large: limited && st.Bytes > limit.large(), OneCopy: oneCopy}
+		r := Candidate{ID: st.Record.ID, Free: 1<<64 - 1, Live: !st.outage(cl), Large: limited && st.Taken() > limit.large(), OneCopy: oneCopy}
 		for _, p := range st.Record.Peers {
 			s := cl.Servers[p.Chunkserver]
 			if s == nil || s.Capacity == 0 {
 				continue
 			}
-			disk := Server{Capacity: s.Capacity, Used: s.Used}
+			disk := Server{Capacity: s.Capacity, Used: s.Used, Owed: s.Owed}
 			if !s.usageKnown() {
 				disk.Used = uint64(average * float64(s.Capacity))
 			}
-			r.Free = min(r.Free, disk.Capacity-min(disk.Used, disk.Capacity))
-			r.NearlyFull = r.NearlyFull || disk.nearlyFull()
+			r.Free = min(r.Free, disk.Capacity-min(disk.Taken(), disk.Capacity))
+			r.NearlyFull = r.NearlyFull || disk.Reaches(WarnShare)
 		}
 		candidates = append(candidates, r)
 	}

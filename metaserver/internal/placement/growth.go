@@ -14,10 +14,6 @@ import (
 // While the pool has one replica, its data stays in one zone. Spread over two, it would be lost with either. The disks
 // of the other zones are spare until the count rises, and take replicas only if a repair has nowhere else to go.
 
-// GrowShare is the percentage of a disk that the added replicas of a growing pool may fill. It is below FullShare, so
-// that the pool is not full when it has grown.
-const GrowShare = 75
-
 // A copy of a small copyset takes a few heartbeats and hardly any I/O. In a growing pool such copies have their own
 // limits instead of Limits, so that a new cluster has its replicas within seconds.
 const (
@@ -33,7 +29,7 @@ type Growth struct {
 	Replicas int
 	// Zones are the zones with a disk that can take replicas, sorted by name.
 	Zones []string
-	// Stored is the size of one replica of the pool. Fits is how large it could be for two more replicas.
+	// Stored is the space that one replica of the pool takes. Fits is how large it could be for two more replicas.
 	Stored, Fits uint64
 }
 
@@ -50,10 +46,10 @@ func Grow(c *Cluster, pool string) Growth {
 		if s.Record.Pool != pool {
 			continue
 		}
-		g.Stored += s.Bytes
+		g.Stored += s.Taken()
 		sure = sure && !(s.Estimated && s.Leader != nil)
 		for _, m := range s.Record.Peers {
-			held[m.Chunkserver] += s.Bytes
+			held[m.Chunkserver] += s.Taken()
 		}
 		// The pool had grown further than restored metadata says. One voter more is only a move.
 		voters, _ := s.Voters(c)
@@ -64,7 +60,7 @@ func Grow(c *Cluster, pool string) Growth {
 	room := map[string]uint64{}
 	for _, s := range c.Servers {
 		if capacity, _ := s.Space(); s.Pool == pool && s.healthy() && capacity > 0 {
-			room[s.Zone] += max(capacity/100*GrowShare, held[s.ID])
+			room[s.Zone] += max(capacity/100*JobShare, held[s.ID])
 		}
 	}
 	g.Zones, g.Fits = slices.Sorted(maps.Keys(room)), fit(room, p.Replicas+2)
@@ -143,7 +139,7 @@ func (p *planner) startSmall(s *setLoad) bool {
 		return false
 	}
 	to.gain(s, 1)
-	to.peak += s.Bytes
+	to.peak += s.Taken()
 	p.smallCopies.add(s)
 	p.out = append(p.out, Decision{Copyset: s.Record.ID, Kind: KindAdd, NewChunkserver: to.ID})
 	return true

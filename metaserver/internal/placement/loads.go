@@ -8,7 +8,8 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// loads is what each disk holds and will hold. It is built for one decision, in linear time.
+// loads is what each disk holds and will hold. It is built for one decision, in linear time. The size of a copyset is
+// the space that it has taken, including what is owed to reserved volumes.
 type loads struct {
 	c     *Cluster
 	disks map[layout.ChunkserverID]*diskLoad
@@ -23,9 +24,9 @@ type loads struct {
 type poolLoad struct {
 	name  string
 	disks []*diskLoad // by id
-	// bytes is the size of all copysets, for one replica. missing is the size of the replicas that are about to be
-	// rebuilt or added.
-	bytes, missing float64
+	// bytes is the size of all copysets, for one replica, and owed the part of it that is not written yet. missing is the
+	// size of the replicas that are about to be rebuilt or added.
+	bytes, owed, missing float64
 	// meanCount and meanSize are the averages of count and capacity over the members.
 	meanCount, meanSize float64
 	// moves is the number of running rebalance operations, and moving the bytes that they still have to copy.
@@ -49,10 +50,11 @@ type diskLoad struct {
 	count              int
 	// sets are the copysets that have a voter here now.
 	sets []*setLoad
-	// peak is the usage when all running copies have arrived and no old replica has been freed yet.
+	// peak is the space that is taken when all running copies have arrived and no old replica has been freed yet.
 	peak uint64
-	// stored is the size of the replicas that are here or on their way, including old ones.
-	stored uint64
+	// stored is the data of the replicas that are here or on their way, including old ones. owed is what reserved volumes
+	// may still write to them. Unlike Owed, it always includes a new peer that is not a member yet.
+	stored, owed uint64
 	// copies is the number of running copies from or to the disk.
 	copies int
 	// stalled is true if a copy to the disk makes no progress. The disk may be the cause.
@@ -102,7 +104,7 @@ func newLoads(c *Cluster) *loads {
 		count := 0.0
 		size := 0.0
 		for _, d := range p.disks {
-			d.peak = max(d.peak, d.stored) // Used may be a second old
+			d.peak = max(d.peak, d.stored) + d.owed // Used may be a second old
 			mayReturn := d.Expected || (!d.Up && d.Down < awayMax)
 			p.unsure = p.unsure || (mayReturn && d.count > 0 && d.Successor == 0)
 			if d.member() {
@@ -152,7 +154,8 @@ func (s *setLoad) includes(id layout.PeerID) bool {
 
 // count adds a copyset and its operation to the loads.
 func (l *loads) count(s *setLoad) {
-	s.pool.bytes += float64(s.Bytes)
+	s.pool.bytes += float64(s.Taken())
+	l.countOwed(s)
 	s.pool.unsure = s.pool.unsure || s.Estimated && s.Leader != nil
 	s.pool.hindered = s.pool.hindered || s.busy || s.live < len(s.voters) || s.leader == nil
 	for _, v := range s.voters {
@@ -207,6 +210,27 @@ func (l *loads) count(s *setLoad) {
 	}
 }
 
+// countOwed adds what a copyset owes to each disk that has or gets a replica, once.
+func (l *loads) countOwed(s *setLoad) {
+	if s.Owed == 0 {
+		return
+	}
+	s.pool.owed += float64(s.Owed)
+	on := make([]layout.ChunkserverID, 0, 8)
+	for _, p := range s.Record.Peers {
+		on = append(on, p.Chunkserver)
+	}
+	if op := s.Record.Op; op != nil && !op.Last().Abort {
+		on = append(on, op.Last().NewChunkserver)
+	}
+	slices.Sort(on)
+	for _, id := range slices.Compact(on) {
+		if d := l.disks[id]; d != nil {
+			d.owed += s.Owed
+		}
+	}
+}
+
 // remaining returns the bytes that an operation still has to copy.
 func (s *CopysetState) remaining(op *Operation) uint64 {
 	if op.NewPeer == 0 || s.Record.votes(op.NewPeer) {
@@ -223,7 +247,15 @@ func (s *CopysetState) remaining(op *Operation) uint64 {
 	return s.Bytes
 }
 
-// copyTo accounts for a copy of n bytes from the leader to a disk.
+// needsOn returns the space that a new replica takes on a disk. One that has a peer already counts what is owed.
+func (s *setLoad) needsOn(d *diskLoad) uint64 {
+	if s.Record.Holds(d.ID) {
+		return s.Bytes
+	}
+	return s.Taken()
+}
+
+// copyTo accounts for a copy from the leader that takes n bytes of a disk.
 func (s *setLoad) copyTo(to *diskLoad, n uint64) {
 	to.peak += n
 	to.copies++
@@ -234,7 +266,7 @@ func (s *setLoad) copyTo(to *diskLoad, n uint64) {
 
 // gain adds n replicas of a copyset to the disk's future load. n is 1 or -1.
 func (d *diskLoad) gain(s *setLoad, n int) {
-	d.bytes += float64(n) * float64(s.Bytes)
+	d.bytes += float64(n) * float64(s.Taken())
 	d.provisioned += float64(n) * float64(s.Provisioned)
 	d.count += n
 }
@@ -263,16 +295,27 @@ func (d *diskLoad) fullness(bytes float64, count int) float64 {
 	return (d.bytes+bytes)/d.size() + countWeight*float64(d.count+count)/d.share()/d.pool.meanCount
 }
 
-// free returns the bytes that the disk can take before it reaches FullShare. It is negative beyond that.
-func (d *diskLoad) free() int64 {
+// rebuildShare is the percentage of a disk that a missing replica may fill: as much as hosts may.
+const rebuildShare = 100
+
+// fillLimit returns the percentage of a disk that the replacement of peer old, which may be 0, may fill.
+func (s *setLoad) fillLimit(old layout.PeerID) uint64 {
+	if s.rebuilds(old) {
+		return rebuildShare
+	}
+	return JobShare
+}
+
+// free returns the bytes that the disk can take before it reaches a percentage of its capacity. It is negative beyond that.
+func (d *diskLoad) free(percent uint64) int64 {
 	if d.Capacity == 0 {
 		return math.MaxInt64
 	}
-	return int64(d.Capacity/100*FullShare) - int64(d.peak)
+	return int64(d.Capacity*percent/100) - int64(d.peak)
 }
 
-// holds reports whether free bytes are enough for a replica. A disk at FullShare takes not even an empty one.
-func holds(free int64, s *CopysetState) bool { return free >= int64(max(s.Bytes, 1)) }
+// holds reports whether free bytes are enough for a replica. A disk at its limit takes not even an empty one.
+func holds(free int64, s *CopysetState) bool { return free >= int64(max(s.Taken(), 1)) }
 
 // setTargets sets the targets of the disks: the same utilization everywhere, except that a zone holds at most one
 // replica of each copyset. The disks of a zone that is too large for that get a lower target.

@@ -89,7 +89,7 @@ func TestDrainDuringMove(t *testing.T) {
 		"two disks are drained":        {func(c *Cluster) { c.Servers[3].Draining = true }, "[unblocked no-zone]"},
 		"the source is drained too":    {func(c *Cluster) { c.Servers[2].Draining = true }, "[unblocked no-zone]"},
 		"the source is in a used zone": {func(c *Cluster) { c.Servers[4].Zone = "2" }, "[no-zone]"},
-		"the source is full":           {func(c *Cluster) { c.Servers[2].Used = 90 << 30 }, "[no-space]"},
+		"the source is full":           {func(c *Cluster) { c.Servers[2].Used = 96 << 30 }, "[no-space]"},
 	} {
 		c := maintained(4, 3, 3)
 		*c.Servers[1] = Server{ID: 1, Pool: "p", Zone: "1", Up: true, Capacity: 100 << 30, Draining: true}
@@ -143,6 +143,29 @@ func TestFailedDiskThatStaysDown(t *testing.T) {
 		c.Servers[1].DiskError = tc.diskError
 		if got := len(PlanReplacements(c).Decisions) > 0; got != tc.rebuilt {
 			t.Errorf("%+v: rebuilt is %v", tc, got)
+		}
+	}
+}
+
+// TestFullDestinationIsStuck: only a copy that is not a rebuild is stuck because its destination is above JobShare.
+func TestFullDestinationIsStuck(t *testing.T) {
+	for _, tc := range []struct {
+		kind       string
+		oldIsUp    bool
+		used, owed uint64
+		want       bool
+	}{
+		{KindRecover, false, 99, 0, false},
+		{KindDrain, false, 99, 0, false},
+		{KindDrain, true, 94, 0, false},
+		{KindDrain, true, 90, 5, true},
+	} {
+		c := maintained(4, 3, 3)
+		*c.Servers[1] = Server{ID: 1, Pool: "p", Zone: "1", Up: tc.oldIsUp}
+		c.Servers[4].Used, c.Servers[4].Owed = tc.used<<30, tc.owed<<30
+		c.Copysets[0].Record.Op = &Operation{Kind: tc.kind, OldPeer: 1, OldChunkserver: 1, NewPeer: 4, NewChunkserver: 4}
+		if got := Stuck(c, c.Copysets[0]); got != tc.want {
+			t.Errorf("%+v: got %v", tc, got)
 		}
 	}
 }

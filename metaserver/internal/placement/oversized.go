@@ -48,7 +48,7 @@ func sizeLimits(c *Cluster) map[string]sizeLimit {
 	}
 	bytes, count := map[string]uint64{}, map[string]uint64{}
 	for _, s := range c.Copysets {
-		bytes[s.Record.Pool] += s.Bytes
+		bytes[s.Record.Pool] += s.Taken()
 		count[s.Record.Pool]++
 	}
 	out := map[string]sizeLimit{}

@@ -17,8 +17,8 @@ import (
 
 // TestSchedule runs testdata/*: topology and reports as text, decisions as text.
 //
-//	server ID zone=Z [pool=P] [down=D] [successor=CS] [draining] [disk-error] [sync=D] [usual=D] [stalled=D] [capacity=N] [used=N]      (one per line)
-//	copyset ID peers=1@1,2@2,3@3 [unfounded] [unseen=1,2] [conf=N] [op=KIND:OLD@CS>NEW@CS [seen] [abort] [next=KIND:…]] [removed=1@1] [bytes=N] [provisioned=N]
+//	server ID zone=Z [pool=P] [down=D] [successor=CS] [draining] [disk-error] [sync=D] [usual=D] [stalled=D] [capacity=N] [used=N] [owed=N]      (one per line)
+//	copyset ID peers=1@1,2@2,3@3 [unfounded] [unseen=1,2] [conf=N] [op=KIND:OLD@CS>NEW@CS [seen] [abort] [next=KIND:…]] [removed=1@1] [bytes=N] [owed=N] [provisioned=N]
 //	report COPYSET on=CS peer=P [leader] [term=N] [commit=N] [conf=N] [members=1@1:100,2@2:90S,…,4@4:7L] [error] [failing=D] [sending=P] [out-of-space=BYTES]
 //	missing COPYSET on=CS for=D
 //	healthy COPYSET
@@ -125,7 +125,7 @@ func (w *world) line(t *testing.T, f []string) {
 	case "server":
 		s := &Server{
 			ID: layout.ChunkserverID(id), Zone: a["zone"], Pool: cmp.Or(a["pool"], "p"), Down: duration(a["down"]), Draining: a["draining"] != "",
-			Capacity: cmp.Or(number(a["capacity"]), 1000), Used: number(a["used"]),
+			Capacity: cmp.Or(number(a["capacity"]), 1000), Used: number(a["used"]), Owed: number(a["owed"]),
 		}
 		s.Successor = layout.ChunkserverID(number(a["successor"]))
 		s.Up = s.Down == 0
@@ -155,7 +155,7 @@ func (w *world) line(t *testing.T, f []string) {
 			r.Op.NewSeen, r.Op.Abort, r.Op.Next = a["seen"] != "", a["abort"] != "", operation(a["next"])
 		}
 		w.c.Copysets = append(w.c.Copysets, &CopysetState{
-			Bytes: number(a["bytes"]), Provisioned: number(a["provisioned"]),
+			Bytes: number(a["bytes"]), Owed: number(a["owed"]), Provisioned: number(a["provisioned"]),
 			Record: r, Reports: map[layout.ChunkserverID]*ReplicaReport{},
 			Missing: map[layout.ChunkserverID]time.Duration{}, Failing: map[layout.ChunkserverID]time.Duration{},
 		})

@@ -54,8 +54,8 @@ func (l *loads) fits(s *setLoad, old Peer, to layout.ChunkserverID) error {
 		return fmt.Errorf("chunkserver %d is in pool %q, but the copyset is in %q", to, d.Pool, s.Record.Pool)
 	case to == old.Chunkserver && s.fitsInPlace(d):
 		return nil
-	case to == old.Chunkserver || !d.usable():
-		return fmt.Errorf("chunkserver %d cannot take the peer: it is down, draining or nearly full, or its disk has failed or is slow", to)
+	case to == old.Chunkserver || !d.healthy() || d.Maintenance:
+		return fmt.Errorf("chunkserver %d cannot take the peer: it is down, draining or in maintenance, or its disk has failed or is slow", to)
 	case s.Record.Holds(to):
 		return fmt.Errorf("chunkserver %d already has a peer of the copyset", to)
 	case s.needs(to, old.ID):
@@ -64,8 +64,9 @@ func (l *loads) fits(s *setLoad, old Peer, to layout.ChunkserverID) error {
 		return fmt.Errorf("chunkserver %d keeps its former replica of the copyset, which may have blocks that the others lack", to)
 	case s.zones().taken(d.Zone, old.ID):
 		return fmt.Errorf("another peer of the copyset is in zone %q", d.Zone)
-	case !holds(d.free(), s.CopysetState):
-		return fmt.Errorf("the replica of %s would fill chunkserver %d to more than %d %%: choose another one", format.ExactSize(s.Bytes), to, FullShare)
+	case !holds(d.free(s.fillLimit(old.ID)), s.CopysetState):
+		return fmt.Errorf("the replica of %s would fill chunkserver %d to more than %d %%: choose another one",
+			format.ExactSize(s.Taken()), to, s.fillLimit(old.ID))
 	}
 	return nil
 }

@@ -187,7 +187,7 @@ func (p *planner) start(s *setLoad, kind string, old layout.PeerID, to *diskLoad
 	if to != nil {
 		d.NewChunkserver = to.ID
 		to.gain(s, 1)
-		s.copyTo(to, s.Bytes)
+		s.copyTo(to, s.needsOn(to))
 	}
 	s.busy = true
 	p.running++
@@ -210,7 +210,7 @@ func (p *planner) destination(r *repair) *diskLoad {
 	if p.idle(best) {
 		return best
 	}
-	bytes := float64(s.Bytes)
+	bytes := float64(s.Taken())
 	most := best.fullness(bytes, 1) + stopSpread
 	return s.emptiest(r.Peer, func(d *diskLoad) bool {
 		if d.stalled && !best.stalled {
@@ -255,7 +255,7 @@ func (s *setLoad) emptiest(old layout.PeerID, wanted func(*diskLoad) bool) *disk
 	var best *diskLoad
 	least := math.Inf(1)
 	for _, d := range s.pool.disks {
-		if f := d.fullness(float64(s.Bytes), 1); f < least && wanted(d) && s.accepts(d, old) {
+		if f := d.fullness(float64(s.Taken()), 1); f < least && wanted(d) && s.accepts(d, old) {
 			best, least = d, f
 		}
 	}
@@ -269,7 +269,7 @@ func (s *setLoad) accepts(d *diskLoad, old layout.PeerID) bool {
 			return false
 		}
 	}
-	fits := d.healthy() && holds(d.free(), s.CopysetState) && !s.occupied(d.ID, old)
+	fits := d.healthy() && holds(d.free(s.fillLimit(old)), s.CopysetState) && !s.occupied(d.ID, old)
 	return fits && (!d.Maintenance || s.rebuilds(old))
 }
 
@@ -356,7 +356,7 @@ func (p *planner) giveUp(s *setLoad, why string) {
 			return
 		}
 		to.gain(s, 1)
-		s.copyTo(to, s.Bytes)
+		s.copyTo(to, s.needsOn(to))
 		d.Kind = op.Kind
 		d.OldPeer = op.OldPeer
 		d.NewChunkserver = to.ID
@@ -365,11 +365,13 @@ func (p *planner) giveUp(s *setLoad, why string) {
 }
 
 // Stuck reports whether an administrator may override a running replacement: its new peer is not a voter yet, and it
-// has stalled or its chunkserver would not be chosen now.
+// has stalled or its chunkserver would not be chosen now. A rebuild may fill that chunkserver.
 func Stuck(c *Cluster, s *CopysetState) bool {
 	op := s.Record.Op
 	srv := c.Servers[op.NewChunkserver]
 	joining := op.NewPeer != 0 && !s.Record.votes(op.NewPeer)
-	unusable := srv == nil || !srv.usable()
+	old, _ := s.Record.Peer(op.OldPeer)
+	rebuild := op.Kind == KindRecover || op.OldPeer != 0 && !s.live(c, old)
+	unusable := srv == nil || !srv.healthy() || srv.Maintenance || !rebuild && srv.Reaches(JobShare)
 	return joining && (op.Abort || s.Stalled() || unusable)
 }

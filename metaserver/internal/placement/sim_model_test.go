@@ -50,8 +50,8 @@ type simCounters struct {
 
 type simDisk struct {
 	*Server
-	stored  uint64
-	freeing [simFreeRounds]uint64
+	stored, owed uint64
+	freeing      [simFreeRounds]uint64
 }
 
 func (d *simDisk) used() uint64 {
@@ -69,6 +69,8 @@ type simSet struct {
 	version  uint64
 	leader   layout.PeerID
 	replicas map[layout.ChunkserverID]*simReplica
+	// limit is the percentage of a disk that the running copy may fill.
+	limit uint64
 }
 
 type simReplica struct {
@@ -125,6 +127,25 @@ func (s *sim) write(set *simSet, bytes uint64) {
 	}
 }
 
+// taken returns the space of a disk that is used or owed.
+func (s *sim) taken(d *simDisk) uint64 { return d.used() + d.owed }
+
+// owe adds reserved space to a copyset.
+func (s *sim) owe(set *simSet, bytes uint64) {
+	set.Owed += bytes
+	for id := range set.replicas {
+		s.disks[id].owed += bytes
+	}
+}
+
+// limit returns the percentage of a disk that the replacement of a peer may fill.
+func (s *sim) limit(set *simSet, old layout.PeerID) uint64 {
+	if old == 0 || slices.ContainsFunc(set.members, func(m Member) bool { return m.ID == old && s.alive(set, m) }) {
+		return JobShare
+	}
+	return 100
+}
+
 // cpuTime returns the CPU time of the process, which includes the garbage collector.
 func cpuTime() time.Duration {
 	var u syscall.Rusage
@@ -140,7 +161,7 @@ func (s *sim) round() (active bool) {
 			d.Down += simRound
 			active = active || d.Down <= s.c.Limits.RecoverAfter+simRound
 		}
-		d.Used = min(d.used(), d.Capacity)
+		d.Used, d.Owed = min(d.used(), d.Capacity), d.owed
 		active = active || d.freeing != [simFreeRounds]uint64{}
 		copy(d.freeing[:], d.freeing[1:])
 		d.freeing[simFreeRounds-1] = 0
@@ -190,6 +211,7 @@ func (s *sim) begin(d Decision) {
 		s.sources[set.LeaderOn], s.targets[d.NewChunkserver] = true, true
 	}
 	set.Record = set.Record.Begin(d, peer, 0)
+	set.limit = s.limit(set, d.OldPeer)
 	if d.Kind == KindBalance && !d.Abort {
 		s.left[[2]uint64{uint64(d.Copyset), uint64(set.Record.Op.OldChunkserver)}] = true
 		if s.left[[2]uint64{uint64(d.Copyset), uint64(d.NewChunkserver)}] {
@@ -335,8 +357,8 @@ func (s *sim) copy(set *simSet) bool {
 			d.stored += n
 			s.copied += float64(n)
 			r.current = r.bytes == set.Bytes
-			if d.used() > d.Capacity/100*FullShare {
-				s.t.Fatalf("a copy fills chunkserver %d to %.1f %%", d.ID, 100*float64(d.used())/float64(d.Capacity))
+			if s.taken(d) > d.Capacity*set.limit/100 {
+				s.t.Fatalf("a copy fills chunkserver %d to %.1f %%", d.ID, 100*float64(s.taken(d))/float64(d.Capacity))
 			}
 			return true
 		}
@@ -347,6 +369,9 @@ func (s *sim) copy(set *simSet) bool {
 func (s *sim) execute(set *simSet, on layout.ChunkserverID, o Order) {
 	switch o.Action {
 	case ActionJoin:
+		if set.replicas[on] == nil {
+			s.disks[on].owed += set.Owed
+		}
 		set.replicas[on] = &simReplica{peer: o.Peer}
 	case ActionRemove:
 		if slices.ContainsFunc(set.members, func(m Member) bool { return m.ID == o.Peer }) {
@@ -355,6 +380,7 @@ func (s *sim) execute(set *simSet, on layout.ChunkserverID, o Order) {
 		d := s.disks[on]
 		r := set.replicas[on]
 		d.stored -= r.bytes
+		d.owed -= set.Owed
 		d.freeing[simFreeRounds-1] += r.bytes
 		delete(set.replicas, on)
 	case ActionTransfer:
@@ -441,7 +467,7 @@ func (s *sim) checkViolations() {
 			taken := slices.ContainsFunc(set.members, func(m Member) bool {
 				return m.Role == Voter && (m.Chunkserver == d.ID || m.ID != v.Peer && s.disks[m.Chunkserver].Zone == d.Zone)
 			})
-			if !taken && d.Up && !d.Draining && d.Pool == "p" && (v.Blocker == NoZone || d.used()+set.Bytes < d.Capacity/100*FullShare && !s.awaited(d)) {
+			if !taken && d.Up && !d.Draining && d.Pool == "p" && (v.Blocker == NoZone || s.taken(d)+set.Taken() < d.Capacity/100*s.limit(set, v.Peer) && !s.awaited(d)) {
 				s.t.Fatalf("%+v, but chunkserver %d could take it: %s", v, d.ID, show(set.Record))
 			}
 		}

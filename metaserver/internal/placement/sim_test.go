@@ -505,6 +505,27 @@ func TestHysteresis(t *testing.T) {
 	}
 }
 
+// TestRebalancingCountsOwed: reserved space is spread like data, but its progress counts only the bytes to copy.
+func TestRebalancingCountsOwed(t *testing.T) {
+	s := newSim(t, 1, 3, 40)
+	s.grow(3, 3)
+	s.start(0.1)
+	for _, set := range s.sets {
+		s.owe(set, 7*set.Bytes)
+	}
+	s.grow(6, 3)
+	promised := float64(Rebalancing(s.c)["p"].Bytes)
+	s.settle()
+	if promised < 0.8*s.copied || promised > 1.2*s.copied {
+		t.Errorf("%.0f bytes were to be copied, but %.0f were", promised, s.copied)
+	}
+	for _, d := range s.members() {
+		if share := float64(s.taken(d)) / diskBytes; math.Abs(share-0.4) > promisedSpread/2 {
+			t.Errorf("%.3f of chunkserver %d is taken", share, d.ID)
+		}
+	}
+}
+
 // TestSwap: no single move helps, because every copyset is larger than the difference.
 func TestSwap(t *testing.T) {
 	s := newSim(t, 1, 1, 2)

@@ -263,9 +263,17 @@ type Server struct {
 	Owed uint64
 }
 
-// usable reports whether new replicas may be placed on s.
+// Taken returns the space that is used, or owed to reserved volumes.
+func (s *Server) Taken() uint64 { return s.Used + s.Owed }
+
+// Reaches reports whether a percentage of the disk is taken. It is false if the capacity is unknown.
+func (s *Server) Reaches(percent uint64) bool {
+	return s.Capacity > 0 && s.Taken()*100/s.Capacity >= percent
+}
+
+// usable reports whether replicas that are not missing may be placed on s.
 func (s *Server) usable() bool {
-	return s.healthy() && !s.nearlyFull() && !s.Maintenance
+	return s.healthy() && !s.Reaches(JobShare) && !s.Maintenance
 }
 
 // leads reports whether leaders may move to s.
@@ -273,10 +281,16 @@ func (s *Server) leads() bool { return s.healthy() && !s.Avoided && !s.Maintenan
 
 func (s *Server) healthy() bool { return s.Up && !s.Draining && s.DiskError == "" && !s.Slow }
 
-// FullShare is the disk usage, in percent, above which a disk takes no new replicas.
-const FullShare = 85
+// Percentages of a disk's capacity. They apply to the space that is taken.
+const (
+	// JobShare limits what the cluster writes on request, such as a move, a drain or an added replica. The rest of a disk
+	// is left to hosts and to missing replicas.
+	JobShare = 95
+	// WarnShare is where warnings begin, and new volumes prefer other disks. It forbids nothing.
+	WarnShare = 85
+)
 
-// NearlyFullDisk is a disk whose usage is above FullShare.
+// NearlyFullDisk is a disk whose usage is above JobShare.
 type NearlyFullDisk struct {
 	// Over is the number of bytes above that share.
 	Over uint64
@@ -284,16 +298,12 @@ type NearlyFullDisk struct {
 	At time.Time
 }
 
-// Excess returns the bytes that a disk holds beyond FullShare of its capacity, or 0 if the capacity is unknown.
+// Excess returns the bytes that a disk holds beyond JobShare of its capacity, or 0 if the capacity is unknown.
 func Excess(held, capacity uint64) uint64 {
 	if capacity == 0 {
 		return 0
 	}
-	return held - min(held, capacity/100*FullShare)
-}
-
-func (s *Server) nearlyFull() bool {
-	return s.Capacity > 0 && s.Used >= s.Capacity/100*FullShare
+	return held - min(held, capacity/100*JobShare)
 }
 
 // CopysetState is one copyset with its record and the latest reports.
@@ -324,6 +334,9 @@ type CopysetState struct {
 	Mode Mode
 	Pair PairState
 }
+
+// Taken returns the space that one replica needs. Only Bytes of it are copied.
+func (s *CopysetState) Taken() uint64 { return s.Bytes + s.Owed }
 
 // Cluster is the input to decisions that involve more than one copyset.
 type Cluster struct {

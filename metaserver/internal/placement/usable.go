@@ -12,7 +12,7 @@ import (
 type Usable struct {
 	// Replicas is the number of replicas that each byte should have.
 	Replicas int
-	// Capacity is what the pool could hold if it were empty. Free is what hosts can still write.
+	// Capacity is what the pool could hold if it were empty. Free is what hosts can still write, apart from reserved space.
 	Capacity, Free uint64
 }
 
@@ -51,7 +51,7 @@ func UsableSpace(c *Cluster) map[string]Usable {
 	for _, st := range c.Copysets {
 		p := get(st.Record.Pool)
 		voters, _ := st.Voters(c)
-		p.stored += st.Bytes
+		p.stored += st.Taken()
 		p.voters = max(p.voters, voters)
 	}
 	out := make(map[string]Usable, len(pools))
@@ -67,10 +67,10 @@ func UsableSpace(c *Cluster) map[string]Usable {
 	return out
 }
 
-// Space returns the bytes that a disk can hold in total, and those that it can still take.
+// Space returns the bytes that a disk can hold in total, and those that are neither used nor owed.
 func (s *Server) Space() (capacity, free uint64) {
 	capacity = s.Capacity - min(s.Shared, s.Capacity)
-	return capacity, capacity - min(s.Used-min(s.Pending, s.Used), capacity)
+	return capacity, capacity - min(s.Taken()-min(s.Pending, s.Used), capacity)
 }
 
 // Writable returns the bytes that hosts can write to consecutive chunks of a range, wherever they start, before a disk

@@ -20,6 +20,8 @@ func TestUsableSpace(t *testing.T) {
 	failed := c
 	draining := c
 	other := c
+	owing := c
+	owing.Owed = 20
 	down.Up = false
 	failed.DiskError = "EIO"
 	draining.Draining = true
@@ -41,6 +43,7 @@ func TestUsableSpace(t *testing.T) {
 		{"data to rebuild", []Server{a, b, down, disk("c", 50, 0)}, 30, Usable{3, 50, 20}},
 		{"a failed disk", []Server{a, b, failed, disk("c", 50, 0)}, 30, Usable{3, 50, 20}},
 		{"a drain", []Server{a, b, draining, disk("c", 20, 0)}, 30, Usable{3, 20, 0}},
+		{"reserved space", []Server{a, b, owing}, 30, Usable{3, 100, 50}},
 		{"all down", []Server{down}, 30, Usable{3, 0, 0}},
 	} {
 		cl := &Cluster{

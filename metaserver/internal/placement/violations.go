@@ -39,7 +39,7 @@ const (
 	NoQuorum
 	// NoZone: the pool has no healthy chunkserver in a zone that the other replicas do not use.
 	NoZone
-	// NoSpace: it has one, but the replica would take it above FullShare after the repairs that come first.
+	// NoSpace: it has one, but the replica would take it above Violation.Limit after the repairs that come first.
 	NoSpace
 	// NotExplicit: no administrator has chosen the pool's number of replicas, so none is removed.
 	NotExplicit
@@ -72,6 +72,8 @@ type Violation struct {
 	Running bool
 	// Bytes is the amount that remains to be copied.
 	Bytes uint64
+	// Taken is the space that the replica needs, and Limit the percentage of a disk that it may fill.
+	Taken, Limit uint64
 }
 
 // Violations returns the violations of all founded copysets, the most urgent first. PlanReplacements works from the same
@@ -140,7 +142,7 @@ const (
 
 // repairs returns the repairs in order of priority, each with its blocker.
 func (l *loads) repairs() []*repair {
-	a := &audit{loads: l, spaces: map[*poolLoad]*ranking[*diskLoad]{}}
+	a := &audit{loads: l, spaces: map[spaceKey]*ranking[*diskLoad]{}}
 	var suspects []*setLoad
 	for _, s := range l.sets {
 		if !s.Record.Founded || a.obeys(s) {
@@ -150,7 +152,7 @@ func (l *loads) repairs() []*repair {
 		// Either of two replicas in one zone may leave. Counting half of each spares a disk that has many of them.
 		for i, v := range s.voters {
 			if !s.busy && (shares(v, s.voters[:i]) || shares(v, s.voters[i+1:])) {
-				v.disk.surplusBytes += float64(s.Bytes) / 2
+				v.disk.surplusBytes += float64(s.Taken()) / 2
 			}
 		}
 	}
@@ -167,8 +169,8 @@ func (l *loads) repairs() []*repair {
 		if !r.set.Stalled() {
 			r.set.pool.repairing = true
 		}
-		if from := l.disks[r.Chunkserver]; !r.Running && (from == nil || !from.member()) {
-			r.set.pool.missing += float64(r.Bytes)
+		if from := l.disks[r.Chunkserver]; !r.Running && (from == nil || !from.member()) && r.Rule != RuleSurplus {
+			r.set.pool.missing += float64(r.Taken)
 		}
 	}
 	return all
@@ -178,7 +180,13 @@ func (l *loads) repairs() []*repair {
 type audit struct {
 	*loads
 	// spaces ranks the healthy disks of each pool by the space that is left.
-	spaces map[*poolLoad]*ranking[*diskLoad]
+	spaces map[spaceKey]*ranking[*diskLoad]
+}
+
+// spaceKey is a pool, and the percentage to which its disks may be filled.
+type spaceKey struct {
+	pool  *poolLoad
+	limit uint64
 }
 
 // obeys reports whether a copyset certainly follows all rules. It is the fast path.
@@ -220,6 +228,7 @@ func (a *audit) examine(s *setLoad) []*repair {
 	add := func(rule Rule, kind string, p Peer, rank int) {
 		r := &repair{set: s, kind: kind, rank: rank, zones: &zones}
 		r.Violation = Violation{Copyset: s.Record.ID, Pool: s.pool.name, Rule: rule, Peer: p.ID, Chunkserver: p.Chunkserver}
+		r.Taken, r.Limit = s.Taken(), s.fillLimit(p.ID)
 		if op != nil && op.OldPeer == p.ID {
 			r.Bytes = s.remaining(op)
 			r.Running = true
@@ -245,7 +254,7 @@ func (a *audit) examine(s *setLoad) []*repair {
 		}
 		voters = voters[1:]
 		if v.disk != nil && !out[len(out)-1].Running {
-			v.disk.surplusBytes += float64(s.Bytes)
+			v.disk.surplusBytes += float64(s.Taken())
 			v.disk.surplus++
 		}
 	}
@@ -375,19 +384,19 @@ func (s *setLoad) changeable(lost bool) bool {
 func (a *audit) reserve(r *repair) Blocker {
 	s := r.set
 	why := NoZone
-	spaces := a.space(s.pool)
+	spaces := a.space(s.pool, r.Limit)
 	for _, z := range spaces.zones {
 		if r.zones.taken(z.name, r.Peer) {
 			continue
 		}
-		if why == NoSpace && !holds(z.items[0].left(), s.CopysetState) {
+		if why == NoSpace && !holds(z.items[0].left(r.Limit), s.CopysetState) {
 			break // the other zones have even less
 		}
 		for _, d := range z.items {
 			if s.on(d) {
 				continue
 			}
-			if !holds(d.left(), s.CopysetState) {
+			if !holds(d.left(r.Limit), s.CopysetState) {
 				why = max(why, NoSpace)
 				break
 			}
@@ -399,12 +408,12 @@ func (a *audit) reserve(r *repair) Blocker {
 				why = InMaintenance
 				continue
 			}
-			a.take(r, d, int64(s.Bytes))
+			a.take(r, d, int64(s.Taken()))
 			return Unblocked
 		}
 	}
 	if d := a.vacating(r); d != nil {
-		if d.left() >= 0 { // that includes the replica which leaves
+		if d.left(r.Limit) >= 0 { // that includes the replica which leaves
 			a.take(r, d, 0)
 			return Unblocked
 		}
@@ -439,39 +448,40 @@ func (a *audit) vacating(r *repair) *diskLoad {
 	return d
 }
 
-// left returns the free space after the repairs that were examined so far.
-func (d *diskLoad) left() int64 { return d.free() - d.reserved }
+// left returns the free space below a percentage of the disk, after the repairs that were examined so far.
+func (d *diskLoad) left(percent uint64) int64 { return d.free(percent) - d.reserved }
 
 func (a *audit) take(r *repair, d *diskLoad, bytes int64) {
-	spaces := a.space(d.pool)
-	spaces.remove(d)
+	jobs, rebuilds := a.space(d.pool, JobShare), a.space(d.pool, rebuildShare)
+	jobs.remove(d)
+	rebuilds.remove(d)
 	d.reserved += bytes
-	spaces.add(d)
+	jobs.add(d)
+	rebuilds.add(d)
 	r.zones.replace(r.Peer, d)
 }
 
-func (a *audit) space(p *poolLoad) *ranking[*diskLoad] {
-	if a.spaces[p] == nil {
-		a.spaces[p] = rankDisks(func(d *diskLoad) float64 { return -float64(d.left()) })
+func (a *audit) space(p *poolLoad, limit uint64) *ranking[*diskLoad] {
+	key := spaceKey{p, limit}
+	if a.spaces[key] == nil {
+		a.spaces[key] = rankDisks(func(d *diskLoad) float64 { return -float64(d.left(limit)) })
 		for _, d := range p.disks {
 			if d.healthy() {
-				a.spaces[p].add(d)
+				a.spaces[key].add(d)
 			}
 		}
 	}
-	return a.spaces[p]
+	return a.spaces[key]
 }
 
 // inPlace reports whether the disk can hold a new replica of a copyset instead of the one that it has, besides reserved
-// bytes, and how much more space that takes. FullShare does not apply while the old replica exists: a healthy one would
-// be as large as the new one, and a replica that is stuck on a full disk has no other way back.
+// bytes, and how much more space that takes. The old replica is deleted first, and the disk already counts what is owed.
 func (d *diskLoad) inPlace(s *CopysetState, reserved int64) (growth int64, ok bool) {
-	rep := s.Reports[d.ID]
-	if rep == nil || d.Capacity == 0 {
-		return int64(s.Bytes), holds(d.free()-reserved, s)
-	}
-	if rep.OutOfSpace {
+	switch rep := s.Reports[d.ID]; {
+	case rep == nil:
+		growth = int64(s.Bytes)
+	case rep.OutOfSpace:
 		growth = max(int64(s.Bytes)-int64(rep.Bytes), 0)
 	}
-	return growth, growth <= max(int64(d.Capacity)-int64(d.peak)-reserved, 0)
+	return growth, growth <= max(d.free(rebuildShare)-reserved, 0)
 }

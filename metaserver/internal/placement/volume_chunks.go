@@ -93,7 +93,7 @@ type Candidate struct {
 	Free uint64
 	// Live is false if the copyset lacks a quorum for a lasting reason.
 	Live bool
-	// NearlyFull is true if one of its disks has reached FullShare.
+	// NearlyFull is true if one of its disks has reached WarnShare.
 	NearlyFull bool
 	// Large is true if it holds so much more than the others that it is on its way to being oversized.
 	Large bool

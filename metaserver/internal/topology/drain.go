@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -103,7 +104,7 @@ func (ss *Chunkservers) checkDrainAll(machine string, all []*server) error {
 		v := after[max(slices.IndexFunc(after, func(v placement.Violation) bool { return ids[v.Chunkserver] }), 0)]
 		why, remedy := "no other machine is up in a zone that lacks a replica", ""
 		if v.Blocker == placement.NoSpace {
-			why = fmt.Sprintf("the other disks would be more than %d %% full", placement.FullShare)
+			why = lackOfSpace(after, v.Pool)
 			remedy = "free space (ashlar cluster space), or "
 		}
 		return apierr.New(apierr.Precondition, "the replicas of %s have nowhere to go, because %s: first %sadd a machine with a disk in pool %q "+
@@ -115,6 +116,17 @@ func (ss *Chunkservers) checkDrainAll(machine string, all []*server) error {
 		}
 	}
 	return nil
+}
+
+// lackOfSpace says how much space is missing for the replicas of a pool that have to move.
+func lackOfSpace(all []placement.Violation, pool string) string {
+	var missing, limit uint64
+	for _, v := range all {
+		if v.Pool == pool && v.Blocker == placement.NoSpace {
+			missing, limit = missing+v.Taken, v.Limit
+		}
+	}
+	return fmt.Sprintf("%s would not fit below %d %% of the other disks", format.RoundedSize(max(missing, 1)), limit)
 }
 
 // homeless returns the replicas that have to move, but have no zone or no space to go to. A copyset whose replica is
@@ -242,8 +254,8 @@ func drainable(s *server, c *placement.Cluster) error {
 		return apierr.New(apierr.Precondition, "the data of chunkserver %d has nowhere to go, because no other chunkserver is up in a zone that lacks a replica: "+
 			"first add a disk to pool %q in zone %s", id, s.rec.Pool, s.rec.Zone)
 	case blocked(placement.NoSpace):
-		return apierr.New(apierr.Precondition, "the data of chunkserver %d has nowhere to go, because the other disks would be more than %d %% full: "+
-			"first free space (ashlar cluster space), or add a disk to pool %q in zone %s", id, placement.FullShare, s.rec.Pool, s.rec.Zone)
+		return apierr.New(apierr.Precondition, "the data of chunkserver %d has nowhere to go, because %s: "+
+			"first free space (ashlar cluster space), or add a disk to pool %q in zone %s", id, lackOfSpace(all, s.rec.Pool), s.rec.Pool, s.rec.Zone)
 	case blocked(placement.NoQuorum) && slices.ContainsFunc(c.Copysets, func(cs *placement.CopysetState) bool {
 		voters, live := cs.Voters(c)
 		return cs.Record.Holds(id) && live <= voters/2 // not just an election

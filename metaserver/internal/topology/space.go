@@ -9,7 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
-// over returns the bytes that a disk holds beyond placement.FullShare of its capacity. Freed space that is waiting for
+// over returns the bytes that a disk holds beyond placement.JobShare of its capacity. Freed space that is waiting for
 // a checkpoint does not count, because the next checkpoint reclaims it. A failed disk accepts no writes, and so reports
 // itself as full whatever it holds.
 func (s *server) over() uint64 {
@@ -65,9 +65,9 @@ func (t *Topology) Shortage(more map[layout.CopysetID]uint64) placement.Shortage
 	return t.shortage(more, 100)
 }
 
-// Excess is like Shortage, but counts only the space below placement.FullShare of each disk's capacity.
+// Excess is like Shortage, but counts only the space below placement.JobShare of each disk's capacity.
 func (t *Topology) Excess(more map[layout.CopysetID]uint64) placement.Shortage {
-	return t.shortage(more, placement.FullShare)
+	return t.shortage(more, placement.JobShare)
 }
 
 // shortage is Shortage for disks that may be filled to a percentage of their capacity.
@@ -148,7 +148,7 @@ func sharedShortages(
 	return out
 }
 
-// FullDisk returns a chunkserver of the given copysets whose disk holds more than placement.FullShare of its capacity,
+// FullDisk returns a chunkserver of the given copysets whose disk holds more than placement.JobShare of its capacity,
 // or 0 if there is none.
 func (t *Topology) FullDisk(in []layout.CopysetID) layout.ChunkserverID {
 	t.w.RLock()
@@ -167,7 +167,7 @@ func (t *Topology) FullDisk(in []layout.CopysetID) layout.ChunkserverID {
 	return 0
 }
 
-// NearlyFull returns the disks that hold more than placement.FullShare of their capacity. Early in a term it returns
+// NearlyFull returns the disks that hold more than placement.JobShare of their capacity. Early in a term it returns
 // none, because not all leaders have reported the usage of volumes yet.
 func (t *Topology) NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk {
 	t.w.RLock()

@@ -45,13 +45,13 @@ func TestMoveFitsSharedFileSystem(t *testing.T) {
 				after[id] = n + need[id]/100*percent
 				total += after[id]
 			}
-			over = total > size/100*placement.FullShare
+			over = total > size/100*placement.JobShare
 			for _, s := range onFileSystem(size, limit, after) {
 				over = over || s.over() > 0
 			}
 			return over
 		}
-		short := worstShortage(onFileSystem(size, limit, used), need, placement.FullShare)
+		short := worstShortage(onFileSystem(size, limit, used), need, placement.JobShare)
 		if short.Disk != 0 {
 			refused++
 		}
