@@ -43,6 +43,8 @@ type disk struct {
 	margin int64
 	// full reports whether writes are being rejected. Nil means never.
 	full func() bool
+	// owed returns the free space that is kept from those writes. Nil means none.
+	owed func() int64
 	// stalled is called when a stall begins. It may be nil.
 	stalled func()
 	// yield transfers the leadership of all copysets led here, or only of those that wait for this disk alone, whose
@@ -107,6 +109,9 @@ func (d *disk) report(failure error) heartbeat.Disk {
 	r := heartbeat.Disk{Capacity: capacity, Used: min(u.Used, capacity), Age: age, Health: d.watch.Health(), Err: failure}
 	if d.full != nil && d.full() {
 		r.Used = capacity // a raft snapshot or the log may be holding freed blocks
+		if d.owed != nil {
+			r.Used = max(capacity-d.owed(), min(u.Used, capacity))
+		}
 	}
 	r.Space = space
 	if r.Err == nil {

@@ -22,6 +22,7 @@
 //	ORIGIN       optional: the log position since which no metaserver has confirmed the directory (internal/heartbeat)
 //	NEWEST       created by an administrator: accept the directory even if data may be missing (internal/heartbeat)
 //	PEERS        the copysets that have a peer here (internal/peerlist)
+//	RESERVED     optional: the volumes for which the disk keeps space (internal/reservedspace)
 //	REVOKED      optional: the revoked tokens, passwords and machines, for a metadata restore (internal/heartbeat)
 //	SCRUB        the scrub's progress and findings (internal/scrub)
 //	log/         storage/raftlog

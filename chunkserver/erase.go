@@ -10,6 +10,7 @@ import (
 
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/peerlist"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/reservedspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/scrub"
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
@@ -19,7 +20,8 @@ const identityName = "CHUNKSERVER"
 
 // ownNames are the other entries that a chunkserver creates in its directory.
 var ownNames = []string{
-	"store", "log", "records", "GENERATION", "HISTORY", "LOST", "ORIGIN", "REVOKED", peerlist.Name, scrub.Name, probeName, multiraft.SetAsideDir,
+	"store", "log", "records", "GENERATION", "HISTORY", "LOST", "ORIGIN", "REVOKED", reservedspace.FileName, peerlist.Name,
+	scrub.Name, probeName, multiraft.SetAsideDir,
 }
 
 // OtherEntry returns the name of an entry of a data directory that no chunkserver has created, or "".

@@ -22,6 +22,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/heartbeat"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/peernet"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/reservedspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/scrub"
 	"github.com/ashlar-storage/ashlar/internal/base/network"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
@@ -101,6 +102,8 @@ type parts struct {
 	net   *peernet.Net
 	host  *multiraft.Host
 	scrub *scrub.Scrubber
+	// reserved keeps the space of reserved volumes.
+	reserved *reservedspace.Ledger
 	// defrag defragments the data file.
 	defrag *defrag.Defragmenter
 	// digests computes the replica digests with which copysets are compared.
@@ -195,7 +198,7 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		Version: s.opts.Version, Logger: s.log, Location: s.location(), Now: s.opts.Identity.Now,
 		Disk:             func() heartbeat.Disk { return p.disk.report(p.host.Err()) },
 		Slow:             func(slow bool) { p.disk.slow.Store(slow) },
-		LacksCertificate: s.lacksCertificate, Metaservers: p.meta.Reported,
+		LacksCertificate: s.lacksCertificate, Metaservers: p.meta.Reported, Reserved: p.reserved,
 		Links:         func() map[layout.ChunkserverID]*stream.Break { return p.net.Links() },
 		Scrub:         func() scrub.State { return p.scrub.State() },
 		Confirmed:     func() { p.host.ConfirmDir() },
@@ -265,6 +268,8 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	if s.cfg.Capacity > 0 {
 		mcfg.SpaceMargin = min(mcfg.SpaceMargin, s.cfg.Capacity/16)
 	}
+	p.reserved = s.openLedger(p, mcfg.SpaceMargin)
+	mcfg.Reserved = p.reserved
 	p.digests = digest.New(s.log)
 	mcfg.Digest = func(id layout.CopysetID, peer layout.PeerID, im *blockstore.Image) { p.digests.Take(id, peer, im) }
 	mcfg.Damaged = func(e *blockstore.ChecksumError) { p.scrub.Suspect(e) }
@@ -275,7 +280,7 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	p.disk = newDisk(s.log, p.watch, s.withFileSystem(p.usage), mcfg.SpaceMargin, func(ctx context.Context, all bool, stall time.Duration) {
 		yield(ctx, p.host, all, stall)
 	})
-	p.disk.full, p.disk.stalled = p.host.Full, p.reportStall
+	p.disk.full, p.disk.owed, p.disk.stalled = p.host.Full, p.host.Owed, p.reportStall
 	p.net.Bind(p.host)
 	p.rpc = chunkrpc.New(p.host, s.cfg.Readers, s.readQueue(p.store))
 	p.rpc.Observe(p.pace)
@@ -335,6 +340,7 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 	compactor := newPart()
 	copies := newPart()
 	sweeper := newPart()
+	ledger := newPart()
 	digests.run(func(ctx context.Context) error { p.digests.Run(ctx); return nil })
 	host.run(p.host.Run)
 	disk.run(func(ctx context.Context) error { p.disk.Run(ctx); return nil })
@@ -358,6 +364,7 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 		scrubber.run(func(ctx context.Context) error { p.scrub.Run(ctx); return nil })
 		compactor.run(func(ctx context.Context) error { p.defrag.Run(ctx); return nil })
 		sweeper.run(func(ctx context.Context) error { s.sweep(ctx, p); return nil })
+		ledger.run(func(ctx context.Context) error { p.reserved.Run(ctx); return nil })
 		s.setHost(p)
 		close(s.started)
 		s.log.Info("chunkserver serves", zap.String("address", s.address))
@@ -385,6 +392,7 @@ func (s *Server) serve(ctx context.Context, p *parts) error {
 	_ = scrubber.stop()
 	_ = compactor.stop()
 	_ = sweeper.stop()
+	_ = ledger.stop()
 	err = errors.Join(err, listener.stop())
 	_ = rpc.stop()
 	err = errors.Join(err, host.stop())

@@ -45,6 +45,14 @@ func (c *Copyset) SetApplied(index, term uint64) { c.content.SetApplied(index, t
 // reference.
 func (c *Copyset) Usage() map[layout.VolumeID]int64 { return c.content.Usage() }
 
+// Holding is what a copyset stores of a volume at one moment.
+type Holding = content.Holding
+
+// Holdings returns the wanted volumes whose content has blocks. wanted must not call the store.
+func (c *Copyset) Holdings(wanted func(layout.VolumeID) bool) map[layout.VolumeID]Holding {
+	return c.content.Holdings(wanted)
+}
+
 // Chunks returns the chunks that have at least one block, sorted by volume and index.
 func (c *Copyset) Chunks() []layout.ChunkID { return c.content.Chunks() }
 

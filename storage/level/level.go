@@ -4,8 +4,8 @@
 // Level 8 is that of the previous release. It has all features but those of level 9, which adds:
 //
 //   - in the metadata: which hosts may still have a volume, which volumes were shared on request, which drives are erased
-//     after their removal, and whether the encryption of volume data was declined
-//   - on data disks: the revoked credentials
+//     after their removal, whether the encryption of volume data was declined, and which volumes are reserved
+//   - on data disks: the revoked credentials, and the list of reserved volumes
 //   - in repositories: owner records, and their keys, sealed for the recovery key
 //
 // These are written at level 8 too, because the previous release ignores them:
@@ -34,6 +34,8 @@ const (
 	Safeguards Level = 9
 	// EtcdContacts is the level from which an etcd member that has counted its contacts is refused without them.
 	EtcdContacts Level = 9
+	// ReservedSpace is the level from which every chunkserver keeps the space of reserved volumes.
+	ReservedSpace Level = 9
 	// Newest is the newest level that this release supports. New clusters start at it.
 	Newest = Safeguards
 )

@@ -134,6 +134,7 @@ var methods = map[string]Right{
 	metav1.Admin_DeleteVolume_FullMethodName:     operate,
 	metav1.Admin_UndeleteVolume_FullMethodName:   operate,
 	metav1.Admin_RenameVolume_FullMethodName:     operate,
+	metav1.Admin_ReserveVolume_FullMethodName:    operate,
 	metav1.Admin_LimitVolume_FullMethodName:      operate,
 	metav1.Admin_AcceptVolume_FullMethodName:     operate,
 	metav1.Admin_LabelVolume_FullMethodName:      operate,

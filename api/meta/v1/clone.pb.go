@@ -261,7 +261,9 @@ type CloneVolumeRequest struct {
 	// name is the name of the new volume.
 	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	// labels are the labels of the new volume, which inherits none.
-	Labels        map[string]string `protobuf:"bytes,340,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Labels map[string]string `protobuf:"bytes,340,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// reserve is as in CreateVolumeRequest.
+	Reserve       *bool `protobuf:"varint,350,opt,name=reserve,proto3,oneof" json:"reserve,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -322,6 +324,13 @@ func (x *CloneVolumeRequest) GetLabels() map[string]string {
 		return x.Labels
 	}
 	return nil
+}
+
+func (x *CloneVolumeRequest) GetReserve() bool {
+	if x != nil && x.Reserve != nil {
+		return *x.Reserve
+	}
+	return false
 }
 
 type FlattenVolumeRequest struct {
@@ -664,15 +673,18 @@ const file_api_meta_v1_clone_proto_rawDesc = "" +
 	"\x04done\x18\x02 \x01(\x04R\x04done\x12\x14\n" +
 	"\x05total\x18\x03 \x01(\x04R\x05total\x12&\n" +
 	"\x0fstarted_unix_ms\x18\x04 \x01(\x03R\rstartedUnixMs\x12\x14\n" +
-	"\x05error\x18\x05 \x01(\tR\x05error\"\xe0\x01\n" +
+	"\x05error\x18\x05 \x01(\tR\x05error\"\x8c\x02\n" +
 	"\x12CloneVolumeRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12G\n" +
-	"\x06labels\x18\xd4\x02 \x03(\v2..ashlar.meta.v1.CloneVolumeRequest.LabelsEntryR\x06labels\x1a9\n" +
+	"\x06labels\x18\xd4\x02 \x03(\v2..ashlar.meta.v1.CloneVolumeRequest.LabelsEntryR\x06labels\x12\x1e\n" +
+	"\areserve\x18\xde\x02 \x01(\bH\x00R\areserve\x88\x01\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"B\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +
+	"\n" +
+	"\b_reserve\"B\n" +
 	"\x14FlattenVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06cancel\x18\x02 \x01(\bR\x06cancel\"|\n" +
@@ -740,6 +752,7 @@ func file_api_meta_v1_clone_proto_init() {
 	if File_api_meta_v1_clone_proto != nil {
 		return
 	}
+	file_api_meta_v1_clone_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -506,7 +506,11 @@ type Volume struct {
 	ScheduleNote string `protobuf:"bytes,790,opt,name=schedule_note,json=scheduleNote,proto3" json:"schedule_note,omitempty"`
 	// product_id is the product identification in the INQUIRY data, without padding. It never changes. It is "VOLUME" for all
 	// but old volumes. Otherwise it is the lower 32 bits of id as 8 hexadecimal digits in upper case, followed by " VOL".
-	ProductId     string `protobuf:"bytes,800,opt,name=product_id,json=productId,proto3" json:"product_id,omitempty"`
+	ProductId string `protobuf:"bytes,800,opt,name=product_id,json=productId,proto3" json:"product_id,omitempty"`
+	// reserved means that the disks keep space for the whole volume, so that its writes never fail for lack of space.
+	Reserved bool `protobuf:"varint,810,opt,name=reserved,proto3" json:"reserved,omitempty"`
+	// reserved_ended is set by UndeleteVolume if the volume was reserved, and is now thin because the space is gone.
+	ReservedEnded bool `protobuf:"varint,811,opt,name=reserved_ended,json=reservedEnded,proto3" json:"reserved_ended,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -870,6 +874,20 @@ func (x *Volume) GetProductId() string {
 	return ""
 }
 
+func (x *Volume) GetReserved() bool {
+	if x != nil {
+		return x.Reserved
+	}
+	return false
+}
+
+func (x *Volume) GetReservedEnded() bool {
+	if x != nil {
+		return x.ReservedEnded
+	}
+	return false
+}
+
 type Range struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// first is the index of the range's first chunk.
@@ -1050,7 +1068,9 @@ type CreateVolumeRequest struct {
 	// pool is the name of the pool that stores the volume. Empty selects "default".
 	Pool string `protobuf:"bytes,7,opt,name=pool,proto3" json:"pool,omitempty"`
 	// labels are the volume's first labels, as in LabelVolumeRequest.
-	Labels        map[string]string `protobuf:"bytes,340,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Labels map[string]string `protobuf:"bytes,340,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// reserve says whether space is kept for the whole volume. If it is absent, the pool's reserve_volumes decides.
+	Reserve       *bool `protobuf:"varint,350,opt,name=reserve,proto3,oneof" json:"reserve,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1139,6 +1159,13 @@ func (x *CreateVolumeRequest) GetLabels() map[string]string {
 		return x.Labels
 	}
 	return nil
+}
+
+func (x *CreateVolumeRequest) GetReserve() bool {
+	if x != nil && x.Reserve != nil {
+		return *x.Reserve
+	}
+	return false
 }
 
 type ListVolumesRequest struct {
@@ -6890,7 +6917,8 @@ type ChunkserverHeartbeatRequest struct {
 	// leaving means that the process is about to stop, and still serves. The other replica of each copyset with two should take over.
 	Leaving bool `protobuf:"varint,130,opt,name=leaving,proto3" json:"leaving,omitempty"`
 	// revocations is absent in the previous release.
-	Revocations   *RevocationsReport `protobuf:"bytes,171,opt,name=revocations,proto3" json:"revocations,omitempty"`
+	Revocations   *RevocationsReport   `protobuf:"bytes,171,opt,name=revocations,proto3" json:"revocations,omitempty"`
+	ReservedSpace *ReservedSpaceReport `protobuf:"bytes,180,opt,name=reserved_space,json=reservedSpace,proto3" json:"reserved_space,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7138,6 +7166,13 @@ func (x *ChunkserverHeartbeatRequest) GetLeaving() bool {
 func (x *ChunkserverHeartbeatRequest) GetRevocations() *RevocationsReport {
 	if x != nil {
 		return x.Revocations
+	}
+	return nil
+}
+
+func (x *ChunkserverHeartbeatRequest) GetReservedSpace() *ReservedSpaceReport {
+	if x != nil {
+		return x.ReservedSpace
 	}
 	return nil
 }
@@ -7583,7 +7618,9 @@ type VolumeUsage struct {
 	Kept     uint64 `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`
 	Versions uint32 `protobuf:"varint,4,opt,name=versions,proto3" json:"versions,omitempty"`
 	// based means that the volume has a base.
-	Based         bool `protobuf:"varint,5,opt,name=based,proto3" json:"based,omitempty"`
+	Based bool `protobuf:"varint,5,opt,name=based,proto3" json:"based,omitempty"`
+	// shared is the part of allocated that versions have too. It is counted only for reserved volumes.
+	Shared        uint64 `protobuf:"varint,6,opt,name=shared,proto3" json:"shared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7653,6 +7690,13 @@ func (x *VolumeUsage) GetBased() bool {
 	return false
 }
 
+func (x *VolumeUsage) GetShared() uint64 {
+	if x != nil {
+		return x.Shared
+	}
+	return 0
+}
+
 type ChunkserverHeartbeatReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// election_revision is that of the active metaserver. A chunkserver rejects orders with a lower one than it has seen.
@@ -7689,7 +7733,9 @@ type ChunkserverHeartbeatReply struct {
 	Revocations       *Revocations `protobuf:"bytes,131,opt,name=revocations,proto3" json:"revocations,omitempty"`
 	RevocationsWanted bool         `protobuf:"varint,132,opt,name=revocations_wanted,json=revocationsWanted,proto3" json:"revocations_wanted,omitempty"`
 	// unpaced lists the faulty disks for whose catch-up this chunkserver does not slow the hosts.
-	Unpaced       []uint64 `protobuf:"varint,60,rep,packed,name=unpaced,proto3" json:"unpaced,omitempty"`
+	Unpaced []uint64 `protobuf:"varint,60,rep,packed,name=unpaced,proto3" json:"unpaced,omitempty"`
+	// reserved_space is absent below feature level 9.
+	ReservedSpace *ReservedSpaceOrder `protobuf:"bytes,180,opt,name=reserved_space,json=reservedSpace,proto3" json:"reserved_space,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7839,6 +7885,13 @@ func (x *ChunkserverHeartbeatReply) GetRevocationsWanted() bool {
 func (x *ChunkserverHeartbeatReply) GetUnpaced() []uint64 {
 	if x != nil {
 		return x.Unpaced
+	}
+	return nil
+}
+
+func (x *ChunkserverHeartbeatReply) GetReservedSpace() *ReservedSpaceOrder {
+	if x != nil {
+		return x.ReservedSpace
 	}
 	return nil
 }
@@ -10518,7 +10571,7 @@ var File_api_meta_v1_meta_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/backup.proto\x1a\x19api/meta/v1/binding.proto\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x1capi/meta/v1/disk_admin.proto\x1a\x17api/meta/v1/event.proto\x1a\x16api/meta/v1/host.proto\x1a\x1aapi/meta/v1/incident.proto\x1a\x15api/meta/v1/job.proto\x1a\x17api/meta/v1/label.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/move.proto\x1a\x18api/meta/v1/notify.proto\x1a\x16api/meta/v1/pool.proto\x1a\x19api/meta/v1/recover.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/repository.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a\x1capi/meta/v1/revocation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x19api/meta/v1/standby.proto\x1a\x1aapi/meta/v1/transfer.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a$api/meta/v1/volume_reservation.proto\x1a\x17api/meta/v1/watch.proto\x1a\x16api/meta/v1/work.proto\"\xd7\x01\n" +
+	"\x16api/meta/v1/meta.proto\x12\x0eashlar.meta.v1\x1a\x18api/meta/v1/backup.proto\x1a\x19api/meta/v1/binding.proto\x1a\x17api/meta/v1/clone.proto\x1a\x16api/meta/v1/disk.proto\x1a\x1capi/meta/v1/disk_admin.proto\x1a\x17api/meta/v1/event.proto\x1a\x16api/meta/v1/host.proto\x1a\x1aapi/meta/v1/incident.proto\x1a\x15api/meta/v1/job.proto\x1a\x17api/meta/v1/label.proto\x1a\x17api/meta/v1/limit.proto\x1a\x16api/meta/v1/lost.proto\x1a\x19api/meta/v1/machine.proto\x1a\x1dapi/meta/v1/maintenance.proto\x1a\x16api/meta/v1/move.proto\x1a\x18api/meta/v1/notify.proto\x1a\x16api/meta/v1/pool.proto\x1a\x19api/meta/v1/recover.proto\x1a\x18api/meta/v1/report.proto\x1a\x1capi/meta/v1/repository.proto\x1a\x1dapi/meta/v1/reservation.proto\x1a api/meta/v1/reserved_space.proto\x1a\x1capi/meta/v1/revocation.proto\x1a\x19api/meta/v1/salvage.proto\x1a\x1aapi/meta/v1/snapshot.proto\x1a\x17api/meta/v1/space.proto\x1a\x19api/meta/v1/standby.proto\x1a\x1aapi/meta/v1/transfer.proto\x1a\x17api/meta/v1/trust.proto\x1a\x19api/meta/v1/upgrade.proto\x1a$api/meta/v1/volume_reservation.proto\x1a\x17api/meta/v1/watch.proto\x1a\x16api/meta/v1/work.proto\"\xd7\x01\n" +
 	"\tNotActive\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\tR\x06active\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\x125\n" +
@@ -10528,7 +10581,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rmetadata_copy\x18\x8d\x06 \x01(\tR\fmetadataCopy\"2\n" +
 	"\x06Advice\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\xc7\x0e\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\x8c\x0f\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -10581,7 +10634,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x04pool\x18\xcd\x04 \x01(\tR\x04pool\x12$\n" +
 	"\rschedule_note\x18\x96\x06 \x01(\tR\fscheduleNote\x12\x1e\n" +
 	"\n" +
-	"product_id\x18\xa0\x06 \x01(\tR\tproductId\x1a9\n" +
+	"product_id\x18\xa0\x06 \x01(\tR\tproductId\x12\x1b\n" +
+	"\breserved\x18\xaa\x06 \x01(\bR\breserved\x12&\n" +
+	"\x0ereserved_ended\x18\xab\x06 \x01(\bR\rreservedEnded\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Q\n" +
@@ -10597,7 +10652,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\agateway\x18\x04 \x01(\tR\agateway\x12\"\n" +
 	"\rsince_unix_ms\x18\x05 \x01(\x03R\vsinceUnixMs\x12\x14\n" +
 	"\x05moves\x18\x06 \x01(\rR\x05moves\x12\x13\n" +
-	"\x04host\x18\x90\x03 \x01(\tR\x04host\"\xde\x02\n" +
+	"\x04host\x18\x90\x03 \x01(\tR\x04host\"\x8a\x03\n" +
 	"\x13CreateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x04R\x04size\x12\x1d\n" +
@@ -10608,10 +10663,13 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\fstripe_count\x18\x05 \x01(\rR\vstripeCount\x12#\n" +
 	"\rlogical_block\x18\x06 \x01(\rR\flogicalBlock\x12\x12\n" +
 	"\x04pool\x18\a \x01(\tR\x04pool\x12H\n" +
-	"\x06labels\x18\xd4\x02 \x03(\v2/.ashlar.meta.v1.CreateVolumeRequest.LabelsEntryR\x06labels\x1a9\n" +
+	"\x06labels\x18\xd4\x02 \x03(\v2/.ashlar.meta.v1.CreateVolumeRequest.LabelsEntryR\x06labels\x12\x1e\n" +
+	"\areserve\x18\xde\x02 \x01(\bH\x00R\areserve\x88\x01\x01\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"y\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +
+	"\n" +
+	"\b_reserve\"y\n" +
 	"\x12ListVolumesRequest\x12\x18\n" +
 	"\adeleted\x18\n" +
 	" \x01(\bR\adeleted\x12\x1b\n" +
@@ -11092,7 +11150,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x18RegisterChunkserverReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xe4\b\n" +
+	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xb1\t\n" +
 	"\x1bChunkserverHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
@@ -11132,7 +11190,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x04lost\x18P \x03(\x04R\x04lost\x12#\n" +
 	"\raddresses_sum\x18\x16 \x01(\x06R\faddressesSum\x12\x19\n" +
 	"\aleaving\x18\x82\x01 \x01(\bR\aleaving\x12D\n" +
-	"\vrevocations\x18\xab\x01 \x01(\v2!.ashlar.meta.v1.RevocationsReportR\vrevocations\"\xf8\t\n" +
+	"\vrevocations\x18\xab\x01 \x01(\v2!.ashlar.meta.v1.RevocationsReportR\vrevocations\x12K\n" +
+	"\x0ereserved_space\x18\xb4\x01 \x01(\v2#.ashlar.meta.v1.ReservedSpaceReportR\rreservedSpace\"\xf8\t\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +
@@ -11183,13 +11242,14 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rReplicaDigest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06format\x18\x02 \x01(\rR\x06format\x12\x10\n" +
-	"\x03sum\x18\x03 \x01(\fR\x03sum\"\x89\x01\n" +
+	"\x03sum\x18\x03 \x01(\fR\x03sum\"\xa1\x01\n" +
 	"\vVolumeUsage\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x1c\n" +
 	"\tallocated\x18\x02 \x01(\x04R\tallocated\x12\x12\n" +
 	"\x04kept\x18\x03 \x01(\x04R\x04kept\x12\x1a\n" +
 	"\bversions\x18\x04 \x01(\rR\bversions\x12\x14\n" +
-	"\x05based\x18\x05 \x01(\bR\x05based\"\x92\x05\n" +
+	"\x05based\x18\x05 \x01(\bR\x05based\x12\x16\n" +
+	"\x06shared\x18\x06 \x01(\x04R\x06shared\"\xde\x05\n" +
 	"\x19ChunkserverHeartbeatReply\x12+\n" +
 	"\x11election_revision\x18\x01 \x01(\x03R\x10electionRevision\x12-\n" +
 	"\x06orders\x18\x02 \x03(\v2\x15.ashlar.meta.v1.OrderR\x06orders\x12@\n" +
@@ -11209,7 +11269,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x11takeovers_pending\x18\x82\x01 \x01(\bR\x10takeoversPending\x12>\n" +
 	"\vrevocations\x18\x83\x01 \x01(\v2\x1b.ashlar.meta.v1.RevocationsR\vrevocations\x12.\n" +
 	"\x12revocations_wanted\x18\x84\x01 \x01(\bR\x11revocationsWanted\x12\x18\n" +
-	"\aunpaced\x18< \x03(\x04R\aunpaced\">\n" +
+	"\aunpaced\x18< \x03(\x04R\aunpaced\x12J\n" +
+	"\x0ereserved_space\x18\xb4\x01 \x01(\v2\".ashlar.meta.v1.ReservedSpaceOrderR\rreservedSpace\">\n" +
 	"\x12ChunkserverAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"\xff\x03\n" +
@@ -11431,7 +11492,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bPeerRole\x12\x19\n" +
 	"\x15PEER_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPEER_ROLE_VOTER\x10\x01\x12\x15\n" +
-	"\x11PEER_ROLE_LEARNER\x10\x022\xf5G\n" +
+	"\x11PEER_ROLE_LEARNER\x10\x022\xc4H\n" +
 	"\x05Admin\x12K\n" +
 	"\fCreateVolume\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vListVolumes\x12\".ashlar.meta.v1.ListVolumesRequest\x1a .ashlar.meta.v1.ListVolumesReply\x12G\n" +
@@ -11441,7 +11502,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\fDeleteVolume\x12#.ashlar.meta.v1.DeleteVolumeRequest\x1a!.ashlar.meta.v1.DeleteVolumeReply\x12O\n" +
 	"\x0eUndeleteVolume\x12%.ashlar.meta.v1.UndeleteVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12K\n" +
 	"\fRenameVolume\x12#.ashlar.meta.v1.RenameVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12I\n" +
-	"\vLimitVolume\x12\".ashlar.meta.v1.LimitVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12I\n" +
+	"\vLimitVolume\x12\".ashlar.meta.v1.LimitVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12M\n" +
+	"\rReserveVolume\x12$.ashlar.meta.v1.ReserveVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12I\n" +
 	"\vLabelVolume\x12\".ashlar.meta.v1.LabelVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12K\n" +
 	"\fAcceptVolume\x12#.ashlar.meta.v1.AcceptVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12h\n" +
 	"\x15ShowVolumeReservation\x12,.ashlar.meta.v1.ShowVolumeReservationRequest\x1a!.ashlar.meta.v1.ReservationStatus\x12t\n" +
@@ -11747,151 +11809,154 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*Figures)(nil),                       // 150: ashlar.meta.v1.Figures
 	(*Scrubbing)(nil),                     // 151: ashlar.meta.v1.Scrubbing
 	(*RevocationsReport)(nil),             // 152: ashlar.meta.v1.RevocationsReport
-	(*Revocations)(nil),                   // 153: ashlar.meta.v1.Revocations
-	(*Traffic)(nil),                       // 154: ashlar.meta.v1.Traffic
-	(*EndedLogin)(nil),                    // 155: ashlar.meta.v1.EndedLogin
-	(*VolumeReservations)(nil),            // 156: ashlar.meta.v1.VolumeReservations
-	(*LimitVolumeRequest)(nil),            // 157: ashlar.meta.v1.LimitVolumeRequest
-	(*LabelVolumeRequest)(nil),            // 158: ashlar.meta.v1.LabelVolumeRequest
-	(*ShowVolumeReservationRequest)(nil),  // 159: ashlar.meta.v1.ShowVolumeReservationRequest
-	(*ClearVolumeReservationRequest)(nil), // 160: ashlar.meta.v1.ClearVolumeReservationRequest
-	(*CreateSnapshotRequest)(nil),         // 161: ashlar.meta.v1.CreateSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 162: ashlar.meta.v1.ListSnapshotsRequest
-	(*ShowSnapshotRequest)(nil),           // 163: ashlar.meta.v1.ShowSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 164: ashlar.meta.v1.DeleteSnapshotRequest
-	(*SetScheduleRequest)(nil),            // 165: ashlar.meta.v1.SetScheduleRequest
-	(*ListSchedulesRequest)(nil),          // 166: ashlar.meta.v1.ListSchedulesRequest
-	(*DiffSnapshotsRequest)(nil),          // 167: ashlar.meta.v1.DiffSnapshotsRequest
-	(*ReadSnapshotRequest)(nil),           // 168: ashlar.meta.v1.ReadSnapshotRequest
-	(*CloneVolumeRequest)(nil),            // 169: ashlar.meta.v1.CloneVolumeRequest
-	(*FlattenVolumeRequest)(nil),          // 170: ashlar.meta.v1.FlattenVolumeRequest
-	(*MoveVolumeRequest)(nil),             // 171: ashlar.meta.v1.MoveVolumeRequest
-	(*RollbackVolumeRequest)(nil),         // 172: ashlar.meta.v1.RollbackVolumeRequest
-	(*WriteImportRequest)(nil),            // 173: ashlar.meta.v1.WriteImportRequest
-	(*FinishImportRequest)(nil),           // 174: ashlar.meta.v1.FinishImportRequest
-	(*OpenTransferRequest)(nil),           // 175: ashlar.meta.v1.OpenTransferRequest
-	(*AddRepositoryRequest)(nil),          // 176: ashlar.meta.v1.AddRepositoryRequest
-	(*UpdateRepositoryRequest)(nil),       // 177: ashlar.meta.v1.UpdateRepositoryRequest
-	(*ListRepositoriesRequest)(nil),       // 178: ashlar.meta.v1.ListRepositoriesRequest
-	(*RemoveRepositoryRequest)(nil),       // 179: ashlar.meta.v1.RemoveRepositoryRequest
-	(*ListWorkersRequest)(nil),            // 180: ashlar.meta.v1.ListWorkersRequest
-	(*ListJobsRequest)(nil),               // 181: ashlar.meta.v1.ListJobsRequest
-	(*ShowJobRequest)(nil),                // 182: ashlar.meta.v1.ShowJobRequest
-	(*CancelJobRequest)(nil),              // 183: ashlar.meta.v1.CancelJobRequest
-	(*CreateBackupRequest)(nil),           // 184: ashlar.meta.v1.CreateBackupRequest
-	(*ListBackupsRequest)(nil),            // 185: ashlar.meta.v1.ListBackupsRequest
-	(*ShowBackupRequest)(nil),             // 186: ashlar.meta.v1.ShowBackupRequest
-	(*VerifyBackupRequest)(nil),           // 187: ashlar.meta.v1.VerifyBackupRequest
-	(*DeleteBackupRequest)(nil),           // 188: ashlar.meta.v1.DeleteBackupRequest
-	(*PruneRepositoryRequest)(nil),        // 189: ashlar.meta.v1.PruneRepositoryRequest
-	(*RestoreBackupRequest)(nil),          // 190: ashlar.meta.v1.RestoreBackupRequest
-	(*CreateStandbyRequest)(nil),          // 191: ashlar.meta.v1.CreateStandbyRequest
-	(*ListStandbysRequest)(nil),           // 192: ashlar.meta.v1.ListStandbysRequest
-	(*TestStandbyRequest)(nil),            // 193: ashlar.meta.v1.TestStandbyRequest
-	(*PromoteStandbyRequest)(nil),         // 194: ashlar.meta.v1.PromoteStandbyRequest
-	(*DeleteStandbyRequest)(nil),          // 195: ashlar.meta.v1.DeleteStandbyRequest
-	(*RecoverClusterRequest)(nil),         // 196: ashlar.meta.v1.RecoverClusterRequest
-	(*BindVolumeRequest)(nil),             // 197: ashlar.meta.v1.BindVolumeRequest
-	(*UnbindVolumeRequest)(nil),           // 198: ashlar.meta.v1.UnbindVolumeRequest
-	(*ClusterSpaceRequest)(nil),           // 199: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),            // 200: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),              // 201: ashlar.meta.v1.ListTasksRequest
-	(*ListEventsRequest)(nil),             // 202: ashlar.meta.v1.ListEventsRequest
-	(*ListIncidentsRequest)(nil),          // 203: ashlar.meta.v1.ListIncidentsRequest
-	(*AddChannelRequest)(nil),             // 204: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),           // 205: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),          // 206: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),            // 207: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),              // 208: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),               // 209: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),             // 210: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),                // 211: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),             // 212: ashlar.meta.v1.DeletePoolRequest
-	(*ListDisksRequest)(nil),              // 213: ashlar.meta.v1.ListDisksRequest
-	(*AddDiskRequest)(nil),                // 214: ashlar.meta.v1.AddDiskRequest
-	(*RemoveDiskRequest)(nil),             // 215: ashlar.meta.v1.RemoveDiskRequest
-	(*PlanSalvageRequest)(nil),            // 216: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),                // 217: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),       // 218: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),              // 219: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),         // 220: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),           // 221: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),        // 222: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),            // 223: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),           // 224: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),           // 225: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),          // 226: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),          // 227: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),           // 228: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),            // 229: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),                // 230: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),       // 231: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),             // 232: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),           // 233: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),           // 234: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),              // 235: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),            // 236: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),             // 237: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),        // 238: ashlar.meta.v1.ResolveTransferRequest
-	(*ClearVolumeReservationReply)(nil),   // 239: ashlar.meta.v1.ClearVolumeReservationReply
-	(*CreateSnapshotReply)(nil),           // 240: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),            // 241: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                      // 242: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),           // 243: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),            // 244: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),            // 245: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),             // 246: ashlar.meta.v1.ReadSnapshotReply
-	(*MoveVolumeReply)(nil),               // 247: ashlar.meta.v1.MoveVolumeReply
-	(*WriteImportReply)(nil),              // 248: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),             // 249: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                    // 250: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),         // 251: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),         // 252: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),              // 253: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),                 // 254: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                           // 255: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),              // 256: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),               // 257: ashlar.meta.v1.ShowBackupReply
-	(*Standby)(nil),                       // 258: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),             // 259: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),              // 260: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),           // 261: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),            // 262: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),           // 263: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),               // 264: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),             // 265: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),             // 266: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),              // 267: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),                // 268: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),               // 269: ashlar.meta.v1.ListEventsReply
-	(*ListIncidentsReply)(nil),            // 270: ashlar.meta.v1.ListIncidentsReply
-	(*Channel)(nil),                       // 271: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),             // 272: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),            // 273: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),              // 274: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),                // 275: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                          // 276: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),               // 277: ashlar.meta.v1.DeletePoolReply
-	(*ListDisksReply)(nil),                // 278: ashlar.meta.v1.ListDisksReply
-	(*AddDiskReply)(nil),                  // 279: ashlar.meta.v1.AddDiskReply
-	(*Disk)(nil),                          // 280: ashlar.meta.v1.Disk
-	(*SalvagePlan)(nil),                   // 281: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),         // 282: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),                // 283: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),           // 284: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),             // 285: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),          // 286: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                   // 287: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),             // 288: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),              // 289: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                  // 290: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),               // 291: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),             // 292: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),             // 293: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),                // 294: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),              // 295: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),               // 296: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),          // 297: ashlar.meta.v1.ResolveTransferReply
+	(*ReservedSpaceReport)(nil),           // 153: ashlar.meta.v1.ReservedSpaceReport
+	(*Revocations)(nil),                   // 154: ashlar.meta.v1.Revocations
+	(*ReservedSpaceOrder)(nil),            // 155: ashlar.meta.v1.ReservedSpaceOrder
+	(*Traffic)(nil),                       // 156: ashlar.meta.v1.Traffic
+	(*EndedLogin)(nil),                    // 157: ashlar.meta.v1.EndedLogin
+	(*VolumeReservations)(nil),            // 158: ashlar.meta.v1.VolumeReservations
+	(*LimitVolumeRequest)(nil),            // 159: ashlar.meta.v1.LimitVolumeRequest
+	(*ReserveVolumeRequest)(nil),          // 160: ashlar.meta.v1.ReserveVolumeRequest
+	(*LabelVolumeRequest)(nil),            // 161: ashlar.meta.v1.LabelVolumeRequest
+	(*ShowVolumeReservationRequest)(nil),  // 162: ashlar.meta.v1.ShowVolumeReservationRequest
+	(*ClearVolumeReservationRequest)(nil), // 163: ashlar.meta.v1.ClearVolumeReservationRequest
+	(*CreateSnapshotRequest)(nil),         // 164: ashlar.meta.v1.CreateSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 165: ashlar.meta.v1.ListSnapshotsRequest
+	(*ShowSnapshotRequest)(nil),           // 166: ashlar.meta.v1.ShowSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 167: ashlar.meta.v1.DeleteSnapshotRequest
+	(*SetScheduleRequest)(nil),            // 168: ashlar.meta.v1.SetScheduleRequest
+	(*ListSchedulesRequest)(nil),          // 169: ashlar.meta.v1.ListSchedulesRequest
+	(*DiffSnapshotsRequest)(nil),          // 170: ashlar.meta.v1.DiffSnapshotsRequest
+	(*ReadSnapshotRequest)(nil),           // 171: ashlar.meta.v1.ReadSnapshotRequest
+	(*CloneVolumeRequest)(nil),            // 172: ashlar.meta.v1.CloneVolumeRequest
+	(*FlattenVolumeRequest)(nil),          // 173: ashlar.meta.v1.FlattenVolumeRequest
+	(*MoveVolumeRequest)(nil),             // 174: ashlar.meta.v1.MoveVolumeRequest
+	(*RollbackVolumeRequest)(nil),         // 175: ashlar.meta.v1.RollbackVolumeRequest
+	(*WriteImportRequest)(nil),            // 176: ashlar.meta.v1.WriteImportRequest
+	(*FinishImportRequest)(nil),           // 177: ashlar.meta.v1.FinishImportRequest
+	(*OpenTransferRequest)(nil),           // 178: ashlar.meta.v1.OpenTransferRequest
+	(*AddRepositoryRequest)(nil),          // 179: ashlar.meta.v1.AddRepositoryRequest
+	(*UpdateRepositoryRequest)(nil),       // 180: ashlar.meta.v1.UpdateRepositoryRequest
+	(*ListRepositoriesRequest)(nil),       // 181: ashlar.meta.v1.ListRepositoriesRequest
+	(*RemoveRepositoryRequest)(nil),       // 182: ashlar.meta.v1.RemoveRepositoryRequest
+	(*ListWorkersRequest)(nil),            // 183: ashlar.meta.v1.ListWorkersRequest
+	(*ListJobsRequest)(nil),               // 184: ashlar.meta.v1.ListJobsRequest
+	(*ShowJobRequest)(nil),                // 185: ashlar.meta.v1.ShowJobRequest
+	(*CancelJobRequest)(nil),              // 186: ashlar.meta.v1.CancelJobRequest
+	(*CreateBackupRequest)(nil),           // 187: ashlar.meta.v1.CreateBackupRequest
+	(*ListBackupsRequest)(nil),            // 188: ashlar.meta.v1.ListBackupsRequest
+	(*ShowBackupRequest)(nil),             // 189: ashlar.meta.v1.ShowBackupRequest
+	(*VerifyBackupRequest)(nil),           // 190: ashlar.meta.v1.VerifyBackupRequest
+	(*DeleteBackupRequest)(nil),           // 191: ashlar.meta.v1.DeleteBackupRequest
+	(*PruneRepositoryRequest)(nil),        // 192: ashlar.meta.v1.PruneRepositoryRequest
+	(*RestoreBackupRequest)(nil),          // 193: ashlar.meta.v1.RestoreBackupRequest
+	(*CreateStandbyRequest)(nil),          // 194: ashlar.meta.v1.CreateStandbyRequest
+	(*ListStandbysRequest)(nil),           // 195: ashlar.meta.v1.ListStandbysRequest
+	(*TestStandbyRequest)(nil),            // 196: ashlar.meta.v1.TestStandbyRequest
+	(*PromoteStandbyRequest)(nil),         // 197: ashlar.meta.v1.PromoteStandbyRequest
+	(*DeleteStandbyRequest)(nil),          // 198: ashlar.meta.v1.DeleteStandbyRequest
+	(*RecoverClusterRequest)(nil),         // 199: ashlar.meta.v1.RecoverClusterRequest
+	(*BindVolumeRequest)(nil),             // 200: ashlar.meta.v1.BindVolumeRequest
+	(*UnbindVolumeRequest)(nil),           // 201: ashlar.meta.v1.UnbindVolumeRequest
+	(*ClusterSpaceRequest)(nil),           // 202: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),            // 203: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),              // 204: ashlar.meta.v1.ListTasksRequest
+	(*ListEventsRequest)(nil),             // 205: ashlar.meta.v1.ListEventsRequest
+	(*ListIncidentsRequest)(nil),          // 206: ashlar.meta.v1.ListIncidentsRequest
+	(*AddChannelRequest)(nil),             // 207: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),           // 208: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),          // 209: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),            // 210: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),              // 211: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),               // 212: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),             // 213: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),                // 214: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),             // 215: ashlar.meta.v1.DeletePoolRequest
+	(*ListDisksRequest)(nil),              // 216: ashlar.meta.v1.ListDisksRequest
+	(*AddDiskRequest)(nil),                // 217: ashlar.meta.v1.AddDiskRequest
+	(*RemoveDiskRequest)(nil),             // 218: ashlar.meta.v1.RemoveDiskRequest
+	(*PlanSalvageRequest)(nil),            // 219: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),                // 220: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),       // 221: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),              // 222: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),         // 223: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),           // 224: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),        // 225: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),            // 226: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),           // 227: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),           // 228: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),          // 229: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),          // 230: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),           // 231: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),            // 232: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),                // 233: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),       // 234: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),             // 235: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),           // 236: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),           // 237: ashlar.meta.v1.ReportWorkerRequest
+	(*ClaimWorkRequest)(nil),              // 238: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),            // 239: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),             // 240: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),        // 241: ashlar.meta.v1.ResolveTransferRequest
+	(*ClearVolumeReservationReply)(nil),   // 242: ashlar.meta.v1.ClearVolumeReservationReply
+	(*CreateSnapshotReply)(nil),           // 243: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),            // 244: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                      // 245: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),           // 246: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),            // 247: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),            // 248: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),             // 249: ashlar.meta.v1.ReadSnapshotReply
+	(*MoveVolumeReply)(nil),               // 250: ashlar.meta.v1.MoveVolumeReply
+	(*WriteImportReply)(nil),              // 251: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),             // 252: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                    // 253: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),         // 254: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),         // 255: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),              // 256: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),                 // 257: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                           // 258: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),              // 259: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),               // 260: ashlar.meta.v1.ShowBackupReply
+	(*Standby)(nil),                       // 261: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),             // 262: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),              // 263: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),           // 264: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),            // 265: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),           // 266: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),               // 267: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),             // 268: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),             // 269: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),              // 270: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),                // 271: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),               // 272: ashlar.meta.v1.ListEventsReply
+	(*ListIncidentsReply)(nil),            // 273: ashlar.meta.v1.ListIncidentsReply
+	(*Channel)(nil),                       // 274: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),             // 275: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),            // 276: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),              // 277: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),                // 278: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                          // 279: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),               // 280: ashlar.meta.v1.DeletePoolReply
+	(*ListDisksReply)(nil),                // 281: ashlar.meta.v1.ListDisksReply
+	(*AddDiskReply)(nil),                  // 282: ashlar.meta.v1.AddDiskReply
+	(*Disk)(nil),                          // 283: ashlar.meta.v1.Disk
+	(*SalvagePlan)(nil),                   // 284: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),         // 285: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),                // 286: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),           // 287: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),             // 288: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),          // 289: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                   // 290: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),             // 291: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),              // 292: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                  // 293: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),               // 294: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),             // 295: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),             // 296: ashlar.meta.v1.ReportWorkerReply
+	(*ClaimWorkReply)(nil),                // 297: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),              // 298: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),               // 299: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),          // 300: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	125, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
@@ -11968,312 +12033,316 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	151, // 71: ashlar.meta.v1.ChunkserverHeartbeatRequest.scrub:type_name -> ashlar.meta.v1.Scrubbing
 	137, // 72: ashlar.meta.v1.ChunkserverHeartbeatRequest.location:type_name -> ashlar.meta.v1.DiskLocation
 	152, // 73: ashlar.meta.v1.ChunkserverHeartbeatRequest.revocations:type_name -> ashlar.meta.v1.RevocationsReport
-	42,  // 74: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
-	83,  // 75: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
-	82,  // 76: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	86,  // 77: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
-	85,  // 78: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
-	153, // 79: ashlar.meta.v1.ChunkserverHeartbeatReply.revocations:type_name -> ashlar.meta.v1.Revocations
-	90,  // 80: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
-	91,  // 81: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
-	93,  // 82: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
-	94,  // 83: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
-	95,  // 84: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
-	89,  // 85: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
-	87,  // 86: ashlar.meta.v1.Order.take_over:type_name -> ashlar.meta.v1.TakeOver
-	88,  // 87: ashlar.meta.v1.Order.confirm:type_name -> ashlar.meta.v1.ConfirmMembers
-	42,  // 88: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
-	92,  // 89: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
-	3,   // 90: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
-	82,  // 91: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
-	149, // 92: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
-	154, // 93: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
-	102, // 94: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
-	101, // 95: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
-	148, // 96: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
-	99,  // 97: ashlar.meta.v1.GatewayHeartbeatRequest.waits:type_name -> ashlar.meta.v1.Waits
-	100, // 98: ashlar.meta.v1.Waits.commands:type_name -> ashlar.meta.v1.WaitingCommand
-	104, // 99: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
-	67,  // 100: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
-	138, // 101: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
-	139, // 102: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
-	155, // 103: ashlar.meta.v1.ReportSessionsRequest.ended:type_name -> ashlar.meta.v1.EndedLogin
-	19,  // 104: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
-	6,   // 105: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
-	43,  // 106: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
-	85,  // 107: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
-	73,  // 108: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
-	156, // 109: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
-	110, // 110: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
-	109, // 111: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
-	115, // 112: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
-	115, // 113: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
-	115, // 114: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
-	9,   // 115: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	10,  // 116: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
-	12,  // 117: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
-	13,  // 118: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
-	16,  // 119: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
-	18,  // 120: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
-	15,  // 121: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
-	157, // 122: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
-	158, // 123: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
-	14,  // 124: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
-	159, // 125: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
-	160, // 126: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
-	161, // 127: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
-	162, // 128: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
-	163, // 129: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
-	164, // 130: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
-	165, // 131: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
-	166, // 132: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
-	167, // 133: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
-	168, // 134: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
-	169, // 135: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
-	170, // 136: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
-	171, // 137: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
-	172, // 138: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
-	9,   // 139: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
-	173, // 140: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
-	174, // 141: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
-	175, // 142: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
-	176, // 143: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
-	177, // 144: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
-	178, // 145: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
-	179, // 146: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
-	180, // 147: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
-	181, // 148: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
-	182, // 149: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
-	183, // 150: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
-	184, // 151: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
-	185, // 152: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
-	186, // 153: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
-	187, // 154: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
-	188, // 155: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
-	189, // 156: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
-	190, // 157: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
-	191, // 158: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
-	192, // 159: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
-	193, // 160: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
-	194, // 161: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
-	195, // 162: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
-	196, // 163: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
-	197, // 164: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
-	198, // 165: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
-	23,  // 166: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	24,  // 167: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	26,  // 168: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	27,  // 169: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	29,  // 170: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	30,  // 171: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
-	31,  // 172: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	32,  // 173: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	33,  // 174: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
-	35,  // 175: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
-	37,  // 176: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	38,  // 177: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	65,  // 178: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	69,  // 179: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	199, // 180: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	200, // 181: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	201, // 182: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	202, // 183: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	203, // 184: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
-	204, // 185: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	205, // 186: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	206, // 187: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	207, // 188: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	208, // 189: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	209, // 190: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	210, // 191: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	211, // 192: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	212, // 193: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	47,  // 194: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	49,  // 195: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	52,  // 196: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	213, // 197: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
-	214, // 198: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
-	215, // 199: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
-	53,  // 200: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	216, // 201: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	217, // 202: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	55,  // 203: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	57,  // 204: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	218, // 205: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	219, // 206: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	220, // 207: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	221, // 208: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	222, // 209: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	61,  // 210: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	63,  // 211: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	64,  // 212: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	59,  // 213: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	74,  // 214: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	75,  // 215: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	75,  // 216: ashlar.meta.v1.Admin.FinishOfflineUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	223, // 217: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	224, // 218: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	225, // 219: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	226, // 220: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	227, // 221: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	228, // 222: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	116, // 223: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	118, // 224: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	78,  // 225: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	80,  // 226: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	96,  // 227: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	96,  // 228: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	98,  // 229: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	105, // 230: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	229, // 231: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	107, // 232: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	111, // 233: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	113, // 234: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	230, // 235: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	231, // 236: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	232, // 237: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	233, // 238: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	120, // 239: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	234, // 240: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	235, // 241: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	236, // 242: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	237, // 243: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	238, // 244: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	6,   // 245: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	11,  // 246: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	6,   // 247: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 248: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	17,  // 249: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	6,   // 250: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 251: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 252: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 253: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 254: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	134, // 255: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
-	239, // 256: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
-	240, // 257: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	241, // 258: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	242, // 259: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	243, // 260: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	244, // 261: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	244, // 262: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	245, // 263: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	246, // 264: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	6,   // 265: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 266: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	247, // 267: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
-	6,   // 268: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 269: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	248, // 270: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	6,   // 271: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	249, // 272: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	250, // 273: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	250, // 274: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	251, // 275: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	252, // 276: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	253, // 277: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	254, // 278: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	255, // 279: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	255, // 280: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	255, // 281: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	256, // 282: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	257, // 283: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	255, // 284: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	255, // 285: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	255, // 286: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	255, // 287: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	258, // 288: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	259, // 289: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	260, // 290: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	261, // 291: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	262, // 292: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	263, // 293: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	264, // 294: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	265, // 295: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	19,  // 296: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	25,  // 297: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	19,  // 298: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	28,  // 299: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	19,  // 300: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 301: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
-	19,  // 302: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 303: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 304: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
-	36,  // 305: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
-	19,  // 306: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 307: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	66,  // 308: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	70,  // 309: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	266, // 310: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	267, // 311: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	268, // 312: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	269, // 313: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	270, // 314: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
-	271, // 315: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	272, // 316: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	273, // 317: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	274, // 318: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	275, // 319: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	276, // 320: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	276, // 321: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	276, // 322: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	277, // 323: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	48,  // 324: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	50,  // 325: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	39,  // 326: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	278, // 327: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
-	279, // 328: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
-	280, // 329: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
-	54,  // 330: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	281, // 331: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	281, // 332: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	56,  // 333: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	58,  // 334: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	282, // 335: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	283, // 336: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	284, // 337: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	285, // 338: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	286, // 339: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	62,  // 340: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	43,  // 341: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	43,  // 342: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	60,  // 343: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	76,  // 344: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	76,  // 345: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	76,  // 346: ashlar.meta.v1.Admin.FinishOfflineUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	287, // 347: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	146, // 348: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 349: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 350: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 351: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	288, // 352: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	117, // 353: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	119, // 354: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	79,  // 355: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	84,  // 356: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	97,  // 357: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	97,  // 358: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	103, // 359: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	106, // 360: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	289, // 361: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	108, // 362: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	112, // 363: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	114, // 364: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	290, // 365: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	156, // 366: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	291, // 367: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	292, // 368: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	121, // 369: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	293, // 370: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	294, // 371: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	295, // 372: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	296, // 373: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	297, // 374: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	245, // [245:375] is the sub-list for method output_type
-	115, // [115:245] is the sub-list for method input_type
-	115, // [115:115] is the sub-list for extension type_name
-	115, // [115:115] is the sub-list for extension extendee
-	0,   // [0:115] is the sub-list for field type_name
+	153, // 74: ashlar.meta.v1.ChunkserverHeartbeatRequest.reserved_space:type_name -> ashlar.meta.v1.ReservedSpaceReport
+	42,  // 75: ashlar.meta.v1.CopysetReport.peers:type_name -> ashlar.meta.v1.Peer
+	83,  // 76: ashlar.meta.v1.CopysetReport.usage:type_name -> ashlar.meta.v1.VolumeUsage
+	82,  // 77: ashlar.meta.v1.CopysetReport.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	86,  // 78: ashlar.meta.v1.ChunkserverHeartbeatReply.orders:type_name -> ashlar.meta.v1.Order
+	85,  // 79: ashlar.meta.v1.ChunkserverHeartbeatReply.addresses:type_name -> ashlar.meta.v1.ChunkserverAddress
+	154, // 80: ashlar.meta.v1.ChunkserverHeartbeatReply.revocations:type_name -> ashlar.meta.v1.Revocations
+	155, // 81: ashlar.meta.v1.ChunkserverHeartbeatReply.reserved_space:type_name -> ashlar.meta.v1.ReservedSpaceOrder
+	90,  // 82: ashlar.meta.v1.Order.create:type_name -> ashlar.meta.v1.CreatePeer
+	91,  // 83: ashlar.meta.v1.Order.change:type_name -> ashlar.meta.v1.ChangeMembers
+	93,  // 84: ashlar.meta.v1.Order.remove:type_name -> ashlar.meta.v1.RemoveReplica
+	94,  // 85: ashlar.meta.v1.Order.transfer:type_name -> ashlar.meta.v1.TransferLeader
+	95,  // 86: ashlar.meta.v1.Order.distrust:type_name -> ashlar.meta.v1.DistrustReplica
+	89,  // 87: ashlar.meta.v1.Order.salvage:type_name -> ashlar.meta.v1.SalvageCopyset
+	87,  // 88: ashlar.meta.v1.Order.take_over:type_name -> ashlar.meta.v1.TakeOver
+	88,  // 89: ashlar.meta.v1.Order.confirm:type_name -> ashlar.meta.v1.ConfirmMembers
+	42,  // 90: ashlar.meta.v1.CreatePeer.peers:type_name -> ashlar.meta.v1.Peer
+	92,  // 91: ashlar.meta.v1.ChangeMembers.changes:type_name -> ashlar.meta.v1.MemberChange
+	3,   // 92: ashlar.meta.v1.MemberChange.kind:type_name -> ashlar.meta.v1.MemberChange.Kind
+	82,  // 93: ashlar.meta.v1.DistrustReplica.digest:type_name -> ashlar.meta.v1.ReplicaDigest
+	149, // 94: ashlar.meta.v1.GatewayHeartbeatRequest.links:type_name -> ashlar.meta.v1.Links
+	156, // 95: ashlar.meta.v1.GatewayHeartbeatRequest.traffic:type_name -> ashlar.meta.v1.Traffic
+	102, // 96: ashlar.meta.v1.GatewayHeartbeatRequest.refused:type_name -> ashlar.meta.v1.Refused
+	101, // 97: ashlar.meta.v1.GatewayHeartbeatRequest.name_conflicts:type_name -> ashlar.meta.v1.NameConflict
+	148, // 98: ashlar.meta.v1.GatewayHeartbeatRequest.down_portals:type_name -> ashlar.meta.v1.DownPortal
+	99,  // 99: ashlar.meta.v1.GatewayHeartbeatRequest.waits:type_name -> ashlar.meta.v1.Waits
+	100, // 100: ashlar.meta.v1.Waits.commands:type_name -> ashlar.meta.v1.WaitingCommand
+	104, // 101: ashlar.meta.v1.GatewayHeartbeatReply.space:type_name -> ashlar.meta.v1.VolumeSpace
+	67,  // 102: ashlar.meta.v1.ReportSessionsRequest.sessions:type_name -> ashlar.meta.v1.Session
+	138, // 103: ashlar.meta.v1.ReportSessionsRequest.timed_out:type_name -> ashlar.meta.v1.LostPath
+	139, // 104: ashlar.meta.v1.ReportSessionsRequest.refused_logins:type_name -> ashlar.meta.v1.RefusedLogin
+	157, // 105: ashlar.meta.v1.ReportSessionsRequest.ended:type_name -> ashlar.meta.v1.EndedLogin
+	19,  // 106: ashlar.meta.v1.Exports.targets:type_name -> ashlar.meta.v1.Target
+	6,   // 107: ashlar.meta.v1.Exports.volumes:type_name -> ashlar.meta.v1.Volume
+	43,  // 108: ashlar.meta.v1.Exports.copysets:type_name -> ashlar.meta.v1.Copyset
+	85,  // 109: ashlar.meta.v1.Exports.chunkservers:type_name -> ashlar.meta.v1.ChunkserverAddress
+	73,  // 110: ashlar.meta.v1.Exports.gateways:type_name -> ashlar.meta.v1.Gateway
+	158, // 111: ashlar.meta.v1.Exports.reservations:type_name -> ashlar.meta.v1.VolumeReservations
+	110, // 112: ashlar.meta.v1.Exports.gone:type_name -> ashlar.meta.v1.ExportsGone
+	109, // 113: ashlar.meta.v1.Exports.host_paths:type_name -> ashlar.meta.v1.HostPaths
+	115, // 114: ashlar.meta.v1.BackupReply.file:type_name -> ashlar.meta.v1.BackupFile
+	115, // 115: ashlar.meta.v1.RestoreReply.file:type_name -> ashlar.meta.v1.BackupFile
+	115, // 116: ashlar.meta.v1.FetchRecordsReply.file:type_name -> ashlar.meta.v1.BackupFile
+	9,   // 117: ashlar.meta.v1.Admin.CreateVolume:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	10,  // 118: ashlar.meta.v1.Admin.ListVolumes:input_type -> ashlar.meta.v1.ListVolumesRequest
+	12,  // 119: ashlar.meta.v1.Admin.ShowVolume:input_type -> ashlar.meta.v1.ShowVolumeRequest
+	13,  // 120: ashlar.meta.v1.Admin.ResizeVolume:input_type -> ashlar.meta.v1.ResizeVolumeRequest
+	16,  // 121: ashlar.meta.v1.Admin.DeleteVolume:input_type -> ashlar.meta.v1.DeleteVolumeRequest
+	18,  // 122: ashlar.meta.v1.Admin.UndeleteVolume:input_type -> ashlar.meta.v1.UndeleteVolumeRequest
+	15,  // 123: ashlar.meta.v1.Admin.RenameVolume:input_type -> ashlar.meta.v1.RenameVolumeRequest
+	159, // 124: ashlar.meta.v1.Admin.LimitVolume:input_type -> ashlar.meta.v1.LimitVolumeRequest
+	160, // 125: ashlar.meta.v1.Admin.ReserveVolume:input_type -> ashlar.meta.v1.ReserveVolumeRequest
+	161, // 126: ashlar.meta.v1.Admin.LabelVolume:input_type -> ashlar.meta.v1.LabelVolumeRequest
+	14,  // 127: ashlar.meta.v1.Admin.AcceptVolume:input_type -> ashlar.meta.v1.AcceptVolumeRequest
+	162, // 128: ashlar.meta.v1.Admin.ShowVolumeReservation:input_type -> ashlar.meta.v1.ShowVolumeReservationRequest
+	163, // 129: ashlar.meta.v1.Admin.ClearVolumeReservation:input_type -> ashlar.meta.v1.ClearVolumeReservationRequest
+	164, // 130: ashlar.meta.v1.Admin.CreateSnapshot:input_type -> ashlar.meta.v1.CreateSnapshotRequest
+	165, // 131: ashlar.meta.v1.Admin.ListSnapshots:input_type -> ashlar.meta.v1.ListSnapshotsRequest
+	166, // 132: ashlar.meta.v1.Admin.ShowSnapshot:input_type -> ashlar.meta.v1.ShowSnapshotRequest
+	167, // 133: ashlar.meta.v1.Admin.DeleteSnapshot:input_type -> ashlar.meta.v1.DeleteSnapshotRequest
+	168, // 134: ashlar.meta.v1.Admin.SetSchedule:input_type -> ashlar.meta.v1.SetScheduleRequest
+	169, // 135: ashlar.meta.v1.Admin.ListSchedules:input_type -> ashlar.meta.v1.ListSchedulesRequest
+	170, // 136: ashlar.meta.v1.Admin.DiffSnapshots:input_type -> ashlar.meta.v1.DiffSnapshotsRequest
+	171, // 137: ashlar.meta.v1.Admin.ReadSnapshot:input_type -> ashlar.meta.v1.ReadSnapshotRequest
+	172, // 138: ashlar.meta.v1.Admin.CloneVolume:input_type -> ashlar.meta.v1.CloneVolumeRequest
+	173, // 139: ashlar.meta.v1.Admin.FlattenVolume:input_type -> ashlar.meta.v1.FlattenVolumeRequest
+	174, // 140: ashlar.meta.v1.Admin.MoveVolume:input_type -> ashlar.meta.v1.MoveVolumeRequest
+	175, // 141: ashlar.meta.v1.Admin.RollbackVolume:input_type -> ashlar.meta.v1.RollbackVolumeRequest
+	9,   // 142: ashlar.meta.v1.Admin.BeginImport:input_type -> ashlar.meta.v1.CreateVolumeRequest
+	176, // 143: ashlar.meta.v1.Admin.WriteImport:input_type -> ashlar.meta.v1.WriteImportRequest
+	177, // 144: ashlar.meta.v1.Admin.FinishImport:input_type -> ashlar.meta.v1.FinishImportRequest
+	178, // 145: ashlar.meta.v1.Admin.OpenTransfer:input_type -> ashlar.meta.v1.OpenTransferRequest
+	179, // 146: ashlar.meta.v1.Admin.AddRepository:input_type -> ashlar.meta.v1.AddRepositoryRequest
+	180, // 147: ashlar.meta.v1.Admin.UpdateRepository:input_type -> ashlar.meta.v1.UpdateRepositoryRequest
+	181, // 148: ashlar.meta.v1.Admin.ListRepositories:input_type -> ashlar.meta.v1.ListRepositoriesRequest
+	182, // 149: ashlar.meta.v1.Admin.RemoveRepository:input_type -> ashlar.meta.v1.RemoveRepositoryRequest
+	183, // 150: ashlar.meta.v1.Admin.ListWorkers:input_type -> ashlar.meta.v1.ListWorkersRequest
+	184, // 151: ashlar.meta.v1.Admin.ListJobs:input_type -> ashlar.meta.v1.ListJobsRequest
+	185, // 152: ashlar.meta.v1.Admin.ShowJob:input_type -> ashlar.meta.v1.ShowJobRequest
+	186, // 153: ashlar.meta.v1.Admin.CancelJob:input_type -> ashlar.meta.v1.CancelJobRequest
+	187, // 154: ashlar.meta.v1.Admin.CreateBackup:input_type -> ashlar.meta.v1.CreateBackupRequest
+	188, // 155: ashlar.meta.v1.Admin.ListBackups:input_type -> ashlar.meta.v1.ListBackupsRequest
+	189, // 156: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
+	190, // 157: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
+	191, // 158: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
+	192, // 159: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
+	193, // 160: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
+	194, // 161: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
+	195, // 162: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
+	196, // 163: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
+	197, // 164: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
+	198, // 165: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
+	199, // 166: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
+	200, // 167: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
+	201, // 168: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
+	23,  // 169: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	24,  // 170: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	26,  // 171: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	27,  // 172: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	29,  // 173: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	30,  // 174: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
+	31,  // 175: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	32,  // 176: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	33,  // 177: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
+	35,  // 178: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
+	37,  // 179: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	38,  // 180: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	65,  // 181: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	69,  // 182: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	202, // 183: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	203, // 184: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	204, // 185: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	205, // 186: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
+	206, // 187: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
+	207, // 188: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	208, // 189: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	209, // 190: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	210, // 191: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	211, // 192: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	212, // 193: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	213, // 194: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	214, // 195: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	215, // 196: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	47,  // 197: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	49,  // 198: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	52,  // 199: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	216, // 200: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
+	217, // 201: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
+	218, // 202: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
+	53,  // 203: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	219, // 204: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	220, // 205: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	55,  // 206: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	57,  // 207: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	221, // 208: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	222, // 209: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	223, // 210: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	224, // 211: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	225, // 212: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	61,  // 213: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	63,  // 214: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	64,  // 215: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	59,  // 216: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	74,  // 217: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	75,  // 218: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	75,  // 219: ashlar.meta.v1.Admin.FinishOfflineUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	226, // 220: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	227, // 221: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	228, // 222: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	229, // 223: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	230, // 224: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	231, // 225: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	116, // 226: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	118, // 227: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	78,  // 228: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	80,  // 229: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	96,  // 230: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	96,  // 231: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	98,  // 232: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	105, // 233: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	232, // 234: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	107, // 235: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	111, // 236: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	113, // 237: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	233, // 238: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	234, // 239: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	235, // 240: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	236, // 241: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	120, // 242: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	237, // 243: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	238, // 244: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	239, // 245: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	240, // 246: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	241, // 247: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	6,   // 248: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	11,  // 249: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	6,   // 250: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 251: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	17,  // 252: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	6,   // 253: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 254: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 255: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 256: ashlar.meta.v1.Admin.ReserveVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 257: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 258: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	134, // 259: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
+	242, // 260: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
+	243, // 261: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	244, // 262: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	245, // 263: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	246, // 264: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	247, // 265: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	247, // 266: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	248, // 267: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	249, // 268: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	6,   // 269: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 270: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	250, // 271: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
+	6,   // 272: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 273: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	251, // 274: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	6,   // 275: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	252, // 276: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	253, // 277: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	253, // 278: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	254, // 279: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	255, // 280: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	256, // 281: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	257, // 282: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	258, // 283: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	258, // 284: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	258, // 285: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	259, // 286: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	260, // 287: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	258, // 288: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	258, // 289: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	258, // 290: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	258, // 291: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	261, // 292: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	262, // 293: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	263, // 294: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	264, // 295: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	265, // 296: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	266, // 297: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	267, // 298: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	268, // 299: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	19,  // 300: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	25,  // 301: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	19,  // 302: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	28,  // 303: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	19,  // 304: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 305: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
+	19,  // 306: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 307: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 308: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
+	36,  // 309: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
+	19,  // 310: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 311: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	66,  // 312: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	70,  // 313: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	269, // 314: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	270, // 315: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	271, // 316: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	272, // 317: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	273, // 318: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
+	274, // 319: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	275, // 320: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	276, // 321: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	277, // 322: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	278, // 323: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	279, // 324: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	279, // 325: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	279, // 326: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	280, // 327: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	48,  // 328: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	50,  // 329: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	39,  // 330: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	281, // 331: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
+	282, // 332: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
+	283, // 333: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
+	54,  // 334: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	284, // 335: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	284, // 336: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	56,  // 337: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	58,  // 338: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	285, // 339: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	286, // 340: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	287, // 341: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	288, // 342: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	289, // 343: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	62,  // 344: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	43,  // 345: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	43,  // 346: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	60,  // 347: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	76,  // 348: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	76,  // 349: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	76,  // 350: ashlar.meta.v1.Admin.FinishOfflineUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	290, // 351: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	146, // 352: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 353: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 354: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 355: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	291, // 356: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	117, // 357: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	119, // 358: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	79,  // 359: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	84,  // 360: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	97,  // 361: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	97,  // 362: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	103, // 363: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	106, // 364: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	292, // 365: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	108, // 366: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	112, // 367: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	114, // 368: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	293, // 369: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	158, // 370: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	294, // 371: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	295, // 372: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	121, // 373: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	296, // 374: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	297, // 375: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	298, // 376: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	299, // 377: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	300, // 378: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	248, // [248:379] is the sub-list for method output_type
+	117, // [117:248] is the sub-list for method input_type
+	117, // [117:117] is the sub-list for extension type_name
+	117, // [117:117] is the sub-list for extension extendee
+	0,   // [0:117] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_meta_proto_init() }
@@ -12302,6 +12371,7 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_report_proto_init()
 	file_api_meta_v1_repository_proto_init()
 	file_api_meta_v1_reservation_proto_init()
+	file_api_meta_v1_reserved_space_proto_init()
 	file_api_meta_v1_revocation_proto_init()
 	file_api_meta_v1_salvage_proto_init()
 	file_api_meta_v1_snapshot_proto_init()
@@ -12313,6 +12383,7 @@ func file_api_meta_v1_meta_proto_init() {
 	file_api_meta_v1_volume_reservation_proto_init()
 	file_api_meta_v1_watch_proto_init()
 	file_api_meta_v1_work_proto_init()
+	file_api_meta_v1_meta_proto_msgTypes[5].OneofWrappers = []any{}
 	file_api_meta_v1_meta_proto_msgTypes[9].OneofWrappers = []any{}
 	file_api_meta_v1_meta_proto_msgTypes[27].OneofWrappers = []any{}
 	file_api_meta_v1_meta_proto_msgTypes[28].OneofWrappers = []any{}

@@ -34,6 +34,7 @@ const (
 	Admin_UndeleteVolume_FullMethodName         = "/ashlar.meta.v1.Admin/UndeleteVolume"
 	Admin_RenameVolume_FullMethodName           = "/ashlar.meta.v1.Admin/RenameVolume"
 	Admin_LimitVolume_FullMethodName            = "/ashlar.meta.v1.Admin/LimitVolume"
+	Admin_ReserveVolume_FullMethodName          = "/ashlar.meta.v1.Admin/ReserveVolume"
 	Admin_LabelVolume_FullMethodName            = "/ashlar.meta.v1.Admin/LabelVolume"
 	Admin_AcceptVolume_FullMethodName           = "/ashlar.meta.v1.Admin/AcceptVolume"
 	Admin_ShowVolumeReservation_FullMethodName  = "/ashlar.meta.v1.Admin/ShowVolumeReservation"
@@ -205,6 +206,11 @@ type AdminClient interface {
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a value is out of range, if no field is
 	// present, or for a burst without a limit.
 	LimitVolume(ctx context.Context, in *LimitVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
+	// ReserveVolume starts or ends the reservation of a volume's space. It returns when the disks enforce it.
+	//
+	// Errors: NOT_FOUND if the volume does not exist. RESOURCE_EXHAUSTED if a disk lacks the space. FAILED_PRECONDITION while the
+	// volume moves, is being restored or is a standby volume, if its disks do not respond, or at feature level 8.
+	ReserveVolume(ctx context.Context, in *ReserveVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// LabelVolume sets and removes labels of a volume.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a key or value is invalid, or for too many
@@ -778,6 +784,16 @@ func (c *adminClient) LimitVolume(ctx context.Context, in *LimitVolumeRequest, o
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Volume)
 	err := c.cc.Invoke(ctx, Admin_LimitVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ReserveVolume(ctx context.Context, in *ReserveVolumeRequest, opts ...grpc.CallOption) (*Volume, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Volume)
+	err := c.cc.Invoke(ctx, Admin_ReserveVolume_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1883,6 +1899,11 @@ type AdminServer interface {
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a value is out of range, if no field is
 	// present, or for a burst without a limit.
 	LimitVolume(context.Context, *LimitVolumeRequest) (*Volume, error)
+	// ReserveVolume starts or ends the reservation of a volume's space. It returns when the disks enforce it.
+	//
+	// Errors: NOT_FOUND if the volume does not exist. RESOURCE_EXHAUSTED if a disk lacks the space. FAILED_PRECONDITION while the
+	// volume moves, is being restored or is a standby volume, if its disks do not respond, or at feature level 8.
+	ReserveVolume(context.Context, *ReserveVolumeRequest) (*Volume, error)
 	// LabelVolume sets and removes labels of a volume.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a key or value is invalid, or for too many
@@ -2406,6 +2427,9 @@ func (UnimplementedAdminServer) RenameVolume(context.Context, *RenameVolumeReque
 func (UnimplementedAdminServer) LimitVolume(context.Context, *LimitVolumeRequest) (*Volume, error) {
 	return nil, status.Error(codes.Unimplemented, "method LimitVolume not implemented")
 }
+func (UnimplementedAdminServer) ReserveVolume(context.Context, *ReserveVolumeRequest) (*Volume, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReserveVolume not implemented")
+}
 func (UnimplementedAdminServer) LabelVolume(context.Context, *LabelVolumeRequest) (*Volume, error) {
 	return nil, status.Error(codes.Unimplemented, "method LabelVolume not implemented")
 }
@@ -2873,6 +2897,24 @@ func _Admin_LimitVolume_Handler(srv interface{}, ctx context.Context, dec func(i
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServer).LimitVolume(ctx, req.(*LimitVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ReserveVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReserveVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ReserveVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ReserveVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ReserveVolume(ctx, req.(*ReserveVolumeRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -4733,6 +4775,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "LimitVolume",
 			Handler:    _Admin_LimitVolume_Handler,
+		},
+		{
+			MethodName: "ReserveVolume",
+			Handler:    _Admin_ReserveVolume_Handler,
 		},
 		{
 			MethodName: "LabelVolume",

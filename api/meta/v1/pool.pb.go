@@ -65,8 +65,10 @@ type Pool struct {
 	BackupSharePercent uint32 `protobuf:"varint,360,opt,name=backup_share_percent,json=backupSharePercent,proto3" json:"backup_share_percent,omitempty"`
 	// one_copy_since_unix_ms is the earliest time since which a copyset with two replicas has had only one that is current, or 0.
 	OneCopySinceUnixMs int64 `protobuf:"varint,900,opt,name=one_copy_since_unix_ms,json=oneCopySinceUnixMs,proto3" json:"one_copy_since_unix_ms,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// reserve_volumes means that new volumes and clones are reserved, unless their request says otherwise.
+	ReserveVolumes bool `protobuf:"varint,810,opt,name=reserve_volumes,json=reserveVolumes,proto3" json:"reserve_volumes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Pool) Reset() {
@@ -223,6 +225,13 @@ func (x *Pool) GetOneCopySinceUnixMs() int64 {
 		return x.OneCopySinceUnixMs
 	}
 	return 0
+}
+
+func (x *Pool) GetReserveVolumes() bool {
+	if x != nil {
+		return x.ReserveVolumes
+	}
+	return false
 }
 
 type ListPoolsRequest struct {
@@ -429,8 +438,10 @@ type SetPoolRequest struct {
 	// accept_one_copy allows volumes while the pool has several disks, but too few zones for more than one replica. It still
 	// grows towards replicas_goal.
 	AcceptOneCopy bool `protobuf:"varint,361,opt,name=accept_one_copy,json=acceptOneCopy,proto3" json:"accept_one_copy,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// reserve_volumes is as in Pool. If it is absent, the setting stays.
+	ReserveVolumes *bool `protobuf:"varint,810,opt,name=reserve_volumes,json=reserveVolumes,proto3,oneof" json:"reserve_volumes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SetPoolRequest) Reset() {
@@ -501,6 +512,13 @@ func (x *SetPoolRequest) GetBackupSharePercent() uint32 {
 func (x *SetPoolRequest) GetAcceptOneCopy() bool {
 	if x != nil {
 		return x.AcceptOneCopy
+	}
+	return false
+}
+
+func (x *SetPoolRequest) GetReserveVolumes() bool {
+	if x != nil && x.ReserveVolumes != nil {
+		return *x.ReserveVolumes
 	}
 	return false
 }
@@ -599,7 +617,7 @@ var File_api_meta_v1_pool_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_pool_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/pool.proto\x12\x0eashlar.meta.v1\"\xf5\x04\n" +
+	"\x16api/meta/v1/pool.proto\x12\x0eashlar.meta.v1\"\x9f\x05\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x1a\n" +
@@ -620,7 +638,8 @@ const file_api_meta_v1_pool_proto_rawDesc = "" +
 	"\rreplicas_goal\x18\xa0\x01 \x01(\rR\freplicasGoal\x12&\n" +
 	"\x0eusable_unknown\x18\xfa\x01 \x01(\bR\rusableUnknown\x121\n" +
 	"\x14backup_share_percent\x18\xe8\x02 \x01(\rR\x12backupSharePercent\x123\n" +
-	"\x16one_copy_since_unix_ms\x18\x84\a \x01(\x03R\x12oneCopySinceUnixMs\"\x12\n" +
+	"\x16one_copy_since_unix_ms\x18\x84\a \x01(\x03R\x12oneCopySinceUnixMs\x12(\n" +
+	"\x0freserve_volumes\x18\xaa\x06 \x01(\bR\x0ereserveVolumes\"\x12\n" +
 	"\x10ListPoolsRequest\"<\n" +
 	"\x0eListPoolsReply\x12*\n" +
 	"\x05pools\x18\x01 \x03(\v2\x14.ashlar.meta.v1.PoolR\x05pools\"%\n" +
@@ -629,17 +648,19 @@ const file_api_meta_v1_pool_proto_rawDesc = "" +
 	"\x11CreatePoolRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12%\n" +
-	"\x0eovercommit_max\x18\x03 \x01(\x01R\rovercommitMax\"\xa1\x02\n" +
+	"\x0eovercommit_max\x18\x03 \x01(\x01R\rovercommitMax\"\xe4\x02\n" +
 	"\x0eSetPoolRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\breplicas\x18\x02 \x01(\rH\x00R\breplicas\x88\x01\x01\x12*\n" +
 	"\x0eovercommit_max\x18\x03 \x01(\x01H\x01R\rovercommitMax\x88\x01\x01\x12\x14\n" +
 	"\x05force\x18\x04 \x01(\bR\x05force\x126\n" +
 	"\x14backup_share_percent\x18\xe8\x02 \x01(\rH\x02R\x12backupSharePercent\x88\x01\x01\x12'\n" +
-	"\x0faccept_one_copy\x18\xe9\x02 \x01(\bR\racceptOneCopyB\v\n" +
+	"\x0faccept_one_copy\x18\xe9\x02 \x01(\bR\racceptOneCopy\x12-\n" +
+	"\x0freserve_volumes\x18\xaa\x06 \x01(\bH\x03R\x0ereserveVolumes\x88\x01\x01B\v\n" +
 	"\t_replicasB\x11\n" +
 	"\x0f_overcommit_maxB\x17\n" +
-	"\x15_backup_share_percent\"=\n" +
+	"\x15_backup_share_percentB\x12\n" +
+	"\x10_reserve_volumes\"=\n" +
 	"\x11DeletePoolRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\"\x11\n" +

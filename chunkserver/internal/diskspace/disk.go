@@ -64,7 +64,7 @@ type Disk struct {
 	// accepted since a poll found no entry waiting.
 	end, overdraft atomic.Int64
 	polled         atomic.Int64 // the time of the last Poll
-	margin         atomic.Int64 // in bytes
+	margin, owed   atomic.Int64 // in bytes
 	// allowance is what growth may still take from the margin as of the last Poll, in bytes. allowanceEnd is the value of
 	// spent at which that may be used up.
 	allowance, allowanceEnd atomic.Int64
@@ -88,6 +88,9 @@ func (d *Disk) Verdict() Verdict { return Verdict(d.verdict.Load()) }
 
 // OverwriteVerdict returns the decision about overwrites, as of the last Poll.
 func (d *Disk) OverwriteVerdict() Verdict { return Verdict(d.overwriteVerdict.Load()) }
+
+// Owed returns Sample.Owed of the last Poll.
+func (d *Disk) Owed() int64 { return d.owed.Load() }
 
 // SetPurgePossible records whether the metaserver may free space by purging deleted volumes.
 func (d *Disk) SetPurgePossible(possible bool) { d.purge.Store(possible) }
@@ -145,7 +148,7 @@ func (d *Disk) marginReport(leaders int64) Margin {
 	spent := d.spent.Load()
 	margin := d.margin.Load()
 	free := d.end.Load() - spent
-	if margin == 0 || free >= 2*margin {
+	if margin == 0 || free-d.owed.Load() >= 2*margin {
 		return Margin{}
 	}
 	share := func(bytes int64) int64 { return (max(bytes, 0) + leaders - 1) / leaders }
@@ -166,6 +169,8 @@ type Sample struct {
 	// Unapplied is the space that entries may take when they are applied, in bytes. It includes Queued, and the payloads that
 	// are stored already: those count as PendingFree, although they may never become free.
 	Unapplied int64
+	// Owed is the free space that belongs to reserved volumes and to replicas that are being rebuilt, in bytes.
+	Owed int64
 	// Overdrawn is set if an entry that Overdraw has accepted may not be applied yet.
 	Overdrawn bool
 }
@@ -176,6 +181,11 @@ func (u *Sample) FreeBeyond(keep int64) int64 {
 	return u.Free - u.Reserve - u.Unapplied - keep + min(u.PendingFree, keep*2/3)
 }
 
+// Shortfall returns how many bytes the disk lacks for what it owes. The volumes' allowances alone cause none.
+func (u *Sample) Shortfall(margin int64) int64 {
+	return max(u.Owed+KeptFromCatchUps(margin)-(u.Free+u.PendingFree-u.Reserve), 0)
+}
+
 // Poll evaluates a disk on which margin bytes above the reserve must stay free. It returns the sample and whether space
 // is low. If reclaim is set, the caller should checkpoint everything and truncate the logs to a short tail. now may
 // have any origin. Poll is called a few times per second while there are writes or space is low.
@@ -183,11 +193,13 @@ func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sa
 	spent := d.spent.Load() // bytes written during the call count, whether they are in u or not
 	u = sample()
 	free := u.Free - u.Reserve
+	room := free - u.Owed // for growth
 	d.margin.Store(margin)
-	d.upto.Store(max(1, spent+free-u.Queued-margin))
+	d.upto.Store(max(1, spent+room-u.Queued-margin))
+	d.owed.Store(u.Owed)
 	d.end.Store(spent + free - u.Queued)
 	d.missedEnd.Store(spent + u.FreeBeyond(KeptFromCatchUps(margin)))
-	allowance := max(0, min(free+u.PendingFree-u.Queued, margin)-margin/growthFloor)
+	allowance := max(0, min(room+u.PendingFree-u.Queued, margin)-margin/growthFloor)
 	d.allowance.Store(allowance)
 	d.allowanceEnd.Store(spent + allowance)
 	gap := now - time.Duration(d.polled.Swap(int64(now)))
@@ -198,7 +210,7 @@ func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sa
 	if d.missed.Swap(false) && d.Verdict() != Full { // otherwise the disk was full before
 		d.catchUpUntil = now + WaitMax
 	}
-	verdict, reclaim := d.growth.poll(now, free-margin, u.PendingFree, d.wait(now < d.catchUpUntil))
+	verdict, reclaim := d.growth.poll(now, room-margin, u.PendingFree, d.wait(now < d.catchUpUntil))
 	d.verdict.Store(uint32(verdict))
 
 	left := free - margin/overwriteFloor - sharesInFlight // an empty share admits nothing

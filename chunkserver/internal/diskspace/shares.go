@@ -64,6 +64,8 @@ type Write struct {
 	// truth unless Exact is set.
 	Bytes, Growth int64
 	Exact         bool
+	// Reserved means that the disks keep space for the write, so its Growth is 0.
+	Reserved bool
 }
 
 // Shares holds the latest report of each chunkserver that sets a limit. The zero value is empty. It is safe for
@@ -173,9 +175,10 @@ func (s *Shares) Take(now time.Duration, m *copyset.Members, w *Write) (v Verdic
 	defer s.mu.Unlock()
 	limits := make([]*share, 0, copyset.PeersMax)
 	for _, voters := range [...][]uint64{m.Conf.GetVoters(), m.Conf.GetVotersOutgoing()} {
+		passesOver := w.Reserved && s.mostHaveSpace(m, voters)
 		for _, p := range voters {
 			x := s.mu.of[m.Chunkservers[layout.PeerID(p)]]
-			if x == nil || slices.Contains(limits, x) {
+			if x == nil || slices.Contains(limits, x) || passesOver && x.exhausted() {
 				continue
 			}
 			if x.Margin.used() && !w.Exact {
@@ -192,4 +195,18 @@ func (s *Shares) Take(now time.Duration, m *copyset.Members, w *Write) (v Verdic
 		}
 	}
 	return v, true
+}
+
+// exhausted reports whether the disk rejects even overwrites.
+func (x *share) exhausted() bool { return x.Margin.Verdict == Full && x.Margin.Overwrites <= 0 }
+
+// mostHaveSpace reports whether at most half of the voters' disks are exhausted. One of two can continue alone.
+func (s *Shares) mostHaveSpace(m *copyset.Members, voters []uint64) bool {
+	exhausted := 0
+	for _, p := range voters {
+		if x := s.mu.of[m.Chunkservers[layout.PeerID(p)]]; x != nil && x.exhausted() {
+			exhausted++
+		}
+	}
+	return 2*exhausted <= len(voters)
 }

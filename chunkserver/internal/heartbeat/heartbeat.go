@@ -19,6 +19,7 @@ import (
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/digest"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/diskwatch"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/multiraft"
+	"github.com/ashlar-storage/ashlar/chunkserver/internal/reservedspace"
 	"github.com/ashlar-storage/ashlar/chunkserver/internal/scrub"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -71,6 +72,8 @@ type Config struct {
 	Slow func(bool)
 	// PurgePossible receives whether the metaserver may free space on the disk by purging deleted volumes. It may be nil.
 	PurgePossible func(bool)
+	// Reserved keeps the space of reserved volumes. It may be nil.
+	Reserved *reservedspace.Ledger
 	// Unpaced receives the chunkservers for whose catch-up the hosts are not slowed. It may be nil.
 	Unpaced func(ids []uint64)
 	// Confirmed is called when a metaserver confirms a directory that was unconfirmed when the heartbeats began. It may
@@ -375,6 +378,7 @@ func (b *Beat) dispatch(r *metav1.ChunkserverHeartbeatReply) error {
 		return fmt.Errorf("chunkserver: rejected orders of election %d: already seen %d", a.revision, have)
 	}
 	b.exchangeRevocations(r)
+	b.cfg.takeReservedOrder(r.GetReservedSpace())
 	lost := b.refuse(r.GetLost())
 	if b.addresses.update(r) {
 		b.cfg.Addresses(b.addresses.current.all)

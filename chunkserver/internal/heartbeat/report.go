@@ -29,7 +29,7 @@ func (b *Beat) report() *metav1.ChunkserverHeartbeatRequest {
 		Capacity: uint64(max(d.Capacity, 0)), Used: uint64(max(d.Used, 0)), Disk: health(&d), Generation: b.id.Generation(),
 		Space: space(&d.Space), History: b.id.history.latest(), KeepsRecords: b.cfg.Records != nil,
 		Links: b.cfg.links(), Figures: figures(&d), Scrub: b.cfg.scrubbing(), Location: b.cfg.Location, AddressesSum: b.addresses.sum,
-		Leaving: b.leaving.Load(), Revocations: b.id.revocations.report(),
+		Leaving: b.leaving.Load(), Revocations: b.id.revocations.report(), ReservedSpace: b.cfg.reservedReport(),
 	}
 	r.Run, r.LogOrigin, r.LogPosition = b.id.origin.report()
 	r.LostKnown, r.LostSum = b.id.lost.confirm()
@@ -64,6 +64,7 @@ type cachedReport struct {
 	still   uint64
 	digest  *digest.Result
 	usage   bool // encoded has the usage
+	shared  map[layout.VolumeID]int64
 	encoded []byte
 }
 
@@ -77,14 +78,16 @@ func (b *Beat) copyset(g *multiraft.Report) (awake *metav1.CopysetReport, quiet 
 	if d != nil && d.Peer != g.Peer {
 		d = nil
 	}
-	usage := b.usages.due(g)
-	if m := b.cached[g.Copyset]; g.QuietPeriod != 0 && m.still == g.QuietPeriod && m.peer == g.Peer && m.digest == d && m.usage == usage {
+	shared := b.cfg.sharedBytes(g)
+	usage := b.usages.due(g, shared)
+	m := b.cached[g.Copyset]
+	if g.QuietPeriod != 0 && m.still == g.QuietPeriod && m.peer == g.Peer && m.digest == d && m.usage == usage && maps.Equal(m.shared, shared) {
 		return nil, m.encoded
 	}
 	c := copysetReport(g)
 	c.UsageKept = g.Leading && !usage
 	if usage {
-		c.Usage = volumeUsage(g)
+		c.Usage = volumeUsage(g, shared)
 	}
 	if d != nil {
 		c.Digest = &metav1.ReplicaDigest{Index: d.Index, Format: d.Format, Sum: d.Sum[:]}
@@ -97,7 +100,7 @@ func (b *Beat) copyset(g *multiraft.Report) (awake *metav1.CopysetReport, quiet 
 		return c, nil // the whole request fails, too
 	}
 	quiet = protowire.AppendBytes(protowire.AppendTag(nil, copysetsField, protowire.BytesType), text)
-	b.cached[g.Copyset] = cachedReport{g.Peer, g.QuietPeriod, d, usage, quiet}
+	b.cached[g.Copyset] = cachedReport{g.Peer, g.QuietPeriod, d, usage, shared, quiet}
 	return nil, quiet
 }
 

@@ -32,6 +32,8 @@ type reportedUsage struct {
 	still uint64
 	usage map[layout.VolumeID]int64
 	kept  map[layout.VolumeID]blockstore.Kept
+	// shared can change while the copyset is quiet, when a count ends.
+	shared map[layout.VolumeID]int64
 }
 
 // begin is called before the reports of a heartbeat.
@@ -44,7 +46,7 @@ func (u *usages) begin() {
 }
 
 // due reports whether the heartbeat should carry a copyset's usage.
-func (u *usages) due(g *multiraft.Report) bool {
+func (u *usages) due(g *multiraft.Report, shared map[layout.VolumeID]int64) bool {
 	if !g.Leading {
 		delete(u.reported, g.Copyset)
 		return false
@@ -52,11 +54,11 @@ func (u *usages) due(g *multiraft.Report) bool {
 	if u.forgets {
 		return true
 	}
-	now := reportedUsage{g.Peer, g.Term, g.QuietPeriod, g.Usage, g.Versions}
+	now := reportedUsage{g.Peer, g.Term, g.QuietPeriod, g.Usage, g.Versions, shared}
 	t, ok := u.reported[g.Copyset]
 	sameLeader := ok && t.peer == now.peer && t.term == now.term
 	stayedQuiet := t.still != 0 && t.still == now.still
-	if sameLeader && (stayedQuiet || (maps.Equal(t.usage, now.usage) && maps.Equal(t.kept, now.kept))) {
+	if sameLeader && maps.Equal(t.shared, shared) && (stayedQuiet || (maps.Equal(t.usage, now.usage) && maps.Equal(t.kept, now.kept))) {
 		return false
 	}
 	if u.room <= 0 {
@@ -80,7 +82,7 @@ func (u *usages) answered(r *metav1.ChunkserverHeartbeatReply) {
 }
 
 // volumeUsage returns the usage of the volumes with data or versions, by id.
-func volumeUsage(g *multiraft.Report) []*metav1.VolumeUsage {
+func volumeUsage(g *multiraft.Report, shared map[layout.VolumeID]int64) []*metav1.VolumeUsage {
 	ids := slices.AppendSeq(slices.Collect(maps.Keys(g.Usage)), maps.Keys(g.Versions))
 	slices.Sort(ids)
 	out := make([]*metav1.VolumeUsage, 0, len(g.Usage))
@@ -88,6 +90,7 @@ func volumeUsage(g *multiraft.Report) []*metav1.VolumeUsage {
 		k := g.Versions[v]
 		out = append(out, &metav1.VolumeUsage{
 			Volume: uint64(v), Allocated: uint64(g.Usage[v]), Kept: uint64(k.Bytes), Versions: uint32(k.Versions), Based: k.Based,
+			Shared: uint64(shared[v]),
 		})
 	}
 	return out

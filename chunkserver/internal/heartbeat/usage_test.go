@@ -28,7 +28,7 @@ func TestUsages(t *testing.T) {
 	beat := func(lost bool) (sent int) {
 		u.begin()
 		for i := range groups {
-			if g := &groups[i]; u.due(g) {
+			if g := &groups[i]; u.due(g, nil) {
 				sent += len(g.Usage)
 				if !lost {
 					known[g.Copyset] = maps.Clone(g.Usage)

@@ -69,6 +69,8 @@ type Config struct {
 	// SpaceMargin is the free space, in bytes above the store's reserve, below which growth gets NoSpace instead of
 	// being proposed, here and by the leaders of the voters here. Package diskspace describes what it is kept for.
 	SpaceMargin int64
+	// Reserved knows the volumes for which the disk keeps space. It may be nil.
+	Reserved ReservedVolumes
 	// Digest receives, and takes ownership of, a frozen view of a replica that has applied a digest entry. It must not
 	// block. Nil disables digests.
 	Digest func(layout.CopysetID, layout.PeerID, *blockstore.Image)

@@ -49,8 +49,10 @@ type Host struct {
 	shares   diskspace.Shares
 	arriving atomic.Int64 // bytes of entries that Deliver has yet to pass to their nodes
 	promised atomic.Int64 // bytes of incoming raft snapshots that have yet to arrive
-	kicked   atomic.Int64 // when a shortfall last asked for space to be reclaimed
-	retained atomic.Int64 // see RetainedBytes
+	// rebuilding is the part of promised for replicas that have no content yet.
+	rebuilding atomic.Int64
+	kicked     atomic.Int64 // when a shortfall last asked for space to be reclaimed
+	retained   atomic.Int64 // see RetainedBytes
 }
 
 // groupSet is an immutable set of the local peers. all is sorted by copyset.

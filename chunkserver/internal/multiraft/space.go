@@ -57,7 +57,7 @@ func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
 
 func (h *Host) sampleSpace() diskspace.Sample {
 	s := diskspace.Sample{Queued: h.nodes.Received() + h.writer.Queued(), Unapplied: h.unapplied()}
-	s.Usage = h.cfg.Store.Usage()
+	s.Usage, s.Owed = h.usageAndOwed()
 	if space, err := h.cfg.FS.Space(h.cfg.Dir); err == nil && space.Free < s.Reserve/reserveFloor {
 		s.Free = min(s.Free, space.Free)
 	}
@@ -148,6 +148,9 @@ func (g *Group) takeSpace(c *copyset.Command, need int64, cached bool) (diskspac
 	w := diskspace.Write{
 		WriteID: diskspace.WriteID{Chunk: c.Chunk, Offset: c.Offset, Initiator: c.Initiator, Seq: c.Seq},
 		Kind:    kindOf(c), Bytes: need, Growth: need, Exact: c.Op == copyset.OpFill,
+	}
+	if h.cfg.Reserved != nil && h.cfg.Reserved.Has(c.Chunk.Volume) {
+		w.Growth, w.Exact, w.Reserved = 0, true, true
 	}
 	verdict, decided := h.shares.Take(h.now(), g.Members(), &w)
 	if decided {
@@ -360,13 +363,17 @@ type imageSpace struct {
 	left, keep int64
 	// lacking means that the disk was too full for it.
 	lacking bool
+	// first means that the replica has no content yet. Growth then leaves its space alone.
+	first bool
 }
 
 // newImageSpace returns the space for the raft snapshot that m announces. None is promised yet. One that enlarges the
 // replica leaves a part of the margin to the entries of other copysets.
 func (g *Group) newImageSpace(m *Message) *imageSpace {
 	s := &imageSpace{g: g, index: m.Raft.GetSnapshot().GetMetadata().GetIndex(), term: m.Raft.GetTerm()}
-	if m.ImageBytes > (snapSource{g}).Size() {
+	have := snapSource{g}.Size()
+	s.first = have == 0
+	if m.ImageBytes > have {
 		s.keep = diskspace.KeptFromCatchUps(g.host.cfg.SpaceMargin)
 	}
 	return s
@@ -387,7 +394,7 @@ func (s *imageSpace) reserve(size int64) error {
 		h.promised.Add(-size)
 		return errors.New("multiraft: other incoming raft snapshots need the free space")
 	}
-	s.left = size
+	s.setLeft(size)
 	s.g.shortfall.Store(nil)
 	return nil
 }
@@ -407,7 +414,7 @@ func (s *imageSpace) free() int64 {
 func (s *imageSpace) take(n int64) error {
 	h := s.g.host
 	n = min(n, s.left) // the stream is a little longer than its blocks
-	s.left -= n
+	s.setLeft(s.left - n)
 	h.promised.Add(-n)
 	h.spend(n)
 	if s.keep > 0 && h.space.Verdict() != diskspace.Open && n > max(s.free(), 0) {
@@ -426,7 +433,18 @@ func (s *imageSpace) failed(err error) error {
 }
 
 // release returns the space that was not used.
-func (s *imageSpace) release() { s.g.host.promised.Add(-s.left) }
+func (s *imageSpace) release() {
+	s.g.host.promised.Add(-s.left)
+	s.setLeft(0)
+}
+
+// setLeft changes the part that has not arrived yet.
+func (s *imageSpace) setLeft(left int64) {
+	if s.first {
+		s.g.host.rebuilding.Add(left - s.left)
+	}
+	s.left = left
+}
 
 // SetPurgePossible records whether the metaserver may free space on this disk by purging deleted volumes.
 func (h *Host) SetPurgePossible(possible bool) { h.space.SetPurgePossible(possible) }
