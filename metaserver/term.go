@@ -34,6 +34,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/upgrade"
 	"github.com/ashlar-storage/ashlar/storage/chunkclient"
 	"github.com/ashlar-storage/ashlar/storage/layout"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // directoryEvery is the maximum interval between updates of the router's directory.
@@ -125,6 +126,10 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		replicas = t.replicas
 		descriptions = descriptionClient{t.router, t.s.o.DropDescriptions}
 	}
+	var reserver catalog.Reserver
+	if store.Level() >= level.ReservedSpace {
+		reserver = t.topology
+	}
 	t.catalog, err = catalog.Open(ctx, catalog.Options{
 		Raiser: salvage.Raiser{Raiser: raiser, Salvages: t.topology.Salvages}, Salvaging: t.topology.Salvages.Has,
 		Store: store, Log: t.s.log, Space: t.topology, Sealer: sealer, Changed: t.changed, LeastEpoch: t.history.LeastEpoch(),
@@ -133,7 +138,7 @@ func (t *term) open(ctx context.Context, store *metastore.Store) error {
 		Publish: func(ctx context.Context) error { return t.exports.Publish(ctx, t.topology) },
 		Owners:  t.credentials.Users.Owners, Unreported: t.topology.Unreported,
 		Descriptions: descriptions, Topology: t.topology, RestoredBelow: t.history.RestoredBelow(),
-		Now: t.s.o.Identity.Now, ClockInDoubt: t.clockInDoubt,
+		Now: t.s.o.Identity.Now, ClockInDoubt: t.clockInDoubt, Reserver: reserver,
 	})
 	if err == nil && !t.s.cfg.AcceptLostSecrets && !t.credentials.HasClusterKey() && t.catalog.Targets.SecretsLost() {
 		return &blocker{text: "the stored CHAP secrets were encrypted with another key: give this metaserver the seal-key-file of the others, or the newest " +

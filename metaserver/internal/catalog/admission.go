@@ -19,6 +19,8 @@ const (
 	OpRename Operation = "rename"
 	OpResize Operation = "resize"
 	OpAccept Operation = "accept"
+	// OpReserve makes the disks keep space for the volume.
+	OpReserve Operation = "reserve"
 	// OpLimitedUser is any change by a user with a prefix. A job or standby may include volumes outside that prefix.
 	OpLimitedUser Operation = "limited-user"
 	// OpDelete moves the volume to the trash, and OpDeleteNow bypasses the trash.
@@ -69,32 +71,34 @@ var admissionTable = map[Operation][]bool{
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   withheld
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   unconfirmed
 	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   moving
-	OpAttach:                     {no, __, __, __, no, __, __, __, __, __, __, __, __, no, no, __},
-	OpMap:                        {__, __, __, __, no, no, __, no, __, __, __, __, __, __, __, __},
-	OpRename:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, __, __, __},
-	OpResize:                     {__, __, no, no, no, no, __, no, no, __, __, __, __, __, __, __},
-	OpAccept:                     {no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpLimitedUser:                {__, __, __, __, no, __, __, __, __, __, __, __, __, __, __, __},
-	OpDelete:                     {__, __, __, no, __, __, __, __, no, __, no, no, __, __, __, __},
-	OpDeleteNow:                  {__, __, __, no, __, __, __, __, __, __, no, no, __, __, __, __},
-	OpUndelete:                   {no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpReconcile:                  {__, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpSnapshot:         {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, __},
-	snapshots.OpRollbackSnapshot: {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpDeleteSnapshot:   {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpSchedule:         {__, __, __, __, no, __, __, __, __, __, __, __, __, no, __, __},
-	snapshots.OpClone:            {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	snapshots.OpRollback:         {no, __, no, __, no, no, __, no, no, __, __, __, no, __, __, __},
-	snapshots.OpFlatten:          {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, no},
-	snapshots.OpImport:           {__, __, __, __, no, __, no, __, __, __, __, __, __, __, __, __},
-	OpBackup:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, no, __, __},
-	OpReadBackup:                 {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpReceive:                    {__, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpBecomeStandby:              {no, no, no, no, no, no, __, no, no, no, __, __, no, __, __, no},
-	OpChangeStandby:              {__, no, no, no, __, __, __, __, __, __, __, __, __, __, __, __},
-	OpMove:                       {no, no, no, __, no, no, __, no, no, no, __, __, no, no, no, __},
-	OpMoveRound:                  {__, no, no, no, __, __, __, __, no, __, __, __, __, __, __, __},
-	OpMoveSwitch:                 {__, no, no, no, __, __, __, __, no, no, no, no, __, __, __, __},
+	//                             |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   |   reserved
+	OpAttach:                     {no, __, __, __, no, __, __, __, __, __, __, __, __, no, no, __, __},
+	OpMap:                        {__, __, __, __, no, no, __, no, __, __, __, __, __, __, __, __, __},
+	OpRename:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, __, __, __, __},
+	OpResize:                     {__, __, no, no, no, no, __, no, no, __, __, __, __, __, __, __, __},
+	OpReserve:                    {no, __, no, no, no, __, __, __, no, __, __, __, __, __, __, no, __},
+	OpAccept:                     {no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpLimitedUser:                {__, __, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpDelete:                     {__, __, __, no, __, __, __, __, no, __, no, no, __, __, __, __, __},
+	OpDeleteNow:                  {__, __, __, no, __, __, __, __, __, __, no, no, __, __, __, __, __},
+	OpUndelete:                   {no, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpReconcile:                  {__, __, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpSnapshot:         {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, __, __},
+	snapshots.OpRollbackSnapshot: {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpDeleteSnapshot:   {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpSchedule:         {__, __, __, __, no, __, __, __, __, __, __, __, __, no, __, __, __},
+	snapshots.OpClone:            {no, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	snapshots.OpRollback:         {no, __, no, __, no, no, __, no, no, __, __, __, no, __, __, __, __},
+	snapshots.OpFlatten:          {no, __, no, __, no, no, __, no, no, __, __, __, __, __, __, no, __},
+	snapshots.OpImport:           {__, __, __, __, no, __, no, __, __, __, __, __, __, __, __, __, __},
+	OpBackup:                     {__, __, __, __, no, no, __, no, no, __, __, __, __, no, __, __, __},
+	OpReadBackup:                 {__, __, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpReceive:                    {__, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpBecomeStandby:              {no, no, no, no, no, no, __, no, no, no, __, __, no, __, __, no, no},
+	OpChangeStandby:              {__, no, no, no, __, __, __, __, __, __, __, __, __, __, __, __, __},
+	OpMove:                       {no, no, no, __, no, no, __, no, no, no, __, __, no, no, no, __, no},
+	OpMoveRound:                  {__, no, no, no, __, __, __, __, no, __, __, __, __, __, __, __, __},
+	OpMoveSwitch:                 {__, no, no, no, __, __, __, __, no, no, no, no, __, __, __, __, __},
 }
 
 // volumeStates are the columns of admissionTable. Each returns the refusal if the volume is in that state, and nil otherwise.
@@ -115,6 +119,7 @@ var volumeStates = []func(admissionCheck) error{
 	admissionCheck.withheld,
 	admissionCheck.unconfirmed,
 	admissionCheck.moving,
+	admissionCheck.reserved,
 }
 
 // Admit returns an error if the state of a volume forbids an operation. The caller holds the turn or the lock.
@@ -303,4 +308,12 @@ func (a admissionCheck) moving() error {
 	}
 	return apierr.New(apierr.Precondition, "volume %q is being moved: wait for that (ashlar volume move %[1]s --wait), "+
 		"or cancel it (ashlar volume move %[1]s --cancel)", a.v.Name)
+}
+
+// reserved is the state of a volume whose space the disks keep. Moves and standbys take versions that no reservation covers.
+func (a admissionCheck) reserved() error {
+	if !a.v.Reserved() {
+		return nil
+	}
+	return apierr.New(apierr.Precondition, "volume %q is reserved: make it thin for now (ashlar volume set %[1]s --reserve=false)", a.v.Name)
 }

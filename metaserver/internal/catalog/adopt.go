@@ -94,7 +94,7 @@ func (d *Description) supersedes(v *VolumeRecord, restored layout.AccessGenerati
 func (cat *Catalog) differs(v *VolumeRecord, found *Description) bool {
 	luns, _ := describeLUNs(v.ID, cat.Targets.mapping(v.ID))
 	return v.Name != found.Volume.Name || (v.Trash != nil) != found.InTrash || !reflect.DeepEqual(luns, found.LUNs) ||
-		v.Limit != found.Volume.Limit || !maps.Equal(v.Labels, found.Volume.Labels)
+		v.Limit != found.Volume.Limit || v.ReservedSize != found.Volume.ReservedSize || !maps.Equal(v.Labels, found.Volume.Labels)
 }
 
 // replaces reports whether the description is newer than all these stamps.
@@ -143,6 +143,7 @@ func (a *adoption) takeSettings() {
 	if a.replaces(a.old.Stamps.Settings) {
 		a.next.Labels = a.found.Volume.Labels
 		a.next.Limit = a.found.Volume.Limit
+		a.next.ReservedSize = a.found.Volume.ReservedSize
 	}
 }
 

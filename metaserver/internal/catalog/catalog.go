@@ -66,6 +66,8 @@ type Options struct {
 	Store *metastore.Store
 	Log   *zap.Logger
 	Space Space
+	// Reserver is nil below level.ReservedSpace.
+	Reserver Reserver
 	// Raiser may be nil, in which case no copyset is notified.
 	Raiser Raiser
 	// Copysets sends the steps of write barriers, clones and rollbacks. Revision is higher than that of any earlier
@@ -196,7 +198,7 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	}
 	cat.Snapshots, err = snapshots.Open(ctx, snapshots.Options{
 		Store: o.Store, Writer: cat.w, Volumes: snapshotVolumes{cat}, Copysets: o.Copysets, Log: o.Log, Now: o.Now, ClockInDoubt: o.ClockInDoubt,
-		CheckShare: cat.checkVolumeShare, Unreported: o.Unreported,
+		CheckShare: cat.checkVolumeShare, Unreported: o.Unreported, CheckSpace: cat.checkSnapshotSpace, ConfirmSpace: cat.confirmSnapshotSpace,
 	})
 	if err != nil {
 		return nil, err

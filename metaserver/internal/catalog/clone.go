@@ -90,6 +90,7 @@ func (cat *Catalog) followLocked(old, v *VolumeRecord) {
 		cat.Snapshots.SetCopy(v.ID, v.Copy)
 	}
 	cat.Moves.followLocked(old, v)
+	cat.followReserved(old, v)
 	cat.Snapshots.Use(was.Bases(), now.Bases())
 	cat.awaited.Change(was.Awaited(), now.Awaited())
 	if v.Trash != nil || v.reconciling() {

@@ -52,7 +52,7 @@ func (d *Describer) stampVolume(v *VolumeRecord) {
 	if old == nil || old.Name != v.Name || old.deleted() != v.deleted() {
 		v.Stamps.Name = d.stamp()
 	}
-	if old != nil && (old.Limit != v.Limit || !maps.Equal(old.Labels, v.Labels)) {
+	if old != nil && (old.Limit != v.Limit || old.ReservedSize != v.ReservedSize || !maps.Equal(old.Labels, v.Labels)) {
 		v.Stamps.Settings = d.stamp()
 	}
 }

@@ -280,6 +280,9 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*Volum
 		if err := cmp.Or(t.cat.Volumes.checkLimit(next.Name), t.cat.Volumes.checkOvercommit(old.Pool, old.Size)); err != nil {
 			return err
 		}
+		if next.Reserved() && t.cat.checkReservable(old, &next) != nil {
+			next.ReservedSize = 0
+		}
 		rec = &next
 		t.cat.Volumes.put(x, rec)
 		x.Apply(t.cat.revoker.wake)
@@ -287,6 +290,9 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*Volum
 	})
 	if err != nil {
 		return nil, err
+	}
+	if rec.Reserved() {
+		return t.cat.Volumes.confirmUndeleted(ctx, rec)
 	}
 	return rec, nil
 }

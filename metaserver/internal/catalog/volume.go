@@ -71,6 +71,9 @@ type VolumeRecord struct {
 	Restore Restore              `json:"restore,omitzero"`
 	Salvage Salvage              `json:"salvage,omitzero"`
 	Limit   qos.Limit            `json:"limit,omitzero"`
+	// ReservedSize is 0 for a thin volume. Otherwise the disks keep space for the larger of it and Size, which it exceeds during a
+	// resize. It is set from level.ReservedSpace on.
+	ReservedSize int64 `json:"reserved_size,omitempty"`
 	// Labels is replaced, never modified.
 	Labels map[string]string `json:"labels,omitempty"`
 	// Promotion is set if the volume has been a standby volume.
@@ -326,6 +329,8 @@ type VolumeSpec struct {
 	// Request identifies the call. Import keeps the volume unavailable to hosts until its import has finished.
 	Request string
 	Import  bool
+	// Reserve says whether the volume is reserved. If it is nil, the pool decides.
+	Reserve *bool
 }
 
 // Check fills in the defaults and validates the name and geometry.
@@ -334,7 +339,7 @@ func (q *VolumeSpec) Check() error {
 	return cmp.Or(names.Volume(q.Name), q.Complete())
 }
 
-// Create creates a volume. It uses no space until it is written to.
+// Create creates a volume. A thin one uses no space until it is written to.
 func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord, err error) {
 	if err := cmp.Or(CheckLabels(q.Labels), q.Check()); err != nil {
 		return nil, err
@@ -344,7 +349,11 @@ func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord,
 			return err
 		}
 		chunks := uint32(layout.ChunksFor(int64(q.Size), q.ChunkSize, q.StripeCount))
+		reserve := vs.ReservesNew(q.Pool, q.Reserve)
 		list, err := vs.place(q.Pool, chunks, q.ChunkSize)
+		if reserve {
+			err = explainFull(err, q.Name, q.Pool, q.Size)
+		}
 		if err != nil {
 			return err
 		}
@@ -356,8 +365,17 @@ func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord,
 		if q.Import {
 			rec.Clone.Work = snapshots.Work{Kind: snapshots.WorkImport, StartedUnixMs: vs.cat.o.Now().UnixMilli()}
 		}
+		if reserve {
+			rec.ReservedSize = rec.Size
+			if err := vs.cat.checkReservable(nil, rec); err != nil {
+				return err
+			}
+		}
 		return vs.add(x, rec)
 	})
+	if err == nil && rec.Reserved() {
+		err = vs.cat.confirmOrUndo(ctx, rec, func(ctx context.Context) error { return vs.Discard(ctx, rec) })
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -490,18 +508,24 @@ func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, 
 
 // Resize enlarges a volume. Resizing it to its current size is a no-op.
 func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (rec *VolumeRecord, err error) {
+	undo, err := vs.reserveGrowth(ctx, name, size)
+	if err != nil {
+		return nil, err
+	}
 	err = vs.cat.Describer.Growing(ctx, func() error {
-		rec, err = vs.resize(ctx, name, size)
+		rec, err = vs.resize(ctx, name, size, false)
 		return err
 	})
 	if err != nil {
+		_ = undo(metastore.Bookkeeping(ctx)) // otherwise the next resize uses the space
 		return nil, err
 	}
 	vs.cat.Describer.await(ctx, rec.ID) // so that the copysets have the new size too
 	return rec, nil
 }
 
-func (vs *Volumes) resize(ctx context.Context, name string, size uint64) (*VolumeRecord, error) {
+// resize stores a larger size. With reserveOnly, it only adds the chunks and reserves their space.
+func (vs *Volumes) resize(ctx context.Context, name string, size uint64, reserveOnly bool) (*VolumeRecord, error) {
 	return vs.change(ctx, name, func(x *metastore.Tx, old *VolumeRecord) (*VolumeRecord, error) {
 		if err := placement.CheckSize(size, old.LogicalBlock, old.ChunkSize, old.StripeCount); err != nil {
 			return nil, err
@@ -531,6 +555,15 @@ func (vs *Volumes) resize(ctx context.Context, name string, size uint64) (*Volum
 		if err := next.layoutMap().Validate(); err != nil {
 			return nil, err
 		}
+		if old.Reserved() && next.Size > old.ReservedSize {
+			next.ReservedSize = next.Size
+			if err := vs.cat.checkReservable(old, &next); err != nil {
+				return nil, err
+			}
+		}
+		if reserveOnly {
+			next.Size, next.DataEnd = old.Size, old.DataEnd
+		}
 		vs.put(x, &next)
 		return &next, nil
 	})
@@ -551,6 +584,9 @@ func (vs *Volumes) extend(v *VolumeRecord) error {
 	if added.Copysets == nil {
 		var err error
 		added.Copysets, err = vs.place(v.Pool, added.Chunks, v.ChunkSize)
+		if v.Reserved() {
+			err = explainFull(err, v.Name, v.Pool, uint64(added.Chunks)*uint64(v.ChunkSize))
+		}
 		if err != nil {
 			return err
 		}

@@ -59,7 +59,7 @@ func Report(c *metav1.CopysetReport) (topology.CopysetReport, error) {
 			id := layout.VolumeID(u.GetVolume())
 			out.Usage[id] = u.GetAllocated()
 			if u.GetKept() > 0 || u.GetVersions() > 0 || u.GetBased() {
-				out.Kept[id] = placement.VersionUsage{Bytes: u.GetKept(), Versions: int(u.GetVersions()), Based: u.GetBased()}
+				out.Kept[id] = placement.VersionUsage{Bytes: u.GetKept(), Versions: int(u.GetVersions()), Based: u.GetBased(), Shared: u.GetShared()}
 			}
 		}
 	}

@@ -28,6 +28,9 @@ func Spaces(cluster *topology.View, volumes []*catalog.VolumeRecord) []*metav1.V
 		if s := spaceOf(v, cluster.Placement.Servers, copysets); s != nil {
 			s.Used = cluster.Usage[v.CopyID()]
 			s.Available = min(s.GetAvailable(), usable[v.Pool].Free)
+			if v.Reserved() {
+				s.Available, s.Low = uint64(v.Size)-min(s.GetUsed(), uint64(v.Size)), false
+			}
 			out = append(out, s)
 		}
 	}

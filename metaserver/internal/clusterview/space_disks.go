@@ -17,6 +17,7 @@ import (
 // The rows of a pool's space, in order.
 const (
 	rowVolumes = iota
+	rowOwed
 	rowSnapshots
 	rowBases
 	rowTrash
@@ -34,6 +35,7 @@ const (
 
 var spaceRows = [rowCount]struct{ kind, title, remedy string }{
 	rowVolumes:   {"volumes", "Volumes", "Discard unused blocks on the hosts (fstrim), or delete volumes."},
+	rowOwed:      {"reserved-volumes", "Reserved, unwritten", "Make volumes thin (ashlar volume set NAME --reserve=false)."},
 	rowSnapshots: {"snapshots", "Snapshots", "Delete snapshots, or keep fewer with their schedule."},
 	rowBases:     {"deleted-bases", "Deleted bases", "Flatten or delete the volumes that inherit from these deleted snapshots."},
 	rowTrash:     {"trash", "Trash", "Purge it. That is automatic when a disk is 95 % full."},
@@ -85,7 +87,10 @@ func (p *View) PoolSpace(u *metav1.UsableSpace, storedCopies map[layout.VolumeID
 	attributed := r.addVolumes(restored)
 	r.rows[rowMoving].Bytes += data - min(attributed, data) // replicas that are no longer members
 	r.splitFree(u)
-	for _, row := range r.rows {
+	for i, row := range r.rows {
+		if i == rowOwed && row.GetBytes() == 0 {
+			continue
+		}
 		out.Rows = append(out.Rows, row)
 		out.Total = out.GetTotal() + row.GetBytes()
 	}
@@ -125,7 +130,7 @@ func (r *spaceReport) addDisks() (data uint64) {
 
 // addFileSystem adds the disks of the chunkservers that share one file system.
 func (r *spaceReport) addFileSystem(disks []topology.Chunkserver) {
-	var size, empty, spare, files, free, reserve uint64
+	var size, empty, spare, files, free, owed, reserve uint64
 	for _, d := range disks {
 		s := d.Space
 		state := r.Cluster.Placement.Servers[d.ID]
@@ -139,6 +144,7 @@ func (r *spaceReport) addFileSystem(disks []topology.Chunkserver) {
 		files += known - s.Spare - s.Holes + freeing + s.RaftLog + s.Index
 		_, writable := state.Space()
 		free += writable - min(freeing+s.Logged, writable)
+		owed += state.Owed
 		size = s.FileSystemSize
 		empty = s.FileSystemFree
 		spare += s.Spare
@@ -146,16 +152,18 @@ func (r *spaceReport) addFileSystem(disks []topology.Chunkserver) {
 	}
 	empty += spare
 	if size == 0 { // it has not been reported
-		empty = free + reserve
+		empty = free + owed + reserve
 	}
 	empty = min(empty, cmp.Or(size-min(files, size), empty)) // the numbers were not sampled at one instant
 	reserve = min(reserve, empty)
-	free = min(free, empty-reserve)
+	owed = min(owed, empty-reserve)
+	free = min(free, empty-reserve-owed)
+	r.rows[rowOwed].Bytes += owed
 	r.rows[rowFree].Bytes += free
 	r.rows[rowOther].Bytes += size - min(files+empty, size)
 
 	// The chunkservers set 1 % of the free space aside for their indexes.
-	rest := empty - free - reserve
+	rest := empty - free - owed - reserve
 	forIndex := min(rest, (empty-reserve)/100)
 	r.rows[rowReserve].Bytes += reserve + forIndex
 	if empty < spare+reserve { // the data files have yet to return free blocks to the file system

@@ -138,6 +138,7 @@ func (p *View) Volume(v *catalog.VolumeRecord, paths []*catalog.Attachment) *met
 	out.Allocated = p.Cluster.Usage[v.CopyID()]
 	out.AllocatedUnknown = p.AllocatedUnknown(v)
 	out.Labels = v.Labels
+	out.Reserved = v.Reserved()
 	out.Pool = v.Pool
 	out.Limit = Limit(v.Limit)
 	out.Move = p.move(v)

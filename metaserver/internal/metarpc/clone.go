@@ -39,7 +39,11 @@ func (a *adminServer) CloneVolume(ctx context.Context, r *metav1.CloneVolumeRequ
 		return nil, err
 	}
 	id, err := t.Catalog.Clones.Clone(ctx, q)
-	return a.changedVolume(ctx, id, q.Name, err)
+	clone, err := a.changedVolume(ctx, id, q.Name, err)
+	if err != nil {
+		return nil, err
+	}
+	return a.reserveClone(ctx, clone, r.Reserve)
 }
 
 // FlattenVolume implements metav1.AdminServer.
@@ -71,7 +75,7 @@ func (a *adminServer) RollbackVolume(ctx context.Context, r *metav1.RollbackVolu
 // volumeSpec returns the specification of the requested volume.
 func volumeSpec(r *metav1.CreateVolumeRequest, request string) catalog.VolumeSpec {
 	return catalog.VolumeSpec{
-		Name: r.GetName(), Pool: r.GetPool(), Request: request, Labels: r.GetLabels(), Geometry: placement.Geometry{
+		Name: r.GetName(), Pool: r.GetPool(), Request: request, Labels: r.GetLabels(), Reserve: r.Reserve, Geometry: placement.Geometry{
 			Size: r.GetSize(), ChunkSize: r.GetChunkSize(), StripeUnit: r.GetStripeUnit(), StripeCount: r.GetStripeCount(), LogicalBlock: r.GetLogicalBlock(),
 		},
 	}

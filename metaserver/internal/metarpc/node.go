@@ -92,6 +92,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 		Version: r.GetVersion(), Level: level.Level(r.GetLevel()), Time: wallTime(r.GetTimeUnixMs()), Capacity: r.GetCapacity(), Used: r.GetUsed(),
 		DiskError: r.GetDiskError(), Disk: clusterview.DiskHealth(r.GetDisk()), Space: clusterview.DiskSpace(r.GetSpace()), Revision: r.GetElectionRevision(),
 		Stopping: r.GetStopping(), Leaving: r.GetLeaving(), Lost: clusterview.LostReport(r), Location: clusterview.DiskLocation(r.GetLocation()),
+		Reserved: reservedReport(r.GetReservedSpace()),
 		DirReport: topology.DirReport{
 			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: r.GetLogPosition(), Generation: r.GetGeneration(), From: remoteAddress(ctx),
 		},
@@ -121,6 +122,7 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 		ElectionRevision: t.Topology.Revision(), IntervalMs: uint32(a.Interval.Milliseconds()), DiskSlow: a.Slow,
 		KeepsUsage: !a.UsageDropped, Copied: a.Copied, History: t.History.Mark(), PurgePossible: t.Catalog.Trash.PurgePossible(b.ID),
 		Lost: layout.Numbers(a.Lost), Level: uint32(t.Level), TakeoversPending: a.TakeoversPending, Unpaced: layout.Numbers(a.Unpaced),
+		ReservedSpace: reservedOrder(a.Reserved, t.Level),
 	}
 	t.exchangeRevocations(b.ID, clusterview.RevocationsReport(r.GetRevocations()), out)
 	if r.GetKeepsRecords() && r.GetDiskError() == "" && t.keepers.Chosen(b.ID, t.Topology.Chunkservers.Zone(b.ID), time.Now()) {

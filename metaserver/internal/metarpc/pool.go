@@ -10,8 +10,10 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/health"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/topology"
+	"github.com/ashlar-storage/ashlar/storage/level"
 )
 
 // heardWait bounds the wait for the first heartbeats of a term, and heardPoll is its interval.
@@ -50,6 +52,10 @@ func (a *adminServer) CreatePool(ctx context.Context, r *metav1.CreatePoolReques
 func (a *adminServer) SetPool(ctx context.Context, r *metav1.SetPoolRequest) (*metav1.Pool, error) {
 	q := topology.PoolChange{
 		Name: r.GetName(), OvercommitMax: r.OvercommitMax, BackupShare: r.BackupSharePercent, Force: r.GetForce(), AcceptOneCopy: r.GetAcceptOneCopy(),
+		ReserveVolumes: r.ReserveVolumes,
+	}
+	if r.GetReserveVolumes() && termOf(ctx).Level < level.ReservedSpace {
+		return nil, catalog.ErrReserveLevel
 	}
 	if r.Replicas != nil {
 		q.Replicas = new(int(r.GetReplicas()))

@@ -24,6 +24,7 @@ var limitedCalls = map[string]limitedCall{
 	metav1.Admin_ListVolumes_FullMethodName:    allow(noVolume, replyFilter.volumes),
 	metav1.Admin_ShowVolume_FullMethodName:     allow(byName, replyFilter.volume),
 	metav1.Admin_ResizeVolume_FullMethodName:   allow(byName, replyFilter.volume),
+	metav1.Admin_ReserveVolume_FullMethodName:  allow(byName, replyFilter.volume),
 	metav1.Admin_LimitVolume_FullMethodName:    allow(byName, replyFilter.volume),
 	metav1.Admin_LabelVolume_FullMethodName:    allow(byName, replyFilter.volume),
 	metav1.Admin_FlattenVolume_FullMethodName:  allow(byName, replyFilter.volume),

@@ -45,9 +45,13 @@ func deletedBy(cat *catalog.Catalog, request string) *catalog.VolumeRecord {
 }
 
 func (a *adminServer) UndeleteVolume(ctx context.Context, r *metav1.UndeleteVolumeRequest) (*metav1.Volume, error) {
-	v, err := termOf(ctx).Catalog.Trash.Undelete(ctx, r.GetVolume(), r.GetNewName(), requestOf(ctx))
+	trash := termOf(ctx).Catalog.Trash
+	wasReserved := trash.WasReserved(r.GetVolume())
+	v, err := trash.Undelete(ctx, r.GetVolume(), r.GetNewName(), requestOf(ctx))
 	if err != nil {
 		return nil, err
 	}
-	return a.volumeMessage(ctx, v), nil
+	out := a.volumeMessage(ctx, v)
+	out.ReservedEnded = wasReserved && !v.Reserved()
+	return out, nil
 }

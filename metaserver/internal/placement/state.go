@@ -541,4 +541,6 @@ type VersionUsage struct {
 	// one copyset.
 	Bytes    uint64
 	Versions int
+	// Shared is the part of a reserved volume's content that its versions have too. It is set only for single copysets.
+	Shared uint64
 }

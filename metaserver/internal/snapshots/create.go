@@ -152,6 +152,9 @@ func (c *creator) create(term, call context.Context, q *CreateRequest) ([]Volume
 		}
 		var failed *cut.Error
 		if !errors.As(cut.Take(term, where.sender(c.s.o.Copysets, n)), &failed) {
+			if err := c.confirmSpace(term, all); err != nil {
+				return nil, cmp.Or(c.discard(term, all, true), err)
+			}
 			return all, c.finish(term, call, all)
 		}
 		c.s.o.Log.Warn("snapshot write barrier failed", zap.String("name", q.Name), zap.Uint64("cut", n), zap.Error(failed))
@@ -229,6 +232,9 @@ func (c *creator) begin(ctx context.Context, q *CreateRequest, least uint64) (al
 		}
 		if slices.ContainsFunc(volumes, func(v *Volume) bool { return c.s.Summary(v.Map.Volume).Cutting > 0 }) {
 			return errBusy
+		}
+		if err := c.checkSpace(volumes); err != nil {
+			return err
 		}
 		ids := c.s.ids.In(x)
 		n := max(ids.Cut, least)

@@ -96,6 +96,7 @@ type server struct {
 	// stopped is the last process that has reported its stop (DirReport.Run).
 	stopped uint64
 	conduct conduct
+	reserve diskReserve
 	// removable is when the chunkserver was first found ready to be deleted, or zero.
 	removable time.Time
 	// missing records since when the chunkserver has not reported each copyset that it should have.
@@ -401,6 +402,7 @@ func (ss *Chunkservers) register(x *metastore.Tx, r *Registration) (layout.Chunk
 
 // Heartbeat is a heartbeat of a chunkserver.
 type Heartbeat struct {
+	Reserved              ReservedReport
 	ID                    layout.ChunkserverID
 	Cluster               ClusterID
 	Address, AdminAddress string
@@ -454,7 +456,8 @@ type HeartbeatReply struct {
 	// TakeoversPending is true if the chunkserver is leaving, and should serve until other replicas have taken over.
 	TakeoversPending bool
 	// Unpaced are the faulty disks for whose catch-up the chunkserver does not slow the hosts.
-	Unpaced []layout.ChunkserverID
+	Unpaced  []layout.ChunkserverID
+	Reserved ReservedOrder
 }
 
 // Heartbeat stores the reports of a chunkserver in memory and returns its orders.
@@ -489,6 +492,7 @@ func (ss *Chunkservers) Heartbeat(ctx context.Context, b *Heartbeat) (HeartbeatR
 	}
 	a := HeartbeatReply{Orders: ss.t.Copysets.orders(s), Slow: s.slow.Slow(), Copied: s.dir.wasCopied(b.Generation)}
 	a.Interval = ss.interval(s, a.Orders)
+	a.Reserved = ss.reservedOrder(s, b.Reserved)
 	a.Unpaced = ss.t.Copysets.unpaced(s)
 	a.UsageDropped = slices.ContainsFunc(b.Copysets, func(r CopysetReport) bool {
 		_, involved := s.copysets[r.Copyset]
@@ -630,6 +634,7 @@ func (ss *Chunkservers) state(s *server) *placement.Server {
 		Draining: s.rec.Draining, DiskError: s.diskError, Disk: s.disk, Capacity: s.capacity, Used: s.used,
 		Avoided: ss.t.links.Avoided(s.rec.ID), Maintenance: ss.t.planned.Maintenance[s.rec.ID], Expected: ss.t.planned.Expected[s.rec.ID],
 	}
+	out.Owed = ss.t.Copysets.owedOn(s)
 	if !s.up {
 		last := s.beat
 		if last.Before(ss.t.began) {

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -23,6 +24,8 @@ type copyset struct {
 	kept  map[layout.VolumeID]placement.VersionUsage
 	// allocated is the sum of usage, and bytes that of usage and kept.
 	allocated, bytes uint64
+	// owed caches Copysets.owed. Readers of the lock set it.
+	owed atomic.Pointer[uint64]
 	// failing records since when each chunkserver has been reporting an error.
 	failing map[layout.ChunkserverID]time.Time
 	// leader is the leader's chunkserver, or 0 if there is none. leaderless is when the copyset lost its leader.
@@ -115,6 +118,7 @@ func (cs *Copysets) set(rec *placement.Copyset) {
 		}
 	} else {
 		cs.mu.pairs.countAlone(c.rec, -1)
+		cs.reservedChanged(rec.ID)
 		for _, id := range c.rec.Involved() {
 			if s := cs.t.Chunkservers.get(id); s != nil {
 				delete(s.copysets, rec.ID)
@@ -122,6 +126,7 @@ func (cs *Copysets) set(rec *placement.Copyset) {
 		}
 	}
 	c.rec = rec
+	cs.reservedChanged(rec.ID)
 	cs.mu.pairs.countAlone(rec, 1)
 	c.transferBegan = time.Time{}
 	c.noteReturns()
@@ -173,6 +178,7 @@ func (cs *Copysets) report(s *server, r *CopysetReport) bool {
 	if rep.Leader && r.Usage != nil {
 		c.usage = r.Usage
 		c.kept = r.Kept
+		c.owed.Store(nil)
 		c.bytes = r.sum()
 		c.allocated = 0
 		for _, n := range r.Usage {
@@ -224,6 +230,7 @@ func (cs *Copysets) state(c *copyset) *placement.CopysetState {
 	}
 	st.Provisioned = cs.t.planner.mu.provisioned[c.rec.ID]
 	st.Bytes, st.Estimated = cs.size(c)
+	st.Owed = cs.owed(c)
 	st.NoProgress = c.progress.NoProgress(c.rec.Op)
 	st.CatchUps = c.catchUps
 	for id, r := range c.reports {

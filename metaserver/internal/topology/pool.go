@@ -31,6 +31,8 @@ type Pool struct {
 	OvercommitMax float64 `json:"overcommit_max,omitempty"`
 	// BackupShare is as backup_share_percent in metav1.Pool, or 0 for the default.
 	BackupShare uint32 `json:"backup_share,omitempty"`
+	// ReserveVolumes is true if new volumes and clones are reserved by default. It is set from level.ReservedSpace on.
+	ReserveVolumes bool `json:"reserve_volumes,omitempty"`
 }
 
 // BackupSharePercent returns the backup share that applies.

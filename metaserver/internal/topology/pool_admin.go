@@ -25,10 +25,11 @@ const (
 
 // PoolChange is an administrator's change to a pool. A nil field keeps its value.
 type PoolChange struct {
-	Name          string
-	Replicas      *int
-	OvercommitMax *float64
-	BackupShare   *uint32
+	Name           string
+	Replicas       *int
+	OvercommitMax  *float64
+	BackupShare    *uint32
+	ReserveVolumes *bool
 	// Create is true if the pool must be new, and false if it must exist.
 	Create bool
 	// Force confirms that replicas will be deleted.
@@ -48,8 +49,8 @@ func (q *PoolChange) check() error {
 		return apierr.New(apierr.Invalid, "%d is not a backup share: expected a percentage from %d to 100", *q.BackupShare, volumeio.ShareMin)
 	case q.Create:
 		return names.Pool(q.Name)
-	case n == nil && ratio == nil && q.BackupShare == nil && !q.AcceptOneCopy:
-		return apierr.New(apierr.Invalid, "nothing to change: specify the replica count, the overcommit limit or the backup share")
+	case n == nil && ratio == nil && q.BackupShare == nil && q.ReserveVolumes == nil && !q.AcceptOneCopy:
+		return apierr.New(apierr.Invalid, "nothing to change: specify the replica count, the overcommit limit, the backup share or whether volumes are reserved")
 	}
 	return nil
 }
@@ -106,6 +107,9 @@ func (ps *Pools) changed(q PoolChange) (Pool, error) {
 	}
 	if q.BackupShare != nil {
 		p.BackupShare = *q.BackupShare
+	}
+	if q.ReserveVolumes != nil {
+		p.ReserveVolumes = *q.ReserveVolumes
 	}
 	return p, nil
 }

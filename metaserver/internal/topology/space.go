@@ -82,7 +82,7 @@ func (t *Topology) shortage(more map[layout.CopysetID]uint64, percent uint64) pl
 			}
 		}
 	}
-	return worstShortage(t.Chunkservers.mu.servers, need, percent)
+	return worstShortage(t.Chunkservers.withOwed(), need, percent)
 }
 
 // worstShortage returns the disk that is furthest beyond a percentage of its capacity once all disks have taken what they
@@ -153,13 +153,14 @@ func sharedShortages(
 func (t *Topology) FullDisk(in []layout.CopysetID) layout.ChunkserverID {
 	t.w.RLock()
 	defer t.w.RUnlock()
+	servers := t.Chunkservers.withOwed()
 	for _, id := range in {
 		c := t.Copysets.mu.copysets[id]
 		if c == nil {
 			continue
 		}
 		for _, p := range c.rec.Peers {
-			if s := t.Chunkservers.mu.servers[p.Chunkserver]; s != nil && s.over() > 0 {
+			if s := servers[p.Chunkserver]; s != nil && s.over() > 0 {
 				return p.Chunkserver
 			}
 		}

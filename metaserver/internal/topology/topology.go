@@ -128,6 +128,7 @@ type Topology struct {
 	// planned and hideMetricNames are guarded by the Writer's lock.
 	planned         Planned
 	hideMetricNames bool
+	reserved        reservedSpace
 	// kick wakes Run.
 	kick chan struct{}
 	// foreign is the cluster id of the last chunkserver that called from another cluster, or nil.
