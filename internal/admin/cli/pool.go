@@ -32,6 +32,7 @@ type poolOut struct {
 	Warnings            []string `json:"warnings"`
 	UsableUnknown       bool     `json:"usable_unknown,omitempty"`
 	BackupSharePercent  uint32   `json:"backup_share_percent"`
+	ReserveVolumes      bool     `json:"reserve_volumes,omitempty"`
 	OneCopySinceUnixMs  int64    `json:"one_copy_since_unix_ms,omitempty"`
 }
 
@@ -68,6 +69,9 @@ func (inv *invocation) printPool(p *metav1.Pool) error {
 		writeField(w, "Chunkservers", p.GetChunkservers())
 		writeField(w, "Volumes", p.GetVolumes())
 		writeField(w, "Copysets", adminapi.PoolCopysets(p))
+		if p.GetReserveVolumes() {
+			writeField(w, "New volumes", "reserved")
+		}
 		if share := p.GetBackupSharePercent(); share != 0 {
 			writeField(w, "Backup share", fmt.Sprintf("%d %%", share))
 		}
@@ -157,9 +161,10 @@ an unknown pool also creates it, with the metaserver's setting "replicas".`
 func poolSet() *cobra.Command {
 	q := &metav1.SetPoolRequest{}
 	var replicas, share uint32
+	var reserve bool
 	var ratio string
 	var c *cobra.Command
-	c = newCommand("set POOL", "Change the replica count, overcommit limit or backup share of a pool", cobra.ExactArgs(1),
+	c = newCommand("set POOL", "Change the replica count or other settings of a pool", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) error {
 			q.Name = args[0]
 			if c.Flags().Changed("replicas") {
@@ -175,8 +180,11 @@ func poolSet() *cobra.Command {
 			if c.Flags().Changed("backup-share") {
 				q.BackupSharePercent = &share
 			}
-			if q.Replicas == nil && q.OvercommitMax == nil && q.BackupSharePercent == nil && !q.GetAcceptOneCopy() {
-				return errors.New("nothing to change: specify --replicas N, --overcommit-max RATIO or --backup-share PERCENT")
+			if c.Flags().Changed("reserve-volumes") {
+				q.ReserveVolumes = &reserve
+			}
+			if q.Replicas == nil && q.OvercommitMax == nil && q.BackupSharePercent == nil && q.ReserveVolumes == nil && !q.GetAcceptOneCopy() {
+				return errors.New("nothing to change: specify --replicas N, --overcommit-max RATIO, --backup-share PERCENT or --reserve-volumes")
 			}
 			p, err := inv.Admin.SetPool(ctx, q)
 			if err != nil {
@@ -200,6 +208,9 @@ machine needs no disks. While one of the two is away, new writes have one copy.
 The overcommit limit applies when a volume is created, resized, cloned, imported
 or undeleted. Existing volumes and their writes are not affected.
 
+With --reserve-volumes, new volumes, imports and clones are reserved, unless
+they are created with --reserve=false. Existing volumes are not affected.
+
 The backup share is the part of each second in which backups, restores, exports,
 imports and volume moves use the disks while hosts are busy. The default is 60.
 With 100 they never pause. Running jobs follow a change within 30 seconds.`
@@ -208,6 +219,7 @@ With 100 they never pause. Running jobs follow a change within 30 seconds.`
 	c.Flags().Uint32Var(&replicas, "replicas", 0, "keep `N` replicas: 1, 2, 3, 5 or 7")
 	c.Flags().StringVar(&ratio, "overcommit-max", "", overcommitUsage)
 	c.Flags().Uint32Var(&share, "backup-share", 0, "give backups, restores and moves `PERCENT` of the time beside busy hosts: 10 to 100")
+	c.Flags().BoolVar(&reserve, "reserve-volumes", false, "keep space for the whole size of each new volume")
 	c.Flags().BoolVar(&q.AcceptOneCopy, "accept-one-copy", false, "allow volumes with one replica, until the pool has the zones to grow")
 	c.Flags().BoolVar(&q.Force, "force", false, "confirm that replicas are deleted")
 	return c

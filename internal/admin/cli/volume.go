@@ -26,6 +26,7 @@ type volumeOut struct {
 	State            string            `json:"state" from:"-"`
 	SizeBytes        uint64            `json:"size_bytes"`
 	AllocatedBytes   uint64            `json:"allocated_bytes"`
+	Reserved         bool              `json:"reserved,omitempty"`
 	Snapshots        uint32            `json:"snapshots"`
 	SnapshotBytes    uint64            `json:"snapshot_bytes"`
 	LogicalBlock     uint32            `json:"logical_block_bytes"`
@@ -119,6 +120,14 @@ func (o *volumeOut) derive(from proto.Message) {
 	o.move = v.GetMove()
 }
 
+// sizeText returns the volume's size, and whether that is reserved.
+func (o *volumeOut) sizeText() string {
+	if o.Reserved {
+		return format.Size(o.SizeBytes) + ", reserved"
+	}
+	return format.Size(o.SizeBytes)
+}
+
 // sanitizeText describes a SANITIZE that the previous release has left unfinished, or returns "".
 func sanitizeText(v *metav1.Volume) string {
 	if v.GetSanitize() == nil {
@@ -129,9 +138,9 @@ func sanitizeText(v *metav1.Volume) string {
 
 func volumeCommand() *cobra.Command {
 	return newGroup("volume", "Manage volumes, snapshots and clones",
-		volumeCreate(), volumeList(), volumeShow(), volumeStats(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(), volumeUndelete(), volumePurge(),
-		volumeBind(), volumeUnbind(), volumeLimit(), volumeLabel(), volumeClone(), volumeRollback(), volumeFlatten(), volumeMove(),
-		snapshotCommand(), reservationCommand(), volumeDiff(), volumeExport())
+		volumeCreate(), volumeList(), volumeShow(), volumeStats(), volumeSet(), volumeResize(), volumeRename(), volumeAccept(), volumeDelete(),
+		volumeUndelete(), volumePurge(), volumeBind(), volumeUnbind(), volumeLimit(), volumeLabel(), volumeClone(), volumeRollback(),
+		volumeFlatten(), volumeMove(), snapshotCommand(), reservationCommand(), volumeDiff(), volumeExport())
 }
 
 // smallVolumeSize is the size below which a new volume is probably a mistake: no file system is that small.
@@ -143,6 +152,7 @@ func volumeCreate() *cobra.Command {
 	q := &metav1.CreateVolumeRequest{}
 	var image imagefile.Options
 	var pairs []string
+	var reserve func() *bool
 	var c *cobra.Command
 	c = newCommand("create NAME --size SIZE", "Create an empty volume, or import a disk image", cobra.ExactArgs(1),
 		func(ctx context.Context, inv *invocation, args []string) (err error) {
@@ -155,6 +165,7 @@ func volumeCreate() *cobra.Command {
 			q.ChunkSize = uint32(chunk)
 			q.StripeUnit = uint32(stripe)
 			q.LogicalBlock = uint32(block)
+			q.Reserve = reserve()
 			if q.Labels, err = parseLabels(pairs); err != nil {
 				return err
 			}
@@ -179,9 +190,13 @@ func volumeCreate() *cobra.Command {
 	c.Long = c.Short + `.
 
 Volumes are thin-provisioned: they use space only for the data written to them.
+With --reserve, the disks keep space for the whole volume, so that its writes
+never fail for lack of space.
+
 With --from, the volume is imported from a disk image, and --size defaults to
 the size of the image.`
-	c.Example = "  ashlar volume create vm-1 --size 100G\n  ashlar volume create golden --from debian.qcow2"
+	c.Example = "  ashlar volume create vm-1 --size 100G\n  ashlar volume create db --size 1T --reserve\n" +
+		"  ashlar volume create golden --from debian.qcow2"
 	c.Flags().Var(&bytes, "size", "volume size, such as 10G or 1.5TiB (binary units; a plain number is bytes)")
 	c.Flags().Var(&block, "block-size", "logical block size, 512 or 4096")
 	c.Flags().Var(&chunk, "chunk-size", "chunk size, a power of two (default 16MiB)")
@@ -189,6 +204,7 @@ the size of the image.`
 	c.Flags().Uint32Var(&q.StripeCount, "stripe-count", 1, "`NUMBER` of chunks in a stripe")
 	c.Flags().StringVar(&q.Pool, "pool", "", "`NAME` of the chunkserver pool (default \"default\")")
 	labelFlag(c, &pairs)
+	reserve = reserveFlag(c)
 	requireFlag(c, "size")
 	name := c.Args
 	c.Args = func(c *cobra.Command, args []string) error {
@@ -215,7 +231,7 @@ func (inv *invocation) printVolumeOut(o volumeOut) error {
 		writeField(w, "Name", o.Name)
 		writeField(w, "Id", o.ID)
 		writeField(w, "State", o.State)
-		writeField(w, "Size", format.Size(o.SizeBytes))
+		writeField(w, "Size", o.sizeText())
 		if o.DataEndBytes > 0 {
 			writeField(w, "Data up to", format.Size(o.DataEndBytes)+", beyond the size: see ashlar cluster status")
 		}
@@ -323,7 +339,7 @@ func volumeList() *cobra.Command {
 				case state == "active" && adminapi.Moving(v.move):
 					state = fmt.Sprintf("moving, %d %%", adminapi.MovePercent(v.move))
 				}
-				cells := []any{v.Name, format.Size(v.SizeBytes), adminapi.SizeText(v.AllocatedBytes, v.AllocatedUnknown), state, format.List(v.MappedTo)}
+				cells := []any{v.Name, v.sizeText(), adminapi.SizeText(v.AllocatedBytes, v.AllocatedUnknown), state, format.List(v.MappedTo)}
 				if pools {
 					cells = append(cells, v.Pool)
 				}

@@ -93,6 +93,7 @@ func (inv *invocation) warnDepth(v *metav1.Volume) {
 
 func volumeClone() *cobra.Command {
 	var pairs []string
+	var reserve func() *bool
 	c := newCommand("clone VOLUME@NAME NEW-NAME", "Create a writable clone of a snapshot", cobra.ExactArgs(2),
 		func(ctx context.Context, inv *invocation, args []string) error {
 			volume, name, err := parseSnapshotName(args[0])
@@ -103,7 +104,7 @@ func volumeClone() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			v, err := inv.Admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: volume, Snapshot: name, Name: args[1], Labels: labels})
+			v, err := inv.Admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{Volume: volume, Snapshot: name, Name: args[1], Labels: labels, Reserve: reserve()})
 			if err != nil {
 				return inv.explainUnfinished(err, "clone", args[1])
 			}
@@ -120,6 +121,7 @@ deleted: their data is kept for the clone. It inherits no labels.
 The first clone in a cluster finishes a pending upgrade.`
 	c.Example = "  ashlar volume clone golden@v1 vm-1"
 	labelFlag(c, &pairs)
+	reserve = reserveFlag(c)
 	setDefaultTimeout(c, workTimeout)
 	return c
 }

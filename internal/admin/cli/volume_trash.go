@@ -76,6 +76,9 @@ func volumeUndelete() *cobra.Command {
 			if err := inv.printVolume(v); err != nil {
 				return err
 			}
+			if v.GetReservedEnded() {
+				inv.Err.Note("The volume is thin now, because its space is gone. To reserve it again: ashlar volume set %s --reserve", v.GetName())
+			}
 			inv.Err.Note("No host has access yet: see ashlar volume bind --help and ashlar target map --help.")
 			return nil
 		})

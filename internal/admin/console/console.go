@@ -273,6 +273,7 @@ var allPages = map[string]page{
 	"/volumes": {name: "volumes", show: volumes, actions: actions{"create": createVolume}},
 	"/volume": {name: "volume", show: volume, actions: actions{
 		"resize": resize, "rename": rename, "snapshot": snapshot, "clone": clone, "flatten": flatten, "limit": setLimit,
+		"reserve":  reserveVolume,
 		"schedule": setSchedule, "unschedule": stopSchedule, "backup": backUp, "label": setLabel, "unlabel": removeLabel,
 	}},
 	"/move":     {name: "move", show: movePage, actions: actions{"move": startMove, "cancel": cancelMove}},

@@ -71,6 +71,7 @@ func setPool(ctx context.Context, v *visit) (string, error) {
 		}
 		q.BackupSharePercent = new(uint32(share))
 	}
+	q.ReserveVolumes = v.reserveWish()
 	_, err = v.admin.SetPool(ctx, q)
 	return "/pools?done=pool-set", err
 }

@@ -122,7 +122,9 @@ func (v *visit) With(name string, value any) string {
 var successMessages = map[string]string{
 	"created": "Volume created. Now bind it to a host.", "resized": "Volume resized. Hosts see the new size after they rescan their disks.",
 	"snapshot": "Snapshot created.", "cloned": "Clone created.", "flatten": "Flatten started.", "limit": "Limits saved.",
-	"rollback": "Volume rolled back. Its previous content was saved as a new snapshot.", "delete-snapshot": "Snapshot deleted.",
+	"reserved": "Space reserved.", "thin": "The volume is thin now.",
+	"undeleted-thin": "Volume restored. It is thin now, because its reserved space is gone.",
+	"rollback":       "Volume rolled back. Its previous content was saved as a new snapshot.", "delete-snapshot": "Snapshot deleted.",
 	"unbind": "Host unbound.", "delete": "Volume moved to the trash.", "purge": "Volume deleted permanently.",
 	"unbind-pending": "Host unbound. Some data has too few replicas, so writes that were in flight may still take effect there.",
 	"undeleted":      "Volume restored.", "drain": "Drain started. Its progress is under Activity, Tasks.", "undrain": "Drain canceled.",

@@ -35,7 +35,7 @@ func (v *visit) volumeActions(m *metav1.Volume) []volumeAction {
 	if !v.Limited() {
 		out = append(out, form("Schedule", "schedule"), form("Back up", "backup"))
 	}
-	out = append(out, form("Limits", "limit"), form("Labels", "label"), form("Rename", "rename"))
+	out = append(out, form("Space", "reserve"), form("Limits", "limit"), form("Labels", "label"), form("Rename", "rename"))
 	idle := m.GetWork() == nil && !adminapi.Moving(m.GetMove())
 	if idle && !v.Limited() {
 		out = append(out, volumeAction{Label: "Move", URL: address("/move", "name", m.GetName())})

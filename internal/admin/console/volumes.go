@@ -93,7 +93,7 @@ func (v *visit) size() (uint64, error) {
 func createVolume(ctx context.Context, v *visit) (string, error) {
 	n, err := v.size()
 	if err == nil {
-		_, err = v.admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: v.Field("name"), Size: n})
+		_, err = v.admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{Name: v.Field("name"), Size: n, Reserve: v.reserveWish()})
 	}
 	return address("/bind", "name", v.Field("name"), "done", "created"), err
 }
@@ -113,5 +113,8 @@ func trashRetention(r *metav1.ListVolumesReply) string {
 
 func undelete(ctx context.Context, v *visit) (string, error) {
 	m, err := v.admin.UndeleteVolume(ctx, &metav1.UndeleteVolumeRequest{Volume: v.Field("id")})
+	if m.GetReservedEnded() {
+		return address("/volume", "name", m.GetName(), "done", "undeleted-thin"), err
+	}
 	return address("/volume", "name", m.GetName(), "done", "undeleted"), err
 }

@@ -1,0 +1,201 @@
+package scenario
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
+)
+
+// smallChunks lets volumes of a few MiB spread over the copysets.
+const smallChunks = " --chunk-size 1MiB"
+
+// reservedVolume creates and exports a reserved volume of so many MiB.
+func (r *rack) reservedVolume(name string, size uint32) *filler {
+	r.t.Helper()
+	return &filler{t: r.t, client: r.volume(name, fmt.Sprintf("%dMiB --reserve%s", size, smallChunks))}
+}
+
+// crowd lets a thin volume take all the space that it can get.
+func (r *rack) crowd() *filler {
+	r.t.Helper()
+	f := &filler{t: r.t, client: r.volume("bulk", "1GiB --reserve=false"+smallChunks)}
+	f.fillUp()
+	return f
+}
+
+// mustWrite writes the first size MiB of a reserved volume.
+func (f *filler) mustWrite(size uint32) {
+	f.t.Helper()
+	f.next = 0
+	if f.write(size) {
+		f.t.Fatalf("a write to a reserved volume was refused after %d bytes", f.written())
+	}
+}
+
+// TestReservedVolumeOnFullDisks: a thin volume gets what is not reserved, and no more, also after an UNMAP of the reserved one.
+func TestReservedVolumeOnFullDisks(t *testing.T) {
+	scenario(t, func(t *testing.T) {
+		const size = 12 // MiB
+		r := smallRack(t, 32, 32, 32)
+		capacity := int64(r.status().GetChunkservers()[0].GetCapacity())
+		db := r.reservedVolume("db", size)
+		bulk := r.crowd()
+		if off := bulk.written() - (capacity - size*mib); off < -mib || off > mib {
+			t.Errorf("the thin volume has got %d of %d bytes beside a reservation of %d MiB", bulk.written(), capacity, size)
+		}
+		db.mustWrite(size)
+
+		db.unmap(size)
+		time.Sleep(time.Minute)
+		if !bulk.write(2) {
+			t.Error("the thin volume has got what the reserved one has unmapped")
+		}
+		db.mustWrite(size)
+		filled(t, db.client, 0, size, 0)
+		bulk.verify()
+
+		db.unmap(size)
+		r.run("volume set db --reserve=false")
+		bulk.insist(size/2, roomMax)
+	})
+}
+
+// TestReservedVolumeWithSnapshots: a snapshot is taken only if the volume can be written whole afterwards.
+func TestReservedVolumeWithSnapshots(t *testing.T) {
+	long(t)
+	scenario(t, func(t *testing.T) {
+		const size = 12 // MiB
+		r := smallRack(t, 48, 48, 48)
+		db := r.reservedVolume("db", size)
+		db.mustWrite(size)
+		r.run("volume snapshot create db --name first")
+		db.mustWrite(2)
+		time.Sleep(3 * time.Second)
+		r.run("volume snapshot create db --name second") // it needs only what was written since
+		bulk := r.crowd()
+		if bulk.written() < 8*mib {
+			t.Errorf("the thin volume has got only %d bytes", bulk.written())
+		}
+
+		db.mustWrite(size)
+		time.Sleep(3 * time.Second)
+		r.refused("volume snapshot create db --name third", "is reserved", "lacks 12.", "ashlar volume set db --reserve=false")
+		r.refused("volume resize db --size 20MiB --yes", "cannot be reserved", "lacks 8")
+		db.mustWrite(size)
+
+		r.run("volume snapshot delete db@first")
+		r.run("volume snapshot delete db@second")
+		r.script.Must("wait ashlar volume snapshot create db --name third")
+		bulk.write(16)
+		db.mustWrite(size)
+		filled(t, db.client, 0, size, 0)
+		bulk.verify()
+	})
+}
+
+// TestReservationRacesWithHost: the metaserver's figures allow a reservation, but a host has just taken the space.
+func TestReservationRacesWithHost(t *testing.T) {
+	long(t)
+	for name, command := range map[string]string{
+		"create":   "volume create late --size 8MiB --reserve" + smallChunks,
+		"set":      "volume set thin --reserve",
+		"resize":   "volume resize db --size 16MiB --yes",
+		"snapshot": "volume snapshot create db --name late",
+	} {
+		t.Run(name, func(t *testing.T) {
+			scenario(t, func(t *testing.T) {
+				r := smallRack(t, 32, 32, 32)
+				db := r.reservedVolume("db", 8)
+				db.mustWrite(8)
+				r.volume("thin", "8MiB"+smallChunks)
+				bulk := &filler{t: t, client: r.volume("bulk", "1GiB"+smallChunks)}
+				time.Sleep(3 * time.Second)
+				before := r.run("volume list | grep -v bulk") + r.run("volume snapshot list db")
+
+				bulk.insist(9, roomMax) // within one heartbeat
+				r.refused(command, "lacks")
+				time.Sleep(3 * time.Second)
+				if after := r.run("volume list | grep -v bulk") + r.run("volume snapshot list db"); after != before {
+					t.Errorf("the refused command has changed\n%s\nto\n%s", before, after)
+				}
+				bulk.insist(3, roomMax)
+				db.mustWrite(8)
+			})
+		})
+	}
+}
+
+// TestReservedWithoutMetaservers: disks that restart know the reservations, and what the snapshots have, by themselves.
+func TestReservedWithoutMetaservers(t *testing.T) {
+	long(t)
+	scenario(t, func(t *testing.T) {
+		const size = 12 // MiB
+		r := smallRack(t, 48, 48, 48)
+		db := r.reservedVolume("db", size)
+		db.mustWrite(size)
+		r.run("volume snapshot create db --name first")
+		db.mustWrite(size / 2)
+		bulk := &filler{t: t, client: r.volume("bulk", "1GiB"+smallChunks)}
+		bulk.insist(1, roomMax)
+
+		for _, m := range r.Metaservers {
+			m.Kill()
+		}
+		for _, s := range r.Chunkservers {
+			s.Kill()
+			s.Start()
+			time.Sleep(10 * time.Second)
+		}
+		bulk.fillUp()
+		if bulk.written() < 10*mib {
+			t.Errorf("the thin volume has got only %d bytes", bulk.written())
+		}
+		db.mustWrite(size)
+		filled(t, db.client, 0, size, 0)
+	})
+}
+
+// TestReservedBesideDiskThatMissedWrites: the smallest disk catches up on thin data for which it had no room. The reserved volume
+// can still be written, and the disk recovers once that data is deleted.
+func TestReservedBesideDiskThatMissedWrites(t *testing.T) {
+	long(t)
+	for _, settings := range []string{"", "two-replicas"} {
+		t.Run(settings, func(t *testing.T) {
+			scenario(t, func(t *testing.T) {
+				const size = 16 // MiB
+				r := newRack(t, settings, noDisks)
+				capacities := []int64{64, 64, 40}
+				if settings != "" {
+					capacities = capacities[1:]
+				}
+				var small *testcluster.Chunkserver
+				for i, capacity := range capacities {
+					small = r.addDisk(fmt.Sprint("zone-", i+1), withCapacity(capacity))
+				}
+				r.healthy()
+				db := r.reservedVolume("db", size)
+				bulk := &filler{t: t, client: r.volume("bulk", "1GiB"+smallChunks)}
+				small.Kill()
+				bulk.insist(24, 2*time.Minute)
+				restart(small)
+				time.Sleep(time.Minute)
+
+				db.mustWrite(size)
+				filled(t, db.client, 0, size, 0)
+				bulk.unmap(24)
+				r.healthy()
+				filled(t, db.client, 0, size, 0)
+				r.compareAllReplicas()
+			})
+		})
+	}
+}
+
+func withCapacity(size int64) func(*testcluster.Chunkserver) {
+	return func(s *testcluster.Chunkserver) {
+		s.Config.Capacity = size * mib
+		s.Config.Reserve = 8 * mib
+	}
+}
