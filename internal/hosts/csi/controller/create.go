@@ -94,6 +94,11 @@ func (c *creation) run(ctx context.Context) (*metav1.Volume, error) {
 	if err := c.checkCompatible(v); err != nil {
 		return nil, err
 	}
+	if unfinished(v) && c.reserve != nil && *c.reserve && !v.GetReserved() { // an earlier attempt has ended after its clone
+		if v, err = c.admin.ReserveVolume(ctx, &metav1.ReserveVolumeRequest{Name: byNAA(volumeID(v)), Reserve: true}); err != nil {
+			return nil, transient(err)
+		}
+	}
 	if unfinished(v) {
 		return c.finish(ctx, v)
 	}
@@ -156,7 +161,7 @@ func (c *creation) add(ctx context.Context) (*metav1.Volume, error) {
 		return nil, err
 	}
 	v, err := c.admin.CreateVolume(ctx, &metav1.CreateVolumeRequest{
-		Name: c.name, Size: size, LogicalBlock: c.blockSize, Pool: c.pool, Labels: c.labels(),
+		Name: c.name, Size: size, LogicalBlock: c.blockSize, Pool: c.pool, Labels: c.labels(), Reserve: c.reserve,
 	})
 	if is(err, codes.NotFound) { // the pool; in CSI the code is about the source
 		return nil, withCode(codes.InvalidArgument, err)
@@ -182,7 +187,7 @@ func (c *creation) clone(ctx context.Context) (*metav1.Volume, error) {
 		return nil, err
 	}
 	v, err := c.admin.CloneVolume(ctx, &metav1.CloneVolumeRequest{
-		Volume: byNAA(volumeID(from)), Snapshot: snapshot, Name: c.name, Labels: c.labels(),
+		Volume: byNAA(volumeID(from)), Snapshot: snapshot, Name: c.name, Labels: c.labels(), Reserve: c.reserve,
 	})
 	return v, transient(err)
 }

@@ -29,7 +29,7 @@ const (
 
 var (
 	limitKeys = []string{"iops", "bandwidth", "burst", "weight"}
-	classKeys = slices.Concat([]string{"pool", "blockSize", "trash"}, limitKeys)
+	classKeys = slices.Concat([]string{"pool", "blockSize", "trash", "reserve"}, limitKeys)
 )
 
 // class has the parsed parameters of a new volume.
@@ -38,6 +38,8 @@ type class struct {
 	// blockSize is 0 if the parameter is absent.
 	blockSize uint32
 	noTrash   bool
+	// reserve is nil if the pool decides.
+	reserve *bool
 	// limit is nil if no parameter sets one.
 	limit            *metav1.LimitVolumeRequest
 	namespace, claim string
@@ -82,6 +84,13 @@ func (s *Server) parseClass(parameters, mutable map[string]string) (c class, err
 		c.noTrash = true
 	default:
 		return c, invalid("the parameter trash is %q: use true or false", text)
+	}
+	switch text := parameters["reserve"]; text {
+	case "":
+	case "true", "false":
+		c.reserve = new(text == "true")
+	default:
+		return c, invalid("the parameter reserve is %q: use true or false", text)
 	}
 	value := func(key string) string { return cmp.Or(mutable[key], parameters[key]) }
 	if slices.ContainsFunc(limitKeys, func(key string) bool { return value(key) != "" }) {

@@ -150,10 +150,14 @@ class Cluster:
         copysets = self.call("ListCopysets", {}).get("copysets", [])
         return next((c["pool"] for c in copysets if c["id"] == first), "")
 
-    def create(self, name_id: str, name: str, pool: str, size: int) -> Message:
+    def create(
+        self, name_id: str, name: str, pool: str, size: int, reserve: bool | None = None
+    ) -> Message:
         volume = self.find(name_id)
         if volume is None:
-            return self._add("CreateVolume", name_id, name, pool=pool, size=size)
+            return self._add(
+                "CreateVolume", name_id, name, pool=pool, size=size, reserve=reserve
+            )
         if (found := self.pool_of(volume)) != pool:
             raise Error(
                 "already_exists",
@@ -161,14 +165,33 @@ class Cluster:
             )
         return volume
 
-    def clone(self, name_id: str, name: str, source: Message, snapshot: str) -> Message:
+    def clone(
+        self,
+        name_id: str,
+        name: str,
+        source: Message,
+        snapshot: str,
+        reserve: bool | None = None,
+    ) -> Message:
         volume = self.find(name_id) or self._add(
-            "CloneVolume", name_id, name, volume=ref(source), snapshot=snapshot
+            "CloneVolume",
+            name_id,
+            name,
+            volume=ref(source),
+            snapshot=snapshot,
+            reserve=reserve,
         )
+        self.reserve(volume, reserve)  # an earlier attempt may have ended before that
         return self._finish(volume)
 
+    def reserve(self, volume: Message, reserve: bool | None) -> None:
+        """Reserve a volume's space, or make it thin. None changes nothing."""
+        if reserve is not None and reserve != volume.get("reserved", False):
+            self.change("ReserveVolume", {"name": ref(volume), "reserve": reserve})
+
     def _add(self, method: str, name_id: str, name: str, **fields: object) -> Message:
-        request = {"name": self.prefix + name, "labels": {OWNER: name_id}, **fields}
+        given = {key: value for key, value in fields.items() if value is not None}
+        request = {"name": self.prefix + name, "labels": {OWNER: name_id}, **given}
         try:
             return self.change(method, request)
         except Error as e:

@@ -216,7 +216,7 @@ class AshlarDriver(driver.ISCSIDriver):
                 conf.max_over_subscription_ratio, supports_auto=True
             ),
             "thin_provisioning_support": True,
-            "thick_provisioning_support": False,
+            "thick_provisioning_support": True,
             "multiattach": True,
             "online_extend_support": True,
             "QoS_support": True,
@@ -229,7 +229,11 @@ class AshlarDriver(driver.ISCSIDriver):
         with self._reporting("create the volume", volume), self._undoing(volume):
             limits = _limits(volume.volume_type_id, volume.size)
             created = self._cluster.create(
-                volume.name_id, _name(volume), _pool(volume.host), volume.size * GIB
+                volume.name_id,
+                _name(volume),
+                _pool(volume.host),
+                volume.size * GIB,
+                _reserve(volume.volume_type_id),
             )
             if any(limits.values()):
                 self._cluster.limit(created, limits)
@@ -267,7 +271,13 @@ class AshlarDriver(driver.ISCSIDriver):
     def _clone(self, volume: objects.Volume, source: Message, snapshot: str) -> None:
         limits = _limits(volume.volume_type_id, volume.size)
         with self._undoing(volume):
-            clone = self._cluster.clone(volume.name_id, _name(volume), source, snapshot)
+            clone = self._cluster.clone(
+                volume.name_id,
+                _name(volume),
+                source,
+                snapshot,
+                _reserve(volume.volume_type_id),
+            )
             self._cluster.grow(clone, volume.size * GIB)
             if any(limits.values()):
                 self._cluster.limit(clone, limits)
@@ -339,7 +349,12 @@ class AshlarDriver(driver.ISCSIDriver):
             return False  # Cinder copies the volume
         with self._reporting("change the volume's type", volume):
             limits = _limits(new_type["id"], volume.size)
-            self._cluster.limit(self._cluster.get(volume.name_id), limits)
+            found = self._cluster.get(volume.name_id)
+            reserve = _reserve(new_type["id"])
+            if reserve is None and _reserve(volume.volume_type_id):
+                reserve = False
+            self._cluster.reserve(found, reserve)
+            self._cluster.limit(found, limits)
         return True
 
     def update_migrated_volume(
@@ -509,6 +524,7 @@ class AshlarDriver(driver.ISCSIDriver):
             found = self._existing(volume, existing_ref)
             limits = _limits(volume.volume_type_id, _gib(found))
             self._cluster.grow(found, _gib(found) * GIB)
+            self._cluster.reserve(found, _reserve(volume.volume_type_id))
             self._cluster.limit(found, limits)
             request = {"name": ref(found), "set": {OWNER: volume.name_id}}
             self._cluster.call("LabelVolume", request)
@@ -610,6 +626,12 @@ def _limits(type_id: str | None, size_gib: int) -> dict[str, int]:
     if not found:
         return qos.limits("back-end", {}, size_gib)
     return qos.limits(found["consumer"], found["specs"], size_gib)
+
+
+def _reserve(type_id: str | None) -> bool | None:
+    """Say whether a type's volumes are thick. With None, the pool decides."""
+    specs = volume_types.get_volume_type_extra_specs(type_id) if type_id else {}
+    return {"thick": True, "thin": False}.get(specs.get("provisioning:type", ""))
 
 
 def _lock(volume: objects.Volume) -> Any:
