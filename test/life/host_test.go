@@ -36,6 +36,8 @@ type host struct {
 	served map[string]time.Time
 	// bindTried is the time of the last attempt to bind the volume.
 	bindTried time.Time
+	// slow has the commands that have succeeded after slowAfter or more.
+	slow []*operation
 	access
 }
 

@@ -17,6 +17,8 @@ const (
 	continues = "I/O continues."
 	// delayedAfter is the wait after which I/O no longer counts as continuing. After pauseMax it is stalled.
 	delayedAfter = 3 * time.Second
+	// slowAfter is the duration from which the end of a command is progress for the host's later ones.
+	slowAfter = time.Second
 	// reportMax is how long the news of a wait may take to reach the status.
 	reportMax = 3 * time.Second
 )
@@ -57,7 +59,17 @@ func (l *life) measurableSince(o *operation) time.Time {
 		return time.Now()
 	}
 	gateway := first(l.cluster.Gateways, func(g *testcluster.Gateway) bool { return g.Address == o.lastPortal() })
-	return latest(*sent, l.troubled[gateway.Name], l.unmanaged.end, l.activeSince, l.lastBarred(o), l.lastUnusable(o))
+	return latest(*sent, l.troubled[gateway.Name], l.unmanaged.end, l.activeSince, l.lastBarred(o), l.lastUnusable(o), o.movedUp())
+}
+
+// movedUp returns when a slow command has last completed that the host sent earlier to the same gateway. A queue that moves is no wait.
+func (o *operation) movedUp() (at time.Time) {
+	for _, earlier := range o.host.slow {
+		if !earlier.start.After(o.start) && earlier.lastPortal() == o.lastPortal() {
+			at = latest(at, earlier.end)
+		}
+	}
+	return at
 }
 
 // haveWaited reports whether a host of each volume of an alarm has really had a stalled command.

@@ -26,6 +26,9 @@ func (l *life) recordIO() {
 			return false
 		}
 		l.recordEnd(o)
+		if o.err == nil && o.waited() >= slowAfter {
+			o.host.slow = append(o.host.slow, o)
+		}
 		l.ended = append(l.ended, o)
 		return true
 	})
