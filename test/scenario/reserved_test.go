@@ -199,3 +199,56 @@ func withCapacity(size int64) func(*testcluster.Chunkserver) {
 		s.Config.Reserve = 8 * mib
 	}
 }
+
+// TestReservationSurvivesMetadataRestore: the copysets know of reservations that are newer than the backup.
+func TestReservationSurvivesMetadataRestore(t *testing.T) {
+	long(t)
+	scenario(t, func(t *testing.T) {
+		const size = 6 // MiB
+		r := smallRack(t, 32, 32, 32)
+		changed := &filler{t: t, client: r.volume("changed", "6MiB"+smallChunks)}
+		r.run("metadata backup $DIR/before")
+		r.run("volume set changed --reserve")
+		r.run("volume create added --size 6MiB --reserve" + smallChunks)
+		r.loseMetadata("before")
+		r.awaitBack("added")
+		r.await("the reservations", func() bool { return r.shown("changed").GetReserved() && r.shown("added").GetReserved() })
+
+		added := &filler{t: t, client: r.export("added")}
+		r.crowd()
+		changed.mustWrite(size)
+		added.mustWrite(size)
+	})
+}
+
+// TestReservedVolumeNeedsItsDisks: a disk stays if the others could take its data, but not what it owes.
+func TestReservedVolumeNeedsItsDisks(t *testing.T) {
+	long(t)
+	scenario(t, func(t *testing.T) {
+		r := smallRack(t, 32, 32, 32, 32)
+		r.run("volume create db --size 24MiB --reserve" + smallChunks)
+		r.refused("disk remove 4 --yes", "MiB")
+		r.run("volume set db --reserve=false")
+		r.run("disk remove 4 --yes --no-wait")
+	})
+}
+
+// TestRollbackOfReservedVolume: the rollback keeps the present content, and so needs its space again.
+func TestRollbackOfReservedVolume(t *testing.T) {
+	long(t)
+	scenario(t, func(t *testing.T) {
+		const size = 8 // MiB
+		r := smallRack(t, 48, 48, 48)
+		db := r.reservedVolume("db", size)
+		db.mustWrite(size)
+		r.run("volume snapshot create db --name good")
+		bulk := r.crowd()
+		db.mustWrite(size)
+		r.refused("volume rollback db --to good --attached --yes", "is reserved", "lacks")
+
+		bulk.unmap(size + 2)
+		r.script.Must("wait ashlar volume rollback db --to good --attached --yes")
+		bulk.fillUp()
+		db.mustWrite(size)
+	})
+}

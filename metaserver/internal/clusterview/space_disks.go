@@ -87,10 +87,7 @@ func (p *View) PoolSpace(u *metav1.UsableSpace, storedCopies map[layout.VolumeID
 	attributed := r.addVolumes(restored)
 	r.rows[rowMoving].Bytes += data - min(attributed, data) // replicas that are no longer members
 	r.splitFree(u)
-	for i, row := range r.rows {
-		if i == rowOwed && row.GetBytes() == 0 {
-			continue
-		}
+	for _, row := range r.rows {
 		out.Rows = append(out.Rows, row)
 		out.Total = out.GetTotal() + row.GetBytes()
 	}

@@ -223,6 +223,7 @@ func TestInvalidParameters(t *testing.T) {
 		"use pool, blockSize":       request("", "replicas", "3"),
 		"csi.storage.k8s.io/fstype": request("", "fsType", "xfs"),
 		"use 512 or 4096":           request("", "blockSize", "4k"),
+		`reserve is "thick"`:        request("", "reserve", "thick"),
 		"use true or false":         request("", "trash", "no"),
 	} {
 		if _, err := new(cluster).server().CreateVolume(t.Context(), r); !is(err, codes.InvalidArgument) || !strings.Contains(message(err), text) {

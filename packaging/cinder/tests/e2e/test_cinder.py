@@ -177,6 +177,19 @@ class Volumes(rig.Case):
             self.settled("group", key, None)
         self.nothing_left()
 
+    def test_thick(self):
+        thick = self.volume_type({"provisioning:type": "thick"})
+        volume = self.volume(volume_type=thick)
+        clone = self.volume(source_volid=volume)
+        self.assertTrue(self.show(volume)["reserved"])
+        self.assertTrue(self.show(clone)["reserved"])
+        self.action(volume, "os-retype", {"new_type": self.volume_type()})
+        self.assertFalse(self.show(volume).get("reserved"))
+        self.action(volume, "os-retype", {"new_type": thick})
+        self.assertTrue(self.show(volume)["reserved"])
+        self.delete("volume", clone, volume)
+        self.nothing_left()
+
     def test_qos_and_retype(self):
         gold = self.volume_type(
             total_iops_sec="5000",
