@@ -39,6 +39,8 @@ var (
 	usableFreeDesc   = desc("pool_usable_free_bytes", "Space that hosts can still write in a pool, given its replicas and zones.", "pool")
 	usableSizeDesc   = desc("pool_usable_capacity_bytes", "Space that hosts could write in a pool if it were empty.", "pool")
 	provisionedDesc  = desc("pool_provisioned_bytes", "Total size of a pool's volumes.", "pool")
+	inUseDesc        = desc("pool_in_use_bytes", "Data and reserved space of a pool, before replication.", "pool")
+	healingDesc      = desc("pool_healing_limit_bytes", "Space in use up to which a pool heals after the loss of any machine; 0 if it never does.", "pool")
 	growthDesc       = desc("pool_growth_bytes_per_day", "Sustained growth of a pool's data before replication; 0 while it is unknown.", "pool")
 	etcdSizeDesc     = desc("etcd_size_bytes", "Size of an etcd member's database file.", "member")
 	etcdInUseDesc    = desc("etcd_in_use_bytes", "Space in use in an etcd member's database file.", "member")
@@ -168,6 +170,8 @@ func collectStatus(s *metav1.ClusterStatusReply, gauge func(*prometheus.Desc, fl
 		gauge(usableFreeDesc, float64(u.GetFree()), u.GetPool())
 		gauge(usableSizeDesc, float64(u.GetCapacity()), u.GetPool())
 		gauge(provisionedDesc, float64(u.GetProvisioned()), u.GetPool())
+		gauge(inUseDesc, float64(u.GetHealing().GetInUse()), u.GetPool())
+		gauge(healingDesc, float64(u.GetHealing().GetLimit()), u.GetPool())
 		gauge(growthDesc, float64(u.GetTrend().GetBytesPerDay()), u.GetPool())
 	}
 	raised := map[string]float64{}

@@ -210,6 +210,14 @@ groups:
         annotations:
           summary: "A pool will be full within a day"
           description: "Free space with the commands that ashlar cluster space lists, or add a disk to each zone. Run ashlar cluster status for the details."
+      - alert: AshlarPoolTooFullToHeal
+        expr: "max without (instance) (ashlar_metaserver_alarms{id=\"pool-too-full-to-heal\"}) > 0"
+        for: 2m
+        keep_firing_for: 2m
+        labels: {id: pool-too-full-to-heal, severity: warning}
+        annotations:
+          summary: "A pool is too full to heal"
+          description: "Run ashlar cluster status for the details."
       - alert: AshlarBlocksDamaged
         expr: "max without (instance) (ashlar_metaserver_alarms{id=\"blocks-damaged\"}) > 0"
         for: 30s

@@ -29,6 +29,7 @@ var effects = map[string]string{
 	"disk-nearly-full":        "The disk will soon reject writes. The rest of it is left to hosts and to missing replicas.",
 	"disk-full":               "Writes that need new space wait 2 s and then fail (sense 07/27/07). Reads, overwrites, locks, UNMAP, deletions and rollbacks still work.",
 	"pool-filling":            "None yet.",
+	"pool-too-full-to-heal":   "None yet. After the loss of a machine some data would lack a replica, and the rebuild would fill disks, so that writes fail. A pool that has no zone to spare does not raise it.",
 	"blocks-damaged":          "Reads of those blocks fail. Other I/O continues.",
 	"replica-kept":            "The replica keeps its space. If it lags or is replaced on its own disk, its copyset has one working replica fewer.",
 	"index-damaged":           "Some chunks cannot be read on that chunkserver.",

@@ -178,6 +178,12 @@ var (
 		ID: "pool-filling", Severity: Warning, Title: "A pool will be full within a day",
 		Text: "Pool {pool} has {free} of usable space left and grows by {growth} a day, so it will be full in {time}.",
 	}, action.Format("Free space with the commands that %s lists, or add a disk to each zone.", action.Space))
+	PoolTooFullToHeal = row(Kind{
+		ID: "pool-too-full-to-heal", Severity: Warning, Title: "Pool {pools} is too full to heal", Plural: "Pools {pools} are too full to heal",
+		Text:   "Pool {pool} has {used} in use, but after the loss of machine {server} it has space to rebuild only {limit}.",
+		Impact: "None yet. After the loss of a machine, some data would lack a replica, and the rebuild would fill disks, so that writes fail.",
+	}, action.Format("Free space with the commands that %s lists, at least {size}. Or add a disk to each machine of the pool, "+
+		"or a machine in a new zone (%s).", action.Space, action.MachineToken.If(action.Otherwise)))
 	BlocksDamaged = row(Kind{
 		ID: "blocks-damaged", Severity: Critical, Title: "Disk {disks} has damaged blocks", Plural: "Disks {disks} have damaged blocks",
 		Text:   "Disk {chunkserver} ({disk}) has damaged blocks that no replica could repair: {count}.",

@@ -77,7 +77,7 @@ func (l *life) explains(a *metav1.Alarm) bool {
 		return lost || l.hadDiskFault(daemons, func(d *disk) time.Time { return d.faulty })
 	case "disk-filling", "disk-nearly-full", "disk-full":
 		return lost || lately(l.crowded) || l.hadDiskFault(daemons, func(d *disk) time.Time { return d.filled })
-	case "pool-filling", "copysets-oversized":
+	case "pool-filling", "pool-too-full-to-heal", "copysets-oversized":
 		return lately(l.crowded, l.filled)
 	case "system-disk-filling", "system-disk-full":
 		_, filled := l.systemDisks[a.GetMachine()]

@@ -67,8 +67,10 @@ type Pool struct {
 	OneCopySinceUnixMs int64 `protobuf:"varint,900,opt,name=one_copy_since_unix_ms,json=oneCopySinceUnixMs,proto3" json:"one_copy_since_unix_ms,omitempty"`
 	// reserve_volumes means that new volumes and clones are reserved, unless their request says otherwise.
 	ReserveVolumes bool `protobuf:"varint,810,opt,name=reserve_volumes,json=reserveVolumes,proto3" json:"reserve_volumes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// healing is absent while the metaserver has only just become active.
+	Healing       *Healing `protobuf:"bytes,901,opt,name=healing,proto3" json:"healing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Pool) Reset() {
@@ -232,6 +234,13 @@ func (x *Pool) GetReserveVolumes() bool {
 		return x.ReserveVolumes
 	}
 	return false
+}
+
+func (x *Pool) GetHealing() *Healing {
+	if x != nil {
+		return x.Healing
+	}
+	return nil
 }
 
 type ListPoolsRequest struct {
@@ -617,7 +626,7 @@ var File_api_meta_v1_pool_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_pool_proto_rawDesc = "" +
 	"\n" +
-	"\x16api/meta/v1/pool.proto\x12\x0eashlar.meta.v1\"\x9f\x05\n" +
+	"\x16api/meta/v1/pool.proto\x12\x0eashlar.meta.v1\x1a\x17api/meta/v1/space.proto\"\xd3\x05\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x1a\n" +
@@ -639,7 +648,8 @@ const file_api_meta_v1_pool_proto_rawDesc = "" +
 	"\x0eusable_unknown\x18\xfa\x01 \x01(\bR\rusableUnknown\x121\n" +
 	"\x14backup_share_percent\x18\xe8\x02 \x01(\rR\x12backupSharePercent\x123\n" +
 	"\x16one_copy_since_unix_ms\x18\x84\a \x01(\x03R\x12oneCopySinceUnixMs\x12(\n" +
-	"\x0freserve_volumes\x18\xaa\x06 \x01(\bR\x0ereserveVolumes\"\x12\n" +
+	"\x0freserve_volumes\x18\xaa\x06 \x01(\bR\x0ereserveVolumes\x122\n" +
+	"\ahealing\x18\x85\a \x01(\v2\x17.ashlar.meta.v1.HealingR\ahealing\"\x12\n" +
 	"\x10ListPoolsRequest\"<\n" +
 	"\x0eListPoolsReply\x12*\n" +
 	"\x05pools\x18\x01 \x03(\v2\x14.ashlar.meta.v1.PoolR\x05pools\"%\n" +
@@ -688,14 +698,16 @@ var file_api_meta_v1_pool_proto_goTypes = []any{
 	(*SetPoolRequest)(nil),    // 5: ashlar.meta.v1.SetPoolRequest
 	(*DeletePoolRequest)(nil), // 6: ashlar.meta.v1.DeletePoolRequest
 	(*DeletePoolReply)(nil),   // 7: ashlar.meta.v1.DeletePoolReply
+	(*Healing)(nil),           // 8: ashlar.meta.v1.Healing
 }
 var file_api_meta_v1_pool_proto_depIdxs = []int32{
-	0, // 0: ashlar.meta.v1.ListPoolsReply.pools:type_name -> ashlar.meta.v1.Pool
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	8, // 0: ashlar.meta.v1.Pool.healing:type_name -> ashlar.meta.v1.Healing
+	0, // 1: ashlar.meta.v1.ListPoolsReply.pools:type_name -> ashlar.meta.v1.Pool
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_pool_proto_init() }
@@ -703,6 +715,7 @@ func file_api_meta_v1_pool_proto_init() {
 	if File_api_meta_v1_pool_proto != nil {
 		return
 	}
+	file_api_meta_v1_space_proto_init()
 	file_api_meta_v1_pool_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -39,7 +39,9 @@ type UsableSpace struct {
 	// trend is absent until the active metaserver has watched the pool for 3 hours.
 	Trend *SpaceTrend `protobuf:"bytes,6,opt,name=trend,proto3" json:"trend,omitempty"`
 	// unknown means that capacity and free are 0 only because too many of the pool's disks are not reporting.
-	Unknown       bool `protobuf:"varint,250,opt,name=unknown,proto3" json:"unknown,omitempty"`
+	Unknown bool `protobuf:"varint,250,opt,name=unknown,proto3" json:"unknown,omitempty"`
+	// healing says how much the pool may hold and still heal.
+	Healing       *Healing `protobuf:"bytes,251,opt,name=healing,proto3" json:"healing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -123,6 +125,88 @@ func (x *UsableSpace) GetUnknown() bool {
 	return false
 }
 
+func (x *UsableSpace) GetHealing() *Healing {
+	if x != nil {
+		return x.Healing
+	}
+	return nil
+}
+
+// Healing says how much a pool may hold, and still rebuild all replicas after the loss of any one machine. Sizes are in
+// bytes before replication.
+type Healing struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// possible is false if the pool does not heal however little it holds: it has one replica, or the loss of a machine
+	// leaves fewer zones than replicas.
+	Possible bool `protobuf:"varint,1,opt,name=possible,proto3" json:"possible,omitempty"`
+	// limit is the most that in_use may be, or 0 unless possible. Disks that are down only for a while count.
+	Limit uint64 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	// in_use is the pool's data, including snapshots and the trash, and the space that is reserved for volumes.
+	InUse uint64 `protobuf:"varint,3,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
+	// machine is the machine whose loss is the worst: the setting server of its chunkservers.
+	Machine       string `protobuf:"bytes,4,opt,name=machine,proto3" json:"machine,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Healing) Reset() {
+	*x = Healing{}
+	mi := &file_api_meta_v1_space_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Healing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Healing) ProtoMessage() {}
+
+func (x *Healing) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_space_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Healing.ProtoReflect.Descriptor instead.
+func (*Healing) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_space_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Healing) GetPossible() bool {
+	if x != nil {
+		return x.Possible
+	}
+	return false
+}
+
+func (x *Healing) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *Healing) GetInUse() uint64 {
+	if x != nil {
+		return x.InUse
+	}
+	return 0
+}
+
+func (x *Healing) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
 // SpaceTrend is the sustained growth of a pool's data.
 type SpaceTrend struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -130,13 +214,16 @@ type SpaceTrend struct {
 	BytesPerDay uint64 `protobuf:"varint,1,opt,name=bytes_per_day,json=bytesPerDay,proto3" json:"bytes_per_day,omitempty"`
 	// full_in_seconds is the time until the pool is full, or 0 if that is more than a year away.
 	FullInSeconds uint64 `protobuf:"varint,2,opt,name=full_in_seconds,json=fullInSeconds,proto3" json:"full_in_seconds,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// healing_limit_in_seconds is the time until the pool reaches the limit of Healing. It is 0 if that is more than a year
+	// away, if the pool has reached it, or if it has none.
+	HealingLimitInSeconds uint64 `protobuf:"varint,3,opt,name=healing_limit_in_seconds,json=healingLimitInSeconds,proto3" json:"healing_limit_in_seconds,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *SpaceTrend) Reset() {
 	*x = SpaceTrend{}
-	mi := &file_api_meta_v1_space_proto_msgTypes[1]
+	mi := &file_api_meta_v1_space_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -148,7 +235,7 @@ func (x *SpaceTrend) String() string {
 func (*SpaceTrend) ProtoMessage() {}
 
 func (x *SpaceTrend) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_space_proto_msgTypes[1]
+	mi := &file_api_meta_v1_space_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -161,7 +248,7 @@ func (x *SpaceTrend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceTrend.ProtoReflect.Descriptor instead.
 func (*SpaceTrend) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_space_proto_rawDescGZIP(), []int{1}
+	return file_api_meta_v1_space_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *SpaceTrend) GetBytesPerDay() uint64 {
@@ -178,6 +265,13 @@ func (x *SpaceTrend) GetFullInSeconds() uint64 {
 	return 0
 }
 
+func (x *SpaceTrend) GetHealingLimitInSeconds() uint64 {
+	if x != nil {
+		return x.HealingLimitInSeconds
+	}
+	return 0
+}
+
 type ClusterSpaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// pool is the name of a pool. Empty selects all.
@@ -188,7 +282,7 @@ type ClusterSpaceRequest struct {
 
 func (x *ClusterSpaceRequest) Reset() {
 	*x = ClusterSpaceRequest{}
-	mi := &file_api_meta_v1_space_proto_msgTypes[2]
+	mi := &file_api_meta_v1_space_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -200,7 +294,7 @@ func (x *ClusterSpaceRequest) String() string {
 func (*ClusterSpaceRequest) ProtoMessage() {}
 
 func (x *ClusterSpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_space_proto_msgTypes[2]
+	mi := &file_api_meta_v1_space_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -213,7 +307,7 @@ func (x *ClusterSpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterSpaceRequest.ProtoReflect.Descriptor instead.
 func (*ClusterSpaceRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_space_proto_rawDescGZIP(), []int{2}
+	return file_api_meta_v1_space_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ClusterSpaceRequest) GetPool() string {
@@ -233,7 +327,7 @@ type ClusterSpaceReply struct {
 
 func (x *ClusterSpaceReply) Reset() {
 	*x = ClusterSpaceReply{}
-	mi := &file_api_meta_v1_space_proto_msgTypes[3]
+	mi := &file_api_meta_v1_space_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -245,7 +339,7 @@ func (x *ClusterSpaceReply) String() string {
 func (*ClusterSpaceReply) ProtoMessage() {}
 
 func (x *ClusterSpaceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_space_proto_msgTypes[3]
+	mi := &file_api_meta_v1_space_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -258,7 +352,7 @@ func (x *ClusterSpaceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterSpaceReply.ProtoReflect.Descriptor instead.
 func (*ClusterSpaceReply) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_space_proto_rawDescGZIP(), []int{3}
+	return file_api_meta_v1_space_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ClusterSpaceReply) GetPools() []*PoolSpace {
@@ -285,7 +379,7 @@ type PoolSpace struct {
 
 func (x *PoolSpace) Reset() {
 	*x = PoolSpace{}
-	mi := &file_api_meta_v1_space_proto_msgTypes[4]
+	mi := &file_api_meta_v1_space_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -297,7 +391,7 @@ func (x *PoolSpace) String() string {
 func (*PoolSpace) ProtoMessage() {}
 
 func (x *PoolSpace) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_space_proto_msgTypes[4]
+	mi := &file_api_meta_v1_space_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -310,7 +404,7 @@ func (x *PoolSpace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolSpace.ProtoReflect.Descriptor instead.
 func (*PoolSpace) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_space_proto_rawDescGZIP(), []int{4}
+	return file_api_meta_v1_space_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PoolSpace) GetUsable() *UsableSpace {
@@ -361,7 +455,7 @@ type SpaceRow struct {
 
 func (x *SpaceRow) Reset() {
 	*x = SpaceRow{}
-	mi := &file_api_meta_v1_space_proto_msgTypes[5]
+	mi := &file_api_meta_v1_space_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -373,7 +467,7 @@ func (x *SpaceRow) String() string {
 func (*SpaceRow) ProtoMessage() {}
 
 func (x *SpaceRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_space_proto_msgTypes[5]
+	mi := &file_api_meta_v1_space_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -386,7 +480,7 @@ func (x *SpaceRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRow.ProtoReflect.Descriptor instead.
 func (*SpaceRow) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_space_proto_rawDescGZIP(), []int{5}
+	return file_api_meta_v1_space_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SpaceRow) GetKind() string {
@@ -444,7 +538,7 @@ type SpaceItem struct {
 
 func (x *SpaceItem) Reset() {
 	*x = SpaceItem{}
-	mi := &file_api_meta_v1_space_proto_msgTypes[6]
+	mi := &file_api_meta_v1_space_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -456,7 +550,7 @@ func (x *SpaceItem) String() string {
 func (*SpaceItem) ProtoMessage() {}
 
 func (x *SpaceItem) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_space_proto_msgTypes[6]
+	mi := &file_api_meta_v1_space_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -469,7 +563,7 @@ func (x *SpaceItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceItem.ProtoReflect.Descriptor instead.
 func (*SpaceItem) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_space_proto_rawDescGZIP(), []int{6}
+	return file_api_meta_v1_space_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SpaceItem) GetName() string {
@@ -511,7 +605,7 @@ var File_api_meta_v1_space_proto protoreflect.FileDescriptor
 
 const file_api_meta_v1_space_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/meta/v1/space.proto\x12\x0eashlar.meta.v1\"\xdc\x01\n" +
+	"\x17api/meta/v1/space.proto\x12\x0eashlar.meta.v1\"\x90\x02\n" +
 	"\vUsableSpace\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\tR\x04pool\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x12\n" +
@@ -519,11 +613,18 @@ const file_api_meta_v1_space_proto_rawDesc = "" +
 	"\bcapacity\x18\x04 \x01(\x04R\bcapacity\x12 \n" +
 	"\vprovisioned\x18\x05 \x01(\x04R\vprovisioned\x120\n" +
 	"\x05trend\x18\x06 \x01(\v2\x1a.ashlar.meta.v1.SpaceTrendR\x05trend\x12\x19\n" +
-	"\aunknown\x18\xfa\x01 \x01(\bR\aunknown\"X\n" +
+	"\aunknown\x18\xfa\x01 \x01(\bR\aunknown\x122\n" +
+	"\ahealing\x18\xfb\x01 \x01(\v2\x17.ashlar.meta.v1.HealingR\ahealing\"l\n" +
+	"\aHealing\x12\x1a\n" +
+	"\bpossible\x18\x01 \x01(\bR\bpossible\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x15\n" +
+	"\x06in_use\x18\x03 \x01(\x04R\x05inUse\x12\x18\n" +
+	"\amachine\x18\x04 \x01(\tR\amachine\"\x91\x01\n" +
 	"\n" +
 	"SpaceTrend\x12\"\n" +
 	"\rbytes_per_day\x18\x01 \x01(\x04R\vbytesPerDay\x12&\n" +
-	"\x0ffull_in_seconds\x18\x02 \x01(\x04R\rfullInSeconds\")\n" +
+	"\x0ffull_in_seconds\x18\x02 \x01(\x04R\rfullInSeconds\x127\n" +
+	"\x18healing_limit_in_seconds\x18\x03 \x01(\x04R\x15healingLimitInSeconds\")\n" +
 	"\x13ClusterSpaceRequest\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\tR\x04pool\"D\n" +
 	"\x11ClusterSpaceReply\x12/\n" +
@@ -558,27 +659,29 @@ func file_api_meta_v1_space_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_space_proto_rawDescData
 }
 
-var file_api_meta_v1_space_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_api_meta_v1_space_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_api_meta_v1_space_proto_goTypes = []any{
 	(*UsableSpace)(nil),         // 0: ashlar.meta.v1.UsableSpace
-	(*SpaceTrend)(nil),          // 1: ashlar.meta.v1.SpaceTrend
-	(*ClusterSpaceRequest)(nil), // 2: ashlar.meta.v1.ClusterSpaceRequest
-	(*ClusterSpaceReply)(nil),   // 3: ashlar.meta.v1.ClusterSpaceReply
-	(*PoolSpace)(nil),           // 4: ashlar.meta.v1.PoolSpace
-	(*SpaceRow)(nil),            // 5: ashlar.meta.v1.SpaceRow
-	(*SpaceItem)(nil),           // 6: ashlar.meta.v1.SpaceItem
+	(*Healing)(nil),             // 1: ashlar.meta.v1.Healing
+	(*SpaceTrend)(nil),          // 2: ashlar.meta.v1.SpaceTrend
+	(*ClusterSpaceRequest)(nil), // 3: ashlar.meta.v1.ClusterSpaceRequest
+	(*ClusterSpaceReply)(nil),   // 4: ashlar.meta.v1.ClusterSpaceReply
+	(*PoolSpace)(nil),           // 5: ashlar.meta.v1.PoolSpace
+	(*SpaceRow)(nil),            // 6: ashlar.meta.v1.SpaceRow
+	(*SpaceItem)(nil),           // 7: ashlar.meta.v1.SpaceItem
 }
 var file_api_meta_v1_space_proto_depIdxs = []int32{
-	1, // 0: ashlar.meta.v1.UsableSpace.trend:type_name -> ashlar.meta.v1.SpaceTrend
-	4, // 1: ashlar.meta.v1.ClusterSpaceReply.pools:type_name -> ashlar.meta.v1.PoolSpace
-	0, // 2: ashlar.meta.v1.PoolSpace.usable:type_name -> ashlar.meta.v1.UsableSpace
-	5, // 3: ashlar.meta.v1.PoolSpace.rows:type_name -> ashlar.meta.v1.SpaceRow
-	6, // 4: ashlar.meta.v1.SpaceRow.items:type_name -> ashlar.meta.v1.SpaceItem
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	2, // 0: ashlar.meta.v1.UsableSpace.trend:type_name -> ashlar.meta.v1.SpaceTrend
+	1, // 1: ashlar.meta.v1.UsableSpace.healing:type_name -> ashlar.meta.v1.Healing
+	5, // 2: ashlar.meta.v1.ClusterSpaceReply.pools:type_name -> ashlar.meta.v1.PoolSpace
+	0, // 3: ashlar.meta.v1.PoolSpace.usable:type_name -> ashlar.meta.v1.UsableSpace
+	6, // 4: ashlar.meta.v1.PoolSpace.rows:type_name -> ashlar.meta.v1.SpaceRow
+	7, // 5: ashlar.meta.v1.SpaceRow.items:type_name -> ashlar.meta.v1.SpaceItem
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_space_proto_init() }
@@ -592,7 +695,7 @@ func file_api_meta_v1_space_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_space_proto_rawDesc), len(file_api_meta_v1_space_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

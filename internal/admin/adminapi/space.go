@@ -61,3 +61,20 @@ func UsableText(u *metav1.UsableSpace) string {
 	}
 	return text
 }
+
+// HealingText says in one line how much a pool may hold and still heal. trend may be nil.
+func HealingText(h *metav1.Healing, replicas uint32, trend *metav1.SpaceTrend) string {
+	switch {
+	case h == nil:
+		return Unknown
+	case replicas < 2:
+		return "none, with one replica"
+	case !h.GetPossible():
+		return "none, because the pool has no spare zone"
+	}
+	text := fmt.Sprintf("up to %s after the loss of a machine, %s in use", format.Size(h.GetLimit()), format.Size(h.GetInUse()))
+	if seconds := trend.GetHealingLimitInSeconds(); seconds > 0 {
+		text += ", reached in " + format.Duration(time.Duration(seconds)*time.Second)
+	}
+	return text
+}

@@ -118,8 +118,12 @@ func (o *statusOut) table(w io.Writer, verbose bool) {
 	for _, p := range o.Pools {
 		if len(o.Pools) > 1 {
 			p.text = "pool " + p.Pool + ": " + p.text
+			p.healingText = "pool " + p.Pool + ": " + p.healingText
 		}
 		writeField(w, "Usable space", p.text)
+		if p.Healing != nil {
+			writeField(w, "Self-healing", p.healingText)
+		}
 	}
 	writeField(w, "Volumes", fmt.Sprintf("%d, %s provisioned", o.Volumes, format.Size(o.ProvisionedBytes)))
 	writeOneCopy(w, o.OneCopySinceUnixMs)

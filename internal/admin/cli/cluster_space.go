@@ -24,8 +24,11 @@ type usableOut struct {
 	GrowthBytesPerDay   *uint64 `json:"growth_bytes_per_day" from:"-"`
 	FullInSeconds       *uint64 `json:"full_in_seconds" from:"-"`
 	// Unknown means that the usable sizes are 0 only because the disks are not reporting.
-	Unknown bool `json:"usable_unknown,omitempty"`
-	text    string
+	Unknown bool        `json:"usable_unknown,omitempty"`
+	Healing *healingOut `json:"healing"`
+	// HealingLimitInSeconds is also null if the pool has no such limit, or has reached it.
+	HealingLimitInSeconds *uint64 `json:"healing_limit_in_seconds" from:"-"`
+	text, healingText     string
 }
 
 var newUsableOut = converter[*metav1.UsableSpace, usableOut]()
@@ -34,10 +37,14 @@ func (o *usableOut) derive(from proto.Message) {
 	u := from.(*metav1.UsableSpace)
 	o.ProvisionedRatio = adminapi.ProvisionedRatio(u)
 	o.text = adminapi.UsableText(u)
+	o.healingText = adminapi.HealingText(u.GetHealing(), u.GetReplicas(), u.GetTrend())
 	if t := u.GetTrend(); t != nil {
 		o.GrowthBytesPerDay = new(t.GetBytesPerDay())
 		if t.GetFullInSeconds() > 0 {
 			o.FullInSeconds = new(t.GetFullInSeconds())
+		}
+		if t.GetHealingLimitInSeconds() > 0 {
+			o.HealingLimitInSeconds = new(t.GetHealingLimitInSeconds())
 		}
 	}
 }

@@ -15,25 +15,34 @@ import (
 
 // poolOut is a pool in JSON. See metav1.Pool for the fields.
 type poolOut struct {
-	Name                string   `json:"name"`
-	UsableFreeBytes     uint64   `json:"usable_free_bytes"`
-	UsableCapacityBytes uint64   `json:"usable_capacity_bytes"`
-	ProvisionedBytes    uint64   `json:"provisioned_bytes"`
-	OvercommitMax       float64  `json:"overcommit_max"`
-	Replicas            uint32   `json:"replicas"`
-	ReplicasGoal        uint32   `json:"replicas_goal"`
-	Explicit            bool     `json:"explicit"`
-	Zones               []string `json:"zones"`
-	Chunkservers        uint32   `json:"chunkservers"`
-	Volumes             uint32   `json:"volumes"`
-	Copysets            uint32   `json:"copysets"`
-	CopysetsBelow       uint32   `json:"copysets_below"`
-	CopysetsAbove       uint32   `json:"copysets_above"`
-	Warnings            []string `json:"warnings"`
-	UsableUnknown       bool     `json:"usable_unknown,omitempty"`
-	BackupSharePercent  uint32   `json:"backup_share_percent"`
-	ReserveVolumes      bool     `json:"reserve_volumes,omitempty"`
-	OneCopySinceUnixMs  int64    `json:"one_copy_since_unix_ms,omitempty"`
+	Name                string      `json:"name"`
+	UsableFreeBytes     uint64      `json:"usable_free_bytes"`
+	UsableCapacityBytes uint64      `json:"usable_capacity_bytes"`
+	ProvisionedBytes    uint64      `json:"provisioned_bytes"`
+	OvercommitMax       float64     `json:"overcommit_max"`
+	Replicas            uint32      `json:"replicas"`
+	ReplicasGoal        uint32      `json:"replicas_goal"`
+	Explicit            bool        `json:"explicit"`
+	Zones               []string    `json:"zones"`
+	Chunkservers        uint32      `json:"chunkservers"`
+	Volumes             uint32      `json:"volumes"`
+	Copysets            uint32      `json:"copysets"`
+	CopysetsBelow       uint32      `json:"copysets_below"`
+	CopysetsAbove       uint32      `json:"copysets_above"`
+	Warnings            []string    `json:"warnings"`
+	UsableUnknown       bool        `json:"usable_unknown,omitempty"`
+	BackupSharePercent  uint32      `json:"backup_share_percent"`
+	ReserveVolumes      bool        `json:"reserve_volumes,omitempty"`
+	OneCopySinceUnixMs  int64       `json:"one_copy_since_unix_ms,omitempty"`
+	Healing             *healingOut `json:"healing"`
+}
+
+// healingOut is how much a pool may hold and still heal, in JSON. See metav1.Healing for the fields.
+type healingOut struct {
+	Possible   bool   `json:"possible"`
+	LimitBytes uint64 `json:"limit_bytes"`
+	InUseBytes uint64 `json:"in_use_bytes"`
+	Machine    string `json:"machine"`
 }
 
 var newPoolOut = converter[*metav1.Pool, poolOut]()
@@ -61,6 +70,7 @@ func (inv *invocation) printPool(p *metav1.Pool) error {
 			usable = adminapi.Unknown
 		}
 		writeField(w, "Usable space", usable)
+		writeField(w, "Self-healing", adminapi.HealingText(p.GetHealing(), p.GetReplicas(), nil))
 		writeField(w, "Provisioned", format.Size(p.GetProvisioned()))
 		writeField(w, "Overcommit", adminapi.Overcommit(p))
 		writeField(w, "Replicas", poolReplicas(p))
@@ -123,6 +133,10 @@ func poolShow() *cobra.Command {
 		}
 		return inv.printPool(p)
 	})
+	c.Long = c.Short + `.
+
+Self-healing is how much data and reserved space the pool may hold, and still
+rebuild all replicas after the loss of any one machine.`
 	c.Example = "  ashlar pool show default"
 	return c
 }

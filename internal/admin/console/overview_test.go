@@ -13,6 +13,15 @@ func TestOverviewOfHealthyCluster(t *testing.T) {
 	f.see("/", "", "Nothing needs your attention", "Reduced for all data", "100 % used", "!the capacity", "!all data has")
 }
 
+func TestHealingLimitIsShown(t *testing.T) {
+	const healing = `replicas: 3 healing { possible: true limit: 3221225472 in_use: 1073741824 }`
+	f := newFake(t)
+	f.reply("ClusterStatus", `usable { pool: "a" `+healing+` trend { healing_limit_in_seconds: 25200 } }`)
+	f.see("/", "", "Self-healing up to 3", "after the loss of a machine", "reached in 7")
+	f.reply("ListPools", `pools { name: "a" `+healing+` } pools { name: "b" healing {} }`)
+	f.see("/pools", "", "Heals up to", "3 GiB", "1 GiB in use", "does not heal")
+}
+
 func TestIncidentAppearsOnce(t *testing.T) {
 	f := newFake(t)
 	f.reply("ClusterStatus", `

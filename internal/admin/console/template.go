@@ -50,6 +50,7 @@ var templateFuncs = template.FuncMap{
 	"moving":        adminapi.Moving,
 	"movePercent":   adminapi.MovePercent,
 	"moveFailed":    moveFailed,
+	"healing":       adminapi.HealingText,
 	"fullIn":        adminapi.FullIn,
 	"limit":         adminapi.LimitText,
 	"health":        func(h *metav1.DriveHealth) driveHealth { return driveHealth{h} },

@@ -18,7 +18,7 @@ func (p *View) Pools() []*metav1.Pool {
 			Name: pool.Name, Replicas: uint32(pool.Replicas), Explicit: pool.Explicit, OvercommitMax: pool.OvercommitMax,
 			UsableFree: usable[pool.Name].Free, UsableCapacity: usable[pool.Name].Capacity, Zones: p.Zones(pool.Name),
 			UsableUnknown: p.usableUnknown(pool.Name, usable[pool.Name].Capacity), BackupSharePercent: pool.BackupSharePercent(),
-			ReserveVolumes: pool.ReserveVolumes,
+			ReserveVolumes: pool.ReserveVolumes, Healing: p.Healing(pool.Name),
 		}
 		if pool.Replicas < pool.Goal {
 			m.ReplicasGoal = uint32(pool.Goal)

@@ -87,10 +87,10 @@ func (p *View) Usable(forecasts *Forecasts) (out []*metav1.UsableSpace) {
 		}
 	}
 	for _, pool := range slices.Sorted(maps.Keys(usable)) {
-		u := usable[pool]
+		u, healing := usable[pool], p.Healing(pool)
 		out = append(out, &metav1.UsableSpace{
 			Pool: pool, Replicas: uint32(u.Replicas), Free: u.Free, Capacity: u.Capacity, Provisioned: provisioned[pool],
-			Trend: forecasts.trend(pool, u.Free+trash[pool]), Unknown: p.usableUnknown(pool, u.Capacity),
+			Trend: forecasts.trend(pool, u.Free+trash[pool], healing), Unknown: p.usableUnknown(pool, u.Capacity), Healing: healing,
 		})
 	}
 	return out

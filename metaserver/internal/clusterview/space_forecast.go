@@ -30,7 +30,7 @@ func (f *Forecasts) Observe(p *View, now time.Time) {
 	usable := placement.UsableSpace(p.Cluster.Placement)
 	trash := p.trashByPool()
 	for _, c := range p.Cluster.Copysets {
-		stored[c.Record.Pool] += c.Allocated
+		stored[c.Record.Pool] += c.Allocated + c.Owed // a write to reserved space is no growth
 		for _, k := range c.Kept {
 			stored[c.Record.Pool] += k.Bytes
 		}
@@ -63,17 +63,25 @@ func (f *Forecasts) of(pool string) placement.Forecast {
 }
 
 // trend returns the growth of a pool with the given free space, or nil if it is not known yet.
-func (f *Forecasts) trend(pool string, free uint64) *metav1.SpaceTrend {
+func (f *Forecasts) trend(pool string, free uint64, h *metav1.Healing) *metav1.SpaceTrend {
 	forecast := f.of(pool)
 	growth, known := forecast.Growth()
 	if !known {
 		return nil
 	}
-	out := &metav1.SpaceTrend{BytesPerDay: growth}
-	if growth > 0 && free/growth < forecastDays {
-		out.FullInSeconds = max(uint64(float64(free)/float64(growth)*secondsPerDay), 1)
+	out := &metav1.SpaceTrend{BytesPerDay: growth, FullInSeconds: secondsFor(free, growth)}
+	if h.GetInUse() < h.GetLimit() {
+		out.HealingLimitInSeconds = secondsFor(h.GetLimit()-h.GetInUse(), growth)
 	}
 	return out
+}
+
+// secondsFor returns how long some bytes last at a daily growth, or 0 if that is beyond the forecast.
+func secondsFor(bytes, growth uint64) uint64 {
+	if growth == 0 || bytes/growth >= forecastDays {
+		return 0
+	}
+	return max(uint64(float64(bytes)/float64(growth)*secondsPerDay), 1)
 }
 
 // FillingPools returns the usable space of the pools that will soon be full, without those that already are.

@@ -32,6 +32,8 @@ type View struct {
 	// violations and work are computed on first use, because most responses need neither.
 	violations func() []placement.Violation
 	work       func() map[topology.TaskID]backlog
+	// healing is placement.HealingSpace, computed once.
+	healing func() map[string]placement.Healing
 	// waits is findWaits, computed once.
 	waits func() map[layout.VolumeID]Wait
 	// unreached has the broken links between chunkservers, in both directions.
@@ -67,6 +69,7 @@ func New(c *topology.View, n *catalog.View, grace time.Duration) *View {
 		gateways: map[uint64]string{},
 	}
 	p.violations = sync.OnceValue(p.findViolations)
+	p.healing = sync.OnceValue(func() map[string]placement.Healing { return placement.HealingSpace(c.Placement) })
 	p.oneCopy = sync.OnceValue(p.findOneCopy)
 	p.degraded = sync.OnceValue(p.findDegraded)
 	p.hostNames = sync.OnceValue(p.findHostNames)

@@ -63,6 +63,8 @@ type facts interface {
 
 	// Pools.
 	Zones(pool string) []string
+	Healing(pool string) *metav1.Healing
+	TooFullToHeal(pool string) bool
 	FillingPools(*clusterview.Forecasts) []*metav1.UsableSpace
 
 	// Hosts.

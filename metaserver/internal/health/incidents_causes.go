@@ -70,7 +70,7 @@ var consequences = []consequence{
 		causes: (*grouping).quorumOfItsVolumes,
 	},
 	{effects: kinds{alarm.CommandsWait}, causes: (*grouping).waitCauses, advises: always},
-	{effects: kinds{alarm.PoolFilling}, causes: (*grouping).fullDisks},
+	{effects: kinds{alarm.PoolFilling, alarm.PoolTooFullToHeal}, causes: (*grouping).fullDisks},
 
 	{effects: kinds{alarm.NoGateway, alarm.NoAnnouncedGateway}, causes: (*grouping).downGateways, joint: true},
 	{effects: kinds{alarm.HostWithoutPath}, causes: (*grouping).itsGateways, joint: true, advises: (*grouping).hostHasChoice},

@@ -53,6 +53,7 @@ func (p *cluster) problems(cat *catalog.Catalog, m *Input) []alarm.Alarm {
 		out.copysetProblems()
 		out.pairProblems()
 		out.poolProblems()
+		out.healingProblems()
 		out.oversizeProblems()
 		out.volumeProblems()
 		out.waitProblems()

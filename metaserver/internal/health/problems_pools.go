@@ -124,3 +124,17 @@ func (p *problems) forecastProblems() {
 		})
 	}
 }
+
+// healingProblems raises the alarms about pools that hold too much to heal after the loss of a machine.
+func (p *problems) healingProblems() {
+	for _, pool := range p.Cluster.Pools {
+		if !p.TooFullToHeal(pool.Name) {
+			continue
+		}
+		h := p.Healing(pool.Name)
+		p.raise(alarm.PoolTooFullToHeal, alarm.With{
+			"pool": pool.Name, "used": format.EstimatedSize(h.GetInUse()), "limit": format.EstimatedSize(h.GetLimit()),
+			"size": format.EstimatedSize(h.GetInUse() - h.GetLimit()), "server": h.GetMachine(),
+		})
+	}
+}

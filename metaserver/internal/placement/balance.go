@@ -22,7 +22,7 @@ import (
 
 // Thresholds of the spread, as fractions of a disk's capacity.
 const (
-	// startSpread starts rebalancing.
+	// startSpread starts rebalancing. A missing replica that lacks space starts it from stopSpread on.
 	startSpread = 0.10
 	// stopSpread ends it. It is below the 5 points that are promised, because the raft log and the index of new
 	// replicas reduce their disk's capacity afterwards.
@@ -106,7 +106,7 @@ func (p *planner) newBalancer(pool *poolLoad) *balancer {
 		}
 	}
 	b.spread = max(most-least, 0)
-	uneven := b.spread >= startSpread || (b.spread > stopSpread && p.c.Balancing[pool.name])
+	uneven := b.spread >= startSpread || (b.spread > stopSpread && (p.c.Balancing[pool.name] || pool.starved))
 	b.active = p.c.Limits.Balance && !pool.unsure && !pool.queued && uneven
 	if b.active {
 		for most -= stopSpread; most-least > 1e-9; {

@@ -21,6 +21,7 @@
 //	digests.go         compareDigests     replicas that differ from the majority
 //	trash.go           DueForPurge        deleted volumes to purge: expired ones, and the oldest when space is short
 //	usable.go          UsableSpace        what hosts can still write; usable_forecast.go estimates for how long
+//	healing.go         HealingSpace       how much a pool may hold, and still heal after the loss of a machine
 //	recover_map.go     RecoverMap         the chunk map of a volume after a metadata restore
 //
 // The inputs are the stored records of copysets and the reports of chunkservers (state.go). A changed record must be stored

@@ -34,6 +34,8 @@ type poolLoad struct {
 	moving uint64
 	// queued is true if a repair waits for the limits, and repairing if one is queued or running.
 	queued, repairing bool
+	// starved is true if a missing replica fits on no disk that may take it.
+	starved bool
 	// unsure is true while the sizes of copysets, or the disks that hold them, are not known.
 	unsure bool
 	// hindered is true while a copyset cannot move freely: a replica is unavailable, moving, or not deleted yet.

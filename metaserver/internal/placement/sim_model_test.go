@@ -133,8 +133,8 @@ func (s *sim) taken(d *simDisk) uint64 { return d.used() + d.owed }
 // owe adds reserved space to a copyset.
 func (s *sim) owe(set *simSet, bytes uint64) {
 	set.Owed += bytes
-	for id := range set.replicas {
-		s.disks[id].owed += bytes
+	for _, m := range set.members {
+		s.disks[m.Chunkserver].owed += bytes
 	}
 }
 
@@ -323,6 +323,9 @@ func (s *sim) report(set *simSet) {
 
 // operate executes the orders of a copyset, and reports whether it made progress.
 func (s *sim) operate(set *simSet) (active bool) {
+	if set.Mode == ModePair {
+		return s.rebuildPair(set)
+	}
 	copied := false
 	for range s.steps {
 		var acted bool
@@ -369,9 +372,6 @@ func (s *sim) copy(set *simSet) bool {
 func (s *sim) execute(set *simSet, on layout.ChunkserverID, o Order) {
 	switch o.Action {
 	case ActionJoin:
-		if set.replicas[on] == nil {
-			s.disks[on].owed += set.Owed
-		}
 		set.replicas[on] = &simReplica{peer: o.Peer}
 	case ActionRemove:
 		if slices.ContainsFunc(set.members, func(m Member) bool { return m.ID == o.Peer }) {
@@ -380,7 +380,6 @@ func (s *sim) execute(set *simSet, on layout.ChunkserverID, o Order) {
 		d := s.disks[on]
 		r := set.replicas[on]
 		d.stored -= r.bytes
-		d.owed -= set.Owed
 		d.freeing[simFreeRounds-1] += r.bytes
 		delete(set.replicas, on)
 	case ActionTransfer:
@@ -433,8 +432,53 @@ func (s *sim) change(set *simSet, o Order) {
 	if problem != "" {
 		s.t.Fatalf("%s: %s%s", text(o), show(set.Record), problem)
 	}
+	s.setMembers(set, next)
+}
+
+func (s *sim) setMembers(set *simSet, next []Member) {
+	for _, m := range set.members {
+		s.disks[m.Chunkserver].owed -= set.Owed
+	}
+	for _, m := range next {
+		s.disks[m.Chunkserver].owed += set.Owed
+	}
 	set.members = next
 	set.version++
+}
+
+// takeOver lets the survivor of two replicas continue alone, if the other one is down.
+func (s *sim) takeOver(set *simSet) {
+	dead := slices.IndexFunc(set.members, func(m Member) bool { return !s.alive(set, m) })
+	if len(set.members) != 2 || dead < 0 {
+		return
+	}
+	set.members = slices.Clone(set.members)
+	set.members[dead].Role = Learner
+	set.version++
+	s.report(set)
+	set.Record = set.Record.clone()
+	adopt(set.Record, set.Leader)
+	set.Record.Pair, set.Mode = &PairRecord{}, ModePair
+}
+
+// rebuildPair is operate after takeOver. It takes no orders, and replaces the learner in one step when the copy is complete.
+func (s *sim) rebuildPair(set *simSet) bool {
+	op := set.Record.Op
+	if set.replicas[op.NewChunkserver] == nil {
+		set.replicas[op.NewChunkserver] = &simReplica{peer: op.NewPeer}
+		s.setMembers(set, append(slices.Clone(set.members), Member{ID: op.NewPeer, Chunkserver: op.NewChunkserver, Role: Learner}))
+	}
+	if s.copy(set) {
+		return true
+	}
+	next := slices.DeleteFunc(slices.Clone(set.members), func(m Member) bool { return m.ID == op.OldPeer })
+	next[1].Role = Voter
+	s.setMembers(set, next)
+	s.report(set)
+	set.Record = set.Record.clone()
+	adopt(set.Record, set.Leader)
+	set.Record.Op, set.Record.Pair, set.Record.Removed, set.Mode = nil, nil, nil, ModeOrdinary
+	return true
 }
 
 // settle runs rounds until nothing happens any more.

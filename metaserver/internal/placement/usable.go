@@ -83,19 +83,24 @@ func Writable(free uint64, chunkSize uint32, copysets, onDisk int) uint64 {
 // fit returns the largest amount of data that zones with the given space can hold, with each replica in another zone.
 // The k largest zones hold at most k replicas of it, so the others need space for the remaining ones.
 func fit(zones map[string]uint64, replicas int) uint64 {
-	replicas = min(replicas, len(zones))
+	sizes := slices.Sorted(maps.Values(zones))
+	var total uint64
+	for _, n := range sizes {
+		total += n
+	}
+	return fitLargest(total, sizes, min(replicas, len(zones)))
+}
+
+// fitLargest is fit for zones with a total space. sizes is sorted, and ends with at least as many of the largest zones as
+// there are replicas.
+func fitLargest(total uint64, sizes []uint64, replicas int) uint64 {
 	if replicas == 0 {
 		return 0
 	}
-	sizes := slices.Sorted(maps.Values(zones))
-	var rest uint64
-	for _, n := range sizes {
-		rest += n
-	}
 	most := uint64(math.MaxUint64)
 	for k := range replicas {
-		most = min(most, rest/uint64(replicas-k))
-		rest -= sizes[len(sizes)-1-k]
+		most = min(most, total/uint64(replicas-k))
+		total -= sizes[len(sizes)-1-k]
 	}
 	return most
 }

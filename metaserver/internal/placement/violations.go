@@ -163,6 +163,9 @@ func (l *loads) repairs() []*repair {
 	slices.SortStableFunc(all, func(x, y *repair) int { return cmp.Compare(x.rank, y.rank) })
 	for _, r := range all {
 		r.Blocker = a.blocker(r)
+		if r.Blocker == NoSpace && r.Limit == rebuildShare && r.kind != "" {
+			r.set.pool.starved = true
+		}
 		if r.Blocker != Unblocked {
 			continue
 		}
