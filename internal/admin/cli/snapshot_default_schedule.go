@@ -31,6 +31,10 @@ own. If several select a volume, the one with the most conditions applies, and
 among equals the oldest. The label ashlar.dev/default-schedule=off exempts a
 volume. The volumes run one by one, up to 15 minutes after the scheduled time.
 
+The existing volumes get their first snapshot immediately. A later one waits for
+a scheduled time at which it is an hour old, or one interval if that is shorter.
+A short-lived test copy is therefore not backed up.
+
 A volume that no default schedule selects any more, after a move or a change of
 its labels, keeps its schedule. --off ends the schedules of the selected volumes,
 unless another default schedule selects them.

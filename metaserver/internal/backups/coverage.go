@@ -180,7 +180,7 @@ func (b *Backups) ListDefaults() []DefaultInfo {
 	}
 	var out []DefaultInfo
 	for _, d := range b.defaults.all {
-		info := DefaultInfo{d.Selector, snapshots.ScheduleInfo{Schedule: d.template}}
+		info := DefaultInfo{d.Selector, snapshots.ScheduleInfo{Schedule: d.template, Due: b.o.Now()}}
 		slices.SortFunc(selected[d], func(v, w *catalog.VolumeRecord) int { return strings.Compare(v.Name, w.Name) })
 		for _, v := range selected[d] {
 			info.Names = append(info.Names, v.Name)

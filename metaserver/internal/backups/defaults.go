@@ -28,6 +28,8 @@ const (
 	// defaultsMax limits the default schedules, and selectorMax the labels of a selector, in bytes.
 	defaultsMax = 64
 	selectorMax = 1024
+	// youthMax is the age up to which a default schedule leaves a new volume alone, unless its interval is shorter.
+	youthMax = time.Hour
 )
 
 // Selector selects the volumes of a default schedule, and identifies it. The zero value selects all.
@@ -65,6 +67,8 @@ type Default struct {
 	snapshots.ScheduleSpec
 	// Number orders the default schedules by age.
 	Number uint64 `json:"number"`
+	// LastVolume is the highest id of a volume when the default schedule was added. The previous release omits it.
+	LastVolume layout.VolumeID `json:"last_volume,omitempty"`
 
 	terms    labels.Selector
 	template *snapshots.Schedule
@@ -107,6 +111,24 @@ func defaultOf(all []*Default, v *catalog.VolumeRecord) *Default {
 	return nil
 }
 
+// begins is snapshots.Schedules.Begins. Nobody has chosen a default schedule for a volume that was created after it, so a test
+// copy gets the time to be deleted again before it is uploaded. A promoted standby volume is no such copy.
+func (b *Backups) begins(c *snapshots.Schedule) time.Time {
+	if !c.Follows() {
+		return time.Time{}
+	}
+	v := b.o.Catalog.Volumes.Record(c.Volumes[0])
+	if v == nil || v.Promotion != (catalog.Promotion{}) {
+		return time.Time{}
+	}
+	created := time.UnixMilli(v.CreatedUnixMs)
+	fromFuture := created.Sub(b.o.Now()) > youthMax // a wrong clock must not postpone the first backup for long
+	if d := defaultOf(b.defaults.all, v); d == nil || v.ID <= d.LastVolume || fromFuture {
+		return time.Time{}
+	}
+	return created.Add(min(c.Every, youthMax))
+}
+
 // defaults holds the default schedules. The Writer's lock guards it, and it changes only with the turn.
 type defaults struct {
 	// all is sorted by precedence.
@@ -132,6 +154,7 @@ func (b *Backups) loadDefaults(ctx context.Context) error {
 	b.defaults.permits = map[layout.VolumeID]permit{}
 	b.defaults.blocked = map[layout.VolumeID]blockage{}
 	b.defaults.reserved = func() map[layout.VolumeID]bool { return nil }
+	b.o.Catalog.Snapshots.Schedules.Begins = b.begins
 	b.o.Jobs.Repositories.Hook(jobs.RepositoryHooks{Remove: b.checkNoDefault})
 	err := metastore.LoadAll(ctx, b.o.Store, defaultTable, func(_ string, d *Default) (err error) {
 		b.defaults.all = append(b.defaults.all, d)
@@ -210,10 +233,10 @@ type Expiry struct {
 	lostSnapshots, lostBackups []string
 }
 
-// parse returns the requested default schedule. It has the number and the backup settings of the one in all that it
+// parse returns the requested default schedule. It has the numbers and the backup settings of the one in all that it
 // replaces, and no template if the request removes that one.
-func (q *DefaultRequest) parse(all []*Default) (d *Default, err error) {
-	d = &Default{Selector: q.Selector, ScheduleSpec: q.ScheduleSpec}
+func (q *DefaultRequest) parse(all []*Default, lastVolume layout.VolumeID) (d *Default, err error) {
+	d = &Default{Selector: q.Selector, ScheduleSpec: q.ScheduleSpec, LastVolume: lastVolume}
 	if err := d.parseSelector(); err != nil {
 		return nil, err
 	}
@@ -224,7 +247,7 @@ func (q *DefaultRequest) parse(all []*Default) (d *Default, err error) {
 		d.Number = max(d.Number, old.Number+1)
 	}
 	if i := slices.IndexFunc(all, func(old *Default) bool { return old.Selector == d.Selector }); i >= 0 {
-		d.Number = all[i].Number
+		d.Number, d.LastVolume = all[i].Number, all[i].LastVolume
 		if !q.NoBackups {
 			d.Repository = cmp.Or(d.Repository, all[i].Repository)
 			d.KeepBackups = cmp.Or(d.KeepBackups, all[i].KeepBackups)
@@ -259,7 +282,11 @@ func (b *Backups) SetDefault(ctx context.Context, q *DefaultRequest) (result Def
 		}
 	}
 	err = b.update(ctx, func(x *metastore.Tx) error {
-		d, err := q.parse(b.defaults.all)
+		var last layout.VolumeID
+		for v := range b.o.Catalog.Volumes.Each() {
+			last = max(last, v.ID)
+		}
+		d, err := q.parse(b.defaults.all, last)
 		if err != nil {
 			return err
 		}

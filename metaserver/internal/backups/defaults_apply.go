@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// followersAtOnce volumes change their schedule every workEvery at most. Each takes its first snapshot immediately.
+	// followersAtOnce volumes change their schedule every workEvery at most. Each may take its first snapshot immediately.
 	followersAtOnce = 20
 	// blockedRetry is the interval at which a blocked volume is checked again.
 	blockedRetry = time.Minute

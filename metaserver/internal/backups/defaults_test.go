@@ -205,3 +205,45 @@ func TestRemovalEndsAllSchedules(t *testing.T) {
 		}
 	})
 }
+
+// A default schedule leaves a new volume alone until a scheduled time at which it is an hour old. That raises no alarm.
+func TestNewVolumeWaitsForItsTime(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		must(r.SetDefault(r.ctx, hourlyDefault("", "10")))(t)
+		r.await("an immediate backup of an existing volume", func() bool { return len(r.ids("db", false)) == 1 })
+
+		// The volume is created just after one of its scheduled times, so it waits longest.
+		r.pass(15 * time.Minute)
+		created := time.UnixMilli(r.volume("copy").CreatedUnixMs)
+		r.awaitKeep("copy", "10")
+		due := r.cat.Snapshots.Schedules.List()[0].Due
+		if wait := due.Sub(created); wait < 90*time.Minute || wait > 2*time.Hour {
+			t.Fatalf("the first snapshot is due after %v", wait)
+		}
+		must(r.SetDefault(r.ctx, hourlyDefault("", "10")))(t) // a script that runs again
+		r.failover()
+		for due.Sub(r.now()) > 6*time.Minute {
+			r.served()
+			r.settle()
+			if h := r.observe(5 * time.Minute); h.count() > 0 || len(r.snapshots("copy")) > 0 {
+				t.Fatalf("after %v: %d snapshots, and the problems %+v", r.now().Sub(created), len(r.snapshots("copy")), h)
+			}
+		}
+		r.pass(6 * time.Minute)
+		r.await("the first backup", func() bool { return len(r.ids("copy", false)) == 1 })
+	})
+}
+
+// A clock that was ahead when a volume was created does not postpone its first backup.
+func TestVolumeFromTheFutureDoesNotWait(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		must(r.SetDefault(r.ctx, hourlyDefault("", "10")))(t)
+		r.volume("new")
+		r.pass(-365 * 24 * time.Hour)
+		r.await("a backup", func() bool { return len(r.ids("new", false)) == 1 })
+	})
+}

@@ -202,8 +202,9 @@ func (b *Backups) intervalSeconds(repository string, m *member) uint32 {
 	return uint32(interval(c, time.UnixMilli(m.TakenUnixMs)) / time.Second)
 }
 
-// late reports whether the newest backed-up snapshot of a volume is older than its schedule allows. The start of the schedule
-// and a restore or promotion count like a snapshot, so that the first backup after them has as much time as any other.
+// late reports whether the newest backed-up snapshot of a volume is older than its schedule allows. The start of the schedule,
+// the end of a new volume's wait, and a restore or promotion count like a snapshot, so that the first backup after them has as
+// much time as any other.
 func (b *Backups) late(c *snapshots.Schedule, v *catalog.VolumeRecord) bool {
 	times := []int64{c.Backup.SinceUnixMs}
 	if r := b.list(c.Backup.Repository).latest(Family(v)); r != nil {
@@ -212,10 +213,12 @@ func (b *Backups) late(c *snapshots.Schedule, v *catalog.VolumeRecord) bool {
 	if r := b.mu.origins[v.ID]; r != nil {
 		times = append(times, r.SinceUnixMs)
 	}
-	return !slices.ContainsFunc(times, func(unixMs int64) bool {
-		taken := time.UnixMilli(unixMs)
-		return !backuporder.Late(taken, b.o.Now(), interval(c, taken))
-	})
+	recent := func(taken time.Time) bool { return !backuporder.Late(taken, b.o.Now(), interval(c, taken)) }
+	if slices.ContainsFunc(times, func(unixMs int64) bool { return recent(time.UnixMilli(unixMs)) }) {
+		return false
+	}
+	begins := b.begins(c)
+	return begins.IsZero() || !recent(begins)
 }
 
 // schedule adds the problem of a schedule with backups to h, if it has one.

@@ -28,7 +28,7 @@ func (r *rig) schedule(p *snapshots.ScheduleRequest, force bool) (expiring []str
 func (r *rig) served() {
 	r.t.Helper()
 	r.await("scheduled snapshots", func() bool {
-		return !slices.ContainsFunc(r.cat.Snapshots.Schedules.List(), func(c snapshots.ScheduleInfo) bool { return !c.Next(r.now()).After(r.now().Add(time.Second)) })
+		return !slices.ContainsFunc(r.cat.Snapshots.Schedules.List(), func(c snapshots.ScheduleInfo) bool { return !c.Due.After(r.now().Add(time.Second)) })
 	})
 }
 

@@ -59,7 +59,7 @@ type VolumeRecord struct {
 	Rights layout.AccessGeneration `json:"-"`
 	// Trash is nil for a volume outside the trash. It is stored alongside the record.
 	Trash *TrashEntry `json:"-"`
-	// CreatedUnixMs is for display only.
+	// CreatedUnixMs is for display, and delays the first run of a default schedule.
 	CreatedUnixMs     int64         `json:"created_unix_ms"`
 	Deleting          bool          `json:"deleting,omitempty"`
 	NeedsConfirmation ConfirmReason `json:"doubt,omitempty"`

@@ -105,6 +105,10 @@ type ScheduleRequest struct {
 
 // Schedules holds the schedules. A volume is in at most one schedule.
 type Schedules struct {
+	// Begins returns the time after which the scheduled times of a schedule count, or the zero time if its first snapshot is due
+	// immediately. It is called with the turn or the lock held, and may be nil. It must be set before the snapshots are shared.
+	Begins func(*Schedule) time.Time
+
 	s *Snapshots
 	// orphans are the keys of calendars without a schedule. The turn guards them.
 	orphans []string
@@ -317,6 +321,8 @@ type ScheduleInfo struct {
 	Names []string
 	// NewestUnixMs is the time of the newest scheduled snapshot that exists, or 0. It is 0 until the schedule has run.
 	NewestUnixMs int64
+	// Due is the result of Schedules.Next.
+	Due time.Time
 	// Failure is the reason why the last attempt failed, or empty if it did not or the schedule is paused.
 	Failure string
 	// Paused is the result of Schedules.Paused.
@@ -329,7 +335,7 @@ func (cs *Schedules) List() []ScheduleInfo {
 	defer cs.mu.RUnlock()
 	var out []ScheduleInfo
 	for _, c := range cs.mu.all {
-		info := ScheduleInfo{Schedule: c, Names: cs.names(c), Paused: cs.Paused(c)}
+		info := ScheduleInfo{Schedule: c, Names: cs.names(c), Due: cs.Next(c, cs.s.o.Now()), Paused: cs.Paused(c)}
 		if r := cs.newest(c); r != nil && c.LastUnixMs != 0 {
 			info.NewestUnixMs = r.CreatedUnixMs
 		}

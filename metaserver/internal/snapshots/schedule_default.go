@@ -31,6 +31,20 @@ func (c *Schedule) delay() time.Duration {
 	return time.Duration((c.ID*0x9e3779b97f4a7c15>>32)*seconds>>32) * time.Second
 }
 
+// Next is Schedule.Next, except that the first snapshot waits for a scheduled time after Begins. The caller holds the turn or
+// the lock.
+func (cs *Schedules) Next(c *Schedule, now time.Time) time.Time {
+	if c.LastUnixMs != 0 || cs.Begins == nil {
+		return c.Next(now)
+	}
+	if begins := cs.Begins(c); !begins.IsZero() {
+		if first := c.After(begins); first.After(now) {
+			return first
+		}
+	}
+	return now
+}
+
 // ScheduleSpec describes a schedule without its volumes. The fields are as in ScheduleRequest.
 type ScheduleSpec struct {
 	EverySeconds int64  `json:"every_seconds"`
