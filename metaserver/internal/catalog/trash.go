@@ -144,7 +144,7 @@ type DeleteResult struct {
 type DeleteRequest struct {
 	Name string
 	// Now bypasses the trash. WithSnapshots allows deleting a volume that has snapshots; they are deleted and undeleted
-	// with it.
+	// with it. Scheduled snapshots need it only for a permanent deletion.
 	Now, WithSnapshots bool
 	// Request identifies the call.
 	Request string
@@ -169,9 +169,12 @@ func (t *Trash) Delete(ctx context.Context, q DeleteRequest) (DeleteResult, erro
 			iqn, lun, _ := strings.Cut(m[0], "/")
 			return apierr.New(apierr.Precondition, "volume %q is mapped as %s: unmap it first (ashlar target unmap %s --lun %s)", name, m[0], iqn, lun)
 		}
-		if s := t.cat.Snapshots.Summary(old.ID); s.Ready > s.ForBackup && !q.WithSnapshots {
+		worthless := old.Clone.Preparing() && !old.ImportUnknown() && !old.reconciling() && old.Clone.Inbound.Kind != snapshots.InboundStandby
+		permanent := q.Now || worthless || t.cat.o.TrashKeep == 0 || old.NeedsConfirmation == ConfirmDeleted
+		s := t.cat.Snapshots.Summary(old.ID)
+		if kept := s.Ready - s.ForBackup; !q.WithSnapshots && (kept > s.Scheduled || kept > 0 && permanent) {
 			return apierr.New(apierr.Precondition, "volume %q has snapshots (%d): delete them first (ashlar volume snapshot list %s), or delete them with the volume (--with-snapshots)",
-				name, s.Ready-s.ForBackup, name)
+				name, kept, name)
 		}
 		op := OpDelete
 		if q.Now {
@@ -183,8 +186,7 @@ func (t *Trash) Delete(ctx context.Context, q DeleteRequest) (DeleteResult, erro
 		if t.Deleting != nil {
 			t.Deleting(x, old)
 		}
-		worthless := old.Clone.Preparing() && !old.ImportUnknown() && !old.reconciling() && old.Clone.Inbound.Kind != snapshots.InboundStandby
-		if q.Now || worthless || t.cat.o.TrashKeep == 0 || old.NeedsConfirmation == ConfirmDeleted {
+		if permanent {
 			next = t.gone(old)
 		} else {
 			next = t.moveToTrash(x, old, q.Request)

@@ -205,8 +205,8 @@ type Summary struct {
 	Records, Ready, Cutting, Incomplete int
 	// Recovered counts the records with that flag that are not being deleted.
 	Recovered int
-	// ForBackup counts the ready records with that flag.
-	ForBackup int
+	// ForBackup counts the ready records with that flag, and Scheduled the other ready ones that a schedule has taken.
+	ForBackup, Scheduled int
 	// Changed is the time of the last change, or of the start of the term.
 	Changed time.Time
 	// Bases counts the versions that others inherit from, and Retained those of them whose snapshot is deleted. Gone is
@@ -326,6 +326,8 @@ func (s *Snapshots) setLocked(r *Record, there bool) {
 			l.Ready++
 			if o.ForBackup {
 				l.ForBackup++
+			} else if o.Scheduled {
+				l.Scheduled++
 			}
 		case Cutting:
 			l.Cutting++
