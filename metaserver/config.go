@@ -196,7 +196,7 @@ func (c *Config) LoopbackCalls() []string {
 	if !c.LoopbackBackupAdmin {
 		return nil
 	}
-	return []string{"AddRepository", "UpdateRepository", "RemoveRepository", "DeleteBackup", "RecoverCluster"}
+	return []string{"AddRepository", "UpdateRepository", "RemoveRepository", "DeleteBackup", "DeleteOrphanedBackups", "RecoverCluster"}
 }
 
 // sealKey reads seal-key-file. The result is zero without that setting.

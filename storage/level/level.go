@@ -12,7 +12,7 @@
 //
 //   - in the metadata and in repositories: the numbers that order backups
 //   - in the metadata: the uptime, jumps of the clock, expired tokens, and the end of the grace period after a restore
-//   - in the metadata: which volumes are older than a default schedule
+//   - in the metadata: which volumes are older than a default schedule, and when a volume with backups was deleted
 //   - in the built-in etcd: the counts of its members' contacts
 //
 // Rules for a new level:

@@ -219,6 +219,9 @@ var methods = map[string]Right{
 	metav1.Admin_DeleteStandby_FullMethodName:    operate,
 	metav1.Admin_RecoverCluster_FullMethodName:   keys,
 
+	metav1.Admin_ListOrphanedBackups_FullMethodName:   view,
+	metav1.Admin_DeleteOrphanedBackups_FullMethodName: keys,
+
 	metav1.Node_ReportWorker_FullMethodName:    workers,
 	metav1.Node_ClaimWork_FullMethodName:       workers,
 	metav1.Node_FinishClaim_FullMethodName:     workers,

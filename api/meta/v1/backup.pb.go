@@ -961,6 +961,270 @@ func (x *DeleteBackupRequest) GetBackup() *BackupSelector {
 	return nil
 }
 
+// OrphanedBackups describes the backups of a permanently deleted volume in one repository. It omits those of a group with a
+// volume that exists, or that the request does not select.
+type OrphanedBackups struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// repository is the name of the repository.
+	Repository string `protobuf:"bytes,1,opt,name=repository,proto3" json:"repository,omitempty"`
+	// volume is the last name of the volume, and family its NAA designator in hex.
+	Volume string `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
+	Family string `protobuf:"bytes,3,opt,name=family,proto3" json:"family,omitempty"`
+	// deleted_unix_ms is when the volume was deleted, or 0 if that is unknown. Its time in the trash came after that.
+	DeletedUnixMs int64 `protobuf:"varint,4,opt,name=deleted_unix_ms,json=deletedUnixMs,proto3" json:"deleted_unix_ms,omitempty"`
+	// backups is the number of the backups, and last_unix_ms the time of the newest one's snapshot.
+	Backups    uint32 `protobuf:"varint,5,opt,name=backups,proto3" json:"backups,omitempty"`
+	LastUnixMs int64  `protobuf:"varint,6,opt,name=last_unix_ms,json=lastUnixMs,proto3" json:"last_unix_ms,omitempty"`
+	// stored_bytes is their part of the repository's stored_bytes.
+	StoredBytes   uint64 `protobuf:"varint,7,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OrphanedBackups) Reset() {
+	*x = OrphanedBackups{}
+	mi := &file_api_meta_v1_backup_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OrphanedBackups) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OrphanedBackups) ProtoMessage() {}
+
+func (x *OrphanedBackups) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_backup_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OrphanedBackups.ProtoReflect.Descriptor instead.
+func (*OrphanedBackups) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_backup_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *OrphanedBackups) GetRepository() string {
+	if x != nil {
+		return x.Repository
+	}
+	return ""
+}
+
+func (x *OrphanedBackups) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
+func (x *OrphanedBackups) GetFamily() string {
+	if x != nil {
+		return x.Family
+	}
+	return ""
+}
+
+func (x *OrphanedBackups) GetDeletedUnixMs() int64 {
+	if x != nil {
+		return x.DeletedUnixMs
+	}
+	return 0
+}
+
+func (x *OrphanedBackups) GetBackups() uint32 {
+	if x != nil {
+		return x.Backups
+	}
+	return 0
+}
+
+func (x *OrphanedBackups) GetLastUnixMs() int64 {
+	if x != nil {
+		return x.LastUnixMs
+	}
+	return 0
+}
+
+func (x *OrphanedBackups) GetStoredBytes() uint64 {
+	if x != nil {
+		return x.StoredBytes
+	}
+	return 0
+}
+
+// ListOrphanedBackupsRequest selects deleted volumes. Without fields, it selects all.
+type ListOrphanedBackupsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// repository is empty for all repositories to which the cluster writes.
+	Repository string `protobuf:"bytes,1,opt,name=repository,proto3" json:"repository,omitempty"`
+	// volumes has last names, or naa:HEX. A name selects all deleted volumes that had it.
+	Volumes []string `protobuf:"bytes,2,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// older_than_seconds, if not 0, selects the volumes that are known to have been deleted at least that long ago.
+	OlderThanSeconds uint64 `protobuf:"varint,3,opt,name=older_than_seconds,json=olderThanSeconds,proto3" json:"older_than_seconds,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *ListOrphanedBackupsRequest) Reset() {
+	*x = ListOrphanedBackupsRequest{}
+	mi := &file_api_meta_v1_backup_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListOrphanedBackupsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListOrphanedBackupsRequest) ProtoMessage() {}
+
+func (x *ListOrphanedBackupsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_backup_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListOrphanedBackupsRequest.ProtoReflect.Descriptor instead.
+func (*ListOrphanedBackupsRequest) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_backup_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ListOrphanedBackupsRequest) GetRepository() string {
+	if x != nil {
+		return x.Repository
+	}
+	return ""
+}
+
+func (x *ListOrphanedBackupsRequest) GetVolumes() []string {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *ListOrphanedBackupsRequest) GetOlderThanSeconds() uint64 {
+	if x != nil {
+		return x.OlderThanSeconds
+	}
+	return 0
+}
+
+// ListOrphanedBackupsReply lists deleted volumes with backups.
+type ListOrphanedBackupsReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// orphans are sorted by repository, then by volume.
+	Orphans       []*OrphanedBackups `protobuf:"bytes,1,rep,name=orphans,proto3" json:"orphans,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListOrphanedBackupsReply) Reset() {
+	*x = ListOrphanedBackupsReply{}
+	mi := &file_api_meta_v1_backup_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListOrphanedBackupsReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListOrphanedBackupsReply) ProtoMessage() {}
+
+func (x *ListOrphanedBackupsReply) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_backup_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListOrphanedBackupsReply.ProtoReflect.Descriptor instead.
+func (*ListOrphanedBackupsReply) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_backup_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ListOrphanedBackupsReply) GetOrphans() []*OrphanedBackups {
+	if x != nil {
+		return x.Orphans
+	}
+	return nil
+}
+
+// DeleteOrphanedBackupsRequest names the volumes whose backups are deleted.
+type DeleteOrphanedBackupsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// repository may be empty if the cluster has only one.
+	Repository string `protobuf:"bytes,1,opt,name=repository,proto3" json:"repository,omitempty"`
+	// families are as in OrphanedBackups. A backup of a group is deleted only if all its volumes are among them.
+	Families      []string `protobuf:"bytes,2,rep,name=families,proto3" json:"families,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteOrphanedBackupsRequest) Reset() {
+	*x = DeleteOrphanedBackupsRequest{}
+	mi := &file_api_meta_v1_backup_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteOrphanedBackupsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteOrphanedBackupsRequest) ProtoMessage() {}
+
+func (x *DeleteOrphanedBackupsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_meta_v1_backup_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteOrphanedBackupsRequest.ProtoReflect.Descriptor instead.
+func (*DeleteOrphanedBackupsRequest) Descriptor() ([]byte, []int) {
+	return file_api_meta_v1_backup_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *DeleteOrphanedBackupsRequest) GetRepository() string {
+	if x != nil {
+		return x.Repository
+	}
+	return ""
+}
+
+func (x *DeleteOrphanedBackupsRequest) GetFamilies() []string {
+	if x != nil {
+		return x.Families
+	}
+	return nil
+}
+
 type PruneRepositoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name may be empty if the cluster has only one repository.
@@ -971,7 +1235,7 @@ type PruneRepositoryRequest struct {
 
 func (x *PruneRepositoryRequest) Reset() {
 	*x = PruneRepositoryRequest{}
-	mi := &file_api_meta_v1_backup_proto_msgTypes[11]
+	mi := &file_api_meta_v1_backup_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -983,7 +1247,7 @@ func (x *PruneRepositoryRequest) String() string {
 func (*PruneRepositoryRequest) ProtoMessage() {}
 
 func (x *PruneRepositoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_backup_proto_msgTypes[11]
+	mi := &file_api_meta_v1_backup_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -996,7 +1260,7 @@ func (x *PruneRepositoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRepositoryRequest.ProtoReflect.Descriptor instead.
 func (*PruneRepositoryRequest) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_backup_proto_rawDescGZIP(), []int{11}
+	return file_api_meta_v1_backup_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PruneRepositoryRequest) GetName() string {
@@ -1030,7 +1294,7 @@ type BackupStatus struct {
 
 func (x *BackupStatus) Reset() {
 	*x = BackupStatus{}
-	mi := &file_api_meta_v1_backup_proto_msgTypes[12]
+	mi := &file_api_meta_v1_backup_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1306,7 @@ func (x *BackupStatus) String() string {
 func (*BackupStatus) ProtoMessage() {}
 
 func (x *BackupStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_api_meta_v1_backup_proto_msgTypes[12]
+	mi := &file_api_meta_v1_backup_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1319,7 @@ func (x *BackupStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatus.ProtoReflect.Descriptor instead.
 func (*BackupStatus) Descriptor() ([]byte, []int) {
-	return file_api_meta_v1_backup_proto_rawDescGZIP(), []int{12}
+	return file_api_meta_v1_backup_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *BackupStatus) GetRepository() string {
@@ -1206,7 +1470,31 @@ const file_api_meta_v1_backup_proto_rawDesc = "" +
 	"\x06backup\x18\x01 \x01(\v2\x1e.ashlar.meta.v1.BackupSelectorR\x06backup\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\bR\x04data\"M\n" +
 	"\x13DeleteBackupRequest\x126\n" +
-	"\x06backup\x18\x01 \x01(\v2\x1e.ashlar.meta.v1.BackupSelectorR\x06backup\",\n" +
+	"\x06backup\x18\x01 \x01(\v2\x1e.ashlar.meta.v1.BackupSelectorR\x06backup\"\xe8\x01\n" +
+	"\x0fOrphanedBackups\x12\x1e\n" +
+	"\n" +
+	"repository\x18\x01 \x01(\tR\n" +
+	"repository\x12\x16\n" +
+	"\x06volume\x18\x02 \x01(\tR\x06volume\x12\x16\n" +
+	"\x06family\x18\x03 \x01(\tR\x06family\x12&\n" +
+	"\x0fdeleted_unix_ms\x18\x04 \x01(\x03R\rdeletedUnixMs\x12\x18\n" +
+	"\abackups\x18\x05 \x01(\rR\abackups\x12 \n" +
+	"\flast_unix_ms\x18\x06 \x01(\x03R\n" +
+	"lastUnixMs\x12!\n" +
+	"\fstored_bytes\x18\a \x01(\x04R\vstoredBytes\"\x84\x01\n" +
+	"\x1aListOrphanedBackupsRequest\x12\x1e\n" +
+	"\n" +
+	"repository\x18\x01 \x01(\tR\n" +
+	"repository\x12\x18\n" +
+	"\avolumes\x18\x02 \x03(\tR\avolumes\x12,\n" +
+	"\x12older_than_seconds\x18\x03 \x01(\x04R\x10olderThanSeconds\"U\n" +
+	"\x18ListOrphanedBackupsReply\x129\n" +
+	"\aorphans\x18\x01 \x03(\v2\x1f.ashlar.meta.v1.OrphanedBackupsR\aorphans\"Z\n" +
+	"\x1cDeleteOrphanedBackupsRequest\x12\x1e\n" +
+	"\n" +
+	"repository\x18\x01 \x01(\tR\n" +
+	"repository\x12\x1a\n" +
+	"\bfamilies\x18\x02 \x03(\tR\bfamilies\",\n" +
 	"\x16PruneRepositoryRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\xd8\x01\n" +
 	"\fBackupStatus\x12\x1e\n" +
@@ -1234,21 +1522,25 @@ func file_api_meta_v1_backup_proto_rawDescGZIP() []byte {
 	return file_api_meta_v1_backup_proto_rawDescData
 }
 
-var file_api_meta_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_api_meta_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_api_meta_v1_backup_proto_goTypes = []any{
-	(*BackupRef)(nil),              // 0: ashlar.meta.v1.BackupRef
-	(*VolumeBackup)(nil),           // 1: ashlar.meta.v1.VolumeBackup
-	(*GroupMember)(nil),            // 2: ashlar.meta.v1.GroupMember
-	(*BackupSelector)(nil),         // 3: ashlar.meta.v1.BackupSelector
-	(*CreateBackupRequest)(nil),    // 4: ashlar.meta.v1.CreateBackupRequest
-	(*ListBackupsRequest)(nil),     // 5: ashlar.meta.v1.ListBackupsRequest
-	(*ListBackupsReply)(nil),       // 6: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupRequest)(nil),      // 7: ashlar.meta.v1.ShowBackupRequest
-	(*ShowBackupReply)(nil),        // 8: ashlar.meta.v1.ShowBackupReply
-	(*VerifyBackupRequest)(nil),    // 9: ashlar.meta.v1.VerifyBackupRequest
-	(*DeleteBackupRequest)(nil),    // 10: ashlar.meta.v1.DeleteBackupRequest
-	(*PruneRepositoryRequest)(nil), // 11: ashlar.meta.v1.PruneRepositoryRequest
-	(*BackupStatus)(nil),           // 12: ashlar.meta.v1.BackupStatus
+	(*BackupRef)(nil),                    // 0: ashlar.meta.v1.BackupRef
+	(*VolumeBackup)(nil),                 // 1: ashlar.meta.v1.VolumeBackup
+	(*GroupMember)(nil),                  // 2: ashlar.meta.v1.GroupMember
+	(*BackupSelector)(nil),               // 3: ashlar.meta.v1.BackupSelector
+	(*CreateBackupRequest)(nil),          // 4: ashlar.meta.v1.CreateBackupRequest
+	(*ListBackupsRequest)(nil),           // 5: ashlar.meta.v1.ListBackupsRequest
+	(*ListBackupsReply)(nil),             // 6: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupRequest)(nil),            // 7: ashlar.meta.v1.ShowBackupRequest
+	(*ShowBackupReply)(nil),              // 8: ashlar.meta.v1.ShowBackupReply
+	(*VerifyBackupRequest)(nil),          // 9: ashlar.meta.v1.VerifyBackupRequest
+	(*DeleteBackupRequest)(nil),          // 10: ashlar.meta.v1.DeleteBackupRequest
+	(*OrphanedBackups)(nil),              // 11: ashlar.meta.v1.OrphanedBackups
+	(*ListOrphanedBackupsRequest)(nil),   // 12: ashlar.meta.v1.ListOrphanedBackupsRequest
+	(*ListOrphanedBackupsReply)(nil),     // 13: ashlar.meta.v1.ListOrphanedBackupsReply
+	(*DeleteOrphanedBackupsRequest)(nil), // 14: ashlar.meta.v1.DeleteOrphanedBackupsRequest
+	(*PruneRepositoryRequest)(nil),       // 15: ashlar.meta.v1.PruneRepositoryRequest
+	(*BackupStatus)(nil),                 // 16: ashlar.meta.v1.BackupStatus
 }
 var file_api_meta_v1_backup_proto_depIdxs = []int32{
 	0,  // 0: ashlar.meta.v1.VolumeBackup.ref:type_name -> ashlar.meta.v1.BackupRef
@@ -1261,11 +1553,12 @@ var file_api_meta_v1_backup_proto_depIdxs = []int32{
 	1,  // 7: ashlar.meta.v1.ShowBackupReply.backups:type_name -> ashlar.meta.v1.VolumeBackup
 	3,  // 8: ashlar.meta.v1.VerifyBackupRequest.backup:type_name -> ashlar.meta.v1.BackupSelector
 	3,  // 9: ashlar.meta.v1.DeleteBackupRequest.backup:type_name -> ashlar.meta.v1.BackupSelector
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	11, // 10: ashlar.meta.v1.ListOrphanedBackupsReply.orphans:type_name -> ashlar.meta.v1.OrphanedBackups
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_api_meta_v1_backup_proto_init() }
@@ -1279,7 +1572,7 @@ func file_api_meta_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_meta_v1_backup_proto_rawDesc), len(file_api_meta_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

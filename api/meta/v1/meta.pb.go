@@ -1530,7 +1530,8 @@ type DeleteVolumeRequest struct {
 	Now bool `protobuf:"varint,10,opt,name=now,proto3" json:"now,omitempty"`
 	// deleted is the name or id of a volume to purge from the trash. Leave name empty in that case.
 	Deleted string `protobuf:"bytes,11,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	// with_snapshots allows deleting a volume that has snapshots. They are deleted, and restored, with it.
+	// with_snapshots allows deleting a volume that has snapshots. They are deleted, and restored, with it. Scheduled
+	// snapshots need it only if the volume does not go to the trash.
 	WithSnapshots bool `protobuf:"varint,12,opt,name=with_snapshots,json=withSnapshots,proto3" json:"with_snapshots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -11492,7 +11493,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\bPeerRole\x12\x19\n" +
 	"\x15PEER_ROLE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fPEER_ROLE_VOTER\x10\x01\x12\x15\n" +
-	"\x11PEER_ROLE_LEARNER\x10\x022\xc4H\n" +
+	"\x11PEER_ROLE_LEARNER\x10\x022\x8dJ\n" +
 	"\x05Admin\x12K\n" +
 	"\fCreateVolume\x12#.ashlar.meta.v1.CreateVolumeRequest\x1a\x16.ashlar.meta.v1.Volume\x12S\n" +
 	"\vListVolumes\x12\".ashlar.meta.v1.ListVolumesRequest\x1a .ashlar.meta.v1.ListVolumesReply\x12G\n" +
@@ -11538,7 +11539,9 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\n" +
 	"ShowBackup\x12!.ashlar.meta.v1.ShowBackupRequest\x1a\x1f.ashlar.meta.v1.ShowBackupReply\x12H\n" +
 	"\fVerifyBackup\x12#.ashlar.meta.v1.VerifyBackupRequest\x1a\x13.ashlar.meta.v1.Job\x12H\n" +
-	"\fDeleteBackup\x12#.ashlar.meta.v1.DeleteBackupRequest\x1a\x13.ashlar.meta.v1.Job\x12N\n" +
+	"\fDeleteBackup\x12#.ashlar.meta.v1.DeleteBackupRequest\x1a\x13.ashlar.meta.v1.Job\x12k\n" +
+	"\x13ListOrphanedBackups\x12*.ashlar.meta.v1.ListOrphanedBackupsRequest\x1a(.ashlar.meta.v1.ListOrphanedBackupsReply\x12Z\n" +
+	"\x15DeleteOrphanedBackups\x12,.ashlar.meta.v1.DeleteOrphanedBackupsRequest\x1a\x13.ashlar.meta.v1.Job\x12N\n" +
 	"\x0fPruneRepository\x12&.ashlar.meta.v1.PruneRepositoryRequest\x1a\x13.ashlar.meta.v1.Job\x12J\n" +
 	"\rRestoreBackup\x12$.ashlar.meta.v1.RestoreBackupRequest\x1a\x13.ashlar.meta.v1.Job\x12N\n" +
 	"\rCreateStandby\x12$.ashlar.meta.v1.CreateStandbyRequest\x1a\x17.ashlar.meta.v1.Standby\x12V\n" +
@@ -11848,115 +11851,118 @@ var file_api_meta_v1_meta_proto_goTypes = []any{
 	(*ShowBackupRequest)(nil),             // 189: ashlar.meta.v1.ShowBackupRequest
 	(*VerifyBackupRequest)(nil),           // 190: ashlar.meta.v1.VerifyBackupRequest
 	(*DeleteBackupRequest)(nil),           // 191: ashlar.meta.v1.DeleteBackupRequest
-	(*PruneRepositoryRequest)(nil),        // 192: ashlar.meta.v1.PruneRepositoryRequest
-	(*RestoreBackupRequest)(nil),          // 193: ashlar.meta.v1.RestoreBackupRequest
-	(*CreateStandbyRequest)(nil),          // 194: ashlar.meta.v1.CreateStandbyRequest
-	(*ListStandbysRequest)(nil),           // 195: ashlar.meta.v1.ListStandbysRequest
-	(*TestStandbyRequest)(nil),            // 196: ashlar.meta.v1.TestStandbyRequest
-	(*PromoteStandbyRequest)(nil),         // 197: ashlar.meta.v1.PromoteStandbyRequest
-	(*DeleteStandbyRequest)(nil),          // 198: ashlar.meta.v1.DeleteStandbyRequest
-	(*RecoverClusterRequest)(nil),         // 199: ashlar.meta.v1.RecoverClusterRequest
-	(*BindVolumeRequest)(nil),             // 200: ashlar.meta.v1.BindVolumeRequest
-	(*UnbindVolumeRequest)(nil),           // 201: ashlar.meta.v1.UnbindVolumeRequest
-	(*ClusterSpaceRequest)(nil),           // 202: ashlar.meta.v1.ClusterSpaceRequest
-	(*ShowFiguresRequest)(nil),            // 203: ashlar.meta.v1.ShowFiguresRequest
-	(*ListTasksRequest)(nil),              // 204: ashlar.meta.v1.ListTasksRequest
-	(*ListEventsRequest)(nil),             // 205: ashlar.meta.v1.ListEventsRequest
-	(*ListIncidentsRequest)(nil),          // 206: ashlar.meta.v1.ListIncidentsRequest
-	(*AddChannelRequest)(nil),             // 207: ashlar.meta.v1.AddChannelRequest
-	(*ListChannelsRequest)(nil),           // 208: ashlar.meta.v1.ListChannelsRequest
-	(*RemoveChannelRequest)(nil),          // 209: ashlar.meta.v1.RemoveChannelRequest
-	(*TestChannelRequest)(nil),            // 210: ashlar.meta.v1.TestChannelRequest
-	(*ListPoolsRequest)(nil),              // 211: ashlar.meta.v1.ListPoolsRequest
-	(*ShowPoolRequest)(nil),               // 212: ashlar.meta.v1.ShowPoolRequest
-	(*CreatePoolRequest)(nil),             // 213: ashlar.meta.v1.CreatePoolRequest
-	(*SetPoolRequest)(nil),                // 214: ashlar.meta.v1.SetPoolRequest
-	(*DeletePoolRequest)(nil),             // 215: ashlar.meta.v1.DeletePoolRequest
-	(*ListDisksRequest)(nil),              // 216: ashlar.meta.v1.ListDisksRequest
-	(*AddDiskRequest)(nil),                // 217: ashlar.meta.v1.AddDiskRequest
-	(*RemoveDiskRequest)(nil),             // 218: ashlar.meta.v1.RemoveDiskRequest
-	(*PlanSalvageRequest)(nil),            // 219: ashlar.meta.v1.PlanSalvageRequest
-	(*SalvageRequest)(nil),                // 220: ashlar.meta.v1.SalvageRequest
-	(*RemoveMetaserverRequest)(nil),       // 221: ashlar.meta.v1.RemoveMetaserverRequest
-	(*CheckStopRequest)(nil),              // 222: ashlar.meta.v1.CheckStopRequest
-	(*SetMaintenanceRequest)(nil),         // 223: ashlar.meta.v1.SetMaintenanceRequest
-	(*DrainMachineRequest)(nil),           // 224: ashlar.meta.v1.DrainMachineRequest
-	(*ShutdownClusterRequest)(nil),        // 225: ashlar.meta.v1.ShutdownClusterRequest
-	(*PlanUpgradeRequest)(nil),            // 226: ashlar.meta.v1.PlanUpgradeRequest
-	(*StartUpgradeRequest)(nil),           // 227: ashlar.meta.v1.StartUpgradeRequest
-	(*PauseUpgradeRequest)(nil),           // 228: ashlar.meta.v1.PauseUpgradeRequest
-	(*ResumeUpgradeRequest)(nil),          // 229: ashlar.meta.v1.ResumeUpgradeRequest
-	(*CancelUpgradeRequest)(nil),          // 230: ashlar.meta.v1.CancelUpgradeRequest
-	(*CollectFilesRequest)(nil),           // 231: ashlar.meta.v1.CollectFilesRequest
-	(*ShareLimitsRequest)(nil),            // 232: ashlar.meta.v1.ShareLimitsRequest
-	(*ReserveRequest)(nil),                // 233: ashlar.meta.v1.ReserveRequest
-	(*ShowReservationsRequest)(nil),       // 234: ashlar.meta.v1.ShowReservationsRequest
-	(*AwaitResetRequest)(nil),             // 235: ashlar.meta.v1.AwaitResetRequest
-	(*ResetAwaitedRequest)(nil),           // 236: ashlar.meta.v1.ResetAwaitedRequest
-	(*ReportWorkerRequest)(nil),           // 237: ashlar.meta.v1.ReportWorkerRequest
-	(*ClaimWorkRequest)(nil),              // 238: ashlar.meta.v1.ClaimWorkRequest
-	(*FinishClaimRequest)(nil),            // 239: ashlar.meta.v1.FinishClaimRequest
-	(*ShowRoutesRequest)(nil),             // 240: ashlar.meta.v1.ShowRoutesRequest
-	(*ResolveTransferRequest)(nil),        // 241: ashlar.meta.v1.ResolveTransferRequest
-	(*ClearVolumeReservationReply)(nil),   // 242: ashlar.meta.v1.ClearVolumeReservationReply
-	(*CreateSnapshotReply)(nil),           // 243: ashlar.meta.v1.CreateSnapshotReply
-	(*ListSnapshotsReply)(nil),            // 244: ashlar.meta.v1.ListSnapshotsReply
-	(*Snapshot)(nil),                      // 245: ashlar.meta.v1.Snapshot
-	(*DeleteSnapshotReply)(nil),           // 246: ashlar.meta.v1.DeleteSnapshotReply
-	(*ListSchedulesReply)(nil),            // 247: ashlar.meta.v1.ListSchedulesReply
-	(*DiffSnapshotsReply)(nil),            // 248: ashlar.meta.v1.DiffSnapshotsReply
-	(*ReadSnapshotReply)(nil),             // 249: ashlar.meta.v1.ReadSnapshotReply
-	(*MoveVolumeReply)(nil),               // 250: ashlar.meta.v1.MoveVolumeReply
-	(*WriteImportReply)(nil),              // 251: ashlar.meta.v1.WriteImportReply
-	(*OpenTransferReply)(nil),             // 252: ashlar.meta.v1.OpenTransferReply
-	(*Repository)(nil),                    // 253: ashlar.meta.v1.Repository
-	(*ListRepositoriesReply)(nil),         // 254: ashlar.meta.v1.ListRepositoriesReply
-	(*RemoveRepositoryReply)(nil),         // 255: ashlar.meta.v1.RemoveRepositoryReply
-	(*ListWorkersReply)(nil),              // 256: ashlar.meta.v1.ListWorkersReply
-	(*ListJobsReply)(nil),                 // 257: ashlar.meta.v1.ListJobsReply
-	(*Job)(nil),                           // 258: ashlar.meta.v1.Job
-	(*ListBackupsReply)(nil),              // 259: ashlar.meta.v1.ListBackupsReply
-	(*ShowBackupReply)(nil),               // 260: ashlar.meta.v1.ShowBackupReply
-	(*Standby)(nil),                       // 261: ashlar.meta.v1.Standby
-	(*ListStandbysReply)(nil),             // 262: ashlar.meta.v1.ListStandbysReply
-	(*TestStandbyReply)(nil),              // 263: ashlar.meta.v1.TestStandbyReply
-	(*PromoteStandbyReply)(nil),           // 264: ashlar.meta.v1.PromoteStandbyReply
-	(*DeleteStandbyReply)(nil),            // 265: ashlar.meta.v1.DeleteStandbyReply
-	(*RecoverClusterReply)(nil),           // 266: ashlar.meta.v1.RecoverClusterReply
-	(*BindVolumeReply)(nil),               // 267: ashlar.meta.v1.BindVolumeReply
-	(*UnbindVolumeReply)(nil),             // 268: ashlar.meta.v1.UnbindVolumeReply
-	(*ClusterSpaceReply)(nil),             // 269: ashlar.meta.v1.ClusterSpaceReply
-	(*ShowFiguresReply)(nil),              // 270: ashlar.meta.v1.ShowFiguresReply
-	(*ListTasksReply)(nil),                // 271: ashlar.meta.v1.ListTasksReply
-	(*ListEventsReply)(nil),               // 272: ashlar.meta.v1.ListEventsReply
-	(*ListIncidentsReply)(nil),            // 273: ashlar.meta.v1.ListIncidentsReply
-	(*Channel)(nil),                       // 274: ashlar.meta.v1.Channel
-	(*ListChannelsReply)(nil),             // 275: ashlar.meta.v1.ListChannelsReply
-	(*RemoveChannelReply)(nil),            // 276: ashlar.meta.v1.RemoveChannelReply
-	(*TestChannelReply)(nil),              // 277: ashlar.meta.v1.TestChannelReply
-	(*ListPoolsReply)(nil),                // 278: ashlar.meta.v1.ListPoolsReply
-	(*Pool)(nil),                          // 279: ashlar.meta.v1.Pool
-	(*DeletePoolReply)(nil),               // 280: ashlar.meta.v1.DeletePoolReply
-	(*ListDisksReply)(nil),                // 281: ashlar.meta.v1.ListDisksReply
-	(*AddDiskReply)(nil),                  // 282: ashlar.meta.v1.AddDiskReply
-	(*Disk)(nil),                          // 283: ashlar.meta.v1.Disk
-	(*SalvagePlan)(nil),                   // 284: ashlar.meta.v1.SalvagePlan
-	(*RemoveMetaserverReply)(nil),         // 285: ashlar.meta.v1.RemoveMetaserverReply
-	(*CheckStopReply)(nil),                // 286: ashlar.meta.v1.CheckStopReply
-	(*SetMaintenanceReply)(nil),           // 287: ashlar.meta.v1.SetMaintenanceReply
-	(*DrainMachineReply)(nil),             // 288: ashlar.meta.v1.DrainMachineReply
-	(*ShutdownClusterReply)(nil),          // 289: ashlar.meta.v1.ShutdownClusterReply
-	(*UpgradePlan)(nil),                   // 290: ashlar.meta.v1.UpgradePlan
-	(*CollectFilesReply)(nil),             // 291: ashlar.meta.v1.CollectFilesReply
-	(*ShareLimitsReply)(nil),              // 292: ashlar.meta.v1.ShareLimitsReply
-	(*ReserveReply)(nil),                  // 293: ashlar.meta.v1.ReserveReply
-	(*AwaitResetReply)(nil),               // 294: ashlar.meta.v1.AwaitResetReply
-	(*ResetAwaitedReply)(nil),             // 295: ashlar.meta.v1.ResetAwaitedReply
-	(*ReportWorkerReply)(nil),             // 296: ashlar.meta.v1.ReportWorkerReply
-	(*ClaimWorkReply)(nil),                // 297: ashlar.meta.v1.ClaimWorkReply
-	(*FinishClaimReply)(nil),              // 298: ashlar.meta.v1.FinishClaimReply
-	(*ShowRoutesReply)(nil),               // 299: ashlar.meta.v1.ShowRoutesReply
-	(*ResolveTransferReply)(nil),          // 300: ashlar.meta.v1.ResolveTransferReply
+	(*ListOrphanedBackupsRequest)(nil),    // 192: ashlar.meta.v1.ListOrphanedBackupsRequest
+	(*DeleteOrphanedBackupsRequest)(nil),  // 193: ashlar.meta.v1.DeleteOrphanedBackupsRequest
+	(*PruneRepositoryRequest)(nil),        // 194: ashlar.meta.v1.PruneRepositoryRequest
+	(*RestoreBackupRequest)(nil),          // 195: ashlar.meta.v1.RestoreBackupRequest
+	(*CreateStandbyRequest)(nil),          // 196: ashlar.meta.v1.CreateStandbyRequest
+	(*ListStandbysRequest)(nil),           // 197: ashlar.meta.v1.ListStandbysRequest
+	(*TestStandbyRequest)(nil),            // 198: ashlar.meta.v1.TestStandbyRequest
+	(*PromoteStandbyRequest)(nil),         // 199: ashlar.meta.v1.PromoteStandbyRequest
+	(*DeleteStandbyRequest)(nil),          // 200: ashlar.meta.v1.DeleteStandbyRequest
+	(*RecoverClusterRequest)(nil),         // 201: ashlar.meta.v1.RecoverClusterRequest
+	(*BindVolumeRequest)(nil),             // 202: ashlar.meta.v1.BindVolumeRequest
+	(*UnbindVolumeRequest)(nil),           // 203: ashlar.meta.v1.UnbindVolumeRequest
+	(*ClusterSpaceRequest)(nil),           // 204: ashlar.meta.v1.ClusterSpaceRequest
+	(*ShowFiguresRequest)(nil),            // 205: ashlar.meta.v1.ShowFiguresRequest
+	(*ListTasksRequest)(nil),              // 206: ashlar.meta.v1.ListTasksRequest
+	(*ListEventsRequest)(nil),             // 207: ashlar.meta.v1.ListEventsRequest
+	(*ListIncidentsRequest)(nil),          // 208: ashlar.meta.v1.ListIncidentsRequest
+	(*AddChannelRequest)(nil),             // 209: ashlar.meta.v1.AddChannelRequest
+	(*ListChannelsRequest)(nil),           // 210: ashlar.meta.v1.ListChannelsRequest
+	(*RemoveChannelRequest)(nil),          // 211: ashlar.meta.v1.RemoveChannelRequest
+	(*TestChannelRequest)(nil),            // 212: ashlar.meta.v1.TestChannelRequest
+	(*ListPoolsRequest)(nil),              // 213: ashlar.meta.v1.ListPoolsRequest
+	(*ShowPoolRequest)(nil),               // 214: ashlar.meta.v1.ShowPoolRequest
+	(*CreatePoolRequest)(nil),             // 215: ashlar.meta.v1.CreatePoolRequest
+	(*SetPoolRequest)(nil),                // 216: ashlar.meta.v1.SetPoolRequest
+	(*DeletePoolRequest)(nil),             // 217: ashlar.meta.v1.DeletePoolRequest
+	(*ListDisksRequest)(nil),              // 218: ashlar.meta.v1.ListDisksRequest
+	(*AddDiskRequest)(nil),                // 219: ashlar.meta.v1.AddDiskRequest
+	(*RemoveDiskRequest)(nil),             // 220: ashlar.meta.v1.RemoveDiskRequest
+	(*PlanSalvageRequest)(nil),            // 221: ashlar.meta.v1.PlanSalvageRequest
+	(*SalvageRequest)(nil),                // 222: ashlar.meta.v1.SalvageRequest
+	(*RemoveMetaserverRequest)(nil),       // 223: ashlar.meta.v1.RemoveMetaserverRequest
+	(*CheckStopRequest)(nil),              // 224: ashlar.meta.v1.CheckStopRequest
+	(*SetMaintenanceRequest)(nil),         // 225: ashlar.meta.v1.SetMaintenanceRequest
+	(*DrainMachineRequest)(nil),           // 226: ashlar.meta.v1.DrainMachineRequest
+	(*ShutdownClusterRequest)(nil),        // 227: ashlar.meta.v1.ShutdownClusterRequest
+	(*PlanUpgradeRequest)(nil),            // 228: ashlar.meta.v1.PlanUpgradeRequest
+	(*StartUpgradeRequest)(nil),           // 229: ashlar.meta.v1.StartUpgradeRequest
+	(*PauseUpgradeRequest)(nil),           // 230: ashlar.meta.v1.PauseUpgradeRequest
+	(*ResumeUpgradeRequest)(nil),          // 231: ashlar.meta.v1.ResumeUpgradeRequest
+	(*CancelUpgradeRequest)(nil),          // 232: ashlar.meta.v1.CancelUpgradeRequest
+	(*CollectFilesRequest)(nil),           // 233: ashlar.meta.v1.CollectFilesRequest
+	(*ShareLimitsRequest)(nil),            // 234: ashlar.meta.v1.ShareLimitsRequest
+	(*ReserveRequest)(nil),                // 235: ashlar.meta.v1.ReserveRequest
+	(*ShowReservationsRequest)(nil),       // 236: ashlar.meta.v1.ShowReservationsRequest
+	(*AwaitResetRequest)(nil),             // 237: ashlar.meta.v1.AwaitResetRequest
+	(*ResetAwaitedRequest)(nil),           // 238: ashlar.meta.v1.ResetAwaitedRequest
+	(*ReportWorkerRequest)(nil),           // 239: ashlar.meta.v1.ReportWorkerRequest
+	(*ClaimWorkRequest)(nil),              // 240: ashlar.meta.v1.ClaimWorkRequest
+	(*FinishClaimRequest)(nil),            // 241: ashlar.meta.v1.FinishClaimRequest
+	(*ShowRoutesRequest)(nil),             // 242: ashlar.meta.v1.ShowRoutesRequest
+	(*ResolveTransferRequest)(nil),        // 243: ashlar.meta.v1.ResolveTransferRequest
+	(*ClearVolumeReservationReply)(nil),   // 244: ashlar.meta.v1.ClearVolumeReservationReply
+	(*CreateSnapshotReply)(nil),           // 245: ashlar.meta.v1.CreateSnapshotReply
+	(*ListSnapshotsReply)(nil),            // 246: ashlar.meta.v1.ListSnapshotsReply
+	(*Snapshot)(nil),                      // 247: ashlar.meta.v1.Snapshot
+	(*DeleteSnapshotReply)(nil),           // 248: ashlar.meta.v1.DeleteSnapshotReply
+	(*ListSchedulesReply)(nil),            // 249: ashlar.meta.v1.ListSchedulesReply
+	(*DiffSnapshotsReply)(nil),            // 250: ashlar.meta.v1.DiffSnapshotsReply
+	(*ReadSnapshotReply)(nil),             // 251: ashlar.meta.v1.ReadSnapshotReply
+	(*MoveVolumeReply)(nil),               // 252: ashlar.meta.v1.MoveVolumeReply
+	(*WriteImportReply)(nil),              // 253: ashlar.meta.v1.WriteImportReply
+	(*OpenTransferReply)(nil),             // 254: ashlar.meta.v1.OpenTransferReply
+	(*Repository)(nil),                    // 255: ashlar.meta.v1.Repository
+	(*ListRepositoriesReply)(nil),         // 256: ashlar.meta.v1.ListRepositoriesReply
+	(*RemoveRepositoryReply)(nil),         // 257: ashlar.meta.v1.RemoveRepositoryReply
+	(*ListWorkersReply)(nil),              // 258: ashlar.meta.v1.ListWorkersReply
+	(*ListJobsReply)(nil),                 // 259: ashlar.meta.v1.ListJobsReply
+	(*Job)(nil),                           // 260: ashlar.meta.v1.Job
+	(*ListBackupsReply)(nil),              // 261: ashlar.meta.v1.ListBackupsReply
+	(*ShowBackupReply)(nil),               // 262: ashlar.meta.v1.ShowBackupReply
+	(*ListOrphanedBackupsReply)(nil),      // 263: ashlar.meta.v1.ListOrphanedBackupsReply
+	(*Standby)(nil),                       // 264: ashlar.meta.v1.Standby
+	(*ListStandbysReply)(nil),             // 265: ashlar.meta.v1.ListStandbysReply
+	(*TestStandbyReply)(nil),              // 266: ashlar.meta.v1.TestStandbyReply
+	(*PromoteStandbyReply)(nil),           // 267: ashlar.meta.v1.PromoteStandbyReply
+	(*DeleteStandbyReply)(nil),            // 268: ashlar.meta.v1.DeleteStandbyReply
+	(*RecoverClusterReply)(nil),           // 269: ashlar.meta.v1.RecoverClusterReply
+	(*BindVolumeReply)(nil),               // 270: ashlar.meta.v1.BindVolumeReply
+	(*UnbindVolumeReply)(nil),             // 271: ashlar.meta.v1.UnbindVolumeReply
+	(*ClusterSpaceReply)(nil),             // 272: ashlar.meta.v1.ClusterSpaceReply
+	(*ShowFiguresReply)(nil),              // 273: ashlar.meta.v1.ShowFiguresReply
+	(*ListTasksReply)(nil),                // 274: ashlar.meta.v1.ListTasksReply
+	(*ListEventsReply)(nil),               // 275: ashlar.meta.v1.ListEventsReply
+	(*ListIncidentsReply)(nil),            // 276: ashlar.meta.v1.ListIncidentsReply
+	(*Channel)(nil),                       // 277: ashlar.meta.v1.Channel
+	(*ListChannelsReply)(nil),             // 278: ashlar.meta.v1.ListChannelsReply
+	(*RemoveChannelReply)(nil),            // 279: ashlar.meta.v1.RemoveChannelReply
+	(*TestChannelReply)(nil),              // 280: ashlar.meta.v1.TestChannelReply
+	(*ListPoolsReply)(nil),                // 281: ashlar.meta.v1.ListPoolsReply
+	(*Pool)(nil),                          // 282: ashlar.meta.v1.Pool
+	(*DeletePoolReply)(nil),               // 283: ashlar.meta.v1.DeletePoolReply
+	(*ListDisksReply)(nil),                // 284: ashlar.meta.v1.ListDisksReply
+	(*AddDiskReply)(nil),                  // 285: ashlar.meta.v1.AddDiskReply
+	(*Disk)(nil),                          // 286: ashlar.meta.v1.Disk
+	(*SalvagePlan)(nil),                   // 287: ashlar.meta.v1.SalvagePlan
+	(*RemoveMetaserverReply)(nil),         // 288: ashlar.meta.v1.RemoveMetaserverReply
+	(*CheckStopReply)(nil),                // 289: ashlar.meta.v1.CheckStopReply
+	(*SetMaintenanceReply)(nil),           // 290: ashlar.meta.v1.SetMaintenanceReply
+	(*DrainMachineReply)(nil),             // 291: ashlar.meta.v1.DrainMachineReply
+	(*ShutdownClusterReply)(nil),          // 292: ashlar.meta.v1.ShutdownClusterReply
+	(*UpgradePlan)(nil),                   // 293: ashlar.meta.v1.UpgradePlan
+	(*CollectFilesReply)(nil),             // 294: ashlar.meta.v1.CollectFilesReply
+	(*ShareLimitsReply)(nil),              // 295: ashlar.meta.v1.ShareLimitsReply
+	(*ReserveReply)(nil),                  // 296: ashlar.meta.v1.ReserveReply
+	(*AwaitResetReply)(nil),               // 297: ashlar.meta.v1.AwaitResetReply
+	(*ResetAwaitedReply)(nil),             // 298: ashlar.meta.v1.ResetAwaitedReply
+	(*ReportWorkerReply)(nil),             // 299: ashlar.meta.v1.ReportWorkerReply
+	(*ClaimWorkReply)(nil),                // 300: ashlar.meta.v1.ClaimWorkReply
+	(*FinishClaimReply)(nil),              // 301: ashlar.meta.v1.FinishClaimReply
+	(*ShowRoutesReply)(nil),               // 302: ashlar.meta.v1.ShowRoutesReply
+	(*ResolveTransferReply)(nil),          // 303: ashlar.meta.v1.ResolveTransferReply
 }
 var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	125, // 0: ashlar.meta.v1.NotActive.incident:type_name -> ashlar.meta.v1.Incident
@@ -12118,228 +12124,232 @@ var file_api_meta_v1_meta_proto_depIdxs = []int32{
 	189, // 156: ashlar.meta.v1.Admin.ShowBackup:input_type -> ashlar.meta.v1.ShowBackupRequest
 	190, // 157: ashlar.meta.v1.Admin.VerifyBackup:input_type -> ashlar.meta.v1.VerifyBackupRequest
 	191, // 158: ashlar.meta.v1.Admin.DeleteBackup:input_type -> ashlar.meta.v1.DeleteBackupRequest
-	192, // 159: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
-	193, // 160: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
-	194, // 161: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
-	195, // 162: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
-	196, // 163: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
-	197, // 164: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
-	198, // 165: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
-	199, // 166: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
-	200, // 167: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
-	201, // 168: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
-	23,  // 169: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
-	24,  // 170: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
-	26,  // 171: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
-	27,  // 172: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
-	29,  // 173: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
-	30,  // 174: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
-	31,  // 175: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
-	32,  // 176: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
-	33,  // 177: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
-	35,  // 178: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
-	37,  // 179: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
-	38,  // 180: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
-	65,  // 181: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
-	69,  // 182: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
-	202, // 183: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
-	203, // 184: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
-	204, // 185: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
-	205, // 186: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
-	206, // 187: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
-	207, // 188: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
-	208, // 189: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
-	209, // 190: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
-	210, // 191: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
-	211, // 192: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
-	212, // 193: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
-	213, // 194: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
-	214, // 195: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
-	215, // 196: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
-	47,  // 197: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
-	49,  // 198: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
-	52,  // 199: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
-	216, // 200: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
-	217, // 201: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
-	218, // 202: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
-	53,  // 203: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
-	219, // 204: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
-	220, // 205: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
-	55,  // 206: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
-	57,  // 207: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
-	221, // 208: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
-	222, // 209: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
-	223, // 210: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
-	224, // 211: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
-	225, // 212: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
-	61,  // 213: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
-	63,  // 214: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
-	64,  // 215: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
-	59,  // 216: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
-	74,  // 217: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
-	75,  // 218: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	75,  // 219: ashlar.meta.v1.Admin.FinishOfflineUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
-	226, // 220: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
-	227, // 221: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
-	228, // 222: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
-	229, // 223: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
-	230, // 224: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
-	231, // 225: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
-	116, // 226: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
-	118, // 227: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
-	78,  // 228: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
-	80,  // 229: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
-	96,  // 230: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	96,  // 231: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
-	98,  // 232: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
-	105, // 233: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
-	232, // 234: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
-	107, // 235: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
-	111, // 236: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
-	113, // 237: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
-	233, // 238: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
-	234, // 239: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
-	235, // 240: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
-	236, // 241: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
-	120, // 242: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
-	237, // 243: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
-	238, // 244: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
-	239, // 245: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
-	240, // 246: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
-	241, // 247: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
-	6,   // 248: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
-	11,  // 249: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
-	6,   // 250: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 251: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
-	17,  // 252: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
-	6,   // 253: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 254: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 255: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 256: ashlar.meta.v1.Admin.ReserveVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 257: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 258: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
-	134, // 259: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
-	242, // 260: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
-	243, // 261: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
-	244, // 262: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
-	245, // 263: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
-	246, // 264: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
-	247, // 265: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
-	247, // 266: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
-	248, // 267: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
-	249, // 268: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
-	6,   // 269: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 270: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
-	250, // 271: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
-	6,   // 272: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
-	6,   // 273: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
-	251, // 274: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
-	6,   // 275: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
-	252, // 276: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
-	253, // 277: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
-	253, // 278: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
-	254, // 279: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
-	255, // 280: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
-	256, // 281: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
-	257, // 282: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
-	258, // 283: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
-	258, // 284: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
-	258, // 285: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
-	259, // 286: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
-	260, // 287: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
-	258, // 288: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
-	258, // 289: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
-	258, // 290: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
-	258, // 291: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
-	261, // 292: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
-	262, // 293: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
-	263, // 294: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
-	264, // 295: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
-	265, // 296: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
-	266, // 297: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
-	267, // 298: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
-	268, // 299: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
-	19,  // 300: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
-	25,  // 301: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
-	19,  // 302: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
-	28,  // 303: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
-	19,  // 304: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 305: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
-	19,  // 306: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
-	19,  // 307: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 308: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
-	36,  // 309: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
-	19,  // 310: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
-	19,  // 311: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
-	66,  // 312: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
-	70,  // 313: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
-	269, // 314: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
-	270, // 315: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
-	271, // 316: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
-	272, // 317: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
-	273, // 318: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
-	274, // 319: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
-	275, // 320: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
-	276, // 321: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
-	277, // 322: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
-	278, // 323: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
-	279, // 324: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
-	279, // 325: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
-	279, // 326: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
-	280, // 327: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
-	48,  // 328: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
-	50,  // 329: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
-	39,  // 330: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
-	281, // 331: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
-	282, // 332: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
-	283, // 333: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
-	54,  // 334: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
-	284, // 335: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
-	284, // 336: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
-	56,  // 337: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
-	58,  // 338: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
-	285, // 339: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
-	286, // 340: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
-	287, // 341: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
-	288, // 342: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
-	289, // 343: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
-	62,  // 344: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
-	43,  // 345: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
-	43,  // 346: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
-	60,  // 347: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
-	76,  // 348: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	76,  // 349: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	76,  // 350: ashlar.meta.v1.Admin.FinishOfflineUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
-	290, // 351: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
-	146, // 352: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 353: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 354: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	146, // 355: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
-	291, // 356: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
-	117, // 357: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
-	119, // 358: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
-	79,  // 359: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
-	84,  // 360: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
-	97,  // 361: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	97,  // 362: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
-	103, // 363: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
-	106, // 364: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
-	292, // 365: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
-	108, // 366: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
-	112, // 367: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
-	114, // 368: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
-	293, // 369: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
-	158, // 370: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
-	294, // 371: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
-	295, // 372: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
-	121, // 373: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
-	296, // 374: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
-	297, // 375: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
-	298, // 376: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
-	299, // 377: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
-	300, // 378: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
-	248, // [248:379] is the sub-list for method output_type
-	117, // [117:248] is the sub-list for method input_type
+	192, // 159: ashlar.meta.v1.Admin.ListOrphanedBackups:input_type -> ashlar.meta.v1.ListOrphanedBackupsRequest
+	193, // 160: ashlar.meta.v1.Admin.DeleteOrphanedBackups:input_type -> ashlar.meta.v1.DeleteOrphanedBackupsRequest
+	194, // 161: ashlar.meta.v1.Admin.PruneRepository:input_type -> ashlar.meta.v1.PruneRepositoryRequest
+	195, // 162: ashlar.meta.v1.Admin.RestoreBackup:input_type -> ashlar.meta.v1.RestoreBackupRequest
+	196, // 163: ashlar.meta.v1.Admin.CreateStandby:input_type -> ashlar.meta.v1.CreateStandbyRequest
+	197, // 164: ashlar.meta.v1.Admin.ListStandbys:input_type -> ashlar.meta.v1.ListStandbysRequest
+	198, // 165: ashlar.meta.v1.Admin.TestStandby:input_type -> ashlar.meta.v1.TestStandbyRequest
+	199, // 166: ashlar.meta.v1.Admin.PromoteStandby:input_type -> ashlar.meta.v1.PromoteStandbyRequest
+	200, // 167: ashlar.meta.v1.Admin.DeleteStandby:input_type -> ashlar.meta.v1.DeleteStandbyRequest
+	201, // 168: ashlar.meta.v1.Admin.RecoverCluster:input_type -> ashlar.meta.v1.RecoverClusterRequest
+	202, // 169: ashlar.meta.v1.Admin.BindVolume:input_type -> ashlar.meta.v1.BindVolumeRequest
+	203, // 170: ashlar.meta.v1.Admin.UnbindVolume:input_type -> ashlar.meta.v1.UnbindVolumeRequest
+	23,  // 171: ashlar.meta.v1.Admin.CreateTarget:input_type -> ashlar.meta.v1.CreateTargetRequest
+	24,  // 172: ashlar.meta.v1.Admin.ListTargets:input_type -> ashlar.meta.v1.ListTargetsRequest
+	26,  // 173: ashlar.meta.v1.Admin.ShowTarget:input_type -> ashlar.meta.v1.ShowTargetRequest
+	27,  // 174: ashlar.meta.v1.Admin.DeleteTarget:input_type -> ashlar.meta.v1.DeleteTargetRequest
+	29,  // 175: ashlar.meta.v1.Admin.MapLUN:input_type -> ashlar.meta.v1.MapLUNRequest
+	30,  // 176: ashlar.meta.v1.Admin.MapVolumes:input_type -> ashlar.meta.v1.MapVolumesRequest
+	31,  // 177: ashlar.meta.v1.Admin.UnmapLUN:input_type -> ashlar.meta.v1.UnmapLUNRequest
+	32,  // 178: ashlar.meta.v1.Admin.AllowInitiator:input_type -> ashlar.meta.v1.AllowInitiatorRequest
+	33,  // 179: ashlar.meta.v1.Admin.AllowHosts:input_type -> ashlar.meta.v1.AllowHostsRequest
+	35,  // 180: ashlar.meta.v1.Admin.ShowHostSecrets:input_type -> ashlar.meta.v1.ShowHostSecretsRequest
+	37,  // 181: ashlar.meta.v1.Admin.DenyInitiator:input_type -> ashlar.meta.v1.DenyInitiatorRequest
+	38,  // 182: ashlar.meta.v1.Admin.RedirectTarget:input_type -> ashlar.meta.v1.RedirectTargetRequest
+	65,  // 183: ashlar.meta.v1.Admin.ListSessions:input_type -> ashlar.meta.v1.ListSessionsRequest
+	69,  // 184: ashlar.meta.v1.Admin.ClusterStatus:input_type -> ashlar.meta.v1.ClusterStatusRequest
+	204, // 185: ashlar.meta.v1.Admin.ClusterSpace:input_type -> ashlar.meta.v1.ClusterSpaceRequest
+	205, // 186: ashlar.meta.v1.Admin.ShowFigures:input_type -> ashlar.meta.v1.ShowFiguresRequest
+	206, // 187: ashlar.meta.v1.Admin.ListTasks:input_type -> ashlar.meta.v1.ListTasksRequest
+	207, // 188: ashlar.meta.v1.Admin.ListEvents:input_type -> ashlar.meta.v1.ListEventsRequest
+	208, // 189: ashlar.meta.v1.Admin.ListIncidents:input_type -> ashlar.meta.v1.ListIncidentsRequest
+	209, // 190: ashlar.meta.v1.Admin.AddChannel:input_type -> ashlar.meta.v1.AddChannelRequest
+	210, // 191: ashlar.meta.v1.Admin.ListChannels:input_type -> ashlar.meta.v1.ListChannelsRequest
+	211, // 192: ashlar.meta.v1.Admin.RemoveChannel:input_type -> ashlar.meta.v1.RemoveChannelRequest
+	212, // 193: ashlar.meta.v1.Admin.TestChannel:input_type -> ashlar.meta.v1.TestChannelRequest
+	213, // 194: ashlar.meta.v1.Admin.ListPools:input_type -> ashlar.meta.v1.ListPoolsRequest
+	214, // 195: ashlar.meta.v1.Admin.ShowPool:input_type -> ashlar.meta.v1.ShowPoolRequest
+	215, // 196: ashlar.meta.v1.Admin.CreatePool:input_type -> ashlar.meta.v1.CreatePoolRequest
+	216, // 197: ashlar.meta.v1.Admin.SetPool:input_type -> ashlar.meta.v1.SetPoolRequest
+	217, // 198: ashlar.meta.v1.Admin.DeletePool:input_type -> ashlar.meta.v1.DeletePoolRequest
+	47,  // 199: ashlar.meta.v1.Admin.ListChunkservers:input_type -> ashlar.meta.v1.ListChunkserversRequest
+	49,  // 200: ashlar.meta.v1.Admin.ShowChunkserver:input_type -> ashlar.meta.v1.ShowChunkserverRequest
+	52,  // 201: ashlar.meta.v1.Admin.DrainChunkserver:input_type -> ashlar.meta.v1.DrainChunkserverRequest
+	218, // 202: ashlar.meta.v1.Admin.ListDisks:input_type -> ashlar.meta.v1.ListDisksRequest
+	219, // 203: ashlar.meta.v1.Admin.AddDisk:input_type -> ashlar.meta.v1.AddDiskRequest
+	220, // 204: ashlar.meta.v1.Admin.RemoveDisk:input_type -> ashlar.meta.v1.RemoveDiskRequest
+	53,  // 205: ashlar.meta.v1.Admin.RemoveChunkserver:input_type -> ashlar.meta.v1.RemoveChunkserverRequest
+	221, // 206: ashlar.meta.v1.Admin.PlanSalvage:input_type -> ashlar.meta.v1.PlanSalvageRequest
+	222, // 207: ashlar.meta.v1.Admin.Salvage:input_type -> ashlar.meta.v1.SalvageRequest
+	55,  // 208: ashlar.meta.v1.Admin.ListGateways:input_type -> ashlar.meta.v1.ListGatewaysRequest
+	57,  // 209: ashlar.meta.v1.Admin.RemoveGateway:input_type -> ashlar.meta.v1.RemoveGatewayRequest
+	223, // 210: ashlar.meta.v1.Admin.RemoveMetaserver:input_type -> ashlar.meta.v1.RemoveMetaserverRequest
+	224, // 211: ashlar.meta.v1.Admin.CheckStop:input_type -> ashlar.meta.v1.CheckStopRequest
+	225, // 212: ashlar.meta.v1.Admin.SetMaintenance:input_type -> ashlar.meta.v1.SetMaintenanceRequest
+	226, // 213: ashlar.meta.v1.Admin.DrainMachine:input_type -> ashlar.meta.v1.DrainMachineRequest
+	227, // 214: ashlar.meta.v1.Admin.ShutdownCluster:input_type -> ashlar.meta.v1.ShutdownClusterRequest
+	61,  // 215: ashlar.meta.v1.Admin.ListCopysets:input_type -> ashlar.meta.v1.ListCopysetsRequest
+	63,  // 216: ashlar.meta.v1.Admin.ShowCopyset:input_type -> ashlar.meta.v1.ShowCopysetRequest
+	64,  // 217: ashlar.meta.v1.Admin.ReplacePeer:input_type -> ashlar.meta.v1.ReplacePeerRequest
+	59,  // 218: ashlar.meta.v1.Admin.ShowAwaited:input_type -> ashlar.meta.v1.ShowAwaitedRequest
+	74,  // 219: ashlar.meta.v1.Admin.UpgradeStatus:input_type -> ashlar.meta.v1.UpgradeStatusRequest
+	75,  // 220: ashlar.meta.v1.Admin.FinishUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	75,  // 221: ashlar.meta.v1.Admin.FinishOfflineUpgrade:input_type -> ashlar.meta.v1.FinishUpgradeRequest
+	228, // 222: ashlar.meta.v1.Admin.PlanUpgrade:input_type -> ashlar.meta.v1.PlanUpgradeRequest
+	229, // 223: ashlar.meta.v1.Admin.StartUpgrade:input_type -> ashlar.meta.v1.StartUpgradeRequest
+	230, // 224: ashlar.meta.v1.Admin.PauseUpgrade:input_type -> ashlar.meta.v1.PauseUpgradeRequest
+	231, // 225: ashlar.meta.v1.Admin.ResumeUpgrade:input_type -> ashlar.meta.v1.ResumeUpgradeRequest
+	232, // 226: ashlar.meta.v1.Admin.CancelUpgrade:input_type -> ashlar.meta.v1.CancelUpgradeRequest
+	233, // 227: ashlar.meta.v1.Admin.CollectFiles:input_type -> ashlar.meta.v1.CollectFilesRequest
+	116, // 228: ashlar.meta.v1.Admin.Backup:input_type -> ashlar.meta.v1.BackupRequest
+	118, // 229: ashlar.meta.v1.Admin.Restore:input_type -> ashlar.meta.v1.RestoreRequest
+	78,  // 230: ashlar.meta.v1.Node.RegisterChunkserver:input_type -> ashlar.meta.v1.RegisterChunkserverRequest
+	80,  // 231: ashlar.meta.v1.Node.ChunkserverHeartbeat:input_type -> ashlar.meta.v1.ChunkserverHeartbeatRequest
+	96,  // 232: ashlar.meta.v1.Node.RegisterGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	96,  // 233: ashlar.meta.v1.Node.RegisterUnannouncedGateway:input_type -> ashlar.meta.v1.RegisterGatewayRequest
+	98,  // 234: ashlar.meta.v1.Node.GatewayHeartbeat:input_type -> ashlar.meta.v1.GatewayHeartbeatRequest
+	105, // 235: ashlar.meta.v1.Node.ReportSessions:input_type -> ashlar.meta.v1.ReportSessionsRequest
+	234, // 236: ashlar.meta.v1.Node.ShareLimits:input_type -> ashlar.meta.v1.ShareLimitsRequest
+	107, // 237: ashlar.meta.v1.Node.WatchExports:input_type -> ashlar.meta.v1.WatchExportsRequest
+	111, // 238: ashlar.meta.v1.Node.Attach:input_type -> ashlar.meta.v1.AttachRequest
+	113, // 239: ashlar.meta.v1.Node.Number:input_type -> ashlar.meta.v1.NumberRequest
+	235, // 240: ashlar.meta.v1.Node.Reserve:input_type -> ashlar.meta.v1.ReserveRequest
+	236, // 241: ashlar.meta.v1.Node.ShowReservations:input_type -> ashlar.meta.v1.ShowReservationsRequest
+	237, // 242: ashlar.meta.v1.Node.AwaitReset:input_type -> ashlar.meta.v1.AwaitResetRequest
+	238, // 243: ashlar.meta.v1.Node.ResetAwaited:input_type -> ashlar.meta.v1.ResetAwaitedRequest
+	120, // 244: ashlar.meta.v1.Node.FetchRecords:input_type -> ashlar.meta.v1.FetchRecordsRequest
+	239, // 245: ashlar.meta.v1.Node.ReportWorker:input_type -> ashlar.meta.v1.ReportWorkerRequest
+	240, // 246: ashlar.meta.v1.Node.ClaimWork:input_type -> ashlar.meta.v1.ClaimWorkRequest
+	241, // 247: ashlar.meta.v1.Node.FinishClaim:input_type -> ashlar.meta.v1.FinishClaimRequest
+	242, // 248: ashlar.meta.v1.Node.ShowRoutes:input_type -> ashlar.meta.v1.ShowRoutesRequest
+	243, // 249: ashlar.meta.v1.Node.ResolveTransfer:input_type -> ashlar.meta.v1.ResolveTransferRequest
+	6,   // 250: ashlar.meta.v1.Admin.CreateVolume:output_type -> ashlar.meta.v1.Volume
+	11,  // 251: ashlar.meta.v1.Admin.ListVolumes:output_type -> ashlar.meta.v1.ListVolumesReply
+	6,   // 252: ashlar.meta.v1.Admin.ShowVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 253: ashlar.meta.v1.Admin.ResizeVolume:output_type -> ashlar.meta.v1.Volume
+	17,  // 254: ashlar.meta.v1.Admin.DeleteVolume:output_type -> ashlar.meta.v1.DeleteVolumeReply
+	6,   // 255: ashlar.meta.v1.Admin.UndeleteVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 256: ashlar.meta.v1.Admin.RenameVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 257: ashlar.meta.v1.Admin.LimitVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 258: ashlar.meta.v1.Admin.ReserveVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 259: ashlar.meta.v1.Admin.LabelVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 260: ashlar.meta.v1.Admin.AcceptVolume:output_type -> ashlar.meta.v1.Volume
+	134, // 261: ashlar.meta.v1.Admin.ShowVolumeReservation:output_type -> ashlar.meta.v1.ReservationStatus
+	244, // 262: ashlar.meta.v1.Admin.ClearVolumeReservation:output_type -> ashlar.meta.v1.ClearVolumeReservationReply
+	245, // 263: ashlar.meta.v1.Admin.CreateSnapshot:output_type -> ashlar.meta.v1.CreateSnapshotReply
+	246, // 264: ashlar.meta.v1.Admin.ListSnapshots:output_type -> ashlar.meta.v1.ListSnapshotsReply
+	247, // 265: ashlar.meta.v1.Admin.ShowSnapshot:output_type -> ashlar.meta.v1.Snapshot
+	248, // 266: ashlar.meta.v1.Admin.DeleteSnapshot:output_type -> ashlar.meta.v1.DeleteSnapshotReply
+	249, // 267: ashlar.meta.v1.Admin.SetSchedule:output_type -> ashlar.meta.v1.ListSchedulesReply
+	249, // 268: ashlar.meta.v1.Admin.ListSchedules:output_type -> ashlar.meta.v1.ListSchedulesReply
+	250, // 269: ashlar.meta.v1.Admin.DiffSnapshots:output_type -> ashlar.meta.v1.DiffSnapshotsReply
+	251, // 270: ashlar.meta.v1.Admin.ReadSnapshot:output_type -> ashlar.meta.v1.ReadSnapshotReply
+	6,   // 271: ashlar.meta.v1.Admin.CloneVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 272: ashlar.meta.v1.Admin.FlattenVolume:output_type -> ashlar.meta.v1.Volume
+	252, // 273: ashlar.meta.v1.Admin.MoveVolume:output_type -> ashlar.meta.v1.MoveVolumeReply
+	6,   // 274: ashlar.meta.v1.Admin.RollbackVolume:output_type -> ashlar.meta.v1.Volume
+	6,   // 275: ashlar.meta.v1.Admin.BeginImport:output_type -> ashlar.meta.v1.Volume
+	253, // 276: ashlar.meta.v1.Admin.WriteImport:output_type -> ashlar.meta.v1.WriteImportReply
+	6,   // 277: ashlar.meta.v1.Admin.FinishImport:output_type -> ashlar.meta.v1.Volume
+	254, // 278: ashlar.meta.v1.Admin.OpenTransfer:output_type -> ashlar.meta.v1.OpenTransferReply
+	255, // 279: ashlar.meta.v1.Admin.AddRepository:output_type -> ashlar.meta.v1.Repository
+	255, // 280: ashlar.meta.v1.Admin.UpdateRepository:output_type -> ashlar.meta.v1.Repository
+	256, // 281: ashlar.meta.v1.Admin.ListRepositories:output_type -> ashlar.meta.v1.ListRepositoriesReply
+	257, // 282: ashlar.meta.v1.Admin.RemoveRepository:output_type -> ashlar.meta.v1.RemoveRepositoryReply
+	258, // 283: ashlar.meta.v1.Admin.ListWorkers:output_type -> ashlar.meta.v1.ListWorkersReply
+	259, // 284: ashlar.meta.v1.Admin.ListJobs:output_type -> ashlar.meta.v1.ListJobsReply
+	260, // 285: ashlar.meta.v1.Admin.ShowJob:output_type -> ashlar.meta.v1.Job
+	260, // 286: ashlar.meta.v1.Admin.CancelJob:output_type -> ashlar.meta.v1.Job
+	260, // 287: ashlar.meta.v1.Admin.CreateBackup:output_type -> ashlar.meta.v1.Job
+	261, // 288: ashlar.meta.v1.Admin.ListBackups:output_type -> ashlar.meta.v1.ListBackupsReply
+	262, // 289: ashlar.meta.v1.Admin.ShowBackup:output_type -> ashlar.meta.v1.ShowBackupReply
+	260, // 290: ashlar.meta.v1.Admin.VerifyBackup:output_type -> ashlar.meta.v1.Job
+	260, // 291: ashlar.meta.v1.Admin.DeleteBackup:output_type -> ashlar.meta.v1.Job
+	263, // 292: ashlar.meta.v1.Admin.ListOrphanedBackups:output_type -> ashlar.meta.v1.ListOrphanedBackupsReply
+	260, // 293: ashlar.meta.v1.Admin.DeleteOrphanedBackups:output_type -> ashlar.meta.v1.Job
+	260, // 294: ashlar.meta.v1.Admin.PruneRepository:output_type -> ashlar.meta.v1.Job
+	260, // 295: ashlar.meta.v1.Admin.RestoreBackup:output_type -> ashlar.meta.v1.Job
+	264, // 296: ashlar.meta.v1.Admin.CreateStandby:output_type -> ashlar.meta.v1.Standby
+	265, // 297: ashlar.meta.v1.Admin.ListStandbys:output_type -> ashlar.meta.v1.ListStandbysReply
+	266, // 298: ashlar.meta.v1.Admin.TestStandby:output_type -> ashlar.meta.v1.TestStandbyReply
+	267, // 299: ashlar.meta.v1.Admin.PromoteStandby:output_type -> ashlar.meta.v1.PromoteStandbyReply
+	268, // 300: ashlar.meta.v1.Admin.DeleteStandby:output_type -> ashlar.meta.v1.DeleteStandbyReply
+	269, // 301: ashlar.meta.v1.Admin.RecoverCluster:output_type -> ashlar.meta.v1.RecoverClusterReply
+	270, // 302: ashlar.meta.v1.Admin.BindVolume:output_type -> ashlar.meta.v1.BindVolumeReply
+	271, // 303: ashlar.meta.v1.Admin.UnbindVolume:output_type -> ashlar.meta.v1.UnbindVolumeReply
+	19,  // 304: ashlar.meta.v1.Admin.CreateTarget:output_type -> ashlar.meta.v1.Target
+	25,  // 305: ashlar.meta.v1.Admin.ListTargets:output_type -> ashlar.meta.v1.ListTargetsReply
+	19,  // 306: ashlar.meta.v1.Admin.ShowTarget:output_type -> ashlar.meta.v1.Target
+	28,  // 307: ashlar.meta.v1.Admin.DeleteTarget:output_type -> ashlar.meta.v1.DeleteTargetReply
+	19,  // 308: ashlar.meta.v1.Admin.MapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 309: ashlar.meta.v1.Admin.MapVolumes:output_type -> ashlar.meta.v1.Target
+	19,  // 310: ashlar.meta.v1.Admin.UnmapLUN:output_type -> ashlar.meta.v1.Target
+	19,  // 311: ashlar.meta.v1.Admin.AllowInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 312: ashlar.meta.v1.Admin.AllowHosts:output_type -> ashlar.meta.v1.Target
+	36,  // 313: ashlar.meta.v1.Admin.ShowHostSecrets:output_type -> ashlar.meta.v1.ShowHostSecretsReply
+	19,  // 314: ashlar.meta.v1.Admin.DenyInitiator:output_type -> ashlar.meta.v1.Target
+	19,  // 315: ashlar.meta.v1.Admin.RedirectTarget:output_type -> ashlar.meta.v1.Target
+	66,  // 316: ashlar.meta.v1.Admin.ListSessions:output_type -> ashlar.meta.v1.ListSessionsReply
+	70,  // 317: ashlar.meta.v1.Admin.ClusterStatus:output_type -> ashlar.meta.v1.ClusterStatusReply
+	272, // 318: ashlar.meta.v1.Admin.ClusterSpace:output_type -> ashlar.meta.v1.ClusterSpaceReply
+	273, // 319: ashlar.meta.v1.Admin.ShowFigures:output_type -> ashlar.meta.v1.ShowFiguresReply
+	274, // 320: ashlar.meta.v1.Admin.ListTasks:output_type -> ashlar.meta.v1.ListTasksReply
+	275, // 321: ashlar.meta.v1.Admin.ListEvents:output_type -> ashlar.meta.v1.ListEventsReply
+	276, // 322: ashlar.meta.v1.Admin.ListIncidents:output_type -> ashlar.meta.v1.ListIncidentsReply
+	277, // 323: ashlar.meta.v1.Admin.AddChannel:output_type -> ashlar.meta.v1.Channel
+	278, // 324: ashlar.meta.v1.Admin.ListChannels:output_type -> ashlar.meta.v1.ListChannelsReply
+	279, // 325: ashlar.meta.v1.Admin.RemoveChannel:output_type -> ashlar.meta.v1.RemoveChannelReply
+	280, // 326: ashlar.meta.v1.Admin.TestChannel:output_type -> ashlar.meta.v1.TestChannelReply
+	281, // 327: ashlar.meta.v1.Admin.ListPools:output_type -> ashlar.meta.v1.ListPoolsReply
+	282, // 328: ashlar.meta.v1.Admin.ShowPool:output_type -> ashlar.meta.v1.Pool
+	282, // 329: ashlar.meta.v1.Admin.CreatePool:output_type -> ashlar.meta.v1.Pool
+	282, // 330: ashlar.meta.v1.Admin.SetPool:output_type -> ashlar.meta.v1.Pool
+	283, // 331: ashlar.meta.v1.Admin.DeletePool:output_type -> ashlar.meta.v1.DeletePoolReply
+	48,  // 332: ashlar.meta.v1.Admin.ListChunkservers:output_type -> ashlar.meta.v1.ListChunkserversReply
+	50,  // 333: ashlar.meta.v1.Admin.ShowChunkserver:output_type -> ashlar.meta.v1.ShowChunkserverReply
+	39,  // 334: ashlar.meta.v1.Admin.DrainChunkserver:output_type -> ashlar.meta.v1.Chunkserver
+	284, // 335: ashlar.meta.v1.Admin.ListDisks:output_type -> ashlar.meta.v1.ListDisksReply
+	285, // 336: ashlar.meta.v1.Admin.AddDisk:output_type -> ashlar.meta.v1.AddDiskReply
+	286, // 337: ashlar.meta.v1.Admin.RemoveDisk:output_type -> ashlar.meta.v1.Disk
+	54,  // 338: ashlar.meta.v1.Admin.RemoveChunkserver:output_type -> ashlar.meta.v1.RemoveChunkserverReply
+	287, // 339: ashlar.meta.v1.Admin.PlanSalvage:output_type -> ashlar.meta.v1.SalvagePlan
+	287, // 340: ashlar.meta.v1.Admin.Salvage:output_type -> ashlar.meta.v1.SalvagePlan
+	56,  // 341: ashlar.meta.v1.Admin.ListGateways:output_type -> ashlar.meta.v1.ListGatewaysReply
+	58,  // 342: ashlar.meta.v1.Admin.RemoveGateway:output_type -> ashlar.meta.v1.RemoveGatewayReply
+	288, // 343: ashlar.meta.v1.Admin.RemoveMetaserver:output_type -> ashlar.meta.v1.RemoveMetaserverReply
+	289, // 344: ashlar.meta.v1.Admin.CheckStop:output_type -> ashlar.meta.v1.CheckStopReply
+	290, // 345: ashlar.meta.v1.Admin.SetMaintenance:output_type -> ashlar.meta.v1.SetMaintenanceReply
+	291, // 346: ashlar.meta.v1.Admin.DrainMachine:output_type -> ashlar.meta.v1.DrainMachineReply
+	292, // 347: ashlar.meta.v1.Admin.ShutdownCluster:output_type -> ashlar.meta.v1.ShutdownClusterReply
+	62,  // 348: ashlar.meta.v1.Admin.ListCopysets:output_type -> ashlar.meta.v1.ListCopysetsReply
+	43,  // 349: ashlar.meta.v1.Admin.ShowCopyset:output_type -> ashlar.meta.v1.Copyset
+	43,  // 350: ashlar.meta.v1.Admin.ReplacePeer:output_type -> ashlar.meta.v1.Copyset
+	60,  // 351: ashlar.meta.v1.Admin.ShowAwaited:output_type -> ashlar.meta.v1.ShowAwaitedReply
+	76,  // 352: ashlar.meta.v1.Admin.UpgradeStatus:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	76,  // 353: ashlar.meta.v1.Admin.FinishUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	76,  // 354: ashlar.meta.v1.Admin.FinishOfflineUpgrade:output_type -> ashlar.meta.v1.UpgradeStatusReply
+	293, // 355: ashlar.meta.v1.Admin.PlanUpgrade:output_type -> ashlar.meta.v1.UpgradePlan
+	146, // 356: ashlar.meta.v1.Admin.StartUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 357: ashlar.meta.v1.Admin.PauseUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 358: ashlar.meta.v1.Admin.ResumeUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	146, // 359: ashlar.meta.v1.Admin.CancelUpgrade:output_type -> ashlar.meta.v1.UpgradeProgress
+	294, // 360: ashlar.meta.v1.Admin.CollectFiles:output_type -> ashlar.meta.v1.CollectFilesReply
+	117, // 361: ashlar.meta.v1.Admin.Backup:output_type -> ashlar.meta.v1.BackupReply
+	119, // 362: ashlar.meta.v1.Admin.Restore:output_type -> ashlar.meta.v1.RestoreReply
+	79,  // 363: ashlar.meta.v1.Node.RegisterChunkserver:output_type -> ashlar.meta.v1.RegisterChunkserverReply
+	84,  // 364: ashlar.meta.v1.Node.ChunkserverHeartbeat:output_type -> ashlar.meta.v1.ChunkserverHeartbeatReply
+	97,  // 365: ashlar.meta.v1.Node.RegisterGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	97,  // 366: ashlar.meta.v1.Node.RegisterUnannouncedGateway:output_type -> ashlar.meta.v1.RegisterGatewayReply
+	103, // 367: ashlar.meta.v1.Node.GatewayHeartbeat:output_type -> ashlar.meta.v1.GatewayHeartbeatReply
+	106, // 368: ashlar.meta.v1.Node.ReportSessions:output_type -> ashlar.meta.v1.ReportSessionsReply
+	295, // 369: ashlar.meta.v1.Node.ShareLimits:output_type -> ashlar.meta.v1.ShareLimitsReply
+	108, // 370: ashlar.meta.v1.Node.WatchExports:output_type -> ashlar.meta.v1.Exports
+	112, // 371: ashlar.meta.v1.Node.Attach:output_type -> ashlar.meta.v1.AttachReply
+	114, // 372: ashlar.meta.v1.Node.Number:output_type -> ashlar.meta.v1.NumberReply
+	296, // 373: ashlar.meta.v1.Node.Reserve:output_type -> ashlar.meta.v1.ReserveReply
+	158, // 374: ashlar.meta.v1.Node.ShowReservations:output_type -> ashlar.meta.v1.VolumeReservations
+	297, // 375: ashlar.meta.v1.Node.AwaitReset:output_type -> ashlar.meta.v1.AwaitResetReply
+	298, // 376: ashlar.meta.v1.Node.ResetAwaited:output_type -> ashlar.meta.v1.ResetAwaitedReply
+	121, // 377: ashlar.meta.v1.Node.FetchRecords:output_type -> ashlar.meta.v1.FetchRecordsReply
+	299, // 378: ashlar.meta.v1.Node.ReportWorker:output_type -> ashlar.meta.v1.ReportWorkerReply
+	300, // 379: ashlar.meta.v1.Node.ClaimWork:output_type -> ashlar.meta.v1.ClaimWorkReply
+	301, // 380: ashlar.meta.v1.Node.FinishClaim:output_type -> ashlar.meta.v1.FinishClaimReply
+	302, // 381: ashlar.meta.v1.Node.ShowRoutes:output_type -> ashlar.meta.v1.ShowRoutesReply
+	303, // 382: ashlar.meta.v1.Node.ResolveTransfer:output_type -> ashlar.meta.v1.ResolveTransferReply
+	250, // [250:383] is the sub-list for method output_type
+	117, // [117:250] is the sub-list for method input_type
 	117, // [117:117] is the sub-list for extension type_name
 	117, // [117:117] is the sub-list for extension extendee
 	0,   // [0:117] is the sub-list for field type_name

@@ -68,6 +68,8 @@ const (
 	Admin_ShowBackup_FullMethodName             = "/ashlar.meta.v1.Admin/ShowBackup"
 	Admin_VerifyBackup_FullMethodName           = "/ashlar.meta.v1.Admin/VerifyBackup"
 	Admin_DeleteBackup_FullMethodName           = "/ashlar.meta.v1.Admin/DeleteBackup"
+	Admin_ListOrphanedBackups_FullMethodName    = "/ashlar.meta.v1.Admin/ListOrphanedBackups"
+	Admin_DeleteOrphanedBackups_FullMethodName  = "/ashlar.meta.v1.Admin/DeleteOrphanedBackups"
 	Admin_PruneRepository_FullMethodName        = "/ashlar.meta.v1.Admin/PruneRepository"
 	Admin_RestoreBackup_FullMethodName          = "/ashlar.meta.v1.Admin/RestoreBackup"
 	Admin_CreateStandby_FullMethodName          = "/ashlar.meta.v1.Admin/CreateStandby"
@@ -186,7 +188,7 @@ type AdminClient interface {
 	// With now it deletes the volume permanently, and with deleted it purges a volume from the trash.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if name and deleted are both set and differ.
-	// FAILED_PRECONDITION if the volume is mapped, if it has snapshots and with_snapshots is not set, if a snapshot of it
+	// FAILED_PRECONDITION if the volume is mapped, if it has snapshots that need with_snapshots, if a snapshot of it
 	// is being taken, cloned, rolled back to or exported, or if deleted matches several volumes.
 	DeleteVolume(ctx context.Context, in *DeleteVolumeRequest, opts ...grpc.CallOption) (*DeleteVolumeReply, error)
 	// UndeleteVolume restores a volume from the trash, optionally under a new name.
@@ -380,6 +382,17 @@ type AdminClient interface {
 	// Errors: NOT_FOUND if the backup does not exist. FAILED_PRECONDITION if another cluster wrote it, or if a job reads
 	// it.
 	DeleteBackup(ctx context.Context, in *DeleteBackupRequest, opts ...grpc.CallOption) (*Job, error)
+	// ListOrphanedBackups returns the volumes that this cluster has permanently deleted, and whose backups it can delete.
+	//
+	// Errors: NOT_FOUND if the repository does not exist, or if a name matches no such volume. FAILED_PRECONDITION if the
+	// repository is read-only.
+	ListOrphanedBackups(ctx context.Context, in *ListOrphanedBackupsRequest, opts ...grpc.CallOption) (*ListOrphanedBackupsReply, error)
+	// DeleteOrphanedBackups deletes the backups of permanently deleted volumes, including their last ones, and starts to
+	// prune their objects.
+	//
+	// Errors: NOT_FOUND if the repository does not exist, or has no such backups. FAILED_PRECONDITION if it is read-only,
+	// if a volume exists, is in the trash or is not known to be deleted, or if a job reads one of the backups.
+	DeleteOrphanedBackups(ctx context.Context, in *DeleteOrphanedBackupsRequest, opts ...grpc.CallOption) (*Job, error)
 	// PruneRepository starts to delete this cluster's objects that no backup needs.
 	//
 	// Errors: NOT_FOUND if the repository does not exist. FAILED_PRECONDITION if it is read-only.
@@ -1124,6 +1137,26 @@ func (c *adminClient) DeleteBackup(ctx context.Context, in *DeleteBackupRequest,
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Job)
 	err := c.cc.Invoke(ctx, Admin_DeleteBackup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ListOrphanedBackups(ctx context.Context, in *ListOrphanedBackupsRequest, opts ...grpc.CallOption) (*ListOrphanedBackupsReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListOrphanedBackupsReply)
+	err := c.cc.Invoke(ctx, Admin_ListOrphanedBackups_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) DeleteOrphanedBackups(ctx context.Context, in *DeleteOrphanedBackupsRequest, opts ...grpc.CallOption) (*Job, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Job)
+	err := c.cc.Invoke(ctx, Admin_DeleteOrphanedBackups_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1879,7 +1912,7 @@ type AdminServer interface {
 	// With now it deletes the volume permanently, and with deleted it purges a volume from the trash.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if name and deleted are both set and differ.
-	// FAILED_PRECONDITION if the volume is mapped, if it has snapshots and with_snapshots is not set, if a snapshot of it
+	// FAILED_PRECONDITION if the volume is mapped, if it has snapshots that need with_snapshots, if a snapshot of it
 	// is being taken, cloned, rolled back to or exported, or if deleted matches several volumes.
 	DeleteVolume(context.Context, *DeleteVolumeRequest) (*DeleteVolumeReply, error)
 	// UndeleteVolume restores a volume from the trash, optionally under a new name.
@@ -2073,6 +2106,17 @@ type AdminServer interface {
 	// Errors: NOT_FOUND if the backup does not exist. FAILED_PRECONDITION if another cluster wrote it, or if a job reads
 	// it.
 	DeleteBackup(context.Context, *DeleteBackupRequest) (*Job, error)
+	// ListOrphanedBackups returns the volumes that this cluster has permanently deleted, and whose backups it can delete.
+	//
+	// Errors: NOT_FOUND if the repository does not exist, or if a name matches no such volume. FAILED_PRECONDITION if the
+	// repository is read-only.
+	ListOrphanedBackups(context.Context, *ListOrphanedBackupsRequest) (*ListOrphanedBackupsReply, error)
+	// DeleteOrphanedBackups deletes the backups of permanently deleted volumes, including their last ones, and starts to
+	// prune their objects.
+	//
+	// Errors: NOT_FOUND if the repository does not exist, or has no such backups. FAILED_PRECONDITION if it is read-only,
+	// if a volume exists, is in the trash or is not known to be deleted, or if a job reads one of the backups.
+	DeleteOrphanedBackups(context.Context, *DeleteOrphanedBackupsRequest) (*Job, error)
 	// PruneRepository starts to delete this cluster's objects that no backup needs.
 	//
 	// Errors: NOT_FOUND if the repository does not exist. FAILED_PRECONDITION if it is read-only.
@@ -2528,6 +2572,12 @@ func (UnimplementedAdminServer) VerifyBackup(context.Context, *VerifyBackupReque
 }
 func (UnimplementedAdminServer) DeleteBackup(context.Context, *DeleteBackupRequest) (*Job, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteBackup not implemented")
+}
+func (UnimplementedAdminServer) ListOrphanedBackups(context.Context, *ListOrphanedBackupsRequest) (*ListOrphanedBackupsReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListOrphanedBackups not implemented")
+}
+func (UnimplementedAdminServer) DeleteOrphanedBackups(context.Context, *DeleteOrphanedBackupsRequest) (*Job, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteOrphanedBackups not implemented")
 }
 func (UnimplementedAdminServer) PruneRepository(context.Context, *PruneRepositoryRequest) (*Job, error) {
 	return nil, status.Error(codes.Unimplemented, "method PruneRepository not implemented")
@@ -3509,6 +3559,42 @@ func _Admin_DeleteBackup_Handler(srv interface{}, ctx context.Context, dec func(
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServer).DeleteBackup(ctx, req.(*DeleteBackupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ListOrphanedBackups_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListOrphanedBackupsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ListOrphanedBackups(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ListOrphanedBackups_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ListOrphanedBackups(ctx, req.(*ListOrphanedBackupsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_DeleteOrphanedBackups_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteOrphanedBackupsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).DeleteOrphanedBackups(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_DeleteOrphanedBackups_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).DeleteOrphanedBackups(ctx, req.(*DeleteOrphanedBackupsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -4911,6 +4997,14 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteBackup",
 			Handler:    _Admin_DeleteBackup_Handler,
+		},
+		{
+			MethodName: "ListOrphanedBackups",
+			Handler:    _Admin_ListOrphanedBackups_Handler,
+		},
+		{
+			MethodName: "DeleteOrphanedBackups",
+			Handler:    _Admin_DeleteOrphanedBackups_Handler,
 		},
 		{
 			MethodName: "PruneRepository",

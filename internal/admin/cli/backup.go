@@ -23,7 +23,7 @@ failover or a drill, the command lists them: choose one with --cluster.`
 func backupCommand() *cobra.Command {
 	c := newGroup("backup", "Back up volumes to a repository, and restore them",
 		backupCreate(), backupList(), backupShow(), backupVerify(), backupRestore(), backupExtract(), backupDelete(),
-		backupExtractMetadata(), backupJobs(), backupWaitCommand(), backupCancel())
+		backupOrphans(), backupExtractMetadata(), backupJobs(), backupWaitCommand(), backupCancel())
 	c.Long = c.Short + `.
 
 Backups are incremental, compressed and encrypted. Add a repository first, with

@@ -39,7 +39,7 @@ var argCompleters = map[string]completer{
 	"VOLUME": volumeNames, "[VOLUME]": volumeNames, "VOLUME[,VOLUME...]": volumeNames, "[VOLUME[,VOLUME...]]": volumeNames,
 	"VOLUME@NAME": snapshotNames, "VOLUME[,VOLUME...]@NAME": snapshotNames,
 	"CHANNEL": channelNames, "[CHANNEL]": channelNames,
-	"REPOSITORY": repositoryNames, "[REPOSITORY]": repositoryNames, "BACKUP": backupNames, "JOB": jobIDs,
+	"REPOSITORY": repositoryNames, "[REPOSITORY]": repositoryNames, "BACKUP": backupNames, "JOB": jobIDs, "[ORPHAN[,ORPHAN...]]": orphanNames,
 	"MACHINE...": machineNames, "METASERVER": downMetaserverNames, "POOL": poolNames, "SETTING": fixedValues("access", "encrypt-data", "metric-names"),
 }
 

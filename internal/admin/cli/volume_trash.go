@@ -43,7 +43,8 @@ The volume must not be mapped. It is moved to the trash, where
 hours by default), unless a disk needs the space earlier.
 
 Scheduled snapshots go to the trash with the volume. Other snapshots, and a
-permanent deletion, need --with-snapshots. The volume's backups stay.`
+permanent deletion, need --with-snapshots. The volume's backups stay: see
+"ashlar backup orphans".`
 	c.Example = "  ashlar volume delete vm-1\n  ashlar volume delete vm-1 --now"
 	c.Flags().BoolVar(&now, "now", false, "skip the trash and free the space immediately; this cannot be undone")
 	c.Flags().BoolVar(&snapshots, "with-snapshots", false, "also delete the volume's snapshots; undelete restores them with the volume")

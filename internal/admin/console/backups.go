@@ -105,7 +105,15 @@ func backupsPage(ctx context.Context, v *visit) (data, error) {
 	if err != nil {
 		return nil, err
 	}
+	orphans, err := v.admin.ListOrphanedBackups(ctx, &metav1.ListOrphanedBackupsRequest{})
+	if err != nil && status.Code(err) != codes.Unimplemented { // during an upgrade, the metaserver may be older
+		return nil, err
+	}
 	out, err := v.backups(ctx, false)
+	largest := slices.SortedStableFunc(slices.Values(orphans.GetOrphans()), func(a, b *metav1.OrphanedBackups) int {
+		return cmp.Compare(b.GetStoredBytes(), a.GetStoredBytes())
+	})
+	out["Orphans"], out["MoreOrphans"] = largest[:min(len(largest), rowsMax)], max(len(largest)-rowsMax, 0)
 	out["Repositories"], out["Workers"] = repositories, workers.GetWorkers()
 	out["Jobs"] = slices.Concat(active[:min(len(active), rowsMax)], ended[:min(len(ended), endedJobsShown)])
 	return out, err
@@ -185,6 +193,23 @@ func (v *visit) backupRemoval(ctx context.Context) (*removal, error) {
 	return &removal{b, "Delete backup " + exact.GetId(), exact.GetId(), backupAddress(b), func(ctx context.Context) (string, error) {
 		_, err := v.admin.DeleteBackup(ctx, &metav1.DeleteBackupRequest{Backup: exact})
 		return "/backups?done=backup-deleted", err
+	}}, nil
+}
+
+// orphansRemoval deletes the orphaned backups of the volume in the field "name", which is naa:HEX.
+func (v *visit) orphansRemoval(ctx context.Context, name string) (*removal, error) {
+	r, err := v.admin.ListOrphanedBackups(ctx, &metav1.ListOrphanedBackupsRequest{Repository: v.Field("repository"), Volumes: []string{name}})
+	if err != nil {
+		return nil, err
+	}
+	if len(r.GetOrphans()) == 0 {
+		return nil, status.Error(codes.FailedPrecondition, "this volume was backed up only in a group with others: "+
+			"delete each backup on its page, or name all volumes of the group in ashlar backup orphans delete")
+	}
+	o := r.GetOrphans()[0]
+	return &removal{o, "Delete the backups of " + o.GetVolume(), o.GetVolume(), "/backups#orphans", func(ctx context.Context) (string, error) {
+		_, err := v.admin.DeleteOrphanedBackups(ctx, &metav1.DeleteOrphanedBackupsRequest{Repository: o.GetRepository(), Families: []string{o.GetFamily()}})
+		return "/backups?done=orphans-deleted", err
 	}}, nil
 }
 

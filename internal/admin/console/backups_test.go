@@ -38,6 +38,24 @@ func TestBackupsPage(t *testing.T) {
 	f.see("/jobs", "", "Backup of db", "!Cancel job")
 }
 
+func TestOrphanedBackups(t *testing.T) {
+	const page = "/remove?kind=orphans&name=naa:6a&repository=far"
+	f := newFake(t)
+	f.see("/backups", "", "!Backups of deleted volumes")
+	f.see(page, "do=remove&typed=", "only in a group")
+	f.reply("ListOrphanedBackups", status.Error(codes.Unimplemented, "an older metaserver"))
+	f.see("/backups", "", "Recent jobs")
+	f.reply("ListOrphanedBackups", `orphans { repository: "far" volume: "db-test" family: "6a" backups: 3 stored_bytes: 2048 }`)
+	f.see("/backups", "", "db-test far unknown 3", "Delete the backups of db-test")
+	f.see(page, "do=remove&typed=db", "Nothing was changed", "including the last one", "backup orphans delete naa:6a --repository far")
+	f.called("ListOrphanedBackups", `repository: "far" volumes: "naa:6a"`)
+	f.called("DeleteOrphanedBackups", "none")
+	f.see(page, "do=remove&typed=db-test", "Backups deleted")
+	f.called("DeleteOrphanedBackups", `repository: "far" families: "6a"`)
+	f.as("operator")
+	f.see("/backups", "", "db-test", "!Delete the backups")
+}
+
 func TestBackupPage(t *testing.T) {
 	const page, selector = "/backup?id=b1&repository=far&cluster=c1", `backup { repository: "far" id: "b1" cluster: "c1" } `
 	f := newFake(t)

@@ -42,6 +42,7 @@ var commandButtons = map[string]struct {
 	"cluster salvage":        {nil, salvageButton},
 	"backup jobs":            {nil, linkTo("Show the jobs", "/jobs")},
 	"backup delete":          {nil, linkTo("Show the backups", "/backups")},
+	"backup orphans list":    {nil, linkTo("Show these backups", "/backups#orphans")},
 	"worker":                 {nil, linkTo("Show the workers", "/backups#workers")},
 	"worker list":            {nil, linkTo("Show the workers", "/backups#workers")},
 	"standby list":           {nil, linkTo("Show the standbys", "/standby")},

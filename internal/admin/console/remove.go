@@ -37,6 +37,8 @@ func (v *visit) removal(ctx context.Context) (*removal, error) {
 		return v.repositoryRemoval(ctx, name)
 	case "backup":
 		return v.backupRemoval(ctx)
+	case "orphans":
+		return v.orphansRemoval(ctx, name)
 	case "standby":
 		return v.standbyRemoval(ctx)
 	case "host":

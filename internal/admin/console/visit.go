@@ -152,6 +152,7 @@ var successMessages = map[string]string{
 	"repository-created": "Repository created. To back up a volume, open it under Volumes.", "repository-added": "Repository added.",
 	"repository-updated": "Repository settings saved.", "repository-removed": "Repository removed. Its backups are kept.", "prune": "Prune started.",
 	"backup": "Backup started.", "verify": "Verification started.", "backup-deleted": "Backup deleted.", "job-canceled": "The job has ended.",
+	"orphans-deleted": "Backups deleted.",
 	"restore":         "Restore started. Hosts can use the new volumes once the job is done.",
 	"standby-created": "Standby created.", "standby-deleted": "Standby deleted.", "standby-tested": "Test clones created. Delete them after the test.",
 	"promoted": "Standby promoted. Bind the volumes that are not mapped, and schedule their backups.",

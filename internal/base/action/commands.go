@@ -136,5 +136,7 @@ var (
 	BackupCreateAny        = changesIfCompleted("backup create")
 	BackupDelete           = changes("backup delete", "{backup}")
 	BackupDeleteAny        = changesIfCompleted("backup delete")
+	OrphansList            = shows("backup orphans list")
+	OrphansDelete          = changes("backup orphans delete", "--all")
 	StandbyList            = shows("standby list")
 )

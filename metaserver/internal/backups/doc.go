@@ -13,6 +13,7 @@
 //	schedule.go, retention.go  back up scheduled snapshots, and delete old backups
 //	defaults*.go, coverage.go  apply the default schedules, and report the volumes without backups
 //	settings*.go               keep the settings of deleted volumes, and restore them
+//	orphans.go                 find and delete the backups of deleted volumes
 //	salvage.go                 keep the backups from before a salvage
 //	status.go, health.go       report on volumes and repositories
 //
@@ -25,7 +26,7 @@
 //	table "backupscan"     key REPOSITORY         the last scan
 //	table "backuporigin"   key VOLUME             the backup from which a volume was restored or promoted
 //	table "backupsalvage"  key FAMILY             the backups that are kept because of a salvage
-//	table "backupsettings" key FAMILY             the labels, limit and schedule of a deleted volume
+//	table "backupsettings" key FAMILY             the deletion of a volume, with its labels, limit and schedule
 //	table "defaultschedule" key NUMBER            a default schedule
 //	table "ids"            key "backups"          the next cut when a repository was last removed
 //
@@ -71,4 +72,8 @@
 //  17. A cluster that does not own a repository (package jobs) starts no backup or prune there, and expires nothing. Once the
 //     ownership was contested, a backup that only a scan finds may have the data of a copy of the cluster. It is listed, but is never
 //     chosen as the latest, and retention neither counts nor deletes it.
+//  18. A backup is orphaned only if a call has deleted each of its volumes, which their settings prove, and no volume has one of
+//     their identities, not even in the trash. A volume that the metadata merely lacks is not deleted. The proof is void if the volume
+//     has a later backup or one from a copy of the cluster, and waits out the day after a metadata restore. Only a call deletes
+//     orphaned backups, and each of its transactions checks all this.
 package backups

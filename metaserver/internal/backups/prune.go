@@ -85,7 +85,7 @@ func (b *Backups) Delete(ctx context.Context, sel *metav1.BackupSelector, call s
 			return nil, apierr.New(apierr.NotFound, "backup %s has already been deleted", id)
 		}
 		if j := b.readers(repository)[id]; j != nil {
-			return nil, apierr.New(apierr.Precondition, "backup %s is in use by %s job %d: wait for the job, or cancel it (ashlar backup cancel %[3]d)", id, j.Kind, j.ID)
+			return nil, inUseError(id, j)
 		}
 
 		names := map[string]string{}
@@ -96,6 +96,11 @@ func (b *Backups) Delete(ctx context.Context, sel *metav1.BackupSelector, call s
 		b.record(x, repository, "deleted", events.Info, "Backup %s of %s was deleted from repository %s.", id, format.Few(r.volumes(), namesMax), repository)
 		return b.startPrune(x, jobs.Job{Repository: repository, Backup: id, Call: call}, names, nil, jobs.PartsMax)
 	})
+}
+
+// inUseError refuses the deletion of a backup that a job reads.
+func inUseError(id string, j *jobs.Job) error {
+	return apierr.New(apierr.Precondition, "backup %s is in use by %s job %d: wait for the job, or cancel it (ashlar backup cancel %[3]d)", id, j.Kind, j.ID)
 }
 
 // resolveOwn finds a backup of this cluster, which may be incomplete.

@@ -27,6 +27,10 @@ type Settings struct {
 	Together []string `json:"together,omitempty"`
 	// Repositories has the ids of those that may have had backups of the volume when it was deleted.
 	Repositories []string `json:"repositories,omitempty"`
+	// DeletedUnixMs is the time of the deletion, and DeletedBefore a backup id that sorts it among the cluster's backups. The
+	// previous release omits both.
+	DeletedUnixMs int64  `json:"deleted_unix_ms,omitempty"`
+	DeletedBefore string `json:"deleted_before,omitempty"`
 }
 
 // loadSettings reads the settings of deleted volumes, and has them saved at each deletion.
@@ -65,6 +69,7 @@ func (b *Backups) saveSettings(x *metastore.Tx, v *catalog.VolumeRecord) {
 			}
 		}
 	}
+	s.DeletedUnixMs, s.DeletedBefore = b.o.Now().UnixMilli(), b.o.Jobs.NewBackupID(x)
 	x.Put(settingsTable, s.Family, s)
 	x.Apply(func() { b.settings[s.Family] = s })
 }

@@ -131,3 +131,11 @@ func addCoverage(out *metav1.ClusterStatusReply, c backups.Coverage) {
 		addNotes(out, action.Format("A default schedule cannot be applied to %s. To see why: %s", format.Few(c.Blocked, listMax), action.DefaultSchedules))
 	}
 }
+
+// addOrphans adds a note to a cluster's status about the backups of deleted volumes. They may be kept on purpose, so it is no alarm.
+func addOrphans(out *metav1.ClusterStatusReply, orphans []*metav1.OrphanedBackups) {
+	if len(orphans) > 0 {
+		addNotes(out, action.Format("The backups of %s are kept until you delete them. To see them: %s. If none is needed any more: %s",
+			apistate.OrphansText(orphans), action.OrphansList, action.OrphansDelete))
+	}
+}

@@ -46,6 +46,8 @@ type Input struct {
 	// Backups has the problems of backups and standbys, and Coverage the volumes that no schedule backs up.
 	Backups  backups.Health
 	Coverage backups.Coverage
+	// Orphans has the backups of deleted volumes.
+	Orphans []*metav1.OrphanedBackups
 
 	Credentials *auth.Credentials
 	SealKeys    *sealkey.Keys
@@ -82,6 +84,7 @@ func Status(v *clusterview.View, in *Input) *metav1.ClusterStatusReply {
 	p.addDiskKey(out, in.Credentials)
 	p.addChannels(out, in.Channels)
 	addCoverage(out, in.Coverage)
+	addOrphans(out, in.Orphans)
 	if in.Upgrade != nil {
 		p.addUpgrade(out, in.Upgrade)
 	}

@@ -18,7 +18,7 @@ import (
 const (
 	// A longer string keeps textHead bytes of its start and textTail of its end. Every valid name fits.
 	textHead, textTail = 192, 64
-	// textsMax bounds the distinct strings of a list. No call acts on more.
+	// textsMax bounds the distinct strings of a list. Only DeleteOrphanedBackups acts on more, and logs each volume.
 	textsMax = 64
 	// elementsMax bounds other lists: the ranges of an export, the pieces of an import.
 	elementsMax = 2

@@ -40,7 +40,7 @@ func (a *adminServer) statusInput(ctx context.Context) *health.Input {
 		ClusterID: t.Topology.Cluster(), Catalog: t.Catalog,
 		EtcdProblem: t.EtcdProblem(), EtcdWriteTime: a.s.o.EtcdWriteTime(), ClearEtcd: a.s.o.ClearEtcd(),
 		Address: a.s.o.Address, Lacks: a.s.names.Lacks, Scrubs: t.stats.lastScrubs(), Oversized: &t.oversized,
-		Backups: t.VolumeBackups.Health(), Coverage: t.VolumeBackups.Coverage(), LinkFaults: t.Inventory.LinkFaults(),
+		Backups: t.VolumeBackups.Health(), Coverage: t.VolumeBackups.Coverage(), Orphans: t.VolumeBackups.Orphans(), LinkFaults: t.Inventory.LinkFaults(),
 		Credentials: t.Credentials, SealKeys: t.SealKeys, Audit: t.Audit.Usage(), Channels: t.Notifier.List(),
 	}
 	in.Etcd, in.EtcdFull = a.s.o.Etcd()

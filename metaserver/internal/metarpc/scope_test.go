@@ -24,7 +24,7 @@ var refusedCalls = strings.Fields(`
 	MoveVolume ShowCopyset ReplacePeer PlanSalvage Salvage Scrub Digest CheckStop DrainMachine SetMaintenance ShutdownCluster
 	UpgradeStatus PlanUpgrade StartUpgrade PauseUpgrade ResumeUpgrade CancelUpgrade FinishUpgrade FinishOfflineUpgrade Backup Restore
 	AddRepository UpdateRepository ListRepositories RemoveRepository PruneRepository ListWorkers ListJobs ShowJob CancelJob
-	CreateBackup ListBackups ShowBackup VerifyBackup DeleteBackup RestoreBackup RecoverCluster
+	CreateBackup ListBackups ShowBackup VerifyBackup DeleteBackup ListOrphanedBackups DeleteOrphanedBackups RestoreBackup RecoverCluster
 	ConfirmRecoveryKey CreateDiskKey DiskPassphrase ListDisks AddDisk RemoveDisk
 	CreateStandby ListStandbys TestStandby PromoteStandby DeleteStandby
 	Init Join CheckJoin ListMachines SetTrust RotateAuthority ExportRecoveryKey InviteMachine RemoveMachine

@@ -35,6 +35,16 @@ func (a *adminServer) DeleteBackup(ctx context.Context, r *metav1.DeleteBackupRe
 	return termOf(ctx).VolumeBackups.Delete(ctx, r.GetBackup(), requestOf(ctx))
 }
 
+// ListOrphanedBackups implements metav1.AdminServer.
+func (a *adminServer) ListOrphanedBackups(ctx context.Context, r *metav1.ListOrphanedBackupsRequest) (*metav1.ListOrphanedBackupsReply, error) {
+	return termOf(ctx).VolumeBackups.ListOrphans(r)
+}
+
+// DeleteOrphanedBackups implements metav1.AdminServer.
+func (a *adminServer) DeleteOrphanedBackups(ctx context.Context, r *metav1.DeleteOrphanedBackupsRequest) (*metav1.Job, error) {
+	return termOf(ctx).VolumeBackups.DeleteOrphans(ctx, r.GetRepository(), r.GetFamilies(), requestOf(ctx))
+}
+
 // PruneRepository implements metav1.AdminServer.
 func (a *adminServer) PruneRepository(ctx context.Context, r *metav1.PruneRepositoryRequest) (*metav1.Job, error) {
 	return termOf(ctx).VolumeBackups.Prune(ctx, r.GetName(), requestOf(ctx))
