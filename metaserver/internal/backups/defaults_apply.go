@@ -12,6 +12,7 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/events"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -136,6 +137,25 @@ func (b *Backups) follow(x *metastore.Tx, v *catalog.VolumeRecord, ended endedBa
 		ended.add(v, old, d, events.Info, "a default schedule was changed")
 	} else {
 		ended.add(v, old, d, events.Warning, fmt.Sprintf("the default schedule for %s applies now", d.Selector))
+	}
+}
+
+// effectiveSchedule returns the schedule that a volume has once its default schedule has been applied, or nil. A request that
+// depends on it thus has the same result before and after that. The caller holds the turn.
+func (b *Backups) effectiveSchedule(id layout.VolumeID) *snapshots.Schedule {
+	schedules := b.o.Catalog.Snapshots.Schedules
+	c := schedules.Of(id)
+	v := b.o.Catalog.Volumes.Record(id)
+	if v == nil || c != nil && !c.Follows() {
+		return c
+	}
+	switch d := defaultOf(b.defaults.all, v); {
+	case exempt(v):
+		return nil
+	case d == nil || c != nil && c.Like(d.template) || b.obstacle(v, d).cause != "":
+		return c
+	default:
+		return schedules.Follower(d.template, id)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 )
 
@@ -245,5 +246,29 @@ func TestVolumeFromTheFutureDoesNotWait(t *testing.T) {
 		r.volume("new")
 		r.pass(-365 * 24 * time.Hour)
 		r.await("a backup", func() bool { return len(r.ids("new", false)) == 1 })
+	})
+}
+
+// A volume's own schedule takes over the backups of its default schedule, whether or not that has been applied yet.
+func TestOwnScheduleInheritsFromTheDefault(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		r := newRig(t)
+		must(r.SetDefault(r.ctx, hourlyDefault("!plain", "10")))(t)
+		for _, pause := range []time.Duration{0, 8 * time.Second} {
+			for label, want := range map[string]string{"other": "10", "plain": ""} {
+				name := fmt.Sprint(label, "-", pause.Seconds())
+				spec := catalog.VolumeSpec{Name: name, Geometry: placement.Geometry{Size: 1 << 30}, Labels: map[string]string{label: ""}}
+				id := must(r.cat.Volumes.Create(r.ctx, spec))(t).ID
+				time.Sleep(pause)
+				must(r.schedule(&snapshots.ScheduleRequest{Volumes: []string{name}, Every: time.Minute, Keep: "1"}, false))(t)
+				r.mu.RLock()
+				got := r.cat.Snapshots.Schedules.Of(id).Spec().KeepBackups
+				r.mu.RUnlock()
+				if got != want {
+					t.Errorf("%s keeps the backups %q, want %q", name, got, want)
+				}
+			}
+		}
 	})
 }

@@ -164,6 +164,7 @@ func (b *Backups) checkSchedule(c *snapshots.Schedule, force bool) (expiring []s
 
 // SetSchedule is snapshots.Schedules.Set with the checks for backups. It also returns the backups that will be deleted.
 func (b *Backups) SetSchedule(ctx context.Context, p *snapshots.ScheduleRequest, deleteBackups bool) (expiring, expiringBackups []string, err error) {
+	p.Current = b.effectiveSchedule
 	return b.setSchedule(ctx, p, deleteBackups, b.o.Jobs.Repositories.FindWritable)
 }
 

@@ -96,6 +96,9 @@ type ScheduleRequest struct {
 	NoBackups               bool
 	// CheckBackups may refuse a new schedule that makes backups. It is called with the turn held, and may be nil.
 	CheckBackups func(*Schedule) error
+	// Current replaces Schedules.Of as the source of the backup settings that the request leaves open. It is called with the turn
+	// held, and may be nil.
+	Current func(layout.VolumeID) *Schedule
 	// CheckRemoval may refuse the removal of a volume's schedule. It is called with the turn held, and may be nil.
 	CheckRemoval func(layout.VolumeID) error
 	// SpareFollowers keeps the snapshots that the new schedule would cost a volume that follows a default schedule. They

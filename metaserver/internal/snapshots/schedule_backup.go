@@ -28,9 +28,13 @@ func (cs *Schedules) setBackup(c *Schedule, p *ScheduleRequest) (err error) {
 	case p.NoBackups || c.Every == 0:
 		return nil
 	}
+	of := cs.Of
+	if p.Current != nil {
+		of = p.Current
+	}
 	var current BackupPolicy
 	for _, id := range c.Volumes {
-		old := cs.Of(id)
+		old := of(id)
 		if old == nil || old.Backup == nil {
 			continue
 		}
