@@ -146,7 +146,7 @@ func (b *Backups) Coverage() (out Coverage) {
 		if b.o.Catalog.Rests(v) {
 			continue
 		}
-		if b.whyBlocked(v, defaultOf(b.defaults.all, v)).cause != "" {
+		if len(b.defaults.blocked) > 0 && b.whyBlocked(v, defaultOf(b.defaults.all, v)).cause != "" {
 			out.Blocked = append(out.Blocked, v.Name)
 		}
 		if writable && slices.Contains([]string{apistate.GapNoSchedule, apistate.GapSnapshotsOnly, apistate.GapBlocked}, b.gapOf(v)) {

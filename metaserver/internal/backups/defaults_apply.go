@@ -57,7 +57,7 @@ func (b *Backups) differs(v *catalog.VolumeRecord, d *Default) bool {
 
 // whyBlocked returns why a volume does not follow its default schedule d, or the zero value. The caller holds the turn or the lock.
 func (b *Backups) whyBlocked(v *catalog.VolumeRecord, d *Default) gap {
-	if k := b.defaults.blocked[v.ID]; k.of == d && b.differs(v, d) {
+	if k, ok := b.defaults.blocked[v.ID]; ok && k.of == d && b.differs(v, d) {
 		return k.why
 	}
 	return gap{}
