@@ -52,7 +52,7 @@ func (h *Host) reviewRetention(u blockstore.Usage) bool {
 		}
 	}
 
-	free := u.Free - u.Reserve - 2*h.cfg.SpaceMargin // from there on, leaders limit growth
+	free := u.Free - u.Reserve - h.space.Owed() - 2*h.cfg.SpaceMargin // from there on, leaders limit growth
 	if h.space.Verdict() != diskspace.Open {
 		free = 0
 	}

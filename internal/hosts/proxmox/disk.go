@@ -28,6 +28,7 @@ func (s *Storage) Allocate(ctx context.Context, guest, name string, size uint64)
 	q := &metav1.CreateVolumeRequest{Name: s.volumeName(name), Size: size, Pool: s.Pool}
 	if fleecePattern.MatchString(name) {
 		q.Labels = temporaryLabels()
+		q.Reserve = new(false) // it has the size of its disk, and holds only what changes during a backup
 	}
 	v, err := s.Admin.CreateVolume(ctx, q)
 	return s.describe(v), err

@@ -174,6 +174,9 @@ func (vs *Volumes) Reserve(ctx context.Context, name string, reserve bool) (*Vol
 		next.ReservedSize = 0
 		if reserve {
 			next.ReservedSize = next.Size
+			for _, s := range vs.cat.Snapshots.Records(old.ID) { // a rollback may bring back a larger size
+				next.ReservedSize = max(next.ReservedSize, s.Size)
+			}
 			if err := cmp.Or(vs.cat.Admit(old, OpReserve), vs.cat.checkReservable(old, next)); err != nil {
 				return nil, err
 			}
@@ -198,7 +201,8 @@ func (vs *Volumes) Reserve(ctx context.Context, name string, reserve bool) (*Vol
 func (vs *Volumes) reserveGrowth(ctx context.Context, name string, size uint64) (undo func(context.Context) error, err error) {
 	var rec *VolumeRecord
 	undo = func(context.Context) error { return nil }
-	if v, err := vs.Find(name); err != nil || !v.Reserved() {
+	before, err := vs.Find(name)
+	if err != nil || !before.Reserved() {
 		return undo, nil // the resize reports the error
 	}
 	err = vs.cat.Describer.Growing(ctx, func() error {
@@ -209,7 +213,7 @@ func (vs *Volumes) reserveGrowth(ctx context.Context, name string, size uint64) 
 		return undo, err
 	}
 	undo = func(ctx context.Context) error {
-		_, err := vs.setReservedSize(ctx, rec.ID, rec.Size)
+		_, err := vs.setReservedSize(ctx, rec.ID, before.ReservedSize)
 		return err
 	}
 	return undo, vs.cat.confirmOrUndo(ctx, rec, undo)

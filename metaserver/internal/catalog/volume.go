@@ -72,7 +72,7 @@ type VolumeRecord struct {
 	Salvage Salvage              `json:"salvage,omitzero"`
 	Limit   qos.Limit            `json:"limit,omitzero"`
 	// ReservedSize is 0 for a thin volume. Otherwise the disks keep space for the larger of it and Size, which it exceeds during a
-	// resize. It is set from level.ReservedSpace on.
+	// resize, or for a snapshot that is larger. It is set from level.ReservedSpace on.
 	ReservedSize int64 `json:"reserved_size,omitempty"`
 	// Labels is replaced, never modified.
 	Labels map[string]string `json:"labels,omitempty"`
