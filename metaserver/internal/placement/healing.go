@@ -30,22 +30,30 @@ type Healing struct {
 //
 // It does not depend on where the replicas are, and counts disks that may return. So restarts and moves do not change it.
 func HealingSpace(c *Cluster) map[string]Healing {
-	out := make(map[string]Healing, len(c.Pools))
-	taken, largest := map[string]uint64{}, map[string]uint64{}
-	for _, s := range c.Copysets {
-		taken[s.Record.Pool] += s.Taken()
-		largest[s.Record.Pool] = max(largest[s.Record.Pool], s.Taken())
+	type pool struct {
+		taken, largest uint64
+		disks          []*Server
 	}
-	disks := map[string][]*Server{}
+	pools := make(map[string]*pool, len(c.Pools))
+	for name := range c.Pools {
+		pools[name] = &pool{}
+	}
+	for _, s := range c.Copysets {
+		if p := pools[s.Record.Pool]; p != nil {
+			p.taken += s.Taken()
+			p.largest = max(p.largest, s.Taken())
+		}
+	}
 	for _, s := range c.Servers {
-		if s.Stays(c.Limits) {
-			disks[s.Pool] = append(disks[s.Pool], s)
+		if p := pools[s.Pool]; p != nil && s.Stays(c.Limits) {
+			p.disks = append(p.disks, s)
 		}
 	}
 
-	for name, pool := range c.Pools {
-		h := worstLoss(zoneSpaces(disks[name], largest[name]), pool.Replicas, largest[name])
-		h.Taken = taken[name]
+	out := make(map[string]Healing, len(pools))
+	for name, p := range pools {
+		h := worstLoss(zoneSpaces(p.disks, p.largest), c.Pools[name].Replicas, p.largest)
+		h.Taken = p.taken
 		out[name] = h
 	}
 	return out
