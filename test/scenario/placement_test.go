@@ -55,7 +55,11 @@ func TestNewDisksRelieveFullOnes(t *testing.T) {
 			return most-least <= 5
 		}
 		r.AwaitStatus("disks within 5 points", waitMax, even)
-		r.awaitCopysets("the end of all moves", func([]*metav1.Peer) bool { return true })
+		r.AwaitStatus("the end of all moves", waitMax, func(s clusterStatus) bool {
+			// The data fills one disk, so it is at the limit of what a zone can heal with its other one.
+			other := slices.ContainsFunc(s.GetAlarms(), func(a *metav1.Alarm) bool { return a.GetId() != "pool-too-full-to-heal" })
+			return !other && r.settled(func([]*metav1.Peer) bool { return true })
+		})
 		r.AwaitStatus("disks that end within 5 points", waitMax, even)
 
 		host.flow(50)
