@@ -153,7 +153,9 @@ func TestHealingLimit(t *testing.T) {
 				t.Fatalf("%+v, but the pool does not heal without machine %q", stated, m)
 			}
 			for off := step; off < healingErrorMax+step/2; off += step {
-				if !h.growTo(uint64(float64(stated.Limit)/(1-off))) || !h.survives(stated.Machine) {
+				// Machines can tie, so the last step tries them all.
+				last := off > healingErrorMax-step/2
+				if !h.growTo(uint64(float64(stated.Limit)/(1-off))) || !h.survives(stated.Machine) || last && h.fatal() != "" {
 					t.Logf("%d replicas, %d machines: the limit is less than %.1f %% below the end of healing", h.c.Pools["p"].Replicas, len(h.machines), 100*off)
 					return
 				}
