@@ -75,7 +75,7 @@ func (r copysetClient) send(ctx context.Context, q *chunkwire.Request) error {
 	case resp.Status == chunkwire.Forgotten:
 		return snapshots.ErrStaleWrite
 	case resp.Status == chunkwire.NoSpace:
-		return errors.New("its disks are full")
+		return snapshots.ErrNoSpace
 	case resp.Status == chunkwire.Checksum:
 		return fmt.Errorf("a block is damaged on all replicas, see ashlar chunkserver scrub: %s", resp.Message)
 	}

@@ -91,7 +91,7 @@ var effects = map[string]string{
 	"deletion-waits":          "The volume's space is not freed until its copysets recover.",
 	"schedule-fails":          "It takes no snapshots, and retries every 20 s. Existing snapshots are kept.",
 	"schedules-fail":          "They take no snapshots. Existing snapshots are kept.",
-	"work-stuck":              "Hosts cannot access a clone, or wait for a rollback. A flatten does not affect hosts. The task resumes when the cause is fixed.",
+	"work-stuck":              "Hosts cannot access a clone, or wait for a rollback. A flatten does not affect hosts. An import, a restore or a standby waits for space. The task resumes when the cause is fixed.",
 	"more-work-stuck":         "As for work-stuck.",
 	"no-worker":               "Backups, restores and standbys wait.",
 	"repository-unreachable":  "Its backups, restores and standbys make no progress.",

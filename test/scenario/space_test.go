@@ -54,7 +54,11 @@ func (p poolSpace) data() (sum int64) {
 
 // smallRack starts a cluster with a disk of each capacity in MiB, each in a zone of its own.
 func smallRack(t *testing.T, capacities ...int64) *rack {
-	r := newRack(t, noDisks)
+	return newRack(t, noDisks).withDisks(capacities...)
+}
+
+// withDisks adds the disks of smallRack.
+func (r *rack) withDisks(capacities ...int64) *rack {
 	for i, capacity := range capacities {
 		r.addDisk(fmt.Sprint("zone-", i+1), func(s *testcluster.Chunkserver) {
 			s.Config.Capacity = capacity * mib
@@ -132,13 +136,19 @@ func (r *rack) used() (sum int64) {
 // imported creates a volume with size MiB of the pieces from 0 on.
 func (r *rack) imported(name string, size uint32) {
 	r.t.Helper()
+	r.run("volume create %s --from %s", name, r.image(size))
+}
+
+// image returns a file with size MiB of the pieces from 0 on.
+func (r *rack) image(size uint32) string {
+	r.t.Helper()
 	var image []byte
 	for p := range size * mib / pieceLen {
 		image = append(image, piece(p)...)
 	}
 	file := filepath.Join(r.t.TempDir(), "image")
 	must(r.t, os.WriteFile(file, image, 0o600))
-	r.run("volume create %s --from %s", name, file)
+	return file
 }
 
 // available returns the space that LOG SENSE page 0Ch reports, in bytes.

@@ -1070,7 +1070,9 @@ type CreateVolumeRequest struct {
 	// labels are the volume's first labels, as in LabelVolumeRequest.
 	Labels map[string]string `protobuf:"bytes,340,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// reserve says whether space is kept for the whole volume. If it is absent, the pool's reserve_volumes decides.
-	Reserve       *bool `protobuf:"varint,350,opt,name=reserve,proto3,oneof" json:"reserve,omitempty"`
+	Reserve *bool `protobuf:"varint,350,opt,name=reserve,proto3,oneof" json:"reserve,omitempty"`
+	// import_bytes is about how much data an import will write, or 0 if that is unknown. Only BeginImport uses it.
+	ImportBytes   uint64 `protobuf:"varint,351,opt,name=import_bytes,json=importBytes,proto3" json:"import_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1166,6 +1168,13 @@ func (x *CreateVolumeRequest) GetReserve() bool {
 		return *x.Reserve
 	}
 	return false
+}
+
+func (x *CreateVolumeRequest) GetImportBytes() uint64 {
+	if x != nil {
+		return x.ImportBytes
+	}
+	return 0
 }
 
 type ListVolumesRequest struct {
@@ -10653,7 +10662,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\agateway\x18\x04 \x01(\tR\agateway\x12\"\n" +
 	"\rsince_unix_ms\x18\x05 \x01(\x03R\vsinceUnixMs\x12\x14\n" +
 	"\x05moves\x18\x06 \x01(\rR\x05moves\x12\x13\n" +
-	"\x04host\x18\x90\x03 \x01(\tR\x04host\"\x8a\x03\n" +
+	"\x04host\x18\x90\x03 \x01(\tR\x04host\"\xae\x03\n" +
 	"\x13CreateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x04R\x04size\x12\x1d\n" +
@@ -10665,7 +10674,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\rlogical_block\x18\x06 \x01(\rR\flogicalBlock\x12\x12\n" +
 	"\x04pool\x18\a \x01(\tR\x04pool\x12H\n" +
 	"\x06labels\x18\xd4\x02 \x03(\v2/.ashlar.meta.v1.CreateVolumeRequest.LabelsEntryR\x06labels\x12\x1e\n" +
-	"\areserve\x18\xde\x02 \x01(\bH\x00R\areserve\x88\x01\x01\x1a9\n" +
+	"\areserve\x18\xde\x02 \x01(\bH\x00R\areserve\x88\x01\x01\x12\"\n" +
+	"\fimport_bytes\x18\xdf\x02 \x01(\x04R\vimportBytes\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +

@@ -292,7 +292,8 @@ type AdminClient interface {
 	// reports the progress. A volume without a base is left unchanged.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if it is being cloned, rolled back, imported or
-	// reconciled, or if cancel is set and no flatten is running or all data has already been copied.
+	// reconciled, or if cancel is set and no flatten is running or all data has already been copied. RESOURCE_EXHAUSTED
+	// if the inherited data does not fit.
 	FlattenVolume(ctx context.Context, in *FlattenVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// MoveVolume starts or cancels copying a volume and its snapshots to a fresh placement, and returns immediately.
 	// ShowVolume reports the progress. If the volume is already moving to that pool, it returns that move.
@@ -313,13 +314,13 @@ type AdminClient interface {
 	//
 	// Errors: INVALID_ARGUMENT if the name, size or geometry is invalid. ALREADY_EXISTS if the name is taken. NOT_FOUND
 	// if the pool does not exist. FAILED_PRECONDITION if the pool has no copysets yet. RESOURCE_EXHAUSTED if the pool has
-	// no free space or the cluster has reached its limit of volumes.
+	// no free space, import_bytes do not fit, or the cluster has reached its limit of volumes.
 	BeginImport(ctx context.Context, in *CreateVolumeRequest, opts ...grpc.CallOption) (*Volume, error)
 	// WriteImport writes up to 4 MiB to a volume that is being imported.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a piece is misaligned or out of range, the
 	// request exceeds the limits, or a checksum does not match. FAILED_PRECONDITION if the volume is not being imported
-	// or a copyset fails the write.
+	// or a copyset fails the write. RESOURCE_EXHAUSTED if a disk has no space for jobs: repeat the call every few seconds.
 	WriteImport(ctx context.Context, in *WriteImportRequest, opts ...grpc.CallOption) (*WriteImportReply, error)
 	// FinishImport completes an import, so that the volume can be mapped. A volume that is not being imported is left
 	// unchanged.
@@ -399,13 +400,14 @@ type AdminClient interface {
 	PruneRepository(ctx context.Context, in *PruneRepositoryRequest, opts ...grpc.CallOption) (*Job, error)
 	// RestoreBackup creates volumes, and starts to fill them from a backup. They cannot be mapped before the job is done.
 	//
-	// Errors: NOT_FOUND if the backup does not exist. ALREADY_EXISTS if a name or an identity is taken. Others as in
-	// CreateVolume.
+	// Errors: NOT_FOUND if the backup does not exist. ALREADY_EXISTS if a name or an identity is taken. RESOURCE_EXHAUSTED
+	// if the data does not fit. Others as in CreateVolume.
 	RestoreBackup(ctx context.Context, in *RestoreBackupRequest, opts ...grpc.CallOption) (*Job, error)
 	// CreateStandby makes volumes follow another cluster's backups. It creates those that do not exist.
 	//
 	// Errors: NOT_FOUND if there is no backup of the volumes. ALREADY_EXISTS if a name is taken. FAILED_PRECONDITION if
-	// an existing volume is in use, or has writes of its own and replace_local is not set.
+	// an existing volume is in use, or has writes of its own and replace_local is not set. RESOURCE_EXHAUSTED if the data
+	// of the new volumes does not fit.
 	CreateStandby(ctx context.Context, in *CreateStandbyRequest, opts ...grpc.CallOption) (*Standby, error)
 	// ListStandbys lists the standbys.
 	ListStandbys(ctx context.Context, in *ListStandbysRequest, opts ...grpc.CallOption) (*ListStandbysReply, error)
@@ -2016,7 +2018,8 @@ type AdminServer interface {
 	// reports the progress. A volume without a base is left unchanged.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. FAILED_PRECONDITION if it is being cloned, rolled back, imported or
-	// reconciled, or if cancel is set and no flatten is running or all data has already been copied.
+	// reconciled, or if cancel is set and no flatten is running or all data has already been copied. RESOURCE_EXHAUSTED
+	// if the inherited data does not fit.
 	FlattenVolume(context.Context, *FlattenVolumeRequest) (*Volume, error)
 	// MoveVolume starts or cancels copying a volume and its snapshots to a fresh placement, and returns immediately.
 	// ShowVolume reports the progress. If the volume is already moving to that pool, it returns that move.
@@ -2037,13 +2040,13 @@ type AdminServer interface {
 	//
 	// Errors: INVALID_ARGUMENT if the name, size or geometry is invalid. ALREADY_EXISTS if the name is taken. NOT_FOUND
 	// if the pool does not exist. FAILED_PRECONDITION if the pool has no copysets yet. RESOURCE_EXHAUSTED if the pool has
-	// no free space or the cluster has reached its limit of volumes.
+	// no free space, import_bytes do not fit, or the cluster has reached its limit of volumes.
 	BeginImport(context.Context, *CreateVolumeRequest) (*Volume, error)
 	// WriteImport writes up to 4 MiB to a volume that is being imported.
 	//
 	// Errors: NOT_FOUND if the volume does not exist. INVALID_ARGUMENT if a piece is misaligned or out of range, the
 	// request exceeds the limits, or a checksum does not match. FAILED_PRECONDITION if the volume is not being imported
-	// or a copyset fails the write.
+	// or a copyset fails the write. RESOURCE_EXHAUSTED if a disk has no space for jobs: repeat the call every few seconds.
 	WriteImport(context.Context, *WriteImportRequest) (*WriteImportReply, error)
 	// FinishImport completes an import, so that the volume can be mapped. A volume that is not being imported is left
 	// unchanged.
@@ -2123,13 +2126,14 @@ type AdminServer interface {
 	PruneRepository(context.Context, *PruneRepositoryRequest) (*Job, error)
 	// RestoreBackup creates volumes, and starts to fill them from a backup. They cannot be mapped before the job is done.
 	//
-	// Errors: NOT_FOUND if the backup does not exist. ALREADY_EXISTS if a name or an identity is taken. Others as in
-	// CreateVolume.
+	// Errors: NOT_FOUND if the backup does not exist. ALREADY_EXISTS if a name or an identity is taken. RESOURCE_EXHAUSTED
+	// if the data does not fit. Others as in CreateVolume.
 	RestoreBackup(context.Context, *RestoreBackupRequest) (*Job, error)
 	// CreateStandby makes volumes follow another cluster's backups. It creates those that do not exist.
 	//
 	// Errors: NOT_FOUND if there is no backup of the volumes. ALREADY_EXISTS if a name is taken. FAILED_PRECONDITION if
-	// an existing volume is in use, or has writes of its own and replace_local is not set.
+	// an existing volume is in use, or has writes of its own and replace_local is not set. RESOURCE_EXHAUSTED if the data
+	// of the new volumes does not fit.
 	CreateStandby(context.Context, *CreateStandbyRequest) (*Standby, error)
 	// ListStandbys lists the standbys.
 	ListStandbys(context.Context, *ListStandbysRequest) (*ListStandbysReply, error)

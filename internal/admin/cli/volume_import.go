@@ -21,6 +21,8 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/imagefile"
 	"github.com/ashlar-storage/ashlar/internal/base/format"
+	"github.com/ashlar-storage/ashlar/internal/base/iolock"
+	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
 
@@ -31,6 +33,8 @@ const (
 	importsAhead = 12
 	// importStepTimeout is long enough to ride out a cluster stall, because a failed import has to start over.
 	importStepTimeout = 5 * time.Minute
+	// An import that waits for space retries a write every spaceRetryEvery, and says so every spaceNoteEvery.
+	spaceRetryEvery, spaceNoteEvery = 2 * time.Second, 5 * time.Minute
 )
 
 // callWithTimeout makes one call of a long-running command, bounded by --timeout.
@@ -106,14 +110,16 @@ func (inv *invocation) importVolume(ctx context.Context, q *metav1.CreateVolumeR
 	case im.Size > 0 && uint64(im.Size) > q.GetSize():
 		return nil, fmt.Errorf("%s is %s, which exceeds --size: omit --size", im.Name, format.Size(uint64(im.Size)))
 	}
+	q.ImportBytes = im.DataBytes()
 	v, err := callWithTimeout(ctx, inv, inv.Admin.BeginImport, q)
 	if err != nil {
 		return nil, err
 	}
-	if !flags.Changed("timeout") {
+	space := &spaceWait{inv: inv, volume: v.GetName(), limited: flags.Changed("timeout")}
+	if !space.limited {
 		inv.Timeout = importStepTimeout
 	}
-	written, err := inv.writeImage(ctx, v, im)
+	written, err := inv.writeImage(ctx, v, im, space)
 	if err != nil {
 		inv.discardImport(ctx, v)
 		return nil, err
@@ -146,9 +152,43 @@ func (inv *invocation) discardImport(ctx context.Context, v *metav1.Volume) {
 // discardMax bounds discardImport.
 const discardMax = 5 * time.Second
 
+// spaceWait makes the writes of an import wait for space. It is safe for concurrent use.
+type spaceWait struct {
+	inv    *invocation
+	volume string
+	// limited means that --timeout bounds the wait.
+	limited bool
+	// mu is held by the one write that is being retried, and guards noted.
+	mu    iolock.Mutex
+	noted time.Time
+}
+
+// retry repeats a write until the disks have space for it.
+func (w *spaceWait) retry(ctx context.Context, write func() error) error {
+	err := write()
+	if status.Code(err) != codes.ResourceExhausted {
+		return err
+	}
+	began := time.Now()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for ctx.Err() == nil {
+		if err = write(); status.Code(err) != codes.ResourceExhausted || w.limited && time.Since(began) >= w.inv.Timeout {
+			return err
+		}
+		if time.Since(w.noted) >= spaceNoteEvery {
+			w.noted = time.Now()
+			w.inv.Err.Note("%s. Free some space (ashlar cluster space), or cancel the import (Ctrl-C, or ashlar volume delete %s)",
+				status.Convert(err).Message(), w.volume)
+		}
+		_ = wait.Sleep(ctx, spaceRetryEvery)
+	}
+	return ctx.Err()
+}
+
 // writeImage writes an image's data with several calls in flight, and prints the progress. It returns the number of
 // bytes written.
-func (inv *invocation) writeImage(ctx context.Context, v *metav1.Volume, im *imagefile.Image) (int, error) {
+func (inv *invocation) writeImage(ctx context.Context, v *metav1.Volume, im *imagefile.Image, space *spaceWait) (int, error) {
 	to := inv.newTransfer(v.GetId(), 0)
 	defer to.Close()
 	g, inner := errgroup.WithContext(ctx)
@@ -173,7 +213,7 @@ func (inv *invocation) writeImage(ctx context.Context, v *metav1.Volume, im *ima
 				q = append(q, &metav1.ImportPiece{Offset: uint64(p.Offset), Data: p.Data, Crcs: layout.AppendCRCs(nil, p.Data, 0)})
 				written += len(p.Data)
 			}
-			g.Go(func() error { return to.Write(inner, q) })
+			g.Go(func() error { return space.retry(inner, func() error { return to.Write(inner, q) }) })
 		}
 		if now := time.Now(); now.Sub(reported) >= progressEvery {
 			all := v.GetSize()

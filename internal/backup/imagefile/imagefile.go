@@ -22,6 +22,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"slices"
 	"time"
@@ -198,6 +199,29 @@ func nonZero(buf []byte, n int, offset int64) []Piece {
 		}
 	}
 	return out
+}
+
+// samples is the number of blocks that DataBytes reads.
+const samples = 512
+
+// DataBytes estimates how much data Next returns in total, and errs on the low side. It returns 0 for a stream, and after a
+// read error, which Next reports.
+func (im *Image) DataBytes() uint64 {
+	if im.file == nil || im.Size < layout.BlockSize {
+		return 0
+	}
+	blocks := float64(im.Size / layout.BlockSize)
+	buf := make([]byte, layout.BlockSize)
+	hits := 0.0
+	for i := range samples {
+		_, at := math.Modf(float64(i) * math.Phi) // evenly spread, and in step with no layout of a file system
+		if _, err := im.file.ReadAt(buf, int64(at*blocks)*layout.BlockSize); err != nil {
+			return 0
+		}
+		hits += float64(len(nonZero(buf, len(buf), 0)))
+	}
+	deviation := math.Sqrt(hits * (1 - hits/samples))
+	return uint64(max(hits-3*deviation, 0)/samples*blocks) * layout.BlockSize
 }
 
 // At returns the offset that Next has reached.

@@ -126,3 +126,23 @@ func TestRefusals(t *testing.T) {
 		t.Errorf("without qemu-img: %v", err)
 	}
 }
+
+// TestDataBytes: the estimate is exact for an image with only data or only zeroes, and otherwise a little low, also if the
+// data repeats at a power of two.
+func TestDataBytes(t *testing.T) {
+	const blocks = 1 << 13
+	for _, c := range []struct{ every, least, most int }{{1, blocks, blocks}, {2, blocks * 2 / 5, blocks / 2}, {16, 1, blocks / 16}, {2 * blocks, 0, 0}} {
+		data := make([]byte, blocks*layout.BlockSize)
+		for i := c.every - 1; i < blocks; i += c.every {
+			data[i*layout.BlockSize+100] = 1
+		}
+		file := filepath.Join(t.TempDir(), "disk.raw")
+		must(t, os.WriteFile(file, data, 0o600))
+		im, err := Open(t.Context(), Options{From: file, Note: t.Logf})
+		must(t, err)
+		if got := int(im.DataBytes() / layout.BlockSize); got < c.least || got > c.most {
+			t.Errorf("one block of %d has data: the estimate is %d blocks", c.every, got)
+		}
+		im.Close()
+	}
+}

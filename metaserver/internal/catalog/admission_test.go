@@ -262,7 +262,9 @@ func (r *rig) operations() []testOperation {
 			unused := func(context.Context, layout.VolumeID) error { return nil }
 			return errorOf(r.Clones.Rollback(ctx, &snapshots.RollbackRequest{Volume: v.Name, Snapshot: "s", Unused: unused}))
 		}},
-		{"flatten", func(ctx context.Context, v *VolumeRecord) error { return errorOf(r.Clones.Flatten(ctx, v.Name, false)) }},
+		{"flatten", func(ctx context.Context, v *VolumeRecord) error {
+			return errorOf(r.Clones.Flatten(ctx, v.Name, false, nil))
+		}},
 		{"move", func(ctx context.Context, v *VolumeRecord) error {
 			return errorOf(r.Moves.Start(ctx, &MoveRequest{Name: v.Name, DryRun: true}))
 		}},

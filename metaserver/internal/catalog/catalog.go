@@ -41,7 +41,7 @@ type Space interface {
 	FullDisk(in []layout.CopysetID) layout.ChunkserverID
 	// Shortage returns a disk on which more bytes in each replica of some copysets do not fit. Its Disk is 0 if they fit.
 	Shortage(more map[layout.CopysetID]uint64) placement.Shortage
-	// Excess is like Shortage, for the bytes that would make a disk nearly full.
+	// Excess is like Shortage, for the limit of jobs.
 	Excess(more map[layout.CopysetID]uint64) placement.Shortage
 	// Holding returns the copysets that report data, versions or a base of a volume.
 	Holding(volume layout.VolumeID) []layout.CopysetID
@@ -137,6 +137,7 @@ type Catalog struct {
 	Discovery    *Discovery
 	Inbound      *Inbound
 	Moves        *Moves
+	JobSpace     *JobSpace
 
 	o Options
 	// w serializes the changes of all parts.
@@ -187,6 +188,7 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	cat.Reconciler = newReconciler(cat)
 	cat.Inbound = &Inbound{cat: cat}
 	cat.Moves = newMoves(cat)
+	cat.JobSpace = &JobSpace{cat: cat}
 	cat.revoker = newRevoker(revokerOptions{
 		Log: o.Log, Raiser: o.Raiser, Retry: o.RaiseRetry, Now: o.Now,
 		Next: cat.Access.raiseTargets, Publish: o.Publish, Unreported: o.Unreported, Acked: cat.Access.recordAcks,
@@ -204,7 +206,7 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 		return nil, err
 	}
 	cat.Clones = snapshots.NewClones(snapshots.CloneOptions{
-		Writer: cat.w, Volumes: cloneVolumes{o.Space, cat}, Snapshots: cat.Snapshots, Copysets: o.Copysets, Epoch: layout.Epoch(o.Revision), Log: o.Log, Now: o.Now,
+		Writer: cat.w, Volumes: cloneVolumes{cat}, Snapshots: cat.Snapshots, Copysets: o.Copysets, Epoch: layout.Epoch(o.Revision), Log: o.Log, Now: o.Now,
 	})
 	for _, load := range []func(context.Context) error{
 		cat.Volumes.load, cat.Trash.load, cat.Reservations.load, cat.Targets.load, cat.Discovery.load, cat.Describer.load,

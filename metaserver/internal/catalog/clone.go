@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
@@ -10,7 +11,6 @@ import (
 
 // cloneVolumes implements snapshots.CloneVolumes.
 type cloneVolumes struct {
-	Space
 	cat *Catalog
 }
 
@@ -70,6 +70,24 @@ func (c cloneVolumes) Put(x *metastore.Tx, id layout.VolumeID, change snapshots.
 
 func (c cloneVolumes) Fenced(ctx context.Context, id layout.VolumeID) (bool, error) {
 	return c.cat.Access.AwaitRaised(ctx, id)
+}
+
+func (c cloneVolumes) AdmitFlatten(id layout.VolumeID, need copysetBytes) error {
+	v := c.cat.Volumes.any(id)
+	if v.Reserved() {
+		return nil
+	}
+	return c.cat.JobSpace.admit("flatten", fmt.Sprintf("the inherited data of volume %q", v.Name), v.Pool, need)
+}
+
+func (c cloneVolumes) CheckFlatten(id layout.VolumeID, need copysetBytes) error {
+	c.cat.w.RLock()
+	v := c.cat.Volumes.any(id)
+	c.cat.w.RUnlock()
+	if v != nil && v.Reserved() {
+		return nil
+	}
+	return c.cat.JobSpace.checkRest("flatten", need)
 }
 
 func (c cloneVolumes) Reconcile(ctx context.Context, id layout.VolumeID) {

@@ -336,7 +336,7 @@ func TestFlatten(t *testing.T) {
 		ctx := t.Context()
 		r.must(errors.Join(r.clone(ctx, "a", "b"), r.take("b", "s")))
 		r.requests()
-		r.stuck("fill 2048", func(ctx context.Context) error { _, err := r.Clones.Flatten(ctx, "b", false); return err })
+		r.stuck("fill 2048", func(ctx context.Context) error { _, err := r.Clones.Flatten(ctx, "b", false, nil); return err })
 		r.term()
 		r.fail("")
 		r.until(func() bool { return r.volume("b").Clone.Work.Kind == "" })

@@ -29,6 +29,8 @@ type InboundSpec struct {
 	VolumeSpec
 	// NAA is the identity of the volume. The zero value selects a new one.
 	NAA [16]byte
+	// DataBytes is the data in its backup.
+	DataBytes uint64
 }
 
 // Promotion describes the last promotion of a volume, so that a retry of its call gets the same response.
@@ -76,8 +78,8 @@ func (in *Inbound) Pool(wanted string) string {
 	return topology.DefaultPool
 }
 
-// Plan checks that the volumes can be created together, and returns their records without ids.
-func (in *Inbound) Plan(specs []InboundSpec) (out []*VolumeRecord, err error) {
+// Plan checks that the volumes can be created together and that their data fits, and returns their records without ids.
+func (in *Inbound) Plan(kind snapshots.InboundKind, specs []InboundSpec) (out []*VolumeRecord, err error) {
 	vs := in.cat.Volumes
 	sizes := map[string]int64{}
 	for _, q := range specs {
@@ -102,7 +104,11 @@ func (in *Inbound) Plan(specs []InboundSpec) (out []*VolumeRecord, err error) {
 		out = append(out, &VolumeRecord{
 			Name: q.Name, Pool: q.Pool, Size: int64(q.Size), ChunkSize: q.ChunkSize, StripeUnit: q.StripeUnit, StripeCount: q.StripeCount,
 			LogicalBlock: q.LogicalBlock, Ranges: []layout.Range{{Chunks: chunks, Copysets: list}}, NAA: q.NAA,
+			Clone: snapshots.CloneState{Work: snapshots.Work{Bytes: q.DataBytes}},
 		})
+	}
+	if err := in.cat.JobSpace.admitNew(string(kind), out); err != nil {
+		return nil, err
 	}
 	return out, nil
 }
@@ -123,7 +129,7 @@ func (in *Inbound) checkIdentity(naa [16]byte) error {
 
 // Add adds a volume that Plan has returned to x, and sets its id.
 func (in *Inbound) Add(x *metastore.Tx, v *VolumeRecord, state snapshots.Inbound) error {
-	v.Clone = snapshots.CloneState{Inbound: state, Work: snapshots.Work{StartedUnixMs: in.cat.o.Now().UnixMilli()}}
+	v.Clone = snapshots.CloneState{Inbound: state, Work: snapshots.Work{StartedUnixMs: in.cat.o.Now().UnixMilli(), Bytes: v.Clone.Work.Bytes}}
 	return in.cat.Volumes.add(x, v)
 }
 

@@ -96,7 +96,7 @@ func (r *rig) withLostBlocks() (names []string) {
 }
 
 func (r *rig) flatten(name string) {
-	_, err := r.Clones.Flatten(r.t.Context(), name, false)
+	_, err := r.Clones.Flatten(r.t.Context(), name, false, nil)
 	r.must(err)
 	r.reconciled()
 }
@@ -212,7 +212,7 @@ func TestSalvageRepeatsFlatten(t *testing.T) {
 	for name, history := range map[string]func(*rig){
 		"finished": func(r *rig) { r.flatten("b") },
 		"detaching": func(r *rig) {
-			r.stuck("detach", func(ctx context.Context) error { _, err := r.Clones.Flatten(ctx, "b", false); return err })
+			r.stuck("detach", func(ctx context.Context) error { _, err := r.Clones.Flatten(ctx, "b", false, nil); return err })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -239,7 +239,7 @@ func TestWorkAfterSalvage(t *testing.T) {
 		r := newRig(t)
 		ctx := t.Context()
 		cloneB(r)
-		r.stuck("fill", func(ctx context.Context) error { _, err := r.Clones.Flatten(ctx, "b", false); return err })
+		r.stuck("fill", func(ctx context.Context) error { _, err := r.Clones.Flatten(ctx, "b", false, nil); return err })
 		imported := r.importVolume("c")
 		r.must(r.salvageData(true))
 		r.reconciled()

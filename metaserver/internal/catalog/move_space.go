@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
@@ -61,33 +60,11 @@ func (ms *Moves) checkPlannedSpace(v *VolumeRecord, m *Move, inUse bool) error {
 		return apierr.New(apierr.Exhausted, "volume %q cannot be moved: %s", v.Name, conflict)
 	}
 
-	need := m.remaining()
-	for _, other := range ms.mu.running {
-		for c, bytes := range other.Move.remaining() {
-			if other.Move.Pool == m.Pool {
-				need[c] += bytes
-			}
-		}
-	}
-	short := ms.cat.o.Space.Excess(need)
-	if short.Disk == 0 {
-		return nil
-	}
-	return apierr.New(apierr.Exhausted, "volume %q does not fit into pool %q: the move copies about %s per replica, and chunkserver %d "+
-		"lacks %s for that, because a move fills a disk to at most %d %%. Free some space (ashlar cluster space), or add disks",
-		v.Name, m.Pool, format.EstimatedSize(m.Total), short.Disk, format.EstimatedSize(short.Need-short.Free), placement.JobShare)
+	return ms.cat.JobSpace.admit("move", fmt.Sprintf("volume %q", v.Name), m.Pool, m.remaining())
 }
 
-// CheckSpace returns an error if the rest of a move does not fit. A part of it would free nothing, and take the space
-// that hosts need.
-func (ms *Moves) CheckSpace(m *Move) error {
-	short := ms.cat.o.Space.Excess(m.remaining())
-	if short.Disk == 0 {
-		return nil
-	}
-	return fmt.Errorf("the rest of the data needs %s more on chunkserver %d, because a move fills a disk to at most %d %% (ashlar cluster space)",
-		format.EstimatedSize(short.Need-short.Free), short.Disk, placement.JobShare)
-}
+// CheckSpace returns an error if the rest of a move does not fit.
+func (ms *Moves) CheckSpace(m *Move) error { return ms.cat.JobSpace.checkRest("move", m.remaining()) }
 
 // SpaceConflict says why a running move has to be given up to leave space for hosts, or returns "". inUse reports whether
 // hosts are logged in to a volume. It is called without the lock.

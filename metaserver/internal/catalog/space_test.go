@@ -21,10 +21,10 @@ func TestFlattenWaitsForSpace(t *testing.T) {
 		r.requests()
 		const inherited = 1<<20 + 8<<10
 		r.free.Store(new(uint64(inherited - 1)))
-		id, err := r.Clones.Flatten(ctx, "b", false)
+		id, err := r.Clones.Flatten(ctx, "b", false, nil)
 		r.must(err)
 		r.until(func() bool {
-			return strings.Contains(r.Clones.Errors()[id], "needs 2 MiB on the disk of chunkserver 1")
+			return strings.Contains(r.Clones.Errors()[id], "chunkserver 1 lacks")
 		})
 		r.asked()
 		r.free.Store(new(uint64(inherited)))

@@ -24,8 +24,8 @@ type SpaceCounter interface {
 	Count(sc *catalog.StoredCopy) *snapshots.SpaceCount
 	// Inherited returns the bytes that a flatten would copy in each copyset, or nil if that is not known in time.
 	Inherited(v *catalog.VolumeRecord) map[layout.CopysetID]uint64
-	// Shortage returns a disk on which more bytes in each replica of some copysets do not fit.
-	Shortage(more map[layout.CopysetID]uint64) placement.Shortage
+	// Excess returns a disk on which a job has no space for more bytes in each replica of some copysets.
+	Excess(more map[layout.CopysetID]uint64) placement.Shortage
 }
 
 // spacePart is a part of a row. Its item is built only for the largest parts, because that may need a count.
@@ -291,7 +291,7 @@ func (r *spaceReport) release(item *metav1.SpaceItem, dependents []catalog.Depen
 	}
 	item.Note = "base of " + format.Few(names, listMax)
 	item.Frees = item.GetFrees() - min(cost, item.GetFrees())
-	switch short := r.counter.Shortage(copies); {
+	switch short := r.counter.Excess(copies); {
 	case !known && len(heirs) == 1:
 		item.Note = item.GetNote() + "; a flatten frees only the blocks that have been overwritten"
 		item.Frees = 0

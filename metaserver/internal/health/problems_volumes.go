@@ -9,6 +9,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/clusterview"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/snapshots"
 	"github.com/ashlar-storage/ashlar/storage/alarm"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -93,16 +94,31 @@ func (p *problems) workProblems(cat *catalog.Catalog) {
 	if failing > listMax {
 		p.raise(alarm.SchedulesFail, alarm.With{"count": failing - listMax})
 	}
+	spaceWaits := cat.JobSpace.Waits()
 	for _, v := range p.Catalog.Volumes {
+		wait, waits := spaceWaits[v.ID]
+		waits = waits && !v.Deleting && v.Clone.Preparing()
 		why, move := p.Catalog.WorkErrors[v.ID], p.Catalog.MoveTroubles[v.Move.ID]
-		if why == "" && !move.Stuck {
+		if why == "" && !move.Stuck && !waits {
 			continue
 		}
 		stuck++
 		switch {
 		case stuck > listMax:
+		case waits:
+			p.raise(alarm.WorkStuck, alarm.With{"work": wait.Job, "volume": v.Name, "cause": wait.Cause})
+			if wait.Cancel.Empty() {
+				wait.Cancel = action.VolumeDelete.With(v.Name)
+			}
+			p.advise(action.Remedy{action.Format("Free space with the commands that %s lists, or add disks, and the %s continues. "+
+				"To give it up instead: %s", action.Space, wait.Job, wait.Cancel.If(action.Checked))})
 		case why != "":
 			p.raise(alarm.WorkStuck, alarm.With{"work": v.Clone.Work.Kind, "volume": v.Name, "cause": why})
+			if v.Clone.Work.Kind == snapshots.WorkFlatten {
+				p.advise(action.Remedy{
+					action.Format("The cluster keeps retrying. To give up the flatten: %s", action.VolumeFlattenCancel.With(v.Name).If(action.Checked)),
+				})
+			}
 		default:
 			p.raise(alarm.WorkStuck, alarm.With{"work": "move", "volume": v.Name, "cause": move.Text})
 			p.advise(action.Remedy{

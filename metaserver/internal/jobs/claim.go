@@ -264,7 +264,7 @@ func (e *Engine) stepOfLocked(s *state, r *metav1.ClaimWorkRequest) *claim {
 	for i := range s.parts {
 		p := &s.parts[i]
 		at := func(step metav1.WorkStep) *claim {
-			return &claim{Claim: Claim{Job: s.job, Part: i, Step: step}, state: s, reassigned: s.reassigned}
+			return &claim{Claim: Claim{Job: s.job, Part: i, Step: step, Retry: s.failures > 0}, state: s, reassigned: s.reassigned}
 		}
 		switch {
 		case p.claimed || p.ended():

@@ -120,6 +120,8 @@ type Claim struct {
 	Part  int
 	Step  metav1.WorkStep
 	Slice uint32
+	// Retry means that the job has failed since its last progress.
+	Retry bool
 	// Worker is the name of the worker.
 	Worker string
 }

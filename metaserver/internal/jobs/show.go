@@ -124,7 +124,7 @@ func (e *Engine) messageLocked(s *state) *metav1.Job {
 	if reason := e.obstacleLocked(s); reason != "" {
 		m.State = apistate.JobWaiting
 		m.Error = reason
-	} else if s.lastClaim == 0 && m.GetDone() == 0 {
+	} else if s.waiting != "" || s.lastClaim == 0 && m.GetDone() == 0 {
 		m.State = apistate.JobWaiting
 	}
 	return m

@@ -49,7 +49,7 @@ func (a *adminServer) CloneVolume(ctx context.Context, r *metav1.CloneVolumeRequ
 // FlattenVolume implements metav1.AdminServer.
 func (a *adminServer) FlattenVolume(ctx context.Context, r *metav1.FlattenVolumeRequest) (*metav1.Volume, error) {
 	t := termOf(ctx)
-	_, err := t.Catalog.Clones.Flatten(ctx, r.GetName(), r.GetCancel())
+	_, err := t.Catalog.Clones.Flatten(ctx, r.GetName(), r.GetCancel(), t.Replicas)
 	return a.changedVolume(ctx, 0, r.GetName(), err)
 }
 
@@ -86,7 +86,10 @@ func (a *adminServer) BeginImport(ctx context.Context, r *metav1.CreateVolumeReq
 	t := termOf(ctx)
 	q := volumeSpec(r, requestOf(ctx))
 	q.Import = true
-	_, err := t.Catalog.Volumes.Create(ctx, q)
+	v, err := t.Catalog.Volumes.Create(ctx, q)
+	if err == nil {
+		err = t.Catalog.JobSpace.AdmitImport(ctx, v.ID, r.GetImportBytes())
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +107,11 @@ func (a *adminServer) WriteImport(ctx context.Context, r *metav1.WriteImportRequ
 	for _, p := range r.GetPieces() {
 		pieces = append(pieces, snapshots.ImportPiece{Offset: int64(p.GetOffset()), Data: p.GetData(), CRCs: p.GetCrcs()})
 	}
-	return &metav1.WriteImportReply{}, t.Catalog.Clones.Imports.Write(ctx, id, pieces)
+	err := t.Catalog.Clones.Imports.Write(ctx, id, pieces)
+	if apierr.Is(err, apierr.Exhausted) {
+		t.Catalog.JobSpace.NoteWait(id, catalog.SpaceWait{Job: "import", Cause: err.Error()})
+	}
+	return &metav1.WriteImportReply{}, err
 }
 
 // noteWriter adds an audit entry for each caller that writes to an import, once an hour as for an export.

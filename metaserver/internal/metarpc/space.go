@@ -63,8 +63,8 @@ func (c *spaceCounter) Inherited(v *catalog.VolumeRecord) map[layout.CopysetID]u
 	return bytes
 }
 
-func (c *spaceCounter) Shortage(more map[layout.CopysetID]uint64) placement.Shortage {
-	return c.t.Topology.Shortage(more)
+func (c *spaceCounter) Excess(more map[layout.CopysetID]uint64) placement.Shortage {
+	return c.t.Topology.Excess(more)
 }
 
 // Forecast observes the growth of the pools until ctx is done.

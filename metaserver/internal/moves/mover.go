@@ -170,6 +170,9 @@ func (j *job) run(ctx context.Context) {
 		if j.stuck() && replicas.Damaged(err) { // the move holds the damaged version, so overwriting the block would not help
 			err = fmt.Errorf("%w: the volume or a snapshot has a block without a good copy, see ashlar cluster status", errFatal)
 		}
+		if errors.Is(err, direct.ErrNoSpace) { // waiting would keep its versions, which grow with the hosts' writes
+			err = fmt.Errorf("%w: %w", errFatal, err)
+		}
 		if errors.Is(err, errFatal) || errors.Is(err, volumeio.ErrLost) {
 			j.o.Log.Warn("giving up the move of a volume", zap.Uint64("move", uint64(j.id)), zap.Error(err))
 			err = j.o.Moves.GiveUp(ctx, j.id, err.Error())

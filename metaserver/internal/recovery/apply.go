@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -161,12 +162,21 @@ func (r *Recoverer) local(pool string, gone map[backups.Ref]error) *local {
 		}
 	}
 	l.promised = r.promised()
+	planned := map[string]uint64{} // the data of the volumes that have passed, by pool
 	l.check = func(b *metav1.VolumeBackup, name string) (string, error) {
 		if err := gone[backups.GroupOf(b)]; err != nil {
 			return "", err
 		}
 		err := r.o.Restores.Check(restores.Request{Backups: []*metav1.VolumeBackup{b}, Names: []string{name}, Pool: pool, KeepIdentity: true})
-		return r.o.Catalog.Inbound.Pool(b.GetPool()), err
+		own := r.o.Catalog.Inbound.Pool(b.GetPool())
+		to := cmp.Or(pool, own)
+		if err == nil && planned[to] > 0 && b.GetDataBytes() > 0 {
+			err = r.o.Catalog.JobSpace.AdmitRecovery(name, to, planned[to]+b.GetDataBytes())
+		}
+		if err == nil {
+			planned[to] += b.GetDataBytes()
+		}
+		return own, err
 	}
 	return l
 }

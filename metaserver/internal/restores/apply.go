@@ -84,7 +84,7 @@ func (m *Manager) planJoining(s *standby, group []*metav1.VolumeBackup) ([]*cata
 
 	var volumes []*catalog.VolumeRecord
 	if err == nil {
-		volumes, err = m.volumes.Plan(specs)
+		volumes, err = m.volumes.Plan(snapshots.InboundStandby, specs)
 	}
 	if err != nil {
 		return nil, apierr.New(apierr.Precondition, "the backups have a volume that this standby lacks: %v. To include it, run %s", err, createCommand(s.source, all))
@@ -377,7 +377,8 @@ func (m *Manager) follow(x *metastore.Tx, v *catalog.VolumeRecord, b *member, na
 	}
 
 	next.Salvage.Withheld = false
-	if next.Name != v.Name || v.Salvage.Withheld {
+	next.Clone.Work.Bytes = 0
+	if next.Name != v.Name || v.Salvage.Withheld || v.Clone.Work.Bytes != 0 {
 		m.volumes.Put(x, &next)
 	}
 }

@@ -109,7 +109,7 @@ func (m *Manager) add(x *metastore.Tx, s *standby, chosen []*metav1.VolumeBackup
 		}
 	}
 
-	volumes, err := m.volumes.Plan(specs)
+	volumes, err := m.volumes.Plan(snapshots.InboundStandby, specs)
 	if apierr.Is(err, apierr.Exists) {
 		return m.nameTaken(specs, err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/direct"
+	"github.com/ashlar-storage/ashlar/internal/base/action"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/backups"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
@@ -83,6 +84,7 @@ func (m *Manager) specOf(b *metav1.VolumeBackup, name, pool string, identity boo
 	q.VolumeSpec = catalog.VolumeSpec{Name: name, Pool: pool, Geometry: placement.Geometry{
 		Size: b.GetSize(), ChunkSize: b.GetChunkSize(), StripeUnit: b.GetStripeUnit(), StripeCount: b.GetStripeCount(), LogicalBlock: b.GetLogicalBlock(),
 	}}
+	q.DataBytes = min(b.GetDataBytes(), b.GetSize())
 	if identity {
 		q.NAA, err = identityOf(b)
 	}
@@ -121,6 +123,9 @@ func (m *Manager) spec(_ context.Context, c jobs.Claim) (*metav1.WorkSpec, error
 	w := &metav1.RestoreWork{Backup: p.Backup.Message(), Volume: direct.VersionMessage(v.Content().Map, 0)}
 	w.SkipDamage = c.Job.SkipDamage
 	if c.Step == metav1.WorkStep_WORK_STEP_SLICE {
+		if err := m.checkSpace(&c); err != nil {
+			return nil, err
+		}
 		w.Grant = m.o.Catalog.Clones.Imports.NextGrant(v.ID, v.Access).Message()
 	}
 
@@ -136,6 +141,29 @@ func (m *Manager) spec(_ context.Context, c jobs.Claim) (*metav1.WorkSpec, error
 		w.Base, w.BaseBackup = direct.VersionMessage(versionOf(v, r).Map, r.Cut), p.BaseBackup.Message()
 	}
 	return backups.AsOf(decode[progress](c.Job.Data).AsOfUnixMs, &metav1.WorkSpec{Work: &metav1.WorkSpec_Restore{Restore: w}}), nil
+}
+
+// checkSpace returns an error from jobs.Wait if the rest of a job does not fit. The caller holds the lock.
+func (m *Manager) checkSpace(c *jobs.Claim) error {
+	var volumes []*catalog.VolumeRecord
+	for i := range c.Job.Parts {
+		v, err := m.written(c.Job, i)
+		if err != nil {
+			return err
+		}
+		volumes = append(volumes, v)
+	}
+	err := m.o.Catalog.JobSpace.CheckInbound(volumes, c.Retry)
+	if err == nil {
+		return nil
+	}
+
+	w := catalog.SpaceWait{Job: c.Job.Kind, Cause: err.Error(), Cancel: action.BackupCancel.With(c.Job.ID)}
+	if c.Job.Kind == kindStandby { // it would start another job
+		w.Cancel = action.StandbyDelete.With(nameList(volumes))
+	}
+	m.o.Catalog.JobSpace.NoteWait(volumes[0].ID, w)
+	return jobs.Wait("%v. Free some space (%s), or cancel it (%s)", err, action.Space.Plain(), w.Cancel.Plain())
 }
 
 // written returns the volume of a job's part, or an *apierr.Error if it may lack some of the job's writes. The caller

@@ -75,7 +75,7 @@ func (m *Manager) planRestore(q *Request) ([]*catalog.VolumeRecord, error) {
 		}
 		specs = append(specs, spec)
 	}
-	return m.volumes.Plan(specs)
+	return m.volumes.Plan(snapshots.InboundRestore, specs)
 }
 
 // Restore creates volumes, and starts the job that fills them.

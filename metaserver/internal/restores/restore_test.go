@@ -41,7 +41,7 @@ func (s *site) untouchable(name, why string) {
 	_, _ = cat.Targets.Create(ctx, target, "") // it may exist
 	for _, err := range []error{
 		cat.Clones.Imports.Finish(ctx, v.ID), cat.Clones.Imports.Write(ctx, v.ID, nil), last(cat.Clones.Imports.Grant(v.ID)),
-		last(cat.Volumes.Resize(ctx, name, 64*chunk)), last(cat.Volumes.Rename(ctx, name, "other")), last(cat.Clones.Flatten(ctx, name, false)),
+		last(cat.Volumes.Resize(ctx, name, 64*chunk)), last(cat.Volumes.Rename(ctx, name, "other")), last(cat.Clones.Flatten(ctx, name, false, nil)),
 		last(cat.Snapshots.Create(ctx, &snapshots.CreateRequest{Volumes: []string{name}, Name: "s"})), last(cat.Targets.MapLUN(ctx, target, 7, name, catalog.MapOptions{})),
 	} {
 		s.refused(err, why)

@@ -13,7 +13,6 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/wait"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/awaited"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -82,9 +81,10 @@ type CloneVolumes interface {
 	// Fenced waits briefly, and reports whether all copysets have acknowledged the access generation. The caller holds
 	// neither the turn nor the lock.
 	Fenced(ctx context.Context, id layout.VolumeID) (bool, error)
-	// Shortage returns a disk on which more bytes in each replica of some copysets do not fit. Its Disk is 0 if they fit.
-	// The caller holds neither the turn nor the lock.
-	Shortage(more map[layout.CopysetID]uint64) placement.Shortage
+	// AdmitFlatten refuses a flatten unless the bytes that it copies in each copyset fit beside those of other jobs.
+	AdmitFlatten(id layout.VolumeID, need map[layout.CopysetID]uint64) error
+	// CheckFlatten returns an error if the rest of a running flatten does not fit. The caller holds neither the turn nor the lock.
+	CheckFlatten(id layout.VolumeID, need map[layout.CopysetID]uint64) error
 	// Reconcile requests the reconciliation of a volume whose copysets contradict its record. The caller holds neither
 	// the turn nor the lock.
 	Reconcile(ctx context.Context, id layout.VolumeID)

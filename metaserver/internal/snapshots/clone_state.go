@@ -96,6 +96,9 @@ type Work struct {
 	Kept uint64 `json:"kept,omitempty"`
 	// Done is the offset up to which a flatten has filled the volume, in bytes.
 	Done int64 `json:"done,omitempty"`
+	// Bytes estimates the data per replica that a flatten has yet to copy, or that an import, a restore or the first job of a
+	// standby writes in total. It is 0 if that is unknown.
+	Bytes uint64 `json:"bytes,omitempty"`
 	// Flattening is true if the rollback interrupted a flatten, which resumes at Done if the rollback is aborted.
 	Flattening bool `json:"flattening,omitempty"`
 }

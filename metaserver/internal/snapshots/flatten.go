@@ -24,6 +24,8 @@ const (
 	fillRate = 64 << 20
 	// recordEvery is the interval at which progress is stored.
 	recordEvery = time.Second
+	// countMax bounds the count of the inherited data in the call that starts a flatten.
+	countMax = 2 * time.Second
 )
 
 // Differ compares versions. *Replicas implements it.
@@ -32,8 +34,12 @@ type Differ interface {
 }
 
 // Flatten starts copying a volume's inherited data into it, or cancels that. It does nothing to a volume without a
-// base.
-func (c *Clones) Flatten(ctx context.Context, name string, cancel bool) (id layout.VolumeID, err error) {
+// base. It refuses a flatten that does not fit, if maps is not nil and the data can be counted in time.
+func (c *Clones) Flatten(ctx context.Context, name string, cancel bool, maps Differ) (id layout.VolumeID, err error) {
+	var left uncopied
+	if !cancel && maps != nil {
+		left.bytes = c.countInTime(ctx, name, maps)
+	}
 	err = c.o.Writer.Update(ctx, func(x *metastore.Tx) error {
 		v, err := c.o.Volumes.Named(name, OpFlatten)
 		if err != nil {
@@ -51,12 +57,29 @@ func (c *Clones) Flatten(ctx context.Context, name string, cancel bool) (id layo
 		case v.Work.Kind == WorkFlatten || !v.Origin.Base().Is():
 			return nil
 		default:
-			v.Work = Work{Kind: WorkFlatten, StartedUnixMs: c.o.Now().UnixMilli()}
+			if err := c.o.Volumes.AdmitFlatten(id, left.bytes); err != nil {
+				return err
+			}
+			v.Work = Work{Kind: WorkFlatten, StartedUnixMs: c.o.Now().UnixMilli(), Bytes: left.total()}
 		}
 		c.o.Volumes.Put(x, id, CloneChange{State: v.CloneState})
 		return nil
 	})
 	return id, err
+}
+
+// countInTime returns what a new flatten has to copy in each copyset, or nil.
+func (c *Clones) countInTime(ctx context.Context, name string, maps Differ) map[layout.CopysetID]uint64 {
+	c.o.Writer.RLock()
+	v, err := c.o.Volumes.Named(name, OpFlatten)
+	c.o.Writer.RUnlock()
+	if err != nil || v.Work.Kind == WorkFlatten || !v.Origin.Base().Is() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, countMax)
+	defer cancel()
+	bytes, _ := CountInherited(ctx, maps, v.Origin.Inherited(v.Map), 0) // the flatten counts again, and waits if need be
+	return bytes
 }
 
 // flatten runs the next step of a flatten. It calls going whenever data has been copied.
@@ -73,9 +96,9 @@ func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, left 
 	base := v.Origin.Inherited(v.Map)
 	done := v.Work.Done
 	if len(without(base.Map.Copysets(), v.Origin.Absent...)) == 0 { // salvages have left no copyset with the base
-		return c.filled(ctx, v, v.Origin.Size)
+		return c.filled(ctx, v, v.Origin.Size, 0)
 	}
-	if err := c.fits(ctx, maps, base, done, left); err != nil {
+	if err := c.fits(ctx, v, maps, base, done, left); err != nil {
 		return err
 	}
 	data, next, err := maps.Diff(ctx, Version{}, base, stripeStart(base.Map, done))
@@ -101,12 +124,12 @@ func (c *Clones) flatten(ctx context.Context, v *CloneVolume, maps Differ, left 
 			left.bytes[id] -= min(bytes, left.bytes[id])
 		}
 		done = reached
-		err = c.filled(ctx, v, reached)
+		err = c.filled(ctx, v, reached, left.total())
 		if err != nil || len(todo) == 0 {
 			return err
 		}
 		going()
-		if err := c.fits(ctx, maps, base, done, left); err != nil {
+		if err := c.fits(ctx, v, maps, base, done, left); err != nil {
 			return err
 		}
 	}
@@ -120,23 +143,27 @@ type uncopied struct {
 	recount time.Time
 }
 
+func (u *uncopied) total() (sum uint64) {
+	for _, bytes := range u.bytes {
+		sum += bytes
+	}
+	return sum
+}
+
 // fits returns an error if the data that is inherited from offset on does not fit on the disks. Copying only a part of
 // it would free nothing, and take the space that hosts need.
-func (c *Clones) fits(ctx context.Context, maps Differ, base Version, offset int64, left *uncopied) error {
-	short := c.o.Volumes.Shortage(left.bytes)
-	if began := time.Now(); left.bytes == nil || short.Disk != 0 && began.After(left.recount) {
-		bytes, err := CountInherited(ctx, maps, base, offset)
-		if err != nil {
-			return err
-		}
-		*left = uncopied{bytes, time.Now().Add(min(goodShare*time.Since(began), goodMax))}
-		short = c.o.Volumes.Shortage(bytes)
+func (c *Clones) fits(ctx context.Context, v *CloneVolume, maps Differ, base Version, offset int64, left *uncopied) error {
+	short := c.o.Volumes.CheckFlatten(v.Map.Volume, left.bytes)
+	began := time.Now()
+	if left.bytes != nil && (short == nil || !began.After(left.recount)) {
+		return short
 	}
-	if short.Disk == 0 {
-		return nil
+	bytes, err := CountInherited(ctx, maps, base, offset)
+	if err != nil {
+		return err
 	}
-	return fmt.Errorf("the inherited data needs %d MiB on the disk of chunkserver %d, which has %d MiB free (ashlar cluster space)",
-		(short.Need+1<<20-1)>>20, short.Disk, short.Free>>20)
+	*left = uncopied{bytes, time.Now().Add(min(goodShare*time.Since(began), goodMax))}
+	return c.o.Volumes.CheckFlatten(v.Map.Volume, bytes)
 }
 
 // Inherited returns the base of a volume with the placement m, for finding the blocks that the volume still inherits.
@@ -239,11 +266,12 @@ func padToBlock(m *layout.Map) *layout.Map {
 	return &whole
 }
 
-// filled records the progress.
-func (c *Clones) filled(ctx context.Context, v *CloneVolume, offset int64) error {
+// filled records the progress, and the bytes that are left to copy.
+func (c *Clones) filled(ctx context.Context, v *CloneVolume, offset int64, left uint64) error {
 	return c.advance(ctx, v, func(x *metastore.Tx, next *CloneChange) {
 		x.Quiet = true
 		next.State.Work.Done = offset
+		next.State.Work.Bytes = left
 	})
 }
 

@@ -3,6 +3,7 @@ package snapshots
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
@@ -10,6 +11,7 @@ import (
 	"github.com/ashlar-storage/ashlar/internal/base/format"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/apierr"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
+	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/cut"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 )
@@ -30,6 +32,9 @@ const importer = ^layout.InitiatorID(0)
 
 // ErrStaleWrite means that a Write arrived after too many later ones, and had no effect.
 var ErrStaleWrite = errors.New("the write's sequence number is too old for its copyset")
+
+// ErrNoSpace means that a Write or a Fill had no effect for lack of space. A later one may succeed.
+var ErrNoSpace = fmt.Errorf("one of its disks has reached %d %%, and the rest is left to hosts", placement.JobShare)
 
 // ImportPiece is data of a volume, in whole blocks.
 type ImportPiece struct {
@@ -121,7 +126,10 @@ func (c *Imports) Write(ctx context.Context, id layout.VolumeID, pieces []Import
 	for _, w := range writes {
 		g.Go(func() error { return copysetFailure(w.Copyset, c.write(inner, w)) })
 	}
-	if err := g.Wait(); err != nil && ctx.Err() == nil {
+	switch err := g.Wait(); {
+	case errors.Is(err, ErrNoSpace):
+		return apierr.New(apierr.Exhausted, "waiting for space: %v", err)
+	case err != nil && ctx.Err() == nil:
 		return apierr.New(apierr.Precondition, "cannot write to volume %q: %v", v.Name, err)
 	}
 	return ctx.Err()

@@ -60,7 +60,7 @@ func (in Inbound) Refusal(name string) error {
 // metaserver/DESIGN.md.
 func (s *CloneState) DisguiseAsImport() {
 	if s.Inbound.Kind != "" && s.Work.Kind != WorkRollback {
-		s.Work = Work{Kind: WorkImport, StartedUnixMs: s.Work.StartedUnixMs}
+		s.Work = Work{Kind: WorkImport, StartedUnixMs: s.Work.StartedUnixMs, Bytes: s.Work.Bytes}
 		s.Failure = "it receives its data from a backup"
 	}
 }

@@ -107,6 +107,9 @@ func worstShortage(servers map[layout.ChunkserverID]*server, need placement.Disk
 		limit := s.capacity - s.capacity/100*(100-percent)
 		free := limit - min(s.used-s.pending(), limit)
 		wanted := need[id] + s.loses(taken[s.space.FileSystem]-grows[id])/100*percent
+		if wanted > 0 { // a disk beyond the limit first has to get back to it
+			wanted += s.used - s.pending() - min(s.used-s.pending(), limit)
+		}
 		if wanted > free+worst.Need-worst.Free {
 			worst = placement.Shortage{Disk: id, Need: wanted, Free: free}
 		}

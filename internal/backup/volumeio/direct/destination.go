@@ -28,8 +28,8 @@ const (
 	outcomesKept = 1024
 )
 
-// ErrNoSpace means that the disks of a copyset are full. A later write may succeed.
-var ErrNoSpace = errors.New("its disks are full: see ashlar cluster space")
+// ErrNoSpace means that a disk of a copyset has no space for jobs. A later write may succeed.
+var ErrNoSpace = errors.New("one of its disks is nearly full, and the rest is left to hosts: see ashlar cluster space")
 
 // Destination implements volumeio.Destination.
 //

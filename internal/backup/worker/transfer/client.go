@@ -133,6 +133,8 @@ func (c *Client) do(ctx context.Context, atWorker func(context.Context, workerv1
 		case code == codes.Unauthenticated && refusals < refusalsMax:
 			refusals++
 			c.route.refused(r.ticket)
+		case code == codes.Aborted: // a disk has no space, which the metaserver shows in the status
+			return c.viaMetaserver(ctx, atMetaserver)
 		case code == codes.FailedPrecondition: // the worker is at fault only if the metaserver can serve the call
 			if err = c.viaMetaserver(ctx, atMetaserver); err == nil {
 				c.route.failed(r.worker, reason)

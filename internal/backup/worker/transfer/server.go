@@ -26,6 +26,7 @@ import (
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
 	workerv1 "github.com/ashlar-storage/ashlar/api/worker/v1"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio"
+	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/direct"
 	"github.com/ashlar-storage/ashlar/internal/backup/volumeio/replicas"
 	"github.com/ashlar-storage/ashlar/internal/base/bulkcodec"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -191,4 +192,9 @@ func eachRange(ctx context.Context, ranges []*workerv1.Range, data []byte, crcs 
 }
 
 // statusOf returns the status for an error of the chunkservers.
-func statusOf(err error) error { return status.Error(codes.FailedPrecondition, err.Error()) }
+func statusOf(err error) error {
+	if errors.Is(err, direct.ErrNoSpace) {
+		return status.Error(codes.Aborted, err.Error())
+	}
+	return status.Error(codes.FailedPrecondition, err.Error())
+}

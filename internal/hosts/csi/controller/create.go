@@ -256,7 +256,8 @@ func (c *creation) finish(ctx context.Context, v *metav1.Volume) (_ *metav1.Volu
 		return nil, err
 	}
 	if apistate.FlattenAdvised(v) {
-		if _, err := c.admin.FlattenVolume(ctx, &metav1.FlattenVolumeRequest{Name: byNAA(id)}); err != nil {
+		_, err := c.admin.FlattenVolume(ctx, &metav1.FlattenVolumeRequest{Name: byNAA(id)})
+		if err = except(codes.ResourceExhausted, err); err != nil { // the clone works without it
 			return nil, transient(err)
 		}
 	}
