@@ -203,6 +203,7 @@ func (s *Server) beatConfig(p *parts) heartbeat.Config {
 		Scrub:         func() scrub.State { return p.scrub.State() },
 		Confirmed:     func() { p.host.ConfirmDir() },
 		PurgePossible: func(possible bool) { p.host.SetPurgePossible(possible) },
+		AwaitingPurge: func() []layout.ChunkserverID { return p.host.AwaitingPurge() },
 		Unpaced:       func(ids []uint64) { p.host.ExemptFromPace(ids) },
 		Addresses:     func(a map[layout.ChunkserverID]string) { p.net.SetAddresses(a) },
 		Lost:          func(ids []layout.ChunkserverID) { p.net.Refuse(ids) },

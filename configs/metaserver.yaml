@@ -71,7 +71,8 @@ balance: true
 # balancing.
 leader-moves: 2s
 # Duration for which a deleted volume stays in the trash and can be restored with "ashlar volume undelete", up to 365
-# days. The oldest volumes are purged earlier if a disk is 95 % full. 0s frees the space immediately.
+# days. The oldest volumes are purged earlier if a host's write would otherwise fail for lack of space. 0s frees the
+# space immediately.
 trash-keep: 24h0m0s
 # Capacity of the audit log in etcd, in bytes. Must be the same on every metaserver. Entries are kept for 90 days. A
 # caller whose entries take more than the remaining free space cannot make changes, except for root on a metaserver.

@@ -1,8 +1,8 @@
 package metaserver_test
 
 import (
+	"bytes"
 	"context"
-	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -21,7 +21,6 @@ import (
 	"github.com/ashlar-storage/ashlar/metaserver"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metabackup"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
-	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
 	"github.com/ashlar-storage/ashlar/storage/metaclient"
 )
@@ -207,12 +206,18 @@ func TestTrashEnds(t *testing.T) {
 	})
 }
 
-// TestFullDiskEmptiesTrash: on a disk beyond 95 % the oldest deleted volumes go for good, as many as are needed, and none of those without data there.
+// TestFullDiskEmptiesTrash: a full disk alone purges nothing. For a host's write the oldest deleted volumes go for good, as many as
+// are needed, and none of those without data there.
 func TestFullDiskEmptiesTrash(t *testing.T) {
 	testenv.Slow(t)
 	simulate(t, func(t *testing.T) {
-		const kept, each = 32 << 20, 2 << 20
+		const kept, each = 32 << 20, 4 << 20
 		c := oneDisk(t)
+		disk := c.Chunkservers[0]
+		disk.Kill()
+		disk.Config.Capacity = 64 << 20 // for a small margin
+		disk.Config.Reserve = 8 << 20
+		disk.Start()
 		c.CreateVolume("stays", 1<<30)
 		c.write("stays", kept)
 		volumes := map[string]*metav1.Volume{}
@@ -224,27 +229,22 @@ func TestFullDiskEmptiesTrash(t *testing.T) {
 			must(c.Admin.DeleteVolume(t.Context(), &metav1.DeleteVolumeRequest{Name: name}))(t)
 		}
 		st := c.AwaitStatus("the size of the trash", time.Minute, func(st *metav1.ClusterStatusReply) bool { return st.GetDeletedBytes() == 4*each })
-		if notes := strings.Join(st.GetNotes(), " "); !strings.Contains(notes, "Deleted volumes hold 8.0 MiB") {
+		if notes := strings.Join(st.GetNotes(), " "); !strings.Contains(notes, "Deleted volumes hold 16.0 MiB") {
 			t.Errorf("the notes are %s", notes)
 		}
-		// The disk shrinks until one and a half volumes are beyond the limit. The chunkserver's
-		// reserves shrink with its free space, so that takes several steps.
-		const capacity = (kept + 4*each - 3*each/2) * 100 / placement.JobShare
-		size := int64(diskSize)
-		c.Await("a small disk", time.Minute, func() error {
-			excess := int64(c.status().GetCapacity()) - capacity
-			if excess < each/4 {
-				return nil
-			}
-			size -= excess
-			c.Chunkservers[0].Disk.Resize(size)
-			time.Sleep(2 * time.Second)
-			return fmt.Errorf("it had %d bytes too many", excess)
-		})
-		eventually(t, "b goes", func() bool { return c.purged(volumes["b"]) })
-		eventually(t, "the space of a and b is back", func() bool { return c.status().GetUsed() < kept+3*each })
+		c.CreateVolume("rest", 1<<30)
+		c.write("rest", int(c.status().GetCapacity()-c.status().GetUsed())-256<<10)
+		time.Sleep(time.Minute)
+		if got := namesListed(t, c.Admin, &metav1.ListVolumesRequest{Deleted: true}); got != "empty a b c d" {
+			t.Errorf("without a write, the trash has %s", got)
+		}
+		c.CreateVolume("new", 1<<30)
+		host := c.Attach("new")
+		for at := int64(0); !c.purged(volumes["a"]); at += 256 << 10 {
+			must(host.WriteAt(bytes.Repeat([]byte{1}, 256<<10), at))(t)
+		}
 		time.Sleep(5 * time.Second)
-		if got := namesListed(t, c.Admin, &metav1.ListVolumesRequest{Deleted: true}); got != "empty c d" {
+		if got := namesListed(t, c.Admin, &metav1.ListVolumesRequest{Deleted: true}); got != "empty b c d" {
 			t.Errorf("in the trash are %s, with %d of %d bytes used", got, c.status().GetUsed(), c.status().GetCapacity())
 		}
 	})

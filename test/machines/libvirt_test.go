@@ -196,7 +196,7 @@ func (l *libvirtSite) fillPool() {
 	l.hv2.inGuest("head -c 16M /dev/urandom >/run/more")
 	wait := l.hv2.startInGuest("dd if=/run/more of=/mnt/more bs=1M oflag=direct status=none")
 	l.hv2.awaitPrinted(l.script("A full pool", 0), "paused (I/O error)", "vdb: no space")
-	l.m1.run("ashlar volume unbind --yes filler && ashlar volume delete filler") // a full disk purges the trash
+	l.m1.run("ashlar volume unbind --yes filler && ashlar volume delete filler --now")
 	l.m1.retry("ashlar cluster status -o json | jq -e 'all(.alarms[]; .id | test(\"^disk-(full|nearly-full|filling)\") | not)'")
 	l.run(l.hv2, "A full pool", 1)
 	wait()

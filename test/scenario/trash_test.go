@@ -1,9 +1,13 @@
 package scenario
 
 import (
+	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // deletedNames lists the volumes in the trash.
@@ -90,5 +94,48 @@ func TestTrashHoldsBase(t *testing.T) {
 		}
 		filled(t, db, 0, 128, 0)
 		filled(t, r.export("needed-clone"), 0, 8, 0)
+	})
+}
+
+// TestFastHostEmptiesTrash: a host with many writes in flight gets the space of many deleted volumes without an error, oldest first.
+// The disks have been full for long when it starts, and later the active metaserver dies while it waits.
+func TestFastHostEmptiesTrash(t *testing.T) {
+	long(t)
+	scenario(t, func(t *testing.T) {
+		const volumes, each, depth = 20, 4, 8
+		r := smallRack(t, 112, 112, 112)
+		for i := range volumes {
+			r.imported(fmt.Sprintf("old-%02d", i), each)
+		}
+		db := r.volume("db", "64MiB")
+		(&filler{t: t, client: r.volume("bulk", "1GiB")}).fillUp()
+		for i := range volumes {
+			r.run("volume delete old-%02d", i)
+		}
+		time.Sleep(time.Minute)
+		if got := r.deletedNames(); strings.Count(got, "old") != volumes {
+			t.Fatalf("without a write, the trash has %s", got)
+		}
+
+		s := session(t, db)
+		write := func(from, to uint32) {
+			t.Helper()
+			var g errgroup.Group
+			g.SetLimit(depth)
+			for p := from * piecesPerMiB; p < to*piecesPerMiB; p++ {
+				g.Go(func() error {
+					return again(t, func(ctx context.Context) error { return s.Write(ctx, uint64(p)*pieceLen/512, 512, piece(p)) })
+				})
+			}
+			must(t, g.Wait())
+		}
+		write(0, 16)
+		r.Active().Kill()
+		write(16, 32)
+		time.Sleep(10 * time.Second)
+		if got := r.deletedNames(); !strings.HasSuffix(got, "old-16 old-17 old-18 old-19") || strings.Contains(got, "old-06") {
+			t.Errorf("after 32 MiB, the trash has %s", got)
+		}
+		filled(t, db, 0, 32, 0)
 	})
 }

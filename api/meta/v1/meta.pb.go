@@ -6929,6 +6929,9 @@ type ChunkserverHeartbeatRequest struct {
 	// revocations is absent in the previous release.
 	Revocations   *RevocationsReport   `protobuf:"bytes,171,opt,name=revocations,proto3" json:"revocations,omitempty"`
 	ReservedSpace *ReservedSpaceReport `protobuf:"bytes,180,opt,name=reserved_space,json=reservedSpace,proto3" json:"reserved_space,omitempty"`
+	// awaiting_purge lists the chunkservers whose full disks delay hosts' writes to the copysets that this one leads. Those writes
+	// fail unless deleted volumes are purged.
+	AwaitingPurge []uint64 `protobuf:"varint,181,rep,packed,name=awaiting_purge,json=awaitingPurge,proto3" json:"awaiting_purge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7183,6 +7186,13 @@ func (x *ChunkserverHeartbeatRequest) GetRevocations() *RevocationsReport {
 func (x *ChunkserverHeartbeatRequest) GetReservedSpace() *ReservedSpaceReport {
 	if x != nil {
 		return x.ReservedSpace
+	}
+	return nil
+}
+
+func (x *ChunkserverHeartbeatRequest) GetAwaitingPurge() []uint64 {
+	if x != nil {
+		return x.AwaitingPurge
 	}
 	return nil
 }
@@ -7731,8 +7741,8 @@ type ChunkserverHeartbeatReply struct {
 	// lost are the chunkservers that a salvage has removed, ascending. The chunkserver stores them, and refuses their
 	// messages from then on.
 	Lost []uint64 `protobuf:"varint,41,rep,packed,name=lost,proto3" json:"lost,omitempty"`
-	// purge_possible means that the metaserver may free space on this disk by purging deleted volumes. A full disk then
-	// delays writes for longer before it rejects them.
+	// purge_possible means that the metaserver may free space on this disk by purging deleted volumes. Hosts' writes then
+	// wait for that instead of failing, and leaders report them in awaiting_purge.
 	PurgePossible bool `protobuf:"varint,75,opt,name=purge_possible,json=purgePossible,proto3" json:"purge_possible,omitempty"`
 	// level is the cluster's feature level. The chunkserver starts to use the disk formats of that level.
 	Level uint32 `protobuf:"varint,120,opt,name=level,proto3" json:"level,omitempty"`
@@ -11161,7 +11171,7 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\x18RegisterChunkserverReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xb1\t\n" +
+	"cluster_id\x18\x02 \x01(\fR\tclusterId\"\xd9\t\n" +
 	"\x1bChunkserverHeartbeatRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1d\n" +
 	"\n" +
@@ -11202,7 +11212,8 @@ const file_api_meta_v1_meta_proto_rawDesc = "" +
 	"\raddresses_sum\x18\x16 \x01(\x06R\faddressesSum\x12\x19\n" +
 	"\aleaving\x18\x82\x01 \x01(\bR\aleaving\x12D\n" +
 	"\vrevocations\x18\xab\x01 \x01(\v2!.ashlar.meta.v1.RevocationsReportR\vrevocations\x12K\n" +
-	"\x0ereserved_space\x18\xb4\x01 \x01(\v2#.ashlar.meta.v1.ReservedSpaceReportR\rreservedSpace\"\xf8\t\n" +
+	"\x0ereserved_space\x18\xb4\x01 \x01(\v2#.ashlar.meta.v1.ReservedSpaceReportR\rreservedSpace\x12&\n" +
+	"\x0eawaiting_purge\x18\xb5\x01 \x03(\x04R\rawaitingPurge\"\xf8\t\n" +
 	"\rCopysetReport\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\x16\n" +

@@ -117,7 +117,10 @@ type Message struct {
 	// needed_from, in a leader's MsgApp or heartbeat, is the first log entry that another member may lack. The follower
 	// retains its log from there, because it may be the next leader. 1, an entry that no log has, means that the leader has
 	// not heard from every voter. A daemon that predates the field neither sends nor uses it.
-	NeededFrom    uint64 `protobuf:"varint,12,opt,name=needed_from,json=neededFrom,proto3" json:"needed_from,omitempty"`
+	NeededFrom uint64 `protobuf:"varint,12,opt,name=needed_from,json=neededFrom,proto3" json:"needed_from,omitempty"`
+	// purge_possible, in a liveness signal whose space is not 0, means that the metaserver may free space by purging deleted
+	// volumes. The receiver then delays hosts' writes instead of rejecting them. The previous release neither sends nor uses it.
+	PurgePossible bool `protobuf:"varint,13,opt,name=purge_possible,json=purgePossible,proto3" json:"purge_possible,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -234,6 +237,13 @@ func (x *Message) GetNeededFrom() uint64 {
 		return x.NeededFrom
 	}
 	return 0
+}
+
+func (x *Message) GetPurgePossible() bool {
+	if x != nil {
+		return x.PurgePossible
+	}
+	return false
 }
 
 // ImagePart is the first batch on the stream of a raft snapshot.
@@ -847,7 +857,7 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\x16api/raft/v1/raft.proto\x12\x0eashlar.raft.v1\"h\n" +
 	"\x05Batch\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x123\n" +
-	"\bmessages\x18\x05 \x03(\v2\x17.ashlar.raft.v1.MessageR\bmessagesJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\x85\x03\n" +
+	"\bmessages\x18\x05 \x03(\v2\x17.ashlar.raft.v1.MessageR\bmessagesJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\xac\x03\n" +
 	"\aMessage\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\fR\x04raft\x12\x14\n" +
@@ -863,7 +873,8 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	" \x01(\x03R\fmarginGrowth\x120\n" +
 	"\x14margin_volume_growth\x18\v \x01(\x03R\x12marginVolumeGrowth\x12\x1f\n" +
 	"\vneeded_from\x18\f \x01(\x04R\n" +
-	"neededFrom\"\xa8\x02\n" +
+	"neededFrom\x12%\n" +
+	"\x0epurge_possible\x18\r \x01(\bR\rpurgePossible\"\xa8\x02\n" +
 	"\tImagePart\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x18\n" +

@@ -10,8 +10,8 @@ import (
 const (
 	// reclaimWait is how long writes wait for space to be reclaimed before they are rejected.
 	reclaimWait = 2 * time.Second
-	// WaitMax replaces reclaimWait while the metaserver may purge deleted volumes, and for overwrites if a checkpoint
-	// should make space. It covers a metaserver failover, and is below the 30 s after which hosts usually abort a command.
+	// WaitMax bounds the wait of growth, also for a purge of deleted volumes. It replaces reclaimWait for overwrites if a
+	// checkpoint should make space. It covers a metaserver failover, and is below the 30 s after which hosts usually abort a command.
 	WaitMax = 20 * time.Second
 	// pollGapMax is the most that the time between two polls adds to the wait of overwrites. Polls pause during a
 	// checkpoint, and a slow one is no reason to reject them.
@@ -136,6 +136,7 @@ func (d *Disk) Stalled(now time.Duration) bool {
 // Report returns the report for one of so many chunkservers that may write to this disk.
 func (d *Disk) Report(leaders int) Report {
 	r := Report{Verdict: d.Verdict(), Margin: d.marginReport(int64(leaders))}
+	r.PurgePossible = r.Verdict != Open && d.purge.Load()
 	share := d.Left() / int64(leaders) / sharesInFlight
 	if r.Verdict == Open && (share < plenty || r.Margin.used()) {
 		r.Share = max(share, 1)
@@ -210,12 +211,12 @@ func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sa
 	if d.missed.Swap(false) && d.Verdict() != Full { // otherwise the disk was full before
 		d.catchUpUntil = now + WaitMax
 	}
-	verdict, reclaim := d.growth.poll(now, room-margin, u.PendingFree, d.wait(now < d.catchUpUntil))
+	verdict, reclaim := d.growth.poll(now, room-margin, u.PendingFree, waitFor(now < d.catchUpUntil))
 	d.verdict.Store(uint32(verdict))
 
 	left := free - margin/overwriteFloor - sharesInFlight // an empty share admits nothing
 	d.overwrites.since += max(0, gap-pollGapMax)
-	overwrites, starved := d.overwrites.poll(now, left, u.PendingFree, d.wait(left+u.PendingFree >= 0))
+	overwrites, starved := d.overwrites.poll(now, left, u.PendingFree, waitFor(left+u.PendingFree >= 0))
 	d.overwriteVerdict.Store(uint32(overwrites))
 
 	// The checkpoint starts when overwrites have used half of their space, so that they can continue meanwhile.
@@ -228,9 +229,9 @@ func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sa
 	return u, reclaim, verdict != Open
 }
 
-// wait returns how long writes wait before they are rejected. hopeful means that a checkpoint or a catch-up should make space.
-func (d *Disk) wait(hopeful bool) time.Duration {
-	if hopeful || d.purge.Load() {
+// waitFor returns how long writes wait before they are rejected. hopeful means that a checkpoint or a catch-up should make space.
+func waitFor(hopeful bool) time.Duration {
+	if hopeful {
 		return WaitMax
 	}
 	return reclaimWait

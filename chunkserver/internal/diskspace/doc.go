@@ -23,7 +23,7 @@
 //     make space for more overwrites.
 //  2. No volume can take all of that first half (allowance.go).
 //  3. Growth waits for at most WaitMax. An overwrite waits for checkpoints, and is rejected if they free nothing for
-//     WaitMax, or after overwriteWaitMax.
+//     WaitMax, or after overwriteWaitMax. While a purge of deleted volumes may save a host's write, only its own time limit rejects it.
 //  4. Entries that were committed without this disk leave 3/8 of the margin, so overwrites keep a part of their space.
 //  5. A disk that has lost what it owes, to another program or to missed entries, rejects no write of a reserved volume while
 //     at least half of the voters have space. Its replica falls behind instead.

@@ -19,6 +19,8 @@ type Report struct {
 	Share int64
 	// Margin is set on a nearly full disk. Verdict and Share then apply only to growth.
 	Margin Margin
+	// PurgePossible is set if Verdict is not Open, and the metaserver may free space by purging deleted volumes.
+	PurgePossible bool
 }
 
 // Margin is a leader's part of a disk's margin, in bytes. It is zero if the disk is far from full, or if its release
@@ -85,6 +87,8 @@ type share struct {
 	Report
 	expires time.Duration
 	grown   map[account]int64 // in bytes; it outlasts the report
+	// awaitedUntil is how long a host's write counts as waiting for a purge on this disk.
+	awaitedUntil time.Duration
 }
 
 // verdict decides about a write to this disk.
@@ -163,17 +167,33 @@ func (s *Shares) Missed(cs layout.ChunkserverID) Verdict {
 	return Full
 }
 
+// AwaitingPurge returns the disks for which a host's write is waiting that would fail without a purge, sorted.
+func (s *Shares) AwaitingPurge(now time.Duration) (disks []layout.ChunkserverID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, x := range s.mu.of {
+		if x.PurgePossible && now < x.awaitedUntil {
+			disks = append(disks, id)
+		}
+	}
+	slices.Sort(disks)
+	return disks
+}
+
 // Limited reports whether any chunkserver sets a limit. If not, Take would accept every write.
 func (s *Shares) Limited() bool { return s.limited.Load() }
 
 // Take returns the worst verdict of the voters' disks. If that is Open, it takes the write from the share of each. The
 // last write of a share may exceed it, so that a write larger than any share is not delayed forever.
 //
+// A host's write that a purge may save is delayed instead of rejected, and AwaitingPurge then names the disks.
+//
 // Finding a write's exact growth has a cost. If the verdict depends on it and w.Exact is not set, Take decides nothing.
 func (s *Shares) Take(now time.Duration, m *copyset.Members, w *Write) (v Verdict, decided bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	limits := make([]*share, 0, copyset.PeersMax)
+	var awaited []*share
 	for _, voters := range [...][]uint64{m.Conf.GetVoters(), m.Conf.GetVotersOutgoing()} {
 		passesOver := w.Reserved && s.mostHaveSpace(m, voters)
 		for _, p := range voters {
@@ -184,15 +204,25 @@ func (s *Shares) Take(now time.Duration, m *copyset.Members, w *Write) (v Verdic
 			if x.Margin.used() && !w.Exact {
 				return Low, false
 			}
-			v = max(v, x.verdict(w))
+			own := x.verdict(w)
+			if x.PurgePossible && w.Kind != Bulk && (own == Full || own == Low && s.mu.waits.halfOver(now, w)) {
+				own, awaited = Low, append(awaited, x)
+			}
+			v = max(v, own)
 			limits = append(limits, x)
 		}
 	}
 	v = s.mu.waits.limit(now, w, v)
-	if v == Open {
+	switch v {
+	case Open:
 		for _, x := range limits {
 			x.take(w)
 		}
+	case Low:
+		for _, x := range awaited {
+			x.awaitedUntil = now + awaitedFor
+		}
+	case Full: // a purge would not save the write
 	}
 	return v, true
 }

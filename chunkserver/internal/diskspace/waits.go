@@ -11,6 +11,8 @@ const (
 	overwriteWaitMax = 2 * time.Minute
 	// retryGapMax is the time after which a delayed write that was not retried is forgotten.
 	retryGapMax = 5 * time.Second
+	// awaitedFor is how long a delayed write counts as waiting for a purge. Gateways retry it five times as often.
+	awaitedFor = time.Second
 	// waitsMax limits the delayed writes that are remembered.
 	waitsMax = 1 << 16
 )
@@ -21,18 +23,27 @@ type waits map[WriteID]wait
 
 type wait struct{ since, last time.Duration }
 
+func (w *Write) waitMax() time.Duration {
+	if w.Growth == 0 {
+		return overwriteWaitMax
+	}
+	return WaitMax
+}
+
+// halfOver reports whether a write has been delayed for half of its time. The other half is enough for a purge.
+func (ws waits) halfOver(now time.Duration, write *Write) bool {
+	w, known := ws[write.WriteID]
+	return known && now-w.since >= write.waitMax()/2
+}
+
 // limit returns the verdict about a write, or Full if the write has been delayed for too long.
 func (ws waits) limit(now time.Duration, write *Write, v Verdict) Verdict {
-	most := WaitMax
-	if write.Growth == 0 {
-		most = overwriteWaitMax
-	}
 	id := write.WriteID
 	w, known := ws[id]
 	switch {
 	case v != Low:
 		delete(ws, id)
-	case known && now-w.since >= most:
+	case known && now-w.since >= write.waitMax():
 		delete(ws, id)
 		return Full
 	case known:

@@ -72,6 +72,8 @@ type Config struct {
 	Slow func(bool)
 	// PurgePossible receives whether the metaserver may free space on the disk by purging deleted volumes. It may be nil.
 	PurgePossible func(bool)
+	// AwaitingPurge returns the disks for whose purge hosts are waiting. It may be nil.
+	AwaitingPurge func() []layout.ChunkserverID
 	// Reserved keeps the space of reserved volumes. It may be nil.
 	Reserved *reservedspace.Ledger
 	// Unpaced receives the chunkservers for whose catch-up the hosts are not slowed. It may be nil.

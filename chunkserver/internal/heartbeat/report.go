@@ -31,6 +31,9 @@ func (b *Beat) report() *metav1.ChunkserverHeartbeatRequest {
 		Links: b.cfg.links(), Figures: figures(&d), Scrub: b.cfg.scrubbing(), Location: b.cfg.Location, AddressesSum: b.addresses.sum,
 		Leaving: b.leaving.Load(), Revocations: b.id.revocations.report(), ReservedSpace: b.cfg.reservedReport(),
 	}
+	if b.cfg.AwaitingPurge != nil {
+		r.AwaitingPurge = layout.Numbers(b.cfg.AwaitingPurge())
+	}
 	r.Run, r.LogOrigin, r.LogPosition = b.id.origin.report()
 	r.LostKnown, r.LostSum = b.id.lost.confirm()
 	r.Lost = layout.Numbers(b.id.lost.unlisted())

@@ -448,3 +448,6 @@ func (s *imageSpace) setLeft(left int64) {
 
 // SetPurgePossible records whether the metaserver may free space on this disk by purging deleted volumes.
 func (h *Host) SetPurgePossible(possible bool) { h.space.SetPurgePossible(possible) }
+
+// AwaitingPurge returns the disks for which hosts' writes to the copysets led here are waiting, and would fail without a purge.
+func (h *Host) AwaitingPurge() []layout.ChunkserverID { return h.shares.AwaitingPurge(h.now()) }

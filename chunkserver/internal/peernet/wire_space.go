@@ -16,6 +16,7 @@ const (
 	messageMarginLocks        = 9
 	messageMarginGrowth       = 10
 	messageMarginVolumeGrowth = 11
+	messagePurgePossible      = 13
 )
 
 // sizeReport returns the length of a report's fields.
@@ -31,6 +32,9 @@ func appendReport(b []byte, r *diskspace.Report) []byte {
 	b = protofield.AppendVarint(b, messageMarginOverwrites, uint64(r.Margin.Overwrites))
 	b = protofield.AppendVarint(b, messageMarginLocks, uint64(r.Margin.Locks))
 	b = protofield.AppendVarint(b, messageMarginGrowth, uint64(r.Margin.Growth))
+	if r.PurgePossible {
+		b = protofield.AppendVarint(b, messagePurgePossible, 1)
+	}
 	return protofield.AppendVarint(b, messageMarginVolumeGrowth, uint64(r.Margin.VolumeGrowth))
 }
 
@@ -53,5 +57,7 @@ func parseReport(f *protofield.Field, r *diskspace.Report) {
 		r.Margin.Growth = bytes
 	case f.Is(messageMarginVolumeGrowth, protowire.VarintType):
 		r.Margin.VolumeGrowth = bytes
+	case f.Is(messagePurgePossible, protowire.VarintType):
+		r.PurgePossible = f.Number != 0
 	}
 }

@@ -98,7 +98,9 @@ func TestBatchEncoding(t *testing.T) {
 		msgs = append(msgs, multiraft.Message{Copyset: layout.CopysetID(i * 100), Stamp: uint64(i) << 50, Quiet: quiesce.Incarnation(i%2) << 63, NeededFrom: uint64(i) << 40, Raft: m})
 	}
 	margin := diskspace.Margin{Verdict: diskspace.Low, Overwrites: 1 << 20, Locks: 2 << 20, Growth: 3 << 10, VolumeGrowth: 4 << 10}
-	for _, space := range []diskspace.Report{{}, {Verdict: diskspace.Low}, {Verdict: diskspace.Full}, {Share: 1 << 30}, {Verdict: diskspace.Full, Margin: margin}} {
+	for _, space := range []diskspace.Report{
+		{}, {Verdict: diskspace.Low}, {Verdict: diskspace.Full}, {Share: 1 << 30}, {Verdict: diskspace.Full, Margin: margin, PurgePossible: true},
+	} {
 		msgs = append(msgs, multiraft.Message{Quiet: 7, Space: space}) // a beat
 	}
 	out := &outgoing{}
@@ -147,7 +149,7 @@ func check(t *testing.T, b []byte, want multiraft.Message) {
 		Verdict: diskspace.Verdict(m.GetMarginSpace()), Overwrites: m.GetMarginOverwrites(), Locks: m.GetMarginLocks(),
 		Growth: m.GetMarginGrowth(), VolumeGrowth: m.GetMarginVolumeGrowth(),
 	}
-	if margin != want.Space.Margin {
+	if margin != want.Space.Margin || m.GetPurgePossible() != want.Space.PurgePossible {
 		t.Fatalf("got %+v, want %+v", margin, want.Space.Margin)
 	}
 	if got := in.messages[0]; got.Copyset != want.Copyset || got.Stamp != want.Stamp || got.Quiet != want.Quiet || got.NeededFrom != want.NeededFrom ||

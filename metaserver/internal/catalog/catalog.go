@@ -35,7 +35,7 @@ type Space interface {
 	Overcommit(pool string) (ratio float64, capacity uint64)
 	// LastVolume returns the highest volume id for which any copyset has data.
 	LastVolume() layout.VolumeID
-	// NearlyFull returns the disks that are nearly full.
+	// NearlyFull returns the disks that are nearly full, and what hosts need there.
 	NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk
 	// FullDisk returns a chunkserver of the given copysets whose disk is nearly full, or 0 if there is none.
 	FullDisk(in []layout.CopysetID) layout.ChunkserverID

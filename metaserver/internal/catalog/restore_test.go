@@ -30,7 +30,7 @@ func (r *rig) NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk {
 	if r.roomy.Load() {
 		return nil
 	}
-	return map[layout.ChunkserverID]placement.NearlyFullDisk{1: {Over: 1 << 30}}
+	return map[layout.ChunkserverID]placement.NearlyFullDisk{1: {Needed: 1 << 30}}
 }
 
 func (r *rig) Inspect(_ context.Context, copysets []layout.CopysetID, inv snapshots.Inventory) map[layout.CopysetID]error {

@@ -402,7 +402,7 @@ func (t *Trash) oldest() []*VolumeRecord {
 	})
 }
 
-// Run purges expired volumes, and the oldest ones when space is short. It returns when ctx is done or the store has
+// Run purges expired volumes, and the oldest ones when a host's write waits for space. It returns when ctx is done or the store has
 // failed permanently.
 func (t *Trash) Run(ctx context.Context) error {
 	return metastore.Loop{

@@ -3,6 +3,7 @@ package catalog
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -83,8 +84,14 @@ func (t *Trash) due(holdings []placement.Holding, complete bool) (out []*VolumeR
 		}
 	}
 	next := &purgeOutlook{purging: len(t.leaving) > 0 || len(out) > 0, exhausted: map[layout.ChunkserverID]bool{}}
-	for disk, d := range nearlyFull {
-		next.exhausted[disk] = complete && over[disk] == d.Over
+	everything := placement.DiskBytes{}
+	for disk := range nearlyFull {
+		next.exhausted[disk] = complete && !t.leaving.Frees(disk, now)
+		everything[disk] = math.MaxUint64
+	}
+	_, possible := placement.DueForPurge(all, everything, holdings)
+	for _, h := range possible {
+		maps.DeleteFunc(next.exhausted, func(disk layout.ChunkserverID, _ bool) bool { return h.On[disk] > 0 })
 	}
 	t.outlook.Store(next)
 	return out

@@ -38,7 +38,7 @@ var spaceRows = [rowCount]struct{ kind, title, remedy string }{
 	rowOwed:      {"reserved-volumes", "Reserved, unwritten", "Make volumes thin (ashlar volume set NAME --reserve=false)."},
 	rowSnapshots: {"snapshots", "Snapshots", "Delete snapshots, or keep fewer with their schedule."},
 	rowBases:     {"deleted-bases", "Deleted bases", "Flatten or delete the volumes that inherit from these deleted snapshots."},
-	rowTrash:     {"trash", "Trash", "Purge it. That is automatic when a disk is 95 % full."},
+	rowTrash:     {"trash", "Trash", "Purge it. That is automatic only when a host's write would fail otherwise."},
 	rowFreeing:   {"freeing", "Being freed", "Deleted and overwritten data is freed automatically."},
 	rowMoving:    {"moving", "Moving replicas", "Freed automatically when the moves finish (ashlar cluster tasks)."},
 	rowLogs:      {"logs", "Raft logs", "Their size follows log-bytes on the chunkservers."},

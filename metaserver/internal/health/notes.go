@@ -73,8 +73,9 @@ func (p *cluster) trashNotes(out *metav1.ClusterStatusReply, cat *catalog.Catalo
 	for _, v := range p.Catalog.Trash {
 		left = max(left, cat.Trash.Left(v))
 	}
-	addNotes(out, action.Format("Deleted volumes hold %s per replica. The space is freed within %s, or when a disk needs it (%s).",
-		format.EstimatedSize(out.GetDeletedBytes()), hours(left), action.VolumeListDeleted))
+	addNotes(out, action.Format("Deleted volumes hold %s per replica. The space is freed within %s, or when a host's write needs it. "+
+		"To free it now for a rebuild or a job, list them (%s), and purge some (%s).",
+		format.EstimatedSize(out.GetDeletedBytes()), hours(left), action.VolumeListDeleted, action.VolumePurgeAnyName.If(action.Checked)))
 }
 
 // standbyNotes adds a note if there is only one metaserver.

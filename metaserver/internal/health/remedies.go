@@ -39,6 +39,10 @@ func (p *cluster) remedy(vs []placement.Violation) action.Remedy {
 		return p.zoneRemedy(v)
 	case placement.NoSpace:
 		text := action.Format("%s, or free space (%s): %s.", p.addDisk(v), action.Space.If(action.Otherwise), clusterview.Obstacle(v))
+		if len(p.Catalog.Trash) > 0 {
+			text = action.Format("%s The trash is not purged for that: list its volumes (%s), and purge some (%s).",
+				text, action.VolumeListDeleted.If(action.Otherwise), action.VolumePurgeAnyName.If(action.Checked))
+		}
 		if down && !s.Draining {
 			return action.Remedy{
 				action.Format("%s.", p.restart(s.ID)),

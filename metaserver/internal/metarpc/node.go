@@ -97,6 +97,9 @@ func (n *nodeServer) ChunkserverHeartbeat(ctx context.Context, r *metav1.Chunkse
 			Run: r.GetRun(), Origin: r.GetLogOrigin(), Position: r.GetLogPosition(), Generation: r.GetGeneration(), From: remoteAddress(ctx),
 		},
 	}
+	for _, id := range r.GetAwaitingPurge() {
+		b.AwaitingPurge = append(b.AwaitingPurge, layout.ChunkserverID(id))
+	}
 	b.Copysets = make([]topology.CopysetReport, 0, len(r.GetCopysets()))
 	for _, c := range r.GetCopysets() {
 		rep, err := clusterview.Report(c)

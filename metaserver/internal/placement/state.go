@@ -290,14 +290,6 @@ const (
 	WarnShare = 85
 )
 
-// NearlyFullDisk is a disk whose usage is above JobShare.
-type NearlyFullDisk struct {
-	// Over is the number of bytes above that share.
-	Over uint64
-	// At is the time of the measurement.
-	At time.Time
-}
-
 // Excess returns the bytes that a disk holds beyond JobShare of its capacity, or 0 if the capacity is unknown.
 func Excess(held, capacity uint64) uint64 {
 	if capacity == 0 {

@@ -13,9 +13,24 @@ const trashMax = 10_000
 const (
 	// purgingMax is how long space that copysets have not freed yet is still expected to become free.
 	purgingMax = 30 * time.Second
-	// purgingGrace is how far a replica may lag behind its copyset in freeing space.
-	purgingGrace = time.Second
+	// purgingGrace is how long after a copyset has freed space writes may still be reported as waiting for it.
+	purgingGrace = 3 * time.Second
 )
+
+const (
+	// PurgeShare is the percentage of a full disk that a purge frees at least. Less would soon delay the hosts again.
+	PurgeShare = 1
+	// purgeGrowthMax bounds the factor by which a purge grows for hosts that have just used up earlier ones.
+	purgeGrowthMax = 5
+)
+
+// NearlyFullDisk is a disk on which hosts may soon need the space of the trash.
+type NearlyFullDisk struct {
+	// Needed is the number of bytes to free, or 0 unless a host's write would fail otherwise.
+	Needed uint64
+	// At is when that write was last reported.
+	At time.Time
+}
 
 // DiskBytes is a number of bytes per disk, either used or needed.
 type DiskBytes map[layout.ChunkserverID]uint64
@@ -136,12 +151,12 @@ func addExcess(due map[layout.VolumeID]bool, all []TrashedVolume, weight func(Tr
 	}
 }
 
-// Purging holds recently purged volumes, whose space may still show up in disk usage.
+// Purging holds recently purged volumes, whose space may not be free yet.
 type Purging map[layout.VolumeID]*purgingVolume
 
 type purgingVolume struct {
 	on DiskBytes
-	// until is when the space should be free. Disk usage measured before then may still include it.
+	// until is when the space should be free. Writes that were reported before then may have got it since.
 	until time.Time
 	acked bool
 }
@@ -158,11 +173,11 @@ func (l Purging) Add(id layout.VolumeID, on DiskBytes, now time.Time) {
 
 // Needed returns the space that disks need to free beyond what is about to become free. acked reports whether all
 // copysets of a volume have been notified of its deletion.
+//
+// A disk that has already used up what it gained recently needs that much more. With small gains, one write could lose
+// each of them to the others until it fails.
 func (l Purging) Needed(nearlyFull map[layout.ChunkserverID]NearlyFullDisk, now time.Time, acked func(layout.VolumeID) bool) DiskBytes {
-	over := DiskBytes{}
-	for disk, c := range nearlyFull {
-		over[disk] = c.Over
-	}
+	coming, used := DiskBytes{}, DiskBytes{}
 	for id, v := range l {
 		if !v.acked && acked(id) {
 			v.acked = true
@@ -170,14 +185,32 @@ func (l Purging) Needed(nearlyFull map[layout.ChunkserverID]NearlyFullDisk, now 
 				v.until = rest
 			}
 		}
-		for disk, bytes := range v.on {
-			if nearlyFull[disk].At.Before(v.until) {
-				over.less(disk, bytes)
-			}
-		}
 		if now.Sub(v.until) > purgingMax {
 			delete(l, id)
+			continue
+		}
+		for disk, bytes := range v.on {
+			if nearlyFull[disk].At.Before(v.until) {
+				coming[disk] += bytes
+			} else if v.acked {
+				used[disk] += bytes
+			}
 		}
 	}
+	over := DiskBytes{}
+	for disk, d := range nearlyFull {
+		over[disk] = min(d.Needed+used[disk], d.Needed*purgeGrowthMax)
+		over.less(disk, coming[disk])
+	}
 	return over
+}
+
+// Frees reports whether a disk is about to gain space, or has just gained some.
+func (l Purging) Frees(disk layout.ChunkserverID, now time.Time) bool {
+	for _, v := range l {
+		if v.on[disk] > 0 && now.Sub(v.until) < purgingGrace {
+			return true
+		}
+	}
+	return false
 }

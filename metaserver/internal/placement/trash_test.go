@@ -69,7 +69,7 @@ func TestLeaving(t *testing.T) {
 	l.Add(7, DiskBytes{1: 30, 2: 5}, now)
 	needs := func(what string, at time.Time, want DiskBytes) {
 		t.Helper()
-		crowds := map[layout.ChunkserverID]NearlyFullDisk{1: {Over: 30, At: at}, 2: {Over: 10, At: at}}
+		crowds := map[layout.ChunkserverID]NearlyFullDisk{1: {Needed: 30, At: at}, 2: {Needed: 10, At: at}}
 		if got := l.Needed(crowds, now, func(layout.VolumeID) bool { return told }); !maps.Equal(got, want) {
 			t.Errorf("%s: disks need %v, want %v", what, got, want)
 		}
@@ -82,7 +82,7 @@ func TestLeaving(t *testing.T) {
 	seen := now
 	now = now.Add(purgingMax / 4)
 	needs("the disks were not looked at since", seen, DiskBytes{2: 5})
-	needs("the disks were looked at", now, DiskBytes{1: 30, 2: 10})
+	needs("the hosts have used it up", now, DiskBytes{1: 60, 2: 15})
 	now = now.Add(2 * purgingMax)
 	needs("later", now, DiskBytes{1: 30, 2: 10})
 	if len(l) != 0 {
@@ -93,4 +93,11 @@ func TestLeaving(t *testing.T) {
 	l.Add(8, DiskBytes{1: 30}, now)
 	now = now.Add(purgingMax)
 	needs("a copyset can not be told", now, DiskBytes{1: 30, 2: 10})
+
+	told = true
+	l.Add(9, DiskBytes{2: 1000, 3: 1000}, now)
+	clear(l[8].on)
+	needs("a large volume goes", now, DiskBytes{1: 30})
+	now = now.Add(purgingGrace)
+	needs("even that was used up", now, DiskBytes{1: 30, 2: 10 * purgeGrowthMax})
 }

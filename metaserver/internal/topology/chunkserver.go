@@ -97,6 +97,8 @@ type server struct {
 	stopped uint64
 	conduct conduct
 	reserve diskReserve
+	// awaited is the last time that a leader has reported the disk in Heartbeat.AwaitingPurge.
+	awaited time.Time
 	// removable is when the chunkserver was first found ready to be deleted, or zero.
 	removable time.Time
 	// missing records since when the chunkserver has not reported each copyset that it should have.
@@ -420,6 +422,8 @@ type Heartbeat struct {
 	Revision int64
 	Copysets []CopysetReport
 	Lost     LostReport
+	// AwaitingPurge are the disks for which hosts' writes are waiting, and would fail without a purge.
+	AwaitingPurge []layout.ChunkserverID
 	// Stopping marks the last heartbeat of a process that is shutting down cleanly.
 	Stopping bool
 	// Leaving marks those before it, while the process still serves.
@@ -600,6 +604,11 @@ func (ss *Chunkservers) take(s *server, b *Heartbeat) bool {
 	if b.DiskError != s.diskError {
 		s.diskError = b.DiskError[:min(len(b.DiskError), errorMax)]
 		ss.t.planner.hurryLocked()
+	}
+	for _, id := range b.AwaitingPurge {
+		if full := ss.mu.servers[id]; full != nil {
+			full.awaited = now
+		}
 	}
 	s.skew.add(b.Time, now)
 	reported := make(map[layout.CopysetID]struct{}, len(b.Copysets))

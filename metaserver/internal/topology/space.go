@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -171,18 +172,26 @@ func (t *Topology) FullDisk(in []layout.CopysetID) layout.ChunkserverID {
 	return 0
 }
 
-// NearlyFull returns the disks that hold more than placement.JobShare of their capacity. Early in a term it returns
-// none, because not all leaders have reported the usage of volumes yet.
+// awaitedLife is how long a report of writes that wait for a disk counts. It covers the time between two heartbeats.
+const awaitedLife = 2 * time.Second
+
+// NearlyFull returns the disks that hold more than placement.JobShare of their capacity, or for which writes are waiting. Early in
+// a term it returns none, because not all leaders have reported the usage of volumes yet.
 func (t *Topology) NearlyFull() map[layout.ChunkserverID]placement.NearlyFullDisk {
 	t.w.RLock()
 	defer t.w.RUnlock()
-	if t.o.Now().Sub(t.began) <= 2*t.o.DownAfter {
+	now := t.o.Now()
+	if now.Sub(t.began) <= t.o.DownAfter {
 		return nil
 	}
 	out := map[layout.ChunkserverID]placement.NearlyFullDisk{}
-	for id, s := range t.Chunkservers.mu.servers {
-		if over := s.over(); over > 0 {
-			out[id] = placement.NearlyFullDisk{Over: over, At: s.beat.Add(-s.disk.UsageAge)}
+	for id, s := range t.Chunkservers.withOwed() {
+		switch {
+		case s.up && s.diskError == "" && now.Sub(s.awaited) < awaitedLife:
+			data := s.space.Content + s.space.Versions + s.space.Incoming // it may reach into the margin
+			out[id] = placement.NearlyFullDisk{Needed: data - min(data, s.capacity) + s.capacity/100*placement.PurgeShare, At: s.awaited}
+		case s.over() > 0:
+			out[id] = placement.NearlyFullDisk{}
 		}
 	}
 	return out

@@ -360,7 +360,7 @@ func must[T any](v T, err error) func(*testing.T) T {
 	}
 }
 
-// TestSilentDiskIsNotFull: the last report of a disk that is down purges no volume from the trash.
+// TestSilentDiskIsNotFull: only a recent report of a waiting write purges volumes from the trash, and only if the disk is up.
 func TestSilentDiskIsNotFull(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
@@ -368,19 +368,33 @@ func TestSilentDiskIsNotFull(t *testing.T) {
 		b := l.beat(3)
 		b.Used = b.Capacity
 		must(l.Chunkservers.Heartbeat(t.Context(), b))(t)
-		if full := l.NearlyFull(); len(full) != 1 {
-			t.Fatalf("after the report: %v", full)
+		if d, listed := l.NearlyFull()[3]; !listed || d.Needed != 0 {
+			t.Fatalf("a full disk without a write: %v", l.NearlyFull())
+		}
+		await := func() {
+			leader := l.beat(1)
+			leader.AwaitingPurge = []layout.ChunkserverID{3, 99}
+			must(l.Chunkservers.Heartbeat(t.Context(), leader))(t)
+		}
+		await()
+		if full := l.NearlyFull(); len(full) != 1 || full[3].Needed != b.Capacity/100 {
+			t.Fatalf("after the report of a write: %v", full)
+		}
+		l.step(3 * time.Second)
+		if full := l.NearlyFull(); full[3].Needed != 0 {
+			t.Errorf("after the last report: %v", full)
 		}
 
 		l.silent[3] = true
 		l.step(10 * time.Second)
+		await()
 		if full := l.NearlyFull(); len(full) != 0 {
 			t.Errorf("after down-after: %v", full)
 		}
 	})
 }
 
-// TestFailedDiskIsNotFull: a failed disk is no reason to purge the trash, to refuse a snapshot or to give up a move.
+// TestFailedDiskIsNotFull: a failed disk is no reason to purge the trash, or to give up a move.
 func TestFailedDiskIsNotFull(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		l := newTimeline(t)
@@ -388,6 +402,7 @@ func TestFailedDiskIsNotFull(t *testing.T) {
 		b := l.beat(3)
 		b.Used = b.Capacity
 		b.DiskError = "input/output error"
+		b.AwaitingPurge = []layout.ChunkserverID{3}
 		must(l.Chunkservers.Heartbeat(t.Context(), b))(t)
 		if full, disk := l.NearlyFull(), l.FullDisk(l.CopysetIDs()); len(full) != 0 || disk != 0 {
 			t.Errorf("nearly full are %v and %d", full, disk)
