@@ -121,6 +121,11 @@ type Message struct {
 	// purge_possible, in a liveness signal whose space is not 0, means that the metaserver may free space by purging deleted
 	// volumes. The receiver then delays hosts' writes instead of rejecting them. The previous release neither sends nor uses it.
 	PurgePossible bool `protobuf:"varint,13,opt,name=purge_possible,json=purgePossible,proto3" json:"purge_possible,omitempty"`
+	// bulk_space, in a liveness signal, is 0 if jobs have no limit of their own. Otherwise they may add bulk_growth bytes of new
+	// blocks until the next signal, and it says what happens to further ones: 1 if they should wait, and 2 if they are rejected.
+	// The previous release neither sends nor uses these fields.
+	BulkSpace     uint32 `protobuf:"varint,14,opt,name=bulk_space,json=bulkSpace,proto3" json:"bulk_space,omitempty"`
+	BulkGrowth    int64  `protobuf:"varint,15,opt,name=bulk_growth,json=bulkGrowth,proto3" json:"bulk_growth,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -244,6 +249,20 @@ func (x *Message) GetPurgePossible() bool {
 		return x.PurgePossible
 	}
 	return false
+}
+
+func (x *Message) GetBulkSpace() uint32 {
+	if x != nil {
+		return x.BulkSpace
+	}
+	return 0
+}
+
+func (x *Message) GetBulkGrowth() int64 {
+	if x != nil {
+		return x.BulkGrowth
+	}
+	return 0
 }
 
 // ImagePart is the first batch on the stream of a raft snapshot.
@@ -857,7 +876,7 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\x16api/raft/v1/raft.proto\x12\x0eashlar.raft.v1\"h\n" +
 	"\x05Batch\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x123\n" +
-	"\bmessages\x18\x05 \x03(\v2\x17.ashlar.raft.v1.MessageR\bmessagesJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\xac\x03\n" +
+	"\bmessages\x18\x05 \x03(\v2\x17.ashlar.raft.v1.MessageR\bmessagesJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\xec\x03\n" +
 	"\aMessage\x12\x18\n" +
 	"\acopyset\x18\x01 \x01(\x04R\acopyset\x12\x12\n" +
 	"\x04raft\x18\x02 \x01(\fR\x04raft\x12\x14\n" +
@@ -874,7 +893,11 @@ const file_api_raft_v1_raft_proto_rawDesc = "" +
 	"\x14margin_volume_growth\x18\v \x01(\x03R\x12marginVolumeGrowth\x12\x1f\n" +
 	"\vneeded_from\x18\f \x01(\x04R\n" +
 	"neededFrom\x12%\n" +
-	"\x0epurge_possible\x18\r \x01(\bR\rpurgePossible\"\xa8\x02\n" +
+	"\x0epurge_possible\x18\r \x01(\bR\rpurgePossible\x12\x1d\n" +
+	"\n" +
+	"bulk_space\x18\x0e \x01(\rR\tbulkSpace\x12\x1f\n" +
+	"\vbulk_growth\x18\x0f \x01(\x03R\n" +
+	"bulkGrowth\"\xa8\x02\n" +
 	"\tImagePart\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\fR\acluster\x12\x18\n" +

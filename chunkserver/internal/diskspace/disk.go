@@ -73,6 +73,7 @@ type Disk struct {
 	// last Poll.
 	missedEnd atomic.Int64
 	missed    atomic.Bool
+	bulk      bulkSpace
 
 	// Owned by Poll.
 	growth, overwrites limit
@@ -136,9 +137,10 @@ func (d *Disk) Stalled(now time.Duration) bool {
 // Report returns the report for one of so many chunkservers that may write to this disk.
 func (d *Disk) Report(leaders int) Report {
 	r := Report{Verdict: d.Verdict(), Margin: d.marginReport(int64(leaders))}
+	r.Bulk = d.bulk.report(d.spent.Load(), int64(leaders))
 	r.PurgePossible = r.Verdict != Open && d.purge.Load()
 	share := d.Left() / int64(leaders) / sharesInFlight
-	if r.Verdict == Open && (share < plenty || r.Margin.used()) {
+	if r.Verdict == Open && (share < plenty || r.Margin.used() || r.Bulk.Verdict != Open) {
 		r.Share = max(share, 1)
 	}
 	return r
@@ -203,6 +205,7 @@ func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sa
 	allowance := max(0, min(room+u.PendingFree-u.Queued, margin)-margin/growthFloor)
 	d.allowance.Store(allowance)
 	d.allowanceEnd.Store(spent + allowance)
+	d.bulk.poll(now, &u, spent, margin)
 	gap := now - time.Duration(d.polled.Swap(int64(now)))
 	if !u.Overdrawn {
 		d.overdraft.Store(0)

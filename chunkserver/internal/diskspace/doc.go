@@ -15,6 +15,8 @@
 // For growth, the space that the disk owes (Sample.Owed) counts as data. A write to a reserved volume lowers that by as
 // much as it takes, and so is admitted like an overwrite.
 //
+// The growth of jobs stops 5 % of the capacity before that of hosts (bulk.go).
+//
 // Disk tracks this chunkserver's disk, and divides its free space among the chunkservers that may lead its copysets
 // (Report). Shares holds the reports that a leader has received. A write is accepted only if the disks of all voters
 // that report have space for it. Invariants:

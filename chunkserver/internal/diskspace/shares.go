@@ -19,6 +19,8 @@ type Report struct {
 	Share int64
 	// Margin is set on a nearly full disk. Verdict and Share then apply only to growth.
 	Margin Margin
+	// Bulk further limits jobs.
+	Bulk BulkShare
 	// PurgePossible is set if Verdict is not Open, and the metaserver may free space by purging deleted volumes.
 	PurgePossible bool
 }
@@ -46,7 +48,7 @@ const (
 	Ordinary Kind = iota
 	// Lock is a compare and write.
 	Lock
-	// Bulk is a write of an import, a restore or a flatten. It has no allowance.
+	// Bulk is a write of an import, a restore, a move or a flatten. Its growth stops before that of hosts (bulk.go).
 	Bulk
 )
 
@@ -102,6 +104,7 @@ func (x *share) verdict(w *Write) Verdict {
 	case v == Open && x.Share <= 0:
 		v = Low
 	}
+	v = max(v, x.Bulk.verdict(w))
 	if x.Margin.Overwrites > 0 || w.Kind == Lock && x.Margin.Locks > 0 {
 		return v
 	}
@@ -110,6 +113,9 @@ func (x *share) verdict(w *Write) Verdict {
 
 // take deducts an accepted write.
 func (x *share) take(w *Write) {
+	if w.Kind == Bulk {
+		x.Bulk.Growth -= w.Growth
+	}
 	if !x.Margin.used() {
 		x.Share -= w.Bytes
 		return
@@ -201,7 +207,7 @@ func (s *Shares) Take(now time.Duration, m *copyset.Members, w *Write) (v Verdic
 			if x == nil || slices.Contains(limits, x) || passesOver && x.exhausted() {
 				continue
 			}
-			if x.Margin.used() && !w.Exact {
+			if !w.Exact && (x.Margin.used() || x.Bulk.verdict(w) != Open) {
 				return Low, false
 			}
 			own := x.verdict(w)

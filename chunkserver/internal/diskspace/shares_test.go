@@ -53,7 +53,7 @@ func TestShares(t *testing.T) {
 func TestReport(t *testing.T) {
 	var d Disk
 	poll := func(free, queued int64) {
-		d.Poll(time.Second, func() Sample { return Sample{Usage: blockstore.Usage{Free: free, Reserve: 100}, Queued: queued} }, 50)
+		d.Poll(time.Second, func() Sample { return Sample{Usage: blockstore.Usage{Free: free, Reserve: 100}, Queued: queued, Unapplied: queued} }, 50)
 	}
 	check := func(want Report) {
 		t.Helper()
@@ -64,11 +64,11 @@ func TestReport(t *testing.T) {
 	poll(1<<40, 0)
 	check(Report{})
 	poll(1050, 100)
-	check(Report{Share: 100})
+	check(Report{Share: 100, Bulk: BulkShare{Verdict: Low, Growth: 100}})
 	d.Spend(798)
-	check(Report{Share: 1, Margin: Margin{Verdict: Low, Overwrites: 5, Locks: 12, VolumeGrowth: 6}})
+	check(Report{Share: 1, Margin: Margin{Verdict: Low, Overwrites: 5, Locks: 12, VolumeGrowth: 6}, Bulk: BulkShare{Verdict: Low, Growth: 1}})
 	d.Spend(3)
-	check(Report{Verdict: Low, Margin: Margin{Verdict: Low, Overwrites: 5, Locks: 11, VolumeGrowth: 6}})
+	check(Report{Verdict: Low, Margin: Margin{Verdict: Low, Overwrites: 5, Locks: 11, VolumeGrowth: 6}, Bulk: BulkShare{Verdict: Low}})
 	if d.Stalled(pollAgeMax) || !d.Stalled(2*time.Second+pollAgeMax) {
 		t.Error("a disk must count as stalled once its last poll is old")
 	}

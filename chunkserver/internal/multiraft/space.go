@@ -52,7 +52,7 @@ func (h *Host) pollSpace() (_ blockstore.Usage, reclaim, soon bool) {
 	if !s.Trash {
 		h.cfg.Store.SaveFreed()
 	}
-	return s.Usage, reclaim, low || retaining || surplus || s.Trash // the next poll finds more deleted blocks
+	return s.Usage, reclaim, low || retaining || surplus || h.space.DelaysBulk() || s.Trash // the next poll finds more deleted blocks
 }
 
 func (h *Host) sampleSpace() diskspace.Sample {

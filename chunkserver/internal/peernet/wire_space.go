@@ -17,6 +17,8 @@ const (
 	messageMarginGrowth       = 10
 	messageMarginVolumeGrowth = 11
 	messagePurgePossible      = 13
+	messageBulkSpace          = 14
+	messageBulkGrowth         = 15
 )
 
 // sizeReport returns the length of a report's fields.
@@ -32,6 +34,8 @@ func appendReport(b []byte, r *diskspace.Report) []byte {
 	b = protofield.AppendVarint(b, messageMarginOverwrites, uint64(r.Margin.Overwrites))
 	b = protofield.AppendVarint(b, messageMarginLocks, uint64(r.Margin.Locks))
 	b = protofield.AppendVarint(b, messageMarginGrowth, uint64(r.Margin.Growth))
+	b = protofield.AppendVarint(b, messageBulkSpace, uint64(r.Bulk.Verdict))
+	b = protofield.AppendVarint(b, messageBulkGrowth, uint64(r.Bulk.Growth))
 	if r.PurgePossible {
 		b = protofield.AppendVarint(b, messagePurgePossible, 1)
 	}
@@ -59,5 +63,9 @@ func parseReport(f *protofield.Field, r *diskspace.Report) {
 		r.Margin.VolumeGrowth = bytes
 	case f.Is(messagePurgePossible, protowire.VarintType):
 		r.PurgePossible = f.Number != 0
+	case f.Is(messageBulkSpace, protowire.VarintType):
+		r.Bulk.Verdict = verdict
+	case f.Is(messageBulkGrowth, protowire.VarintType):
+		r.Bulk.Growth = bytes
 	}
 }

@@ -100,6 +100,7 @@ func TestBatchEncoding(t *testing.T) {
 	margin := diskspace.Margin{Verdict: diskspace.Low, Overwrites: 1 << 20, Locks: 2 << 20, Growth: 3 << 10, VolumeGrowth: 4 << 10}
 	for _, space := range []diskspace.Report{
 		{}, {Verdict: diskspace.Low}, {Verdict: diskspace.Full}, {Share: 1 << 30}, {Verdict: diskspace.Full, Margin: margin, PurgePossible: true},
+		{Share: 1 << 40, Bulk: diskspace.BulkShare{Verdict: diskspace.Low, Growth: 5 << 20}},
 	} {
 		msgs = append(msgs, multiraft.Message{Quiet: 7, Space: space}) // a beat
 	}
@@ -148,6 +149,9 @@ func check(t *testing.T, b []byte, want multiraft.Message) {
 	margin := diskspace.Margin{
 		Verdict: diskspace.Verdict(m.GetMarginSpace()), Overwrites: m.GetMarginOverwrites(), Locks: m.GetMarginLocks(),
 		Growth: m.GetMarginGrowth(), VolumeGrowth: m.GetMarginVolumeGrowth(),
+	}
+	if bulk := (diskspace.BulkShare{Verdict: diskspace.Verdict(m.GetBulkSpace()), Growth: m.GetBulkGrowth()}); bulk != want.Space.Bulk {
+		t.Fatalf("got %+v, want %+v", bulk, want.Space.Bulk)
 	}
 	if margin != want.Space.Margin || m.GetPurgePossible() != want.Space.PurgePossible {
 		t.Fatalf("got %+v, want %+v", margin, want.Space.Margin)
