@@ -233,7 +233,7 @@ func TestFullDiskEmptiesTrash(t *testing.T) {
 			t.Errorf("the notes are %s", notes)
 		}
 		c.CreateVolume("rest", 1<<30)
-		c.write("rest", int(c.status().GetCapacity()-c.status().GetUsed())-256<<10)
+		c.write("rest", int(c.status().GetCapacity())-kept-4*each-256<<10)
 		time.Sleep(time.Minute)
 		if got := namesListed(t, c.Admin, &metav1.ListVolumesRequest{Deleted: true}); got != "empty a b c d" {
 			t.Errorf("without a write, the trash has %s", got)
