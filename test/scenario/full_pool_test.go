@@ -73,3 +73,32 @@ func TestFullPoolRecovers(t *testing.T) {
 		filled(t, db, 0, 8, 2000)
 	})
 }
+
+// TestScheduleRotatesOnFullDisks: a busy period takes the disks to 92 %. The next one fits only if the oldest snapshot expires.
+func TestScheduleRotatesOnFullDisks(t *testing.T) {
+	long(t)
+	scenario(t, func(t *testing.T) {
+		r := smallRack(t, 64, 64, 64)
+		db := r.volume("db", "32MiB")
+		fill(t, db, 0, 32, 0)
+		r.run("volume snapshot schedule db --every 1m --keep 2")
+		newest := func() string {
+			var all []struct{ Name string }
+			r.decode("volume snapshot list db", &all)
+			if len(all) == 0 {
+				return ""
+			}
+			return all[len(all)-1].Name
+		}
+		at, last := uint32(0), ""
+		for _, size := range []uint32{6, 10, 9} {
+			r.await("the next snapshot", func() bool { return newest() != last })
+			last = newest()
+			time.Sleep(5 * time.Second)
+			if !fill(t, db, at, size, 1000) {
+				t.Fatalf("a write has failed beside:\n%s", r.run("volume snapshot list db"))
+			}
+			at += size
+		}
+	})
+}

@@ -70,11 +70,10 @@ func TestJobsAreRefused(t *testing.T) {
 		r.run("volume flatten copy --wait")
 		r.Workers[0].Start()
 		r.healthy()
-		r.awaitDocuments()
 
 		b := newRecoverySite(r.second(withWorker).withDisks(40, 40, 40))
 		b.refused("standby create --volumes db,web", "the standby writes about 32.0 MiB", "lacks")
-		b.refused("cluster recover", "the recovery writes about 32.0 MiB", "lacks")
+		says(t, b.run("cluster recover"), "the recovery writes about 32.0 MiB", "lacks")
 		b.run("standby create --volumes db --wait")
 	})
 }

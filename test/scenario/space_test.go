@@ -211,7 +211,7 @@ func fillPromised(t *testing.T, r *rack) {
 }
 
 // TestRansomware: a host overwrites a volume that has a snapshot until the disks are full. The rollback works, and
-// so do the remedies. Later the base of the rollback is freed on full disks.
+// so do the remedies. Later the base of the rollback is freed on nearly full disks.
 func TestRansomware(t *testing.T) {
 	scenario(t, func(t *testing.T) {
 		r := smallRack(t, 64, 64, 64)
@@ -248,7 +248,7 @@ func TestRansomware(t *testing.T) {
 
 		other.start()
 		r.run("volume snapshot delete db@good")
-		if !fill(t, db, 0, 19, 2000) || !fill(t, db, 20, 11, 3000) {
+		if !fill(t, db, 0, 19, 2000) || !fill(t, db, 20, 8, 3000) {
 			t.Fatal("the space of the deleted snapshot is not free")
 		}
 		r.AwaitStatus("the disks are above 85 %", time.Minute, func(s clusterStatus) bool { return !s.GetHealthy() })
@@ -257,7 +257,7 @@ func TestRansomware(t *testing.T) {
 		other.stop()
 		filled(t, db, 0, 19, 2000)
 		filled(t, db, 19, 1, 19*piecesPerMiB)
-		filled(t, db, 20, 11, 3000)
+		filled(t, db, 20, 8, 3000)
 		other.verify("healthy")
 	})
 }

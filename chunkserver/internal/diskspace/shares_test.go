@@ -53,7 +53,9 @@ func TestShares(t *testing.T) {
 func TestReport(t *testing.T) {
 	var d Disk
 	poll := func(free, queued int64) {
-		d.Poll(time.Second, func() Sample { return Sample{Usage: blockstore.Usage{Free: free, Reserve: 100}, Queued: queued, Unapplied: queued} }, 50)
+		d.Poll(time.Second, func() Sample {
+			return Sample{Usage: blockstore.Usage{Free: free, Reserve: 100}, Queued: queued, Unapplied: queued}
+		}, 50)
 	}
 	check := func(want Report) {
 		t.Helper()
