@@ -38,7 +38,9 @@ func (c cloneVolumes) Admit(id layout.VolumeID, op Operation) error {
 	return snapshotVolumes{c.cat}.Admit(id, op)
 }
 
-func (c cloneVolumes) Add(x *metastore.Tx, name string, labels map[string]string, m *layout.Map, s snapshots.CloneState) (layout.VolumeID, error) {
+func (c cloneVolumes) Add(
+	x *metastore.Tx, name string, labels map[string]string, reserve *bool, m *layout.Map, s snapshots.CloneState,
+) (layout.VolumeID, error) {
 	vs, from := c.cat.Volumes, c.cat.Volumes.get(c.cat.Snapshots.OwnerOf(m.Volume))
 	rec, err := vs.vacant(name, s.Request)
 	if rec == nil && err == nil {
@@ -46,7 +48,7 @@ func (c cloneVolumes) Add(x *metastore.Tx, name string, labels map[string]string
 			Name: name, Pool: from.Pool, Size: m.Size, ChunkSize: m.ChunkSize, StripeUnit: m.StripeUnit, StripeCount: m.StripeCount,
 			Ranges: m.Ranges, LogicalBlock: from.LogicalBlock, Request: s.Request, Clone: s, Labels: labels,
 		}
-		err = vs.add(x, rec)
+		err = vs.addReserving(x, rec, vs.reservesNew(rec.Pool, reserve))
 	}
 	if err != nil {
 		return 0, err

@@ -155,8 +155,8 @@ func (vs *Volumes) setReservedSize(ctx context.Context, id layout.VolumeID, size
 	return rec, err
 }
 
-// ReservesNew reports whether a new volume of a pool is reserved. wish is that of its request, or nil.
-func (vs *Volumes) ReservesNew(pool string, wish *bool) bool {
+// reservesNew reports whether a new volume of a pool is reserved. wish is that of its request, or nil.
+func (vs *Volumes) reservesNew(pool string, wish *bool) bool {
 	if wish != nil {
 		return *wish
 	}
@@ -219,10 +219,30 @@ func (vs *Volumes) reserveGrowth(ctx context.Context, name string, size uint64) 
 	return undo, vs.cat.confirmOrUndo(ctx, rec, undo)
 }
 
-// Discard deletes a new volume whose space could not be reserved.
-func (vs *Volumes) Discard(ctx context.Context, v *VolumeRecord) error {
-	_, err := vs.cat.Trash.Delete(ctx, DeleteRequest{Name: fmt.Sprintf("%s%x", naaPrefix, v.NAA), Now: true, WithSnapshots: true})
-	return err
+// addReserving is add, and takes step 1 if the volume is to be reserved.
+func (vs *Volumes) addReserving(x *metastore.Tx, rec *VolumeRecord, reserve bool) error {
+	if reserve {
+		rec.ReservedSize = rec.Size
+		if err := vs.cat.checkReservable(nil, rec); err != nil {
+			return err
+		}
+	}
+	return vs.add(x, rec)
+}
+
+// ConfirmNew takes steps 2 and 3 for a new volume, if it is reserved. One that does not fit is deleted.
+func (vs *Volumes) ConfirmNew(ctx context.Context, id layout.VolumeID) error {
+	vs.mu.RLock()
+	v := vs.get(id)
+	vs.mu.RUnlock()
+	if v == nil || !v.Reserved() {
+		return nil
+	}
+	return vs.cat.confirmOrUndo(ctx, v, func(ctx context.Context) error {
+		// A late retry of the call finds a volume that may be in use. The deletion is refused for one that is mapped.
+		_, err := vs.cat.Trash.Delete(ctx, DeleteRequest{Name: fmt.Sprintf("%s%x", naaPrefix, v.NAA), Now: v.Access == firstAccess})
+		return err
+	})
 }
 
 // confirmUndeleted takes steps 2 and 3 for an undeleted volume. It returns thin if its space is gone, because its data matters more.

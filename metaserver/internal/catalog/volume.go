@@ -349,7 +349,7 @@ func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord,
 			return err
 		}
 		chunks := uint32(layout.ChunksFor(int64(q.Size), q.ChunkSize, q.StripeCount))
-		reserve := vs.ReservesNew(q.Pool, q.Reserve)
+		reserve := vs.reservesNew(q.Pool, q.Reserve)
 		list, err := vs.place(q.Pool, chunks, q.ChunkSize)
 		if reserve {
 			err = explainFull(err, q.Name, q.Pool, q.Size)
@@ -365,16 +365,10 @@ func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord,
 		if q.Import {
 			rec.Clone.Work = snapshots.Work{Kind: snapshots.WorkImport, StartedUnixMs: vs.cat.o.Now().UnixMilli()}
 		}
-		if reserve {
-			rec.ReservedSize = rec.Size
-			if err := vs.cat.checkReservable(nil, rec); err != nil {
-				return err
-			}
-		}
-		return vs.add(x, rec)
+		return vs.addReserving(x, rec, reserve)
 	})
-	if err == nil && rec.Reserved() {
-		err = vs.cat.confirmOrUndo(ctx, rec, func(ctx context.Context) error { return vs.Discard(ctx, rec) })
+	if err == nil {
+		err = vs.ConfirmNew(ctx, rec.ID)
 	}
 	if err != nil {
 		return nil, err

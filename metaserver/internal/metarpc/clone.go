@@ -35,6 +35,7 @@ func (a *adminServer) changedVolume(ctx context.Context, id layout.VolumeID, nam
 func (a *adminServer) CloneVolume(ctx context.Context, r *metav1.CloneVolumeRequest) (*metav1.Volume, error) {
 	t := termOf(ctx)
 	q := &snapshots.CloneRequest{Volume: r.GetVolume(), Snapshot: r.GetSnapshot(), Name: r.GetName(), Call: requestOf(ctx), Labels: r.GetLabels()}
+	q.Reserve = r.Reserve
 	if err := catalog.CheckLabels(q.Labels); err != nil {
 		return nil, err
 	}
@@ -43,7 +44,10 @@ func (a *adminServer) CloneVolume(ctx context.Context, r *metav1.CloneVolumeRequ
 	if err != nil {
 		return nil, err
 	}
-	return a.reserveClone(ctx, clone, r.Reserve)
+	if err := t.Catalog.Volumes.ConfirmNew(ctx, layout.VolumeID(clone.GetId())); err != nil {
+		return nil, err
+	}
+	return clone, nil
 }
 
 // FlattenVolume implements metav1.AdminServer.

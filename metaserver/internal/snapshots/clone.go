@@ -30,6 +30,8 @@ type CloneRequest struct {
 	Volume, Snapshot, Name, Call string
 	// Labels are the labels of the clone.
 	Labels map[string]string
+	// Reserve says whether the clone is reserved. If it is nil, its pool decides.
+	Reserve *bool
 }
 
 // origin returns a volume, and the Origin for inheriting from one of its snapshots. The caller holds the turn or the
@@ -121,7 +123,7 @@ func (c *Clones) Clone(ctx context.Context, q *CloneRequest) (layout.VolumeID, e
 		o.Number = c.o.Snapshots.Number(x)
 		x.Quiet = true
 		work := Work{Kind: WorkClone, StartedUnixMs: c.o.Now().UnixMilli(), To: o}
-		id, err = c.o.Volumes.Add(x, q.Name, q.Labels, o.Placed(v.Map), CloneState{Request: q.Call, Work: work})
+		id, err = c.o.Volumes.Add(x, q.Name, q.Labels, q.Reserve, o.Placed(v.Map), CloneState{Request: q.Call, Work: work})
 		return err
 	})
 	if err != nil {

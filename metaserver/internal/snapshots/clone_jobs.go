@@ -76,7 +76,7 @@ type CloneVolumes interface {
 	Admit(id layout.VolumeID, op Operation) error
 	// Add adds a volume with the geometry and placement of m, which belongs to a snapshot. If an earlier attempt of
 	// s.Request created the volume, it returns that one.
-	Add(x *metastore.Tx, name string, labels map[string]string, m *layout.Map, s CloneState) (layout.VolumeID, error)
+	Add(x *metastore.Tx, name string, labels map[string]string, reserve *bool, m *layout.Map, s CloneState) (layout.VolumeID, error)
 	Put(x *metastore.Tx, id layout.VolumeID, c CloneChange)
 	// Fenced waits briefly, and reports whether all copysets have acknowledged the access generation. The caller holds
 	// neither the turn nor the lock.

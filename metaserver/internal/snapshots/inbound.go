@@ -160,7 +160,9 @@ func (c *Clones) AddClone(x *metastore.Tx, r *Record, name, call string) (layout
 	v := c.o.Volumes.Get(r.Volume)
 	o := OriginOf(v.Name, r)
 	o.Number = c.o.Snapshots.Number(x)
-	return c.o.Volumes.Add(x, name, nil, o.Placed(v.Map), CloneState{Request: call, Work: Work{Kind: WorkClone, StartedUnixMs: c.o.Now().UnixMilli(), To: o}})
+	return c.o.Volumes.Add(x, name, nil, new(false), o.Placed(v.Map), CloneState{
+		Request: call, Work: Work{Kind: WorkClone, StartedUnixMs: c.o.Now().UnixMilli(), To: o},
+	})
 }
 
 // AwaitClone waits until hosts can use a clone that AddClone has added.

@@ -47,7 +47,7 @@ storageClass:
   # ext4 or xfs.
   fsType: ext4
   mountOptions: []
-  # pool, blockSize, trash, iops, bandwidth, burst, weight.
+  # pool, blockSize, trash, reserve, iops, bandwidth, burst, weight.
   parameters: {}
 
 snapshots:

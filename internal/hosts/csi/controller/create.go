@@ -94,11 +94,6 @@ func (c *creation) run(ctx context.Context) (*metav1.Volume, error) {
 	if err := c.checkCompatible(v); err != nil {
 		return nil, err
 	}
-	if unfinished(v) && c.reserve != nil && *c.reserve && !v.GetReserved() { // an earlier attempt has ended after its clone
-		if v, err = c.admin.ReserveVolume(ctx, &metav1.ReserveVolumeRequest{Name: byNAA(volumeID(v)), Reserve: true}); err != nil {
-			return nil, transient(err)
-		}
-	}
 	if unfinished(v) {
 		return c.finish(ctx, v)
 	}

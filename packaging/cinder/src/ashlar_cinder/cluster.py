@@ -181,7 +181,6 @@ class Cluster:
             snapshot=snapshot,
             reserve=reserve,
         )
-        self.reserve(volume, reserve)  # an earlier attempt may have ended before that
         return self._finish(volume)
 
     def reserve(self, volume: Message, reserve: bool | None) -> None:
