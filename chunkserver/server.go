@@ -281,7 +281,8 @@ func (s *Server) open(p *parts, lis net.Listener) (err error) {
 	p.disk = newDisk(s.log, p.watch, s.withFileSystem(p.usage), mcfg.SpaceMargin, func(ctx context.Context, all bool, stall time.Duration) {
 		yield(ctx, p.host, all, stall)
 	})
-	p.disk.full, p.disk.owed, p.disk.stalled = p.host.Full, p.host.Owed, p.reportStall
+	p.disk.full, p.disk.stalled = p.host.Full, p.reportStall
+	p.disk.owed = func() int64 { return max(p.host.Owed()-p.reserved.Absent(), 0) } // the metaserver adds it to the usage
 	p.net.Bind(p.host)
 	p.rpc = chunkrpc.New(p.host, s.cfg.Readers, s.readQueue(p.store))
 	p.rpc.Observe(p.pace)

@@ -1,10 +1,13 @@
 package scenario
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"testing"
 	"time"
 
+	"github.com/ashlar-storage/ashlar/internal/testsupport/simnet"
 	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 )
 
@@ -157,40 +160,157 @@ func TestReservedWithoutMetaservers(t *testing.T) {
 	})
 }
 
-// TestReservedBesideDiskThatMissedWrites: the smallest disk catches up on thin data for which it had no room. The reserved volume
-// can still be written, and the disk recovers once that data is deleted.
-func TestReservedBesideDiskThatMissedWrites(t *testing.T) {
-	long(t)
-	for _, settings := range []string{"", "two-replicas"} {
-		t.Run(settings, func(t *testing.T) {
-			scenario(t, func(t *testing.T) {
-				const size = 16 // MiB
-				r := newRack(t, settings, noDisks)
-				capacities := []int64{64, 64, 40}
-				if settings != "" {
-					capacities = capacities[1:]
-				}
-				var small *testcluster.Chunkserver
-				for i, capacity := range capacities {
-					small = r.addDisk(fmt.Sprint("zone-", i+1), withCapacity(capacity))
-				}
-				r.healthy()
-				db := r.reservedVolume("db", size)
-				bulk := &filler{t: t, client: r.volume("bulk", "1GiB"+smallChunks)}
-				small.Kill()
-				bulk.insist(24, 2*time.Minute)
-				restart(small)
-				time.Sleep(time.Minute)
+// unevenRack starts a pool of two or three replicas, of which the returned disk is the smallest.
+func unevenRack(t *testing.T, replicas int) (r *rack, small *testcluster.Chunkserver) {
+	settings := map[int]string{2: "two-replicas"}[replicas]
+	r = newRack(t, settings, noDisks)
+	for i, capacity := range []int64{64, 64, 40}[3-replicas:] {
+		small = r.addDisk(fmt.Sprint("zone-", i+1), withCapacity(capacity))
+	}
+	r.healthy()
+	return r, small
+}
 
-				db.mustWrite(size)
-				filled(t, db.client, 0, size, 0)
-				bulk.unmap(24)
-				r.healthy()
-				filled(t, db.client, 0, size, 0)
-				r.compareAllReplicas()
+// withTwoAndThreeReplicas runs a scenario on each kind of unevenRack.
+func withTwoAndThreeReplicas(t *testing.T, f func(t *testing.T, r *rack, small *testcluster.Chunkserver)) {
+	long(t)
+	for _, replicas := range []int{2, 3} {
+		t.Run(fmt.Sprint(replicas), func(t *testing.T) {
+			scenario(t, func(t *testing.T) {
+				r, small := unevenRack(t, replicas)
+				f(t, r, small)
 			})
 		})
 	}
+}
+
+// TestReservedAfterRebootAndLoss: while the smallest disk is down, thin volumes get its room, and no more. So it can stand in for
+// a machine that is lost later.
+func TestReservedAfterRebootAndLoss(t *testing.T) {
+	withTwoAndThreeReplicas(t, func(t *testing.T, r *rack, small *testcluster.Chunkserver) {
+		const size = 16 // MiB
+		db := r.reservedVolume("db", size)
+		bulk := &filler{t: t, client: r.volume("bulk", "1GiB"+smallChunks)}
+		time.Sleep(10 * time.Second)
+		small.Kill()
+		time.Sleep(3 * time.Second)
+		bulk.insist(12, time.Minute)
+		bulk.fillUp()
+		r.refused("volume create late --size 8MiB --reserve"+smallChunks, "lacks")
+		restart(small)
+		time.Sleep(time.Minute)
+
+		r.Chunkservers[0].Kill()
+		time.Sleep(30 * time.Second)
+		db.mustWrite(size)
+		filled(t, db.client, 0, size, 0)
+		bulk.verify()
+	})
+}
+
+// TestReservedBesideDiskThatShrank: a disk has lost space that it owes. The reserved volume can still be written, and the disk
+// recovers once there is room.
+func TestReservedBesideDiskThatShrank(t *testing.T) {
+	withTwoAndThreeReplicas(t, func(t *testing.T, r *rack, small *testcluster.Chunkserver) {
+		const size = 12 // MiB
+		db := r.reservedVolume("db", size)
+		bulk := &filler{t: t, client: r.volume("bulk", "1GiB"+smallChunks)}
+		bulk.insist(14, roomMax)
+		small.Stop()
+		small.Config.Capacity -= 11 * mib
+		small.Start()
+		time.Sleep(time.Minute)
+
+		db.mustWrite(size)
+		bulk.unmap(14)
+		r.healthy()
+		filled(t, db.client, 0, size, 0)
+		r.compareAllReplicas()
+	})
+}
+
+// TestReservedDuringSlowRebuild: a copy keeps the overwritten blocks of its copyset, but not at the expense of a reserved volume.
+func TestReservedDuringSlowRebuild(t *testing.T) {
+	long(t)
+	scenario(t, func(t *testing.T) {
+		const size = 24 // MiB
+		r := newRack(t, noDisks, "two-replicas metaserver.recover-after=10s")
+		r.addDisk("a", withCapacity(40))
+		lost := r.addDisk("b", withCapacity(40))
+		r.healthy()
+		db := r.reservedVolume("db", size)
+		db.mustWrite(size)
+		r.crowd()
+		lost.Kill()
+		time.Sleep(20 * time.Second)
+		db.mustWrite(1)
+		port := r.addDisk("c", withCapacity(128)).Machine.Port()
+		port.SetRate(2 * simnet.Mbit)
+		time.Sleep(5 * time.Second)
+		for range 2 {
+			db.mustWrite(size)
+		}
+
+		port.SetRate(0)
+		r.await("the rebuild", func() bool { return !hasProblem(r.status(), "Replicas are missing") })
+		filled(t, db.client, 0, size, 0)
+	})
+}
+
+// TestInterruptedReservation: a reservation that does not fit leaves nothing behind if its metaserver or its caller goes away.
+func TestInterruptedReservation(t *testing.T) {
+	long(t)
+	for i, command := range []string{"volume set thin --reserve", "volume resize db --size 18MiB --yes", "volume create late --size 10MiB --reserve" + smallChunks} {
+		for _, failover := range []bool{true, false} {
+			t.Run(fmt.Sprint(i, failover), func(t *testing.T) {
+				scenario(t, func(t *testing.T) {
+					r := smallRack(t, 32, 32, 32)
+					db := r.reservedVolume("db", 8)
+					r.volume("thin", "10MiB"+smallChunks)
+					bulk := &filler{t: t, client: r.volume("bulk", "1GiB"+smallChunks)}
+					time.Sleep(3 * time.Second)
+					before := r.run("volume list | grep -v bulk")
+
+					bulk.insist(9, roomMax) // within one heartbeat
+					ctx, cancel := context.WithCancel(t.Context())
+					defer cancel()
+					done := r.background(ctx, io.Discard, command)
+					time.Sleep(300 * time.Millisecond)
+					if active := r.Active(); failover {
+						active.Stop()
+						active.Start()
+					} else {
+						cancel()
+					}
+					if <-done == nil {
+						t.Error("the command has succeeded")
+					}
+					time.Sleep(10 * time.Second)
+					if after := r.run("volume list | grep -v bulk"); after != before || bulk.write(3) {
+						t.Errorf("the space was not given back:\n%s", after)
+					}
+					db.mustWrite(8)
+				})
+			})
+		}
+	}
+}
+
+// TestRefusalLeavesHostsAlone: what a thin volume shares with its snapshot counts before any disk enforces the reservation.
+func TestRefusalLeavesHostsAlone(t *testing.T) {
+	long(t)
+	scenario(t, func(t *testing.T) {
+		r := smallRack(t, 48, 48, 48)
+		vm := &filler{t: t, client: r.volume("vm", "24MiB"+smallChunks)}
+		vm.insist(24, roomMax)
+		r.run("volume snapshot create vm --name s")
+		time.Sleep(3 * time.Second)
+		began := time.Now()
+		r.refused("volume set vm --reserve", "lacks")
+		if took := time.Since(began); took >= 500*time.Millisecond {
+			t.Errorf("the disks were asked: the refusal took %v", took)
+		}
+	})
 }
 
 func withCapacity(size int64) func(*testcluster.Chunkserver) {

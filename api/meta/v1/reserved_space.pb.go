@@ -88,7 +88,9 @@ type ReservedSpaceOrder struct {
 	// shared is how much of the disk's free space is kept for other chunkservers on its file system, in bytes.
 	Shared uint64 `protobuf:"varint,3,opt,name=shared,proto3" json:"shared,omitempty"`
 	// check asks the disk whether it has all that space, unless it has reported this number. It increases with each question.
-	Check         uint64 `protobuf:"varint,4,opt,name=check,proto3" json:"check,omitempty"`
+	Check uint64 `protobuf:"varint,4,opt,name=check,proto3" json:"check,omitempty"`
+	// absent is how much of the free space thin volumes must leave, because a disk that misses their writes has less room. In bytes.
+	Absent        uint64 `protobuf:"varint,5,opt,name=absent,proto3" json:"absent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -147,6 +149,13 @@ func (x *ReservedSpaceOrder) GetShared() uint64 {
 func (x *ReservedSpaceOrder) GetCheck() uint64 {
 	if x != nil {
 		return x.Check
+	}
+	return 0
+}
+
+func (x *ReservedSpaceOrder) GetAbsent() uint64 {
+	if x != nil {
+		return x.Absent
 	}
 	return 0
 }
@@ -221,12 +230,13 @@ const file_api_meta_v1_reserved_space_proto_rawDesc = "" +
 	" api/meta/v1/reserved_space.proto\x12\x0eashlar.meta.v1\"D\n" +
 	"\x14ReserveVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
-	"\areserve\x18\x02 \x01(\bR\areserve\"\xd3\x01\n" +
+	"\areserve\x18\x02 \x01(\bR\areserve\"\xeb\x01\n" +
 	"\x12ReservedSpaceOrder\x12\x10\n" +
 	"\x03sum\x18\x01 \x01(\x06R\x03sum\x12C\n" +
 	"\x05sizes\x18\x02 \x03(\v2-.ashlar.meta.v1.ReservedSpaceOrder.SizesEntryR\x05sizes\x12\x16\n" +
 	"\x06shared\x18\x03 \x01(\x04R\x06shared\x12\x14\n" +
-	"\x05check\x18\x04 \x01(\x04R\x05check\x1a8\n" +
+	"\x05check\x18\x04 \x01(\x04R\x05check\x12\x16\n" +
+	"\x06absent\x18\x05 \x01(\x04R\x06absent\x1a8\n" +
 	"\n" +
 	"SizesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +

@@ -69,6 +69,7 @@ type Disk struct {
 	// spent at which that may be used up.
 	allowance, allowanceEnd atomic.Int64
 	overwriteVerdict        atomic.Uint32
+	starved                 atomic.Bool
 	// missedEnd is the value of spent up to which missed entries fit. missed is set if one has needed the margin since the
 	// last Poll.
 	missedEnd atomic.Int64
@@ -89,6 +90,9 @@ func (d *Disk) Verdict() Verdict { return Verdict(d.verdict.Load()) }
 
 // OverwriteVerdict returns the decision about overwrites, as of the last Poll.
 func (d *Disk) OverwriteVerdict() Verdict { return Verdict(d.overwriteVerdict.Load()) }
+
+// Starved reports whether overwrites are waiting for space that checkpoints have not freed, as of the last Poll.
+func (d *Disk) Starved() bool { return d.starved.Load() }
 
 // Owed returns Sample.Owed of the last Poll.
 func (d *Disk) Owed() int64 { return d.owed.Load() }
@@ -221,6 +225,7 @@ func (d *Disk) Poll(now time.Duration, sample func() Sample, margin int64) (u Sa
 	d.overwrites.since += max(0, gap-pollGapMax)
 	overwrites, starved := d.overwrites.poll(now, left, u.PendingFree, waitFor(left+u.PendingFree >= 0))
 	d.overwriteVerdict.Store(uint32(overwrites))
+	d.starved.Store(overwrites != Open && now-d.overwrites.since >= reclaimWait)
 
 	// The checkpoint starts when overwrites have used half of their space, so that they can continue meanwhile.
 	halfUsed := verdict != Open && overwrites == Open && u.PendingFree > left && spent > d.reclaimedSpent

@@ -25,7 +25,9 @@ func (c *Config) takeReservedOrder(o *metav1.ReservedSpaceOrder) {
 	for v, size := range o.GetSizes() {
 		sizes[layout.VolumeID(v)] = int64(size)
 	}
-	c.Reserved.Take(reservedspace.Order{Sum: o.GetSum(), Sizes: sizes, Shared: int64(o.GetShared()), Check: o.GetCheck()})
+	c.Reserved.Take(reservedspace.Order{
+		Sum: o.GetSum(), Sizes: sizes, Shared: int64(o.GetShared()), Absent: int64(o.GetAbsent()), Check: o.GetCheck(),
+	})
 }
 
 // sharedBytes returns what the reserved volumes of a copyset share with their versions. Only a leader reports it.

@@ -91,7 +91,11 @@ func (g *Group) truncateLocked(retain, sync bool) bool {
 	g.log.Retain(retain)
 
 	r := g.node.Report()
-	index = g.images.Keep(index, g.host.now(), r.Commit, r.Match)
+	match := r.Match
+	if g.host.starvesReserved() {
+		match = nil
+	}
+	index = g.images.Keep(index, g.host.now(), r.Commit, match)
 	first, err := g.log.FirstIndex()
 	if err != nil || index < first || index <= g.truncation.posted {
 		return false

@@ -97,7 +97,9 @@ func (g snapSource) Sent(to layout.PeerID, err error) { g.node.Sent(to, err) }
 
 func (h *Host) newSender() *raftsnap.Sender {
 	patience := 2 * time.Duration(h.cfg.ElectionTicks) * h.cfg.Tick // raft asks again whenever the follower responds
-	return raftsnap.NewSender(h.clock, h.now, patience)
+	s := raftsnap.NewSender(h.clock, h.now, patience)
+	s.Yield = h.starvesReserved
+	return s
 }
 
 // SnapshotBytes returns the bytes of the raft snapshots that were sent since New, also of interrupted ones.

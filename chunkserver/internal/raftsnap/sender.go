@@ -32,6 +32,10 @@ type Replica interface {
 
 // Sender creates and sends the raft snapshots of all peers of a chunkserver.
 type Sender struct {
+	// Yield reports whether the transfers must end, so that the space which they keep becomes free. It may be nil, and must be set
+	// before Run.
+	Yield func() bool
+
 	clock    *sched.Clock
 	now      func() time.Duration
 	patience time.Duration
@@ -107,7 +111,8 @@ func (s *Sender) Waiting() int { return len(s.queue) }
 func (s *Sender) send(ctx context.Context, o *Outgoing, im *blockstore.Image, m *raftpb.Message, to layout.ChunkserverID, idle func()) error {
 	t := &Transfer{Peer: layout.PeerID(m.GetTo()), image: im, whole: o.replica.Size()}
 	o.sending.Store(t)
-	err := t.run(ctx, s.clock, func() bool { return o.replica.Leads(m.GetTerm()) }, idle, func(ctx context.Context) error {
+	wanted := func() bool { return o.replica.Leads(m.GetTerm()) && (s.Yield == nil || !s.Yield()) }
+	err := t.run(ctx, s.clock, wanted, idle, func(ctx context.Context) error {
 		return o.replica.Send(ctx, to, m, im, &t.Sent)
 	})
 	o.record(s.now(), err)

@@ -25,7 +25,7 @@ const (
 // Reasons for aborting a transfer.
 var (
 	errStalled  = errors.New("raftsnap: transfer stalled")
-	errObsolete = errors.New("raftsnap: sender is no longer the leader")
+	errObsolete = errors.New("raftsnap: sender is no longer the leader, or needs the space")
 )
 
 // Transfer is a raft snapshot in transit to a peer.

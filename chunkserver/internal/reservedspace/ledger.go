@@ -21,12 +21,15 @@ import (
 	"github.com/ashlar-storage/ashlar/storage/vfs"
 )
 
+// absentLife exceeds the time of a metaserver failover.
+const absentLife = time.Minute
+
 // Order is as metav1.ReservedSpaceOrder. Sizes is ignored if Sum is that of the stored list.
 type Order struct {
-	Sum    uint64
-	Sizes  map[layout.VolumeID]int64
-	Shared int64
-	Check  uint64
+	Sum            uint64
+	Sizes          map[layout.VolumeID]int64
+	Shared, Absent int64
+	Check          uint64
 }
 
 // Report is as metav1.ReservedSpaceReport.
@@ -81,9 +84,11 @@ type Ledger struct {
 		// have had their versions for long, so all their blocks are taken as their own: owing too much could stop other volumes.
 		uncounted map[layout.VolumeID]bool
 		// floor is what was owed before the start. It applies until the first count.
-		floor  int64
-		order  Order
-		report Report
+		floor int64
+		order Order
+		// ordered is when the order has arrived.
+		ordered time.Time
+		report  Report
 	}
 }
 
@@ -97,9 +102,9 @@ func Open(cfg Config) *Ledger {
 		cfg.Logger.Warn("cannot read the list of reserved volumes", zap.Error(err))
 	}
 	l.setSizes(stored.sizes)
-	l.mu.floor = stored.owed
+	l.mu.floor, l.mu.shared = stored.owed, stored.shared
 	l.mu.report.Sum = stored.sum
-	l.mu.order = Order{Sum: stored.sum, Sizes: stored.sizes}
+	l.mu.order = Order{Sum: stored.sum, Sizes: stored.sizes, Shared: stored.shared}
 	return l
 }
 
@@ -128,7 +133,10 @@ func (l *Ledger) Take(o Order) {
 	case o.Sum != 0 && len(o.Sizes) == 0: // it responds to a report of an earlier list
 		return
 	}
-	l.mu.order = o
+	if o.Absent != l.mu.order.Absent || o.Shared != l.mu.shared {
+		l.cfg.Changed()
+	}
+	l.mu.order, l.mu.ordered = o, time.Now()
 	l.mu.shared = o.Shared
 	wait.Signal(l.ordered)
 }
@@ -145,6 +153,16 @@ func (l *Ledger) Has(v layout.VolumeID) bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.mu.sizes[v] > 0
+}
+
+// Absent returns Order.Absent. Only the metaserver learns when the absent disk is back, so the figure expires without it.
+func (l *Ledger) Absent() int64 {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	if l.mu.order.Absent == 0 || time.Since(l.mu.ordered) > absentLife {
+		return 0
+	}
+	return l.mu.order.Absent
 }
 
 // OwedAtMost returns what the disk would owe if no volume had blocks of its own.

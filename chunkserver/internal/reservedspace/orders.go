@@ -34,7 +34,7 @@ func (l *Ledger) followOrders(ctx context.Context) {
 		switch {
 		case order.Sum != report.Sum || failing || order.Check > report.Checked:
 			err = l.carryOut(ctx, order)
-		case order.Sum != 0 && time.Since(refreshed) >= storeEvery:
+		case time.Since(refreshed) >= storeEvery:
 			refreshed = time.Now()
 			err = l.store(order)
 		}
@@ -74,7 +74,7 @@ func (l *Ledger) answer(check uint64) {
 
 // store writes the list of an order with the amount that is owed now, unless the file has both.
 func (l *Ledger) store(o Order) error {
-	if err := l.file.replace(list{sum: o.Sum, owed: l.Owed(), sizes: o.Sizes}); err != nil {
+	if err := l.file.replace(list{sum: o.Sum, owed: l.Owed(), shared: o.Shared, sizes: o.Sizes}); err != nil {
 		return err
 	}
 	l.mu.Lock()

@@ -153,7 +153,7 @@ func (b *Backups) ListOrphans(q *metav1.ListOrphanedBackupsRequest) (*metav1.Lis
 		return found || len(matched) == 0
 	}
 	old := func(s *Settings) bool {
-		age := b.o.Now().Sub(time.UnixMilli(s.DeletedUnixMs))
+		age := min(b.o.Now().Sub(time.UnixMilli(s.DeletedUnixMs)), b.o.Store.Uptime.Now()-s.DeletedUptime)
 		return q.GetOlderThanSeconds() == 0 || s.DeletedUnixMs != 0 && age > 0 && uint64(age/time.Second) >= q.GetOlderThanSeconds()
 	}
 	found := b.selectOrphans(repositories, func(name string, s *Settings) bool { return named(name, s) && old(s) })

@@ -124,7 +124,7 @@ func TestAgeOfOrphans(t *testing.T) {
 		r.pass(48 * time.Hour)
 		r.deleteVolume("db")
 		old := *r.SettingsOf(r.deleteVolume("log"))
-		old.DeletedUnixMs, old.DeletedBefore = 0, "" // as the previous release has stored it
+		old.DeletedUnixMs, old.DeletedBefore, old.DeletedUptime = 0, "", 0 // as the previous release has stored it
 		r.must(r.update(r.ctx, func(x *metastore.Tx) error { x.Put(settingsTable, old.Family, old); return nil }))
 		r.failover()
 

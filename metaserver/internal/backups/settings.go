@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/catalog"
 	"github.com/ashlar-storage/ashlar/metaserver/internal/metastore"
@@ -31,6 +32,8 @@ type Settings struct {
 	// previous release omits both.
 	DeletedUnixMs int64  `json:"deleted_unix_ms,omitempty"`
 	DeletedBefore string `json:"deleted_before,omitempty"`
+	// DeletedUptime is the metastore.Uptime of the deletion, which a wrong clock does not change.
+	DeletedUptime time.Duration `json:"deleted_uptime,omitempty"`
 }
 
 // loadSettings reads the settings of deleted volumes, and has them saved at each deletion.
@@ -70,6 +73,7 @@ func (b *Backups) saveSettings(x *metastore.Tx, v *catalog.VolumeRecord) {
 		}
 	}
 	s.DeletedUnixMs, s.DeletedBefore = b.o.Now().UnixMilli(), b.o.Jobs.NewBackupID(x)
+	s.DeletedUptime = b.o.Store.Uptime.Now()
 	x.Put(settingsTable, s.Family, s)
 	x.Apply(func() { b.settings[s.Family] = s })
 }

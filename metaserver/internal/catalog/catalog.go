@@ -147,6 +147,10 @@ type Catalog struct {
 	// awaited holds the snapshots from which a clone or rollback is in progress.
 	awaited snapshots.Uses
 	changes changeSet
+	// reserved is what the disks were told to keep for each copy, and holds are the reservations that no record has yet. The lock
+	// guards both.
+	reserved map[layout.VolumeID]map[layout.CopysetID]uint64
+	holds    []*spaceHold
 	// scope is that of the current change, or nil. The turn guards it.
 	scope *Scope
 }
@@ -178,6 +182,7 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 		o.RaiseRetry = time.Second
 	}
 	cat := &Catalog{o: o, w: metastore.NewWriter(o.Store, o.Changed), awaited: snapshots.Uses{}, changes: newChangeSet()}
+	cat.reserved = map[layout.VolumeID]map[layout.CopysetID]uint64{}
 	cat.Describer = newDescriber(cat)
 	cat.Discovery = newDiscovery(cat)
 	cat.Volumes = newVolumes(cat)

@@ -242,9 +242,8 @@ func (t *Trash) gone(v *VolumeRecord) *VolumeRecord {
 	return &next
 }
 
-// Undelete restores a volume from the trash. which is its name or id, and as its new name, or empty to keep the old
-// one. request identifies the call.
-func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*VolumeRecord, error) {
+// undelete is one attempt of Undelete. With thin, the volume loses its reservation.
+func (t *Trash) undelete(ctx context.Context, which, as, request string, thin bool) (*VolumeRecord, error) {
 	if as != "" {
 		if err := names.Volume(as); err != nil {
 			return nil, err
@@ -282,8 +281,12 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*Volum
 		if err := cmp.Or(t.cat.Volumes.checkLimit(next.Name), t.cat.Volumes.checkOvercommit(old.Pool, old.Size)); err != nil {
 			return err
 		}
-		if next.Reserved() && t.cat.checkReservable(old, &next) != nil {
+		if thin {
 			next.ReservedSize = 0
+		} else if next.Reserved() {
+			if err := t.cat.requireHold(&next); err != nil {
+				return err
+			}
 		}
 		rec = &next
 		t.cat.Volumes.put(x, rec)
@@ -292,9 +295,6 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (*Volum
 	})
 	if err != nil {
 		return nil, err
-	}
-	if rec.Reserved() {
-		return t.cat.Volumes.confirmUndeleted(ctx, rec)
 	}
 	return rec, nil
 }

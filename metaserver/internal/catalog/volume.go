@@ -71,8 +71,8 @@ type VolumeRecord struct {
 	Restore Restore              `json:"restore,omitzero"`
 	Salvage Salvage              `json:"salvage,omitzero"`
 	Limit   qos.Limit            `json:"limit,omitzero"`
-	// ReservedSize is 0 for a thin volume. Otherwise the disks keep space for the larger of it and Size, which it exceeds during a
-	// resize, or for a snapshot that is larger. It is set from level.ReservedSpace on.
+	// ReservedSize is 0 for a thin volume. Otherwise the disks keep space for the larger of it and Size, which it exceeds
+	// if a snapshot is larger. It is set from level.ReservedSpace on.
 	ReservedSize int64 `json:"reserved_size,omitempty"`
 	// Labels is replaced, never modified.
 	Labels map[string]string `json:"labels,omitempty"`
@@ -344,13 +344,28 @@ func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord,
 	if err := cmp.Or(CheckLabels(q.Labels), q.Check()); err != nil {
 		return nil, err
 	}
+	err = vs.Holding(ctx, func() (err error) {
+		rec, err = vs.create(ctx, q)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return rec, nil
+}
+
+// create is one attempt of Create.
+func (vs *Volumes) create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord, err error) {
 	err = vs.cat.w.Update(ctx, func(x *metastore.Tx) (err error) {
 		if rec, err = vs.vacant(q.Name, q.Request); rec != nil || err != nil {
 			return err
 		}
 		chunks := uint32(layout.ChunksFor(int64(q.Size), q.ChunkSize, q.StripeCount))
 		reserve := vs.reservesNew(q.Pool, q.Reserve)
-		list, err := vs.place(q.Pool, chunks, q.ChunkSize)
+		list := vs.cat.heldCopysets(&VolumeRecord{Name: q.Name, Pool: q.Pool, ChunkSize: q.ChunkSize}, layout.Range{Chunks: chunks})
+		if list == nil {
+			list, err = vs.place(q.Pool, chunks, q.ChunkSize)
+		}
 		if reserve {
 			err = explainFull(err, q.Name, q.Pool, q.Size)
 		}
@@ -367,9 +382,6 @@ func (vs *Volumes) Create(ctx context.Context, q VolumeSpec) (rec *VolumeRecord,
 		}
 		return vs.addReserving(x, rec, reserve)
 	})
-	if err == nil {
-		err = vs.ConfirmNew(ctx, rec.ID)
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -396,7 +408,9 @@ func (vs *Volumes) add(x *metastore.Tx, rec *VolumeRecord) error {
 	if err := vs.checkOvercommit(rec.Pool, rec.Size); err != nil {
 		return err
 	}
-	rec.ID = vs.newID(x)
+	if rec.ID == 0 || !rec.Reserved() { // otherwise it has that of its hold
+		rec.ID = vs.newID(x)
+	}
 	rec.Access = firstAccess
 	rec.Rights = firstAccess
 	rec.CreatedUnixMs = vs.cat.o.Now().UnixMilli()
@@ -502,24 +516,20 @@ func (vs *Volumes) Rename(ctx context.Context, name, to string) (*VolumeRecord, 
 
 // Resize enlarges a volume. Resizing it to its current size is a no-op.
 func (vs *Volumes) Resize(ctx context.Context, name string, size uint64) (rec *VolumeRecord, err error) {
-	undo, err := vs.reserveGrowth(ctx, name, size)
-	if err != nil {
-		return nil, err
-	}
-	err = vs.cat.Describer.Growing(ctx, func() error {
-		rec, err = vs.resize(ctx, name, size, false)
-		return err
+	err = vs.Holding(ctx, func() error {
+		return vs.cat.Describer.Growing(ctx, func() error {
+			rec, err = vs.resize(ctx, name, size)
+			return err
+		})
 	})
 	if err != nil {
-		_ = undo(metastore.Bookkeeping(ctx)) // otherwise the next resize uses the space
 		return nil, err
 	}
 	vs.cat.Describer.await(ctx, rec.ID) // so that the copysets have the new size too
 	return rec, nil
 }
 
-// resize stores a larger size. With reserveOnly, it only adds the chunks and reserves their space.
-func (vs *Volumes) resize(ctx context.Context, name string, size uint64, reserveOnly bool) (*VolumeRecord, error) {
+func (vs *Volumes) resize(ctx context.Context, name string, size uint64) (*VolumeRecord, error) {
 	return vs.change(ctx, name, func(x *metastore.Tx, old *VolumeRecord) (*VolumeRecord, error) {
 		if err := placement.CheckSize(size, old.LogicalBlock, old.ChunkSize, old.StripeCount); err != nil {
 			return nil, err
@@ -551,12 +561,9 @@ func (vs *Volumes) resize(ctx context.Context, name string, size uint64, reserve
 		}
 		if old.Reserved() && next.Size > old.ReservedSize {
 			next.ReservedSize = next.Size
-			if err := vs.cat.checkReservable(old, &next); err != nil {
+			if err := vs.cat.requireHold(&next); err != nil {
 				return nil, err
 			}
-		}
-		if reserveOnly {
-			next.Size, next.DataEnd = old.Size, old.DataEnd
 		}
 		vs.put(x, &next)
 		return &next, nil
@@ -575,6 +582,9 @@ func (vs *Volumes) extend(v *VolumeRecord) error {
 	}
 	added := layout.Range{First: uint32(have), Chunks: uint32(want - have)}
 	added.Copysets = vs.cat.Describer.planned(v, added)
+	if held := vs.cat.heldCopysets(v, added); held != nil {
+		added.Copysets = held
+	}
 	if added.Copysets == nil {
 		var err error
 		added.Copysets, err = vs.place(v.Pool, added.Chunks, v.ChunkSize)

@@ -39,15 +39,12 @@ func (a *adminServer) CloneVolume(ctx context.Context, r *metav1.CloneVolumeRequ
 	if err := catalog.CheckLabels(q.Labels); err != nil {
 		return nil, err
 	}
-	id, err := t.Catalog.Clones.Clone(ctx, q)
-	clone, err := a.changedVolume(ctx, id, q.Name, err)
-	if err != nil {
-		return nil, err
-	}
-	if err := t.Catalog.Volumes.ConfirmNew(ctx, layout.VolumeID(clone.GetId())); err != nil {
-		return nil, err
-	}
-	return clone, nil
+	var id layout.VolumeID
+	err := t.Catalog.Volumes.Holding(ctx, func() (err error) {
+		id, err = t.Catalog.Clones.Clone(ctx, q)
+		return err
+	})
+	return a.changedVolume(ctx, id, q.Name, err)
 }
 
 // FlattenVolume implements metav1.AdminServer.

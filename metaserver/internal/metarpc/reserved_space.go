@@ -26,5 +26,5 @@ func reservedOrder(o topology.ReservedOrder, at level.Level) *metav1.ReservedSpa
 	if at < level.ReservedSpace {
 		return nil
 	}
-	return &metav1.ReservedSpaceOrder{Sum: o.Sum, Sizes: o.Sizes, Shared: o.Shared, Check: o.Check}
+	return &metav1.ReservedSpaceOrder{Sum: o.Sum, Sizes: o.Sizes, Shared: o.Shared, Absent: o.Absent, Check: o.Check}
 }

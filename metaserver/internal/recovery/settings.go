@@ -131,7 +131,7 @@ func (o *Options) describeDeleted(d *description, labelBytes int) {
 			continue
 		}
 		s := *saved
-		s.Repositories, s.DeletedUnixMs, s.DeletedBefore = nil, 0, ""
+		s.Repositories, s.DeletedUnixMs, s.DeletedBefore, s.DeletedUptime = nil, 0, "", 0
 		for key, value := range s.Labels {
 			labelBytes += len(key) + len(value) + 1
 		}

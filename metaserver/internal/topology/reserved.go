@@ -22,9 +22,9 @@ const (
 
 // ReservedOrder is as metav1.ReservedSpaceOrder. The caller must not modify Sizes.
 type ReservedOrder struct {
-	Sum           uint64
-	Sizes         map[uint64]uint64
-	Shared, Check uint64
+	Sum                   uint64
+	Sizes                 map[uint64]uint64
+	Shared, Absent, Check uint64
 }
 
 // ReservedReport is as metav1.ReservedSpaceReport.
@@ -170,7 +170,7 @@ func (ss *Chunkservers) reservedOrder(s *server, said ReservedReport) ReservedOr
 		r.sizes = ss.t.Copysets.reservedOn(s)
 		r.sum = sumOf(r.sizes)
 	}
-	order := ReservedOrder{Sum: r.sum, Shared: ss.owedBeside(s), Check: r.asked}
+	order := ReservedOrder{Sum: r.sum, Shared: ss.owedBeside(s), Absent: ss.t.Copysets.keptForAbsent(s), Check: r.asked}
 	if said.Sum != r.sum {
 		order.Sizes = r.sizes
 	}
@@ -224,7 +224,7 @@ func (t *Topology) ReservesVolumes(pool string) bool {
 }
 
 // ConfirmReserved asks the disks of some copysets whether they have all the space that they owe, and waits for those that work.
-// It returns the disk that lacks the most. Its Disk is 0 if none does.
+// It returns at once a disk that lacks space. Its Disk is 0 if none does.
 func (t *Topology) ConfirmReserved(ctx context.Context, in []layout.CopysetID) (worst placement.Shortage, err error) {
 	check := t.askDisks(in)
 	err = wait.Until(ctx, checkPoll, func() (done bool, err error) {
@@ -241,50 +241,56 @@ func (t *Topology) askDisks(in []layout.CopysetID) uint64 {
 	t.reserved.checks++
 	check := uint64(t.o.Revision)<<checkBits + t.reserved.checks
 	for _, id := range in {
-		for _, s := range t.Copysets.voterDisks(id) {
+		for _, s := range t.Copysets.currentDisks(id) {
 			s.reserve.asked = check
 		}
 	}
 	return check
 }
 
-// answers returns what the disks have responded to a check, and whether no more is to come.
-func (t *Topology) answers(in []layout.CopysetID, check uint64) (worst placement.Shortage, done bool, err error) {
+// answers returns a disk that has failed a check, and whether no further response matters.
+func (t *Topology) answers(in []layout.CopysetID, check uint64) (short placement.Shortage, done bool, err error) {
 	t.w.RLock()
 	defer t.w.RUnlock()
+	done = true
 	for _, id := range in {
-		disks := t.Copysets.voterDisks(id)
+		disks := t.Copysets.currentDisks(id)
 		working := 0
 		for _, s := range disks {
 			switch said := s.reserve.said; {
-			case !s.up && s.beat.IsZero() && t.young(t.o.Now()):
-				return worst, false, nil
-			case !s.up || s.diskError != "":
+			case s.diskError != "":
 				continue
-			case s.reserve.asked < check: // it has joined since, as a copy of the others
-			case said.Checked < check:
-				return worst, false, nil
-			case said.Missing > worst.Need:
-				worst = placement.Shortage{Disk: s.rec.ID, Need: said.Missing}
+			case !s.up && s.beat.IsZero() && t.young(t.o.Now()):
+				done = false
+			case s.up && said.Checked >= check && said.Missing > 0:
+				return placement.Shortage{Disk: s.rec.ID, Need: said.Missing}, true, nil
+			case !s.up || said.Checked < check && s.disk.Stalled > 0 && len(disks) > 2:
+				if room, known := t.Copysets.room(s); known && room < 0 {
+					return placement.Shortage{Disk: s.rec.ID, Need: uint64(-room)}, true, nil
+				}
+				continue
+			case s.reserve.asked >= check && said.Checked < check: // one that was not asked has joined since, as a copy of the others
+				done = false
 			}
 			working++
 		}
 		if working == 0 || 2*working < len(disks) {
-			return worst, true, apierr.New(apierr.Precondition, "most disks of copyset %d are down, and so cannot confirm the reserved space: "+
+			err = apierr.New(apierr.Precondition, "most disks of copyset %d are down or stalled, and so cannot confirm the reserved space: "+
 				"see ashlar copyset show %[1]d", id)
+			return short, true, err
 		}
 	}
-	return worst, true, nil
+	return short, done, nil
 }
 
-// voterDisks returns the disks of a copyset's voters. The caller holds the lock.
-func (cs *Copysets) voterDisks(id layout.CopysetID) (disks []*server) {
+// currentDisks returns the disks of a copyset's voters, and that of a pair's absent replica. The caller holds the lock.
+func (cs *Copysets) currentDisks(id layout.CopysetID) (disks []*server) {
 	c := cs.get(id)
 	if c == nil {
 		return nil
 	}
 	for _, p := range c.rec.Peers {
-		if s := cs.t.Chunkservers.get(p.Chunkserver); s != nil && p.Role == placement.Voter {
+		if s := cs.t.Chunkservers.get(p.Chunkserver); s != nil && (p.Role == placement.Voter || c.returning(p)) {
 			disks = append(disks, s)
 		}
 	}

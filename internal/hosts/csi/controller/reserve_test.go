@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -26,8 +27,7 @@ func (c *fullCluster) CreateVolume(_ context.Context, r *metav1.CreateVolumeRequ
 func TestReserveParameter(t *testing.T) {
 	for text, want := range map[string]*bool{"": nil, "true": new(true), "false": new(false)} {
 		c := &fullCluster{cluster: &cluster{}}
-		s := c.server()
-		s.o.Admin = c
+		s := New(Options{Admin: c, Users: c, Log: zap.NewNop()})
 		_, err := s.CreateVolume(t.Context(), request("", "reserve", text))
 		got := &metav1.CreateVolumeRequest{Reserve: c.asked.Reserve}
 		if !is(err, codes.ResourceExhausted) || !proto.Equal(got, &metav1.CreateVolumeRequest{Reserve: want}) {
