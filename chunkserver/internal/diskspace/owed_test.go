@@ -51,3 +51,20 @@ func TestReservedWritePassesOverMinority(t *testing.T) {
 	s.Note(2, exhausted, time.Hour)
 	expect("two exhausted disks", true, Full)
 }
+
+// TestStarved: overwrites starve only if checkpoints do not return their space.
+func TestStarved(t *testing.T) {
+	for _, pinned := range []bool{false, true} {
+		d := newFullDisk(t, testMargin-1)
+		d.pinned = pinned
+		starved := false
+		for range WaitMax / 2 / pollEvery {
+			d.overwrite()
+			d.poll(pollEvery)
+			starved = starved || d.Starved()
+		}
+		if starved != pinned {
+			t.Errorf("with pinned space: %t; starved: %t", pinned, starved)
+		}
+	}
+}
