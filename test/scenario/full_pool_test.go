@@ -54,11 +54,11 @@ func TestFullPoolRecovers(t *testing.T) {
 		r.follow("deleted-bases", "golden@s", 12)
 		refill()
 		r.follow("volumes", "unused", 24)
-		refill()
 
-		// A schedule takes a snapshot, and lets the one expire whose blocks the host has unmapped.
+		// On the full disks, a schedule takes a snapshot, and lets the one expire whose blocks the host has unmapped.
 		r.run("volume snapshot schedule vm --every 1m --keep 1")
 		r.await("the first snapshot", func() bool { return strings.Count(r.run("volume snapshot list vm"), "\n") == 2 })
+		refill()
 		(&filler{t: t, client: vm}).unmap(12)
 		r.awaitSpace(map[string]int64{"snapshots": 8 + 12})
 		time.Sleep(time.Minute)

@@ -78,7 +78,8 @@ func runSpace(t *testing.T, seed uint64) {
 func (r *spaceRun) allowed(format string, args ...any) bool {
 	r.t.Helper()
 	result := r.try(fmt.Sprintf(format, args...))
-	full := strings.Contains(result.Stderr, " lacks ") || strings.Contains(result.Stderr, "no copyset of pool")
+	full := strings.Contains(result.Stderr, " lacks ") || strings.Contains(result.Stderr, "no copyset of pool") ||
+		strings.Contains(result.Stderr, "After a first snapshot")
 	if result.Err != nil && !full {
 		r.t.Fatalf("%s:\n%s", fmt.Sprintf(format, args...), result.Output)
 	}

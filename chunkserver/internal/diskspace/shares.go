@@ -212,7 +212,10 @@ func (s *Shares) Take(now time.Duration, m *copyset.Members, w *Write) (v Verdic
 			}
 			own := x.verdict(w)
 			if x.PurgePossible && w.Kind != Bulk && (own == Full || own == Low && s.mu.waits.halfOver(now, w)) {
-				own, awaited = Low, append(awaited, x)
+				own = Low
+				if s.mu.waits.waited(now, w, reclaimWait) { // the report may be older than a deletion that has made space
+					awaited = append(awaited, x)
+				}
 			}
 			v = max(v, own)
 			limits = append(limits, x)

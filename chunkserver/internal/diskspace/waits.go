@@ -32,8 +32,13 @@ func (w *Write) waitMax() time.Duration {
 
 // halfOver reports whether a write has been delayed for half of its time. The other half is enough for a purge.
 func (ws waits) halfOver(now time.Duration, write *Write) bool {
+	return ws.waited(now, write, write.waitMax()/2)
+}
+
+// waited reports whether a write has been delayed for at least d.
+func (ws waits) waited(now time.Duration, write *Write, d time.Duration) bool {
 	w, known := ws[write.WriteID]
-	return known && now-w.since >= write.waitMax()/2
+	return known && now-w.since >= d
 }
 
 // limit returns the verdict about a write, or Full if the write has been delayed for too long.

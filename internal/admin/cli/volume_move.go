@@ -116,7 +116,7 @@ Hosts stay logged in, and their I/O pauses briefly at the end. If they write
 faster than the move copies, they are slowed. The destination needs free space
 for the whole copy. The old copy is deleted afterwards.
 
-A move leaves the last 15 % of each disk to hosts: it is refused or given up
+A move leaves the last 5 % of each disk to hosts: it is refused or given up
 if a disk of the destination is fuller, or one of the volume's while hosts are
 logged in. To leave a full pool, log the hosts out first. The move also waits
 until the gateways are up and reach the destination. --wait gives up if that

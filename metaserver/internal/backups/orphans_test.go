@@ -152,7 +152,7 @@ func TestRestoredMetadataOrphansNothing(t *testing.T) {
 		unknown := Family(r.volume("unknown"))
 		r.backup("unknown")
 		r.must(r.update(r.ctx, func(x *metastore.Tx) error {
-			planned, err := r.cat.Inbound.Plan([]catalog.InboundSpec{{VolumeSpec: catalog.VolumeSpec{Name: "db", Geometry: placement.Geometry{Size: 1 << 30}}, NAA: naa}})
+			planned, err := r.cat.Inbound.Plan(snapshots.InboundRestore, []catalog.InboundSpec{{VolumeSpec: catalog.VolumeSpec{Name: "db", Geometry: placement.Geometry{Size: 1 << 30}}, NAA: naa}})
 			if err != nil {
 				return err
 			}

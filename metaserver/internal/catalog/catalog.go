@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -205,7 +206,10 @@ func Open(ctx context.Context, o Options) (*Catalog, error) {
 	}
 	cat.Snapshots, err = snapshots.Open(ctx, snapshots.Options{
 		Store: o.Store, Writer: cat.w, Volumes: snapshotVolumes{cat}, Copysets: o.Copysets, Log: o.Log, Now: o.Now, ClockInDoubt: o.ClockInDoubt,
-		CheckShare: cat.checkVolumeShare, Unreported: o.Unreported, CheckSpace: cat.checkSnapshotSpace, ConfirmSpace: cat.confirmSnapshotSpace,
+		CheckShare: cat.checkVolumeShare, Unreported: o.Unreported, ConfirmSpace: cat.confirmSnapshotSpace,
+		CheckSpace: func(ids []layout.VolumeID) error {
+			return cmp.Or(cat.checkFirstSnapshot(ids), cat.checkSnapshotSpace(ids))
+		},
 	})
 	if err != nil {
 		return nil, err

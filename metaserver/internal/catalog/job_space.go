@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -199,6 +200,20 @@ func (js *JobSpace) CheckInbound(volumes []*VolumeRecord, retry bool) error {
 				need[id] = max(need[id], retryBytes)
 			}
 		}
+	}
+	// Older jobs that fit go first. Otherwise several would share the space, and none would end.
+	older := copysetBytes{}
+	for _, v := range js.cat.Volumes.mu.records {
+		own := slices.ContainsFunc(volumes, func(o *VolumeRecord) bool { return o.ID == v.ID })
+		if own || v.ID > volumes[0].ID || v.Pool != volumes[0].Pool || v.Clone.Inbound.Kind == "" {
+			continue
+		}
+		if rest := js.unwritten(v); sumOf(rest) > 0 && js.cat.o.Space.Excess(rest).Disk == 0 {
+			addBytes(older, rest)
+		}
+	}
+	if sumOf(need) > 0 {
+		addBytes(need, older)
 	}
 	return js.checkRest(string(volumes[0].Clone.Inbound.Kind), need)
 }

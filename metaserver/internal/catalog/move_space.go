@@ -64,7 +64,12 @@ func (ms *Moves) checkPlannedSpace(v *VolumeRecord, m *Move, inUse bool) error {
 }
 
 // CheckSpace returns an error if the rest of a move does not fit.
-func (ms *Moves) CheckSpace(m *Move) error { return ms.cat.JobSpace.checkRest("move", m.remaining()) }
+func (ms *Moves) CheckSpace(m *Move) error {
+	content, kept := ms.cat.o.Space.Stored(m.ID, m.Copysets)
+	written := *m
+	written.Done = max(m.Done, content+kept) // Done omits the writes of a step that was interrupted
+	return ms.cat.JobSpace.checkRest("move", written.remaining())
+}
 
 // SpaceConflict says why a running move has to be given up to leave space for hosts, or returns "". inUse reports whether
 // hosts are logged in to a volume. It is called without the lock.

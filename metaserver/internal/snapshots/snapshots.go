@@ -151,7 +151,7 @@ type Options struct {
 	// CheckShare returns an error if the owner of a volume may not take more of a limit. count returns how much one volume
 	// has. The caller holds the turn or the lock. It may be nil.
 	CheckShare func(volume layout.VolumeID, u Usage, count func(layout.VolumeID) int) error
-	// CheckSpace returns an error if a snapshot of some volumes would break a reservation of space. The caller holds the turn, and
+	// CheckSpace returns an error if a snapshot of some volumes would make writes fail for lack of space. The caller holds the turn, and
 	// not the lock. ConfirmSpace asks the disks once they have the snapshot. The caller holds neither. Both may be nil.
 	CheckSpace   func(volumes []layout.VolumeID) error
 	ConfirmSpace func(ctx context.Context, volumes []layout.VolumeID) error
