@@ -2,6 +2,7 @@ package topology
 
 import (
 	"testing"
+	"time"
 
 	"github.com/ashlar-storage/ashlar/metaserver/internal/placement"
 	"github.com/ashlar-storage/ashlar/storage/layout"
@@ -11,7 +12,7 @@ import (
 func TestReservedOnSharedFileSystem(t *testing.T) {
 	const gib, reserved = 1 << 30, 40 << 30
 	for limit, wantShared := range map[uint64]bool{0: true, 45 * gib: false} {
-		top := &Topology{}
+		top := &Topology{o: Options{Now: time.Now}}
 		top.Chunkservers, top.Copysets = &Chunkservers{t: top}, &Copysets{t: top}
 		servers := onFileSystem(100*gib, limit, placement.DiskBytes{1: 0, 2: 0})
 		for id, s := range servers {
