@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -201,21 +202,26 @@ func (js *JobSpace) CheckInbound(volumes []*VolumeRecord, retry bool) error {
 			}
 		}
 	}
-	// Older jobs that fit go first. Otherwise several would share the space, and none would end.
+	if sumOf(need) > 0 {
+		addBytes(need, js.olderThan(volumes))
+	}
+	return js.checkRest(string(volumes[0].Clone.Inbound.Kind), need)
+}
+
+// olderThan returns the space of the earlier restores and standbys that can still end. They go first, because several that share
+// the space might all wait. They count whole, because the disks report their writes later than the leaders.
+func (js *JobSpace) olderThan(volumes []*VolumeRecord) copysetBytes {
+	first := slices.MinFunc(volumes, func(a, b *VolumeRecord) int { return cmp.Compare(a.ID, b.ID) })
 	older := copysetBytes{}
 	for _, v := range js.cat.Volumes.mu.records {
-		own := slices.ContainsFunc(volumes, func(o *VolumeRecord) bool { return o.ID == v.ID })
-		if own || v.ID > volumes[0].ID || v.Pool != volumes[0].Pool || v.Clone.Inbound.Kind == "" {
+		if v.ID >= first.ID || v.Pool != first.Pool || v.Clone.Inbound.Kind == "" {
 			continue
 		}
 		if rest := js.unwritten(v); sumOf(rest) > 0 && js.cat.o.Space.Excess(rest).Disk == 0 {
-			addBytes(older, rest)
+			addBytes(older, spread(v, v.Clone.Work.Bytes))
 		}
 	}
-	if sumOf(need) > 0 {
-		addBytes(need, older)
-	}
-	return js.checkRest(string(volumes[0].Clone.Inbound.Kind), need)
+	return older
 }
 
 // NoteWait records that a job on a volume waits for space. It has to be repeated while that lasts.
