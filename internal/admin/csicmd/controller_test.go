@@ -541,9 +541,8 @@ func (r *rig) checkFullPool() {
 	available, largest = r.capacity("default")
 	r.expect(available == 0 && largest == 0, available)
 	refusal(r, r.CreateVolume, r.claim(mib, ""), codes.ResourceExhausted, "free space")
-	refusal(r, r.CreateVolume, r.claim(1024*mib, id), codes.ResourceExhausted, "full")
 	refusal(r, r.CreateVolume, r.claim(2048*mib, snapshot), codes.ResourceExhausted, "free space")
-	refusal(r, r.CreateSnapshot, &csi.CreateSnapshotRequest{Name: "s", SourceVolumeId: id}, codes.ResourceExhausted, "full")
+	r.remove(r.create(1024*mib, id, "trash", "false"), r.take(id)) // a clone and a snapshot take no space
 	r.holds(id, snapshot)
 	r.remove(id, snapshot)
 	r.await("the space is free again", func() bool {
