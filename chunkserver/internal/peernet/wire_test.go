@@ -99,7 +99,11 @@ func TestBatchEncoding(t *testing.T) {
 	}
 	margin := diskspace.Margin{Verdict: diskspace.Low, Overwrites: 1 << 20, Locks: 2 << 20, Growth: 3 << 10, VolumeGrowth: 4 << 10}
 	for _, space := range []diskspace.Report{
-		{}, {Verdict: diskspace.Low}, {Verdict: diskspace.Full}, {Share: 1 << 30}, {Verdict: diskspace.Full, Margin: margin, PurgePossible: true},
+		{},
+		{Verdict: diskspace.Low},
+		{Verdict: diskspace.Full},
+		{Share: 1 << 30},
+		{Verdict: diskspace.Full, Margin: margin, PurgePossible: true},
 		{Share: 1 << 40, Bulk: diskspace.BulkShare{Verdict: diskspace.Low, Growth: 5 << 20}},
 	} {
 		msgs = append(msgs, multiraft.Message{Quiet: 7, Space: space}) // a beat

@@ -26,7 +26,7 @@ func (c cloneVolumes) Named(name string, op Operation) (*snapshots.CloneVolume, 
 }
 
 func (c cloneVolumes) Get(id layout.VolumeID) *snapshots.CloneVolume {
-	s := snapshotVolumes{c.cat}.Get(id)
+	s := snapshotVolumes(c).Get(id)
 	if s == nil {
 		return nil
 	}
@@ -35,7 +35,7 @@ func (c cloneVolumes) Get(id layout.VolumeID) *snapshots.CloneVolume {
 }
 
 func (c cloneVolumes) Admit(id layout.VolumeID, op Operation) error {
-	return snapshotVolumes{c.cat}.Admit(id, op)
+	return snapshotVolumes(c).Admit(id, op)
 }
 
 func (c cloneVolumes) Add(
