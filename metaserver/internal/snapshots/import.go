@@ -34,7 +34,7 @@ const importer = ^layout.InitiatorID(0)
 var ErrStaleWrite = errors.New("the write's sequence number is too old for its copyset")
 
 // ErrNoSpace means that a Write or a Fill had no effect for lack of space. A later one may succeed.
-var ErrNoSpace = fmt.Errorf("one of its disks has reached %d %%, and the rest is left to hosts", placement.JobShare)
+var ErrNoSpace = fmt.Errorf("waiting for space: one of its disks has reached %d %%, and the rest is left to hosts", placement.JobShare)
 
 // ImportPiece is data of a volume, in whole blocks.
 type ImportPiece struct {
@@ -128,7 +128,7 @@ func (c *Imports) Write(ctx context.Context, id layout.VolumeID, pieces []Import
 	}
 	switch err := g.Wait(); {
 	case errors.Is(err, ErrNoSpace):
-		return apierr.New(apierr.Exhausted, "waiting for space: %v", err)
+		return apierr.New(apierr.Exhausted, "%v", err)
 	case err != nil && ctx.Err() == nil:
 		return apierr.New(apierr.Precondition, "cannot write to volume %q: %v", v.Name, err)
 	}
