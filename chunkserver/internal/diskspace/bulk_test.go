@@ -38,7 +38,8 @@ func TestJobsLeaveSpaceToHosts(t *testing.T) {
 // TestJobsOnOtherDisks: a disk with plenty of space sends no report, and that of the previous release treats jobs like hosts.
 func TestJobsOnOtherDisks(t *testing.T) {
 	d := &fullDisk{t: t, usage: blockstore.Usage{Capacity: 1 << 40, Free: 1 << 37}}
-	if d.poll(pollEvery); d.leaders[0].Limited() {
+	d.poll(pollEvery)
+	if d.leaders[0].Limited() {
 		t.Errorf("a disk with space reports %+v", d.Report(1))
 	}
 	d.leaders[0].Note(2, Report{Share: 8 * mib}, d.now+pollEvery)
