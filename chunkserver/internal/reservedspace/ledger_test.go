@@ -151,3 +151,24 @@ func TestChecks(t *testing.T) {
 		}
 	})
 }
+
+// TestListThatCannotBeStored: the disk confirms nothing that a restart would forget, but still says what it lacks.
+func TestListThatCannotBeStored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDisk(t)
+		d.cfg.Dir = "missing"
+		l := Open(d.cfg)
+		for _, want := range []struct {
+			size    int64
+			checked uint64
+		}{{capacity / 2, 0}, {2 * capacity, 1}} {
+			order := Order{Sum: 1, Sizes: map[layout.VolumeID]int64{volume: want.size}, Check: 1}
+			l.setSizes(order.Sizes)
+			l.countAll(t.Context())
+			err := l.carryOut(t.Context(), order)
+			if got := l.Report(); err == nil || got.Checked != want.checked {
+				t.Errorf("%d bytes: %+v after the error %v", want.size, got, err)
+			}
+		}
+	})
+}

@@ -45,19 +45,19 @@ func (l *Ledger) followOrders(ctx context.Context) {
 	}
 }
 
-// carryOut enforces and stores an order's list, and answers its check. A disk that is too full to store the list answers too.
+// carryOut enforces and stores an order's list, and answers its check.
 func (l *Ledger) carryOut(ctx context.Context, o Order) error {
 	l.setSizes(o.Sizes)
 	l.cfg.Changed()
 	err := l.store(o)
 	if o.Check > l.Report().Checked && wait.Sleep(ctx, settleTime) == nil {
-		l.answer(o.Check)
+		l.answer(o)
 	}
 	return err
 }
 
-// answer measures what the disk lacks, unless that needs a count first.
-func (l *Ledger) answer(check uint64) {
+// answer measures what the disk lacks, unless that needs a count first. It confirms the space only once the list is stored.
+func (l *Ledger) answer(o Order) {
 	missing := l.shortfall(l.OwedAtMost())
 	if missing > 0 {
 		owed, exact := l.owed()
@@ -66,8 +66,11 @@ func (l *Ledger) answer(check uint64) {
 			return
 		}
 	}
+	if missing == 0 && l.Report().Sum != o.Sum {
+		return
+	}
 	l.mu.Lock()
-	l.mu.report.Checked, l.mu.report.Missing = check, missing
+	l.mu.report.Checked, l.mu.report.Missing = o.Check, missing
 	l.mu.Unlock()
 	l.cfg.Answered()
 }
