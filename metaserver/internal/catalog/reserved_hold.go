@@ -69,7 +69,7 @@ func (cat *Catalog) hold(ctx context.Context, h *spaceHold) error {
 	if err != nil {
 		return err
 	}
-	short, err := cat.confirm(ctx, h.volume.reservedSizes())
+	short, err := cat.o.Reserver.ConfirmReserved(ctx, slices.Sorted(maps.Keys(h.volume.reservedSizes())))
 	if err = errors.Join(err, errNotReserved(h.volume, short)); err != nil {
 		return err
 	}

@@ -22,7 +22,8 @@ import (
 //  2. The disks enforce the new amount, and then measure their free space. Hosts may have taken some since the figures.
 //  3. Only then is the change stored. Until then a reservation is a spaceHold, and a snapshot is still being cut.
 
-// confirmMax bounds step 2, in which a disk may have to count the blocks of snapshots.
+// confirmMax bounds step 2 for a snapshot, which outlasts its call. A hold waits as long as its caller does, because a disk may
+// have to count all blocks of a large volume, and would start over for the next hold.
 const confirmMax = 2 * time.Minute
 
 // Reserver keeps the space of reserved volumes. *topology.Topology documents the methods.
@@ -85,17 +86,6 @@ func explainFull(err error, volume, pool string, more uint64) error {
 	}
 	return apierr.New(apierr.Exhausted, "space cannot be reserved for volume %q: pool %q is full, and lacks %s. "+
 		"Free some space (ashlar cluster space), or add disks", volume, pool, format.ExactSize(more))
-}
-
-// confirm is step 2 for the disks of some copysets.
-func (cat *Catalog) confirm(ctx context.Context, in map[layout.CopysetID]uint64) (placement.Shortage, error) {
-	bounded, cancel := context.WithTimeout(ctx, confirmMax)
-	defer cancel()
-	short, err := cat.o.Reserver.ConfirmReserved(bounded, slices.Sorted(maps.Keys(in)))
-	if err != nil && bounded.Err() != nil && ctx.Err() == nil {
-		err = apierr.New(apierr.Precondition, "a disk has not confirmed the reserved space within %v: see ashlar cluster status", confirmMax)
-	}
-	return short, err
 }
 
 // reservesNew reports whether a new volume of a pool is reserved. wish is that of its request, or nil.
@@ -189,7 +179,12 @@ func (cat *Catalog) confirmSnapshotSpace(ctx context.Context, ids []layout.Volum
 	if len(reserved) == 0 {
 		return nil
 	}
-	short, err := cat.confirm(ctx, in)
+	bounded, cancel := context.WithTimeout(ctx, confirmMax)
+	defer cancel()
+	short, err := cat.o.Reserver.ConfirmReserved(bounded, slices.Sorted(maps.Keys(in)))
+	if err != nil && bounded.Err() != nil && ctx.Err() == nil {
+		err = apierr.New(apierr.Precondition, "a disk has not confirmed the reserved space within %v: see ashlar cluster status", confirmMax)
+	}
 	return errors.Join(err, errSnapshotSpace(reserved[0], short))
 }
 
