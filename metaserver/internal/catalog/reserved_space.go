@@ -140,7 +140,7 @@ func (t *Trash) Undelete(ctx context.Context, which, as, request string) (rec *V
 	unheld := false
 	err = t.cat.Volumes.Holding(ctx, func() (err error) {
 		rec, err = t.undelete(ctx, which, as, request, false)
-		unheld = errors.As(err, new(unheldError))
+		unheld = errors.As(err, new(unheldError)) || errors.Is(err, ErrReserveLevel)
 		return err
 	})
 	if unheld && ctx.Err() == nil {
