@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"testing"
 	"time"
 
@@ -47,6 +48,12 @@ func TestReservedVolumeOnFullDisks(t *testing.T) {
 		bulk := r.crowd()
 		if off := bulk.written() - (capacity - size*mib); off < -mib || off > mib {
 			t.Errorf("the thin volume has got %d of %d bytes beside a reservation of %d MiB", bulk.written(), capacity, size)
+		}
+		time.Sleep(10 * time.Second)
+		status := r.run("cluster status")
+		says(t, status, "rites to volume bulk that need new space")
+		if strings.Contains(status, "I/O continues") {
+			t.Errorf("the status does not count the reserved space:\n%s", status)
 		}
 		db.mustWrite(size)
 

@@ -167,8 +167,12 @@ func (x *impact) addOtherPaths() {
 // addFull adds the volumes on disks that reject writes, or soon will.
 func (x *impact) addFull() {
 	const fail, willFail = "writes to %s that need new space may fail.", "writes to %s that need new space will soon fail."
-	x.describe(x.volumesOn(x.Cluster.Copysets, x.chunkserversOf(x.alarms.of(alarm.DiskFull))), fail, fail)
-	x.describe(x.volumesOn(x.Cluster.Copysets, x.chunkserversOf(x.alarms.of(alarm.DiskNearlyFull))), willFail, willFail)
+	// A reservation does not reach the thin storage below a disk.
+	safe := func(v *catalog.VolumeRecord) bool { return v.Reserved() && len(x.fullBelow()) == 0 }
+	full := x.volumesOn(x.Cluster.Copysets, x.chunkserversOf(x.alarms.of(alarm.DiskFull)))
+	nearlyFull := x.volumesOn(x.Cluster.Copysets, x.chunkserversOf(x.alarms.of(alarm.DiskNearlyFull)))
+	x.describe(slices.DeleteFunc(slices.Clone(full), safe), fail, fail)
+	x.describe(slices.DeleteFunc(slices.Clone(nearlyFull), safe), willFail, willFail)
 }
 
 // addWeakened adds the volumes that are served with fewer replicas, or by slow disks.

@@ -35,6 +35,11 @@ func (p *cluster) continuity() string {
 	return "I/O continues."
 }
 
+// takenPercent returns how full a disk is for thin volumes. Its capacity must be known.
+func (p *cluster) takenPercent(c topology.Chunkserver) uint64 {
+	return (c.Used + p.Cluster.Placement.Servers[c.ID].Owed) * 100 / c.Capacity
+}
+
 // storageHinders reports whether commands to some volume wait, or would wait or fail.
 func (p *cluster) storageHinders() bool {
 	affected := func(v *catalog.VolumeRecord) bool {
@@ -43,7 +48,7 @@ func (p *cluster) storageHinders() bool {
 		return withheld || lost || p.Wait(v.ID).For >= delayedAfter
 	}
 	full := func(c topology.Chunkserver) bool {
-		return c.Capacity > 0 && !clusterview.DeadDisk(c) && c.Used*100/c.Capacity >= fullUrgent
+		return c.Capacity > 0 && !clusterview.DeadDisk(c) && p.takenPercent(c) >= fullUrgent
 	}
 	return len(p.copysetsIn(clusterview.Stopped)) > 0 || len(p.volumesWhere(affected)) > 0 || slices.ContainsFunc(p.Cluster.Chunkservers, full)
 }

@@ -213,7 +213,7 @@ func (p *problems) diskProblems() {
 		if c.Capacity == 0 || clusterview.DeadDisk(c) {
 			continue
 		}
-		switch used := (c.Used + p.Cluster.Placement.Servers[c.ID].Owed) * 100 / c.Capacity; {
+		switch used := p.takenPercent(c); {
 		case p.fullBelow()[c.ID] != "":
 			p.raise(alarm.DiskFull, alarm.With{"chunkserver": c.ID, "zone": c.Zone, "disk": diskName(c), "cause": apistate.DiskCause(p.fullBelow()[c.ID])})
 			p.advise(p.freeSpace(p.fullBelow().disks()))
