@@ -521,6 +521,11 @@ func (r *rig) checkFullPool() {
 	available, largest := r.capacity("default")
 	r.expect(available > fullPoolCapacity/2 && available <= fullPoolCapacity && largest == 1<<50, available)
 
+	r.run("pool set default --reserve-volumes")
+	available, largest = r.capacity("default")
+	r.expect(largest > 0 && largest == available, largest)
+	r.run("pool set default --reserve-volumes=false")
+
 	r.run("pool set default --overcommit-max 2")
 	_, largest = r.capacity("default")
 	r.expect(largest > available && largest <= 2*fullPoolCapacity, largest)

@@ -136,7 +136,7 @@ func (t troubles) health(v *metav1.Volume) *csi.VolumeHealth {
 		{state == metav1.VolumeState_VOLUME_STATE_PREPARING, inaccessible, "Preparing", "a clone or import has not finished: " + show},
 		{v.GetLost() != nil, csi.VolumeHealthErrorType_DATA_LOSS, "LostBlocks", "blocks were lost in a salvage: " + show},
 		{uses(v, t.degraded), degraded, "ReplicaDown", "a chunkserver with a replica is down: see ashlar cluster status"},
-		{uses(v, t.full), degraded, "PoolFull", "the pool has no free space: see ashlar cluster space"},
+		{uses(v, t.full) && !v.GetReserved(), degraded, "PoolFull", "the pool has no free space: see ashlar cluster space"},
 	} {
 		if e.applies {
 			out.HealthStatuses = append(out.HealthStatuses, &csi.VolumeHealth_VolumeHealthEntry{Status: e.status, Reason: e.reason, Message: e.message})

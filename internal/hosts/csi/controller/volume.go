@@ -157,7 +157,7 @@ func (c call) setLimit(ctx context.Context, id string, limit *metav1.LimitVolume
 	return transient(err)
 }
 
-// GetCapacity implements csi.ControllerServer. Volumes are thin, so the largest volume can exceed the available capacity.
+// GetCapacity implements csi.ControllerServer. The largest thin volume can exceed the available capacity.
 func (s *Server) GetCapacity(ctx context.Context, r *csi.GetCapacityRequest) (*csi.GetCapacityResponse, error) {
 	parsed, err := s.parseClass(r.GetParameters(), nil)
 	if err != nil {
@@ -183,6 +183,9 @@ func (s *Server) GetCapacity(ctx context.Context, r *csi.GetCapacityRequest) (*c
 	var largest uint64
 	if pool.GetUsableFree() > 0 && checkSupported(r.GetVolumeCapabilities()...) == nil {
 		largest = largestVolume(pool, user)
+	}
+	if reserved := cmp.Or(parsed.reserve, new(pool.GetReserveVolumes())); *reserved {
+		largest = min(largest, pool.GetUsableFree())
 	}
 	return &csi.GetCapacityResponse{
 		AvailableCapacity: int64(min(pool.GetUsableFree(), largest)), MaximumVolumeSize: wrapperspb.Int64(int64(largest)),
