@@ -164,7 +164,7 @@ const (
 // page can be shorter than limit, or empty: the list ends when next is empty. An entry that is not created, renamed or
 // deleted meanwhile is on exactly one page. An invalid value of after is INVALID_ARGUMENT.
 type AdminClient interface {
-	// CreateVolume creates a thin-provisioned volume.
+	// CreateVolume creates a thin or a reserved volume.
 	//
 	// Errors: INVALID_ARGUMENT if the name, size or geometry is invalid. ALREADY_EXISTS if the name is taken. NOT_FOUND
 	// if the pool does not exist. FAILED_PRECONDITION if the pool has no copysets yet. RESOURCE_EXHAUSTED if the pool has
@@ -1890,7 +1890,7 @@ type Admin_RestoreClient = grpc.BidiStreamingClient[RestoreRequest, RestoreReply
 // page can be shorter than limit, or empty: the list ends when next is empty. An entry that is not created, renamed or
 // deleted meanwhile is on exactly one page. An invalid value of after is INVALID_ARGUMENT.
 type AdminServer interface {
-	// CreateVolume creates a thin-provisioned volume.
+	// CreateVolume creates a thin or a reserved volume.
 	//
 	// Errors: INVALID_ARGUMENT if the name, size or geometry is invalid. ALREADY_EXISTS if the name is taken. NOT_FOUND
 	// if the pool does not exist. FAILED_PRECONDITION if the pool has no copysets yet. RESOURCE_EXHAUSTED if the pool has

@@ -189,7 +189,7 @@ func volumeCreate() *cobra.Command {
 		})
 	c.Long = c.Short + `.
 
-Volumes are thin-provisioned: they use space only for the data written to them.
+Volumes are thin by default: they use space only for the data written to them.
 With --reserve, the disks keep space for the whole volume, so that its writes
 never fail for lack of space.
 
