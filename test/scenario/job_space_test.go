@@ -68,6 +68,8 @@ func TestJobsAreRefused(t *testing.T) {
 		}
 		r.run("volume delete db-2")
 		r.run("volume flatten copy --wait")
+		r.awaitSpace(map[string]int64{"volumes": 48})
+		r.run("volume delete copy --now")
 		r.Workers[0].Start()
 		r.healthy()
 
