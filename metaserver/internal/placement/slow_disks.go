@@ -21,8 +21,8 @@ const (
 	slowFactor = 10
 	// slowChecks is the number of consecutive checks that must find a disk slow.
 	slowChecks = 3
-	// healthyChecks is the number of consecutive checks with a median of at most half the limit after which a disk is
-	// no longer slow.
+	// healthyChecks is the number of consecutive checks after which a disk is no longer slow. Their median must be at most
+	// half the limit, or within the limit and slowFactor times lower than it was.
 	healthyChecks = 30
 	// stalledMax is the stall or the median at which a disk counts as slow immediately.
 	stalledMax = 2 * time.Second
@@ -107,7 +107,7 @@ func (s *Slowness) check(d Disk, normal time.Duration) {
 		s.bad++
 		s.out = 0
 		s.delay = d.SyncP50
-	case d.Syncs > 0 && d.SyncP50 > limit/2:
+	case d.Syncs > 0 && d.SyncP50 > max(limit/2, s.delay/slowFactor):
 		s.bad, s.out = 0, 0
 	default:
 		s.bad = 0
