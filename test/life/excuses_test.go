@@ -45,6 +45,9 @@ var stalls = []stall{
 	{`reliability.md: "A gateway that cannot reach a metaserver"`, func(l *life, o *operation) time.Time {
 		return l.unmanaged.learned(o.volume.accessChanged)
 	}},
+	{`reliability.md: "A gateway that cannot reach a metaserver" does not learn where replicas have moved`, func(l *life, _ *operation) time.Time {
+		return l.unmanaged.learned(l.votersUnknown)
+	}},
 	{`volumes.md, "Move a volume": hosts wait for the next metaserver if one fails during the switch`, func(l *life, o *operation) time.Time {
 		return when(o.volume.moving.After(l.unmanaged.start.Add(-lookEvery)), l.unmanaged.learned(o.volume.moving))
 	}},

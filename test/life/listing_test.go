@@ -55,6 +55,7 @@ func (l *life) look() error {
 		l.tendHosts()
 		l.identify(registered, all.status)
 		l.learnVoters(&all)
+		l.learnMembers(&all)
 		l.checkTakeovers(&all)
 		l.checkAlarms(all.status)
 		checkIncidents(all.status)

@@ -2,14 +2,18 @@ package life
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	metav1 "github.com/ashlar-storage/ashlar/api/meta/v1"
+	"github.com/ashlar-storage/ashlar/internal/testsupport/testcluster"
 )
 
 const (
 	// smallDisks are settings with which a disk holds 11 MiB of data.
 	smallDisks = " chunkserver.capacity-bytes=16777216 chunkserver.reserve-bytes=4194304"
+	// largeDisk is the capacity of a disk that a remedy adds.
+	largeDisk = 1 << 30
 	// largeSize is the size of a volume that can fill a pool of small disks.
 	largeSize = "24MiB"
 	// fillBlocks is the length of the writes that fill a volume. Each leader may overshoot by one write, so that has to be a
@@ -99,11 +103,28 @@ func (l *life) freeSpace(a *metav1.Alarm) (acted bool) {
 	}
 
 	daemons, _ := l.subjects(a)
+	if a.GetId() == "pool-too-full-to-heal" { // "add a disk to each machine of the pool"
+		daemons = l.withoutLargeDisk(a)
+	}
 	for _, d := range daemons {
 		if s := l.chunkserver(d.Name); s != nil {
 			l.freed = time.Now()
-			return l.act(a.GetId(), "add disk %s zone=%s pool=%s capacity-bytes=%d", s.Machine.Name, s.Config.Zone, s.Config.Pool, 1<<30)
+			return l.act(a.GetId(), "add disk %s zone=%s pool=%s capacity-bytes=%d", s.Machine.Name, s.Config.Zone, s.Config.Pool, largeDisk)
 		}
 	}
 	return false
+}
+
+// withoutLargeDisk returns the chunkservers in the pool of an alarm whose machines have only small disks there.
+func (l *life) withoutLargeDisk(a *metav1.Alarm) (daemons []*testcluster.Daemon) {
+	inPool := those(l.cluster.Chunkservers, func(s *testcluster.Chunkserver) bool { return strings.HasPrefix(a.GetText(), "Pool "+s.Config.Pool+" ") })
+	for _, s := range inPool {
+		isLargeBeside := func(other *testcluster.Chunkserver) bool {
+			return other.Machine == s.Machine && other.Config.Capacity >= largeDisk
+		}
+		if !slices.ContainsFunc(inPool, isLargeBeside) {
+			daemons = append(daemons, s.Daemon)
+		}
+	}
+	return daemons
 }

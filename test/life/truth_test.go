@@ -72,6 +72,10 @@ type truth struct {
 	etcdTroubled, repositoryTroubled, reconfigured time.Time
 	// unmanaged is the last outage of the active metaserver, or of a gateway's connection to it.
 	unmanaged outage
+	// knownMembers has the chunkservers of each copyset before that outage. votersUnknown is the last time at which none of a
+	// copyset's voters was among them.
+	knownMembers  map[uint64][]uint64
+	votersUnknown time.Time
 	// active is the last active metaserver, and activeSince when it was first seen. A handover may be too short for unmanaged.
 	active      *testcluster.Metaserver
 	activeSince time.Time
@@ -107,6 +111,23 @@ func (o *outage) learned(changed time.Time) time.Time {
 		return changed.Add(time.Second)
 	}
 	return latest(changed, o.end).Add(pauseMax)
+}
+
+// learnMembers notes whether a gateway without a metaserver may have lost track of a copyset.
+func (t *truth) learnMembers(all *listing) {
+	for _, c := range all.copysets {
+		if !t.unmanaged.lasts {
+			t.knownMembers[c.GetId()] = nil
+			for _, p := range c.GetPeers() {
+				t.knownMembers[c.GetId()] = append(t.knownMembers[c.GetId()], p.GetChunkserver())
+			}
+		}
+		known := t.knownMembers[c.GetId()]
+		isKnownVoter := func(p *metav1.Peer) bool {
+			return p.GetRole() == metav1.PeerRole_PEER_ROLE_VOTER && slices.Contains(known, p.GetChunkserver())
+		}
+		mark(&t.votersUnknown, len(known) > 0 && !slices.ContainsFunc(c.GetPeers(), isKnownVoter))
+	}
 }
 
 // period is the time since the cluster was last known to be complete.
@@ -152,6 +173,7 @@ func newTruth(c *testcluster.Cluster) truth {
 		replicas: c.Replicas(), damaged: map[blockCopy]int{}, doomed: map[blockCopy]bool{}, troubled: map[string]time.Time{},
 		isolated: map[string]bool{}, unreachable: map[string]bool{}, stopped: map[string]time.Time{}, links: map[link]bool{},
 	}
+	t.knownMembers = map[uint64][]uint64{}
 	t.doubted = map[string]bool{}
 	t.trueTimes = map[int64]int64{}
 	t.replicasEverMin = t.replicas
