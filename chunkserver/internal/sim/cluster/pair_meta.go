@@ -16,6 +16,8 @@ const (
 	readyLag = 8
 	// waitScale shortens the waits of package takeover to the length of the simulator's faults.
 	waitScale = 6
+	// freshFor is as in the metaserver's package topology.
+	freshFor = 750 * time.Millisecond
 	// inUseFor is how long the copyset is in use after a report about a client's request.
 	inUseFor = 500 * time.Millisecond
 )
@@ -157,7 +159,8 @@ func (a *Active) State() *takeover.State {
 	return s
 }
 
-// replica returns the evidence about a member. It is never stale, so that takeovers are also ordered for survivors that have died.
+// replica returns the evidence about a member. During the faults it is never stale, so that takeovers are also ordered for
+// survivors that have died. Such a copyset waits for that survivor, so the final checks need the real rule.
 func (a *Active) replica(peer layout.PeerID) takeover.Replica {
 	plan, cs := a.pair.Plan, a.Members.Chunkservers[peer]
 	p := takeover.Replica{Peer: peer, Voter: a.Members.Voter(peer), Dead: a.pair.Now < a.Suspected[cs]}
@@ -170,6 +173,7 @@ func (a *Active) replica(peer layout.PeerID) takeover.Replica {
 	}
 
 	p.Lost, p.Stopping, p.Fenced = h.diskFailed, h.leaving, h.revision == a.Revision
+	p.Stale = a.pair.Quiet && waitScale*(a.pair.Now-h.at) > freshFor
 	p.Delay = waitScale * a.pair.Nodes[cs-1].Slow
 	p.Unusable = h.at - max(a.since, a.fine[peer])
 	if h.report.Peer != peer {
