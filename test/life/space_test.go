@@ -117,7 +117,9 @@ func (l *life) freeSpace(a *metav1.Alarm) (acted bool) {
 
 // withoutLargeDisk returns the chunkservers in the pool of an alarm whose machines have only small disks there.
 func (l *life) withoutLargeDisk(a *metav1.Alarm) (daemons []*testcluster.Daemon) {
-	inPool := those(l.cluster.Chunkservers, func(s *testcluster.Chunkserver) bool { return strings.HasPrefix(a.GetText(), "Pool "+s.Config.Pool+" ") })
+	inPool := those(l.cluster.Chunkservers, func(s *testcluster.Chunkserver) bool {
+		return strings.HasPrefix(a.GetText(), "Pool "+s.Config.Pool+" ")
+	})
 	for _, s := range inPool {
 		isLargeBeside := func(other *testcluster.Chunkserver) bool {
 			return other.Machine == s.Machine && other.Config.Capacity >= largeDisk
